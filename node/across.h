@@ -52,8 +52,10 @@ void across_heard(struct proxy_job *j);
 /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
 admit_step across_peer_command;
 
-/* ---- Any thread may call the next four functions. */
+/* ---- Any thread may call the next five functions. */
 
+/* Returns true if a reply could show a commit that may yet abort, and so must wait for the replicas. */
+bool across_may_leak(bool names_no_key);
 /* Returns true while a transaction keeps the slot from changing its owner. */
 bool across_holds_slot(uint16_t slot);
 /* Returns true if no part on this node waits for its transaction's outcome. */

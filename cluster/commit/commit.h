@@ -12,7 +12,8 @@
 #include "shard/base/buf.h"
 #include "shard/base/slot.h"
 
-/* A part without a message for this long is dropped if it has not voted, and otherwise recovered. */
+/* A part without a message for this long is dropped if it has not voted, and otherwise recovered.
+ * While others wait for its keys, commit_table.lapse_ms is enough. */
 #define COMMIT_SILENCE_MS 6000u
 #define COMMIT_RECOVERY_PAUSE_MS 100u /* The pause between two attempts to recover a part. */
 
@@ -26,7 +27,8 @@ enum commit_verb {
     COMMIT_VOTE,   /* Confirm the reads, and store the writes as PREPARED. */
     COMMIT_DECIDE, /* To the home: apply the writes, and store DECIDED. */
     COMMIT_ASK,    /* To the home: was the transaction decided? If not, it never will be. */
-    COMMIT_APPLY,  /* Apply the PREPARED writes. */
+    /* The home's replicas have the decision. Apply the PREPARED writes, and end the claims. */
+    COMMIT_APPLY,
     /* The last three verbs have no answer. */
     COMMIT_ABORT,
     COMMIT_END,   /* The replicas have the outcome, so forget the part. */
@@ -64,7 +66,10 @@ struct commit_part { /* The host embeds this struct in its own. */
     struct commit_part *next;
     struct commit_id id;
     enum commit_stage stage;
-    uint16_t slot;     /* One of its slots, which has its record. */
+    uint16_t slot; /* One of its slots, which has its record. */
+    bool
+        is_released; /* It knows that the decision is on the replicas, and its claims have ended. */
+    bool is_inherited; /* It was rebuilt from its record. */
     bool writes;       /* The host sets this field when a command has an effect. */
     struct buf claims; /* Each entry is a struct commit_claim. */
     struct buf peers;  /* The peers of the message that made its record. */
@@ -78,6 +83,8 @@ enum commit_write { /* What the host logs for a part, as one atomic group. */
                     COMMIT_ERASE = 1 << 2, /* Delete the record. */
                     /* Make the group depend on all earlier writes to the keys that the part has read. */
                     COMMIT_AFTER_READS = 1 << 3,
+                    /* The same for the keys that it has only claimed, as a watched key is. */
+                    COMMIT_AFTER_CLAIMS = 1 << 4,
 };
 struct commit_table;
 struct commit_host {
@@ -87,6 +94,10 @@ struct commit_host {
     /* Logs something without effect, which only a real primary can get to its replicas. */
     void (*mark)(struct commit_table *t, uint16_t slot);
     void (*lock)(struct commit_table *t, struct commit_claim claim, bool on);
+    /* The part's writes can no longer be undone, so the host may tell others about them. */
+    void (*announce)(struct commit_table *t, struct commit_part *p);
+    /* Returns true if a request may be waiting for the part's keys. */
+    bool (*is_awaited)(struct commit_table *t, struct commit_part *p);
     void (*free)(struct commit_table *t, struct commit_part *p);
 };
 
@@ -94,7 +105,9 @@ struct commit_host {
 struct commit_table { /* All but `host` starts as zero. */
     const struct commit_host *host;
     struct commit_part *bucket[COMMIT_BUCKETS];
-    /* Any thread may read the next two fields. */
+    uint32_t lapse_ms; /* The host sets this field, to about a lease. */
+    /* Any thread may read the remaining fields. */
+    _Atomic uint32_t unconfirmed, inherited; /* The homes that have decided and are not released. */
     _Atomic uint32_t count[COMMIT_APPLIED + 1]; /* The number of parts in each stage. */
     _Atomic uint32_t pins[SLOT_COUNT];
 };
@@ -120,9 +133,14 @@ struct commit_reply {
 /* The caller is the primary, and has the message's part or owns its slot. */
 struct commit_reply commit_take(struct commit_table *t, const struct commit_message *m,
                                 uint64_t now_ms);
+bool commit_is_due(struct commit_table *t, struct commit_part *p, uint64_t now_ms);
 /* Drops the open parts that are due, and calls `recover` for the others that are. */
 void commit_sweep(struct commit_table *t, uint64_t now_ms,
                   void (*recover)(void *ctx, struct commit_part *p), void *ctx);
+/* Returns true if a reply may show a decision that the replicas lack, and so has to wait for them.
+ * Claims hide such a decision, but not from a read that names no key, and a home that was rebuilt
+ * has no claims. Any thread may call it. */
+bool commit_may_leak(const struct commit_table *t, bool names_no_key);
 /* Returns true while the slot must not change its owner. Any thread may call it. */
 bool commit_holds_slot(const struct commit_table *t, uint16_t slot);
 /* While no group takes COMMIT_VOTE or COMMIT_DECIDE, the data of groups for which this function
@@ -134,6 +152,9 @@ bool commit_is_settled(const struct commit_table *t);
 /* Claims are awaited only in the order of the groups' ranks, which rules out deadlocks. `highest`
  * is the highest rank in which the transaction has a part, or -1. */
 bool commit_may_wait(int32_t highest, int32_t rank);
+
+/* Returns true if the request is one group's, and so only as durable as any request there. */
+bool commit_is_alone(uint32_t parts, bool names_several_groups);
 
 struct commit_member {
     uint16_t slot;
@@ -180,7 +201,12 @@ void commit_round_free(struct commit_round *r);
     X(ONCE, "a part that was lost is never opened again") \
     X(KILL, "a home that answers 'aborted' aborts") \
     X(ORDER, "claims are awaited only in the order of the groups") \
-    X(SETTLE, "a backup waits until no part is prepared")
+    X(SETTLE, "a backup waits until no part is prepared") \
+    X(HIDE, "the home keeps its claims until its replicas have DECIDED") \
+    X(LEAK, "a reply that no claim guards waits for the replicas while they may lack DECIDED") \
+    X(WATCH, "a watched key counts as read") \
+    X(NAMES, "a request that names several groups waits for replicas, wherever its effects fall") \
+    X(LAPSE, "a silent part gives way to those who wait for it")
 // clang-format on
 enum commit_rule {
 #define COMMIT_RULE(name, text) RULE_##name,

@@ -2,6 +2,7 @@
  * message does to them. */
 #include "cluster/commit/commit.h"
 #include "shard/base/assert.h"
+#include "shard/base/planted.h"
 
 #ifdef MOON_TEST
 uint32_t commit_broken_rules;
@@ -59,6 +60,8 @@ void commit_rebuild(struct commit_table *t, struct commit_part *p)
     assert(p->stage == COMMIT_PREPARED || (p->stage == COMMIT_DECIDED && p->claims.len == 0));
     if (!commit_keeps(REBUILD)) p->claims.len = 0;
     p->due_ms = 0;
+    p->is_inherited = true;
+    t->inherited += p->stage == COMMIT_DECIDED;
     insert(t, p);
     EACH_CLAIM (c, p) {
         t->pins[c->slot]++;
@@ -66,8 +69,17 @@ void commit_rebuild(struct commit_table *t, struct commit_part *p)
     }
 }
 
-static void unlock_keys(struct commit_table *t, const struct commit_part *p)
+/* A home that is the only part that writes has no record, and goes straight to COMMIT_APPLIED. */
+static bool has_decided(const struct commit_part *p)
 {
+    return p->stage == COMMIT_DECIDED || (p->stage == COMMIT_APPLIED && p->peers.len == 0);
+}
+
+static void end_claims(struct commit_table *t, struct commit_part *p)
+{
+    if (p->is_released) return;
+    p->is_released = true;
+    if (has_decided(p)) --*(p->is_inherited ? &t->inherited : &t->unconfirmed);
     EACH_CLAIM (c, p)
         t->host->lock(t, *c, false);
 }
@@ -85,7 +97,7 @@ static void drop(struct commit_table *t, struct commit_part *p)
     while (*link != p)
         link = &(*link)->next;
     *link = p->next;
-    if (p->stage <= COMMIT_PREPARED) unlock_keys(t, p);
+    end_claims(t, p);
     unpin_claims(t, p);
     t->pins[p->slot]--;
     t->count[p->stage]--;
@@ -100,17 +112,26 @@ void commit_clear(struct commit_table *t)
             drop(t, t->bucket[i]);
 }
 
-/* Logs the part's next stage. Once its writes are applied, others may use its keys, because their
- * writes follow in the same log. Its slots stay pinned, since a moved slot would leave that log. */
+/* Logs the part's next stage. */
 static void advance(struct commit_table *t, struct commit_part *p, enum commit_stage stage,
                     uint32_t what)
 {
     enum commit_stage before = p->stage;
+    assert(before < stage && before <= COMMIT_PREPARED && !p->is_released);
     t->count[p->stage = stage]++;
+    t->unconfirmed += has_decided(p);
     t->host->write(t, p, what);
     t->count[before]--;
-    if (stage == COMMIT_PREPARED) return;
-    unlock_keys(t, p);
+}
+
+/* Once the transaction can no longer abort, others may use the part's keys, because their writes
+ * follow in the same log. Its slots stay pinned, since a moved slot would leave that log. */
+static void release(struct commit_table *t, struct commit_part *p)
+{
+    assert(p->stage >= COMMIT_DECIDED);
+    if (p->is_released) return;
+    t->host->announce(t, p);
+    end_claims(t, p);
     if (!commit_keeps(HOLD)) unpin_claims(t, p);
 }
 
@@ -147,12 +168,14 @@ static struct commit_reply decide(struct commit_table *t, struct commit_part *p,
 {
     if (!may_commit(t, p)) return reply(COMMIT_NO, false);
     uint32_t what = COMMIT_EFFECTS | (commit_keeps(MARKS) ? COMMIT_AFTER_READS : 0);
+    if (commit_keeps(WATCH) && !planted(WATCH_UNMARKED)) what |= COMMIT_AFTER_CLAIMS;
     if (prepared.len == 0) {
         advance(t, p, COMMIT_APPLIED, what);
     } else {
         buf_add_bytes(&p->peers, prepared);
         advance(t, p, COMMIT_DECIDED, what | COMMIT_STORE);
     }
+    if (!commit_keeps(HIDE) || planted(UNLOCK_EARLY)) release(t, p);
     return reply(COMMIT_YES, commit_keeps(DECIDE));
 }
 
@@ -177,7 +200,9 @@ static struct commit_reply apply(struct commit_table *t, struct commit_part *p, 
     if (p == NULL) return by_absence(t, slot, COMMIT_YES);
     if (p->stage == COMMIT_OPEN) return reply(COMMIT_NO, false);
     if (p->stage == COMMIT_PREPARED) advance(t, p, COMMIT_APPLIED, COMMIT_EFFECTS | COMMIT_ERASE);
-    return reply(COMMIT_YES, commit_keeps(DONE));
+    /* A home without a record is the only part that writes, and this answer confirms its decision. */
+    if (p->peers.len > 0) release(t, p);
+    return reply(COMMIT_YES, p->stage == COMMIT_APPLIED && commit_keeps(DONE));
 }
 
 static void finish(struct commit_table *t, struct commit_part *p, enum commit_verb verb)
@@ -187,6 +212,7 @@ static void finish(struct commit_table *t, struct commit_part *p, enum commit_ve
         p->due_ms = 0;
         return;
     }
+    if (is_applied) release(t, p);
     if (p->stage == COMMIT_PREPARED || p->stage == COMMIT_DECIDED)
         t->host->write(t, p, COMMIT_ERASE);
     drop(t, p);
@@ -208,19 +234,32 @@ struct commit_reply commit_take(struct commit_table *t, const struct commit_mess
     return reply(COMMIT_LOST, false);
 }
 
+bool commit_is_due(struct commit_table *t, struct commit_part *p, uint64_t now_ms)
+{
+    if (p->due_ms <= now_ms) return true;
+    bool is_recovering = p->stage != COMMIT_OPEN && p->due_ms <= now_ms + COMMIT_RECOVERY_PAUSE_MS;
+    bool has_lapsed = p->due_ms + t->lapse_ms <= now_ms + COMMIT_SILENCE_MS && commit_keeps(LAPSE);
+    return has_lapsed && !is_recovering && !p->is_released && t->host->is_awaited(t, p);
+}
+
 void commit_sweep(struct commit_table *t, uint64_t now_ms,
                   void (*recover)(void *ctx, struct commit_part *p), void *ctx)
 {
     for (uint32_t i = 0; i < COMMIT_BUCKETS; i++)
         for (struct commit_part *p = t->bucket[i], *next; p != NULL; p = next) {
             next = p->next;
-            if (p->due_ms > now_ms) continue;
+            if (!commit_is_due(t, p, now_ms)) continue;
             p->due_ms = now_ms + COMMIT_RECOVERY_PAUSE_MS;
             if (p->stage == COMMIT_OPEN)
                 drop(t, p);
             else
                 recover(ctx, p);
         }
+}
+
+bool commit_may_leak(const struct commit_table *t, bool names_no_key)
+{
+    return (t->inherited > 0 || (names_no_key && t->unconfirmed > 0)) && commit_keeps(LEAK);
 }
 
 bool commit_holds_slot(const struct commit_table *t, uint16_t slot)

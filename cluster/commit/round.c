@@ -2,6 +2,7 @@
  * can be one, and its loss only makes the parts recover. */
 #include "cluster/commit/commit.h"
 #include "shard/base/assert.h"
+#include "shard/base/planted.h"
 
 #define EACH_MEMBER(m, r)                                                                          \
     for (struct commit_member *m = (r)->members; m < (r)->members + (r)->count; m++)
@@ -9,6 +10,11 @@
 bool commit_may_wait(int32_t highest, int32_t rank)
 {
     return rank > highest || !commit_keeps(ORDER);
+}
+
+bool commit_is_alone(uint32_t parts, bool names_several_groups)
+{
+    return parts == 1 && !(names_several_groups && commit_keeps(NAMES) && !planted(POP_ALONE));
 }
 
 void commit_round_begin(struct commit_round *r, struct commit_id id)
@@ -92,12 +98,16 @@ static void turn_to_home(struct commit_round *r, enum commit_verb verb)
     }
 }
 
+/* A home that is the only part that writes gets COMMIT_END at once, which ends its claims too. */
 static void begin_apply(struct commit_round *r)
 {
+    bool has_prepared = false;
     r->outcome = COMMIT_COMMITTED;
     r->stage = ROUND_APPLIES;
     EACH_MEMBER (m, r)
-        m->verb = m->writes && !is_home(r, m) ? COMMIT_APPLY : COMMIT_NOTHING;
+        has_prepared |= m->writes && !is_home(r, m);
+    EACH_MEMBER (m, r)
+        m->verb = m->writes && has_prepared ? COMMIT_APPLY : COMMIT_NOTHING;
 }
 
 static void take_votes(struct commit_round *r)

@@ -43,12 +43,20 @@ static bool lacks_image(const struct chain *c)
     return c == NULL || (chain_last(c)->flags & ENTRY_BACKWARD);
 }
 
+static _Thread_local int64_t fixed_ms;
+
+void temporal_fix_time(int64_t ms)
+{
+    fixed_ms = ms;
+}
+
 /* Returns the time under which a change is recorded. That is normally the command's time, even if
  * it precedes this shard's last change, so that a transaction has one time on all shards. It is
  * raised to the last change only if the clock was set back or lags that of a former primary. It is
  * also raised to the time of the newest rule, because a script's time does not advance. */
 int64_t history_time_of_change(const struct history *h, int64_t command_ms)
 {
+    if (unlikely(fixed_ms != 0)) return fixed_ms > h->newest_rule_ms ? fixed_ms : h->newest_rule_ms;
     if (command_ms > 0) command_ms = steady_believed(command_ms * 1000) / 1000;
     if (command_ms > 0 && command_ms < h->newest_rule_ms) command_ms = h->newest_rule_ms;
     if (likely(command_ms >= h->newest_ms && command_ms > 0)) return command_ms;

@@ -29,6 +29,8 @@ extern const struct engine temporal_engine;
 /* Returns true if there are retention rules, or history that has not been freed yet. */
 bool temporal_is_on(const struct shard *s);
 bool temporal_records(const struct shard *s, const struct db_key *key);
+/* Records this thread's changes under that time, which another node has chosen. 0 ends that. */
+void temporal_fix_time(int64_t ms);
 /* Starts recording changes. Call it once the data is loaded. */
 void temporal_start(struct shard *s);
 /* Call it before the WAL is replayed once more, and temporal_start() afterwards. */

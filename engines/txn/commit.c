@@ -135,7 +135,7 @@ void draft_each_effect(const struct draft *d, draft_effect *each, void *ctx)
     }
 }
 
-static bool apply_overlay(const struct overlay *o)
+static bool apply_overlay(const struct overlay *o, bool announces)
 {
     struct shard *s = o->shard;
     uint32_t events = s->events;
@@ -151,7 +151,7 @@ static bool apply_overlay(const struct overlay *o)
         ok &= draft__apply(s, e);
     }
     s->events = events;
-    report_events(o);
+    if (announces) report_events(o);
     return ok;
 }
 
@@ -180,7 +180,13 @@ bool draft_may_commit(struct draft *d, struct reply *reply)
     return ok;
 }
 
-bool draft_apply(const struct draft *d)
+void draft_announce(const struct draft *d)
+{
+    EACH_SHARD (i, d->written)
+        report_events(d->overlay[i]);
+}
+
+bool draft_apply(const struct draft *d, bool announces)
 {
     bool ok = true;
     /* Effects build on the values that were validated, so nothing may have slipped past a claim. */
@@ -188,7 +194,7 @@ bool draft_apply(const struct draft *d)
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
             assert_slow(!k->written || !k->changed);
     EACH_SHARD (i, d->written)
-        ok &= apply_overlay(d->overlay[i]) && push_all(d->overlay[i], d->queues->push);
+        ok &= apply_overlay(d->overlay[i], announces) && push_all(d->overlay[i], d->queues->push);
     return ok;
 }
 
@@ -201,7 +207,7 @@ static bool apply_all(const struct draft *d, uint64_t txid, struct reply *reply)
     EACH_SHARD (i, d->written)
         logs.shard[i] = d->shard[i];
     cross_tx_begin(&logs, txid);
-    bool ok = draft_apply(d);
+    bool ok = draft_apply(d, true);
     cross_tx_end(&logs);
     if (ok) return true;
     log_warning("txn", "a transaction was committed in part: the allocator refused a value");

@@ -343,6 +343,31 @@ void draft_settle_guest(struct draft *d, const struct db_key *key)
     k->written = false;
 }
 
+void draft_each_event(const struct draft *d, const struct db_key *key, draft_event *each, void *ctx)
+{
+    const struct txn_key *k = draft__find(d, key);
+    for (const struct saved_args *e = k != NULL ? k->overlay->events.first : NULL; e != NULL;
+         e = e->next)
+        if (e->key == k) each(ctx, e->cls, e->event, e->argv, e->argc);
+}
+
+void draft_add_event(struct draft *d, const struct db_key *key, uint32_t cls, struct bytes name,
+                     const struct bytes *fields, uint32_t count)
+{
+    struct txn_key *k = draft__find(d, key);
+    if (k == NULL) return;
+    /* The name is saved behind the fields, as two arguments of which the second terminates it. */
+    struct buf argv = {.tag = MEM_EXEC};
+    if (count > 0) buf_add(&argv, fields, count * sizeof *fields);
+    buf_add(&argv, (struct bytes[]){name, bytes_view("", 1)}, 2 * sizeof name);
+    struct saved_args *e = draft__save(d, &k->overlay->events, (const void *)argv.data, count + 2);
+    e->key = k;
+    e->cls = (enum notify_class)cls;
+    e->event = (const char *)e->argv[count].data;
+    e->argc = count;
+    buf_free(&argv);
+}
+
 bool draft_has_written(const struct draft *d, const struct db_key *key)
 {
     const struct txn_key *k = draft__find(d, key);

@@ -47,6 +47,9 @@ struct draft {
     bool is_alone;
     /* The next command is called by a script, and that script has the flag allow-oom. */
     bool is_in_script, allows_oom;
+    /* The next command is a piece of another, so that no statistics and no slow log show it. */
+    bool is_helper;
+    bool is_silent; /* The next command raises no keyspace event. */
     int64_t now_ms; /* If not 0, the time at which all its commands run, as those of a script do. */
     bool has_run;   /* The last command ran, even if its reply was an error. */
     bool has_no_limit; /* Only the work budget limits its size, and txn-max-bytes does not. */
@@ -129,7 +132,9 @@ MUST_CHECK bool draft_try(struct draft *d, uint64_t shards, const struct request
  * the transaction in the WALs. The first returns false after an error reply, and the second if the
  * allocator refused a value. */
 MUST_CHECK bool draft_may_commit(struct draft *d, struct reply *reply);
-MUST_CHECK bool draft_apply(const struct draft *d);
+MUST_CHECK bool draft_apply(const struct draft *d, bool announces);
+/* Sends the keyspace events that draft_apply() has held back. */
+void draft_announce(const struct draft *d);
 /* Visits what draft_apply() would log, in order. */
 typedef void draft_effect(void *ctx, const struct db_key *key, uint32_t opcode,
                           const struct bytes *args, uint32_t argc);
@@ -161,6 +166,13 @@ void draft_apply_to_all_keys(void *shard, const struct db_key *key, uint32_t opc
 MUST_CHECK bool draft_add_guest(struct draft *d, const struct db_key *key, struct reply *reply);
 /* Takes the guest's current value as its original one. */
 void draft_settle_guest(struct draft *d, const struct db_key *key);
+/* These two carry the keyspace events of a key from one draft to another that has written the key. */
+typedef void draft_event(void *ctx, uint32_t cls, const char *name, const struct bytes *fields,
+                         uint32_t count);
+void draft_each_event(const struct draft *d, const struct db_key *key, draft_event *each,
+                      void *ctx);
+void draft_add_event(struct draft *d, const struct db_key *key, uint32_t cls, struct bytes name,
+                     const struct bytes *fields, uint32_t count);
 bool draft_has_written(const struct draft *d, const struct db_key *key);
 void draft_drop_guests(struct draft *d); /* Also drops their effects. */
 

@@ -17,7 +17,10 @@ struct sandbox {
     struct shard_shared shared;
     struct shard_tap tap;
     struct draft *draft; /* If NULL, effects and events are not collected. */
-    bool strayed;        /* The command wrote a key that it did not name. */
+    /* Takes the statistics of helpers. It is indexed by command id, like shard.cmd_stats. */
+    struct shard_cmd_stats *uncounted;
+    uint32_t uncounted_count;
+    bool strayed; /* The command wrote a key that it did not name. */
 };
 
 struct command {
@@ -60,7 +63,7 @@ static void keep_event(void *ctx, const struct exec_event *e)
 {
     struct sandbox *b = ctx;
     struct txn_key *k = b->draft != NULL ? draft__find(b->draft, &e->key) : NULL;
-    if (k == NULL) return;
+    if (k == NULL || b->draft->is_silent) return;
     struct saved_args *saved =
         draft__save(b->draft, &k->overlay->events, e->fields.first, e->fields.count);
     saved->key = k;
@@ -72,7 +75,7 @@ static void report_notable(struct shard *s, const struct request *rq, uint64_t d
                            uint64_t reply_bytes)
 {
     struct shard *origin = s->origin;
-    if (origin->on_notable != NULL &&
+    if (origin->on_notable != NULL && s->cmd_stats == origin->cmd_stats &&
         shard_is_notable(origin->shared, rq, duration_ns, reply_bytes))
         origin->on_notable(origin, rq, duration_ns, reply_bytes);
 }
@@ -105,7 +108,6 @@ static struct sandbox *sandbox_new(struct shard *origin)
     s->engines = origin->engines;
     s->by_opcode = origin->by_opcode;
     s->opcodes = origin->opcodes;
-    s->cmd_stats = origin->cmd_stats;
     s->on_event = keep_event;
     s->on_event_ctx = b;
     s->on_notable = report_notable;
@@ -119,7 +121,24 @@ void sandbox__free(struct sandbox *b)
 {
     keyspace_free(b->shard.ks);
     arena_free(&b->shard.scratch);
+    for (uint32_t i = 0; i < b->uncounted_count; i++)
+        mem_free(MEM_NODE, b->uncounted[i].latency,
+                 b->uncounted[i].latency != NULL ? sizeof(struct stat_histogram) : 0);
+    mem_free(MEM_EXEC, b->uncounted, b->uncounted_count * sizeof *b->uncounted);
     mem_free(MEM_EXEC, b, sizeof *b);
+}
+
+static void stop_counting(struct shard *s, const struct cmd_spec *spec)
+{
+    struct sandbox *b = container_of(s, struct sandbox, shard);
+    size_t had = b->uncounted_count * sizeof *b->uncounted,
+           needs = (spec->id + 1u) * sizeof *b->uncounted;
+    if (needs > had) {
+        b->uncounted = mem_resize(MEM_EXEC, b->uncounted, had, needs);
+        memset((uint8_t *)b->uncounted + had, 0, needs - had);
+        b->uncounted_count = spec->id + 1u;
+    }
+    s->cmd_stats = b->uncounted;
 }
 
 static struct shard *enter(struct draft *d, struct shard *origin)
@@ -132,6 +151,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
     b->shared.hll_sparse_max = origin->shared->hll_sparse_max;
     b->shared.script_ms_max = origin->shared->script_ms_max;
     b->shard.events = origin->events;
+    b->shard.cmd_stats = origin->cmd_stats;
     b->shard.reactor.wall_us = (d->now_ms != 0 ? d->now_ms : origin->run.now_ms) * 1000;
     shard_begin_iteration(&b->shard);
     b->shard.run.in_script = d->is_in_script;
@@ -142,6 +162,7 @@ static struct shard *enter(struct draft *d, struct shard *origin)
 static bool leave(struct shard *s)
 {
     struct sandbox *b = container_of(s, struct sandbox, shard);
+    if (s->cmd_stats != s->origin->cmd_stats) s->stats = (struct shard_stats){.commands = 0};
     stat_bump(&s->origin->stats.commands, s->stats.commands);
     stat_bump(&s->origin->stats.hits, s->stats.hits);
     stat_bump(&s->origin->stats.misses, s->stats.misses);
@@ -382,6 +403,8 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
     size_t start = reply->out->len;
     EACH_SHARD (i, sandboxes.mask)
         sandboxes.shard[i] = enter(d, d->shard[i]);
+    EACH_SHARD (i, d->is_helper ? sandboxes.mask : 0)
+        stop_counting(sandboxes.shard[i], rq->spec);
     sandboxes.home = sandboxes.shard[first->index];
     if (several) sandboxes.home->run.cross = &sandboxes;
     struct rng *rng = &sandboxes.home->rng, live_rng = *rng;

@@ -15,7 +15,7 @@ enum head_flag {
     HEAD_FIRST = 1 << 0,     /* These are the part's first items, which may create it. */
     HEAD_MAY_WAIT = 1 << 1,  /* The items wait for claimed keys instead of being refused. */
     HEAD_PEEKS = 1 << 2,     /* The part only reads, and claims nothing. */
-    HEAD_ALONE = 1 << 3,     /* The transaction has no other part. */
+    HEAD_ALONE = 1 << 3,     /* The request is one group's (commit_is_alone()). */
     HEAD_MAY_BLOCK = 1 << 4, /* The items read offloaded values at once, instead of STATUS_COLD. */
     /* The items run on the draft of the peer's open TXN, and there is no part. */
     HEAD_IN_TXN = 1 << 5,
@@ -27,7 +27,7 @@ struct head { /* The first argument of @PART. The second has the items or the pe
     uint16_t slot;
     uint8_t verb; /* An enum commit_verb. COMMIT_NOTHING means that items follow. */
     uint8_t flags;
-    uint32_t unused;
+    uint32_t time; /* For a verb: the low bits of the transaction's time in history, or 0. */
 };
 enum item_kind {
     ITEM_CLAIM, /* Claims the keys that are its arguments. */
@@ -44,15 +44,22 @@ enum item_kind {
     /* Claims all keys, or in a part that peeks or a TXN allows commands about all keys. Its argument
      * is the coordinator's peer__layout(). */
     ITEM_ALL,
+    /* From LEVEL_0_3 on: the first has a guest's keyspace events as its result. The second raises them
+     * on the key's own node, and has the key and that result as its arguments. */
+    ITEM_EVENTS,
+    ITEM_NOTIFY,
     ITEM_KINDS
 };
-/* What a script means for its calls. On the wire these bits share a byte with the protocol. */
+/* How a call is to run. On the wire these bits share a byte with the protocol. */
 enum item_flag {
     ITEM_IN_SCRIPT = 1 << 2,
     ITEM_ALLOWS_OOM = 1 << 3,
     ITEM_DECLARES_WRITES = 1 << 4, /* The script's flags say that it writes. */
     /* Nothing is written yet, so a refusal for lack of memory is a reply like any other. */
     ITEM_MAY_BE_REFUSED = 1 << 5,
+    /* The call is a piece of another command, and is neither counted, logged nor tracked. */
+    ITEM_IS_HELPER = 1 << 6,
+    ITEM_IS_SILENT = 1 << 7, /* It raises no keyspace event. */
 };
 struct item {
     uint8_t kind, db, proto, flags;
@@ -63,7 +70,8 @@ struct watch_proof {
     struct watch_ticket ticket; /* The watch of a client on the same node, if `keys` is 0. */
     uint64_t keys;              /* How many keys the peer itself must be watching. */
 };
-/* The reply is one string: a status, a byte that is 1 if the part writes, and then chunks. */
+/* The reply is one string: a status, a byte that is 1 if the part writes, and then chunks. A node that
+ * keeps history adds its time as a chunk after the results. */
 enum status {
     STATUS_LOST = COMMIT_LOST,
     STATUS_YES = COMMIT_YES,     /* The chunks are the results. */
@@ -89,10 +97,11 @@ struct part {
     struct draft draft;
     struct key_locks own; /* The hashes that the part has claimed. */
     uint64_t shards;      /* The shards of its record, claims and draft. */
+    uint64_t claimed;     /* The shards of its claims. */
     uint64_t since_ms;
+    int64_t time_ms; /* The time of its writes in history, or 0 for the time of the node. */
     uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
     bool peeks, claims_all;
-    bool is_rebuilt;    /* Its writes are in its record, and not in the draft. */
     bool is_in_doubt;   /* Requests for its keys are refused instead of waiting. */
     struct buf doubted; /* The claims that are marked as in doubt. */
 };
@@ -155,6 +164,7 @@ struct member { /* One group of an attempt. */
     int32_t rank;
     struct topo_id node;
     bool has_part, writes;
+    bool is_due;        /* It gets a message even without items, so that its part does not lapse. */
     struct buf items;   /* The items that are yet to be sent. */
     struct buf targets; /* For each of their results, the struct buf * that takes it. */
     struct buf reply;
@@ -184,12 +194,12 @@ struct attempt {
     struct buf calls;
     uint32_t pend;
     bool is_exec, is_blocking;
-    bool awaits_first;  /* The first answer of the job ends the waits of its other fragments. */
-    bool was_unblocked; /* CLIENT UNBLOCK has ended the wait. */
-    bool has_checked_watch;
-    bool has_receipt; /* Another node has forwarded the request with a ticket. */
-    bool is_in_txn;   /* The request is one command of an open TXN. */
-    bool wants_all;   /* The next attempt claims all keys before it begins. */
+    bool awaits_first;      /* The first answer of the job ends the waits of its other fragments. */
+    bool was_unblocked;     /* CLIENT UNBLOCK has ended the wait. */
+    bool has_checked_watch; /* A node of 0.2 may have used the watches up. */
+    bool has_receipt;       /* Another node has forwarded the request with a ticket. */
+    bool is_in_txn;         /* The request is one command of an open TXN. */
+    bool wants_all;         /* The next attempt claims all keys before it begins. */
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
     struct line *line;
     struct attempt *next_in_batch;
@@ -203,7 +213,7 @@ struct attempt {
     size_t request_bytes, result_bytes;
     struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
     uint64_t resumed_ms; /* When its fiber last began to run. */
-    uint64_t until_ms;   /* When the request stops trying. */
+    uint64_t script_since_ms; /* When its script began, plus the time that others made it wait. */
     struct buf reply;
     /* The remaining fields belong to the current attempt. */
     struct commit_id id;
@@ -212,8 +222,12 @@ struct attempt {
     struct buf messages; /* What the scripts have published, as items. */
     struct scratch *scratch;
     struct split *splits; /* The split commands whose replies are yet to be merged. */
+    uint64_t touched_ms;  /* When all its parts last got a message. */
+    int64_t time_ms;      /* The latest time that a part has reported, or 0. */
+    bool names_several;   /* A command names keys of several groups. */
     bool peeks;
     bool has_met_others; /* It has failed because of another transaction. */
+    bool meets_cut;      /* It needs a node whose link is cut, and so claims nothing more. */
     bool is_unknown;     /* Its commit may or may not have happened. */
     enum failure failure;
     struct buf error;          /* With a failure: the reply if there is no further attempt. */
@@ -281,6 +295,8 @@ struct member *steps__member(struct attempt *a, uint16_t slot);
 void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
                   struct buf *second);
 bool steps__have_written(const struct attempt *a);
+/* Returns true if the next steps__flush() will keep idle parts from lapsing. */
+bool steps__touch(struct attempt *a);
 bool steps__flush(struct attempt *a); /* Returns false if the attempt has failed. */
 /* Commits the attempt, or aborts it after a failure. Returns true if it is committed. */
 bool steps__commit(struct attempt *a);

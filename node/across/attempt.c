@@ -5,6 +5,7 @@
 #include "node/across/across_priv.h"
 #include "node/replication/group/flow.h"
 
+#define TRIP_MS_MAX 20u /* A longer wait for an answer is not the fault of the script that asks. */
 #define SPARE_RUNNERS_MAX 64u
 /* The most fibers of a node. Each takes two of the process's memory mappings. */
 #define RUNNERS_MAX 20000u
@@ -198,6 +199,7 @@ static void take_replies(struct proxy_job *j)
 
 void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked)
 {
+    uint64_t excused_from_ms = attempt__now_ms(a) + TRIP_MS_MAX;
     a->job = j;
     a->asked = asked;
     for (uint32_t i = 0; i < j->count; i++)
@@ -207,6 +209,8 @@ void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const
     job__submit(j);
     if (j->done > 0) across_heard(j);
     fiber_suspend(a->runner->fiber);
+    uint64_t now_ms = attempt__now_ms(a);
+    if (now_ms > excused_from_ms) a->script_since_ms += now_ms - excused_from_ms;
 }
 
 void across_heard(struct proxy_job *j)

@@ -59,8 +59,10 @@ uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **a
 void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
                     uint32_t key, const struct bytes *argv, uint32_t argc)
 {
-    const struct item item = {
+    struct item item = {
         .kind = ITEM_CALL, .db = like->key.db, .proto = proto, .argc = argc, .argv = argv};
+    if (!bytes_equal(argv[0], like->argv[0]))
+        item.flags = ITEM_IS_HELPER | (like->spec->flags & CMD_DENYOOM ? 0 : ITEM_ALLOWS_OOM);
     steps__queue(a, slot_of_key(argv[key]), &item, out, NULL);
 }
 
@@ -367,7 +369,7 @@ static void run_set_move(struct command *c)
 
 struct guest {
     struct bytes name;
-    struct buf *dump, *expiry;
+    struct buf *dump, *expiry, *events;
 };
 
 static void queue_fetch(struct command *c, uint16_t slot, enum item_kind kind, struct guest *g)
@@ -388,18 +390,28 @@ static struct bytes expiry_of(struct command *c, const struct guest *g)
                                     : bytes_view(g->expiry->data + 1, g->expiry->len - 3);
 }
 
-static void send_back(struct command *c, const struct guest *g, struct buf *errors)
+/* Stores a changed guest on its own node, with the events that the command has raised on it. */
+static void send_back(struct command *c, const struct guest *g)
 {
+    struct attempt *a = c->attempt;
+    struct buf *reply = command__scratch(a);
+    uint8_t flags = a->item_flags;
     if (g->dump->len == 0) return;
+    if (g->events != NULL) a->item_flags |= ITEM_IS_SILENT;
     if (command__is_null(g->dump))
-        COMMAND_QUEUE(c->attempt, c->rq, 2, command__scratch(c->attempt), BYTES_LIT("DEL"),
-                      g->name);
+        COMMAND_QUEUE(a, c->rq, 2, reply, BYTES_LIT("DEL"), g->name);
     else
-        COMMAND_QUEUE(c->attempt, c->rq, 2, errors, BYTES_LIT("RESTORE"), g->name, expiry_of(c, g),
+        COMMAND_QUEUE(a, c->rq, 2, reply, BYTES_LIT("RESTORE"), g->name, expiry_of(c, g),
                       command__text(g->dump), BYTES_LIT("REPLACE"), BYTES_LIT("ABSTTL"));
-    if (steps__flush(c->attempt) && is(errors, "-"))
-        steps__fail_with(c->attempt, FAILED_FINAL, buf_bytes(errors));
-    errors->len = 0;
+    a->item_flags = flags;
+    if (g->events != NULL && g->events->len > 0)
+        steps__queue(a, slot_of_key(g->name),
+                     &(struct item){.kind = ITEM_NOTIFY,
+                                    .db = c->rq->key.db,
+                                    .argc = 2,
+                                    .argv = (struct bytes[]){g->name, buf_bytes(g->events)}},
+                     NULL, NULL);
+    if (steps__flush(a) && is(reply, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(reply));
 }
 
 /* Returns the keys of other groups than that of key `host`, each once. */
@@ -411,7 +423,7 @@ static uint32_t find_guests(struct command *c, uint32_t host, struct guest *gues
         uint64_t hash = hash_bytes(key_of(c, k));
         if (group_of(c, k) == group_of(c, host) || key_locks_has(&seen, hash)) continue;
         key_locks_add(&seen, hash, LOCK_CLAIM);
-        guests[count++].name = key_of(c, k);
+        guests[count++] = (struct guest){.name = key_of(c, k)};
     }
     key_locks_free(&seen);
     return count;
@@ -437,12 +449,18 @@ static void run_with_guests(struct command *c)
         steps__queue(a, slot, &item, NULL, NULL);
     }
     command__queue(a, c->rq, c->reply.proto, c->reply.out, c->at[host], c->rq->argv, c->rq->argc);
-    for (struct guest *g = guests; g < guests + count; g++)
+    for (struct guest *g = guests; g < guests + count; g++) {
         queue_fetch(c, slot, ITEM_RETURN, g);
+        if (a->map->level < LEVEL_0_3) continue;
+        steps__queue(
+            a, slot,
+            &(struct item){.kind = ITEM_EVENTS, .db = c->rq->key.db, .argc = 1, .argv = &g->name},
+            g->events = command__scratch(a), NULL);
+    }
     steps__queue(a, slot, &(struct item){.kind = ITEM_DISMISS}, NULL, NULL);
     if (!steps__flush(a)) return;
     for (const struct guest *g = guests; g < guests + count; g++)
-        send_back(c, g, command__scratch(a));
+        send_back(c, g);
 }
 
 /* ---- Choosing the way */
@@ -450,13 +468,17 @@ static void run_with_guests(struct command *c)
 static void run_apart(struct command *c)
 {
     const struct cmd_spec *spec = commands_by_id(c->rq->spec->id); /* A workspace has copies. */
+    bool moves = spec == lmove || spec == blmove || spec == rpoplpush || spec == brpoplpush;
+    /* These three kinds run as helpers only, which no node counts. */
+    if (moves || spec == smove || spec->spread == SPREAD_ALL_NEW)
+        shard_count_call(&c->attempt->worker->shard.cmd_stats[spec->id], 0, 0);
     if (split__is_possible(c->rq) || spec->spread == SPREAD_ALL_NEW)
         run_split(c, spec);
     else if (command__is_pop(spec))
         run_pop(c);
     else if (spec->spread == SPREAD_WAIT_READ)
         run_read(c);
-    else if (spec == lmove || spec == blmove || spec == rpoplpush || spec == brpoplpush)
+    else if (moves)
         run_list_move(c, spec == lmove || spec == blmove);
     else if (spec == smove)
         run_set_move(c);
@@ -517,6 +539,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
         if (group_of(&c, k) == SLOTMAP_NONE)
             steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
     }
+    a->names_several |= is_apart;
     if (a->failure != FAILED_NOT) {
         /* Nothing more runs in this attempt. */
     } else if (rq->spec->spread == SPREAD_SCRIPT) {

@@ -24,7 +24,7 @@ static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)
     reply_bulk_text(r, "age-ms");
     reply_i64(r, now_ms > p->since_ms ? (int64_t)(now_ms - p->since_ms) : 0);
     reply_bulk_text(r, "claimed-keys");
-    reply_i64(r, p->commit.stage <= COMMIT_PREPARED
+    reply_i64(r, !p->commit.is_released
                      ? (int64_t)(p->commit.claims.len / sizeof(struct commit_claim))
                      : 0);
     reply_bulk_text(r, "awaits-slots");

@@ -2,6 +2,7 @@
  * them, and each gets a round on a fiber. Such a round talks to all primaries, including this one,
  * as a client without a socket. */
 #include "node/across/across_priv.h"
+#include "node/cluster/group.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/claims.h"
 
@@ -82,8 +83,8 @@ static void recover(void *worker, struct commit_part *p)
 static bool is_any_due(uint64_t now_ms)
 {
     for (uint32_t i = 0; i < COMMIT_BUCKETS; i++)
-        for (const struct commit_part *p = store.table.bucket[i]; p != NULL; p = p->next)
-            if (p->due_ms <= now_ms) return true;
+        for (struct commit_part *p = store.table.bucket[i]; p != NULL; p = p->next)
+            if (commit_is_due(&store.table, p, now_ms)) return true;
     return false;
 }
 
@@ -111,6 +112,7 @@ static void take_departures(void)
 static void on_sweep_timer(struct timer *t)
 {
     struct worker *w = node.workers[0];
+    store.table.lapse_ms = cluster_group_settings.lease_ms;
     take_departures();
     if (is_any_due(reactor_mono_ms(&w->shard.reactor))) worker_later(w, sweep);
     if (claims.parts > 0) reactor_arm(&w->shard.reactor, t, SWEEP_MS);

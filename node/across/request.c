@@ -6,8 +6,10 @@
 #include "node/dispatch/block.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/limits.h"
+#include "shard/base/sha.h"
 #include "shard/db/reserved.h"
 
+#define CUT_PATIENCE_MS 4500u /* A request that cannot reach a node is refused after this long. */
 #define RETRY_PAUSE_MS_MAX 50u
 #define WAKE_MS_MAX 2000u /* A blocked client tries again after this long, whatever it has heard. */
 
@@ -78,23 +80,36 @@ static void join_replies(struct attempt *of)
 
 #define EACH_REQUEST(of, batch) for (struct attempt *of = batch; of != NULL; of = of->next_in_batch)
 
+static void digest_rights(const struct attempt *a, char out[SHA256_TEXT + 1])
+{
+    out[0] = '\0';
+    if (a->conn != NULL && !acl_may_all(a->conn->session.user))
+        acl_digest(a->conn->session.user, out);
+}
+
 /* `batch` is `a` itself unless a line runs the attempt. */
 static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
 {
     struct arena_mark mark = arena_mark(&a->arena);
     struct bytes wanted = buf_bytes(&a->wanted);
+    char rights[SHA256_TEXT + 1], rights_now[SHA256_TEXT + 1];
+    digest_rights(a, rights);
     steps__begin(a);
     if (a->wants_all) all__claim(a);
     for (struct bytes name; wire__take_chunk(&wanted, &name);)
         claim(a, name);
     EACH_REQUEST(of, a->peeks ? NULL : batch)
     claim_known_keys(a, of);
-    if (a->is_exec) a->has_checked_watch |= watched__queue(a);
+    if (a->is_exec) a->has_checked_watch |= watched__queue(a) && a->map->level < LEVEL_0_3;
     if (a->is_blocking) wake__note_ends(a, &calls_of(a)->rq, ends);
     EACH_REQUEST(of, batch)
     run_calls(a, of);
     EACH_REQUEST(of, command__finish(a) ? batch : NULL)
     if (of->is_exec) join_replies(of);
+    digest_rights(a, rights_now);
+    if (strcmp(rights, rights_now) != 0)
+        steps__fail(a, FAILED_RETRY,
+                    "TRYAGAIN The command did not run, because its user was changed meanwhile");
     bool is_committed = steps__commit(a);
     if (is_committed) scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     steps__end(a);
@@ -138,14 +153,15 @@ static void give_up(struct attempt *a)
 /* A request that only reads first tries without claims, and is valid if nothing has changed. */
 static void try_until_done(struct attempt *a, struct buf *ends)
 {
-    a->until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
+    uint64_t began_ms = attempt__now_ms(a);
     if (batch__join(a)) return;
     a->next_in_batch = NULL;
     a->peeks = only_reads(a) && a->conn != NULL && across__conn(a->conn)->watched.len == 0;
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
     for (uint32_t tries = 0; !is_committed; tries++) {
-        if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= a->until_ms) {
+        uint32_t patience_ms = a->meets_cut ? CUT_PATIENCE_MS : ACROSS_PATIENCE_MS;
+        if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= began_ms + patience_ms) {
             give_up(a);
             return;
         }

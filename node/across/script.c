@@ -43,15 +43,29 @@ bool across_wants_script(struct conn *c, const struct request *rq)
     return !script_keeps_to_keys(&c->worker->shard, rq, scope);
 }
 
+/* Returns how long the running script has taken, apart from its waits for others. */
+static uint64_t own_time_ms(const struct attempt *a)
+{
+    return attempt__now_ms(a) - a->script_since_ms;
+}
+
 /* Other clients get a turn while a script computes, since its keys are safe behind their claims. */
-static bool goes_on(struct shard *s)
+static bool goes_on(struct shard *s, const char *killed)
 {
     struct attempt *a = attempt__of_script(s);
+    uint64_t tenant_ms = node.shared.script_ms_max;
     if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) attempt__sleep(a, 0);
-    if (attempt__now_ms(a) >= a->until_ms)
+    if (killed != NULL) steps__fail(a, FAILED_FINAL, killed);
+    if (a->conn != NULL && workspace_is_bound(a->conn) && tenant_ms > 0 &&
+        own_time_ms(a) >= tenant_ms)
+        steps__fail(a, FAILED_FINAL,
+                    "ERR Script ended: in a workspace it may not run for longer than "
+                    "busy-reply-threshold. Nothing was changed");
+    if (own_time_ms(a) >= ACROSS_PATIENCE_MS)
         steps__fail(a, FAILED_FINAL,
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "
                     "Give its keys one hash tag, so that it runs on one node");
+    if (steps__touch(a)) (void)steps__flush(a);
     return a->failure == FAILED_NOT && a->conn != NULL;
 }
 
@@ -68,7 +82,7 @@ static const char *refuse(const struct request *rq)
 static bool call(struct shard *s, const struct request *rq, struct reply *reply)
 {
     struct attempt *a = attempt__of_script(s);
-    const char *error = goes_on(s) ? refuse(rq) : "ERR the transaction has ended";
+    const char *error = goes_on(s, NULL) ? refuse(rq) : "ERR the transaction has ended";
     if (error == NULL && a->is_in_txn) error = txn_admit_call(a->conn, rq);
     if (error != NULL) {
         reply_error(reply, error);
@@ -120,9 +134,10 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
                      .reply = &reply,
                      .key.db = rq->key.db,
                      .access = rq->access};
-    uint64_t began = clock_ticks();
     /* A watched key may have changed, and then the script must not even start. */
     if (a->is_exec && !command__finish(a)) return;
+    uint64_t began = clock_ticks();
+    a->script_since_ms = attempt__now_ms(a);
     x.scratch = &x.shard->scratch;
     a->item_flags = ITEM_IN_SCRIPT | (script_allows_oom(rq) ? ITEM_ALLOWS_OOM : 0) |
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
@@ -139,6 +154,8 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     uint64_t spent = clock_ticks() - began;
     stat_bump(&a->worker->shard.stats.commands, 1);
     shard_count_call(&a->worker->shard.cmd_stats[rq->spec->id], spent, clock_ticks_to_ns(spent));
+    if (a->failure != FAILED_RETRY)
+        worker_note_call(a->worker, rq, clock_ticks_to_ns(spent), out->len);
 }
 
 void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena)

@@ -3,6 +3,7 @@
  * machine. */
 #include <stdlib.h>
 
+#include "engines/temporal/temporal.h"
 #include "node/across/across_priv.h"
 #include "node/admin/pause.h"
 #include "node/cluster/fence.h"
@@ -42,13 +43,16 @@ struct message {
     for (const struct db_key *key = (const void *)(m)->keys.data;                                  \
          (m)->keys.len > 0 && (const uint8_t *)key < (m)->keys.data + (m)->keys.len; key++)
 
-static const struct cmd_spec *keyless, *dump, *restore, *expire_time;
+static const struct cmd_spec *keyless, *dump, *expire_time;
+/* RESTORE for a value that only travels, so that a queue keeps its trigger. */
+static struct cmd_spec carry;
 
 void serve__init(void)
 {
     keyless = commands_by_own_name("ping");
     dump = commands_by_own_name("dump");
-    restore = commands_by_own_name("restore");
+    carry = *commands_by_own_name("restore");
+    carry.traits &= ~(uint32_t)TRAIT_RESTORES;
     expire_time = commands_by_own_name("pexpiretime");
 }
 
@@ -143,8 +147,9 @@ static void run_own(struct message *m, const struct cmd_spec *spec, uint8_t db,
                     const struct bytes *argv, uint32_t argc)
 {
     struct request rq;
+    m->draft->is_helper = m->draft->is_silent = m->draft->allows_oom = true;
     if (request_of(m, spec, &(struct item){.db = db, .argv = argv, .argc = argc}, &rq))
-        run(m, &rq, 2, spec != restore);
+        run(m, &rq, 2, spec != &carry);
 }
 
 static void call(struct message *m, const struct item *item)
@@ -162,7 +167,8 @@ static void call(struct message *m, const struct item *item)
         refuse_with(m, error);
         return;
     }
-    (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
+    if (!m->draft->is_helper) (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
+    if (m->draft->is_helper && rq.spec->id == carry.id) rq.spec = &carry;
     m->follows_links |= (rq.spec->flags & CMD_LINKED) != 0;
     run(m, &rq, item->proto, true);
 }
@@ -200,8 +206,36 @@ static void add_guest(struct message *m, const struct item *item)
     if (item->argc < 3) return;
     const struct bytes argv[] = {BYTES_LIT("RESTORE"), key.name, item->argv[2], item->argv[1],
                                  BYTES_LIT("ABSTTL")};
-    run_own(m, restore, item->db, argv, COUNT_OF(argv));
+    run_own(m, &carry, item->db, argv, COUNT_OF(argv));
     if (m->status == STATUS_YES) draft_settle_guest(m->draft, &key);
+}
+
+/* An event travels as an item whose arguments are its class, its name and its fields. */
+static void add_event(void *events, uint32_t cls, const char *name, const struct bytes *fields,
+                      uint32_t count)
+{
+    struct bytes *argv = arena_alloc(&worker_self()->args, (count + 2) * sizeof *argv);
+    argv[0] = bytes_view(&cls, sizeof cls);
+    argv[1] = bytes_of(name);
+    if (count > 0) memcpy(argv + 2, fields, count * sizeof *argv);
+    wire__add_item(events, &(struct item){.argc = count + 2, .argv = argv});
+}
+
+static void pass_events(struct message *m, const struct item *item)
+{
+    struct db_key key = db_key(item->db, item->argv[0]);
+    struct buf events = {.tag = MEM_REPLY};
+    struct bytes rest = item->argc > 1 ? item->argv[1] : BYTES_LIT("");
+    uint32_t cls;
+    for (struct item e; wire__take_item(&rest, &m->conn->worker->args, &e) && e.argc >= 2 &&
+                        e.argv[0].len == sizeof cls;) {
+        memcpy(&cls, e.argv[0].data, sizeof cls);
+        draft_add_event(m->draft, &key, cls, e.argv[1], e.argv + 2, e.argc - 2);
+    }
+    if (item->kind == ITEM_NOTIFY) return;
+    draft_each_event(m->draft, &key, add_event, &events);
+    wire__add_chunk(&m->results, buf_bytes(&events));
+    buf_free(&events);
 }
 
 static struct watch_ticket ticket_of(const struct message *m, const struct item *item)
@@ -219,8 +253,8 @@ static void check_watch(struct message *m, const struct item *item)
     struct watch_ticket ticket = ticket_of(m, item);
     bool has_changed = ticket.is_spoiled != 0;
     EACH_SHARD (i, ticket.shards)
-        has_changed |= shard_unwatch_changed(&node.workers[i]->shard, ticket.watcher,
-                                             m->conn->worker->shard.run.now_ms);
+        has_changed |= shard_watch_changed(&node.workers[i]->shard, ticket.watcher,
+                                           m->conn->worker->shard.run.now_ms);
     if (has_changed && !planted(WATCH_UNCHECKED))
         refuse(m, item->proto == 3 ? BYTES_LIT("_\r\n") : BYTES_LIT("*-1\r\n"));
 }
@@ -281,13 +315,17 @@ static void run_item(struct message *m, const struct item *item)
     m->item_flags = item->flags;
     m->draft->is_in_script = item->flags & ITEM_IN_SCRIPT;
     m->draft->allows_oom = item->flags & ITEM_ALLOWS_OOM;
+    m->draft->is_helper = item->flags & ITEM_IS_HELPER;
+    m->draft->is_silent = item->flags & ITEM_IS_SILENT;
     if (item->kind == ITEM_CALL) call(m, item);
     if (item->kind == ITEM_FETCH || item->kind == ITEM_RETURN) fetch(m, item);
     if (item->kind == ITEM_GUEST) add_guest(m, item);
     if (item->kind == ITEM_DISMISS) draft_drop_guests(m->draft);
     if (item->kind == ITEM_WATCH) check_watch(m, item);
     if (item->kind == ITEM_ADOPT) adopt(m, item);
-    m->draft->is_in_script = m->draft->allows_oom = false;
+    if (item->kind == ITEM_EVENTS || item->kind == ITEM_NOTIFY) pass_events(m, item);
+    m->draft->is_in_script = m->draft->allows_oom = m->draft->is_helper = m->draft->is_silent =
+        false;
 }
 
 static bool claims_all(const struct message *m)
@@ -338,6 +376,18 @@ static void run_each_item(struct message *m, struct worker *w)
         run_item(m, &item);
 }
 
+/* Returns the node's time in history, which is no earlier than any change or snapshot so far. */
+static int64_t history_time(const struct message *m)
+{
+    int64_t latest_ms = 0;
+    EACH_SHARD (i, m->step.shards) {
+        const struct shard *s = &node.workers[i]->shard;
+        int64_t ms = temporal_is_on(s) ? temporal_now_ms(s) : 0;
+        if (ms > latest_ms) latest_ms = ms;
+    }
+    return latest_ms;
+}
+
 static void run_items(struct message *m, struct worker *w)
 {
     if ((m->status = admit_items(m, w)) != STATUS_YES) return;
@@ -357,7 +407,10 @@ static void run_items(struct message *m, struct worker *w)
     /* A command may have followed a link to another key of its slot. */
     if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
         m->status = STATUS_BUSY;
+    assert(m->part->commit.stage == COMMIT_OPEN && (m->draft->shards & ~m->part->shards) == 0);
     m->part->commit.writes = m->draft->written != 0;
+    int64_t time_ms = m->part->time_ms = history_time(m);
+    if (time_ms != 0) wire__add_chunk(&m->results, bytes_view(&time_ms, sizeof time_ms));
 }
 
 static struct conn *txn_of(const struct message *m)
@@ -389,7 +442,9 @@ static enum status admit_verb(struct message *m, const struct worker *w)
         return STATUS_LATER;
     if (m->part == NULL && w->map->group_of[m->head.slot] != w->map->nodes[w->map_me].group)
         return STATUS_LATER;
-    if (!is_open && node.shared.refusing != 0) return STATUS_LATER;
+    bool only_confirms =
+        m->part != NULL && m->part->commit.stage >= COMMIT_DECIDED && commit_has_answer(verb);
+    if (!is_open && !only_confirms && node.shared.refusing != 0) return STATUS_LATER;
     const char *error =
         begins_writing ? flow__write_refusal(flow__level(flow__client(m->conn))) : NULL;
     if (error == NULL) return STATUS_YES;
@@ -400,6 +455,11 @@ static enum status admit_verb(struct message *m, const struct worker *w)
 static void run_verb(struct message *m, struct worker *w)
 {
     if ((m->status = admit_verb(m, w)) != STATUS_YES) return;
+    if (m->part != NULL && m->part->commit.stage == COMMIT_OPEN && m->part->time_ms != 0)
+        m->part->time_ms =
+            m->head.time == 0
+                ? 0
+                : m->part->time_ms + (uint32_t)(m->head.time - (uint32_t)m->part->time_ms);
     const struct commit_message message = {m->head.verb, m->head.id, m->head.slot, m->body};
     struct commit_reply r = commit_take(&store.table, &message, reactor_mono_ms(&w->shard.reactor));
     m->status = (enum status)r.answer;
@@ -433,6 +493,7 @@ static void run_step(struct step *s, struct worker *w, struct reply *reply)
 {
     struct message *m = (struct message *)s;
     const struct part *decided = m->head.verb == COMMIT_DECIDE ? find_part(m) : NULL;
+    assert(worker_holds(w) & shard_bit(0));
     uint64_t logs = decided != NULL ? decided->draft.written | decided->draft.shards : 0;
     (m->head.flags & HEAD_IN_TXN ? run_in_txn : run_in_part)(m, w);
     uint8_t *out = reply_bulk_space(reply, 2 + m->results.len);

@@ -128,7 +128,7 @@ static void store_values(struct sorting *s, struct bytes key, const struct bytes
 {
     struct attempt *a = s->attempt;
     const struct bytes guest = bytes_view(&a->id, sizeof a->id);
-    const struct bytes sort[] = {BYTES_LIT("SORT"),  guest, BYTES_LIT("BY"), BYTES_LIT("-"),
+    const struct bytes sort[] = {s->rq->argv[0],     guest, BYTES_LIT("BY"), BYTES_LIT("-"),
                                  BYTES_LIT("STORE"), key};
     struct bytes *push = arena_alloc(&a->arena, (count + 2) * sizeof *push);
     struct buf *pushed = command__scratch(a);
@@ -141,6 +141,7 @@ static void store_values(struct sorting *s, struct bytes key, const struct bytes
         .kind = ITEM_GUEST, .db = s->rq->key.db, .proto = 2, .argc = 1, .argv = &guest};
     steps__queue(a, slot, &item, NULL, NULL);
     item.kind = ITEM_CALL;
+    item.flags = ITEM_IS_HELPER;
     item.argv = push;
     item.argc = (uint32_t)count + 2;
     if (count > 0) steps__queue(a, slot, &item, pushed, NULL);

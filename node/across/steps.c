@@ -1,6 +1,8 @@
 /* node/across/steps.c: the steps of one attempt, on its fiber. It collects items for each group,
  * sends them in the order that rules out deadlocks, and drives the commit (cluster/commit). */
 #include "node/across/across_priv.h"
+#include "node/cluster/group.h"
+#include "node/cluster/silence.h"
 #include "shard/base/crc.h"
 
 #define UNKNOWN_ERROR                                                                              \
@@ -34,8 +36,10 @@ void steps__begin(struct attempt *a)
     a->map = slotmap_hold(a->worker->map);
     a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
     a->error.len = a->messages.len = a->result_bytes = 0;
-    a->has_met_others = a->is_unknown = false;
+    a->has_met_others = a->meets_cut = a->is_unknown = a->names_several = false;
+    a->touched_ms = attempt__now_ms(a);
     a->splits = NULL;
+    a->time_ms = 0;
 }
 
 void steps__end(struct attempt *a)
@@ -211,7 +215,13 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
         else if (chunk.len > 0)
             buf_add_bytes(target[i], chunk);
     }
+    int64_t time_ms = 0;
+    if (a->failure == FAILED_NOT && wire__take_chunk(&chunks, &chunk) &&
+        chunk.len == sizeof time_ms)
+        memcpy(&time_ms, chunk.data, sizeof time_ms);
+    if (time_ms > a->time_ms) a->time_ms = time_ms;
     m->items.len = m->targets.len = 0;
+    m->is_due = false;
 }
 
 static bool is_cold(const struct member *m)
@@ -256,6 +266,16 @@ static void send_items(struct attempt *a, struct member **to, uint32_t count, bo
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
 }
 
+bool steps__touch(struct attempt *a)
+{
+    uint64_t now_ms = attempt__now_ms(a);
+    if (a->is_in_txn || now_ms < a->touched_ms + cluster_group_settings.lease_ms / 4) return false;
+    a->touched_ms = now_ms;
+    for (uint32_t i = 0; i < count_of(a); i++)
+        members_of(a)[i]->is_due = members_of(a)[i]->has_part;
+    return true;
+}
+
 /* The groups that may not wait get their items at once. The others follow in the order of rank. */
 bool steps__flush(struct attempt *a)
 {
@@ -264,11 +284,15 @@ bool steps__flush(struct attempt *a)
     uint32_t count = 0;
     int32_t highest = -1;
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
-    for (uint32_t i = 0; i < count_of(a); i++)
+    (void)steps__touch(a);
+    for (uint32_t i = 0; i < count_of(a); i++) {
         if (all[i]->has_part) highest = all[i]->rank;
+        a->meets_cut |= cluster_cut_ms(all[i]->node) > 0;
+    }
+    if (a->meets_cut) steps__fail(a, FAILED_RETRY, LOST_ERROR);
     for (uint32_t i = 0; i < count_of(a); i++)
-        if (all[i]->items.len > 0 &&
-            (a->peeks || a->is_in_txn || !commit_may_wait(highest, all[i]->rank)))
+        if (all[i]->is_due || (all[i]->items.len > 0 && (a->peeks || a->is_in_txn ||
+                                                         !commit_may_wait(highest, all[i]->rank))))
             at_once[count++] = all[i];
     if (count > 0 && a->failure == FAILED_NOT) send_items(a, at_once, count, false);
     for (uint32_t i = 0; i < count_of(a) && a->failure == FAILED_NOT; i++) {
@@ -287,7 +311,7 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
 {
     struct proxy_job *j = NULL;
     uint32_t count = 0;
-    uint8_t flags = r->count == 1 && !r->is_recovery ? HEAD_ALONE : 0;
+    uint8_t flags = commit_is_alone(r->count, a->names_several) && !r->is_recovery ? HEAD_ALONE : 0;
     for (uint32_t i = 0; i < r->count; i++) {
         struct commit_message m = commit_round_message(r, i);
         if (m.verb != COMMIT_NOTHING && !commit_has_answer(m.verb)) tell(a, of[i], m.verb);
@@ -296,7 +320,9 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
         /* Without a prepared part to ask, only a receipt can tell how a lost decision has ended. */
         if (m.verb == COMMIT_DECIDE && m.peers.len == 0) j->flags |= JOB_HAS_RECEIPT;
         asked[count++] = of[i];
-        add_message(j, of[i], &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, 0}, m.peers);
+        add_message(j, of[i],
+                    &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, (uint32_t)a->time_ms},
+                    m.peers);
     }
     if (j == NULL) return;
     attempt__await(a, j, asked);
@@ -336,6 +362,7 @@ bool steps__commit(struct attempt *a)
     commit_round_begin(&r, a->id);
     for (uint32_t i = 0; i < count_of(a); i++) {
         struct member *m = members_of(a)[i];
+        assert(m->items.len == 0 && (m->has_part || !m->writes) && !(a->peeks && m->writes));
         if (!m->has_part) continue;
         of[r.count] = m;
         commit_round_add(&r, m->slot, m->writes);

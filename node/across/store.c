@@ -1,6 +1,7 @@
 /* node/across/store.c: this node's parts of transactions: their claims, drafts and records. It is
  * the host of the state machine in cluster/commit. The calling thread holds shard 0, which guards
  * the table, and the shards of the part. */
+#include "engines/temporal/temporal.h"
 #include "node/across/across_priv.h"
 #include "node/dispatch/ask.h"
 #include "node/dispatch/barrier.h"
@@ -161,6 +162,9 @@ void store__claim(struct part *p, const struct db_key *key)
 {
     p->shards |= shard_bit(shard_of(key->slot)->index);
     if (p->peeks || key_locks_has(&p->own, key->hash)) return;
+    assert(p->claims_all ||
+           !(key_locks_kinds(&shard_of(key->slot)->locks, key->hash) >> LOCK_CLAIM & 1));
+    p->claimed |= shard_bit(shard_of(key->slot)->index);
     key_locks_add(&p->own, key->hash, LOCK_CLAIM);
     commit_claim(&store.table, &p->commit, (struct commit_claim){key->hash, key->slot});
 }
@@ -193,7 +197,7 @@ bool across_threatens(const struct draft *d)
     {
         const struct part *p = part_of(other);
         if (&p->draft != d && other->stage <= COMMIT_PREPARED &&
-            (p->is_rebuilt || draft_is_threatened_by(d, &p->draft)))
+            (p->commit.is_inherited || draft_is_threatened_by(d, &p->draft)))
             return true;
     }
     return false;
@@ -256,7 +260,7 @@ static void set_doubt(struct part *p, bool on)
     if (p->is_in_doubt == on) return;
     p->is_in_doubt = on;
     claims.in_doubt += on ? 1 : UINT32_MAX;
-    if (on && p->commit.stage == COMMIT_PREPARED && p->commit.claims.len > 0)
+    if (on && !p->commit.is_released && p->commit.claims.len > 0)
         buf_add_bytes(&p->doubted, buf_bytes(&p->commit.claims));
     const struct commit_claim *claim = (const void *)p->doubted.data;
     for (size_t i = 0; i < p->doubted.len / sizeof *claim; i++) {
@@ -301,16 +305,18 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     struct cross logs = {.mask = 0};
     (void)t;
     if (what & (COMMIT_STORE | COMMIT_ERASE)) logs.mask |= shard_bit(shard_of(commit->slot)->index);
-    if (what & COMMIT_EFFECTS) logs.mask |= p->is_rebuilt ? p->shards : p->draft.written;
+    if (what & COMMIT_EFFECTS) logs.mask |= p->commit.is_inherited ? p->shards : p->draft.written;
     if (what & COMMIT_AFTER_READS) logs.mask |= p->draft.shards;
-    set_doubt(p, false);
+    if (what & COMMIT_AFTER_CLAIMS) logs.mask |= p->claims_all ? shards_all() : p->claimed;
+    assert((logs.mask & ~worker_holds(worker_self())) == 0 && store.is_primary);
     if ((what & COMMIT_ERASE) && commit->stage != COMMIT_DECIDED)
         outcome__remember(commit->id, what & COMMIT_EFFECTS ? COMMIT_COMMITTED : COMMIT_ABORTED);
     EACH_SHARD (i, logs.mask)
         logs.shard[i] = &node.workers[i]->shard;
     cross_tx_begin(&logs, node_txid(worker_self()));
-    if ((what & COMMIT_EFFECTS) &&
-        !(p->is_rebuilt ? apply_record(commit->id, commit->slot) : draft_apply(&p->draft)))
+    temporal_fix_time(p->time_ms);
+    if ((what & COMMIT_EFFECTS) && !(p->commit.is_inherited ? apply_record(commit->id, commit->slot)
+                                                            : draft_apply(&p->draft, false)))
         log_warning(
             "cluster",
             "a transaction across nodes was applied in part: the allocator refused a value");
@@ -318,10 +324,31 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
      * which transaction the effects belong to (shard/journal/part_record.h). */
     if ((what & COMMIT_STORE) || what == (COMMIT_EFFECTS | COMMIT_ERASE)) store_record(p);
     if (what & COMMIT_ERASE) put_record(commit->id, commit->slot, BYTES_LIT(""));
+    temporal_fix_time(0);
     cross_tx_end(&logs);
-    if ((what & COMMIT_EFFECTS) && (p->draft.documents > 1 || p->is_rebuilt)) ask_note_commit();
-    if (what & COMMIT_EFFECTS) draft_discard(&p->draft);
+    if ((what & COMMIT_EFFECTS) && (p->draft.documents > 1 || p->commit.is_inherited))
+        ask_note_commit();
     (void)slab_use(own);
+}
+
+static void host_announce(struct commit_table *t, struct commit_part *commit)
+{
+    struct part *p = part_of(commit);
+    (void)t;
+    assert((p->shards & ~worker_holds(worker_self())) == 0);
+    set_doubt(p, false);
+    draft_announce(&p->draft);
+    draft_discard(&p->draft);
+}
+
+static bool host_is_awaited(struct commit_table *t, struct commit_part *commit)
+{
+    const struct part *p = container_of(commit, struct part, commit);
+    const struct commit_claim *claim = (const void *)commit->claims.data;
+    (void)t;
+    for (size_t i = 0; i < commit->claims.len / sizeof *claim; i++)
+        if (claims.met_ms[claim[i].slot % COUNT_OF(claims.met_ms)] >= p->since_ms) return true;
+    return p->claims_all;
 }
 
 static void host_mark(struct commit_table *t, uint16_t slot)
@@ -349,7 +376,8 @@ static void host_free(struct commit_table *t, struct commit_part *commit)
     if (migration_moving[worker_self()->index]) migration_wake();
 }
 
-static const struct commit_host host = {host_is_valid, host_write, host_mark, host_lock, host_free};
+static const struct commit_host host = {host_is_valid, host_write,      host_mark, host_lock,
+                                        host_announce, host_is_awaited, host_free};
 struct across_store store = {.table.host = &host, .refusal.tag = MEM_CLUSTER};
 
 /* ---- Creating parts */
@@ -408,7 +436,7 @@ static void rebuild(const struct record_name *name)
     if (s.stage == COMMIT_PREPARED || s.stage == COMMIT_DECIDED) {
         struct part *p = part_new(w, id, key.slot, BYTES_LIT(""));
         p->commit.stage = s.stage;
-        p->is_rebuilt = p->commit.writes = true;
+        p->commit.writes = true;
         buf_add_bytes(&p->commit.peers, s.peers);
         for (struct item e; wire__take_item(&s.effects, &w->args, &e); arena_rewind(&w->args, mark))
             add_claims(p, &e);
@@ -505,6 +533,11 @@ void across_loaded(struct worker *w)
 bool across_holds_slot(uint16_t slot)
 {
     return store.claims_all || commit_holds_slot(&store.table, slot);
+}
+
+bool across_may_leak(bool names_no_key)
+{
+    return commit_may_leak(&store.table, names_no_key);
 }
 
 bool across_is_settled(void)

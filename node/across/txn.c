@@ -19,7 +19,6 @@ static void run_command(struct attempt *a)
 {
     const struct queued_call *call = (const void *)a->calls.data;
     if (a->conn == NULL) return;
-    a->until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
     steps__begin(a);
     command__run(a, &call->rq, call->proto, &a->reply);
     bool has_run = command__finish(a);

@@ -114,7 +114,7 @@ static void keep_all(struct shard *s)
     if (unlikely(undo.draft.shards != 0)) {
         inverse__pause();
         struct slab *own = slab_use(NULL);
-        if (!draft_apply(&undo.draft))
+        if (!draft_apply(&undo.draft, true))
             log_warning("script", "a script was applied in part: the allocator refused a value");
         (void)slab_use(own);
         drop_draft();

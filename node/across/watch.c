@@ -100,7 +100,6 @@ static void queue_check(struct attempt *a, const struct member *m, struct watch_
         NULL, NULL);
 }
 
-/* A check uses a watch up, so after one that was not the last word, the keys count as changed. */
 bool watched__queue(struct attempt *a)
 {
     struct conn *c = a->conn;

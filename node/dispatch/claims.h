@@ -33,6 +33,8 @@ extern struct claims {
     /* Until this time on the monotonic clock no part begins beside others, so that a flush that
      * waits for all of them gets its turn. */
     _Atomic uint64_t yield_until_ms;
+    /* When a request last met a lock in a slot. Slots share the entries. */
+    _Atomic uint64_t met_ms[1024];
 } claims;
 /* Makes new parts wait for a moment, so that the node is soon without any. */
 void claims_ask_for_gap(const struct worker *w);

@@ -68,7 +68,7 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
  * positions away, and returns false if there is none. */
 bool multi_neighbour(struct conn *c, int32_t distance, struct request *out);
 
-/* Identifies a connection's watched keys, for shard_unwatch_changed(). */
+/* Identifies a connection's watched keys, for shard_watch_changed(). */
 struct watch_ticket {
     uint64_t watcher, shards, is_spoiled;
 };

@@ -15,6 +15,7 @@ static struct shard *of_hash(uint16_t slot, uint64_t hash)
     struct worker *owner = node.workers[slot_shard(slot, node.shards)];
     assert_slow(worker_is_held(owner));
     if (likely(!key_locks_has(&owner->shard.locks, hash))) return NULL;
+    claims.met_ms[slot % COUNT_OF(claims.met_ms)] = reactor_mono_ms(&worker_self()->shard.reactor);
     is_in_doubt = claims.in_doubt > 0 && key_locks_has(&owner->shard.locks, claim_in_doubt(hash));
     return &owner->shard;
 }

@@ -233,8 +233,7 @@ bool txn_fits_quota(const struct draft *d, struct reply *reply)
     int64_t keys, bytes;
     if (d->scope.len == 0 || d->written == 0 || !(d->flags & CMD_DENYOOM)) return true;
     draft_growth(d, &keys, &bytes);
-    return workspace_has_room(d->shard[__builtin_ctzll(d->written)], scope_bytes(&d->scope), keys,
-                              bytes, reply);
+    return workspace_make_room(d->shards, scope_bytes(&d->scope), keys, bytes, reply);
 }
 
 static void commit_step(struct step *s, struct worker *w, struct reply *reply)

@@ -197,6 +197,27 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     return workspace_admits(ws, growth, x->reply);
 }
 
+bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
+                         struct reply *reply)
+{
+    const struct workspace_usage growth = {.keys = keys, .bytes = bytes};
+    const struct workspace *ws = NULL;
+    struct slab *own = slab_use(NULL);
+    EACH_SHARD (i, shards) {
+        const struct exec x = {.shard = &node.workers[i]->shard};
+        struct cross *cross = x.shard->run.cross;
+        x.shard->run.cross = NULL; /* No command is running, so a key may go. */
+        (void)slab_use(x.shard->slab);
+        ws = workspace_find(x.shard, scope);
+        while (ws != NULL && workspace_exceeded(ws, growth) != QUOTAS &&
+               may_evict(&x, ws, growth) && evict_own_key(&x, ws))
+            continue;
+        x.shard->run.cross = cross;
+    }
+    (void)slab_use(own);
+    return ws == NULL || workspace_admits(ws, growth, reply);
+}
+
 void workspace__run_within_quota(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);

@@ -30,4 +30,9 @@ const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spe
  * it, and any worker may call it. */
 extern bool (*workspace_is_defined)(struct bytes scope);
 
+/* Returns true if the workspace may grow by this much, and otherwise replies the error. Under an
+ * eviction policy it first evicts its own keys from these shards, which the caller holds. */
+bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
+                         struct reply *reply);
+
 #endif

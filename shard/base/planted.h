@@ -30,6 +30,9 @@
     X(CHECKPOINT_UNSYNCED, "checkpoint-unsynced", "a checkpoint counts before it is on the disk") \
     X(CUT_FORGOTTEN, "cut-forgotten", "a checkpoint does not note where the WAL goes on") \
     X(WATCH_UNCHECKED, "watch-unchecked", "EXEC runs whatever became of the watched keys") \
+    X(UNLOCK_EARLY, "unlock-early", "the home of a transaction across nodes ends its claims before its replicas have the decision") \
+    X(WATCH_UNMARKED, "watch-unmarked", "a transaction across nodes can outlive the value that it watched") \
+    X(POP_ALONE, "pop-alone", "a pop across nodes that finds its first key filled does not wait for replicas") \
     X(LAST_WAITER_FIRST, "last-waiter-first", "who came last to a key is served first") \
     X(CUT_LARGE, "cut-large", "the WAL refuses writes inside a transaction once 32 MiB wait for the disk") \
     X(STREAM_BLOCKS, "stream-blocks", "a stream that is logged in blocks does not reach a Redis replica") \

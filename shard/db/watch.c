@@ -190,6 +190,12 @@ static void drop_pair(struct watches *ws, struct pair *p)
     forget_key(ws, k);
 }
 
+bool watch_has_changed(struct watches *ws, uint64_t watcher)
+{
+    const struct watcher *w = ws->watchers > 0 ? *find_watcher(ws, watcher) : NULL;
+    return w != NULL && w->changed;
+}
+
 bool watch_drop(struct watches *ws, uint64_t watcher)
 {
     if (ws->watchers == 0) return false;

@@ -29,6 +29,7 @@ MUST_CHECK bool watch_add(struct watches *ws, uint64_t watcher, const struct db_
                           bool expired);
 /* Forgets all keys of a watcher; true if one of them was changed. */
 bool watch_drop(struct watches *ws, uint64_t watcher);
+bool watch_has_changed(struct watches *ws, uint64_t watcher); /* Like it, but keeps the keys. */
 /* Reports that the key was changed, or deleted if `is_there` is false. */
 void watch_touch(struct watches *ws, const struct db_key *key, bool is_there);
 

@@ -365,6 +365,8 @@ MUST_CHECK bool shard_watch(struct shard *s, uint64_t watcher, uint8_t db, const
  * if one of the keys has changed or expired. */
 void shard_unwatch(struct shard *s, uint64_t watcher);
 bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
+/* Gives the same answer, and keeps the keys watched. */
+bool shard_watch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
 /* Returns the WAL position that a reply must wait for if it may show anything in the shard's
  * current state, or 0. The caller must hold the shard. */
 uint64_t shard_commit_lsn(const struct shard *s);

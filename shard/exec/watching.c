@@ -36,10 +36,16 @@ void shard_unwatch(struct shard *s, uint64_t watcher)
     (void)watch_drop(&s->watches, watcher);
 }
 
-bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms)
+bool shard_watch_changed(struct shard *s, uint64_t watcher, int64_t now_ms)
 {
     struct judge j = {.ks = s->ks, .now_ms = now_ms};
     watch_check_watcher(&s->watches, watcher, check_time, &j);
+    return watch_has_changed(&s->watches, watcher);
+}
+
+bool shard_unwatch_changed(struct shard *s, uint64_t watcher, int64_t now_ms)
+{
+    (void)shard_watch_changed(s, watcher, now_ms);
     return watch_drop(&s->watches, watcher);
 }
 

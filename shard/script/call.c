@@ -257,7 +257,7 @@ static const char *reject(struct shard *s, const struct request *rq, const char 
 static const char *run_across(struct script *s, const struct request *rq, struct reply *reply)
 {
     if (!script__host()->call_across(s->shard, rq, reply)) return run_here(s, rq, reply);
-    s->run->again = !script__host()->goes_on_across(s->shard);
+    s->run->again = !script__goes_on_across(s->shard, s->run);
     return NULL;
 }
 

@@ -53,7 +53,7 @@ static bool may_go_on(const struct script *s, struct run *r)
 {
     uint64_t took_ns = now_ns() - r->start_ns;
     if (s->loading != NULL) return took_ns < r->limit_ns;
-    if (script__is_across(s->shard)) return script__host()->goes_on_across(s->shard);
+    if (script__is_across(s->shard)) return script__goes_on_across(s->shard, r);
     /* End a workspace's script at its limit, because a tenant must not make the node answer
      * BUSY. */
     if (took_ns >= r->limit_ns && r->scope.len > 0) return false;

@@ -1,7 +1,7 @@
 /* Long-running scripts. A script that exceeds busy-reply-threshold keeps running, but other threads
  * may then inspect it and kill it. It cannot be killed once it has written, because that would
  * leave half of its writes. Each thread may run one such script, so they are kept in a list, oldest
- * first. */
+ * first. A script across nodes is on it too. It makes nobody BUSY, and can always be killed. */
 #include <pthread.h>
 
 #include "shard/base/clock.h"
@@ -13,7 +13,8 @@
 
 struct late {
     struct late *next;
-    bool is_function, wrote, killed;
+    bool is_function, is_across, wrote;
+    atomic_bool killed;
     uint64_t start_ns;
     struct buf name, args[COMMAND_ARGS_MAX];
     uint32_t args_count;
@@ -21,6 +22,7 @@ struct late {
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 /* The list of long-running scripts. The mutex guards it and all its entries. */
 static struct late *oldest;
+static uint32_t blockers; /* Its entries that are not across nodes. */
 
 static uint64_t now_ns(void)
 {
@@ -48,18 +50,19 @@ static void set_busy(bool on)
     if (script__host()->set_busy != NULL) script__host()->set_busy(on);
 }
 
-static void begin(struct run *r)
+static void begin(struct run *r, bool is_across)
 {
     struct late *l = r->late = mem_zalloc(MEM_SCRIPT, sizeof *l);
     l->is_function = r->is_function;
-    l->wrote = r->wrote;
+    l->is_across = is_across;
+    l->wrote = r->wrote && !is_across;
     l->start_ns = r->start_ns;
     copy(&l->name, r->name);
     l->args_count = r->argc < COMMAND_ARGS_MAX ? r->argc : COMMAND_ARGS_MAX;
     for (uint32_t i = 0; i < l->args_count; i++)
         copy(&l->args[i], r->argv[i]);
     (void)pthread_mutex_lock(&lock);
-    if (oldest == NULL) set_busy(true);
+    if (!is_across && blockers++ == 0) set_busy(true);
     *link_to(NULL) = l;
     (void)pthread_mutex_unlock(&lock);
 }
@@ -78,11 +81,19 @@ bool script__is_killed(struct run *r)
 {
     const struct script_host *host = script__host();
     uint64_t now = now_ns();
-    if (r->late == NULL) begin(r);
+    if (r->late == NULL) begin(r, false);
     if (now - r->listened_ns < LISTEN_NS) return false;
     r->listened_ns = now;
     if (!exchange_news(r) && host->listen != NULL) host->listen();
     return script__is_stopped(r) || exchange_news(r);
+}
+
+bool script__goes_on_across(struct shard *s, struct run *r)
+{
+    const char *error = r->is_function ? "ERR Script killed by user with FUNCTION KILL."
+                                       : "ERR Script killed by user with SCRIPT KILL...";
+    if (r->late == NULL && now_ns() - r->start_ns >= r->limit_ns) begin(r, true);
+    return script__host()->goes_on_across(s, r->late != NULL && r->late->killed ? error : NULL);
 }
 
 bool script__may_write(struct run *r)
@@ -106,7 +117,7 @@ void script__late_over(struct run *r)
     if (likely(l == NULL)) return;
     (void)pthread_mutex_lock(&lock);
     *link_to(l) = l->next;
-    if (oldest == NULL) set_busy(false);
+    if (!l->is_across && --blockers == 0) set_busy(false);
     (void)pthread_mutex_unlock(&lock);
     buf_free(&l->name);
     for (uint32_t i = 0; i < l->args_count; i++)
@@ -139,7 +150,7 @@ static const char *kill_all(bool is_function)
     if (oldest == NULL) return "NOTBUSY No scripts in execution right now.";
     if (of_kind(is_function) == NULL) return busy_text(oldest);
     for (struct late *l = oldest; l != NULL; l = l->next)
-        if (l->is_function == is_function && !l->wrote) any = l->killed = true;
+        if (l->is_function == is_function && !l->wrote) l->killed = any = true;
     if (any) return NULL;
     return "UNKILLABLE Sorry the script already executed write commands against the dataset. "
            "You can either wait the script termination or kill the server in a hard way using "
@@ -188,7 +199,7 @@ bool script__reply_running(struct reply *reply)
 {
     (void)pthread_mutex_lock(&lock);
     const struct late *l = of_kind(true);
-    bool ok = l != NULL || oldest == NULL;
+    bool ok = l != NULL || blockers == 0;
     if (ok)
         reply_function(reply, l);
     else

@@ -71,9 +71,9 @@ struct script_host {
     bool (*stops)(bool wrote);
     /* A script across nodes runs on a shard without a keyspace, and these two serve it. The first
      * runs a command that it calls, or returns false if that needs no other node. The second returns
-     * false if the script must end at once. */
+     * false if the script must end at once, as it must if `killed` is an error and not NULL. */
     bool (*call_across)(struct shard *s, const struct request *rq, struct reply *reply);
-    bool (*goes_on_across)(struct shard *s);
+    bool (*goes_on_across)(struct shard *s, const char *killed);
     /* The next four hooks keep an undo list for a script that may turn out to need another node.
      * `undo_begins` may be NULL, and returns true if the script gets one. */
     bool (*undo_begins)(struct shard *s);

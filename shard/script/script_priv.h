@@ -244,6 +244,8 @@ void script__mark_counted(lua_State *l);
 bool script__fits_budget(struct script *s, size_t more);
 /* True if the script was killed. It is called repeatedly once the script has exceeded its limit. */
 bool script__is_killed(struct run *r);
+/* The same for a script across nodes, at any time, but with the opposite result. */
+bool script__goes_on_across(struct shard *s, struct run *r);
 /* Call this before the first write. It returns false if the script was killed. Otherwise the script
  * can no longer be killed. */
 bool script__may_write(struct run *r);

@@ -15,6 +15,7 @@
 #include "shard/base/rng.h"
 
 enum { GROUPS = 3, SLOTS = 6, CLIENTS = 4, OPS = 40, RECORDS = 12, PRIMARIES = 8, ACTORS = 64 };
+enum { LAPSE_MS = 1000 };
 enum { TAIL = 256, PACKETS = 1024, PATIENCE_MS = 3000, STEPS = 400000, SEEDS = 100, SEARCH = 5000 };
 #define EACH_SLOT(s, mask)                                                                         \
     for (uint16_t rest = (mask) & ((1 << SLOTS) - 1), s;                                           \
@@ -40,18 +41,25 @@ struct entry { /* An atomic group that the replicas lack. Slots replicate indepe
 struct primary {
     struct commit_table table;
     uint8_t group, owns, locks[SLOTS];
+    uint64_t met_ms[SLOTS]; /* When a request last met the claim of a slot. */
     bool is_replaced, is_dead;
     struct content now[SLOTS];
     struct entry tail[TAIL];
     uint32_t tail_count, logged;
+    uint32_t inherited; /* The entries up to this number are those of its predecessor. */
 };
 struct part {
     struct commit_part part;
     uint8_t read, written;
+    uint64_t since_ms, heard_ms;
 };
 struct op {
     uint8_t slots[SLOTS], count, written, read;
-    bool is_local, is_over;
+    uint8_t watched; /* These slots are claimed and checked, and no command reads them. */
+    bool is_search;  /* A local read that names no key, and so meets no claim. */
+    /* It has written in one group only, and left no record: to a successor it is a local write. */
+    bool is_plain;
+    bool is_local, is_over, is_announced;
     enum commit_outcome outcome;
     uint32_t began, ended;
     struct value seen[SLOTS];
@@ -67,7 +75,7 @@ struct actor { /* A coordinator. */
     struct commit_round round;
 };
 struct packet {
-    bool is_answer, is_first, may_wait;
+    bool is_answer, is_first, may_wait, is_alone;
     struct primary *primary;
     uint32_t actor, step, member, needs; /* An answer waits until `needs` entries are replicated. */
     struct commit_message message;       /* COMMIT_NOTHING stands for a command. */
@@ -150,6 +158,7 @@ static void host_write(struct commit_table *t, struct commit_part *p, uint32_t w
     const struct part *own = container_of(p, struct part, part);
     struct content *c = &n->now[p->slot];
     uint8_t op = (uint8_t)p->id.serial, applied = what & COMMIT_EFFECTS ? own->written : 0;
+    require((applied & ~n->owns) == 0, "a part has written to a slot that has left");
     EACH_SLOT (s, applied)
         append(&n->now[s].value, op);
     if (what & COMMIT_STORE) {
@@ -160,7 +169,9 @@ static void host_write(struct commit_table *t, struct commit_part *p, uint32_t w
     }
     for (uint32_t i = 0; (what & COMMIT_ERASE) && i < c->count; i++)
         if (c->records[i].op == op) c->records[i] = c->records[--c->count];
-    log_slots(n, (uint8_t)(1 << p->slot | applied | (what & COMMIT_AFTER_READS ? own->read : 0)));
+    uint8_t after = (what & COMMIT_AFTER_READS ? own->read & ~w.op[op].watched : 0) |
+                    (what & COMMIT_AFTER_CLAIMS ? own->read & w.op[op].watched : 0);
+    log_slots(n, (uint8_t)(1 << p->slot | applied | after));
 }
 
 static void host_mark(struct commit_table *t, uint16_t slot)
@@ -174,13 +185,28 @@ static void host_lock(struct commit_table *t, struct commit_claim claim, bool on
     *locks = (uint8_t)(*locks + (on ? 1 : -1));
 }
 
+static void host_announce(struct commit_table *t, struct commit_part *p)
+{
+    (void)t;
+    w.op[p->id.serial].is_announced |= p->peers.len > 0;
+}
+
+static bool host_is_awaited(struct commit_table *t, struct commit_part *p)
+{
+    const struct part *own = container_of(p, struct part, part);
+    EACH_SLOT (s, own->read)
+        if (container_of(t, struct primary, table)->met_ms[s] > own->since_ms) return true;
+    return false;
+}
+
 static void host_free(struct commit_table *t, struct commit_part *p)
 {
     (void)t;
     free(container_of(p, struct part, part));
 }
 
-static const struct commit_host host = {host_is_valid, host_write, host_mark, host_lock, host_free};
+static const struct commit_host host = {host_is_valid, host_write,      host_mark, host_lock,
+                                        host_announce, host_is_awaited, host_free};
 
 static void rebuild(struct primary *n, uint16_t slot, const struct stored *r)
 {
@@ -205,12 +231,21 @@ static void promote(uint8_t group)
     memset(n, 0, offsetof(struct primary, tail));
     n->table.host = &host;
     n->group = group;
-    n->tail_count = n->logged = 0;
+    n->table.lapse_ms = LAPSE_MS;
+    /* A successor may have all that its own replicas lack, as after a restart. */
+    bool inherits = old != NULL && !w.is_sync && draw(3) == 0;
+    n->tail_count = inherits ? old->tail_count : 0;
+    n->logged = n->inherited = inherits ? old->logged : 0;
+    if (inherits) memcpy(n->tail, old->tail, n->tail_count * sizeof *n->tail);
     w.primary[group] = n;
+    for (uint32_t op = 0; inherits && op < w.ops; op++) {
+        const struct commit_part *p = commit_find(&old->table, (struct commit_id){.serial = op});
+        w.op[op].is_plain |= p != NULL && p->stage == COMMIT_APPLIED && p->peers.len == 0;
+    }
     if (old != NULL) old->is_replaced = true;
     if (old != NULL) old->is_dead = draw(2);
     EACH_SLOT (s, 0xff) {
-        n->now[s] = w.safe[group][s];
+        n->now[s] = inherits ? old->now[s] : w.safe[group][s];
         n->owns |= (uint8_t)((w.owner[s] == group) << s);
         for (uint32_t i = 0; i < n->now[s].count; i++)
             rebuild(n, s, &n->now[s].records[i]);
@@ -227,13 +262,17 @@ static bool run_command(struct primary *n, struct packet *k)
     k->answer = COMMIT_NO;
     if (!(n->owns >> slot & 1) || w.frozen == slot) return true;
     if (found == NULL ? !commit_may_open(k->is_first) : found->stage != COMMIT_OPEN) return true;
+    if (n->locks[slot] > 0) n->met_ms[slot] = w.now_ms;
     if (n->locks[slot] > 0) return !k->may_wait;
     struct part *p = found != NULL ? container_of(found, struct part, part) : calloc(1, sizeof *p);
     assert(p != NULL);
     if (found == NULL) {
         p->part = (struct commit_part){.id = k->message.id, .slot = k->peers[0]};
+        p->since_ms = w.now_ms;
         commit_open(&n->table, &p->part, w.now_ms);
     }
+    p->heard_ms = w.now_ms;
+    p->part.due_ms = w.now_ms + COMMIT_SILENCE_MS;
     commit_claim(&n->table, &p->part, (struct commit_claim){.slot = slot});
     p->read |= (uint8_t)(1 << slot);
     p->written = p->read & w.op[k->message.id.serial].written;
@@ -246,16 +285,17 @@ static bool run_command(struct primary *n, struct packet *k)
 static void run_message(struct primary *n, struct packet *k)
 {
     enum commit_verb verb = k->message.verb;
-    const struct commit_part *p = commit_find(&n->table, k->message.id);
+    struct commit_part *p = commit_find(&n->table, k->message.id);
     bool is_ours = (p != NULL && p->slot == k->message.slot) || (n->owns >> k->message.slot & 1);
     k->answer = COMMIT_LATER;
     if (!is_ours || (w.is_paused && (verb == COMMIT_VOTE || verb == COMMIT_DECIDE))) return;
     /* A replaced primary has no lease, and only the lease keeps its reads from counting. */
     if (n->is_replaced && verb == COMMIT_VOTE && p != NULL && !p->writes) return;
+    if (p != NULL) container_of(p, struct part, part)->heard_ms = w.now_ms;
     k->message.peers.data = (const uint8_t *)k->peers;
     struct commit_reply r = commit_take(&n->table, &k->message, w.now_ms);
     k->answer = r.answer;
-    k->needs = r.awaits_replicas ? n->logged : 0;
+    k->needs = r.awaits_replicas && (w.is_sync || !k->is_alone) ? n->logged : 0;
 }
 
 /* ---- Coordinators */
@@ -335,7 +375,11 @@ static void go_on(struct actor *a)
     while (a->awaited == 0 && commit_round_step(&a->round))
         for (uint32_t i = 0; i < a->round.count; i++) {
             struct commit_message m = commit_round_message(&a->round, i);
-            if (m.verb != COMMIT_NOTHING) post(a, address_of(a, m.slot), m)->member = i;
+            if (m.verb == COMMIT_NOTHING) continue;
+            struct packet *k = post(a, address_of(a, m.slot), m);
+            k->member = i;
+            /* A request that ends up in one group has named others too, as a pop does. */
+            k->is_alone = a->recovers == NULL && commit_is_alone(a->round.count, true);
         }
     if (a->awaited == 0) retire(a);
 }
@@ -402,7 +446,9 @@ static void run_local(struct op *o, uint8_t id)
 {
     uint16_t slot = o->slots[0];
     struct primary *n = w.primary[w.owner[slot]];
-    if (n->locks[slot] > 0 || w.frozen == slot || w.is_paused) {
+    o->is_search = o->written == 0 && draw(2);
+    if (n->locks[slot] > 0 && !o->is_search) n->met_ms[slot] = w.now_ms;
+    if ((n->locks[slot] > 0 && !o->is_search) || w.frozen == slot || w.is_paused) {
         end_op(o, COMMIT_ABORTED);
         return;
     }
@@ -410,7 +456,7 @@ static void run_local(struct op *o, uint8_t id)
     o->read = (uint8_t)(1 << slot);
     if (o->written != 0) append(&n->now[slot].value, id);
     if (o->written != 0) log_slots(n, o->written);
-    while (w.is_sync && n->tail_count > 0)
+    while ((w.is_sync || commit_may_leak(&n->table, o->is_search)) && n->tail_count > 0)
         replicate(n);
     end_op(o, COMMIT_COMMITTED);
 }
@@ -423,7 +469,7 @@ static void begin_op(uint32_t client)
     struct op *o = &w.op[w.client_op[client] = (int)w.ops];
     uint8_t used = 0, id = (uint8_t)w.ops++;
     o->began = ++w.clock;
-    o->is_local = draw(2);
+    o->is_local = o->is_plain = draw(2);
     /* A local write just before a transaction is what a failover is most likely to lose. */
     if (!o->is_local && w.ops > 1 && o[-1].is_local && draw(2)) {
         o->slots[1] = o[-1].slots[0];
@@ -444,6 +490,7 @@ static void begin_op(uint32_t client)
         pair[1] = first;
     }
     o->written = used & (uint8_t)(draw(64) | draw(64));
+    o->watched = used & ~o->written & (uint8_t)draw(64);
     a->is_alive = !o->is_local;
     a->op = id;
     if (o->is_local) {
@@ -477,6 +524,16 @@ static void deliver(void)
     if (!is_lost && k.is_answer) hear(&k);
 }
 
+static void check_lapses(struct primary *n)
+{
+    for (uint32_t op = 0; op < w.ops; op++) {
+        struct commit_part *p = commit_find(&n->table, (struct commit_id){.serial = op});
+        require(p == NULL || p->stage != COMMIT_OPEN || !host_is_awaited(&n->table, p) ||
+                    w.now_ms <= container_of(p, struct part, part)->heard_ms + LAPSE_MS,
+                "a claim that has not voted outlasts its lease");
+    }
+}
+
 static void pass_time(void)
 {
     w.now_ms += !w.is_calm && draw(100 * w.rarity) == 0 ? COMMIT_SILENCE_MS : 100;
@@ -487,6 +544,7 @@ static void pass_time(void)
     for (struct primary *n = primaries; n < primaries + w.primaries; n++) {
         n->is_dead |= n->is_replaced && (w.is_calm || draw(200) == 0);
         if (!n->is_dead) commit_sweep(&n->table, w.now_ms, recover, n);
+        if (!n->is_dead) check_lapses(n);
     }
 }
 
@@ -500,6 +558,8 @@ static void move_slot(void)
     struct primary *from = w.primary[w.owner[slot]];
     struct primary *to = w.primary[(w.owner[slot] + 1 + draw(GROUPS - 1)) % GROUPS];
     if (commit_holds_slot(&from->table, slot)) return;
+    /* It is assumed that the replicas of a new primary catch up sooner than a migration ends. */
+    if (from->tail_count > 0 && from->tail[0].number <= from->inherited) return;
     to->now[slot].value = from->now[slot].value;
     log_slots(to, (uint8_t)(1 << slot));
     while (to->tail_count > 0)
@@ -566,7 +626,12 @@ static bool must_have_place(const struct value *data, uint32_t op)
     require(!is_present || o->outcome != COMMIT_ABORTED, "an aborted transaction has an effect");
     require(is_present || o->written == 0 || !is_acknowledged || !is_safe,
             "an acknowledged write is lost");
-    if (!is_present && (o->written != 0 || !is_acknowledged)) return false;
+    require(is_present || !o->is_announced, "an aborted transaction was announced");
+    EACH_SLOT (s, is_acknowledged ? o->read : 0)
+        for (uint32_t i = 0; i < o->seen[s].count; i++)
+            require(w.op[o->seen[s].by[i]].is_plain || check_whole(data, o->seen[s].by[i]),
+                    "a client has seen a part of a transaction that aborted");
+    if (o->is_search || (!is_present && (o->written != 0 || !is_acknowledged))) return false;
     EACH_SLOT (s, o->read) {
         const struct value *seen = &o->seen[s];
         bool fits = seen->count <= data[s].count &&
@@ -691,8 +756,8 @@ static const char *run_seed(uint64_t seed)
 #define RULE_TEXT(name, text) text,
 static const char *const rule_text[] = {COMMIT_RULES(RULE_TEXT)};
 /* For each rule, a seed that fails without it. If it no longer does, the search goes on from there. */
-static const uint64_t missed_at[COMMIT_RULE_COUNT] = {0,  55, 1020, 2, 3, 81, 81, 73,
-                                                      14, 47, 41,   4, 5, 2,  47};
+static const uint64_t missed_at[COMMIT_RULE_COUNT] = {
+    4, 687, 9367, 2, 8, 104, 354, 1421, 20, 123, 155, 6, 9, 25, 87, 11, 320, 464, 28, 0};
 
 static bool is_needed(uint32_t rule)
 {
@@ -711,6 +776,7 @@ int main(int argc, char **argv)
 {
     uint64_t first = 1, count = getenv("MOON_TEST_FULL") != NULL ? 10000 : SEEDS;
     uint32_t tally[2] = {0};
+    (void)setvbuf(stdout, NULL, _IOLBF, 0);
     for (int i = 1; i + 1 < argc; i += 2) {
         uint64_t value = strtoull(argv[i + 1], NULL, 10);
         if (strcmp(argv[i], "--seed") == 0) count = 1;

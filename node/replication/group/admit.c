@@ -90,6 +90,7 @@ static enum admission admit_on_primary(struct conn *c, const struct request *rq,
         dispatch_refuse(c, rq, error);
     else if (flows.leads)
         flow__commit_wait_reply(c, a->any_slot ? JOURNAL_SLOT_ALL : a->slot);
+    if (unlikely(a->any_slot) && a->slot == JOURNAL_SLOT_ALL) flow__client(c)->names_no_key = true;
     return error == NULL ? ADMISSION_RUN : ADMISSION_REFUSED;
 }
 

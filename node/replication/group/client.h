@@ -25,6 +25,7 @@ struct flow_client {
     /* The durability level and the slots of the replies that have not begun to wait for replication
      * yet. */
     enum topo_mode level;
+    bool names_no_key; /* One of them reads keys that it does not name, as a search does. */
     uint32_t slots_count;
     uint16_t slots[CLIENT_SLOTS_MAX];
     /* Output positions, counted like conn.out_begin. Output up to open_end may be sent. Output

@@ -5,7 +5,9 @@
  *
  * The offsets that replies need are read when they reach the commit wait, which is after their commands
  * have run on whichever shard. */
+#include "node/across.h"
 #include "node/dispatch/block.h"
+#include "node/dispatch/claims.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/primary.h"
 #include "shard/base/log.h"
@@ -143,11 +145,16 @@ static void take_replies(struct flow_client *fc, uint64_t end)
     struct conn *c = fc->conn;
     fc->wait_end = end;
     fc->wait_ms = reactor_mono_ms(&c->worker->shard.reactor);
+    if (unlikely(claims.parts > 0) && across_may_leak(fc->names_no_key)) {
+        if (fc->level == TOPO_ASYNC) fc->level = TOPO_SYNC;
+        fc->slots_count = UINT32_MAX;
+    }
     fc->wait_level = fc->level > flows.orders.mode ? fc->level : flows.orders.mode;
     if (fc->wait_level != TOPO_ASYNC && !planted(ACK_EARLY)) read_needs(fc);
     if (fc->wait_level != TOPO_ASYNC && flows.orders.mode == TOPO_ASYNC) flow__note_awaited();
     if (c->pends_count > 0 || end < c->out_begin + c->out.len) return;
     fc->slots_count = 0;
+    fc->names_no_key = false;
     fc->level = TOPO_ASYNC;
 }
 

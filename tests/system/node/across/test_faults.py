@@ -143,11 +143,14 @@ def test_a_change_of_tag_rules_waits_for_prepared_parts(bare):
     front.call("FLUSHALL")
     soon(lambda: is_idle(bare.nodes))
     keys = apart("ruled:")
-    client = hold_at("DECIDE", front, primaries, [("INCR", key) for key in keys])
+    probe = hold_at("DECIDE", front, primaries, [("SET", key, 0) for key in keys])
     home, = (node for node in primaries if stages(node) == ["open"])
-    front.call("DEBUG", "HOLD-COMMITS", "APPLY")
-    until(lambda: stages(home) == ["decided"])
-    home.call("DEL", keys[primaries.index(home)])
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    probe.read_raw()
+    own = keys[primaries.index(home)]
+    front.call("DEL", *(key for key in keys if key != own))
+    soon(lambda: is_idle(bare.nodes))
+    client = hold_at("APPLY", front, primaries, [("DEL" if key == own else "INCR", key) for key in keys])
     with home.client() as operator:
         operator.send(encode(["CLUSTER", "TAGRULES", "ADD", "ruled:"]))
         until(lambda: front.call("CLUSTER", "TAGRULES", "LIST")[3] == [b"ruled:"])
