@@ -20,6 +20,7 @@ const (
 	kills                        // The fault restarts nodes.
 	onDisk                       // The fault needs the simulated faulty disk, which every member of the first group has.
 	forgets                      // The fault makes nodes lose data.
+	timed                        // The fault checks how soon the cluster serves, so nothing else may happen meanwhile.
 )
 
 var faults = map[string]fault{
@@ -32,6 +33,7 @@ var faults = map[string]fault{
 	"one-way":        {oneWay, 0},
 	"halves":         {func(s scene) { s.split(0) }, 0},
 	"bridge":         {func(s scene) { s.split(1) }, 0},
+	"cuts":           {cutAroundCore, timed},
 	"clock-jump":     {clockJump, 0},
 	"disk-full":      {diskFull, survivable | onDisk},
 	"disk-hang":      {func(s scene) { s.hangDisk("hang") }, survivable | onDisk},

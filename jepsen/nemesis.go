@@ -49,7 +49,9 @@ func (r *round) runFaults(rng *rand.Rand) {
 
 // needsCalm reports whether Moon promises to survive a fault only in a healthy cluster. Data that one node loses must exist on
 // another. Also, a primary that is alone with a bad disk serves reads of data that it could not store (docs/operating/node.md).
-func (r *round) needsCalm(f fault) bool { return f.is(forgets) || f.is(onDisk) && r.minInSync() == 1 }
+func (r *round) needsCalm(f fault) bool {
+	return f.is(forgets|timed) || f.is(onDisk) && r.minInSync() == 1
+}
 
 // admits reports whether a second fault may hit another victim while the first is active. A node may refuse to restart on a bad
 // disk, and the nodes that still have the data that another has lost must keep running.
@@ -122,12 +124,7 @@ func (r *round) demandProgress(during string) bool {
 	return err == nil
 }
 
-func (r *round) voters() int {
-	return len(filter(r.members(), func(n *node) bool {
-		info, _ := n.text("CLUSTER", "INFO")
-		return strings.Contains(info, "raft_role:follower") || strings.Contains(info, "raft_role:leader")
-	}))
-}
+func (r *round) voters() int { return len(filter(r.members(), (*node).votes)) }
 
 func (r *round) chooseVictim(f fault, candidates []*node, rng *rand.Rand) *node {
 	if f.is(onDisk) {
