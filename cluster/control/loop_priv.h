@@ -291,6 +291,9 @@ void health__tick(struct loop *l);
 enum link_state reach__state(const struct loop *l, const struct peer *p);
 /* Returns true if the peer's program reads the fields of a status that measure links. */
 bool reach__is_understood(const struct loop *l, const struct peer *p);
+/* Returns true if this node answers each status of the peer, instead of keeping its own period. A
+ * voter of a large cluster does, so that the others notice a cut one period sooner. */
+bool reach__answers_at_once(const struct loop *l, const struct peer *p);
 /* Fills in those fields. */
 void reach__describe(const struct loop *l, const struct peer *to, struct meta_status *s);
 void reach__on_status(struct loop *l, struct peer *from, const struct meta_status *s);

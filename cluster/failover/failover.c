@@ -138,8 +138,9 @@ void group_receive(struct group *g, struct topo_id from, const struct group_hear
     p->heartbeat_is_new = true;
 }
 
-static void send_heartbeat(struct group *g, const struct peer *to)
+static void send_heartbeat(struct group *g, struct peer *to)
 {
+    to->sent_ms = g->in.now_ms;
     struct group_heartbeat h = g->heartbeat;
     /* Send our lineage (the origin of our data) to a member that asks for it. A member that we have
      * not heard from yet would ask, so send it at once and save the round trip. */
@@ -153,17 +154,19 @@ static void send_heartbeats(struct group *g)
     const struct group_heartbeat *b = &g->heartbeat, *sent = &g->sent;
     bool news = b->history != sent->history || b->epoch != sent->epoch || b->flags != sent->flags ||
                 b->claim != sent->claim || !topo_id_equal(b->successor, sent->successor);
-    uint64_t quiet_ms = g->in.now_ms - g->sent_ms;
-    bool due = news || quiet_ms >= tenths(g, 1) || quiet_ms >= HEARTBEAT_MS_MAX;
+    uint64_t interval_ms = tenths(g, 1) < HEARTBEAT_MS_MAX ? tenths(g, 1) : HEARTBEAT_MS_MAX;
+    bool due = news || g->in.now_ms - g->sent_ms >= interval_ms;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         struct peer *p = &g->tenure.peers[i];
         /* A replica answers the primary's heartbeat at once. The primary does the same for a
          * replica that has not granted it a lease yet. */
-        bool answer =
-            g->orders.role == GROUP_PRIMARY
-                ? p->granted_ms == 0
-                : b->stamp_ms != sent->stamp_ms && same_incarnation(p->who, g->orders.primary);
-        if (due || (p->heartbeat_is_new && answer)) send_heartbeat(g, p);
+        bool is_primary = same_incarnation(p->who, g->orders.primary);
+        bool answer = g->orders.role == GROUP_PRIMARY ? p->granted_ms == 0
+                                                      : b->stamp_ms != sent->stamp_ms && is_primary;
+        /* While the replica has heartbeats to answer, the primary needs no others. */
+        bool has_answered = is_primary && !news && b->stamp_ms != 0 &&
+                            g->in.now_ms - p->sent_ms < interval_ms * 3 / 2;
+        if ((due && !has_answered) || (p->heartbeat_is_new && answer)) send_heartbeat(g, p);
         p->heartbeat_is_new = false;
     }
     g->sent = *b;

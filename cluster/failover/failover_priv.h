@@ -50,6 +50,7 @@ struct peer {
         heartbeat; /* The peer's last heartbeat since the group's last promotion. */
     bool heartbeat_is_new;
     uint64_t heard_ms; /* When the peer's last heartbeat came; 0 if none has. */
+    uint64_t sent_ms;  /* When the peer was last sent one. */
     /* Only the primary uses the remaining fields. */
     /* The start and end of the newest lease that the peer granted. */
     uint64_t granted_ms, lease_until_ms;
@@ -151,7 +152,8 @@ struct group {
     struct {
         /* When this node was last isolated or slow, and last held up by anything. */
         uint64_t unfit_ms, strained_ms;
-        uint64_t slow_ms; /* Since when it has been slow; 0 if it is not. */
+        uint64_t connected_ms; /* When it was last not isolated. */
+        uint64_t slow_ms;      /* Since when it has been slow; 0 if it is not. */
         /* When it last gave up the primary's role for being unfit, and how often it did lately. */
         uint64_t yielded_ms;
         uint32_t yields;

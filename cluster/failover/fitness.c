@@ -32,6 +32,7 @@ void group__review_fitness(struct group *g)
         g->fitness.slow_ms = 0;
     else if (g->fitness.slow_ms == 0)
         g->fitness.slow_ms = now_ms;
+    if (!g->in.reach.isolated) g->fitness.connected_ms = now_ms;
     if (is_slow || g->in.reach.isolated) g->fitness.unfit_ms = now_ms;
     if (g->in.strained_percent >= STRAINED_PERCENT) g->fitness.strained_ms = now_ms;
     if (now_ms - g->fitness.yielded_ms > tenths(g, FORGIVE_TENTHS)) g->fitness.yields = 0;

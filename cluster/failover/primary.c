@@ -179,11 +179,13 @@ static void shrink(struct group *g)
 /* ---- attempts: adding a replica to the in-sync set (a join), and handing over to one */
 
 /* Begins adding a replica to the in-sync set, or a handover, but only if the Raft log answers.
- * Without a Raft majority, an attempt could never be ended once its entry was proposed. */
+ * Without a Raft majority, an attempt could never be ended once its entry was proposed. An isolated
+ * primary takes the word of the replica, which asks only while the Raft log answers it. */
 static void attempt_begin(struct group *g, struct attempt *a, const struct peer *p)
 {
     assert(g->tenure.join.stage == ATTEMPT_NONE && g->tenure.handover.stage == ATTEMPT_NONE);
-    if (!group__log_answers(g)) return;
+    bool is_asked = a == &g->tenure.handover && (p->heartbeat.flags & HEARTBEAT_ASKS_HANDOVER) != 0;
+    if (!(is_asked && g->in.reach.isolated) && !group__log_answers(g)) return;
     *a = (struct attempt){.stage = ATTEMPT_ORDERED, .with = p->who, .began_ms = g->in.now_ms};
     g->hurry = true;
 }
@@ -291,21 +293,25 @@ static struct topo_id best_successor(const struct group *g)
     return best != NULL ? best->who.node : (struct topo_id){{0}};
 }
 
-/* Returns true if a better placed replica should take over. If a handover does not bring that
- * about, the replica is asked to let the lease run out. */
+/* Returns true if a handover to a better placed replica should begin. If that takes too long, or the
+ * link inside the group is bad too, any fit replica is asked to let the lease run out. Only that
+ * replica may ask for a handover then, because ending one changes the epoch, and would void its
+ * promotion. */
 static bool yields(struct group *g)
 {
     struct tenure *t = &g->tenure;
-    if (!group__should_yield(g)) return t->yielded = false;
-    if (!t->yielded)
+    bool had_yielded = t->yielded;
+    t->yielded = group__should_yield(g);
+    if (t->yielded && !had_yielded)
         log_warning("group", "this primary %s{trouble}: giving way to replica %s{replica}",
                     g->in.reach.isolated ? "has no good links with most Raft voters"
                                          : "is held up most of the time",
                     topo_id_hex(t->better).text);
-    t->yielded = true;
-    uint32_t patience = g->in.reach.isolated ? YIELD_TENTHS : YIELD_TENTHS_SLOW;
-    if (g->in.now_ms - t->outdone_ms >= tenths(g, patience)) g->heartbeat.flags |= HEARTBEAT_YIELDS;
-    return true;
+    bool is_late = (group__since(g, g->fitness.connected_ms) >= tenths(g, YIELD_TENTHS) &&
+                    !planted(TWO_VERDICTS)) ||
+                   (t->yielded && g->in.now_ms - t->outdone_ms >= tenths(g, YIELD_TENTHS_SLOW));
+    if (is_late) g->heartbeat.flags |= HEARTBEAT_YIELDS;
+    return t->yielded && !is_late;
 }
 
 static void hand_over(struct group *g)

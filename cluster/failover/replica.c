@@ -79,7 +79,8 @@ static bool primary_is_gone(struct group *g)
     if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
     bool is_asked =
         (p->heartbeat.flags & HEARTBEAT_RESIGNS) != 0 ||
-        ((p->heartbeat.flags & HEARTBEAT_YIELDS) != 0 && (g->heartbeat.flags & HEARTBEAT_FIT) != 0);
+        ((p->heartbeat.flags & HEARTBEAT_YIELDS) != 0 &&
+         (g->heartbeat.flags & (HEARTBEAT_FIT | HEARTBEAT_NOT_CANDIDATE)) == HEARTBEAT_FIT);
     return is_asked && g->heartbeat.claim == CLAIM_IN_MEMORY && self(g)->standing == TOPO_IN_SYNC;
 }
 
@@ -267,6 +268,9 @@ void group__follow(struct group *g)
      * this is a handover. Without a Raft majority no member can be promoted, so withholding leases
      * would stop the group for nothing. */
     if (cause != NO_CAUSE && (primary == NULL || cause == TOPO_PLANNED || group__log_answers(g))) {
+        /* A handover is quicker than the end of the lease, and loses nothing. */
+        if (primary != NULL && (primary->heartbeat.flags & HEARTBEAT_YIELDS) != 0)
+            g->heartbeat.flags |= HEARTBEAT_ASKS_HANDOVER;
         stand(g, cause);
         return;
     }

@@ -269,7 +269,8 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
     reach__on_status(l, from, s);
     take_quorum(l, from, s);
     observe__note_version(l, from, s->version);
-    if (lost_leader && !l->reach.wants_leader) health__send_status(l, from);
+    if ((lost_leader && !l->reach.wants_leader) || reach__answers_at_once(l, from))
+        health__send_status(l, from);
 }
 
 /* Returns the fields of a status that are the same for all receivers. */
@@ -317,7 +318,7 @@ static struct meta_status status_for(const struct loop *l, struct meta_status s,
 
 /* Sends this node's status to the linked nodes in `to`. The list of suspects is sent only between
  * nodes whose suspicions count (witnesses). */
-static void send_status(struct loop *l, const struct watched *to)
+static void send_status(struct loop *l, const struct watched *to, bool is_routine)
 {
     struct buf body = {.tag = MEM_CLUSTER}, suspects = {.tag = MEM_CLUSTER};
     struct meta_status common = common_status(l);
@@ -325,6 +326,9 @@ static void send_status(struct loop *l, const struct watched *to)
     for (uint32_t i = 0; i < (all ? l->peers.count : to->count); i++) {
         const struct peer *p = all ? l->peers.at[i] : peers__find(l, to->ids[i]);
         if (p == NULL || !loop_link(l, p->id)) continue;
+        if (is_routine && reach__answers_at_once(l, p) &&
+            l->now_ms - p->heard_ms < health__period_ms(l) * 3 / 2)
+            continue;
         struct meta_status s = status_for(l, common, p);
         if (witness && is_witness(l, p->id)) {
             if (!has_listed) list_suspects(l, &suspects);
@@ -342,7 +346,8 @@ static void send_status(struct loop *l, const struct watched *to)
 
 void health__send_status(struct loop *l, const struct peer *to)
 {
-    send_status(l, to != NULL ? &(struct watched){.count = 1, .ids = {to->id}} : &l->watched);
+    send_status(l, to != NULL ? &(struct watched){.count = 1, .ids = {to->id}} : &l->watched,
+                false);
 }
 
 void health__on_link(struct loop *l, struct peer *p)
@@ -396,7 +401,7 @@ static void send_statuses(struct loop *l)
 {
     bool to_all = l->data_is_news && !l->on_demand;
     l->data_is_news = false;
-    send_status(l, to_all ? &(struct watched){.count = WATCH_ALL} : &l->watched);
+    send_status(l, to_all ? &(struct watched){.count = WATCH_ALL} : &l->watched, !to_all);
     if (!l->on_demand) send_status_in_turn(l);
 }
 

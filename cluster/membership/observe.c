@@ -56,10 +56,12 @@ void observe__on_apply(void *loop, const struct ctl_delta *delta)
 
 void observe__on_deltas(struct loop *l, struct peer *from, const union meta_message *m)
 {
-    if (!ctl_observe_entries(l->ctl, m->deltas.deltas, m->deltas.deltas_count))
-        observe__pull(l, from->id);
-    else if (topo_id_equal(from->id, l->pull.from) && l->pull.snapshot.len == 0)
+    bool is_gapless = ctl_observe_entries(l->ctl, m->deltas.deltas, m->deltas.deltas_count);
+    bool is_source = topo_id_equal(from->id, l->pull.from);
+    /* After a gap, the node that pushes is a better source than one that may not hear this node. */
+    if (is_gapless == is_source && l->pull.snapshot.len == 0 && topo_id_is_none(l->joining.host))
         observe__end_pull(l);
+    if (!is_gapless) observe__pull(l, from->id);
 }
 
 /* ---- the pulling side */
@@ -113,16 +115,24 @@ static bool is_behind(const struct loop *l)
 
 void observe__note_version(struct loop *l, const struct peer *p, uint64_t version)
 {
-    if (is_behind(l)) return;
+    bool has_good_source = !l->reach.wants_leader || !topo_id_is_none(l->quorum.via);
+    if (is_behind(l) || (has_good_source && reach__state(l, p) != LINK_GOOD)) return;
     l->pull.ahead = p->id;
     l->pull.ahead_version = version;
     l->pull.ahead_ms = l->now_ms;
 }
 
+static bool is_cut_off(const struct loop *l)
+{
+    const struct peer *source = peers__find(l, l->pull.from);
+    return source != NULL && source->reach.cut_ms > l->pull.asked_ms;
+}
+
 void observe__tick(struct loop *l)
 {
     const struct pull *pull = &l->pull;
-    if (!topo_id_is_none(pull->from) && l->now_ms - pull->asked_ms >= PULL_TIMEOUT_MS)
+    if (!topo_id_is_none(pull->from) &&
+        (l->now_ms - pull->asked_ms >= PULL_TIMEOUT_MS || is_cut_off(l)))
         observe__end_pull(l);
     if (is_behind(l) && l->now_ms - pull->ahead_ms >= BEHIND_MS) observe__pull(l, pull->ahead);
 }

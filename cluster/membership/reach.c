@@ -28,13 +28,19 @@ static uint64_t patience_ms(const struct loop *l)
     return 2 * health__period_ms(l) + l->settings.lease_ms;
 }
 
+bool reach__answers_at_once(const struct loop *l, const struct peer *p)
+{
+    return l->reach.watches_all && p->reach.measures && !p->reach.watches_all;
+}
+
 enum link_state reach__state(const struct loop *l, const struct peer *p)
 {
     const struct reach *r = &p->reach;
     if (r->probed_ms != 0 && l->now_ms > r->probed_ms + l->settings.lease_ms) return LINK_CUT;
     if (!health__watches(l, p->id)) return LINK_GOOD;
-    if (!p->has_link || !p->has_status || l->now_ms > r->confirmed_ms + patience_ms(l))
-        return LINK_CUT;
+    uint64_t due_ms = r->confirmed_ms + patience_ms(l);
+    if (r->watches_all && !l->reach.watches_all) due_ms -= health__period_ms(l);
+    if (!p->has_link || !p->has_status || l->now_ms > due_ms) return LINK_CUT;
     return r->is_slow ? LINK_SLOW : LINK_GOOD;
 }
 
@@ -61,9 +67,10 @@ void reach__describe(const struct loop *l, const struct peer *to, struct meta_st
 static void take_round_trip(const struct loop *l, struct reach *r, uint64_t us)
 {
     uint32_t sample = us < UINT32_MAX ? (uint32_t)us : UINT32_MAX;
+    uint32_t weight = cluster_is_large(loop__topology(l)) ? 2 : 1; /* Its statuses are rarer. */
     r->rtt_us = r->rtt_us == 0 ? sample : (uint32_t)((3 * (uint64_t)r->rtt_us + sample) / 4);
     if (us > l->settings.lease_ms * 1000 / LATE_PER_LEASE)
-        r->late_answers += r->late_answers < LATE_ANSWERS_MAX;
+        r->late_answers += r->late_answers >= LATE_ANSWERS_MAX ? 0 : weight;
     else
         r->late_answers -= r->late_answers > 0;
     r->is_slow = r->late_answers >= (r->is_slow ? 1 : LATE_ANSWERS_MAX);

@@ -50,7 +50,7 @@ static void add_group(uint32_t host)
         uint64_t epoch = topology_group_find(node_topology(0), id)->epoch;
         commit(TOPO_ISR_GROW, &(struct topo_isr_grow){id, epoch, &replica, 1, primary});
     }
-    commit(TOPO_GROUP_MODE, &(struct topo_group_mode){id, TOPO_SYNC, 1});
+    commit(TOPO_GROUP_MODE, &(struct topo_group_mode){id, TOPO_SYNC, (uint8_t)nodes.min_in_sync});
 }
 
 void nodes_lay_out(void)

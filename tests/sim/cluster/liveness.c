@@ -1,4 +1,4 @@
-/* The check of liveness. A run picks a core: a majority of the voters and one member of each group,
+/* The check of liveness. A run picks a core: a majority of the voters and MIN-IN-SYNC members of each group,
  * whose links among each other stay perfect. Any other link may get a fault, which then stays.
  *
  * A group counts as served while a primary holds its lease, has links with a majority of the
@@ -16,6 +16,7 @@
 #define NODE_TIMEOUT_MS 5000u
 #define UNSERVED_MS_MAX 5000u
 #define WATCH_MS 25000u
+#define REST_MS 18000u /* Roles and the leadership may change until then. */
 #define STEP_MS 20u
 #define CALM_MS 6000u /* After this long without trouble, a replica is fit to take over. */
 /* A group may need two promotions: the member that wins the first can be badly placed too. */
@@ -66,11 +67,13 @@ static uint64_t newest_term(void)
     return term;
 }
 
+/* Of the groups of three, every other seed asks for two members in sync. */
 static void open_cluster(uint32_t groups, uint32_t group_size, uint64_t seed)
 {
     memset(&run, 0, sizeof run);
     nodes_open(groups * group_size, seed, NODE_TIMEOUT_MS);
     nodes.group_size = group_size;
+    nodes.min_in_sync = group_size == 3 && seed % 4 == 3 ? 2 : 1;
     nodes_lay_out();
     const struct quorum *q = &nodes.at[0].loop->quorum;
     for (uint32_t ms = 0; !q->settled || q->voters_count < (nodes.count < 5 ? 3 : 5); ms++) {
@@ -101,10 +104,26 @@ static bool reaches_majority(uint32_t host)
 static bool is_served(uint32_t observer, uint32_t first, bool needs_majority)
 {
     for (uint32_t host = first; host < first + nodes.group_size; host++)
-        if (node_serves(host) && (!needs_majority || reaches_majority(host)) &&
+        if (node_serves(host) && !group_status(nodes.at[host].group).orders->too_few &&
+            (!needs_majority || reaches_majority(host)) &&
             !topology_node_find(node_topology(observer), network_id(host))->down)
             return true;
     return false;
+}
+
+/* Returns true if a primary with lossy links has put the core's members out of sync. A lossy link can
+ * answer a probe and then stall for seconds, and no other member can be promoted meanwhile. */
+static bool has_lost_core(uint32_t observer, uint32_t first)
+{
+    const struct topo_group *g = group_at(observer, first);
+    bool is_lossy = false;
+    for (uint32_t i = 0; i < g->members_count; i++)
+        if (run.in_core[network_host(g->members[i].node)] && g->members[i].standing != TOPO_OUTSIDE)
+            return false;
+    for (uint32_t host = 0; host < nodes.count; host++)
+        is_lossy |=
+            run.votes[host] && network_fault(host, network_host(g->primary)).loss_percent > 0;
+    return is_lossy;
 }
 
 /* Runs for WATCH_MS. Returns what went wrong, or NULL. */
@@ -120,7 +139,7 @@ static const char *watch(bool needs_majority)
         nodes_run(STEP_MS);
         uint64_t now_ms = network_now_ms();
         uint32_t observer = best_informed();
-        bool is_late = !run.has_loss && now_ms - began_ms > WATCH_MS / 2;
+        bool is_late = !run.has_loss && now_ms - began_ms > REST_MS;
         if (is_late && newest_term() != term) return "the Raft leader does not come to rest";
         term = newest_term();
         for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
@@ -131,7 +150,8 @@ static const char *watch(bool needs_majority)
                 if (run.loud) printf("the group of host %u is not served\n", first);
                 return "a group is not served for five seconds";
             }
-            if (is_served(observer, first, needs_majority)) served_ms[first] = now_ms;
+            if (is_served(observer, first, needs_majority) || has_lost_core(observer, first))
+                served_ms[first] = now_ms;
             if (history - before[first] > PROMOTIONS_MAX || (is_late && history != seen[first]))
                 return "the roles of a group do not come to rest";
             run.promotions += history - seen[first];
@@ -157,10 +177,14 @@ static void choose_core(void)
         run.in_core[host] |= run.votes[host];
     }
     for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
-        bool has_one = false;
+        uint32_t chosen = 0;
         for (uint32_t i = 0; i < nodes.group_size; i++)
-            has_one |= run.in_core[first + i];
-        if (!has_one) run.in_core[first + draw(nodes.group_size)] = true;
+            chosen += run.in_core[first + i];
+        while (chosen < nodes.min_in_sync) {
+            uint32_t host = first + draw(nodes.group_size);
+            chosen += !run.in_core[host];
+            run.in_core[host] = true;
+        }
     }
 }
 

@@ -296,8 +296,11 @@ void nodes_run(uint64_t ms)
 
 void nodes_open(uint32_t count, uint64_t seed, uint32_t timeout_ms)
 {
-    nodes = (struct sim_nodes){
-        .count = count, .group_size = 2, .timeout_ms = timeout_ms, .loading = true};
+    nodes = (struct sim_nodes){.count = count,
+                               .group_size = 2,
+                               .min_in_sync = 1,
+                               .timeout_ms = timeout_ms,
+                               .loading = true};
     nodes.at = mem_zalloc(MEM_TEST, (count + 1) * sizeof *nodes.at);
     running = 0;
     rng_seed(&nodes.rng, seed);

@@ -34,8 +34,8 @@ struct sim_node {
 
 extern struct sim_nodes {
     struct sim_node *at;
-    uint32_t count;      /* This count excludes the spare node. */
-    uint32_t group_size; /* 2, unless it is changed before nodes_lay_out() */
+    uint32_t count;                   /* This count excludes the spare node. */
+    uint32_t group_size, min_in_sync; /* 2 and 1, unless they are changed before nodes_lay_out() */
     struct rng rng;
     uint32_t timeout_ms; /* the setting cluster-node-timeout */
     uint32_t published;  /* the number of the last message that node_publish() sent */
