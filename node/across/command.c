@@ -376,10 +376,13 @@ static void queue_fetch(struct command *c, uint16_t slot, enum item_kind kind, s
 {
     g->dump = command__scratch(c->attempt);
     g->expiry = command__scratch(c->attempt);
-    steps__queue(
-        c->attempt, slot,
-        &(struct item){.kind = (uint8_t)kind, .db = c->rq->key.db, .argc = 1, .argv = &g->name},
-        g->dump, g->expiry);
+    steps__queue(c->attempt, slot,
+                 &(struct item){.kind = (uint8_t)kind,
+                                .db = c->rq->key.db,
+                                .flags = c->rq->spec->flags & CMD_READONLY ? 0 : ITEM_IS_HELPER,
+                                .argc = 1,
+                                .argv = &g->name},
+                 g->dump, g->expiry);
 }
 
 /* Returns the expiry as RESTORE with ABSTTL takes it. A value that cannot be dumped ends the attempt. */

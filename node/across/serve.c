@@ -191,7 +191,12 @@ static void fetch(struct message *m, const struct item *item)
                     "ERR transaction too large: a value would have to travel to another node. Give "
                     "the keys one hash tag, or raise txn-max-bytes");
     } else {
-        run_own(m, dump, item->db, (struct bytes[]){BYTES_LIT("DUMP"), key.name}, 2);
+        const struct bytes argv[] = {BYTES_LIT("DUMP"), key.name};
+        const struct request read = {.spec = dump, .argv = argv, .argc = COUNT_OF(argv)};
+        /* The client of a command that only reads may cache what this key has gone into. */
+        if (item->kind == ITEM_FETCH && !(item->flags & ITEM_IS_HELPER))
+            (void)part_steps.admit_call[CALL_TRACKING](m->conn->worker, &read, false);
+        run_own(m, dump, item->db, argv, COUNT_OF(argv));
         run_own(m, expire_time, item->db, (struct bytes[]){BYTES_LIT("PEXPIRETIME"), key.name}, 2);
     }
 }
