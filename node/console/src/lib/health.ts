@@ -73,7 +73,7 @@ function ofCluster({ info, members, problems }: Cluster, policy?: string): Findi
     found.push({
       tone: members.some((node) => node.silent) ? "bad" : "warn",
       what: "The Raft log has no leader, so nothing can fail over.",
-      next: "Start the stopped nodes. If most are lost for good, run moonctl cluster recover.",
+      next: "Start the stopped nodes, and check the network. moonctl health tells whether this node is only cut off.",
     });
   if (info.cluster_state === "fail" && !found.some(({ tone }) => tone === "bad"))
     found.push({
@@ -87,7 +87,7 @@ function ofCluster({ info, members, problems }: Cluster, policy?: string): Findi
     if (member && (member.silent || Number(member.vitals.waiting))) continue;
     const [what, ...next] = problem.replaceAll("`", "").split(": ");
     found.push({
-      tone: kind === "hangs" && member?.slots ? "bad" : "warn",
+      tone: (kind === "hangs" && member?.slots) || kind === "refuses" ? "bad" : "warn",
       what: `${member ? node : "Cluster"}: ${what}.`,
       next: next.length ? `${next.join(": ").replace(/^./, (first) => first.toUpperCase())}.` : "",
       link: member && kind === "slow" ? slowLogOf(member) : TO_CLUSTER,
