@@ -11,6 +11,8 @@
 #define BATCH_BYTES_MAX (1u << 30)
 #define LOG_EVERY_MS 10000u
 #define LINK_WAIT_MS 10000u /* Batches wait this long for a link that is opened on demand. */
+/* After a detour, pieces wait this long before they take another way, so that they overtake none. */
+#define SWITCH_MS 250u
 
 struct broadcast_batch {
     struct broadcast_batch *next;
@@ -27,6 +29,8 @@ struct broadcast_link {
     /* The batch being sent on this link; NULL if all have been sent. */
     struct broadcast_batch *batch;
     size_t offset;
+    struct topo_id via;    /* The third node through which the last piece went, or all zeros. */
+    uint64_t via_until_ms; /* Until then no piece takes another way. */
     struct buf arriving;
 };
 
@@ -67,13 +71,14 @@ static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
     return k;
 }
 
-/* Removes the entries of nodes that have no link and no batch waiting to be sent. */
+/* Removes the entries of nodes that have no link, no detour and no batch on its way. */
 static void drop_unused(struct broadcast *b)
 {
     size_t kept = 0;
     EACH_LINK(k, b)
     {
-        if (k->up || k->batch != NULL) FIRST_LINK(b)[kept++] = *k;
+        if (k->up || k->batch != NULL || k->arriving.len > 0 || !topo_id_is_none(k->via))
+            FIRST_LINK(b)[kept++] = *k;
     }
     b->links.len = kept * sizeof(struct broadcast_link);
 }
@@ -95,11 +100,19 @@ static size_t cost_of(const struct broadcast_batch *batch)
     return sizeof *batch + batch->bytes.cap;
 }
 
+/* A detour is taken only once the link has closed, because that may still deliver earlier pieces. */
+static struct topo_id detour_to(const struct loop *l, const struct peer *p)
+{
+    bool may = p != NULL && !p->has_link && topology_level(loop__topology(l)) >= LEVEL_0_3;
+    return may ? p->reach.detour : (struct topo_id){{0}};
+}
+
 void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool own_group_only)
 {
     for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
-        if (!p->has_link && (!own_group_only || p->awaited) && health__needs_no_link(l, p))
+        if ((!p->has_link && (!own_group_only || p->awaited) && health__needs_no_link(l, p)) ||
+            !topo_id_is_none(detour_to(l, p)))
             (void)link_to(b, p->id);
     }
     struct broadcast_batch *fresh = mem_alloc(MEM_CLUSTER, sizeof *fresh);
@@ -115,9 +128,12 @@ void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool o
 
 /* Returns true if the link can be used. If it is not worth waiting for, the node misses all
  * queued batches. */
-static bool is_open(struct loop *l, struct broadcast_link *k)
+static bool is_open(struct loop *l, struct broadcast_link *k, struct topo_id via)
 {
-    if (loop_link(l, k->node)) {
+    if (!topo_id_equal(via, k->via) && l->now_ms < k->via_until_ms) return false;
+    k->via = via;
+    if (!topo_id_is_none(via)) k->via_until_ms = l->now_ms + SWITCH_MS;
+    if (loop_link(l, topo_id_is_none(via) ? k->node : via)) {
         k->wait_until_ms = 0;
         return true;
     }
@@ -130,20 +146,34 @@ static bool is_open(struct loop *l, struct broadcast_link *k)
     return false;
 }
 
+static void send_piece(struct loop *l, const struct broadcast_link *k,
+                       const struct meta_piece *piece)
+{
+    struct buf body = {.tag = MEM_CLUSTER};
+    if (topo_id_is_none(k->via))
+        loop__send(l, k->node, META_BROADCAST, &meta_piece_wire, piece);
+    else if (wire_encode(&meta_piece_wire, piece, &body) == RC_OK)
+        relay__send_via(l, k->via, k->node, META_BROADCAST, buf_bytes(&body));
+    buf_free(&body);
+}
+
 static void feed(struct loop *l, struct broadcast_link *k)
 {
-    while (k->batch != NULL && bus_queued(l->bus, k->node, BUS_META) < QUEUED_MAX) {
+    if (k->batch == NULL) return;
+    struct topo_id via = detour_to(l, peers__find(l, k->node));
+    struct topo_id next = topo_id_is_none(via) ? k->node : via;
+    while (k->batch != NULL && bus_queued(l->bus, next, BUS_META) < QUEUED_MAX) {
         const struct buf *bytes = &k->batch->bytes;
         const struct topo_group *own = k->batch->own_group_only ? loop__own_group(l) : NULL;
         bool wanted =
             !k->batch->own_group_only || (own != NULL && topology__member(own, k->node) != NULL);
-        if (wanted && !is_open(l, k)) return;
+        if (wanted && !is_open(l, k, via)) return;
         size_t left = bytes->len - k->offset;
         struct meta_piece piece = {
             .offset = k->offset,
             .total = bytes->len,
             .data = bytes_view(bytes->data + k->offset, left < PIECE_BYTES ? left : PIECE_BYTES)};
-        if (wanted) loop__send(l, k->node, META_BROADCAST, &meta_piece_wire, &piece);
+        if (wanted) send_piece(l, k, &piece);
         k->offset += piece.data.len;
         if (!wanted || k->offset == bytes->len) move_to(k, k->batch->next);
     }
@@ -211,7 +241,7 @@ bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channe
     if (channel != BUS_META || type != META_BROADCAST) return false;
     struct broadcast_link *k = link_to(b, from);
     wire_pool_init(&pool);
-    if (k->up && wire_decode(&meta_piece_wire, body, &pool, &piece, &why) == RC_OK)
+    if (wire_decode(&meta_piece_wire, body, &pool, &piece, &why) == RC_OK)
         take_piece(k, &piece, arrives);
     wire_pool_free(&pool);
     return true;

@@ -3,7 +3,7 @@
  *
  * A batch is stored once, however many nodes it goes to. It is fed to each link in pieces as the
  * link drains, so control messages never queue behind much of it. Where links are opened on
- * demand, a batch waits for them. */
+ * demand, a batch waits for them. Where one is cut, it goes through a third node. */
 #ifndef MOON_CLUSTER_CONTROL_BROADCAST_H
 #define MOON_CLUSTER_CONTROL_BROADCAST_H
 

@@ -132,6 +132,16 @@ static bool handle(struct loop *l, const struct handling *h, struct peer *from, 
     return readable;
 }
 
+bool loop__deliver(struct loop *l, const struct peer *p, const struct bus_node *from,
+                   uint16_t channel, uint8_t type, struct bytes body)
+{
+    for (uint32_t i = 0; i < l->opts.parts_count; i++) {
+        const struct loop_part *part = l->opts.parts[i];
+        if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
+    }
+    return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
+}
+
 static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel, uint8_t type,
                        struct bytes body)
 {
@@ -149,12 +159,8 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
     if (!ours || (!p->listed && channel != BUS_RAFT)) return false;
     if (channel == BUS_HEALTH && l->gossip != NULL)
         return gossip_receive(l->gossip, l->now_ms, from->id, type, body);
-    for (uint32_t i = 0; i < l->opts.parts_count; i++) {
-        const struct loop_part *part = l->opts.parts[i];
-        if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
-    }
     if (channel == BUS_META && type == META_PROPOSE) p->via = (struct topo_id){{0}};
-    return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
+    return loop__deliver(l, p, from, channel, type, body);
 }
 
 /* ---- Accepting links and reacting to their changes. */

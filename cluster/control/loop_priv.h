@@ -231,6 +231,9 @@ bool loop__is_ours(const struct loop *l, const struct bus_node *node);
 /* Sends a message on the META channel. If `table` is NULL, the message has no body. */
 void loop__send(struct loop *l, struct topo_id to, uint8_t type, const struct wire_type *table,
                 const void *message);
+/* Gives a message to the module that it is for, or to the Raft log. Returns false if none knows it. */
+bool loop__deliver(struct loop *l, const struct peer *p, const struct bus_node *from,
+                   uint16_t channel, uint8_t type, struct bytes body);
 /* Proposes one of the loop's own Raft entries. Returns false if that is not possible now. */
 bool loop__propose(struct loop *l, struct chore *chore, uint32_t type, const void *body);
 /* Call these before and after ctl_join(), ctl_leave() or ctl_recover(), and not from a bus
@@ -305,8 +308,10 @@ const struct peer *reach__better_leader(struct loop *l);
 void reach__add_vitals(const struct loop *l, struct node_vitals *v);
 void reach__tick(struct loop *l);
 
-/* ---- Proposals that pass through a third node (relay.c). */
+/* ---- Messages that pass through a third node (relay.c). */
 loop_handler relay__on_relayed;
+void relay__send_via(struct loop *l, struct topo_id via, struct topo_id to, uint8_t type,
+                     struct bytes body);
 /* Sends a META_PROPOSE or META_RESULT through a third node, if it must. Returns false otherwise. */
 bool relay__send(struct loop *l, const struct peer *to, uint8_t type, struct bytes body);
 

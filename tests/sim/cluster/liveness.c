@@ -294,6 +294,21 @@ static void leader_gives_way_to_the_middle_zone(void)
     nodes_close();
 }
 
+/* Every node checks that the messages arrive once and in order. */
+static void published_messages_take_a_detour(void)
+{
+    open_cluster(3, 2, 1);
+    network_cut_pair(1, 2, true);
+    nodes_run(4000);
+    for (uint32_t ms = 0; ms < 4000; ms++, nodes_run(1)) {
+        if (ms == 1000) network_cut_pair(1, 2, false);
+        node_publish(1);
+    }
+    nodes_run(500);
+    require(nodes.at[2].published == nodes.published, "published messages go around a cut link");
+    nodes_close();
+}
+
 static void healing_changes_no_role(void)
 {
     open_cluster(4, 2, 1);
@@ -355,9 +370,10 @@ uint32_t liveness_scenarios(void)
     isolated_primary_stays_without_heir(3);
     isolated_primary_stays_without_heir(17);
     leader_gives_way_to_the_middle_zone();
+    published_messages_take_a_detour();
     healing_changes_no_role();
     slow_primary_hands_over_to_a_better_replica();
     slowness_that_follows_the_role_is_damped();
     two_verdicts_are_found();
-    return 10;
+    return 11;
 }
