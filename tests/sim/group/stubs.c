@@ -2,12 +2,14 @@
  * shards call. None of them needs per-node state. */
 #include <stdlib.h>
 
+#include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
 #include "node/dispatch/ask.h"
 #include "node/dispatch/block.h"
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/notes.h"
@@ -21,6 +23,12 @@ extern const struct cmd_table string_cmds, keys_cmds, scan_cmds;
 
 struct config config = {.cluster_enabled = true, .output_limit[CLIENT_REPLICA].hard = 64u << 10};
 _Atomic uint64_t cluster_group_lost_bytes;
+struct claims claims; /* No transaction spans groups here. */
+
+bool across_may_leak(bool names_no_key)
+{
+    abort();
+}
 
 static void flush_no_functions(struct exec *x) {}
 
