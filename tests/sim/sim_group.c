@@ -57,15 +57,15 @@ static const struct world_focus focus_of[GUARDS] = {
 /* For each guard, the seed at which the search for a failing run begins. It only saves time: after
  * a change, enter the seeds that the program prints. */
 static const uint64_t first_seed[GUARDS] = {
-    [GROUP_GUARD_LEASE_FROM_SENDING] = 23,
-    [GROUP_GUARD_LOG_LEASE] = 442,
+    [GROUP_GUARD_LEASE_FROM_SENDING] = 25,
+    [GROUP_GUARD_LOG_LEASE] = 566,
     [GROUP_GUARD_CLOCK_MARGIN] = 27,
     [GROUP_GUARD_FENCE] = 707,
-    [GROUP_GUARD_ELIGIBLE_WAITS] = 1115,
-    [GROUP_GUARD_FSYNC_WAITS] = 75,
-    [GROUP_GUARD_RESTART_WAITS] = 164,
-    [GROUP_GUARD_INTACT] = 350,
-    [GROUP_GUARD_LINEAGE] = 3,
+    [GROUP_GUARD_ELIGIBLE_WAITS] = 1376,
+    [GROUP_GUARD_FSYNC_WAITS] = 179,
+    [GROUP_GUARD_RESTART_WAITS] = 211,
+    [GROUP_GUARD_INTACT] = 639,
+    [GROUP_GUARD_LINEAGE] = 4,
 };
 
 static uint32_t passed, failed;
