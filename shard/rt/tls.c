@@ -29,11 +29,12 @@
 
 #define PIECE_BYTES 16384 /* the most plaintext that a TLS record holds */
 #define PEM_BYTES_MAX (64u << 20)
-#define CHAIN_DEPTH_MAX 100 /* as in OpenSSL */
+#define CHAIN_DEPTH_MAX 100  /* as in OpenSSL */
+#define LIST_EDGE "CRL-----" /* It ends the first and the last line of a revocation list. */
 #define NOT_ALL_PEM                                                                                \
-    "a part of it is not PEM, and may be a revocation list. Convert a list with `openssl crl`, "   \
-    "and "                                                                                         \
-    "begin each line at the left margin"
+    "a part of it is neither a certificate nor a list in PEM, and may be a revocation list. "      \
+    "Convert it with `openssl crl` or `openssl pkcs7 -print_certs`, and begin each line at the "   \
+    "left margin"
 
 struct tls_context {
     SSL_CTX *server, *client; /* `client` is NULL if the context only accepts connections. */
@@ -167,16 +168,16 @@ static STACK_OF(X509_CRL) * lists_of(const SSL_CTX *ctx)
     return SSL_CTX_get_ex_data(ctx, lists_index);
 }
 
-/* Takes the list out of `read`. */
-static bool keep_list(SSL_CTX *ctx, X509_INFO *read)
+static bool keep_list(SSL_CTX *ctx, X509_CRL *list)
 {
     if (lists_of(ctx) == NULL && SSL_CTX_set_ex_data(ctx, lists_index, sk_X509_CRL_new_null()) != 1)
         return false;
+    STACK_OF(X509_CRL) *lists = lists_of(ctx);
+    for (int i = 0; i < sk_X509_CRL_num(lists); i++)
+        if (X509_CRL_match(sk_X509_CRL_value(lists, i), list) == 0) return true;
     /* The first lookup would sort the entries, when threads already share them. */
-    sk_X509_REVOKED_sort(X509_CRL_get_REVOKED(read->crl));
-    if (lists_of(ctx) == NULL || sk_X509_CRL_push(lists_of(ctx), read->crl) <= 0) return false;
-    read->crl = NULL;
-    return true;
+    sk_X509_REVOKED_sort(X509_CRL_get_REVOKED(list));
+    return lists != NULL && sk_X509_CRL_push(lists, list) > 0 && X509_CRL_up_ref(list) == 1;
 }
 
 /* The lists come from the same files as the CAs, so they are trusted like them, whatever their
@@ -191,44 +192,67 @@ static bool is_revoked(const SSL_CTX *ctx, X509 *cert)
     return false;
 }
 
-/* OpenSSL skips whatever is not PEM. Returns false if that may have been a revocation list: bytes
- * of DER or UTF-16, or more lists than the `lists` that it has read. */
-static bool has_read_all_lists(struct bytes text, int lists)
+static int count_in(struct bytes text, const char *word)
 {
-    static const char edge[] = "CRL-----"; /* It ends a list's first and last line. */
-    int edges = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.data[i] < '\t') return false;
-        edges += text.len - i >= strlen(edge) && memcmp(text.data + i, edge, strlen(edge)) == 0;
-    }
-    return edges <= 2 * lists;
+    int count = 0;
+    for (size_t i = 0, len = strlen(word); i + len <= text.len; i++)
+        count += text.data[i] == (uint8_t)word[0] && memcmp(text.data + i, word, len) == 0;
+    return count;
 }
 
-static bool use_authorities(SSL_CTX *ctx, BIO *pem, const char *pass)
+static struct bytes text_of(BIO *pem)
 {
-    (void)pass;
     char *start = NULL;
     long len = BIO_get_mem_data(pem, &start);
-    X509_STORE *store = SSL_CTX_get_cert_store(ctx);
+    return bytes_view(start, (size_t)len);
+}
+
+/* OpenSSL skips whatever is not a certificate or a list in PEM. Returns false if that may have been
+ * a revocation list: bytes of DER or UTF-16, a bundle, or more lists than the `lists` that it has
+ * read. */
+static bool has_read_all_lists(struct bytes text, int lists)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] < '\t') return false;
+    return count_in(text, LIST_EDGE) <= 2 * lists && count_in(text, "PKCS7-----") == 0 &&
+           count_in(text, "CMS-----") == 0;
+}
+
+/* Keeps the file's revocation lists, and adds its certificates to `store` unless that is NULL. */
+static bool read_authorities(SSL_CTX *ctx, BIO *pem, X509_STORE *store)
+{
+    struct bytes text = text_of(pem);
     STACK_OF(X509_INFO) *all = PEM_X509_INFO_read_bio(pem, NULL, give_pass, NULL);
     if (all == NULL) return false;
     bool ok = true, any = false;
     int lists = 0;
     for (int i = 0; ok && i < sk_X509_INFO_num(all); i++) {
-        X509_INFO *one = sk_X509_INFO_value(all, i);
+        const X509_INFO *one = sk_X509_INFO_value(all, i);
         decode_extensions(one->x509);
         any |= one->x509 != NULL || one->crl != NULL;
         lists += one->crl != NULL;
-        ok = (one->x509 == NULL || X509_STORE_add_cert(store, one->x509) == 1) &&
-             (one->crl == NULL || keep_list(ctx, one));
+        ok = (one->x509 == NULL || store == NULL || X509_STORE_add_cert(store, one->x509) == 1) &&
+             (one->crl == NULL || keep_list(ctx, one->crl));
     }
     sk_X509_INFO_pop_free(all, X509_INFO_free);
-    if (ok && any && !has_read_all_lists(bytes_view(start, (size_t)len), lists)) {
+    if (ok && any && !has_read_all_lists(text, lists)) {
         ERR_raise_data(ERR_LIB_USER, ERR_R_UNSUPPORTED, "%s", NOT_ALL_PEM);
         return false;
     }
     if (!any) ERR_raise(ERR_LIB_X509, X509_R_NO_CERTIFICATE_OR_CRL_FOUND);
     return ok && any;
+}
+
+static bool use_authorities(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    (void)pass;
+    return read_authorities(ctx, pem, SSL_CTX_get_cert_store(ctx));
+}
+
+static bool use_lists(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    (void)pass;
+    return count_in(text_of(pem), LIST_EDGE) == 0 || read_authorities(ctx, pem, NULL);
 }
 
 static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const char *pass,
@@ -241,7 +265,35 @@ static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const 
     return rc;
 }
 
-/* Reads the revocation lists of a CA directory, which `openssl rehash` names HASH.rN. This also
+/* True for the files of a CA directory that may hold revocation lists. */
+static bool is_authority_file(const char *name)
+{
+    static const char *const endings[] = {".crl", ".pem", ".crt", ".cer", ".der"};
+    const char *ending = strrchr(name, '.');
+    for (size_t i = 0; ending != NULL && i < COUNT_OF(endings); i++)
+        if (bytes_is(bytes_of(ending), endings[i])) return true;
+    return strspn(name, "0123456789abcdef") == 8 && name[8] == '.';
+}
+
+/* Reads the lists in one file of a CA directory, in DER or PEM. A file that cannot be opened may be
+ * somebody's key, so that is an error only if it is named as a list: NAME.crl or HASH.rN. */
+static enum rc load_lists(SSL_CTX *ctx, const char *path, char *why_out, size_t why_bytes)
+{
+    const char *ending = strrchr(path, '.');
+    struct stat st;
+    if (stat(path, &st) != 0 || !S_ISREG(st.st_mode)) return RC_OK;
+    BIO *file = BIO_new_file(path, "rb");
+    if (file == NULL && ending[1] != 'r' && !bytes_is(bytes_of(ending), ".crl")) return RC_OK;
+    X509_CRL *der = file != NULL ? d2i_X509_CRL_bio(file, NULL) : NULL;
+    BIO_free(file);
+    if (der == NULL)
+        return load_pem(ctx, use_lists, "revocation list", path, NULL, why_out, why_bytes);
+    bool is_kept = keep_list(ctx, der);
+    X509_CRL_free(der);
+    return is_kept ? RC_OK : fail_file("revocation list", path, why_out, why_bytes);
+}
+
+/* Reads the revocation lists of a CA directory, also those that `openssl rehash` skips. This also
  * checks that the directory is readable. OpenSSL would open it only when a peer connects, and would
  * then report just "unknown CA". */
 static enum rc load_dir_lists(SSL_CTX *ctx, const char *dir, char *why_out, size_t why_bytes)
@@ -254,12 +306,11 @@ static enum rc load_dir_lists(SSL_CTX *ctx, const char *dir, char *why_out, size
     enum rc rc = RC_OK;
     for (const struct dirent *e; rc == RC_OK && (e = readdir(d)) != NULL;) {
         char path[PATH_MAX];
-        if (strspn(e->d_name, "0123456789abcdef") != 8 || strncmp(e->d_name + 8, ".r", 2) != 0)
-            continue;
         (void)snprintf(path, sizeof path, "%s/%s", dir, e->d_name);
-        rc = load_pem(ctx, use_authorities, "revocation list", path, NULL, why_out, why_bytes);
+        if (is_authority_file(e->d_name)) rc = load_lists(ctx, path, why_out, why_bytes);
     }
     (void)closedir(d);
+    ERR_clear_error();
     return rc;
 }
 
@@ -605,10 +656,8 @@ uint64_t tls_files_version(const struct tls_files *f, const char *dh_params)
         version = version * 31 + version_of_file(AT_FDCWD, paths[i]);
     DIR *d = is_set(f->ca_dir) ? opendir(f->ca_dir) : NULL;
     if (d == NULL) return version;
-    /* OpenSSL reads only the files that are named by a hash. */
     for (const struct dirent *e; (e = readdir(d)) != NULL;)
-        if (strspn(e->d_name, "0123456789abcdef") == 8)
-            version += version_of_file(dirfd(d), e->d_name);
+        if (is_authority_file(e->d_name)) version += version_of_file(dirfd(d), e->d_name);
     (void)closedir(d);
     return version;
 }

@@ -6,6 +6,7 @@ import re
 import shutil
 import socket
 import ssl
+import subprocess
 import textwrap
 
 import pytest
@@ -79,10 +80,26 @@ def test_every_revocation_list_counts(certs, tmp_path):
     with start_moon(args=["--tls-port", port := free_port(), *certs.args(own), "--tls-ca-cert-file", tmp_path / "trusted.pem"]) as node:
         assert [is_served(port, certs.context(pair)) for pair in (own, *stolen)] == [True, False, False, False]
         text = lists[2]
-        for unread in base64.b64decode("".join(text.splitlines()[1:-1])), text.encode("utf-16"), textwrap.indent(text, "  ").encode():
+        bundle = subprocess.run(["openssl", "crl2pkcs7"], input=text.encode(), capture_output=True, check=True, timeout=60).stdout
+        for unread in base64.b64decode("".join(text.splitlines()[1:-1])), text.encode("utf-16"), textwrap.indent(text, "  ").encode(), bundle:
             (tmp_path / "odd.pem").write_bytes(certs.ca.read_bytes() + unread)
             assert node.client().call_raw("CONFIG", "SET", "tls-ca-cert-file", str(tmp_path / "odd.pem")).startswith(b"-ERR")
-        until(lambda: node.log_tail().count("may be a revocation list") == 3)
+        until(lambda: node.log_tail().count("may be a revocation list") == 4)
+
+
+def test_a_directory_has_lists_that_rehash_skips(certs, tmp_path):
+    own, *stolen = (certs.make(f"pair{n}", "DNS:x") for n in range(5))
+    lists = [certs.revoke(pair[0]) for pair in stolen]
+    (trusted := tmp_path / "trusted").mkdir()
+    shutil.copy(certs.ca, trusted / "ca.pem")
+    run("openssl", "rehash", trusted)
+    (trusted / "ca.pem").write_text(certs.ca.read_text() + lists[0])
+    (trusted / "two.crl").write_text(lists[1] + lists[2])
+    with start_moon(args=["--tls-port", port := free_port(), *certs.args(own)[:4], "--tls-ca-cert-dir", trusted]):
+        assert [is_served(port, certs.context(pair)) for pair in (own, *stolen)] == [True, False, False, False, True]
+        (trusted / "der.crl").write_bytes(base64.b64decode("".join(lists[3].splitlines()[1:-1])))
+        until(lambda: not is_served(port, certs.context(stolen[3])))
+        assert is_served(port, certs.context(own))
 
 
 @pytest.mark.parametrize("setup", ["clients show none", "a directory", "only the bus"])
