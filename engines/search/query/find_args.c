@@ -393,6 +393,7 @@ static void set_fields(struct node *n, struct args allowed, struct arena *arena)
     for (; n != NULL; n = n->next) {
         set_fields(n->kids, allowed, arena);
         if (n->kind != NODE_WORD) continue;
+        n->written_fields = n->fields;
         n->fields = n->fields.count == 0 ? allowed : common_names(n->fields, allowed, arena);
         n->has_no_fields = n->fields.count == 0;
         n->has_infields = true;

@@ -668,6 +668,7 @@ static struct node *copy_for(struct parser *p, const struct node *n, struct args
     struct node *copy = make(p, n->kind, field);
     if (copy == NULL) return NULL;
     *copy = *n;
+    copy->written_fields = n->fields;
     copy->fields = field;
     copy->next = NULL;
     struct node **link = &copy->kids;

@@ -49,6 +49,8 @@ struct node {
     double weight;
     uint32_t ef;  /* EF_RUNTIME, from the attributes after KNN. */
     int32_t slop; /* The slop between the words of an AND, or -1 for any. */
+    /* The fields as the query names them, if INFIELDS or a split has changed `fields`. */
+    struct args written_fields;
     bool has_slop, in_order;
     bool has_no_fields;    /* INFIELDS excludes all of the word's fields, so it matches nothing. */
     bool has_infields;     /* INFIELDS has set or narrowed `fields`. */

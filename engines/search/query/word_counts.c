@@ -45,25 +45,30 @@ static const struct {
              [NODE_RANGE] = {FIELD_NUMERIC, "NUMERIC"}, [NODE_PLACE] = {FIELD_GEO, "GEO"},
              [NODE_SHAPE] = {FIELD_SHAPE, "GEOSHAPE"},  [NODE_NEAR] = {FIELD_VECTOR, "VECTOR"}};
 
-static bool check_names(const struct definition *d, const struct node *n, struct buf *why)
+/* Of several fields, those of another type just match nothing. But one must fit, and all must if the
+ * condition is negated. */
+static bool check_names(const struct definition *d, const struct node *n, bool is_negated,
+                        struct buf *why)
 {
-    /* The names in an INKEYS node are keys, not fields. INFIELDS may name unknown fields. */
-    if (n->kind == NODE_KEYS || n->has_infields) return true;
+    if (n->kind == NODE_KEYS) return true; /* The names in an INKEYS node are keys, not fields. */
+    /* INFIELDS may name any fields. */
+    struct args names =
+        n->has_infields || n->written_fields.count > 0 ? n->written_fields : n->fields;
     const char *needed = n->kind < COUNT_OF(needs) ? needs[n->kind].name : NULL;
-    for (const struct bytes *name = n->fields.v;
-         name != NULL && name < n->fields.v + n->fields.count; name++) {
-        const struct field *f = definition_field(d, *name);
-        int len = (int)(name->len < 100 ? name->len : 100);
+    for (uint32_t i = 0, misfits = 0; i < names.count; i++) {
+        const struct field *f = definition_field(d, names.v[i]);
+        int len = (int)(names.v[i].len < 100 ? names.v[i].len : 100);
         if (f != NULL && (needed == NULL || f->kind == needs[n->kind].kind)) continue;
+        if (f != NULL && !is_negated && ++misfits < names.count) continue;
         if (f == NULL)
             buf_addf(why,
                      "Unknown field '%.*s': the index has no such field. FT.INFO lists its fields",
-                     len, (const char *)name->data);
+                     len, (const char *)names.v[i].data);
         else
             buf_addf(why,
                      "Syntax error: Expected a %s field, but '%.*s' has another type. Write "
                      "@text:word, @tag:{tag} or @number:[from to]",
-                     needed, len, (const char *)name->data);
+                     needed, len, (const char *)names.v[i].data);
         return false;
     }
     return true;
@@ -92,19 +97,25 @@ static const char *lacking_option(const struct definition *d, const struct node 
     return NULL;
 }
 
-/* A condition that the index cannot evaluate is an error. If it just matched nothing, its negation
- * would return the very documents that the user meant to exclude. */
-bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why)
+static bool check_node(const struct definition *d, const struct node *n, bool is_negated,
+                       struct buf *why)
 {
-    if (!check_names(d, n, why)) return false;
+    if (!check_names(d, n, is_negated, why)) return false;
     const char *error = lacking_option(d, n);
     if (error != NULL) {
         buf_addf(why, "%s", error);
         return false;
     }
     for (const struct node *kid = n->kids; kid != NULL; kid = kid->next)
-        if (!query_check_fields(d, kid, why)) return false;
+        if (!check_node(d, kid, is_negated || n->kind == NODE_NOT, why)) return false;
     return true;
+}
+
+/* A condition that the index cannot evaluate is an error. If it just matched nothing, its negation
+ * would return the very documents that the user meant to exclude. */
+bool query_check_fields(const struct definition *d, const struct node *n, struct buf *why)
+{
+    return check_node(d, n, false, why);
 }
 
 struct text_term query_term_of(const struct definition *d, const struct node *n)

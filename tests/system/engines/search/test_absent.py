@@ -27,6 +27,17 @@ def test_a_condition_for_another_type_of_field_is_refused(c, query, dialect):
         assert "has another type" in refusal(c, command, "i", query, "DIALECT", dialect)
 
 
+def test_one_of_several_fields_must_fit_the_condition(c):
+    for query in "@t|g:word", "@n|t:word", "@t|g:{x}":
+        assert c.call("FT.SEARCH", "i", query, "NOCONTENT") == [1, b"k"]
+    assert "has another type" in refusal(c, "FT.SEARCH", "i", "@n|g:word")
+
+
+def test_infields_does_not_hide_a_wrong_field(c):
+    assert "has another type" in refusal(c, "FT.SEARCH", "i", "word -@g:x", "INFIELDS", 1, "t")
+    assert "Unknown field 'no'" in refusal(c, "FT.SEARCH", "i", "word -@no:x", "INFIELDS", 1, "t")
+
+
 def test_infields_may_name_such_a_field(c):
     assert c.call("FT.SEARCH", "i", "word", "INFIELDS", 2, "t", "no", "NOCONTENT") == [1, b"k"]
 

@@ -126,7 +126,7 @@ def test_each_field_can_have_its_own_marks_and_passages(c):
 def test_tags_and_ranges_are_looked_for_in_all_named_fields(c):
     c.call("FT.CREATE", "i", "SCHEMA", "f", "TAG", "g", "TAG", "m", "NUMERIC", "n", "NUMERIC")
     c.pipeline([("HSET", i, "f", f, "g", g, "m", i, "n", 2 - i) for i, (f, g) in enumerate(["ab", "bc", "cc"])])
-    for query, expected in [("@f|g:{b}", [0, 1]), ("@g|f:{a|x}", [0]), ("-@f|g:{b}", [2]), ("@m|n:[2 5]", [0, 2]), ("@m|n!=1", [0, 2])]:
+    for query, expected in [("@f|g:{b}", [0, 1]), ("@g|f:{a|x}", [0]), ("-@f|g:{b}", [2]), ("@m|n:[2 5]", [0, 2]), ("@m|n!=1", [0, 2]), ("@f|n<1", [2])]:
         assert found(c, query) == expected, query
     assert "Unknown field 'none'" in refusal(c, "FT.SEARCH", "i", "@none|n<1")
     assert "too many parts" in refusal(c, "FT.SEARCH", "i", "@f" + "|g" * 99 + ":{a" + "|b" * 99 + "}")
