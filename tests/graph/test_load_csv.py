@@ -41,6 +41,18 @@ def test_padding_and_empty_rows_do_not_hide_the_columns(site, header):
     assert load(site, header + b"\nAda,1815\n", MAPS) == [{"name": "Ada", "born": "1815"}]
 
 
+@pytest.mark.parametrize("read", ["RETURN row.name", "RETURN row['name']", "WITH row AS r RETURN r.name"])
+def test_a_column_in_another_case_is_refused(site, read):
+    query = MAPS.replace("RETURN row", read)
+    with pytest.raises(ReplyError, match="reads the column 'name', but the header has 'Name'"):
+        load(site, b"Name\nAda\n", query)
+    assert load(site, b"Name,name\nx,Ada\n", query) == ["Ada"]
+
+
+def test_a_statement_may_try_both_cases(site):
+    assert load(site, b"Name\nAda\n", MAPS.replace("RETURN row", "RETURN coalesce(row.name, row.Name)")) == ["Ada"]
+
+
 def test_row_numbers_need_no_name(site):
     assert load(site, b",name\n0,Ada\n", MAPS) == [{"name": "Ada"}]
 

@@ -37,6 +37,12 @@ struct names {
     uint32_t count;
 };
 
+/* The columns that a statement reads by name from the rows of one LOAD CSV WITH HEADERS. */
+struct columns {
+    struct bytes *at;
+    uint32_t count;
+};
+
 struct variable {
     struct symbol *symbol; /* NULL for an anonymous variable. */
     uint32_t slot;         /* Slots rise in the order of declaration. */
@@ -49,6 +55,7 @@ struct variable {
     bool local;                    /* The variable belongs to a comprehension. */
     bool inspected;                /* The query reads some property of the variable. */
     const struct element *element; /* The pattern element that declares the variable, or NULL. */
+    struct columns *columns;       /* NULL unless the variable is such a row, or its alias. */
     struct variable *previous, *shadowed;
 };
 /* The variables in scope: the list from `last` backwards, as long as their slots are at least

@@ -232,6 +232,8 @@ static void declare_items(struct checker *k, struct clause *c)
         check__expr(k, item->expr, GV_ANY);
         check__is_new(k, item->symbol, item->at);
         item->variable = check__declare(k, item->symbol, GV_ANY);
+        if (c->csv.has_header)
+            item->variable->columns = compiler_alloc(k->cc, sizeof(struct columns));
     }
 }
 

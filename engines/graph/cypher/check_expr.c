@@ -54,6 +54,12 @@ static uint32_t check_variable(struct checker *k, struct expr *e)
 
 /* Checks a property access. openCypher makes it a SyntaxError on a path, and a TypeError on a plain
  * value. */
+static void note_column(struct checker *k, const struct expr *row, struct bytes name)
+{
+    if (row->kind == EXPR_VARIABLE && row->variable->columns != NULL)
+        APPEND(k->cc, *row->variable->columns, name);
+}
+
 static uint32_t check_property(struct checker *k, struct expr *e)
 {
     struct expr *subject = e->args.at[0];
@@ -62,6 +68,7 @@ static uint32_t check_property(struct checker *k, struct expr *e)
         fail_mismatch(k, subject->types == GV_BIT(GV_PATH) ? "SyntaxError" : "TypeError", subject,
                       HAS_PROPERTIES | GV_BIT(GV_NULL), "It has no properties");
     if (subject->kind == EXPR_VARIABLE) subject->variable->inspected = true;
+    note_column(k, subject, e->name->symbol->text);
     return GV_ANY;
 }
 
@@ -86,6 +93,9 @@ static uint32_t check_operator(struct checker *k, struct expr *e)
     bool arithmetic = e->op >= GV_MULTIPLY && e->op <= GV_POWER;
     check_args(k, e, arithmetic ? SCALABLE : GV_ANY);
     if (e->op == GV_IN) check__expr(k, e->args.at[1], LIST);
+    const struct expr *key = e->args.at[1];
+    if (e->op == GV_SUBSCRIPT && key->kind == EXPR_LITERAL && key->value.type == GV_STRING)
+        note_column(k, e->args.at[0], gv_bytes(key->value));
     if (e->op == GV_SUBSCRIPT) return GV_ANY;
     if (e->op >= GV_IN) return BOOL;
     uint32_t left = e->args.at[0]->types, right = e->args.at[1]->types;

@@ -153,8 +153,9 @@ static void declare_columns(struct checker *k, struct clause *c)
                           "one '%.*s' with AS",
                           QUOTED(item->symbol->text));
         item->variable = check__declare(k, item->symbol, item->expr->types);
-        if (item->expr->kind == EXPR_VARIABLE)
-            item->variable->origin = item->expr->variable->origin;
+        if (item->expr->kind != EXPR_VARIABLE) continue;
+        item->variable->origin = item->expr->variable->origin;
+        item->variable->columns = item->expr->variable->columns;
     }
 }
 

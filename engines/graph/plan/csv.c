@@ -275,6 +275,27 @@ static bool read_header(struct csv *f)
     return gv_nest(f->c, &f->header) && gv_copy(f->c, &f->pool, &f->header);
 }
 
+/* Refuses a column that the statement reads only in another case, which would give nulls. */
+static bool check_case(struct csv *f, struct bytes column, const struct columns *read)
+{
+    const struct bytes *misspelt = NULL;
+    if (!gctx_work(f->c, read->count)) return false;
+    for (const struct bytes *name = read->at; name < read->at + read->count; name++) {
+        if (bytes_equal(*name, column)) return true;
+        if (!bytes_equal_nocase(*name, column)) continue;
+        if (!gctx_work(f->c, f->header.len)) return false;
+        uint32_t i = 0;
+        while (i < f->header.len && !bytes_equal(*name, gv_bytes(f->header.items[i])))
+            i++;
+        if (i == f->header.len) misspelt = name;
+    }
+    return misspelt == NULL ||
+           gctx_fail(f->c,
+                     "ArgumentError: LOAD CSV: the statement reads the column '%.*s', but the "
+                     "header has '%.*s': write both in the same case",
+                     QUOTED(*misspelt), QUOTED(column));
+}
+
 static bool refuse_unnamed(struct csv *f, const char *what)
 {
     return gctx_fail(f->c,
@@ -307,6 +328,9 @@ static bool emit_rows(struct run *r, const struct op *op, struct csv *f)
     f->text = gpool_alloc(f->c, &f->pool, f->text_cap = 1024);
     if (f->c->failed || !skip_byte_order_mark(f)) return false;
     if (op->clause->csv.has_header && !read_header(f)) return false;
+    const struct columns *read = op->clause->items.at[0].variable->columns;
+    for (uint32_t i = 0; f->header.type == GV_LIST && read->count > 0 && i < f->header.len; i++)
+        if (!check_case(f, gv_bytes(f->header.items[i]), read)) return false;
     while (read_record(f)) {
         if (f->header.type == GV_LIST && is_blank(f)) continue;
         struct run_mark mark = run_mark(r);
