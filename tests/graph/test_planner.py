@@ -27,12 +27,12 @@ def most_rows(g, query):
 
 @pytest.mark.parametrize("match", [
     "(t:T {state: 'new'}) WITH t", "(t:T) WHERE t.state IN ['old', 'new'] WITH t", "(t:T) WHERE t.state STARTS WITH 'n' WITH t",
-    "(t:T) WHERE t.state > 'a' OR t.state = 'b' WITH t", "()-[t:E {state: 'new'}]->() WITH t"])
+    "(t:T) WHERE t.state > 'a' OR t.state = 'b' WITH t", "()-[t:E {state: 'new'}]->() WITH t", "(:Hub)-[*]->(t) WITH DISTINCT t"])
 def test_a_limit_ends_the_read_of_an_index(g, match):
     """The ids of all matches would not fit into the query's memory."""
     g.rows("CREATE INDEX FOR (t:T) ON (t.state)")
     g.rows("CREATE INDEX FOR ()-[e:E]-() ON (e.state)")
-    g.rows("UNWIND range(1, 20000) AS i CREATE " + ("()-[:E {state: 'new'}]->()" if ":E" in match else "(:T {state: 'new'})"))
+    g.rows("CREATE (h:Hub) WITH h UNWIND range(1, 20000) AS i CREATE (h)-[:E {state: 'new'}]->(:T {state: 'new'})")
     before = g.client.call("GRAPH.CONFIG", "GET", "QUERY_MEM_CAPACITY")[1]
     g.client.call("GRAPH.CONFIG", "SET", "QUERY_MEM_CAPACITY", 150000)
     try:
@@ -46,6 +46,7 @@ def test_a_limit_ends_the_read_of_an_index(g, match):
     "MATCH (p:P) WHERE p.born >= 7 AND p.born < 300 RETURN p.born AS b, p.id ORDER BY b DESC, p.id SKIP 5 LIMIT 10",
     "MATCH (p:P) RETURN p.born, p.mail ORDER BY p.born, p.mail DESC LIMIT 10",
     "MATCH (p:P) WITH p AS q ORDER BY q.mail DESC LIMIT 3 RETURN q.id",
+    "MATCH (p:P) WITH p ORDER BY p.mail DESC RETURN p.id SKIP 2 LIMIT 3",
     "MATCH (p:P) WHERE p.mail < 'm5' AND p.id % 2 = 0 RETURN p.mail ORDER BY p.mail DESC LIMIT 7",
     "MATCH (p:P)-[f:F]->() WHERE f.at > 100 RETURN f.at ORDER BY f.at LIMIT 5",
     "MATCH (p:P)-[f:F]-() RETURN f.at, p.id ORDER BY f.at DESC, p.id LIMIT 5",

@@ -269,7 +269,7 @@ static const struct expr *first_sort_key(const struct clause *c, const struct va
 
 bool plan__order(const struct planner *p, const struct clause *next, struct access *a)
 {
-    if (next == NULL || next->order.count == 0 || next->limit == NULL || next->distinct ||
+    if (next == NULL || next->order.count == 0 || plan_limit_of(next) == NULL || next->distinct ||
         next->aggregates.count > 0 || p->plan->no_optimizer)
         return false;
     struct seek s = a->seek;

@@ -116,5 +116,8 @@ struct plan {
 
 /* Fills in a plan whose first three fields are set, for the graph of cc->c->txn. */
 void plan_build(struct compiler *cc, struct plan *plan);
+/* Returns the clause whose SKIP and LIMIT say how many of the sorted rows of `c` are needed: `c`
+ * itself, or the next if that only projects them. Returns NULL if all are needed. */
+const struct clause *plan_limit_of(const struct clause *c);
 
 #endif

@@ -133,6 +133,15 @@ static void plan_merge(struct builder *b, const struct clause *c)
     add_live_slots(b, &op->slots, (struct scope){c->declared, c->first_slot}, c->step);
 }
 
+const struct clause *plan_limit_of(const struct clause *c)
+{
+    if (c->limit != NULL) return c;
+    const struct clause *next = c->next;
+    bool passes_all = c->skip == NULL && c->where == NULL && next != NULL && !next->distinct &&
+                      next->aggregates.count == 0 && next->order.count == 0;
+    return passes_all && next->limit != NULL ? next : NULL;
+}
+
 static void plan_projection(struct builder *b, const struct clause *c)
 {
     bool counted = b->chain.last != NULL && b->chain.last->type == &op_count_store;

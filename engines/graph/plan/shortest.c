@@ -15,6 +15,7 @@ struct link {
 struct search {
     struct row_table visited;
     struct row_entry *level; /* The first node of the deepest level, or NULL if that is empty. */
+    const struct op *emitter;
     size_t level_count;
     uint32_t depth;
     enum direction direction;
@@ -50,6 +51,16 @@ static bool follow(struct run *r, const struct traversal *t, struct search *s,
     return true;
 }
 
+static bool emit_reached(struct run *r, const struct op *op, struct gvalue node)
+{
+    struct gvalue *to = &r->row[op->traversal.to->slot];
+    if (op->traversal.to_bound && to->id != node.id) return gctx_work(r->c, 1);
+    *to = node;
+    return run_emit(r, op);
+}
+
+/* Finds the next level. If s->emitter is set, it emits each new node at once, so that a LIMIT ends
+ * the search. */
 static bool deepen(struct run *r, const struct traversal *t, struct search *s)
 {
     size_t before = s->visited.count;
@@ -57,20 +68,16 @@ static bool deepen(struct run *r, const struct traversal *t, struct search *s)
     for (; s->level_count > 0; s->level_count--, s->level = s->level->next) {
         struct hops h UNINITIALIZED;
         hops_open(&h, s->level->key[0].id, s->direction);
-        for (struct graph_hop hop; hops_next(r, t, &h, &hop);)
+        for (struct graph_hop hop; hops_next(r, t, &h, &hop);) {
             if (!follow(r, t, s, s->level, hop)) return false;
+            if (s->emitter != NULL && s->visited.added &&
+                !emit_reached(r, s->emitter, gv_node(hop.node)))
+                return false;
+        }
         if (r->c->failed) return false;
     }
     s->level_count = s->visited.count - before;
     return true;
-}
-
-static bool emit_reached(struct run *r, const struct op *op, struct gvalue node)
-{
-    struct gvalue *to = &r->row[op->traversal.to->slot];
-    if (op->traversal.to_bound && to->id != node.id) return gctx_work(r->c, 1);
-    *to = node;
-    return run_emit(r, op);
 }
 
 /* Returns the length of a trail that leaves the start by one relationship and returns without it:
@@ -107,11 +114,9 @@ static bool reachable(struct run *r, const struct op *op)
     struct search s;
     bool ok = search_open(r, &s, &pool, start, t->direction) &&
               (t->edge->hops_min > 0 || emit_reached(r, op, start));
-    while (ok && s.level != NULL && s.depth < t->edge->hops_max) {
+    s.emitter = op;
+    while (ok && s.level != NULL && s.depth < t->edge->hops_max)
         ok = deepen(r, t, &s);
-        for (const struct row_entry *e = s.level; ok && e != NULL; e = e->next)
-            ok = emit_reached(r, op, e->key[0]);
-    }
     pool_release(r->c, &pool);
     if (ok && t->edge->hops_min > 0 && s.came_back &&
         (t->direction != DIRECTION_BOTH || cycle_length(r, t, true) > 0))

@@ -39,10 +39,11 @@ static bool sort(struct run *r, const struct op *op)
     struct sorter s = {
         .list = {.slots = op->slots, .keys = c->order.at, .key_count = c->order.count},
         .wanted = UINT64_MAX};
-    if (c->limit != NULL && !c->limit->random && (c->skip == NULL || !c->skip->random) &&
+    const struct clause *cut = plan_limit_of(c);
+    if (cut != NULL && !cut->limit->random && (cut->skip == NULL || !cut->skip->random) &&
         !r->plan->no_optimizer) {
         uint64_t skip, limit;
-        if (!eval_count(r, c->skip, &skip) || !eval_count(r, c->limit, &limit)) return false;
+        if (!eval_count(r, cut->skip, &skip) || !eval_count(r, cut->limit, &limit)) return false;
         s.wanted = skip + (limit > 0 ? limit : 1);
     }
     return hold_and_emit(r, op, &s.list);
