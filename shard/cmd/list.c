@@ -359,6 +359,11 @@ static void run_lrem(struct exec *x)
 {
     int64_t count;
     if (!exec_arg_i64(x, 2, &count)) return;
+    /* Earlier releases of Moon and Redis took this count, so their logs can hold it. */
+    if (count == INT64_MIN && x->replay == 0 && !(x->access & ACCESS_FOREIGN)) {
+        reply_error(x->reply, ERR_NOT_NEGATABLE);
+        return;
+    }
     struct change c;
     if (!exec_open_as(x, x->argv[1], VALUE_LIST, &c)) return;
     uint64_t removed = 0, max = count < 0 ? -(uint64_t)count : (uint64_t)count;

@@ -290,10 +290,12 @@ static void take(const struct sort *s, struct items *to, const struct record *r)
 
 /* ---- Sorting the elements. */
 
-/* Returns false if the text is not a number. */
+/* Returns false if the text is not a number. A SORT … STORE from Redis 7.0 or 8.0 must give the
+ * same list here, so it reads numbers as strtod() does, like those versions. */
 static bool to_number(struct exec *x, struct bytes text, double *out)
 {
     if (likely(num_parse_double(text, out))) return true;
+    if (!(x->access & ACCESS_FOREIGN)) return false;
     char *end, *own = arena_alloc(x->scratch, text.len + 1);
     if (text.len > 0) memcpy(own, text.data, text.len);
     own[text.len] = 0;

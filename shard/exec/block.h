@@ -3,7 +3,7 @@
  *
  * A blocking command runs like any other. If there is nothing for it, it calls exec_wait() and
  * does not reply. Its keys are then registered on this shard. When one of them gets a value, the
- * command runs again with that key alone.
+ * command runs again: with that key alone, unless its other keys could change the reply.
  *
  * It may wait on several shards at once, and a timeout, CLIENT UNBLOCK or a disconnect may end
  * the wait at any time. The atomic flag `taken` settles these races. Only the thread that sets
@@ -18,6 +18,7 @@
 /* A blocked command, shared by the shards of its keys and by its connection's worker. */
 struct waiter {
     atomic_bool taken;
+    atomic_bool met_other_type; /* One of its keys has held a value of another type. */
     uint8_t proto;
     struct request rq;    /* Its arguments live as long as the waiter. */
     struct bytes kept;    /* Saved by exec_keep(). Freed with the waiter, by block_kept_free(). */

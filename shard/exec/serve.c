@@ -5,7 +5,7 @@
  *   - A key that would change is locked by another request (LOCK_CLAIM in key_locks.h).
  *   - The blocked command also changes a key on another shard (BLMOVE), or completes a copy
  *     from one, so both shards must be held. The same holds if several of its keys may have
- *     become ready together: it then runs on all of them, as in Redis.
+ *     become ready together, or one has got another type: it then runs on all of them, as in Redis.
  *   - The WAL refuses writes.
  *
  * In the first two cases the key is locked until its waiters have been served. The lock belongs to
@@ -171,13 +171,25 @@ static uint64_t shards_with_more(const struct shard *s)
     return more;
 }
 
-/* Returns the first waiter that wants what the key holds now, or NULL. */
-static struct waiting *first_waiter(struct shard *s, const struct wait_key *k,
-                                    const struct db_key *key, uint32_t *place_out)
+static enum value_type type_of(struct shard *s, const struct db_key *key)
 {
     s->run.key = *key;
     const struct record *r = exec__peek_outside(&s->run, key);
-    return waiters_first(k, r == NULL ? VALUE_NONE : record_type(r), place_out);
+    return r == NULL ? VALUE_NONE : record_type(r);
+}
+
+/* Marks the waiters for which the key, a value of type `held`, would now be a WRONGTYPE error. */
+static void mark_other_waiters(struct wait_key *k, enum value_type held)
+{
+    static const enum value_type awaited[] = {VALUE_LIST, VALUE_ZSET, VALUE_STREAM};
+    uint32_t place;
+    for (size_t i = 0; i < COUNT_OF(awaited); i++)
+        for (struct waiting *who;
+             awaited[i] != held && (who = waiters_first(k, awaited[i], &place)) != NULL;) {
+            struct waiter *waiter = container_of(who, struct waiter_part, in)->waiter;
+            atomic_store_explicit(&waiter->met_other_type, true, memory_order_relaxed);
+            waiters_pass(k, who);
+        }
 }
 
 /* Returns the command's keys, in scratch memory. */
@@ -192,9 +204,11 @@ static struct db_key *keys_of(struct shard *s, const struct request *rq, uint32_
 }
 
 /* Returns the shards of all the command's keys, or 0 if it need only read the key that woke it. */
-static uint64_t shards_to_read(struct shard *s, const struct request *rq)
+static uint64_t shards_to_read(struct shard *s, const struct waiter *waiter)
 {
+    const struct request *rq = &waiter->rq;
     uint64_t more = shards_with_more(s), shards = 0;
+    if (atomic_load_explicit(&waiter->met_other_type, memory_order_relaxed)) more = UINT64_MAX;
     if (likely(more == 0) || rq->spec->spread == SPREAD_JOB) return 0;
     struct arena_mark mark = arena_mark(&s->scratch);
     uint32_t count;
@@ -238,7 +252,7 @@ static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct
         s->on_apart(s, p);
     else
         (void)serve(s, p, place, &key, true);
-    const struct waiting *next = first_waiter(s, k, &key, &place);
+    const struct waiting *next = waiters_first(k, type_of(s, &key), &place);
     if ((uintptr_t)next == served) waiters_pass(k, next);
     return SERVED;
 }
@@ -258,7 +272,7 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (p->waiter->job != NULL && p->waiter->job->needs_source)
         return serve_with_both(s, key, p, place);
-    uint64_t shards = shards_to_read(s, rq);
+    uint64_t shards = shards_to_read(s, p->waiter);
     if (shards != 0) return serve_on_all_keys(s, k, p, place, shards);
     enum outcome outcome = serve(s, p, place, key, false);
     if (outcome == ALL_WAIT && waiters_are_alike(k)) return DRAINED;
@@ -273,7 +287,9 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
     struct db_key key = waiters_address(k);
     for (;;) {
         uint32_t place;
-        struct waiting *who = first_waiter(sh, k, &key, &place);
+        enum value_type type = type_of(sh, &key);
+        struct waiting *who = waiters_first(k, type, &place);
+        if (who == NULL && type != VALUE_NONE) mark_other_waiters(k, type);
         if (who == NULL) return SERVED;
         struct waiter_part *p = container_of(who, struct waiter_part, in);
         enum served s = serve_next(sh, k, &key, p, place);

@@ -19,7 +19,6 @@
 #define INT32_TEXT_MAX 11u
 #define PLAIN_VERSION 8u /* Redis 4 reads this version. */
 #define FILE_VERSION 10u /* Redis 7.0 reads this version. */
-#define UNSUMMED_VERSION 15u
 
 /* ---- lengths and strings, as in.c reads them */
 
@@ -325,10 +324,9 @@ static bool unseal(struct bytes payload, uint8_t *type, struct bytes *inside_out
     memcpy(&version, seal, sizeof version);
     memcpy(&crc, seal + sizeof version, sizeof crc);
     *inside_out = bytes_view(payload.data, payload.len - RDB_SEAL_BYTES);
-    /* Redis 8.10 leaves the checksum out of the payloads that it sends to its replicas. */
-    bool may_lack_sum = version >= UNSUMMED_VERSION && version <= RDB_VERSION_MAX;
+    /* Zero stands for no checksum, as Redis writes it with `rdbchecksum no` and for its replicas. */
     return rdb_know_version(version, type) &&
-           ((crc == 0 && may_lack_sum) || crc == crc64(0, payload.data, payload.len - sizeof crc));
+           (crc == 0 || crc == crc64(0, payload.data, payload.len - sizeof crc));
 }
 
 bool rdb_unseal(struct bytes payload, struct bytes *inside_out)

@@ -205,6 +205,17 @@ def test_a_woken_client_looks_at_all_its_keys(oracle, moons, shards, name):
             assert [to_python(parse(raw)) for index, raw in came if index != 3] == wanted
 
 
+@pytest.mark.parametrize("waits, push", [(("BLPOP", "a", "b", "c", 0), ("RPUSH", "c", 1)), (("BZPOPMIN", "a", "b", "c", 0), ("ZADD", "c", 1, "m")),
+                                         (("XREAD", "BLOCK", 0, "STREAMS", "a", "b", "c", 0, 0, 0), ("XADD", "c", "1-1", "f", "v"))])
+@pytest.mark.parametrize("shards", SHARDS)
+def test_a_woken_client_meets_a_key_of_another_type(oracle, moons, shards, waits, push):
+    for server in [moons.get(shards)] + [oracle] * (not reference_lacks("woken-reads-all-keys")):
+        with contextlib.closing(Stage(server, 4)) as stage:
+            for step in (0, *waits), (3, "SET", "b", "v"):
+                play(stage, step)
+            assert [raw[:10] for index, raw in play(stage, (3, *push), least=2) if index == 0] == [b"-WRONGTYPE"]
+
+
 class Play:
     """Generates random steps. It plays each on the reference server at once, to know which clients are blocked. It generates no SWAPDB,
     because Redis serves keys that become ready together in any order."""
@@ -268,7 +279,7 @@ def test_drawn(oracle, moons, full, shards, io, resp):
 
 
 def wakes_to_wrong_type(script, replies):
-    """Returns whether Redis has refused a woken pop for a key that got another type meanwhile. Moon serves it, so the play ends."""
+    """Returns whether a woken pop was refused for a key that got another type meanwhile."""
     last = {step[0]: step[1] for step in script}
     return any(index not in (-1, script[-1][0]) and raw.startswith(b"-WRONGTYPE") and last[index] not in ("BLMOVE", "BRPOPLPUSH")
                for index, raw in replies)
@@ -281,10 +292,9 @@ def play_drawn(oracle, moon, clients, steps, resp, seed):
     try:
         for _ in range(steps):
             script.append(drawn.draw(stages[0].waits, clients))
-            theirs = play(stages[0], script[-1])
-            if wakes_to_wrong_type(script, theirs):
+            theirs, ours = play_both(stages, script[-1])
+            if reference_lacks("woken-reads-all-keys") and wakes_to_wrong_type(script, ours):
                 return
-            ours = play(stages[1], script[-1], least=len(theirs))
             assert ours == theirs and stages[0].waits == stages[1].waits, f"seed '{seed}', the last of: {script}"
         for index in sorted(stages[0].waits):
             theirs, ours = play_both(stages, ("unblock", index))

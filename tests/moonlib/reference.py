@@ -40,13 +40,17 @@ CHANGES = {
     },
     NEWEST: {
         "command-facts": "COMMAND INFO and COMMAND DOCS have newer arguments, tips, key flags and histories",
+        "lrem-count": "LREM refuses the count -9223372036854775808",
+        "sort-numbers": "SORT refuses an empty string as a number, and one with a leading space or a NUL",
         "unknown-command": "the error for an unknown command without arguments ends after its name",
+        "zero-checksum": "RESTORE takes a payload whose checksum is zero",
     },
 }
 # Redis 8.0 has these faults, and neither 7.0 nor 8.8 does.
 FAULTS_OF_8_0 = {
     "function-flush": "it can crash in FUNCTION FLUSH",
     "increment-drops-ttl": "its replicas lose a field's TTL by HINCRBYFLOAT",
+    "indented-bound": "a score range whose bound begins with a space is refused",
     "negative-offset": "a range of a large sorted set with a negative LIMIT offset is not empty",
 }
 SINCE = {name: version for version, changes in CHANGES.items() for name in changes}

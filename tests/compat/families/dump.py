@@ -1,6 +1,7 @@
 """Generators for DUMP and RESTORE. Each server must read the other's payloads."""
 import struct
 
+from moonlib.reference import reference_lacks
 from moonlib.resp import encode_one, parse
 from pair import shapes_differ
 
@@ -43,7 +44,8 @@ def payload(d):
         lambda: b"\x05" + bytes([len(words)]) + b"".join(text(w) + struct.pack("<d", d.below(100) / 8) for w in words),
     )()
     if d.chance(0.03):
-        return d.one(b"", "abc", sealed(b"\x00", 10), sealed(b"\x30\x01", 10), body + b"\x0a\0" + b"no check")
+        return d.one(b"", "abc", sealed(b"\x00", 10), sealed(b"\x30\x01", 10), body + b"\x0a\0" + b"no check",
+                     body + b"\x0a\0" + (b"no check" if reference_lacks("zero-checksum") else bytes(8)))
     return sealed(body, d.one(6, 9, 10, 10, 10, 10, 99) if d.chance(0.2) else 10)
 
 

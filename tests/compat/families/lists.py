@@ -1,6 +1,7 @@
 """Generators for the list commands."""
 from compare import Change, known
 from draw import timeout
+from moonlib.reference import reference_lacks
 
 
 def end(d):
@@ -8,8 +9,7 @@ def end(d):
 
 
 def short_index(d):
-    """Redis 8 cuts the index of LSET to 32 bits, and then overwrites another element. Moon refuses it. Redis also refuses the lowest
-    count of LREM, which Moon takes."""
+    """Redis 8 cuts the index of LSET to 32 bits, and then overwrites another element. Moon refuses it."""
     index = d.index()
     return index if len(str(index)) < 10 else 2 ** 31 - 1
 
@@ -30,7 +30,7 @@ GENERATORS = {
     "LPUSH": [lambda d: [d.key("l"), *d.several(d.member)], lambda d: [d.key("l"), *d.several(d.value)]],
     "LPUSHX": [lambda d: [d.key("l"), *d.several(d.member, 1, 2)]],
     "LRANGE": [lambda d: [d.key("l"), d.index(), d.index()], lambda d: [d.key("l"), 0, -1]],
-    "LREM": [lambda d: [d.key("l"), short_index(d), d.member()]],
+    "LREM": [lambda d: [d.key("l"), (short_index(d) if reference_lacks("lrem-count") else d.index()), d.member()]],
     "LSET": [lambda d: [d.key("l"), short_index(d), d.one(d.member(), d.value())]],
     "LTRIM": [lambda d: [d.key("l"), d.index(), d.index()], lambda d: [d.key("l"), d.one(0, 1), d.one(-1, -2)]],
     "RPOP": [lambda d: [d.key("l"), *d.maybe(0.5, d.count)]],
@@ -45,7 +45,7 @@ WEIGHTS = {
     "BLMPOP": 0.15, "BLPOP": 0.15, "BRPOP": 0.15, "BRPOPLPUSH": 0.15,
 }
 
-NOT_REPLACED = {"LREM", "LSET"}
+NOT_REPLACED = {"LREM", "LSET"} if reference_lacks("lrem-count") else {"LSET"}
 BLOCKING = {"BLMOVE", "BLMPOP", "BLPOP", "BRPOP", "BRPOPLPUSH"}
 
 RULES = {"LPOS": lambda oracle, moon: known("lpos", oracle, moon)}

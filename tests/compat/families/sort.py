@@ -1,7 +1,7 @@
 """Generators for SORT."""
 from collections import Counter
 
-from compare import KnownDifference, known
+from compare import Change, known
 from moonlib.resp import encode_one, parse
 
 # Weights and the values for GET are in other keys, on any shard. Unless all of them are numbers, most sorts would be refused.
@@ -68,22 +68,22 @@ def has_lax_number(pair, command):
     return any(text is not None and (text[:1] in (b"", b" ") or b"\0" in text) for text in pair.o.call("SORT_RO", command[1], "BY", "nosort", "GET", by))
 
 
-def store_as_moon(pair, command):
-    """Gives the reference the result that only Moon has stored."""
+def store_as_reference(pair, command):
+    """Gives Moon the result that only the reference has stored."""
     words = [encode_one(word).upper() for word in command]
     if b"STORE" in words[2:]:
         key = command[words.index(b"STORE", 2) + 1]
-        stored = pair.m.call("LRANGE", key, 0, -1)
-        pair.o.pipeline([("DEL", key), *([("RPUSH", key, *stored)] if stored else [])])
+        stored = pair.o.call("LRANGE", key, 0, -1)
+        pair.m.pipeline([("DEL", key), *([("RPUSH", key, *stored)] if stored else [])])
 
 
 def check_sort(pair, command, oracle_raw, moon_raw):
     if oracle_raw.startswith(b"-ERR One or more scores") and not moon_raw.startswith(b"-"):
         oracle_raw = again(pair, command)
-    if oracle_raw.startswith(b"-ERR One or more scores") and not moon_raw.startswith(b"-") and known("sort", pair, command):
-        return store_as_moon(pair, command)
     if len(command) > 1 and not oracle_raw.startswith(b"+QUEUED"):
         pack_again(pair, command[1])
+    if moon_raw.startswith(b"-ERR One or more scores") and not oracle_raw.startswith(b"-") and known("sort", pair, command):
+        return store_as_reference(pair, command)
     if oracle_raw == moon_raw:
         return None
     oracle, moon = parse(oracle_raw), parse(moon_raw)
@@ -97,7 +97,6 @@ def check_sort(pair, command, oracle_raw, moon_raw):
     return "replies differ"
 
 
-DIFFERENCES = [KnownDifference("sort-lax-numbers", "Redis refuses to sort by an empty string, which Moon and older versions read as 0",
-                               lambda fact, pair, command: fact == "sort" and has_lax_number(pair, command), is_new=True)]
+DIFFERENCES = [Change("sort-numbers", lambda fact, pair, command: fact == "sort" and has_lax_number(pair, command))]
 ALONE = {"SORT": check_sort, "SORT_RO": check_sort}
 NOT_NESTED = {"SORT", "SORT_RO"}

@@ -3,7 +3,7 @@ import re
 
 from compare import Change
 from draw import scan_cursor, scan_options, timeout
-from moonlib.reference import reference_has_fault, reference_version
+from moonlib.reference import reference_has_fault
 from moonlib.resp import parse
 from pair import drawn_from, elements, is_positive, pairs_drawn, scan_of, shapes_differ
 
@@ -23,9 +23,8 @@ def score_bound(d):
 
 
 def bound(d):
-    """Redis 8 refuses a bound that begins with a space, which Moon reads as Redis 7.0 does."""
     text = "".join(str(part) for part in score_bound(d))
-    return text if reference_version() < (8, 0) else text.replace(" 1", "1")
+    return text.replace(" 1", "1") if reference_has_fault("indented-bound") else text
 
 
 def lex_key(d, tagged=False):
