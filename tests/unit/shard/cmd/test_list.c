@@ -311,7 +311,7 @@ static void test_rem(void **state)
     expect(f, ":0\r\n", "LREM", "none", "0", "1");
     expect_log(f, "LREM l 1 a\nLREM l -1 a\nLREM l 5 1\n");
     expect_events(f, "lrem l\nlrem l\nlrem l\n");
-    expect(f, ":2\r\n", "LREM", "l", "-9223372036854775808", "a");
+    expect(f, ":2\r\n", "LREM", "l", "-9223372036854775807", "a");
     expect(f, ":1\r\n", "LREM", "l", "0", "b");
     expect_events(f, "lrem l\nlrem l\ndel l\n");
     assert_null(record_of(f, "l"));

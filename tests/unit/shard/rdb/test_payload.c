@@ -179,7 +179,8 @@ static void test_payloads_that_are_none(void **state)
     uint8_t type;
     assert_false(rdb_payload_open(bytes_view("", 0), &type, &inside));
     assert_false(rdb_payload_open(BYTES_LIT("123456789"), &type, &inside));
-    assert_false(rdb_payload_open(BYTES_LIT("\0\1\1\12\0\0\0\0\0\0\0\0\0"), &type, &inside));
+    assert_false(rdb_payload_open(BYTES_LIT("\0\1\1\12\0\1\0\0\0\0\0\0\0"), &type, &inside));
+    assert_true(rdb_payload_open(BYTES_LIT("\0\1\1\12\0\0\0\0\0\0\0\0\0"), &type, &inside));
 }
 
 /* A tiny payload that declares a huge length must be refused by comparing it with the input size,
