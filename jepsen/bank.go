@@ -10,14 +10,17 @@ import (
 
 const accounts = 4
 
-// spreadBankKeys gives the ledger, which is the key itself, and each account a slot of its own.
-func spreadBankKeys(key string) []string {
-	keys := []string{key}
-	for i := 0; i < accounts; i++ {
+// spreadKeys returns keys in different slots, of which the first two are always on different groups.
+func spreadKeys(key string, count int) []string {
+	keys := []string{fixedKey(0, key), fixedKey(1, key)}
+	for i := len(keys); i < count; i++ {
 		keys = append(keys, fmt.Sprintf("{%d%s", i, key[1:]))
 	}
 	return keys
 }
+
+// spreadBankKeys returns the ledger, which is the key itself, and the accounts.
+func spreadBankKeys(key string) []string { return append([]string{key}, spreadKeys(key, accounts)...) }
 
 func account(c *client, i int) string {
 	if len(c.names) > 1 {
@@ -60,9 +63,6 @@ func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error 
 				return nil, err
 			}
 		}
-		if err := writeAnchors(c, id); err != nil {
-			return nil, err
-		}
 		reply, err := c.do(commit...)
 		if err == nil && reply == nil || errorCode(err) == "TXNCONFLICT" {
 			err = errDeclined
@@ -72,7 +72,7 @@ func transfer(c *client, begin []any, beforeWrites [][]any, commit []any) error 
 }
 
 func readBalances(c *client) error {
-	return c.recordCommand(op{Kind: read}, append(onAccounts(c, "MGET"), anchors(c, "")...)...)
+	return c.recordCommand(op{Kind: read}, onAccounts(c, "MGET")...)
 }
 
 // readBank reads the balances, followed by the ledger.

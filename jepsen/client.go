@@ -45,6 +45,7 @@ type client struct {
 	conn          *redis.Conn // Unlike the pool, this never reconnects in the middle of a transaction.
 	greeting      []any       // the first command of each connection
 	lastWritten   int
+	observers     []*client // They read beside its transactions (lists.go).
 }
 
 func newClient(r *round, workload, key string, id int, seed int64) *client {
@@ -65,7 +66,11 @@ func dial(addr string, timeout time.Duration) *redis.Client {
 }
 
 func (c *client) run() {
-	defer c.disconnect()
+	defer func() {
+		for _, each := range append(c.observers, c) {
+			each.disconnect()
+		}
+	}()
 	r, w := c.round, workloads[c.workload]
 	for !r.clientsOver.Load() {
 		step, pause := w.write, 2*r.pace

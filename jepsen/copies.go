@@ -207,7 +207,7 @@ func (r *round) restore(kind, store string, options ...string) error {
 // groups, so only it must have every entry that another has read.
 func (r *round) checkSkewIn(client *redis.Client, origin string) {
 	totals, count := map[int]bool{}, 0
-	for _, key := range skewKeys(keysOf("across-skew")[0]) {
+	for _, key := range spreadSkewKeys(keysOf("across-skew")[0]) {
 		list, err := client.Do(background, "LRANGE", key, 0, -1).Result()
 		r.trouble(err)
 		for numbers := numbersOf(list); len(numbers) >= 2; numbers, count = numbers[2:], count+1 {

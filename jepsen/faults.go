@@ -27,6 +27,7 @@ var faults = map[string]fault{
 	"kill":           {func(s scene) { s.killFor(s.alone(), nil) }, survivable | kills},
 	"kill-group":     {func(s scene) { s.killFor(s.group(s.victim.group.Load()), nil) }, kills},
 	"kill-all":       {func(s scene) { s.killFor(s.members(), nil) }, kills},
+	"lossy":          {lossy, kills},
 	"restart":        {func(s scene) { s.victim.kill(); s.victim.start() }, kills},
 	"pause":          {pause, survivable},
 	"isolate":        {func(s scene) { s.holdThen(partition(s.alone(), s.others())) }, survivable},
@@ -106,6 +107,18 @@ func diskLost(s scene) {
 			s.trouble(until("forgetting a lost node", func() error { return s.forget(id, s.members(), s.rng) }))
 		}
 	})
+}
+
+// lossy stops some of the victim's connections to its group, for less than a lease, and then kills it. So the streams of its
+// shards end at different moments, and what it has sent since never arrives, as it would after a plain kill.
+func lossy(s scene) {
+	mates := without(s.group(s.victim.group.Load()), s.victim)
+	reset := dropSome(s.victim, mates, s.rng.Uint32())
+	s.burst()
+	time.Sleep(burstLength + upTo(s.rng, burstLength))
+	s.victim.kill()
+	reset()
+	s.holdThen(s.victim.start)
 }
 
 func pause(s scene) {

@@ -20,6 +20,7 @@ const (
 	write kind = "write"
 	cas   kind = "cas"
 	ack   kind = "ack"
+	pop   kind = "pop"
 	final kind = "final" // The final operation reads everything, after all others.
 )
 
@@ -31,8 +32,9 @@ type op struct {
 	Node         string
 	Call, Return int64 // nanoseconds since the round began
 	Kind         kind
-	Value        int   `json:",omitempty"` // the written value, which is positive and unique for its key
-	Args         []int `json:",omitempty"`
+	Value        int    `json:",omitempty"` // the written value, which is positive and unique for its key
+	Args         []int  `json:",omitempty"`
+	Steps        []step `json:",omitempty"`
 	Outcome      outcome
 	Seen         []int  `json:",omitempty"`
 	Error        string `json:",omitempty"`
@@ -45,6 +47,10 @@ func (o op) String() string {
 	what := fmt.Sprint(o.Kind, " of ", o.Value)
 	if o.Kind == final {
 		what = "final read"
+	} else if o.Steps != nil {
+		what = fmt.Sprint("operation ", o.Steps)
+	} else if o.Kind == pop {
+		what = fmt.Sprint("pop from queues ", o.Args)
 	} else if o.Kind == read && len(o.Seen) > longestShown {
 		what = fmt.Sprint("read that ends in ", o.Seen[len(o.Seen)-longestShown:])
 	} else if o.Kind == read {

@@ -15,7 +15,7 @@ import (
 const (
 	roundLength   = time.Minute
 	plantedLength = 10 * time.Second
-	plantedTries  = 12
+	plantedTries  = 40
 )
 
 // A plan says what a round does.
@@ -167,6 +167,12 @@ func runPlanted(p plan, _ time.Duration) (found, missed int) {
 	for _, name := range p.workloads {
 		if m := workloads[name].mistake; contains(p.faults, m.fault) {
 			search(name, m)
+		}
+	}
+	for _, m := range asyncMistakes {
+		if contains(p.workloads, "across-append") && contains(p.faults, m.fault) {
+			p.modes = []string{"async"}
+			search("across-append", m)
 		}
 	}
 	p.lasting, p.modes = 1, []string{"sync-fsync"}

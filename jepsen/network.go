@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"strings"
 	"syscall"
+	"time"
 )
 
 const (
@@ -76,6 +77,41 @@ func drop(sources, targets []*node) (heal func()) {
 		for _, source := range sources {
 			ip("neigh flush dev eth0 nud permanent\n", "-n", source.String())
 		}
+	}
+}
+
+func (h host) run(input string, words ...string) string {
+	cmd := child("ip", append([]string{"netns", "exec", h.String()}, words...)...)
+	cmd.Stdin = strings.NewReader(input)
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		fatal("%s: %v: %s\n%s", words[0], err, out, input)
+	}
+	return string(out)
+}
+
+// dropSome silently loses what a random two thirds of the source's connections send to the targets. The function that it returns is for
+// after the source's death. It resets the connections that the kernel still keeps, so that their data is lost for good.
+func dropSome(source *node, targets []*node, seed uint32) (reset func()) {
+	rules := func(action string) (script string) {
+		script = "flush ruleset\nadd table ip t\nadd chain ip t out { type filter hook output priority 0; }\n"
+		for _, target := range targets {
+			script += fmt.Sprintf("add rule ip t out ip daddr %s %s\n", target.ip(), action)
+		}
+		return script
+	}
+	source.run(rules(fmt.Sprintf("jhash tcp sport . tcp dport mod 3 seed %d != 0 drop", seed)), "nft", "-f", "-")
+	return func() {
+		source.run(rules("reject with tcp reset"), "nft", "-f", "-")
+		// A connection is reset when it next sends. One that has backed off for longer than this comes too late in any case.
+		_ = within(3*time.Second, "resetting connections", func() error {
+			sockets := source.run("", "ss", "-Htn", "state", "fin-wait-1", "state", "last-ack", "state", "closing")
+			if len(filter(targets, func(n *node) bool { return strings.Contains(sockets, n.ip()+":") })) > 0 {
+				return errors.New(sockets)
+			}
+			return nil
+		})
+		source.run("flush ruleset\n", "nft", "-f", "-")
 	}
 }
 

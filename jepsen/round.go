@@ -134,7 +134,7 @@ func (r *round) prepare() error {
 	}
 	return r.eachKey("the setup", func(c *client) error {
 		var slots []string
-		for _, name := range c.names {
+		for _, name := range filter(c.names, func(name string) bool { return !isFixed(name) }) {
 			slot, err := r.nodes[0].text("CLUSTER", "KEYSLOT", name)
 			if err != nil {
 				return err
@@ -209,7 +209,7 @@ func (r *round) judge() {
 	}
 	for _, name := range r.workloads {
 		for _, key := range keysOf(name) {
-			switch err := workloads[name].verdict(r.history.possible(key), r.spans); {
+			switch err := workloads[name].verdict(r.history.possible(key), r.mode, r.spans); {
 			case err == errUndecided:
 				r.trouble(fmt.Errorf("%s: %w", key, err))
 			case err != nil:

@@ -4,7 +4,7 @@ set -eu
 root=$(cd "$(dirname "$0")/.." && pwd)
 out=$root/build/jepsen
 
-for tool in go gcc ip; do
+for tool in go gcc ip ss nft; do
     command -v "$tool" >/dev/null && continue
     echo "jepsen: $tool is missing; 'sh deploy/setup deps full' installs it" >&2
     exit 2

@@ -19,6 +19,8 @@ func skewKeys(key string) (keys []string) {
 	return keys
 }
 
+func spreadSkewKeys(key string) []string { return spreadKeys(key, skewLists) }
+
 // inTxn runs a command on each list, then the writes, and commits. It returns each list's reply.
 func inTxn(c *client, command []any, writes func(replies [][]int) error) (replies [][]int, err error) {
 	if err := c.prelude("TXN", "BEGIN"); err != nil {
@@ -30,11 +32,6 @@ func inTxn(c *client, command []any, writes func(replies [][]int) error) (replie
 			return nil, noEffect{err}
 		}
 		replies = append(replies, reply)
-	}
-	for _, key := range anchors(c, "") {
-		if err := c.prelude("GET", key); err != nil {
-			return nil, err
-		}
 	}
 	if writes != nil {
 		if err := writes(replies); err != nil {
@@ -61,9 +58,6 @@ func appendToOneList(c *client) error {
 		lengths, err := inTxn(c, []any{"LLEN"}, func(lengths [][]int) error {
 			time.Sleep(upTo(c.rng, c.round.pace))
 			_, total := entryCounts(lengths)
-			if err := writeAnchors(c, id); err != nil {
-				return err
-			}
 			return c.prelude("RPUSH", c.names[list], total, id)
 		})
 		entries, _ := entryCounts(lengths)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -170,16 +169,24 @@ func splitWhole(all []transaction) (ready, held []transaction) {
 	return ready, held
 }
 
+// accountOf returns the number of an account, or -1 for the ledger.
+func accountOf(key string) int {
+	account := accounts - 1
+	for account >= 0 && copiedKeys[1+account] != key {
+		account--
+	}
+	return account
+}
+
 func (s *stream) apply(e event) {
 	switch {
 	case e.Op == "m":
 	case e.After.Command == "RPUSH":
 		s.bank.ledger = append(s.bank.ledger, numbersOf(e.After.Args[1:])...)
 	case e.After.Command == "SET":
-		account, _ := strconv.Atoi(strings.TrimPrefix(e.arg(0), "{")[:1])
-		s.bank.balances[account] = numbersOf(e.After.Args[1])[0]
+		s.bank.balances[accountOf(e.arg(0))] = numbersOf(e.After.Args[1])[0]
 	case e.After.Command == "DEL" && e.Source.Tick == 0: // A snapshot's WAL deletes the keys of a slot that has left or is copied again.
-		if account, err := strconv.Atoi(e.arg(0)[1:2]); err == nil {
+		if account := accountOf(e.arg(0)); account >= 0 {
 			s.bank.balances[account] = 0
 		} else {
 			s.bank.ledger = nil

@@ -12,7 +12,7 @@ type workload struct {
 	names                     func(key string) []string // the keys that clients send, if they are not the key itself
 	greeting                  []any                     // the first command of each connection, or nil
 	check                     func([]op) error
-	checkAsync                func([]op, []span) error // A workload for async groups sets this instead of check.
+	checkAsync                func([]op, []span) error // If it is set, this replaces check in mode async.
 	mistake                   mistake
 }
 
@@ -22,27 +22,16 @@ func suits(name, mode string) bool {
 	return isAcross(name) || (workloads[name].checkAsync != nil) == (mode == "async")
 }
 
-// anchors returns a key of each lasting group, in slots that never move. In mode async only a transaction over several groups is
-// safe from failovers, and the moves may put all other keys of a workload on one group.
-func anchors(c *client, name any) []any {
-	if c.round.mode != "async" || !isAcross(c.workload) {
-		return nil
-	}
-	return []any{fmt.Sprint("{b}", c.workload, name), fmt.Sprint("{a}", c.workload, name)}
-}
+// fixedKey returns a name in a slot that never moves: of the first group for an even i, and otherwise of the second. In mode async
+// only a request that names keys of several groups is safe from failovers, and moves may put all other keys on one group.
+func fixedKey(i int, name string) string { return fixedTags[i] + name }
 
-// writeAnchors makes a transaction write in both lasting groups, without a conflict with any other.
-func writeAnchors(c *client, id int) error {
-	for _, key := range anchors(c, id) {
-		if err := c.prelude("SET", key, 1); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+var fixedTags = []string{"{b}", "{a}", "{c}", "{d}"} // the slots 3300, 15495, 7365 and 11298
 
-func (w workload) verdict(ops []op, faults []span) error {
-	if w.checkAsync != nil {
+func isFixed(key string) bool { return len(key) > 3 && contains(fixedTags, key[:3]) }
+
+func (w workload) verdict(ops []op, mode string, faults []span) error {
+	if mode == "async" && w.checkAsync != nil {
 		return w.checkAsync(ops, faults)
 	}
 	return w.check(ops)
@@ -53,6 +42,9 @@ type mistake struct{ plant, fault, change string }
 
 // These planted bugs prove that the disk faults are effective. The append workload must find them in a sync-fsync group.
 var diskMistakes = []mistake{{"hang-unnoticed", "disk-hang", "checkpoint"}, {"fsync-skipped", "power-loss-all", "checkpoint"}}
+
+// The workload across-append must find these planted bugs in mode async.
+var asyncMistakes = []mistake{{"pop-alone", "lossy", "checkpoint"}, {"watch-unmarked", "lossy", "checkpoint"}, {"unlock-early", "lossy", "checkpoint"}}
 
 var workloads = map[string]workload{
 	"register": {keys: 3, write: writeRegister, read: readRegister, final: readRegister, check: checkRegister,
@@ -80,8 +72,10 @@ var workloads = map[string]workload{
 		check: checkList, mistake: mistake{"ack-early", "isolate", "checkpoint"}},
 	"across-bank": {keys: 1, names: spreadBankKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: transferByMulti, read: readBalances,
 		final: readBank, check: checkBank, mistake: mistake{"watch-unchecked", "pause", "checkpoint"}},
-	"across-skew": {keys: 1, names: skewKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: appendToOneList, read: readLengths,
+	"across-skew": {keys: 1, names: spreadSkewKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: appendToOneList, read: readLengths,
 		final: readAllLists, check: checkSkew, mistake: mistake{"watch-unchecked", "clock-jump", "checkpoint"}},
+	"across-append": {keys: 4, names: listKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: writeLists, read: readLists,
+		final: readListsAndQueues, check: checkLists, checkAsync: checkAsyncLists, mistake: mistake{"watch-unchecked", "clock-jump", "checkpoint"}},
 	"replica": {keys: 1, write: addToBothSets, read: readFromReplica, final: readBothSets, check: checkReplicaReads,
 		mistake: mistake{"token-ignored", "one-way", "checkpoint"}},
 	"async": {keys: 4, write: appendAndRead, read: readWholeList, final: readList, checkAsync: checkAsync,
