@@ -87,6 +87,7 @@ void wire__add_chunk(struct buf *out, struct bytes chunk);
 MUST_CHECK bool wire__take_chunk(struct bytes *in, struct bytes *out);
 MUST_CHECK bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out);
 void wire__add_item(struct buf *out, const struct item *item);
+void wire__add_request(void *buf, const struct request *rq); /* Adds its arguments as an item. */
 /* Returns the command of an ITEM_CALL, or NULL. */
 const struct cmd_spec *wire__command(const struct bytes *argv, uint32_t argc);
 
@@ -261,6 +262,9 @@ void attempt__wake(struct attempt *a);    /* Ends its sleep. */
 /* Submits the job, and suspends the fiber until it is done or the client has gone. The reply of
  * fragment i is then in asked[i]->reply. */
 void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked);
+/* Sends a command to the primary of a slot, or with NO_SLOT to this node. Its reply replaces `out`. */
+void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, uint32_t argc,
+                  struct buf *out);
 struct shard *attempt__script_shard(struct attempt *a);
 struct attempt *attempt__of_script(const struct shard *s);
 
@@ -339,7 +343,6 @@ void sort__run(struct attempt *a, const struct request *rq, struct reply *reply)
 /* ---- Commands about all keys (all.c). */
 void all__claim(struct attempt *a);
 void all__run(struct attempt *a, const struct request *rq, struct reply *reply);
-void all__drop_indexes(struct attempt *a); /* Follows a committed flush, and replaces its reply. */
 /* Runs the command on a group's draft. Returns false if its error must end the attempt. */
 bool all__answer(struct worker *w, struct draft *d, const struct request *rq, struct reply *reply);
 

@@ -168,20 +168,6 @@ void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
         merge(a, rq->spec, replies, reply);
 }
 
-void all__drop_indexes(struct attempt *a)
-{
-    const struct bytes argv[] = {BYTES_LIT("@FLUSHED"), BYTES_LIT("")};
-    struct member own = {.reply.tag = MEM_REPLY};
-    struct proxy_job *j = job__new(a->conn, 0, NULL);
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = j->map->nodes[a->worker->map_me].info.id;
-    fragment__add_command(f, argv, COUNT_OF(argv));
-    attempt__await(a, j, &(struct member *){&own});
-    if (own.reply.len > 0) a->reply.len = 0;
-    if (own.reply.len > 0) buf_add_bytes(&a->reply, buf_bytes(&own.reply));
-    buf_free(&own.reply);
-}
-
 /* ---- A group's side, while all its shards are held */
 
 static void list(struct worker *w, const struct draft *d, const struct request *rq,

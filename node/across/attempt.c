@@ -213,6 +213,18 @@ void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const
     if (now_ms > excused_from_ms) a->script_since_ms += now_ms - excused_from_ms;
 }
 
+void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, uint32_t argc,
+                  struct buf *out)
+{
+    struct member m = {.reply = *out};
+    struct proxy_job *j = job__new(a->conn, 0, NULL);
+    struct fragment *f = job__add(j, slot);
+    if (slot == NO_SLOT) f->node = j->map->nodes[a->worker->map_me].info.id;
+    fragment__add_command(f, argv, argc);
+    attempt__await(a, j, &(struct member *){&m});
+    *out = m.reply;
+}
+
 void across_heard(struct proxy_job *j)
 {
     struct attempt *a = j->owner;

@@ -4,6 +4,7 @@
 #include "node/across/across_priv.h"
 
 #define POLL_MS 10u
+static_assert(COMMIT_COMMITTED == 1 && COMMIT_ABORTED == 2, "these are the replies of @OUTCOME");
 
 static struct remembered {
     struct commit_id id;
@@ -37,27 +38,16 @@ void outcome__answer(struct conn *c, struct bytes id_bytes)
 }
 
 /* The prepared part may have a new primary too, so the request goes to its slot. */
-static enum commit_outcome ask(struct attempt *a, struct member *m)
-{
-    const struct bytes argv[] = {BYTES_LIT("@OUTCOME"), bytes_view(&a->id, sizeof a->id)};
-    struct proxy_job *j = job__new(a->conn, 0, NULL);
-    int64_t outcome = COMMIT_UNKNOWN;
-    fragment__add_command(job__add(j, m->slot), argv, COUNT_OF(argv));
-    attempt__await(a, j, &m);
-    if (proxy__begins(buf_bytes(&m->reply), ":"))
-        (void)dispatch_wire_head(buf_bytes(&m->reply), &outcome);
-    return outcome == COMMIT_COMMITTED || outcome == COMMIT_ABORTED ? (enum commit_outcome)outcome
-                                                                    : COMMIT_UNKNOWN;
-}
-
 enum commit_outcome outcome__find(struct attempt *a, struct member *prepared)
 {
-    uint64_t until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
-    enum commit_outcome outcome = COMMIT_UNKNOWN;
-    while (outcome == COMMIT_UNKNOWN && attempt__now_ms(a) < until_ms && a->conn != NULL) {
+    const struct bytes argv[] = {BYTES_LIT("@OUTCOME"), bytes_view(&a->id, sizeof a->id)};
+    for (uint64_t until_ms = attempt__now_ms(a) + ACROSS_PATIENCE_MS;
+         attempt__now_ms(a) < until_ms;) {
         attempt__sleep(a, POLL_MS);
         if (a->conn == NULL) break;
-        outcome = ask(a, prepared);
+        attempt__ask(a, prepared->slot, argv, COUNT_OF(argv), &prepared->reply);
+        if (bytes_equal(buf_bytes(&prepared->reply), BYTES_LIT(":1\r\n"))) return COMMIT_COMMITTED;
+        if (bytes_equal(buf_bytes(&prepared->reply), BYTES_LIT(":2\r\n"))) return COMMIT_ABORTED;
     }
-    return outcome;
+    return COMMIT_UNKNOWN;
 }

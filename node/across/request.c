@@ -218,15 +218,12 @@ static void try_until_served(struct attempt *a)
  * the replicas must first know that it may have run. Returns false after replying an error. */
 static bool awaits_receipt(struct attempt *a)
 {
-    struct member own = {.reply.tag = MEM_REPLY};
-    struct proxy_job *j = job__new(a->conn, 0, NULL);
-    (void)job__add_for_node(j, a->worker->map_me, BYTES_LIT("*1\r\n$8\r\n@RECEIPT\r\n"));
-    attempt__await(a, j, &(struct member *){&own});
-    bool ok = a->conn != NULL && proxy__begins(buf_bytes(&own.reply), ":");
-    if (!ok) reply_error(&(struct reply){.out = &a->reply, .proto = 2}, RESEND_ERROR);
-    if (!ok && a->conn != NULL) proxy__of(a->conn)->peer.fenced = true;
-    buf_free(&own.reply);
-    return ok;
+    attempt__ask(a, NO_SLOT, &BYTES_LIT("@RECEIPT"), 1, &a->reply);
+    if (a->conn == NULL || proxy__begins(buf_bytes(&a->reply), ":")) return a->conn != NULL;
+    a->reply.len = 0;
+    reply_error(&(struct reply){.out = &a->reply, .proto = 2}, RESEND_ERROR);
+    proxy__of(a->conn)->peer.fenced = true;
+    return false;
 }
 
 static void run(struct attempt *a)
@@ -238,7 +235,8 @@ static void run(struct attempt *a)
         try_until_done(a, NULL);
     if (a->conn != NULL && !a->is_exec && a->reply.data[0] == '+' &&
         route__drops_indexes(BYTES_LIT(""), &calls_of(a)->rq, calls_of(a)->rq.key.db))
-        all__drop_indexes(a);
+        attempt__ask(a, NO_SLOT, (struct bytes[]){BYTES_LIT("@FLUSHED"), BYTES_LIT("")}, 2,
+                     &a->reply);
     struct conn *c = a->conn;
     if (c == NULL) return;
     a->is_blocking = false;

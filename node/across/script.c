@@ -87,7 +87,7 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
     if (error != NULL) {
         reply_error(reply, error);
     } else if (rq->spec->script == IN_SCRIPT_PUBLISH) {
-        wire__add_item(&a->messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
+        wire__add_request(&a->messages, rq);
         if ((int64_t)a->messages.len > txn_settings.bytes_max)
             steps__fail(a, FAILED_FINAL,
                         "ERR transaction too large: its messages are over txn-max-bytes");

@@ -286,11 +286,6 @@ static const struct draft *draft_of(const struct message *m, const struct item *
     return holder != NULL ? holder->draft : item->argv[0].len == 0 ? txn_draft(m->conn) : NULL;
 }
 
-static void add_message(void *messages, const struct request *rq)
-{
-    wire__add_item(messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
-}
-
 static void adopt(struct message *m, const struct item *item)
 {
     struct attempt *holder = holder_of(m, item);
@@ -307,7 +302,7 @@ static void adopt(struct message *m, const struct item *item)
     d->is_part = m->follows_links = true;
     if (draft_run_pushes(d, &(struct reply){.out = &out, .proto = 2})) {
         out.len = 0;
-        draft_each_message(d, add_message, &out);
+        draft_each_message(d, wire__add_request, &out);
         wire__add_chunk(&m->results, buf_bytes(&out));
     } else {
         refuse(m, buf_bytes(&out));

@@ -58,7 +58,7 @@ void across_note_query(struct conn *c, const struct request *rq)
     asker.reads_committed = txn_reads_committed(c);
     asker.client.index = c->index;
     buf_add(out, &asker, sizeof asker);
-    wire__add_item(out, &(struct item){.argc = rq->argc, .argv = rq->argv});
+    wire__add_request(out, rq);
 }
 
 struct bytes across_describe_query(struct conn *c)
@@ -143,11 +143,6 @@ enum admission across_ask_in_txn(struct conn *c, struct request *rq)
 
 /* ---- The commit */
 
-static void add_message(void *messages, const struct request *rq)
-{
-    wire__add_item(messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
-}
-
 static bool take_slot(void *slot_out, const struct db_key *key)
 {
     *(uint16_t *)slot_out = key->slot;
@@ -176,7 +171,7 @@ static void queue_shares(struct attempt *a)
     if (a->draft->shards != 0)
         queue_share(a, here, bytes_view(&client, sizeof client));
     else
-        draft_each_message(a->draft, add_message, &a->messages);
+        draft_each_message(a->draft, wire__add_request, &a->messages);
 }
 
 static void run(struct attempt *a)

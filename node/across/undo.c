@@ -5,6 +5,7 @@
  * A small value is changed in place, after a copy has been put on the list. So is a large list or
  * sorted set, whose changes have inverses (inverse.c). Any other change is made on a draft, which is
  * applied when the script ends. A list that outgrows the work budget makes the script leave too. */
+#include "engines/temporal/temporal.h"
 #include "node/across/across_priv.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/forward.h"
@@ -177,7 +178,8 @@ static bool save(const struct db_key *key, const struct cmd_spec *spec)
     struct shard *s = shard_of(key);
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
-    if (s->events != 0) return false; /* A draft holds events back. */
+    /* A draft holds events back, and leaves no trace in history. */
+    if (s->events != 0 || temporal_records(s, key)) return false;
     if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, spec);
     struct saved_value v = {.key = *key};
     if (r != NULL) {
@@ -253,12 +255,13 @@ static enum script_call before_call(struct shard *s, const struct request *rq, s
     if (unlikely(!fits_budget())) return SCRIPT_CALL_LEAVES;
     if (unlikely(rq->spec->run == NULL)) {
         if (rq->spec->script != IN_SCRIPT_PUBLISH) return SCRIPT_CALL_RUNS;
-        wire__add_item(&undo.messages, &(struct item){.argc = rq->argc, .argv = rq->argv});
+        wire__add_request(&undo.messages, rq);
         reply_i64(reply, (int64_t)channel_count_in_script(rq));
         return SCRIPT_CALL_DONE;
     }
     if (undo.is_keyless) return SCRIPT_CALL_LEAVES;
-    if (unlikely(!spec_is_simple(rq->spec, rq->argc)) && !command__fits_draft(rq))
+    bool is_plain = spec_is_simple(rq->spec, rq->argc) && !(rq->spec->traits & TRAIT_DB_ARGUMENT);
+    if (unlikely(!is_plain) && !command__fits_draft(rq))
         return (rq->spec->flags & CMD_WRITE) || undo.draft.written != 0 ? SCRIPT_CALL_LEAVES
                                                                         : SCRIPT_CALL_RUNS;
     return likely(runs_in_place(rq)) ? SCRIPT_CALL_RUNS : run_on_draft(s, rq, reply);

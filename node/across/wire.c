@@ -38,6 +38,11 @@ void wire__add_item(struct buf *out, const struct item *item)
         wire__add_chunk(out, item->argv[i]);
 }
 
+void wire__add_request(void *buf, const struct request *rq)
+{
+    wire__add_item(buf, &(struct item){.argc = rq->argc, .argv = rq->argv});
+}
+
 bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out)
 {
     struct bytes rest = *in;

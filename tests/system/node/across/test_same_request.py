@@ -202,3 +202,21 @@ def test_a_long_script_keeps_its_claims_although_others_wait(nodes):
         c.send(encode(["EVAL", script, 2, B, C, int(turns * 2 / (time.monotonic() - began))]))
         until(lambda: counter(nodes[1], "parts") == 1 or select.select([c.socket], [], [], 0)[0])
         assert waiter.call("GET", B) == b"2" and c.read_raw() == b":2\r\n" and counter(nodes[0], "retries") == retries
+
+
+@pytest.mark.parametrize("size", [1, 3000])
+@pytest.mark.parametrize("call", ["'MOVE', KEYS[1], 1", "'COPY', KEYS[1], KEYS[1], 'DB', 1", "'RPUSH', KEYS[1], 'x'", "'LPOP', KEYS[1]", "'DEL', KEYS[1]",
+                                  "'RENAME', KEYS[1], KEYS[1] .. 2", "'PEXPIREAT', KEYS[1], 2 ^ 42"])
+def test_a_script_that_is_undone_leaves_no_trace_in_other_databases_or_in_history(nodes, call, size):
+    key = f"{{{A}}}{call}{size}"
+
+    def observe_on(node, retention):
+        with node.client() as c:
+            c.pipeline([("FLUSHALL",), ("TEMPORAL.RETAIN", "{", retention), ("RPUSH", key, *range(size))])
+            reply = c.call("EVAL", f"local reply = redis.call({call}) redis.call('GET', ARGV[1]) return reply", 1, key, C)
+            changes = [change[1] for change in c.call("TEMPORAL.HISTORY", key)] if retention else []
+            return reply, changes, c.pipeline([("TEMPORAL.RETAIN", "{", 0), ("LLEN", key), ("DBSIZE",), ("SELECT", 1), ("LLEN", key)])[1:]
+
+    with start_moon() as single:
+        for retention in (0, 600000):
+            assert observe_on(nodes[0], retention) == observe_on(single, retention)
