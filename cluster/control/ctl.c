@@ -410,6 +410,16 @@ static void raise_done(struct ctl_call *call, const struct ctl_result *result)
     if (result->outcome != CTL_APPLIED) c->update_at_ms = c->now_ms + UPDATE_REST_MS;
 }
 
+/* Moon 0.1 left an empty group's WAL without a lineage. From LEVEL_0_2 on that looks like a lost WAL,
+ * so such a group must have chosen its primary before. */
+static bool awaits_promotion(const struct topology *t, const struct topo_group *g)
+{
+    for (uint32_t i = 0; g->slots_count > 0 && g->members_count > 1 && i < g->members_count; i++)
+        if (topo_id_equal(g->members[i].node, g->primary))
+            return g->members[i].incarnation != topology_node_find(t, g->primary)->info.incarnation;
+    return false;
+}
+
 /* Raises a cluster of an early release to the lowest level at which this program serves. */
 static void look_at_level(struct ctl *c)
 {
@@ -419,6 +429,8 @@ static void look_at_level(struct ctl *c)
         return;
     for (uint32_t i = 0; i < topology_nodes(c->t); i++)
         if (topology_node_at(c->t, i)->info.level < LEVEL_0_2) return;
+    for (uint32_t i = 0; i < topology_groups(c->t); i++)
+        if (awaits_promotion(c->t, topology_group_at(c->t, i))) return;
     c->update.done = raise_done;
     c->updating = ctl_propose(c, &c->update, TOPO_FEATURE_LEVEL,
                               &(struct topo_feature_level){LEVEL_0_2}, &why);
