@@ -252,7 +252,12 @@ static bool use_authorities(SSL_CTX *ctx, BIO *pem, const char *pass)
 static bool use_lists(SSL_CTX *ctx, BIO *pem, const char *pass)
 {
     (void)pass;
-    return count_in(text_of(pem), LIST_EDGE) == 0 || read_authorities(ctx, pem, NULL);
+    return read_authorities(ctx, pem, NULL);
+}
+
+static bool use_lists_if_any(SSL_CTX *ctx, BIO *pem, const char *pass)
+{
+    return count_in(text_of(pem), LIST_EDGE) == 0 || use_lists(ctx, pem, pass);
 }
 
 static enum rc load_pair(SSL_CTX *ctx, const char *cert, const char *key, const char *pass,
@@ -275,19 +280,22 @@ static bool is_authority_file(const char *name)
     return strspn(name, "0123456789abcdef") == 8 && name[8] == '.';
 }
 
-/* Reads the lists in one file of a CA directory, in DER or PEM. A file that cannot be opened may be
- * somebody's key, so that is an error only if it is named as a list: NAME.crl or HASH.rN. */
+/* Reads the lists in one file of a CA directory, in DER or PEM. A file that is named as a list,
+ * NAME.crl or HASH.rN, must be one. Any other may be empty or unreadable, as somebody's key is. */
 static enum rc load_lists(SSL_CTX *ctx, const char *path, char *why_out, size_t why_bytes)
 {
     const char *ending = strrchr(path, '.');
+    bool is_list = bytes_is(bytes_of(ending), ".crl") ||
+                   (ending[1] == 'r' && ending[2] >= '0' && ending[2] <= '9');
     struct stat st;
-    if (stat(path, &st) != 0 || !S_ISREG(st.st_mode)) return RC_OK;
+    if (stat(path, &st) != 0 || !S_ISREG(st.st_mode) || (st.st_size == 0 && !is_list)) return RC_OK;
     BIO *file = BIO_new_file(path, "rb");
-    if (file == NULL && ending[1] != 'r' && !bytes_is(bytes_of(ending), ".crl")) return RC_OK;
+    if (file == NULL && !is_list) return RC_OK;
     X509_CRL *der = file != NULL ? d2i_X509_CRL_bio(file, NULL) : NULL;
     BIO_free(file);
     if (der == NULL)
-        return load_pem(ctx, use_lists, "revocation list", path, NULL, why_out, why_bytes);
+        return load_pem(ctx, is_list ? use_lists : use_lists_if_any, "revocation list", path, NULL,
+                        why_out, why_bytes);
     bool is_kept = keep_list(ctx, der);
     X509_CRL_free(der);
     return is_kept ? RC_OK : fail_file("revocation list", path, why_out, why_bytes);

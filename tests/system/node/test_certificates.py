@@ -94,12 +94,15 @@ def test_a_directory_has_lists_that_rehash_skips(certs, tmp_path):
     shutil.copy(certs.ca, trusted / "ca.pem")
     run("openssl", "rehash", trusted)
     (trusted / "ca.pem").write_text(certs.ca.read_text() + lists[0])
+    (trusted / "empty.pem").touch()
     (trusted / "two.crl").write_text(lists[1] + lists[2])
-    with start_moon(args=["--tls-port", port := free_port(), *certs.args(own)[:4], "--tls-ca-cert-dir", trusted]):
+    with start_moon(args=["--tls-port", port := free_port(), *certs.args(own)[:4], "--tls-ca-cert-dir", trusted]) as node:
         assert [is_served(port, certs.context(pair)) for pair in (own, *stolen)] == [True, False, False, False, True]
         (trusted / "der.crl").write_bytes(base64.b64decode("".join(lists[3].splitlines()[1:-1])))
         until(lambda: not is_served(port, certs.context(stolen[3])))
-        assert is_served(port, certs.context(own))
+        (trusted / "two.crl").write_text("<html>Not Found</html>")  # A download has failed.
+        until(lambda: "two.crl" in node.log_tail())
+        assert [is_served(port, certs.context(pair)) for pair in (own, stolen[1])] == [True, False]
 
 
 @pytest.mark.parametrize("setup", ["clients show none", "a directory", "only the bus"])
