@@ -6,6 +6,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/mpop_args.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/foreign.h"
 
 static const char *push_event(enum list_end end)
 {
@@ -360,7 +361,7 @@ static void run_lrem(struct exec *x)
     int64_t count;
     if (!exec_arg_i64(x, 2, &count)) return;
     /* Earlier releases of Moon and Redis took this count, so their logs can hold it. */
-    if (count == INT64_MIN && x->replay == 0 && !(x->access & ACCESS_FOREIGN)) {
+    if (count == INT64_MIN && x->replay == 0 && !exec_is_foreign(x)) {
         reply_error(x->reply, ERR_NOT_NEGATABLE);
         return;
     }

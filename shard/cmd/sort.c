@@ -295,7 +295,7 @@ static void take(const struct sort *s, struct items *to, const struct record *r)
 static bool to_number(struct exec *x, struct bytes text, double *out)
 {
     if (likely(num_parse_double(text, out))) return true;
-    if (!(x->access & ACCESS_FOREIGN)) return false;
+    if (!exec_is_foreign(x)) return false;
     char *end, *own = arena_alloc(x->scratch, text.len + 1);
     if (text.len > 0) memcpy(own, text.data, text.len);
     own[text.len] = 0;
