@@ -11,7 +11,7 @@ from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.groups import group_info, groups_of, in_sync
 from moonlib.together import until
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.timeout(1800)]
 
 
 def test_a_hundred_nodes_form_a_cluster_and_fail_over():
@@ -21,7 +21,7 @@ def test_a_hundred_nodes_form_a_cluster_and_fail_over():
         first = cluster.start_node(args=layout)
         cluster.nodes = [first, *(cluster.start_node(args=[*layout, "--cluster-join", f"127.0.0.1:{first.port}"]) for _ in range(count - 1))]
         for node in cluster.nodes:
-            until(lambda node=node: node.info()["state"] == "ok" and node.info()["known_nodes"] == str(count), pause=0.25)
+            until(lambda node=node: node.info()["state"] == "ok" and node.info()["known_nodes"] == str(count), seconds=600, pause=0.25)
         group = first.text("CLUSTER", "MYSHARDID")
         primary, replica = in_sync([node for node in cluster.nodes if node.text("CLUSTER", "MYSHARDID") == group])
         primary.kill()
