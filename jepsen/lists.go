@@ -207,21 +207,22 @@ func popJob(c *client) error {
 	})
 }
 
-// The shares, in tenths, of plain appends, pops and copies under WATCH for each key of the workload. Other transactions get the
-// rest. Only the first operations after a link has begun to lose data can show much, so some keys keep to one kind.
-var listMixes = map[string][3]int{"0": {1, 2, 2}, "1": {0, 7, 0}, "2": {0, 0, 10}, "3": {0, 0, 10}}
-
-func writeLists(c *client) error {
-	mix := listMixes[c.key[len(c.key)-2:len(c.key)-1]]
-	switch draw := c.rng.Intn(10); {
-	case draw < mix[0]:
-		return c.recordSteps(byCommand, c.appendStep(c.rng.Intn(listCount)))
-	case draw < mix[0]+mix[1]:
-		return popJob(c)
-	case draw < mix[0]+mix[1]+mix[2]:
-		return copyUnderWatch(c)
+// listsWorkload takes the shares, in tenths, of plain appends, pops and copies under WATCH. Other transactions get the rest. Only the
+// first operations after a link has begun to lose data can show much, so there is a mix for each mistake.
+func listsWorkload(keys, plain, pops, copies int, plant string) workload {
+	write := func(c *client) error {
+		switch draw := c.rng.Intn(10); {
+		case draw < plain:
+			return c.recordSteps(byCommand, c.appendStep(c.rng.Intn(listCount)))
+		case draw < plain+pops:
+			return popJob(c)
+		case draw < plain+pops+copies:
+			return copyUnderWatch(c)
+		}
+		return appendAcross(c)
 	}
-	return appendAcross(c)
+	return workload{keys: keys, names: listKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: write, read: readLists,
+		final: readListsAndQueues, check: checkLists, checkAsync: checkAsyncLists, mistake: mistake{plant, "lossy", "checkpoint"}}
 }
 
 func readLists(c *client) error {

@@ -169,12 +169,6 @@ func runPlanted(p plan, _ time.Duration) (found, missed int) {
 			search(name, m)
 		}
 	}
-	for _, m := range asyncMistakes {
-		if contains(p.workloads, "across-append") && contains(p.faults, m.fault) {
-			p.modes = []string{"async"}
-			search("across-append", m)
-		}
-	}
 	p.lasting, p.modes = 1, []string{"sync-fsync"}
 	for _, m := range diskMistakes {
 		if contains(p.workloads, "append") && contains(p.faults, m.fault) {
@@ -188,6 +182,9 @@ func runPlanted(p plan, _ time.Duration) (found, missed int) {
 // check count as detection. A crash or replicas that differ do not.
 func findsMistake(p plan, name string, m mistake) bool {
 	p.workloads, p.plant, p.faults, p.changes = []string{name}, m.plant, []string{m.fault}, []string{m.change}
+	if m.fault == "lossy" { // Only mode async leaves anything to lose.
+		p.modes = []string{"async"}
+	}
 	p.length, p.pace = plantedLength, p.pace/5
 	for try := 0; try < plantedTries; try++ {
 		fmt.Printf("%s, with %s planted, seed %d\n", name, m.plant, p.seed)

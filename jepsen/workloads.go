@@ -43,9 +43,6 @@ type mistake struct{ plant, fault, change string }
 // These planted bugs prove that the disk faults are effective. The append workload must find them in a sync-fsync group.
 var diskMistakes = []mistake{{"hang-unnoticed", "disk-hang", "checkpoint"}, {"fsync-skipped", "power-loss-all", "checkpoint"}}
 
-// The workload across-append must find these planted bugs in mode async.
-var asyncMistakes = []mistake{{"pop-alone", "lossy", "checkpoint"}, {"watch-unmarked", "lossy", "checkpoint"}, {"unlock-early", "lossy", "checkpoint"}}
-
 var workloads = map[string]workload{
 	"register": {keys: 3, write: writeRegister, read: readRegister, final: readRegister, check: checkRegister,
 		mistake: mistake{"no-lease", "isolate", "checkpoint"}},
@@ -74,8 +71,9 @@ var workloads = map[string]workload{
 		final: readBank, check: checkBank, mistake: mistake{"watch-unchecked", "pause", "checkpoint"}},
 	"across-skew": {keys: 1, names: spreadSkewKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: appendToOneList, read: readLengths,
 		final: readAllLists, check: checkSkew, mistake: mistake{"watch-unchecked", "clock-jump", "checkpoint"}},
-	"across-append": {keys: 4, names: listKeys, greeting: []any{"CLIENT", "CAPA", "proxy"}, write: writeLists, read: readLists,
-		final: readListsAndQueues, check: checkLists, checkAsync: checkAsyncLists, mistake: mistake{"watch-unchecked", "clock-jump", "checkpoint"}},
+	"across-append": listsWorkload(2, 1, 2, 2, "unlock-early"),
+	"across-jobs":   listsWorkload(2, 0, 7, 0, "pop-alone"),
+	"across-watch":  listsWorkload(3, 0, 0, 10, "watch-unmarked"),
 	"replica": {keys: 1, write: addToBothSets, read: readFromReplica, final: readBothSets, check: checkReplicaReads,
 		mistake: mistake{"token-ignored", "one-way", "checkpoint"}},
 	"async": {keys: 4, write: appendAndRead, read: readWholeList, final: readList, checkAsync: checkAsync,
