@@ -218,6 +218,7 @@ def test_exec_is_aborted_where_memory_or_log_refuse(oracle, moons, shards):
 def test_a_full_node_reads_and_deletes_in_a_transaction(oracle, moons, shards):
     for server in [moons.get(shards)] + [oracle] * (not reference_lacks("queueing-when-full")):
         with server.client() as c:
-            replies = c.pipeline([("FLUSHALL",), ("MSET", "a", 1, "b", 2), ("CONFIG", "SET", "maxmemory", 1), ("MULTI",), ("GET", "a"), ("DEL", "a"),
-                                  ("UNLINK", "b"), ("PING",), ("EXEC",), ("CONFIG", "SET", "maxmemory", 0)])
-            assert replies[-2] == [b"1", 1, 1, b"PONG"]
+            c.pipeline([("FLUSHALL",), ("MSET", "a", 1, "b", 2), ("CONFIG", "SET", "maxmemory", 1)])
+            replies = [c.call_raw(*words.split()) for words in ("SET c 3", "MULTI", "GET a", "DEL a", "UNLINK b", "PING", "EXEC")]
+            c.call("CONFIG", "SET", "maxmemory", 0)
+            assert (replies[0][:4], replies[-1]) == (b"-OOM", b"*4\r\n$1\r\n1\r\n:1\r\n:1\r\n+PONG\r\n")
