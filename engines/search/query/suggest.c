@@ -379,7 +379,8 @@ struct best {
     uint32_t max, seen;
     bool is_full; /* `max` proposals score `least` or more. */
     float least;
-    struct bytes offered; /* Unless its data is NULL, texts that begin so were offered already. */
+    struct bytes
+        offered; /* Unless its data is NULL, the matches of this text were offered already. */
 };
 
 static uint32_t sort_best(struct best *b)
@@ -443,7 +444,9 @@ static void propose(const struct record *r, struct bytes typed, bool fuzzy, stru
         bool same = begins_with(p.s.folded, typed);
         if (!same && !fuzzy) break;
         size_t against = same ? 0 : bytes_against(p.s.folded, typed);
-        if (against == 0 && b->offered.data != NULL && begins_with(p.s.folded, b->offered))
+        if (against == 0 && b->offered.data != NULL &&
+            (fuzzy ? bytes_against(p.s.folded, b->offered) == 0
+                   : begins_with(p.s.folded, b->offered)))
             continue;
         if (against == 0) {
             p.score = score(&p.s, typed, typed_chars, same);
@@ -485,8 +488,7 @@ void search__run_sug_get(struct exec *x)
     fold(x->argv[2], true, &dotted);
     propose(r, buf_bytes(&typed), g.fuzzy, &best);
     best.offered = buf_bytes(&typed);
-    /* A fuzzy search takes a stored dot for the one added character. */
-    if (dotted.len != typed.len && !g.fuzzy) propose(r, buf_bytes(&dotted), false, &best);
+    if (dotted.len != typed.len) propose(r, buf_bytes(&dotted), g.fuzzy, &best);
     uint32_t count = sort_best(&best);
     reply_proposed(x, &g, (const void *)best.kept.data, count);
     buf_free(&typed);

@@ -214,6 +214,7 @@ def test_a_capital_i_with_a_dot_is_an_i(db):
     db.zadd("names", {"i\u0307zmit\0İzmit\0".encode() + struct.pack("<d", 1): 0})  # Release 0.2.0 stored a suggestion like this.
     db.ft().sugadd("names", Suggestion("İzmir", 2))
     assert [[g.string for g in db.ft().sugget("names", typed)] for typed in ("izmir", "İ", "İz")] == [["İzmir"], *[["İzmir", "İzmit"]] * 2]
+    assert [sorted(g.string for g in db.ft().sugget("names", typed, fuzzy=True)) for typed in ("İxmi", "İzmi")] == [["İzmir", "İzmit"]] * 2
     assert db.ft().sugdel("names", "İzmit") == db.ft().sugdel("names", "İzmir") == 1
 
 
