@@ -189,8 +189,9 @@ def test_wrong_use(words, env, status, text):
     assert (done.returncode, text in done.stderr) == (status, True), done.stderr
 
 
-def test_help_names_the_words():
-    done = setup("help")
+@pytest.mark.parametrize("words", ["help", "test --help", "lint -h"])
+def test_help_names_the_words(words):
+    done = setup(*words.split(), MOON_NO_APT="1")
     assert done.returncode == 0
     for word in ("run", "test", "lint", "deps", "MOON_NO_APT"):
         assert word in done.stdout
