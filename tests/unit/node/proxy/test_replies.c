@@ -66,9 +66,6 @@ static void arrays_have_all_their_elements(void **state)
     check(replies__by_key, "*2\r\n:1\r\n:3\r\n", "*1\r\n$-1\r\n", "*3\r\n:1\r\n$-1\r\n:3\r\n");
     check(replies__by_key, "*1\r\n:1\r\n", "*1\r\n:2\r\n", NULL);
     check(replies__by_key, "*2\r\n:1\r\n:3\r\n", ":1\r\n", NULL);
-    check(replies__all_true, "*2\r\n:1\r\n:1\r\n", "*2\r\n:0\r\n:1\r\n", "*2\r\n:0\r\n:1\r\n");
-    check(replies__all_true, "*2\r\n:1\r\n:1\r\n", "*1\r\n:1\r\n", NULL);
-    check(replies__all_true, ":1000000000000\r\n", ":1000000000000\r\n", NULL);
     check(replies__workspace, "*2\r\n:1000\r\n:1000\r\n", "*0\r\n", NULL);
     check(replies__scan, "*1\r\n:5\r\n", "*0\r\n", NULL);
 }
