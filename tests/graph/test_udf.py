@@ -133,7 +133,7 @@ def test_memory_is_bounded_and_a_killed_process_is_replaced(node, g):
 
 @pytest.mark.skipif("san/" in moon_binary(), reason="a sanitizer needs more address space itself")
 def test_a_limit_of_address_space_is_named():
-    with start_moon(prefix=["prlimit", f"--as={4 << 30}"]) as node, node.client() as c:
+    with start_moon(prefix=["prlimit", f"--as={200 << 20}"]) as node, node.client() as c:
         with pytest.raises(ReplyError, match="ulimit -v"):
             load(c, "same", "falkor.register('same', x => x)")
 

@@ -191,6 +191,9 @@ static int engine_main(const char *memory_limit)
     (void)setenv("JSC_useWasm", "false", 1);
     (void)setenv("JSC_useConcurrentGC", "false",
                  1); /* A concurrent collector thread could fall behind on a busy machine. */
+    /* No helper threads either. Version 2.54 sets their scheduling by a raw system call, for which
+     * Debian's systemd unit for Redis kills the process. */
+    (void)setenv("JSC_numberOfGCMarkers", "1", 1);
     (void)setenv("JSC_forceRAMSize", bytes <= UINT32_MAX ? memory_limit : "4294967295", 1);
     if (!load_engine()) _exit(UDF_EXIT_NO_ENGINE);
     js_ref context = js.JSGlobalContextCreate(NULL);
