@@ -22,6 +22,7 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/scan.h"
+#include "shard/script/script.h"
 
 #define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
 #define ABORTED "EXECABORT Transaction discarded because of"
@@ -212,7 +213,11 @@ static bool may_queue(const struct conn *c, const struct request *rq, struct rep
                            "channel gets its own reply. Queue one command per channel");
         return false;
     }
-    if (shard_admit(&w->shard, rq->spec->flags, shard_log_bytes(rq), reply)) return true;
+    uint32_t flags = rq->spec->flags;
+    if (rq->spec->spread == SPREAD_SCRIPT && shard_is_full(&w->shard) && script_says_writes(rq) &&
+        !script_allows_oom(rq))
+        flags |= CMD_DENYOOM;
+    if (shard_admit(&w->shard, flags, shard_log_bytes(rq), reply)) return true;
     stat_bump(&w->shard.cmd_stats[rq->spec->id].rejected, 1);
     return false;
 }
@@ -289,9 +294,10 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
 
 /* True if the transaction is admitted as a write. A script's spec does not say whether it writes.
  * So if a write would be refused now, a transaction with scripts is not admitted for writes, and
- * each script is checked at its first write. */
+ * each script is checked at its first write. A deletion beside it gives it no right to memory. */
 static bool admits_writes(struct shard *shard, const struct body *b)
 {
+    if (b->scripts && shard_is_full(shard)) return false;
     return (b->flags & CMD_WRITE) ||
            (b->scripts && shard_may_run(shard, CMD_WRITE | CMD_DENYOOM, 0) == RC_OK);
 }

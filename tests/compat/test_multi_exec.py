@@ -222,3 +222,16 @@ def test_a_full_node_reads_and_deletes_in_a_transaction(oracle, moons, shards):
             replies = [c.call_raw(*words.split()) for words in ("SET c 3", "MULTI", "GET a", "DEL a", "UNLINK b", "PING", "EXEC")]
             c.call("CONFIG", "SET", "maxmemory", 0)
             assert (replies[0][:4], replies[-1]) == (b"-OOM", b"*4\r\n$1\r\n1\r\n:1\r\n:1\r\n+PONG\r\n")
+
+
+@pytest.mark.parametrize("shards", SHARDS)
+@pytest.mark.parametrize("script, wanted", [
+    ("return redis.call('SET', KEYS[1], 1)", b"*2\r\n:1\r\n-OOM"), ("return redis.call('DEL', KEYS[1])", b"*2\r\n:1\r\n:1"),
+    ("#!lua\nreturn 1", b"-EXECABORT"), ("#!lua flags=allow-oom\nreturn redis.call('SET', KEYS[1], 1)", b"*2\r\n:1\r\n+OK")])
+def test_a_deletion_gives_the_script_beside_it_no_memory(oracle, moons, shards, script, wanted):
+    for server in [moons.get(shards)] + [oracle] * (not reference_lacks("queueing-when-full")):
+        with server.client() as c:
+            c.pipeline([("FLUSHALL",), ("MSET", "a", 1, "b", 2), ("CONFIG", "SET", "maxmemory", 1)])
+            replies = [c.call_raw(*words) for words in [("MULTI",), ("DEL", "a"), ("EVAL", script, 1, "b"), ("EXEC",)]]
+            c.call("CONFIG", "SET", "maxmemory", 0)
+            assert replies[-1].startswith(wanted)
