@@ -7,10 +7,11 @@
 #include <stdio.h>
 
 #include "shard/base/base64.h"
+#include "shard/base/hash.h"
 #include "shard/base/rng.h"
 #include "shard/rt/cipher.h"
 
-#define SESSIONS_MAX 1024u /* With this many sessions, a new one replaces the oldest. */
+#define SESSIONS_MAX 1024u
 /* The name includes the port, because browsers share cookies between the ports of a host. */
 #define COOKIE_NAME "moon_session_%u"
 
@@ -44,14 +45,34 @@ static bool read_session(struct bytes token, struct http_credentials *out)
     return s != NULL;
 }
 
+/* Returns a place for a new session: a free one, or else that of the oldest session of the user who
+ * has the most. So no user can log the others out. The caller holds the lock. */
+static struct http_session *choose_place(void)
+{
+    uint64_t users[SESSIONS_MAX];
+    int64_t now_ms = http__now_ms();
+    for (uint32_t i = 0; i < SESSIONS_MAX; i++) {
+        if (sessions[i].ends_ms <= now_ms) return &sessions[i];
+        users[i] = hash_bytes(bytes_of(sessions[i].who.user));
+    }
+    uint32_t best = 0, most = 0;
+    for (uint32_t i = 0; i < SESSIONS_MAX; i++) {
+        uint32_t count = 0;
+        for (uint32_t k = 0; k < SESSIONS_MAX; k++)
+            count += users[k] == users[i];
+        if (count < most || (count == most && sessions[i].ends_ms >= sessions[best].ends_ms))
+            continue;
+        best = i;
+        most = count;
+    }
+    return &sessions[best];
+}
+
 static void add_session(struct exchange *x)
 {
     rng_hex(x->who.token, HTTP_TOKEN_CHARS);
     pthread_mutex_lock(&sessions_lock);
-    struct http_session *oldest = sessions;
-    for (uint32_t i = 1; i < SESSIONS_MAX; i++)
-        if (sessions[i].ends_ms < oldest->ends_ms) oldest = &sessions[i];
-    *oldest = (struct http_session){
+    *choose_place() = (struct http_session){
         .who = x->who, .ends_ms = http__now_ms() + (int64_t)x->policy.session_s * 1000};
     pthread_mutex_unlock(&sessions_lock);
 }
