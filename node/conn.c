@@ -11,6 +11,7 @@
 #include "node/config/config.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
+#include "node/oversized.h"
 #include "node/push.h"
 #include "node/secure.h"
 #include "shard/base/log.h"
@@ -235,6 +236,7 @@ static void on_gone(struct io_stream *s)
     struct conn *c = container_of(s, struct conn, stream);
     secure_free(c);
     work_memory_release(&c->unread);
+    oversized_release(c);
     buf_free(&c->in);
     buf_free(&c->out);
     while (c->pieces != NULL)
@@ -324,8 +326,16 @@ static void pause_if_long(struct conn *c)
     io_stream_pause(c->io, &c->stream);
 }
 
+/* True if all earlier requests have been dispatched, and a large one is still arriving. */
+static bool awaits_large_request(const struct conn *c)
+{
+    return c->parser.bytes_wanted >= FREE_REQUEST_BYTES && c->parsed == 0 && !is_blocked(c) &&
+           c->in.len - c->in_done < c->parser.bytes_wanted;
+}
+
 void conn__throttle(struct conn *c)
 {
+    if (unlikely(awaits_large_request(c))) oversized_charge(c, 0);
     bool blocked = is_blocked(c) && !is_read_on(c);
     if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= IN_PAUSE_BYTES / 2) {
         pause_if_long(c);
@@ -353,7 +363,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     c->in_bytes += len;
     stat_bump(&w->shard.stats.net_in_bytes, len);
     c->active_ms = reactor_now_ms(&w->shard.reactor);
-    if (c->in.len == 0 && c->chunk == NULL && likely(!(c->flags & CONN_TLS))) {
+    if (c->in.len == 0 && c->chunk == NULL && likely(!(c->flags & (CONN_TLS | CONN_SKIPS)))) {
         c->chunk = data;
         c->chunk_len = len;
     } else {
@@ -367,7 +377,16 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
             conn_close_now(c);
             return;
         }
+        if (unlikely(awaits_large_request(c))) oversized_charge(c, len);
+        if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !buf_try_room(&c->in, len)) {
+            log_warning("net", "closing client id=%llu{client_id}: no memory for its input",
+                        (unsigned long long)c->id);
+            conn_close_now(c);
+            return;
+        }
         buf_add(&c->in, data, len);
+        if (unlikely(c->flags & CONN_SKIPS)) oversized_skip(c);
+        if (unlikely(c->flags & CONN_SKIPS)) return;
         pause_if_long(c);
         /* A large bulk string is still arriving, so parsing would be futile. */
         if (c->consumed == 0 && c->in.len - c->in_done < c->parser.bytes_wanted) return;
@@ -550,6 +569,8 @@ bool conn__fill(struct worker *w, struct conn *c)
  * backlog of 100 MB is not copied in every iteration. */
 static void consume(struct conn *c)
 {
+    /* A blocked request keeps its arguments, so it stays charged until conn_resume(). */
+    if (unlikely(c->request_bytes > 0) && !(c->waits & WAIT_BLOCKED)) oversized_release(c);
     c->in_done += c->consumed;
     if (c->in_done < c->in.len - c->in_done) return;
     buf_consume(&c->in, c->in_done);
@@ -576,6 +597,7 @@ void conn_resume(struct conn *c, uint32_t reasons)
 {
     c->waits &= ~reasons;
     if (c->waits != 0 || (c->flags & CONN_CLOSING)) return;
+    if (unlikely(c->request_bytes > 0) && (reasons & WAIT_BLOCKED)) oversized_release(c);
     if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < IN_PAUSE_BYTES) {
         c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
         io_stream_resume(c->io, &c->stream);

@@ -86,6 +86,7 @@ enum conn_flag {
     CONN_WROTE = 1 << 24, /* In a cluster: the client may have written on this node's own group. */
     /* What the requests of this peer publish goes back to the client's node, and is published there. */
     CONN_RETURNS_MESSAGES = 1 << 25,
+    CONN_SKIPS = 1 << 30, /* The rest of a refused request is being dropped (oversized.h). */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -188,6 +189,10 @@ struct conn {
     bool inspected_for_now;
     bool in_exec; /* EXEC is running a queued connection command, such as SELECT. */
     uint64_t commands, in_bytes, out_bytes;
+    size_t request_bytes; /* What the unfinished request is charged (oversized.h). */
+    /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
+    size_t skipped_bytes;
+    int64_t skipped_args;
     struct buf preface; /* See conn_push_first(). */
     char peer[64], local[64];
 };

@@ -4,6 +4,7 @@
 #include "engines/timeseries/commands.h"
 #include "node/acl/acl_priv.h"
 #include "node/dispatch/dispatch.h"
+#include "node/oversized.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/links.h"
 
@@ -34,6 +35,13 @@ static bool was_admitted(const struct conn *c, const struct request *rq)
     return conn_is_peer(c) &&
            (rq->argv[0].data[0] == '@' || (rq->spec->traits & TRAIT_BEGINS_MULTI) ||
             ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)));
+}
+
+/* If this fails, is_allowed() tries again and replies the error. */
+static void bind_early(struct conn *c)
+{
+    struct bytes scope = c->session.authenticated ? acl_workspace(c->session.user) : BYTES_LIT("");
+    if (scope.len > 0) (void)workspace_bind(c, scope);
 }
 
 static enum admission is_allowed(struct conn *c, struct request *rq)
@@ -106,6 +114,7 @@ static bool init(void)
                                            .may_read = users__may_read,
                                            .reset_denials = acl_reset_denials};
     authority = &users;
+    oversized_bind = bind_early;
     search_caller_may_read = ts_caller_may_read = caller_may_read;
     script_host.allows = allows_call;
     links_user_may_use = running_user_may_use;

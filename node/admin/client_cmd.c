@@ -102,9 +102,20 @@ static bool is_name(struct bytes v)
     return true;
 }
 
+#define TENANT_NAME_BYTES_MAX (64u << 10)
+
+/* Returns false after replying an error, if a workspace's connection may not keep so long a name. */
+static bool check_length(struct call *c, struct bytes name)
+{
+    if (name.len <= TENANT_NAME_BYTES_MAX || !(call_conn(c)->session.access & ACCESS_SCOPED))
+        return true;
+    reply_error(c->reply, "ERR in a workspace, the name of a client has at most 64 KiB");
+    return false;
+}
+
 bool client_check_name(struct call *c, struct bytes name)
 {
-    if (is_name(name)) return true;
+    if (is_name(name)) return check_length(c, name);
     reply_error(c->reply,
                 "ERR Client names cannot contain spaces, newlines or special characters.");
     return false;
@@ -153,6 +164,7 @@ static void run_setinfo(struct call *c)
                      to == &s->lib_name ? "lib-name" : "lib-ver");
         return;
     }
+    if (!check_length(c, c->argv[3])) return;
     set_text(to, c->argv[3]);
     reply_ok(c->reply);
 }

@@ -19,12 +19,15 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
+#include "shard/base/allowance.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/resp/scan.h"
 #include "shard/script/script.h"
 
 #define KEEP_BYTES 4096u /* A queue buffer up to this size is kept for the next transaction. */
+/* The replies of an EXEC may take this much without asking the work budget. */
+#define FREE_REPLY_BYTES (4u << 20)
 #define ABORTED "EXECABORT Transaction discarded because of"
 #define QUERY_BEFORE_WRITE                                                                         \
     ABORTED ": in a cluster, %s runs after the writes of its transaction, and the later %s could " \
@@ -263,6 +266,12 @@ void multi__abort(struct conn *c)
     if (multi_of(c) != NULL) multi_of(c)->aborted = true;
 }
 
+static void conn_refused(struct conn *c, const struct cmd_spec *spec)
+{
+    (void)spec;
+    multi__abort(c);
+}
+
 bool multi__is_aborted(const struct conn *c)
 {
     return multi_of(c)->aborted;
@@ -337,6 +346,20 @@ static struct request request_of(struct worker *w, const struct entry *e)
     return rq;
 }
 
+/* Returns false if the replies of the running EXEC have used up the work budget, so that `e` must
+ * not run. A write always runs outside a workspace. Inside, it fails at twice that size, as it would
+ * at a quota. */
+static bool has_room_for_reply(const struct conn *c, const struct entry *e, const struct buf *out)
+{
+    size_t bytes = budget_earlier_replies;
+    bool reads = e->spec->flags & CMD_READONLY;
+    if (likely(bytes < FREE_REPLY_BYTES) || (!reads && c->unread.tenant == 0)) return true;
+    budget_reply_tenant = c->unread.tenant;
+    bool has_room = budget_takes_reply(reads ? bytes : bytes / 2, out->cap);
+    budget_reply_tenant = 0;
+    return has_room;
+}
+
 static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct buf *out)
 {
     assert(e->is_data);
@@ -346,6 +369,8 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     struct reply reply = {.out = out, .proto = e->proto};
     if (unlikely(e->denied != NULL)) {
         reply_error(&reply, e->denied);
+    } else if (!has_room_for_reply(c, e, out)) {
+        reply_error(&reply, ERR_BUDGET);
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
         ask_run_held(c, &rq, &reply);
     } else {
@@ -353,6 +378,7 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
         dispatch_run_held(&w->cross, &rq, &reply);
     }
     if (unlikely(reply.errored)) shard_count_error(&w->shard, out->data + start, out->len - start);
+    budget_earlier_replies += out->len - start;
     arena_rewind(&w->args, mark);
 }
 
@@ -382,6 +408,7 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
             if (entry_at(&m->queue, at)->is_data)
                 run_data(w, c, entry_at(&m->queue, at), reply->out);
+        budget_earlier_replies = 0;
         s->home->runs_to_end = false;
         if (b->flags & MAY_WRITE) cross__tx_end(w);
     }
@@ -637,6 +664,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
     struct join *j = joins && out.data[0] == '*' && out.data[1] != '-' ? join_new(&m->queue) : NULL;
     uint64_t shards = w->cross.mask | m->watched;
     m->watched = 0;
+    watch__forget(c);
     end_multi(c);
     cross__end(w, c, shards, start);
     if (j != NULL && !(c->flags & CONN_CLOSING)) {
@@ -933,5 +961,6 @@ const struct worker_part multi_part = {.on_demand = true,
                                        .iteration_end = watch__end_iteration,
                                        .pending = pending,
                                        .conn_closed = conn_closed,
+                                       .conn_refused = conn_refused,
                                        .conn_may_move = conn_may_move,
                                        .conn_bytes = multi_bytes};

@@ -41,7 +41,8 @@ static void subscribe(struct call *c, enum channel_kind kind)
     size_t start = c->reply->out->len;
     for (uint32_t i = 1; i < c->argc; i++) {
         if (channel_subscribe(call_conn(c), kind, c->argv[i]) == CHANNEL_NOMEM) {
-            reply_error(c->reply, "OOM out of memory: cannot store this subscription");
+            reply_error(c->reply, "OOM out of memory: cannot store this subscription. Unsubscribe "
+                                  "from other names first");
             return;
         }
         confirm(c, kind, "subscribe", &c->argv[i]);

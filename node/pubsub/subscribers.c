@@ -13,6 +13,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/matcher.h"
 #include "node/push.h"
+#include "shard/base/allowance.h"
 #include "shard/base/hash.h"
 
 /* ---- A table of subscribed names of one kind, such as channels or patterns */
@@ -213,6 +214,19 @@ bool channel_waits_once(struct conn *c)
     return true;
 }
 
+/* A name is stored for the worker and for the node. A pattern has an entry in each matcher too. */
+static size_t subscription_bytes(enum channel_kind kind, struct bytes name)
+{
+    return 2 * (name.len +
+                (is_matched(kind) ? 2 : 1) * (sizeof(struct page) + 2 * sizeof(struct entry)));
+}
+
+/* A peer may enter a workspace while it still has subscriptions. Its client pays on its own node. */
+static uint64_t payer_of(const struct conn *c)
+{
+    return conn_is_peer(c) ? 0 : c->unread.tenant;
+}
+
 enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, struct bytes name)
 {
     struct names *names = names_of(c->worker, kind);
@@ -220,7 +234,9 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
     struct page *p = open_name(names, kind, hash, name);
     if (p == NULL) return CHANNEL_NOMEM;
     if (idset_find(&p->who, c->id) != NULL) return CHANNEL_HAD;
-    if (!enter(kind, hash, name, c->worker->index)) {
+    bool is_charged = tenant_keep(payer_of(c), subscription_bytes(kind, name));
+    if (!is_charged || !enter(kind, hash, name, c->worker->index)) {
+        if (is_charged) tenant_let_go(payer_of(c), subscription_bytes(kind, name));
         if (p->who.count == 0) close_name(names, kind, p);
         return CHANNEL_NOMEM;
     }
@@ -236,6 +252,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
 static void leave(struct conn *c, enum channel_kind kind, struct page *p)
 {
     (void)idset_drop(&p->who, c->id);
+    tenant_let_go(payer_of(c), subscription_bytes(kind, page_name(p)));
     strike(kind, p, c->worker->index);
     if (p->who.count == 0) close_name(names_of(c->worker, kind), kind, p);
 }

@@ -2,6 +2,7 @@
  * workspaces that collide only share their half of the budget. */
 #include "shard/base/budget.h"
 
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
 #include "shard/base/hash.h"
@@ -20,7 +21,7 @@
 
 struct budget memory_budget;
 static struct tenant {
-    _Atomic int64_t held;
+    _Atomic int64_t held, kept;
     _Atomic uint64_t quota_bytes, quota_owner;
 } tenants[TENANTS];
 
@@ -114,9 +115,35 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
     return (uint64_t)t->held + more <= limit;
 }
 
+static bool keep(uint64_t tenant, size_t bytes, uint64_t parts)
+{
+    if (tenant == 0) return true;
+    struct tenant *t = &tenants[tenant % TENANTS];
+    uint64_t quota = quota_of(tenant), kept = (uint64_t)atomic_fetch_add(&t->kept, (int64_t)bytes);
+    if (quota == 0 || kept + bytes <= higher(quota, TENANT_MIN_BYTES) / parts) return true;
+    tenant_let_go(tenant, bytes);
+    return false;
+}
+
+bool tenant_keep(uint64_t tenant, size_t bytes)
+{
+    return keep(tenant, bytes, 1);
+}
+
+bool tenant_keep_if_spare(uint64_t tenant, size_t bytes)
+{
+    return keep(tenant, bytes, 2);
+}
+
+void tenant_let_go(uint64_t tenant, size_t bytes)
+{
+    if (tenant != 0) tenants[tenant % TENANTS].kept -= (int64_t)bytes;
+}
+
 /* ---- replies */
 
 _Thread_local uint64_t budget_reply_tenant;
+_Thread_local size_t budget_earlier_replies;
 
 /* A reply may be copied once before it is sent, so its size counts twice. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes)

@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
 
@@ -34,7 +35,8 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
         (void)buf_grow(out, more);
         return true;
     }
-    if (budget_takes_reply(need - r->start, need > 2 * out->cap ? 2 * need : 2 * out->cap) &&
+    if (budget_takes_reply(budget_earlier_replies + need - r->start,
+                           need > 2 * out->cap ? 2 * need : 2 * out->cap) &&
         buf_try_room(out, more))
         return true;
     r->too_large = r->muted = r->errored = true;
