@@ -1,5 +1,6 @@
 #include "engines/search/question.h"
 
+#include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/plan.h"
 #include "shard/exec/engines.h"
@@ -59,7 +60,9 @@ struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *a
 bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
                     struct build_wait *w, uint64_t until, struct buf *why)
 {
-    if (search_build(e, ix, until) && stand_ins_expire(ix, until)) return true;
+    bool is_built = search_build(e, ix, until);
+    if (room_refuses(ix, why)) return false;
+    if (is_built && stand_ins_expire(ix, until)) return true;
     if (w->begin_ns == 0) w->begin_ns = slice_until(0);
     if (a->cancelled)
         buf_addf(why, ERR_CANCELLED);
@@ -155,8 +158,18 @@ bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes 
     return false;
 }
 
+/* Begins to build the index that a new question is about, if it is suspended and may fit now. */
+static void resume_index(struct engine_state *e, struct bytes question)
+{
+    struct bytes args[2];
+    if (question_first_args(question, args, 2) < 2) return;
+    struct index *ix = catalog_look(e, question.data[1], args[1]);
+    if (ix != NULL) (void)room_resume(ix);
+}
+
 bool search__answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
+    if (unlikely(e->has_suspended) && a->job == NULL) resume_index(e, a->question);
     if (a->plans) return plan_step(e, a, budget_us);
     switch ((enum question)a->question.data[0]) {
     case ASK_COUNT:

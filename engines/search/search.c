@@ -7,6 +7,7 @@
 #include "engines/search/records.h"
 
 #include "engines/search/index/past.h"
+#include "engines/search/index/room.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/temporary.h"
 #include "engines/search/version.h"
@@ -17,10 +18,12 @@
 #include "shard/base/stat.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
+#include "shard/types/value.h"
 
 #define READ_AHEAD_BUCKETS 64u
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
+#define SAVED_KEEP_BYTES (1u << 20)
 
 /* ---- Documents' old field values, for removing them from the indexes. They are saved when a key
  * is opened for writing, since the change is not known yet. */
@@ -34,12 +37,22 @@ static struct saved *find_saved(struct engine_state *e, const struct db_key *key
     return NULL;
 }
 
+/* Frees the buffer of an entry that is not needed any more, if it is large. */
+static void release_saved(struct saved *s)
+{
+    if (likely(s->values.cap <= SAVED_KEEP_BYTES)) return;
+    s->used = false;
+    buf_free(&s->values);
+}
+
 static struct saved *begin_saved(struct engine_state *e, const struct db_key *key)
 {
     struct saved *s = find_saved(e, key);
     if (s != NULL) s->used = false;
+    if (s != NULL) release_saved(s);
     /* The entries form a ring, so only the oldest is overwritten. */
     s = &e->saved[e->next_saved++ % SAVED_KEYS];
+    release_saved(s);
     s->used = true;
     s->db = key->db;
     s->key.len = s->values.len = 0;
@@ -47,11 +60,26 @@ static struct saved *begin_saved(struct engine_state *e, const struct db_key *ke
     return s;
 }
 
+/* Precedes the saved values for one index, which may be suspended before they are read. */
+struct saved_head {
+    const struct index *ix;
+    size_t bytes;
+};
+
 /* A saved value is its length plus one, and then its bytes. The length is 0 for a missing field,
  * and SPARED for one that the command leaves unchanged. */
 #define SPARED UINT32_MAX
-static void save_values(struct saved *s, const struct values *v, uint32_t fields)
+static void save_values(struct saved *s, struct index *ix, const struct values *v,
+                        const struct record *r)
 {
+    uint32_t fields = ix->def->fields_count;
+    struct saved_head head = {ix, fields * sizeof(uint32_t)};
+    for (uint32_t i = 0; i < fields; i++)
+        head.bytes += v->v[i].len;
+    size_t bytes = s->values.len + head.bytes;
+    if (unlikely(bytes > SAVED_KEEP_BYTES) && !room_for_old_values(ix, bytes, value_bytes(r)))
+        return;
+    buf_add(&s->values, &head, sizeof head);
     for (uint32_t i = 0; i < fields; i++) {
         uint32_t len = v->v[i].data == NULL ? 0 : (uint32_t)v->v[i].len + 1;
         if (v->v[i].data == document_spared.data) len = SPARED;
@@ -61,9 +89,15 @@ static void save_values(struct saved *s, const struct values *v, uint32_t fields
 }
 
 /* Decodes saved values. Returns true if some field is marked as unchanged (document_spared). */
-static bool load_values(const struct saved *s, size_t *at, struct values *v, uint32_t fields)
+static bool load_values(const struct saved *s, size_t *at, struct values *v, const struct index *ix)
 {
+    uint32_t fields = ix->def->fields_count;
     bool spares = false;
+    for (struct saved_head head = {0}; head.ix != ix; *at += sizeof head) {
+        *at += head.bytes;
+        assert(*at + sizeof head <= s->values.len);
+        memcpy(&head, s->values.data + *at, sizeof head);
+    }
     values_room(v, fields);
     for (uint32_t i = 0; i < fields; i++) {
         uint32_t len;
@@ -92,7 +126,7 @@ static void save(struct engine_state *e, const struct db_key *key, const struct 
             !values_read_before(&e->was, ix->def, r, opener))
             values_read(&e->was, ix->def,
                         likely(ix->stand_ins == NULL) ? r : stand_ins_choose(ix, key, r));
-        save_values(s, &e->was, ix->def->fields_count);
+        save_values(s, ix, &e->was, r);
     }
 }
 
@@ -177,15 +211,20 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
          by = by->next) {
         struct index *ix = by->index;
+        if (unlikely(room_is_suspended(ix))) {
+            if (c->bytes < c->bytes_before)
+                ix->suspension.deleted_bytes += c->bytes_before - c->bytes;
+            continue;
+        }
         bool had = docs_find(&ix->docs, c->key) != NULL, spares = false;
         if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
         bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
-        if (!had && !covered) continue;
+        if (!had && (!covered || !room_for_document(ix))) continue;
         if (planted(INDEX_SKIPS) && !had && c->key->hash % 8 == 0) continue;
         if (had) {
             if (s == NULL) s = find_saved(e, c->key);
             assert(s != NULL);
-            spares = load_values(s, &at, &e->was, ix->def->fields_count);
+            spares = load_values(s, &at, &e->was, ix);
         }
         if (covered && spares) values_read_touched(&e->now, &e->was, ix->def, c->record);
         if (covered && !spares) values_read(&e->now, ix->def, c->record);
@@ -196,8 +235,10 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         /* When a key is reloaded, a document that had already failed to index is not counted as a
          * failure again. */
         ix->hides_failures = ix->loads && !had && document_is_type(c->type_before);
+        if (covered) room_begin(ix);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
+        if (covered && !room_end(ix)) continue;
         ix->hides_failures = false;
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
@@ -266,8 +307,12 @@ bool search_is_building(struct shard *s, const struct request *rq)
 void search_show_uncommitted(struct shard *s, const struct request *rq, const struct db_key *key,
                              const struct record *r)
 {
-    struct index *ix = index_asked(s, rq);
+    struct index *ix = room_resume(index_asked(s, rq));
     (void)search_build(ix->engine, ix, UINT64_MAX);
+    if (room_is_suspended(ix)) {
+        index_asked(s, rq)->suspension.is_pinned = true;
+        return;
+    }
     (void)stand_ins_expire(ix, UINT64_MAX);
     stand_ins_show(ix, key, r);
 }
@@ -275,15 +320,17 @@ void search_show_uncommitted(struct shard *s, const struct request *rq, const st
 void search_withdraw_uncommitted(struct shard *s, const struct request *rq)
 {
     struct index *ix = index_asked(s, rq);
-    if (ix != NULL) stand_ins_withdraw(ix);
+    if (ix == NULL) return;
+    ix->suspension.is_pinned = false;
+    stand_ins_withdraw(ix);
 }
 
 void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
-    ix->scans = scans;
+    ix->scans = scans && !room_is_suspended(ix);
     search_keep_alive(ix);
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) + 1);
-    search_give_work(e, ix);
+    if (!room_is_suspended(ix)) search_give_work(e, ix);
 }
 
 void search_left(struct engine_state *e, const struct index *ix)
@@ -331,13 +378,16 @@ static void index_scanned(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
     const struct definition *def = s->ix->def;
-    if (!index_wants(s->ix, def->db, r)) return;
+    if (room_is_suspended(s->ix) || !index_wants(s->ix, def->db, r) || !room_for_document(s->ix))
+        return;
     struct db_key key = db_key(def->db, record_key(r));
     values_read(&s->e->now, def, r);
     s->ix->loads = true;
     s->ix->built_docs++;
     s->ix->hides_failures = docs_find(&s->ix->failed, &key) != NULL;
+    room_begin(s->ix);
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
+    if (!room_end(s->ix)) return;
     s->ix->hides_failures = false;
     if (unlikely(r->flags & RECORD_TIMED)) stand_ins_watch(s->ix, &key, r);
 }
@@ -386,10 +436,11 @@ static bool next_are_resident(struct scan *s)
 bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
 {
     struct scan s = {.e = e, .ix = ix};
-    if (!ix->scans) return true;
+    if (!ix->scans || room_is_suspended(ix)) return true;
     if (unlikely(ix->restore != NULL)) {
         search_give_work(e, ix);
         bool is_restored = restore_work(ix, until);
+        if (room_is_suspended(ix)) return true;
         count_docs(e, ix);
         if (!is_restored || !ix->scans) return is_restored;
     }
@@ -405,6 +456,7 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
         if (may_wait && !next_are_resident(&s)) break;
         for (uint32_t i = 0; i < SCAN_BUCKETS && ix->scans; i++) {
             ix->cursor = engine_scan(e->host, ix->def->db, ix->cursor, scan_key, &s);
+            if (room_is_suspended(ix)) return true;
             ix->scans = ix->cursor != 0;
         }
     } while (ix->scans && !slice_over(until));
@@ -421,8 +473,11 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
             link = &ix->next;
             continue;
         }
+        struct scope scope = scope_copy(ix->def->scope);
+        int64_t unfreed_bytes = (int64_t)ix->unfreed_bytes;
         while (index_free_some(ix))
             if (slice_over(until)) return true;
+        workspace_count_index(engine_shard(e->host), scope_bytes(&scope), -unfreed_bytes);
         *link = next;
     }
     return false;
@@ -433,6 +488,7 @@ static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, ui
 {
     if (restore_waits(ix)) return false;
     bool scanned = ix->scans, more = !search_build(e, ix, until);
+    if (ix->dropped) return false;
     /* Ask for one more slice after a scan ends, since saved vector links may be waiting for
      * that. */
     more |= scanned || index_work(ix, budget_us);
@@ -451,16 +507,13 @@ static bool is_worn(const struct index *ix)
     return ix->readings == NULL || spent >= most + most / 2;
 }
 
-static COLD void renumber(struct engine_state *e, const struct index *ix)
+static COLD void renumber(struct engine_state *e, struct index *ix)
 {
     struct bytes name = scope_strip(ix->def->name);
-    struct index **link = &e->indexes;
     log_notice("search",
                "index %.*s{index}: shard %u{shard} builds it again, to free its document numbers",
                (int)name.len, (const char *)name.data, engine_shard(e->host)->index);
-    while (*link != ix)
-        link = &(*link)->next;
-    catalog_restart(e, link);
+    (void)catalog_replace(ix, (struct suspension){0});
 }
 
 static bool work(struct engine_state *e, uint32_t budget_us)
@@ -470,7 +523,9 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     /* Subscribe to key changes if there are indexes. After startup, that has not happened yet. */
     engine_listen(e->host, e->indexes != NULL);
     if (e->loads) segments_notice(e, NOTICE_EARLY);
-    for (const struct index *ix = e->busy; ix != NULL; ix = ix->next_busy)
+    for (uint32_t i = 0; i < SAVED_KEYS; i++)
+        release_saved(&e->saved[i]);
+    for (struct index *ix = e->busy; ix != NULL; ix = ix->next_busy)
         if (is_worn(ix)) renumber(e, ix);
     graphs_work(e);
     for (struct index **link = &e->busy; *link != NULL;) {
@@ -579,13 +634,13 @@ static void check_key(void *ctx, struct record *r)
 {
     struct checking *c = ctx;
     struct index *ix = c->scan.ix;
-    if (c->why->len > 0 || (r->flags & RECORD_TIMED) || !is_missing(ix, r)) return;
+    if (c->why->len > 0 || ix->dropped || (r->flags & RECORD_TIMED) || !is_missing(ix, r)) return;
     struct db_key key = db_key(ix->def->db, record_key(r));
     ix->hides_failures = true;
     scan_key(&c->scan, r);
     ix->hides_failures = false;
     const struct doc *doc = docs_find(&ix->docs, &key);
-    if (doc != NULL)
+    if (doc != NULL && !ix->dropped)
         buf_addf(c->why, "an index lacked the key %.*s", (int)doc->len, (const char *)doc->key);
 }
 
@@ -593,15 +648,16 @@ static void check_key(void *ctx, struct record *r)
  * document. */
 static bool check(const struct engine_state *e, struct buf *why)
 {
-    for (struct index *ix = e->indexes; ix != NULL && why->len == 0; ix = ix->next) {
+    for (struct index *ix = e->indexes, *next; ix != NULL && why->len == 0; ix = next) {
+        next = ix->next;
         struct checking c = {{.e = ix->engine, .ix = ix}, why};
         check_documents(e, ix, why);
-        if (ix->scans || ix->emptying != NULL) continue;
+        if (ix->scans || ix->emptying != NULL || room_is_suspended(ix)) continue;
         uint64_t cursor = 0;
         do
             cursor = engine_scan(e->host, ix->def->db, cursor, check_key, &c);
         while (cursor != 0);
-        count_docs(ix->engine, ix);
+        if (!ix->dropped) count_docs(ix->engine, ix);
     }
     return why->len == 0;
 }

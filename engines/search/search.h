@@ -72,7 +72,9 @@ struct engine_state {
     struct values was, now;
     /* For search_take_changed(): how many documents have changed, and the hash of the last key. */
     uint64_t changed_docs, changed_key;
-    uint64_t index_bytes; /* The sum of the indexes' counted_bytes. */
+    bool has_suspended;      /* Some index has been suspended since the start (room.h). */
+    int64_t unchecked_bytes; /* The indexes' growth since the process's memory was checked. */
+    uint64_t index_bytes;    /* The sum of the indexes' counted_bytes. */
     uint64_t bytes, indexes_count, docs_count,
         restored_docs; /* Counters for INFO, which other threads read. */
 };
@@ -86,6 +88,8 @@ struct index *catalog_find(const struct engine_state *e, uint8_t db, struct byte
 struct index *catalog_look(const struct engine_state *e, uint8_t db, struct bytes name);
 /* Replaces the index by an empty one, which reads its documents again. */
 void catalog_restart(struct engine_state *e, struct index **link);
+/* Like catalog_restart(), and returns the new index. It stays empty if `suspension` has a cause. */
+struct index *catalog_replace(struct index *ix, struct suspension suspension);
 void catalog_free(struct engine_state *e);
 enum rc catalog_apply(struct engine_state *e, const struct engine_record *u);
 void catalog_clear(struct engine_state *e);

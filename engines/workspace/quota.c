@@ -1,7 +1,12 @@
 /* Checks whether a workspace may grow. Its totals are shared by all shards, so any shard can
  * check. */
 #include "engines/workspace/workspace.h"
+#include "shard/base/budget.h"
 #include "shard/resp/reply.h"
+
+/* An index can be built although it takes a workspace over its quota: by a quarter, and by up to
+ * this much more while the node is below maxmemory. */
+#define INDEX_ALLOWANCE_BYTES (8 << 20)
 
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
@@ -45,4 +50,16 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
     const struct workspace *ws = workspace_find(s, scope);
     return ws == NULL ||
            workspace_admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
+}
+
+bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes)
+{
+    const struct workspace *ws = scope.len > 0 ? workspace_find(s, scope) : NULL;
+    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
+    if (quota == 0) return true;
+    int64_t over = ws->totals->bytes + bytes - quota, max = (int64_t)memory_budget.maxmemory;
+    if (over <= quota / 4) return true;
+    /* An eighth of maxmemory stays free for the neighbours' writes. */
+    return over - quota / 4 <= INDEX_ALLOWANCE_BYTES &&
+           (max == 0 || (int64_t)budget_use().lasting + bytes <= max - max / 8);
 }

@@ -233,6 +233,22 @@ void workspace__run_within_quota(struct exec *x)
         continue;
 }
 
+void workspace__run_unless_far_over(struct exec *x)
+{
+    x->spec = commands_by_id(x->spec->id);
+    uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
+    const struct workspace *ws = spec_key_positions(x->spec, x->argv, x->argc, at) > 0
+                                     ? workspace_find(x->shard, scope_of(x->argv[at[0]]))
+                                     : NULL;
+    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0, bytes = 0;
+    for (uint32_t i = 1; i < x->argc; i++)
+        bytes += (int64_t)x->argv[i].len;
+    if (quota > 0 && ws->totals->bytes + bytes - quota > quota / 4 + OVER_BYTES &&
+        !workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, x->reply))
+        return;
+    (x->spec->temporal == HISTORY_GROWS ? workspace__run_if_history_fits : x->spec->run)(x);
+}
+
 void workspace__run_if_history_fits(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);

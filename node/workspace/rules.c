@@ -148,6 +148,16 @@ static bool may_grow(const struct cmd_spec *spec)
            ((spec->flags & CMD_DENYOOM) || (spec->traits & TRAIT_ADDS_KEY));
 }
 
+/* True for the writes that maxmemory never refuses, although they can store pending entries,
+ * consumers or a longer name. */
+static bool may_grow_aside(const struct cmd_spec *spec)
+{
+    static const char *const names[] = {"XREADGROUP", "XCLAIM", "XAUTOCLAIM", "RENAME", "RENAMENX"};
+    for (size_t i = 0; i < COUNT_OF(names); i++)
+        if (spec == commands_find(bytes_of(names[i]))) return true;
+    return false;
+}
+
 void workspace__init_rules(void)
 {
     assert(commands_count() <= COUNT_OF(confined));
@@ -156,6 +166,7 @@ void workspace__init_rules(void)
         struct cmd_spec *p = &confined[id];
         *p = *spec;
         if (spec->temporal == HISTORY_GROWS) p->run = workspace__run_if_history_fits;
+        if (may_grow_aside(spec)) p->run = workspace__run_unless_far_over;
         if (may_grow(spec)) p->run = workspace__run_within_quota;
         if (rules[spec->workspace].run != NULL) p->run = rules[spec->workspace].run;
         if (p->run == workspace_run_flush) {
@@ -181,9 +192,9 @@ const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct 
 {
     const struct cmd_spec *other = &confined[spec->id];
     bool has_quota = ws->def.quota[QUOTA_KEYS] > 0 || ws->def.quota[QUOTA_BYTES] > 0;
-    return other->run == spec->run || (other->run == workspace__run_within_quota && !has_quota)
-               ? spec
-               : other;
+    bool checks_quota =
+        other->run == workspace__run_within_quota || other->run == workspace__run_unless_far_over;
+    return other->run == spec->run || (checks_quota && !has_quota) ? spec : other;
 }
 
 bool workspace__rewrite(struct request *rq, struct bytes scope, struct arena *arena)

@@ -83,6 +83,9 @@ bool workspace__is_operation(const struct cmd_spec *spec);
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
 /* Runs the registered command with x->spec->id, unless it would exceed the KEYS or BYTES quota. */
 cmd_run workspace__run_within_quota;
+/* Runs a command that needs a little memory to use stored data, such as XREADGROUP, unless the
+ * workspace is far over its BYTES quota. */
+cmd_run workspace__run_unless_far_over;
 /* Checks the quota for a command that adds only to key history, and then runs it. */
 cmd_run workspace__run_if_history_fits;
 

@@ -5,6 +5,7 @@
 #include "engines/search/field/docset.h"
 #include "engines/search/field/field.h"
 #include "engines/search/field/gathered.h"
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/base/hash.h"
@@ -184,7 +185,7 @@ static void each_of(struct tags *t, uint32_t doc, struct bytes value,
 {
     struct bytes rest = fold(t, value);
     if (trim(rest).len == 0 && t->opts.keeps_empty) each(t, doc, BYTES_LIT(""));
-    for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag);)
+    for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag) && !allowance_is_spent();)
         each(t, doc, tag);
 }
 

@@ -8,9 +8,12 @@
  * checkpoint writes the whole catalog under one number. */
 #include "engines/search/index/emptying.h"
 #include "engines/search/index/past.h"
+#include "engines/search/index/room.h"
 #include "engines/search/records.h"
 #include "engines/search/search.h"
 #include "engines/search/settings.h"
+#include "engines/workspace/workspace.h"
+#include "shard/exec/engines.h"
 
 /* ---- Looking up indexes. */
 
@@ -44,17 +47,18 @@ static size_t alias_bytes(const struct alias *a)
     return sizeof *a + a->name.len + a->index.len;
 }
 
-static void drop_alias(struct alias **link)
+static void drop_alias(const struct engine_state *e, struct alias **link)
 {
     struct alias *a = *link;
     *link = a->next;
+    workspace_count_index(engine_shard(e->host), a->name, -(int64_t)alias_bytes(a));
     mem_free(MEM_ENGINE, a, alias_bytes(a));
 }
 
 static void set_alias(struct engine_state *e, uint8_t db, struct bytes name, struct bytes index)
 {
     struct alias **link = find_alias(e, db, name);
-    if (*link != NULL) drop_alias(link);
+    if (*link != NULL) drop_alias(e, link);
     struct alias *a = mem_alloc(MEM_ENGINE, sizeof *a + name.len + index.len);
     uint8_t *text = (uint8_t *)(a + 1);
     *a = (struct alias){.next = e->aliases,
@@ -64,6 +68,7 @@ static void set_alias(struct engine_state *e, uint8_t db, struct bytes name, str
     if (name.len > 0) memcpy(text, name.data, name.len);
     if (index.len > 0) memcpy(text + name.len, index.data, index.len);
     e->aliases = a;
+    workspace_count_index(engine_shard(e->host), a->name, (int64_t)alias_bytes(a));
 }
 
 static void drop(struct engine_state *e, struct index *ix)
@@ -83,7 +88,7 @@ static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
     if (ix == NULL) return;
     for (struct alias **a = &e->aliases; *a != NULL;) {
         if ((*a)->db == db && bytes_equal((*a)->index, name))
-            drop_alias(a);
+            drop_alias(e, a);
         else
             a = &(*a)->next;
     }
@@ -113,13 +118,15 @@ static bool has_same_prefixes(const struct definition *a, const struct definitio
 }
 
 /* Creates the index in place of *link, or at the end of the list. */
-static void enter(struct engine_state *e, struct index **link, struct definition *def)
+static void enter(struct engine_state *e, struct index **link, struct definition *def,
+                  struct suspension suspension)
 {
     struct index *old = *link;
     /* The old index must leave its shared vector graphs before the new one joins them. */
     if (old != NULL) index_leave_graphs(old);
     struct index *ix = index_new(e->host, def, e);
     ix->next = old == NULL ? NULL : old->next;
+    ix->suspension = suspension;
     if (old != NULL) {
         ix->synonyms = old->synonyms;
         old->synonyms = (struct synonyms){0};
@@ -144,18 +151,29 @@ static void define(struct engine_state *e, struct definition *def)
     while (*link != NULL &&
            !((*link)->def->db == def->db && bytes_equal((*link)->def->name, def->name)))
         link = &(*link)->next;
-    enter(e, link, def);
+    enter(e, link, def, (struct suspension){0});
 }
 
 void catalog_restart(struct engine_state *e, struct index **link)
 {
-    enter(e, link, definition_copy((*link)->def));
+    enter(e, link, definition_copy((*link)->def), (struct suspension){0});
+}
+
+struct index *catalog_replace(struct index *ix, struct suspension suspension)
+{
+    struct index **link = &ix->engine->indexes;
+    while (*link != ix)
+        link = &(*link)->next;
+    enter(ix->engine, link, definition_copy(ix->def), suspension);
+    return *link;
 }
 
 void catalog_free(struct engine_state *e)
 {
-    while (e->aliases != NULL)
-        drop_alias(&e->aliases);
+    for (struct alias *a; (a = e->aliases) != NULL;) {
+        e->aliases = a->next;
+        mem_free(MEM_ENGINE, a, alias_bytes(a));
+    }
     dicts_free(e);
     coverage_free(&e->coverage);
     while (e->indexes != NULL) {
@@ -204,7 +222,7 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
         set_alias(e, u->db, v[1], v[2]);
     } else if (u->kind == RECORD_UNALIAS) {
         struct alias **link = find_alias(e, u->db, v[1]);
-        if (*link != NULL) drop_alias(link);
+        if (*link != NULL) drop_alias(e, link);
     } else if (u->kind == RECORD_WORDS) {
         dicts_add(e, u->db, v + 1, u->argc - 1);
     } else if (u->kind == RECORD_UNWORDS) {
@@ -419,24 +437,58 @@ void search__run_alter(struct exec *x)
     }
 }
 
-/* Drops the index and deletes its keys on this shard. The index is dropped first, because removing
- * each document from it would cost more than deleting the keys. Returns false, with nothing
- * changed, after replying with an error. */
-static bool drop_with_keys(struct engine_state *e, struct exec *x, const struct index *ix)
-{
+struct doomed {
+    struct index *ix;
     struct buf keys;
-    uint32_t count = 0;
-    buf_init(&keys, MEM_ENGINE);
+    uint32_t count;
+};
+
+static void doom(struct doomed *d, struct bytes key)
+{
+    uint32_t len = (uint32_t)key.len;
+    buf_add(&d->keys, &len, sizeof len);
+    buf_add_bytes(&d->keys, key);
+    d->count++;
+}
+
+static void doom_if_wanted(void *doomed, struct record *r)
+{
+    struct doomed *d = doomed;
+    if (index_wants(d->ix, d->ix->def->db, r)) doom(d, record_key(r));
+}
+
+static void doom_if_covered(void *doomed, struct record *r)
+{
+    const struct index *ix = ((struct doomed *)doomed)->ix;
+    if (document_fits(ix->def, r) && definition_covers(ix->def, ix->def->db, record_key(r)))
+        engine_with_value(ix->host, r, doom_if_wanted, doomed);
+}
+
+/* Lists the keys of an index's documents. A suspended index has none, so the keys are scanned. */
+static struct doomed list_documents(struct index *ix)
+{
+    struct doomed d = {.ix = ix, .keys.tag = MEM_ENGINE};
+    uint64_t cursor = 0;
+    while (room_is_suspended(ix) &&
+           (cursor = engine_scan(ix->host, ix->def->db, cursor, doom_if_covered, &d)) != 0)
+        continue;
     for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
          base = docs_next(&ix->docs, base + WINDOW_DOCS))
         for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
             const struct doc *doc = docs_at(&ix->docs, base + i);
-            if (doc == NULL) continue;
-            buf_add(&keys, &doc->len, sizeof doc->len);
-            buf_add_bytes(&keys, doc_key(doc));
-            count++;
+            if (doc != NULL) doom(&d, doc_key(doc));
         }
-    bool ok = exec_reserve(x, keys.len + (size_t)count * 32);
+    return d;
+}
+
+/* Drops the index and deletes its keys on this shard. The index is dropped first, because removing
+ * each document from it would cost more than deleting the keys. Returns false, with nothing
+ * changed, after replying with an error. */
+static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index *ix)
+{
+    struct doomed d = list_documents(ix);
+    struct buf keys = d.keys;
+    bool ok = exec_reserve(x, keys.len + (size_t)d.count * 32);
     if (ok) drop_index(e, ix->def->db, ix->def->name);
     for (size_t at = 0; ok && at < keys.len;) {
         uint32_t len;
@@ -478,6 +530,7 @@ static void run_drop(struct exec *x, bool deletes)
         return;
     }
     if (deletes && ix->emptying == NULL) (void)search_build(e, ix, UINT64_MAX);
+    ix = catalog_look(e, x->key.db, x->argv[1]); /* Building may have suspended the index. */
     exec_log_group_begin(x);
     if (!deletes ||
         ((ix->emptying == NULL || emptying_finish(x, ix)) && drop_with_keys(e, x, ix))) {
@@ -608,7 +661,7 @@ void search__run_alias_del(struct exec *x)
         return;
     }
     log_change(e, RECORD_UNALIAS, x->key.db, x->argv + 1, 1);
-    drop_alias(link);
+    drop_alias(e, link);
     reply_ok(x->reply);
 }
 

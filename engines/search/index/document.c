@@ -179,9 +179,41 @@ struct bytes document_field(const struct field *f, const struct record *r, struc
  * a meter's base steps. Those take about as long as one command may. */
 #define WITHHELD_STEPS (3 << 20)
 
+/* True if a schema reads the fields of a hash so often that they exceed the limit for a JSON document
+ * of their size. Names of one field share its bytes. */
+static bool repeats_too_much(const struct bytes *v, uint32_t count)
+{
+    const size_t copies_max = (size_t)DOCUMENT_FIELDS_WORTH * FIELD_COPIES_MAX;
+    size_t bytes = 0, content = 0;
+    for (uint32_t i = 0; i < count; i++)
+        bytes += v[i].len;
+    if (likely(bytes <= (size_t)DOCUMENT_FIELDS_WORTH * FIELD_BYTES_MIN)) return false;
+    for (uint32_t i = 0; i < count && content * copies_max < bytes; i++) {
+        uint32_t first = 0;
+        while (v[first].data != v[i].data)
+            first++;
+        if (first == i) content += v[i].len;
+    }
+    return content * copies_max < bytes;
+}
+
+static void hash_fields(const struct definition *d, const struct record *r, struct arena *arena,
+                        struct bytes *out)
+{
+    for (uint32_t i = 0; i < d->fields_count; i++)
+        out[i] = document_field(&d->fields[i], r, arena);
+    if (likely(!repeats_too_much(out, d->fields_count))) return;
+    for (uint32_t i = 0; i < d->fields_count; i++)
+        out[i] = d->fields[i].is_hidden || out[i].data == NULL ? absent : document_misfit;
+}
+
 void document_fields(const struct definition *d, const struct record *r, struct arena *arena,
                      struct bytes *out)
 {
+    if (!d->on_json) {
+        hash_fields(d, r, arena, out);
+        return;
+    }
     size_t bytes = 0, content = 0;
     struct json_meter shared = {.used = WITHHELD_STEPS},
                       *meter = d->json_overlap == 0 ? &shared : NULL;

@@ -1,5 +1,6 @@
 #include "engines/search/index/emptying.h"
 
+#include "engines/search/index/room.h"
 #include "engines/search/records.h"
 #include "engines/search/version.h"
 #include "shard/base/stat.h"
@@ -130,7 +131,7 @@ static bool run_slice(struct exec *x, struct engine_state *e, struct index *ix)
 {
     if (ix->emptying == NULL) {
         if (!search_build(e, ix, slice_until(SCAN_US))) return true;
-        if (ix->docs.count <= ONE_STEP_DOCS) return false;
+        if (room_is_suspended(ix) || ix->docs.count <= ONE_STEP_DOCS) return false;
         ix = begin(e, ix);
     }
     ix->emptying->give_up_ns = slice_until(PATIENCE_US);

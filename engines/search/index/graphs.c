@@ -236,7 +236,7 @@ static void on_tick(struct timer *t)
         if ((*link)->emptying != NULL || ++(*link)->abandoned_ticks < ABANDONED_TICKS)
             arm_tick(e);
         else
-            catalog_restart(e, link);
+            (void)catalog_replace(*link, (*link)->suspension);
     }
     engine_wake(e->host);
 }

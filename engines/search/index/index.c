@@ -10,6 +10,7 @@
 #include "engines/search/vector/blob.h"
 #include "engines/search/vector/inspect.h"
 #include "engines/search/vector/team.h"
+#include "shard/base/allowance.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/ds/geo.h"
@@ -434,19 +435,24 @@ static bool put_one(struct index *ix, uint32_t i, const struct doc *doc, struct 
     return false;
 }
 
-/* Returns false if none of the values was indexed. *why_out may then say why. */
+/* Returns false if none of the values was indexed. *why_out may then say why. Once the allowance is
+ * spent, the index is about to be dropped, so nothing more is added and nothing is undone. */
 static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struct bytes all,
                       const char **why_out)
 {
     const struct field *f = &ix->def->fields[i];
     struct putting p = {.why = NULL};
     *why_out = NULL;
+    if (allowance_is_spent()) return true;
     if (all.data == document_misfit.data) {
-        *why_out = "it has another type of JSON value, or the paths select far more than the "
-                   "document holds";
+        *why_out = f->json == NULL
+                       ? "the schema reads the same large field under too many names"
+                       : "it has another type of JSON value, or the paths select far more than the "
+                         "document holds";
         return f->unindexed;
     }
     for (struct bytes rest = all, v; document_next(f, &rest, &v); p.which++) {
+        if (p.which > 0 && allowance_is_spent()) return true;
         if (p.which == 0 && index_labels(ix, f) != NULL)
             labels_put(ix->stores[i].labels, doc->number, v);
         if (f->unindexed || put_one(ix, i, doc, v, &p)) continue;

@@ -54,6 +54,13 @@ struct failures {
     struct buf error, key;
 };
 
+struct suspension { /* See room.h. */
+    enum { NOT_SUSPENDED, OVER_QUOTA, OVER_MEMORY } cause;
+    uint64_t wanted_bytes;  /* The size of the index when it was suspended. */
+    uint64_t deleted_bytes; /* How much its documents have shrunk since. */
+    bool is_pinned;         /* A TXN's query runs, whose documents a new index would lack. */
+};
+
 struct index {
     struct index *next;
     struct engine_host *host;
@@ -110,6 +117,8 @@ struct index {
      * linked. */
     bool loads;
     bool dropped;
+    struct suspension suspension;
+    uint64_t unfreed_bytes; /* What the workspace pays for this dropped index until it is freed. */
     /* Progress of freeing the index: the stores already freed, and the vectors freed in the next
      * store. */
     uint32_t freed, freed_nodes;

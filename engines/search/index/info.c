@@ -2,6 +2,7 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/question.h"
 #include "engines/search/temporary.h"
@@ -116,14 +117,17 @@ static void write_info(const struct index *ix, struct buf *out)
         [COUNT_DOCS_BYTES] = docs_bytes(&ix->docs),
         [COUNT_TEXT_BYTES] = ix->text != NULL ? text_bytes(ix->text) : 0,
         [COUNT_VECTOR_BYTES] = vector_bytes(ix),
-        [COUNT_FAILURES] = ix->failures,
+        [COUNT_FAILURES] = ix->failures + room_is_suspended(ix),
         [COUNT_SCANS] = ix->scans || index_backlog(ix) > 0,
         [COUNT_USES] = ix->uses,
     };
     buf_add_byte(out, '+');
     buf_add(out, counts, sizeof counts);
-    write_double(out, (1 - search_unread(ix)) * (1 - index_backlog(ix)));
-    write_bytes(out, buf_bytes(&ix->error));
+    write_double(out,
+                 room_is_suspended(ix) ? 0 : (1 - search_unread(ix)) * (1 - index_backlog(ix)));
+    struct buf why = {.tag = MEM_ENGINE};
+    write_bytes(out, buf_bytes(room_refuses(ix, &why) ? &why : &ix->error));
+    buf_free(&why);
     write_bytes(out, buf_bytes(&ix->error_key));
     write_u32(out, ix->def->argc);
     for (uint32_t i = 0; i < ix->def->argc; i++)
@@ -140,7 +144,7 @@ static bool compacts_more(struct engine_state *e, struct index *ix, struct engin
     if (a->job == NULL) a->job = (void *)(uintptr_t)(ix->changes + 1);
     uint64_t changes = ix->changes + 1 - (uintptr_t)a->job;
     if (a->cancelled || !search_build(e, ix, slice_until(budget_us))) return !a->cancelled;
-    return changes <= ix->docs.count && index_work(ix, budget_us);
+    return !ix->dropped && changes <= ix->docs.count && index_work(ix, budget_us);
 }
 
 bool answer_info(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
@@ -489,7 +493,7 @@ static void reply_summary(struct reply *r, const struct summary *t, uint8_t db)
     /* Valkey's clients wait for these fields. */
     say_count(r, "backfill_in_progress", scans);
     say_double(r, "backfill_complete_percent", t->indexed);
-    say(r, "state", scans ? "backfill_in_progress" : "ready");
+    say(r, "state", scans ? "backfill_in_progress" : t->indexed < 1 ? "suspended" : "ready");
     if (t->def->idle_ms_max > 0) say_count(r, INFO_IDLE_MS, t->more[MORE_IDLE_MS]);
 }
 

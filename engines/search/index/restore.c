@@ -5,6 +5,7 @@
  * saved document whose text still has the saved fingerprint, and indexes its other fields as usual.
  * Next it loads the postings of those documents. Finally it indexes the noted keys that it still
  * lacks. So the saved data need not agree with the keys: a difference only costs time. */
+#include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/loading.h"
 #include "engines/search/search.h"
@@ -61,6 +62,7 @@ static void begin(struct index *ix, bool may_scan)
      * the load. */
     if (may_scan && e->loads && db_count(engine_shard(ix->host)->ks, ix->def->db) < FEW_KEYS)
         (void)search_build(e, ix, UINT64_MAX);
+    if (ix->dropped) return;
     ix->restore = mem_zalloc(MEM_ENGINE, sizeof *ix->restore);
     ix->restore->must_scan = ix->scans;
     /* Outside a load, the saved postings are not in this node's WAL. */
@@ -73,6 +75,11 @@ static void begin(struct index *ix, bool may_scan)
 void restore_add(struct index *ix, struct segment *g, bool may_scan)
 {
     if (ix->restore == NULL) begin(ix, may_scan);
+    if (ix->restore == NULL) { /* The scan has suspended the index. */
+        while (segment_release(g, engine_shard(ix->host)))
+            continue;
+        return;
+    }
     struct source **link = &ix->restore->sources;
     while (*link != NULL)
         link = &(*link)->next;
@@ -154,8 +161,10 @@ void search_set_loading(struct shard *s, bool on)
     if (!on) segments_notice(e, NOTICE_LAST);
     e->loads = on;
     if (on) return;
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+    for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
+        next = ix->next;
         if (restore_waits(ix)) start(ix, &budget_bytes);
+    }
     graphs_end_loading(e);
 }
 
@@ -282,13 +291,13 @@ static void adopt(void *adoption, struct record *record)
     const struct adoption *a = adoption;
     struct index *ix = a->ix;
     struct values *v = &ix->engine->now;
-    if (!index_wants(ix, a->key->db, record)) return;
+    if (room_is_suspended(ix) || !index_wants(ix, a->key->db, record)) return;
     values_read(v, ix->def, record);
     if (words_fingerprint(ix->def, v) != a->saved->fingerprint) return;
     text_renumber(ix->text, &ix->restore->source->numbers, a->saved->number, ix->docs.end);
     const struct doc *doc =
         index_add_without_words(ix, a->key, v, record_expire_ms(record), a->saved->written_us);
-    if (doc == NULL) return;
+    if (doc == NULL || room_is_suspended(ix)) return;
     text_adopt(ix->text, doc->number, a->saved->length);
     if (unlikely(record->flags & RECORD_TIMED)) stand_ins_watch(ix, a->key, record);
     ix->restore->adopted++;
@@ -456,11 +465,21 @@ static bool step(struct index *ix, bool may_wait)
     return true;
 }
 
+/* Like step(). It also returns false if the index has been suspended. The last stage only frees
+ * memory, and the one before it measures each document by itself. */
+static bool step_within_room(struct index *ix, bool may_wait)
+{
+    if (ix->restore->stage >= CATCHES_UP) return step(ix, may_wait) && !ix->dropped;
+    room_begin(ix);
+    bool goes_on = step(ix, may_wait);
+    return room_end(ix) && goes_on;
+}
+
 bool restore_work(struct index *ix, uint64_t until)
 {
     bool may_wait = until != UINT64_MAX;
     if (may_wait && restore_waits(ix)) return false;
-    while (step(ix, may_wait) && ix->restore != NULL && !slice_over(until))
+    while (step_within_room(ix, may_wait) && ix->restore != NULL && !slice_over(until))
         continue;
     return ix->restore == NULL;
 }

@@ -6,6 +6,7 @@
  * lock, and each is freed by its last reader. */
 #include <pthread.h>
 
+#include "engines/search/index/room.h"
 #include "engines/search/loading.h"
 #include "engines/search/records.h"
 #include "engines/search/search.h"
@@ -210,7 +211,9 @@ bool segment_release(struct segment *g, const struct shard *s)
 static struct index *index_for(const struct engine_state *e, const struct segment *g)
 {
     struct index *ix = catalog_find(e, g->db, buf_bytes(&g->index));
-    if (ix == NULL || ix->text == NULL || ix->readings != NULL || ix->emptying != NULL) return NULL;
+    if (ix == NULL || ix->text == NULL || ix->readings != NULL || ix->emptying != NULL ||
+        room_is_suspended(ix))
+        return NULL;
     return ix->def->skips_scan && !ix->scans && ix->def->version > g->head.catalog ? NULL : ix;
 }
 

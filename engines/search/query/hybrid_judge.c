@@ -7,6 +7,7 @@
 #include <stdlib.h>
 
 #include "engines/search/index/past.h"
+#include "engines/search/index/room.h"
 #include "engines/search/query/hybrid.h"
 
 /* How often the query is repeated to replace lost hits. After that, a leg keeps fewer hits than
@@ -62,6 +63,7 @@ static bool judge_some(struct judging *j, struct engine_state *e, const struct e
     /* Opening the legs produces the error for a missing index. */
     if (ix == NULL) return open_legs(j, e, a, until);
     if (!search_build(e, ix, until)) return true;
+    if (room_is_suspended(ix)) return open_legs(j, e, a, until);
     while (j->asked.rest.at < j->asked.rest.end) {
         struct reader r = j->asked.rest;
         struct db_key key =

@@ -1,5 +1,6 @@
 /* engines/search/query/lookup.c: fetches one field of several documents from the shards that have
  * them. */
+#include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/similar.h"
 #include "shard/base/limits.h"
@@ -63,6 +64,7 @@ static const struct field *field_asked(const struct lookup *l, const struct inde
 {
     static const struct field none;
     struct bytes name = l->asked.argv[1];
+    if (ix != NULL && room_refuses_answer(ix, out)) return NULL;
     if (ix != NULL && l->kind == NO_FIELD) return &none;
     for (uint32_t i = 0; ix != NULL && i < ix->def->fields_count; i++) {
         const struct field *f = &ix->def->fields[i];

@@ -3,6 +3,7 @@
  * similar word. All shards have the same dictionaries, so one shard's answer is used for those. */
 #include <stdlib.h>
 
+#include "engines/search/index/room.h"
 #include "engines/search/query/find.h"
 #include "engines/search/query/word_counts.h"
 #include "engines/search/question.h"
@@ -281,6 +282,7 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
         buf_addf(&j->why, a->cancelled ? ERR_CANCELLED : "Unknown Index name");
     if (!j->has_begun) check_dicts(e, &j->q, &j->why);
     if (j->why.len == 0 && !search_build(e, ix, until)) return true;
+    if (j->why.len == 0) (void)room_refuses(ix, &j->why);
     if (j->why.len == 0 && !j->has_begun) {
         j->has_begun = true;
         search_note_use(ix, j->s.find.dialect);

@@ -1,5 +1,6 @@
 /* FT.TAGVALS. Each shard lists its tags in order, in slices. It resumes by tag name, so tags may be
  * added and removed between slices. The coordinator then merges the lists, also in slices. */
+#include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/question.h"
 
@@ -38,7 +39,9 @@ static bool list_some(struct engine_state *e, const struct asked *q, struct list
                                          : "Not a tag field");
         return false;
     }
-    if (!search_build(e, ix, l->until) || !stand_ins_expire(ix, l->until)) return true;
+    if (!search_build(e, ix, l->until)) return true;
+    if (room_refuses_answer(ix, l->out)) return false;
+    if (!stand_ins_expire(ix, l->until)) return true;
     const struct tags *tags = ix->stores[f - ix->def->fields].tags;
     /* Reserve the whole answer now: growing a large buffer later would copy it without a pause. */
     if (l->listed == 0)

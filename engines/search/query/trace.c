@@ -6,6 +6,7 @@
  * answers that with an error, whereas it would abort on an unknown kind of request. */
 #include "engines/search/query/trace.h"
 
+#include "engines/search/index/room.h"
 #include "engines/search/query/plan.h"
 #include "shard/exec/engines.h"
 
@@ -109,6 +110,7 @@ bool answer_trace(struct engine_state *e, struct engine_answer *a, struct asked 
         if (a->cancelled) answer_error(a->out, ERR_CANCELLED);
         return !a->cancelled;
     }
+    if (room_refuses_answer(s->owner, a->out)) return false;
     struct tracing *t = plan->tracing;
     if (plan->round == 0) plan->again = true;
     if (t == NULL) {

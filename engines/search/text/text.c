@@ -6,6 +6,7 @@
 
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/base/clock.h"
@@ -261,7 +262,7 @@ uint32_t text_put_at(struct text *t, uint32_t doc, uint32_t field, struct bytes 
     UNINITIALIZED struct words words;
     UNINITIALIZED struct batch batch;
     words_begin(&words, value, WORDS_OF_DOCUMENT);
-    while (batch_fill(&batch, &words)) {
+    while (!allowance_is_spent() && batch_fill(&batch, &words)) {
         batch_find(t, &batch);
         for (uint32_t i = 0; i < batch.count; i++) {
             if (!batch.terms[i]->stop) put_word(t, batch.terms[i], field, at++);

@@ -1,0 +1,34 @@
+/* engines/search/index/room.h: keeps the indexes of a shard within memory.
+ *
+ * What indexing allocates is measured while it runs (allowance.h). An index that outgrows its
+ * workspace or the process is suspended: an empty index takes its place, which takes no documents
+ * and refuses queries. Keys are not affected. A query builds it again once there is more room. */
+#ifndef MOON_SEARCH_INDEX_ROOM_H
+#define MOON_SEARCH_INDEX_ROOM_H
+
+#include "engines/search/index/index.h"
+
+static inline bool room_is_suspended(const struct index *ix)
+{
+    return ix->suspension.cause != NOT_SUSPENDED;
+}
+
+/* Bracket work that adds to an index. If room_end() returns false, `ix` has been dropped, and a
+ * suspended index has replaced it. */
+void room_begin(struct index *ix);
+bool room_end(struct index *ix);
+/* Returns true if a document may be added. If the workspace has no room at all, it suspends `ix`, like
+ * room_end(). Otherwise each of many indexes would take its first step beyond the limit. */
+bool room_for_document(struct index *ix);
+/* Returns true if the old values of a document of `document_bytes` may take `bytes` while it
+ * changes, for all its indexes so far. Otherwise it suspends `ix`, like room_end(). */
+bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes);
+
+/* Returns `ix`, or else a new index that scans its keys, if `ix` is suspended and may fit now. */
+struct index *room_resume(struct index *ix);
+/* Returns true after adding the error for a query to `why`, if the index is suspended. */
+bool room_refuses(const struct index *ix, struct buf *why);
+/* Like room_refuses(), and the error replaces the shard's answer. */
+bool room_refuses_answer(const struct index *ix, struct buf *out);
+
+#endif
