@@ -90,6 +90,44 @@ def indexes(tag):
             ("FT.DICTADD", "words", *(f"w{i}" for i in range(1000)))]
 
 
+def text(rng, count):
+    """Returns words that are all different, and are tags too."""
+    return ", ".join(f"w{rng.getrandbits(28):x}" for _ in range(count))
+
+
+def field_kind(rng):
+    return rng.choice((["TEXT"], ["TAG"], ["TAG", "SORTABLE"], ["TEXT", "NOINDEX"]))
+
+
+def long_names(command, count=80):
+    return [(*command, f"{i}:" + "n" * 500_000) for i in range(count)]
+
+
+# What a tenant can build up, each within its quota if the node counts rightly. The functions return commands, of which many are refused.
+STATES = {
+    "indexes": lambda rng: [("FT.CREATE", f"i{i}", "SCHEMA", "t", *field_kind(rng)) for i in range(rng.choice((60, 200)))],
+    "indexes of JSON": lambda rng: [("FT.CREATE", f"j{i}", "ON", "JSON", "SCHEMA", "$..t", "AS", "t", *field_kind(rng), "$.v", "AS", "v", "VECTOR", "HNSW", 6,
+                                     "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2") for i in range(60)],
+    "names of a field": lambda rng: [("FT.CREATE", f"n{count}", "SCHEMA", *pairs(lambda i: ("t", "AS", f"t{i}", "TAG"), count)) for count in (15, 500)],
+    "documents": lambda rng: [*[("HSET", f"d{i}", "t", text(rng, 100)) for i in range(700)], ("MULTI",),
+                              *[("FT.CREATE", f"late{i}", "SCHEMA", "t", "TEXT") for i in range(12)], ("EXEC",)],
+    "aliases": lambda rng: [("FT.CREATE", "named", "SCHEMA", "t", "TEXT"), *[("FT.ALIASADD", f"{i}" + "n" * 100_000, "named") for i in range(300)]],
+    "groups": lambda rng: [("EVAL", "for i = 1, 5000 do redis.call('XADD', KEYS[1], i .. '-0', 'a', 1) end", 1, "s"), *[("XGROUP", "CREATE", "s", i, 0) for i in range(150)]],
+    "subscriptions": lambda rng: long_names([rng.choice(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))]),
+    "watched names": lambda rng: long_names(["WATCH"]),
+    "tracked names": lambda rng: [("CLIENT", "TRACKING", "ON"), *long_names(["GET"])],
+    "long keys": lambda rng: [*[("SET", i, 1) for i in range(80)], *[("RENAME", i, f"{i}" + "n" * 500_000) for i in range(80)]],
+}
+# Small requests that such a state multiplies.
+SPARKS = (
+    lambda rng: [("HSET", "doc", "t", text(rng, 25_000)), ("HSET", "doc", "other", 1), ("RENAME", "doc", "moved")],
+    lambda rng: [("JSON.SET", "json", "$", json.dumps({"t": text(rng, 20_000), "v": [1, 2]})), ("JSON.SET", "json", "$.v", "[2, 1]")],
+    lambda rng: [("XREADGROUP", "GROUP", i, "worker", "STREAMS", "s", ">") for i in range(150)],
+    lambda rng: [("MULTI",), *[("HGETALL", "moved")] * 1500, ("EXEC",)],
+    lambda rng: [("FT.SEARCH", name, "*", "NOCONTENT") for name in ("i1", "i50", "j1", "j50", "n15", "late0", "late11")],
+)
+
+
 def size_of(words):
     return sum(len(word) if isinstance(word, (str, bytes)) else 4 for word in words) + 7 * len(words)
 

@@ -1,0 +1,85 @@
+"""A tenant first builds up state (amplifier.STATES), and then sends one small request that the state multiplies. No node may end, the
+neighbour may not notice, and the tenant stays near its quota: on the primary, on a replica, and after a restart."""
+import itertools
+import os
+import random
+import re
+import time
+
+import pytest
+
+from amplifier import SPARKS, STATES
+from moonlib.resp import encode
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.together import until
+from moonlib.workspaces import MODES, Workspace
+
+SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
+ROUNDS = int(os.environ.get("MOON_AMPLIFY_ROUNDS", "40" if FULL else "1"))  # A round builds each state once, with another one on top.
+SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))
+QUOTA, NEIGHBOURS_KEYS = 2 << 20, 1000
+# The allowances of docs/guides/workspace.md: 8 MiB for indexes, and 16 MiB for what connections keep. A write may exceed the quota once.
+STORED_MAX = QUOTA * 5 // 4 + (8 << 20) + QUOTA
+USED_MAX = STORED_MAX + (16 << 20)
+SETTINGS = ["--maxmemory", "40mb", "--maxmemory-policy", "allkeys-lru", "--save", "", "--enable-debug-command", "yes"]
+CAPPED = ["prlimit", f"--as={600 << 20}", "--core=0"]
+
+
+def used_bytes(admin):
+    return int(re.search(rb"\nused_memory:(\d+)", admin.call("INFO", "memory"))[1])
+
+
+def run(client, commands):
+    """Sends the commands one by one, and drops their replies and any push messages."""
+    for command in commands:
+        client.send(encode(command))
+        while client.read_raw().startswith(b">") and "SUBSCRIBE" not in command[0]:
+            continue
+
+
+def check(node, tenant, neighbour, idle_bytes):
+    c, admin = tenant.client(node), node.client()
+    c.pipeline([("FT.COMPACT", name) for name in c.call("FT._LIST")[:20]])
+    until(lambda: tenant.info(node)["bytes"] <= STORED_MAX and used_bytes(admin) - idle_bytes <= USED_MAX)
+    assert neighbour.client(node).call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
+    assert "outside the work budget" not in node.log_tail()
+    assert admin.call("DEBUG", "CHECK") == b"OK"
+    return admin.call("DEBUG", "DIGEST")
+
+
+def try_states(folder, rng, names):
+    def start():
+        return start_moon(shards=2, folder=folder, appendonly="yes", args=SETTINGS, prefix=CAPPED)
+
+    with start() as node, start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", node.port], prefix=CAPPED) as replica:
+        tenant, neighbour = Workspace(node, rng.choice(MODES), "BYTES", QUOTA), Workspace(node, "BYTES", "2mb")
+        quiet, keepers = neighbour.client(), [tenant.client(resp=3) for _ in names]
+        quiet.pipeline([("SET", i, "x" * 1000) for i in range(NEIGHBOURS_KEYS)])
+        idle_bytes = used_bytes(tenant.admin)
+        for name, keeper in zip(names, keepers, strict=True):
+            run(keeper, STATES[name](rng))
+        for spark in rng.sample(SPARKS, len(SPARKS)):
+            with tenant.client(resp=3) as c:
+                run(c, spark(rng))
+            assert quiet.call("SET", 0, "x") == b"OK"
+        wanted = check(node, tenant, neighbour, idle_bytes)
+        until(lambda: replica.client().call_raw("DEBUG", "DIGEST") == tenant.admin.call_raw("DEBUG", "DIGEST"), pause=0.05)
+        check(replica, tenant, neighbour, idle_bytes)
+        if rng.random() < 0.5:
+            tenant.admin.call("SAVE")
+        node.stop()
+    with start() as node:
+        assert check(node, tenant, neighbour, idle_bytes) == wanted
+
+
+@pytest.mark.timeout(7200)
+@pytest.mark.parametrize("first", STATES)
+def test_no_state_of_a_tenant_harms_a_node(tmp_path, first):
+    end = time.monotonic() + SECONDS / len(STATES)
+    for turn in itertools.takewhile(lambda turn: turn == 0 or time.monotonic() < end, range(ROUNDS)):
+        rng = random.Random(f"{SEED + turn}/{first}")
+        names = [first, *rng.sample(list(STATES), turn % 2)]
+        print(f"seed {SEED + turn}: {names}")
+        (tmp_path / str(turn)).mkdir()
+        try_states(tmp_path / str(turn), rng, names)

@@ -1,0 +1,281 @@
+"""What a tenant causes is measured, and beyond a limit the work that caused it fails. No node ends, and no neighbour notices."""
+import random
+import re
+
+import pytest
+
+from moonlib.admin import start_with_admin
+from moonlib.resp import ReplyError, encode
+from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.workspaces import MODES, Workspace, refusal
+
+CAPPED = ["prlimit", f"--as={500 << 20}", "--core=0"]
+CACHE = ["--maxmemory", "32mb", "--maxmemory-policy", "allkeys-lru", "--enable-debug-command", "yes"]
+MOST_BYTES = (10 << 20) - (1 << 19)  # The quota of 1 MB, a quarter more, the allowance of 8 MB, and one step of measuring.
+LONG = "x" * 900_000
+
+
+def words(count, separator=" ", seed=1):
+    rng = random.Random(seed)
+    return separator.join(f"w{rng.getrandbits(28):x}" for _ in range(count))
+
+
+def figure(client, name):
+    return int(re.search(rf"\n{name}:(\d+)".encode(), client.call("INFO", "everything"))[1])
+
+
+def is_refused(reply, why="OOM"):
+    return isinstance(reply, ReplyError) and why in str(reply)
+
+
+def neighbour_in(node):
+    client = Workspace(node, "BYTES", "4mb").client()
+    client.pipeline([("SET", i, "x" * 1000) for i in range(1000)])
+    return client
+
+
+def is_unharmed(neighbour):
+    return neighbour.pipeline([("SET", 0, "y"), ("DBSIZE",)]) == [b"OK", 1000]
+
+
+def suspended(client, names):
+    replies = client.pipeline([("FT.SEARCH", name, "*", "LIMIT", 0, 0) for name in names])
+    assert all(reply == [1] or is_refused(reply, "suspended") for reply in replies), replies
+    return [name for name, reply in zip(names, replies, strict=True) if reply != [1]]
+
+
+# ---- Requests and replies
+
+@pytest.mark.parametrize("item, repeats, count", [(b"x", 20_000_000, 1), (b"\r\n$1\r\n", 20_000, 200), (b"x", 8, 1_000_000)],
+                         ids=["one argument", "large arguments", "many arguments"])
+def test_a_request_that_is_too_large_is_skipped(item, repeats, count):
+    with start_moon(shards=2) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        wire = b"*%d\r\n$5\r\nRPUSH\r\n$1\r\nk\r\n" % (count + 2) + b"$%d\r\n%s\r\n" % (len(item) * repeats, item * repeats) * count
+        c.send(encode(["SET", "a", 1]) + wire + encode(["GET", "a"]))
+        assert [c.read_raw()[:4] for _ in range(3)] == [b"+OK\r", b"-OOM", b"$1\r\n"]
+        c.send(encode(["MULTI"]) + encode(["SET", "a", 2]) + wire + encode(["EXEC"]))
+        assert [c.read_raw()[:4] for _ in range(4)] == [b"+OK\r", b"+QUE", b"-OOM", b"-EXE"]
+        assert c.pipeline([("SET", "k", LONG)] * 30 + [("GET", "a")]) == [b"OK"] * 30 + [b"1"]
+
+
+def test_a_request_is_refused_before_it_is_read():
+    with start_moon(prefix=CAPPED) as node:
+        for c in Workspace(node, "BYTES", "1mb").client(), node.client():
+            c.send(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$400000000\r\n" + bytes(1 << 20))
+            assert c.read_raw().startswith(b"-OOM the request is too large")
+
+
+def test_the_first_request_of_a_user_is_charged_to_its_workspace():
+    with start_moon() as node, node.client() as c:
+        tenant = Workspace(node, "BYTES", "1mb")
+        tenant.admin.call("ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all", b"workspace=" + tenant.id)
+        c.call("AUTH", "ann", "pw")
+        assert "too large for this workspace" in refusal(c, "SET", "k", bytes(20_000_000))
+
+
+def test_the_unfinished_requests_of_a_workspace_share_one_limit():
+    with start_moon() as node:
+        tenant, wire = Workspace(node, "BYTES", "12mb"), encode(["SET", "k", bytes(10_000_000)])
+        first, second = tenant.client(), tenant.client()
+        first.send(wire[:-10])
+        until(lambda: figure(tenant.admin, "total_net_input_bytes") > 10_000_000)
+        assert "too large for this workspace" in refusal(second, "SET", "k", bytes(10_000_000))
+        first.close()
+        until(lambda: second.call_raw("SET", "k", bytes(10_000_000)) == b"+OK\r\n")
+
+
+@pytest.mark.parametrize("command", [("GET", "page"), ("GETEX", "page"), ("EVAL", "return redis.call('GET', KEYS[1])", 1, "page")], ids=lambda c: c[0])
+def test_the_replies_of_a_multi_count_together(command):
+    with start_moon(shards=2, args=CACHE) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        c.call("SET", "page", LONG)
+        replies = c.pipeline([("MULTI",), *[command] * 200, ("EXEC",)])[-1]
+        served = replies.count(LONG.encode())
+        assert 4 <= served <= 40 and sum(map(is_refused, replies)) == 200 - served
+        assert c.call("GET", "page") == LONG.encode()
+
+
+def test_outside_a_workspace_the_writes_of_such_a_multi_all_run():
+    with start_moon(args=CACHE) as node, node.client() as c:
+        c.call("SET", "page", LONG)
+        replies = c.pipeline([("MULTI",), *[("GET", "page"), ("INCR", "n")] * 100, ("EXEC",)])[-1]
+        assert is_refused(replies[-2]) and replies[1::2] == list(range(1, 101))
+
+
+# ---- What connections keep
+
+@pytest.mark.parametrize("command, undo", [(["SUBSCRIBE"], ["UNSUBSCRIBE"]), (["PSUBSCRIBE"], ["RESET"]), (["SSUBSCRIBE"], None), (["WATCH"], ["UNWATCH"]),
+                                           (["CLIENT", "TRACKING", "ON", "BCAST", "PREFIX"], ["CLIENT", "TRACKING", "OFF"])], ids=lambda c: c and c[0])
+def test_the_names_that_connections_keep_share_one_limit(command, undo):
+    def takes(client, i):
+        return not client.call_raw(*command, f"{i}:{LONG}").startswith(b"-OOM")
+
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        clients = [tenant.client(resp=3) for _ in range(20)]
+        taken = [takes(c, i) for i, c in enumerate(clients)]
+        assert 7 <= sum(taken) <= 18 and takes(Workspace(node, "BYTES", "1mb").client(resp=3), 0)
+        for c in clients[:3]:
+            c.call_raw(*undo) if undo else c.close()
+        until(lambda: takes(clients[-1], 99))
+
+
+def test_a_blocked_request_stays_charged():
+    with start_moon() as node:
+        tenant, name = Workspace(node, "BYTES", "1mb"), "x" * 10_000_000
+        waiter, c = tenant.client(), tenant.client()
+        waiter.send(encode(["BLPOP", "l", name, 0]))
+        until(lambda: figure(tenant.admin, "blocked_clients") == 1)
+        assert "too large" in refusal(c, "BLPOP", name, 0)
+        c.call("RPUSH", "l", 1)
+        assert waiter.read_raw().startswith(b"*2") and c.call("EXISTS", name) == 0
+
+
+def test_the_names_of_a_client_are_short():
+    with start_moon() as node:
+        c = Workspace(node).client()
+        for command in ("CLIENT", "SETNAME"), ("CLIENT", "SETINFO", "LIB-NAME"), ("HELLO", 2, "SETNAME"):
+            assert "64 KiB" in refusal(c, *command, LONG)
+
+
+def test_aliases_count_toward_the_quota():
+    with start_moon(shards=2) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        assert is_refused(c.pipeline([("FT.ALIASADD", f"{i}{LONG[:50_000]}", "i") for i in range(20)])[-1], "quota")
+        c.call("FT.DROPINDEX", "i")
+        assert tenant.info()["bytes"] == 0
+
+
+def test_tracked_names_beyond_the_limit_are_invalidated_at_once():
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client(resp=3)
+        c.call("CLIENT", "TRACKING", "ON")
+        c.send(b"".join(encode(["GET", f"{i}:{LONG[:100_000]}"]) for i in range(100)))
+        heard = []
+        while heard.count(b"_") < 100 or heard.count(b">") < 17:
+            heard.append(c.read_raw()[:1])
+        assert figure(tenant.admin, "tracking_total_keys") == 83
+
+
+def test_the_logins_of_one_user_end_only_its_own_sessions():
+    with start_with_admin() as node, node.client() as c:
+        c.pipeline([("ACL", "SETUSER", user, "on", ">pw", "+@all") for user in ("ann", "ops")] + [("ACL", "SETUSER", "default", ">sesame")])
+
+        def log_in(user):
+            return {"Authorization": "Bearer " + node.admin.ask("/api/v1/session", {"user": user, "password": "pw"}).body["token"]}
+        kept, first, *_, last = [log_in(user) for user in ["ops"] + ["ann"] * 1030]
+        assert [node.admin.ask("/api/v1/command", {"command": ["PING"]}, who).status for who in (kept, first, last)] == [200, 401, 200]
+
+
+def test_pending_entries_and_longer_names_stop_soon_after_the_quota():
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.pipeline([("XADD", "s", f"{i + 1}-0", "a", 1) for i in range(2000)] + [("XGROUP", "CREATE", "s", i, 0) for i in range(60)] + [("SET", "k", 1)])
+        assert is_refused(c.pipeline([("XREADGROUP", "GROUP", i, "worker", "STREAMS", "s", ">") for i in range(60)])[-1], "quota")
+        assert tenant.info()["bytes"] < 1.6 * (1 << 20)
+        assert "quota" in refusal(c, "XCLAIM", "s", 0, "other", 0, "1-0") and "quota" in refusal(c, "RENAME", "k", LONG)
+        c.pipeline([("XACK", "s", group, *[f"{i + 1}-0" for i in range(2000)]) for group in range(3)])
+        assert c.call("XREADGROUP", "GROUP", 59, "worker", "COUNT", 1, "STREAMS", "s", ">")
+
+
+# ---- Indexes
+
+def test_a_field_under_many_names_is_a_failure_of_its_document(tmp_path):
+    def check(node):
+        with node.client(resp=3) as c:
+            assert c.call("FT.SEARCH", "i", "*", "NOCONTENT")[b"total_results"] == 1
+            assert b"too many names" in c.call("FT.INFO", "i")[b"Index Errors"][b"last indexing error"]
+
+    with start_moon(folder=tmp_path, appendonly="yes", prefix=CAPPED) as node, node.client() as c:
+        c.call("FT.CREATE", "i", "SCHEMA", *[word for i in range(500) for word in ("t", "AS", f"t{i}", "TAG")])
+        c.pipeline([("HSET", "small", "t", "a,b"), ("HSET", "large", "t", "a,b"), ("HSET", "large", "t", words(30_000, ","))])
+        check(node)
+        node.stop()
+    with start_moon(folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+        check(node)
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("kind, separator", [("TEXT", " "), ("TAG", ",")])
+def test_one_document_under_many_indexes_suspends_them_on_every_copy(tmp_path, mode, kind, separator):
+    names = [f"i{i}" for i in range(40)]
+
+    def check(server):
+        assert len(suspended(tenant.client(server), names)) > 30
+        until(lambda: tenant.info(server)["bytes"] < MOST_BYTES)
+        assert server.client().call("DEBUG", "CHECK") == b"OK"
+
+    with start_moon(shards=2, folder=tmp_path, appendonly="yes", args=CACHE, prefix=CAPPED) as node, \
+            start_moon(args=[*CACHE, "--replicaof", "127.0.0.1", node.port], prefix=CAPPED) as replica:
+        tenant, neighbour = Workspace(node, mode, "BYTES", "1mb"), neighbour_in(node)
+        c = tenant.client()
+        assert c.pipeline([("FT.CREATE", name, "SCHEMA", "t", kind) for name in names]) == [b"OK"] * len(names)
+        assert c.call("HSET", "d", "t", words(30_000, separator)) == 1
+        until(lambda: replica.client().call_raw("DBSIZE") == b":1001\r\n")
+        check(node)
+        check(replica)
+        assert is_unharmed(neighbour)
+        node.stop()
+    with start_moon(shards=2, folder=tmp_path, appendonly="yes", args=CACHE, prefix=CAPPED) as node:
+        check(node)
+        c = tenant.client(node)
+        assert c.call("DEL", "d") == 1
+        until(lambda: c.pipeline([("FT.SEARCH", name, "*") for name in names]) == [[0]] * len(names))
+
+
+def test_indexes_that_are_built_later_stop_at_the_limit_and_resume_with_more_room():
+    names = [f"i{i}" for i in range(8)]
+    with start_moon(shards=2, args=CACHE) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
+        c = tenant.client()
+        c.pipeline([("HSET", i, "t", words(100, seed=i), "g", "all") for i in range(600)])
+        c.pipeline([("MULTI",), *[("FT.CREATE", name, "SCHEMA", "t", "TEXT", "g", "TAG") for name in names], ("EXEC",)])
+        replies = c.pipeline([("FT.SEARCH", name, "*", "LIMIT", 0, 0) for name in names])
+        assert all(reply == [600] or is_refused(reply, "BYTES quota") for reply in replies) and is_unharmed(neighbour)
+        tenant.quota("BYTES", 1)
+        tenant.admin.call("CONFIG", "SET", "maxmemory", "4mb", "maxmemory-policy", "noeviction")
+        out = next(name for name, reply in zip(names, replies, strict=True) if reply != [600])
+        for query in ("FT.SEARCH", out, "*"), ("FT.AGGREGATE", out, "*"), ("FT.TAGVALS", out, "g"), ("FT.SPELLCHECK", out, "w1"):
+            assert "suspended" in refusal(c, *query)
+        info = tenant.client(resp=3).call("FT.INFO", out)
+        assert info[b"state"] == b"suspended" and b"BYTES quota" in info[b"Index Errors"][b"last indexing error"] and "is suspended" in node.log_tail()
+        tenant.admin.call("CONFIG", "SET", "maxmemory", 0)
+        tenant.quota("BYTES", "1gb")
+        assert c.call("FT.SEARCH", out, "*", "LIMIT", 0, 0) == [600]
+        c.pipeline([("FT.DROPINDEX", name) for name in names] + [("FLUSHALL",)])
+        until(lambda: tenant.info()["bytes"] == 0)
+
+
+def test_dropping_a_suspended_index_with_dd_deletes_its_documents():
+    with start_moon(shards=2) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "2mb").client()
+        c.pipeline([("HSET", f"d:{i}", "t", words(300, ",", i)) for i in range(200)] + [("HSET", "other", "t", "a")])
+        c.call("FT.CREATE", "i", "PREFIX", 1, "d:", "SCHEMA", *[word for i in range(12) for word in ("t", "AS", f"t{i}", "TAG")])
+        assert "suspended" in refusal(c, "FT.SEARCH", "i", "*")
+        assert c.pipeline([("FT.DROPINDEX", "i", "DD"), ("KEYS", "*")]) == [b"OK", [b"other"]]
+
+
+def test_the_old_values_of_a_document_are_not_copied_for_each_of_many_indexes():
+    with start_moon(prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "48mb").client()
+        assert c.pipeline([("FT.CREATE", i, "SCHEMA", "t", "TAG", "NOINDEX") for i in range(600)]) == [b"OK"] * 600
+        assert c.pipeline([("HSET", "d", "t", LONG), ("HSET", "d", "n", 1), ("RENAME", "d", "e"), ("DEL", "e")]) == [1, 1, b"OK", 1]
+
+
+@pytest.mark.parametrize("saves", [False, True], ids=["from the log", "from a checkpoint"])
+def test_a_node_whose_indexes_do_not_fit_serves_its_keys(tmp_path, saves):
+    names = [f"i{i}" for i in range(40)]
+    with start_moon(folder=tmp_path, appendonly="yes") as node, node.client() as c:
+        c.pipeline([("FT.CREATE", name, "SCHEMA", "t", "TEXT") for name in names] + [("HSET", "d", "t", words(30_000))])
+        if saves:
+            c.call("SAVE")
+        node.stop()
+    with start_moon(folder=tmp_path, appendonly="yes", prefix=["prlimit", f"--as={220 << 20}", "--core=0"]) as node, node.client() as c:
+        out = suspended(c, names)
+        assert out and "memory of the node" in node.log_tail() and c.call("HSTRLEN", "d", "t") > 250_000
