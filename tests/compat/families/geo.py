@@ -63,13 +63,22 @@ GENERATORS = {
 WEIGHTS = {"GEOADD": 8, "GEOSEARCHSTORE": 0.4}
 
 
+def cuts_a_tie(oracle, moon):
+    """Returns whether the replies differ only in the names of members at the last coordinates. COUNT may keep any of those."""
+    def unnamed(node):
+        last = node.held[-1].held[1:]
+        return sorted(repr(place.held[1:] if place.held[1:] == last else place.held) for place in node.held)
+
+    return all(place.is_aggregate and place.held[-1].is_aggregate for place in oracle.held + moon.held) and unnamed(oracle) == unnamed(moon)
+
+
 def same_places(oracle, moon):
     def by_name(node):
         return sorted(node.held, key=lambda place: place.held[0].held if place.is_aggregate else place.held)
 
     if not oracle.is_aggregate or not moon.is_aggregate or len(oracle.held) != len(moon.held):
         return same_bag(oracle, moon)
-    return oracle.kind == moon.kind and all(map(same_tree, by_name(oracle), by_name(moon)))
+    return oracle.kind == moon.kind and (all(map(same_tree, by_name(oracle), by_name(moon))) or cuts_a_tie(oracle, moon))
 
 
 def has_17_decimals(oracle, moon):
