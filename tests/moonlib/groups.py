@@ -49,8 +49,10 @@ def hand_over(replica):
 def ask(members, *words):
     """Sends a command that is safe to repeat, and returns the reply of whichever member is primary."""
     def reply():
-        with contextlib.suppress(Disconnected), serving(members).client() as client:
+        with contextlib.suppress(Disconnected), (node := serving(members)).client() as client:
             try:
+                if "login" in node.options:
+                    client.call("AUTH", *node.options["login"])
                 return [client.call(*words)]
             except ReplyError as error:
                 assert error.text.startswith(NOT_NOW), error
