@@ -137,6 +137,12 @@ static enum migration_verdict hold(struct conn *c, const struct request *rq)
                               : refuse(c, rq, "TRYAGAIN The slot is changing its owner");
 }
 
+/* Returns true while no key may leave, and no tool may conclude that a slot is empty. */
+static bool awaits_replicas(const struct migration_worker *s, uint16_t slot)
+{
+    return s->gives && s->state[slot] == SLOT_MIGRATING && !migration__replicated(s->map->version);
+}
+
 /* Admits a request for a MIGRATING slot. The request holds the slot's lock (its "turn") until it
  * has run, so no MIGRATE or DEL can come between the key lookup and the command. */
 static enum migration_verdict admit_migrating(struct conn *c, const struct request *rq,
@@ -147,8 +153,10 @@ static enum migration_verdict admit_migrating(struct conn *c, const struct reque
     /* The request comes from the thread of a MIGRATE, which already holds the slot's lock. */
     if (c->session.user == ACL_NODE) return MIGRATION_ROUTE;
     if (!migration__drained(c->worker->map->version)) return hold(c, rq);
-    if (rq->spec->traits & TRAIT_SENDS_KEYS)
+    if (rq->spec->traits & TRAIT_SENDS_KEYS) {
+        if (awaits_replicas(migration__of(c->worker), k->slot)) return hold(c, rq);
         return migration__take_turn(c, k->slot, true) ? MIGRATION_ROUTE : MIGRATION_STOPPED;
+    }
     if (!look_up(c, rq, k)) return MIGRATION_STOPPED;
     if (k->missing == 0) return MIGRATION_ROUTE;
     return reject(c, rq, k->missing < k->count ? TRY_AGAIN : NULL, ROUTE_ASK, k->slot);
@@ -171,11 +179,15 @@ static enum migration_verdict admit_importing(struct conn *c, const struct reque
     return k->missing > 0 ? refuse(c, rq, TRY_AGAIN) : MIGRATION_ASKED;
 }
 
-/* Returns true for commands that count or list a slot's keys. They must wait for in-flight
- * requests, because resharding tools take an empty answer as final. */
-static bool counts_keys(const struct request *rq)
+/* Returns true for a command that counts or lists a slot's keys, and must wait for in-flight
+ * requests or for the replicas, because resharding tools take an empty answer as final. */
+static bool counts_too_early(const struct migration_worker *s, const struct request *rq)
 {
-    return rq->spec->traits & TRAIT_COUNTS_SLOT;
+    uint64_t slot;
+    if (!(rq->spec->traits & TRAIT_COUNTS_SLOT)) return false;
+    return !migration__ready(s->map->version) ||
+           (rq->argc > 2 && num_parse_u64(rq->argv[2], &slot) && slot < SLOT_COUNT &&
+            awaits_replicas(s, (uint16_t)slot));
 }
 
 /* Returns true if the request scans a frozen slot. If it ran just before the owner changes, it
@@ -198,7 +210,7 @@ enum migration_verdict migration_admit(struct conn *c, const struct request *rq)
     struct keys k = keys_of(c, rq, NULL);
     if (k.flushes && (s->exports || s->imports)) return refuse(c, rq, "ERR " NO_FLUSH);
     if (k.undeclared && s->freezes) return hold(c, rq);
-    if (k.count == 0 && counts_keys(rq) && !migration__ready(s->map->version)) return hold(c, rq);
+    if (k.count == 0 && counts_too_early(s, rq)) return hold(c, rq);
     if (k.count == 0 && scans_frozen_slot(s, rq)) return hold(c, rq);
     if (k.count == 0 || (k.cross_slot && !cluster_crosses_slots())) return MIGRATION_ROUTE;
     if (k.frozen) return hold(c, rq);

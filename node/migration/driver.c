@@ -294,6 +294,20 @@ static bool hand_over_stream(struct driver *d)
     return true;
 }
 
+/* Waits for the requests that were admitted before the last step, and until the source's in-sync
+ * replicas have their writes. */
+static bool await_source(struct driver *d)
+{
+    uint64_t until_ms = now_ms() + FROZEN_PATIENCE_MS;
+    while (!migration__replicated(d->version))
+        if (!nap(d) || now_ms() > until_ms)
+            return fail(d, "",
+                        bytes_of(migration__drained(d->version)
+                                     ? "an in-sync replica of the source is too far behind"
+                                     : "a command on the source runs too long"));
+    return true;
+}
+
 /* Sends the last changes and commits. The workers hold requests for the slots from the moment
  * their map shows TOPO_MIG_SWITCH. */
 static bool hand_over(struct driver *d)
@@ -306,9 +320,7 @@ static bool hand_over(struct driver *d)
     bool copied;
     d->frozen = true;
     d->link.idle_ms_max = FROZEN_PATIENCE_MS;
-    while (!migration__drained(d->version))
-        if (!nap(d) || now_ms() - since_ms > FROZEN_PATIENCE_MS)
-            return fail(d, "", BYTES_LIT("a command on the source runs too long"));
+    if (!await_source(d)) return false;
     bool ok = send_lanes(d, &copied) && hand_over_stream(d) && sync_target(d) && goes_on(d) &&
               propose(d, TOPO_MIG_COMMIT, &commit);
     slot_export.pause_ms = now_ms() - since_ms;
@@ -333,8 +345,8 @@ void *export__drive(void *unused)
     link_init(&d.link, PATIENCE_MS);
     d.link.interrupted = &slot_export.interrupted;
     if (goes_on(&d) && dial(&d) && sync_target(&d) && ask_for_room(&d) &&
-        step_to(&d, TOPO_MIG_COPY) && copy(&d) && step_to(&d, TOPO_MIG_CATCHUP) && catch_up(&d) &&
-        step_to(&d, TOPO_MIG_SWITCH) && hand_over(&d))
+        step_to(&d, TOPO_MIG_COPY) && copy(&d) && step_to(&d, TOPO_MIG_CATCHUP) &&
+        await_source(&d) && catch_up(&d) && step_to(&d, TOPO_MIG_SWITCH) && hand_over(&d))
         log_notice(
             "slots",
             "migration %s{migration} is done: %llu{bytes} bytes sent, slots frozen for %llu{ms} ms",

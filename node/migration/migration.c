@@ -191,6 +191,7 @@ static void iteration_begin(struct worker *w)
         s->judged = 0;
         s->drained = 0;
         s->purged = 0;
+        s->replicated = 0;
     }
     struct slotmap *before = s->map;
     s->map = slotmap_hold(w->map);
@@ -199,6 +200,7 @@ static void iteration_begin(struct worker *w)
     memset(s->state, SLOT_STABLE, sizeof s->state);
     read_migrations(s);
     migration_moving[w->index] = read_marks(s) || s->exports || s->imports;
+    s->gives = s->primary && (s->exports || memchr(s->state, SLOT_MIGRATING, SLOT_COUNT) != NULL);
     if (before != NULL) spoil_watches(w, before);
     slotmap_release(before);
     migration__hide_staged(w);
@@ -232,6 +234,7 @@ static void go_on(struct worker *w)
         s->drained = s->map->version;
         migration_wake();
     }
+    if (unlikely(s->gives) && w->index == 0) migration__follow_replicas(w);
     if (s->hide_due) migration__hide_departed(w);
 }
 

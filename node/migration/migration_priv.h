@@ -21,6 +21,7 @@ struct migration_worker {
     /* This group's role in atomic migrations. `freezes`: it is the source, and the slots are
      * frozen. */
     bool exports, imports, freezes;
+    bool gives; /* This node is the primary, and a slot is leaving it in either way. */
     uint8_t state[SLOT_COUNT]; /* An enum slot_state for each slot. */
     /* Clients whose request is postponed, waits for a slot's lock (its "turn"), or was admitted
      * under an older map and is still in flight. */
@@ -41,6 +42,7 @@ struct migration_worker {
     _Atomic uint64_t drained;
     /* As of this version, no incoming slot has leftover keys on this shard. */
     _Atomic uint64_t purged;
+    _Atomic uint64_t replicated; /* Worker 0 sets this field: see migration__replicated(). */
     atomic_bool woken;
 };
 static inline struct migration_worker *migration__of(const struct worker *w)
@@ -71,6 +73,12 @@ bool migration__drained(uint64_t version);
 /* Returns true if all workers have run the requests admitted before map `version`, and have purged
  * leftover keys as of that version. */
 bool migration__ready(uint64_t version);
+
+/* ---- Waiting for the source's replicas (replicas.c). */
+void migration__follow_replicas(struct worker *w); /* Worker 0 calls it in each iteration. */
+/* Returns true if the in-sync replicas have all that was written until the drain of map `version`.
+ * It has a meaning only while a slot is leaving. Any thread may call it. */
+bool migration__replicated(uint64_t version);
 
 /* ---- The migration state of connections (clients.c). */
 bool migration__is_asking(const struct conn *c);
