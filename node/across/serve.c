@@ -610,6 +610,15 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
     if (c->waits & WAIT_KEY_LOCK) across_stats.waits++;
 }
 
+/* Until this node knows the caller's user, the peer has rights that the caller may lack. After this
+ * error the coordinator names the user again, and resends the message. */
+static bool refuses_user(struct conn *c)
+{
+    bool lacks_user = proxy__of(c)->peer.lacks_user;
+    if (lacks_user) dispatch__reply_error(c, RESEND_USER_ERROR);
+    return lacks_user;
+}
+
 enum admission across_peer_command(struct conn *c, struct request *rq)
 {
     if (rq->argc == 2 && bytes_equal(rq->argv[0], BYTES_LIT("@OUTCOME"))) {
@@ -629,6 +638,8 @@ enum admission across_peer_command(struct conn *c, struct request *rq)
                         .results.tag = MEM_REPLY};
     bool ok = rq->argv[1].len == sizeof m.head;
     if (ok) memcpy(&m.head, rq->argv[1].data, sizeof m.head);
+    /* The verbs need no rights, and must be able to finish a part in any case. */
+    if (ok && m.head.verb == COMMIT_NOTHING && refuses_user(c)) return ADMISSION_TAKEN;
     if (ok && m.head.slot < SLOT_COUNT && m.head.verb < COMMIT_VERBS &&
         (m.head.verb == COMMIT_NOTHING ? survey(&m) : are_slots(m.body)))
         serve(c, rq, &m);

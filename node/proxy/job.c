@@ -406,6 +406,11 @@ void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (unlikely(f->inquires) && !take_finding(f)) return;
+    if (unlikely(proxy__begins(buf_bytes(&f->reply), "-" RESEND_USER_ERROR))) {
+        set_error(f, "TRYAGAIN", "does not know your user yet, so the command did not run");
+        (f->job->flags & JOB_IN_TXN ? finish : retry)(f);
+        return;
+    }
     /* A command of a TXN cannot go to another member, so its client learns why it has not run. */
     if (unlikely(f->job->flags & JOB_IN_TXN) &&
         proxy__begins(buf_bytes(&f->reply), "-" RESEND_ERROR))

@@ -219,8 +219,10 @@ bool peer__admits(struct conn *c, const struct request *rq)
     const struct proxy_client *p = proxy__of(c);
     /* Commands about the connection itself always run. */
     if (rq->spec->flags & CMD_NO_AUTH) return true;
-    if (p->peer.fenced || p->peer.lacks_user ||
-        (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
+    if (p->peer.lacks_user)
+        dispatch_refuse(c, rq, RESEND_USER_ERROR);
+    else if (p->peer.fenced ||
+             (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading())
         dispatch_refuse(c, rq,
@@ -331,5 +333,7 @@ enum admission proxy_peer_command(struct conn *c, struct request *rq)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];
     if (rq->spec == NULL) return across_peer_command(c, rq);
-    return rq->argc == 3 && ask_is_query(rq->spec) ? across_ask_in_txn(c, rq) : ADMISSION_RUN;
+    if (rq->argc != 3 || !ask_is_query(rq->spec)) return ADMISSION_RUN;
+    if (proxy__of(c)->peer.lacks_user && !peer__admits(c, rq)) return ADMISSION_TAKEN;
+    return across_ask_in_txn(c, rq);
 }
