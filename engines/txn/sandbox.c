@@ -419,7 +419,9 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         sandboxes.home->run.now_ms = earlier->now_ms;
         *rng = earlier->rng;
     }
-    uint32_t grows = d->allows_oom ? 0 : rq->spec->flags & CMD_DENYOOM;
+    /* A helper that reads may be all that runs of a command which needs memory. */
+    bool stands_in = d->is_helper && (rq->spec->flags & CMD_READONLY);
+    uint32_t grows = d->allows_oom ? 0 : stands_in ? CMD_DENYOOM : rq->spec->flags & CMD_DENYOOM;
     bool ran = draft__fits(d, rq->wire_bytes, reply) && shard_admit(first, grows, 0, reply) &&
                run_mounted(c);
     if (earlier != NULL) *rng = live_rng;

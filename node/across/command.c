@@ -318,7 +318,10 @@ static void run_read(struct command *c)
 static bool may_move(struct command *c, struct bytes length, struct bytes nothing)
 {
     struct buf *from = command__scratch(c->attempt), *to = command__scratch(c->attempt);
+    uint8_t flags = c->attempt->item_flags;
+    c->attempt->item_flags |= ITEM_ALLOWS_OOM; /* Only the destination needs free memory. */
     COMMAND_QUEUE(c->attempt, c->rq, 2, from, length, key_of(c, 0));
+    c->attempt->item_flags = flags;
     COMMAND_QUEUE(c->attempt, c->rq, 2, to, length, key_of(c, 1));
     if (!steps__flush(c->attempt) || passes_error(c, from)) return false;
     if (number_of(from) == 0) reply_raw(&c->reply, nothing);

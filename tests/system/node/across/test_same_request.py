@@ -81,6 +81,21 @@ def test_a_command_that_is_taken_apart_keeps_its_name_events_and_flags(nodes):
             assert observe(nodes, prepare, command) == observe([single], prepare, command), command
 
 
+def test_a_command_with_nothing_to_write_is_refused_at_maxmemory_as_on_one_node(nodes):
+    with start_moon() as single:
+        for prepare, command in [([], ("LMOVE", A, B, "LEFT", "LEFT")), ([], ("RPOPLPUSH", A, B)), ([], ("BLMOVE", A, B, "LEFT", "LEFT", 0.01)),
+                                 (STRINGS, ("MSETNX", A, 1, C, 2)), ([], ("SMOVE", A, B, "x"))]:
+            assert observe(nodes, prepare, command)[-1] == observe([single], prepare, command)[-1], command
+
+
+def test_an_element_can_leave_a_full_node(nodes):
+    nodes[0].call("RPUSH", A, "x")
+    with nodes[0].client() as c:
+        c.pipeline([("CLIENT", "CAPA", "node"), ("CONFIG", "SET", "maxmemory", 1)])
+    soon(lambda: nodes[0].error("SET", f"{{{A}}}more", 1).startswith("OOM"))
+    assert nodes[0].call("LMOVE", A, B, "LEFT", "LEFT") == b"x"
+
+
 @pytest.mark.parametrize("verb", ["RENAME", "COPY"])
 def test_a_queue_that_travels_keeps_its_trigger_as_on_one_node(nodes, verb):
     nodes[0].call("ACL", "SETUSER", "clerk", "on", ">pw", "~key*", "+@all")
