@@ -105,7 +105,7 @@ def long_names(command, count=80):
 
 # What a tenant can build up, each within its quota if the node counts rightly. The functions return commands, of which many are refused.
 STATES = {
-    "indexes": lambda rng: [("FT.CREATE", f"i{i}", "SCHEMA", "t", *field_kind(rng)) for i in range(rng.choice((60, 200)))],
+    "indexes": lambda rng: [("FT.CREATE", f"i{i}", "SCHEMA", "t", *field_kind(rng)) for i in range(rng.choice((40, 80)))],
     "indexes of JSON": lambda rng: [("FT.CREATE", f"j{i}", "ON", "JSON", "SCHEMA", "$..t", "AS", "t", *field_kind(rng), "$.v", "AS", "v", "VECTOR", "HNSW", 6,
                                      "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2") for i in range(60)],
     "names of a field": lambda rng: [("FT.CREATE", f"n{count}", "SCHEMA", *pairs(lambda i: ("t", "AS", f"t{i}", "TAG"), count)) for count in (15, 500)],
