@@ -34,6 +34,9 @@ struct reach {
     uint32_t rtt_us;
     uint32_t late_answers; /* Rises with each slow round trip, and falls with each fast one. */
     bool is_slow;
+    /* The peer is newly watched and has sent no status since. Its link counts as good for one
+     * patience, but this node does not vouch for it. */
+    bool is_presumed;
     /* The remaining fields are from the peer's last status. */
     bool measures, wants_leader, watches_all;
     uint32_t good_links;
@@ -167,7 +170,7 @@ struct loop {
     uint64_t status_at_ms, health_tick_ms;
     struct {
         uint64_t reviewed_ms;
-        struct meta_name cut[META_CUT_MAX]; /* The first watched peers whose links are cut. */
+        struct meta_name cut[META_CUT_MAX]; /* The first watched peers that it cannot vouch for. */
         uint32_t cut_count, good_links;
         bool watches_all;
         bool wants_leader; /* This node has no good link with a leader. */

@@ -83,6 +83,7 @@ static void update_watched(struct loop *l)
         if (!is_watched(&w, p->id) || is_watched(&l->watched, p->id)) continue;
         p->has_status &= is_recent(l, p->heard_ms) && !is_marked_down(l, p);
         p->heard_ms = p->reach.confirmed_ms = l->now_ms;
+        p->reach.is_presumed = true;
         p->awaited = l->on_demand && !p->has_link;
     }
     l->watched = w;

@@ -84,6 +84,7 @@ void reach__on_status(struct loop *l, struct peer *from, const struct meta_statu
     uint64_t came_us = now_us < due_us ? now_us : due_us;
     /* An older program echoes nothing, so any status from it counts as an answer. */
     uint64_t answered_ms = s->stamp_us == 0 ? l->now_ms : s->echo_us / 1000;
+    r->is_presumed = false;
     r->measures = s->stamp_us != 0;
     r->stamp_us = s->stamp_us;
     r->stamp_came_us = came_us;
@@ -235,7 +236,8 @@ void reach__tick(struct loop *l)
             continue;
         enum link_state state = review(l, p);
         l->reach.good_links += is_watched && state == LINK_GOOD;
-        if (is_watched && state == LINK_CUT && l->reach.cut_count < META_CUT_MAX)
+        bool is_unproven = state == LINK_CUT || p->reach.is_presumed;
+        if (is_watched && is_unproven && l->reach.cut_count < META_CUT_MAX)
             l->reach.cut[l->reach.cut_count++].node = p->id;
     }
 }
