@@ -102,7 +102,7 @@ class MoonClient(Namespaces[Blocking], redis.Redis):
         return run_blocking(_execute(self, super().execute_command, args, options))
 
     def pipeline(self, transaction: bool = True, shard_hint: Any = None) -> Pipeline:
-        """In a cluster the keys of a transaction must share a slot. Pass transaction=False for a batch over any keys."""
+        """In a cluster it takes keys of any nodes. A batch that need not be atomic is faster with transaction=False."""
         return cast(Pipeline, _route_pipeline(self._router, Pipeline(self, transaction, shard_hint)))
 
     def pubsub(self, **kwargs: Any) -> redis.client.PubSub:
@@ -155,7 +155,7 @@ class AsyncMoonClient(Namespaces[Async], redis.asyncio.Redis):  # type: ignore[m
         return await run_async(_execute(self, super().execute_command, args, options))
 
     def pipeline(self, transaction: bool = True, shard_hint: str | None = None) -> AsyncPipeline:
-        """In a cluster the keys of a transaction must share a slot. Pass transaction=False for a batch over any keys."""
+        """In a cluster it takes keys of any nodes. A batch that need not be atomic is faster with transaction=False."""
         return cast(AsyncPipeline, _route_pipeline(self._router, AsyncPipeline(self, transaction, shard_hint)))
 
     def pubsub(self, **kwargs: Any) -> redis.asyncio.client.PubSub:
