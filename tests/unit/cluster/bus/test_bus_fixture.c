@@ -13,6 +13,7 @@
 #include <cmocka.h>
 
 #include "cluster/bus/vault.h"
+#include "cluster/control/meta.h"
 #include "shard/base/sha.h"
 
 #define FIXTURE "tests/fixtures/bus-v1/"
@@ -319,12 +320,60 @@ static void test_what_a_rejection_says(void **state)
     buf_free(&told);
 }
 
+/* The recorded message must be what `expected` is sent as, and must be read back as the same. */
+static void check_message(const char *path, const struct wire_type *type, const void *expected)
+{
+    struct buf golden, sent = {.tag = MEM_TEST}, again = {.tag = MEM_TEST};
+    union {
+        struct meta_status status;
+        struct meta_relayed relayed;
+    } decoded;
+    struct wire_pool pool;
+    const char *why;
+    wire_pool_init(&pool);
+    load(path, &golden);
+    assert_int_equal(wire_encode(type, expected, &sent), RC_OK);
+    assert_true(bytes_equal(buf_bytes(&sent), buf_bytes(&golden)));
+    assert_int_equal(wire_decode(type, buf_bytes(&golden), &pool, &decoded, &why), RC_OK);
+    assert_int_equal(wire_encode(type, &decoded, &again), RC_OK);
+    assert_true(bytes_equal(buf_bytes(&again), buf_bytes(&golden)));
+    wire_pool_free(&pool);
+    buf_free(&again);
+    buf_free(&sent);
+    buf_free(&golden);
+}
+
+static void test_the_messages_of_version_4(void **state)
+{
+    (void)state;
+    const struct meta_name acceptor = {{"acceptor-acceptor-1"}},
+                           dialler = {{"dialler-dialler-dia"}};
+    const struct meta_status status = {.raft_id = 7,
+                                       .version = 300,
+                                       .stamp_us = 5000000,
+                                       .echo_us = 4000000,
+                                       .held_us = 250,
+                                       .reach = 3,
+                                       .cut = &acceptor,
+                                       .cut_count = 1,
+                                       .wants_leader = true,
+                                       .leader = dialler.node,
+                                       .watches_all = true};
+    const struct meta_relayed relayed = {
+        .origin = dialler.node, .target = acceptor.node, .type = 13, .body = BYTES_LIT("piece")};
+    check_message("tests/fixtures/bus-v4/status", &meta_status_wire, &status);
+    check_message("tests/fixtures/bus-v4/relayed", &meta_relayed_wire, &relayed);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_what_is_said),         cmocka_unit_test(test_a_hello_of_version_2),
-        cmocka_unit_test(test_a_hello_of_version_3), cmocka_unit_test(test_what_a_rejection_says),
+        cmocka_unit_test(test_what_is_said),
+        cmocka_unit_test(test_a_hello_of_version_2),
+        cmocka_unit_test(test_a_hello_of_version_3),
+        cmocka_unit_test(test_what_a_rejection_says),
         cmocka_unit_test(test_what_is_understood),
+        cmocka_unit_test(test_the_messages_of_version_4),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
