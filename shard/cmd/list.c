@@ -56,8 +56,7 @@ static void push(struct exec *x, enum list_end end, bool only_existing)
     }
     uint32_t stop = 2;
     if (likely(c.e.record != NULL))
-        while (stop < x->argc && list_try_push(&c.e.record, end, x->argv[stop]))
-            stop++;
+        stop += list_push_all(&c.e.record, end, x->argv + 2, x->argc - 2);
     if (unlikely(stop == 2)) {
         exec_abandon(x, &c);
         return;

@@ -173,6 +173,27 @@ bool list_try_push(struct record **r, enum list_end end, struct bytes element)
     return packed_try_put(r, end == LIST_HEAD ? lp_begin(blob) : lp_end(blob), 0, &item, 1, 1);
 }
 
+/* Redis chooses the encoding once for a whole push, and counts only the elements' own bytes. */
+static bool stays_listpack(const struct record *r, const struct bytes *elements, uint32_t count)
+{
+    if (list_is_quick(r)) return false;
+    uint64_t bytes = packed_size(r);
+    for (uint32_t i = 0; i < count; i++)
+        bytes += elements[i].len;
+    return !exceeds(bytes, list_len(r) + count, 1);
+}
+
+uint32_t list_push_all(struct record **r, enum list_end end, const struct bytes *elements,
+                       uint32_t count)
+{
+    bool stays = count > 1 && stays_listpack(*r, elements, count);
+    uint32_t pushed = 0;
+    while (pushed < count && list_try_push(r, end, elements[pushed]))
+        pushed++;
+    if (stays && is_full(*r)) list_full(*r)->flags &= ~LIST_QUICK;
+    return pushed;
+}
+
 bool list_peek(const struct record *r, enum list_end end, char tmp[NUM_I64_TEXT_MAX],
                struct bytes *out)
 {

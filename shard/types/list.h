@@ -19,6 +19,9 @@ bool list_is_quick(const struct record *r); /* Returns true if Redis would call 
 /* Converts to the full encoding, whatever the size. Returns false if memory runs out. */
 MUST_CHECK bool list_try_unpack(struct record **r, bool quick);
 MUST_CHECK bool list_try_push(struct record **r, enum list_end end, struct bytes element);
+/* Returns how many elements were pushed, which is fewer than `count` if memory runs out. */
+MUST_CHECK uint32_t list_push_all(struct record **r, enum list_end end,
+                                  const struct bytes *elements, uint32_t count);
 /* Reads the element at one end, or returns false if the list is empty. It is borrowed until the
  * list changes, and an integer is written into tmp. */
 MUST_CHECK bool list_peek(const struct record *r, enum list_end end, char tmp[NUM_I64_TEXT_MAX],

@@ -96,3 +96,11 @@ def test_a_stream_node_whose_entries_are_all_deleted_is_read(c):
     c.call("RESTORE", "x", 0, b'\x15\x01\x10\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\0))\0\0\0\x0f\0\0\x01\x02\x01\x01\x01\x81f\x02\0\x01\x03\x01\0\x01\0\x01\x83red\x04\x04\x01'
            b'\x03\x01\x06\x01\0\x01\x07\x01\x04\x01\xff\0\r\0\0\0\t\0\x02\0P\0\xe9\xdf0\x06a\x1a\n"')
     assert c.pipeline([("XLEN", "x"), ("XADD", "x", "13-*", "f", 1), ("XLEN", "x")]) == [0, b"13-1", 1]
+
+
+def test_a_push_chooses_the_encoding_once_by_the_bytes_of_its_elements(c):
+    c.call("RPUSH", "near", *["x" * 80] * 100)  # 8,000 bytes, and 8,300 with the listpack's own
+    assert c.call("OBJECT", "ENCODING", "near") == b"listpack"
+    c.call("RPUSH", "near", "y")
+    assert c.call("OBJECT", "ENCODING", "near") == b"quicklist"
+    assert c.call("LRANGE", "near", 0, -1) == [b"x" * 80] * 100 + [b"y"]
