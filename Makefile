@@ -233,7 +233,7 @@ $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h $(PRECOMPILED)
 
 # -w: warnings in generated code are not ours to fix. On Debian 13 protoc-c advises using protoc, which would be another
 # package.
-$(OUT)/%.pb-c.c: %.proto $(OUT)/.flags
+$(OUT)/%.pb-c.c $(OUT)/%.pb-c.h: %.proto $(OUT)/.flags
 	@mkdir -p $(@D)
 	$(if $(V),,@echo '  PB   $@')
 	$(Q)said=$$(protoc-c --c_out=$(OUT) $< 2>&1) || { echo "$$said" >&2; false; }
