@@ -120,6 +120,14 @@ static bool keep_unread(struct conn *c)
     return false;
 }
 
+/* The client's own node keeps the replies that it has not read. So its peer here only stays a little
+ * ahead of the channel's credit. Held replies do not count, because they wait for an earlier one. */
+static bool is_ahead_of_channel(const struct conn *c)
+{
+    return conn_is_peer(c) && c->stream.fd < 0 &&
+           conn_output_bytes(c) - c->held_bytes > OUT_PAUSE_BYTES;
+}
+
 bool conn__look_at_memory(struct conn *c)
 {
     bool counts = c->unread.tenant != 0 || has_just_read(c);
@@ -128,7 +136,7 @@ bool conn__look_at_memory(struct conn *c)
         c->is_over_budget = !fits && c->unread.tenant != 0;
         if (!fits) return false;
     }
-    if (conn__memory_is_short(c)) return false;
+    if (is_ahead_of_channel(c) || conn__memory_is_short(c)) return false;
     c->output_fits = conn_output_bytes(c) + OUT_PAUSE_BYTES;
     return true;
 }

@@ -272,6 +272,22 @@ def test_replies_that_are_not_read_pile_up_nowhere(nodes):
         node.call("CONFIG", "SET", "maxmemory", 0)
 
 
+def test_the_owner_stops_serving_a_client_that_does_not_read(nodes):
+    """The client's node has little memory for replies. The owner has plenty, and must not use it."""
+    value, count = b"x" * (3 << 20), 40
+    nodes[0].call("CONFIG", "SET", "maxmemory", "64mb")
+    nodes[0].call("SET", FAR, value)
+    with nodes[0].client() as stalled:
+        stalled.send(encode(["GET", FAR]) * count)
+        for node in nodes[:2] * 2:
+            until_at_rest(node.server.pid)
+        listed = nodes[1].client().pipeline([("CLIENT", "CAPA", "node"), ("CLIENT", "LIST")])[1]
+        unsent = [int(word[5:]) for word in listed.split() if word.startswith(b"omem=")]
+        assert max(unsent) <= (1 << 20) + 2 * (len(value) + 100)  # One reply may be on its way from another shard.
+        assert all(value_of(stalled.read_raw()) == value for _ in range(count))
+    nodes[0].call("CONFIG", "SET", "maxmemory", 0)
+
+
 def test_a_long_reply_keeps_its_place(same):
     def scenario(node):
         value = bytes(range(256)) * 10000
