@@ -3,6 +3,7 @@
 
 #include "node/worker.h"
 #include "shard/base/allowance.h"
+#include "shard/base/headroom.h"
 
 /* A request's arguments are listed once by the parser, and once more with a workspace's prefix. */
 #define ARGUMENT_BYTES (2 * sizeof(struct bytes))
@@ -61,7 +62,7 @@ static bool fits_process(struct conn *c, size_t more)
     size_t has = c->in.len - c->in_done, announced = (size_t)p->args_left * RESP_ARG_BYTES_MIN;
     size_t bytes = p->bytes_wanted > has + announced ? p->bytes_wanted - announced : has;
     /* The slack is for input that arrives before the next argument is parsed. */
-    return allowance_fits_process(2 * bytes - has + p->args_seen * ARGUMENT_BYTES) &&
+    return headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES) &&
            buf_try_room(&c->in, more + (has < SLACK_BYTES ? 0 : SLACK_BYTES));
 }
 

@@ -1,36 +1,16 @@
 /* node/admin/memory_account.c: breaks down the resident memory of the process, and tracks how
  * much the kernel allows it. Any worker may read the breakdown. Worker 0 checks the limits once
  * a second, since they can change while the node runs. */
-#include <stdio.h>
-#include <sys/resource.h>
-#include <unistd.h>
-
 #include "engines/engines.h"
 #include "engines/search/aggregate/cursors.h"
 #include "node/admin/memory.h"
 #include "node/conn_memory.h"
 #include "node/worker.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
-
-struct pages {
-    /* All in bytes; `of_files` is the resident memory that is backed by files. */
-    uint64_t mapped, resident, of_files;
-};
-
-static struct pages read_pages(void)
-{
-    unsigned long long mapped = 0, resident = 0, of_files = 0,
-                       page = (unsigned long long)sysconf(_SC_PAGESIZE);
-    FILE *f = fopen("/proc/self/statm", "re");
-    if (f == NULL) return (struct pages){0};
-    if (fscanf(f, "%llu %llu %llu", &mapped, &resident, &of_files) != 3)
-        mapped = resident = of_files = 0;
-    (void)fclose(f);
-    return (struct pages){mapped * page, resident * page, of_files * page};
-}
 
 /* Subtracts up to `wanted` bytes from *left, and returns how many it took. */
 static uint64_t take(uint64_t *left, uint64_t wanted)
@@ -54,7 +34,7 @@ static uint64_t engine_bytes(const char *name)
  * the last ones get what is left. */
 void memory_account_read(struct memory_account *out)
 {
-    struct pages pages = read_pages();
+    struct pages pages = headroom_read_pages();
     uint64_t left = pages.resident, of_engines = mem_live_bytes(MEM_ENGINE);
     uint64_t indexes = take(&of_engines, engine_bytes("search")),
              history = take(&of_engines, engine_bytes("temporal"));
@@ -79,35 +59,16 @@ void memory_account_read(struct memory_account *out)
 
 /* ---- Watching the memory limits that the kernel imposes */
 
-/* Converts the process's limit into one on resident memory. If it is an address-space limit,
- * stacks and mappings that are never resident use up part of it. */
-static uint64_t resident_limit(uint64_t limit, struct pages pages)
-{
-    struct rlimit space;
-    struct mem_stats heap;
-    if (getrlimit(RLIMIT_AS, &space) != 0 || space.rlim_cur != limit) return limit;
-    mem_stats_read(&heap);
-    uint64_t idle = pages.mapped - pages.resident;
-    (void)take(&idle, heap.retained_bytes);
-    return limit - (idle < limit ? idle : limit - 1);
-}
-
 /* Sets the ceiling at which writes are refused: when seven eighths of the container's memory are
  * resident. The rest is for replies, queries and the kernel. */
 static void look_at_limits(int64_t now_ms)
 {
     static bool warned;
-    struct pages pages = read_pages();
-    uint64_t granted = process_memory_bytes(now_ms), limit = resident_limit(granted, pages),
-             max = node.shared.maxmemory;
-    /* File-backed pages can be reclaimed under a cgroup limit, but they do count against an
-     * address-space limit. */
-    uint64_t live = mem_live_bytes_all(), ceiling = limit / 8 * 7,
-             waste = pages.resident - (limit == granted ? pages.of_files : 0);
-    (void)take(&waste, live);
+    uint64_t granted = process_memory_bytes(now_ms), waste = headroom_set_limit(granted),
+             limit = memory_budget.process_bytes, max = node.shared.maxmemory;
+    uint64_t live = mem_live_bytes_all(), ceiling = limit / 8 * 7;
     (void)take(&ceiling, waste < limit / 2 ? waste : limit / 2);
     bool applies = granted < machine_memory_bytes() && (max == 0 || max >= limit);
-    memory_budget.process_bytes = limit;
     memory_budget.ceiling = applies ? ceiling + 1 : 0;
     if (applies && live > ceiling && !warned)
         log_warning("memory",

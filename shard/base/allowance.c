@@ -2,7 +2,6 @@
 #include "shard/base/allowance.h"
 
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
 #include "shard/base/mem_priv.h"
 
 #define STEP_BYTES (64 << 10)
@@ -42,10 +41,4 @@ int64_t allowance_end(void)
     current.judge = NULL;
     current.is_spent = false;
     return thread_bytes() - current.began;
-}
-
-bool allowance_fits_process(size_t more)
-{
-    uint64_t limit = memory_budget.process_bytes;
-    return limit == 0 || mem_live_bytes_all() + more <= limit / 16 * 15;
 }

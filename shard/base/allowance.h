@@ -18,10 +18,6 @@ bool allowance_is_spent(void);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 
-/* Returns true if the process could allocate `more` bytes and stay below fifteen sixteenths of its
- * memory limit. It sums the counters of all threads, so it is not for each request. */
-bool allowance_fits_process(size_t more);
-
 /* ---- What the connections of a workspace keep between requests: unfinished requests,
  * subscriptions, and watched and tracked names. All of it together may take the workspace's BYTES
  * quota or 16 MiB, whichever is more. `tenant` is that of struct work_memory, and 0 is never

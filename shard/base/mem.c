@@ -18,6 +18,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/resource.h>
 #include <unistd.h>
 #ifndef MOON_SANITIZE
 #include <jemalloc/jemalloc.h>
@@ -142,9 +143,25 @@ static bool heap_background(bool on)
  * free soon is; mem_background() says which thread does that. Sizes of one to four pages come from
  * slabs of 16 pages, because by default each such block is an extent of its own, with 140 bytes of
  * overhead (values of 4 KiB, table segments). */
-const char *malloc_conf =
-    "background_thread:false,max_background_threads:1,dirty_decay_ms:1000,muzzy_decay_ms:0,"
-    "slab_sizes:2048-2048:16|4096-4096:16|8192-8192:16";
+#define HEAP_SETTINGS                                                                              \
+    "background_thread:false,max_background_threads:1,dirty_decay_ms:1000,muzzy_decay_ms:0,"       \
+    "slab_sizes:2048-2048:16|4096-4096:16|8192-8192:16"
+const char *malloc_conf = HEAP_SETTINGS;
+
+/* Each of jemalloc's arenas keeps the address space that it has freed, and nothing else can use it.
+ * So under a limit on address space, freed pages are unmapped instead. A larger heap than this could
+ * then run out of mappings (vm.max_map_count). */
+#define UNMAPPING_BYTES_MAX (UINT64_C(4) << 30)
+static void choose_heap_settings(void)
+{
+    struct rlimit space, data;
+    if (getrlimit(RLIMIT_AS, &space) == 0 && getrlimit(RLIMIT_DATA, &data) == 0 &&
+        (space.rlim_cur <= UNMAPPING_BYTES_MAX || data.rlim_cur <= UNMAPPING_BYTES_MAX))
+        malloc_conf = HEAP_SETTINGS ",retain:false";
+}
+/* It runs before the constructors of libraries, and so before jemalloc reads its settings. */
+static void (*const before_heap)(void)
+    __attribute__((section(".preinit_array"), used)) = choose_heap_settings;
 
 static void *heap_alloc(size_t bytes)
 {
@@ -589,9 +606,7 @@ void mem_stats_read(struct mem_stats *out)
     out->mapped_bytes += mapped_bytes;
 }
 
-/* Reads the first three numbers of /proc/self/statm (size, resident, shared), which are in
- * pages. */
-static void read_statm(uint64_t bytes_out[static 3])
+void mem__read_statm(uint64_t bytes_out[static 3])
 {
     char text[128];
     int fd = open("/proc/self/statm", O_RDONLY | O_CLOEXEC);
@@ -606,7 +621,7 @@ static void read_statm(uint64_t bytes_out[static 3])
 uint64_t mem_rss_bytes(void)
 {
     uint64_t bytes[3];
-    read_statm(bytes);
+    mem__read_statm(bytes);
     return bytes[1];
 }
 
@@ -614,7 +629,7 @@ uint64_t mem_rss_bytes(void)
 struct resident mem_resident(void)
 {
     uint64_t bytes[3];
-    read_statm(bytes);
+    mem__read_statm(bytes);
     uint64_t own = bytes[1] - bytes[2],
              live = mem_limited_bytes() + mem_live_bytes(MEM_JOURNAL) / 2;
 #ifdef MOON_SANITIZE
@@ -694,6 +709,11 @@ bool mem_background(bool on)
 void mem_report(void (*write)(void *ctx, const char *text), void *ctx)
 {
     heap_report(write, ctx);
+}
+
+void mem__release(void)
+{
+    heap_release();
 }
 
 void mem_purge(void)

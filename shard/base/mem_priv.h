@@ -70,6 +70,10 @@ bool mem__may_move(const void *p, size_t bytes);
 /* Returns true if a block may grow to this size in an allocator that aborts. It is defined in
  * budget.c. */
 bool budget__explains(size_t old_bytes, size_t bytes);
+/* Returns the heap's free pages to the kernel. */
+void mem__release(void);
+/* Reads the first three numbers of /proc/self/statm: the mapped, resident and shared memory. */
+void mem__read_statm(uint64_t bytes_out[static 3]);
 /* Returns the spare memory of this thread's slab set to the kernel. */
 void slab__purge(void);
 

@@ -4,6 +4,7 @@
 #include "engines/search/search.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/allowance.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 
@@ -26,7 +27,7 @@ static bool may_grow(void *index, int64_t grown)
     struct index *ix = index;
     if (!fits_workspace(ix, grown))
         ix->suspension.cause = OVER_QUOTA;
-    else if (!allowance_fits_process(RESERVE_BYTES))
+    else if (!headroom_has(RESERVE_BYTES))
         ix->suspension.cause = OVER_MEMORY;
     return !room_is_suspended(ix);
 }
@@ -90,7 +91,7 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
 {
     if (bytes <= OLD_VALUES_BYTES_MIN + OLD_VALUES_COPIES * document_bytes) return true;
     /* The buffer doubles as it grows. */
-    if (may_grow(ix, (int64_t)bytes) && allowance_fits_process(2 * bytes)) return true;
+    if (may_grow(ix, (int64_t)bytes) && headroom_has(2 * bytes)) return true;
     if (!room_is_suspended(ix)) ix->suspension.cause = OVER_MEMORY;
     suspend(ix);
     return false;
@@ -103,8 +104,7 @@ struct index *room_resume(struct index *ix)
     /* Without that margin, an index that has just failed would be built for each query. The shards
      * of one node share the room, and each may need as much. */
     uint64_t wanted = (s->wanted_bytes + s->wanted_bytes / 8) * engine_shard(ix->host)->count;
-    bool has_room =
-        fits_workspace(ix, (int64_t)wanted) && allowance_fits_process(wanted + RESERVE_BYTES);
+    bool has_room = fits_workspace(ix, (int64_t)wanted) && headroom_has(wanted + RESERVE_BYTES);
     if (!has_room && s->deleted_bytes * EXPANSION < s->wanted_bytes) return ix;
     return catalog_replace(ix, (struct suspension){0});
 }

@@ -268,6 +268,16 @@ def test_the_old_values_of_a_document_are_not_copied_for_each_of_many_indexes():
         assert c.pipeline([("HSET", "d", "t", LONG), ("HSET", "d", "n", 1), ("RENAME", "d", "e"), ("DEL", "e")]) == [1, 1, b"OK", 1]
 
 
+def test_indexes_use_the_address_space_that_a_large_value_has_left_behind():
+    names = [f"i{i}" for i in range(80)]
+    with start_moon(prefix=["prlimit", f"--as={400 << 20}", "--core=0"]) as node, node.client() as c:
+        assert c.pipeline([("SETRANGE", "large", 150 << 20, "x"), ("DEL", "large")])[1] == 1
+        c.pipeline([("FT.CREATE", name, "SCHEMA", "t", "TEXT") for name in names] + [("HSET", "d", "t", words(30_000))])
+        assert suspended(c, names) and c.pipeline([("FT.DROPINDEX", name) for name in names]) == [b"OK"] * len(names)
+        until(lambda: figure(c, "used_memory_rss") < 80 << 20 and c.call_raw("SET", "k", 1) == b"+OK\r\n")
+        assert c.pipeline([("SET", i, LONG[:900]) for i in range(80_000)]) == [b"OK"] * 80_000
+
+
 @pytest.mark.parametrize("saves", [False, True], ids=["from the log", "from a checkpoint"])
 def test_a_node_whose_indexes_do_not_fit_serves_its_keys(tmp_path, saves):
     names = [f"i{i}" for i in range(40)]

@@ -1,0 +1,74 @@
+/* The allocator's counters say what is allocated, and the kernel says what else the process takes.
+ * The kernel is asked again whenever the counters have moved, because a node that loads or indexes
+ * can fill its memory within a fraction of a second. */
+#include "shard/base/headroom.h"
+
+#include <sys/resource.h>
+
+#include "shard/base/budget.h"
+#include "shard/base/mem_priv.h"
+
+#define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
+
+static _Atomic uint64_t granted, live_at_look, waste;
+
+static uint64_t minus(uint64_t a, uint64_t b)
+{
+    return a > b ? a - b : 0;
+}
+
+struct pages headroom_read_pages(void)
+{
+    uint64_t bytes[3];
+    mem__read_statm(bytes);
+    return (struct pages){bytes[0], bytes[1], bytes[2]};
+}
+
+static bool is_limit_of(unsigned resource, uint64_t bytes)
+{
+    struct rlimit l;
+    return getrlimit(resource, &l) == 0 && l.rlim_cur == bytes;
+}
+
+/* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
+ * They do not count under a cgroup's limit. */
+static void look(void)
+{
+    struct pages pages = headroom_read_pages();
+    uint64_t limit = granted, live = mem_live_bytes_all();
+    if (is_limit_of(RLIMIT_AS, limit) || is_limit_of(RLIMIT_DATA, limit)) {
+        struct mem_stats heap;
+        mem_stats_read(&heap);
+        limit = 1 + minus(limit - 1, minus(pages.mapped - pages.resident, heap.retained_bytes));
+    } else {
+        pages.resident -= pages.of_files;
+    }
+    memory_budget.process_bytes = limit;
+    waste = minus(pages.resident, live);
+    live_at_look = live;
+}
+
+uint64_t headroom_set_limit(uint64_t granted_bytes)
+{
+    granted = granted_bytes;
+    look();
+    return waste;
+}
+
+static bool is_within_limit(uint64_t bytes)
+{
+    return bytes <= memory_budget.process_bytes / 16 * 15;
+}
+
+bool headroom_has(size_t more)
+{
+    uint64_t live = mem_live_bytes_all(), was = live_at_look;
+    if (granted == 0) return true;
+    if (minus(live, was) + minus(was, live) > granted / LOOKS) look();
+    if (is_within_limit(live + waste + more)) return true;
+    if (!is_within_limit(live + more)) return false;
+    /* Pages that were freed a moment ago are still resident. */
+    mem__release();
+    look();
+    return is_within_limit(live + waste + more);
+}

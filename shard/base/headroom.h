@@ -1,0 +1,23 @@
+/* shard/base/headroom.h: how much more the process can allocate before the kernel refuses or ends
+ * it. Any thread may call these functions. */
+#ifndef MOON_BASE_HEADROOM_H
+#define MOON_BASE_HEADROOM_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct pages {
+    /* All in bytes; `of_files` is the resident memory that is backed by files. */
+    uint64_t mapped, resident, of_files;
+};
+struct pages headroom_read_pages(void);
+
+/* Sets what the kernel grants the process, and derives memory_budget.process_bytes from it. Returns
+ * how much of that is resident without being allocated. */
+uint64_t headroom_set_limit(uint64_t granted_bytes);
+/* Returns true if the process could allocate `more` bytes and stay below fifteen sixteenths of its
+ * limit. It sums the counters of all threads, so it is not for each request. */
+bool headroom_has(size_t more);
+
+#endif
