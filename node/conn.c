@@ -14,6 +14,7 @@
 #include "node/oversized.h"
 #include "node/push.h"
 #include "node/secure.h"
+#include "shard/base/account.h"
 #include "shard/base/log.h"
 #include "shard/offload/stats.h"
 #include "shard/rt/sock.h"
@@ -28,6 +29,8 @@
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
 #define LINGER_NS_MAX 200000u
+/* A connection with this little output is not closed for the memory that its workspace takes. */
+#define SMALL_OUTPUT_BYTES (16u << 10)
 #define FEW_REQUESTS 4u
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
@@ -236,7 +239,6 @@ static void on_gone(struct io_stream *s)
     struct conn *c = container_of(s, struct conn, stream);
     secure_free(c);
     work_memory_release(&c->unread);
-    oversized_release(c);
     buf_free(&c->in);
     buf_free(&c->out);
     while (c->pieces != NULL)
@@ -288,6 +290,29 @@ size_t conn_memory_bytes(const struct conn *c)
            c->pends_cap * sizeof *c->pends + of_parts;
 }
 
+/* ---- Growing a connection's buffers, at the cost of its workspace */
+
+bool conn__try_room(const struct conn *c, struct buf *b, size_t more)
+{
+    uint64_t before = account_work_for(c->unread.tenant);
+    bool has_room = buf_try_room(b, more);
+    (void)account_work_for(before);
+    return has_room;
+}
+
+__attribute__((noinline)) static void grow(const struct conn *c, struct buf *b, size_t more)
+{
+    uint64_t before = account_work_for(c->unread.tenant);
+    (void)buf_grow(b, more);
+    (void)account_work_for(before);
+}
+
+static inline void add(const struct conn *c, struct buf *b, const void *data, size_t len)
+{
+    if (unlikely(b->cap - b->len < len)) grow(c, b, len);
+    buf_add(b, data, len);
+}
+
 /* ---- Receiving and parsing input */
 
 void conn__ready(struct conn *c)
@@ -311,7 +336,8 @@ static bool is_blocked(const struct conn *c)
  * pipeline. */
 static bool is_read_on(const struct conn *c)
 {
-    return unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) && !conn__memory_is_short(c);
+    return unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) && !conn__memory_is_short(c) &&
+           account_has_room(c->unread.tenant, (int64_t)c->in.cap);
 }
 
 /* Pauses reading if much input is waiting. A single larger request is read to its end, since
@@ -335,7 +361,7 @@ static bool awaits_large_request(const struct conn *c)
 
 void conn__throttle(struct conn *c)
 {
-    if (unlikely(awaits_large_request(c))) oversized_charge(c, 0);
+    if (unlikely(awaits_large_request(c))) oversized_check(c, 0);
     bool blocked = is_blocked(c) && !is_read_on(c);
     if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= IN_PAUSE_BYTES / 2) {
         pause_if_long(c);
@@ -348,7 +374,7 @@ void conn__throttle(struct conn *c)
 
 static inline void copy_chunk(struct conn *c)
 {
-    if (c->chunk != NULL) buf_add(&c->in, c->chunk, c->chunk_len);
+    if (c->chunk != NULL) add(c, &c->in, c->chunk, c->chunk_len);
     c->chunk = NULL;
 }
 
@@ -377,14 +403,14 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
             conn_close_now(c);
             return;
         }
-        if (unlikely(awaits_large_request(c))) oversized_charge(c, len);
-        if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !buf_try_room(&c->in, len)) {
+        if (unlikely(awaits_large_request(c))) oversized_check(c, len);
+        if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !conn__try_room(c, &c->in, len)) {
             log_warning("net", "closing client id=%llu{client_id}: no memory for its input",
                         (unsigned long long)c->id);
             conn_close_now(c);
             return;
         }
-        buf_add(&c->in, data, len);
+        add(c, &c->in, data, len);
         if (unlikely(c->flags & CONN_SKIPS)) oversized_skip(c);
         if (unlikely(c->flags & CONN_SKIPS)) return;
         pause_if_long(c);
@@ -569,8 +595,6 @@ bool conn__fill(struct worker *w, struct conn *c)
  * backlog of 100 MB is not copied in every iteration. */
 static void consume(struct conn *c)
 {
-    /* A blocked request keeps its arguments, so it stays charged until conn_resume(). */
-    if (unlikely(c->request_bytes > 0) && !(c->waits & WAIT_BLOCKED)) oversized_release(c);
     c->in_done += c->consumed;
     if (c->in_done < c->in.len - c->in_done) return;
     buf_consume(&c->in, c->in_done);
@@ -582,7 +606,7 @@ void conn__settle(struct conn *c)
     if (c->flags & CONN_CLOSING) return;
     if (c->chunk != NULL) {
         if (c->consumed < c->chunk_len)
-            buf_add(&c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
+            add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
         c->chunk = NULL;
     } else if (c->consumed > 0) {
         consume(c);
@@ -597,7 +621,6 @@ void conn_resume(struct conn *c, uint32_t reasons)
 {
     c->waits &= ~reasons;
     if (c->waits != 0 || (c->flags & CONN_CLOSING)) return;
-    if (unlikely(c->request_bytes > 0) && (reasons & WAIT_BLOCKED)) oversized_release(c);
     if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < IN_PAUSE_BYTES) {
         c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
         io_stream_resume(c->io, &c->stream);
@@ -699,15 +722,29 @@ static bool blocks_elsewhere(const struct conn *c)
     return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
 }
 
+static bool is_unaffordable(const struct conn *c, size_t more)
+{
+    return conn_output_bytes(c) + more > SMALL_OUTPUT_BYTES &&
+           account_is_exhausted(c->unread.tenant);
+}
+
 /* Replies in flight may be older than the push message, so the message is queued after them. A
  * client in a blocking command gets the message at once. */
 void conn_push_here(struct conn *c, struct bytes wire)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
+    if (unlikely(c->unread.tenant != 0) && is_unaffordable(c, wire.len)) {
+        log_warning("net",
+                    "closing client id=%llu{client_id} addr=%s{peer}: the unread messages of its "
+                    "workspace take too much memory",
+                    (unsigned long long)c->id, c->peer);
+        conn_close_after_reply(c);
+        return;
+    }
     bool behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
     struct buf *to = behind ? &c->held : &c->out;
     size_t start = to->len;
-    buf_add_bytes(to, wire);
+    add(c, to, wire.data, wire.len);
     c->pushed += wire.len;
     if (behind) hold_back(c, start);
     conn__dirty(c);
@@ -732,7 +769,7 @@ struct pend *conn_pend_at(struct conn *c, uint32_t number)
 static void append_out(struct conn *c, const uint8_t *data, size_t len)
 {
     if (len == 0) return;
-    buf_add(&c->out, data, len);
+    add(c, &c->out, data, len);
     conn__dirty(c);
 }
 
@@ -767,7 +804,7 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     if (number != c->pends_head) {
         p->off = c->held.len;
         p->len = wire.len;
-        buf_add(&c->held, wire.data, wire.len);
+        add(c, &c->held, wire.data, wire.len);
         c->held_bytes += wire.len;
         return;
     }
@@ -855,7 +892,7 @@ static void send_prefix(struct conn *c, size_t len)
         c->sending = c->out;
         c->out = swap;
     } else {
-        buf_add(&c->sending, c->out.data, len);
+        add(c, &c->sending, c->out.data, len);
         buf_consume(&c->out, len);
     }
     c->out_begin += len;
@@ -871,7 +908,9 @@ static void set_aside(struct conn *c)
     struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
     size_t cap = mem_good_size(c->out.len);
     *p = (struct out_piece){.bytes = c->out};
+    uint64_t before = account_work_for(c->unread.tenant);
     p->bytes.data = mem_resize(MEM_CONN, c->out.data, c->out.cap, cap);
+    (void)account_work_for(before);
     p->bytes.cap = cap;
     *c->pieces_tail = p;
     c->pieces_tail = &p->next;
@@ -890,7 +929,7 @@ static void tidy_held(struct conn *c)
         struct pend *p = conn_pend_at(c, c->pends_head + i);
         if (!p->is_ready) continue;
         size_t off = held.len;
-        buf_add(&held, c->held.data + p->off, p->len);
+        add(c, &held, c->held.data + p->off, p->len);
         p->off = off;
     }
     buf_free(&c->held);
@@ -1000,7 +1039,8 @@ void conn__cron(struct conn *c, int64_t now_ms)
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
     if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
         idle_ms > (int64_t)config.client_write_timeout_ms &&
-        conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) {
+        ((conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) ||
+         is_unaffordable(c, 0))) {
         log_warning("net",
                     "closing client id=%llu{client_id} addr=%s{peer}: its replies made no progress "
                     "for %lld{ms} ms",

@@ -189,7 +189,6 @@ struct conn {
     bool inspected_for_now;
     bool in_exec; /* EXEC is running a queued connection command, such as SELECT. */
     uint64_t commands, in_bytes, out_bytes;
-    size_t request_bytes; /* What the unfinished request is charged (oversized.h). */
     /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
     size_t skipped_bytes;
     int64_t skipped_args;
@@ -319,6 +318,8 @@ void conn__throttle(struct conn *c);
 void conn__close_if_drained(struct conn *c);
 /* For a connection that is to close: makes other nodes end its request if that blocks there. */
 void conn__recall(struct conn *c);
+/* Like buf_try_room() for one of c's buffers. c's workspace pays for it. */
+MUST_CHECK bool conn__try_room(const struct conn *c, struct buf *b, size_t more);
 void conn_flush(struct conn *c); /* Starts sending the output that is allowed to leave. */
 /* Returns a writer for c's next reply, placed so that replies stay in order. Finish it with
  * conn_reply_end(). */

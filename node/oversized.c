@@ -2,23 +2,18 @@
 #include "node/oversized.h"
 
 #include "node/worker.h"
-#include "shard/base/allowance.h"
+#include "shard/base/account.h"
 #include "shard/base/headroom.h"
 
 /* A request's arguments are listed once by the parser, and once more with a workspace's prefix. */
 #define ARGUMENT_BYTES (2 * sizeof(struct bytes))
 #define SLACK_BYTES (8u << 20)
+#define TENANT_SLACK_BYTES (256u << 10)
 #define HEADER_BYTES_MAX 24u
 #define ERR_TOO_LARGE                                                                              \
     "OOM the request is too large for the memory that the node has left. Send less at once"
 
 void (*oversized_bind)(struct conn *c);
-
-void oversized_release(struct conn *c)
-{
-    tenant_let_go(c->unread.tenant, c->request_bytes);
-    c->request_bytes = 0;
-}
 
 static void answer(struct conn *c, const char *error)
 {
@@ -32,7 +27,6 @@ static void answer(struct conn *c, const char *error)
 static void refuse(struct conn *c, const char *error)
 {
     memory_budget.refusals++;
-    oversized_release(c);
     c->flags |= CONN_SKIPS;
     c->skipped_args = c->parser.args_left;
     c->skipped_bytes = c->parser.resume_at;
@@ -48,10 +42,7 @@ static bool fits_workspace(struct conn *c)
     const struct resp_parser *p = &c->parser;
     size_t bytes = p->bytes_wanted + (p->args_seen + (size_t)p->args_left) * ARGUMENT_BYTES;
     if (c->unread.tenant == 0 && oversized_bind != NULL) oversized_bind(c);
-    if (c->unread.tenant == 0 || bytes <= c->request_bytes) return true;
-    if (!tenant_keep(c->unread.tenant, bytes - c->request_bytes)) return false;
-    c->request_bytes = bytes;
-    return true;
+    return account_has_room(c->unread.tenant, (int64_t)bytes - (int64_t)c->in.cap);
 }
 
 /* There must be room for the rest of the input, and for what the command stores. As in Redis,
@@ -61,17 +52,20 @@ static bool fits_process(struct conn *c, size_t more)
     const struct resp_parser *p = &c->parser;
     size_t has = c->in.len - c->in_done, announced = (size_t)p->args_left * RESP_ARG_BYTES_MIN;
     size_t bytes = p->bytes_wanted > has + announced ? p->bytes_wanted - announced : has;
-    /* The slack is for input that arrives before the next argument is parsed. */
-    return headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES) &&
-           buf_try_room(&c->in, more + (has < SLACK_BYTES ? 0 : SLACK_BYTES));
+    if (!headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES)) return false;
+    /* A workspace pays for the whole argument at once, so that its next request finds the room
+     * taken. The slack is for input that arrives before the next argument is parsed. */
+    if (account_quota(c->unread.tenant) != 0)
+        return conn__try_room(c, &c->in, bytes - has + TENANT_SLACK_BYTES);
+    return conn__try_room(c, &c->in, more + (has < SLACK_BYTES ? 0 : SLACK_BYTES));
 }
 
-void oversized_charge(struct conn *c, size_t more)
+void oversized_check(struct conn *c, size_t more)
 {
     /* The client's own node has admitted a peer's request. */
     if (c->parser.args_left == 0 || conn_is_peer(c)) return;
     if (!fits_workspace(c))
-        refuse(c, ERR_KEPT);
+        refuse(c, ERR_ACCOUNT);
     else if (!fits_process(c, more))
         refuse(c, ERR_TOO_LARGE);
 }

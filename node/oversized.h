@@ -6,17 +6,16 @@
 
 #include "node/conn.h"
 
-/* Smaller requests are not charged. */
+/* Smaller requests are not checked. */
 #define FREE_REQUEST_BYTES (256u << 10)
 
 /* Binds c to the workspace of its user, if it has one. Admission does that too, but only when the
  * first request is complete. node/acl sets it. */
 extern void (*oversized_bind)(struct conn *c);
 
-/* Charges the unfinished request that c's input begins with, before `more` bytes are added to the
+/* Makes room for the unfinished request that c's input begins with, before `more` bytes are added to the
  * input. If that fails, it replies with an error and sets CONN_SKIPS. */
-void oversized_charge(struct conn *c, size_t more);
-void oversized_release(struct conn *c);
+void oversized_check(struct conn *c, size_t more);
 /* Drops what c->in has of the refused request, and clears CONN_SKIPS at its end. */
 void oversized_skip(struct conn *c);
 

@@ -10,6 +10,7 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "shard/base/account.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
 
@@ -398,7 +399,9 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
         c->commands++;
         w->running = c;
         if (spec != NULL) c->last_spec = spec;
+        uint64_t before = account_work_for(c->unread.tenant);
         admit_and_place(w, c, &q->rq);
+        (void)account_work_for(before);
         if (unlikely(conn_is_postponed(c))) {
             c->commands--;
             return;
@@ -451,12 +454,16 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     if (answer__gave_back(w, q)) return;
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
     worker_runs_for(w, asker_of(q));
+    bool is_scoped = unlikely(q->rq.access & ACCESS_SCOPED) && request_has_key(&q->rq);
+    uint64_t before = account_work_for(
+        is_scoped ? work_memory_for(q->rq.argv[q->rq.spec->keys.first]).tenant : 0);
     if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
         script__run_peer(w, &q->rq, message__ticket(q), &reply);
     } else {
         shard_run(&w->shard, &q->rq, &reply);
         receipt_issue(message__ticket(q), shard_bit(w->index), reply.out, 0);
     }
+    (void)account_work_for(before);
     worker_runs_for_nobody(w);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);

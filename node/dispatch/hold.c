@@ -17,6 +17,7 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "shard/base/account.h"
 
 /* How long hold_begin_soon() waits, in clock ticks. A tick is a nanosecond or less. */
 #define SOON_TICKS 400000u
@@ -116,6 +117,7 @@ static bool await(struct worker *w, uint32_t shard, bool is_script)
 struct errand {
     const struct conn *running;
     struct for_conn running_for;
+    uint64_t tenant;
 };
 
 /* Prepares w's shard for another thread, whose work must not be attributed to w's current
@@ -123,7 +125,7 @@ struct errand {
 static struct errand step_aside(struct worker *w)
 {
     assert(worker_is_self(w) && !w->hold.on);
-    struct errand e = {w->running, w->running_for};
+    struct errand e = {w->running, w->running_for, account_work_for(0)};
     worker_runs_for_nobody(w);
     borrow__give_back(w);
     dispatch_flush_feed();
@@ -135,6 +137,7 @@ static void step_back(struct worker *w, struct errand e)
     assert_slow(w->running == NULL);
     w->running = e.running;
     w->running_for = e.running_for;
+    (void)account_work_for(e.tenant);
     w->shard.ticks = clock_ticks(); /* Do not charge the wait to the next command. */
 }
 

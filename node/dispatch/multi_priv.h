@@ -17,7 +17,7 @@ struct multi {
     bool watches_slots;    /* The watched keys are in more than one slot. */
     bool is_spoiled;       /* EXEC must act as if a watched key had changed. */
     bool aborted;          /* A command was refused while queueing. */
-    size_t watched_bytes;  /* What the watched keys are charged to the workspace (allowance.h). */
+
     /* While EXEC runs its connection commands: the number of its reply placeholder, and the index
      * of the running command. */
     uint32_t place, element;

@@ -4,9 +4,8 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
-#include "shard/base/allowance.h"
+#include "shard/base/account.h"
 
-#define WATCH_BYTES 128u /* The memory of a watched key, beside its name. */
 #define NO_MEMORY "OOM out of memory: the allocator refused to watch these keys"
 
 /* ---- Dropping a connection's watches */
@@ -35,8 +34,6 @@ void watch__forget(struct conn *c)
             unwatch_there(w, s, m->watcher);
     }
     m->watched = 0;
-    tenant_let_go(c->unread.tenant, m->watched_bytes);
-    m->watched_bytes = 0;
 }
 
 void watch__end_iteration(struct worker *w)
@@ -69,17 +66,6 @@ static bool watch_key(struct conn *c, struct multi *m, struct bytes key)
     return ok;
 }
 
-static bool charge(struct conn *c, const struct call *call)
-{
-    size_t bytes = 0;
-    if (c->unread.tenant == 0 || conn_is_peer(c)) return true;
-    for (uint32_t i = 1; i < call->argc; i++)
-        bytes += WATCH_BYTES + call->argv[i].len;
-    if (!tenant_keep(c->unread.tenant, bytes)) return false;
-    multi_of(c)->watched_bytes += bytes;
-    return true;
-}
-
 bool watch__prepare(struct conn *c, const struct request *rq)
 {
     return (c->flags & CONN_MULTI) || cross__hold(c, rq, dispatch__shards_of(c->worker, rq));
@@ -99,14 +85,17 @@ void watch__run(struct call *call)
         multi_of(c)->watched_keys = 0;
         multi_of(c)->watches_slots = multi_of(c)->is_spoiled = false;
     }
-    bool fits = charge(c, call), ok = fits;
-    for (uint32_t i = 1; ok && i < call->argc; i++)
-        ok = watch_key(c, multi_of(c), call->argv[i]);
+    bool is_first = multi_of(c)->watched == 0, fits = true, ok = true;
+    for (uint32_t i = 1; ok && i < call->argc; i++) {
+        fits = conn_is_peer(c) || account_has_room(c->unread.tenant, 0);
+        ok = fits && watch_key(c, multi_of(c), call->argv[i]);
+    }
     hold_end(w);
+    if (!ok && is_first) watch__forget(c);
     if (ok)
         reply_ok(call->reply);
     else
-        reply_error(call->reply, fits ? NO_MEMORY : ERR_KEPT);
+        reply_error(call->reply, fits ? NO_MEMORY : ERR_ACCOUNT);
 }
 
 uint16_t multi_watched_slot(const struct conn *c, bool *several_out)

@@ -13,7 +13,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/matcher.h"
 #include "node/push.h"
-#include "shard/base/allowance.h"
+#include "shard/base/account.h"
 #include "shard/base/hash.h"
 
 /* ---- A table of subscribed names of one kind, such as channels or patterns */
@@ -214,17 +214,11 @@ bool channel_waits_once(struct conn *c)
     return true;
 }
 
-/* A name is stored for the worker and for the node. A pattern has an entry in each matcher too. */
-static size_t subscription_bytes(enum channel_kind kind, struct bytes name)
+/* A peer's client has been admitted on its own node, and tracked prefixes have been as a whole. */
+static bool has_room(const struct conn *c, enum channel_kind kind)
 {
-    return 2 * (name.len +
-                (is_matched(kind) ? 2 : 1) * (sizeof(struct page) + 2 * sizeof(struct entry)));
-}
-
-/* A peer may enter a workspace while it still has subscriptions. Its client pays on its own node. */
-static uint64_t payer_of(const struct conn *c)
-{
-    return conn_is_peer(c) ? 0 : c->unread.tenant;
+    return conn_is_peer(c) || (kind == CHANNEL_KEYS ? !account_is_exhausted(c->unread.tenant)
+                                                    : account_has_room(c->unread.tenant, 0));
 }
 
 enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, struct bytes name)
@@ -234,9 +228,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
     struct page *p = open_name(names, kind, hash, name);
     if (p == NULL) return CHANNEL_NOMEM;
     if (idset_find(&p->who, c->id) != NULL) return CHANNEL_HAD;
-    bool is_charged = tenant_keep(payer_of(c), subscription_bytes(kind, name));
-    if (!is_charged || !enter(kind, hash, name, c->worker->index)) {
-        if (is_charged) tenant_let_go(payer_of(c), subscription_bytes(kind, name));
+    if (!has_room(c, kind) || !enter(kind, hash, name, c->worker->index)) {
         if (p->who.count == 0) close_name(names, kind, p);
         return CHANNEL_NOMEM;
     }
@@ -252,7 +244,6 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
 static void leave(struct conn *c, enum channel_kind kind, struct page *p)
 {
     (void)idset_drop(&p->who, c->id);
-    tenant_let_go(payer_of(c), subscription_bytes(kind, page_name(p)));
     strike(kind, p, c->worker->index);
     if (p->who.count == 0) close_name(names_of(c->worker, kind), kind, p);
 }

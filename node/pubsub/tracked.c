@@ -8,7 +8,7 @@
 #include "node/pubsub/book.h"
 #include "node/pubsub/tracking.h"
 #include "node/push.h"
-#include "shard/base/allowance.h"
+#include "shard/base/account.h"
 #include "shard/base/hash.h"
 
 #define SHELVES 64u /* Lock stripes, so that threads rarely contend. */
@@ -72,34 +72,12 @@ static void report(struct worker *w, const struct idset *who, struct bytes key, 
     buf_free(&body);
 }
 
-/* A tracked name is charged to the workspace that it lies in. */
-static size_t entry_bytes(struct bytes key)
-{
-    return sizeof(struct page) + 2 * sizeof(struct entry) + key.len;
-}
-
-static struct page *open_page(struct book *b, uint64_t hash, struct bytes key)
-{
-    uint64_t tenant = work_memory_for(key).tenant;
-    struct page *p = book_find(b, hash, key);
-    if (p != NULL || !tenant_keep_if_spare(tenant, entry_bytes(key))) return p;
-    p = book_open(b, hash, key);
-    if (p == NULL) tenant_let_go(tenant, entry_bytes(key));
-    return p;
-}
-
-static void close_page(struct book *b, struct page *p)
-{
-    tenant_let_go(work_memory_for(page_name(p)).tenant, entry_bytes(page_name(p)));
-    book_close(b, p);
-}
-
 /* Removes a key's entry and returns its readers, which the caller must free. */
 static struct idset take_page(struct shelf *s, struct page *p)
 {
     struct idset who = p->who;
     p->who = (struct idset){.count = 0};
-    close_page(&s->book, p);
+    book_close(&s->book, p);
     atomic_fetch_sub_explicit(&keys, 1, memory_order_relaxed);
     atomic_fetch_sub_explicit(&items, who.count, memory_order_relaxed);
     s->items -= who.count;
@@ -127,7 +105,7 @@ static bool enter(const struct for_conn *who, uint64_t hash, struct bytes key)
 {
     struct shelf *s = shelf_of(hash);
     (void)pthread_mutex_lock(&s->lock);
-    struct page *p = open_page(&s->book, hash, key);
+    struct page *p = book_open(&s->book, hash, key);
     if (p != NULL) {
         if (p->who.count == 0) atomic_fetch_add_explicit(&keys, 1, memory_order_seq_cst);
         if (idset_add(&p->who, who->id, pack(who))) {
@@ -141,8 +119,12 @@ static bool enter(const struct for_conn *who, uint64_t hash, struct bytes key)
 
 void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key)
 {
+    /* A script may read on a thread that is not its client's, so the name says who pays. */
+    uint64_t tenant = work_memory_for(key).tenant, before = account_work_for(tenant);
+    bool is_entered = account_has_spare(tenant) && enter(who, hash_bytes(key), key);
+    (void)account_work_for(before);
     /* Without a table entry, invalidate at once so that the client does not cache the value. */
-    if (!enter(who, hash_bytes(key), key)) {
+    if (!is_entered) {
         struct idset one = {.count = 0};
         (void)idset_add(&one, who->id, pack(who));
         report(w, &one, key, 0);
@@ -227,7 +209,7 @@ bool tracked_free_some(struct tracked_old *old)
             old->at++;
             continue;
         }
-        close_page(&o->book, *chain);
+        book_close(&o->book, *chain);
         n++;
     }
     if (o->book.pages == 0) {

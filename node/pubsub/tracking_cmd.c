@@ -8,9 +8,7 @@
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/workspace/workspace.h"
-#include "shard/base/allowance.h"
-
-#define PREFIX_BYTES ((size_t)512) /* More than the memory of a prefix, beside its name. */
+#include "shard/base/account.h"
 
 #define OPT_MODES (TRACKING_OPTIN | TRACKING_OPTOUT)
 
@@ -194,20 +192,12 @@ static void listen_part(struct worker *w, void *arg, struct buf *out)
 static void subscribe(struct conn *c, const struct asked *a)
 {
     size_t at = 0;
+    uint64_t before = account_work_for(c->unread.tenant);
     for (uint32_t i = 0; i < a->prefixes || i == 0; i++) {
         struct bytes prefix = a->prefixes > 0 ? next_prefix(a, &at) : scope_bytes(&a->scope);
         if (channel_subscribe(c, CHANNEL_KEYS, prefix) == CHANNEL_NOMEM) conn_close_after_reply(c);
     }
-}
-
-/* True if the workspace has room for the prefixes now. */
-static bool has_room(const struct conn *c, const struct asked *a)
-{
-    size_t bytes =
-        (a->how & TRACKING_BCAST) ? 2 * a->names.len + (a->prefixes + 1) * PREFIX_BYTES : 0;
-    if (!tenant_keep(c->unread.tenant, bytes)) return false;
-    tenant_let_go(c->unread.tenant, bytes);
-    return true;
+    (void)account_work_for(before);
 }
 
 static void turn_on(struct conn *c, const struct asked *a, const struct for_conn *to)
@@ -231,7 +221,8 @@ static void turn_on_for_client(struct call *c, const struct asked *a, const stru
         error = proxy_needs_shares(c) ? "ERR The client ID you want redirect to does not exist on "
                                         "this node. Use RESP3, or connect both to one node"
                                       : "ERR The client ID you want redirect to does not exist";
-    if (error == NULL && !has_room(call_conn(c), a)) error = ERR_KEPT;
+    if (error == NULL && a->prefixes > 0 && !account_has_room(call_conn(c)->unread.tenant, 0))
+        error = ERR_ACCOUNT;
     if (error != NULL) {
         reply_error(c->reply, error);
     } else if (check_prefixes(c, a)) {

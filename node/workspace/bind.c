@@ -11,6 +11,9 @@
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
+#define EXHAUSTED                                                                                  \
+    "OOM the connections of this workspace take too much memory. Read their replies or close "     \
+    "them, or have its quota raised with WS QUOTA id BYTES n"
 
 static _Thread_local char refusal[256];
 
@@ -160,6 +163,8 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
+        if (workspace__binding(c)->exhausted_ns != 0 && !(rq->spec->flags & CMD_NO_AUTH))
+            return EXHAUSTED;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_definition(c, ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);

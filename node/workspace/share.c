@@ -15,6 +15,7 @@
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
+#include "shard/base/account.h"
 #include "shard/base/limits.h"
 #include "shard/rt/brief.h"
 
@@ -24,6 +25,9 @@
 #define DEBT_NS_MAX (15000 * MS_NS)
 /* A workspace counts as active for this long after its last request. */
 #define ACTIVE_NS (1000 * MS_NS)
+/* Requests wait this long for the workspace's other clients to read their replies. Idle buffers are
+ * freed within that time too. */
+#define MEMORY_WAIT_NS (3000 * MS_NS)
 #define ITERATION_COMMANDS 96u
 #define TURN_NS 30000u
 /* Limits the pending input of the connections that one loop iteration resumes. */
@@ -220,6 +224,16 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
     return ws->totals->paid_until_ns > now_ns + CREDIT_NS;
 }
 
+static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
+{
+    struct binding *b = workspace__binding(c);
+    if (likely(!account_is_exhausted(c->unread.tenant)) || conn_is_peer(c))
+        b->exhausted_ns = 0;
+    else if (b->exhausted_ns == 0)
+        b->exhausted_ns = now_ns;
+    return b->exhausted_ns != 0 && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
+}
+
 static bool is_within_turn(const struct shard *s, struct workspace *ws)
 {
     if (ws->pass != s->reactor.turns) {
@@ -240,7 +254,8 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
     note_request(ws->totals, r->mono_ns);
     /* A request that has arrived is charged for its transfer before it runs, but waits only for
      * earlier charges. */
-    bool has_turn = !is_in_debt(ws, r->mono_ns) && is_within_turn(&w->shard, ws);
+    bool has_turn = !waits_for_memory(c, r->mono_ns) && !is_in_debt(ws, r->mono_ns) &&
+                    is_within_turn(&w->shard, ws);
     if (has_turn) {
         charge_transfer(c, ws, r->mono_ns);
         if (b->pass != r->turns) count_trip(ws, r->mono_ns);
@@ -275,7 +290,8 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         if (c == NULL) continue;
         const struct workspace *ws =
             bytes < ITERATION_BYTES ? workspace_find(own->shard, workspace_scope(c)) : NULL;
-        if (bytes >= ITERATION_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns))) {
+        if (bytes >= ITERATION_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns)) ||
+            waits_for_memory(c, r->mono_ns)) {
             more |= bytes >= ITERATION_BYTES;
             waiting[kept++] = c;
             continue;

@@ -19,7 +19,8 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     /* The estimated bytes of the index and dictionary definitions that the connection's MULTI has
      * queued. */
     int64_t defining;
-    bool waits; /* The connection waits for a flush to end. */
+    uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
+    bool waits;            /* The connection waits for a flush to end. */
     bool waits_for_turn, is_counted;
 };
 static inline struct binding *workspace__binding(const struct conn *c)

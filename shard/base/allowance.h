@@ -18,19 +18,6 @@ bool allowance_is_spent(void);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 
-/* ---- What the connections of a workspace keep between requests: unfinished requests,
- * subscriptions, and watched and tracked names. All of it together may take the workspace's BYTES
- * quota or 16 MiB, whichever is more. `tenant` is that of struct work_memory, and 0 is never
- * refused. Any thread may call these functions, which budget.c defines. */
-
-#define ERR_KEPT                                                                                   \
-    "OOM the request is too large for this workspace, beside its subscriptions and watched keys. " \
-    "Send less at once, or have its quota raised with WS QUOTA id BYTES n"
-bool tenant_keep(uint64_t tenant, size_t bytes);
-/* Like tenant_keep(), for memory that the caller can do without. It leaves half of the limit free. */
-bool tenant_keep_if_spare(uint64_t tenant, size_t bytes);
-void tenant_let_go(uint64_t tenant, size_t bytes);
-
 /* The bytes of the replies that the running EXEC has written before its current command. They count
  * toward the size of that command's reply. */
 extern _Thread_local size_t budget_earlier_replies;

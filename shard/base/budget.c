@@ -2,6 +2,7 @@
  * workspaces that collide only share their half of the budget. */
 #include "shard/base/budget.h"
 
+#include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
@@ -13,16 +14,13 @@
 #define TENANTS 16384u
 #define LIMIT_MIN_BYTES (8u << 20)
 #define OWN_BYTES (1u << 20)
-/* The least share of the work budget that a workspace gets, even if its quota is smaller. */
-#define TENANT_MIN_BYTES (16u << 20)
 #define RESTING_BYTES_MAX (1u << 20)
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
 
 struct budget memory_budget;
 static struct tenant {
-    _Atomic int64_t held, kept;
-    _Atomic uint64_t quota_bytes, quota_owner;
+    _Atomic int64_t held;
 } tenants[TENANTS];
 
 static uint64_t lower(uint64_t a, uint64_t b)
@@ -90,54 +88,25 @@ static uint64_t tenant_of(struct bytes scope)
 
 void budget_set_quota(struct bytes scope, uint64_t bytes)
 {
-    struct tenant *t = &tenants[tenant_of(scope) % TENANTS];
-    if (bytes == 0 && t->quota_owner != tenant_of(scope)) return;
-    t->quota_owner = tenant_of(scope);
-    t->quota_bytes = bytes;
+    account_set_quota(tenant_of(scope), bytes);
 }
 
 uint64_t budget_held_by(struct bytes scope)
 {
-    return (uint64_t)tenants[tenant_of(scope) % TENANTS].held;
+    return (uint64_t)budget__held_by(tenant_of(scope));
 }
 
-static uint64_t quota_of(uint64_t tenant)
+int64_t budget__held_by(uint64_t tenant)
 {
-    const struct tenant *t = &tenants[tenant % TENANTS];
-    return t->quota_owner == tenant ? t->quota_bytes : 0;
+    return tenants[tenant % TENANTS].held;
 }
 
 static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 {
     const struct tenant *t = &tenants[tenant % TENANTS];
-    uint64_t limit = node_limit / 2, quota = quota_of(tenant);
-    if (quota != 0) limit = lower(limit, higher(quota, TENANT_MIN_BYTES));
+    uint64_t limit = node_limit / 2, quota = account_quota(tenant);
+    if (quota != 0) limit = lower(limit, higher(quota, ACCOUNT_LIMIT_MIN_BYTES));
     return (uint64_t)t->held + more <= limit;
-}
-
-static bool keep(uint64_t tenant, size_t bytes, uint64_t parts)
-{
-    if (tenant == 0) return true;
-    struct tenant *t = &tenants[tenant % TENANTS];
-    uint64_t quota = quota_of(tenant), kept = (uint64_t)atomic_fetch_add(&t->kept, (int64_t)bytes);
-    if (quota == 0 || kept + bytes <= higher(quota, TENANT_MIN_BYTES) / parts) return true;
-    tenant_let_go(tenant, bytes);
-    return false;
-}
-
-bool tenant_keep(uint64_t tenant, size_t bytes)
-{
-    return keep(tenant, bytes, 1);
-}
-
-bool tenant_keep_if_spare(uint64_t tenant, size_t bytes)
-{
-    return keep(tenant, bytes, 2);
-}
-
-void tenant_let_go(uint64_t tenant, size_t bytes)
-{
-    if (tenant != 0) tenants[tenant % TENANTS].kept -= (int64_t)bytes;
 }
 
 /* ---- replies */
@@ -150,7 +119,7 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
 {
     struct memory_use use = budget_use();
     uint64_t process = memory_budget.process_bytes, tenant = budget_reply_tenant,
-             limit = budget_limit(use), quota = quota_of(tenant);
+             limit = budget_limit(use), quota = account_quota(tenant);
     bool is_of_data = bytes <= 2 * (quota != 0 ? lower(quota, use.lasting) : use.lasting);
     bool has_room = (uint64_t)memory_budget.held + 2 * bytes <= limit &&
                     (tenant == 0 || tenant_has_room(tenant, bytes, limit));

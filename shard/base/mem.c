@@ -24,6 +24,7 @@
 #include <jemalloc/jemalloc.h>
 #endif
 
+#include "shard/base/account.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
 #include "shard/base/log.h"
@@ -466,14 +467,80 @@ static void *count_new(enum mem_tag tag, void *p, size_t class_bytes)
     return p;
 }
 
+/* ---- Blocks that are charged to a workspace (account.h)
+ *
+ * Such a block has the address of its account's counter behind the bytes of its size class, and so
+ * it lies in a larger class. That tells it from other blocks, which need no header. */
+
+typedef _Atomic int64_t *charge;
+
+static inline bool may_be_charged(enum mem_tag tag)
+{
+    return unlikely(atomic_load_explicit(&account__is_in_use, memory_order_relaxed)) &&
+           (tag == MEM_CONN || tag == MEM_REPLY || tag == MEM_EXEC);
+}
+
+static charge charge_of(void *p, size_t bytes)
+{
+    charge to = NULL;
+    if (p != NULL && malloc_usable_size(p) > mem__class_bytes(bytes))
+        memcpy(&to, (uint8_t *)p + mem__class_bytes(bytes), sizeof to);
+    return to;
+}
+
+static size_t block_bytes(size_t bytes, charge to)
+{
+    return to != NULL ? mem__class_bytes(bytes) + sizeof to : bytes + (bytes == 0);
+}
+
+static void count_block(enum mem_tag tag, size_t bytes, charge to, int64_t sign)
+{
+    mem__count(tag, sign * (int64_t)mem__class_bytes(block_bytes(bytes, to)));
+    if (to != NULL) *to += sign * (int64_t)mem__class_bytes(bytes);
+}
+
+/* Allocates or resizes a block. From now on it is charged to the workspace that the thread works
+ * for, or to none. */
+static USES_THREAD_COUNTERS void *resize_charged(enum mem_tag tag, void *p, size_t old_bytes,
+                                                 size_t bytes)
+{
+    if (bytes > PTRDIFF_MAX / 2) return NULL;
+    charge from = charge_of(p, old_bytes), to = account__counter(account__payer);
+    void *moved = p == NULL ? heap_alloc(block_bytes(bytes, to))
+                            : heap_resize(p, mem__class_bytes(block_bytes(old_bytes, from)),
+                                          block_bytes(bytes, to));
+    if (moved == NULL) return NULL;
+    if (to != NULL) memcpy((uint8_t *)moved + mem__class_bytes(bytes), &to, sizeof to);
+    if (p != NULL) count_block(tag, old_bytes, from, -1);
+    count_block(tag, bytes, to, 1);
+    return moved;
+}
+
+static USES_THREAD_COUNTERS void *zalloc_charged(enum mem_tag tag, size_t bytes)
+{
+    void *p = resize_charged(tag, NULL, 0, bytes);
+    return p != NULL ? memset(p, 0, bytes) : NULL;
+}
+
+static USES_THREAD_COUNTERS void free_charged(enum mem_tag tag, void *p, size_t bytes)
+{
+    charge from = charge_of(p, bytes);
+    count_block(tag, bytes, from, -1);
+    heap_free(p, block_bytes(bytes, from));
+}
+
+/* ---- All blocks */
+
 USES_THREAD_COUNTERS void *mem__alloc(enum mem_tag tag, size_t bytes)
 {
+    if (may_be_charged(tag) && account__payer != 0) return resize_charged(tag, NULL, 0, bytes);
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
     return count_new(tag, heap_alloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
 
 static USES_THREAD_COUNTERS void *zalloc_raw(enum mem_tag tag, size_t bytes)
 {
+    if (may_be_charged(tag) && account__payer != 0) return zalloc_charged(tag, bytes);
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
     return count_new(tag, heap_zalloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
@@ -540,6 +607,7 @@ static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t o
                                              size_t new_bytes)
 {
     if (p == NULL) return mem__alloc(tag, new_bytes);
+    if (may_be_charged(tag)) return resize_charged(tag, p, old_bytes, new_bytes);
     if (unlikely(new_bytes > PTRDIFF_MAX)) return NULL;
     size_t old_class = mem__class_bytes(old_bytes), new_class = mem__class_bytes(new_bytes);
 #ifdef MOON_SANITIZE
@@ -570,6 +638,10 @@ void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_byt
 
 static USES_THREAD_COUNTERS void free_raw(enum mem_tag tag, void *p, size_t bytes)
 {
+    if (may_be_charged(tag)) {
+        free_charged(tag, p, bytes);
+        return;
+    }
     mem__count(tag, -(int64_t)mem__class_bytes(bytes));
     heap_free(p, bytes + (bytes == 0));
 }

@@ -1,6 +1,7 @@
 """What a tenant causes is measured, and beyond a limit the work that caused it fails. No node ends, and no neighbour notices."""
 import random
 import re
+import select
 
 import pytest
 
@@ -116,7 +117,7 @@ def test_the_names_that_connections_keep_share_one_limit(command, undo):
         tenant = Workspace(node, "BYTES", "1mb")
         clients = [tenant.client(resp=3) for _ in range(20)]
         taken = [takes(c, i) for i, c in enumerate(clients)]
-        assert 7 <= sum(taken) <= 18 and takes(Workspace(node, "BYTES", "1mb").client(resp=3), 0)
+        assert 2 <= sum(taken) <= 18 and takes(Workspace(node, "BYTES", "1mb").client(resp=3), 0)
         for c in clients[:3]:
             c.call_raw(*undo) if undo else c.close()
         until(lambda: takes(clients[-1], 99))
@@ -155,11 +156,61 @@ def test_tracked_names_beyond_the_limit_are_invalidated_at_once():
         tenant = Workspace(node, "BYTES", "1mb")
         c = tenant.client(resp=3)
         c.call("CLIENT", "TRACKING", "ON")
-        c.send(b"".join(encode(["GET", f"{i}:{LONG[:100_000]}"]) for i in range(100)))
-        heard = []
-        while heard.count(b"_") < 100 or heard.count(b">") < 17:
-            heard.append(c.read_raw()[:1])
-        assert figure(tenant.admin, "tracking_total_keys") == 83
+        invalidated = 0
+        for i in range(100):
+            c.send(encode(["GET", f"{i}:{LONG[:100_000]}"]))
+            while c.read_raw().startswith(b">"):
+                invalidated += 1
+        tracked = figure(tenant.admin, "tracking_total_keys")
+        assert 50 <= tracked <= 84  # They get 8 MiB, less the connection's buffers.
+        assert all(c.read_raw().startswith(b">") for _ in range(100 - tracked - invalidated))
+
+
+def has_all_its_room(tenant):
+    with tenant.client() as c:
+        return c.call_raw("EXISTS", bytes(15_000_000)) == b":0\r\n"
+
+
+def test_the_pipeline_behind_a_blocked_client_is_not_read_beyond_the_limit():
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c, wire, sent = tenant.client(), encode(["EXISTS", LONG[:100_000]]) * 1500, 0
+        c.send(encode(["BLPOP", "l", 0]))
+        until(lambda: figure(tenant.admin, "blocked_clients") == 1)
+        while sent < len(wire) and select.select([], [c.socket], [], 1)[1]:
+            sent += c.socket.send(memoryview(wire)[sent:sent + 50_000])
+        assert figure(tenant.admin, "total_net_input_bytes") < 32 << 20
+        tenant.client().call("RPUSH", "l", 1)
+        c.send(wire[sent:])
+        assert [c.read_raw() for _ in range(1501)][1:] == [b":0\r\n"] * 1500
+        until(lambda: has_all_its_room(tenant))
+
+
+def test_clients_that_do_not_read_stop_their_own_workspace():
+    with start_moon(prefix=CAPPED, args=["--client-write-timeout-ms", 0]) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
+        c, deaf = tenant.client(), [tenant.client() for _ in range(120)]
+        c.call("SET", "page", LONG)
+        for client in deaf:
+            client.send(encode(["GET", "page"]) * 30)
+        until(lambda: b"take too much memory" in c.call_raw("EXISTS", "page"))
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory_rss") < 160 << 20
+        for client in deaf:
+            client.close()
+        until(lambda: has_all_its_room(tenant))
+
+
+def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
+    with start_moon(prefix=CAPPED) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c, subscribers = tenant.client(), [tenant.client() for _ in range(150)]
+        for client in subscribers:
+            client.call("SUBSCRIBE", "news")
+        assert c.call("PUBLISH", "news", bytes(5_000_000)) == 150
+        until(lambda: "unread messages of its workspace" in node.log_tail())
+        for client in subscribers:
+            client.close()
+        until(lambda: has_all_its_room(tenant))
 
 
 def test_the_logins_of_one_user_end_only_its_own_sessions():

@@ -1,3 +1,4 @@
+#include "shard/base/account.h"
 #include "shard/base/mem.h"
 
 #include <pthread.h>
@@ -309,6 +310,48 @@ static void test_tags_and_totals(void **state)
     assert_true(mem_background(false));
 }
 
+static void *thread_frees_reply(void *block)
+{
+    mem_free(MEM_REPLY, block, ACCOUNT_LIMIT_MIN_BYTES / 2);
+    return NULL;
+}
+
+static bool is_charged(uint64_t tenant, int64_t bytes)
+{
+    return account_has_room(tenant, ACCOUNT_LIMIT_MIN_BYTES - bytes) &&
+           !account_has_room(tenant, ACCOUNT_LIMIT_MIN_BYTES - bytes + 1);
+}
+
+static void test_a_block_is_charged_until_anybody_frees_it(void **state)
+{
+    (void)state;
+    const uint64_t ann = 7, bob = ann + (UINT64_C(1) << 32); /* They share their first slot. */
+    account_set_quota(ann, 1);
+    account_set_quota(bob, 1);
+    for (size_t bytes = 0; bytes < 100000; bytes += 1 + bytes / 9) {
+        void *nobodys = mem_alloc(MEM_CONN, bytes);
+        (void)account_work_for(ann);
+        void *p = mem_zalloc(MEM_CONN, bytes), *data = mem_alloc(MEM_DATA, bytes);
+        memset(p, 0xff, bytes);
+        mem_free(MEM_CONN, nobodys, bytes);
+        assert_true(is_charged(ann, (int64_t)mem_good_size(bytes)) && is_charged(bob, 0));
+        (void)account_work_for(bob);
+        p = mem_resize(MEM_CONN, p, bytes, 2 * bytes);
+        assert_true(is_charged(ann, 0) && is_charged(bob, (int64_t)mem_good_size(2 * bytes)));
+        (void)account_work_for(0);
+        mem_free(MEM_CONN, p, 2 * bytes);
+        mem_free(MEM_DATA, data, bytes);
+    }
+    pthread_t t;
+    (void)account_work_for(ann);
+    void *reply = mem_alloc(MEM_REPLY, ACCOUNT_LIMIT_MIN_BYTES / 2);
+    (void)account_work_for(0);
+    assert_int_equal(pthread_create(&t, NULL, thread_frees_reply, reply), 0);
+    pthread_join(t, NULL);
+    assert_true(is_charged(ann, 0) && is_charged(bob, 0));
+    assert_int_equal(mem_live_bytes(MEM_CONN) + mem_live_bytes(MEM_REPLY), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -325,6 +368,7 @@ int main(void)
         cmocka_unit_test(test_counters_are_read_while_threads_run),
         cmocka_unit_test(test_data_bytes_are_this_threads_data_and_tables),
         cmocka_unit_test(test_tags_and_totals),
+        cmocka_unit_test(test_a_block_is_charged_until_anybody_frees_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

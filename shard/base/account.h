@@ -1,0 +1,49 @@
+/* shard/base/account.h: charges working memory to the workspace that a thread is working for.
+ *
+ * While a thread works for a workspace with a BYTES quota, the allocator charges every block of
+ * working memory (MEM_CONN, MEM_REPLY, MEM_EXEC) to that workspace's account. The block remembers
+ * the account, so whoever frees it gives the bytes back. Code that allocates does nothing for that.
+ *
+ * `tenant` is that of struct work_memory (budget.h). 0, and a workspace without a quota, are never
+ * charged or refused. Any thread may call these functions. */
+#ifndef MOON_BASE_ACCOUNT_H
+#define MOON_BASE_ACCOUNT_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#define ERR_ACCOUNT                                                                                \
+    "OOM the request is too large for this workspace, beside its subscriptions, watched keys and " \
+    "unread replies. Send less at once, or have its quota raised with WS QUOTA id BYTES n"
+
+/* A workspace's limit for working memory is its quota, or this if that is more. */
+#define ACCOUNT_LIMIT_MIN_BYTES (16u << 20)
+
+extern _Thread_local uint64_t account__payer __attribute__((tls_model("initial-exec")));
+/* Makes this thread work for `tenant`. Returns the one that it worked for, to be restored. */
+static inline uint64_t account_work_for(uint64_t tenant)
+{
+    uint64_t before = account__payer;
+    account__payer = tenant;
+    return before;
+}
+
+void account_set_quota(uint64_t tenant, uint64_t bytes);
+uint64_t account_quota(uint64_t tenant);
+
+/* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own. */
+
+/* True if the workspace stays within its limit with `more` bytes, which may be negative. */
+bool account_has_room(uint64_t tenant, int64_t more);
+/* True if half of the limit is free. It is for memory that the caller can do without. */
+bool account_has_spare(uint64_t tenant);
+/* True beyond four times the limit. Nothing more may be done for the workspace then. */
+bool account_is_exhausted(uint64_t tenant);
+
+/* ---- For the allocator */
+
+extern _Atomic bool account__is_in_use; /* Some workspace has had a quota. */
+/* Returns the counter of the workspace's bytes, or NULL. It stays valid. */
+_Atomic int64_t *account__counter(uint64_t tenant);
+
+#endif
