@@ -10,12 +10,13 @@ import shlex
 import shutil
 import subprocess
 
+from moonlib.released import PREVIOUS
 from moonlib.server import ROOT
 
 SUITES = ("bookworm", "trixie")
 HOST_SUITE = platform.freedesktop_os_release().get("VERSION_CODENAME")
 KEPT = pathlib.Path(ROOT, "build/packaging")
-RELEASE, RELEASE_SUITE = "7e8e0f1b", "bookworm"  # 0.1.0 compiles on Debian 12 only.
+RELEASE_SUITE = "bookworm"  # The previous release is built once, for the older system.
 GUEST_PACKAGES = ("linux-image-cloud-amd64 systemd-sysv udev curl openssl redis-server libjavascriptcoregtk-4.1-0 "
                   "python3-pytest python3-pytest-timeout")
 
@@ -67,7 +68,7 @@ def package(suite, programs):
 
 
 def released_package():
-    return given_package("released") or build_in(RELEASE_SUITE, "released", f"git archive {RELEASE}")
+    return given_package("released") or build_in(RELEASE_SUITE, "released", f"git archive {PREVIOUS}")
 
 
 def guest_system(suite, packages):
