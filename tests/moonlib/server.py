@@ -108,6 +108,11 @@ class Server:
     def pid(self):
         return self.process.pid
 
+    @property
+    def members(self):
+        """All servers that work for this one's clients."""
+        return [self]
+
     def is_alive(self):
         return self.process.poll() is None
 
@@ -215,8 +220,13 @@ def threads_setting(args):
     return os.environ.get("MOON_TEST_THREADS") or ("load" if gets_default else "all")
 
 
-def start_moon(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None,
-               default_admin_port=False):
+def start_moon(*args, **options):
+    """Starts the Moon that a test talks to: one node, or under `--one-address` a cluster that stands in for it (front.py)."""
+    return (setups.STAND_IN or start_process)(*args, **options)
+
+
+def start_process(shards=1, io=None, args=(), folder=None, port=None, appendonly="no", host="127.0.0.1", prefix=(), binary=None,
+                  default_admin_port=False):
     """Starts Moon on 127.0.0.1, or on a host of network.py with that host's prefix. `io` is epoll or uring; with None, MOON_TEST_IO or Moon
     itself chooses. MOON_TEST_ARGS adds settings to every node. The admin port is closed unless the test names one or asks for the default,
     because all test lanes would compete for 9100."""

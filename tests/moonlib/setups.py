@@ -11,6 +11,7 @@ import os
 
 IOS = ("epoll", "uring")
 FULL = bool(os.environ.get("MOON_TEST_FULL"))
+STAND_IN = None  # Under `--one-address`, this starts what start_moon() returns.
 DRAW_SECONDS = 3 if FULL else 0.5  # Tests that keep several clients and shards busy run for this long.
 
 

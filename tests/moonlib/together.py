@@ -6,6 +6,8 @@ import time
 
 from moonlib.resp import HANG_SECONDS
 
+BEHIND = {}  # Maps the process id of a front (front.py) to those of its owners.
+
 
 def together(*functions):
     """Runs the functions in threads, and re-raises the first exception."""
@@ -60,12 +62,16 @@ def of_threads(pid, *names):
     return found
 
 
+def tasks_of(pid):
+    """Returns the folders in /proc of the threads that serve this node's clients."""
+    return [task for each in (pid, *BEHIND.get(pid, ())) for task in pathlib.Path(f"/proc/{each}/task").iterdir()]
+
+
 def until_at_rest(pid):
     """Waits until the node has done all it can with the requests sent so far: every thread sleeps, and none has run between two polls. A
     thread that waits for a CPU is not at rest. One in DEBUG SLEEP or on a hanging disk is."""
     def look():
-        tasks = pathlib.Path(f"/proc/{pid}/task").iterdir()
-        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks]
+        return [((task / "stat").read_text().rsplit(")", 1)[1].split()[0], (task / "schedstat").read_text()) for task in tasks_of(pid)]
 
     def rests():
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # A thread may have ended.

@@ -11,7 +11,7 @@ import pytest
 
 from amplifier import LONG_WORDS, Amplifier, indexes, large_value
 from grammar import Table
-from moonlib.resp import Disconnected, ReplyError, encode
+from moonlib.resp import Client, Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.together import let_pass, until
@@ -45,17 +45,20 @@ def shown(request):
 
 
 def resident_mb(node, field):
-    return int(re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text("ascii"))[1]) >> 10
+    """Returns the size of the largest process, since the limit applies to each."""
+    return max(int(re.search(rf"{field}:\s+(\d+)", Path(f"/proc/{member.pid}/status").read_text("ascii"))[1]) >> 10 for member in node.members)
 
 
 class Victim:
-    """A node with a replica and two tenants: one sends the requests, and the other must stay unharmed."""
+    """A node with a replica and two tenants: one sends the requests, and the other must stay unharmed. Under `--one-address` the
+    node is a cluster without a replica, and every member is measured."""
 
     def __init__(self, folder, prefix):
         folder.mkdir()
         self.folder, self.prefix = folder, prefix
         self.node = self.start()
-        self.replica = start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", self.node.port], prefix=prefix)
+        self.replicas = [start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", self.node.port], prefix=prefix)] if len(self.node.members) == 1 else []
+        self.gauges = [Client(member.port, timeout=STALL_SECONDS) for member in self.node.members]
         self.admin, self.tenant = self.node.client(timeout=STALL_SECONDS), Workspace(self.node, "BYTES", "16mb")
         self.neighbour, self.client = Workspace(self.node, "BYTES", "1mb").client(), self.tenant.client()
         self.neighbour.call("MSET", *(i // 2 for i in range(2 * NEIGHBOURS_KEYS)))
@@ -116,7 +119,10 @@ class Victim:
     def longest_ms(self):
         for _ in range(2):  # DBSIZE waits for a shard that still runs the request, and the second one for the end of that iteration.
             self.admin.call("DBSIZE")
-        return max(map(float, re.findall(rb"pass_max_usec=([\d.]+)", self.admin.call("INFO", "everything")))) / 1000
+        return max(float(usec) for gauge in self.gauges for usec in re.findall(rb"pass_max_usec=([\d.]+)", gauge.call("INFO", "everything"))) / 1000
+
+    def cpu_seconds(self):
+        return sum(map(cpu_seconds, self.gauges))
 
     def is_too_long(self, longest_ms, more_ms):
         if FULL or longest_ms <= ITERATION_MS + more_ms:
@@ -129,17 +135,20 @@ class Victim:
         """Runs the requests, and describes the harm that they did to the node, or returns None."""
         self.fill(requests[len(requests) // 2], group)
         self.admin.call("CONFIG", "RESETSTAT")
-        Path(f"/proc/{self.node.pid}/clear_refs").write_text("5", "ascii")
-        before_mb, before_seconds, reply = resident_mb(self.node, "VmRSS"), cpu_seconds(self.admin), self.send(requests)
+        for member in self.node.members:
+            Path(f"/proc/{member.pid}/clear_refs").write_text("5", "ascii")
+        before_mb, before_seconds, reply = resident_mb(self.node, "VmRSS"), self.cpu_seconds(), self.send(requests)
         if name == "ft.create":  # The keys are indexed after the reply.
             let_pass(0.05, "indexing runs")
         longest_ms, peak_mb = self.longest_ms(), resident_mb(self.node, "VmHWM")
-        longest_ms = min(longest_ms, 1000 * (cpu_seconds(self.admin) - before_seconds))  # An iteration may have waited for a CPU.
+        longest_ms = min(longest_ms, 1000 * (self.cpu_seconds() - before_seconds))  # An iteration may have waited for a CPU.
         self.cost = (longest_ms + peak_mb - before_mb) * (reply is None or not reply.startswith(b"-") or 0.2)
         if reply is None or b"readonly" not in self.admin.call("COMMAND", "INFO", name)[0][2] or name.startswith("ft."):
             self.empty()
-        assert self.replica.is_alive(), "the replica has ended: " + self.replica.log_tail()
-        assert "outside the work budget" not in (log := self.node.log_tail()), log
+        for server in (*self.node.members, *self.replicas):
+            assert server.is_alive(), "a node has ended: " + server.log_tail()
+        for member in self.node.members:
+            assert "outside the work budget" not in (log := member.log_tail()), log
         assert self.neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
         if peak_mb > before_mb + BUDGET_MB and peak_mb - self.idle_mb > 1.25 * MAXMEMORY_MB + BUDGET_MB:
             return f"{peak_mb} MB, {longest_ms:.0f} ms, {reply}"
@@ -150,7 +159,7 @@ class Victim:
         def digest(node):
             with node.client() as client:
                 return client.call("DEBUG", "DIGEST")
-        until(lambda: digest(self.replica) == digest(self.node), pause=0.05)
+        until(lambda: all(digest(replica) == digest(self.node) for replica in self.replicas), pause=0.05)
         self.admin.call("DEBUG", "CHECK")
         wanted = digest(self.node)
         self.node.stop()
@@ -158,8 +167,8 @@ class Victim:
         assert digest(self.node) == wanted
 
     def end(self):
-        self.node.kill()
-        self.replica.kill()
+        for server in (self.node, *self.replicas):
+            server.kill()
 
 
 def harms_of(folder, only=ONLY, rounds=ROUNDS, seconds=SECONDS, prefix=CAPPED):
