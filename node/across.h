@@ -22,11 +22,9 @@ bool across_has_undone(const struct conn *c);
 bool across_covers(const struct conn *c, const struct request *rq);
 /* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */
 void across_start(struct conn *c, const struct request *rq);
-/* The same for the request in which c is blocked, after a slot of its keys has left. Returns false if
- * memory runs out. */
-bool across_takes_blocked(struct conn *c);
-/* The same for a blocking command that c had forwarded, and whose reply has the place `pend`. */
-bool across_takes_parted(struct conn *c, const struct bytes *argv, uint32_t argc, uint32_t pend);
+/* The same for a blocking command whose keys a slot move has parted, and whose reply has the place
+ * `pend`. Returns false if memory runs out. */
+bool across_takes_parted(struct conn *c, struct request rq, uint32_t pend);
 /* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
 void across_run_in_txn(struct conn *c, const struct request *rq);
 /* Returns the argument with which @ASK and its like tell the primaries about the running query of
@@ -46,9 +44,7 @@ void across_note_watch(struct conn *c, const struct request *rq, bool is_first, 
 void across_watch(struct conn *c, const struct request *rq, bool is_first);
 bool across_watches(const struct conn *c);
 void across_unwatch(struct conn *c);
-/* The proxy calls this function when a fragment of a job that has an `owner` is done. */
-struct proxy_job;
-void across_heard(struct proxy_job *j);
+cmd_run_conn across_run_outcome; /* Answers @OUTCOME. */
 /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
 admit_step across_peer_command;
 

@@ -8,6 +8,7 @@
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
+#include "shard/resp/value.h"
 
 /* ---- The messages (wire.c). */
 
@@ -113,13 +114,16 @@ extern struct across_store {
     struct buf refusal;     /* The error for which a part has just been found invalid, or empty. */
 } store;
 
+#define EACH_PART(p)                                                                               \
+    for (uint32_t bucket = 0; bucket < COMMIT_BUCKETS; bucket++)                                   \
+        for (struct commit_part *p = store.table.bucket[bucket]; p != NULL; p = p->next)
+
 struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
 /* Returns true if the key has a lock that is not a claim of p, which may be NULL. */
 bool store__is_locked(const struct part *p, const struct db_key *key);
 void store__claim(struct part *p, const struct db_key *key);
-void store__claim_all(struct part *p); /* All shards are held, and there is no other part. */
-/* Returns the oldest part other than p, which may be NULL, or NULL if there is none. */
-const struct part *store__oldest_but(const struct part *p);
+void store__claim_all(struct part *p);  /* All shards are held, and there is no other part. */
+const struct part *store__oldest(void); /* NULL if there is no part. */
 /* Applies an effect, and leaves the thread with the allocator of the key's shard. */
 MUST_CHECK bool store__apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
                              uint32_t argc);
@@ -178,7 +182,7 @@ struct queued_call {
 enum failure { FAILED_NOT, FAILED_RETRY, FAILED_FINAL };
 struct runner;
 struct scratch;
-struct split;
+struct gathering;
 struct line;
 struct attempt {
     struct worker *worker;
@@ -195,7 +199,6 @@ struct attempt {
     struct buf calls;
     uint32_t pend;
     bool is_exec, is_blocking;
-    bool awaits_first;      /* The first answer of the job ends the waits of its other fragments. */
     bool was_unblocked;     /* CLIENT UNBLOCK has ended the wait. */
     bool has_checked_watch; /* A node of 0.2 may have used the watches up. */
     bool has_receipt;       /* Another node has forwarded the request with a ticket. */
@@ -222,10 +225,10 @@ struct attempt {
     struct buf members;  /* Each entry is a struct member *, in the order of their ranks. */
     struct buf messages; /* What the scripts have published, as items. */
     struct scratch *scratch;
-    struct split *splits; /* The split commands whose replies are yet to be merged. */
-    uint64_t touched_ms;  /* When all its parts last got a message. */
-    int64_t time_ms;      /* The latest time that a part has reported, or 0. */
-    bool names_several;   /* A command names keys of several groups. */
+    struct gathering *gatherings; /* The commands whose replies are yet to be merged. */
+    uint64_t touched_ms;          /* When all its parts last got a message. */
+    int64_t time_ms;              /* The latest time that a part has reported, or 0. */
+    bool names_several;           /* A command names keys of several groups. */
     bool peeks;
     bool has_met_others; /* It has failed because of another transaction. */
     bool meets_cut;      /* It needs a node whose link is cut, and so claims nothing more. */
@@ -310,7 +313,6 @@ void steps__run_round(struct attempt *a, struct commit_round *r, struct member *
 
 /* ---- The outcome of a commit whose home was lost (outcome.c). */
 void outcome__remember(struct commit_id id, enum commit_outcome outcome);
-void outcome__answer(struct conn *c, struct bytes id_bytes); /* Answers @OUTCOME. */
 /* Asks a prepared part until it knows, or the time is up. */
 enum commit_outcome outcome__find(struct attempt *a, struct member *prepared);
 
@@ -318,12 +320,19 @@ enum commit_outcome outcome__find(struct attempt *a, struct member *prepared);
 void command__init(void);
 /* Sends what is queued, and completes the replies. Returns false if the attempt has failed. */
 bool command__finish(struct attempt *a);
+/* Begins a reply that command__finish() merges from those of up to `most` calls. */
+struct proxy_job *command__gather(struct attempt *a, job_merge *merge, uint32_t most,
+                                  const struct reply *reply);
+void command__gather_from(struct attempt *a, struct proxy_job *j, uint16_t slot, struct item call);
 /* Returns true if the command uses the keys that it names and no others, in one database. */
 bool command__fits_draft(const struct request *rq);
 /* `out` has the command's reply after the next command__finish(), until which rq must stay valid. */
 void command__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Finds the positions of the request's keys, in the attempt's arena, and returns their number. */
 uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **at_out);
+/* Returns the item of a command that serves `like`. One of another name is a helper. */
+struct item command__call(const struct request *like, uint8_t proto, const struct bytes *argv,
+                          uint32_t argc);
 /* Queues a command whose key is argv[1], in the database of `like`. */
 #define COMMAND_QUEUE(a, like, proto, out, ...)                                                    \
     command__queue(a, like, proto, out, 1, (const struct bytes[]){__VA_ARGS__},                    \
@@ -333,6 +342,7 @@ void command__queue(struct attempt *a, const struct request *like, uint8_t proto
 bool command__is_pop(const struct cmd_spec *spec);
 bool command__is_null(const struct buf *reply);
 struct bytes command__text(const struct buf *reply); /* Returns the content of a bulk string. */
+struct resp_value command__parse(struct arena *arena, const struct buf *reply);
 /* Returns an empty buffer. command__free_scratch() frees those made since a->scratch was `until`. */
 struct buf *command__scratch(struct attempt *a);
 void command__free_scratch(struct attempt *a, const struct scratch *until);

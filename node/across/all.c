@@ -9,7 +9,6 @@
 #include "node/workspace/workspace.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
-#include "shard/resp/value.h"
 
 #define DRAWS_MAX 64u
 
@@ -23,12 +22,12 @@ bool across_covers(const struct conn *c, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     bool is_alone = !(c->flags & (CONN_MULTI | CONN_TXN)) && c->last_spec == spec;
-    bool scans =
-        !is_alone && !(c->flags & (CONN_MULTI | CONN_TXN)) && c->worker->map->level >= LEVEL_0_3;
-    bool lists = (spec->txn == IN_TXN_LISTING && (spec->spread != SPREAD_CURSOR || scans)) ||
-                 (spec->spread == SPREAD_ANY && !is_alone);
-    return (lists || is_flush(spec) || (spec->opcode == OP_SWAPDB && is_alone)) &&
-           !workspace_is_bound(c) && c->worker->map->marks_count == 0;
+    bool scans = !is_alone && !(c->flags & CONN_TXN) && c->worker->map->level >= LEVEL_0_3;
+    if (c->worker->map->marks_count > 0) return false;
+    if (spec->spread == SPREAD_CURSOR) return spec->txn == IN_TXN_LISTING && scans;
+    return !workspace_is_bound(c) &&
+           (spec->txn == IN_TXN_LISTING || is_flush(spec) ||
+            (is_alone ? spec->opcode == OP_SWAPDB : spec->spread == SPREAD_ANY));
 }
 
 /* ---- The coordinator's side, on its fiber */
@@ -49,123 +48,37 @@ void all__claim(struct attempt *a)
                          NULL);
 }
 
-/* Leaves out the keys of slots that the group does not own, which a migration has brought or left. */
-static int64_t add_own_keys(const struct slotmap *m, uint32_t group, struct bytes rest,
-                            struct reply *reply)
-{
-    int64_t count = 0, len;
-    while (rest.len > 0) {
-        size_t head = dispatch_wire_head(rest, &len);
-        if (len < 0 || rest.len < head + (size_t)len + 2) break;
-        struct bytes key = bytes_view(rest.data + head, (size_t)len);
-        rest = bytes_view(key.data + key.len + 2, rest.len - head - key.len - 2);
-        if (m->group_of[slot_of_key(key)] != group) continue;
-        reply_bulk(reply, key);
-        count++;
-    }
-    return count;
-}
-
-static void merge(const struct attempt *a, const struct cmd_spec *spec, struct buf **replies,
-                  struct reply *reply)
-{
-    struct reply_later later = {0};
-    int64_t sum = 0, number;
-    if (spec->spread == SPREAD_EVERY_CONCAT) later = reply_later(reply, '*');
-    for (uint32_t g = 0; g < a->map->groups_count; g++) {
-        if (replies[g] == NULL) continue;
-        size_t head = dispatch_wire_head(buf_bytes(replies[g]), &number);
-        if (spec->spread == SPREAD_EVERY_CONCAT)
-            number = add_own_keys(
-                a->map, g, bytes_view(replies[g]->data + head, replies[g]->len - head), reply);
-        sum += number;
-    }
-    if (spec->spread == SPREAD_EVERY_CONCAT)
-        reply_later_done(reply, later, sum);
-    else if (spec->spread == SPREAD_EVERY_SUM)
-        reply_i64(reply, sum);
-    else
-        reply_ok(reply);
-}
-
-static void pick_reply(struct attempt *a, struct buf **replies, struct reply *reply)
-{
-    const struct buf *picked = NULL;
-    for (uint32_t g = 0, found = 0; g < a->map->groups_count; g++)
-        if (replies[g] != NULL && !command__is_null(replies[g]) &&
-            rng_below(&a->worker->shard.rng, ++found) == 0)
-            picked = replies[g];
-    if (picked != NULL)
-        reply_raw(reply, buf_bytes(picked));
-    else
-        reply_null(reply);
-}
-
-/* Runs a script's SCAN. With a hash tag in its pattern, the script may also run in place, and so has
- * the cursors of that one node. */
+/* With a hash tag in its pattern, a script's SCAN may also run in place, and so has the cursors of
+ * that one node. */
 static void scan(struct attempt *a, const struct request *rq, struct reply *reply)
 {
     struct scan_step step = {.slot = route__slot_of_listing(BYTES_LIT(""), rq)};
-    struct buf *page = command__scratch(a);
-    bool is_whole = step.slot == NO_SLOT;
+    bool is_whole = step.slot == NO_SLOT || !(a->item_flags & ITEM_IN_SCRIPT);
     const char *error = is_whole ? cluster_scan__step(a->map, rq, &a->arena, &step) : NULL;
-    uint64_t cursor = 0;
-    int64_t len;
     if (error != NULL) {
         reply_error(reply, error);
         return;
     }
-    all__claim(a);
-    steps__queue(a, step.slot,
-                 &(struct item){.kind = ITEM_CALL,
-                                .db = rq->key.db,
-                                .proto = 2,
-                                .argc = rq->argc,
-                                .argv = is_whole ? step.argv : rq->argv},
-                 page, NULL);
-    if (!steps__flush(a)) return;
-    if (!is_whole || page->data[0] == '-') {
-        reply_raw(reply, buf_bytes(page));
-        return;
-    }
-    buf_consume(page, dispatch_wire_head(buf_bytes(page), &len));
-    if (!num_parse_u64(command__text(page), &cursor)) cursor = 0;
-    buf_consume(page, dispatch_wire_head(buf_bytes(page), &len) + command__text(page).len + 2);
-    buf_consume(page, dispatch_wire_head(buf_bytes(page), &len));
-    reply_array(reply, 2);
-    reply_bulk_i64(reply, (int64_t)cluster_scan__next(a->map, step, cursor));
-    struct reply_later later = reply_later(reply, '*');
-    reply_later_done(reply, later,
-                     add_own_keys(a->map, a->map->group_of[step.slot], buf_bytes(page), reply));
+    struct proxy_job *j = command__gather(a, is_whole ? replies__scan : replies__first, 1, reply);
+    j->cursor = step.cursor;
+    command__gather_from(
+        a, j, step.slot,
+        command__call(rq, reply->proto, is_whole ? step.argv : rq->argv, rq->argc));
 }
 
 void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
 {
+    all__claim(a);
     if (rq->spec->spread == SPREAD_CURSOR) {
         scan(a, rq, reply);
         return;
     }
-    const struct item call = {.kind = ITEM_CALL,
-                              .db = rq->key.db,
-                              .proto = reply->proto,
-                              .argc = rq->argc,
-                              .argv = rq->argv};
-    struct buf **replies = arena_alloc(&a->arena, a->map->groups_count * sizeof(struct buf *));
-    all__claim(a);
-    for (uint32_t g = 0; g < a->map->groups_count; g++) {
-        replies[g] = a->map->groups[g].slots_count > 0 ? command__scratch(a) : NULL;
-        if (replies[g] != NULL) steps__queue(a, first_slot(a->map, g), &call, replies[g], NULL);
-    }
-    if (!steps__flush(a)) return;
-    for (uint32_t g = 0; g < a->map->groups_count; g++) {
-        if (replies[g] == NULL || replies[g]->data[0] != '-') continue;
-        reply_raw(reply, buf_bytes(replies[g]));
-        return;
-    }
-    if (rq->spec->spread == SPREAD_ANY)
-        pick_reply(a, replies, reply);
-    else
-        merge(a, rq->spec, replies, reply);
+    struct proxy_job *j =
+        command__gather(a, route__merge_of(rq->spec), a->map->groups_count, reply);
+    for (uint32_t g = 0; g < a->map->groups_count; g++)
+        if (a->map->groups[g].slots_count > 0)
+            command__gather_from(a, j, first_slot(a->map, g),
+                                 command__call(rq, reply->proto, rq->argv, rq->argc));
 }
 
 /* ---- A group's side, while all its shards are held */
@@ -233,17 +146,14 @@ static void pick_from_list(struct worker *w, const struct draft *d, const struct
     struct request keys = *rq;
     struct buf wire = {.tag = MEM_REPLY};
     struct bytes picked = {0};
-    int64_t count = 0, len;
     keys.spec = commands_by_own_name("keys");
     keys.argv = argv;
     keys.argc = COUNT_OF(argv);
     list(w, d, &keys, &(struct reply){.out = &wire, .proto = 2});
-    size_t at = wire.data[0] == '-' ? 0 : dispatch_wire_head(buf_bytes(&wire), &count);
-    for (uint64_t found = 0; count-- > 0; at += (size_t)len + 2) {
-        at += dispatch_wire_head(bytes_view(wire.data + at, wire.len - at), &len);
-        struct bytes key = bytes_view(wire.data + at, (size_t)len);
-        if (is_own(w, key) && rng_below(&w->shard.rng, ++found) == 0) picked = key;
-    }
+    struct resp_value listed = command__parse(&w->args, &wire);
+    for (uint32_t i = 0, found = 0; i < listed.count; i++)
+        if (is_own(w, listed.items[i].text) && rng_below(&w->shard.rng, ++found) == 0)
+            picked = listed.items[i].text;
     if (wire.data[0] == '-')
         reply_raw(reply, buf_bytes(&wire));
     else if (picked.data != NULL)

@@ -193,6 +193,7 @@ static void take_replies(struct proxy_job *j)
         j->fragments[i].reply = a->asked[i]->reply;
         a->asked[i]->reply = taken;
     }
+    a->was_unblocked = (j->flags & JOB_WAKES) && (j->flags & JOB_UNBLOCKED);
     a->job = NULL;
     attempt__wake(a);
 }
@@ -207,7 +208,6 @@ void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const
     j->owner = a;
     j->deliver = take_replies;
     job__submit(j);
-    if (j->done > 0) across_heard(j);
     fiber_suspend(a->runner->fiber);
     uint64_t now_ms = attempt__now_ms(a);
     if (now_ms > excused_from_ms) a->script_since_ms += now_ms - excused_from_ms;
@@ -223,15 +223,6 @@ void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, ui
     fragment__add_command(f, argv, argc);
     attempt__await(a, j, &(struct member *){&m});
     *out = m.reply;
-}
-
-void across_heard(struct proxy_job *j)
-{
-    struct attempt *a = j->owner;
-    if (!a->awaits_first || j->client->unsent > 0) return;
-    a->awaits_first = false;
-    a->was_unblocked = j->flags & JOB_UNBLOCKED;
-    (void)upstreams__unblock(a->conn, BYTES_LIT(""));
 }
 
 /* ---- Hooks that the worker calls (node/part.h) */

@@ -8,11 +8,16 @@
 #include "node/commands.h"
 #include "shard/cmd/sort.h"
 #include "shard/cmd/stream_args.h"
-#include "shard/resp/value.h"
 
 struct scratch {
     struct scratch *next;
     struct buf buf;
+};
+
+struct gathering { /* Replies that are yet to be merged. The job is never submitted. */
+    struct gathering *next;
+    struct proxy_job job;
+    struct reply reply;
 };
 
 struct command {
@@ -56,13 +61,20 @@ uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **a
     return spec_key_positions(rq->spec, rq->argv, rq->argc, *at_out);
 }
 
-void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
-                    uint32_t key, const struct bytes *argv, uint32_t argc)
+struct item command__call(const struct request *like, uint8_t proto, const struct bytes *argv,
+                          uint32_t argc)
 {
     struct item item = {
         .kind = ITEM_CALL, .db = like->key.db, .proto = proto, .argc = argc, .argv = argv};
     if (!bytes_equal(argv[0], like->argv[0]))
         item.flags = ITEM_IS_HELPER | (like->spec->flags & CMD_DENYOOM ? 0 : ITEM_ALLOWS_OOM);
+    return item;
+}
+
+void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
+                    uint32_t key, const struct bytes *argv, uint32_t argc)
+{
+    struct item item = command__call(like, proto, argv, argc);
     steps__queue(a, slot_of_key(argv[key]), &item, out, NULL);
 }
 
@@ -83,6 +95,13 @@ struct bytes command__text(const struct buf *reply)
     int64_t len;
     size_t head = dispatch_wire_head(buf_bytes(reply), &len);
     return bytes_view(reply->data + head, is(reply, "$") && len > 0 ? (size_t)len : 0);
+}
+
+struct resp_value command__parse(struct arena *arena, const struct buf *reply)
+{
+    struct resp_value value = {.count = 0};
+    (void)resp_value_parse(arena, reply->data, reply->len, &value, &(size_t){0});
+    return value;
 }
 
 static int64_t number_of(const struct buf *reply)
@@ -111,119 +130,76 @@ static uint16_t group_of(const struct command *c, uint32_t k)
 
 /* ---- Commands that treat each key by itself: MGET, MSET, DEL, EXISTS */
 
-struct share { /* The keys of one group. */
-    struct buf *argv, *reply;
-    size_t merged;
-};
-
-struct split { /* A command whose shares are on their way. */
-    struct split *next;
-    struct command command;
-    struct share **share_of;
-};
-
-/* Queues the command `name` for each group, with its keys, which have `step` arguments each. Returns
- * each key's share. */
-static struct share **deal(struct command *c, struct bytes name, uint32_t step)
+struct proxy_job *command__gather(struct attempt *a, job_merge *merge, uint32_t most,
+                                  const struct reply *reply)
 {
-    struct attempt *a = c->attempt;
-    const struct request *rq = c->rq;
-    size_t groups = a->map->groups_count;
-    uint32_t trailing = (uint32_t)(-rq->spec->keys.last - 1);
-    struct share *shares =
-        memset(arena_alloc(&a->arena, groups * sizeof *shares), 0, groups * sizeof *shares);
-    struct share **share_of = arena_alloc(&a->arena, c->keys * sizeof(struct share *));
-    for (uint32_t k = 0; k < c->keys; k++) {
-        struct share *s = share_of[k] = &shares[group_of(c, k)];
-        if (s->argv == NULL) buf_add(s->argv = command__scratch(a), &name, sizeof name);
-        buf_add(s->argv, &rq->argv[c->at[k]], step * sizeof name);
-    }
-    for (struct share *s = shares; s < shares + groups; s++) {
-        if (s->argv == NULL) continue;
-        if (trailing > 0) buf_add(s->argv, &rq->argv[rq->argc - trailing], trailing * sizeof name);
-        command__queue(a, rq, c->reply.proto, s->reply = command__scratch(a), 1,
-                       (const void *)s->argv->data, (uint32_t)(s->argv->len / sizeof name));
-    }
-    return share_of;
+    struct gathering *g = arena_alloc(&a->arena, sizeof *g);
+    *g = (struct gathering){
+        .next = a->gatherings, .reply = *reply, .job = {.map = a->map, .merge = merge}};
+    g->job.fragments = arena_alloc(&a->arena, most * sizeof *g->job.fragments);
+    a->gatherings = g;
+    return &g->job;
 }
 
-static bool passes_any_error(struct command *c, struct share **share_of)
+void command__gather_from(struct attempt *a, struct proxy_job *j, uint16_t slot, struct item call)
 {
-    for (uint32_t k = 0; k < c->keys; k++)
-        if (passes_error(c, share_of[k]->reply)) return true;
-    return false;
-}
-
-static int64_t sum_of(const struct command *c, struct share **share_of)
-{
-    int64_t sum = 0;
-    for (uint32_t k = 0; k < c->keys; k++)
-        if (share_of[k]->merged++ == 0) sum += number_of(share_of[k]->reply);
-    return sum;
-}
-
-static void merge_by_key(struct command *c, struct share **share_of)
-{
-    reply_array(&c->reply, c->keys);
-    for (uint32_t k = 0; k < c->keys; k++) {
-        struct share *s = share_of[k];
-        if (s->merged == 0) s->merged = dispatch_wire_head(buf_bytes(s->reply), &(int64_t){0});
-        int64_t len = resp_value_skip(s->reply->data + s->merged, s->reply->len - s->merged);
-        if (len <= 0) {
-            steps__fail_with(c->attempt, FAILED_FINAL, BYTES_LIT(MALFORMED_ERROR "\r\n"));
-            return;
-        }
-        reply_raw(&c->reply, bytes_view(s->reply->data + s->merged, (size_t)len));
-        s->merged += (size_t)len;
-    }
-}
-
-static void merge(struct split *s)
-{
-    struct command *c = &s->command;
-    enum cmd_spread spread = commands_by_id(c->rq->spec->id)->spread;
-    if (passes_any_error(c, s->share_of)) return;
-    if (spread == SPREAD_SUM)
-        reply_i64(&c->reply, sum_of(c, s->share_of));
-    else if (spread == SPREAD_ALL_OK)
-        reply_ok(&c->reply);
-    else if (spread == SPREAD_ALL_NEW)
-        reply_i64(&c->reply, 1);
-    else
-        merge_by_key(c, s->share_of);
+    struct fragment *f = &j->fragments[j->count++];
+    *f = (struct fragment){
+        .job = j, .slot = slot, .node = steps__member(a, slot)->node, .reply.tag = MEM_REPLY};
+    steps__queue(a, slot, &call, &f->reply, NULL);
+    j->done++;
 }
 
 bool command__finish(struct attempt *a)
 {
-    struct split *s = a->splits;
-    a->splits = NULL;
-    for ((void)steps__flush(a); s != NULL && a->failure == FAILED_NOT; s = s->next)
-        merge(s);
+    (void)steps__flush(a);
+    for (struct gathering *g; (g = a->gatherings) != NULL; a->gatherings = g->next) {
+        if (a->failure == FAILED_NOT) {
+            g->job.client = proxy__of(a->conn);
+            job__merge(&g->job, &g->reply);
+        }
+        if (g->job.malformed) steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
+        for (uint32_t i = 0; i < g->job.count; i++)
+            buf_free(&g->job.fragments[i].reply);
+    }
     return a->failure == FAILED_NOT;
+}
+
+/* For MSETNX: returns true if none of the keys exists, and otherwise replies. */
+static bool are_new(struct command *c)
+{
+    struct buf *counts = command__scratch(c->attempt);
+    for (uint32_t k = 0; k < c->keys; k++)
+        COMMAND_QUEUE(c->attempt, c->rq, 2, counts, BYTES_LIT("EXISTS"), key_of(c, k));
+    if (!steps__flush(c->attempt) || passes_error(c, counts)) return false;
+    bool exists = memchr(counts->data, '1', counts->len) != NULL;
+    if (exists) reply_i64(&c->reply, 0);
+    return !exists;
+}
+
+static void reply_one(struct proxy_job *j, struct reply *r)
+{
+    (void)j;
+    reply_i64(r, 1);
 }
 
 static void run_split(struct command *c, const struct cmd_spec *spec)
 {
     struct attempt *a = c->attempt;
-    uint32_t step = (uint32_t)spec->keys.step;
-    if ((c->rq->argc - (uint32_t)-spec->keys.last) % step != 0) {
-        reply_errorf(&c->reply, "ERR wrong number of arguments for '%s' command",
-                     commands_full_name(spec));
-        return;
+    bool only_new = spec->spread == SPREAD_ALL_NEW;
+    const char *error = split__refusal(c->rq);
+    if (error != NULL) reply_error(&c->reply, error);
+    if (error != NULL || (only_new && !are_new(c))) return;
+    struct pieces all = split__deal(a->worker, a->map, c->rq, &a->arena);
+    struct proxy_job *j =
+        command__gather(a, only_new ? reply_one : split__merge_of(spec), all.count, &c->reply);
+    j->keys = all.keys;
+    j->fragment_of = all.of_key;
+    for (const struct piece *p = all.piece; p < all.piece + all.count; p++) {
+        if (only_new) p->argv[0] = BYTES_LIT("MSET");
+        command__gather_from(a, j, p->keys.slot,
+                             command__call(c->rq, c->reply.proto, p->argv, p->argc));
     }
-    if (spec->spread == SPREAD_ALL_NEW) {
-        struct share **share_of = deal(c, BYTES_LIT("EXISTS"), 1);
-        if (!steps__flush(a) || passes_any_error(c, share_of)) return;
-        if (sum_of(c, share_of) > 0) {
-            reply_i64(&c->reply, 0);
-            return;
-        }
-    }
-    struct split *s = arena_alloc(&a->arena, sizeof *s);
-    *s = (struct split){
-        a->splits, *c,
-        deal(c, spec->spread == SPREAD_ALL_NEW ? BYTES_LIT("MSET") : c->rq->argv[0], step)};
-    a->splits = s;
 }
 
 /* ---- Pops and reads that try their keys in order: BLPOP, ZMPOP, XREAD */
@@ -478,7 +454,7 @@ static void run_apart(struct command *c)
     /* These three kinds run as helpers only, which no node counts. */
     if (moves || spec == smove || spec->spread == SPREAD_ALL_NEW)
         shard_count_call(&c->attempt->worker->shard.cmd_stats[spec->id], 0, 0);
-    if (split__is_possible(c->rq) || spec->spread == SPREAD_ALL_NEW)
+    if (split__merge_of(spec) != NULL || spec->spread == SPREAD_ALL_NEW)
         run_split(c, spec);
     else if (command__is_pop(spec))
         run_pop(c);
@@ -534,7 +510,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
 {
     struct arena_mark mark = arena_mark(&a->arena);
     const struct scratch *scratch = a->scratch;
-    const struct split *splits = a->splits;
+    const struct gathering *gatherings = a->gatherings;
     uint32_t *at;
     struct command c = {a, rq, NULL, command__keys(a, rq, &at), {.out = out, .proto = proto}};
     bool is_apart = false, has_keys = rq->spec->keys.first > 0 || rq->spec->key_specs_count > 0;
@@ -574,7 +550,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     } else {
         run_whole(&c);
     }
-    if (a->splits != NULL && a->splits != splits) return;
+    if (a->gatherings != NULL && a->gatherings != gatherings) return;
     command__free_scratch(a, scratch);
     arena_rewind(&a->arena, mark);
 }

@@ -46,10 +46,8 @@ static void run_transactions(struct call *c)
         return;
     }
     reply_array(c->reply, claims.parts);
-    for (uint32_t i = 0; i < COMMIT_BUCKETS; i++)
-        for (struct commit_part *p = store.table.bucket[i]; p != NULL; p = p->next)
-            reply_part(c->reply, container_of(p, struct part, commit),
-                       reactor_mono_ms(&w->shard.reactor));
+    EACH_PART(p)
+    reply_part(c->reply, container_of(p, struct part, commit), reactor_mono_ms(&w->shard.reactor));
     barrier_end();
 }
 

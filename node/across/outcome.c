@@ -24,17 +24,14 @@ void outcome__remember(struct commit_id id, enum commit_outcome outcome)
     (void)pthread_mutex_unlock(&table_lock);
 }
 
-void outcome__answer(struct conn *c, struct bytes id_bytes)
+void across_run_outcome(struct call *c)
 {
     struct commit_id id = {0};
-    size_t start;
-    if (id_bytes.len == sizeof id) memcpy(&id, id_bytes.data, sizeof id);
+    if (c->argv[1].len == sizeof id) memcpy(&id, c->argv[1].data, sizeof id);
     (void)pthread_mutex_lock(&table_lock);
     struct remembered found = *entry_of(id);
     (void)pthread_mutex_unlock(&table_lock);
-    struct reply reply = conn__reply_begin(c, &start);
-    reply_i64(&reply, memcmp(&found.id, &id, sizeof id) == 0 ? found.outcome : COMMIT_UNKNOWN);
-    conn_reply_end(c, &reply, start);
+    reply_i64(c->reply, memcmp(&found.id, &id, sizeof id) == 0 ? found.outcome : COMMIT_UNKNOWN);
 }
 
 /* The prepared part may have a new primary too, so the request goes to its slot. */

@@ -82,9 +82,7 @@ static void recover(void *worker, struct commit_part *p)
 
 static bool is_any_due(uint64_t now_ms)
 {
-    for (uint32_t i = 0; i < COMMIT_BUCKETS; i++)
-        for (struct commit_part *p = store.table.bucket[i]; p != NULL; p = p->next)
-            if (commit_is_due(&store.table, p, now_ms)) return true;
+    EACH_PART(p) if (commit_is_due(&store.table, p, now_ms)) return true;
     return false;
 }
 

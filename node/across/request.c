@@ -142,7 +142,7 @@ static void give_up(struct attempt *a)
     a->reply.len = 0;
     if (a->error.len > 0) buf_add_bytes(&a->reply, buf_bytes(&a->error));
     if (proxy__begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
-    if (a->is_exec || !split__is_possible(&calls_of(a)->rq) ||
+    if (a->is_exec || split__merge_of(calls_of(a)->rq.spec) == NULL ||
         !proxy__begins(buf_bytes(&a->error), "-ERR transaction too large"))
         return;
     a->reply.len -= 2;
@@ -309,31 +309,12 @@ void across_start(struct conn *c, const struct request *rq)
     a->has_receipt = true;
 }
 
-bool across_takes_blocked(struct conn *c)
+bool across_takes_parted(struct conn *c, struct request rq, uint32_t pend)
 {
     struct attempt *a = attempt__new(c, run);
     if (a == NULL) return false;
-    add_call(a, block_request(c), c->session.proto, NULL);
-    if (!block_let_go(c, BYTES_LIT("")) || (c->flags & CONN_CLOSING)) {
-        attempt__forget(c); /* The client has its answer already. */
-        return true;
-    }
-    a->is_blocking = true;
-    a->pend = conn_pend(c);
-    conn_wait(c, WAIT_ORDER);
-    return true;
-}
-
-bool across_takes_parted(struct conn *c, const struct bytes *argv, uint32_t argc, uint32_t pend)
-{
-    struct request rq = {.spec = wire__command(argv, argc),
-                         .argv = argv,
-                         .argc = argc,
-                         .key.db = c->session.db,
-                         .access = c->session.access};
-    struct attempt *a = rq.spec != NULL ? attempt__new(c, run) : NULL;
-    if (a == NULL) return false;
-    if (request_has_key(&rq)) rq.key = db_key(rq.key.db, argv[rq.spec->keys.first]);
+    rq.key = db_key(c->session.db, rq.argv[request_has_key(&rq) ? rq.spec->keys.first : 0]);
+    rq.access = c->session.access;
     add_call(a, &rq, c->session.proto, NULL);
     a->is_blocking = true;
     a->pend = pend;

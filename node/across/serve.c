@@ -514,7 +514,7 @@ static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struc
     if (!(m->head.flags & HEAD_IN_TXN) &&
         (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(&store.table, m->head.id) != NULL))
         return true;
-    const struct part *other = claims_all(m) ? store__oldest_but(NULL) : NULL;
+    const struct part *other = claims_all(m) ? store__oldest() : NULL;
     if (other != NULL) {
         claims_ask_for_gap(w);
         return other->since_ms + SLOW_PART_MS < reactor_mono_ms(&w->shard.reactor) ||
@@ -621,11 +621,6 @@ static bool refuses_user(struct conn *c)
 
 enum admission across_peer_command(struct conn *c, struct request *rq)
 {
-    if (rq->argc == 2 && bytes_equal(rq->argv[0], BYTES_LIT("@OUTCOME"))) {
-        if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
-        outcome__answer(c, rq->argv[1]);
-        return ADMISSION_TAKEN;
-    }
     if (rq->argc != 3 || !bytes_equal(rq->argv[0], BYTES_LIT("@PART"))) {
         rq->spec = wake__find(rq->argv[0]);
         return ADMISSION_RUN;

@@ -38,7 +38,7 @@ void steps__begin(struct attempt *a)
     a->error.len = a->messages.len = a->result_bytes = 0;
     a->has_met_others = a->meets_cut = a->is_unknown = a->names_several = false;
     a->touched_ms = attempt__now_ms(a);
-    a->splits = NULL;
+    assert(a->gatherings == NULL);
     a->time_ms = 0;
 }
 

@@ -177,16 +177,11 @@ void store__claim_all(struct part *p)
     commit_claim(&store.table, &p->commit, (struct commit_claim){CLAIM_OF_ALL, p->commit.slot});
 }
 
-#define EACH_PART(p)                                                                               \
-    for (uint32_t bucket = 0; bucket < COMMIT_BUCKETS; bucket++)                                   \
-        for (struct commit_part *p = store.table.bucket[bucket]; p != NULL; p = p->next)
-
-const struct part *store__oldest_but(const struct part *p)
+const struct part *store__oldest(void)
 {
     const struct part *oldest = NULL;
     EACH_PART(other)
-    if (part_of(other) != p && (oldest == NULL || part_of(other)->since_ms < oldest->since_ms))
-        oldest = part_of(other);
+    if (oldest == NULL || part_of(other)->since_ms < oldest->since_ms) oldest = part_of(other);
     return oldest;
 }
 

@@ -7,7 +7,6 @@
 #include "node/across/across_priv.h"
 #include "node/commands.h"
 #include "shard/cmd/mpop_args.h"
-#include "shard/resp/value.h"
 
 #define STREAM_ID_TEXT_MAX 41u
 
@@ -43,17 +42,11 @@ const struct cmd_spec *wake__find(struct bytes name)
 /* ---- The client's side, on its fiber */
 
 /* Returns the ID in the reply of XREVRANGE with COUNT 1. */
-static struct bytes last_id(const struct buf *reply)
+static struct bytes last_id(struct attempt *a, const struct buf *reply)
 {
-    struct bytes rest = buf_bytes(reply);
-    int64_t count = 0, len = 0;
-    for (int depth = 0; depth < 3 && rest.len > 0 && rest.data[0] == (uint8_t) "**$"[depth];
-         depth++) {
-        size_t head = dispatch_wire_head(rest, depth < 2 ? &count : &len);
-        rest = bytes_view(rest.data + head, rest.len - head);
-    }
-    return len > 0 && len <= STREAM_ID_TEXT_MAX ? bytes_view(rest.data, (size_t)len)
-                                                : BYTES_LIT("0-0");
+    struct resp_value v = command__parse(&a->arena, reply);
+    struct bytes id = v.count > 0 && v.items->count > 0 ? v.items->items->text : BYTES_LIT("");
+    return id.len > 0 && id.len <= STREAM_ID_TEXT_MAX ? id : BYTES_LIT("0-0");
 }
 
 void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends)
@@ -68,7 +61,7 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends)
     if (!steps__flush(a)) return;
     ends->len = 0;
     for (uint32_t k = 0; k < keys; k++) {
-        struct bytes id = last_id(replies[k]);
+        struct bytes id = last_id(a, replies[k]);
         /* request.c has copied the arguments, and left room for an ID. */
         struct bytes *given = (struct bytes *)(uintptr_t)&rq->argv[at[k] + keys];
         wire__add_chunk(ends, id);
@@ -117,15 +110,13 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
         (void)steps__member(a, slot_of_key(rq->argv[at[k]]));
     struct member **members = (struct member **)(void *)a->members.data;
     size_t count = a->members.len / sizeof(struct member *);
-    struct proxy_job *j = job__new(a->conn, JOB_BLOCKS | JOB_AS_NODE, NULL);
+    struct proxy_job *j = job__new(a->conn, JOB_BLOCKS | JOB_AS_NODE | JOB_WAKES, NULL);
     for (size_t i = 0; i < count; i++) {
         struct fragment *f = job__add(j, NO_SLOT);
         f->node = members[i]->node;
         write_wait(a, rq, ends, ms, f, members[i]->group);
     }
-    a->awaits_first = true;
     attempt__await(a, j, members);
-    a->awaits_first = false;
     for (size_t i = 0; i < count; i++) {
         if (!proxy__begins(buf_bytes(&members[i]->reply), "-UNBLOCKED")) continue;
         a->reply.len = 0;

@@ -51,39 +51,17 @@ static uint64_t count_watched(struct conn *c, struct topo_id id, enum watched_by
     return count;
 }
 
-static void reply_watching(struct proxy_job *j, struct reply *r)
-{
-    (void)j;
-    reply_ok(r);
-}
-
-static void add_watch(struct proxy_job *j, const struct request *rq, uint32_t first)
-{
-    struct conn *c = j->client->conn;
-    uint16_t slot = slot_of_key(rq->argv[first]);
-    struct bytes *argv = arena_alloc(&c->worker->args, rq->argc * sizeof *argv);
-    uint32_t argc = 0;
-    argv[argc++] = rq->argv[0];
-    for (uint32_t i = first; i < rq->argc; i++)
-        if (j->map->group_of[slot_of_key(rq->argv[i])] == j->map->group_of[slot])
-            argv[argc++] = rq->argv[i];
-    struct fragment *f = job__add_for(j, (struct whereabouts){.slot = slot, .several = true});
-    /* The peer may still have the keys of an earlier transaction. @UNWATCH has no reply. */
-    if (count_watched(c, primary_of(j->map, rq->argv[first]), BY_PEER) == 0)
-        proxy_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
-    fragment__add_command(f, argv, argc);
-}
-
 void across_watch(struct conn *c, const struct request *rq, bool is_first)
 {
     if (is_first) across_unwatch(c);
-    struct proxy_job *j = job__new(c, JOB_READS, reply_watching);
-    for (uint32_t i = 1; i < rq->argc; i++) {
-        uint16_t group = j->map->group_of[slot_of_key(rq->argv[i])];
-        uint32_t k = 0;
-        while (k < j->count && j->map->group_of[j->fragments[k].slot] != group)
-            k++;
-        if (k == j->count) add_watch(j, rq, i);
+    struct proxy_job *j = job__new(c, JOB_READS, replies__first);
+    struct pieces all = split__deal(c->worker, j->map, rq, &c->worker->args);
+    for (const struct piece *p = all.piece; p < all.piece + all.count; p++) {
+        struct fragment *f = job__add_for(j, p->keys);
+        /* The peer may still have the keys of an earlier transaction. @UNWATCH has no reply. */
+        if (count_watched(c, primary_of(j->map, p->argv[1]), BY_PEER) == 0)
+            proxy_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
+        fragment__add_command(f, p->argv, p->argc);
     }
     across__conn(c)->watches_widely = true;
     across_note_watch(c, rq, false, false);

@@ -155,9 +155,7 @@ static void close_part(struct worker *w)
     links__close(w);
     jobs__free_spares(w);
     buf_free(&pw->scratch);
-    if (pw->fragment_of_slot != NULL)
-        mem_free(MEM_CLUSTER, pw->fragment_of_slot,
-                 SPLIT_TABLE_SIZE * sizeof *pw->fragment_of_slot);
+    if (pw->split_table != NULL) mem_free(MEM_CLUSTER, pw->split_table, SPLIT_TABLE_BYTES);
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)

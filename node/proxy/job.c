@@ -79,6 +79,8 @@ void job__free(struct proxy_job *j)
 {
     struct proxy_worker *pw = part_state(j->client->worker, proxy);
     drop_fragments(j);
+    if (timer_armed(&j->deadline))
+        timer_cancel(j->client->worker->shard.reactor.timers, &j->deadline);
     slotmap_release(j->map);
     if (j->scripts.cap > 0) buf_free(&j->scripts);
     if (j->fragment_of != NULL)
@@ -157,7 +159,7 @@ void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_
     f->commands++;
 }
 
-struct resp_request fragment__parse(const struct fragment *f)
+struct request fragment__parse(const struct fragment *f)
 {
     const struct resp_limits limits = {
         .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX, .authenticated = true};
@@ -166,7 +168,9 @@ struct resp_request fragment__parse(const struct fragment *f)
         resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, &f->job->client->worker->args,
                    f->request.data, f->request.len, &parsed);
     assert(result == RESP_DONE);
-    return parsed;
+    return (struct request){.spec = commands_find_call(parsed.argv, parsed.argc),
+                            .argv = parsed.argv,
+                            .argc = parsed.argc};
 }
 
 /* Returns true if a member of 0.2 would run more than this node has checked, or check no more. */
@@ -255,6 +259,13 @@ static void close_if_recalled(const struct fragment *f)
     conn_close_after_reply(c);
 }
 
+static void end_other_waits(struct proxy_job *j)
+{
+    if (j->client->unsent > 0 || j->client->conn == NULL || (j->flags & JOB_UNBLOCKED)) return;
+    j->flags &= ~(uint32_t)JOB_WAKES;
+    (void)upstreams__unblock(j->client->conn, BYTES_LIT(""));
+}
+
 static void finish(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
@@ -262,7 +273,7 @@ static void finish(struct fragment *f)
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);
-    if (unlikely(f->job->owner != NULL)) across_heard(f->job);
+    if (unlikely(f->job->flags & JOB_WAKES)) end_other_waits(f->job);
 }
 
 static void set_error(struct fragment *f, const char *code, const char *what)
@@ -290,7 +301,8 @@ static void retry(struct fragment *f)
     if (unlikely(f->job->flags & JOB_LATE))
         set_error(f, "Timeout limit was reached:", "has not answered");
     if ((!was_nearby && p->waited_ms >= retry_limit_ms(f)) || f->is_optional ||
-        (f->job->flags & JOB_LATE) || (f->job->deliver != NULL && !f->inquires) ||
+        (f->job->flags & JOB_LATE) ||
+        (f->job->deliver != NULL && !(f->job->flags & JOB_ASKS) && !f->inquires) ||
         (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
@@ -563,7 +575,7 @@ void job__submit(struct proxy_job *j)
     assert(j->client->unsent >= j->count - j->done &&
            (j->client->jobs == NULL) == (j->client->jobs_bytes == 0));
     struct proxy_client *p = j->client;
-    bool has_place = j->ask == NULL && j->deliver == NULL;
+    bool has_place = j->deliver == NULL;
     if (has_place && !(j->flags & JOB_EXEC)) j->pend = conn_pend(p->conn);
     if (has_place && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
         proxy__linger(p);
@@ -576,15 +588,38 @@ void job__submit(struct proxy_job *j)
                                       : WINDOW_BYTES;
     p->jobs_bytes += j->bytes;
     if (!is_held && p->unsent == j->count - j->done) send_job(j);
+    if (unlikely(j->flags & JOB_WAKES) && j->done > 0) end_other_waits(j);
+}
+
+static void deliver_to_ask(struct proxy_job *j)
+{
+    worker_answer(j->client->worker, j->owner);
+}
+
+void job__submit_ask(struct worker *w, struct everywhere *ask, void *job)
+{
+    struct proxy_job *j = job;
+    (void)w;
+    j->flags |= JOB_ASKS;
+    j->deliver = deliver_to_ask;
+    j->owner = ask;
+    job__submit(j);
 }
 
 /* Closing a channel also cancels the work at its far end. */
-void job__expire(struct proxy_job *j)
+static void expire(struct timer *t)
 {
+    struct proxy_job *j = container_of(t, struct proxy_job, deadline);
     j->flags |= JOB_LATE;
     for (struct upstream *u = j->client->upstreams; u != NULL; u = u->next)
         u->lost |= u->sent != NULL && u->sent->job == j;
     proxy__wake(j->client);
+}
+
+void job__set_deadline(struct proxy_job *j, uint64_t ms)
+{
+    j->deadline.fire = expire;
+    reactor_arm(&j->client->worker->shard.reactor, &j->deadline, ms);
 }
 
 /* ---- Answering the client. */
@@ -608,15 +643,14 @@ struct bytes job__error(const struct proxy_job *j)
 static bool blocks_across(struct conn *c, struct proxy_job *j)
 {
     struct arena_mark mark = arena_mark(&c->worker->args);
-    struct resp_request parsed = fragment__parse(j->fragments);
-    bool goes_on = across_takes_parted(c, parsed.argv, parsed.argc, j->pend);
+    bool goes_on = across_takes_parted(c, fragment__parse(j->fragments), j->pend);
     arena_rewind(&c->worker->args, mark);
     return goes_on;
 }
 
 static void answer(struct conn *c, struct proxy_job *j)
 {
-    assert(j->ask == NULL && j->done == j->count);
+    assert(j->deliver == NULL && j->done == j->count);
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
         blocks_across(c, j))
         return;
@@ -628,10 +662,8 @@ static void answer(struct conn *c, struct proxy_job *j)
         return;
     }
     struct buf merged = {.tag = MEM_REPLY};
-    struct bytes error = job__error(j);
-    if (error.len == 0) j->merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
-    if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
-    conn_answer(c, j->pend, error.len > 0 ? error : buf_bytes(&merged));
+    job__merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
+    conn_answer(c, j->pend, buf_bytes(&merged));
     buf_free(&merged);
 }
 
@@ -656,8 +688,9 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
     struct fragment *f = j->fragments;
     if (j->count != 1 || f->state != FRAGMENT_SENT ||
         f->reply.len < (f->merged > 0 ? 2 : CHANNEL_CREDIT_BYTES) || f->reply.data[0] == '-' ||
-        j->merge != replies__first || (j->flags & (JOB_BLOCKS | JOB_FLUSHES)) || j->ask != NULL ||
-        f->inquires || !conn_is_next(c, j->pend) || conn_pend_at(c, j->pend)->join != NULL)
+        j->merge != replies__first || (j->flags & (JOB_BLOCKS | JOB_FLUSHES)) ||
+        j->deliver != NULL || f->inquires || !conn_is_next(c, j->pend) ||
+        conn_pend_at(c, j->pend)->join != NULL)
         return;
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);
@@ -676,9 +709,7 @@ void jobs__advance(struct proxy_client *p)
         }
         p->jobs = j->next;
         if ((p->jobs_bytes -= j->bytes) == 0) p->waited_ms = 0;
-        if (j->ask != NULL)
-            worker_answer(p->worker, j->ask);
-        else if (unlikely(j->deliver != NULL))
+        if (unlikely(j->deliver != NULL))
             j->deliver(j);
         else if (p->conn != NULL)
             answer(p->conn, j);

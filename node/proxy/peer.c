@@ -17,7 +17,8 @@
  *   @AUDIENCE kind channel   counts the subscribers who hear a message
  *   @PATTERNS       lists the patterns that have subscribers
  *   @TICKET, @RECEIPT   see inquiry.c
- *   @NOP            replies OK
+ *   @OUTCOME id     see node/across/outcome.c
+ *   @NOP            replies as PING does
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
  *   @ASKING         ASKING without an ACL check
@@ -242,7 +243,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[21], scope_command;
+static struct cmd_spec commands[22], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -265,11 +266,6 @@ static void run_join(struct call *call)
 static void run_abort(struct call *call)
 {
     txn_abort(call_conn(call));
-}
-
-static void run_nop(struct call *call)
-{
-    reply_ok(call->reply);
 }
 
 /* Builds the command spec of an internal command, which is admitted and counted like the public
@@ -306,13 +302,14 @@ void peer__init(void)
         derive("hello", "@PATTERNS", 1, channel_run_patterns),
         derive("hello", "@TICKET", 2, inquiry__run_ticket),
         derive("hello", "@RECEIPT", -1, inquiry__run_receipt),
-        derive("hello", "@NOP", 1, run_nop),
+        derive("hello", "@NOP", 1, commands_by_own_name("ping")->run_conn),
+        derive("hello", "@OUTCOME", 2, across_run_outcome),
         derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
         derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),
         derive("ft.search", "@ASK", 2, scatter__answer),
-        derive("ft.search", "@LINKS", 2, scatter__answer_links),
-        derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer_clock),
-        derive("ts.mget", "@SERIES", 2, scatter__answer_series)};
+        derive("ft.search", "@LINKS", 2, scatter__answer),
+        derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer),
+        derive("ts.mget", "@SERIES", 2, scatter__answer)};
     static_assert(sizeof all == sizeof commands, "one place for each command");
     memcpy(commands, all, sizeof all);
     scope_command = derive("hello", "@SCOPE", 2, scope__run);

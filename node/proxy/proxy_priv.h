@@ -58,9 +58,6 @@ struct fragment {
     bool met_silence; /* Its link was ended because the node had fallen silent. */
     bool was_written; /* The fragment's channel was still open when it was sent. */
     uint32_t commands, replies_due;
-    /* While a command is being split: the number of keys that are still to be added to this
-     * fragment. */
-    uint32_t keys;
     struct buf request, reply;
     size_t merged; /* Bytes of the reply that a merge, or the client, has consumed. */
     /* The fragment's primary was lost, and `question` is sent in place of the request (inquiry.c). */
@@ -109,6 +106,9 @@ enum job_flag {
     JOB_PARTED = 1 << 20,    /* The request has not run, because a slot move has parted its keys. */
     JOB_UNTRACKED = 1 << 21, /* The client tracks keys, but will not cache this reply. */
     JOB_WRITES = 1 << 22,
+    JOB_ASKS =
+        1 << 23, /* Its owner is a struct everywhere. The node's other own jobs are never resent. */
+    JOB_WAKES = 1 << 24,  /* The first answer ends the waits of the other fragments. */
     JOB_NEARBY = 1 << 26, /* After READONLY: a replica in this node's zone may answer. */
     JOB_LATE = 1 << 27,   /* The request's deadline has passed. */
 };
@@ -133,12 +133,11 @@ struct proxy_job {
     bool malformed;
     uint32_t bytes; /* Its share of the client's window. */
     uint32_t pend;  /* The job's place in the connection's reply order. */
-    /* If set, the result goes to this engine request to all primaries (scatter.c), and `merge` and
-     * `pend` are not used. */
-    struct everywhere *ask;
-    /* The same for a request of the node itself (caller.c), which is never sent again. */
+    struct timer deadline;
+    /* If set, this function takes the result for `owner`, and `pend` is not used. */
     void (*deliver)(struct proxy_job *j);
-    struct attempt *owner; /* With `deliver`: the transaction across nodes that waits, or NULL. */
+    void *owner;
+    struct scatter *scatter; /* For an engine's request (scatter.c). */
 };
 
 /* The options with which another node runs a client's forwarded requests. */
@@ -258,9 +257,7 @@ struct proxy_worker {
     uint32_t dials;
     uint64_t upstreams;
     struct buf scratch;
-    /* Scratch table for splitting a command: the fragment index + 1, or 0, of each slot and then
-     * of each group. */
-    uint16_t *fragment_of_slot;
+    uint16_t *split_table; /* The piece of each slot or group, while a command is split. */
 };
 
 /* Returns the connection's proxy state, or NULL if it has none yet. */
@@ -273,7 +270,7 @@ static inline bool proxy__begins(struct bytes text, const char *start)
     return text.len >= strlen(start) && memcmp(text.data, start, strlen(start)) == 0;
 }
 
-#define SPLIT_TABLE_SIZE (SLOT_COUNT + TOPOLOGY_NODES_MAX)
+#define SPLIT_TABLE_BYTES (SLOT_COUNT * sizeof(uint16_t))
 
 /* ---- The proxy state of a connection (client.c). */
 /* Returns the connection's proxy state, creating it on first use. */
@@ -298,8 +295,10 @@ struct fragment *job__add_for_node(struct proxy_job *j, uint32_t index, struct b
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
 void job__submit(struct proxy_job *j);
-/* Fails what is unanswered of the job, because its deadline has passed. */
-void job__expire(struct proxy_job *j);
+/* Submits the job as the work of a worker_ask(), whose join then reads it. */
+void job__submit_ask(struct worker *w, struct everywhere *ask, void *job);
+/* Fails what is still unanswered of the job after `ms`. */
+void job__set_deadline(struct proxy_job *j, uint64_t ms);
 void job__free(struct proxy_job *j);
 void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
@@ -312,7 +311,7 @@ void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_
  * then know it by its hash. */
 void fragment__add_request(struct fragment *f, const struct request *rq);
 /* Returns the fragment's first command. Its argv is in the worker's arena. */
-struct resp_request fragment__parse(const struct fragment *f);
+struct request fragment__parse(const struct fragment *f);
 /* A fragment that was sent ends with exactly one of these three calls. */
 void fragment__answered(struct fragment *f);
 void fragment__not_delivered(struct fragment *f);
@@ -387,6 +386,7 @@ void route__note_address(struct conn *c);
 bool route__drops_indexes(struct bytes scope, const struct request *rq, uint8_t db);
 /* Returns true for KEYS, FLUSHALL and the like. */
 bool route__covers_all_keys(const struct cmd_spec *spec);
+job_merge *route__merge_of(const struct cmd_spec *spec); /* For those, except SCAN. */
 /* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
  * pattern confines it, or NO_SLOT. */
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
@@ -452,7 +452,21 @@ uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint
 void foreign__run_dbsize(struct call *c);
 
 /* ---- Splitting a multi-key command (split.c). */
-bool split__is_possible(const struct request *rq);
+struct piece { /* The command with the keys of one group or slot. */
+    struct whereabouts keys;
+    uint32_t entry, argc; /* `entry` is its place in the worker's split_table. */
+    struct bytes *argv;
+};
+struct pieces {
+    struct piece *piece;
+    uint32_t count, keys, *of_key; /* `of_key` has the index of each key's piece. */
+};
+/* Returns NULL unless the command treats each key by itself. */
+job_merge *split__merge_of(const struct cmd_spec *spec);
+const char *split__refusal(const struct request *rq); /* NULL if its arguments can be dealt. */
+/* Makes a piece for each group of that map, or without a map for each slot. */
+struct pieces split__deal(struct worker *w, const struct slotmap *by_group,
+                          const struct request *rq, struct arena *arena);
 void split__start(struct conn *c, const struct request *rq);
 /* Splits each fragment that a node has refused into one fragment per slot. No fragment may be in
  * flight. */
@@ -462,6 +476,10 @@ void split__again(struct proxy_job *j);
 #define MALFORMED_ERROR                                                                            \
     "-ERR Another node sent a reply of an unexpected form, so the outcome of this command is "     \
     "unknown. Check that the versions of the nodes work together"
+/* Runs the next statement for each fragment, but for the errors that job__error() tolerates. */
+#define EACH_ANSWER(f, j)                                                                          \
+    for (struct fragment *f = (j)->fragments; f < (j)->fragments + (j)->count; f++)                \
+        if (f->reply.data[0] != '-')
 /* The next functions read the next item of the fragment's reply. If it has another type, they set
  * the job's `malformed` and return 0 or "". */
 int64_t fragment__next_count(struct fragment *f); /* Reads the header of an array, set or map. */
@@ -469,11 +487,13 @@ int64_t fragment__next_number(struct fragment *f);
 struct bytes fragment__next_string(struct fragment *f);
 /* Reads one value of any type, as raw RESP. */
 struct bytes fragment__next_value(struct fragment *f);
+/* Writes the job's error, or else its merged reply. */
+void job__merge(struct proxy_job *j, struct reply *r);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
     replies__keys, replies__scan, replies__least;
 
 /* ---- Sending an engine's request to all primaries (scatter.c). */
-cmd_run_conn scatter__answer, scatter__answer_clock, scatter__answer_series, scatter__answer_links;
+cmd_run_conn scatter__answer;
 
 /* ---- Hooks that client.c registers. */
 admit_step proxy_admit; /* The ADMIT_ROUTE stage of admission. */

@@ -70,19 +70,28 @@ struct bytes fragment__next_value(struct fragment *f)
 
 /* ---- Merging the fragments' replies. */
 
+void job__merge(struct proxy_job *j, struct reply *r)
+{
+    size_t start = r->out->len;
+    struct bytes error = job__error(j);
+    if (error.len == 0) j->merge(j, r);
+    if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
+    if (error.len == 0) return;
+    r->out->len = start;
+    reply_raw(r, error);
+}
+
 void replies__first(struct proxy_job *j, struct reply *r)
 {
-    const struct fragment *f = j->fragments;
-    while (f->reply.data[0] == '-') /* Skip the errors that job__error() tolerates. */
-        f++;
-    reply_raw(r, unmerged(f));
+    const struct fragment *first = j->fragments;
+    EACH_ANSWER(f, j) if (first->reply.data[0] == '-') first = f;
+    reply_raw(r, unmerged(first));
 }
 
 void replies__sum(struct proxy_job *j, struct reply *r)
 {
     int64_t sum = 0;
-    for (uint32_t i = 0; i < j->count; i++)
-        j->malformed |= __builtin_add_overflow(sum, fragment__next_number(&j->fragments[i]), &sum);
+    EACH_ANSWER(f, j) j->malformed |= __builtin_add_overflow(sum, fragment__next_number(f), &sum);
     reply_i64(r, sum);
 }
 

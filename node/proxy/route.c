@@ -251,7 +251,7 @@ static bool goes_across(struct conn *c, const struct request *rq, struct whereab
 {
     if (!keys.apart) return across_wants_script(c, rq) || across_wants_sort(c, rq);
     return across_is_on(c) && rq->spec->run != NULL &&
-           !(cluster_opts.proxy_splits_keys && split__is_possible(rq));
+           !(cluster_opts.proxy_splits_keys && split__merge_of(rq->spec) != NULL);
 }
 
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
@@ -270,12 +270,13 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         goes_across(c, rq, keys)) {
         if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
         /* A cache's MGET is no reason to put all its keys on one node. */
-        if (keys.apart && !split__is_possible(rq)) catalog_note_apart(c, rq);
+        if (keys.apart && split__merge_of(rq->spec) == NULL) catalog_note_apart(c, rq);
         across_start(c, rq);
         return PROXY_TAKEN;
     }
-    if (keys.several && (keys.apart || keys.marked) && split__is_possible(rq) &&
+    if (keys.several && (keys.apart || keys.marked) && split__merge_of(rq->spec) != NULL &&
         (cluster_crosses_slots() || cluster_opts.proxy_splits_keys)) {
+        if (split__refusal(rq) != NULL) return route__refuse(c, rq, split__refusal(rq));
         if (route__may_start(c, rq, false)) split__start(c, rq);
         return PROXY_TAKEN;
     }
@@ -302,7 +303,6 @@ bool route__takes_blocked(struct conn *c)
 {
     const struct request *rq = block_request(c);
     if (!route__is_proxied(c, rq)) return false;
-    if (keys_of(c, rq).apart && across_is_on(c)) return across_takes_blocked(c);
     struct proxy_job *j = job_for(c, rq, keys_of(c, rq));
     j->flags &= ~(uint32_t)JOB_PIPELINED;
     if (block_let_go(c, BYTES_LIT("")) && !(c->flags & CONN_CLOSING))
@@ -428,6 +428,11 @@ static const struct rule {
     [VIA_TRACKING] = {.route = after_jobs},
     [VIA_ONE_GROUP] = {.route = in_one_group},
 };
+
+job_merge *route__merge_of(const struct cmd_spec *spec)
+{
+    return rules[spec->proxy].merge;
+}
 
 static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                                        const struct rule *rule)

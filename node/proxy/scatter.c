@@ -14,11 +14,9 @@
 #define GRACE_MS 1000u
 
 struct scatter {
-    struct proxy_job *job;
     engine_join *join;
     void *arg;
     uint64_t begin_ticks;
-    struct timer deadline;
 };
 
 /* The engines whose requests go to all primaries, and the internal command that carries each. */
@@ -28,9 +26,12 @@ static const struct {
 } scattered[SCATTERED] = {
     {"search", "@ASK"}, {"temporal", "@CLOCK"}, {"timeseries", "@SERIES"}, {"graph", "@LINKS"}};
 
-static const struct engine *engine_of(uint32_t which)
+static const struct engine *engine_of(const struct cmd_spec *command)
 {
     const struct engine *const *e = engines;
+    uint32_t which = 0;
+    while (strcmp(command->name, scattered[which].command) != 0)
+        which++;
     while (*e != NULL && strcmp((*e)->name, scattered[which].engine) != 0)
         e++;
     return *e;
@@ -54,36 +55,16 @@ static bool *foreign_for(const struct conn *c)
     return conn_is_peer(c) ? proxy_foreign_slots(c->worker) : NULL;
 }
 
-static void answer(struct call *c, uint32_t which)
+void scatter__answer(struct call *c)
 {
     bool *foreign = foreign_for(call_conn(c)), hides = false;
     if (!ask_is_held()) {
-        dispatch_ask_engines(c, engine_of(which), c->argv[1], reply_parts, NULL, foreign);
+        dispatch_ask_engines(c, engine_of(c->spec), c->argv[1], reply_parts, NULL, foreign);
         return;
     }
     EACH_SHARD (i, shards_all())
         hides |= db_has_keys_in(node.workers[i]->shard.ks, foreign);
-    ask_held(engine_of(which), c->argv[1], reply_parts, foreign, hides ? foreign : NULL);
-}
-
-void scatter__answer(struct call *c)
-{
-    answer(c, SEARCH);
-}
-
-void scatter__answer_clock(struct call *c)
-{
-    answer(c, CLOCK);
-}
-
-void scatter__answer_series(struct call *c)
-{
-    answer(c, SERIES);
-}
-
-void scatter__answer_links(struct call *c)
-{
-    answer(c, LINKS);
+    ask_held(engine_of(c->spec), c->argv[1], reply_parts, foreign, hides ? foreign : NULL);
 }
 
 /* ---- Sending the request and collecting the answers, on the client's node. */
@@ -103,17 +84,17 @@ static void add_parts(struct buf *parts, struct fragment *f)
 
 static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint32_t zero)
 {
-    struct scatter *s = arg;
+    struct proxy_job *j = arg;
+    struct scatter *s = j->scatter;
     struct buf parts = {.tag = MEM_REPLY};
-    struct bytes error = job__error(s->job);
+    struct bytes error = job__error(j);
     (void)none;
     (void)zero;
-    timer_cancel(s->job->client->worker->shard.reactor.timers, &s->deadline);
     /* For the slow log, the time of the primaries is the command's. */
-    worker_answer_took(s->job->ask, clock_ticks() - s->begin_ticks);
-    for (uint32_t i = 0; error.len == 0 && i < s->job->count; i++)
-        add_parts(&parts, &s->job->fragments[i]);
-    if (s->job->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
+    worker_answer_took(j->owner, clock_ticks() - s->begin_ticks);
+    for (uint32_t i = 0; error.len == 0 && i < j->count; i++)
+        add_parts(&parts, &j->fragments[i]);
+    if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
     if (error.len > 0) {
         error.len -= 2; /* Without its CRLF, the error has the form of a failed shard's answer. */
         parts.len = 0;
@@ -122,14 +103,6 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
     s->join(c, s->arg, (const void *)parts.data, (uint32_t)(parts.len / sizeof(struct bytes)));
     buf_free(&parts);
     mem_free(MEM_REPLY, s, sizeof *s);
-}
-
-static void submit(struct worker *w, struct everywhere *ask, void *arg)
-{
-    const struct scatter *s = arg;
-    (void)w;
-    s->job->ask = ask;
-    job__submit(s->job);
 }
 
 bool proxy_searches_other_nodes(const struct worker *w)
@@ -153,19 +126,6 @@ static void join_all(struct conn *c)
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++)
         if (g->slots_count > 0)
             (void)away__join(c, m->nodes[g->primary].info.id, m->ranges[g->first_range].first);
-}
-
-static void on_deadline(struct timer *t)
-{
-    job__expire(container_of(t, struct scatter, deadline)->job);
-}
-
-static void set_deadline(struct worker *w, struct scatter *s, uint64_t deadline_ns)
-{
-    uint64_t now_ns = clock_mono_ns(&clock_real);
-    s->deadline.fire = on_deadline;
-    reactor_arm(&w->shard.reactor, &s->deadline,
-                (deadline_ns > now_ns ? (deadline_ns - now_ns) / 1000000 : 0) + GRACE_MS);
 }
 
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,
@@ -194,11 +154,11 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
                                  across_describe_query(conn)};
     if (is_in_txn && !txn_reads_committed(conn)) join_all(conn);
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
-    *s = (struct scatter){.job = job__new(conn, JOB_SAME_LAYOUT, NULL),
-                          .join = join,
-                          .arg = arg,
-                          .begin_ticks = clock_ticks()};
-    job__add_primaries(s->job, argv, 2u + is_in_txn);
-    if (engine_ask_deadline_ns != 0) set_deadline(w, s, engine_ask_deadline_ns);
-    worker_ask(c, w->index, submit, join_nodes, s);
+    struct proxy_job *j = job__new(conn, JOB_SAME_LAYOUT, NULL);
+    uint64_t now_ns = clock_mono_ns(&clock_real), end_ns = engine_ask_deadline_ns;
+    *(j->scatter = s) = (struct scatter){join, arg, clock_ticks()};
+    job__add_primaries(j, argv, 2u + is_in_txn);
+    if (end_ns != 0)
+        job__set_deadline(j, (end_ns > now_ns ? (end_ns - now_ns) / 1000000 : 0) + GRACE_MS);
+    worker_ask(c, w->index, job__submit_ask, join_nodes, j);
 }

@@ -9,32 +9,14 @@
 
 #define KEYSPACE "# Keyspace\r\n"
 
-static bool has_answered(const struct fragment *f)
-{
-    return f->state == FRAGMENT_DONE && f->reply.data[0] != RESP_ERROR;
-}
-
-/* Runs the next statement for each fragment f whose node has answered. This node's own result comes
- * first. */
-#define EACH_SHARE(f, j)                                                                           \
-    for (struct fragment *f = (j)->fragments; f < (j)->fragments + (j)->count; f++)                \
-        if (has_answered(f))
-
-static void merge_sum(struct proxy_job *j, struct reply *r)
-{
-    int64_t sum = 0;
-    EACH_SHARE(f, j) sum += fragment__next_number(f);
-    reply_i64(r, sum);
-}
-
 static void merge_counts(struct proxy_job *j, struct reply *r)
 {
     int64_t words = fragment__next_count(j->fragments);
-    EACH_SHARE(f, j) j->malformed |= f != j->fragments && fragment__next_count(f) != words;
+    EACH_ANSWER(f, j) j->malformed |= f != j->fragments && fragment__next_count(f) != words;
     for (reply_array(r, words); words > 0; words -= 2) {
         struct bytes name = {0};
         int64_t sum = 0;
-        EACH_SHARE(f, j)
+        EACH_ANSWER(f, j)
         {
             name = fragment__next_string(f);
             sum += fragment__next_number(f);
@@ -54,7 +36,7 @@ static int64_t list_names(struct proxy_job *j, struct reply *r)
 {
     struct buf all = {.tag = MEM_REPLY};
     int64_t distinct = 0;
-    EACH_SHARE(f, j)
+    EACH_ANSWER(f, j)
     for (int64_t left = fragment__next_count(f); left > 0; left--) {
         struct bytes name = fragment__next_string(f);
         buf_add(&all, &name, sizeof name);
@@ -93,16 +75,9 @@ static struct bytes text_of(struct fragment *f)
 static void merge_lines(struct proxy_job *j, struct reply *r)
 {
     struct buf all = {.tag = MEM_REPLY};
-    EACH_SHARE(f, j) buf_add_bytes(&all, text_of(f));
+    EACH_ANSWER(f, j) buf_add_bytes(&all, text_of(f));
     reply_verbatim(r, "txt", buf_bytes(&all));
     buf_free(&all);
-}
-
-static void merge_success(struct proxy_job *j, struct reply *r)
-{
-    const struct fragment *chosen = j->fragments;
-    EACH_SHARE(f, j) if (!has_answered(chosen)) chosen = f;
-    reply_raw(r, buf_bytes(&chosen->reply));
 }
 
 /* ---- INFO keyspace. */
@@ -132,7 +107,7 @@ static void merge_keyspace(struct proxy_job *j, struct reply *r)
     struct buf out = {.tag = MEM_REPLY};
     struct bytes tail = {0};
     uint32_t missing = j->count;
-    EACH_SHARE(f, j)
+    EACH_ANSWER(f, j)
     {
         struct bytes text = text_of(f);
         const uint8_t *title = memmem(text.data, text.len, KEYSPACE, strlen(KEYSPACE));
@@ -158,21 +133,8 @@ static void merge_keyspace(struct proxy_job *j, struct reply *r)
 
 static void join(struct call *c, void *job, const struct bytes *none, uint32_t zero)
 {
-    struct proxy_job *j = job;
     (void)none, (void)zero;
-    if (c->conn == NULL) return;
-    size_t start = c->reply->out->len;
-    j->merge(j, c->reply);
-    if (!j->malformed) return;
-    c->reply->out->len = start;
-    reply_raw(c->reply, BYTES_LIT(MALFORMED_ERROR "\r\n"));
-}
-
-static void submit(struct worker *w, struct everywhere *ask, void *job)
-{
-    (void)w;
-    ((struct proxy_job *)job)->ask = ask;
-    job__submit(job);
+    if (c->conn != NULL) job__merge(job, c->reply);
 }
 
 static bool has_share(const struct worker *w, uint32_t index, enum proxy_merge how)
@@ -194,20 +156,21 @@ bool proxy_needs_shares(const struct call *c)
 void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question)
 {
     static job_merge *const merges[] = {
-        [MERGE_SUM] = merge_sum,          [MERGE_COUNTS] = merge_counts,
+        [MERGE_SUM] = replies__sum,       [MERGE_COUNTS] = merge_counts,
         [MERGE_NAMES] = merge_names,      [MERGE_DISTINCT] = merge_distinct,
-        [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = merge_success,
+        [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = replies__first,
         [MERGE_KEYSPACE] = merge_keyspace};
     if (!proxy_needs_shares(c) || (c->reply->errored && how != MERGE_SUCCESS)) return;
     const struct worker *w = call_conn(c)->worker;
     struct buf *out = c->reply->out;
     struct proxy_job *j = job__new(call_conn(c), JOB_ONE_NODE_EACH, merges[how]);
     job__add_answered(j, bytes_view(out->data + start, out->len - start));
+    j->fragments->is_optional = true;
     out->len = start;
     c->reply->errored = false;
     for (uint32_t i = 0; i < w->map->nodes_count; i++)
         if (has_share(w, i, how)) job__add_for_node(j, i, question)->is_optional = true;
-    worker_ask(c, w->index, submit, join, j);
+    worker_ask(c, w->index, job__submit_ask, join, j);
 }
 
 /* Sends @NOP to the other nodes and waits for them. The session options that precede the command

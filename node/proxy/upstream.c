@@ -66,10 +66,8 @@ static struct fragment *take_oldest(struct upstream *u)
 
 static void upstream_close(struct upstream *u)
 {
-    bool was_delivered = u->link != NULL ? u->link->was_up : u->was_delivered;
-    /* Requests that wait for a shared link to connect will still be sent, so they count as
-     * delivered. */
-    was_delivered |= u->link != NULL && u->link->kind == LINK_SHARED;
+    /* Requests that wait for their link to connect will still be sent, so they count as delivered. */
+    bool was_delivered = u->link != NULL || u->was_delivered;
     while (u->sent != NULL)
         (was_delivered && u->sent->was_written ? fragment__outcome_unknown
                                                : fragment__not_delivered)(take_oldest(u));
@@ -309,7 +307,7 @@ static bool must_wait(const struct upstream *u)
 {
     const struct proxy_client *p = u->client;
     struct conn *c = p->conn;
-    if (u->sent == NULL || u->sent->job->ask != NULL || u->sent->job->deliver != NULL) return false;
+    if (u->sent == NULL || u->sent->job->deliver != NULL) return false;
     if (u->sent->job != p->jobs && p->unsent == 0) return true;
     if (conn_takes_output(c)) return false;
     /* The client may write its whole pipeline before it reads, so its socket is still read. */
@@ -365,8 +363,7 @@ void upstreams__cron(struct proxy_client *p)
 {
     /* As on a single node, cancel a search one second after its client has closed its sending
      * side. A recalled request gets as long for its answer. */
-    bool cancelled =
-        p->saw_eof && p->jobs != NULL && (p->jobs->ask != NULL || (p->jobs->flags & JOB_UNBLOCKED));
+    bool cancelled = p->saw_eof && p->jobs != NULL && (p->jobs->flags & (JOB_ASKS | JOB_UNBLOCKED));
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
         bool lacks_credit = u->has_credit && u->heard >= CHANNEL_CREDIT_BYTES;
