@@ -195,7 +195,8 @@ help:
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
     $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/%,conn% worker.c part.c commands.c) \
-    $(patsubst %,node/proxy/%.c,route job upstream link carried peer) node/cluster/cluster.c cluster/topology/route.c
+    $(patsubst %,node/proxy/%.c,route job upstream peer) node/mux/link.c node/mux/carried.c \
+    node/cluster/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
 COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup catalog config http sentinel)
 # A restore runs these files of moonctl for every key.

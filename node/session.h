@@ -16,8 +16,7 @@
 /* The user of a connection from this node to itself. The original request was already
  * authorized. */
 #define ACL_NODE 2u
-/* The user of another node that forwards a client's requests, and has already checked that client's
- * rights. */
+/* The user of a connection from another node, until that node names its client's user. */
 #define ACL_PEER 3u
 
 /* True for each user without restrictions, whose requests skip the ACL check. acl/ writes it. */

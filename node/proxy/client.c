@@ -2,7 +2,7 @@
  * timer callbacks only put a client on the ready list. Forwarded requests (jobs) complete in one
  * place, go_on(), at the start of an event-loop iteration. */
 #include "node/dispatch/ask_held.h"
-#include "node/proxy/link.h"
+#include "node/proxy/proxy_priv.h"
 #include "node/txn/txn.h"
 #include "shard/exec/engines.h"
 
@@ -85,8 +85,7 @@ void proxy__forget(struct conn *c)
 static void go_on(struct worker *w)
 {
     struct proxy_worker *pw = part_state(w, proxy);
-    dial__take(w);
-    links__poll(w);
+    mux_poll(w);
     listeners__follow_map(w);
     while (pw->ready != NULL) {
         struct proxy_client *p = pw->ready;
@@ -110,7 +109,7 @@ static void go_on(struct worker *w)
 static bool pending(const struct worker *w)
 {
     const struct proxy_worker *pw = part_state(w, proxy);
-    return pw->ready != NULL || pw->links_are_due || dial__pending(w);
+    return pw->ready != NULL || mux_is_due(w);
 }
 
 static void cron_of_conn(struct conn *c, void *unused)
@@ -125,7 +124,6 @@ static void cron(struct worker *w, int64_t now_ms)
     (void)now_ms;
     if (w->map == NULL) return;
     worker_each_conn(w, cron_of_conn, NULL);
-    links__cron(w);
     jobs__free_spares(w);
 }
 
@@ -143,16 +141,13 @@ static bool init(void)
 static bool open_part(struct worker *w)
 {
     buf_init(&((struct proxy_worker *)part_state(w, proxy))->scratch, MEM_CONN);
-    dial__listen(w, true);
     return true;
 }
 
 static void close_part(struct worker *w)
 {
     struct proxy_worker *pw = part_state(w, proxy);
-    dial__listen(w, false);
     go_on(w);
-    links__close(w);
     jobs__free_spares(w);
     buf_free(&pw->scratch);
     if (pw->split_table != NULL) mem_free(MEM_CLUSTER, pw->split_table, SPLIT_TABLE_BYTES);
@@ -168,7 +163,6 @@ const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker
                                        .cluster_only = true,
                                        .open = open_part,
                                        .go_on = go_on,
-                                       .replies_sent = links__flush,
                                        .conn_unblock = upstreams__unblock,
                                        .pending = pending,
                                        .cron = cron,

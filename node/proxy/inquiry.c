@@ -5,7 +5,7 @@
  *   @TICKET ticket   numbers a peer's requests from here on; no reply
  *   @RECEIPT [question]   replies with the request's reply as a string, or with an enum
  *                    receipt_finding. Without a question it only waits for the replicas. */
-#include "node/proxy/link.h"
+#include "node/proxy/proxy_priv.h"
 #include "node/replication/group/flow.h"
 #include "node/replication/group/receipts.h"
 #include "shard/base/crc.h"
@@ -27,19 +27,19 @@ bool inquiry__has_successor(const struct slotmap *m, uint16_t group)
 
 void inquiry__number(struct upstream *u, struct fragment *f)
 {
-    struct proxy_link *l = u->link;
-    uint64_t channel = l->first_channel + 2 * (uint64_t)u->channel;
+    struct mux_channel *ch = &u->channel;
     if (!u->is_numbered) {
-        struct buf *command = &((struct proxy_worker *)part_state(l->worker, proxy))->scratch;
-        const struct ticket ticket = {channel, u->serial = l->serial};
+        struct buf *command =
+            &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
+        const struct ticket ticket = {ch->name, u->serial = *ch->serial};
         const struct bytes argv[] = {BYTES_LIT("@TICKET"), bytes_view(&ticket, sizeof ticket)};
         command->len = 0;
         proxy_write_command(command, argv, COUNT_OF(argv));
-        link__write(l, u->channel, buf_bytes(command));
+        mux_write(ch, buf_bytes(command));
         u->is_numbered = true;
     }
-    f->question.ticket = (struct ticket){channel, u->serial += f->commands};
-    if (u->serial > l->serial) l->serial = u->serial;
+    f->question.ticket = (struct ticket){ch->name, u->serial += f->commands};
+    if (u->serial > *ch->serial) *ch->serial = u->serial;
 }
 
 static uint64_t slots_of(const struct slotmap *m, const struct slotmap_group *g)

@@ -7,7 +7,7 @@
 #include "node/across.h"
 #include "node/cluster/silence.h"
 #include "node/commands.h"
-#include "node/proxy/link.h"
+#include "node/proxy/proxy_priv.h"
 #include "node/pubsub/tracking.h"
 #include "node/queue/trigger.h"
 #include "node/workspace/workspace.h"
@@ -687,7 +687,7 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
 {
     struct fragment *f = j->fragments;
     if (j->count != 1 || f->state != FRAGMENT_SENT ||
-        f->reply.len < (f->merged > 0 ? 2 : CHANNEL_CREDIT_BYTES) || f->reply.data[0] == '-' ||
+        f->reply.len < (f->merged > 0 ? 2 : MUX_CREDIT_BYTES) || f->reply.data[0] == '-' ||
         j->merge != replies__first || (j->flags & (JOB_BLOCKS | JOB_FLUSHES)) ||
         j->deliver != NULL || f->inquires || !conn_is_next(c, j->pend) ||
         conn_pend_at(c, j->pend)->join != NULL)

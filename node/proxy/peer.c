@@ -46,24 +46,12 @@
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"
 
-void peer__begin(struct conn *c)
+static void begin(struct conn *c)
 {
     c->session.user = ACL_PEER;
     c->session.authenticated = true;
     (void)proxy__client(c);
     c->flags |= CONN_PEER;
-}
-
-bool peer__open(struct worker *w, const struct bus_bulk *bulk)
-{
-    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
-    struct conn *c = conn__open(w, bulk->fd, 0);
-    if (c == NULL) return false;
-    if (bulk->tls != NULL) conn__adopt_tls(c, bulk->tls);
-    peer__begin(c);
-    buf_add_bytes(&c->out, buf_bytes(&bulk->unsent));
-    conn__dirty(c);
-    return true;
 }
 
 uint64_t peer__layout(const struct slotmap *m)
@@ -84,6 +72,20 @@ bool peer__layout_held(struct call *c)
                 proxy__of(conn)->peer.layout == peer__layout(conn->worker->map);
     if (!held) reply_error(c->reply, RESEND_ERROR);
     return held;
+}
+
+static void unblock(struct conn *c, bool by_error)
+{
+    proxy__of(c)->peer.unblocks = true;
+    proxy__of(c)->peer.unblocks_by_error = by_error;
+    proxy__wake(proxy__of(c));
+}
+
+/* New input means that the client's blocking request has been answered, so a pending CLIENT UNBLOCK
+ * no longer applies. */
+static void note_input(struct conn *c)
+{
+    if (proxy__of(c) != NULL) proxy__of(c)->peer.unblocks = false;
 }
 
 void peer__try_unblock(struct proxy_client *p)
@@ -312,6 +314,7 @@ void peer__init(void)
         derive("ts.mget", "@SERIES", 2, scatter__answer)};
     static_assert(sizeof all == sizeof commands, "one place for each command");
     memcpy(commands, all, sizeof all);
+    mux_hooks = (struct mux_hooks){upstream__hear, upstream__lose, begin, note_input, unblock};
     scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 

@@ -1,6 +1,6 @@
 /* node/proxy/proxy_priv.h: the proxy's internal state, all of which belongs to the client's
  * worker. A forwarded request is a job made of fragments. Each fragment travels on an upstream,
- * the client's own channel to one node (link.h). On that node, the channel ends in a connection
+ * the client's own channel to one node (node/mux). On that node, the channel ends in a connection
  * that is called a peer. */
 #ifndef MOON_NODE_PROXY_PROXY_PRIV_H
 #define MOON_NODE_PROXY_PROXY_PRIV_H
@@ -9,8 +9,8 @@
 #include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/dispatch/receipt.h"
+#include "node/mux/mux.h"
 #include "node/one_address.h"
-#include "node/replication/group/link.h"
 #include "shard/engine.h"
 #include "shard/resp/scan.h"
 
@@ -154,9 +154,8 @@ struct upstream {
     struct upstream *next;
     struct proxy_client *client;
     struct topo_id node;
-    uint64_t tag;            /* Distinguishes this channel from the client's earlier ones. */
-    struct proxy_link *link; /* NULL once the channel is lost. */
-    uint32_t channel;
+    uint64_t tag; /* Distinguishes this channel from the client's earlier ones. */
+    struct mux_channel channel;
     bool lost;          /* The node is unreachable or has failed. */
     bool was_delivered; /* For a lost channel: the other node may have received its requests. */
     /* The other node has returned an error, and may refuse all requests until @RESUME. */
@@ -167,8 +166,6 @@ struct upstream {
     uint64_t serial;
     bool is_numbered;
     bool has_heard, has_written;
-    bool has_credit;   /* The other node sends no more than CHANNEL_CREDIT_BYTES ahead. */
-    size_t heard;      /* The bytes for which it has not been given new credit yet. */
     struct buf in;     /* The start of a line whose end has not arrived. */
     struct buf push;   /* The start of a push message. */
     struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */
@@ -242,19 +239,10 @@ struct proxy_client {
 
 struct proxy_worker {
     struct proxy_client *ready;
-    /* All links to other nodes, and those that have work for the next loop iteration. */
-    struct proxy_link *links, *busy_links;
-    bool links_are_due; /* The thread must not sleep before it has served `busy_links`. */
     /* The version of the last slot map seen, and the checksum of its slot assignment. */
     uint64_t map_version, layout;
-    /* Unanswered pipelined requests on all links: the sum of proxy_link.quick_sent. */
-    uint32_t quick_sent;
-    /* Ends the time in which new requests are held back until the unanswered ones have replied. */
-    struct timer gather;
-    struct timer watch; /* Checks the links while an answer is due (watch.c). */
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
-    uint32_t dials;
     uint64_t upstreams;
     struct buf scratch;
     uint16_t *split_table; /* The piece of each slot or group, while a command is split. */
@@ -325,10 +313,9 @@ void upstream__send(struct fragment *f, bool has_successor);
 void upstream__report(struct upstream *u, struct bytes command);
 /* Opens a channel to that node if there is none, and brings its session up to date. */
 void upstream__keep_reported(struct proxy_client *p, struct topo_id id);
-/* A link calls the next two functions, when data arrives on a channel and when the channel is
- * lost. */
-void upstream__hear(struct upstream *u, struct bytes data);
-void upstream__lose(struct upstream *u, bool was_delivered);
+/* The next two functions are hooks of node/mux. */
+void upstream__hear(struct mux_channel *ch, struct bytes data);
+void upstream__lose(struct mux_channel *ch, struct mux_loss loss);
 bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
 void upstreams__give_credit(struct proxy_client *p);
@@ -350,12 +337,7 @@ cmd_run_conn inquiry__run_ticket, inquiry__run_receipt;
 
 /* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);
-/* Opens the connection at the far end of a single-channel link, taking over the socket of `bulk`.
- * Returns true if it also took over the TLS session. */
-bool peer__open(struct worker *w, const struct bus_bulk *bulk);
 void peer__try_unblock(struct proxy_client *p);
-/* Marks a new connection as a peer: one over which another node forwards a client's requests. */
-void peer__begin(struct conn *c);
 /* Writes the commands that make u's peer stand in for the job's client, unless it does already. */
 void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out);
 /* Returns true if the assignment of slots to primaries is still the one that `c` requires.

@@ -2,7 +2,7 @@
  * come back in the order in which the fragments were sent. */
 #include "node/cluster/cluster.h"
 #include "node/dispatch/forward.h"
-#include "node/proxy/link.h"
+#include "node/proxy/proxy_priv.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/tracking.h"
 #include "shard/base/sha.h"
@@ -23,6 +23,11 @@ struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
     return u;
 }
 
+static bool is_open(const struct upstream *u)
+{
+    return u->channel.link != NULL;
+}
+
 static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
 {
     assert(upstream__find(p, id) == NULL);
@@ -37,20 +42,19 @@ static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
                            .scripts.tag = MEM_CONN,
                            .sent_tail = &u->sent};
     p->upstreams = u;
-    link__attach(u);
+    mux_open(p->worker, &u->channel, id);
     return u;
 }
 
-void upstream__lose(struct upstream *u, bool was_delivered)
+void upstream__lose(struct mux_channel *ch, struct mux_loss loss)
 {
-    uint32_t silent_ms = u->link->silent_ms;
-    if (silent_ms == 0 && !u->link->was_up) silent_ms = u->silent_s * 1000;
+    struct upstream *u = container_of(ch, struct upstream, channel);
+    uint32_t silent_ms = loss.silent_ms == 0 && !loss.was_up ? u->silent_s * 1000 : loss.silent_ms;
     if (u->sent != NULL && u->client->waited_ms < silent_ms) u->client->waited_ms = silent_ms;
     for (struct fragment *f = u->sent; f != NULL; f = f->next_sent)
-        f->met_silence |= u->link->silent_ms != 0;
-    u->link = NULL;
+        f->met_silence |= loss.silent_ms != 0;
     u->lost = true;
-    u->was_delivered = was_delivered;
+    u->was_delivered = loss.was_delivered;
     proxy__wake(u->client);
 }
 
@@ -67,14 +71,14 @@ static struct fragment *take_oldest(struct upstream *u)
 static void upstream_close(struct upstream *u)
 {
     /* Requests that wait for their link to connect will still be sent, so they count as delivered. */
-    bool was_delivered = u->link != NULL || u->was_delivered;
+    bool was_delivered = is_open(u) || u->was_delivered;
     while (u->sent != NULL)
         (was_delivered && u->sent->was_written ? fragment__outcome_unknown
                                                : fragment__not_delivered)(take_oldest(u));
     struct conn *c = u->client->conn;
     if ((was_delivered || u->has_heard) && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(NULL, 0));
-    link__detach(u);
+    mux_close(&u->channel);
     buf_free(&u->scripts);
     buf_free(&u->in);
     buf_free(&u->push);
@@ -93,7 +97,9 @@ static void write_tracking(struct upstream *u, const struct proxy_job *j, bool i
     const struct tracking *t = proxy_is_one_address(c) ? tracking_of(c) : NULL;
     /* A channel to this same node needs no BCAST tracking, because this node notifies the client
      * directly. */
-    if (t != NULL && (t->how & TRACKING_BCAST) && u->link->twin != NULL) t = NULL;
+    if (t != NULL && (t->how & TRACKING_BCAST) &&
+        topo_id_equal(u->node, c->worker->map->nodes[c->worker->map_me].info.id))
+        t = NULL;
     if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
     u->tracking = t != NULL ? t->version : 0;
     if (t != NULL) peer__write_session(j, u, out); /* A member of 0.2 binds no workspace later. */
@@ -148,12 +154,12 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
 
 void upstream__report(struct upstream *u, struct bytes command)
 {
-    if (u == NULL || u->link == NULL || command.len == 0) return;
-    link__write(u->link, u->channel, command);
+    if (u == NULL || !is_open(u) || command.len == 0) return;
+    mux_write(&u->channel, command);
     /* The number of commands is unknown here, and cannot exceed that of their bytes. */
     u->is_numbered = false;
     u->serial += command.len;
-    if (u->serial > u->link->serial) u->link->serial = u->serial;
+    if (u->serial > *u->channel.serial) *u->channel.serial = u->serial;
 }
 
 void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
@@ -161,7 +167,7 @@ void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
     struct buf *commands = &((struct proxy_worker *)part_state(p->worker, proxy))->scratch;
     struct upstream *u = upstream__find(p, id);
     if (u == NULL) u = upstream_open(p, id);
-    if (u->link == NULL || u->sent != NULL) return;
+    if (!is_open(u) || u->sent != NULL) return;
     commands->len = 0;
     const struct proxy_job none = {.client = p, .map = p->worker->map};
     write_tracking(u, &none, true, commands);
@@ -179,11 +185,10 @@ static void write_fragment(struct upstream *u, struct fragment *f, bool has_succ
     if (unlikely(f->inquires)) return;
     if (has_successor && (f->job->flags & JOB_HAS_RECEIPT) && f->job->map->marks_count == 0) {
         inquiry__number(u, f);
-        link__write(u->link, u->channel, buf_bytes(&f->request));
+        mux_write(&u->channel, buf_bytes(&f->request));
     } else {
         upstream__report(u, buf_bytes(&f->request));
     }
-    u->link->quick_unsent += (f->job->flags & JOB_PIPELINED) != 0;
 }
 
 static void note_write(struct upstream *u, const struct slotmap *m)
@@ -201,9 +206,9 @@ void upstream__send(struct fragment *f, bool has_successor)
     if (u == NULL) u = upstream_open(p, f->node);
     if (u->lost && u->sent == NULL) u->was_delivered = false;
     if (!f->inquires) f->question.ticket.channel = 0;
-    f->was_written = u->link != NULL;
+    f->was_written = is_open(u);
     if (f->was_written) write_fragment(u, f, has_successor);
-    if (f->was_written) watch__await(u->link);
+    if (f->was_written) mux_await(&u->channel, (f->job->flags & JOB_PIPELINED) && !f->inquires);
     if (f->job->flags & JOB_BEGINS_TXN) away__find(p, f->node)->tag = u->tag;
     f->state = FRAGMENT_SENT;
     f->replies_due = f->inquires ? 1 : f->commands + f->asking;
@@ -222,8 +227,8 @@ bool upstreams__unblock(struct conn *c, struct bytes error)
     if (!proxy_blocks(c)) return false;
     if (proxy__of(c)->jobs->flags & JOB_UNBLOCKED) return true;
     for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
-        if (u->sent == NULL || u->link == NULL) continue;
-        link__signal(u->link, u->channel, error.len > 0 ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK, 0);
+        if (u->sent == NULL || !is_open(u)) continue;
+        mux_unblock(&u->channel, error.len > 0);
         proxy__of(c)->jobs->flags |= JOB_UNBLOCKED;
         sent = true;
     }
@@ -278,12 +283,12 @@ static size_t read_values(struct upstream *u, struct bytes in)
     return at;
 }
 
-void upstream__hear(struct upstream *u, struct bytes data)
+void upstream__hear(struct mux_channel *ch, struct bytes data)
 {
+    struct upstream *u = container_of(ch, struct upstream, channel);
     proxy__wake(u->client);
     if (u->lost || u->client->conn == NULL) return;
     u->has_heard = true;
-    u->heard += data.len;
     if (u->in.len == 0) {
         size_t taken = read_values(u, data);
         if (taken < data.len) buf_add(&u->in, data.data + taken, data.len - taken);
@@ -320,11 +325,10 @@ static bool must_wait(const struct upstream *u)
 void upstreams__give_credit(struct proxy_client *p)
 {
     for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
-        if (likely(u->heard < CHANNEL_CREDIT_BYTES / 4) || !u->has_credit || u->link == NULL ||
-            must_wait(u))
-            continue;
-        link__signal(u->link, u->channel, FRAME_CREDIT, u->heard);
-        u->heard = 0;
+        struct mux_channel *ch = &u->channel;
+        if (unlikely(ch->heard >= MUX_CREDIT_BYTES / 4) && ch->has_credit && is_open(u) &&
+            !must_wait(u))
+            mux_give_credit(ch);
     }
 }
 
@@ -348,7 +352,7 @@ void upstreams__poll(struct proxy_client *p)
 static bool may_move(const struct upstream *u)
 {
     const struct proxy_client *p = u->client;
-    return u->link != NULL && u->link->is_retired && u->sent == NULL && p->jobs == NULL &&
+    return is_open(u) && mux_is_outdated(&u->channel) && u->sent == NULL && p->jobs == NULL &&
            p->watch.tag != u->tag && p->txn_places.len == 0 && !p->listens && u->tracking == 0 &&
            !conn_is_peer(p->conn);
 }
@@ -366,10 +370,10 @@ void upstreams__cron(struct proxy_client *p)
     bool cancelled = p->saw_eof && p->jobs != NULL && (p->jobs->flags & (JOB_ASKS | JOB_UNBLOCKED));
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
-        bool lacks_credit = u->has_credit && u->heard >= CHANNEL_CREDIT_BYTES;
+        bool lacks_credit = u->channel.has_credit && u->channel.heard >= MUX_CREDIT_BYTES;
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
-        if (u->sent != NULL && u->link != NULL) watch__await(u->link);
+        if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);
         if (cancelled || is_hopeless(u) || may_move(u)) {
             u->lost = true;
             proxy__wake(p);

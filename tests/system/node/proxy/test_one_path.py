@@ -207,16 +207,42 @@ def test_an_exec_runs_its_other_commands_at_the_clients_node(same):
 # ---- What one Redis does
 
 
+def client_in(node, mode):
+    """Returns a client in a new workspace of that mode, beside keys of the same names outside it."""
+    if mode is None:
+        return node.client()
+    node.client().pipeline([("SET", f"page:{n}", 1) for n in range(9)])
+    return user(node, "~*", "+@all", f"workspace={node.client().call('WS', 'CREATE', 'app', mode).decode()}")
+
+
+@pytest.mark.parametrize("mode", [None, "SPREAD", "TAGGED"])
+@pytest.mark.parametrize("pattern", ["page:*", "{b}page:*"])
+def test_multi_can_scan_and_shares_its_cursors(same, mode, pattern):
+    def scenario(node):
+        client, cursor, found = client_in(node, mode), b"0", set()
+        client.pipeline([("SET", f"{prefix}{n}", 1) for prefix in ("page:", "{b}page:", "other") for n in range(40)])
+        for turn in range(1000):
+            scan = ("SCAN", cursor, "MATCH", pattern, "COUNT", 7)
+            cursor, keys = client.call(*scan) if turn % 3 == 1 else client.pipeline([MULTI, ("INCR", "turns"), scan, EXEC])[-1][1]
+            found.update(keys)
+            if cursor == b"0":
+                break
+        return cursor, sorted(found)
+    cursor, found = same(scenario)
+    assert (cursor, len(found)) == (b"0", 40)
+
+
+@pytest.mark.parametrize("mode", [None, "SPREAD", "TAGGED"])
 @pytest.mark.parametrize("declared", [(0,), (1, FAR)])
 @pytest.mark.parametrize("pattern", ["page:*", "{b}page:*"])
-def test_a_script_can_scan(same, declared, pattern):
+def test_a_script_can_scan(same, mode, declared, pattern):
     script = """redis.call('SET', string.sub(ARGV[1], 1, -2) .. 'new', 1)
                 local at, gone = '0', 0
                 repeat local page = redis.call('SCAN', at, 'MATCH', ARGV[1], 'COUNT', 7)
                        at = page[1] for _, key in ipairs(page[2]) do gone = gone + redis.call('DEL', key) end
                 until at == '0' return gone"""
     def scenario(node):
-        client = node.client()
+        client = client_in(node, mode)
         client.pipeline([("SET", f"{prefix}{n}", 1) for prefix in ("page:", "{b}page:", "other") for n in range(40)])
         return client.call("EVAL", script, *declared, pattern), client.call("DBSIZE")
     assert same(scenario) == (41, 80)

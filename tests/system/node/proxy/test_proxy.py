@@ -129,7 +129,7 @@ def test_scripts_and_functions_are_loaded_everywhere(nodes):
 def test_what_cannot_be_right_is_refused(nodes):
     client = connect(nodes[0])
     for commands, error in [([("MULTI",), ("INCR", NEAR), ("INCR", FAR), ("FT.SEARCH", "ix", "*"), ("EXEC",)], b"cannot hold searches"),
-                            ([("MULTI",), ("SCAN", 0), ("EXEC",)], b"EXECABORT"),
+                            ([("MULTI",), ("SCRIPT", "FLUSH"), ("EXEC",)], b"EXECABORT"),
                             ([("@RESUME",)], b"unknown command"),
                             ([("CLIENT", "DURABILITY", "sync-fsync"), ("INCR", FAR)], b"NOREPLICAS")]:
         assert error in client.pipeline_raw([("DEL", FAR), *commands])[-1]

@@ -1,6 +1,6 @@
-/* node/proxy/link.c: the links of a worker to other nodes. One link carries the channels of all the
+/* node/mux/link.c: the links of a worker to other nodes. One link carries the channels of all the
  * worker's clients to one node, and what an event-loop iteration adds to it leaves in one write. A
- * channel is a stream of bytes in both directions, between an upstream (upstream.c) and a peer
+ * channel is a stream of bytes in both directions, between a struct mux_channel and a connection
  * (carried.c). A node reaches itself through two links without a socket.
  *
  * A frame is a struct frame_head and that many bytes. The dialling side numbers the channels. The
@@ -9,7 +9,7 @@
  * A socket write costs as much as many requests. So while a node with low latency is working on
  * many requests, the links collect the next ones until it has answered. All clients' pipelines then
  * advance in common rounds. */
-#include "node/proxy/link.h"
+#include "node/mux/mux_priv.h"
 
 #include "node/cluster/silence.h"
 #include "shard/rt/sock.h"
@@ -30,22 +30,24 @@ struct frame_head {
     uint32_t type_and_length;
 };
 
-static struct proxy_worker *work_of(const struct proxy_link *l)
+struct mux_hooks mux_hooks;
+
+static struct mux_worker *work_of(const struct mux_link *l)
 {
-    return part_state(l->worker, proxy);
+    return part_state(l->worker, mux);
 }
 
-static struct buf *input_of(struct proxy_link *l)
+static struct buf *input_of(struct mux_link *l)
 {
     return l->socket != NULL ? &l->socket->in : &l->in;
 }
 
-static struct buf *output_of(struct proxy_link *l)
+static struct buf *output_of(struct mux_link *l)
 {
     return l->socket != NULL ? &l->socket->out : &l->out;
 }
 
-static void enlist(struct proxy_link *l)
+static void enlist(struct mux_link *l)
 {
     if (l->is_busy) return;
     l->is_busy = true;
@@ -53,7 +55,7 @@ static void enlist(struct proxy_link *l)
     work_of(l)->busy_links = l;
 }
 
-void link__wake(struct proxy_link *l)
+void link__wake(struct mux_link *l)
 {
     assert_slow(worker_is_held(l->worker));
     l->has_news = true;
@@ -68,26 +70,26 @@ static void on_socket(void *link)
 
 /* ---- Opening links. */
 
-struct proxy_link *link__new(struct worker *w, struct topo_id id, enum link_kind kind)
+struct mux_link *link__new(struct worker *w, struct topo_id id, enum link_kind kind)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
-    struct proxy_link *l = mem_alloc(MEM_CONN, sizeof *l);
-    *l = (struct proxy_link){.io.ops = &carried__ops,
-                             .next = pw->links,
-                             .worker = w,
-                             .node = id,
-                             .kind = kind,
-                             .in.tag = MEM_CONN,
-                             .out.tag = MEM_CONN,
-                             .ends.tag = MEM_CONN,
-                             .free_channels.tag = MEM_CONN,
-                             .last_frame = NO_FRAME};
+    struct mux_worker *mw = part_state(w, mux);
+    struct mux_link *l = mem_alloc(MEM_CONN, sizeof *l);
+    *l = (struct mux_link){.io.ops = &carried__ops,
+                           .next = mw->links,
+                           .worker = w,
+                           .node = id,
+                           .kind = kind,
+                           .in.tag = MEM_CONN,
+                           .out.tag = MEM_CONN,
+                           .ends.tag = MEM_CONN,
+                           .free_channels.tag = MEM_CONN,
+                           .last_frame = NO_FRAME};
     rng_secret(&l->first_channel, sizeof l->first_channel);
     l->first_channel |= 1;
-    return pw->links = l;
+    return mw->links = l;
 }
 
-void link__connected(struct proxy_link *l, const struct bus_bulk *bulk)
+void link__connected(struct mux_link *l, const struct bus_bulk *bulk)
 {
     assert(l->socket == NULL && l->twin == NULL);
     link__wake(l);
@@ -113,19 +115,19 @@ void link__accept(struct worker *w, const struct bus_bulk *bulk)
     link__connected(link__new(w, bulk->node.id, LINK_ACCEPTED), bulk);
 }
 
-static struct proxy_link *find_link(const struct worker *w, struct topo_id id, bool is_detour)
+static struct mux_link *find_link(const struct worker *w, struct topo_id id, bool is_detour)
 {
-    const struct proxy_worker *pw = part_state(w, proxy);
-    for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
+    const struct mux_worker *mw = part_state(w, mux);
+    for (struct mux_link *l = mw->links; l != NULL; l = l->next)
         if (l->kind == LINK_SHARED && !l->is_lost && l->is_detour == is_detour &&
             topo_id_equal(l->node, id))
             return l;
     return NULL;
 }
 
-struct proxy_link *link__direct(struct worker *w, struct topo_id id)
+struct mux_link *link__direct(struct worker *w, struct topo_id id)
 {
-    struct proxy_link *l = find_link(w, id, false);
+    struct mux_link *l = find_link(w, id, false);
     if (l != NULL) return l;
     l = link__new(w, id, LINK_SHARED);
     if (topo_id_equal(id, w->map->nodes[w->map_me].info.id)) {
@@ -138,11 +140,11 @@ struct proxy_link *link__direct(struct worker *w, struct topo_id id)
     return l;
 }
 
-static struct proxy_link *link_to(struct worker *w, struct topo_id id)
+static struct mux_link *link_to(struct worker *w, struct topo_id id)
 {
     struct topo_id via = cluster_cut(id).detour;
     if (likely(topo_id_is_none(via))) return link__direct(w, id);
-    struct proxy_link *l = find_link(w, id, true);
+    struct mux_link *l = find_link(w, id, true);
     if (l == NULL) tunnel__dial(l = link__new(w, id, LINK_SHARED), via);
     l->is_retired = false;
     return l;
@@ -150,20 +152,20 @@ static struct proxy_link *link_to(struct worker *w, struct topo_id id)
 
 /* ---- Writing frames. */
 
-static void put_head(struct proxy_link *l, uint32_t channel, enum frame_type type, size_t len)
+static void put_head(struct mux_link *l, uint32_t channel, enum frame_type type, size_t len)
 {
     struct frame_head head = {channel, (uint32_t)type << 28 | (uint32_t)len};
     l->last_frame = type == FRAME_DATA ? output_of(l)->len : NO_FRAME;
     buf_add(output_of(l), &head, sizeof head);
 }
 
-static void want_flush(struct proxy_link *l)
+static void want_flush(struct mux_link *l)
 {
     enlist(l);
     work_of(l)->links_are_due = true;
 }
 
-void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type, size_t credit)
+void link__signal(struct mux_link *l, uint32_t channel, enum frame_type type, size_t credit)
 {
     if (l->is_lost) return;
     put_head(l, channel, type, credit);
@@ -172,7 +174,7 @@ void link__signal(struct proxy_link *l, uint32_t channel, enum frame_type type, 
 
 /* Adds `len` bytes to the length of the output's last frame. Returns false if that frame belongs to
  * another channel or cannot grow. */
-static bool extend_frame(struct proxy_link *l, uint32_t channel, size_t len)
+static bool extend_frame(struct mux_link *l, uint32_t channel, size_t len)
 {
     struct frame_head head;
     if (l->last_frame == NO_FRAME) return false;
@@ -183,7 +185,7 @@ static bool extend_frame(struct proxy_link *l, uint32_t channel, size_t len)
     return true;
 }
 
-void link__write(struct proxy_link *l, uint32_t channel, struct bytes data)
+void link__write(struct mux_link *l, uint32_t channel, struct bytes data)
 {
     if (l->is_lost) return;
     want_flush(l);
@@ -194,29 +196,29 @@ void link__write(struct proxy_link *l, uint32_t channel, struct bytes data)
     }
 }
 
-size_t link__unsent_bytes(const struct proxy_link *l)
+size_t link__unsent_bytes(const struct mux_link *l)
 {
     return l->socket != NULL ? l->socket->out.len + l->socket->wire.len : l->out.len;
 }
 
 /* ---- Channels. */
 
-static uint32_t channels_count(const struct proxy_link *l)
+static uint32_t channels_count(const struct mux_link *l)
 {
     return (uint32_t)(l->ends.len / sizeof(void *));
 }
 
-void **link__end(struct proxy_link *l, uint32_t channel)
+void **link__end(struct mux_link *l, uint32_t channel)
 {
     return (void **)(void *)l->ends.data + channel;
 }
 
-static void add_channel(struct proxy_link *l)
+static void add_channel(struct mux_link *l)
 {
     buf_add(&l->ends, &(void *){NULL}, sizeof(void *));
 }
 
-uint32_t link__take_channel(struct proxy_link *l, void *end)
+uint32_t link__take_channel(struct mux_link *l, void *end)
 {
     uint32_t channel = channels_count(l);
     if (l->free_channels.len > 0) {
@@ -229,30 +231,73 @@ uint32_t link__take_channel(struct proxy_link *l, void *end)
     return channel;
 }
 
-bool link__is_unused(const struct proxy_link *l)
+bool link__is_unused(const struct mux_link *l)
 {
     return l->free_channels.len / sizeof(uint32_t) == channels_count(l);
 }
 
-void link__attach(struct upstream *u)
+void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to)
 {
-    struct proxy_link *l = u->link = link_to(u->client->worker, u->node);
-    u->channel = link__take_channel(l, u);
-    u->has_credit = l->worker->map->level >= LEVEL_0_3;
-    link__signal(l, u->channel, FRAME_OPEN, u->has_credit ? CHANNEL_CREDIT_BYTES : 0);
+    struct mux_link *l = link_to(w, to);
+    uint32_t number = link__take_channel(l, ch);
+    *ch = (struct mux_channel){.link = l,
+                               .number = number,
+                               .has_credit = w->map->level >= LEVEL_0_3,
+                               .name = l->first_channel + 2 * (uint64_t)number,
+                               .serial = &l->serial};
+    link__signal(l, number, FRAME_OPEN, ch->has_credit ? MUX_CREDIT_BYTES : 0);
 }
 
-void link__detach(struct upstream *u)
+void mux_close(struct mux_channel *ch)
 {
-    struct proxy_link *l = u->link;
-    if (l == NULL) return;
-    *link__end(l, u->channel) = NULL;
-    link__signal(l, u->channel, FRAME_CLOSE, 0);
+    if (ch->link == NULL) return;
+    *link__end(ch->link, ch->number) = NULL;
+    link__signal(ch->link, ch->number, FRAME_CLOSE, 0);
+}
+
+void mux_write(struct mux_channel *ch, struct bytes data)
+{
+    link__write(ch->link, ch->number, data);
+}
+
+void mux_await(struct mux_channel *ch, bool is_quick)
+{
+    ch->link->quick_unsent += is_quick;
+    watch__await(ch->link);
+}
+
+void mux_give_credit(struct mux_channel *ch)
+{
+    link__signal(ch->link, ch->number, FRAME_CREDIT, ch->heard);
+    ch->heard = 0;
+}
+
+void mux_unblock(struct mux_channel *ch, bool by_error)
+{
+    link__signal(ch->link, ch->number, by_error ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK, 0);
+}
+
+bool mux_is_outdated(const struct mux_channel *ch)
+{
+    return ch->link->is_retired;
+}
+
+static void lose(struct mux_channel *ch, bool was_delivered)
+{
+    struct mux_loss loss = {ch->link->was_up, was_delivered, ch->link->silent_ms};
+    ch->link = NULL;
+    mux_hooks.lose(ch, loss);
+}
+
+static void hear(struct mux_channel *ch, struct bytes data)
+{
+    ch->heard += data.len;
+    mux_hooks.hear(ch, data);
 }
 
 /* ---- Reading frames. */
 
-static void take_data(struct proxy_link *l, struct bytes data)
+static void take_data(struct mux_link *l, struct bytes data)
 {
     void *end = *link__end(l, l->channel);
     if (unlikely(tunnel__of(end) != NULL))
@@ -260,11 +305,11 @@ static void take_data(struct proxy_link *l, struct bytes data)
     else if (end != NULL && l->kind == LINK_ACCEPTED)
         carried__hear(end, data);
     else if (end != NULL)
-        upstream__hear(end, data);
+        hear(end, data);
 }
 
 /* Handles a frame header. Returns false if the frame violates the protocol. */
-static bool take_head(struct proxy_link *l, struct frame_head head)
+static bool take_head(struct mux_link *l, struct frame_head head)
 {
     enum frame_type type = head.type_and_length >> 28;
     bool opens = l->kind == LINK_ACCEPTED && (type == FRAME_OPEN || type == FRAME_TUNNEL);
@@ -285,7 +330,7 @@ static bool take_head(struct proxy_link *l, struct frame_head head)
     if (l->kind == LINK_ACCEPTED)
         return carried__take_signal(l, head.channel, type, head.type_and_length & ~(15u << 28));
     if (type != FRAME_CLOSE && type != FRAME_REFUSE) return false;
-    if (*end != NULL) upstream__lose(*end, type == FRAME_CLOSE);
+    if (*end != NULL) lose(*end, type == FRAME_CLOSE);
     *end = NULL;
     buf_add(&l->free_channels, &head.channel, sizeof head.channel);
     return true;
@@ -293,7 +338,7 @@ static bool take_head(struct proxy_link *l, struct frame_head head)
 
 /* Hands received frames to their channels. A connection parses its input in place, so the input
  * stays in the link's buffer until the loop iteration ends. */
-static void read_frames(struct proxy_link *l)
+static void read_frames(struct mux_link *l)
 {
     const struct buf *in = input_of(l);
     struct frame_head head;
@@ -317,13 +362,13 @@ static void read_frames(struct proxy_link *l)
 
 /* ---- Batching requests into fewer writes. */
 
-static void stop_awaiting(struct proxy_link *l)
+static void stop_awaiting(struct mux_link *l)
 {
     work_of(l)->quick_sent -= l->quick_sent;
     l->quick_sent = 0;
 }
 
-static void note_answer(struct proxy_link *l)
+static void note_answer(struct mux_link *l)
 {
     uint64_t now_ns = l->worker->shard.reactor.mono_ns;
     if (now_ns - l->sent_ns < NEAR_NS) l->near_until_ns = now_ns + 1000000000;
@@ -331,7 +376,7 @@ static void note_answer(struct proxy_link *l)
     stop_awaiting(l);
 }
 
-static void note_write(struct proxy_link *l)
+static void note_write(struct mux_link *l)
 {
     if (l->quick_unsent == 0 || l->socket->out.len > 0) return;
     uint64_t now_ns = clock_mono_ns(l->worker->shard.reactor.clock);
@@ -345,15 +390,15 @@ static void note_write(struct proxy_link *l)
 
 static void end_gathering(struct timer *t)
 {
-    struct proxy_worker *pw = container_of(t, struct proxy_worker, gather);
-    for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
+    struct mux_worker *mw = container_of(t, struct mux_worker, gather);
+    for (struct mux_link *l = mw->links; l != NULL; l = l->next)
         stop_awaiting(l);
-    pw->links_are_due = true;
+    mw->links_are_due = true;
 }
 
 /* ---- Closing links. */
 
-static void end_channels(struct proxy_link *l)
+static void end_channels(struct mux_link *l)
 {
     for (uint32_t i = 0; i < channels_count(l); i++) {
         void *end = *link__end(l, i);
@@ -363,14 +408,14 @@ static void end_channels(struct proxy_link *l)
         else if (end != NULL && l->kind == LINK_ACCEPTED)
             conn_close_now(end);
         else if (end != NULL)
-            upstream__lose(end, l->was_up);
+            lose(end, l->was_up);
     }
     if (l->tunnel != NULL) tunnel__end(l->tunnel);
 }
 
-static void link_free(struct proxy_link *l)
+static void link_free(struct mux_link *l)
 {
-    struct proxy_link **at = &work_of(l)->links;
+    struct mux_link **at = &work_of(l)->links;
     while (*at != l)
         at = &(*at)->next;
     *at = l->next;
@@ -386,27 +431,35 @@ static void link_free(struct proxy_link *l)
     mem_free(MEM_CONN, l, sizeof *l);
 }
 
-void links__close(struct worker *w)
+static void close_part(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
-    pw->busy_links = NULL;
-    timer_cancel(w->shard.reactor.timers, &pw->gather);
-    timer_cancel(w->shard.reactor.timers, &pw->watch);
-    for (struct proxy_link *l = pw->links; l != NULL; l = l->next)
+    struct mux_worker *mw = part_state(w, mux);
+    dial__listen(w, false);
+    mux_poll(w);
+    mw->busy_links = NULL;
+    timer_cancel(w->shard.reactor.timers, &mw->gather);
+    timer_cancel(w->shard.reactor.timers, &mw->watch);
+    for (struct mux_link *l = mw->links; l != NULL; l = l->next)
         l->is_lost = l->is_busy = true;
-    while (pw->links != NULL) {
-        end_channels(pw->links);
-        carried__finish(pw->links);
-        link_free(pw->links);
+    while (mw->links != NULL) {
+        end_channels(mw->links);
+        carried__finish(mw->links);
+        link_free(mw->links);
     }
 }
 
 /* ---- The steps of an event-loop iteration. */
 
-void links__poll(struct worker *w)
+bool mux_is_due(const struct worker *w)
 {
-    const struct proxy_worker *pw = part_state(w, proxy);
-    for (struct proxy_link *l = pw->busy_links; l != NULL; l = l->next_busy) {
+    return ((const struct mux_worker *)part_state(w, mux))->links_are_due || dial__pending(w);
+}
+
+void mux_poll(struct worker *w)
+{
+    const struct mux_worker *mw = part_state(w, mux);
+    dial__take(w);
+    for (struct mux_link *l = mw->busy_links; l != NULL; l = l->next_busy) {
         l->has_news = false;
         carried__finish(l);
         bool has_input = input_of(l)->len > l->taken;
@@ -422,7 +475,7 @@ void links__poll(struct worker *w)
 
 /* Sends the link's output. Returns false if the output is held back, to be sent together with later
  * requests. */
-static bool flush(struct proxy_link *l, bool gathers)
+static bool flush(struct mux_link *l, bool gathers)
 {
     if (l->taken > 0) buf_consume(input_of(l), l->taken);
     l->taken = 0;
@@ -442,14 +495,14 @@ static bool flush(struct proxy_link *l, bool gathers)
     return true;
 }
 
-void links__flush(struct worker *w)
+static void flush_links(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
-    struct proxy_link *next = pw->busy_links;
-    pw->busy_links = NULL;
-    pw->links_are_due = false;
-    bool gathers = pw->quick_sent >= GATHER_REQUESTS_MIN, has_kept = false;
-    for (struct proxy_link *l; (l = next) != NULL;) {
+    struct mux_worker *mw = part_state(w, mux);
+    struct mux_link *next = mw->busy_links;
+    mw->busy_links = NULL;
+    mw->links_are_due = false;
+    bool gathers = mw->quick_sent >= GATHER_REQUESTS_MIN, has_kept = false;
+    for (struct mux_link *l; (l = next) != NULL;) {
         next = l->next_busy;
         l->is_busy = false;
         if (l->is_over && l->streams == 0) {
@@ -463,20 +516,21 @@ void links__flush(struct worker *w)
         else if (l->sending != NULL || keeps)
             enlist(l);
     }
-    pw->gather.fire = end_gathering;
-    if (has_kept && !timer_armed(&pw->gather))
-        reactor_arm(&w->shard.reactor, &pw->gather, GATHER_MS_MAX);
-    else if (!has_kept && timer_armed(&pw->gather))
-        timer_cancel(w->shard.reactor.timers, &pw->gather);
+    mw->gather.fire = end_gathering;
+    if (has_kept && !timer_armed(&mw->gather))
+        reactor_arm(&w->shard.reactor, &mw->gather, GATHER_MS_MAX);
+    else if (!has_kept && timer_armed(&mw->gather))
+        timer_cancel(w->shard.reactor.timers, &mw->gather);
 }
 
 /* ---- Redialing and freeing memory, once a second. */
 
-void links__cron(struct worker *w)
+static void cron(struct worker *w, int64_t now_ms)
 {
-    const struct proxy_worker *pw = part_state(w, proxy);
+    const struct mux_worker *mw = part_state(w, mux);
+    (void)now_ms;
     watch__links(w);
-    for (struct proxy_link *l = pw->links; l != NULL; l = l->next) {
+    for (struct mux_link *l = mw->links; l != NULL; l = l->next) {
         l->dial_s += !l->was_up;
         /* Dial again, because the bus does not report a failed dial. */
         if (!l->was_up && l->twin == NULL && !l->is_lost && !l->is_detour) dial__start(l);
@@ -486,3 +540,16 @@ void links__cron(struct worker *w)
             buf_shrink(&l->socket->wire, KEEP_BYTES);
     }
 }
+
+static bool open_part(struct worker *w)
+{
+    dial__listen(w, true);
+    return true;
+}
+
+const struct worker_part mux_part = {.state_bytes = sizeof(struct mux_worker),
+                                     .cluster_only = true,
+                                     .open = open_part,
+                                     .replies_sent = flush_links,
+                                     .cron = cron,
+                                     .close = close_part};

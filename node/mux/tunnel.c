@@ -1,4 +1,4 @@
-/* node/proxy/tunnel.c: carries a link through a third node while the direct way is cut. It runs on
+/* node/mux/tunnel.c: carries a link through a third node while the direct way is cut. It runs on
  * the links' worker.
  *
  *   origin -- a channel of its link to the third node --> a channel of that node's link --> target
@@ -7,7 +7,7 @@
  * byte, and from then on the channels carry the frames of a link that has no socket. The third node
  * only copies them, so everything that works on a link works on a detour. The credit of the inner
  * channels bounds what it buffers. Closing any part closes all. */
-#include "node/proxy/link.h"
+#include "node/mux/mux_priv.h"
 
 struct tunnel_route {
     struct topo_id origin, target;
@@ -15,16 +15,16 @@ struct tunnel_route {
 
 /* One node's end of one of the two channels. */
 struct tunnel {
-    struct proxy_link *carrier;
+    struct mux_link *carrier;
     uint32_t channel;
-    struct proxy_link *link; /* On the origin and the target: the link that is carried. */
-    struct tunnel *onward;   /* On the third node: the other channel. */
+    struct mux_link *link; /* On the origin and the target: the link that is carried. */
+    struct tunnel *onward; /* On the third node: the other channel. */
     /* Input that the link has not been given yet. Connections parse the link's own input in place,
      * so that must not move before the event-loop iteration ends. */
     struct buf in;
 };
 
-static struct tunnel *tunnel_new(struct proxy_link *carrier)
+static struct tunnel *tunnel_new(struct mux_link *carrier)
 {
     struct tunnel *t = mem_alloc(MEM_CONN, sizeof *t);
     *t = (struct tunnel){.carrier = carrier, .in.tag = MEM_CONN};
@@ -51,20 +51,20 @@ static struct tunnel *open_to(struct worker *w, struct topo_id next, struct tunn
     return t;
 }
 
-static void carry(struct tunnel *t, struct proxy_link *l)
+static void carry(struct tunnel *t, struct mux_link *l)
 {
     t->link = l;
     l->tunnel = t;
     l->is_detour = true;
 }
 
-void tunnel__dial(struct proxy_link *l, struct topo_id via)
+void tunnel__dial(struct mux_link *l, struct topo_id via)
 {
     struct worker *w = l->worker;
     carry(open_to(w, via, (struct tunnel_route){w->map->nodes[w->map_me].info.id, l->node}), l);
 }
 
-void tunnel__accept(struct proxy_link *carrier, uint32_t channel)
+void tunnel__accept(struct mux_link *carrier, uint32_t channel)
 {
     struct tunnel *t = tunnel_new(carrier);
     t->channel = channel;
@@ -127,7 +127,7 @@ void tunnel__hear(struct tunnel *t, struct bytes data)
 
 void tunnel__flush(struct tunnel *t)
 {
-    struct proxy_link *l = t->link;
+    struct mux_link *l = t->link;
     if (t->in.len > 0) {
         size_t greeting = !l->was_up;
         buf_add(&l->in, t->in.data + greeting, t->in.len - greeting);

@@ -1,15 +1,15 @@
-/* node/proxy/dial.c: opens the socket for a link between two nodes. The control thread dials the
+/* node/mux/dial.c: opens the socket for a link between two nodes. The control thread dials the
  * other node's bus port, and at both ends the bus hands the connection to a worker. */
 #include <unistd.h>
 
 #include "node/cluster/cluster.h"
 #include "node/cluster/links.h"
-#include "node/proxy/link.h"
+#include "node/mux/mux_priv.h"
 #include "node/replication/group/flow.h"
 #include "shard/rt/tls.h"
 
-/* The bus drops handshakes beyond BUS_STRANGERS_MAX, so a burst of new clients dials only a few
- * at a time. */
+/* The bus drops handshakes beyond BUS_STRANGERS_MAX, so the workers dial only a few links at a
+ * time. */
 #define DIALS_AT_ONCE 8u
 /* After this long the next dial starts, even if the current one has not finished. */
 #define DIAL_TURN_MS 100u
@@ -107,7 +107,7 @@ static void take_bulk(struct loop *l)
     bus_take_bulk(loop_bus(l), on_bulk);
 }
 
-const struct loop_part proxy_loop_part = {.open = take_bulk, .on_turn = dial_some};
+const struct loop_part mux_loop_part = {.open = take_bulk, .on_turn = dial_some};
 
 static void queue_dial(struct loop_post *post, struct loop *l)
 {
@@ -132,12 +132,12 @@ void dial__listen(struct worker *w, bool on)
     (void)pthread_mutex_unlock(&listens_lock);
 }
 
-void dial__start(struct proxy_link *l)
+void dial__start(struct mux_link *l)
 {
     struct worker *w = l->worker;
-    struct proxy_worker *pw = part_state(w, proxy);
+    struct mux_worker *mw = part_state(w, mux);
     bool repeated = l->tag != 0;
-    if (!repeated) l->tag = (uint64_t)(pw->dials++ % INT32_MAX + 1) << 32 | w->index;
+    if (!repeated) l->tag = (uint64_t)(mw->dials++ % INT32_MAX + 1) << 32 | w->index;
     struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
     *d = (struct dial){.post.run = queue_dial,
                        .repeated = repeated,
@@ -149,19 +149,33 @@ void dial__start(struct proxy_link *l)
     link__connected(l, &(struct bus_bulk){.fd = -1});
 }
 
-static struct proxy_link *who_dialled(const struct worker *w, const struct bus_bulk *bulk)
+static struct mux_link *who_dialled(const struct worker *w, const struct bus_bulk *bulk)
 {
-    struct proxy_link *l = ((const struct proxy_worker *)part_state(w, proxy))->links;
+    struct mux_link *l = ((const struct mux_worker *)part_state(w, mux))->links;
     while (l != NULL && (l->tag != bulk->tag || !topo_id_equal(l->node, bulk->node.id)))
         l = l->next;
     return l != NULL && !l->was_up && !l->is_lost ? l : NULL;
+}
+
+/* Opens a connection on a socket that carries no frames, as cluster_dial() makes one. Returns true if
+ * it took over the TLS session too. */
+static bool open_plain(struct worker *w, const struct bus_bulk *bulk)
+{
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    struct conn *c = conn__open(w, bulk->fd, 0);
+    if (c == NULL) return false;
+    if (bulk->tls != NULL) conn__adopt_tls(c, bulk->tls);
+    mux_hooks.opened(c);
+    buf_add_bytes(&c->out, buf_bytes(&bulk->unsent));
+    conn__dirty(c);
+    return true;
 }
 
 static void arrive(struct worker *w, struct bus_bulk bulk)
 {
     bool welcome = w->stage == WORKER_RUNS && w->map != NULL &&
                    slotmap_node_find(w->map, bulk.node.id) != SLOTMAP_NONE;
-    struct proxy_link *l = welcome && bulk.tag != 0 ? who_dialled(w, &bulk) : NULL;
+    struct mux_link *l = welcome && bulk.tag != 0 ? who_dialled(w, &bulk) : NULL;
     if (l != NULL) {
         link__connected(l, &bulk);
         return;
@@ -171,7 +185,7 @@ static void arrive(struct worker *w, struct bus_bulk bulk)
         return;
     }
     if (welcome && bulk.tag == 0) {
-        if (peer__open(w, &bulk)) bulk.tls = NULL;
+        if (open_plain(w, &bulk)) bulk.tls = NULL;
         bulk.fd = -1;
     }
     discard(bulk);

@@ -1,10 +1,10 @@
-/* node/proxy/watch.c: ends a worker's links to nodes that are gone or cut off, so that their
+/* node/mux/watch.c: ends a worker's links to nodes that are gone or cut off, so that their
  * requests go to a successor, take a detour or fail. The control thread judges the silence
  * (node/cluster/silence.h), because a link is also quiet while a command blocks or computes.
  *
  * All links are checked once a second, and ten times a second while an answer is due or a link is cut. */
 #include "node/cluster/silence.h"
-#include "node/proxy/link.h"
+#include "node/mux/mux_priv.h"
 
 #define WATCH_MS 100u
 #define OVERDUE_MS 300u /* An answer is overdue after this long, and the node is probed. */
@@ -16,26 +16,26 @@
 
 static void on_timer(struct timer *t)
 {
-    const struct proxy_worker *pw = container_of(t, struct proxy_worker, watch);
-    if (pw->links != NULL) watch__links(pw->links->worker);
+    const struct mux_worker *mw = container_of(t, struct mux_worker, watch);
+    if (mw->links != NULL) watch__links(mw->links->worker);
 }
 
 static void watch_soon(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
-    if (timer_armed(&pw->watch)) return;
-    pw->watch.fire = on_timer;
-    reactor_arm(&w->shard.reactor, &pw->watch, WATCH_MS);
+    struct mux_worker *mw = part_state(w, mux);
+    if (timer_armed(&mw->watch)) return;
+    mw->watch.fire = on_timer;
+    reactor_arm(&w->shard.reactor, &mw->watch, WATCH_MS);
 }
 
-void watch__await(struct proxy_link *l)
+void watch__await(struct mux_link *l)
 {
     if (l->awaited_ms != 0 || l->twin != NULL) return;
     l->awaited_ms = reactor_mono_ms(&l->worker->shard.reactor);
     watch_soon(l->worker);
 }
 
-void watch__give_up(struct proxy_link *l)
+void watch__give_up(struct mux_link *l)
 {
     uint64_t cut_ms = cluster_cut(l->node).ms;
     if (l->is_lost) return;
@@ -55,7 +55,7 @@ static bool is_primary(const struct slotmap *m, uint16_t index)
 }
 
 /* The third node watches the rest of a detour's way, and ends it if that fails. */
-static bool is_hopeless(const struct proxy_link *l, struct cluster_cut cut)
+static bool is_hopeless(const struct mux_link *l, struct cluster_cut cut)
 {
     const struct slotmap *m = l->worker->map;
     uint16_t index = slotmap_node_find(m, l->node);
@@ -69,7 +69,7 @@ static bool is_hopeless(const struct proxy_link *l, struct cluster_cut cut)
            (!l->was_up && l->dial_s > cluster_opts.node_timeout_ms / 1000 + 1);
 }
 
-static void watch(struct proxy_link *l, uint64_t now_ms)
+static void watch(struct mux_link *l, uint64_t now_ms)
 {
     struct cluster_cut cut = cluster_cut(l->node);
     uint64_t waited_ms = l->awaited_ms != 0 ? now_ms - l->awaited_ms : 0;
@@ -89,7 +89,7 @@ static void watch(struct proxy_link *l, uint64_t now_ms)
 
 void watch__links(struct worker *w)
 {
-    const struct proxy_worker *pw = part_state(w, proxy);
-    for (struct proxy_link *l = pw->links; l != NULL && w->map != NULL; l = l->next)
+    const struct mux_worker *mw = part_state(w, mux);
+    for (struct mux_link *l = mw->links; l != NULL && w->map != NULL; l = l->next)
         if (l->twin == NULL && !l->is_lost) watch(l, reactor_mono_ms(&w->shard.reactor));
 }

@@ -1,4 +1,4 @@
-/* node/proxy/carried.c: the receiving end of a link from another node, on the link's worker. Each
+/* node/mux/carried.c: the receiving end of a link from another node, on the link's worker. Each
  * of the link's channels (one per remote client) is an ordinary connection whose stream is the link
  * instead of a socket. So blocking, WATCH, TXN and the waits for disk and replicas work as for any
  * client, and no channel delays another.
@@ -6,7 +6,7 @@
  * A stream keeps its channel number in `slot`, and its credit in `backend`. Without credit it is like a
  * socket whose client does not read. Its input cannot be paused, and need not be: the other node limits
  * the bytes that a client has in flight. */
-#include "node/proxy/link.h"
+#include "node/mux/mux_priv.h"
 
 /* Backpressure: above this much unsent output on a link, the connections that have written to it
  * cannot send more. */
@@ -22,7 +22,7 @@ static struct conn *conn_of(struct io_stream *s)
     return container_of(s, struct conn, stream);
 }
 
-static void send_piece(struct proxy_link *l, struct io_stream *s)
+static void send_piece(struct mux_link *l, struct io_stream *s)
 {
     size_t len = s->send_left < PIECE_BYTES ? s->send_left : PIECE_BYTES;
     if (len > s->backend[0]) len = s->backend[0];
@@ -32,7 +32,7 @@ static void send_piece(struct proxy_link *l, struct io_stream *s)
     s->send_left -= len;
 }
 
-static void enlist(struct proxy_link *l, struct io_stream *s)
+static void enlist(struct mux_link *l, struct io_stream *s)
 {
     s->backend_next = l->sending;
     s->state = STREAM_SENDS;
@@ -41,7 +41,7 @@ static void enlist(struct proxy_link *l, struct io_stream *s)
 
 static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data, size_t len)
 {
-    struct proxy_link *l = container_of(io, struct proxy_link, io);
+    struct mux_link *l = container_of(io, struct mux_link, io);
     s->send_data = data;
     s->send_left = conn_of(s)->flags & CONN_GONE ? 0 : len;
     send_piece(l, s);
@@ -58,7 +58,7 @@ static bool has_answered_all(const struct conn *c)
 
 static void stream_close(struct io *io, struct io_stream *s)
 {
-    struct proxy_link *l = container_of(io, struct proxy_link, io);
+    struct mux_link *l = container_of(io, struct mux_link, io);
     for (struct io_stream **at = &l->sending; s->state == STREAM_SENDS;
          at = (void *)&(*at)->backend_next) {
         if (*at != s) continue;
@@ -84,17 +84,17 @@ const struct io_ops carried__ops = {.stream_send = stream_send,
 
 /* True if the link has too much unsent output. At shutdown any unsent output is too much, because a
  * connection closes after its last send, which must have left the node by then. */
-static bool is_congested(const struct proxy_link *l)
+static bool is_congested(const struct mux_link *l)
 {
     return link__unsent_bytes(l) > (l->worker->stage == WORKER_RUNS ? CONGESTED_BYTES : 0);
 }
 
-static bool takes_piece(const struct proxy_link *l)
+static bool takes_piece(const struct mux_link *l)
 {
     return link__unsent_bytes(l) < 2 * (size_t)PIECE_BYTES;
 }
 
-void carried__finish(struct proxy_link *l)
+void carried__finish(struct mux_link *l)
 {
     for (struct io_stream **at = &l->sending, *s; (s = *at) != NULL && !is_congested(l);) {
         if (s->send_left > 0 && takes_piece(l)) send_piece(l, s);
@@ -112,7 +112,7 @@ void carried__finish(struct proxy_link *l)
     }
 }
 
-bool carried__is_due(const struct proxy_link *l)
+bool carried__is_due(const struct mux_link *l)
 {
     if (l->sending == NULL || is_congested(l)) return false;
     for (struct io_stream *s = l->sending; s != NULL; s = s->backend_next) {
@@ -127,13 +127,11 @@ bool carried__is_due(const struct proxy_link *l)
 
 void carried__hear(struct conn *c, struct bytes data)
 {
-    /* New input means that the client's blocking request has been answered, so a pending CLIENT
-     * UNBLOCK no longer applies. */
-    if (proxy__of(c) != NULL) proxy__of(c)->peer.unblocks = false;
+    mux_hooks.gets_input(c);
     c->stream.events->on_data(&c->stream, data.data, data.len);
 }
 
-static void open_channel(struct proxy_link *l, uint32_t channel, uint32_t credit)
+static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
 {
     if (l->worker->stage != WORKER_RUNS) {
         link__signal(l, channel, FRAME_REFUSE, 0);
@@ -144,10 +142,10 @@ static void open_channel(struct proxy_link *l, uint32_t channel, uint32_t credit
     c->stream.backend[0] = credit > 0 ? credit : NO_LIMIT;
     *link__end(l, channel) = c;
     l->streams++;
-    peer__begin(c);
+    mux_hooks.opened(c);
 }
 
-bool carried__take_signal(struct proxy_link *l, uint32_t channel, enum frame_type type,
+bool carried__take_signal(struct mux_link *l, uint32_t channel, enum frame_type type,
                           uint32_t credit)
 {
     struct conn *c = *link__end(l, channel);
@@ -163,8 +161,6 @@ bool carried__take_signal(struct proxy_link *l, uint32_t channel, enum frame_typ
         conn__hear_end(c);
         return true;
     }
-    proxy__of(c)->peer.unblocks = true;
-    proxy__of(c)->peer.unblocks_by_error = type == FRAME_UNBLOCK_ERROR;
-    proxy__wake(proxy__of(c));
+    mux_hooks.unblock(c, type == FRAME_UNBLOCK_ERROR);
     return true;
 }
