@@ -26,11 +26,11 @@ static const struct {
 } scattered[SCATTERED] = {
     {"search", "@ASK"}, {"temporal", "@CLOCK"}, {"timeseries", "@SERIES"}, {"graph", "@LINKS"}};
 
-static const struct engine *engine_of(const struct cmd_spec *command)
+static const struct engine *engine_of(struct bytes word)
 {
     const struct engine *const *e = engines;
     uint32_t which = 0;
-    while (strcmp(command->name, scattered[which].command) != 0)
+    while (!bytes_equal(word, bytes_of(scattered[which].command)))
         which++;
     while (*e != NULL && strcmp((*e)->name, scattered[which].engine) != 0)
         e++;
@@ -59,12 +59,12 @@ void scatter__answer(struct call *c)
 {
     bool *foreign = foreign_for(call_conn(c)), hides = false;
     if (!ask_is_held()) {
-        dispatch_ask_engines(c, engine_of(c->spec), c->argv[1], reply_parts, NULL, foreign);
+        dispatch_ask_engines(c, engine_of(c->argv[0]), c->argv[1], reply_parts, NULL, foreign);
         return;
     }
     EACH_SHARD (i, shards_all())
         hides |= db_has_keys_in(node.workers[i]->shard.ks, foreign);
-    ask_held(engine_of(c->spec), c->argv[1], reply_parts, foreign, hides ? foreign : NULL);
+    ask_held(engine_of(c->argv[0]), c->argv[1], reply_parts, foreign, hides ? foreign : NULL);
 }
 
 /* ---- Sending the request and collecting the answers, on the client's node. */

@@ -6,6 +6,7 @@ import signal
 import pytest
 
 from moonlib.cluster import soon, start_cluster
+from moonlib.definitions import moonctl
 from moonlib.groups import groups_of, in_sync
 from moonlib.resp import encode
 from system.node.migration.test_migration import ARGS, begin, newest, outcome
@@ -66,3 +67,12 @@ def test_a_dead_replica_holds_a_slot_only_while_it_is_in_sync(how):
         else:
             mark(source, target)
             assert source.call("MIGRATE", "127.0.0.1", target.port, "b", 0, 60000) == b"OK"
+
+
+def test_moonctl_moves_a_slot_although_a_dead_replica_is_still_in_sync():
+    with start_cluster(primaries=2, replicas=1, shards=2) as cluster:
+        source, replica, target = lag(cluster)
+        replica.kill()
+        moved = moonctl(source, "slots", "move", SLOT, "--to", target.id, "--yes")
+        assert moved.returncode == 0, moved.stdout + moved.stderr
+        assert target.call("GET", "b") == b"1"

@@ -2,8 +2,11 @@
 import signal
 import time
 
+import pytest
+
 from moonlib.across import PROXY, apart
 from moonlib.apart import apart_cluster
+from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import group_info, groups_of, in_sync
 from moonlib.resp import encode
@@ -22,8 +25,11 @@ def link_state(node, other):
     return field(node, "links", f"link_to_{other.id}").split(",")[0].removeprefix("state=")
 
 
-def test_a_cut_link_takes_a_detour_and_leaves_it_again():
-    with apart_cluster(3, args=PATIENT) as cluster, cluster.nodes[0].client() as waiter:
+@pytest.mark.parametrize("bus", ["plain", pytest.param("tls", marks=pytest.mark.full)])
+def test_a_cut_link_takes_a_detour_and_leaves_it_again(bus, tmp_path):
+    certs = Certificates(tmp_path)
+    tls = ["--tls-cluster-name", "node", *certs.args(certs.make("node", "DNS:node"))] if bus == "tls" else []
+    with apart_cluster(3, args=[*PATIENT, *tls]) as cluster, cluster.nodes[0].client() as waiter:
         front, far, third = cluster.primaries
         large = b"x" * (5 << 20)
         front.call("SET", B, 1)
