@@ -60,9 +60,9 @@ struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *a
 bool wait_for_index(struct engine_state *e, struct index *ix, const struct engine_answer *a,
                     struct build_wait *w, uint64_t until, struct buf *why)
 {
-    bool is_built = search_build(e, ix, until);
+    bool is_ready = search_build(e, ix, until) && stand_ins_expire(ix, until);
     if (room_refuses(ix, why)) return false;
-    if (is_built && stand_ins_expire(ix, until)) return true;
+    if (is_ready) return true;
     if (w->begin_ns == 0) w->begin_ns = slice_until(0);
     if (a->cancelled)
         buf_addf(why, ERR_CANCELLED);

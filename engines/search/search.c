@@ -205,6 +205,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     const struct saved *s = NULL;
     size_t at = 0;
     bool changed = false, is_edit = false;
+    if (unlikely(c->now_ms == 0 || e->loads) && c->bytes > c->bytes_before)
+        room_for_keys(e, c->bytes - c->bytes_before);
     if (!is_document(c->record) && !document_is_type(c->type_before)) return;
     /* Another shard may have read the saved postings of this key. */
     if (unlikely(e->loads)) segments_notice(e, NOTICE_IN_CHANGE);
@@ -309,12 +311,13 @@ void search_show_uncommitted(struct shard *s, const struct request *rq, const st
 {
     struct index *ix = room_resume(index_asked(s, rq));
     (void)search_build(ix->engine, ix, UINT64_MAX);
-    if (room_is_suspended(ix)) {
-        index_asked(s, rq)->suspension.is_pinned = true;
-        return;
-    }
     (void)stand_ins_expire(ix, UINT64_MAX);
-    stand_ins_show(ix, key, r);
+    if (!room_is_suspended(ix)) {
+        stand_ins_show(ix, key, r);
+        /* The committed documents did fit, so the next query builds the index again. */
+        if (room_is_suspended(ix)) index_asked(s, rq)->suspension.wanted_bytes = 0;
+    }
+    if (room_is_suspended(ix)) index_asked(s, rq)->suspension.is_pinned = true;
 }
 
 void search_withdraw_uncommitted(struct shard *s, const struct request *rq)
@@ -481,6 +484,16 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
         *link = next;
     }
     return false;
+}
+
+void search_free_dropped(struct engine_state *e)
+{
+    for (struct index **link = &e->busy; *link != NULL;)
+        if ((*link)->dropped)
+            *link = (*link)->next_busy;
+        else
+            link = &(*link)->next_busy;
+    (void)free_dropped(e, UINT64_MAX);
 }
 
 /* Returns true if there is more to do. */

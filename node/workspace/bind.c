@@ -141,6 +141,13 @@ static const char *refuse_definition(struct conn *c, const struct workspace *ws,
     return refusal;
 }
 
+/* True for RESET, QUIT, FLUSHALL and the like. A pop frees memory too, but its reply may be large. */
+static bool frees_memory(const struct cmd_spec *spec)
+{
+    return (spec->flags & CMD_NO_AUTH) ||
+           ((spec->flags & CMD_SHRINKS) && spec_key_specs(spec) == 0);
+}
+
 /* Rewrites the request of a connection in a workspace, in the batch's memory, or stalls c. Returns
  * NULL, or the error text. */
 static const char *rewrite(struct conn *c, struct request *rq)
@@ -163,8 +170,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
-        if (workspace__binding(c)->exhausted_ns != 0 && !(rq->spec->flags & CMD_NO_AUTH))
-            return EXHAUSTED;
+        if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec)) return EXHAUSTED;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_definition(c, ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);

@@ -10,6 +10,7 @@
 #define MOON_BASE_ACCOUNT_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 #define ERR_ACCOUNT                                                                                \
@@ -27,6 +28,10 @@ static inline uint64_t account_work_for(uint64_t tenant)
     account__payer = tenant;
     return before;
 }
+
+/* Stops charging a block of working memory. It is for a cache that all workspaces share, and for
+ * what counts toward the quota itself. mem.c defines it. */
+void account_disown(void *p, size_t bytes);
 
 void account_set_quota(uint64_t tenant, uint64_t bytes);
 uint64_t account_quota(uint64_t tenant);

@@ -4,6 +4,7 @@
  * are detected. */
 #include "shard/base/arena.h"
 
+#include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/assert.h"
 
@@ -49,6 +50,31 @@ void arena_free_step(struct arena *a)
 {
     if (a->head != NULL) pop(a);
     if (a->head == NULL) a->next = a->end = NULL;
+}
+
+void arena_begin_small(struct arena *a, size_t bytes)
+{
+    assert(a->head == NULL && a->meter == NULL);
+    bytes = mem_good_size(bytes + sizeof *a->head);
+    if (bytes >= ARENA_BLOCK_BYTES) return;
+    a->head = mem_alloc(MEM_EXEC, bytes);
+    *a->head = (struct arena_block){.bytes = bytes};
+    a->next = block_start(a->head);
+    a->end = block_end(a->head);
+}
+
+size_t arena_bytes(const struct arena *a)
+{
+    size_t bytes = 0;
+    for (const struct arena_block *b = a->head; b != NULL; b = b->prev)
+        bytes += b->bytes;
+    return bytes;
+}
+
+void arena_disown(struct arena *a)
+{
+    for (struct arena_block *b = a->head; b != NULL; b = b->prev)
+        account_disown(b, b->bytes);
 }
 
 void arena_free(struct arena *a)

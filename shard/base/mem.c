@@ -529,6 +529,15 @@ static USES_THREAD_COUNTERS void free_charged(enum mem_tag tag, void *p, size_t 
     heap_free(p, block_bytes(bytes, from));
 }
 
+void account_disown(void *p, size_t bytes)
+{
+    static _Atomic int64_t nobodys;
+    charge from = account__is_in_use ? charge_of(p, bytes) : NULL, to = &nobodys;
+    if (from == NULL || from == to) return;
+    *from -= (int64_t)mem__class_bytes(bytes);
+    memcpy((uint8_t *)p + mem__class_bytes(bytes), &to, sizeof to);
+}
+
 /* ---- All blocks */
 
 USES_THREAD_COUNTERS void *mem__alloc(enum mem_tag tag, size_t bytes)

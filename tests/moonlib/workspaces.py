@@ -17,6 +17,11 @@ class Workspace:
         admin = server.client(resp=3) if server else self.admin
         return {name.decode(): value for name, value in admin.call("WS", "INFO", self.id).items()}
 
+    def has_room_again(self):
+        """True if three quarters of the least limit for the memory of connections are free. The rest is for the shards' scratch memory."""
+        with self.client() as client:
+            return client.call_raw("EXISTS", bytes(12 << 20)) == b":0\r\n"
+
     def quota(self, *words):
         assert self.admin.call("WS", "QUOTA", self.id, *words) == b"OK"
 

@@ -122,6 +122,8 @@ STATES = {
 SPARKS = (
     lambda rng: [("HSET", "doc", "t", text(rng, 25_000)), ("HSET", "doc", "other", 1), ("RENAME", "doc", "moved")],
     lambda rng: [("JSON.SET", "json", "$", json.dumps({"t": text(rng, 20_000), "v": [1, 2]})), ("JSON.SET", "json", "$.v", "[2, 1]")],
+    lambda rng: [("TXN", "BEGIN"), *[("HSET", f"draft{i}", "t", text(rng, 20_000)) for i in range(5)],
+                 *[("FT.SEARCH", name, "*", "NOCONTENT") for name in ("i2", "n15", "late1", "named")], ("TXN", "ABORT")],
     lambda rng: [("XREADGROUP", "GROUP", i, "worker", "STREAMS", "s", ">") for i in range(150)],
     lambda rng: [("MULTI",), *[("HGETALL", "moved")] * 1500, ("EXEC",)],
     lambda rng: [("FT.SEARCH", name, "*", "NOCONTENT") for name in ("i1", "i50", "j1", "j50", "n15", "late0", "late11")],

@@ -161,6 +161,7 @@ class Victim:
                 return client.call("DEBUG", "DIGEST")
         until(lambda: all(digest(replica) == digest(self.node) for replica in self.replicas), pause=0.05)
         self.admin.call("DEBUG", "CHECK")
+        until(self.tenant.has_room_again)
         wanted = digest(self.node)
         self.node.stop()
         self.node = self.start()

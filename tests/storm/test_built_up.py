@@ -1,15 +1,19 @@
 """A tenant first builds up state (amplifier.STATES), and then sends one small request that the state multiplies. No node may end, the
 neighbour may not notice, and the tenant stays near its quota: on the primary, on a replica, and after a restart."""
+import contextlib
 import itertools
 import os
 import random
 import re
+import tempfile
 import time
+from pathlib import Path
 
 import pytest
 
 from amplifier import SPARKS, STATES
-from moonlib.resp import encode
+from moonlib.released import PREVIOUS, released_binary
+from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
@@ -23,7 +27,9 @@ QUOTA, NEIGHBOURS_KEYS = 2 << 20, 1000
 STORED_MAX = QUOTA * 5 // 4 + (8 << 20) + QUOTA
 USED_MAX = STORED_MAX + (16 << 20)
 SETTINGS = ["--maxmemory", "40mb", "--maxmemory-policy", "allkeys-lru", "--save", "", "--enable-debug-command", "yes"]
-CAPPED = ["prlimit", f"--as={600 << 20}", "--core=0"]
+ADDRESS_SPACE, RESIDENT = 600 << 20, 256 << 20
+CGROUP = os.environ.get("MOON_TEST_CGROUP")  # A cgroup with the memory controller, in which the tests may make their own.
+CAPS = ["address space", *["cgroup"] * bool(CGROUP)]
 
 
 def used_bytes(admin):
@@ -48,11 +54,28 @@ def check(node, tenant, neighbour, idle_bytes):
     return admin.call("DEBUG", "DIGEST")
 
 
-def try_states(folder, rng, names):
-    def start():
-        return start_moon(shards=2, folder=folder, appendonly="yes", args=SETTINGS, prefix=CAPPED)
+@contextlib.contextmanager
+def cap(kind):
+    """Yields the prefix of a command that runs under a cap on memory."""
+    if kind == "address space":
+        yield ["prlimit", f"--as={ADDRESS_SPACE}", "--core=0"]
+        return
+    group = Path(tempfile.mkdtemp(prefix="moon-", dir=CGROUP))
+    try:
+        next(path for name in ("memory.max", "memory.limit_in_bytes") if (path := group / name).exists()).write_text(str(RESIDENT), "ascii")
+        yield ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', str(group)]
+    finally:
+        group.rmdir()
 
-    with start() as node, start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", node.port], prefix=CAPPED) as replica:
+
+def try_states(folder, rng, names, kind="address space", binary=None):
+    def start():
+        return start_moon(shards=2, folder=folder, appendonly="yes", args=SETTINGS, prefix=own_cap, binary=binary)
+
+    with contextlib.ExitStack() as ending:
+        own_cap, replicas_cap = ending.enter_context(cap(kind)), ending.enter_context(cap(kind))
+        node = ending.enter_context(start())
+        replica = ending.enter_context(start_moon(args=[*SETTINGS, "--replicaof", "127.0.0.1", node.port], prefix=replicas_cap, binary=binary))
         tenant, neighbour = Workspace(node, rng.choice(MODES), "BYTES", QUOTA), Workspace(node, "BYTES", "2mb")
         quiet, keepers = neighbour.client(), [tenant.client(resp=3) for _ in names]
         quiet.pipeline([("SET", i, "x" * 1000) for i in range(NEIGHBOURS_KEYS)])
@@ -68,18 +91,28 @@ def try_states(folder, rng, names):
         check(replica, tenant, neighbour, idle_bytes)
         if rng.random() < 0.5:
             tenant.admin.call("SAVE")
+        for keeper in keepers:
+            keeper.close()
+        until(tenant.has_room_again)
         node.stop()
-    with start() as node:
-        assert check(node, tenant, neighbour, idle_bytes) == wanted
+        assert check(ending.enter_context(start()), tenant, neighbour, idle_bytes) == wanted
 
 
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("first", STATES)
-def test_no_state_of_a_tenant_harms_a_node(tmp_path, first):
-    end = time.monotonic() + SECONDS / len(STATES)
+@pytest.mark.parametrize("kind", CAPS)
+def test_no_state_of_a_tenant_harms_a_node(tmp_path, kind, first):
+    end = time.monotonic() + SECONDS / len(STATES) / len(CAPS)
     for turn in itertools.takewhile(lambda turn: turn == 0 or time.monotonic() < end, range(ROUNDS)):
         rng = random.Random(f"{SEED + turn}/{first}")
         names = [first, *rng.sample(list(STATES), turn % 2)]
         print(f"seed {SEED + turn}: {names}")
         (tmp_path / str(turn)).mkdir()
-        try_states(tmp_path / str(turn), rng, names)
+        try_states(tmp_path / str(turn), rng, names, kind)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("state", ["indexes", "indexes of JSON", "names of a field", "documents"])
+def test_the_faults_of_the_previous_release_are_found(tmp_path, state):
+    with pytest.raises((AssertionError, Disconnected, ReplyError), match="lost keys|closed by the server|OOM command not allowed"):
+        try_states(tmp_path, random.Random(f"1/{state}"), [state], binary=released_binary(PREVIOUS))

@@ -2,6 +2,7 @@
  * index of its graph changes, or the graph has doubled or halved in size. */
 #include "engines/graph/plan/cache.h"
 
+#include "shard/base/account.h"
 #include "shard/base/mem.h"
 #include "shard/base/xxh3.h"
 
@@ -85,6 +86,8 @@ struct cached_statement *cache_statement(struct gctx *c, struct statement_cache 
     struct cached_statement *s = new_statement(c, text);
     if (s == NULL || c->bytes - before > CACHED_BYTES_MAX) return s;
     s->hash = hash;
+    account_disown(s, sizeof *s);
+    gpool_disown(&s->pool);
     cache_release_statement(set[CACHE_WAYS - 1]);
     return put_first(set, CACHE_WAYS - 1, s);
 }
@@ -124,6 +127,8 @@ struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,
         cache_release_plan(p);
         return NULL;
     }
+    account_disown(p, sizeof *p);
+    gpool_disown(&p->pool);
     struct cached_plan **place = &s->plans[s->plans_made++ % CACHE_PLANS];
     cache_release_plan(*place);
     p->references++;

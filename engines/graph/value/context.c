@@ -5,6 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "shard/base/account.h"
 #include "shard/base/mem.h"
 
 #ifdef MOON_SANITIZE
@@ -86,6 +87,12 @@ bool gpool_drop_block(struct gctx *c, struct gpool *p)
 {
     if (p->head != NULL) gpool_rewind(c, p, (struct gpool){.head = p->head->prev});
     return p->head != NULL;
+}
+
+void gpool_disown(struct gpool *p)
+{
+    for (struct gpool_block *b = p->head; b != NULL; b = b->prev)
+        account_disown(b, b->bytes);
 }
 
 void gctx_free(struct gctx *c)

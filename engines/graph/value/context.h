@@ -46,6 +46,8 @@ struct gctx {
 
 /* Frees `scratch` and the spare blocks. */
 void gctx_free(struct gctx *c);
+/* Calls account_disown() for each block of the pool. */
+void gpool_disown(struct gpool *p);
 /* Returns true if c->bytes and `more` fit the context's cap and the node's budget. Otherwise
  * `advice` goes into the error. */
 bool gctx_fits(struct gctx *c, size_t more, const char *advice);

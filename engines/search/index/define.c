@@ -4,6 +4,7 @@
 
 #include "engines/search/index/document.h"
 #include "engines/temporal/temporal.h"
+#include "shard/base/arena_steps.h"
 #include "shard/base/limits.h"
 
 #define DIM_MAX 32768u
@@ -577,6 +578,9 @@ static void copy_args(struct definition *d, const struct bytes *argv, uint32_t a
     }
 }
 
+/* Enough for the parsed paths and the filter of most definitions. */
+#define PARSED_BYTES_PER_BYTE 32u
+
 struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
                                   uint32_t argc, struct buf *why)
 {
@@ -593,7 +597,10 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     d->name = d->argv[0];
     d->scope = scope_of(d->name);
     d->options = (struct args){.v = d->argv + 1, .count = argc - 1};
+    arena_begin_small(&d->arena, PARSED_BYTES_PER_BYTE * (size_t)d->text_bytes);
     if (read_all(d, why)) {
+        if (!d->on_json && d->filter == NULL) arena_free(&d->arena);
+        arena_disown(&d->arena);
         d->json_overlap = document_overlap(d);
         return d;
     }
@@ -622,7 +629,7 @@ void definition_free(struct definition *d)
 size_t definition_bytes(const struct definition *d)
 {
     return sizeof *d + d->fields_cap * sizeof *d->fields + d->argc * sizeof *d->argv +
-           d->text_bytes;
+           d->text_bytes + arena_bytes(&d->arena);
 }
 
 bool definition_within(const struct definition *d, struct bytes prefix)

@@ -11,6 +11,7 @@
 #include "engines/search/vector/inspect.h"
 #include "engines/search/vector/team.h"
 #include "shard/base/allowance.h"
+#include "shard/base/arena_steps.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/ds/geo.h"
@@ -92,7 +93,9 @@ struct bytes index_vector_at(const union store *s, uint32_t first, uint32_t whic
     const struct record *r = doc == NULL ? NULL : index_hash(ix, doc);
     struct arena *arena = &ix->vectors[ix->vectors_made++ % COUNT_OF(ix->vectors)];
     arena_rewind(arena, arena_start);
-    return document_vector(&ix->def->fields[s - ix->stores], r, which, arena);
+    struct bytes vector = document_vector(&ix->def->fields[s - ix->stores], r, which, arena);
+    if (ix->def->on_json) arena_disown(arena);
+    return vector;
 }
 
 struct bytes index_vector(void *store, uint32_t first)
@@ -734,7 +737,7 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
     buf_free(&why);
-    arena_rewind(&ix->scratch, arena_start);
+    arena_free(&ix->scratch);
     return wants;
 }
 
@@ -771,7 +774,8 @@ uint64_t index_idle_ms(const struct index *ix)
 uint64_t index_bytes(const struct index *ix)
 {
     uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
-    bytes += docs_bytes(&ix->failed);
+    bytes += docs_bytes(&ix->failed) + stand_ins_bytes(ix);
+    bytes += arena_bytes(&ix->vectors[0]) + arena_bytes(&ix->vectors[1]);
     bytes += lexicon_bytes(&ix->synonyms.by_word) + lexicon_bytes(&ix->synonyms.by_group);
     if (ix->text != NULL) bytes += text_bytes(ix->text);
     for (uint32_t i = 0; i < ix->def->fields_count; i++) {

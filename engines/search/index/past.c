@@ -5,12 +5,17 @@
 
 #include "engines/search/index/stand_ins.h"
 #include "engines/temporal/temporal.h"
+#include "shard/base/account.h"
+#include "shard/base/allowance.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
 #define VIEWS_MAX 2u /* The most views of an index on one shard. Queries for further times wait. */
 #define IDLE_MS 300000
+#define RESERVE_BYTES (8u << 20) /* What views leave free of the process's memory. */
 #define FREED_AT_ONCE 256u
 
 struct copy {
@@ -26,6 +31,9 @@ struct view {
     struct index *index;
     struct table copies;
     uint64_t copies_bytes;
+    int64_t bytes; /* What building the view has allocated, and how much of that was checked. */
+    int64_t checked_bytes;
+    struct work_memory memory; /* It is used in a workspace with a quota. */
     enum { VIEW_READS_KEYS, VIEW_READS_HISTORY, VIEW_READY } stage;
     uint64_t cursor;
     int64_t at_ms;
@@ -100,7 +108,7 @@ static void update_key(void *view, const struct db_key *key)
     struct engine_state *e = v->engine;
     const struct definition *def = v->index->def;
     struct table_pos pos;
-    if (!definition_covers(def, key->db, key->name)) return;
+    if (allowance_is_spent() || !definition_covers(def, key->db, key->name)) return;
     struct copy *old = table_find(&v->copies, key->hash, key->name, name_of, &pos);
     struct copy fresh = {.version = temporal_version(shard_of(e), key, v->at_ms)};
     if (old != NULL && old->version != 0 && old->version == fresh.version) return;
@@ -147,6 +155,7 @@ static struct view *view_new(struct engine_state *e, const struct index *live, i
     *v = (struct view){.next = e->views,
                        .engine = e,
                        .live = live,
+                       .memory = work_memory_for(live->def->name),
                        .index = index_new(e->host, definition_copy(live->def), NULL),
                        .at_ms = at_ms,
                        .oldest_ms = at_ms,
@@ -198,15 +207,30 @@ static bool is_too_large(const struct view *v)
     return max != 0 && all_copies_bytes > max / 2;
 }
 
+static bool may_grow(void *view, int64_t grown)
+{
+    struct view *v = view;
+    int64_t bytes = v->bytes + grown;
+    if (bytes - v->checked_bytes < (int64_t)WORK_STEP_BYTES) return true;
+    v->checked_bytes = bytes;
+    v->lacks_memory |=
+        !headroom_has(RESERVE_BYTES) ||
+        (account_quota(v->memory.tenant) != 0 && !work_memory_resize(&v->memory, (size_t)bytes));
+    return !v->lacks_memory;
+}
+
 /* Does one step of building a view. Live keys are scanned before histories, so a key that is
  * deleted during the first scan is found by the second. */
 static void build_step(struct view *v)
 {
     uint8_t db = v->index->def->db;
+    allowance_begin(may_grow, v);
     if (v->stage == VIEW_READS_KEYS)
         v->cursor = engine_scan(v->engine->host, db, v->cursor, update_record, v);
     else
         v->cursor = temporal_scan(shard_of(v->engine), db, v->cursor, update_key, v);
+    v->bytes += allowance_end();
+    (void)may_grow(v, 0);
     if (v->cursor == 0 && ++v->stage == VIEW_READY) v->oldest_ms = v->at_ms;
 }
 
@@ -248,8 +272,12 @@ struct index *past_prepare(struct engine_state *e, const struct index *live, int
     }
     if (!v->lacks_memory) return v->index;
     drop_view(v);
-    buf_addf(why, "OOM no room for copies of the documents of that time, which may take half of "
-                  "maxmemory: raise it, or read single keys with TEMPORAL.GET");
+    for (struct view *idle = e->views; idle != NULL; idle = idle->next)
+        if (idle->users == 0 && idle->memory.tenant == v->memory.tenant) drop_view(idle);
+    buf_addf(
+        why,
+        "OOM no room for copies of the documents of that time, which may take half of "
+        "maxmemory, and in a workspace its quota: raise it, or read single keys with TEMPORAL.GET");
     return NULL;
 }
 
@@ -327,6 +355,7 @@ static void free_some(struct view **link)
     if (timer_armed(&v->idle)) timer_cancel(shard_of(v->engine)->reactor.timers, &v->idle);
     if (table_drain(&v->copies, FREED_AT_ONCE, free_copy, v) || index_free_some(v->index)) return;
     *link = v->next;
+    work_memory_release(&v->memory);
     mem_free(MEM_ENGINE, v, sizeof *v);
 }
 

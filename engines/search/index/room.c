@@ -97,6 +97,36 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
     return false;
 }
 
+/* An index that waits for its saved words is still empty, but they take memory. */
+static struct index *largest_index(struct engine_state *e)
+{
+    struct index *largest = NULL;
+    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
+        if (ix->docs.count == 0 && ix->restore == NULL) continue;
+        search_count_bytes(e, ix);
+        if (largest == NULL || ix->counted_bytes > largest->counted_bytes) largest = ix;
+    }
+    return largest;
+}
+
+void room_for_keys(struct engine_state *e, size_t bytes)
+{
+    e->unchecked_bytes += (int64_t)bytes;
+    if (e->unchecked_bytes < UNCHECKED_BYTES) return;
+    e->unchecked_bytes = 0;
+    /* The next key may be as large as this one. */
+    while (!headroom_has(RESERVE_BYTES / 2 + 2 * bytes)) {
+        struct index *ix = e->dropped == NULL ? largest_index(e) : NULL;
+        if (ix != NULL) {
+            ix->suspension.cause = OVER_MEMORY;
+            suspend(ix);
+        }
+        if (e->dropped == NULL) return;
+        search_free_dropped(e);
+        if (e->dropped != NULL) return;
+    }
+}
+
 struct index *room_resume(struct index *ix)
 {
     const struct suspension *s = &ix->suspension;

@@ -113,6 +113,7 @@ void segments_apply(struct engine_state *e, const struct engine_record *u)
 {
     struct piece_head head;
     if (!e->loads || !read_head(u, &head)) return;
+    room_for_keys(e, u->args[WORDS_ARG_BODY].len);
     struct buf body = copy_body(u);
     pthread_mutex_lock(&lock);
     struct segment *begun = add_piece(&newest, u, &head, &body);

@@ -11,6 +11,7 @@
 
 #include <math.h>
 
+#include "engines/search/index/room.h"
 #include "engines/search/search.h"
 #include "shard/types/hash.h"
 #include "shard/types/value.h"
@@ -37,6 +38,7 @@ struct stand_ins {
      * each window. */
     int64_t soonest_ms;
     struct buf windows;
+    uint64_t copies_bytes; /* The size of all `unexpired`. */
 };
 
 /* ---- The table */
@@ -92,6 +94,7 @@ static void remove_key(struct stand_ins *all, const struct db_key *key)
     if (s == NULL) return;
     assert(!s->is_shown);
     table_remove(&all->by_key, &pos, hash_of);
+    if (s->unexpired != NULL) all->copies_bytes -= value_bytes(s->unexpired);
     free_one(NULL, s);
 }
 
@@ -100,6 +103,11 @@ const struct record *stand_ins_choose(const struct index *ix, const struct db_ke
 {
     const struct stand_in *s = ix->stand_ins != NULL ? find(ix->stand_ins, key) : NULL;
     return s == NULL ? stored : s->is_shown ? s->uncommitted : s->unexpired;
+}
+
+uint64_t stand_ins_bytes(const struct index *ix)
+{
+    return ix->stand_ins != NULL ? ix->stand_ins->copies_bytes : 0;
 }
 
 bool stand_ins_free_some(struct index *ix)
@@ -173,13 +181,14 @@ static void expire_doc(struct index *ix, const struct doc *doc, int64_t now_ms)
     struct record *older = s->unexpired;
     s->unexpired = now;
     reindex(ix, &s->key, was, hash_len(now) > 0 ? now : NULL);
+    ix->stand_ins->copies_bytes += value_bytes(now) - (older != NULL ? value_bytes(older) : 0);
     if (older != NULL) record_free(older);
     if (record_due_ms(now) > now_ms) stand_ins_watch(ix, &s->key, now);
     if (docs_find(&ix->docs, &s->key) == NULL) remove_key(ix->stand_ins, &s->key);
 }
 
 /* Removes the expired fields of one window's documents from the index. Returns false if the
- * deadline `until` comes first. */
+ * deadline `until` comes first, or the index is suspended. */
 static bool expire_window(struct index *ix, uint32_t window, int64_t now_ms, uint64_t until)
 {
     struct stand_ins *all = ix->stand_ins;
@@ -191,7 +200,9 @@ static bool expire_window(struct index *ix, uint32_t window, int64_t now_ms, uin
             note_due(all, number, (int64_t)due_ms);
             continue;
         }
+        room_begin(ix);
         expire_doc(ix, docs_at(&ix->docs, number), now_ms);
+        if (!room_end(ix)) return false;
         if (!slice_over(until)) continue;
         *soonest_in(all, window) = now_ms;
         return false;
@@ -203,9 +214,11 @@ bool stand_ins_expire(struct index *ix, uint64_t until)
 {
     struct stand_ins *all = ix->stand_ins;
     int64_t now_ms = engine_now_ms(ix->host);
-    if (all == NULL || all->soonest_ms > now_ms || all->shown != NULL) return true;
+    if (all == NULL || all->soonest_ms > now_ms || all->shown != NULL || room_is_suspended(ix))
+        return true;
     for (uint32_t i = 0; i < all->windows.len / sizeof now_ms; i++)
-        if (*soonest_in(all, i) <= now_ms && !expire_window(ix, i, now_ms, until)) return false;
+        if (*soonest_in(all, i) <= now_ms && !expire_window(ix, i, now_ms, until))
+            return room_is_suspended(ix);
     all->soonest_ms = INT64_MAX;
     for (uint32_t i = 0; i < all->windows.len / sizeof now_ms; i++)
         if (*soonest_in(all, i) < all->soonest_ms) all->soonest_ms = *soonest_in(all, i);
@@ -229,6 +242,25 @@ static void set_tags(struct index *ix, const struct stand_in *s, bool on)
     }
 }
 
+static void withdraw(struct index *ix)
+{
+    struct stand_ins *all = ix->stand_ins;
+    struct stand_in *s = all->shown;
+    struct doc *doc = docs_find(&ix->docs, &s->key);
+    all->shown = s->next_shown;
+    /* A suspended index may have only a part of the document, and paused queries still read it. */
+    if (doc != NULL && room_is_suspended(ix))
+        docs_set_expire(&ix->docs, doc, 0);
+    else if (doc != NULL)
+        reindex(ix, &s->key, s->uncommitted, NULL);
+    s->is_shown = false;
+    if (s->hidden != NULL) {
+        docs_unhide(&ix->docs, s->hidden, s->hidden_expire_ms);
+        set_tags(ix, s, true);
+    }
+    if (s->unexpired == NULL) remove_key(all, &s->key);
+}
+
 void stand_ins_show(struct index *ix, const struct db_key *key, const struct record *r)
 {
     struct stand_in *s = find_or_add(all_of(ix), key);
@@ -244,22 +276,14 @@ void stand_ins_show(struct index *ix, const struct db_key *key, const struct rec
         docs_hide(&ix->docs, s->hidden);
     }
     ix->hides_failures = true;
+    room_begin(ix);
     reindex(ix, key, NULL, r);
+    if (!room_end(ix)) stand_ins_withdraw(ix);
     ix->hides_failures = false;
 }
 
 void stand_ins_withdraw(struct index *ix)
 {
-    struct stand_ins *all = ix->stand_ins;
-    while (all != NULL && all->shown != NULL) {
-        struct stand_in *s = all->shown;
-        all->shown = s->next_shown;
-        if (docs_find(&ix->docs, &s->key) != NULL) reindex(ix, &s->key, s->uncommitted, NULL);
-        s->is_shown = false;
-        if (s->hidden != NULL) {
-            docs_unhide(&ix->docs, s->hidden, s->hidden_expire_ms);
-            set_tags(ix, s, true);
-        }
-        if (s->unexpired == NULL) remove_key(all, &s->key);
-    }
+    while (ix->stand_ins != NULL && ix->stand_ins->shown != NULL)
+        withdraw(ix);
 }

@@ -17,6 +17,7 @@ static inline const struct record *index_record(const struct index *ix, const st
     const struct record *stored = engine_find(ix->host, key);
     return likely(ix->stand_ins == NULL) ? stored : stand_ins_choose(ix, key, stored);
 }
+uint64_t stand_ins_bytes(const struct index *ix);
 /* Frees some of the index's stand-ins. Returns true if there are more. */
 bool stand_ins_free_some(struct index *ix);
 
@@ -27,13 +28,13 @@ bool stand_ins_free_some(struct index *ix);
 void stand_ins_forget(struct index *ix, const struct db_key *key);
 void stand_ins_watch(struct index *ix, const struct db_key *key, const struct record *r);
 /* Removes expired hash fields from the index, working until the deadline `until`. Returns true if
- * none is left. */
+ * none is left, or if the index has been suspended (room.h). */
 bool stand_ins_expire(struct index *ix, uint64_t until);
 
 /* ---- Uncommitted versions. The caller must hold the shard until stand_ins_withdraw(). */
 
 /* Makes the index show `r` for the key, or hide the key if `r` is NULL. `key` and `r` are not
- * copied. */
+ * copied. It may suspend the index, which withdraws all versions. */
 void stand_ins_show(struct index *ix, const struct db_key *key, const struct record *r);
 void stand_ins_withdraw(struct index *ix);
 

@@ -39,9 +39,8 @@ static bool list_some(struct engine_state *e, const struct asked *q, struct list
                                          : "Not a tag field");
         return false;
     }
-    if (!search_build(e, ix, l->until)) return true;
+    if (!search_build(e, ix, l->until) || !stand_ins_expire(ix, l->until)) return true;
     if (room_refuses_answer(ix, l->out)) return false;
-    if (!stand_ins_expire(ix, l->until)) return true;
     const struct tags *tags = ix->stores[f - ix->def->fields].tags;
     /* Reserve the whole answer now: growing a large buffer later would copy it without a pause. */
     if (l->listed == 0)

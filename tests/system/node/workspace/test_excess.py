@@ -6,8 +6,9 @@ import select
 import pytest
 
 from moonlib.admin import start_with_admin
-from moonlib.resp import ReplyError, encode
-from moonlib.server import start_moon
+from moonlib.released import PREVIOUS, released_binary
+from moonlib.resp import Disconnected, ReplyError, encode
+from moonlib.server import StartFailed, start_moon
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -166,9 +167,15 @@ def test_tracked_names_beyond_the_limit_are_invalidated_at_once():
         assert all(c.read_raw().startswith(b">") for _ in range(100 - tracked - invalidated))
 
 
-def has_all_its_room(tenant):
-    with tenant.client() as c:
-        return c.call_raw("EXISTS", bytes(15_000_000)) == b":0\r\n"
+def test_definitions_and_cached_plans_are_not_charged_to_connections():
+    with start_moon(shards=2) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        assert c.pipeline([("FT.CREATE", i, "ON", "JSON", "FILTER", "@t != 'x'", "SCHEMA", "$.t", "AS", "t", "TAG") for i in range(100)]) == [b"OK"] * 100
+        c.call("JSON.SET", "j", "$", '{"t": "a"}')
+        for i in range(300):
+            c.call("GRAPH.QUERY", "g", f"MATCH (n) RETURN n.a{i}")
+        until(tenant.has_room_again)
 
 
 def test_the_pipeline_behind_a_blocked_client_is_not_read_beyond_the_limit():
@@ -183,7 +190,7 @@ def test_the_pipeline_behind_a_blocked_client_is_not_read_beyond_the_limit():
         tenant.client().call("RPUSH", "l", 1)
         c.send(wire[sent:])
         assert [c.read_raw() for _ in range(1501)][1:] == [b":0\r\n"] * 1500
-        until(lambda: has_all_its_room(tenant))
+        until(tenant.has_room_again)
 
 
 def test_clients_that_do_not_read_stop_their_own_workspace():
@@ -197,7 +204,7 @@ def test_clients_that_do_not_read_stop_their_own_workspace():
         assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory_rss") < 160 << 20
         for client in deaf:
             client.close()
-        until(lambda: has_all_its_room(tenant))
+        until(tenant.has_room_again)
 
 
 def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
@@ -210,7 +217,7 @@ def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
         until(lambda: "unread messages of its workspace" in node.log_tail())
         for client in subscribers:
             client.close()
-        until(lambda: has_all_its_room(tenant))
+        until(tenant.has_room_again)
 
 
 def test_the_logins_of_one_user_end_only_its_own_sessions():
@@ -317,6 +324,73 @@ def test_the_old_values_of_a_document_are_not_copied_for_each_of_many_indexes():
         c = Workspace(node, "BYTES", "48mb").client()
         assert c.pipeline([("FT.CREATE", i, "SCHEMA", "t", "TAG", "NOINDEX") for i in range(600)]) == [b"OK"] * 600
         assert c.pipeline([("HSET", "d", "t", LONG), ("HSET", "d", "n", 1), ("RENAME", "d", "e"), ("DEL", "e")]) == [1, 1, b"OK", 1]
+
+
+def test_the_documents_of_a_txn_stop_at_the_limit_of_its_search():
+    with start_moon(shards=2, prefix=CAPPED, args=["--enable-debug-command", "yes"]) as node:
+        tenant = Workspace(node, "BYTES", "4mb")
+        c = tenant.client()
+        c.call("FT.CREATE", "i", "SCHEMA", *[word for i in range(15) for word in ("t", "AS", f"t{i}", "TAG")])
+        c.pipeline([("HSET", 0, "t", "old"), ("TXN", "BEGIN"), *[("HSET", i, "t", words(30_000, ",", i)) for i in range(12)]])
+        assert "suspended" in refusal(c, "FT.SEARCH", "i", "*", "NOCONTENT")
+        c.call_raw("TXN", "ABORT")
+        until(lambda: c.call_raw("FT.SEARCH", "i", "@t3:{old}", "NOCONTENT") == b"*2\r\n:1\r\n$1\r\n0\r\n")
+        assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
+
+
+def test_searches_of_the_past_are_charged():
+    with start_moon(prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "4mb").client()
+        c.call("FT.CREATE", "i", "TEMPORAL", "RETAIN", 600_000, "SCHEMA", *[word for i in range(15) for word in ("t", "AS", f"t{i}", "TAG")])
+        c.pipeline([("HSET", i, "t", words(30_000, ",", i)) for i in range(12)])
+        then_ms = until(lambda now=figure(node.client(), "server_time_usec") // 1000 + 2: figure(node.client(), "server_time_usec") // 1000 > now and now)
+        c.pipeline([("DEL", i) for i in range(12)])
+        until(lambda: c.call_raw("FT.SEARCH", "i", "*") == b"*1\r\n:0\r\n")
+        assert "no room for copies" in refusal(c, "FT.SEARCH", "i", "*", "NOCONTENT", "AS_OF", then_ms)
+
+
+def test_a_directory_in_which_the_previous_release_ends_at_each_start_opens(tmp_path):
+    names, capped = [f"i{i}" for i in range(80)], ["prlimit", f"--as={300 << 20}", "--core=0"]
+    with start_moon(folder=tmp_path, appendonly="yes", binary=released_binary(PREVIOUS)) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.call("FT.CREATE", "wide", "SCHEMA", *[word for i in range(60) for word in ("t", "AS", f"t{i}", "TAG")])
+        c.pipeline([("FT.CREATE", name, "SCHEMA", "t", "TAG") for name in names])
+        assert c.call("HSET", "d", "t", words(30_000, ",")) == 1
+        node.stop()
+    with pytest.raises((StartFailed, Disconnected, OSError)), start_moon(folder=tmp_path, appendonly="yes", prefix=capped, binary=released_binary(PREVIOUS)) as node:
+        suspended(tenant.client(node), names)
+    with start_moon(folder=tmp_path, appendonly="yes", prefix=capped) as node:
+        c = tenant.client(node)
+        assert len(suspended(c, names)) > 60 and c.call("HSTRLEN", "d", "t") > 250_000
+
+
+@pytest.mark.parametrize("copy", ["restart", "replica"])
+def test_indexes_give_way_to_the_keys_that_are_loaded_after_them(tmp_path, copy):
+    names, capped = [f"i{i}" for i in range(30)], ["prlimit", f"--as={250 << 20}", "--core=0"]
+
+    def fill(c):
+        c.pipeline([("FT.CREATE", name, "SCHEMA", "t", "TEXT") for name in names])
+        assert c.call("FT.SEARCH", names[-1], "*") == [0]
+        c.call("HSET", "d", "t", words(30_000))
+        for i in range(80):
+            c.call("SET", i, LONG)
+
+    def check(server):
+        until(lambda: server.client().call_raw("DBSIZE") == b":81\r\n")
+        assert suspended(server.client(), names)
+
+    with start_moon(folder=tmp_path, appendonly="yes") as node:
+        if copy == "replica":
+            with start_moon(args=["--replicaof", "127.0.0.1", node.port], prefix=capped) as replica:
+                until(lambda: b"master_link_status:up" in replica.client().call("INFO", "replication"))
+                fill(node.client())
+                check(replica)
+            return
+        fill(node.client())
+        node.stop()
+    with start_moon(folder=tmp_path, appendonly="yes", prefix=capped) as node:
+        check(node)
 
 
 def test_indexes_use_the_address_space_that_a_large_value_has_left_behind():
