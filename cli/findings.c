@@ -96,15 +96,21 @@ void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes
     find_in_certificates(info, problems, notes);
 }
 
+bool findings_votes(struct bytes info)
+{
+    return is(info, "cluster_raft_role", "leader") || is(info, "cluster_raft_role", "follower") ||
+           is(info, "cluster_raft_role", "candidate");
+}
+
 /* `cluster recover` beside a running majority would found a second cluster. So it is suggested only
- * if enough nodes are known not to run. Silence may be the fault of the network. */
+ * if enough voters are known not to run. Silence may be the fault of the network. */
 static const char *why_no_leader(struct bytes info, const struct findings_census *census)
 {
     if (census->has_leader)
         return "the others have a Raft leader, but this node is cut off from them or was "
                "forgotten: "
                "check its network, and its log for refused links";
-    if (2 * (double)census->stopped >= fields_number(info, "cluster_raft_members") &&
+    if (2 * (double)census->voters <= fields_number(info, "cluster_raft_members") &&
         census->stopped > 0 && census->silent == 0)
         return "the Raft log has no leader, so no failover can happen: start the nodes that are "
                "down (`moonctl raft status`). If most are lost for good, run `moonctl cluster "

@@ -11,8 +11,11 @@ void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes
 struct findings_census {
     size_t silent;   /* Members that gave no answer for an unknown reason, and may be running. */
     size_t stopped;  /* Their machines refuse the connection, so they are known not to run. */
+    size_t voters;   /* Members that answer and have a Raft vote. */
     bool has_leader; /* Some member knows a Raft leader. */
 };
+/* Returns true if the node that gave this INFO has a Raft vote. */
+bool findings_votes(struct bytes info);
 /* Appends the problem of the Raft log as this node sees it, if there is one. */
 void findings_of_votes(struct bytes info, const struct findings_census *census,
                        struct buf *problems);

@@ -51,6 +51,7 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
 static void count_member(struct findings_census *census, const struct peer *p, struct bytes info)
 {
     census->has_leader |= fields_text(info, "cluster_raft_leader").len > 0;
+    census->voters += findings_votes(info);
     if (p->failure == CLI_OK) return;
     bool is_refused = strstr(p->why, strerrordesc_np(ECONNREFUSED)) != NULL;
     census->stopped += is_refused;

@@ -56,6 +56,17 @@ def test_an_isolated_node_is_not_told_to_recover_the_cluster():
         health_says(first, "cluster recover")
 
 
+def test_stopped_nodes_without_a_vote_are_no_reason_to_recover():
+    with apart_cluster(1, spares=7) as cluster:
+        voters = cluster.with_role("leader", "follower")
+        for node in set(cluster.nodes) - set(voters):
+            node.kill()
+        for node in voters:
+            cluster.drop(node, *(other for other in voters if other is not node))
+        soon(lambda: all(node.info()["raft_leader"] == "" for node in voters))
+        assert "cluster recover" not in health_says(voters[0], "has no leader")
+
+
 @contextlib.contextmanager
 def throttled(*nodes):
     """Pauses the nodes for nine tenths of the time, as a CPU limit does."""
