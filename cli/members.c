@@ -40,6 +40,7 @@ static struct member read_line(struct peer *node, struct bytes line)
     struct bytes bus_port = fields_cut(&word[1], ',');
     snprintf(m.bus_port, sizeof m.bus_port, "%.*s", BYTES_ARG(bus_port));
     m.failed = has_flag(word[2], "fail");
+    m.no_failover = has_flag(word[2], "nofailover");
     m.slots = count_slots(line);
     m.ranges = line;
     if (has_flag(word[2], "myself")) m.peer = node;

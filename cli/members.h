@@ -9,7 +9,7 @@ struct member {
     /* `id` is empty outside a cluster. primary_id is empty for a primary. */
     char id[41], primary_id[41];
     char address[300], bus_port[8];
-    bool failed;
+    bool failed, no_failover;
     bool joins, leaves; /* The member is planned to join or to leave (membership.h). */
     uint32_t slots;
     /* Its slots as in CLUSTER NODES, valid until peer_forget() of the node that was asked. */

@@ -3,7 +3,7 @@ import contextlib
 
 from moonlib.apart import moonctl
 from moonlib.cluster import Cluster, soon
-from moonlib.groups import group_info, hand_over, in_sync
+from moonlib.groups import group_info, hand_over, in_sync, set_mode
 from moonlib.server import start_moon
 
 
@@ -64,3 +64,15 @@ def test_doctor_names_the_zone_that_the_cluster_needs():
         said = doctor(cluster.nodes[0])
         assert "loss of zone a: 1 of 3 Raft voters would be left" in said and "loss of zone a: 8192 slots have no copy" in said
         assert "loss of zone b" not in said
+
+
+def test_doctor_counts_only_copies_that_could_take_writes():
+    with formed("aabbcc") as cluster:
+        first, second, _ = groups(cluster)
+        set_mode(first, "SYNC", "MIN-IN-SYNC", 2)
+        for node in second:
+            node.call("CONFIG", "SET", "cluster-replica-no-failover", "yes", "LOCAL")
+        soon(lambda: all("nofailover" in cluster.nodes[0].view()[node.id].flags for node in in_sync(second)[1:]))
+        said = doctor(cluster.nodes[0])
+        assert "would have too few copies to take writes" in said and "no copy elsewhere that may be promoted" in said
+        assert "would survive" not in said
