@@ -30,6 +30,7 @@ struct reach {
     uint64_t cut_ms;     /* When the link was first seen to be cut, or 0 if it is not. */
     uint64_t faulty_ms;  /* Since when it is slow, or cut although others reach the peer; or 0. */
     uint64_t vouched_ms; /* When another node last reported a link with the peer that this lacks. */
+    uint64_t stalled_ms; /* When an answer last took much longer than usual, or 0. */
     struct topo_id detour; /* See link_view.detour. */
     uint32_t rtt_us;
     uint32_t late_answers; /* Rises with each slow round trip, and falls with each fast one. */
@@ -171,9 +172,10 @@ struct loop {
     struct {
         uint64_t reviewed_ms;
         struct meta_name cut[META_CUT_MAX]; /* The first watched peers that it cannot vouch for. */
-        uint32_t cut_count, good_links;
+        uint32_t cut_count;
+        uint32_t good_links; /* It is 0 while the links with most voters are not steady. */
         bool watches_all;
-        bool wants_leader; /* This node has no good link with a leader. */
+        bool wants_leader; /* This node has no steady link with a leader. */
         /* On the leader: since when another voter has more good links, or 0. */
         uint64_t outdone_ms;
     } reach;
@@ -295,6 +297,8 @@ void health__tick(struct loop *l);
 
 /* ---- Measuring the links (reach.c). */
 enum link_state reach__state(const struct loop *l, const struct peer *p);
+/* Returns true if the link is good and has not stalled lately. The peer may be NULL. */
+bool reach__is_steady(const struct loop *l, const struct peer *p);
 /* Returns true if the peer's program reads the fields of a status that measure links. */
 bool reach__is_understood(const struct loop *l, const struct peer *p);
 /* Returns true if this node answers each status of the peer, instead of keeping its own period. A

@@ -169,6 +169,9 @@ static inline uint64_t tenths(const struct group *g, uint32_t n)
 }
 /* A member that is silent for this many tenths of the lease time counts as gone. */
 #define SUSPECT_TENTHS 6u
+/* A member that the majority does not answer steadily leaves the first move to the others for this many
+ * tenths of the lease time. */
+#define DEFER_TENTHS 50u
 
 static inline uint64_t later(uint64_t a, uint64_t b)
 {

@@ -20,9 +20,6 @@
 #define SLOW_TENTHS 50u
 /* When the voters fail, the members notice at different times. This delay covers that. */
 #define OUTDONE_TENTHS 5u
-/* A member that the majority does not answer leaves the first move to the others for this many
- * tenths of the lease time. */
-#define DEFER_TENTHS 50u
 
 void group__review_fitness(struct group *g)
 {
@@ -82,7 +79,7 @@ bool group__should_yield(struct group *g)
 
 bool group__may_blame(struct group *g, uint64_t silent_ms)
 {
-    g->needs_voters |= g->in.reach.unconfirmed_ms >= tenths(g, SUSPECT_TENTHS / 2);
-    return g->in.reach.unconfirmed_ms < tenths(g, SUSPECT_TENTHS - 1) ||
-           silent_ms >= tenths(g, DEFER_TENTHS);
+    if (silent_ms >= tenths(g, DEFER_TENTHS)) return true;
+    g->needs_voters = true;
+    return g->in.reach.unconfirmed_ms < tenths(g, SUSPECT_TENTHS - 1) && !g->in.reach.is_shaky;
 }

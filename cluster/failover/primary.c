@@ -110,7 +110,9 @@ static bool has_restarted(const struct group *g, const struct peer *p)
 static const char *reason_to_expel(const struct group *g, const struct peer *p)
 {
     assert(is_in_sync(g, p));
-    uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC : LAG_TENTHS_SYNC;
+    uint32_t lag_max = g->topo->mode == TOPO_ASYNC ? LAG_TENTHS_ASYNC
+                       : g->in.reach.is_shaky      ? DEFER_TENTHS
+                                                   : LAG_TENTHS_SYNC;
     if (has_restarted(g, p)) return "has restarted";
     if ((p->heartbeat.flags & HEARTBEAT_DISK_FAILED) != 0) return "cannot write to its disk";
     /* Removing a stopping replica from the in-sync set may need that replica's Raft vote, so it is
@@ -155,7 +157,7 @@ static void shrink(struct group *g)
         const struct peer *p = &g->tenure.peers[i];
         if (!is_in_sync(g, p)) continue;
         uint64_t silent_ms = group__since(g, p->granted_ms);
-        if (silent_ms > tenths(g, NEAR_TENTHS + 1) && !has_restarted(g, p) &&
+        if (silent_ms > tenths(g, NEAR_TENTHS) && !has_restarted(g, p) &&
             !group__may_blame(g, silent_ms))
             continue;
         why[count] = reason_to_expel(g, p);

@@ -8,7 +8,10 @@
 
 /* All zeros describe a node without network trouble. */
 struct group_reach {
-    bool isolated;      /* The node has no good links with a majority of the Raft voters. */
+    bool isolated; /* The node has no good links with a majority of the Raft voters. */
+    /* Its links with a majority of the voters have stalled lately, as lossy links do, while the rest
+     * of its group seems to be running. */
+    bool is_shaky;
     uint32_t bad_links; /* How many of its links with voters are slow or cut. */
     /* How long ago it sent the newest message that a majority of the voters has answered. */
     uint64_t unconfirmed_ms;

@@ -230,20 +230,36 @@ void health__take_own_log(struct loop *l)
     health__send_status(l, NULL);
 }
 
+/* The quality of the link to a node, as a way to the leader. */
+enum way { WAY_BAD, WAY_STALLS, WAY_STEADY };
+
+static enum way rate_way(const struct loop *l, struct topo_id node)
+{
+    const struct peer *p = peers__find(l, node);
+    if (p == NULL || reach__state(l, p) != LINK_GOOD) return WAY_BAD;
+    return reach__is_steady(l, p) ? WAY_STEADY : WAY_STALLS;
+}
+
 static void take_quorum(struct loop *l, const struct peer *from, const struct meta_status *s)
 {
     struct quorum *q = &l->quorum;
-    bool is_hearsay = !topo_id_is_none(s->leader), is_good = reach__state(l, from) == LINK_GOOD;
+    bool is_hearsay = !topo_id_is_none(s->leader);
     if ((s->term == 0 || is_hearsay) && topo_id_equal(q->leader, from->id))
         q->leader = q->via = (struct topo_id){{0}};
     if (s->term == 0 || s->term < q->term) return;
-    if (is_hearsay && (!l->reach.wants_leader || !is_good || loop__is_me(l, s->leader))) return;
-    /* A leader whose statuses arrive may still not get this node's. */
     bool has_via = !topo_id_is_none(q->via) && s->term == q->term;
-    if (!is_hearsay && !is_good && has_via) return;
+    enum way rating = rate_way(l, from->id), via_rating = has_via ? rate_way(l, q->via) : WAY_BAD;
+    if (is_hearsay) {
+        bool helps = rating == WAY_STEADY || rating > rate_way(l, s->leader);
+        if (!l->reach.wants_leader || loop__is_me(l, s->leader) || !helps || rating < via_rating)
+            return;
+    }
+    /* A leader whose statuses arrive may still not get this node's. */
+    if (!is_hearsay && rating == WAY_BAD && has_via) return;
     if (is_hearsay && !has_via) ctl_resend(l->ctl);
+    struct topo_id kept_via = via_rating > rating ? q->via : (struct topo_id){{0}};
     *q = (struct quorum){.leader = is_hearsay ? s->leader : from->id,
-                         .via = is_hearsay ? from->id : (struct topo_id){{0}},
+                         .via = is_hearsay ? from->id : kept_via,
                          .term = s->term,
                          .heard_ms = l->now_ms,
                          .voters_count = s->voters_count,

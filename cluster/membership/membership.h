@@ -95,7 +95,7 @@ struct link_view membership_link(const struct loop *l, struct topo_id node);
 /* Asks the node to answer at once, so that a cut link shows within a lease time. */
 void membership_probe(struct loop *l, struct topo_id node);
 void membership_probe_voters(struct loop *l);
-struct group_reach membership_reach(const struct loop *l);
+struct group_reach membership_reach(struct loop *l);
 
 /* True if this node has links to a majority of the voters, counting itself. */
 bool membership_reaches_majority(const struct loop *l);

@@ -18,6 +18,10 @@
 #define LATE_PER_LEASE 4u
 /* A link becomes slow when reach.late_answers has risen to this, and good when it is back at 0. */
 #define LATE_ANSWERS_MAX 5u
+/* A link has stalled if an answer takes the lease time divided by this longer than usual. TCP needs
+ * more than that to send a lost packet again. The stall is remembered for this many lease times. */
+#define STALL_PER_LEASE 8u
+#define STALL_LEASES 3u
 /* A bad link is reported after this long, which is more than a redial takes. */
 #define AT_FAULT_MS 3000u
 
@@ -44,6 +48,13 @@ enum link_state reach__state(const struct loop *l, const struct peer *p)
     return r->is_slow ? LINK_SLOW : LINK_GOOD;
 }
 
+bool reach__is_steady(const struct loop *l, const struct peer *p)
+{
+    return p != NULL && reach__state(l, p) == LINK_GOOD &&
+           (p->reach.stalled_ms == 0 ||
+            l->now_ms - p->reach.stalled_ms >= STALL_LEASES * l->settings.lease_ms);
+}
+
 /* ---- The fields of a status. */
 
 bool reach__is_understood(const struct loop *l, const struct peer *p)
@@ -64,10 +75,16 @@ void reach__describe(const struct loop *l, const struct peer *to, struct meta_st
     s->held_us = s->echo_us != 0 ? s->stamp_us - to->reach.stamp_came_us : 0;
 }
 
+static bool is_stall(const struct loop *l, const struct reach *r, uint64_t us)
+{
+    return us > r->rtt_us + l->settings.lease_ms * 1000 / STALL_PER_LEASE;
+}
+
 static void take_round_trip(const struct loop *l, struct reach *r, uint64_t us)
 {
     uint32_t sample = us < UINT32_MAX ? (uint32_t)us : UINT32_MAX;
     uint32_t weight = cluster_is_large(loop__topology(l)) ? 2 : 1; /* Its statuses are rarer. */
+    if (r->rtt_us != 0 && is_stall(l, r, us)) r->stalled_ms = l->now_ms;
     r->rtt_us = r->rtt_us == 0 ? sample : (uint32_t)((3 * (uint64_t)r->rtt_us + sample) / 4);
     if (us > l->settings.lease_ms * 1000 / LATE_PER_LEASE)
         r->late_answers += r->late_answers >= LATE_ANSWERS_MAX ? 0 : weight;
@@ -214,12 +231,23 @@ static enum link_state review(struct loop *l, struct peer *p)
 
 static void review_leader(struct loop *l)
 {
-    const struct peer *leader = peers__find(l, l->quorum.leader);
-    bool wants = !loop__leads(l) && (leader == NULL || reach__state(l, leader) != LINK_GOOD);
+    bool wants = !loop__leads(l) && !reach__is_steady(l, peers__find(l, l->quorum.leader));
     bool is_news = wants && !l->reach.wants_leader;
     l->reach.wants_leader = wants;
     if (!wants) l->quorum.via = (struct topo_id){{0}};
     if (is_news) health__send_status(l, NULL);
+}
+
+/* Returns true unless the links with a majority of the voters pass this test. */
+static bool most_voters_fail(const struct loop *l,
+                             bool (*is_fine)(const struct loop *, const struct peer *))
+{
+    uint32_t fine = 0;
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
+        struct topo_id id = l->quorum.voters[i].node;
+        fine += loop__is_me(l, id) || is_fine(l, peers__find(l, id));
+    }
+    return 2 * fine <= l->quorum.voters_count;
 }
 
 void reach__tick(struct loop *l)
@@ -240,6 +268,7 @@ void reach__tick(struct loop *l)
         if (is_watched && is_unproven && l->reach.cut_count < META_CUT_MAX)
             l->reach.cut[l->reach.cut_count++].node = p->id;
     }
+    if (most_voters_fail(l, reach__is_steady)) l->reach.good_links = 0;
 }
 
 struct link_view membership_link(const struct loop *l, struct topo_id node)
@@ -273,7 +302,27 @@ void reach__add_vitals(const struct loop *l, struct node_vitals *v)
     }
 }
 
-struct group_reach membership_reach(const struct loop *l)
+static bool answers_steadily(const struct loop *l, const struct peer *p)
+{
+    if (!reach__is_steady(l, p)) return false;
+    const struct reach *r = &p->reach;
+    return r->probed_ms == 0 || !is_stall(l, r, (l->now_ms - r->probed_ms) * 1000);
+}
+
+/* Returns true if no node reaches a member that this node's group counts on. */
+static bool has_lost_member(struct loop *l)
+{
+    const struct topo_group *g = loop__own_group(l);
+    for (uint32_t i = 0; g != NULL && i < g->members_count; i++) {
+        const struct peer *p = peers__find(l, g->members[i].node);
+        if (p != NULL && g->members[i].standing == TOPO_IN_SYNC && p->reach.cut_ms != 0 &&
+            p->reach.faulty_ms == 0)
+            return true;
+    }
+    return false;
+}
+
+struct group_reach membership_reach(struct loop *l)
 {
     uint64_t ages[RAFT_MEMBERS_MAX];
     uint32_t voters = l->quorum.voters_count, bad = 0;
@@ -290,12 +339,16 @@ struct group_reach membership_reach(const struct loop *l)
             ages[at] = ages[at - 1];
         ages[at] = age;
     }
-    return (struct group_reach){
-        .isolated = 2 * bad >= voters, .bad_links = bad, .unconfirmed_ms = ages[voters / 2]};
+    return (struct group_reach){.isolated = 2 * bad >= voters,
+                                .is_shaky =
+                                    most_voters_fail(l, answers_steadily) && !has_lost_member(l),
+                                .bad_links = bad,
+                                .unconfirmed_ms = ages[voters / 2]};
 }
 
 /* The heir has strictly more good links, so the leadership cannot circle while the links stay as
- * they are. Two nodes notice a failure at different times, which the delay covers. */
+ * they are. Two nodes notice a failure at different times, which the delay covers. A leader that
+ * most voters do not answer steadily holds up every failover, and gives way at once. */
 const struct peer *reach__better_leader(struct loop *l)
 {
     const struct peer *best = NULL;
@@ -312,7 +365,7 @@ const struct peer *reach__better_leader(struct loop *l)
     }
     if (l->reach.outdone_ms < l->quorum_changed_ms) l->reach.outdone_ms = 0;
     note_since(&l->reach.outdone_ms, best != NULL, l->now_ms);
-    uint64_t delay_ms = membership_reach(l).isolated ? 0 : patience_ms(l) + AT_FAULT_MS;
+    uint64_t delay_ms = most_voters_fail(l, reach__is_steady) ? 0 : patience_ms(l) + AT_FAULT_MS;
     if (best == NULL || l->now_ms - l->reach.outdone_ms < delay_ms) return NULL;
     l->reach.outdone_ms = 0;
     return best;

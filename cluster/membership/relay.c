@@ -1,5 +1,5 @@
 /* cluster/membership/relay.c: passes proposals and their results through a third node, for a node
- * whose link to the Raft leader is slow or cut. Published messages take the same way around a cut
+ * whose link to the Raft leader is not steady. Published messages take the same way around a cut
  * link. Runs on the control thread.
  *
  * One hop is enough for every node that reaches a majority of the voters, because the leader does

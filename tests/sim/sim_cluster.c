@@ -5,6 +5,7 @@
  *     sim_cluster figures NODES [SEED]  prints idle traffic and failover times
  *     sim_cluster all NODES [SEED]      also runs restarts, partitions, a join and a removal
  *     sim_cluster liveness COUNT [SEED] cuts links at random, and checks that all groups serve
+ *     sim_cluster loss COUNT [SEED]     does the same with loss on most links
  *
  * All times except CPU times are simulated, so a seed gives the same figures on every machine. */
 #include <inttypes.h>
@@ -571,31 +572,33 @@ static uint32_t run_fixed_seeds(void)
     become_large_and_small_again();
     for (uint32_t i = 0; i < runs; i++)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
-    return runs + 3 + liveness_scenarios() + liveness_seeds(1, draws_usual_or_full(12, 300));
+    return runs + 3 + liveness_scenarios() + liveness_seeds(1, draws_usual_or_full(12, 300), false);
 }
 
 int main(int argc, char **argv)
 {
     uint64_t count = argc > 2 ? strtoull(argv[2], NULL, 10) : 0;
     bool all = argc > 1 && strcmp(argv[1], "all") == 0;
+    bool loss = argc > 1 && strcmp(argv[1], "loss") == 0;
     uint32_t runs = 1;
     (void)setvbuf(stdout, NULL, _IOLBF, 0);
     log_set_level(LOG_NOTHING);
     prints_figures = argc > 1;
     if (argc == 1) {
         runs = run_fixed_seeds();
-    } else if (strcmp(argv[1], "liveness") == 0) {
-        runs = count == 0
-                   ? liveness_scenarios()
-                   : liveness_seeds(argc > 3 ? strtoull(argv[3], NULL, 10) : 1, (uint32_t)count);
+    } else if (loss || strcmp(argv[1], "liveness") == 0) {
+        runs = count == 0 ? liveness_scenarios()
+                          : liveness_seeds(argc > 3 ? strtoull(argv[3], NULL, 10) : 1,
+                                           (uint32_t)count, loss);
     } else if ((all || strcmp(argv[1], "figures") == 0) && count >= 16 && count % 2 == 0 &&
                count < TOPOLOGY_NODES_MAX) {
         run((uint32_t)count, argc > 3 ? strtoull(argv[3], NULL, 10) : 1, all);
     } else {
-        fprintf(stderr,
-                "usage: sim_cluster [figures|all NODES [SEED] | liveness COUNT [SEED]]; NODES is "
-                "even, from 16 to %u\n",
-                TOPOLOGY_NODES_MAX - 2);
+        fprintf(
+            stderr,
+            "usage: sim_cluster [figures|all NODES [SEED] | liveness|loss COUNT [SEED]]; NODES is "
+            "even, from 16 to %u\n",
+            TOPOLOGY_NODES_MAX - 2);
         return 2;
     }
     printf("sim: %u passed, 0 failed\n", runs);

@@ -16,7 +16,7 @@
 #define NODE_TIMEOUT_MS 5000u
 #define UNSERVED_MS_MAX 5000u
 #define WATCH_MS 25000u
-#define REST_MS 18000u /* Roles and the leadership may change until then. */
+#define REST_MS 12500u /* Roles may change until then. */
 #define STEP_MS 20u
 #define CALM_MS 6000u /* After this long without trouble, a replica is fit to take over. */
 /* A group may need two promotions: the member that wins the first can be badly placed too. */
@@ -29,6 +29,7 @@ static struct {
     bool loud;
     /* What watch() has seen. */
     uint64_t promotions, longest_ms;
+    uint64_t led_in[HOSTS_MAX]; /* the term in which each host has led, or 0 */
 } run;
 
 static uint32_t draw(uint32_t bound)
@@ -51,20 +52,21 @@ static uint32_t best_informed(void)
     return best;
 }
 
-static uint32_t leader(void)
-{
-    uint32_t best = 0;
-    for (uint32_t host = 0; host < nodes.count; host++)
-        if (nodes.at[host].loop->quorum.term > nodes.at[best].loop->quorum.term) best = host;
-    return network_host(nodes.at[best].loop->quorum.leader);
-}
-
 static uint64_t newest_term(void)
 {
     uint64_t term = 0;
     for (uint32_t host = 0; host < nodes.count; host++)
         if (nodes.at[host].loop->quorum.term > term) term = nodes.at[host].loop->quorum.term;
     return term;
+}
+
+/* Returns the host that leads in the newest term, or nodes.count if there is none. */
+static uint32_t leader(void)
+{
+    for (uint32_t host = 0; host < nodes.count; host++)
+        if (loop__leads(nodes.at[host].loop) && nodes.at[host].loop->quorum.term == newest_term())
+            return host;
+    return nodes.count;
 }
 
 /* Of the groups of three, every other seed asks for two members in sync. */
@@ -111,26 +113,22 @@ static bool is_served(uint32_t observer, uint32_t first, bool needs_majority)
     return false;
 }
 
-/* Returns true if a primary with lossy links has put the core's members out of sync. A lossy link can
- * answer a probe and then stall for seconds, and no other member can be promoted meanwhile. */
-static bool has_lost_core(uint32_t observer, uint32_t first)
+/* Returns true if a host leads for the second time since the roles had to be at rest. A leader gives
+ * way only to a voter that it reaches, so the best one may be several steps away, but no step leads back. */
+static bool leadership_circles(bool is_late)
 {
-    const struct topo_group *g = group_at(observer, first);
-    bool is_lossy = false;
-    for (uint32_t i = 0; i < g->members_count; i++)
-        if (run.in_core[network_host(g->members[i].node)] && g->members[i].standing != TOPO_OUTSIDE)
-            return false;
-    for (uint32_t host = 0; host < nodes.count; host++)
-        is_lossy |=
-            run.votes[host] && network_fault(host, network_host(g->primary)).loss_percent > 0;
-    return is_lossy;
+    uint64_t term = newest_term();
+    uint32_t host = leader();
+    if (!is_late) memset(run.led_in, 0, sizeof run.led_in);
+    if (host >= nodes.count) return false;
+    if (run.led_in[host] == 0) run.led_in[host] = term;
+    return run.led_in[host] != term;
 }
 
 /* Runs for WATCH_MS. Returns what went wrong, or NULL. */
 static const char *watch(bool needs_majority)
 {
     uint64_t began_ms = network_now_ms(), served_ms[HOSTS_MAX], before[HOSTS_MAX], seen[HOSTS_MAX];
-    uint64_t term = newest_term();
     for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
         served_ms[first] = began_ms;
         before[first] = seen[first] = group_at(best_informed(), first)->history;
@@ -140,8 +138,7 @@ static const char *watch(bool needs_majority)
         uint64_t now_ms = network_now_ms();
         uint32_t observer = best_informed();
         bool is_late = !run.has_loss && now_ms - began_ms > REST_MS;
-        if (is_late && newest_term() != term) return "the Raft leader does not come to rest";
-        term = newest_term();
+        if (leadership_circles(is_late)) return "the Raft leader does not come to rest";
         for (uint32_t first = 0; first < nodes.count; first += nodes.group_size) {
             uint64_t history = group_at(observer, first)->history;
             if (now_ms - served_ms[first] > run.longest_ms)
@@ -150,8 +147,7 @@ static const char *watch(bool needs_majority)
                 if (run.loud) printf("the group of host %u is not served\n", first);
                 return "a group is not served for five seconds";
             }
-            if (is_served(observer, first, needs_majority) || has_lost_core(observer, first))
-                served_ms[first] = now_ms;
+            if (is_served(observer, first, needs_majority)) served_ms[first] = now_ms;
             if (history - before[first] > PROMOTIONS_MAX || (is_late && history != seen[first]))
                 return "the roles of a group do not come to rest";
             run.promotions += history - seen[first];
@@ -202,10 +198,15 @@ static void damage(uint32_t a, uint32_t b, uint32_t kind)
     if (run.loud) printf("%u-%u %s %u\n", a, b, names[kind], fault.loss_percent + fault.delay_ms);
 }
 
-static void damage_links(void)
+static void damage_links(bool heavy_loss)
 {
     uint32_t kinds = 1 + draw((1u << KINDS) - 1), percent = 20 + draw(81);
     bool spares_groups = draw(2) == 0;
+    if (heavy_loss) {
+        kinds = 1u << LOSSY;
+        spares_groups = false;
+        percent = 70 + draw(31);
+    }
     for (uint32_t a = 0; a < nodes.count; a++) {
         for (uint32_t b = 0; b < a; b++) {
             bool in_one_group = a / nodes.group_size == b / nodes.group_size;
@@ -220,28 +221,29 @@ static void damage_links(void)
     }
 }
 
-static const char *run_seed(uint64_t seed, bool loud)
+static const char *run_seed(uint64_t seed, bool heavy_loss, bool loud)
 {
-    uint32_t group_size = 2 + seed % 2,
-             groups = seed % 25 == 0 ? 36 / group_size : 2 + (uint32_t)(seed / 2 % 3);
+    uint32_t group_size = 2 + seed % 2, groups = seed % 25 == 0 && !heavy_loss
+                                                     ? 36 / group_size
+                                                     : 2 + (uint32_t)(seed / 2 % 3);
     open_cluster(groups, group_size, seed);
     run.loud = loud;
     choose_core();
     for (uint32_t host = 0; host < nodes.count && loud; host++)
         printf("host %u is %.8s%s%s\n", host, topo_id_hex(network_id(host)).text,
                run.votes[host] ? ", votes" : "", run.in_core[host] ? ", in the core" : "");
-    damage_links();
+    damage_links(heavy_loss);
     nodes.loud = loud;
     const char *failure = watch(true);
     nodes_close();
     return failure;
 }
 
-uint32_t liveness_seeds(uint64_t first, uint32_t count)
+uint32_t liveness_seeds(uint64_t first, uint32_t count, bool heavy_loss)
 {
     uint64_t failed = 0, promotions = 0, longest_ms = 0;
     for (uint64_t seed = first; seed < first + count; seed++) {
-        const char *failure = run_seed(seed, count == 1);
+        const char *failure = run_seed(seed, heavy_loss, count == 1);
         if (failure != NULL) printf("liveness, seed %" PRIu64 ": %s\n", seed, failure);
         failed += failure != NULL;
         promotions += run.promotions;
@@ -249,7 +251,7 @@ uint32_t liveness_seeds(uint64_t first, uint32_t count)
     }
     printf("liveness: %u seeds, %" PRIu64 " promotions, unserved for up to %" PRIu64 " ms\n", count,
            promotions, longest_ms);
-    require(failed == 0, "all groups serve; `sim_cluster liveness 1 SEED` shows a run");
+    require(failed == 0, "all groups serve; a COUNT of 1 shows the run of one seed");
     return count;
 }
 
@@ -349,13 +351,24 @@ static void slowness_that_follows_the_role_is_damped(void)
     nodes_close();
 }
 
+/* With these seeds a primary behind lossy links is the first to miss a replica, or the Raft leader's
+ * links lose much without being cut. */
+static void lossy_nodes_leave_the_lead_to_others(void)
+{
+    static const uint64_t seeds[] = {203, 305, 433, 459, 357, 821};
+    for (size_t i = 0; i < COUNT_OF(seeds); i++) {
+        const char *failure = run_seed(seeds[i], true, false);
+        require(failure == NULL, failure);
+    }
+}
+
 static void two_verdicts_are_found(void)
 {
 #ifdef MOON_TEST
     const char *failure = NULL;
     plant(PLANT_TWO_VERDICTS);
     for (uint64_t seed = 1; seed < 25 && failure == NULL; seed++)
-        failure = run_seed(seed, false);
+        failure = run_seed(seed, false, false);
     plant_nothing();
     require(failure != NULL,
             "the seeds find a primary that is marked as failed and keeps its lease");
@@ -374,6 +387,7 @@ uint32_t liveness_scenarios(void)
     healing_changes_no_role();
     slow_primary_hands_over_to_a_better_replica();
     slowness_that_follows_the_role_is_damped();
+    lossy_nodes_leave_the_lead_to_others();
     two_verdicts_are_found();
-    return 11;
+    return 12;
 }
