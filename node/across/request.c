@@ -80,9 +80,9 @@ static void join_replies(struct attempt *of)
 
 #define EACH_REQUEST(of, batch) for (struct attempt *of = batch; of != NULL; of = of->next_in_batch)
 
-static void digest_rights(const struct attempt *a, char out[SHA256_TEXT + 1])
+static void digest_rights(const struct attempt *a, char out[SHA256_TEXT])
 {
-    out[0] = '\0';
+    memset(out, 0, SHA256_TEXT);
     if (a->conn != NULL && !acl_may_all(a->conn->session.user))
         acl_digest(a->conn->session.user, out);
 }
@@ -92,7 +92,7 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
 {
     struct arena_mark mark = arena_mark(&a->arena);
     struct bytes wanted = buf_bytes(&a->wanted);
-    char rights[SHA256_TEXT + 1], rights_now[SHA256_TEXT + 1];
+    char rights[SHA256_TEXT], rights_now[SHA256_TEXT];
     digest_rights(a, rights);
     steps__begin(a);
     if (a->wants_all) all__claim(a);
@@ -107,7 +107,7 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
     EACH_REQUEST(of, command__finish(a) ? batch : NULL)
     if (of->is_exec) join_replies(of);
     digest_rights(a, rights_now);
-    if (strcmp(rights, rights_now) != 0)
+    if (memcmp(rights, rights_now, sizeof rights) != 0)
         steps__fail(a, FAILED_RETRY,
                     "TRYAGAIN The command did not run, because its user was changed meanwhile");
     bool is_committed = steps__commit(a);
