@@ -30,13 +30,15 @@ static void stop_waiting(struct conn *c, const struct request *rq)
     struct shard *shard = &c->worker->shard;
     struct acl_verdict v = acl_check(c->session.user, rq);
     struct buf text;
-    if (v.denied == ACL_OK) return;
+    if (v.denied == ACL_OK || !block_waits(c)) return;
+    /* Letting the client go frees rq. */
+    uint32_t id = rq->spec->id;
+    acl_note(c, NULL, v, rq, ACL_TOPLEVEL);
     buf_init(&text, MEM_REPLY);
     struct reply reply = {.out = &text, .proto = c->session.proto};
     reply_error(&reply, acl_why(c->session.user, v, rq, ACL_TOPLEVEL));
     if (block_let_go(c, buf_bytes(&text))) {
-        acl_note(c, NULL, v, rq, ACL_TOPLEVEL);
-        stat_bump(&shard->cmd_stats[rq->spec->id].rejected, 1);
+        stat_bump(&shard->cmd_stats[id].rejected, 1);
         shard_count_error(shard, text.data, text.len);
     }
     buf_free(&text);
