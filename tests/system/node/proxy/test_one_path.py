@@ -1,6 +1,7 @@
 """A forwarded request is the same request: its rights, logs, invalidations, messages and limits are those of one node, and so are closing
 and stopping (docs/operating/proxy.md)."""
 import hashlib
+import itertools
 import signal
 import socket
 import struct
@@ -179,6 +180,7 @@ PUBLISHERS = {
     "script that leaves": lambda key, text: [("EVAL", "redis.call('PUBLISH', 'news', ARGV[1]) redis.call('SET', ARGV[2], 1)", 1, key, text, NEAR)],
     "txn": lambda key, text: [("TXN", "BEGIN"), ("SET", key, 1), ("PUBLISH", "news", text), ("TXN", "COMMIT")],
 }
+FIRST_MESSAGES = itertools.count(24, 24)
 
 
 @pytest.mark.parametrize("way", PUBLISHERS)
@@ -186,11 +188,13 @@ def test_the_messages_of_one_publisher_keep_their_order(nodes, way):
     for heard_at in nodes[:2]:
         with heard_at.client() as listener:
             listener.call("SUBSCRIBE", "news")
-            commands = []
-            for n in range(0, 24, 2):
+            commands, first = [], next(FIRST_MESSAGES)
+            for n in range(first, first + 24, 2):
                 commands += [*PUBLISHERS[way]((FAR, FAR, NEAR)[n % 3], f"{n:<300000}"), ("PUBLISH", "news", n + 1)]
             nodes[0].client().pipeline(commands)
-            assert [int(value_of(listener.read_raw())[2]) for _ in range(24)] == list(range(24))
+            # The last messages of the round before may still have been on their way to this node.
+            heard = (n for n in iter(lambda: int(value_of(listener.read_raw())[2]), None) if n >= first)
+            assert list(itertools.islice(heard, 24)) == list(range(first, first + 24))
 
 
 def test_an_exec_runs_its_other_commands_at_the_clients_node(same):
