@@ -311,7 +311,8 @@ void across_start(struct conn *c, const struct request *rq)
 
 bool across_takes_parted(struct conn *c, struct request rq, uint32_t pend)
 {
-    struct attempt *a = attempt__new(c, run);
+    rq.spec = wire__command(rq.argv, rq.argc);
+    struct attempt *a = rq.spec != NULL ? attempt__new(c, run) : NULL;
     if (a == NULL) return false;
     rq.key = db_key(c->session.db, rq.argv[request_has_key(&rq) ? rq.spec->keys.first : 0]);
     rq.access = c->session.access;

@@ -168,9 +168,7 @@ struct request fragment__parse(const struct fragment *f)
         resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, &f->job->client->worker->args,
                    f->request.data, f->request.len, &parsed);
     assert(result == RESP_DONE);
-    return (struct request){.spec = commands_find_call(parsed.argv, parsed.argc),
-                            .argv = parsed.argv,
-                            .argc = parsed.argc};
+    return (struct request){.spec = f->job->split, .argv = parsed.argv, .argc = parsed.argc};
 }
 
 /* Returns true if a member of 0.2 would run more than this node has checked, or check no more. */

@@ -298,7 +298,8 @@ void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_
 /* Adds a client's command to the fragment. If it is a script, both this node and the other will
  * then know it by its hash. */
 void fragment__add_request(struct fragment *f, const struct request *rq);
-/* Returns the fragment's first command. Its argv is in the worker's arena. */
+/* Returns the fragment's first command. Its argv is in the worker's arena, and its spec is the job's
+ * `split`. */
 struct request fragment__parse(const struct fragment *f);
 /* A fragment that was sent ends with exactly one of these three calls. */
 void fragment__answered(struct fragment *f);

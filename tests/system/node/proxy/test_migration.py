@@ -209,3 +209,18 @@ def test_the_asked_node_leaves_together_with_a_failed_one():
         assert moonctl_node(asked, "remove", [asked, failed]).wait() == 0
         del cluster.nodes[2:]
         soon(lambda: all(len(node.view()) == 2 for node in cluster.nodes))
+
+
+@pytest.mark.parametrize("moved", ["b", "f"])
+def test_a_client_blocked_at_the_owner_keeps_waiting_when_a_move_parts_its_keys(moved):
+    with start_cluster(primaries=2, shards=2, args=["--cluster-mode", "proxy"]) as cluster:
+        source, target = cluster.primaries
+        cluster.wait_ok()
+        with source.client() as waiter:
+            waiter.send(encode(["BLPOP", "b", "f", 0]) + encode(["PING"]))
+            soon(lambda: "\nblocked_clients:1\r" in source.text("INFO", "clients"))
+            slot = source.call("CLUSTER", "KEYSLOT", moved)
+            source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+            soon(lambda: "\nblocked_clients:0\r" not in target.text("INFO", "clients"))
+            source.call("RPUSH", "f", "job")
+            assert [waiter.read_raw(), waiter.read_raw()] == [encode(["f", "job"]), b"+PONG\r\n"]
