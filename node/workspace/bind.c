@@ -175,6 +175,8 @@ static const char *rewrite(struct conn *c, struct request *rq)
         if (error == NULL) error = refuse_definition(c, ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
+    } else if (rq->spec->run != commands_by_id(rq->spec->id)->run) {
+        return NULL; /* A peers' command, such as @WAKELIST, only borrows the id of another. */
     }
     rq->spec = workspace__spec(ws, rq->spec);
     return NULL;
