@@ -640,8 +640,15 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
             (void)read_bytes(&l->stamps);
         buf_add_byte(a->out, '+');
     }
-    const struct index *ix = catalog_look(e, l->w.asked.db, l->w.find.index);
-    begin_showing(&l->show, &l->w, ix);
+    struct index *ix = catalog_look(e, l->w.asked.db, l->w.find.index), *words = ix;
+    const struct show *show = &l->w.find.show;
+    /* Only words that the index knows are marked, and it may have lost those of the past. */
+    if (ix != NULL && l->w.find.has_as_of && !a->cancelled &&
+        (show->highlight != NULL || show->summarize != NULL)) {
+        words = past_prepare(e, ix, l->w.find.as_of_ms, &l->w.view, until, &l->w.why);
+        if (words == NULL && l->w.why.len == 0) return true;
+    }
+    begin_showing(&l->show, &l->w, words);
     struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
     bool more = l->next < l->count;
     while (more) {

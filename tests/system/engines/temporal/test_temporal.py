@@ -243,6 +243,15 @@ def test_as_of_inside_a_transaction(c):
     assert rows(c, "g", "MATCH (n) RETURN count(n)", "AS_OF", mark(c)) == [[201]]
 
 
+def test_a_word_that_no_document_has_any_more_is_highlighted(c):
+    c.call("FT.CREATE", "ix", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
+    c.pipeline([("HSET", f"h{i}", "t", "blue grey") for i in range(50)])
+    search = ("FT.SEARCH", "ix", "gre*", "HIGHLIGHT", "LIMIT", 0, 50)
+    ms = mark(c)
+    c.call("FLUSHALL")
+    assert c.call(*search, "AS_OF", ms)[2::2] == [[b"t", b"blue <b>grey</b>"]] * 50
+
+
 def searches(c, *options):
     knn = ("PARAMS", 2, "q", struct.pack("2f", 0.5, 0.5), "RETURN", 2, "n", "d", "DIALECT", 2)
     return [c.call("FT.SEARCH", "docs", *query, "LIMIT", 0, 99, *options) for query in [
