@@ -29,6 +29,10 @@ bool proxy_is_standalone(const struct conn *c);
 const char *proxy_refuses_call(const struct worker *w, const struct request *rq);
 /* Returns true for a query of c's TXN that every primary answers from its share. */
 bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec);
+/* Returns the id of the client for which that connection stands, or else its own. Any thread may
+ * call it. */
+uint64_t proxy_client_id(uint64_t conn_id);
+bool proxy_watches(const struct conn *c); /* Returns true if c watches keys, here or elsewhere. */
 /* If c's TXN was forwarded to another node, aborts it there. */
 void proxy_abort_txn(struct conn *c);
 
@@ -41,6 +45,8 @@ enum proxy_merge {
     MERGE_NAMES,    /* Merges arrays of names, and lists each name once. */
     MERGE_DISTINCT, /* Replies the number of distinct names in the arrays. */
     MERGE_LINES,    /* Concatenates texts. */
+    MERGE_QUERIES,  /* For QUERY LIST: lists one query for each client. */
+    MERGE_ANY,      /* Replies 1 if any node does. */
     MERGE_SUCCESS,  /* Takes the first reply that is not an error. */
     MERGE_KEYSPACE, /* For INFO: makes the Keyspace section count the keys of all groups. */
 };
@@ -51,6 +57,9 @@ bool proxy_needs_shares(const struct call *c);
  * and replies with all results merged. A node that does not answer within two seconds is left
  * out. */
 void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question);
+/* Does the same with a question that is given as its arguments. */
+void proxy_merge_with_nodes(struct call *c, size_t start, enum proxy_merge how,
+                            const struct bytes *argv, uint32_t argc);
 /* Appends a command in RESP. */
 void proxy_write_command(struct buf *out, const struct bytes *argv, uint32_t argc);
 /* Call it after a client has subscribed, or has begun to track prefixes. The reply that begins at

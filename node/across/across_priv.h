@@ -202,6 +202,7 @@ struct attempt {
     bool was_unblocked;     /* CLIENT UNBLOCK has ended the wait. */
     bool has_checked_watch; /* A node of 0.2 may have used the watches up. */
     bool has_receipt;       /* Another node has forwarded the request with a ticket. */
+    bool commits_txn;       /* The request is TXN COMMIT, whose client handles a conflict. */
     bool is_in_txn;         /* The request is one command of an open TXN. */
     bool wants_all;         /* The next attempt claims all keys before it begins. */
     /* The line that it leads, waits in or runs (batch.c), or NULL. */

@@ -33,7 +33,7 @@ static bool may_join(const struct attempt *a)
         return false;
     return a->request_bytes <= REQUEST_BYTES_MAX && c->session.access == ACCESS_ONE_ADDRESS &&
            tracking_of(c) == NULL && (fc == NULL || fc->durability == 0) &&
-           !(a->is_exec && transaction__watches(c));
+           !(a->is_exec && proxy_watches(c));
 }
 
 static struct line_entry *entry_of(struct lines *all, uint64_t hash)

@@ -259,6 +259,45 @@ static uint32_t find_bad_stream(struct command *c, const struct bytes *ids, stru
     return k;
 }
 
+/* Lowers the value of XREAD's option `name` by `spent`, and to `most`. Returns the new value, or
+ * INT64_MAX if there is no such option. */
+static int64_t lower_option(struct command *c, const char *name, int64_t spent, int64_t most)
+{
+    struct bytes *word = (struct bytes *)(uintptr_t)c->rq->argv + 1;
+    int64_t value = INT64_MAX;
+    for (; word + 2 < c->rq->argv + c->at[0];
+         word += bytes_is(*word, "GROUP") ? 3 : 2 - bytes_is(*word, "NOACK")) {
+        if (!bytes_is(*word, name) || !num_parse_i64(word[1], &value) || value <= 0) continue;
+        char *text = arena_alloc(&c->attempt->arena, NUM_I64_TEXT_MAX);
+        value = value - spent < most ? value - spent : most;
+        word[1] = bytes_view(text, num_format_i64(text, value));
+    }
+    return value;
+}
+
+/* Takes one stream's reply off MAXCOUNT and MAXSIZE. Returns false if one of them is used up. */
+static bool spend_budget(struct command *c, const struct buf *reply)
+{
+    if (reply->len == 0 || is(reply, "-") || command__is_null(reply)) return true;
+    size_t at = is(reply, "%") ? strlen("%1\r\n") : strlen("*1\r\n*2\r\n");
+    int64_t entries;
+    at += (size_t)resp_value_skip(reply->data + at, reply->len - at);
+    (void)dispatch_wire_head(bytes_view(reply->data + at, reply->len - at), &entries);
+    int64_t left = lower_option(c, "MAXCOUNT", entries, INT64_MAX);
+    (void)lower_option(c, "COUNT", 0, left);
+    return left > 0 && lower_option(c, "MAXSIZE", (int64_t)reply->len, INT64_MAX) > 0;
+}
+
+/* Reads the streams one after another, because they share a budget. */
+static void read_in_turn(struct command *c, const struct bytes *ids, struct buf **replies)
+{
+    for (uint32_t k = 0; k < c->keys; k++) {
+        replies[k] = queue_one(c, k, &ids[k], 1);
+        if (!steps__flush(c->attempt)) return;
+        if (!spend_budget(c, replies[k])) c->keys = k + 1;
+    }
+}
+
 /* An error on any stream must leave all unread and without a new consumer. So that stream alone is
  * asked, for its error. */
 static void run_read(struct command *c)
@@ -267,9 +306,17 @@ static void run_read(struct command *c)
     struct buf **replies = arena_alloc(&c->attempt->arena, c->keys * sizeof(struct buf *));
     uint32_t bad = c->rq->spec->flags & CMD_WRITE ? find_bad_stream(c, ids, replies) : c->keys;
     int64_t found = 0;
-    for (uint32_t k = 0; k < c->keys; k++)
-        replies[k] =
-            bad == c->keys || bad == k ? queue_one(c, k, &ids[k], 1) : command__scratch(c->attempt);
+    struct request rq = *c->rq; /* Its options change, and a retry needs the original ones. */
+    size_t bytes = rq.argc * sizeof *rq.argv;
+    rq.argv = memcpy(arena_alloc(&c->attempt->arena, bytes), rq.argv, bytes);
+    c = &(struct command){c->attempt, &rq, c->at, c->keys, c->reply};
+    if (bad == c->keys && (lower_option(c, "MAXCOUNT", 0, INT64_MAX) < INT64_MAX ||
+                           lower_option(c, "MAXSIZE", 0, INT64_MAX) < INT64_MAX))
+        read_in_turn(c, ids, replies);
+    else
+        for (uint32_t k = 0; k < c->keys; k++)
+            replies[k] = bad == c->keys || bad == k ? queue_one(c, k, &ids[k], 1)
+                                                    : command__scratch(c->attempt);
     if (!steps__flush(c->attempt)) return;
     for (uint32_t k = 0; k < c->keys; k++)
         if (passes_error(c, replies[k])) return;

@@ -175,7 +175,8 @@ static enum status take_status(struct attempt *a, struct member *m, struct bytes
     a->has_met_others |= status == STATUS_BUSY || status == STATUS_NO;
     m->writes |= wire.data[head + 1] != 0;
     *chunks_out = bytes_view(wire.data + head + 2, (size_t)len - 2);
-    if (status == STATUS_FINAL && wire__take_chunk(chunks_out, &chunk))
+    bool is_final = status == STATUS_FINAL || (status == STATUS_NO && a->commits_txn);
+    if (is_final && wire__take_chunk(chunks_out, &chunk))
         steps__fail_with(a, FAILED_FINAL, chunk);
     else if (status != STATUS_YES)
         steps__fail(a, FAILED_RETRY, status == STATUS_LATER ? MOVING_ERROR : BUSY_ERROR);

@@ -205,6 +205,7 @@ void across_commit_txn(struct conn *c, const struct request *rq)
     /* The other shares must outlive the end of the transaction here. */
     size_t places = p->txn_places.len;
     p->txn_places.len = 0;
+    a->commits_txn = true;
     a->draft = arena_alloc(&a->arena, sizeof *a->draft);
     bool is_handed_over = txn_hand_over(c, a->draft, error);
     assert(is_handed_over); /* TXN COMMIT has just made the same checks. */

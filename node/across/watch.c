@@ -81,7 +81,7 @@ static void queue_check(struct attempt *a, const struct member *m, struct watch_
 bool watched__queue(struct attempt *a)
 {
     struct conn *c = a->conn;
-    if (c == NULL || (across__conn(c)->watched.len == 0 && !transaction__watches(c))) return false;
+    if (c == NULL || (across__conn(c)->watched.len == 0 && !proxy_watches(c))) return false;
     struct bytes rest = buf_bytes(&across__conn(c)->watched);
     bool holds = rest.len > 0 && !a->has_checked_watch;
     uint32_t own_keys = 0;

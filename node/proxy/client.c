@@ -100,6 +100,7 @@ static void go_on(struct worker *w)
         assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);
         timer_cancel(w->shard.reactor.timers, &p->retry);
         timer_cancel(w->shard.reactor.timers, &p->linger);
+        peer__forget_id(p);
         buf_free(&p->txn_places);
         buf_free(&p->written);
         mem_free(MEM_CONN, p, sizeof *p);

@@ -8,7 +8,7 @@
  *                   sets how the following requests run; no reply. `options` has session.access in
  *                   its first byte, the database in its second, and then enum session_option.
  *                   Only a member of 0.2 reads `rules`, a digest of the user.
- *   @CALLER address name   sets the client's address and name; no reply
+ *   @CALLER address name id   says who the client is; no reply
  *   @TRACK …        sets the client's CLIENT TRACKING (node/pubsub/tracking.h); no reply
  *   @LEARN text     makes a script known by its hash; no reply
  *   @TXN, @JOIN     TXN BEGIN, which is never refused; the second has no reply
@@ -29,6 +29,7 @@
  *   @LINKS request  the same for the edges that a search follows
  *
  * For a query inside a TXN, @ASK, @SERIES and @LINKS have another argument (node/across/txn.c). */
+#include <pthread.h>
 #include <stdio.h>
 
 #include "node/acl/acl.h"
@@ -134,7 +135,10 @@ static void write_caller(const struct conn *c, struct upstream *u, struct buf *o
     uint64_t hash = name.len > 0 ? hash_bytes(name) | 2 : 1;
     if (likely(u->name == hash) || c->peer[0] == 0 || c->worker->map->level < LEVEL_0_3) return;
     u->name = hash;
-    proxy_write_command(out, (struct bytes[]){BYTES_LIT("@CALLER"), bytes_of(c->peer), name}, 3);
+    char id[NUM_I64_TEXT_MAX];
+    const struct bytes argv[] = {BYTES_LIT("@CALLER"), bytes_of(c->peer), name,
+                                 bytes_view(id, num_format_u64(id, c->id))};
+    proxy_write_command(out, argv, COUNT_OF(argv));
 }
 
 void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out)
@@ -173,12 +177,49 @@ static uint64_t number_at(const struct call *call, uint32_t i)
     return num_parse_u64(call->argv[i], &value) ? value : 0;
 }
 
+/* The ids of the clients for which the peers of all workers stand. */
+static struct caller_id *ids;
+static pthread_mutex_t ids_lock = PTHREAD_MUTEX_INITIALIZER;
+
+static void note_id(struct proxy_client *p, uint64_t client)
+{
+    struct caller_id *id = &p->peer.id;
+    if (id->client != 0 || client == 0) return;
+    (void)pthread_mutex_lock(&ids_lock);
+    *id = (struct caller_id){p->conn->id, client, ids, &ids};
+    if (ids != NULL) ids->from = &id->next;
+    ids = id;
+    (void)pthread_mutex_unlock(&ids_lock);
+}
+
+void peer__forget_id(struct proxy_client *p)
+{
+    struct caller_id *id = &p->peer.id;
+    if (id->client == 0) return;
+    (void)pthread_mutex_lock(&ids_lock);
+    *id->from = id->next;
+    if (id->next != NULL) id->next->from = id->from;
+    (void)pthread_mutex_unlock(&ids_lock);
+}
+
+uint64_t proxy_client_id(uint64_t conn_id)
+{
+    (void)pthread_mutex_lock(&ids_lock);
+    const struct caller_id *id = ids;
+    while (id != NULL && id->own != conn_id)
+        id = id->next;
+    uint64_t client = id != NULL ? id->client : conn_id;
+    (void)pthread_mutex_unlock(&ids_lock);
+    return client;
+}
+
 static void run_caller(struct call *call)
 {
     struct conn *c = call_conn(call);
     (void)snprintf(c->peer, sizeof c->peer, "%.*s", (int)call->argv[1].len,
                    (const char *)call->argv[1].data);
     client_set_name(&c->session, call->argv[2]);
+    note_id(proxy__of(c), number_at(call, 3));
 }
 
 static void run_session(struct call *call)
@@ -291,7 +332,7 @@ void peer__init(void)
 {
     const struct cmd_spec all[] = {
         derive("hello", "@SESSION", -7, run_session),
-        derive("hello", "@CALLER", 3, run_caller),
+        derive("hello", "@CALLER", 4, run_caller),
         derive("hello", "@RESUME", 1, run_resume),
         derive("hello", "@UNWATCH", 1, run_unwatch),
         derive("hello", "@TRACK", -3, tracking_run_for_peer),

@@ -226,6 +226,10 @@ struct proxy_client {
     /* The other nodes on which the client's TXN runs. Each entry is a struct txn_place. */
     struct buf txn_places;
     struct { /* State for a connection over which another node forwards a client's requests. */
+        struct caller_id { /* A place in the list of peer.c, if `client` is not 0. */
+            uint64_t own, client;
+            struct caller_id *next, **from;
+        } id;
         bool fenced, lacks_user, listens;
         bool has_foreign_keys; /* A queued command has a key of another group. */
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
@@ -339,6 +343,7 @@ cmd_run_conn inquiry__run_ticket, inquiry__run_receipt;
 /* ---- Serving requests that other nodes forward here (peer.c). */
 void peer__init(void);
 void peer__try_unblock(struct proxy_client *p);
+void peer__forget_id(struct proxy_client *p);
 /* Writes the commands that make u's peer stand in for the job's client, unless it does already. */
 void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out);
 /* Returns true if the assignment of slots to primaries is still the one that `c` requires.
@@ -403,7 +408,6 @@ enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request
 /* Turns the error with which another node has refused a queued command into the error of EXEC. */
 void transaction__explain(struct buf *reply);
 void transaction__unwatch(struct conn *c);
-bool transaction__watches(const struct conn *c); /* True if c watches keys, here or elsewhere. */
 
 /* ---- Forwarding a TXN to another node (away.c). */
 enum proxy_verdict away__route(struct conn *c, const struct request *rq);
@@ -473,7 +477,8 @@ struct bytes fragment__next_value(struct fragment *f);
 /* Writes the job's error, or else its merged reply. */
 void job__merge(struct proxy_job *j, struct reply *r);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
-    replies__keys, replies__scan, replies__least;
+    replies__keys, replies__sorted_keys, replies__scan, replies__least;
+int replies__by_bytes(const void *a, const void *b); /* Compares two struct bytes for qsort(). */
 
 /* ---- Sending an engine's request to all primaries (scatter.c). */
 cmd_run_conn scatter__answer;

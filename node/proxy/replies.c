@@ -1,4 +1,6 @@
 /* node/proxy/replies.c: merges the replies of several nodes into one, on the client's worker. */
+#include <stdlib.h>
+
 #include "node/proxy/proxy_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/resp/value.h"
@@ -192,6 +194,27 @@ void replies__keys(struct proxy_job *j, struct reply *r)
             kept++;
         }
     reply_later_done(r, later, kept);
+}
+
+int replies__by_bytes(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+void replies__sorted_keys(struct proxy_job *j, struct reply *r)
+{
+    struct fragment all = {.job = j, .reply.tag = MEM_REPLY};
+    replies__keys(j, &(struct reply){.out = &all.reply, .proto = 2});
+    size_t count = (size_t)fragment__next_count(&all);
+    struct bytes *keys = mem_alloc(MEM_REPLY, (count + 1) * sizeof *keys);
+    for (size_t i = 0; i < count; i++)
+        keys[i] = fragment__next_string(&all);
+    qsort(keys, count, sizeof *keys, replies__by_bytes);
+    reply_array(r, (int64_t)count);
+    for (size_t i = 0; i < count; i++)
+        reply_bulk(r, keys[i]);
+    mem_free(MEM_REPLY, keys, (count + 1) * sizeof *keys);
+    buf_free(&all.reply);
 }
 
 void replies__scan(struct proxy_job *j, struct reply *r)

@@ -26,9 +26,34 @@ static void merge_counts(struct proxy_job *j, struct reply *r)
     }
 }
 
-static int by_bytes(const void *a, const void *b)
+static void merge_any(struct proxy_job *j, struct reply *r)
 {
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+    bool any = false;
+    EACH_ANSWER(f, j) any |= fragment__next_number(f) != 0;
+    reply_i64(r, any);
+}
+
+/* A search runs on every primary. The first field of a query is its client. */
+static void merge_queries(struct proxy_job *j, struct reply *r)
+{
+    struct reply_later later = reply_later(r, '*');
+    struct key_locks clients = {.count = 0};
+    int64_t count = 0;
+    EACH_ANSWER(f, j)
+    for (int64_t left = fragment__next_count(f); left > 0; left--) {
+        size_t start = f->merged;
+        (void)fragment__next_count(f);
+        (void)fragment__next_string(f);
+        uint64_t client = hash_bytes(fragment__next_value(f));
+        f->merged = start;
+        struct bytes query = fragment__next_value(f);
+        if (key_locks_has(&clients, client)) continue;
+        key_locks_add(&clients, client, LOCK_CLAIM);
+        reply_raw(r, query);
+        count++;
+    }
+    key_locks_free(&clients);
+    reply_later_done(r, later, count);
 }
 
 /* Replies each name once, and returns their number. */
@@ -43,7 +68,7 @@ static int64_t list_names(struct proxy_job *j, struct reply *r)
     }
     struct bytes *names = (void *)all.data;
     size_t count = all.len / sizeof *names;
-    if (count > 1) qsort(names, count, sizeof *names, by_bytes);
+    if (count > 1) qsort(names, count, sizeof *names, replies__by_bytes);
     for (size_t i = 0; i < count; i++) {
         if (i > 0 && bytes_equal(names[i], names[i - 1])) continue;
         reply_bulk(r, names[i]);
@@ -159,6 +184,7 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
         [MERGE_SUM] = replies__sum,       [MERGE_COUNTS] = merge_counts,
         [MERGE_NAMES] = merge_names,      [MERGE_DISTINCT] = merge_distinct,
         [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = replies__first,
+        [MERGE_QUERIES] = merge_queries,  [MERGE_ANY] = merge_any,
         [MERGE_KEYSPACE] = merge_keyspace};
     if (!proxy_needs_shares(c) || (c->reply->errored && how != MERGE_SUCCESS)) return;
     const struct worker *w = call_conn(c)->worker;
@@ -171,6 +197,16 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
     for (uint32_t i = 0; i < w->map->nodes_count; i++)
         if (has_share(w, i, how)) job__add_for_node(j, i, question)->is_optional = true;
     worker_ask(c, w->index, job__submit_ask, join, j);
+}
+
+void proxy_merge_with_nodes(struct call *c, size_t start, enum proxy_merge how,
+                            const struct bytes *argv, uint32_t argc)
+{
+    if (likely(!proxy_needs_shares(c))) return;
+    struct buf question = {.tag = MEM_REPLY};
+    proxy_write_command(&question, argv, argc);
+    proxy_add_shares(c, start, how, buf_bytes(&question));
+    buf_free(&question);
 }
 
 /* Sends @NOP to the other nodes and waits for them. The session options that precede the command

@@ -26,7 +26,7 @@ void transaction__unwatch(struct conn *c)
     across_unwatch(c);
 }
 
-bool transaction__watches(const struct conn *c)
+bool proxy_watches(const struct conn *c)
 {
     return multi_watched(c) > 0 || across_watches(c) ||
            (proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT);
@@ -68,13 +68,13 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
     bool is_first = proxy__of(c) == NULL || proxy__of(c)->watch.keys.slot == NO_SLOT;
     route__add_keys(c->worker, &keys, rq);
     if (across_watches(c) || (keys.apart && across_is_on(c))) {
-        if (route__may_start(c, rq, false)) across_watch(c, rq, !transaction__watches(c));
+        if (route__may_start(c, rq, false)) across_watch(c, rq, !proxy_watches(c));
         return PROXY_TAKEN;
     }
     if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
     bool is_here = is_first && route__is_local(c, keys, true);
     if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
-    across_note_watch(c, rq, !transaction__watches(c), is_here);
+    across_note_watch(c, rq, !proxy_watches(c), is_here);
     if (is_here) return PROXY_LOCAL;
     struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
     fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
@@ -179,7 +179,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
         route__refuse(c, rq, NO_SEARCHES);
         transaction__unwatch(c);
     } else if (route__may_start(c, rq, false)) {
-        if (!transaction__watches(c)) across_unwatch(c);
+        if (!proxy_watches(c)) across_unwatch(c);
         proxy__of(c)->writes = s->writes;
         if (s->keys.apart) catalog_note_apart(c, rq);
         across_start(c, rq);

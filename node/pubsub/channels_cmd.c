@@ -108,18 +108,6 @@ static void run_sunsubscribe(struct call *c)
 
 /* ---- PUBLISH */
 
-/* For a proxy-mode client, merges the other nodes' results into the reply that begins at
- * `start`. */
-static void add_shares(struct call *c, size_t start, enum proxy_merge how, const struct bytes *argv,
-                       uint32_t argc)
-{
-    if (likely(!proxy_needs_shares(c))) return;
-    struct buf question = {.tag = MEM_REPLY};
-    proxy_write_command(&question, argv, argc);
-    proxy_add_shares(c, start, how, buf_bytes(&question));
-    buf_free(&question);
-}
-
 static void publish(struct call *c, enum channel_kind kind)
 {
     size_t start = c->reply->out->len;
@@ -127,7 +115,7 @@ static void publish(struct call *c, enum channel_kind kind)
     if (likely(!proxy_has_listeners())) return;
     const struct bytes question[] = {
         BYTES_LIT("@AUDIENCE"), bytes_of(kind == CHANNEL_SHARD ? "shard" : "plain"), c->argv[1]};
-    add_shares(c, start, MERGE_SUM, question, COUNT_OF(question));
+    proxy_merge_with_nodes(c, start, MERGE_SUM, question, COUNT_OF(question));
 }
 
 void channel__publish(struct call *c)
@@ -177,7 +165,7 @@ static void list(struct call *c, enum channel_kind kind)
     channels_each(kind, list_one, &l);
     reply_later_within(c->reply, later, l.count, l.steps_left);
     if (kind != CHANNEL_PATTERN && l.steps_left >= 0)
-        add_shares(c, start, MERGE_NAMES, c->argv, c->argc);
+        proxy_merge_with_nodes(c, start, MERGE_NAMES, c->argv, c->argc);
 }
 
 static void count_each(struct call *c, enum channel_kind kind)
@@ -188,7 +176,7 @@ static void count_each(struct call *c, enum channel_kind kind)
         reply_bulk(c->reply, scope_remove(workspace_scope(call_conn(c)), c->argv[i]));
         reply_i64(c->reply, (int64_t)channel_subscribers(kind, c->argv[i]));
     }
-    add_shares(c, start, MERGE_COUNTS, c->argv, c->argc);
+    proxy_merge_with_nodes(c, start, MERGE_COUNTS, c->argv, c->argc);
 }
 
 static void run_channels(struct call *c)
@@ -221,7 +209,7 @@ static void run_numpat(struct call *c)
     if (proxy_needs_shares(c)) {
         size_t start = c->reply->out->len;
         channel_run_patterns(c);
-        add_shares(c, start, MERGE_DISTINCT, &BYTES_LIT("@PATTERNS"), 1);
+        proxy_merge_with_nodes(c, start, MERGE_DISTINCT, &BYTES_LIT("@PATTERNS"), 1);
         return;
     }
     struct listing l = {.reply = &(struct reply){.muted = true},

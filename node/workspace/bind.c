@@ -6,6 +6,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
+#include "node/one_address.h"
 #include "node/workspace/workspace_priv.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
@@ -37,7 +38,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
     struct conn_traits t = conn_traits(c);
     /* A peer follows its client, and is told only later to drop what that has left behind. */
-    if (!conn_is_peer(c) && ((c->flags & (CONN_MULTI | CONN_TXN)) || multi_watched(c) > 0 ||
+    if (!conn_is_peer(c) && ((c->flags & (CONN_MULTI | CONN_TXN)) || proxy_watches(c) ||
                              t.subscriber || t.tracks || t.monitor || t.change_feed))
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";

@@ -15,6 +15,7 @@ from moonlib.groups import in_sync
 from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import free_port, start_moon
 from moonlib.together import until_at_rest
+from moonlib.workspaces import Workspace
 
 PROXY = ["--cluster-mode", "proxy", *STEADY]
 NEAR, FAR = "{b}", "{a}"  # These tags belong to the first and the second primary.
@@ -409,3 +410,62 @@ def test_a_node_that_stops_answers_no_errors():
         first.start()
         cluster.wait_ok()
         assert [int(n) for n in second.call("MGET", NEAR, FAR)] == [heard.count(b"*2\r\n")] * 2
+
+
+def test_a_conflict_names_its_key(same):
+    def scenario(node):
+        client = node.client()
+        client.pipeline([("TXN", "BEGIN"), ("GET", FAR), ("SET", NEAR, 1)])
+        node.client().call("SET", FAR, 1)
+        return client.call_raw("TXN", "COMMIT")
+    assert same(scenario).startswith(b"-TXNCONFLICT key '{a}' has changed")
+
+
+def test_a_client_that_watches_enters_no_workspace(same):
+    def scenario(node):
+        client = node.client()
+        workspace = client.call("WS", "CREATE", "tenant")
+        replies = client.pipeline_raw([("WATCH", FAR), ("WS", "AUTH", workspace)])
+        node.client().call("WS", "DROP", workspace)
+        return replies
+    assert b"Send RESET first" in same(scenario)[1]
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_streams_of_several_nodes_share_one_budget(same, resp):
+    def scenario(node):
+        client, streams = node.client(resp=resp), ("STREAMS", NEAR + "empty", FAR, NEAR)
+        client.pipeline([*(("XADD", key, i, "f", "v" * 1000) for key in (NEAR, FAR) for i in range(1, 6)),
+                         *(("XGROUP", "CREATE", key, "COUNT", 0, "MKSTREAM") for key in streams[1:])])
+        budgets = [("COUNT", 3, "MAXCOUNT", 4), ("MAXCOUNT", 5), ("MAXSIZE", 1), ("MAXSIZE", 7500), ("MAXCOUNT", 0), ("COUNT", 2, "MAXCOUNT", 1)]
+        return client.pipeline_raw([*(("XREAD", *budget, *streams, 0, 0, 0) for budget in budgets),
+                                    *[("XREADGROUP", "GROUP", "COUNT", "7", "NOACK", "MAXCOUNT", 3, *streams, ">", ">", ">")] * 5])
+    assert [reply.count(b"v" * 1000) for reply in same(scenario)] == [4, 5, 1, 8, 0, 0, 3, 3, 3, 1, 0]
+
+
+def test_a_query_on_another_node_is_listed_and_killed(same):
+    def scenario(node):
+        client, admin = node.client(), node.client(resp=3)
+        number = client.call("CLIENT", "ID")
+        client.send(encode(["GRAPH.QUERY", FAR, "UNWIND range(1, 9999) AS a UNWIND range(1, 9999) AS b UNWIND range(1, 9999) AS c RETURN max(a + b + c)"]))
+        query, = soon(lambda: admin.call("QUERY", "LIST"))
+        return query[b"client"] == number, admin.call("QUERY", "KILL", number), b"QUERY KILL" in client.read_raw()
+    assert same(scenario) == (True, 1, True)
+
+
+def test_graphs_are_listed_in_order(same):
+    def scenario(node):
+        return node.client().pipeline([*(("GRAPH.CREATE", name) for name in "dcbaef"), ("GRAPH.LIST",)])[-1]
+    assert same(scenario) == [name.encode() for name in "abcdef"]
+
+
+@pytest.mark.parametrize("wait, feed", [("BLPOP", ("RPUSH", "k9", "x")), ("BZPOPMIN", ("ZADD", "k9", 1, "x"))])
+def test_a_tenant_that_waits_for_keys_of_several_nodes_gets_the_element(nodes, wait, feed):
+    tenant = Workspace(nodes[0], "SPREAD")
+    waiter = tenant.client()
+    waiter.send(encode([wait, *(f"k{i}" for i in range(40)), 0]))
+    for node in nodes[:2]:
+        wait_blocked(node)
+    tenant.client().call(*feed)
+    assert value_of(waiter.read_raw())[:2] == [b"k9", b"x"]
+    tenant.admin.call("WS", "DROP", tenant.id)
