@@ -16,8 +16,9 @@ import threading
 import pytest
 
 from moonlib.cluster import SLOTS
-from moonlib.resp import HANG_SECONDS, Client, ReplyError, value_of
+from moonlib.resp import HANG_SECONDS, Client, value_of
 from moonlib.server import Server, start_process
+from moonlib.slots import shards_of
 from moonlib.together import BEHIND, until
 
 OWNERS = 3
@@ -106,13 +107,18 @@ class Front(Server):
             return [client.call_raw(*command) for client in self.operators]
 
     def with_owners_counts(self, raw, owners):
-        """Replaces each count of INFO that is 0 at the front, such as that of expired keys, with the sum of the owners' counts."""
+        """Replaces each count of INFO that is 0 at the front, such as that of expired keys, with the sum of the owners' counts, and adds the
+        calls of commands that only they have run."""
         counts = collections.Counter()
         for name, count in re.findall(rb"^(\w+):(\d+)\r$", owners, re.M):
             counts[name] += int(count)
         if counts[b"blocked_clients"] > 1:  # Each owner counts a client that waits for keys of several.
             counts[b"blocked_clients"] = min(counts[b"blocked_clients"], self.ask_owners(["CLIENT", "LIST"])[0].count(b" flags=b"))
-        return with_text(raw, lambda text: UNCOUNTED.sub(lambda line: b"%s:%d\r" % (line[1], counts[line[1]]), text))
+        calls = collections.Counter()
+        for name, count in re.findall(rb"^(cmdstat_\w+:calls=)(\d+)", owners, re.M):
+            calls[name] += int(count)
+        more = b"".join(b"%s%d,\r\n" % line for line in calls.items() if line[0] not in raw)
+        return with_text(raw, lambda text: UNCOUNTED.sub(lambda line: b"%s:%d\r" % (line[1], counts[line[1]]), text) + more)
 
     def form(self, is_new):
         clients = list(map(self.log_in, self.members))
@@ -121,10 +127,13 @@ class Front(Server):
             if is_new and i:
                 clients[0].call("CLUSTER", "MEET", self.host, self.members[i].port)
             if is_new and i < OWNERS:
-                until(lambda: not isinstance(client.pipeline([("CLUSTER", "ADDSLOTSRANGE", i * SLOTS // OWNERS, (i + 1) * SLOTS // OWNERS - 1)])[0], ReplyError))
+                until(functools.partial(takes_slots, client, i))
         for client in clients:
             with client:
-                until(lambda: is_ready(client), pause=0.01)
+                until(functools.partial(is_ready, client), pause=0.01)
+        for _ in range(shards_of(self)):  # A worker that first learns who has the slots tells its caching clients to drop all.
+            with self.log_in(self) as client:
+                client.call("PUBSUB", "NUMPAT")
         self.operators = list(map(self.log_in, self.owners))
 
     def signal(self, number):
@@ -148,6 +157,11 @@ class Front(Server):
         for owner in self.running if self.own_folder else ():  # Nobody will read the data, and an orderly stop takes time.
             owner.kill()
         return super().stop()
+
+
+def takes_slots(client, i):
+    """A member that has just joined refuses this until it has caught up."""
+    return client.call_raw("CLUSTER", "ADDSLOTSRANGE", i * SLOTS // OWNERS, (i + 1) * SLOTS // OWNERS - 1) == b"+OK\r\n"
 
 
 def is_ready(client):

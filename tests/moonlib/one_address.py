@@ -15,6 +15,7 @@ TESTS = pathlib.Path(__file__).parent.parent
 LIST = TESTS / "one-address.txt"
 KINDS = ("cluster", "node", "limit", "fault")
 PARTS = 32
+LISTED_SECONDS = 15  # Many listed tests wait for something that never happens.
 
 
 def read_list():
@@ -68,7 +69,13 @@ class Plugin:
         for item in items:
             if reason := self.reasons.get(function_of(item.nodeid)):
                 item.add_marker(pytest.mark.xfail(reason=reason))
+                item.add_marker(pytest.mark.timeout(LISTED_SECONDS), append=False)
         self.last_cases = {function_of(item.nodeid): item for item in items}
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self, item):
+        if not all(self.passed[function_of(item.nodeid)]):
+            pytest.xfail("an earlier case has failed")
 
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_makereport(self, item):
