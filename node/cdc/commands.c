@@ -8,6 +8,7 @@
 #include "node/cdc/client.h"
 #include "node/cdc/member.h"
 #include "node/cluster/cluster.h"
+#include "node/one_address.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/log_stream.h"
@@ -117,6 +118,10 @@ static const char *parse_stream(const struct call *c, struct cdc_request *rq)
     if (!means_all_shards(c->argv[1]) && !in_range(c->argv[1], 0, node.shards - 1, &rq->view.shard))
         return "ERR no such shard: give * for all, or a number below CONFIG GET shards";
     const char *error = parse_start(c->argv[2], rq);
+    if (error == NULL && (rq->start == CDC_FROM_ORIGIN || rq->start == CDC_FROM_END) &&
+        proxy_is_standalone(call_conn(c)) && cluster_has_other_groups(worker_self()))
+        return "ERR this address has several primaries, and 0 and $ would show the changes of one "
+               "node only: create a slot with CDC.SLOT CREATE, and read from @name";
     for (uint32_t i = 3; error == NULL && i < c->argc; i += 2)
         error = i + 1 < c->argc ? parse_option(c->argv[i], c->argv[i + 1], rq) : ERR_SYNTAX;
     return error;
@@ -193,6 +198,8 @@ static void run_slot(struct call *c, enum cdc_verb verb)
         .verb = verb, .start = argc > 3 ? CDC_FROM_CURSOR : CDC_FROM_ORIGIN, .block_ms = -1};
     const char *error = argc > 2 ? parse_name(c->argv[2], &rq) : NULL;
     if (error == NULL && argc > 3) error = argc == 4 ? parse_start(c->argv[3], &rq) : ERR_SYNTAX;
+    /* A client that takes the cluster for one node cannot know that it must ask for all of it. */
+    of_cluster |= rq.start != CDC_FROM_CURSOR && proxy_is_standalone(call_conn(c));
     if (error == NULL && verb == CDC_SLOT_CREATE) error = route_new_slot(&rq, of_cluster);
     if (verb == CDC_SLOT_DROP) route_to_slot(&rq);
     ask_unless(error, c, &rq);

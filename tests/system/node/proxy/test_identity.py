@@ -3,7 +3,7 @@ import subprocess
 
 import pytest
 
-from moonlib.cluster import start_cluster
+from moonlib.cluster import soon, start_cluster
 from moonlib.group_replication import STEADY
 from moonlib.groups import in_sync
 from moonlib.released import released_binary
@@ -15,7 +15,7 @@ FIELDS = (b"redis_mode", b"cluster_enabled", b"role", b"connected_slaves", b"sla
 
 @pytest.fixture(scope="module", name="nodes")
 def fixture_nodes():
-    with start_cluster(primaries=2, shards=1, args=["--cluster-mode", "proxy", *STEADY]) as cluster:
+    with start_cluster(primaries=2, shards=1, appendonly="yes", args=["--cluster-mode", "proxy", *STEADY]) as cluster:
         in_sync([cluster.nodes[0], cluster.add(cluster.nodes[0])])
         cluster.settle()
         cluster.wait_ok()
@@ -36,6 +36,15 @@ def test_every_member_answers_as_a_single_primary(nodes):
     with start_moon() as alone:
         for node in nodes:
             assert identity(node.client()) == identity(alone.client())
+
+
+def test_no_change_stream_shows_one_member_only(nodes):
+    client = nodes[2].client()
+    assert all(b"CDC.SLOT CREATE" in client.call_raw("CDC.READ", "*", cursor) for cursor in "0$")
+    client.call("CDC.SLOT", "CREATE", "all", "$")
+    client.pipeline([("SET", "a", 1), ("SET", "b", 1)])
+    soon(lambda: all(b'"key":"%s"' % key in client.call_raw("CDC.READ", "*", "@all") for key in (b"a", b"b")))
+    client.pipeline([("CDC.SLOT", "DROP", "all"), ("FLUSHALL",)])
 
 
 @pytest.mark.parametrize("capa", ["proxy", "node"])
