@@ -16,7 +16,7 @@ import threading
 import pytest
 
 from moonlib.cluster import SLOTS
-from moonlib.resp import HANG_SECONDS, Client, value_of
+from moonlib.resp import HANG_SECONDS, Client, Disconnected, value_of
 from moonlib.server import Server, start_process
 from moonlib.slots import shards_of
 from moonlib.together import BEHIND, until
@@ -102,9 +102,13 @@ class Front(Server):
         return client
 
     def ask_owners(self, command):
-        """Uses connections from the start, which stay logged in whatever the test does to passwords."""
+        """Keeps its connections, which stay logged in whatever the test does to passwords, unless the test kills them."""
         with self.asking:
-            return [client.call_raw(*command) for client in self.operators]
+            try:
+                return [client.call_raw(*command) for client in self.operators]
+            except Disconnected:
+                self.operators = list(map(self.log_in, self.owners))
+                return [client.call_raw(*command) for client in self.operators]
 
     def with_owners_counts(self, raw, owners):
         """Replaces each count of INFO that is 0 at the front, such as that of expired keys, with the sum of the owners' counts, and adds the
