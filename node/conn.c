@@ -29,8 +29,9 @@
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
 #define LINGER_NS_MAX 200000u
-/* A connection with this little output is not closed for the memory that its workspace takes. */
+/* A connection with this little output or input is not closed for the memory that its workspace takes. */
 #define SMALL_OUTPUT_BYTES (16u << 10)
+#define SMALL_INPUT_BYTES (4u << 10)
 #define FEW_REQUESTS 4u
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
@@ -345,7 +346,9 @@ static bool is_read_on(const struct conn *c)
 static void pause_if_long(struct conn *c)
 {
     size_t waiting = c->in.len - c->in_done;
-    if ((c->flags & CONN_RECV_PAUSED) || waiting < IN_PAUSE_BYTES) return;
+    if (c->flags & CONN_RECV_PAUSED) return;
+    if (waiting < IN_PAUSE_BYTES && !(is_blocked(c) && account_is_exhausted(c->unread.tenant)))
+        return;
     if (!is_blocked(c) && waiting < c->parser.bytes_wanted) return;
     if (is_read_on(c)) return;
     c->flags |= CONN_RECV_PAUSED;
@@ -378,6 +381,20 @@ static inline void copy_chunk(struct conn *c)
     c->chunk = NULL;
 }
 
+/* Returns true after closing c, if its workspace cannot pay for `more` bytes of input. */
+__attribute__((noinline)) static bool closes_for_workspace(struct conn *c, size_t more)
+{
+    if (conn_input(c).len + more <= SMALL_INPUT_BYTES || conn_is_peer(c) ||
+        !account_is_overrun(c->unread.tenant))
+        return false;
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: the waiting requests of its "
+                "workspace take too much memory",
+                (unsigned long long)c->id, c->peer);
+    conn_close_now(c);
+    return true;
+}
+
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -385,6 +402,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         c->flags |= CONN_UNHEARD;
         return;
     }
+    if (unlikely(c->unread.tenant != 0) && closes_for_workspace(c, len)) return;
     struct worker *w = c->worker;
     c->in_bytes += len;
     stat_bump(&w->shard.stats.net_in_bytes, len);

@@ -468,11 +468,11 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
 }
 
 /* Returns true if there is more to do. */
-static bool free_dropped(struct engine_state *e, uint64_t until)
+static bool free_dropped(struct engine_state *e, uint64_t first_turn, uint64_t until)
 {
     for (struct index **link = &e->dropped; *link != NULL;) {
         struct index *ix = *link, *next = ix->next;
-        if (ix->readings != NULL) {
+        if (ix->readings != NULL || ix->born_turn < first_turn) {
             link = &ix->next;
             continue;
         }
@@ -486,14 +486,17 @@ static bool free_dropped(struct engine_state *e, uint64_t until)
     return false;
 }
 
-void search_free_dropped(struct engine_state *e)
+void search_free_dropped(struct engine_state *e, uint64_t first_turn)
 {
+    if (e->dropped == NULL) return;
     for (struct index **link = &e->busy; *link != NULL;)
-        if ((*link)->dropped)
+        if ((*link)->dropped) {
+            (*link)->is_busy = false;
             *link = (*link)->next_busy;
-        else
+        } else {
             link = &(*link)->next_busy;
-    (void)free_dropped(e, UINT64_MAX);
+        }
+    (void)free_dropped(e, first_turn, UINT64_MAX);
 }
 
 /* Returns true if there is more to do. */
@@ -555,7 +558,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
         builds = ix->scans;
     if (e->builds != builds) e->builds = builds;
     if (e->views != NULL) more |= past_work(e, budget_us);
-    more |= free_dropped(e, until);
+    more |= free_dropped(e, 0, until);
     stat_set(&e->bytes, e->index_bytes + past_bytes(e));
     return more;
 }

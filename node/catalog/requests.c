@@ -6,6 +6,7 @@
 #include "node/catalog/catalog_priv.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
+#include "node/workspace/workspace.h"
 
 #define DATA(planner_)                                                                             \
     {                                                                                              \
@@ -65,9 +66,15 @@ static void run_sent(struct call *c)
 {
     const struct rule *rule = rule_for(c->spec);
     struct shard *s = &call_conn(c)->worker->shard;
-    enum rc rc = shard_may_run(s, commands_by_id(c->spec->id)->flags & CMD_DENYOOM, 0);
+    const struct cmd_spec *spec = commands_by_id(c->spec->id);
+    enum rc rc = shard_may_run(s, spec->flags & CMD_DENYOOM, 0);
+    const char *over_quota = workspace_is_bound(call_conn(c)) && workspace_is_definition(spec)
+                                 ? workspace_refuse_definition(s, c->argv, c->argc)
+                                 : NULL;
     if (rc != RC_OK)
         shard_reply_refused(c->reply, rc);
+    else if (over_quota != NULL)
+        reply_error(c->reply, over_quota);
     else if (c->db != 0 && rule->sub == NULL)
         reply_error(c->reply, "ERR A cluster has indexes, dictionaries and retention rules only in "
                               "database 0: send SELECT 0 first");

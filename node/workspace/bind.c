@@ -109,39 +109,6 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
-#define DIMENSION_BYTES 16u
-#define VECTOR_FIELD_BYTES 1024u
-
-/* Estimates the memory of an index or dictionary definition. Every shard keeps a copy of its
- * arguments, and a vector field needs a rotation that grows with its dimensions. */
-static int64_t definition_bytes(const struct request *rq)
-{
-    uint64_t bytes = 2 * (uint64_t)rq->wire_bytes * node.shards, dimensions;
-    for (uint32_t i = 2; i + 1 < rq->argc; i++)
-        if (bytes_is(rq->argv[i], "DIM") && num_parse_u64(rq->argv[i + 1], &dimensions) &&
-            dimensions <= UINT16_MAX)
-            bytes += DIMENSION_BYTES * dimensions + VECTOR_FIELD_BYTES * node.shards;
-    return (int64_t)bytes;
-}
-
-/* Checks the BYTES quota for an index or dictionary. All shards create it and must agree, so
- * this is decided here, once. */
-static const char *refuse_definition(struct conn *c, const struct workspace *ws,
-                                     const struct request *rq)
-{
-    if (rq->spec->proxy != VIA_CATALOG || !(rq->spec->flags & CMD_DENYOOM)) return NULL;
-    struct binding *b = workspace__binding(c);
-    b->defining += definition_bytes(rq);
-    if (workspace_exceeded(ws, (struct workspace_usage){.bytes = b->defining}) == QUOTAS)
-        return NULL;
-    ws->totals->refusals++;
-    (void)snprintf(refusal, sizeof refusal,
-                   "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "
-                   "have it raised with WS QUOTA id BYTES n",
-                   (long long)ws->def.quota[QUOTA_BYTES], (long long)ws->totals->index_bytes);
-    return refusal;
-}
-
 /* True for RESET, QUIT, FLUSHALL and the like. A pop frees memory too, but its reply may be large. */
 static bool frees_memory(const struct cmd_spec *spec)
 {
@@ -165,7 +132,6 @@ static const char *rewrite(struct conn *c, struct request *rq)
         return NULL;
     }
     workspace__binding(c)->waits = false;
-    if (!(c->flags & CONN_MULTI)) workspace__binding(c)->defining = 0;
     /* What sets up a peer must not wait, because a commit that holds claims may follow it. */
     bool is_setup = conn_is_peer(c) && (rq->spec->flags & CMD_NO_AUTH);
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
@@ -173,7 +139,6 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (!conn_is_peer(c)) {
         if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec)) return EXHAUSTED;
         const char *error = confine(rq, scope, &w->args);
-        if (error == NULL) error = refuse_definition(c, ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
     } else if (rq->spec->run != commands_by_id(rq->spec->id)->run) {

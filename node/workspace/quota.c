@@ -1,5 +1,7 @@
 /* Workspace quotas. KEYS and BYTES are checked on the shard that runs the command, because only
  * it knows whether a key is new. OPS is checked on the connection's worker. */
+#include <stdio.h>
+
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
 #include "shard/exec/evict.h"
@@ -253,5 +255,53 @@ void workspace__run_if_history_fits(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);
     if (workspace_has_room(x->shard, scope_of(x->argv[x->spec->keys.first]), 0, 0, x->reply))
+        x->spec->run(x);
+}
+
+/* ---- Definitions. What earlier ones take is measured, so each can exceed the quota only once. */
+
+#define DIMENSION_BYTES 16u
+#define VECTOR_FIELD_BYTES 1024u
+
+/* Returns the least that a definition asks for. Every shard keeps a copy of its arguments, and a
+ * vector field needs a rotation that grows with its dimensions. */
+static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
+{
+    uint64_t bytes = 0, dimensions;
+    for (uint32_t i = 1; i < argc; i++) {
+        bytes += 2 * (argv[i].len + sizeof *argv) * node.shards;
+        if (bytes_is(argv[i - 1], "DIM") && num_parse_u64(argv[i], &dimensions) &&
+            dimensions <= UINT16_MAX)
+            bytes += DIMENSION_BYTES * dimensions + VECTOR_FIELD_BYTES * node.shards;
+    }
+    return (int64_t)bytes;
+}
+
+const char *workspace_refuse_definition(const struct shard *s, const struct bytes *argv,
+                                        uint32_t argc)
+{
+    static _Thread_local char refusal[256];
+    const struct workspace *ws = workspace_find(s, scope_of(argv[1]));
+    if (ws == NULL || workspace_exceeded(
+                          ws, (struct workspace_usage){.bytes = asked_bytes(argv, argc)}) == QUOTAS)
+        return NULL;
+    ws->totals->refusals++;
+    (void)snprintf(refusal, sizeof refusal,
+                   "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "
+                   "have it raised with WS QUOTA id BYTES n",
+                   (long long)ws->def.quota[QUOTA_BYTES], (long long)ws->totals->index_bytes);
+    return refusal;
+}
+
+/* One thread runs a definition on all shards in their order. They must agree, so the first one
+ * decides. */
+void workspace__run_definition(struct exec *x)
+{
+    static _Thread_local const char *refusal;
+    x->spec = commands_by_id(x->spec->id);
+    if (x->shard->index == 0) refusal = workspace_refuse_definition(x->shard, x->argv, x->argc);
+    if (refusal != NULL)
+        reply_error(x->reply, refusal);
+    else
         x->spec->run(x);
 }

@@ -168,6 +168,7 @@ void workspace__init_rules(void)
         if (spec->temporal == HISTORY_GROWS) p->run = workspace__run_if_history_fits;
         if (may_grow_aside(spec)) p->run = workspace__run_unless_far_over;
         if (may_grow(spec)) p->run = workspace__run_within_quota;
+        if (workspace_is_definition(spec)) p->run = workspace__run_definition;
         if (rules[spec->workspace].run != NULL) p->run = rules[spec->workspace].run;
         if (p->run == workspace_run_flush) {
             *workspace__slice_spec(spec) = *spec;
@@ -192,8 +193,9 @@ const struct cmd_spec *workspace__spec(const struct workspace *ws, const struct 
 {
     const struct cmd_spec *other = &confined[spec->id];
     bool has_quota = ws->def.quota[QUOTA_KEYS] > 0 || ws->def.quota[QUOTA_BYTES] > 0;
-    bool checks_quota =
-        other->run == workspace__run_within_quota || other->run == workspace__run_unless_far_over;
+    bool checks_quota = other->run == workspace__run_within_quota ||
+                        other->run == workspace__run_unless_far_over ||
+                        other->run == workspace__run_definition;
     return other->run == spec->run || (checks_quota && !has_quota) ? spec : other;
 }
 

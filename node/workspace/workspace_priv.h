@@ -16,9 +16,6 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t flush;   /* conn.commands of the flush that this connection runs in slices, or 0. */
     uint64_t pass;    /* The loop iteration of the connection's last request. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
-    /* The estimated bytes of the index and dictionary definitions that the connection's MULTI has
-     * queued. */
-    int64_t defining;
     uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
     bool waits;            /* The connection waits for a flush to end. */
     bool waits_for_turn, is_counted;
@@ -87,6 +84,8 @@ cmd_run workspace__run_within_quota;
 /* Runs a command that needs a little memory to use stored data, such as XREADGROUP, unless the
  * workspace is far over its BYTES quota. */
 cmd_run workspace__run_unless_far_over;
+/* Runs a definition, unless the BYTES quota refuses it. */
+cmd_run workspace__run_definition;
 /* Checks the quota for a command that adds only to key history, and then runs it. */
 cmd_run workspace__run_if_history_fits;
 

@@ -10,6 +10,7 @@
 #define ACCOUNTS 32768u
 #define PROBES 32u
 #define EXHAUSTED_LIMITS 4
+#define OVERRUN_LIMITS 6
 
 static struct account {
     _Atomic uint64_t tenant, quota;
@@ -86,4 +87,9 @@ bool account_has_spare(uint64_t tenant)
 bool account_is_exhausted(uint64_t tenant)
 {
     return fill(tenant, 0) > EXHAUSTED_LIMITS;
+}
+
+bool account_is_overrun(uint64_t tenant)
+{
+    return fill(tenant, 0) > OVERRUN_LIMITS;
 }

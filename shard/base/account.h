@@ -44,6 +44,8 @@ bool account_has_room(uint64_t tenant, int64_t more);
 bool account_has_spare(uint64_t tenant);
 /* True beyond four times the limit. Nothing more may be done for the workspace then. */
 bool account_is_exhausted(uint64_t tenant);
+/* True beyond six times the limit, which only input that keeps arriving can reach. */
+bool account_is_overrun(uint64_t tenant);
 
 /* ---- For the allocator */
 

@@ -127,6 +127,7 @@ static void enter(struct engine_state *e, struct index **link, struct definition
     struct index *ix = index_new(e->host, def, e);
     ix->next = old == NULL ? NULL : old->next;
     ix->suspension = suspension;
+    ix->born_turn = engine_shard(e->host)->reactor.turns;
     if (old != NULL) {
         ix->synonyms = old->synonyms;
         old->synonyms = (struct synonyms){0};
@@ -147,6 +148,9 @@ static void enter(struct engine_state *e, struct index **link, struct definition
 
 static void define(struct engine_state *e, struct definition *def)
 {
+    /* Nothing else frees indexes during a transaction or a replay, which may define thousands. It
+     * takes less time than this iteration has spent on building them. */
+    search_free_dropped(e, engine_shard(e->host)->reactor.turns);
     struct index **link = &e->indexes;
     while (*link != NULL &&
            !((*link)->def->db == def->db && bytes_equal((*link)->def->name, def->name)))

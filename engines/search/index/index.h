@@ -63,6 +63,7 @@ struct suspension { /* See room.h. */
 
 struct index {
     struct index *next;
+    uint64_t born_turn; /* The loop iteration in which it was created. */
     struct engine_host *host;
     struct engine_state *engine; /* NULL if the index belongs to an AS_OF view. */
     struct definition *def;

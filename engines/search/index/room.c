@@ -122,7 +122,7 @@ void room_for_keys(struct engine_state *e, size_t bytes)
             suspend(ix);
         }
         if (e->dropped == NULL) return;
-        search_free_dropped(e);
+        search_free_dropped(e, 0);
         if (e->dropped != NULL) return;
     }
 }

@@ -27,8 +27,9 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes);
 /* Call it when keys or saved words have grown by `bytes` in a load or on a replica, where no write can be refused.
  * If memory is short, it suspends and frees the shard's largest indexes. */
 void room_for_keys(struct engine_state *e, size_t bytes);
-/* Frees the dropped indexes at once, unless queries still read them. search.c defines it. */
-void search_free_dropped(struct engine_state *e);
+/* Frees at once the dropped indexes that were created in that loop iteration or later, unless
+ * queries still read them. search.c defines it. */
+void search_free_dropped(struct engine_state *e, uint64_t first_turn);
 
 /* Returns `ix`, or else a new index that scans its keys, if `ix` is suspended and may fit now. */
 struct index *room_resume(struct index *ix);

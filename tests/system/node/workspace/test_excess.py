@@ -1,4 +1,5 @@
 """What a tenant causes is measured, and beyond a limit the work that caused it fails. No node ends, and no neighbour notices."""
+import contextlib
 import random
 import re
 import select
@@ -207,6 +208,20 @@ def test_clients_that_do_not_read_stop_their_own_workspace():
         until(tenant.has_room_again)
 
 
+def test_small_unfinished_requests_of_many_clients_share_one_limit():
+    with start_moon(prefix=CAPPED) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
+        clients, wire = [tenant.client() for _ in range(700)], encode(["SET", "k", LONG[:250_000]])
+        for c in clients:
+            with contextlib.suppress(Disconnected, OSError):
+                c.send(wire[:-9])
+        until(lambda: "waiting requests of its workspace" in node.log_tail())
+        assert is_unharmed(neighbour)
+        for c in clients:
+            c.close()
+        until(tenant.has_room_again)
+
+
 def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
     with start_moon(prefix=CAPPED) as node:
         tenant = Workspace(node, "BYTES", "1mb")
@@ -324,6 +339,28 @@ def test_the_old_values_of_a_document_are_not_copied_for_each_of_many_indexes():
         c = Workspace(node, "BYTES", "48mb").client()
         assert c.pipeline([("FT.CREATE", i, "SCHEMA", "t", "TAG", "NOINDEX") for i in range(600)]) == [b"OK"] * 600
         assert c.pipeline([("HSET", "d", "t", LONG), ("HSET", "d", "n", 1), ("RENAME", "d", "e"), ("DEL", "e")]) == [1, 1, b"OK", 1]
+
+
+@pytest.mark.parametrize("way", ["MULTI", "script"])
+def test_each_definition_of_a_transaction_meets_the_measured_quota(way):
+    with start_moon(shards=4, args=CACHE) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        if way == "MULTI":
+            assert is_refused(c.pipeline([("MULTI",), *[("FT.CREATE", i, "SCHEMA", "t", "TEXT") for i in range(1000)], ("EXEC",)])[-1][-1], "quota")
+        else:
+            assert "quota" in refusal(c, "EVAL", "for i = 0, 999 do redis.call('FT.CREATE', i, 'SCHEMA', 't', 'TEXT') end", 0)
+        assert tenant.info()["bytes"] < 1.25 * (1 << 20) and c.call("FT.SEARCH", c.call("FT._LIST")[-1], "*") == [0]
+
+
+def test_the_indexes_that_one_transaction_replaces_do_not_pile_up(tmp_path):
+    with start_moon(shards=4, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "8mb").client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+        assert c.pipeline([("MULTI",), *[("FT.ALTER", "i", "SCHEMA", "ADD", i, "TAG") for i in range(700)], ("EXEC",)])[-1] == [b"OK"] * 700
+        node.stop()
+    with start_moon(shards=4, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+        assert len(node.client().call("FT._LIST")) == 1
 
 
 def test_the_documents_of_a_txn_stop_at_the_limit_of_its_search():
