@@ -19,6 +19,8 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
+#include "node/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
@@ -67,8 +69,8 @@ struct join {
     uint32_t next; /* The connection commands before this index have run. */
     size_t from;   /* Offset in `body` of the entry at `next`. */
     bool busy, dropped;
-    /* The last connection command that was started is a query, such as a search. */
-    bool after_query;
+    /* The last connection command that was started must reply before the next one starts. */
+    bool awaits_last;
     /* The data commands ran on other shards, so a queued PUBLISH must wait until their writes are
      * committed. */
     bool awaits_commit;
@@ -537,6 +539,13 @@ static bool may_run_conns(const struct conn *c, const struct join *j)
            backpressure__any_full(c->worker) == SHARDS_MAX;
 }
 
+/* True for a query, such as a search, and for a definition that a quota must see before the next. */
+static bool runs_alone(const struct conn *c, const struct cmd_spec *spec)
+{
+    return ask_is_query(spec) || (account_quota(c->unread.tenant) != 0 &&
+                                  workspace_is_definition(commands_by_id(spec->id)));
+}
+
 /* Runs the connection commands. Any of them may call worker_everywhere() or worker_ask(), which
  * need mailbox space. If one EXEC uses that up, it pauses until there is more. It also
  * waits for each query, because the next command may change that query's index. */
@@ -547,14 +556,14 @@ static void run_conns(struct conn *c, uint32_t number, struct join *j)
     for (; j->next < j->count && !j->dropped; j->next++) {
         const struct entry *e = entry_at(&j->body, j->from);
         if (!e->is_data && !conn_pend_at(c, number)->failed) {
-            j->waits = j->left > 1 && j->after_query;
+            j->waits = j->left > 1 && j->awaits_last;
             if (unlikely(j->waits || !may_run_conns(c, j))) {
                 j->busy = false;
                 if (!j->waits) rest(c);
                 return;
             }
             j->awaits_commit = false;
-            j->after_query = ask_is_query(e->spec);
+            j->awaits_last = runs_alone(c, e->spec);
             run_conn(c, number, j->next, e);
         }
         j->from += e->bytes;

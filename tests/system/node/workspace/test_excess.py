@@ -7,6 +7,7 @@ import select
 import pytest
 
 from moonlib.admin import start_with_admin
+from moonlib.cluster import start_cluster
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import StartFailed, start_moon
@@ -351,6 +352,13 @@ def test_each_definition_of_a_transaction_meets_the_measured_quota(way):
         else:
             assert "quota" in refusal(c, "EVAL", "for i = 0, 999 do redis.call('FT.CREATE', i, 'SCHEMA', 't', 'TEXT') end", 0)
         assert tenant.info()["bytes"] < 1.25 * (1 << 20) and c.call("FT.SEARCH", c.call("FT._LIST")[-1], "*") == [0]
+
+
+def test_the_definitions_of_a_multi_meet_the_quota_in_a_cluster_too():
+    with start_cluster(primaries=1) as cluster:
+        tenant = Workspace(cluster.nodes[0].server, "BYTES", "100kb")
+        replies = tenant.client().pipeline([("MULTI",), *[("FT.CREATE", i, "SCHEMA", "t", "TEXT") for i in range(100)], ("EXEC",)])[-1]
+        assert replies[0] == b"OK" and is_refused(replies[-1], "quota") and tenant.info()["bytes"] < 125 << 10
 
 
 def test_the_indexes_that_one_transaction_replaces_do_not_pile_up(tmp_path):
