@@ -381,18 +381,17 @@ static inline void copy_chunk(struct conn *c)
     c->chunk = NULL;
 }
 
-/* Returns true after closing c, if its workspace cannot pay for `more` bytes of input. */
-__attribute__((noinline)) static bool closes_for_workspace(struct conn *c, size_t more)
+/* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
+__attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
-    if (conn_input(c).len + more <= SMALL_INPUT_BYTES || conn_is_peer(c) ||
-        !account_is_overrun(c->unread.tenant))
-        return false;
+    if (bytes <= SMALL_INPUT_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
+        return true;
     log_warning("net",
                 "closing client id=%llu{client_id} addr=%s{peer}: the waiting requests of its "
                 "workspace take too much memory",
                 (unsigned long long)c->id, c->peer);
-    conn_close_now(c);
-    return true;
+    conn_close_after_reply(c);
+    return false;
 }
 
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
@@ -402,7 +401,6 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         c->flags |= CONN_UNHEARD;
         return;
     }
-    if (unlikely(c->unread.tenant != 0) && closes_for_workspace(c, len)) return;
     struct worker *w = c->worker;
     c->in_bytes += len;
     stat_bump(&w->shard.stats.net_in_bytes, len);
@@ -411,6 +409,10 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         c->chunk = data;
         c->chunk_len = len;
     } else {
+        if (!may_keep_input(c, conn_input(c).len + len)) {
+            conn_close_now(c);
+            return;
+        }
         copy_chunk(c);
         if (c->in.len - c->in_done + len > config.client_query_buffer_limit) {
             log_warning("net",
@@ -438,7 +440,11 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     conn__ready(c);
     /* conn__settle() does not run for a paused connection, so copy its input before the receive
      * buffer is reused. */
-    if (!(c->flags & CONN_READY)) copy_chunk(c);
+    if (likely(c->flags & CONN_READY)) return;
+    if (may_keep_input(c, c->chunk != NULL ? c->chunk_len : 0))
+        copy_chunk(c);
+    else
+        conn_close_now(c);
 }
 
 /* A worker that opens its WAL polls for I/O several times without running requests, and each
@@ -623,7 +629,7 @@ void conn__settle(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
     if (c->chunk != NULL) {
-        if (c->consumed < c->chunk_len)
+        if (c->consumed < c->chunk_len && may_keep_input(c, c->chunk_len - c->consumed))
             add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
         c->chunk = NULL;
     } else if (c->consumed > 0) {
