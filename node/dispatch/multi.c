@@ -19,7 +19,6 @@
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/multi_priv.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/log.h"
@@ -542,8 +541,8 @@ static bool may_run_conns(const struct conn *c, const struct join *j)
 /* True for a query, such as a search, and for a definition that a quota must see before the next. */
 static bool runs_alone(const struct conn *c, const struct cmd_spec *spec)
 {
-    return ask_is_query(spec) || (account_quota(c->unread.tenant) != 0 &&
-                                  workspace_is_definition(commands_by_id(spec->id)));
+    return ask_is_query(spec) ||
+           (account_quota(c->unread.tenant) != 0 && commands_by_id(spec->id)->proxy == VIA_CATALOG);
 }
 
 /* Runs the connection commands. Any of them may call worker_everywhere() or worker_ask(), which

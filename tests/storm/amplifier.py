@@ -111,6 +111,8 @@ STATES = {
     "names of a field": lambda rng: [("FT.CREATE", f"n{count}", "SCHEMA", *pairs(lambda i: ("t", "AS", f"t{i}", "TAG"), count)) for count in (15, 500)],
     "documents": lambda rng: [*[("HSET", f"d{i}", "t", text(rng, 100)) for i in range(700)], ("MULTI",),
                               *[("FT.CREATE", f"late{i}", "SCHEMA", "t", "TEXT") for i in range(12)], ("EXEC",)],
+    "definitions": lambda rng: [("MULTI",), ("FT.CREATE", "named", "SCHEMA", "t", "TAG"), *[("FT.ALTER", "named", "SCHEMA", "ADD", i, "TAG") for i in range(300)],
+                                *[("FT.CREATE", f"d{i}", "PREFIX", 1, "none", "SCHEMA", "t", "TEXT") for i in range(2000)], ("EXEC",)],
     "aliases": lambda rng: [("FT.CREATE", "named", "SCHEMA", "t", "TEXT"), *[("FT.ALIASADD", f"{i}" + "n" * 100_000, "named") for i in range(300)]],
     "groups": lambda rng: [("EVAL", "for i = 1, 5000 do redis.call('XADD', KEYS[1], i .. '-0', 'a', 1) end", 1, "s"), *[("XGROUP", "CREATE", "s", i, 0) for i in range(150)]],
     "subscriptions": lambda rng: long_names([rng.choice(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))]),

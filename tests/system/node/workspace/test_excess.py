@@ -388,7 +388,9 @@ def test_searches_of_the_past_are_charged():
         c = Workspace(node, "BYTES", "4mb").client()
         c.call("FT.CREATE", "i", "TEMPORAL", "RETAIN", 600_000, "SCHEMA", *[word for i in range(15) for word in ("t", "AS", f"t{i}", "TAG")])
         c.pipeline([("HSET", i, "t", words(30_000, ",", i)) for i in range(12)])
-        then_ms = until(lambda now=figure(node.client(), "server_time_usec") // 1000 + 2: figure(node.client(), "server_time_usec") // 1000 > now and now)
+        admin = node.client()
+        then_ms = figure(admin, "server_time_usec") // 1000 + 2
+        until(lambda: figure(admin, "server_time_usec") // 1000 > then_ms + 2)
         c.pipeline([("DEL", i) for i in range(12)])
         until(lambda: c.call_raw("FT.SEARCH", "i", "*") == b"*1\r\n:0\r\n")
         assert "no room for copies" in refusal(c, "FT.SEARCH", "i", "*", "NOCONTENT", "AS_OF", then_ms)
