@@ -232,8 +232,12 @@ static void check_agent(struct peer *node)
                      advice = fields_get(row, "problem")->text;
         bool is_outage =
             bytes_is(kind, "unserved") || bytes_is(kind, "hangs") || bytes_is(kind, "refuses");
-        struct bytes fact = fields_cut(&advice, ':');
-        if (advice.len > 0) advice = bytes_view(advice.data + 1, advice.len - 1);
+        const uint8_t *colon =
+            memmem(advice.data, advice.len, ": ", 2); /* Addresses have colons too. */
+        struct bytes fact =
+            bytes_view(advice.data, colon != NULL ? (size_t)(colon - advice.data) : advice.len);
+        size_t skipped = fact.len + (colon != NULL ? 2 : 0);
+        advice = bytes_view(advice.data + skipped, advice.len - skipped);
         doctor_report(cli_keep(kind), is_outage ? VERDICT_PROBLEM : VERDICT_WARNING,
                       cli_keep(advice), "%.*s: %.*s", BYTES_ARG(fields_get(row, "node")->text),
                       BYTES_ARG(fact));

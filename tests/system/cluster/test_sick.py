@@ -1,5 +1,6 @@
 """Tests cut links and slow nodes, and what health says of them (docs/operating/failover.md). tests/sim/sim_cluster.c tries many more cuts."""
 import contextlib
+import re
 import signal
 import threading
 
@@ -27,6 +28,7 @@ def test_a_primary_that_reaches_only_its_replica_hands_over():
         soon(lambda: group_info(replica)["state"] == "serving")
         assert replica.call("GET", "key") == b"kept"
         health_says(replica, f"{address(primary)} its link to", "is cut, and 2 more are bad")
+        soon(lambda: re.search(r"its link to [\d.]+:\d+ is cut", moonctl(replica, "doctor").stdout))
         assert all(node.info()["state"] == "ok" for node in (replica, *cluster.spares))
         cluster.net.heal()
         assert moonctl(replica, "health", "--wait", "60s").returncode == 0
