@@ -85,10 +85,11 @@ struct link_view {
     bool is_measured; /* In a large cluster most links are not, and count as good. */
     enum link_state state;
     uint32_t rtt_us;
+    bool is_slow; /* It is slow, or was so before it was cut. A lossy link alternates. */
     uint64_t cut_for_ms;
     /* The link has been slow for a while, or cut although other nodes reach the peer. */
     bool is_at_fault;
-    /* For a cut link: a node that has links with both ends, or all zeros. */
+    /* A node that offers a way around a cut or slow link, or all zeros. */
     struct topo_id detour;
 };
 struct link_view membership_link(const struct loop *l, struct topo_id node);

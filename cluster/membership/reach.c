@@ -174,18 +174,42 @@ static bool vouches(const struct loop *l, const struct peer *witness, struct top
     return count == 0 || bsearch(&name, cut, count, sizeof name, compare_names) == NULL;
 }
 
-/* Also sets reach.detour. The search begins at a place that depends on both ends, which spreads the
- * detours over the nodes. */
+static uint32_t witnesses_count(const struct loop *l)
+{
+    return cluster_is_large(loop__topology(l)) ? l->quorum.voters_count : l->peers.count;
+}
+
+/* Returns witness number i if it reports a link with the peer, or else NULL. The numbers begin at a
+ * place that depends on both ends, which spreads the detours over the nodes. */
+static const struct peer *witness_for(const struct loop *l, const struct peer *p, uint32_t i)
+{
+    uint32_t at = ((p->id.bytes[0] ^ ctl_me(l->ctl).bytes[0]) + i) % witnesses_count(l);
+    const struct peer *w = cluster_is_large(loop__topology(l))
+                               ? peers__find(l, l->quorum.voters[at].node)
+                               : l->peers.at[at];
+    return vouches(l, w, p->id) && w->reach.watches_all ? w : NULL;
+}
+
+/* Returns a node that offers a better way than a slow link, or all zeros. Statuses do not name slow
+ * links, so it must have none. */
+static struct topo_id quicker_way(const struct loop *l, const struct peer *p)
+{
+    for (uint32_t i = 0; i < witnesses_count(l); i++) {
+        const struct peer *w = witness_for(l, p, i);
+        if (!reach__is_steady(l, w)) continue;
+        size_t cut = w->reach.cut.len / sizeof(struct meta_name);
+        if (1 + w->reach.good_links + cut >= topology_nodes(loop__topology(l))) return w->id;
+    }
+    return (struct topo_id){{0}};
+}
+
+/* Also sets reach.detour. */
 static bool others_reach(const struct loop *l, struct peer *p)
 {
     bool is_large = cluster_is_large(loop__topology(l)), any = false;
-    uint32_t count = is_large ? l->quorum.voters_count : l->peers.count;
-    uint32_t first = p->id.bytes[0] ^ ctl_me(l->ctl).bytes[0];
-    for (uint32_t i = 0; i < count; i++) {
-        uint32_t at = (first + i) % count;
-        const struct peer *w =
-            is_large ? peers__find(l, l->quorum.voters[at].node) : l->peers.at[at];
-        if (!vouches(l, w, p->id) || !w->reach.watches_all) continue;
+    for (uint32_t i = 0; i < witnesses_count(l); i++) {
+        const struct peer *w = witness_for(l, p, i);
+        if (w == NULL) continue;
         enum link_state state = reach__state(l, w);
         if (state != LINK_CUT) p->reach.detour = w->id;
         if (state == LINK_GOOD) return true;
@@ -221,7 +245,7 @@ static enum link_state review(struct loop *l, struct peer *p)
     if (l->now_ms - r->needed_ms >= NEEDED_MS) r->probed_ms = 0;
     if (r->probed_ms != 0) probe(l, p);
     enum link_state state = reach__state(l, p);
-    r->detour = (struct topo_id){{0}};
+    r->detour = state == LINK_SLOW ? quicker_way(l, p) : (struct topo_id){{0}};
     bool is_vouched = state == LINK_CUT && others_reach(l, p);
     if (is_vouched) r->vouched_ms = l->now_ms;
     note_since(&r->cut_ms, state == LINK_CUT, l->now_ms);
@@ -280,6 +304,7 @@ struct link_view membership_link(const struct loop *l, struct topo_id node)
     return (struct link_view){.is_measured = state != LINK_GOOD || health__watches(l, node),
                               .state = state,
                               .rtt_us = r->rtt_us,
+                              .is_slow = r->is_slow,
                               .detour = r->detour,
                               .cut_for_ms =
                                   state == LINK_CUT && r->cut_ms != 0 ? l->now_ms - r->cut_ms : 0,

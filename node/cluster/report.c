@@ -18,6 +18,7 @@ struct seen {
     struct topo_id node;
     struct cluster_peer peer;
     struct link_view link;
+    bool is_behind;
 };
 struct report {
     struct cluster_control control;
@@ -28,7 +29,8 @@ struct report {
 static struct report newest = {.control.raft_role = "none", .messages.type = "bus"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static _Atomic uint64_t own_offset;
-static _Atomic uint32_t cut_links; /* While it is 0, cluster_cut() needs no lock. */
+/* While these are 0, cluster_cut() and cluster_is_behind() need no lock. */
+static _Atomic uint32_t cut_links, replicas_behind;
 struct cluster_definitions cluster_definitions;
 
 void cluster_set_offset(uint64_t offset)
@@ -74,6 +76,32 @@ static void add_link(void *links, const struct bus_link_info *info)
     buf_add(links, &link, sizeof link);
 }
 
+static int compare_seen(const void *id, const void *seen)
+{
+    return topo_id_compare(*(const struct topo_id *)id, ((const struct seen *)seen)->node);
+}
+
+static struct seen *find_seen(const struct report *r, struct topo_id id)
+{
+    size_t count = r->nodes.len / sizeof(struct seen);
+    return count > 0 ? bsearch(&id, r->nodes.data, count, sizeof(struct seen), compare_seen) : NULL;
+}
+
+/* Returns how many replicas it has marked. */
+static uint32_t mark_replicas_behind(const struct topology *t, struct report *r)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < topology_groups(t); i++) {
+        const struct topo_group *g = topology_group_at(t, i);
+        for (uint32_t k = 0; k < g->members_count; k++) {
+            if (g->members[k].standing == TOPO_IN_SYNC) continue;
+            find_seen(r, g->members[k].node)->is_behind = true;
+            count++;
+        }
+    }
+    return count;
+}
+
 static void report(struct loop *l)
 {
     const struct topology *t = ctl_topology(loop_ctl(l));
@@ -91,10 +119,11 @@ static void report(struct loop *l)
         struct seen seen = {
             .node = id, .peer = membership_peer(l, id), .link = membership_link(l, id)};
         if (topology_level(t) < LEVEL_0_3) seen.link.detour = (struct topo_id){{0}};
-        cut += seen.link.state == LINK_CUT;
+        cut += seen.link.state == LINK_CUT || !topo_id_is_none(seen.link.detour);
         buf_add(&r.nodes, &seen, sizeof seen);
     }
     bus_each_link(loop_bus(l), add_link, &r.links);
+    atomic_store_explicit(&replicas_behind, mark_replicas_behind(t, &r), memory_order_relaxed);
     replace(r);
     atomic_store_explicit(&cut_links, cut, memory_order_relaxed);
 }
@@ -226,23 +255,27 @@ void cluster_reach_info(struct info_writer *w, const struct info_sums *t)
 
 /* ---- Cut links, for the workers (silence.h). */
 
-static int compare_seen(const void *id, const void *seen)
-{
-    return topo_id_compare(*(const struct topo_id *)id, ((const struct seen *)seen)->node);
-}
-
 struct cluster_cut cluster_cut(struct topo_id id)
 {
     struct cluster_cut cut = {0};
     if (likely(atomic_load_explicit(&cut_links, memory_order_relaxed) == 0)) return cut;
     (void)pthread_mutex_lock(&lock);
-    size_t count = newest.nodes.len / sizeof(struct seen);
-    const struct seen *seen =
-        count > 0 ? bsearch(&id, newest.nodes.data, count, sizeof *seen, compare_seen) : NULL;
+    const struct seen *seen = find_seen(&newest, id);
     if (seen != NULL && seen->link.state == LINK_CUT) cut.ms = seen->link.cut_for_ms + 1;
-    if (cut.ms >= DETOUR_AFTER_MS) cut.detour = seen->link.detour;
+    cut.is_only_slow = seen != NULL && seen->link.is_slow && cut.ms < DETOUR_AFTER_MS;
+    if (cut.ms >= DETOUR_AFTER_MS || cut.is_only_slow) cut.detour = seen->link.detour;
     (void)pthread_mutex_unlock(&lock);
     return cut;
+}
+
+bool cluster_is_behind(struct topo_id id)
+{
+    if (likely(atomic_load_explicit(&replicas_behind, memory_order_relaxed) == 0)) return false;
+    (void)pthread_mutex_lock(&lock);
+    const struct seen *seen = find_seen(&newest, id);
+    bool is_behind = seen != NULL && seen->is_behind;
+    (void)pthread_mutex_unlock(&lock);
+    return is_behind;
 }
 
 uint64_t cluster_cut_ms(struct topo_id id)

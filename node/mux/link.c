@@ -143,8 +143,8 @@ struct mux_link *link__direct(struct worker *w, struct topo_id id)
 static struct mux_link *link_to(struct worker *w, struct topo_id id)
 {
     struct topo_id via = cluster_cut(id).detour;
-    if (likely(topo_id_is_none(via))) return link__direct(w, id);
-    struct mux_link *l = find_link(w, id, true);
+    struct mux_link *l =
+        likely(topo_id_is_none(via)) ? link__direct(w, id) : find_link(w, id, true);
     if (l == NULL) tunnel__dial(l = link__new(w, id, LINK_SHARED), via);
     l->is_retired = false;
     return l;

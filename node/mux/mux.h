@@ -42,7 +42,7 @@ void mux_write(struct mux_channel *ch, struct bytes data);
 void mux_await(struct mux_channel *ch, bool is_quick);
 void mux_give_credit(struct mux_channel *ch); /* Lets the other node send `heard` more bytes. */
 void mux_unblock(struct mux_channel *ch, bool by_error);
-/* Returns true if the channel takes a detour, and a new one would not. */
+/* Returns true if a new channel would take a better way. */
 bool mux_is_outdated(const struct mux_channel *ch);
 
 /* Hands the links' input to the hooks. The user calls it in each event-loop iteration, before

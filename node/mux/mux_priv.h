@@ -46,9 +46,10 @@ struct mux_link {
     /* The link has no socket, and runs through a third node. `tunnel` is NULL once that has ended. */
     bool is_detour;
     struct tunnel *tunnel;
-    bool is_retired; /* The direct way works again, so this detour gets no new channels. */
-    /* Since when an answer has been awaited without any input, or 0, and when the node was probed. */
-    uint64_t awaited_ms, probed_ms;
+    bool is_retired; /* New channels take another way: a detour, or the direct one again. */
+    /* Since when an answer has been awaited without any input, or 0, when the node was probed, and
+     * when this link was pinged. */
+    uint64_t awaited_ms, probed_ms, pinged_ms;
     uint32_t silent_ms; /* If the link was ended for its silence: how long that had lasted. */
     bool was_up, is_lost;
     bool is_over;  /* The link is lost, and its channels have been notified. */

@@ -55,7 +55,7 @@ static bool is_primary(const struct slotmap *m, uint16_t index)
 }
 
 /* The third node watches the rest of a detour's way, and ends it if that fails. */
-static bool is_hopeless(const struct mux_link *l, struct cluster_cut cut)
+static bool is_hopeless(const struct mux_link *l, struct cluster_cut cut, uint64_t waited_ms)
 {
     const struct slotmap *m = l->worker->map;
     uint16_t index = slotmap_node_find(m, l->node);
@@ -63,18 +63,40 @@ static bool is_hopeless(const struct mux_link *l, struct cluster_cut cut)
     if (l->is_detour)
         return (l->is_retired && link__is_unused(l)) ||
                (!l->was_up && l->dial_s > DETOUR_DIAL_S_MAX);
-    if (cut.ms >= GONE_MS || !topo_id_is_none(cut.detour)) return true;
+    if (cut.ms >= GONE_MS || (!topo_id_is_none(cut.detour) && !cut.is_only_slow)) return true;
     if (l->kind == LINK_ACCEPTED) return false;
+    if (l->is_retired && (!l->was_up || waited_ms >= GONE_MS)) return true;
     return m->nodes[index].down || (cut.ms > 0 && (!l->was_up || !is_primary(m, index))) ||
            (!l->was_up && l->dial_s > cluster_opts.node_timeout_ms / 1000 + 1);
+}
+
+/* The other node confirms the end of every channel, also while all others block. */
+static void ping(struct mux_link *l)
+{
+    uint32_t channel = link__take_channel(l, NULL);
+    link__signal(l, channel, FRAME_OPEN, 0);
+    link__signal(l, channel, FRAME_CLOSE, 0);
+}
+
+/* A lossy link stalls each connection on its own, so the control thread cannot tell when this one is
+ * stuck. A direct link that a detour has replaced must therefore answer pings. */
+static void review_way(struct mux_link *l, struct cluster_cut cut, uint64_t now_ms)
+{
+    bool has_detour = !topo_id_is_none(cut.detour);
+    l->is_retired =
+        l->kind == LINK_SHARED && (l->is_detour ? cut.ms == 0 && !has_detour : has_detour);
+    if (!l->is_retired || l->is_detour || l->awaited_ms == 0) return;
+    if (l->pinged_ms >= l->awaited_ms) return;
+    l->pinged_ms = l->awaited_ms = now_ms;
+    ping(l);
 }
 
 static void watch(struct mux_link *l, uint64_t now_ms)
 {
     struct cluster_cut cut = cluster_cut(l->node);
+    review_way(l, cut, now_ms);
     uint64_t waited_ms = l->awaited_ms != 0 ? now_ms - l->awaited_ms : 0;
-    l->is_retired = l->is_detour && l->kind == LINK_SHARED && cut.ms == 0;
-    if (is_hopeless(l, cut)) {
+    if (is_hopeless(l, cut, waited_ms)) {
         watch__give_up(l);
         return;
     }

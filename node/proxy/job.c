@@ -474,8 +474,8 @@ static bool has_lost_txn(const struct fragment *f)
     return u == NULL || u->lost || place == NULL || u->tag != place->tag;
 }
 
-/* Returns the member of the group that should answer a read after READONLY: the primary, unless only a
- * replica is in this node's zone. Each client keeps to one such replica. */
+/* Returns the member of the group that should answer a read after READONLY: the primary, unless only an
+ * in-sync replica is in this node's zone. Each client keeps to one such replica. */
 static uint16_t nearest_member(const struct proxy_job *j, uint16_t group)
 {
     const struct slotmap *m = j->map;
@@ -485,7 +485,8 @@ static uint16_t nearest_member(const struct proxy_job *j, uint16_t group)
     for (uint32_t i = 0; i < g->members_count; i++) {
         uint16_t index = m->members[g->first_member + (j->client->conn->id + i) % g->members_count];
         const struct slotmap_node *n = &m->nodes[index];
-        if (bytes_equal(n->info.az, zone) && !n->down && cluster_cut(n->info.id).ms == 0)
+        if (bytes_equal(n->info.az, zone) && !n->down && cluster_cut(n->info.id).ms == 0 &&
+            !cluster_is_behind(n->info.id))
             return index;
     }
     return g->primary;

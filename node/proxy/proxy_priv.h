@@ -323,6 +323,7 @@ void upstream__hear(struct mux_channel *ch, struct bytes data);
 void upstream__lose(struct mux_channel *ch, struct mux_loss loss);
 bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
+void upstreams__move(struct proxy_client *p); /* Closes idle channels that have a better way. */
 void upstreams__give_credit(struct proxy_client *p);
 void upstreams__cron(struct proxy_client *p);
 

@@ -348,13 +348,22 @@ void upstreams__poll(struct proxy_client *p)
 
 /* ---- Timeouts, checked once a second. */
 
-/* Returns true if the channel can leave a detour that is no longer needed, and lose nothing. */
+/* Returns true if the channel can move to a better way, and lose nothing. */
 static bool may_move(const struct upstream *u)
 {
     const struct proxy_client *p = u->client;
     return is_open(u) && mux_is_outdated(&u->channel) && u->sent == NULL && p->jobs == NULL &&
            p->watch.tag != u->tag && p->txn_places.len == 0 && !p->listens && u->tracking == 0 &&
            !conn_is_peer(p->conn);
+}
+
+void upstreams__move(struct proxy_client *p)
+{
+    for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
+        if (likely(!may_move(u))) continue;
+        u->lost = true;
+        proxy__wake(p);
+    }
 }
 
 static bool is_hopeless(const struct upstream *u)
@@ -369,12 +378,13 @@ void upstreams__cron(struct proxy_client *p)
      * side. A recalled request gets as long for its answer. */
     bool cancelled = p->saw_eof && p->jobs != NULL && (p->jobs->flags & (JOB_ASKS | JOB_UNBLOCKED));
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
+    upstreams__move(p);
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
         bool lacks_credit = u->channel.has_credit && u->channel.heard >= MUX_CREDIT_BYTES;
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
         if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);
-        if (cancelled || is_hopeless(u) || may_move(u)) {
+        if (cancelled || is_hopeless(u)) {
             u->lost = true;
             proxy__wake(p);
         } else if (u->in.len == 0) {

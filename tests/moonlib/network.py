@@ -1,14 +1,22 @@
 """Simulates several hosts on one machine. Each has a network namespace, and a bridge in one more namespace joins them. The thread that
 enters `network()` runs in that namespace, and so do the threads that it starts. The machine's own network is not touched."""
+import collections
 import contextlib
 import ctypes
+import fcntl
 import os
+import select
+import struct
 import subprocess
+import threading
+import time
 
 import pytest
 
 LIBC = ctypes.CDLL(None)
 NOBODY = "02:00:00:00:00:ff"  # a hardware address that no host has
+HUB = "02:00:00:00:00:fe"
+TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 
 
 def ip(*words, check=True):
@@ -17,6 +25,15 @@ def ip(*words, check=True):
 
 def enter(namespace_file):
     assert LIBC.setns(namespace_file.fileno(), 0) == 0
+
+
+def pass_late(tun, seconds, loses, done):
+    under_way = collections.deque()
+    while not done.is_set():
+        if select.select([tun], [], [], 0.01)[0] and loses not in (packet := tun.read(1 << 16)):
+            under_way.append((time.monotonic() + seconds, packet))
+        while under_way and under_way[0][0] <= time.monotonic():
+            tun.write(under_way.popleft()[1])
 
 
 class Network:
@@ -30,7 +47,7 @@ class Network:
 
     def build(self):
         ip("netns", "add", self.hub)
-        ip("-n", self.hub, "link", "add", "hub", "up", "type", "bridge")
+        ip("-n", self.hub, "link", "add", "hub", "address", HUB, "up", "type", "bridge")
         ip("-n", self.hub, "link", "set", "lo", "up")
         ip("-n", self.hub, "addr", "add", "10.231.0.254/24", "dev", "hub")
         for n, (host, name) in enumerate(self.names.items()):
@@ -52,9 +69,37 @@ class Network:
 
     def drop(self, source, *targets):
         """Drops the packets from `source` to the targets, in that direction only."""
-        lines = "".join(f"neigh replace {target} lladdr {NOBODY} dev eth0 nud permanent\n" for target in targets)
+        self.divert(source, targets, NOBODY)
+
+    def divert(self, source, targets, hardware_address):
+        lines = "".join(f"neigh replace {target} lladdr {hardware_address} dev eth0 nud permanent\n" for target in targets)
         subprocess.run(["ip", "-n", self.names[source], "-batch", "-"], input=lines, text=True, check=True)
         self.cuts.add(source)
+
+    @contextlib.contextmanager
+    def slow(self, a, b, seconds, loses):
+        """Delays the packets between two hosts in each direction, and drops those that contain the bytes `loses`. They pass a thread of
+        the test, because not every kernel has netem. A network can have one such link."""
+        if not os.path.exists("/dev/net/tun"):
+            pytest.skip("no /dev/net/tun here")
+        done = threading.Event()
+        with open("/dev/net/tun", "r+b", buffering=0) as tun:
+            fcntl.ioctl(tun, TUNSETIFF, struct.pack("16sH22x", b"slow", TUN_WITHOUT_HEADER))
+            for name, value in (("ip_forward", "1"), ("conf/all/rp_filter", "0"), ("conf/slow/rp_filter", "0")):
+                with open(f"/proc/sys/net/ipv4/{name}", "w", encoding="ascii") as setting:  # These belong to the hub's namespace.
+                    setting.write(value)
+            for line in ("link set slow up", "rule add iif hub table 100", "route add default dev slow table 100"):
+                ip("-n", self.hub, *line.split())
+            thread = threading.Thread(target=pass_late, args=(tun, seconds, loses, done))
+            thread.start()
+            try:
+                self.divert(a, [b], HUB)
+                self.divert(b, [a], HUB)
+                yield
+            finally:
+                done.set()
+                thread.join()
+                self.heal()
 
     def isolate(self, host):
         others = [other for other in self.hosts if other != host]

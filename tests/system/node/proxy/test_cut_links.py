@@ -48,6 +48,38 @@ def test_a_cut_link_takes_a_detour_and_leaves_it_again(bus, tmp_path):
         assert front.call("INCR", B) == 3  # On the detour, its outcome would be unknown.
 
 
+def test_a_slow_link_takes_a_detour_and_a_stuck_connection_ends():
+    with apart_cluster(3, args=PATIENT) as cluster:
+        front, far, _ = cluster.primaries
+        front.call("SET", f"{{{B}}}stuck", 1)
+        far.call("SET", A, 2)
+        with far.client() as waiter, cluster.net.slow(front.server.host, far.server.host, 0.15, loses=b"stuck"):
+            waiter.send(encode(["BLPOP", f"{{{A}}}list", 0]))
+            assert front.call("GET", f"{{{B}}}stuck") == b"1"  # The statuses arrive, so the link is never cut.
+
+            def is_quicker_than_the_link():
+                began = time.monotonic()
+                return far.call("GET", A) == b"2" and time.monotonic() - began < 0.3
+            soon(is_quicker_than_the_link)
+            let_pass(4, "a connection that did not answer would be ended by then")
+            front.call("RPUSH", f"{{{A}}}list", "job")
+            assert waiter.read_raw() == encode([f"{{{A}}}list", "job"])
+
+
+def test_readonly_reads_leave_a_replica_that_is_behind():
+    with apart_cluster(1, replicas=1, spares=1, args=PATIENT) as cluster:
+        (primary, replica), (front,) = cluster.groups[0], cluster.spares
+        replica.call("CONFIG", "SET", "cluster-replica-no-failover", "yes", "LOCAL")
+        for node, zone in ((primary, "far"), (replica, "near"), (front, "near")):
+            node.call("CONFIG", "SET", "availability-zone", zone, "LOCAL")
+        front.call("SET", "key", "old")
+        front.call("READONLY")
+        soon(lambda: front.call("GET", "key") and field(replica, "stats", "keyspace_hits") != "0")
+        cluster.cut(primary, replica)
+        soon(lambda: front.error("SET", "key", "new") == "")
+        soon(lambda: front.call("GET", "key") == b"new")
+
+
 def test_requests_follow_the_failover_of_a_frozen_primary():
     with start_cluster(3, 1, args=PATIENT) as cluster:
         groups = [in_sync(group) for group in groups_of(cluster)]
