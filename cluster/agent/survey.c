@@ -44,9 +44,10 @@ static void survey_links(struct survey *s, const struct agent_node *n)
     if (v->bad_links == 1 && theirs != NULL && !theirs->suspected && !other->topo->down &&
         topo_id_equal(theirs->worst_link, v->node) && (theirs->bad_links > 1 || other < n))
         return;
-    char state[64] = "cut", more[48] = "";
+    char state[80] = "cut", more[48] = "";
     if (v->worst_link_ms != 0)
-        (void)snprintf(state, sizeof state, "slow, at %u ms for a round trip", v->worst_link_ms);
+        (void)snprintf(state, sizeof state, "slow or loses packets, at %u ms for a round trip",
+                       v->worst_link_ms);
     if (v->bad_links > 1)
         (void)snprintf(more, sizeof more, ", and %u more are bad", v->bad_links - 1);
     report(s, n, "link",

@@ -54,6 +54,7 @@ struct bus_node {
     char local_ip[48], remote_ip[48]; /* The IP addresses of the two ends of the link. */
     bool dialled;                     /* This node dialled the other one. */
     bool is_silent;                   /* Its link is open only because of bus_opts.patience_ms. */
+    bool is_lossy;                    /* Its link has been losing packets for several seconds. */
 };
 
 struct bus_events {

@@ -57,6 +57,11 @@ struct bus_link {
     /* While the other process is silent: when its machine last had all that was sent. */
     uint64_t received_ms;
     struct bus_ping ping;
+    struct {
+        uint64_t sampled_ms;
+        uint32_t sent, resent; /* The kernel's counts of packets at that time. */
+        uint32_t score;
+    } loss;
     size_t counted; /* This link's share of bus.assembly, the bytes of partly received messages. */
     char name[64];  /* The remote socket address. */
     char local_name[64]; /* The local socket address. */
@@ -131,6 +136,7 @@ void bus__link_end(struct bus_link *l);
  * rejection has been sent. */
 void bus__link_refuse(struct bus_link *l, enum bus_refusal refusal, const char *why);
 void bus__link_tick(struct bus_link *l);
+void bus__measure_loss(struct bus_link *l); /* Sets bus_node.is_lossy (loss.c). */
 MUST_CHECK enum rc bus__link_send(struct bus_link *l, uint16_t channel, uint8_t type,
                                   struct bytes body);
 

@@ -407,6 +407,7 @@ static void up_tick(struct bus_link *l)
         bus__link_refuse(l, BUS_REFUSED_SILENT, why);
         return;
     }
+    if (action != BUS_PING_IDLE) bus__measure_loss(l);
     l->talk.node.is_silent = action == BUS_PING_CLOSE;
     bool pings_on = l->talk.node.is_silent && now - l->ping.asked_ms >= o->ping_ms;
     if ((action == BUS_PING_SEND || pings_on) && !l->sending) {

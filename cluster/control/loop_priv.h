@@ -34,7 +34,7 @@ struct reach {
     struct topo_id detour; /* See link_view.detour. */
     uint32_t rtt_us;
     uint32_t late_answers; /* Rises with each slow round trip, and falls with each fast one. */
-    bool is_slow;
+    bool is_slow, is_lossy;
     /* The peer is newly watched and has sent no status since. Its link counts as good for one
      * patience, but this node does not vouch for it. */
     bool is_presumed;

@@ -33,6 +33,9 @@ enum heartbeat_flag {
     HEARTBEAT_YIELDS = 128,
     HEARTBEAT_FIT = 256,     /* The replica has been neither isolated nor slow for a while. */
     HEARTBEAT_AT_EASE = 512, /* Nothing has held the replica up for a while. */
+    /* The primary refuses writes, and its links to the replicas are too bad to change that. A fit
+     * replica that has better ones takes over. */
+    HEARTBEAT_LACKS_REPLICAS = 1024,
 };
 /* A claim rates a member's data for promotion. Higher is better. */
 enum claim {

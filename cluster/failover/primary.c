@@ -434,6 +434,8 @@ void group__lead(struct group *g)
     g->heartbeat.lease_ms = g->in.settings.lease_ms;
     g->heartbeat.lineage = t->source.fork;
     if (t->source.recovered) g->heartbeat.flags |= HEARTBEAT_RECOVERED;
+    if (g->next.too_few && g->in.reach.lacks_replicas)
+        g->heartbeat.flags |= HEARTBEAT_LACKS_REPLICAS;
     bool stuck = t->opened && t->unserved_ms != 0 &&
                  group__since(g, t->unserved_ms) > tenths(g, RESIGN_TENTHS);
     if (stuck || g->in.report->disk_failed || g->in.report->disk_low || g->in.report->hangs)

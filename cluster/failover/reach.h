@@ -12,6 +12,8 @@ struct group_reach {
     /* Its links with a majority of the voters have stalled lately, as lossy links do, while the rest
      * of its group seems to be running. */
     bool is_shaky;
+    /* As the primary it could not meet MIN-IN-SYNC: it has steady links with too few replicas. */
+    bool lacks_replicas;
     uint32_t bad_links; /* How many of its links with voters are slow or cut. */
     /* How long ago it sent the newest message that a majority of the voters has answered. */
     uint64_t unconfirmed_ms;

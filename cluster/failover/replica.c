@@ -77,11 +77,13 @@ static bool primary_is_gone(struct group *g)
 {
     const struct peer *p = group__primary(g);
     if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
-    bool is_asked =
-        (p->heartbeat.flags & HEARTBEAT_RESIGNS) != 0 ||
-        ((p->heartbeat.flags & HEARTBEAT_YIELDS) != 0 &&
-         (g->heartbeat.flags & (HEARTBEAT_FIT | HEARTBEAT_NOT_CANDIDATE)) == HEARTBEAT_FIT);
-    return is_asked && g->heartbeat.claim == CLAIM_IN_MEMORY && self(g)->standing == TOPO_IN_SYNC;
+    if (g->heartbeat.claim != CLAIM_IN_MEMORY) return false;
+    uint32_t flags = p->heartbeat.flags;
+    bool is_fit = (g->heartbeat.flags & (HEARTBEAT_FIT | HEARTBEAT_NOT_CANDIDATE)) == HEARTBEAT_FIT;
+    if ((flags & HEARTBEAT_LACKS_REPLICAS) != 0 && is_fit && !g->in.reach.lacks_replicas)
+        return true;
+    return self(g)->standing == TOPO_IN_SYNC &&
+           ((flags & HEARTBEAT_RESIGNS) != 0 || ((flags & HEARTBEAT_YIELDS) != 0 && is_fit));
 }
 
 static bool is_successor(struct group *g)

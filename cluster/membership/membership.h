@@ -85,7 +85,8 @@ struct link_view {
     bool is_measured; /* In a large cluster most links are not, and count as good. */
     enum link_state state;
     uint32_t rtt_us;
-    bool is_slow; /* It is slow, or was so before it was cut. A lossy link alternates. */
+    bool is_slow;  /* It is slow, or was so before it was cut. A lossy link alternates. */
+    bool is_lossy; /* That is because it loses packets. */
     uint64_t cut_for_ms;
     /* The link has been slow for a while, or cut although other nodes reach the peer. */
     bool is_at_fault;

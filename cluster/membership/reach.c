@@ -45,7 +45,7 @@ enum link_state reach__state(const struct loop *l, const struct peer *p)
     uint64_t due_ms = r->confirmed_ms + patience_ms(l);
     if (r->watches_all && !l->reach.watches_all) due_ms -= health__period_ms(l);
     if (!p->has_link || !p->has_status || l->now_ms > due_ms) return LINK_CUT;
-    return r->is_slow ? LINK_SLOW : LINK_GOOD;
+    return r->is_slow || r->is_lossy ? LINK_SLOW : LINK_GOOD;
 }
 
 bool reach__is_steady(const struct loop *l, const struct peer *p)
@@ -244,6 +244,8 @@ static enum link_state review(struct loop *l, struct peer *p)
     struct reach *r = &p->reach;
     if (l->now_ms - r->needed_ms >= NEEDED_MS) r->probed_ms = 0;
     if (r->probed_ms != 0) probe(l, p);
+    const struct bus_node *node = l->bus != NULL ? bus_find(l->bus, p->id) : NULL;
+    r->is_lossy = node != NULL && node->is_lossy;
     enum link_state state = reach__state(l, p);
     r->detour = state == LINK_SLOW ? quicker_way(l, p) : (struct topo_id){{0}};
     bool is_vouched = state == LINK_CUT && others_reach(l, p);
@@ -304,7 +306,8 @@ struct link_view membership_link(const struct loop *l, struct topo_id node)
     return (struct link_view){.is_measured = state != LINK_GOOD || health__watches(l, node),
                               .state = state,
                               .rtt_us = r->rtt_us,
-                              .is_slow = r->is_slow,
+                              .is_slow = r->is_slow || r->is_lossy,
+                              .is_lossy = r->is_lossy,
                               .detour = r->detour,
                               .cut_for_ms =
                                   state == LINK_CUT && r->cut_ms != 0 ? l->now_ms - r->cut_ms : 0,
@@ -335,9 +338,8 @@ static bool answers_steadily(const struct loop *l, const struct peer *p)
 }
 
 /* Returns true if no node reaches a member that this node's group counts on. */
-static bool has_lost_member(struct loop *l)
+static bool has_lost_member(const struct loop *l, const struct topo_group *g)
 {
-    const struct topo_group *g = loop__own_group(l);
     for (uint32_t i = 0; g != NULL && i < g->members_count; i++) {
         const struct peer *p = peers__find(l, g->members[i].node);
         if (p != NULL && g->members[i].standing == TOPO_IN_SYNC && p->reach.cut_ms != 0 &&
@@ -347,8 +349,18 @@ static bool has_lost_member(struct loop *l)
     return false;
 }
 
+static bool lacks_replicas(const struct loop *l, const struct topo_group *g)
+{
+    uint32_t copies = 1;
+    for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
+        copies += !topo_id_equal(g->members[i].node, g->primary) &&
+                  reach__is_steady(l, peers__find(l, g->members[i].node));
+    return g != NULL && copies < g->min_isr;
+}
+
 struct group_reach membership_reach(struct loop *l)
 {
+    const struct topo_group *g = loop__own_group(l);
     uint64_t ages[RAFT_MEMBERS_MAX];
     uint32_t voters = l->quorum.voters_count, bad = 0;
     if (voters == 0) return (struct group_reach){0};
@@ -366,7 +378,8 @@ struct group_reach membership_reach(struct loop *l)
     }
     return (struct group_reach){.isolated = 2 * bad >= voters,
                                 .is_shaky =
-                                    most_voters_fail(l, answers_steadily) && !has_lost_member(l),
+                                    most_voters_fail(l, answers_steadily) && !has_lost_member(l, g),
+                                .lacks_replicas = lacks_replicas(l, g),
                                 .bad_links = bad,
                                 .unconfirmed_ms = ages[voters / 2]};
 }

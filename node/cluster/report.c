@@ -247,8 +247,8 @@ void cluster_reach_info(struct info_writer *w, const struct info_sums *t)
         char name[64];
         if (!link->is_measured) continue;
         (void)snprintf(name, sizeof name, "link_to_%s", topo_id_hex(seen[i].node).text);
-        info_fmt(w, name, "state=%s,up=%d,rtt_usec=%u", states[link->state],
-                 link->state != LINK_CUT, link->rtt_us);
+        info_fmt(w, name, "state=%s,up=%d,rtt_usec=%u,lossy=%d", states[link->state],
+                 link->state != LINK_CUT, link->rtt_us, link->is_lossy);
     }
     (void)pthread_mutex_unlock(&lock);
 }

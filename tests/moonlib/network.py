@@ -30,7 +30,7 @@ def enter(namespace_file):
 def pass_late(tun, seconds, loses, done):
     under_way = collections.deque()
     while not done.is_set():
-        if select.select([tun], [], [], 0.01)[0] and loses not in (packet := tun.read(1 << 16)):
+        if select.select([tun], [], [], 0.01)[0] and not loses(packet := tun.read(1 << 16)):
             under_way.append((time.monotonic() + seconds, packet))
         while under_way and under_way[0][0] <= time.monotonic():
             tun.write(under_way.popleft()[1])
@@ -78,7 +78,7 @@ class Network:
 
     @contextlib.contextmanager
     def slow(self, a, b, seconds, loses):
-        """Delays the packets between two hosts in each direction, and drops those that contain the bytes `loses`. They pass a thread of
+        """Delays the packets between two hosts in each direction, and drops those for which `loses` is true. They pass a thread of
         the test, because not every kernel has netem. A network can have one such link."""
         if not os.path.exists("/dev/net/tun"):
             pytest.skip("no /dev/net/tun here")

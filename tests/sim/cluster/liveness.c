@@ -284,6 +284,20 @@ static void isolated_primary_stays_without_heir(uint32_t groups)
     nodes_close();
 }
 
+/* Seed 3 asks for two members in sync. The primary has good links with all other nodes. */
+static void replicas_go_on_without_a_primary_that_is_far_from_them(void)
+{
+    open_cluster(4, 3, 3);
+    uint32_t primary = nodes.count - 3;
+    for (uint32_t replica = primary + 1; replica < nodes.count; replica++) {
+        network_set_fault(primary, replica, (struct network_fault){.delay_ms = 300});
+        network_set_fault(replica, primary, (struct network_fault){.delay_ms = 300});
+        require_liveness(true);
+    }
+    require(run.promotions == 1, "one replica takes over, and keeps the role");
+    nodes_close();
+}
+
 /* Host h is in zone h % 3. The line between the leader's zone and the next one is cut. */
 static void leader_gives_way_to_the_middle_zone(void)
 {
@@ -355,7 +369,7 @@ static void slowness_that_follows_the_role_is_damped(void)
  * links lose much without being cut. */
 static void lossy_nodes_leave_the_lead_to_others(void)
 {
-    static const uint64_t seeds[] = {203, 305, 433, 459, 357, 821};
+    static const uint64_t seeds[] = {203, 305, 433, 459, 357, 821, 1023};
     for (size_t i = 0; i < COUNT_OF(seeds); i++) {
         const char *failure = run_seed(seeds[i], true, false);
         require(failure == NULL, failure);
@@ -382,6 +396,7 @@ uint32_t liveness_scenarios(void)
     isolated_primary_hands_over(17, 32);
     isolated_primary_stays_without_heir(3);
     isolated_primary_stays_without_heir(17);
+    replicas_go_on_without_a_primary_that_is_far_from_them();
     leader_gives_way_to_the_middle_zone();
     published_messages_take_a_detour();
     healing_changes_no_role();
@@ -389,5 +404,5 @@ uint32_t liveness_scenarios(void)
     slowness_that_follows_the_role_is_damped();
     lossy_nodes_leave_the_lead_to_others();
     two_verdicts_are_found();
-    return 12;
+    return 13;
 }

@@ -1,5 +1,6 @@
 """Tests cut links and slow nodes, and what health says of them (docs/operating/failover.md). tests/sim/sim_cluster.c tries many more cuts."""
 import contextlib
+import random
 import re
 import signal
 import threading
@@ -46,6 +47,16 @@ def test_a_primary_that_one_node_reaches_takes_no_group_down():
         assert all(node.info()["state"] == "ok" for node in cluster.nodes)
         assert link(other, lonely)["state"] == "cut" and int(link(friend, lonely)["rtt_usec"]) > 0
         soon(lambda: friend.info()["raft_role"] == "leader")
+
+
+def test_health_names_a_link_that_loses_packets():
+    with apart_cluster(3) as cluster:
+        first, second, third = cluster.nodes
+        with cluster.net.slow(first.server.host, second.server.host, 0, loses=lambda _: random.random() < 0.2):
+            soon(lambda: "1" in (link(first, second)["lossy"], link(second, first)["lossy"]))
+            health_says(third, "loses packets")
+            assert link(third, first)["lossy"] == "0"
+        assert moonctl(third, "health", "--wait", "60s").returncode == 0
 
 
 def test_an_isolated_node_is_not_told_to_recover_the_cluster():

@@ -53,7 +53,7 @@ def test_a_slow_link_takes_a_detour_and_a_stuck_connection_ends():
         front, far, _ = cluster.primaries
         front.call("SET", f"{{{B}}}stuck", 1)
         far.call("SET", A, 2)
-        with far.client() as waiter, cluster.net.slow(front.server.host, far.server.host, 0.15, loses=b"stuck"):
+        with far.client() as waiter, cluster.net.slow(front.server.host, far.server.host, 0.15, loses=lambda packet: b"stuck" in packet):
             waiter.send(encode(["BLPOP", f"{{{A}}}list", 0]))
             assert front.call("GET", f"{{{B}}}stuck") == b"1"  # The statuses arrive, so the link is never cut.
 
