@@ -11,7 +11,8 @@
 
 #define MEASURING_VERSION 4u /* The version of the bus whose statuses measure links. */
 #define REVIEW_MS 100u
-#define PROBE_EVERY_MS 100u
+/* A lossy link must not pass all probes by luck before a silent member is expelled. */
+#define PROBE_EVERY_MS 50u
 /* A link that nobody watches is probed for this long after it was last needed. */
 #define NEEDED_MS 60000u
 /* A round trip is late if it takes more than the lease time divided by this. */

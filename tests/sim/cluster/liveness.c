@@ -369,7 +369,7 @@ static void slowness_that_follows_the_role_is_damped(void)
  * links lose much without being cut. */
 static void lossy_nodes_leave_the_lead_to_others(void)
 {
-    static const uint64_t seeds[] = {203, 305, 433, 459, 357, 821, 1023};
+    static const uint64_t seeds[] = {203, 305, 433, 459, 357, 821, 1023, 1321};
     for (size_t i = 0; i < COUNT_OF(seeds); i++) {
         const char *failure = run_seed(seeds[i], true, false);
         require(failure == NULL, failure);
