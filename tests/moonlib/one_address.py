@@ -6,6 +6,7 @@ import ast
 import collections
 import pathlib
 import zlib
+from typing import NamedTuple
 
 import pytest
 
@@ -18,23 +19,29 @@ PARTS = 32
 LISTED_SECONDS = 15  # Many listed tests wait for something that never happens.
 
 
+class Entry(NamedTuple):
+    reason: str
+    always_fails: bool
+
+
 def read_list():
-    """Maps each entry to its reason. A line at the margin is a reason, and the indented lines below it are its entries."""
-    reasons, reason = {}, None
+    """Maps each listed name to its entry. A line at the margin is a reason, and the indented lines below it have the names."""
+    entries, reason = {}, None
     for line in LIST.read_text().splitlines():
         if line.startswith(" "):
-            assert line.strip() not in reasons, f"{line.strip()} is listed twice"
-            reasons[line.strip()] = reason
+            name = line.strip().removesuffix(" sometimes")
+            assert name not in entries, f"{name} is listed twice"
+            entries[name] = Entry(reason, name == line.strip())
         elif line and not line.startswith("#"):
             assert line.split(": ")[0] in KINDS, f"a reason begins with one of {KINDS}: {line}"
             reason = line
-    return reasons
+    return entries
 
 
-def exists(entry):
-    path, _, function = entry.partition("::")
+def exists(name):
+    path, _, function = name.partition("::")
     if not function or not (TESTS / path).is_file():
-        return (TESTS / entry).exists()
+        return (TESTS / name).exists()
     return any(getattr(node, "name", None) == function for node in ast.parse((TESTS / path).read_text()).body)
 
 
@@ -44,7 +51,7 @@ def function_of(nodeid):
 
 class Plugin:
     def __init__(self, part):
-        self.part, self.reasons = part, read_list()
+        self.part, self.entries = part, read_list()
         self.passed = collections.defaultdict(list)  # Maps each listed test to whether each of its cases has passed.
         self.last_cases = {}
         setups.STAND_IN = front.start_front
@@ -53,22 +60,23 @@ class Plugin:
         return None if self.part is None else f"to repeat this part: pytest --one-address --part {self.part % PARTS} with the same folders"
 
     def is_chosen(self, item):
-        """A part has no listed tests, many of which fail only after a long wait, and no tests of speed."""
+        """A part has no listed tests, many of which fail only after a long wait, and no costly ones."""
         function = function_of(item.nodeid)
         path = pathlib.PurePath(function.split("::")[0])
-        if any(str(above) in self.reasons for above in (path, *path.parents)):
+        if any(str(above) in self.entries for above in (path, *path.parents)):
             return False
         if self.part is None:
             return True
-        return function not in self.reasons and not item.get_closest_marker("speed") and zlib.crc32(function.encode()) % PARTS == self.part % PARTS
+        is_costly = item.get_closest_marker("speed") or item.get_closest_marker("heavy")
+        return function not in self.entries and not is_costly and zlib.crc32(function.encode()) % PARTS == self.part % PARTS
 
     def pytest_collection_modifyitems(self, config, items):
         config.hook.pytest_deselected(items=[item for item in items if not self.is_chosen(item)])
         # Listed tests come last in their file, because a failure can leave a shared node in any state.
-        items[:] = sorted(filter(self.is_chosen, items), key=lambda item: (item.path, function_of(item.nodeid) in self.reasons))
+        items[:] = sorted(filter(self.is_chosen, items), key=lambda item: (item.path, function_of(item.nodeid) in self.entries))
         for item in items:
-            if reason := self.reasons.get(function_of(item.nodeid)):
-                item.add_marker(pytest.mark.xfail(reason=reason))
+            if entry := self.entries.get(function_of(item.nodeid)):
+                item.add_marker(pytest.mark.xfail(reason=entry.reason))
                 item.add_marker(pytest.mark.timeout(LISTED_SECONDS), append=False)
         self.last_cases = {function_of(item.nodeid): item for item in items}
 
@@ -82,8 +90,8 @@ class Plugin:
         """Fails the last case of a listed test if all of its cases have passed."""
         report = yield
         function = function_of(item.nodeid)
-        if function in self.reasons:
+        if function in self.entries:
             self.passed[function].append(report.passed)
-            if report.when == "teardown" and item is self.last_cases[function] and all(self.passed[function]):
+            if report.when == "teardown" and item is self.last_cases[function] and all(self.passed[function]) and self.entries[function].always_fails:
                 report.outcome, report.longrepr = "failed", f"It passes at the one address: take it off {LIST.name}."
         return report

@@ -120,6 +120,7 @@ def test_passwords_urls_and_contexts(node, tmp_path):
     run("ping", "-c", "none", code=NOT_FOUND, XDG_CONFIG_HOME=str(tmp_path))
 
 
+@pytest.mark.heavy
 def test_tls_checks_the_name(tmp_path):
     certs, port = Certificates(tmp_path), free_port()
     pair = certs.make("node", "IP:127.0.0.1")

@@ -348,6 +348,7 @@ def some_filter(rng, depth=2):
     return rng.choice([f"{field} {op} {literal}", f"{literal} {op} {field}"] * 3 + [field, f"!{field}", f"{field} + 1 {op} {literal}"])
 
 
+@pytest.mark.heavy
 def test_the_index_of_attributes_loses_no_element(c):
     """Sets of up to 256 elements have no attribute index, so two such sets show what the large one must find."""
     rng = random.Random(5)

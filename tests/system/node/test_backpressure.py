@@ -184,6 +184,7 @@ def one_connection_per_shard(port, shards):
 
 
 @pytest.mark.parametrize("pipeline, io", crossing(("large", "small-then-large"), IOS))
+@pytest.mark.heavy
 def test_answers_of_other_shards_cost_their_bytes_and_little_more(io, pipeline):
     """The clients do not read their replies. The second pipeline looks harmless for a long time."""
     with start_moon(shards=2, io=io) as node, node.client() as a, node.client() as b:

@@ -326,6 +326,7 @@ def read_bytes(c, count):
     return bytes(room[max(0, got - 10):got])
 
 
+@pytest.mark.heavy
 def test_big_replies_not_read(calm):
     """A client requests 300 MB of replies and does not read them. The node holds only one copy of them, and keeps serving other clients."""
     value, node, keys = b"x" * (10 * MB), calm.node, 1 if calm.shards == 1 else 8

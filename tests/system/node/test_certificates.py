@@ -47,6 +47,7 @@ def test_long_chains_are_taken_in_both_directions(certs):
 
 
 @pytest.mark.parametrize("setting", ["tls-ca-cert-file", "tls-ca-cert-dir"])
+@pytest.mark.heavy
 def test_a_revocation_takes_effect_by_itself(certs, tmp_path, setting):
     team, unlisted, port = certs.subordinate(), certs.subordinate(), free_port()
     own, stolen = certs.make("own", "DNS:own"), certs.make("stolen", "DNS:stolen")

@@ -53,6 +53,7 @@ def test_cli_reads_commands_from_stdin(cli):
     assert cli.run(stdin=lines).split()[-1] == "200"
 
 
+@pytest.mark.heavy
 def test_cli_pipe_mode_counts_every_reply(cli):
     count = 20000
     commands = b"".join(b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$1\r\nv\r\n" % (len(k), k)
@@ -154,6 +155,7 @@ BENCHMARK_TESTS = "set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,zadd,mset"
 RESULT_LINES = 12
 
 
+@pytest.mark.heavy
 def test_benchmark_runs_without_an_error(node):
     argv = ["redis-benchmark", "-p", str(node.port), "-t", BENCHMARK_TESTS, "-P", "16", "-n", "3200", "-r", "1000", "-q"]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=100, check=False)

@@ -71,6 +71,7 @@ def until_logged(node, pattern, provoke):
 # ---- ordinary work
 
 @pytest.mark.parametrize("io, version", crossing(["epoll", None], [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3]))
+@pytest.mark.heavy
 def test_requests_of_all_sizes(certs, pair, io, version):
     context = certs.context(pair)
     context.minimum_version = context.maximum_version = version

@@ -460,6 +460,7 @@ def fill_large(c, key=HERE, count=8000):
 
 
 @pytest.mark.parametrize("to", [NEAR, FAR], ids=["near", "far"])
+@pytest.mark.heavy
 def test_a_large_graph_is_copied_and_dumped(c, to):
     content = fill_large(c)
     c.call("PEXPIREAT", HERE, 2**42)

@@ -182,6 +182,7 @@ def test_steps_behind_a_fusion(c):
 
 
 @pytest.mark.parametrize("shape", ["rising", "falling", "few", "random"])
+@pytest.mark.heavy
 def test_any_page_of_an_order(c, shape):
     r = random.Random(shape)
     numbers = {i: {"rising": i, "falling": -i, "few": r.randrange(4), "random": r.random()}[shape] for i in range(15000) if i % 50}

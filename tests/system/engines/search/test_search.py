@@ -383,6 +383,7 @@ def test_who_may_not_read_the_keys_of_an_index_may_not_search_it(node, db):
 
 
 @pytest.mark.parametrize("count", [1500, 12000], ids=["one window", "several"])
+@pytest.mark.heavy
 def test_documents_that_change_under_a_query_are_there_once(node, db, count):
     ft = db.ft("t")
     ft.create_index([TextField("t"), TagField("g")])

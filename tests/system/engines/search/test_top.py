@@ -136,6 +136,7 @@ def test_scores_of_patterns_do_not_depend_on_the_shards():
 
 
 @pytest.mark.parametrize("shards", usually(2, of=[1, 2]))
+@pytest.mark.heavy
 def test_long_steps_that_run_in_slices_lose_nothing(shards):
     docs, origin = 40000, ("PARAMS", 2, "b", bytes(4))
     with start_moon(shards=shards) as node, node.client() as c:
@@ -161,6 +162,7 @@ def test_long_steps_that_run_in_slices_lose_nothing(shards):
 
 
 @pytest.mark.parametrize("shards", [1, 2])
+@pytest.mark.heavy
 def test_many_hits_of_documents_with_several_vectors_are_merged_in_slices(shards):
     docs, origin = 6000, ("PARAMS", 2, "b", bytes(4))
     with start_moon(shards=shards) as node, node.client() as c:

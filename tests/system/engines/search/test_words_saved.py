@@ -259,6 +259,7 @@ def churn(c, r, count, docs):
     c.pipeline([r.choice([write(key, r.random()), write(key, r.random()), ("DEL", key), ("HINCRBY", key, "n", 1)]) for key in keys])
 
 
+@pytest.mark.heavy
 def test_writes_while_the_words_are_saved_and_loaded(tmp_path):
     """No WAL follows a dump, so nothing could repair a document whose postings were removed during the save."""
     r, docs = random.Random(2), 8000

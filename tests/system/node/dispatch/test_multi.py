@@ -173,6 +173,7 @@ def while_they_work(loops, least):
         n += 1
 
 
+@pytest.mark.heavy
 def test_renamed_key_is_always_at_one_place(node):
     """A key is renamed from shard to shard while other clients write and read. A reader must always see it exactly once."""
     keys = apart(node, "r")

@@ -210,6 +210,7 @@ class Talker:
 
 
 @pytest.mark.parametrize("shards, seed, io", meeting((1, 2, 4), SEEDS))
+@pytest.mark.heavy
 def test_pipelines_are_answered_as_by_one_thread(nodes, shards, seed, io):
     """Five connections run concurrently, each in its own databases. Some read their replies late."""
     node, rng = nodes.get(shards, io), random.Random(seed)
@@ -326,6 +327,7 @@ def test_the_end_of_input_still_answers_all_in_order(node):
 
 
 @pytest.mark.parametrize("how", ("close", "reset"))
+@pytest.mark.heavy
 def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node, how):
     """Nothing else may be left behind: no mailbox space, no connection and no stuck shard."""
     rng = random.Random(how)
@@ -452,6 +454,7 @@ def drawn_write(rng, key, held):
 
 
 @pytest.mark.parametrize("setup", crossing((2, 4), IOS), ids=name_of)
+@pytest.mark.heavy
 def test_writes_of_one_pipeline_are_answered_one_by_one(nodes, setup):
     """Pipelined writes on several shards are run as one batch, but each gets its own reply or error."""
     rng, errors = random.Random(7), 0

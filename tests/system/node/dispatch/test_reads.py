@@ -99,6 +99,7 @@ def drawn_reads(rng, count):
 
 
 @pytest.mark.parametrize("resp", (2, 3))
+@pytest.mark.heavy
 def test_answers_are_those_of_one_shard(node, one, resp):
     with node.client(resp=resp) as c, one.client(resp=resp) as reference:
         for each in (c, reference):
@@ -168,6 +169,7 @@ def drawn_mgets(rng, keys, count):
 
 
 @pytest.mark.parametrize("value_bytes", (1, 64, 3000))
+@pytest.mark.heavy
 def test_many_in_a_row(node, value_bytes):
     keys = spread_keys(node, 20 // shards_of(node), "row")
     value_of = {k: f"{i}-".encode() * value_bytes for i, k in enumerate(keys[:-3])}

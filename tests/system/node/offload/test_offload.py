@@ -160,6 +160,7 @@ def test_a_trimmed_stream_keeps_the_count_of_what_its_groups_have_read(c):
     assert c.call("XINFO", "GROUPS", "s") == before
 
 
+@pytest.mark.heavy
 def test_a_dump_finds_series_that_compaction_moves_meanwhile(tmp_path):
     """An offloaded series with labels leaves a stand-in in memory, so its stub has a list of chunks although the series is small."""
     def add_cold_series(c, i):  # Each call leaves an almost empty block, which compaction soon rewrites.
@@ -321,6 +322,7 @@ def test_a_workspace_counts_its_values_wherever_they_are(node, c):
     assert ws.info()["bytes"] == alone
 
 
+@pytest.mark.heavy
 def test_no_search_blocks_on_cold_documents(c):
     c.pipeline([["HSET", f"k{i}", "n", i, "word", f"w{i * 7 % 600}", "other", i % 3] for i in range(600)])
     chill(c, *keys(600))
@@ -338,6 +340,7 @@ def test_no_search_blocks_on_cold_documents(c):
     c.call("FT.DROPINDEX", "ix")
 
 
+@pytest.mark.heavy
 def test_rescoring_and_path_filters_do_not_block_on_cold_documents(c):
     c.call("FT.CREATE", "ix", *"ON JSON SCHEMA $.n AS n NUMERIC $.v[*] AS v VECTOR FLAT 6 TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2".split())
     draw = random.Random(1)

@@ -74,6 +74,7 @@ WAYS = {  # Each way to run a call has its commands, and the index of the one th
 
 
 @pytest.mark.parametrize("mode, way", itertools.product(MODES, WAYS) if FULL else [("TAGGED", "plain"), ("SPREAD", "script")])
+@pytest.mark.heavy
 def test_every_command_stays_inside(servers, mode, way):
     shared, alone = servers
     own = Workspace(shared, mode, *(["KEYS", 100] if mode == "SPREAD" else []))

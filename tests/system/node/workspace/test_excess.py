@@ -236,6 +236,7 @@ def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
         until(tenant.has_room_again)
 
 
+@pytest.mark.heavy
 def test_the_logins_of_one_user_end_only_its_own_sessions():
     with start_with_admin() as node, node.client() as c:
         c.pipeline([("ACL", "SETUSER", user, "on", ">pw", "+@all") for user in ("ann", "ops")] + [("ACL", "SETUSER", "default", ">sesame")])
@@ -335,6 +336,7 @@ def test_dropping_a_suspended_index_with_dd_deletes_its_documents():
         assert c.pipeline([("FT.DROPINDEX", "i", "DD"), ("KEYS", "*")]) == [b"OK", [b"other"]]
 
 
+@pytest.mark.heavy
 def test_the_old_values_of_a_document_are_not_copied_for_each_of_many_indexes():
     with start_moon(prefix=CAPPED) as node:
         c = Workspace(node, "BYTES", "48mb").client()
@@ -451,6 +453,7 @@ def test_indexes_use_the_address_space_that_a_large_value_has_left_behind():
 
 
 @pytest.mark.parametrize("saves", [False, True], ids=["from the log", "from a checkpoint"])
+@pytest.mark.heavy
 def test_a_node_whose_indexes_do_not_fit_serves_its_keys(tmp_path, saves):
     names = [f"i{i}" for i in range(40)]
     with start_moon(folder=tmp_path, appendonly="yes") as node, node.client() as c:

@@ -68,6 +68,7 @@ def test_a_write_that_stores_nothing_evicts_nothing(quota):
         assert c.call("SET", "new", text) == b"OK" and c.call("DBSIZE") <= len(kept)
 
 
+@pytest.mark.heavy
 def test_a_workspace_pushes_out_only_its_own_scripts():
     def script(name, size):
         return f"return '{name}' --".ljust(size, "x")
@@ -125,6 +126,7 @@ def until_counted(happens):
     return next(count for count in itertools.count() if happens())
 
 
+@pytest.mark.heavy
 def test_pipelines_of_several_workspaces_keep_their_order():
     with start_moon(shards=2) as node:
         clients = [Workspace(node, mode).client() for mode in MODES for _ in range(3)]
@@ -147,6 +149,7 @@ def test_indexes_count_for_their_workspace_and_go_with_it():
         assert tenant.info()["bytes"] == data
 
 
+@pytest.mark.heavy
 def test_a_workspace_leaves_connections_and_scripts_to_the_others():
     with start_moon(args=["--maxclients", 20]) as node:
         greedy, other = Workspace(node), Workspace(node)

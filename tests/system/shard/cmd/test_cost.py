@@ -107,6 +107,7 @@ def test_patterns_match_as_in_redis(node):
         assert heard(node) == heard(redis)
 
 
+@pytest.mark.heavy
 def test_a_write_does_not_try_every_prefix(node):
     with node.client() as c, node.client(resp=3) as tracker:
         def write():

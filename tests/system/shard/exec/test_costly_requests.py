@@ -223,6 +223,7 @@ def test_a_tenant_has_a_share_of_the_definitions():
     ([("TDIGEST.CREATE", "k", "COMPRESSION", 10000), ("TDIGEST.ADD", "k", *range(30000))], ("TDIGEST.RANK", "k", *range(5000))),
     ([("TS.CREATE", "k"), ("TS.MADD", *[w for i in range(10000) for w in ("k", i, 1)])],
      ("TS.NRANGE", 1000, *["k"] * 1000, "-", "+", "AGGREGATION", *["sum"] * 1000, 100000))], ids=lambda words: words[0] if isinstance(words, tuple) else "")
+@pytest.mark.heavy
 def test_multiplied_work_is_refused(prepare, command):
     with start_moon() as node, node.client() as c:
         c.pipeline(prepare)

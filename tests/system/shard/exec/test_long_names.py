@@ -64,6 +64,7 @@ def errors_of(client, commands):
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("way", ["plain", "TXN"])
+@pytest.mark.heavy
 def test_a_tenant_cannot_grow_a_value_whose_checkpoint_repeats_a_long_name(node, admin, kind, way):
     prepare, step = KINDS[kind]
     before, after = ([("TXN", "BEGIN")], [("TXN", "COMMIT")]) if way == "TXN" else ([], [])

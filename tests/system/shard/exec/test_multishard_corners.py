@@ -414,6 +414,7 @@ def until_all_go_on(counters):
 
 
 @pytest.mark.parametrize("shards", usually(4, of=[2, 4]))
+@pytest.mark.heavy
 def test_readers_that_do_not_read_stop_no_transaction_of_others(shards):
     """Transactions that are often refused take turns. The turn of a client that reads no replies is not waited for, and a client that
     leaves before its turn does not advance the next one."""

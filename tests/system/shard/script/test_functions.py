@@ -19,6 +19,7 @@ def names(c):
 
 
 @pytest.mark.parametrize("kill", [False, True])
+@pytest.mark.heavy
 def test_libraries_are_there_after_a_start(tmp_path, kill):
     """The libraries are as the last command left them, whatever the number of shards."""
     expected = []
@@ -59,6 +60,7 @@ def test_every_shard_calls_the_newest():
                 c.call("FCALL", "f", "1", key_on(1, SHARDS))
 
 
+@pytest.mark.heavy
 def test_calls_while_libraries_change():
     with start_moon(shards=SHARDS) as node:
         with node.client() as c:

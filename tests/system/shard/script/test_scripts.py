@@ -453,6 +453,7 @@ def test_rights_while_a_script_takes_long():
 
 
 @pytest.mark.parametrize("shards, io", usually((2, "uring"), of=[(1, "epoll"), (2, "uring")]))
+@pytest.mark.heavy
 def test_memory_ends_the_script_only(nodes, shards, io):
     node = nodes.get(shards, io)
     with node.client(timeout=90) as c:  # Filling a script's memory takes seconds of CPU time.
