@@ -288,6 +288,13 @@ static uint32_t retry_limit_ms(const struct fragment *f)
     return cut_ms == 0 ? RETRY_MS_MAX : cut_ms < RETRY_MS_MAX ? CUT_MS_MAX : GONE_MS_MAX;
 }
 
+static bool is_replica(const struct slotmap *m, struct topo_id id)
+{
+    uint16_t index = slotmap_node_find(m, id);
+    return index != SLOTMAP_NONE && m->nodes[index].group != SLOTMAP_NONE &&
+           m->groups[m->nodes[index].group].primary != index;
+}
+
 /* Schedules the fragment to be sent again. If the retry time is used up, the error in f->reply
  * becomes final. */
 static void retry(struct fragment *f)
@@ -296,6 +303,8 @@ static void retry(struct fragment *f)
     struct proxy_client *p = f->job->client;
     bool was_nearby = (f->job->flags & JOB_NEARBY) != 0;
     f->job->flags &= ~(uint32_t)JOB_NEARBY;
+    /* Such a job has gone to the replicas too, so the successor of a lost primary has it. */
+    f->is_optional |= (f->job->flags & JOB_OWN_NODE) && is_replica(p->worker->map, f->node);
     if (unlikely(f->job->flags & JOB_LATE))
         set_error(f, "Timeout limit was reached:", "has not answered");
     if ((!was_nearby && p->waited_ms >= retry_limit_ms(f)) || f->is_optional ||

@@ -98,7 +98,7 @@ enum job_flag {
     JOB_FLUSHES = 1 << 15,
     /* CLIENT UNBLOCK has ended the request, so it must not block again on another node. */
     JOB_UNBLOCKED = 1 << 16,
-    JOB_READS = 1 << 17, /* The request changes nothing, so it can be sent again. */
+    JOB_READS = 1 << 17, /* The request changes no key, and can be sent again. */
     JOB_EXEC = 1 << 18,  /* The request is an EXEC with its queued commands. */
     /* If the request writes, it leaves a receipt (node/dispatch/receipt.h). Each of its commands must
      * have a reply. */

@@ -411,7 +411,7 @@ static const struct rule {
     [VIA_ALL_SUM] = {NULL, replies__sum, JOB_SAME_LAYOUT},
     [VIA_ALL_JOIN] = {NULL, replies__keys, JOB_SAME_LAYOUT},
     [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
-    [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE},
+    [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE | JOB_READS},
     /* This node sends a script's text along when it forwards a call, so only its own cache matters. */
     [VIA_SCRIPTS_EXIST] = {.route = after_jobs},
     /* The catalog takes the commands of the next two rules, unless the node itself sends them. */

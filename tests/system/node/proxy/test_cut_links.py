@@ -88,7 +88,8 @@ def test_requests_follow_the_failover_of_a_frozen_primary():
         front.call("SET", B, 1)
         soon(lambda: primary.call("WAIT", 1, 100) == 1 and replica.call("DEBUG", "DIGEST") == primary.call("DEBUG", "DIGEST"))
         requests = {("BLPOP", f"{{{B}}}list", 0): encode([f"{{{B}}}list", "job"]), ("INCR", B): b":2\r\n",
-                    ("FT.SEARCH", "notes", "word"): b"*1\r\n:0\r\n"}
+                    ("FT.SEARCH", "notes", "word"): b"*1\r\n:0\r\n",
+                    ("SCRIPT", "LOAD", "return 1"): b"$40\r\ne0e1f9fabfc9d4800c877a703b823ac0578ff8db\r\n"}
         clients = [front.client() for _ in requests]
         primary.signal(signal.SIGSTOP)
         for client, request in zip(clients, requests):
