@@ -33,6 +33,10 @@ bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec);
  * call it. */
 uint64_t proxy_client_id(uint64_t conn_id);
 bool proxy_watches(const struct conn *c); /* Returns true if c watches keys, here or elsewhere. */
+/* Returns true if no reply that c awaits rests on what this node has done as a primary. */
+bool proxy_has_all_pends(const struct conn *c);
+/* Returns true if this node's replicas cannot vouch for the client's writes. c is NULL in a script. */
+bool proxy_wrote_elsewhere(const struct conn *c);
 /* If c's TXN was forwarded to another node, aborts it there. */
 void proxy_abort_txn(struct conn *c);
 

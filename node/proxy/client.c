@@ -161,6 +161,14 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->blocks_elsewhere = proxy_blocks(c);
 }
 
+/* A search has a local share. In strict order, no local request starts beside a forwarded one. */
+bool proxy_has_all_pends(const struct conn *c)
+{
+    const struct proxy_client *p = proxy__of(c);
+    return conn_traits(c).runs_elsewhere && (p->jobs == NULL || !(p->jobs->flags & JOB_ASKS)) &&
+           (c->pends_count == 1 || config.strict_order);
+}
+
 const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker),
                                        .cluster_only = true,
                                        .open = open_part,

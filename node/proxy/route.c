@@ -334,7 +334,8 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     const struct slotmap *m = c->worker->map;
     struct proxy_client *p = proxy__client(c);
     uint16_t own = m->nodes[c->worker->map_me].group;
-    if ((cluster_is_primary(c->worker) && p->written.len == 0) || (c->flags & CONN_MULTI))
+    if ((p->written.len == 0 && (cluster_is_primary(c->worker) || conn_is_peer(c))) ||
+        (c->flags & CONN_MULTI))
         return after_jobs(c, rq);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if ((c->flags & CONN_WROTE) && own != SLOTMAP_NONE) proxy__note_write(p, m->groups[own].id);
@@ -347,6 +348,21 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     if (j->count == 0) job__add_primaries(j, rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
+}
+
+/* A script does not know what its client has written before. */
+bool proxy_wrote_elsewhere(const struct conn *c)
+{
+    const struct worker *w = worker_self();
+    const struct conn *caller = c != NULL ? c : w->running;
+    if (w->map == NULL || (caller != NULL && !proxy_is_one_address(caller))) return false;
+    if (!cluster_has_other_groups(w)) return caller != NULL && !cluster_is_primary(w);
+    if (c == NULL || !cluster_is_primary(w)) return true;
+    uint16_t own = w->map->nodes[w->map_me].group;
+    struct bytes groups = proxy__of(c) != NULL ? buf_bytes(&proxy__of(c)->written) : BYTES_LIT("");
+    return own == SLOTMAP_NONE ||
+           (groups.len > 0 &&
+            !bytes_equal(groups, bytes_view(&w->map->groups[own].id, sizeof(struct topo_id))));
 }
 
 /* A command that is not about keys runs here, except that a cursor is read where it was made. */
@@ -581,6 +597,8 @@ static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
     struct whereabouts keys = NOWHERE;
     if (!peer__admits(c, rq)) return PROXY_TAKEN;
     if (c->flags & CONN_MULTI) return queue_for_peer(c, rq);
+    /* Only this node knows where such a request has written. */
+    if (unlikely(rq->spec->proxy == VIA_WAIT)) return wait_for_copies(c, rq);
     if (likely(spec_is_simple(rq->spec, rq->argc)) || rq->spec->run == NULL ||
         (c->flags & CONN_TXN))
         return PROXY_LOCAL;

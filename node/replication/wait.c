@@ -4,6 +4,7 @@
 #include "node/replication/wait.h"
 
 #include "node/config/config.h"
+#include "node/one_address.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/role.h"
@@ -112,11 +113,22 @@ static void on_timer(struct timer *t)
     replication_wake(UINT64_C(1) << x->conn->worker->index, WAKE_WAITERS);
 }
 
+/* Inside a script or MULTI, the command cannot ask the other primaries that have the writes. */
+static bool confirms_nothing(const struct call *call)
+{
+    const struct conn *c = call_conn(call);
+    return (c == NULL || c->in_exec) && proxy_wrote_elsewhere(c);
+}
+
 /* Starts the wait. Inside a script or MULTI it does not block, and replies with the current
  * counts. */
 static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
 {
     struct conn *c = call_conn(call);
+    if (confirms_nothing(call)) {
+        reply_raw(call->reply, bytes_of(wanted->durable ? "*2\r\n:0\r\n:0\r\n" : ":0\r\n"));
+        return;
+    }
     role_mark_logs(&wanted->mark);
     role_mark_replicas(&wanted->mark);
     if (c == NULL || c->in_exec || is_met(wanted)) {
@@ -159,7 +171,7 @@ void wait_run(struct call *c)
 {
     struct wait x = {.durable = false};
     int64_t timeout_ms;
-    if (role_is_replica())
+    if (role_is_replica() && !confirms_nothing(c))
         reply_error(c->reply, "ERR WAIT cannot be used with replica instances.");
     else if (!num_parse_i64(c->argv[1], &x.replicas))
         reply_error(c->reply, ERR_NOT_INT);
@@ -177,7 +189,7 @@ void wait_run_aof(struct call *c)
         reply_error(c->reply, "ERR value is out of range, must be positive");
     else if (!read_timeout(c, 3, &timeout_ms))
         return;
-    else if (role_is_replica())
+    else if (role_is_replica() && !confirms_nothing(c))
         reply_error(c->reply, "ERR WAITAOF cannot be used with replica instances.");
     else if (x.logs == 1 && !config.appendonly)
         reply_error(c->reply,

@@ -8,6 +8,7 @@
 #include "node/across.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/claims.h"
+#include "node/one_address.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/primary.h"
 #include "shard/base/log.h"
@@ -239,7 +240,8 @@ static void end_term(struct conn *c, void *unused)
     if (!(c->flags & CONN_COMMITS) || fc->term == term) return;
     assert_slow(fc->open_end <= c->out_begin + c->out.len);
     bool answered = fc->open_end == c->out_begin + c->out.len;
-    if (answered && (c->pends_count == 0 || (c->pends_count == 1 && flow__redirect_blocked(c))))
+    if (answered && (c->pends_count == 0 || proxy_has_all_pends(c) ||
+                     (c->pends_count == 1 && flow__redirect_blocked(c))))
         c->flags &= ~(uint32_t)CONN_COMMITS;
     else
         give_up(c);

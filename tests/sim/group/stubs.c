@@ -11,6 +11,7 @@
 #include "node/dispatch/block.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
+#include "node/one_address.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/notes.h"
 #include "node/replication/role.h"
@@ -64,6 +65,7 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
 struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
 static bool forwards_nothing(struct conn *c, const struct request *rq) { return false; }
+bool proxy_has_all_pends(const struct conn *c) { return false; }
 struct cluster_proxy cluster_proxy = {.takes_request = forwards_nothing};
 void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply) { route_reply(r, c->worker->map, slot, cluster_client_of(c), reply); }
 

@@ -11,7 +11,7 @@ import pytest
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.group_replication import STEADY
-from moonlib.groups import in_sync
+from moonlib.groups import hand_over, in_sync
 from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import free_port, start_moon
 from moonlib.together import until_at_rest
@@ -279,6 +279,20 @@ def test_wait_counts_the_replicas_of_the_groups_that_were_written_to(nodes):
             assert node.client().pipeline([*writes, ("WAIT", 1, 20)])[-1] == 0
 
 
+@pytest.mark.parametrize("declared", [(0,), (1, NEAR)])
+def test_wait_covers_the_writes_of_a_script_that_left_its_owner(nodes, declared):
+    for node in nodes:
+        assert node.client().pipeline([("EVAL", f"return redis.call('incr', '{FAR}')", *declared), ("WAIT", 1, 200)])[-1] == 0
+
+
+def test_a_wait_that_cannot_block_confirms_no_write_of_another_group(nodes):
+    for node in nodes:
+        client = node.client()
+        assert client.pipeline([("SET", NEAR, 1), ("WAIT", 1, 0), ("SET", FAR, 1)])[1] == 1
+        assert client.pipeline([MULTI, ("WAIT", 1, 0), ("WAITAOF", 0, 1, 0), EXEC])[-1] == [0, [0, 0]]
+        assert client.call("EVAL", "return redis.call('wait', 1, 0)", 1, NEAR) == 0
+
+
 # ---- Credit
 
 
@@ -386,6 +400,26 @@ def test_an_owner_that_stops_in_order_leaves_no_outcome_unknown():
         assert int(second.call("GET", FAR)) == sum(reply.startswith(b":") for reply in replies)
         second.call("RPUSH", f"{FAR}q", "job")
         assert not waiter.read_raw().startswith(b"-IOERR")
+
+
+def test_a_planned_failover_spares_the_requests_that_run_on_other_nodes():
+    """Each request has begun on the primary that hands over, and waits for the other primary."""
+    with start_cluster(primaries=2, args=[*PROXY, "--enable-debug-command", "yes"]) as cluster:
+        first, second = cluster.nodes
+        replica = in_sync([first, cluster.add(first)])[1]
+        cluster.settle()
+        piped, direct, forwarded = first.client(), first.client(), second.client()
+        piped.send(encode(["SET", NEAR, 1]) + encode(["BLMOVE", f"{FAR}q", f"{FAR}r", "LEFT", "LEFT", 0]))
+        assert piped.read_raw() == b"+OK\r\n"
+        first.call("DEBUG", "HOLD-COMMITS", "DECIDE")
+        for i, client in enumerate((direct, forwarded)):
+            client.send(encode(["EVAL", f"return redis.call('incr', '{FAR}{i}')", 0 if i == 0 else 1, NEAR]))
+        soon(lambda: len(second.call("CLUSTER", "TRANSACTIONS")) == 2)
+        hand_over(replica)
+        soon(lambda: first.call("ROLE")[0] == b"slave")
+        first.call("DEBUG", "HOLD-COMMITS", "NONE")
+        second.call("RPUSH", f"{FAR}q", "job")
+        assert [client.read_raw() for client in (piped, direct, forwarded)] == [b"$3\r\njob\r\n", b":1\r\n", b":1\r\n"]
 
 
 def test_a_node_that_stops_answers_no_errors():
