@@ -29,8 +29,7 @@
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
 #define LINGER_NS_MAX 200000u
-/* A connection with this little output or input is not closed for the memory that its workspace takes. */
-#define SMALL_OUTPUT_BYTES (16u << 10)
+/* A connection with this little input is not closed for the memory that its workspace takes. */
 #define SMALL_INPUT_BYTES (4u << 10)
 #define FEW_REQUESTS 4u
 
@@ -824,6 +823,9 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     assert(!p->is_ready);
     p->is_ready = true;
     if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
+    if (unlikely(c->unread.tenant != 0) && !conn_is_peer(c) &&
+        account_drops_reply(c->unread.tenant, wire.len))
+        wire = BYTES_LIT(REPLY_DROPPED);
     if (p->muted) wire.len = 0;
     if (number != c->pends_head) {
         p->off = c->held.len;

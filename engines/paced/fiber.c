@@ -7,6 +7,7 @@
 #include <ucontext.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/headroom.h"
 #include "shard/base/mem.h"
 
 #if defined(__SANITIZE_ADDRESS__) || defined(MOON_FUZZ)
@@ -34,6 +35,7 @@ extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp"
  * times what the worst case needs: PLAN_OPERATORS_MAX nested operators plus an expression of
  * CYPHER_HEIGHT_MAX. */
 #define STACK_BYTES ((size_t)32 << 20)
+static _Atomic size_t stacks; /* How many are mapped. */
 #define GUARD_BYTES ((size_t)64 << 10)
 
 struct fiber {
@@ -52,6 +54,8 @@ static _Thread_local struct fiber *starting; /* makecontext() cannot pass pointe
 
 struct fiber *fiber_new(void (*main)(void *arg), void *arg)
 {
+    /* Under a limit on address space, the stacks leave as much free as they take. */
+    if (!headroom_may_map((1 + stacks) * STACK_BYTES)) return NULL;
     void *stack = mmap(NULL, STACK_BYTES, PROT_READ | PROT_WRITE,
                        MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_STACK, -1, 0);
     if (stack == MAP_FAILED) return NULL;
@@ -59,6 +63,7 @@ struct fiber *fiber_new(void (*main)(void *arg), void *arg)
         munmap(stack, STACK_BYTES);
         return NULL;
     }
+    stacks++;
     madvise(stack, STACK_BYTES, MADV_NOHUGEPAGE);
     struct fiber *f = mem_alloc(MEM_EXEC, sizeof *f);
     *f = (struct fiber){.main = main, .arg = arg, .stack = stack};
@@ -71,6 +76,7 @@ void fiber_free(struct fiber *f)
     if (f == NULL) return;
     TSAN(__tsan_destroy_fiber(f->inside_context));
     munmap(f->stack, STACK_BYTES);
+    stacks--;
     mem_free(MEM_EXEC, f, sizeof *f);
 }
 

@@ -7,6 +7,7 @@
 #include "engines/engines.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
@@ -189,7 +190,7 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
     size_t bytes = worker_answer_out(container_of(s, struct worker, shard), p->ask)->len;
-    if (!work_memory_resize(&p->memory, bytes)) {
+    if (!work_memory_resize(&p->memory, bytes) || account_is_overrun(p->memory.tenant)) {
         p->question->too_large = true;
         p->question->running.killed = true;
     }
@@ -213,8 +214,12 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
                                          .out = worker_answer_out(w, ask),
                                          .plan = q->plan,
                                          .is_borrowed = !worker_is_self(w)};
+    if (account_is_overrun(q->part[w->index].memory.tenant))
+        q->running.killed = q->too_large = true;
+    uint64_t before = account_work_for(q->part[w->index].memory.tenant);
     engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, slice_done,
                         &q->part[w->index]);
+    (void)account_work_for(before);
 }
 
 static void plan_slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)

@@ -31,6 +31,7 @@
 
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "shard/base/account.h"
 #include "shard/exec/job.h"
 
 struct block_note {
@@ -381,6 +382,21 @@ static void start(struct conn *c, struct blocked *b)
 
 /* ---- On the shard of a key that the command waits for */
 
+/* The thread may be working for a writer, or for nobody. One entry of a stream is copied for each
+ * of its readers. */
+static void charge_reply(const struct blocked *b, struct buf *reply)
+{
+    uint64_t tenant = work_memory_for(b->waiter.rq.argv[b->end - 1]).tenant,
+             before = account_work_for(tenant);
+    if (b->waiter.rq.spec->spread == SPREAD_WAIT_READ && account_drops_reply(tenant, reply->len)) {
+        buf_free(reply);
+        buf_add_bytes(reply, BYTES_LIT(REPLY_DROPPED));
+    } else if (account_quota(tenant) != 0) {
+        reply->data = mem_resize(reply->tag, reply->data, reply->cap, reply->cap);
+    }
+    (void)account_work_for(before);
+}
+
 /* Delivers the reply after this shard has won the right to answer the blocked command. The reply
  * waits until the current writes of `shards` are committed. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint64_t shards)
@@ -389,6 +405,8 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint6
     struct block_work *work = block_work(w);
     struct commit_wait wait UNINITIALIZED;
     wait.shards = 0;
+    if (reply->len > SMALL_OUTPUT_BYTES && (b->waiter.rq.access & ACCESS_SCOPED))
+        charge_reply(b, reply);
     if (shards != 0) receipt_issue(b->ticket, shards, reply, 0);
     EACH_SHARD (i, shards)
         commit_wait_add(&wait, &node.workers[i]->shard);

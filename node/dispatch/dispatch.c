@@ -463,12 +463,12 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
         shard_run(&w->shard, &q->rq, &reply);
         receipt_issue(message__ticket(q), shard_bit(w->index), reply.out, 0);
     }
-    (void)account_work_for(before);
     worker_runs_for_nobody(w);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
     answer__send(w, q);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
+    (void)account_work_for(before);
 }
 
 /* The whole fast path is inlined here, up to the command's own function. */

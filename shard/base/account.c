@@ -93,3 +93,8 @@ bool account_is_overrun(uint64_t tenant)
 {
     return fill(tenant, 0) > OVERRUN_LIMITS;
 }
+
+bool account_drops_reply(uint64_t tenant, size_t bytes)
+{
+    return bytes > SMALL_OUTPUT_BYTES && account_is_overrun(tenant);
+}

@@ -29,6 +29,11 @@ static inline uint64_t account_work_for(uint64_t tenant)
     return before;
 }
 
+static inline uint64_t account_payer(void)
+{
+    return account__payer;
+}
+
 /* Stops charging a block of working memory. It is for a cache that all workspaces share, and for
  * what counts toward the quota itself. mem.c defines it. */
 void account_disown(void *p, size_t bytes);
@@ -44,8 +49,16 @@ bool account_has_room(uint64_t tenant, int64_t more);
 bool account_has_spare(uint64_t tenant);
 /* True beyond four times the limit. Nothing more may be done for the workspace then. */
 bool account_is_exhausted(uint64_t tenant);
-/* True beyond six times the limit, which only input that keeps arriving can reach. */
+/* True beyond six times the limit, which only input and requests that are under way can reach. */
 bool account_is_overrun(uint64_t tenant);
+
+/* Returns true if a reply of `bytes` must be replaced by REPLY_DROPPED. */
+bool account_drops_reply(uint64_t tenant, size_t bytes);
+#define REPLY_DROPPED                                                                              \
+    "-OOM the command has run, but the unread replies of this workspace leave no memory for its "  \
+    "reply. Read them, or have its quota raised with WS QUOTA id BYTES n\r\n"
+/* A connection with this little output is spared when its workspace takes too much memory. */
+#define SMALL_OUTPUT_BYTES (16u << 10)
 
 /* ---- For the allocator */
 

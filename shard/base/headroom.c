@@ -11,6 +11,7 @@
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
 
 static _Atomic uint64_t granted, live_at_look, waste;
+static _Atomic bool counts_mappings;
 
 static uint64_t minus(uint64_t a, uint64_t b)
 {
@@ -36,7 +37,9 @@ static void look(void)
 {
     struct pages pages = headroom_read_pages();
     uint64_t limit = granted, live = mem_live_bytes_all();
-    if (is_limit_of(RLIMIT_AS, limit) || is_limit_of(RLIMIT_DATA, limit)) {
+    bool is_of_space = is_limit_of(RLIMIT_AS, limit) || is_limit_of(RLIMIT_DATA, limit);
+    counts_mappings = is_of_space;
+    if (is_of_space) {
         struct mem_stats heap;
         mem_stats_read(&heap);
         limit = 1 + minus(limit - 1, minus(pages.mapped - pages.resident, heap.retained_bytes));
@@ -71,4 +74,11 @@ bool headroom_has(size_t more)
     mem__release();
     look();
     return is_within_limit(live + waste + more);
+}
+
+bool headroom_may_map(size_t bytes)
+{
+    if (!counts_mappings) return true;
+    look();
+    return headroom_has(bytes);
 }

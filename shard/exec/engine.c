@@ -8,6 +8,7 @@
 
 #include <stdio.h>
 
+#include "shard/base/account.h"
 #include "shard/db/cold.h"
 #include "shard/exec/ask_deadline.h"
 #include "shard/exec/engine_key.h"
@@ -460,6 +461,7 @@ struct answering {
     const _Atomic bool *cancelled;
     engine_answered *done;
     void *ctx;
+    uint64_t tenant; /* Who pays for its memory (account.h). */
 };
 
 /* Runs one slice of a query. Returns true if there is more to do. */
@@ -467,7 +469,9 @@ static bool answer_slice(struct answering *a, uint32_t budget_us)
 {
     a->answer.cancelled = atomic_load_explicit(a->cancelled, memory_order_relaxed);
     uint64_t begin_ticks = clock_ticks();
+    uint64_t before = account_work_for(a->tenant);
     bool more = a->host->engine->answer(a->host->state, &a->answer, budget_us);
+    (void)account_work_for(before);
     a->shard->ticks = clock_ticks(); /* Do not charge this time to the next command. */
     a->done(a->shard, a->ctx, a->shard->ticks - begin_ticks, !more);
     return more;
@@ -501,7 +505,8 @@ void engine_answer_begin(struct shard *s, const struct engine *engine, struct en
                               .answer = answer,
                               .cancelled = cancelled,
                               .done = done,
-                              .ctx = ctx};
+                              .ctx = ctx,
+                              .tenant = account_payer()};
     assert(first.host != NULL);
     if (!answer_slice(&first, ANSWER_SLICE_US)) return;
     struct answering *a = mem_alloc(MEM_ENGINE, sizeof *a);

@@ -1,4 +1,8 @@
 """Helpers for workspaces and for connections bound to them."""
+import contextlib
+
+from moonlib.resp import Disconnected
+
 MODES = ["TAGGED", "SPREAD"]
 
 
@@ -19,8 +23,9 @@ class Workspace:
 
     def has_room_again(self):
         """True if three quarters of the least limit for the memory of connections are free. The rest is for the shards' scratch memory."""
-        with self.client() as client:
+        with self.client() as client, contextlib.suppress(Disconnected):
             return client.call_raw("EXISTS", bytes(12 << 20)) == b":0\r\n"
+        return False
 
     def quota(self, *words):
         assert self.admin.call("WS", "QUOTA", self.id, *words) == b"OK"

@@ -223,6 +223,23 @@ def test_small_unfinished_requests_of_many_clients_share_one_limit():
         until(tenant.has_room_again)
 
 
+@pytest.mark.parametrize("command", [("GET", "page"), ("FT.SEARCH", "i", "*", "LIMIT", 0, 1000), ("XREAD", "BLOCK", 0, "STREAMS", "s", 0)], ids=lambda c: c[0])
+def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
+    with start_moon(shards=4, prefix=CAPPED, args=CACHE) as node:
+        tenant, neighbour = Workspace(node, "SPREAD", "BYTES", "4mb"), neighbour_in(node)
+        c, clients = tenant.client(), [tenant.client() for _ in range(800)]
+        c.pipeline([("SET", "page", LONG), ("FT.CREATE", "i", "SCHEMA", "t", "TEXT"), *[("HSET", i, "t", "a " * 200) for i in range(1000)]])
+        for client in clients:
+            client.send(encode(command) * 2)
+        if command[0] == "XREAD":
+            until(lambda: figure(tenant.admin, "blocked_clients") == len(clients))
+            c.call("XADD", "s", "*", "f", LONG)
+        assert all(client.socket.recv(1) for client in clients) and is_unharmed(neighbour)
+        for client in clients:
+            client.close()
+        until(tenant.has_room_again)
+
+
 def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
     with start_moon(prefix=CAPPED) as node:
         tenant = Workspace(node, "BYTES", "1mb")
