@@ -7,6 +7,7 @@
 #include "node/worker.h"
 
 struct draft;
+struct proxy_job;
 
 /* ---- For the proxy and TXN */
 
@@ -22,9 +23,9 @@ bool across_has_undone(const struct conn *c);
 bool across_covers(const struct conn *c, const struct request *rq);
 /* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */
 void across_start(struct conn *c, const struct request *rq);
-/* The same for a blocking command whose keys a slot move has parted, and whose reply has the place
- * `pend`. Returns false if memory runs out. */
-bool across_takes_parted(struct conn *c, struct request rq, uint32_t pend);
+/* The same for the job of a blocking command whose keys a slot move has parted. Returns false if
+ * memory runs out. */
+bool across_takes_parted(struct conn *c, const struct proxy_job *j);
 /* Runs a command of c's TXN on the transaction's shares of several nodes, and answers it later. */
 void across_run_in_txn(struct conn *c, const struct request *rq);
 /* Returns the argument with which @ASK and its like tell the primaries about the running query of
@@ -37,13 +38,10 @@ admit_step across_ask_in_txn; /* Takes a peer's request that has that argument. 
 bool across_threatens(const struct draft *d);
 /* Commits c's TXN, which has shares on several nodes, and answers rq later. */
 void across_commit_txn(struct conn *c, const struct request *rq);
-/* Remembers the keys of a WATCH. `is_first` forgets the earlier ones, and `is_here` says that c
- * itself watches them. */
-void across_note_watch(struct conn *c, const struct request *rq, bool is_first, bool is_here);
-/* Sends a WATCH to the primaries of its keys. From then on across_watches() is true. */
-void across_watch(struct conn *c, const struct request *rq, bool is_first);
-bool across_watches(const struct conn *c);
-void across_unwatch(struct conn *c);
+/* Remembers the keys of a WATCH. `is_here` says that c itself watches them. */
+void across_note_watch(struct conn *c, const struct request *rq, bool is_here);
+/* Sends a WATCH to the primaries of its keys. */
+void across_watch(struct conn *c, const struct request *rq);
 cmd_run_conn across_run_outcome; /* Answers @OUTCOME. */
 /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
 admit_step across_peer_command;

@@ -6,6 +6,7 @@
 
 #include "cli/args.h"
 #include "shard/base/buf.h"
+#include "shard/base/buf_array.h"
 
 #define STORE_PATH_BYTES 1024u
 struct store_path {
@@ -62,12 +63,6 @@ enum cli_exit store_rename(struct store *s, const char *from, const char *to);
 /* Removes a folder with all in it, except the files for which `keeps`, which may be NULL, is true. */
 typedef bool store_keeps(void *ctx, const char *path);
 enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps *keeps, void *ctx);
-
-/* Runs the next statement for each element of a buffer that holds an array. */
-#define EACH_IN(type, name, b)                                                                     \
-    for (type *name = (void *)(b)->data;                                                           \
-         name != NULL && (const uint8_t *)name < (b)->data + (b)->len; name++)
-#define COUNT_IN(type, b) ((b)->len / sizeof(type))
 
 /* ---- The functions of s3.c that store.c calls */
 enum cli_exit s3_open(struct store *s);

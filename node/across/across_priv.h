@@ -118,6 +118,10 @@ extern struct across_store {
     for (uint32_t bucket = 0; bucket < COMMIT_BUCKETS; bucket++)                                   \
         for (struct commit_part *p = store.table.bucket[bucket]; p != NULL; p = p->next)
 
+static inline struct shard *store__shard(uint16_t slot)
+{
+    return &node.workers[slot_shard(slot, node.shards)]->shard;
+}
 struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
 /* Returns true if the key has a lock that is not a claim of p, which may be NULL. */
 bool store__is_locked(const struct part *p, const struct db_key *key);
@@ -141,15 +145,11 @@ void store__note_doubt(struct part *p);
 
 struct across_conn { /* The state of a connection. */
     struct attempt *attempt;
-    struct buf watched; /* For a client: its watched keys (watch.c). */
-    bool watches_widely;
     bool has_left;    /* Its script was undone, and runs again across nodes. */
     struct buf query; /* The last query of its TXN, as across_describe_query() returns it. */
-    /* For a peer: the part that it last served, and that part's shards. */
-    struct commit_id id;
-    uint16_t slot;
+    /* For a peer: its last message for a part, and that part's shards, or 0 if it has ended. */
+    struct head served;
     uint64_t shards;
-    bool has_part;
 };
 struct across_conn *across__conn(struct conn *c);
 void serve__init(void);
@@ -159,18 +159,19 @@ struct conn *serve__find_conn(const struct worker *w, struct for_conn of);
 /* ---- Recovery (recover.c), on worker 0. */
 void recover__note_part(void); /* Starts the sweeps. The caller holds shard 0. */
 /* Reports that a part's coordinator is gone. Any worker may call it. */
-void recover__leave(struct commit_id id, uint16_t slot);
+void recover__leave(struct worker *w, const struct head *part);
 void recover__close(void);
 
 /* ---- The coordinator (attempt.c). A request runs on a fiber, as a series of attempts. */
 
 struct member { /* One group of an attempt. */
+    struct member *next;
     uint16_t group, slot;
     int32_t rank;
     struct topo_id node;
     bool has_part, writes;
-    bool is_due;        /* It gets a message even without items, so that its part does not lapse. */
-    struct buf items;   /* The items that are yet to be sent. */
+    bool is_due;      /* It gets the next message. One without items keeps its part from lapsing. */
+    struct buf items; /* The items that are yet to be sent. */
     struct buf targets; /* For each of their results, the struct buf * that takes it. */
     struct buf reply;
 };
@@ -178,12 +179,9 @@ struct queued_call {
     struct request rq;
     uint8_t proto;
     const char *denied; /* The error of a command that the user may no longer run, or NULL. */
+    struct buf *reply;  /* In the current attempt. */
 };
 enum failure { FAILED_NOT, FAILED_RETRY, FAILED_FINAL };
-struct runner;
-struct scratch;
-struct gathering;
-struct line;
 struct attempt {
     struct worker *worker;
     struct conn *conn; /* NULL once the client has gone. */
@@ -191,8 +189,7 @@ struct attempt {
     void (*run)(struct attempt *a);
     struct attempt *next_ready;
     bool is_ready, is_done;
-    struct proxy_job *job;       /* The job that the fiber waits for. */
-    struct member *const *asked; /* The members of that job's fragments. */
+    struct proxy_job *job; /* The job that the fiber waits for. */
     struct timer timer;
     struct arena arena;
     /* The request: one command, or the data commands of an EXEC. Each is a struct queued_call. */
@@ -208,10 +205,9 @@ struct attempt {
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
     struct line *line;
     struct attempt *next_in_batch;
-    bool is_in_batch;     /* A batch is running its commands. */
-    bool was_batched;     /* A batch has written its reply. */
-    struct buf **replies; /* For an EXEC: the reply of each command, in the current attempt. */
-    struct draft *draft;  /* For a TXN: its share on this node, until a part has adopted that. */
+    bool is_in_batch;    /* A batch is running its commands. */
+    bool was_batched;    /* A batch has written its reply. */
+    struct draft *draft; /* For a TXN: its share on this node, until a part has adopted that. */
     uint32_t job_flags;
     uint8_t item_flags;        /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
@@ -223,8 +219,8 @@ struct attempt {
     /* The remaining fields belong to the current attempt. */
     struct commit_id id;
     struct slotmap *map;
-    struct buf members;  /* Each entry is a struct member *, in the order of their ranks. */
-    struct buf messages; /* What the scripts have published, as items. */
+    struct member *members; /* In the order of their ranks. */
+    struct buf messages;    /* What the scripts have published, as items. */
     struct scratch *scratch;
     struct gathering *gatherings; /* The commands whose replies are yet to be merged. */
     uint64_t touched_ms;          /* When all its parts last got a message. */
@@ -238,9 +234,7 @@ struct attempt {
     struct buf error;          /* With a failure: the reply if there is no further attempt. */
     struct commit_round round; /* Only a recovery keeps its round here. */
 };
-#define EACH_CALL(call, a)                                                                         \
-    for (struct queued_call *call = (void *)(a)->calls.data;                                       \
-         (a)->calls.len > 0 && (uint8_t *)call < (a)->calls.data + (a)->calls.len; call++)
+#define EACH_MEMBER(m, a) for (struct member *m = (a)->members; m != NULL; m = m->next)
 #define ACROSS_OOM_ERROR "OOM out of memory: too many requests across nodes are under way"
 #define ACROSS_TOO_LARGE                                                                           \
     "ERR transaction too large: one node's share is over txn-max-bytes. Split it, or raise that "  \
@@ -264,8 +258,8 @@ void attempt__sleep(struct attempt *a, uint32_t ms);
 void attempt__suspend(struct attempt *a); /* Sleeps without a time limit. */
 void attempt__wake(struct attempt *a);    /* Ends its sleep. */
 /* Submits the job, and suspends the fiber until it is done or the client has gone. The reply of
- * fragment i is then in asked[i]->reply. */
-void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked);
+ * each fragment is then in its `taker`. */
+void attempt__await(struct attempt *a, struct proxy_job *j);
 /* Sends a command to the primary of a slot, or with NO_SLOT to this node. Its reply replaces `out`. */
 void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, uint32_t argc,
                   struct buf *out);
@@ -280,18 +274,11 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
 bool request__try_batch(struct attempt *a, struct attempt *batch);
 
 /* ---- Batches on hot keys (batch.c). */
-struct lines { /* The keys of a worker's requests that are under way. */
-    struct line_entry {
-        uint64_t hash;
-        struct line *line;
-    } entry[1024];
-};
-struct lines *attempt__lines(struct worker *w);
 /* Returns true if a batch has run the request. Otherwise the caller makes an attempt of its own, and
  * then calls batch__hand_over(), which starts the requests that have joined it. */
 bool batch__join(struct attempt *a);
 void batch__hand_over(struct attempt *a);
-void batch__close(struct worker *w);
+void batch__close(void);
 
 /* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
 void steps__begin(struct attempt *a);
@@ -306,7 +293,7 @@ bool steps__have_written(const struct attempt *a);
 /* Returns true if the next steps__flush() will keep idle parts from lapsing. */
 bool steps__touch(struct attempt *a);
 bool steps__flush(struct attempt *a); /* Returns false if the attempt has failed. */
-/* Commits the attempt, or aborts it after a failure. Returns true if it is committed. */
+/* Commits the attempt and publishes its messages, or aborts it. Returns true for a commit. */
 bool steps__commit(struct attempt *a);
 void steps__end(struct attempt *a);
 /* Drives a round to its end. of[i] is the group of the round's member i. */
@@ -329,17 +316,19 @@ void command__gather_from(struct attempt *a, struct proxy_job *j, uint16_t slot,
 bool command__fits_draft(const struct request *rq);
 /* `out` has the command's reply after the next command__finish(), until which rq must stay valid. */
 void command__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
-/* Finds the positions of the request's keys, in the attempt's arena, and returns their number. */
-uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **at_out);
-/* Returns the item of a command that serves `like`. One of another name is a helper. */
-struct item command__call(const struct request *like, uint8_t proto, const struct bytes *argv,
+/* Returns the item of a command that serves `like`. One of another name is a helper. `how` is the
+ * protocol and any enum item_flag bits. */
+struct item command__call(const struct request *like, uint8_t how, const struct bytes *argv,
                           uint32_t argc);
-/* Queues a command whose key is argv[1], in the database of `like`. */
-#define COMMAND_QUEUE(a, like, proto, out, ...)                                                    \
-    command__queue(a, like, proto, out, 1, (const struct bytes[]){__VA_ARGS__},                    \
+/* Queues a command whose key is argv[1], in the database of `like`. Returns a scratch buffer for its reply. */
+#define COMMAND_QUEUE(a, like, flags, ...)                                                         \
+    command__queue(a, like, 2 | (flags), command__scratch(a), 1,                                   \
+                   (const struct bytes[]){__VA_ARGS__},                                            \
                    COUNT_OF(((const struct bytes[]){__VA_ARGS__})))
-void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
-                    uint32_t key, const struct bytes *argv, uint32_t argc);
+struct buf *command__queue(struct attempt *a, const struct request *like, uint8_t how,
+                           struct buf *out, uint32_t key, const struct bytes *argv, uint32_t argc);
+/* Sends what is queued. An error in `reply` then ends the attempt. */
+void command__must_succeed(struct attempt *a, const struct buf *reply);
 bool command__is_pop(const struct cmd_spec *spec);
 bool command__is_null(const struct buf *reply);
 struct bytes command__text(const struct buf *reply); /* Returns the content of a bulk string. */
@@ -374,9 +363,8 @@ void inverse__keep_expiry(const struct db_key *key, const struct record *r);
 void inverse__follow(const struct db_key *key);
 void inverse__pause(void);
 size_t inverse__bytes(void);
-/* Passes the inverses to `apply`, unless that is NULL, and forgets them. */
-void inverse__end(void (*apply)(const struct db_key *key, const struct item *effect),
-                  struct arena *arena);
+/* Applies the inverses if `undoes`, and forgets them. */
+void inverse__end(bool undoes, struct arena *arena);
 
 /* ---- WATCH (watch.c). */
 /* Queues the claims and checks of the watched keys. Returns false if the client watches none. */

@@ -1,12 +1,11 @@
 /* node/across/all.c: the commands about all keys: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE, KEYS and
  * RANDOMKEY. Every group with slots takes part, and claims all its keys. A request that only reads first tries without
  * claims, and is valid if no key that it covers has come or gone. */
-#include <limits.h>
-
 #include "node/across/across_priv.h"
 #include "node/commands.h"
 #include "node/migration/migration.h"
 #include "node/workspace/workspace.h"
+#include "shard/cmd/db_args.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 
@@ -163,28 +162,6 @@ static void pick_from_list(struct worker *w, const struct draft *d, const struct
     buf_free(&wire);
 }
 
-static const char *swap(struct draft *d, const struct request *rq)
-{
-    int64_t a, b;
-    if (!num_parse_i64(rq->argv[1], &a) || a < INT_MIN || a > INT_MAX)
-        return "ERR invalid first DB index";
-    if (!num_parse_i64(rq->argv[2], &b) || b < INT_MIN || b > INT_MAX)
-        return "ERR invalid second DB index";
-    if (a < 0 || a >= (int64_t)config.databases || b < 0 || b >= (int64_t)config.databases)
-        return "ERR DB index is out of range";
-    draft_swap(d, (uint8_t)a, (uint8_t)b);
-    return NULL;
-}
-
-static const char *flush(struct draft *d, const struct request *rq)
-{
-    if (rq->argc > 2 ||
-        (rq->argc == 2 && !bytes_is(rq->argv[1], "SYNC") && !bytes_is(rq->argv[1], "ASYNC")))
-        return ERR_SYNTAX;
-    draft_flush(d, rq->spec->opcode == OP_FLUSHALL ? -1 : rq->key.db);
-    return NULL;
-}
-
 bool all__answer(struct worker *w, struct draft *d, const struct request *rq, struct reply *reply)
 {
     if (rq->spec->spread == SPREAD_ANY) {
@@ -202,10 +179,15 @@ bool all__answer(struct worker *w, struct draft *d, const struct request *rq, st
             (d->shard[i]->engines != NULL && engines_refuse(d->shard[i], rq, reply)))
             return false;
     shard_count_call(&w->shard.cmd_stats[rq->spec->id], 0, 0);
-    if ((error = is_flush(rq->spec) ? flush(d, rq) : swap(d, rq)) == NULL) {
-        reply_ok(reply);
-        return true;
-    }
-    reply_error(reply, error);
-    return is_flush(rq->spec); /* The groups can differ in their number of databases. */
+    struct exec x = {
+        .argv = rq->argv, .argc = rq->argc, .reply = reply, .databases = w->shard.databases};
+    int64_t a, b;
+    if (is_flush(rq->spec) && db_args_of_flush(&x))
+        draft_flush(d, rq->spec->opcode == OP_FLUSHALL ? -1 : rq->key.db);
+    else if (!is_flush(rq->spec) && db_args_of_swap(&x, &a, &b))
+        draft_swap(d, (uint8_t)a, (uint8_t)b);
+    else
+        return is_flush(rq->spec); /* The groups can differ in their number of databases. */
+    reply_ok(reply);
+    return true;
 }

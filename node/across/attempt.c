@@ -24,7 +24,6 @@ struct across_worker {
     struct attempt *ready, **ready_tail;
     struct runner *spare;
     uint32_t spare_count;
-    struct lines lines;
 };
 
 struct across_stats across_stats;
@@ -35,13 +34,8 @@ struct across_conn *across__conn(struct conn *c)
     struct across_conn *own = c->part[CONN_PART(across)];
     if (own != NULL) return own;
     own = c->part[CONN_PART(across)] = mem_zalloc(MEM_CONN, sizeof *own);
-    own->watched.tag = own->query.tag = MEM_CONN;
+    own->query.tag = MEM_CONN;
     return own;
-}
-
-struct lines *attempt__lines(struct worker *w)
-{
-    return &((struct across_worker *)part_state(w, across))->lines;
 }
 
 uint64_t attempt__now_ms(const struct attempt *a)
@@ -138,7 +132,7 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     const struct buf empty = {.tag = MEM_CONN};
     *a = (struct attempt){
         .worker = c->worker, .conn = c, .runner = runner, .run = run, .timer.fire = on_timer};
-    a->calls = a->wanted = a->reply = a->members = a->messages = a->error = empty;
+    a->calls = a->wanted = a->reply = a->messages = a->error = empty;
     arena_init(&a->arena);
     a->memory.tenant = c->unread.tenant;
     (void)proxy__client(c);
@@ -150,7 +144,6 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
 static void end(struct attempt *a)
 {
     struct across_worker *aw = part_state(a->worker, across);
-    struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->members, &a->messages, &a->error};
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
     if (aw->spare_count < SPARE_RUNNERS_MAX) {
         a->runner->next = aw->spare;
@@ -159,6 +152,7 @@ static void end(struct attempt *a)
     } else {
         free_runner(a->runner);
     }
+    struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->messages, &a->error};
     for (size_t i = 0; i < COUNT_OF(bufs); i++)
         buf_free(bufs[i]);
     arena_free(&a->arena);
@@ -188,23 +182,22 @@ static void take_replies(struct proxy_job *j)
 {
     struct attempt *a = j->owner;
     if (a == NULL) return;
-    for (uint32_t i = 0; i < j->count; i++) {
-        struct buf taken = j->fragments[i].reply;
-        j->fragments[i].reply = a->asked[i]->reply;
-        a->asked[i]->reply = taken;
+    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
+        struct buf taken = f->reply;
+        f->reply = *f->taker;
+        *f->taker = taken;
     }
     a->was_unblocked = (j->flags & JOB_WAKES) && (j->flags & JOB_UNBLOCKED);
     a->job = NULL;
     attempt__wake(a);
 }
 
-void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const *asked)
+void attempt__await(struct attempt *a, struct proxy_job *j)
 {
     uint64_t excused_from_ms = attempt__now_ms(a) + TRIP_MS_MAX;
     a->job = j;
-    a->asked = asked;
     for (uint32_t i = 0; i < j->count; i++)
-        asked[i]->reply.len = 0;
+        j->fragments[i].taker->len = 0;
     j->owner = a;
     j->deliver = take_replies;
     job__submit(j);
@@ -216,13 +209,12 @@ void attempt__await(struct attempt *a, struct proxy_job *j, struct member *const
 void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, uint32_t argc,
                   struct buf *out)
 {
-    struct member m = {.reply = *out};
     struct proxy_job *j = job__new(a->conn, 0, NULL);
-    struct fragment *f = job__add(j, slot);
+    struct fragment *f = job__add(j, (struct whereabouts){.slot = slot});
     if (slot == NO_SLOT) f->node = j->map->nodes[a->worker->map_me].info.id;
     fragment__add_command(f, argv, argc);
-    attempt__await(a, j, &(struct member *){&m});
-    *out = m.reply;
+    f->taker = out;
+    attempt__await(a, j);
 }
 
 /* ---- Hooks that the worker calls (node/part.h) */
@@ -253,7 +245,7 @@ void attempt__forget(struct conn *c)
     struct across_conn *own = c->part[CONN_PART(across)];
     if (own == NULL) return;
     struct attempt *a = own->attempt;
-    if (own->has_part) recover__leave(own->id, own->slot);
+    if (own->shards != 0) recover__leave(c->worker, &own->served);
     if (a != NULL) {
         bool is_suspended = a->job != NULL || timer_armed(&a->timer);
         if (a->job != NULL) a->job->owner = NULL;
@@ -262,7 +254,6 @@ void attempt__forget(struct conn *c)
         a->job = NULL;
         if (is_suspended) attempt__wake(a);
     }
-    buf_free(&own->watched);
     buf_free(&own->query);
     mem_free(MEM_CONN, own, sizeof *own);
     c->part[CONN_PART(across)] = NULL;
@@ -284,7 +275,7 @@ static void close_part(struct worker *w)
 {
     struct across_worker *aw = part_state(w, across);
     if (w->index == 0) recover__close();
-    batch__close(w);
+    batch__close();
     undo__close();
     go_on(w);
     for (struct runner *r; (r = aw->spare) != NULL; free_runner(r))

@@ -15,38 +15,41 @@
 #define WAIT_MS_MAX 100u
 
 struct line {
-    struct lines *of;
     uint64_t hash[LINE_KEYS];
     uint32_t keys;
     struct attempt *first, **tail; /* The requests that wait for the next batch. */
     struct conn *conn;             /* NULL until the line runs its first batch. */
 };
 
+static _Thread_local struct line_entry { /* The keys of the worker's requests that are under way. */
+    uint64_t hash;
+    struct line *line;
+} entries[1024];
+
 /* A batch runs with default options, which its members must have too. */
 static bool may_join(const struct attempt *a)
 {
     const struct conn *c = a->conn;
     const struct flow_client *fc = c->part[CONN_PART(flow)];
-    EACH_CALL(call, a)
-    if (call->rq.spec->spread == SPREAD_SCRIPT || route__covers_all_keys(call->rq.spec) ||
-        (a->is_blocking && call->rq.spec->spread == SPREAD_WAIT_READ))
-        return false;
+    EACH_IN (struct queued_call, call, &a->calls)
+        if (call->rq.spec->spread == SPREAD_SCRIPT || route__covers_all_keys(call->rq.spec) ||
+            (a->is_blocking && call->rq.spec->spread == SPREAD_WAIT_READ))
+            return false;
     return a->request_bytes <= REQUEST_BYTES_MAX && c->session.access == ACCESS_ONE_ADDRESS &&
            tracking_of(c) == NULL && (fc == NULL || fc->durability == 0) &&
            !(a->is_exec && proxy_watches(c));
 }
 
-static struct line_entry *entry_of(struct lines *all, uint64_t hash)
+static struct line_entry *entry_of(uint64_t hash)
 {
-    return &all->entry[hash % COUNT_OF(all->entry)];
+    return &entries[hash % COUNT_OF(entries)];
 }
 
 static void find_keys(struct attempt *a, struct line *l)
 {
     struct arena_mark mark = arena_mark(&a->arena);
-    EACH_CALL(call, a)
-    {
-        uint32_t *at, keys = l->keys < LINE_KEYS ? command__keys(a, &call->rq, &at) : 0;
+    EACH_IN (struct queued_call, call, &a->calls) {
+        uint32_t *at, keys = l->keys < LINE_KEYS ? route__keys(&a->arena, &call->rq, &at) : 0;
         for (uint32_t k = 0; k < keys && l->keys < LINE_KEYS; k++)
             l->hash[l->keys++] = hash_bytes(call->rq.argv[at[k]]);
     }
@@ -56,7 +59,7 @@ static void find_keys(struct attempt *a, struct line *l)
 static void close_line(struct line *l)
 {
     for (uint32_t k = 0; k < l->keys; k++)
-        if (entry_of(l->of, l->hash[k])->line == l) entry_of(l->of, l->hash[k])->line = NULL;
+        if (entry_of(l->hash[k])->line == l) entry_of(l->hash[k])->line = NULL;
     for (struct attempt *member = l->first; member != NULL; member = member->next_in_batch) {
         member->line = NULL;
         attempt__wake(member);
@@ -98,11 +101,9 @@ static void run_line(struct attempt *a)
             member->was_batched = is_committed || a->is_unknown;
             if (!is_committed) member->reply.len = 0;
             if (a->is_unknown) buf_add_bytes(&member->reply, buf_bytes(&a->error));
-            const struct buf *groups = a->conn != NULL ? &proxy__of(a->conn)->written : NULL;
-            for (size_t at = 0; groups != NULL && member->conn != NULL && at < groups->len;
-                 at += sizeof(struct topo_id))
-                proxy__note_write(proxy__of(member->conn),
-                                  *(const struct topo_id *)(groups->data + at));
+            if (a->conn != NULL && member->conn != NULL)
+                EACH_IN (const struct topo_id, group, &proxy__of(a->conn)->written)
+                    proxy__note_write(proxy__of(member->conn), *group);
             across_stats.commits += is_committed;
             across_stats.batched += is_committed;
             attempt__wake(member);
@@ -135,18 +136,18 @@ static bool wait_in_line(struct attempt *a, struct line *l)
 
 bool batch__join(struct attempt *a)
 {
-    struct line own = {.of = attempt__lines(a->worker)};
+    struct line own = {.keys = 0};
     if (a->conn == NULL || !may_join(a)) return false;
     find_keys(a, &own);
     for (uint32_t k = 0; k < own.keys; k++) {
-        const struct line_entry *e = entry_of(own.of, own.hash[k]);
+        const struct line_entry *e = entry_of(own.hash[k]);
         if (e->line != NULL && e->hash == own.hash[k]) return wait_in_line(a, e->line);
     }
     struct line *l = a->line = memcpy(mem_alloc(MEM_CONN, sizeof own), &own, sizeof own);
     l->tail = &l->first;
     for (uint32_t k = 0; k < l->keys; k++)
-        if (entry_of(l->of, l->hash[k])->line == NULL)
-            *entry_of(l->of, l->hash[k]) = (struct line_entry){l->hash[k], l};
+        if (entry_of(l->hash[k])->line == NULL)
+            *entry_of(l->hash[k]) = (struct line_entry){l->hash[k], l};
     return false;
 }
 
@@ -169,9 +170,8 @@ void batch__hand_over(struct attempt *a)
         close_line(l);
 }
 
-void batch__close(struct worker *w)
+void batch__close(void)
 {
-    struct lines *all = attempt__lines(w);
-    for (const struct line_entry *e = all->entry; e < all->entry + COUNT_OF(all->entry); e++)
+    for (const struct line_entry *e = entries; e < entries + COUNT_OF(entries); e++)
         if (e->line != NULL && e->line->conn != NULL) attempt__forget(e->line->conn);
 }

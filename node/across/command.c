@@ -55,27 +55,26 @@ void command__free_scratch(struct attempt *a, const struct scratch *until)
     }
 }
 
-uint32_t command__keys(struct attempt *a, const struct request *rq, uint32_t **at_out)
-{
-    *at_out = arena_alloc(&a->arena, rq->argc * sizeof **at_out);
-    return spec_key_positions(rq->spec, rq->argv, rq->argc, *at_out);
-}
-
-struct item command__call(const struct request *like, uint8_t proto, const struct bytes *argv,
+struct item command__call(const struct request *like, uint8_t how, const struct bytes *argv,
                           uint32_t argc)
 {
-    struct item item = {
-        .kind = ITEM_CALL, .db = like->key.db, .proto = proto, .argc = argc, .argv = argv};
+    struct item item = {.kind = ITEM_CALL,
+                        .db = like->key.db,
+                        .proto = how & 3,
+                        .flags = how & 0xfc,
+                        .argc = argc,
+                        .argv = argv};
     if (!bytes_equal(argv[0], like->argv[0]))
-        item.flags = ITEM_IS_HELPER | (like->spec->flags & CMD_DENYOOM ? 0 : ITEM_ALLOWS_OOM);
+        item.flags |= ITEM_IS_HELPER | (like->spec->flags & CMD_DENYOOM ? 0 : ITEM_ALLOWS_OOM);
     return item;
 }
 
-void command__queue(struct attempt *a, const struct request *like, uint8_t proto, struct buf *out,
-                    uint32_t key, const struct bytes *argv, uint32_t argc)
+struct buf *command__queue(struct attempt *a, const struct request *like, uint8_t how,
+                           struct buf *out, uint32_t key, const struct bytes *argv, uint32_t argc)
 {
-    struct item item = command__call(like, proto, argv, argc);
+    struct item item = command__call(like, how, argv, argc);
     steps__queue(a, slot_of_key(argv[key]), &item, out, NULL);
+    return out;
 }
 
 /* ---- Reading replies */
@@ -83,6 +82,11 @@ void command__queue(struct attempt *a, const struct request *like, uint8_t proto
 static bool is(const struct buf *reply, const char *start)
 {
     return proxy__begins(buf_bytes(reply), start);
+}
+
+void command__must_succeed(struct attempt *a, const struct buf *reply)
+{
+    if (steps__flush(a) && is(reply, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(reply));
 }
 
 bool command__is_null(const struct buf *reply)
@@ -170,7 +174,8 @@ static bool are_new(struct command *c)
 {
     struct buf *counts = command__scratch(c->attempt);
     for (uint32_t k = 0; k < c->keys; k++)
-        COMMAND_QUEUE(c->attempt, c->rq, 2, counts, BYTES_LIT("EXISTS"), key_of(c, k));
+        command__queue(c->attempt, c->rq, 2, counts, 1,
+                       (struct bytes[]){BYTES_LIT("EXISTS"), key_of(c, k)}, 2);
     if (!steps__flush(c->attempt) || passes_error(c, counts)) return false;
     bool exists = memchr(counts->data, '1', counts->len) != NULL;
     if (exists) reply_i64(&c->reply, 0);
@@ -219,14 +224,13 @@ static struct buf *queue_one(struct command *c, uint32_t k, const struct bytes *
     const struct request *rq = c->rq;
     uint32_t first = c->at[0];
     struct bytes *argv = arena_alloc(&c->attempt->arena, (first + 1 + count) * sizeof *argv);
-    struct buf *reply = command__scratch(c->attempt);
     memcpy(argv, rq->argv, first * sizeof *argv);
     if (rq->spec->key_specs_count > 0 && rq->spec->key_specs[0].keynum)
         argv[first - 1] = BYTES_LIT("1");
     argv[first] = key_of(c, k);
     if (count > 0) memcpy(argv + first + 1, rest, count * sizeof *argv);
-    command__queue(c->attempt, rq, c->reply.proto, reply, first, argv, first + 1 + count);
-    return reply;
+    return command__queue(c->attempt, rq, c->reply.proto, command__scratch(c->attempt), first, argv,
+                          first + 1 + count);
 }
 
 static void run_pop(struct command *c)
@@ -248,9 +252,8 @@ static uint32_t find_bad_stream(struct command *c, const struct bytes *ids, stru
     while (group + 2 < ids && !bytes_is(*group, "GROUP"))
         group++;
     for (uint32_t k = 0; k < c->keys; k++)
-        COMMAND_QUEUE(c->attempt, c->rq, 2, replies[k] = command__scratch(c->attempt),
-                      BYTES_LIT("XPENDING"), key_of(c, k), group[1], BYTES_LIT("-"), BYTES_LIT("+"),
-                      BYTES_LIT("0"));
+        replies[k] = COMMAND_QUEUE(c->attempt, c->rq, 0, BYTES_LIT("XPENDING"), key_of(c, k),
+                                   group[1], BYTES_LIT("-"), BYTES_LIT("+"), BYTES_LIT("0"));
     (void)steps__flush(c->attempt);
     uint32_t k = 0;
     while (k < c->keys && !is(replies[k], "-") &&
@@ -340,12 +343,10 @@ static void run_read(struct command *c)
  * the error or `nothing`. `length` is a command that checks the type. */
 static bool may_move(struct command *c, struct bytes length, struct bytes nothing)
 {
-    struct buf *from = command__scratch(c->attempt), *to = command__scratch(c->attempt);
-    uint8_t flags = c->attempt->item_flags;
-    c->attempt->item_flags |= ITEM_ALLOWS_OOM; /* Only the destination needs free memory. */
-    COMMAND_QUEUE(c->attempt, c->rq, 2, from, length, key_of(c, 0));
-    c->attempt->item_flags = flags;
-    COMMAND_QUEUE(c->attempt, c->rq, 2, to, length, key_of(c, 1));
+    /* Only the destination needs free memory. */
+    const struct buf *from =
+        COMMAND_QUEUE(c->attempt, c->rq, ITEM_ALLOWS_OOM, length, key_of(c, 0));
+    const struct buf *to = COMMAND_QUEUE(c->attempt, c->rq, 0, length, key_of(c, 1));
     if (!steps__flush(c->attempt) || passes_error(c, from)) return false;
     if (number_of(from) == 0) reply_raw(&c->reply, nothing);
     return number_of(from) > 0 && !passes_error(c, to);
@@ -367,14 +368,11 @@ static void run_list_move(struct command *c, bool has_ends)
     if (error != NULL ||
         !may_move(c, BYTES_LIT("LLEN"), bytes_of(c->reply.proto == 3 ? "_\r\n" : "$-1\r\n")))
         return;
-    struct buf *element = command__scratch(a), *length = command__scratch(a);
-    COMMAND_QUEUE(a, rq, 2, element, bytes_of(bytes_is(from, "left") ? "LPOP" : "RPOP"),
-                  key_of(c, 0));
+    const struct buf *element =
+        COMMAND_QUEUE(a, rq, 0, bytes_of(bytes_is(from, "left") ? "LPOP" : "RPOP"), key_of(c, 0));
     if (!steps__flush(a)) return;
-    COMMAND_QUEUE(a, rq, 2, length, bytes_of(bytes_is(to, "left") ? "LPUSH" : "RPUSH"),
-                  key_of(c, 1), command__text(element));
-    if (!steps__flush(a)) return;
-    if (is(length, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(length));
+    struct bytes push = bytes_of(bytes_is(to, "left") ? "LPUSH" : "RPUSH");
+    command__must_succeed(a, COMMAND_QUEUE(a, rq, 0, push, key_of(c, 1), command__text(element)));
     reply_raw(&c->reply, buf_bytes(element));
 }
 
@@ -382,12 +380,13 @@ static void run_set_move(struct command *c)
 {
     struct attempt *a = c->attempt;
     if (!may_move(c, BYTES_LIT("SCARD"), BYTES_LIT(":0\r\n"))) return;
-    struct buf *removed = command__scratch(a), *added = command__scratch(a);
-    COMMAND_QUEUE(a, c->rq, 2, removed, BYTES_LIT("SREM"), key_of(c, 0), c->rq->argv[3]);
+    const struct request *rq = c->rq;
+    const struct buf *removed =
+        COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SREM"), key_of(c, 0), rq->argv[3]);
     if (!steps__flush(a)) return;
     if (number_of(removed) > 0)
-        COMMAND_QUEUE(a, c->rq, 2, added, BYTES_LIT("SADD"), key_of(c, 1), c->rq->argv[3]);
-    if (steps__flush(a) && is(added, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(added));
+        command__must_succeed(
+            a, COMMAND_QUEUE(a, rq, 0, BYTES_LIT("SADD"), key_of(c, 1), rq->argv[3]));
     reply_raw(&c->reply, buf_bytes(removed));
 }
 
@@ -423,16 +422,13 @@ static struct bytes expiry_of(struct command *c, const struct guest *g)
 static void send_back(struct command *c, const struct guest *g)
 {
     struct attempt *a = c->attempt;
-    struct buf *reply = command__scratch(a);
-    uint8_t flags = a->item_flags;
+    uint8_t flags = g->events != NULL ? ITEM_IS_SILENT : 0;
     if (g->dump->len == 0) return;
-    if (g->events != NULL) a->item_flags |= ITEM_IS_SILENT;
-    if (command__is_null(g->dump))
-        COMMAND_QUEUE(a, c->rq, 2, reply, BYTES_LIT("DEL"), g->name);
-    else
-        COMMAND_QUEUE(a, c->rq, 2, reply, BYTES_LIT("RESTORE"), g->name, expiry_of(c, g),
-                      command__text(g->dump), BYTES_LIT("REPLACE"), BYTES_LIT("ABSTTL"));
-    a->item_flags = flags;
+    const struct buf *reply =
+        command__is_null(g->dump)
+            ? COMMAND_QUEUE(a, c->rq, flags, BYTES_LIT("DEL"), g->name)
+            : COMMAND_QUEUE(a, c->rq, flags, BYTES_LIT("RESTORE"), g->name, expiry_of(c, g),
+                            command__text(g->dump), BYTES_LIT("REPLACE"), BYTES_LIT("ABSTTL"));
     if (g->events != NULL && g->events->len > 0)
         steps__queue(a, slot_of_key(g->name),
                      &(struct item){.kind = ITEM_NOTIFY,
@@ -440,7 +436,7 @@ static void send_back(struct command *c, const struct guest *g)
                                     .argc = 2,
                                     .argv = (struct bytes[]){g->name, buf_bytes(g->events)}},
                      NULL, NULL);
-    if (steps__flush(a) && is(reply, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(reply));
+    command__must_succeed(a, reply);
 }
 
 /* Returns the keys of other groups than that of key `host`, each once. */
@@ -529,21 +525,13 @@ bool command__fits_draft(const struct request *rq)
            spec->spread == SPREAD_WAIT_MOVE;
 }
 
-/* A command whose keys cannot be found has bad arguments, and only has to reply its error. */
-static void run_keyless(struct command *c)
-{
-    struct shard *s = &c->attempt->worker->shard;
-    shard_run(s, c->rq, &c->reply);
-}
-
 static void run_whole(struct command *c)
 {
     struct attempt *a = c->attempt;
-    uint8_t flags = a->item_flags;
-    if ((flags & ITEM_IN_SCRIPT) && !a->is_exec && !a->is_in_txn && !steps__have_written(a))
-        a->item_flags |= ITEM_MAY_BE_REFUSED;
-    command__queue(a, c->rq, c->reply.proto, c->reply.out, c->at[0], c->rq->argv, c->rq->argc);
-    a->item_flags = flags;
+    uint8_t how = c->reply.proto;
+    if ((a->item_flags & ITEM_IN_SCRIPT) && !a->is_exec && !a->is_in_txn && !steps__have_written(a))
+        how |= ITEM_MAY_BE_REFUSED;
+    command__queue(a, c->rq, how, c->reply.out, c->at[0], c->rq->argv, c->rq->argc);
 }
 
 /* The indexes that go with a flush are dropped after the commit, and only for a flush by itself. */
@@ -559,7 +547,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     const struct scratch *scratch = a->scratch;
     const struct gathering *gatherings = a->gatherings;
     uint32_t *at;
-    struct command c = {a, rq, NULL, command__keys(a, rq, &at), {.out = out, .proto = proto}};
+    struct command c = {a, rq, NULL, route__keys(&a->arena, rq, &at), {.out = out, .proto = proto}};
     bool is_apart = false, has_keys = rq->spec->keys.first > 0 || rq->spec->key_specs_count > 0;
     char error[256];
     c.at = at;
@@ -580,7 +568,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
                     "ERR This command involves all primaries, and cannot be part of a script "
                     "across nodes. Nothing was changed. Send it by itself");
     } else if (route__loads_script(rq->spec) || rq->spec->proxy == VIA_SCRIPTS_EXIST) {
-        run_keyless(&c);
+        shard_run(&a->worker->shard, rq, &c.reply);
     } else if (sort_has_patterns(rq->spec, rq->argv, rq->argc)) {
         sort__run(a, rq, &c.reply);
     } else if (!has_keys || !(command__fits_draft(rq) || names_database(rq))) {
@@ -591,7 +579,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
                        commands_full_name(rq->spec));
         steps__fail(a, FAILED_FINAL, error);
     } else if (c.keys == 0) {
-        run_keyless(&c);
+        shard_run(&a->worker->shard, rq, &c.reply); /* Its arguments are bad. */
     } else if (is_apart) {
         run_apart(&c);
     } else {

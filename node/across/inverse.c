@@ -3,6 +3,7 @@
  * to first. This code runs inside the script, on its thread. */
 #include "node/across/across_priv.h"
 #include "node/commands.h"
+#include "shard/base/log.h"
 #include "shard/types/trail.h"
 #include "shard/types/zset.h"
 
@@ -153,18 +154,18 @@ size_t inverse__bytes(void)
     return inverses.effects.len + inverses.starts.len;
 }
 
-void inverse__end(void (*apply)(const struct db_key *key, const struct item *effect),
-                  struct arena *arena)
+void inverse__end(bool undoes, struct arena *arena)
 {
     const size_t *start = (const void *)inverses.starts.data;
     struct arena_mark mark = arena_mark(arena);
     struct item effect;
-    for (size_t i = inverses.starts.len / sizeof *start; apply != NULL && i-- > 0;) {
+    for (size_t i = inverses.starts.len / sizeof *start; undoes && i-- > 0;) {
         struct bytes rest =
             bytes_view(inverses.effects.data + start[i], inverses.effects.len - start[i]);
         if (!wire__take_item(&rest, arena, &effect)) continue;
         struct db_key key = db_key(effect.db, effect.argv[0]);
-        apply(&key, &effect);
+        if (!store__apply(&key, effect.kind, effect.argv, effect.argc))
+            log_warning("script", "a script was undone in part: the allocator refused an element");
         arena_rewind(arena, mark);
     }
     buf_free(&inverses.effects);

@@ -5,20 +5,13 @@
 #include "node/cluster/group.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/claims.h"
+#include "node/push.h"
 
 #define SWEEP_MS 25u
 #define RECOVERIES_MAX 32u /* The most rounds that run at a time. */
 
-struct departure {
-    struct inbox_link link;
-    struct commit_id id;
-    uint16_t slot;
-};
-
-static struct inbox departures;
 static struct timer sweep_timer;
 static struct recovery {
-    struct commit_id id;
     uint16_t slot;
     struct attempt *attempt;
     struct conn conn; /* It is on none of the worker's lists, and only gives jobs their session. */
@@ -44,7 +37,7 @@ static void run(struct attempt *a)
         members[i].node = slot == own->slot ? me : steps__member(a, slot)->node;
         of[i] = &members[i];
     }
-    if (a->conn != NULL) upstream__keep_reported(proxy__of(a->conn), me);
+    if (a->conn != NULL) (void)upstream__keep_reported(proxy__of(a->conn), me);
     steps__run_round(a, r, of);
     if (r->outcome != COMMIT_UNKNOWN) across_stats.recoveries++;
     for (uint32_t i = 0; i < r->count; i++)
@@ -65,14 +58,13 @@ static void recover(void *worker, struct commit_part *p)
         store__note_doubt(part);
     for (struct recovery *r = running; r < running + RECOVERIES_MAX; r++) {
         if (r->attempt == NULL) vacant = r;
-        if (r->attempt != NULL && memcmp(&r->id, &p->id, sizeof p->id) == 0) return;
+        if (r->attempt != NULL && memcmp(&r->attempt->round.id, &p->id, sizeof p->id) == 0) return;
     }
     if (vacant == NULL) {
         p->due_ms = 0; /* It goes before the parts that have just had a turn. */
         return;
     }
-    *vacant = (struct recovery){.id = p->id,
-                                .slot = p->slot,
+    *vacant = (struct recovery){.slot = p->slot,
                                 .conn = {.worker = w, .session = {.proto = 2, .user = ACL_NODE}}};
     vacant->attempt = attempt__new(&vacant->conn, run);
     if (vacant->attempt != NULL) commit_round_recover(&vacant->attempt->round, p);
@@ -94,24 +86,10 @@ static void sweep(struct worker *w)
     barrier_end();
 }
 
-static void take_departures(void)
-{
-    for (struct inbox_link *l = inbox_take(&departures), *next; l != NULL; l = next) {
-        struct departure *d = container_of(l, struct departure, link);
-        struct commit_part *p = commit_find(&store.table, d->id);
-        uint64_t soon_ms = reactor_mono_ms(&node.workers[0]->shard.reactor) + SWEEP_MS;
-        next = l->next;
-        if (p != NULL && p->slot == d->slot && p->due_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS)
-            p->due_ms = 0;
-        mem_free(MEM_CLUSTER, d, sizeof *d);
-    }
-}
-
 static void on_sweep_timer(struct timer *t)
 {
     struct worker *w = node.workers[0];
     store.table.lapse_ms = cluster_group_settings.lease_ms;
-    take_departures();
     if (is_any_due(reactor_mono_ms(&w->shard.reactor))) worker_later(w, sweep);
     if (claims.parts > 0) reactor_arm(&w->shard.reactor, t, SWEEP_MS);
 }
@@ -125,11 +103,19 @@ void recover__note_part(void)
     reactor_wake(r);
 }
 
-void recover__leave(struct commit_id id, uint16_t slot)
+static void hear_of_leave(struct worker *w, struct bytes body)
 {
-    struct departure *d = mem_alloc(MEM_CLUSTER, sizeof *d);
-    *d = (struct departure){.id = id, .slot = slot};
-    inbox_add(&departures, &d->link);
+    struct head left;
+    memcpy(&left, body.data, sizeof left);
+    struct commit_part *p = commit_find(&store.table, left.id);
+    uint64_t soon_ms = reactor_mono_ms(&w->shard.reactor) + SWEEP_MS;
+    if (p != NULL && p->slot == left.slot && p->due_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS)
+        p->due_ms = 0;
+}
+
+void recover__leave(struct worker *w, const struct head *part)
+{
+    if (!node.stopping) worker_notify(w, 0, hear_of_leave, bytes_view(part, sizeof *part));
 }
 
 void recover__close(void)
@@ -137,5 +123,4 @@ void recover__close(void)
     timer_cancel(node.workers[0]->shard.reactor.timers, &sweep_timer);
     for (struct recovery *r = running; r < running + RECOVERIES_MAX; r++)
         if (r->attempt != NULL) attempt__forget(&r->conn);
-    take_departures();
 }

@@ -25,11 +25,6 @@ static struct queued_call *calls_of(const struct attempt *a)
     return (struct queued_call *)(void *)a->calls.data;
 }
 
-static uint32_t count_of(const struct attempt *a)
-{
-    return (uint32_t)(a->calls.len / sizeof(struct queued_call));
-}
-
 /* ---- One attempt */
 
 static void claim(struct attempt *a, struct bytes name)
@@ -42,15 +37,13 @@ static void claim(struct attempt *a, struct bytes name)
  * pop claims its keys as it comes to them, because it seldom needs all. */
 static void claim_known_keys(struct attempt *a, const struct attempt *of)
 {
-    EACH_CALL(call, of)
-    {
+    EACH_IN (struct queued_call, call, &of->calls) {
         const struct request *rq = &call->rq;
         struct arena_mark mark = arena_mark(&a->arena);
-        uint32_t *at;
         if (a == of && !a->is_exec && command__is_pop(rq->spec)) continue;
         if (route__covers_all_keys(rq->spec) && a->conn != NULL && across_covers(a->conn, rq))
             all__claim(a);
-        for (uint32_t k = 0, keys = command__keys(a, rq, &at); k < keys; k++)
+        for (uint32_t *at, k = 0, keys = route__keys(&a->arena, rq, &at); k < keys; k++)
             claim(a, rq->argv[at[k]]);
         arena_rewind(&a->arena, mark);
     }
@@ -60,10 +53,8 @@ static void claim_known_keys(struct attempt *a, const struct attempt *of)
 static void run_calls(struct attempt *a, struct attempt *of)
 {
     of->reply.len = 0;
-    of->replies = arena_alloc(&a->arena, (count_of(of) + 1) * sizeof(struct buf *));
-    for (uint32_t i = 0; i < count_of(of); i++) {
-        const struct queued_call *call = &calls_of(of)[i];
-        struct buf *out = of->replies[i] = of->is_exec ? command__scratch(a) : &of->reply;
+    EACH_IN (struct queued_call, call, &of->calls) {
+        struct buf *out = call->reply = of->is_exec ? command__scratch(a) : &of->reply;
         if (call->denied != NULL)
             reply_error(&(struct reply){.out = out, .proto = call->proto}, call->denied);
         else
@@ -73,9 +64,10 @@ static void run_calls(struct attempt *a, struct attempt *of)
 
 static void join_replies(struct attempt *of)
 {
-    reply_array(&(struct reply){.out = &of->reply, .proto = 2}, count_of(of));
-    for (uint32_t i = 0; i < count_of(of); i++)
-        buf_add_bytes(&of->reply, buf_bytes(of->replies[i]));
+    reply_array(&(struct reply){.out = &of->reply, .proto = 2},
+                (int64_t)COUNT_IN(struct queued_call, &of->calls));
+    EACH_IN (struct queued_call, call, &of->calls)
+        buf_add_bytes(&of->reply, buf_bytes(call->reply));
 }
 
 #define EACH_REQUEST(of, batch) for (struct attempt *of = batch; of != NULL; of = of->next_in_batch)
@@ -111,7 +103,6 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
         steps__fail(a, FAILED_RETRY,
                     "TRYAGAIN The command did not run, because its user was changed meanwhile");
     bool is_committed = steps__commit(a);
-    if (is_committed) scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     steps__end(a);
     arena_rewind(&a->arena, mark);
     return is_committed;
@@ -122,8 +113,8 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
 static bool only_reads(const struct attempt *batch)
 {
     for (const struct attempt *of = batch; of != NULL; of = of->next_in_batch)
-        EACH_CALL(call, of)
-    if (route__writes(&call->rq)) return false;
+        EACH_IN (struct queued_call, call, &of->calls)
+            if (route__writes(&call->rq)) return false;
     return true;
 }
 
@@ -156,7 +147,7 @@ static void try_until_done(struct attempt *a, struct buf *ends)
     uint64_t began_ms = attempt__now_ms(a);
     if (batch__join(a)) return;
     a->next_in_batch = NULL;
-    a->peeks = only_reads(a) && a->conn != NULL && across__conn(a->conn)->watched.len == 0;
+    a->peeks = only_reads(a) && a->conn != NULL && proxy__of(a->conn)->watch.list.len == 0;
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
     for (uint32_t tries = 0; !is_committed; tries++) {
@@ -255,7 +246,7 @@ static void run(struct attempt *a)
 static void add_call(void *attempt, const struct request *rq, uint8_t proto, const char *denied)
 {
     struct attempt *a = attempt;
-    struct queued_call call = {*rq, proto, denied};
+    struct queued_call call = {*rq, proto, denied, NULL};
     struct bytes *argv = arena_alloc(&a->arena, rq->argc * sizeof *argv);
     for (uint32_t i = 0; i < rq->argc; i++) {
         /* wake.c writes a stream's ID over "$". */
@@ -309,16 +300,18 @@ void across_start(struct conn *c, const struct request *rq)
     a->has_receipt = true;
 }
 
-bool across_takes_parted(struct conn *c, struct request rq, uint32_t pend)
+bool across_takes_parted(struct conn *c, const struct proxy_job *j)
 {
-    rq.spec = wire__command(rq.argv, rq.argc);
-    struct attempt *a = rq.spec != NULL ? attempt__new(c, run) : NULL;
+    struct attempt *a = attempt__new(c, run);
     if (a == NULL) return false;
+    struct request rq = fragment__parse(j->fragments, &a->arena);
+    rq.spec = wire__command(rq.argv, rq.argc);
+    assert(rq.spec != NULL); /* This node has admitted the command. */
     rq.key = db_key(c->session.db, rq.argv[request_has_key(&rq) ? rq.spec->keys.first : 0]);
     rq.access = c->session.access;
     add_call(a, &rq, c->session.proto, NULL);
     a->is_blocking = true;
-    a->pend = pend;
+    a->pend = j->pend;
     conn_wait(c, WAIT_ORDER);
     return true;
 }

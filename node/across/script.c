@@ -14,8 +14,7 @@
 static bool begins_in_place(struct worker *w, const struct request *rq)
 {
     struct arena_mark mark = arena_mark(&w->args);
-    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
-    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    uint32_t *at, count = route__keys(&w->args, rq, &at);
     bool has = true;
     for (uint32_t i = 0; has && i < count; i++) {
         struct bytes key = rq->argv[at[i]];
@@ -71,11 +70,8 @@ static bool goes_on(struct shard *s, const char *killed)
 
 static const char *refuse(const struct request *rq)
 {
-    static const enum call_stage stages[] = {CALL_RIGHTS, CALL_MONITOR};
-    const char *error = NULL;
-    for (size_t i = 0; i < COUNT_OF(stages) && error == NULL; i++)
-        error = part_steps.admit_call[stages[i]](worker_self(), rq, false);
-    return error;
+    const char *error = part_steps.admit_call[CALL_RIGHTS](worker_self(), rq, false);
+    return error != NULL ? error : part_steps.admit_call[CALL_MONITOR](worker_self(), rq, false);
 }
 
 /* Returns false if the command needs no keys, so that the script runs it itself. */

@@ -39,9 +39,7 @@ struct message {
     struct buf results;
 };
 
-#define EACH_KEY(key, m)                                                                           \
-    for (const struct db_key *key = (const void *)(m)->keys.data;                                  \
-         (m)->keys.len > 0 && (const uint8_t *)key < (m)->keys.data + (m)->keys.len; key++)
+#define EACH_KEY(key, m) EACH_IN (const struct db_key, key, &(m)->keys)
 
 static const struct cmd_spec *keyless, *dump, *expire_time;
 /* RESTORE for a value that only travels, so that a queue keeps its trigger. */
@@ -175,8 +173,7 @@ static void call(struct message *m, const struct item *item)
 
 static bool is_too_large(const struct db_key *key)
 {
-    const struct record *r =
-        db_peek(node.workers[slot_shard(key->slot, node.shards)]->shard.ks, key);
+    const struct record *r = db_peek(store__shard(key->slot)->ks, key);
     return r != NULL && (int64_t)value_bytes(r) > txn_settings.bytes_max;
 }
 
@@ -364,8 +361,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
     }
     bool is_warm = true;
     EACH_KEY (key, m)
-        is_warm &=
-            db_prefetch_value(node.workers[slot_shard(key->slot, node.shards)]->shard.ks, key);
+        is_warm &= db_prefetch_value(store__shard(key->slot)->ks, key);
     return is_warm || (m->head.flags & HEAD_MAY_BLOCK) ? STATUS_YES : STATUS_COLD;
 }
 
@@ -483,9 +479,7 @@ static void run_in_part(struct message *m, struct worker *w)
     else
         (m->head.verb == COMMIT_NOTHING ? run_items : run_verb)(m, w);
     m->part = find_part(m);
-    own->has_part = m->part != NULL;
-    own->id = m->head.id;
-    own->slot = m->head.slot;
+    own->served = m->head;
     own->shards = m->part != NULL ? m->part->shards : 0;
 }
 
@@ -560,8 +554,7 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
         for (uint32_t i = 0; i < (item->kind == ITEM_CLAIM ? item->argc : 1); i++)
             add_key(m, item->db, item->argv[i], guests);
     } else if (request_of(m, wire__command(item->argv, item->argc), item, &rq)) {
-        uint32_t *at = arena_alloc(&m->conn->worker->args, rq.argc * sizeof *at);
-        uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
+        uint32_t *at, count = route__keys(&m->conn->worker->args, &rq, &at);
         for (uint32_t i = 0; i < count; i++)
             add_key(m, item->db, rq.argv[at[i]], guests);
         return count > 0 || (m->layout != 0 && route__covers_all_keys(rq.spec));
@@ -594,7 +587,8 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
     const struct across_conn *own = across__conn(c);
     enum commit_verb verb = m->head.verb;
     uint8_t reply_mode = c->session.reply_mode;
-    bool is_known = own->has_part && memcmp(&own->id, &m->head.id, sizeof own->id) == 0;
+    bool is_known =
+        own->shards != 0 && memcmp(&own->served.id, &m->head.id, sizeof m->head.id) == 0;
     bool is_new = verb == COMMIT_NOTHING && (m->head.flags & HEAD_FIRST);
     struct request as = *rq;
     as.spec = c->last_spec = keyless;
@@ -608,15 +602,6 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
     (void)dispatch_step(c, &as, &m->step);
     c->session.reply_mode = reply_mode;
     if (c->waits & WAIT_KEY_LOCK) across_stats.waits++;
-}
-
-/* Until this node knows the caller's user, the peer has rights that the caller may lack. After this
- * error the coordinator names the user again, and resends the message. */
-static bool refuses_user(struct conn *c)
-{
-    bool lacks_user = proxy__of(c)->peer.lacks_user;
-    if (lacks_user) dispatch__reply_error(c, RESEND_USER_ERROR);
-    return lacks_user;
 }
 
 enum admission across_peer_command(struct conn *c, struct request *rq)
@@ -633,10 +618,13 @@ enum admission across_peer_command(struct conn *c, struct request *rq)
                         .results.tag = MEM_REPLY};
     bool ok = rq->argv[1].len == sizeof m.head;
     if (ok) memcpy(&m.head, rq->argv[1].data, sizeof m.head);
-    /* The verbs need no rights, and must be able to finish a part in any case. */
-    if (ok && m.head.verb == COMMIT_NOTHING && refuses_user(c)) return ADMISSION_TAKEN;
-    if (ok && m.head.slot < SLOT_COUNT && m.head.verb < COMMIT_VERBS &&
-        (m.head.verb == COMMIT_NOTHING ? survey(&m) : are_slots(m.body)))
+    /* Until this node knows the caller's user, the peer has rights that the caller may lack. The
+     * coordinator then names the user again, and resends. Verbs need no rights, and must be able to
+     * finish a part in any case. */
+    if (ok && m.head.verb == COMMIT_NOTHING && proxy__of(c)->peer.lacks_user)
+        dispatch__reply_error(c, RESEND_USER_ERROR);
+    else if (ok && m.head.slot < SLOT_COUNT && m.head.verb < COMMIT_VERBS &&
+             (m.head.verb == COMMIT_NOTHING ? survey(&m) : are_slots(m.body)))
         serve(c, rq, &m);
     else
         dispatch__reply_error(

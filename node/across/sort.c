@@ -43,13 +43,11 @@ static bool count_bytes(struct sorting *s, uint64_t bytes)
 static bool fetch_elements(struct sorting *s, const struct sort_plan *plan)
 {
     struct attempt *a = s->attempt;
-    struct buf *reply = command__scratch(a);
-    uint8_t flags = a->item_flags;
     int64_t count, len;
     /* A set gets the same order for STORE as for a script. */
-    if (plan->store.data != NULL) a->item_flags |= ITEM_IN_SCRIPT;
-    command__queue(a, s->rq, 2, reply, 1, plan->argv, plan->argc);
-    a->item_flags = flags;
+    uint8_t how = 2 | (plan->store.data != NULL ? ITEM_IN_SCRIPT : 0);
+    struct buf *reply =
+        command__queue(a, s->rq, how, command__scratch(a), 1, plan->argv, plan->argc);
     if (!steps__flush(a)) return false;
     if (is_error(reply)) {
         reply_raw(s->x.reply, buf_bytes(reply));
@@ -140,14 +138,12 @@ static void store_values(struct sorting *s, struct bytes key, const struct bytes
     struct item item = {
         .kind = ITEM_GUEST, .db = s->rq->key.db, .proto = 2, .argc = 1, .argv = &guest};
     steps__queue(a, slot, &item, NULL, NULL);
-    item.kind = ITEM_CALL;
+    item = command__call(s->rq, 2, push, (uint32_t)count + 2);
     item.flags = ITEM_IS_HELPER;
-    item.argv = push;
-    item.argc = (uint32_t)count + 2;
     if (count > 0) steps__queue(a, slot, &item, pushed, NULL);
     command__queue(a, s->rq, s->x.reply->proto, s->x.reply->out, 5, sort, COUNT_OF(sort));
     steps__queue(a, slot, &(struct item){.kind = ITEM_DISMISS}, NULL, NULL);
-    if (steps__flush(a) && is_error(pushed)) steps__fail_with(a, FAILED_FINAL, buf_bytes(pushed));
+    command__must_succeed(a, pushed);
 }
 
 static void reply_values(struct reply *reply, const struct bytes *values, uint64_t count)

@@ -17,16 +17,6 @@
 #define COLD_TRIES_MAX                                                                             \
     200u /* About a millisecond each. After that a part waits for the disk itself. */
 
-static struct member **members_of(const struct attempt *a)
-{
-    return (struct member **)(void *)a->members.data;
-}
-
-static uint32_t count_of(const struct attempt *a)
-{
-    return (uint32_t)(a->members.len / sizeof(struct member *));
-}
-
 void steps__begin(struct attempt *a)
 {
     static _Thread_local struct commit_id last;
@@ -44,14 +34,12 @@ void steps__begin(struct attempt *a)
 
 void steps__end(struct attempt *a)
 {
-    for (uint32_t i = 0; i < count_of(a); i++) {
-        struct member *m = members_of(a)[i];
+    for (struct member *m; (m = a->members) != NULL; mem_free(MEM_CONN, m, sizeof *m)) {
+        a->members = m->next;
         buf_free(&m->items);
         buf_free(&m->targets);
         buf_free(&m->reply);
-        mem_free(MEM_CONN, m, sizeof *m);
     }
-    a->members.len = 0;
     command__free_scratch(a, NULL);
     slotmap_release(a->map);
 }
@@ -75,27 +63,23 @@ void steps__fail(struct attempt *a, enum failure failure, const char *error)
 struct member *steps__member(struct attempt *a, uint16_t slot)
 {
     uint16_t group = a->map->group_of[slot];
-    for (uint32_t i = 0; i < count_of(a); i++)
-        if (members_of(a)[i]->group == group) return members_of(a)[i];
-    struct member *m = mem_alloc(MEM_CONN, sizeof *m);
+    EACH_MEMBER (m, a)
+        if (m->group == group) return m;
+    struct member *m = mem_alloc(MEM_CONN, sizeof *m), **at = &a->members;
     *m = (struct member){.group = group,
                          .slot = slot,
+                         .node = route__primary_of(a->map, slot),
                          .items.tag = MEM_CONN,
                          .targets.tag = MEM_CONN,
                          .reply.tag = MEM_REPLY};
-    if (group == SLOTMAP_NONE) {
+    if (group == SLOTMAP_NONE)
         steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
-    } else {
-        m->node = a->map->nodes[a->map->groups[group].primary].info.id;
+    else
         m->rank = (int32_t)(crc32c(0, &a->map->groups[group].id, sizeof(struct topo_id)) >> 1);
-    }
-    buf_add(&a->members, &m, sizeof(struct member *));
-    struct member **all = members_of(a);
-    for (uint32_t i = count_of(a) - 1; i > 0 && all[i - 1]->rank > m->rank; i--) {
-        all[i] = all[i - 1];
-        all[i - 1] = m;
-    }
-    return m;
+    while (*at != NULL && (*at)->rank <= m->rank)
+        at = &(*at)->next;
+    m->next = *at;
+    return *at = m;
 }
 
 void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
@@ -114,36 +98,26 @@ void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, str
 
 bool steps__have_written(const struct attempt *a)
 {
-    for (uint32_t i = 0; i < count_of(a); i++)
-        if (members_of(a)[i]->writes) return true;
+    EACH_MEMBER (m, a)
+        if (m->writes) return true;
     return false;
 }
 
 /* ---- Sending */
 
-static void write_message(struct buf *out, const struct head *head, struct bytes body)
-{
-    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(head, sizeof *head), body};
-    proxy_write_command(out, argv, COUNT_OF(argv));
-}
-
-static void add_message(struct proxy_job *j, const struct member *m, const struct head *head,
+static void add_message(struct proxy_job *j, struct member *m, const struct head *head,
                         struct bytes body)
 {
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = m->node;
-    f->commands = 1;
-    write_message(&f->request, head, body);
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(head, sizeof *head), body};
+    job__add_at(j, m->node, argv, COUNT_OF(argv))->taker = &m->reply;
 }
 
 /* Sends a verb that has no answer. If the channel is gone, the part recovers by itself. */
 static void tell(struct attempt *a, const struct member *m, enum commit_verb verb)
 {
-    struct buf wire = {.tag = MEM_CONN};
-    write_message(&wire, &(struct head){.id = a->id, .slot = m->slot, .verb = (uint8_t)verb},
-                  BYTES_LIT(""));
-    upstream__report(upstream__find(proxy__of(a->conn), m->node), buf_bytes(&wire));
-    buf_free(&wire);
+    const struct head head = {.id = a->id, .slot = m->slot, .verb = (uint8_t)verb};
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head), BYTES_LIT("")};
+    upstream__tell(upstream__find(proxy__of(a->conn), m->node), argv, COUNT_OF(argv));
 }
 
 /* Returns the status for a reply that is an error of the proxy or of the other node's dispatch. */
@@ -191,30 +165,28 @@ static void want_keys(struct attempt *a, const struct member *m)
     for (struct item item; wire__take_item(&rest, &a->arena, &item);
          arena_rewind(&a->arena, mark)) {
         struct request rq = {.argv = item.argv, .argc = item.argc};
-        uint32_t *at;
         a->wants_all |= item.kind == ITEM_ALL;
         if (item.kind == ITEM_FETCH) wire__add_chunk(&a->wanted, item.argv[0]);
         if (item.kind != ITEM_CALL || (rq.spec = wire__command(item.argv, item.argc)) == NULL)
             continue;
-        for (uint32_t i = command__keys(a, &rq, &at); i-- > 0;)
+        for (uint32_t *at, i = route__keys(&a->arena, &rq, &at); i-- > 0;)
             wire__add_chunk(&a->wanted, rq.argv[at[i]]);
     }
 }
 
 static void take_results(struct attempt *a, struct member *m, bool may_wait)
 {
-    struct buf **target = (struct buf **)(void *)m->targets.data;
     struct bytes chunks, chunk;
     enum status status = take_status(a, m, &chunks);
     if (status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
         want_keys(a, m);
     a->result_bytes += m->reply.len;
     if (!attempt__fits(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
-    for (size_t i = 0; a->failure == FAILED_NOT && i < m->targets.len / sizeof(struct buf *); i++) {
-        if (!wire__take_chunk(&chunks, &chunk))
-            steps__fail_with(a, FAILED_FINAL, BYTES_LIT(MALFORMED_ERROR "\r\n"));
-        else if (chunk.len > 0)
-            buf_add_bytes(target[i], chunk);
+    EACH_IN (struct buf *, target, &m->targets) {
+        if (a->failure == FAILED_NOT && !wire__take_chunk(&chunks, &chunk))
+            steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
+        if (a->failure != FAILED_NOT) break;
+        buf_add_bytes(*target, chunk);
     }
     int64_t time_ms = 0;
     if (a->failure == FAILED_NOT && wire__take_chunk(&chunks, &chunk) &&
@@ -223,6 +195,7 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
     if (time_ms > a->time_ms) a->time_ms = time_ms;
     m->items.len = m->targets.len = 0;
     m->is_due = false;
+    m->has_part = true;
 }
 
 static bool is_cold(const struct member *m)
@@ -239,30 +212,31 @@ static void address_share(struct attempt *a, const struct member *m, struct head
     head->id = (struct commit_id){a->conn->id, a->conn->index};
 }
 
-/* Sends the members their items, and takes the results. It overwrites `to`. */
-static void send_items(struct attempt *a, struct member **to, uint32_t count, bool may_wait)
+static bool is_any_due(const struct attempt *a)
 {
-    for (uint32_t tries = 0; count > 0 && a->failure == FAILED_NOT && a->conn != NULL; tries++) {
+    EACH_MEMBER (m, a)
+        if (m->is_due) return a->failure == FAILED_NOT;
+    return false;
+}
+
+/* Sends the members that are due their items, and takes the results. */
+static void send_items(struct attempt *a, bool may_wait)
+{
+    for (uint32_t tries = 0; a->conn != NULL && is_any_due(a); tries++) {
         struct proxy_job *j = job__new(a->conn, a->job_flags, NULL);
         int flags = (may_wait ? HEAD_MAY_WAIT : 0) | (a->peeks ? HEAD_PEEKS : 0) |
                     (tries == COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
-        uint32_t cold = 0;
-        for (uint32_t i = 0; i < count; i++) {
-            struct head head = {a->id, to[i]->slot, COMMIT_NOTHING,
-                                (uint8_t)(flags | (to[i]->has_part ? 0 : HEAD_FIRST)), 0};
-            if (a->is_in_txn) address_share(a, to[i], &head);
-            add_message(j, to[i], &head, buf_bytes(&to[i]->items));
+        EACH_MEMBER (m, a) {
+            if (!m->is_due) continue;
+            struct head head = {a->id, m->slot, COMMIT_NOTHING,
+                                (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)), 0};
+            if (a->is_in_txn) address_share(a, m, &head);
+            add_message(j, m, &head, buf_bytes(&m->items));
         }
-        attempt__await(a, j, to);
-        for (uint32_t i = 0; i < count; i++) {
-            if (is_cold(to[i])) {
-                to[cold++] = to[i];
-                continue;
-            }
-            to[i]->has_part = true;
-            take_results(a, to[i], may_wait);
-        }
-        if ((count = cold) > 0) attempt__sleep(a, 1);
+        attempt__await(a, j);
+        EACH_MEMBER (m, a)
+            if (m->is_due && !is_cold(m)) take_results(a, m, may_wait);
+        if (is_any_due(a)) attempt__sleep(a, 1);
     }
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
 }
@@ -272,46 +246,40 @@ bool steps__touch(struct attempt *a)
     uint64_t now_ms = attempt__now_ms(a);
     if (a->is_in_txn || now_ms < a->touched_ms + cluster_group_settings.lease_ms / 4) return false;
     a->touched_ms = now_ms;
-    for (uint32_t i = 0; i < count_of(a); i++)
-        members_of(a)[i]->is_due = members_of(a)[i]->has_part;
+    EACH_MEMBER (m, a)
+        m->is_due = m->has_part;
     return true;
 }
 
 /* The groups that may not wait get their items at once. The others follow in the order of rank. */
 bool steps__flush(struct attempt *a)
 {
-    struct arena_mark mark = arena_mark(&a->arena);
-    struct member **all = members_of(a), **at_once = arena_alloc(&a->arena, a->members.len + 1);
-    uint32_t count = 0;
     int32_t highest = -1;
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
     (void)steps__touch(a);
-    for (uint32_t i = 0; i < count_of(a); i++) {
-        if (all[i]->has_part) highest = all[i]->rank;
-        a->meets_cut |= cluster_cut_ms(all[i]->node) > 0;
+    EACH_MEMBER (m, a) {
+        if (m->has_part) highest = m->rank;
+        a->meets_cut |= cluster_cut_ms(m->node) > 0;
     }
     if (a->meets_cut) steps__fail(a, FAILED_RETRY, LOST_ERROR);
-    for (uint32_t i = 0; i < count_of(a); i++)
-        if (all[i]->is_due || (all[i]->items.len > 0 && (a->peeks || a->is_in_txn ||
-                                                         !commit_may_wait(highest, all[i]->rank))))
-            at_once[count++] = all[i];
-    if (count > 0 && a->failure == FAILED_NOT) send_items(a, at_once, count, false);
-    for (uint32_t i = 0; i < count_of(a) && a->failure == FAILED_NOT; i++) {
-        if (all[i]->items.len == 0) continue;
-        send_items(a, &(struct member *){all[i]}, 1, commit_may_wait(highest, all[i]->rank));
-        highest = all[i]->rank;
+    EACH_MEMBER (m, a)
+        m->is_due |=
+            m->items.len > 0 && (a->peeks || a->is_in_txn || !commit_may_wait(highest, m->rank));
+    send_items(a, false);
+    EACH_MEMBER (m, a) {
+        if (m->items.len == 0) continue;
+        m->is_due = true;
+        send_items(a, commit_may_wait(highest, m->rank));
+        highest = m->rank;
     }
-    arena_rewind(&a->arena, mark);
     return a->failure == FAILED_NOT;
 }
 
 /* ---- The commit */
 
-static void run_step(struct attempt *a, struct commit_round *r, struct member **of,
-                     struct member **asked)
+static void run_step(struct attempt *a, struct commit_round *r, struct member **of)
 {
     struct proxy_job *j = NULL;
-    uint32_t count = 0;
     uint8_t flags = commit_is_alone(r->count, a->names_several) && !r->is_recovery ? HEAD_ALONE : 0;
     for (uint32_t i = 0; i < r->count; i++) {
         struct commit_message m = commit_round_message(r, i);
@@ -320,13 +288,12 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
         if (j == NULL) j = job__new(a->conn, a->job_flags, NULL);
         /* Without a prepared part to ask, only a receipt can tell how a lost decision has ended. */
         if (m.verb == COMMIT_DECIDE && m.peers.len == 0) j->flags |= JOB_HAS_RECEIPT;
-        asked[count++] = of[i];
         add_message(j, of[i],
                     &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, (uint32_t)a->time_ms},
                     m.peers);
     }
     if (j == NULL) return;
-    attempt__await(a, j, asked);
+    attempt__await(a, j);
     for (uint32_t i = 0; i < r->count; i++) {
         if (!commit_has_answer(r->members[i].verb)) continue;
         enum status status = take_status(a, of[i], &(struct bytes){0});
@@ -343,26 +310,25 @@ static bool is_held(const struct commit_round *r)
 
 void steps__run_round(struct attempt *a, struct commit_round *r, struct member **of)
 {
-    struct member **asked = arena_alloc(&a->arena, (r->count + 1) * sizeof(struct member *));
     while (a->conn != NULL && commit_round_step(r)) {
         while (a->conn != NULL && is_held(r))
             attempt__sleep(a, 2);
-        if (a->conn != NULL) run_step(a, r, of, asked);
+        if (a->conn != NULL) run_step(a, r, of);
     }
 }
 
 bool steps__commit(struct attempt *a)
 {
     struct commit_round r;
-    struct member **of = arena_alloc(&a->arena, a->members.len + 1);
+    struct member **of =
+        arena_alloc(&a->arena, (a->map->groups_count + 1) * sizeof(struct member *));
     if (!steps__flush(a)) {
-        for (uint32_t i = 0; i < count_of(a) && a->conn != NULL; i++)
-            if (members_of(a)[i]->has_part) tell(a, members_of(a)[i], COMMIT_ABORT);
+        EACH_MEMBER (m, a)
+            if (m->has_part && a->conn != NULL) tell(a, m, COMMIT_ABORT);
         return false;
     }
     commit_round_begin(&r, a->id);
-    for (uint32_t i = 0; i < count_of(a); i++) {
-        struct member *m = members_of(a)[i];
+    EACH_MEMBER (m, a) {
         assert(m->items.len == 0 && (m->has_part || !m->writes) && !(a->peeks && m->writes));
         if (!m->has_part) continue;
         of[r.count] = m;
@@ -378,5 +344,7 @@ bool steps__commit(struct attempt *a)
     commit_round_free(&r);
     if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
     if ((a->is_unknown = outcome == COMMIT_UNKNOWN)) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+    if (outcome == COMMIT_COMMITTED)
+        scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     return outcome == COMMIT_COMMITTED;
 }

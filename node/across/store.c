@@ -27,11 +27,6 @@ struct record_name {
     uint8_t bytes[sizeof RESERVED_PREFIX - 1 + 4 + sizeof(struct commit_id)];
 };
 
-static struct shard *shard_of(uint16_t slot)
-{
-    return &node.workers[slot_shard(slot, node.shards)]->shard;
-}
-
 static struct part *part_of(struct commit_part *p)
 {
     return container_of(p, struct part, commit);
@@ -67,7 +62,7 @@ static struct db_key record_key_of(struct commit_id id, uint16_t slot, struct re
 bool store__apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
                   uint32_t argc)
 {
-    struct shard *s = shard_of(key->slot);
+    struct shard *s = store__shard(key->slot);
     (void)slab_use(s->slab);
     return shard_apply_admitted(s, (struct journal_record){.args = args,
                                                            .argc = argc,
@@ -110,16 +105,20 @@ static void store_record(const struct part *p)
 
 struct stored { /* A copy of a record. Its stage is COMMIT_OPEN if it cannot be read. */
     struct buf value;
+    struct commit_id id;
+    uint16_t slot;
     enum commit_stage stage;
     struct bytes peers, effects;
 };
 
-static struct stored read_record(const struct db_key *key)
+static struct stored read_record(const struct record_name *name)
 {
     char digits[NUM_I64_TEXT_MAX];
-    struct stored s = {.value.tag = MEM_CLUSTER};
-    (void)slab_use(shard_of(key->slot)->slab);
-    const struct record *r = db_find(shard_of(key->slot)->ks, key);
+    struct db_key key = db_key(RESERVED_DB, bytes_view(name->bytes, sizeof name->bytes));
+    struct stored s = {.value.tag = MEM_CLUSTER, .slot = key.slot};
+    memcpy(&s.id, name->bytes + sizeof name->bytes - sizeof s.id, sizeof s.id);
+    (void)slab_use(store__shard(key.slot)->slab);
+    const struct record *r = db_find(store__shard(key.slot)->ks, &key);
     if (r != NULL && record_type(r) == VALUE_STRING) buf_add_bytes(&s.value, str_view(r, digits));
     if (s.value.len < 2 || s.value.data[0] != PART_RECORD_VERSION) return s;
     s.effects = bytes_view(s.value.data + 2, s.value.len - 2);
@@ -134,7 +133,7 @@ static bool apply_record(struct commit_id id, uint16_t slot)
     struct arena_mark mark = arena_mark(arena);
     struct record_name name;
     struct db_key key = record_key_of(id, slot, &name);
-    struct stored s = read_record(&key);
+    struct stored s = read_record(&name);
     bool ok = s.stage == COMMIT_PREPARED;
     for (struct item e; wire__take_item(&s.effects, arena, &e); arena_rewind(arena, mark)) {
         EACH_SHARD (i, draft_is_about_all_keys(e.kind) ? shards_all() : 0) {
@@ -154,17 +153,17 @@ static bool apply_record(struct commit_id id, uint16_t slot)
 
 bool store__is_locked(const struct part *p, const struct db_key *key)
 {
-    return key_locks_has(&shard_of(key->slot)->locks, key->hash) &&
+    return key_locks_has(&store__shard(key->slot)->locks, key->hash) &&
            (p == NULL || !(p->claims_all || key_locks_has(&p->own, key->hash)));
 }
 
 void store__claim(struct part *p, const struct db_key *key)
 {
-    p->shards |= shard_bit(shard_of(key->slot)->index);
+    p->shards |= shard_bit(store__shard(key->slot)->index);
     if (p->peeks || key_locks_has(&p->own, key->hash)) return;
     assert(p->claims_all ||
-           !(key_locks_kinds(&shard_of(key->slot)->locks, key->hash) >> LOCK_CLAIM & 1));
-    p->claimed |= shard_bit(shard_of(key->slot)->index);
+           !(key_locks_kinds(&store__shard(key->slot)->locks, key->hash) >> LOCK_CLAIM & 1));
+    p->claimed |= shard_bit(store__shard(key->slot)->index);
     key_locks_add(&p->own, key->hash, LOCK_CLAIM);
     commit_claim(&store.table, &p->commit, (struct commit_claim){key->hash, key->slot});
 }
@@ -212,11 +211,11 @@ bool store__claim_draft(struct part *p)
 
 static void set_lock(uint16_t slot, uint64_t hash, bool on)
 {
-    shard_of(slot)->locks.cap_min = LOCKS_CAP_MIN;
+    store__shard(slot)->locks.cap_min = LOCKS_CAP_MIN;
     if (on)
-        key_locks_add(&shard_of(slot)->locks, hash, LOCK_CLAIM);
+        key_locks_add(&store__shard(slot)->locks, hash, LOCK_CLAIM);
     else
-        shard_unlock_key(shard_of(slot), hash, LOCK_CLAIM);
+        shard_unlock_key(store__shard(slot), hash, LOCK_CLAIM);
 }
 
 static void lock_all(bool on)
@@ -257,10 +256,9 @@ static void set_doubt(struct part *p, bool on)
     claims.in_doubt += on ? 1 : UINT32_MAX;
     if (on && !p->commit.is_released && p->commit.claims.len > 0)
         buf_add_bytes(&p->doubted, buf_bytes(&p->commit.claims));
-    const struct commit_claim *claim = (const void *)p->doubted.data;
-    for (size_t i = 0; i < p->doubted.len / sizeof *claim; i++) {
-        set_lock(claim[i].slot, claim_in_doubt(claim[i].hash), on);
-        set_lock(claim[i].slot, claim_in_doubt(claim_of_slot(claim[i].slot)), on);
+    EACH_IN (const struct commit_claim, claim, &p->doubted) {
+        set_lock(claim->slot, claim_in_doubt(claim->hash), on);
+        set_lock(claim->slot, claim_in_doubt(claim_of_slot(claim->slot)), on);
     }
     if (!on) buf_free(&p->doubted);
     /* An unlock wakes the requests that already wait, so that they are refused too. */
@@ -299,7 +297,8 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     struct slab *own = slab_use(NULL);
     struct cross logs = {.mask = 0};
     (void)t;
-    if (what & (COMMIT_STORE | COMMIT_ERASE)) logs.mask |= shard_bit(shard_of(commit->slot)->index);
+    if (what & (COMMIT_STORE | COMMIT_ERASE))
+        logs.mask |= shard_bit(store__shard(commit->slot)->index);
     if (what & COMMIT_EFFECTS) logs.mask |= p->commit.is_inherited ? p->shards : p->draft.written;
     if (what & COMMIT_AFTER_READS) logs.mask |= p->draft.shards;
     if (what & COMMIT_AFTER_CLAIMS) logs.mask |= p->claims_all ? shards_all() : p->claimed;
@@ -339,10 +338,9 @@ static void host_announce(struct commit_table *t, struct commit_part *commit)
 static bool host_is_awaited(struct commit_table *t, struct commit_part *commit)
 {
     const struct part *p = container_of(commit, struct part, commit);
-    const struct commit_claim *claim = (const void *)commit->claims.data;
     (void)t;
-    for (size_t i = 0; i < commit->claims.len / sizeof *claim; i++)
-        if (claims.met_ms[claim[i].slot % COUNT_OF(claims.met_ms)] >= p->since_ms) return true;
+    EACH_IN (const struct commit_claim, claim, &commit->claims)
+        if (claims.met_ms[claim->slot % COUNT_OF(claims.met_ms)] >= p->since_ms) return true;
     return p->claims_all;
 }
 
@@ -350,10 +348,10 @@ static void host_mark(struct commit_table *t, uint16_t slot)
 {
     struct slab *own = slab_use(NULL);
     (void)t;
-    shard_tx_begin(shard_of(slot), 0, 0);
+    shard_tx_begin(store__shard(slot), 0, 0);
     put_record((struct commit_id){0}, slot, BYTES_LIT("-"));
     put_record((struct commit_id){0}, slot, BYTES_LIT(""));
-    shard_tx_end(shard_of(slot));
+    shard_tx_end(store__shard(slot));
     (void)slab_use(own);
 }
 
@@ -385,7 +383,7 @@ static struct part *part_new(struct worker *w, struct commit_id id, uint16_t slo
         .commit = {.id = id, .slot = slot, .claims.tag = MEM_CLUSTER, .peers.tag = MEM_CLUSTER},
         .draft = txn_empty_draft(w, scope),
         .doubted.tag = MEM_CLUSTER,
-        .shards = shard_bit(shard_of(slot)->index),
+        .shards = shard_bit(store__shard(slot)->index),
         .since_ms = reactor_mono_ms(&w->shard.reactor)};
     p->draft.is_part = true;
     set_presence(p, true);
@@ -415,7 +413,7 @@ static void add_claims(struct part *p, const struct item *effect)
     for (uint32_t i = 0; i < (effect->kind == OP_DEL ? effect->argc : 1); i++) {
         struct db_key key = db_key(effect->db, effect->argv[i]);
         claim = (struct commit_claim){key.hash, key.slot};
-        p->shards |= shard_bit(shard_of(key.slot)->index);
+        p->shards |= shard_bit(store__shard(key.slot)->index);
         buf_add(&p->commit.claims, &claim, sizeof claim);
     }
 }
@@ -424,12 +422,9 @@ static void rebuild(const struct record_name *name)
 {
     struct worker *w = worker_self();
     struct arena_mark mark = arena_mark(&w->args);
-    struct db_key key = db_key(RESERVED_DB, bytes_view(name->bytes, sizeof name->bytes));
-    struct stored s = read_record(&key);
-    struct commit_id id;
-    memcpy(&id, name->bytes + sizeof name->bytes - sizeof id, sizeof id);
+    struct stored s = read_record(name);
     if (s.stage == COMMIT_PREPARED || s.stage == COMMIT_DECIDED) {
-        struct part *p = part_new(w, id, key.slot, BYTES_LIT(""));
+        struct part *p = part_new(w, s.id, s.slot, BYTES_LIT(""));
         p->commit.stage = s.stage;
         p->commit.writes = true;
         buf_add_bytes(&p->commit.peers, s.peers);
@@ -465,8 +460,8 @@ void store__reset(bool is_primary)
     commit_clear(&store.table);
     store.is_primary = is_primary;
     if (is_primary) list_records(&names);
-    for (size_t at = 0; at < names.len; at += sizeof(struct record_name))
-        rebuild((const void *)(names.data + at));
+    EACH_IN (const struct record_name, name, &names)
+        rebuild(name);
     buf_free(&names);
     (void)slab_use(own);
 }
@@ -480,11 +475,9 @@ static bool has_id(struct bytes ids, struct commit_id id)
 
 static bool finish_record(struct commit_id id, uint16_t slot)
 {
-    struct cross logs = {.mask = 0};
-    for (uint32_t i = 0; i < node.shards; i++) {
-        logs.mask |= shard_bit(i);
+    struct cross logs = {.mask = shards_all()};
+    EACH_SHARD (i, logs.mask)
         logs.shard[i] = &node.workers[i]->shard;
-    }
     cross_tx_begin(&logs, node_txid(worker_self()));
     bool ok = apply_record(id, slot);
     put_record(id, slot, BYTES_LIT(""));
@@ -499,17 +492,13 @@ bool store__finish(struct bytes committed, struct buf *decided, uint32_t *prepar
     struct buf names = {.tag = MEM_CLUSTER};
     bool ok = true;
     list_records(&names);
-    for (size_t at = 0; at < names.len; at += sizeof(struct record_name)) {
-        const struct record_name *name = (const void *)(names.data + at);
-        struct db_key key = db_key(RESERVED_DB, bytes_view(name->bytes, sizeof name->bytes));
-        struct stored s = read_record(&key);
-        struct commit_id id;
-        memcpy(&id, name->bytes + sizeof name->bytes - sizeof id, sizeof id);
+    EACH_IN (const struct record_name, name, &names) {
+        struct stored s = read_record(name);
         buf_free(&s.value);
-        if (s.stage == COMMIT_DECIDED) buf_add(decided, &id, sizeof id);
+        if (s.stage == COMMIT_DECIDED) buf_add(decided, &s.id, sizeof s.id);
         if (s.stage != COMMIT_PREPARED) continue;
-        if (has_id(committed, id))
-            ok &= finish_record(id, key.slot);
+        if (has_id(committed, s.id))
+            ok &= finish_record(s.id, s.slot);
         else
             ++*prepared;
     }

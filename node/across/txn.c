@@ -13,6 +13,11 @@
     "now. "                                                                                        \
     "Nothing was committed: retry the transaction\r\n"
 
+static struct bytes error_of(const struct attempt *a)
+{
+    return a->failure == FAILED_FINAL ? buf_bytes(&a->error) : BYTES_LIT(CONFLICT_ERROR);
+}
+
 /* ---- A command */
 
 static void run_command(struct attempt *a)
@@ -24,9 +29,7 @@ static void run_command(struct attempt *a)
     bool has_run = command__finish(a);
     steps__end(a);
     if (a->conn == NULL) return;
-    struct bytes reply = has_run                      ? buf_bytes(&a->reply)
-                         : a->failure == FAILED_FINAL ? buf_bytes(&a->error)
-                                                      : BYTES_LIT(CONFLICT_ERROR);
+    struct bytes reply = has_run ? buf_bytes(&a->reply) : error_of(a);
     txn_note_reply(a->conn, &call->rq, reply, has_run);
     conn_answer(a->conn, a->pend, reply);
 }
@@ -161,9 +164,8 @@ static void queue_share(struct attempt *a, struct txn_place place, struct bytes 
 static void queue_shares(struct attempt *a)
 {
     const struct worker *w = a->worker;
-    const struct txn_place *places = (const void *)proxy__of(a->conn)->txn_places.data;
-    for (size_t i = 0; i < proxy__of(a->conn)->txn_places.len / sizeof *places; i++)
-        queue_share(a, places[i], BYTES_LIT(""));
+    EACH_IN (const struct txn_place, place, &proxy__of(a->conn)->txn_places)
+        queue_share(a, *place, BYTES_LIT(""));
     struct txn_place here = {.node = w->map->nodes[w->map_me].info.id,
                              .slot = route__home(w, BYTES_LIT("")).slot};
     const struct for_conn client = {.id = a->conn->id, .index = a->conn->index};
@@ -179,15 +181,12 @@ static void run(struct attempt *a)
     steps__begin(a);
     if (a->conn != NULL) queue_shares(a);
     bool is_committed = steps__commit(a);
-    if (is_committed) scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     steps__end(a);
     if (a->draft != NULL) draft_discard(a->draft);
     a->draft = NULL;
     (*(is_committed ? &across_stats.commits : &across_stats.refusals))++;
     if (a->conn == NULL) return;
-    struct bytes reply = is_committed                 ? BYTES_LIT("+OK\r\n")
-                         : a->failure == FAILED_FINAL ? buf_bytes(&a->error)
-                                                      : BYTES_LIT(CONFLICT_ERROR);
+    struct bytes reply = is_committed ? BYTES_LIT("+OK\r\n") : error_of(a);
     proxy_abort_txn(a->conn);
     txn_count_outcome(a->worker, reply);
     conn_answer(a->conn, a->pend, reply);

@@ -39,26 +39,16 @@ static _Thread_local struct undo {
     struct work_memory memory;
 } undo;
 
-static struct shard *shard_of(const struct db_key *key)
-{
-    return &node.workers[slot_shard(key->slot, node.shards)]->shard;
-}
-
-static struct saved_value *values(void)
-{
-    return (struct saved_value *)(void *)undo.values.data;
-}
-
 static size_t count_values(void)
 {
-    return undo.values.len / sizeof(struct saved_value);
+    return COUNT_IN(struct saved_value, &undo.values);
 }
 
 /* ---- Ending the list */
 
 static void restore(struct saved_value *v)
 {
-    struct shard *s = shard_of(&v->key);
+    struct shard *s = store__shard(v->key.slot);
     uint32_t events = s->events;
     s->events = 0;
     if (v->record != NULL ? !shard_put_admitted(s, &v->key, v->record)
@@ -68,25 +58,18 @@ static void restore(struct saved_value *v)
     v->record = NULL;
 }
 
-static void apply_inverse(const struct db_key *key, const struct item *effect)
-{
-    if (!store__apply(key, effect->kind, effect->argv, effect->argc))
-        log_warning("script", "a script was undone in part: the allocator refused an element");
-}
-
 static void drop_list(bool undoes)
 {
     struct slab *own = slab_use(NULL);
     if (unlikely(undo.inverted.count > 0)) {
         inverse__pause();
-        inverse__end(undoes ? apply_inverse : NULL, &undo.names);
+        inverse__end(undoes, &undo.names);
         key_locks_free(&undo.inverted);
     }
     if (unlikely(undo.memory.held > 0)) work_memory_release(&undo.memory);
-    for (struct saved_value *v = values(); count_values() > 0 && v < values() + count_values();
-         v++) {
+    EACH_IN (struct saved_value, v, &undo.values) {
         if (v->record == NULL && !undoes) continue;
-        (void)slab_use(shard_of(&v->key)->slab);
+        (void)slab_use(store__shard(v->key.slot)->slab);
         if (undoes)
             restore(v);
         else
@@ -147,8 +130,8 @@ static bool undo_all(struct shard *s)
 static bool is_saved(const struct db_key *key)
 {
     if (count_values() > SEARCHED_MAX) return key_locks_has(&undo.hashes, key->hash + key->db);
-    for (size_t i = 0; i < count_values(); i++)
-        if (values()[i].key.hash == key->hash && values()[i].key.db == key->db) return true;
+    EACH_IN (const struct saved_value, v, &undo.values)
+        if (v->key.hash == key->hash && v->key.db == key->db) return true;
     return false;
 }
 
@@ -175,7 +158,7 @@ static bool invert(const struct db_key *key, const struct record *r, const struc
 static bool save(const struct db_key *key, const struct cmd_spec *spec)
 {
     if (is_saved(key)) return true;
-    struct shard *s = shard_of(key);
+    struct shard *s = store__shard(key->slot);
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
     /* A draft holds events back, and leaves no trace in history. */
@@ -192,8 +175,9 @@ static bool save(const struct db_key *key, const struct cmd_spec *spec)
         memcpy(arena_alloc(&undo.names, key->name.len + 1), key->name.data, key->name.len);
     undo.bytes += bytes + key->name.len + sizeof v;
     buf_add(&undo.values, &v, sizeof v);
+    const struct saved_value *all = (const void *)undo.values.data;
     for (size_t i = undo.hashes.count; count_values() > SEARCHED_MAX && i < count_values(); i++)
-        key_locks_add(&undo.hashes, values()[i].key.hash + values()[i].key.db, LOCK_CLAIM);
+        key_locks_add(&undo.hashes, all[i].key.hash + all[i].key.db, LOCK_CLAIM);
     return true;
 }
 
@@ -211,8 +195,7 @@ static bool runs_in_place(const struct request *rq)
     if (spec_is_simple(rq->spec, rq->argc)) return fits_in_place(&rq->key, rq->spec);
     struct arena *arena = &worker_self()->args;
     struct arena_mark mark = arena_mark(arena);
-    uint32_t *at = arena_alloc(arena, rq->argc * sizeof *at);
-    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); n > 0 && fits; n--) {
+    for (uint32_t *at, n = route__keys(arena, rq, &at); n > 0 && fits; n--) {
         struct db_key key = db_key(rq->key.db, rq->argv[at[n - 1]]);
         fits = fits_in_place(&key, rq->spec);
     }

@@ -51,13 +51,13 @@ static struct bytes last_id(struct attempt *a, const struct buf *reply)
 
 void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends)
 {
-    uint32_t *at, keys = command__keys(a, rq, &at);
+    uint32_t *at, keys = route__keys(&a->arena, rq, &at);
     if (commands_by_id(rq->spec->id)->spread != SPREAD_WAIT_READ) return;
     struct buf **replies = arena_alloc(&a->arena, (keys + 1) * sizeof(struct buf *));
     for (uint32_t k = 0; k < keys; k++)
-        COMMAND_QUEUE(a, rq, 2, replies[k] = command__scratch(a), BYTES_LIT("XREVRANGE"),
-                      rq->argv[at[k]], BYTES_LIT("+"), BYTES_LIT("-"), BYTES_LIT("COUNT"),
-                      BYTES_LIT("1"));
+        replies[k] =
+            COMMAND_QUEUE(a, rq, 0, BYTES_LIT("XREVRANGE"), rq->argv[at[k]], BYTES_LIT("+"),
+                          BYTES_LIT("-"), BYTES_LIT("COUNT"), BYTES_LIT("1"));
     if (!steps__flush(a)) return;
     ends->len = 0;
     for (uint32_t k = 0; k < keys; k++) {
@@ -73,10 +73,10 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends)
 
 /* Writes the command that waits for the keys of one group. */
 static void write_wait(struct attempt *a, const struct request *rq, struct bytes ends, uint32_t ms,
-                       struct fragment *f, uint16_t group)
+                       struct proxy_job *j, struct member *m)
 {
     enum cmd_spread spread = commands_by_id(rq->spec->id)->spread;
-    uint32_t *at, keys = command__keys(a, rq, &at);
+    uint32_t *at, keys = route__keys(&a->arena, rq, &at);
     struct buf *argv = command__scratch(a), *ids = command__scratch(a);
     char time[32];
     if (spread == SPREAD_WAIT_READ)
@@ -93,34 +93,30 @@ static void write_wait(struct attempt *a, const struct request *rq, struct bytes
     for (uint32_t k = 0; k < (spread == SPREAD_WAIT_MOVE ? 1 : keys); k++) {
         struct bytes id;
         bool has_id = wire__take_chunk(&ends, &id);
-        if (a->map->group_of[slot_of_key(rq->argv[at[k]])] != group) continue;
+        if (a->map->group_of[slot_of_key(rq->argv[at[k]])] != m->group) continue;
         buf_add(argv, &rq->argv[at[k]], sizeof id);
         if (has_id) buf_add(ids, &id, sizeof id);
     }
     buf_add_bytes(argv, ids->len > 0 ? buf_bytes(ids) : bytes_view(&timeout, sizeof timeout));
-    fragment__add_command(f, (const void *)argv->data, (uint32_t)(argv->len / sizeof pop));
+    job__add_at(j, m->node, (const void *)argv->data, (uint32_t)COUNT_IN(struct bytes, argv))
+        ->taker = &m->reply;
 }
 
 bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint32_t ms)
 {
     struct arena_mark mark = arena_mark(&a->arena);
-    uint32_t *at, keys = command__keys(a, rq, &at);
+    uint32_t *at, keys = route__keys(&a->arena, rq, &at);
     steps__begin(a);
     for (uint32_t k = 0; k < (rq->spec->spread == SPREAD_WAIT_MOVE ? 1 : keys); k++)
         (void)steps__member(a, slot_of_key(rq->argv[at[k]]));
-    struct member **members = (struct member **)(void *)a->members.data;
-    size_t count = a->members.len / sizeof(struct member *);
     struct proxy_job *j = job__new(a->conn, JOB_BLOCKS | JOB_AS_NODE | JOB_WAKES, NULL);
-    for (size_t i = 0; i < count; i++) {
-        struct fragment *f = job__add(j, NO_SLOT);
-        f->node = members[i]->node;
-        write_wait(a, rq, ends, ms, f, members[i]->group);
-    }
-    attempt__await(a, j, members);
-    for (size_t i = 0; i < count; i++) {
-        if (!proxy__begins(buf_bytes(&members[i]->reply), "-UNBLOCKED")) continue;
+    EACH_MEMBER (m, a)
+        write_wait(a, rq, ends, ms, j, m);
+    attempt__await(a, j);
+    EACH_MEMBER (m, a) {
+        if (!proxy__begins(buf_bytes(&m->reply), "-UNBLOCKED")) continue;
         a->reply.len = 0;
-        buf_add_bytes(&a->reply, buf_bytes(&members[i]->reply));
+        buf_add_bytes(&a->reply, buf_bytes(&m->reply));
     }
     steps__end(a);
     arena_rewind(&a->arena, mark);

@@ -7,34 +7,14 @@
  * watches it, and its kind is one of these. */
 enum watched_by { BY_PEER, BY_CLIENT };
 
-static struct topo_id primary_of(const struct slotmap *m, struct bytes key)
+void across_note_watch(struct conn *c, const struct request *rq, bool is_here)
 {
-    const struct slotmap_group *owner = slotmap_owner(m, slot_of_key(key));
-    return owner != NULL ? m->nodes[owner->primary].info.id : (struct topo_id){{0}};
-}
-
-void across_unwatch(struct conn *c)
-{
-    struct across_conn *own = c->part[CONN_PART(across)];
-    if (own == NULL) return;
-    buf_free(&own->watched);
-    own->watches_widely = false;
-}
-
-bool across_watches(const struct conn *c)
-{
-    const struct across_conn *own = c->part[CONN_PART(across)];
-    return own != NULL && own->watches_widely;
-}
-
-void across_note_watch(struct conn *c, const struct request *rq, bool is_first, bool is_here)
-{
-    if (is_first) across_unwatch(c);
-    for (uint32_t i = 1; i < rq->argc && (across_is_on(c) || across_watches(c)); i++) {
-        struct topo_id id = primary_of(c->worker->map, rq->argv[i]);
+    if (!across_is_on(c) && (proxy__of(c) == NULL || !proxy__of(c)->watch.is_wide)) return;
+    for (uint32_t i = 1; i < rq->argc; i++) {
+        struct topo_id id = route__primary_of(c->worker->map, slot_of_key(rq->argv[i]));
         const struct bytes argv[] = {rq->argv[i], bytes_view(&id, sizeof id)};
         wire__add_item(
-            &across__conn(c)->watched,
+            &proxy__client(c)->watch.list,
             &(struct item){.kind = is_here ? BY_CLIENT : BY_PEER, .argc = 2, .argv = argv});
     }
 }
@@ -44,27 +24,26 @@ static uint64_t count_watched(struct conn *c, struct topo_id id, enum watched_by
 {
     struct arena *arena = &c->worker->args;
     struct arena_mark mark = arena_mark(arena);
-    struct bytes rest = buf_bytes(&across__conn(c)->watched);
+    struct bytes rest = buf_bytes(&proxy__of(c)->watch.list);
     uint64_t count = 0;
     for (struct item item; wire__take_item(&rest, arena, &item); arena_rewind(arena, mark))
         count += item.kind == by && bytes_equal(item.argv[1], bytes_view(&id, sizeof id));
     return count;
 }
 
-void across_watch(struct conn *c, const struct request *rq, bool is_first)
+void across_watch(struct conn *c, const struct request *rq)
 {
-    if (is_first) across_unwatch(c);
     struct proxy_job *j = job__new(c, JOB_READS, replies__first);
     struct pieces all = split__deal(c->worker, j->map, rq, &c->worker->args);
     for (const struct piece *p = all.piece; p < all.piece + all.count; p++) {
-        struct fragment *f = job__add_for(j, p->keys);
+        struct fragment *f = job__add(j, p->keys);
         /* The peer may still have the keys of an earlier transaction. @UNWATCH has no reply. */
-        if (count_watched(c, primary_of(j->map, p->argv[1]), BY_PEER) == 0)
+        if (count_watched(c, route__primary_of(j->map, p->keys.slot), BY_PEER) == 0)
             proxy_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
         fragment__add_command(f, p->argv, p->argc);
     }
-    across__conn(c)->watches_widely = true;
-    across_note_watch(c, rq, false, false);
+    j->client->watch.is_wide = true;
+    across_note_watch(c, rq, false);
     job__submit(j);
 }
 
@@ -81,12 +60,12 @@ static void queue_check(struct attempt *a, const struct member *m, struct watch_
 bool watched__queue(struct attempt *a)
 {
     struct conn *c = a->conn;
-    if (c == NULL || (across__conn(c)->watched.len == 0 && !proxy_watches(c))) return false;
-    struct bytes rest = buf_bytes(&across__conn(c)->watched);
+    if (c == NULL || (proxy__of(c)->watch.list.len == 0 && !proxy_watches(c))) return false;
+    struct bytes rest = buf_bytes(&proxy__of(c)->watch.list);
     bool holds = rest.len > 0 && !a->has_checked_watch;
     uint32_t own_keys = 0;
     for (struct item item; wire__take_item(&rest, &a->arena, &item);) {
-        struct topo_id id = primary_of(a->map, item.argv[0]);
+        struct topo_id id = route__primary_of(a->map, slot_of_key(item.argv[0]));
         holds &= bytes_equal(item.argv[1], bytes_view(&id, sizeof id));
         own_keys += item.kind == BY_CLIENT;
         steps__queue(a, slot_of_key(item.argv[0]),
@@ -94,12 +73,11 @@ bool watched__queue(struct attempt *a)
     }
     if (!holds || own_keys < multi_watched(c) || (own_keys > 0 && multi_watched(c) == 0))
         steps__fail_with(a, FAILED_FINAL, bytes_of(c->session.proto == 3 ? "_\r\n" : "*-1\r\n"));
-    struct member **members = (struct member **)(void *)a->members.data;
-    for (size_t i = 0; i < a->members.len / sizeof(struct member *); i++) {
-        uint64_t keys = count_watched(c, members[i]->node, BY_PEER);
-        if (keys > 0) queue_check(a, members[i], (struct watch_proof){.keys = keys});
-        if (count_watched(c, members[i]->node, BY_CLIENT) > 0)
-            queue_check(a, members[i], (struct watch_proof){.ticket = multi_watch_ticket(c)});
+    EACH_MEMBER (m, a) {
+        uint64_t keys = count_watched(c, m->node, BY_PEER);
+        if (keys > 0) queue_check(a, m, (struct watch_proof){.keys = keys});
+        if (count_watched(c, m->node, BY_CLIENT) > 0)
+            queue_check(a, m, (struct watch_proof){.ticket = multi_watch_ticket(c)});
     }
     return true;
 }

@@ -5,6 +5,7 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/links.h"
 #include "node/mux/mux_priv.h"
+#include "node/push.h"
 #include "node/replication/group/flow.h"
 #include "shard/rt/tls.h"
 
@@ -18,18 +19,10 @@ struct dial {
     struct dial *next;
     struct loop_post post;
     struct topo_id node;
-    bool repeated;
-    uint32_t kind;
     uint64_t tag; /* The tag is serial << 32 | worker. */
 };
-struct arrival {
-    struct inbox_link link;
-    /* An fd of -1 means that the other node is unreachable. Tag 0 means that the other node dialed
-     * this one. */
-    struct bus_bulk bulk;
-};
 
-static struct inbox arrivals[SHARDS_MAX];
+static push_hear arrive;
 /* For each worker, true while it accepts connections from the bus. The control thread may start
  * before a worker and outlive it. */
 static bool listens[SHARDS_MAX];
@@ -44,7 +37,7 @@ static void discard(struct bus_bulk bulk)
 
 /* ---- Dialing and handing connections over, on the control thread. */
 
-static struct dial *waiting, **waiting_tail = &waiting;
+static struct dial *waiting;
 static struct {
     uint64_t tag, until_ms;
 } turns[DIALS_AT_ONCE];
@@ -69,14 +62,10 @@ static void on_bulk(const struct bus_bulk *bulk)
     to = bulk->tag != 0 ? (uint32_t)bulk->tag : to % node.shards;
     assert(to < node.shards);
     (void)pthread_mutex_lock(&listens_lock);
-    if (listens[to]) {
-        struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
-        a->bulk = *bulk;
-        inbox_add(&arrivals[to], &a->link);
-        reactor_wake(&node.workers[to]->shard.reactor);
-    } else {
+    if (listens[to])
+        worker_post(to, arrive, bytes_view(bulk, sizeof *bulk));
+    else
         discard(*bulk);
-    }
     (void)pthread_mutex_unlock(&listens_lock);
 }
 
@@ -84,11 +73,11 @@ static void dial_oldest(struct loop *l)
 {
     struct dial *d = waiting;
     waiting = d->next;
-    if (waiting == NULL) waiting_tail = &waiting;
+    uint32_t kind = BUS_KIND_LINK + (uint32_t)d->tag;
     if (loop_link(l, d->node) || loop_may_reach(l, d->node))
-        bus_dial_bulk(loop_bus(l), d->node, d->kind, d->tag);
+        bus_dial_bulk(loop_bus(l), d->node, kind, d->tag);
     else
-        on_bulk(&(struct bus_bulk){.kind = d->kind, .node.id = d->node, .tag = d->tag, .fd = -1});
+        on_bulk(&(struct bus_bulk){.kind = kind, .node.id = d->node, .tag = d->tag, .fd = -1});
     mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
@@ -113,14 +102,14 @@ static void queue_dial(struct loop_post *post, struct loop *l)
 {
     assert(worker_is_self(NULL));
     struct dial *d = container_of(post, struct dial, post);
+    struct dial **at = &waiting;
     (void)l;
-    for (const struct dial *other = waiting; d->repeated && other != NULL; other = other->next)
-        if (other->tag == d->tag) {
-            mem_free(MEM_CLUSTER, d, sizeof *d);
-            return;
-        }
-    *waiting_tail = d;
-    waiting_tail = &d->next;
+    while (*at != NULL && (*at)->tag != d->tag)
+        at = &(*at)->next;
+    if (*at == NULL)
+        *at = d;
+    else
+        mem_free(MEM_CLUSTER, d, sizeof *d);
 }
 
 /* ---- Requesting and taking connections, on the workers. */
@@ -136,14 +125,9 @@ void dial__start(struct mux_link *l)
 {
     struct worker *w = l->worker;
     struct mux_worker *mw = part_state(w, mux);
-    bool repeated = l->tag != 0;
-    if (!repeated) l->tag = (uint64_t)(mw->dials++ % INT32_MAX + 1) << 32 | w->index;
+    if (l->tag == 0) l->tag = (uint64_t)(mw->dials++ % INT32_MAX + 1) << 32 | w->index;
     struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
-    *d = (struct dial){.post.run = queue_dial,
-                       .repeated = repeated,
-                       .kind = BUS_KIND_LINK + w->index,
-                       .node = l->node,
-                       .tag = l->tag};
+    *d = (struct dial){.post.run = queue_dial, .node = l->node, .tag = l->tag};
     if (w->stage == WORKER_RUNS && cluster_post(&d->post)) return;
     mem_free(MEM_CLUSTER, d, sizeof *d);
     link__connected(l, &(struct bus_bulk){.fd = -1});
@@ -171,8 +155,11 @@ static bool open_plain(struct worker *w, const struct bus_bulk *bulk)
     return true;
 }
 
-static void arrive(struct worker *w, struct bus_bulk bulk)
+/* An fd of -1 means that the other node is unreachable. Tag 0 means that it has dialed this one. */
+static void arrive(struct worker *w, struct bytes body)
 {
+    struct bus_bulk bulk;
+    memcpy(&bulk, body.data, sizeof bulk);
     bool welcome = w->stage == WORKER_RUNS && w->map != NULL &&
                    slotmap_node_find(w->map, bulk.node.id) != SLOTMAP_NONE;
     struct mux_link *l = welcome && bulk.tag != 0 ? who_dialled(w, &bulk) : NULL;
@@ -181,7 +168,7 @@ static void arrive(struct worker *w, struct bus_bulk bulk)
         return;
     }
     if (welcome && bulk.tag == 0 && bus_kind_is_link(bulk.kind)) {
-        link__accept(w, &bulk);
+        link__connected(link__accept(w, bulk.node.id), &bulk);
         return;
     }
     if (welcome && bulk.tag == 0) {
@@ -189,20 +176,4 @@ static void arrive(struct worker *w, struct bus_bulk bulk)
         bulk.fd = -1;
     }
     discard(bulk);
-}
-
-bool dial__pending(const struct worker *w)
-{
-    return inbox_pending(&arrivals[w->index]);
-}
-
-void dial__take(struct worker *w)
-{
-    assert_slow(worker_is_self(w));
-    for (struct inbox_link *link = inbox_take(&arrivals[w->index]); link != NULL;) {
-        struct arrival *a = container_of(link, struct arrival, link);
-        link = link->next;
-        arrive(w, a->bulk);
-        mem_free(MEM_CLUSTER, a, sizeof *a);
-    }
 }

@@ -55,12 +55,17 @@ static void enlist(struct mux_link *l)
     work_of(l)->busy_links = l;
 }
 
+static void want_flush(struct mux_link *l)
+{
+    enlist(l);
+    work_of(l)->links_are_due = true;
+}
+
 void link__wake(struct mux_link *l)
 {
     assert_slow(worker_is_held(l->worker));
     l->has_news = true;
-    enlist(l);
-    work_of(l)->links_are_due = true;
+    want_flush(l);
 }
 
 static void on_socket(void *link)
@@ -109,10 +114,10 @@ void link__connected(struct mux_link *l, const struct bus_bulk *bulk)
     l->last_frame = NO_FRAME;
 }
 
-void link__accept(struct worker *w, const struct bus_bulk *bulk)
+struct mux_link *link__accept(struct worker *w, struct topo_id from)
 {
     atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
-    link__connected(link__new(w, bulk->node.id, LINK_ACCEPTED), bulk);
+    return link__new(w, from, LINK_ACCEPTED);
 }
 
 static struct mux_link *find_link(const struct worker *w, struct topo_id id, bool is_detour)
@@ -157,12 +162,6 @@ static void put_head(struct mux_link *l, uint32_t channel, enum frame_type type,
     struct frame_head head = {channel, (uint32_t)type << 28 | (uint32_t)len};
     l->last_frame = type == FRAME_DATA ? output_of(l)->len : NO_FRAME;
     buf_add(output_of(l), &head, sizeof head);
-}
-
-static void want_flush(struct mux_link *l)
-{
-    enlist(l);
-    work_of(l)->links_are_due = true;
 }
 
 void link__signal(struct mux_link *l, uint32_t channel, enum frame_type type, size_t credit)
@@ -452,13 +451,12 @@ static void close_part(struct worker *w)
 
 bool mux_is_due(const struct worker *w)
 {
-    return ((const struct mux_worker *)part_state(w, mux))->links_are_due || dial__pending(w);
+    return ((const struct mux_worker *)part_state(w, mux))->links_are_due;
 }
 
 void mux_poll(struct worker *w)
 {
     const struct mux_worker *mw = part_state(w, mux);
-    dial__take(w);
     for (struct mux_link *l = mw->busy_links; l != NULL; l = l->next_busy) {
         l->has_news = false;
         carried__finish(l);

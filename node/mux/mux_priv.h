@@ -98,9 +98,10 @@ void link__signal(struct mux_link *l, uint32_t channel, enum frame_type type, si
 void **link__end(struct mux_link *l, uint32_t channel);
 size_t link__unsent_bytes(const struct mux_link *l);
 void link__wake(struct mux_link *l);
-/* The next two functions take over the socket of `bulk`. Its fd is -1 if the dial has failed. */
+/* Takes over the socket of `bulk`. Its fd is -1 if the dial has failed. */
 void link__connected(struct mux_link *l, const struct bus_bulk *bulk);
-void link__accept(struct worker *w, const struct bus_bulk *bulk);
+/* Returns a new link that the node has dialled. It counts as a client. */
+struct mux_link *link__accept(struct worker *w, struct topo_id from);
 
 /* ---- Ending the links to nodes that are gone or cut off (watch.c). */
 /* Notes that an answer is due on the link. */
@@ -136,7 +137,5 @@ bool carried__is_due(const struct mux_link *l);
 /* ---- Getting a socket for a link (dial.c). */
 void dial__start(struct mux_link *l);
 void dial__listen(struct worker *w, bool on);
-bool dial__pending(const struct worker *w);
-void dial__take(struct worker *w);
 
 #endif

@@ -99,8 +99,7 @@ static bool follow_route(struct tunnel *t)
     t->in.len = 0;
     uint16_t target = slotmap_node_find(w->map, route.target);
     if (target == w->map_me) {
-        atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
-        carry(t, link__new(w, route.origin, LINK_ACCEPTED));
+        carry(t, link__accept(w, route.origin));
         memcpy(t->link->address, t->carrier->address, sizeof t->link->address);
         t->link->was_up = true;
         pass(t, BYTES_LIT("+"));

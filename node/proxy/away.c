@@ -36,11 +36,6 @@ static bool has_several_shares(const struct conn *c)
     return count_places(proxy__of(c)) + !txn_is_empty(c) > 1 || places_of(proxy__of(c))->has_joined;
 }
 
-static struct topo_id primary_of(const struct slotmap *m, uint16_t slot)
-{
-    return m->nodes[slotmap_owner(m, slot)->primary].info.id;
-}
-
 static void add_message(void *fragment, const struct request *rq)
 {
     fragment__add_command(fragment, rq->argv, rq->argc);
@@ -51,11 +46,12 @@ static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint
 {
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_client *p = proxy__of(c);
-    struct topo_id to = slot != NO_SLOT ? primary_of(c->worker->map, slot) : places_of(p)->node;
+    struct topo_id to =
+        slot != NO_SLOT ? route__primary_of(c->worker->map, slot) : places_of(p)->node;
     bool commits = txn_is_commit(rq->spec), begins = away__find(p, to) == NULL;
     uint32_t step = begins ? JOB_BEGINS_TXN : commits ? JOB_COMMITS_TXN : 0;
     struct proxy_job *j = job__new(c, JOB_IN_TXN | step, replies__first);
-    struct fragment *f = job__add(j, NO_SLOT);
+    struct fragment *f = job__add(j, NOWHERE);
     if (begins) {
         const struct bytes begin[] = {BYTES_LIT("@TXN"), BYTES_LIT("READCOMMITTED")};
         const struct txn_place place = {.node = to, .slot = slot};
@@ -75,12 +71,10 @@ bool away__join(struct conn *c, struct topo_id id, uint16_t slot)
     struct proxy_client *p = proxy__client(c);
     if (topo_id_equal(id, c->worker->map->nodes[c->worker->map_me].info.id)) return false;
     if (away__find(p, id) != NULL) return true;
-    upstream__keep_reported(p, id);
-    struct upstream *u = upstream__find(p, id);
+    struct upstream *u = upstream__keep_reported(p, id);
     const struct txn_place place = {.node = id, .tag = u->tag, .slot = slot, .has_joined = true};
-    upstream__report(u, txn_reads_committed(c)
-                            ? BYTES_LIT("*2\r\n$5\r\n@JOIN\r\n$13\r\nREADCOMMITTED\r\n")
-                            : BYTES_LIT("*1\r\n$5\r\n@JOIN\r\n"));
+    upstream__tell(u, (struct bytes[]){BYTES_LIT("@JOIN"), BYTES_LIT("READCOMMITTED")},
+                   1 + txn_reads_committed(c));
     buf_add(&p->txn_places, &place, sizeof place);
     return true;
 }
@@ -122,7 +116,7 @@ static bool may_list(const struct conn *c, const struct request *rq, uint16_t sl
     if (slot == NO_SLOT || slotmap_owner(m, slot) == NULL) return false;
     if (may_spread(c, slot)) return true;
     if (count_places(proxy__of(c)) == 0) return txn_is_empty(c) || !is_elsewhere(c, rq, slot);
-    return away__find(proxy__of(c), primary_of(m, slot)) != NULL;
+    return away__find(proxy__of(c), route__primary_of(m, slot)) != NULL;
 }
 
 static enum proxy_verdict commit(struct conn *c, const struct request *rq)
@@ -175,7 +169,6 @@ void proxy_abort_txn(struct conn *c)
 {
     struct proxy_client *p = proxy__of(c);
     for (size_t i = 0; i < count_places(p); i++)
-        upstream__report(upstream__find(p, places_of(p)[i].node),
-                         BYTES_LIT("*1\r\n$6\r\n@ABORT\r\n"));
+        upstream__tell(upstream__find(p, places_of(p)[i].node), &BYTES_LIT("@ABORT"), 1);
     if (p != NULL) p->txn_places.len = 0;
 }

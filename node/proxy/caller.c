@@ -55,10 +55,7 @@ void proxy_call(struct proxy_caller *k, struct topo_id member, const struct byte
 {
     struct reactor *r = &k->conn.worker->shard.reactor;
     struct proxy_job *j = job__new(&k->conn, 0, NULL);
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = member;
-    f->is_optional = true;
-    fragment__add_command(f, argv, argc);
+    job__add_at(j, member, argv, argc)->is_optional = true;
     j->deliver = deliver;
     k->hear = hear;
     k->arg = arg;

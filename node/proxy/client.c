@@ -3,6 +3,7 @@
  * place, go_on(), at the start of an event-loop iteration. */
 #include "node/dispatch/ask_held.h"
 #include "node/proxy/proxy_priv.h"
+#include "node/replication/group/receipts.h"
 #include "node/txn/txn.h"
 #include "shard/exec/engines.h"
 
@@ -60,15 +61,15 @@ struct proxy_client *proxy__client(struct conn *c)
                                .linger.fire = on_linger,
                                .txn_places.tag = MEM_CONN,
                                .written.tag = MEM_CONN,
-                               .watch.keys = NOWHERE};
+                               .watch = {.keys = NOWHERE, .list.tag = MEM_CONN}};
     c->part[CONN_PART(proxy)] = p;
     return p;
 }
 
 void proxy__note_write(struct proxy_client *p, struct topo_id group)
 {
-    for (size_t at = 0; at < p->written.len; at += sizeof group)
-        if (memcmp(p->written.data + at, &group, sizeof group) == 0) return;
+    EACH_IN (const struct topo_id, id, &p->written)
+        if (topo_id_equal(*id, group)) return;
     buf_add(&p->written, &group, sizeof group);
 }
 
@@ -104,6 +105,7 @@ static void go_on(struct worker *w)
         peer__forget_id(p);
         buf_free(&p->txn_places);
         buf_free(&p->written);
+        buf_free(&p->watch.list);
         mem_free(MEM_CONN, p, sizeof *p);
     }
 }
@@ -132,17 +134,11 @@ static void cron(struct worker *w, int64_t now_ms)
 static bool init(void)
 {
     peer__init();
-    inquiry__init();
+    receipt_hooks = (struct receipt_hooks){inquiry__ticket_of, receipts_issue};
     cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked,
                                            txn_reply_not_here, txn_fence};
     engine_set_ask(proxy_ask);
     ask_reaches_other_nodes = proxy_searches_other_nodes;
-    return true;
-}
-
-static bool open_part(struct worker *w)
-{
-    buf_init(&((struct proxy_worker *)part_state(w, proxy))->scratch, MEM_CONN);
     return true;
 }
 
@@ -171,7 +167,6 @@ bool proxy_has_all_pends(const struct conn *c)
 
 const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker),
                                        .cluster_only = true,
-                                       .open = open_part,
                                        .go_on = go_on,
                                        .conn_unblock = upstreams__unblock,
                                        .pending = pending,

@@ -12,14 +12,6 @@
 
 /* ---- On the client's node */
 
-static const struct slotmap_group *group_of_node(const struct slotmap *m, struct topo_id id)
-{
-    uint16_t index = slotmap_node_find(m, id);
-    return index == SLOTMAP_NONE || m->nodes[index].group == SLOTMAP_NONE
-               ? NULL
-               : &m->groups[m->nodes[index].group];
-}
-
 bool inquiry__has_successor(const struct slotmap *m, uint16_t group)
 {
     return group != SLOTMAP_NONE && m->groups[group].members_count > 1;
@@ -29,13 +21,10 @@ void inquiry__number(struct upstream *u, struct fragment *f)
 {
     struct mux_channel *ch = &u->channel;
     if (!u->is_numbered) {
-        struct buf *command =
-            &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
-        const struct ticket ticket = {ch->name, u->serial = *ch->serial};
-        const struct bytes argv[] = {BYTES_LIT("@TICKET"), bytes_view(&ticket, sizeof ticket)};
-        command->len = 0;
-        proxy_write_command(command, argv, COUNT_OF(argv));
-        mux_write(ch, buf_bytes(command));
+        const struct ticket ticket = {ch->name, *ch->serial};
+        upstream__tell(
+            u, (struct bytes[]){BYTES_LIT("@TICKET"), bytes_view(&ticket, sizeof ticket)}, 2);
+        u->serial = *ch->serial = ticket.serial;
         u->is_numbered = true;
     }
     f->question.ticket = (struct ticket){ch->name, u->serial += f->commands};
@@ -50,15 +39,17 @@ static uint64_t slots_of(const struct slotmap *m, const struct slotmap_group *g)
 bool inquiry__begin(struct fragment *f)
 {
     const struct proxy_job *j = f->job;
-    const struct slotmap_group *g = group_of_node(j->map, f->node);
+    uint16_t index = slotmap_node_find(j->map, f->node);
     if (f->inquires) return true;
-    if (f->question.ticket.channel == 0 || g == NULL || j->client->conn == NULL) return false;
+    if (f->question.ticket.channel == 0 || index == SLOTMAP_NONE ||
+        j->map->nodes[index].group == SLOTMAP_NONE || j->client->conn == NULL)
+        return false;
     /* A later request without a receipt may have run, and this one must not run after it. */
     for (const struct proxy_job *later = j->next; later != NULL; later = later->next)
         if (!(later->flags & JOB_HAS_RECEIPT) && later->fragments[0].state != FRAGMENT_UNSENT)
             return false;
-    f->question.primary = (struct topo_member){
-        f->node, j->map->nodes[slotmap_node_find(j->map, f->node)].info.incarnation};
+    const struct slotmap_group *g = &j->map->groups[j->map->nodes[index].group];
+    f->question.primary = (struct topo_member){f->node, j->map->nodes[index].info.incarnation};
     f->lost_group = g->id;
     f->lost_slots = slots_of(j->map, g);
     f->inquires = true;
@@ -70,13 +61,6 @@ void inquiry__end(struct fragment *f)
 {
     f->job->client->inquiries -= f->inquires;
     f->inquires = false;
-}
-
-void inquiry__write(const struct fragment *f, struct buf *out)
-{
-    const struct bytes argv[] = {BYTES_LIT("@RECEIPT"),
-                                 bytes_view(&f->question, sizeof f->question)};
-    proxy_write_command(out, argv, COUNT_OF(argv));
 }
 
 /* A slot that has left the group may have taken the write along, past the successor. A blocked
@@ -118,7 +102,7 @@ void inquiry__run_ticket(struct call *call)
     base->serial -= c->commands;
 }
 
-static struct ticket ticket_of(const struct conn *c)
+struct ticket inquiry__ticket_of(const struct conn *c)
 {
     struct ticket base = proxy__of(c) != NULL ? proxy__of(c)->peer.ticket : (struct ticket){0};
     return (struct ticket){base.channel, base.serial + c->commands};
@@ -142,9 +126,4 @@ void inquiry__run_receipt(struct call *call)
         reply_bulk(call->reply, reply);
     else
         reply_i64(call->reply, finding);
-}
-
-void inquiry__init(void)
-{
-    receipt_hooks = (struct receipt_hooks){ticket_of, receipts_issue};
 }

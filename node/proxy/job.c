@@ -21,9 +21,8 @@
 #define CUT_MS_MAX 4500u
 #define GONE_MS_MAX 300u
 
-/* The window: the bytes of a client's requests that may be unanswered. Small ones count as JOB_BYTES_MIN,
- * because a successor keeps only so many replies (inquiry.c). */
-#define WINDOW_BYTES (256u << 10)
+/* A request takes at least this much of the window, because a successor keeps only so many replies
+ * (inquiry.c). */
 #define JOB_BYTES_MIN (4u << 10)
 
 /* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
@@ -104,7 +103,7 @@ void jobs__free_spares(struct worker *w)
     }
 }
 
-struct fragment *job__add(struct proxy_job *j, uint16_t slot)
+struct fragment *job__add(struct proxy_job *j, struct whereabouts keys)
 {
     if (j->count == j->capacity) {
         j->capacity = 2 * j->count + 1;
@@ -114,31 +113,28 @@ struct fragment *job__add(struct proxy_job *j, uint16_t slot)
             j->fragments[i] = (struct fragment){.request.tag = MEM_REPLY, .reply.tag = MEM_REPLY};
     }
     struct fragment *f = &j->fragments[j->count++];
-    *f = (struct fragment){.job = j, .slot = slot, .request = f->request, .reply = f->reply};
+    *f = (struct fragment){.job = j,
+                           .slot = keys.slot,
+                           .several = keys.several,
+                           .request = f->request,
+                           .reply = f->reply};
     f->request.len = f->reply.len = 0;
     j->client->unsent++;
     return f;
 }
 
-struct fragment *job__add_for(struct proxy_job *j, struct whereabouts keys)
+struct fragment *job__add_at(struct proxy_job *j, struct topo_id id, const struct bytes *argv,
+                             uint32_t argc)
 {
-    struct fragment *f = job__add(j, keys.slot);
-    f->several = keys.several;
-    return f;
-}
-
-struct fragment *job__add_for_node(struct proxy_job *j, uint32_t index, struct bytes command)
-{
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = j->map->nodes[index].info.id;
-    f->commands = 1;
-    buf_add_bytes(&f->request, command);
+    struct fragment *f = job__add(j, NOWHERE);
+    f->node = id;
+    fragment__add_command(f, argv, argc);
     return f;
 }
 
 void job__add_answered(struct proxy_job *j, struct bytes reply)
 {
-    struct fragment *f = job__add(j, NO_SLOT);
+    struct fragment *f = job__add(j, NOWHERE);
     buf_add_bytes(&f->reply, reply);
     f->state = FRAGMENT_DONE;
     j->done++;
@@ -159,14 +155,13 @@ void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_
     f->commands++;
 }
 
-struct request fragment__parse(const struct fragment *f)
+struct request fragment__parse(const struct fragment *f, struct arena *arena)
 {
     const struct resp_limits limits = {
         .multibulk_max = INT32_MAX, .bulk_max = INT64_MAX, .authenticated = true};
     struct resp_request parsed;
-    enum resp_result result =
-        resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, &f->job->client->worker->args,
-                   f->request.data, f->request.len, &parsed);
+    enum resp_result result = resp_parse(&(struct resp_parser){.resume_at = 0}, &limits, arena,
+                                         f->request.data, f->request.len, &parsed);
     assert(result == RESP_DONE);
     return (struct request){.spec = f->job->split, .argv = parsed.argv, .argc = parsed.argc};
 }
@@ -209,21 +204,11 @@ static bool takes_part(const struct proxy_job *j, uint32_t index)
     return (j->flags & JOB_SLOTLESS) && !n->down;
 }
 
-static void add_primaries(struct proxy_job *j, struct buf request)
-{
-    for (uint32_t i = 0; i < j->map->nodes_count; i++)
-        if (takes_part(j, i))
-            (void)job__add_for_node(j, i, buf_bytes(&request));
-        else if ((j->flags & JOB_OWN_NODE) && !j->map->nodes[i].down)
-            job__add_for_node(j, i, buf_bytes(&request))->is_optional = true;
-    buf_free(&request);
-}
-
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc)
 {
-    struct fragment model = {.request.tag = MEM_REPLY};
-    fragment__add_command(&model, argv, argc);
-    add_primaries(j, model.request);
+    for (uint32_t i = 0; i < j->map->nodes_count; i++)
+        if (takes_part(j, i) || ((j->flags & JOB_OWN_NODE) && !j->map->nodes[i].down))
+            job__add_at(j, j->map->nodes[i].info.id, argv, argc)->is_optional = !takes_part(j, i);
 }
 
 /* Switches a forwarded request to the newest slot map. Answers given under different slot
@@ -237,10 +222,15 @@ static void take_newest_map(struct proxy_job *j)
     slotmap_release(j->map);
     j->map = slotmap_hold(newest);
     if (!start_over) return;
+    struct arena *arena = &j->client->worker->args;
+    struct arena_mark mark = arena_mark(arena);
+    struct request rq = fragment__parse(j->fragments, arena);
     struct buf request = j->fragments[0].request;
     buf_init(&j->fragments[0].request, MEM_REPLY);
     drop_fragments(j);
-    add_primaries(j, request);
+    job__add_primaries(j, rq.argv, rq.argc);
+    buf_free(&request);
+    arena_rewind(arena, mark);
 }
 
 /* ---- Handling a fragment's reply or failure. */
@@ -573,11 +563,6 @@ static void send_run(struct proxy_client *p)
         send_job(j = j->next);
 }
 
-bool jobs__have_room(const struct proxy_client *p)
-{
-    return p->jobs_bytes < WINDOW_BYTES;
-}
-
 void job__submit(struct proxy_job *j)
 {
     assert(j->client->unsent >= j->count - j->done &&
@@ -647,20 +632,11 @@ struct bytes job__error(const struct proxy_job *j)
     return bytes_view(NULL, 0);
 }
 
-/* Lets a blocking command whose keys were parted wait across nodes. Returns false if it cannot. */
-static bool blocks_across(struct conn *c, struct proxy_job *j)
-{
-    struct arena_mark mark = arena_mark(&c->worker->args);
-    bool goes_on = across_takes_parted(c, fragment__parse(j->fragments), j->pend);
-    arena_rewind(&c->worker->args, mark);
-    return goes_on;
-}
-
 static void answer(struct conn *c, struct proxy_job *j)
 {
     assert(j->deliver == NULL && j->done == j->count);
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
-        blocks_across(c, j))
+        across_takes_parted(c, j))
         return;
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
@@ -683,9 +659,7 @@ static void follow_flush(struct proxy_job *j)
     const struct bytes argv[] = {BYTES_LIT("@FLUSHED"), workspace_scope(p->conn)};
     drop_fragments(j);
     j->flags = 0;
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = p->worker->map->nodes[p->worker->map_me].info.id;
-    fragment__add_command(f, argv, COUNT_OF(argv));
+    (void)job__add_at(j, p->worker->map->nodes[p->worker->map_me].info.id, argv, COUNT_OF(argv));
     send_job(j);
 }
 

@@ -57,7 +57,7 @@ void listeners__cron(struct conn *c)
     (void)listeners__review(c);
     for (uint32_t i = 0; i < w->map->nodes_count; i++)
         if (i != w->map_me && !w->map->nodes[i].down)
-            upstream__keep_reported(proxy__client(c), w->map->nodes[i].info.id);
+            (void)upstream__keep_reported(proxy__client(c), w->map->nodes[i].info.id);
 }
 
 static void drop_cache(struct conn *c, void *unused)

@@ -251,27 +251,21 @@ static void run_resume(struct call *call)
     proxy__of(call_conn(call))->peer.fenced = false;
 }
 
-/* Returns true if another member serves this node's slots, or soon will, while this one restarts. */
-static bool is_replaced(const struct worker *w)
-{
-    uint16_t group = w->map->nodes[w->map_me].group;
-    return group != SLOTMAP_NONE && w->map->groups[group].members_count > 1;
-}
-
 bool peer__admits(struct conn *c, const struct request *rq)
 {
     const struct proxy_client *p = proxy__of(c);
+    const struct slotmap *m = c->worker->map;
     /* Commands about the connection itself always run. */
     if (rq->spec->flags & CMD_NO_AUTH) return true;
     if (p->peer.lacks_user)
         dispatch_refuse(c, rq, RESEND_USER_ERROR);
-    else if (p->peer.fenced ||
-             (p->peer.layout != 0 && p->peer.layout != peer__layout(c->worker->map)))
+    else if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(m)))
         dispatch_refuse(c, rq, RESEND_ERROR);
-    else if (node_loading())
+    else if (node_loading()) /* Another member may serve the slots meanwhile. */
         dispatch_refuse(c, rq,
-                        is_replaced(c->worker) ? RESEND_ERROR
-                                               : "LOADING Redis is loading the dataset in memory");
+                        inquiry__has_successor(m, m->nodes[c->worker->map_me].group)
+                            ? RESEND_ERROR
+                            : "LOADING Redis is loading the dataset in memory");
     else if (c->session.db >= config.databases)
         dispatch_refuse(c, rq,
                         "ERR This command runs on another node, which lacks the selected database. "

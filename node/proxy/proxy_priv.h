@@ -11,6 +11,7 @@
 #include "node/dispatch/receipt.h"
 #include "node/mux/mux.h"
 #include "node/one_address.h"
+#include "shard/base/buf_array.h"
 #include "shard/engine.h"
 #include "shard/resp/scan.h"
 
@@ -59,7 +60,8 @@ struct fragment {
     bool was_written; /* The fragment's channel was still open when it was sent. */
     uint32_t commands, replies_due;
     struct buf request, reply;
-    size_t merged; /* Bytes of the reply that a merge, or the client, has consumed. */
+    struct buf *taker; /* For node/across: the buffer that takes the reply over. */
+    size_t merged;     /* Bytes of the reply that a merge, or the client, has consumed. */
     /* The fragment's primary was lost, and `question` is sent in place of the request (inquiry.c). */
     bool inquires;
     struct question question;
@@ -112,6 +114,8 @@ enum job_flag {
     JOB_NEARBY = 1 << 26, /* After READONLY: a replica in this node's zone may answer. */
     JOB_LATE = 1 << 27,   /* The request's deadline has passed. */
 };
+
+#define WINDOW_BYTES (256u << 10) /* The bytes of a client's requests that may be unanswered. */
 
 /* One forwarded request of a client. */
 struct proxy_job {
@@ -220,8 +224,10 @@ struct proxy_client {
     struct {
         /* The keys watched on another node, or NOWHERE if there are none. */
         struct whereabouts keys;
-        uint64_t tag; /* Tag of the channel that carries the WATCH, or 0. */
-        bool asking;  /* The WATCH is on the node that imports the slot. */
+        uint64_t tag;    /* Tag of the channel that carries the WATCH, or 0. */
+        bool asking;     /* The WATCH is on the node that imports the slot. */
+        bool is_wide;    /* No one node has all watched keys. */
+        struct buf list; /* Each key and its watcher, for an EXEC across nodes (across/watch.c). */
     } watch;
     /* The other nodes on which the client's TXN runs. Each entry is a struct txn_place. */
     struct buf txn_places;
@@ -278,12 +284,11 @@ void proxy__linger(struct proxy_client *p);
 
 /* ---- The queue of forwarded requests (job.c). */
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge);
-/* Adds a fragment. This invalidates pointers to the job's other fragments. */
-struct fragment *job__add(struct proxy_job *j, uint16_t slot);
-/* Adds a fragment for the primary that has those keys. */
-struct fragment *job__add_for(struct proxy_job *j, struct whereabouts keys);
-/* Adds a fragment of one command, in RESP, for the node with that index in the job's map. */
-struct fragment *job__add_for_node(struct proxy_job *j, uint32_t index, struct bytes command);
+/* Adds a fragment for the primary that has those keys. This invalidates pointers to the others. */
+struct fragment *job__add(struct proxy_job *j, struct whereabouts keys);
+/* Adds a fragment of one command for that node. */
+struct fragment *job__add_at(struct proxy_job *j, struct topo_id id, const struct bytes *argv,
+                             uint32_t argc);
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
 void job__submit(struct proxy_job *j);
@@ -296,15 +301,12 @@ void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
 struct bytes job__error(const struct proxy_job *j);
 void jobs__advance(struct proxy_client *p);
-/* Returns true if the client's forwarded requests leave room for another. */
-bool jobs__have_room(const struct proxy_client *p);
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc);
 /* Adds a client's command to the fragment. If it is a script, both this node and the other will
  * then know it by its hash. */
 void fragment__add_request(struct fragment *f, const struct request *rq);
-/* Returns the fragment's first command. Its argv is in the worker's arena, and its spec is the job's
- * `split`. */
-struct request fragment__parse(const struct fragment *f);
+/* Returns the fragment's first command. Its spec is the job's `split`. */
+struct request fragment__parse(const struct fragment *f, struct arena *arena);
 /* A fragment that was sent ends with exactly one of these three calls. */
 void fragment__answered(struct fragment *f);
 void fragment__not_delivered(struct fragment *f);
@@ -315,9 +317,9 @@ struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
 /* Sends the fragment to f->node. `has_successor` says that a replica could take its place. */
 void upstream__send(struct fragment *f, bool has_successor);
 /* Sends a command that has no reply. Accepts NULL. */
-void upstream__report(struct upstream *u, struct bytes command);
+void upstream__tell(struct upstream *u, const struct bytes *argv, uint32_t argc);
 /* Opens a channel to that node if there is none, and brings its session up to date. */
-void upstream__keep_reported(struct proxy_client *p, struct topo_id id);
+struct upstream *upstream__keep_reported(struct proxy_client *p, struct topo_id id);
 /* The next two functions are hooks of node/mux. */
 void upstream__hear(struct mux_channel *ch, struct bytes data);
 void upstream__lose(struct mux_channel *ch, struct mux_loss loss);
@@ -328,13 +330,12 @@ void upstreams__give_credit(struct proxy_client *p);
 void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */
-void inquiry__init(void);
+struct ticket inquiry__ticket_of(const struct conn *c);
 bool inquiry__has_successor(const struct slotmap *m, uint16_t group);
 /* Gives a ticket to the fragment, which must be written to the channel next. */
 void inquiry__number(struct upstream *u, struct fragment *f);
 /* Returns false if nobody can know the outcome of the lost fragment. */
 bool inquiry__begin(struct fragment *f);
-void inquiry__write(const struct fragment *f, struct buf *out);
 enum inquiry_answer { INQUIRY_LATER, INQUIRY_UNKNOWN, INQUIRY_NOT_RUN, INQUIRY_REPLY };
 /* Reads the successor's answer. With INQUIRY_REPLY, f->reply becomes the request's own reply. */
 enum inquiry_answer inquiry__read(struct fragment *f);
@@ -355,6 +356,9 @@ bool peer__admits(struct conn *c, const struct request *rq);
 uint64_t peer__layout(const struct slotmap *m);
 
 /* ---- Deciding whether a request runs here or is forwarded (route.c). */
+/* Finds the positions of the request's keys, in the arena, and returns their number. */
+uint32_t route__keys(struct arena *arena, const struct request *rq, uint32_t **at_out);
+struct topo_id route__primary_of(const struct slotmap *m, uint16_t slot); /* Zero if unowned. */
 void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot);
 void route__add_keys(struct worker *w, struct whereabouts *keys, const struct request *rq);
 /* Chooses where a request runs that names no key but needs data: at the slot of a tagged
@@ -379,8 +383,6 @@ job_merge *route__merge_of(const struct cmd_spec *spec); /* For those, except SC
 /* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
  * pattern confines it, or NO_SLOT. */
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
-/* Returns JOB_HAS_RECEIPT if the command runs in one step on shards, and otherwise 0. */
-uint32_t route__receipt_flag(const struct cmd_spec *spec);
 bool route__loads_script(const struct cmd_spec *spec);
 bool route__may_block(const struct request *rq);
 bool route__writes(const struct request *rq);
@@ -478,8 +480,9 @@ struct bytes fragment__next_value(struct fragment *f);
 /* Writes the job's error, or else its merged reply. */
 void job__merge(struct proxy_job *j, struct reply *r);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
-    replies__keys, replies__sorted_keys, replies__scan, replies__least;
-int replies__by_bytes(const void *a, const void *b); /* Compares two struct bytes for qsort(). */
+    replies__keys, replies__names, replies__sorted_keys, replies__scan, replies__least;
+/* Replies the names in the fragments' arrays, in order and each once. Returns their number. */
+int64_t replies__list_names(struct proxy_job *j, struct reply *r);
 
 /* ---- Sending an engine's request to all primaries (scatter.c). */
 cmd_run_conn scatter__answer;

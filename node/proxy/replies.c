@@ -168,9 +168,7 @@ void replies__any(struct proxy_job *j, struct reply *r)
  * on one node, so it is listed from either. */
 static bool counts_on(const struct slotmap *m, struct topo_id id, uint16_t slot)
 {
-    const struct slotmap_group *owner = slotmap_owner(m, slot);
-    if (owner != NULL && topo_id_equal(m->nodes[owner->primary].info.id, id)) return true;
-    return route__is_migrating(m, slot);
+    return topo_id_equal(route__primary_of(m, slot), id) || route__is_migrating(m, slot);
 }
 
 static uint16_t slot_of_shown(const struct proxy_client *p, struct bytes key)
@@ -196,24 +194,43 @@ void replies__keys(struct proxy_job *j, struct reply *r)
     reply_later_done(r, later, kept);
 }
 
-int replies__by_bytes(const void *a, const void *b)
+static int by_bytes(const void *a, const void *b)
 {
     return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}
+
+int64_t replies__list_names(struct proxy_job *j, struct reply *r)
+{
+    struct buf all = {.tag = MEM_REPLY};
+    int64_t distinct = 0;
+    EACH_ANSWER(f, j)
+    for (int64_t left = fragment__next_count(f); left > 0; left--) {
+        struct bytes name = fragment__next_string(f);
+        buf_add(&all, &name, sizeof name);
+    }
+    struct bytes *names = (void *)all.data;
+    size_t count = all.len / sizeof *names;
+    if (count > 1) qsort(names, count, sizeof *names, by_bytes);
+    for (size_t i = 0; i < count; i++) {
+        if (i > 0 && bytes_equal(names[i], names[i - 1])) continue;
+        reply_bulk(r, names[i]);
+        distinct++;
+    }
+    buf_free(&all);
+    return distinct;
+}
+
+void replies__names(struct proxy_job *j, struct reply *r)
+{
+    struct reply_later later = reply_later(r, '*');
+    reply_later_done(r, later, replies__list_names(j, r));
 }
 
 void replies__sorted_keys(struct proxy_job *j, struct reply *r)
 {
     struct fragment all = {.job = j, .reply.tag = MEM_REPLY};
     replies__keys(j, &(struct reply){.out = &all.reply, .proto = 2});
-    size_t count = (size_t)fragment__next_count(&all);
-    struct bytes *keys = mem_alloc(MEM_REPLY, (count + 1) * sizeof *keys);
-    for (size_t i = 0; i < count; i++)
-        keys[i] = fragment__next_string(&all);
-    qsort(keys, count, sizeof *keys, replies__by_bytes);
-    reply_array(r, (int64_t)count);
-    for (size_t i = 0; i < count; i++)
-        reply_bulk(r, keys[i]);
-    mem_free(MEM_REPLY, keys, (count + 1) * sizeof *keys);
+    replies__names(&(struct proxy_job){.fragments = &all, .count = 1}, r);
     buf_free(&all.reply);
 }
 

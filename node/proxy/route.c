@@ -24,6 +24,18 @@
     "ERR In a cluster, a flush inside a script or MULTI cannot drop the indexes. Send it by "      \
     "itself"
 
+uint32_t route__keys(struct arena *arena, const struct request *rq, uint32_t **at_out)
+{
+    *at_out = arena_alloc(arena, rq->argc * sizeof **at_out);
+    return spec_key_positions(rq->spec, rq->argv, rq->argc, *at_out);
+}
+
+struct topo_id route__primary_of(const struct slotmap *m, uint16_t slot)
+{
+    const struct slotmap_group *owner = slotmap_owner(m, slot);
+    return owner != NULL ? m->nodes[owner->primary].info.id : (struct topo_id){{0}};
+}
+
 void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot)
 {
     if (keys->slot == NO_SLOT) keys->slot = slot;
@@ -41,8 +53,7 @@ void route__add_keys(struct worker *w, struct whereabouts *keys, const struct re
     }
     if (rq->spec->keys.first == 0 && rq->spec->key_specs_count == 0) return;
     struct arena_mark mark = arena_mark(&w->args);
-    uint32_t *positions = arena_alloc(&w->args, rq->argc * sizeof *positions);
-    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, positions);
+    uint32_t *positions, count = route__keys(&w->args, rq, &positions);
     for (uint32_t i = 0; i < count && !keys->apart; i++)
         route__add_slot(w->map, keys, slot_of_key(rq->argv[positions[i]]));
     arena_rewind(&w->args, mark);
@@ -156,7 +167,7 @@ static bool may_overlap(const struct conn *c)
     const struct slotmap *m = c->worker->map;
     if (p == NULL || p->jobs == NULL) return false;
     return (p->last_job->flags & JOB_PIPELINED) && p->jobs->map == m && p->last_job->map == m &&
-           (config.strict_order || p->unsent + p->inquiries == 0) && jobs__have_room(p);
+           (config.strict_order || p->unsent + p->inquiries == 0) && p->jobs_bytes < WINDOW_BYTES;
 }
 
 static void await_earlier(struct conn *c)
@@ -205,11 +216,6 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
     return route__may_block(rq) ? JOB_BLOCKS : keys.marked ? 0 : JOB_PIPELINED;
 }
 
-uint32_t route__receipt_flag(const struct cmd_spec *spec)
-{
-    return spec->spread != SPREAD_CONN && spec->spread != SPREAD_JOB ? JOB_HAS_RECEIPT : 0;
-}
-
 /* MAXLAG, AFTER and client-side caching need state that only this node or the primary has. */
 static bool may_read_nearby(const struct conn *c)
 {
@@ -226,8 +232,9 @@ static struct proxy_job *job_for(struct conn *c, const struct request *rq, struc
         flags |= JOB_READS;
     if (unlikely(c->session.readonly) && flags == (JOB_PIPELINED | JOB_READS) && may_read_nearby(c))
         flags |= JOB_NEARBY;
-    struct proxy_job *j = job__new(c, flags | route__receipt_flag(rq->spec), replies__first);
-    fragment__add_request(job__add_for(j, keys), rq);
+    if (rq->spec->spread != SPREAD_CONN && rq->spec->spread != SPREAD_JOB) flags |= JOB_HAS_RECEIPT;
+    struct proxy_job *j = job__new(c, flags, replies__first);
+    fragment__add_request(job__add(j, keys), rq);
     return j;
 }
 
@@ -340,10 +347,13 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if ((c->flags & CONN_WROTE) && own != SLOTMAP_NONE) proxy__note_write(p, m->groups[own].id);
     struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
-    for (size_t at = 0; at < p->written.len; at += sizeof(struct topo_id)) {
-        uint16_t g = slotmap_group_find(m, *(const struct topo_id *)(p->written.data + at));
+    EACH_IN (const struct topo_id, id, &p->written) {
+        uint16_t g = slotmap_group_find(m, *id);
         if (g != SLOTMAP_NONE && m->groups[g].slots_count > 0)
-            fragment__add_request(job__add(j, m->ranges[m->groups[g].first_range].first), rq);
+            fragment__add_request(
+                job__add(j,
+                         (struct whereabouts){.slot = m->ranges[m->groups[g].first_range].first}),
+                rq);
     }
     if (j->count == 0) job__add_primaries(j, rq->argv, rq->argc);
     job__submit(j);
@@ -386,9 +396,7 @@ enum proxy_verdict route__to_node(struct conn *c, const struct request *rq, stru
 {
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_job *j = job__new(c, JOB_AS_USER, replies__first);
-    struct fragment *f = job__add(j, NO_SLOT);
-    f->node = id;
-    fragment__add_command(f, rq->argv, rq->argc);
+    (void)job__add_at(j, id, rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }
@@ -510,9 +518,8 @@ static bool has_ruled_key(struct worker *w, const struct request *rq)
     if (likely(slot_rules()->len == 0) || rq->argc == 0 || (rq->spec->flags & CMD_PUBSUB))
         return false;
     struct arena_mark mark = arena_mark(&w->args);
-    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     bool has = false;
-    for (uint32_t n = spec_key_positions(rq->spec, rq->argv, rq->argc, at); n > 0 && !has; n--)
+    for (uint32_t *at, n = route__keys(&w->args, rq, &at); n > 0 && !has; n--)
         has = slot_is_ruled(rq->argv[at[n - 1]]);
     arena_rewind(&w->args, mark);
     return has;

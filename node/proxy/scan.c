@@ -87,7 +87,8 @@ enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
     j->cursor = step.cursor;
-    fragment__add_command(job__add(j, step.slot), step.argv, rq->argc);
+    fragment__add_command(job__add(j, (struct whereabouts){.slot = step.slot}), step.argv,
+                          rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }

@@ -2,8 +2,6 @@
  * node, such as CLIENT LIST and PUBSUB NUMSUB. A load balancer spreads proxy-mode clients over the
  * nodes, so no node knows them all. The command first runs here, and the client's worker then adds
  * what the other nodes answer. */
-#include <stdlib.h>
-
 #include "node/proxy/proxy_priv.h"
 #include "shard/resp/fields.h"
 
@@ -56,37 +54,9 @@ static void merge_queries(struct proxy_job *j, struct reply *r)
     reply_later_done(r, later, count);
 }
 
-/* Replies each name once, and returns their number. */
-static int64_t list_names(struct proxy_job *j, struct reply *r)
-{
-    struct buf all = {.tag = MEM_REPLY};
-    int64_t distinct = 0;
-    EACH_ANSWER(f, j)
-    for (int64_t left = fragment__next_count(f); left > 0; left--) {
-        struct bytes name = fragment__next_string(f);
-        buf_add(&all, &name, sizeof name);
-    }
-    struct bytes *names = (void *)all.data;
-    size_t count = all.len / sizeof *names;
-    if (count > 1) qsort(names, count, sizeof *names, replies__by_bytes);
-    for (size_t i = 0; i < count; i++) {
-        if (i > 0 && bytes_equal(names[i], names[i - 1])) continue;
-        reply_bulk(r, names[i]);
-        distinct++;
-    }
-    buf_free(&all);
-    return distinct;
-}
-
-static void merge_names(struct proxy_job *j, struct reply *r)
-{
-    struct reply_later later = reply_later(r, '*');
-    reply_later_done(r, later, list_names(j, r));
-}
-
 static void merge_distinct(struct proxy_job *j, struct reply *r)
 {
-    reply_i64(r, list_names(j, &(struct reply){.muted = true}));
+    reply_i64(r, replies__list_names(j, &(struct reply){.muted = true}));
 }
 
 /* Returns a reply's text, without the format that RESP3 puts before it. */
@@ -182,7 +152,7 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
 {
     static job_merge *const merges[] = {
         [MERGE_SUM] = replies__sum,       [MERGE_COUNTS] = merge_counts,
-        [MERGE_NAMES] = merge_names,      [MERGE_DISTINCT] = merge_distinct,
+        [MERGE_NAMES] = replies__names,   [MERGE_DISTINCT] = merge_distinct,
         [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = replies__first,
         [MERGE_QUERIES] = merge_queries,  [MERGE_ANY] = merge_any,
         [MERGE_KEYSPACE] = merge_keyspace};
@@ -194,8 +164,14 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
     j->fragments->is_optional = true;
     out->len = start;
     c->reply->errored = false;
-    for (uint32_t i = 0; i < w->map->nodes_count; i++)
-        if (has_share(w, i, how)) job__add_for_node(j, i, question)->is_optional = true;
+    for (uint32_t i = 0; i < w->map->nodes_count; i++) {
+        if (!has_share(w, i, how)) continue;
+        struct fragment *f = job__add(j, NOWHERE);
+        f->node = w->map->nodes[i].info.id;
+        f->commands = 1;
+        f->is_optional = true;
+        buf_add_bytes(&f->request, question);
+    }
     worker_ask(c, w->index, job__submit_ask, join, j);
 }
 

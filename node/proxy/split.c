@@ -86,7 +86,7 @@ void split__start(struct conn *c, const struct request *rq)
     j->keys = all.keys;
     j->fragment_of = memcpy(mem_alloc(MEM_REPLY, bytes), all.of_key, bytes);
     for (const struct piece *p = all.piece; p < all.piece + all.count; p++)
-        fragment__add_command(job__add_for(j, p->keys), p->argv, p->argc);
+        fragment__add_command(job__add(j, p->keys), p->argv, p->argc);
     arena_rewind(&w->args, mark);
     job__submit(j);
 }
@@ -98,7 +98,7 @@ static void split_by_slot(struct proxy_job *j, uint32_t index)
     struct arena_mark mark = arena_mark(&w->args);
     struct fragment *f = &j->fragments[index];
     struct buf request = f->request;
-    struct request rq = fragment__parse(f);
+    struct request rq = fragment__parse(f, &w->args);
     struct pieces all = split__deal(w, NULL, &rq, &w->args);
     for (uint32_t k = 0, *piece = all.of_key; k < j->keys; k++)
         if (j->fragment_of[k] == index && *piece++ > 0)
@@ -107,7 +107,7 @@ static void split_by_slot(struct proxy_job *j, uint32_t index)
     f->commands = 0;
     f->several = false;
     for (const struct piece *p = all.piece; p < all.piece + all.count; p++)
-        fragment__add_command(p == all.piece ? f : job__add_for(j, p->keys), p->argv, p->argc);
+        fragment__add_command(p == all.piece ? f : job__add(j, p->keys), p->argv, p->argc);
     buf_free(&request);
     arena_rewind(&w->args, mark);
 }

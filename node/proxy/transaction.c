@@ -14,22 +14,28 @@
 #define WATCH_LOST UINT64_MAX
 #define NO_SEARCHES "its keys are on other nodes, so it cannot hold searches"
 
-static void add_word(struct fragment *f, const char *command)
-{
-    struct bytes word = bytes_of(command);
-    fragment__add_command(f, &word, 1);
-}
-
 void transaction__unwatch(struct conn *c)
 {
-    if (proxy__of(c) != NULL) proxy__of(c)->watch.keys = NOWHERE;
-    across_unwatch(c);
+    struct proxy_client *p = proxy__of(c);
+    if (p == NULL) return;
+    p->watch.keys = NOWHERE;
+    p->watch.is_wide = false;
+    if (p->watch.list.cap > 0) buf_free(&p->watch.list);
+}
+
+static bool watches_widely(const struct conn *c)
+{
+    return proxy__of(c) != NULL && proxy__of(c)->watch.is_wide;
+}
+
+static bool watches_there(const struct conn *c)
+{
+    return proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
 }
 
 bool proxy_watches(const struct conn *c)
 {
-    return multi_watched(c) > 0 || across_watches(c) ||
-           (proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT);
+    return multi_watched(c) > 0 || watches_widely(c) || watches_there(c);
 }
 
 /* Returns where c's watched keys are in the current slot map, judging only by their first slot. */
@@ -65,19 +71,20 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
         return PROXY_TAKEN;
     }
     struct whereabouts keys = watched_by(c);
-    bool is_first = proxy__of(c) == NULL || proxy__of(c)->watch.keys.slot == NO_SLOT;
+    bool is_first = !watches_there(c);
+    if (!proxy_watches(c)) transaction__unwatch(c);
     route__add_keys(c->worker, &keys, rq);
-    if (across_watches(c) || (keys.apart && across_is_on(c))) {
-        if (route__may_start(c, rq, false)) across_watch(c, rq, !proxy_watches(c));
+    if (watches_widely(c) || (keys.apart && across_is_on(c))) {
+        if (route__may_start(c, rq, false)) across_watch(c, rq);
         return PROXY_TAKEN;
     }
     if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
     bool is_here = is_first && route__is_local(c, keys, true);
     if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
-    across_note_watch(c, rq, !proxy_watches(c), is_here);
+    across_note_watch(c, rq, is_here);
     if (is_here) return PROXY_LOCAL;
     struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
-    fragment__add_command(job__add_for(j, keys), rq->argv, rq->argc);
+    fragment__add_command(job__add(j, keys), rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
 }
@@ -97,15 +104,11 @@ struct survey { /* A summary of the queued commands. */
 static void spread_script(struct conn *c, struct bytes text)
 {
     const struct slotmap *m = c->worker->map;
-    struct buf command = {.tag = MEM_CONN};
+    const struct bytes argv[] = {BYTES_LIT("@LEARN"), text};
     script_learn(&c->worker->shard, text, workspace_scope(c));
-    proxy_write_command(&command, (struct bytes[]){BYTES_LIT("@LEARN"), text}, 2);
-    for (uint32_t i = 0; i < m->nodes_count; i++) {
-        if (i == c->worker->map_me || m->nodes[i].down) continue;
-        upstream__keep_reported(proxy__client(c), m->nodes[i].info.id);
-        upstream__report(upstream__find(proxy__of(c), m->nodes[i].info.id), buf_bytes(&command));
-    }
-    buf_free(&command);
+    for (uint32_t i = 0; i < m->nodes_count; i++)
+        if (i != c->worker->map_me && !m->nodes[i].down)
+            upstream__tell(upstream__keep_reported(proxy__client(c), m->nodes[i].info.id), argv, 2);
 }
 
 static void survey_one(struct conn *c, const struct request *rq, void *ctx)
@@ -148,12 +151,12 @@ static void forward_exec(struct conn *c, const struct survey *s)
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
     proxy__of(c)->writes = s->writes;
     struct proxy_job *j = job__new(c, flags | JOB_EXEC | JOB_HAS_RECEIPT, replies__first);
-    struct fragment *f = job__add_for(j, s->keys);
+    struct fragment *f = job__add(j, s->keys);
     f->asking = flags == JOB_WATCHED && j->client->watch.asking;
-    add_word(f, "MULTI");
+    fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
     multi_aim_at_one_node(c);
     j->pend = multi_send_away(c, add_queued, f);
-    add_word(f, "EXEC");
+    fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
     conn_wait(c, WAIT_ORDER); /* A queued SELECT or AUTH decides how later requests are admitted. */
     job__submit(j);
 }
@@ -179,7 +182,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
         route__refuse(c, rq, NO_SEARCHES);
         transaction__unwatch(c);
     } else if (route__may_start(c, rq, false)) {
-        if (!proxy_watches(c)) across_unwatch(c);
+        if (!proxy_watches(c)) transaction__unwatch(c);
         proxy__of(c)->writes = s->writes;
         if (s->keys.apart) catalog_note_apart(c, rq);
         across_start(c, rq);
@@ -204,17 +207,17 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
     struct survey s = {.keys = watched_by(c)};
     bool watches_here = multi_watched(c) > 0;
-    bool watches_there = proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
-    bool has_lost_watch = watches_here && (watches_there || !route__is_local(c, s.keys, true));
+    bool has_lost_watch = watches_here && (watches_there(c) || !route__is_local(c, s.keys, true));
     multi_each_of_exec(c, rq, survey_one, &s);
     if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker, workspace_scope(c));
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
     bool spans = s.keys.apart || s.may_roam || s.covers_all_keys;
-    if (!aborted && !is_partial && (across_watches(c) || (spans && across_is_on(c))))
+    if (!aborted && !is_partial && (watches_widely(c) || (spans && across_is_on(c))))
         return exec_across(c, rq, &s);
-    if (stays && !aborted && !watches_there && !has_lost_watch && !is_partial) return PROXY_LOCAL;
+    if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)
+        return PROXY_LOCAL;
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (aborted)
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");

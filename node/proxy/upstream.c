@@ -28,11 +28,13 @@ static bool is_open(const struct upstream *u)
     return u->channel.link != NULL;
 }
 
-static struct upstream *upstream_open(struct proxy_client *p, struct topo_id id)
+/* Returns the channel to that node, and opens one if there is none. */
+static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
 {
-    assert(upstream__find(p, id) == NULL);
     struct proxy_worker *pw = part_state(p->worker, proxy);
-    struct upstream *u = mem_alloc(MEM_CONN, sizeof *u);
+    struct upstream *u = upstream__find(p, id);
+    if (u != NULL) return u;
+    u = mem_alloc(MEM_CONN, sizeof *u);
     *u = (struct upstream){.next = p->upstreams,
                            .client = p,
                            .node = id,
@@ -152,9 +154,17 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
     if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
 }
 
-void upstream__report(struct upstream *u, struct bytes command)
+static struct buf *empty_scratch(const struct upstream *u)
 {
-    if (u == NULL || !is_open(u) || command.len == 0) return;
+    struct buf *scratch = &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
+    scratch->tag = MEM_CONN;
+    scratch->len = 0;
+    return scratch;
+}
+
+static void write_unnumbered(struct upstream *u, struct bytes command)
+{
+    if (command.len == 0) return;
     mux_write(&u->channel, command);
     /* The number of commands is unknown here, and cannot exceed that of their bytes. */
     u->is_numbered = false;
@@ -162,32 +172,42 @@ void upstream__report(struct upstream *u, struct bytes command)
     if (u->serial > *u->channel.serial) *u->channel.serial = u->serial;
 }
 
-void upstream__keep_reported(struct proxy_client *p, struct topo_id id)
+void upstream__tell(struct upstream *u, const struct bytes *argv, uint32_t argc)
 {
-    struct buf *commands = &((struct proxy_worker *)part_state(p->worker, proxy))->scratch;
-    struct upstream *u = upstream__find(p, id);
-    if (u == NULL) u = upstream_open(p, id);
-    if (!is_open(u) || u->sent != NULL) return;
-    commands->len = 0;
+    if (u == NULL || !is_open(u)) return;
+    struct buf *command = empty_scratch(u);
+    proxy_write_command(command, argv, argc);
+    write_unnumbered(u, buf_bytes(command));
+}
+
+struct upstream *upstream__keep_reported(struct proxy_client *p, struct topo_id id)
+{
+    struct upstream *u = upstream_to(p, id);
+    if (!is_open(u) || u->sent != NULL) return u;
+    struct buf *commands = empty_scratch(u);
     const struct proxy_job none = {.client = p, .map = p->worker->map};
     write_tracking(u, &none, true, commands);
     peer__write_session(&none, u, commands);
-    upstream__report(u, buf_bytes(commands));
+    write_unnumbered(u, buf_bytes(commands));
+    return u;
 }
 
 static void write_fragment(struct upstream *u, struct fragment *f, bool has_successor)
 {
-    struct buf *preamble = &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
-    preamble->len = 0;
+    struct buf *preamble = empty_scratch(u);
     write_preamble(u, f, preamble);
-    if (unlikely(f->inquires)) inquiry__write(f, preamble);
-    upstream__report(u, buf_bytes(preamble));
-    if (unlikely(f->inquires)) return;
-    if (has_successor && (f->job->flags & JOB_HAS_RECEIPT) && f->job->map->marks_count == 0) {
+    write_unnumbered(u, buf_bytes(preamble));
+    if (unlikely(f->inquires)) {
+        upstream__tell(
+            u,
+            (struct bytes[]){BYTES_LIT("@RECEIPT"), bytes_view(&f->question, sizeof f->question)},
+            2);
+    } else if (has_successor && (f->job->flags & JOB_HAS_RECEIPT) &&
+               f->job->map->marks_count == 0) {
         inquiry__number(u, f);
         mux_write(&u->channel, buf_bytes(&f->request));
     } else {
-        upstream__report(u, buf_bytes(&f->request));
+        write_unnumbered(u, buf_bytes(&f->request));
     }
 }
 
@@ -202,8 +222,7 @@ void upstream__send(struct fragment *f, bool has_successor)
 {
     assert(f->state == FRAGMENT_UNSENT);
     struct proxy_client *p = f->job->client;
-    struct upstream *u = upstream__find(p, f->node);
-    if (u == NULL) u = upstream_open(p, f->node);
+    struct upstream *u = upstream_to(p, f->node);
     if (u->lost && u->sent == NULL) u->was_delivered = false;
     if (!f->inquires) f->question.ticket.channel = 0;
     f->was_written = is_open(u);

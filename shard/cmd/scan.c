@@ -5,6 +5,7 @@
 
 #include "shard/base/scope.h"
 #include "shard/cmd/cmd.h"
+#include "shard/cmd/db_args.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/db/hidden.h"
 #include "shard/db/reserved.h"
@@ -228,7 +229,7 @@ static uint64_t flush(struct exec *x, uint8_t db)
 }
 
 /* SYNC and ASYNC are the same: the database is empty at once, and its memory is freed in slices. */
-static bool flush_options(struct exec *x)
+bool db_args_of_flush(struct exec *x)
 {
     if (x->argc == 1) return true;
     if (x->argc == 2 && (bytes_is(x->argv[1], "SYNC") || bytes_is(x->argv[1], "ASYNC")))
@@ -256,7 +257,7 @@ static void end_flush(struct exec *x, uint64_t keys)
 
 static void run_flushdb(struct exec *x)
 {
-    if (!flush_options(x) || !engines_flush_request(x, x->key.db)) return;
+    if (!db_args_of_flush(x) || !engines_flush_request(x, x->key.db)) return;
     exec_touch_db(x, x->key.db, -1);
     uint64_t keys = flush(x, x->key.db);
     if (needs_record(x, keys)) exec_log_all(x, x->key.db, OP_FLUSHDB, NULL, 0);
@@ -265,7 +266,7 @@ static void run_flushdb(struct exec *x)
 
 static void run_flushall(struct exec *x)
 {
-    if (!flush_options(x) || !engines_flush_request(x, -1)) return;
+    if (!db_args_of_flush(x) || !engines_flush_request(x, -1)) return;
     uint64_t keys = 0;
     for (uint32_t db = 0; db < DATABASES_MAX; db++) {
         /* A database number beyond the setting `databases` can still hold keys, if the node ran
@@ -278,15 +279,20 @@ static void run_flushall(struct exec *x)
     end_flush(x, keys);
 }
 
+bool db_args_of_swap(struct exec *x, int64_t *a_out, int64_t *b_out)
+{
+    if (!exec_arg_range(x, 1, INT_MIN, INT_MAX, "ERR invalid first DB index", a_out) ||
+        !exec_arg_range(x, 2, INT_MIN, INT_MAX, "ERR invalid second DB index", b_out))
+        return false;
+    if (*a_out >= 0 && *a_out < x->databases && *b_out >= 0 && *b_out < x->databases) return true;
+    reply_error(x->reply, "ERR DB index is out of range");
+    return false;
+}
+
 static void run_swapdb(struct exec *x)
 {
     int64_t a, b;
-    if (!exec_arg_range(x, 1, INT_MIN, INT_MAX, "ERR invalid first DB index", &a)) return;
-    if (!exec_arg_range(x, 2, INT_MIN, INT_MAX, "ERR invalid second DB index", &b)) return;
-    if (a < 0 || a >= x->databases || b < 0 || b >= x->databases) {
-        reply_error(x->reply, "ERR DB index is out of range");
-        return;
-    }
+    if (!db_args_of_swap(x, &a, &b)) return;
     if (a != b) {
         exec_touch_db(x, (uint8_t)a, (int32_t)b);
         exec_touch_db(x, (uint8_t)b, (int32_t)a);
