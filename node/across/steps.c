@@ -244,7 +244,9 @@ static void send_items(struct attempt *a, bool may_wait)
 bool steps__touch(struct attempt *a)
 {
     uint64_t now_ms = attempt__now_ms(a);
-    if (a->is_in_txn || now_ms < a->touched_ms + cluster_group_settings.lease_ms / 4) return false;
+    uint32_t lease_ms = cluster_group_settings.lease_ms;
+    uint32_t lapse_ms = lease_ms < COMMIT_SILENCE_MS ? lease_ms : COMMIT_SILENCE_MS;
+    if (a->is_in_txn || now_ms < a->touched_ms + lapse_ms / 4) return false;
     a->touched_ms = now_ms;
     EACH_MEMBER (m, a)
         m->is_due = m->has_part;

@@ -508,3 +508,12 @@ def test_writers_of_unrelated_graph_nodes_on_three_groups_do_not_conflict(nodes)
     together(*(lambda i=i: write(i) for i in range(16)))
     assert sum(nodes[0].call("GRAPH.QUERY", graph, "MATCH (x:N)-->(:Step) RETURN count(*)")[1][0][0] for graph in (A, B, C)) == 320
     assert len(attempts) == 160
+
+
+@pytest.mark.full
+def test_a_slow_script_keeps_its_parts_under_a_long_lease():
+    with start_cluster(primaries=2, args=["--cluster-mode", "proxy", "--cluster-lease-time", 60000]) as cluster:
+        cluster.nodes[0].client().send(encode(["EVAL", "redis.call('INCR', 'a') redis.call('INCR', 'b') while true do end", 2, "a", "b"]))
+        soon(lambda: [counter(node, "parts") for node in cluster.nodes] == [1, 1])
+        let_pass(7, "a silent part is dropped after six seconds, and the script ends after ten")
+        assert [counter(node, "parts") for node in cluster.nodes] == [1, 1]
