@@ -64,7 +64,8 @@ def of_threads(pid, *names):
 
 def tasks_of(pid):
     """Returns the folders in /proc of the threads that serve this node's clients."""
-    return [task for each in (pid, *BEHIND.get(pid, ())) for task in pathlib.Path(f"/proc/{each}/task").iterdir()]
+    tasks = [task for each in (pid, *BEHIND.get(pid, ())) for task in pathlib.Path(f"/proc/{each}/task").iterdir()]
+    return [task for task in tasks if pid not in BEHIND or (task / "comm").read_text() != "ctl\n"]  # Members never stop pinging each other.
 
 
 def until_at_rest(pid):

@@ -312,6 +312,7 @@ def test_percentiles_nan_and_limits(c):
 
 
 @pytest.mark.parametrize("key", [SOURCE, DESTINATION])
+@pytest.mark.heavy
 def test_read_waits_for_samples_for_its_time_or_for_the_end_of_the_key(node, c, key):
     c.call("TS.ADD", key, 1, 1)
     assert c.call("TS.READ", key, "+", "BLOCK", 20, 5) == [[1, 1]] and c.call("TS.READ", "missing", 0, "BLOCK", 20, 1) == []

@@ -189,6 +189,7 @@ def test_words_that_ask_for_too_much(node):
 
 # ---- Announced data that never arrives
 
+@pytest.mark.heavy
 def test_announced_and_never_sent(node):
     """Requests announce half a gigabyte or a million arguments. No memory may be allocated for data that has not arrived."""
     rss = rss_bytes(node)
@@ -225,6 +226,7 @@ def test_deep_nesting_is_no_request(node):
     assert said_to(node.port, b"*1\r\n" * 100000) == b"-ERR Protocol error: expected '$', got '*'\r\n"
 
 
+@pytest.mark.heavy
 def test_a_million_arguments(node):
     with node.client() as c:
         c.send(b"*200001\r\n$3\r\nDEL\r\n" + b"$6\r\n%06d\r\n" * 200000 % tuple(range(200000)))
@@ -379,6 +381,7 @@ def test_a_stream_without_pause(node):
     assert peak_bytes(node) - before < 32 * MB
 
 
+@pytest.mark.heavy
 def test_half_closed_before_reading(node):
     """The client sends its last request, closes its sending side, and only then reads all the replies."""
     value = b"x" * (3 * MB)
@@ -402,6 +405,7 @@ STRANGE = [
 ]
 
 
+@pytest.mark.heavy
 def test_strangers_get_little():
     """Before AUTH, a request is limited to ten arguments of 16,384 bytes, and almost no command is allowed."""
     args = ["--requirepass", "secret"]

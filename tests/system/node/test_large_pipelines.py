@@ -102,6 +102,7 @@ def test_what_was_written_runs_though_nobody_reads(node):
     read_all(s, bulk(value) * 30 + b"+OK\r\n")
 
 
+@pytest.mark.heavy
 def test_over_the_output_limit_the_connection_ends():
     """Only client-output-buffer-limit closes a client that does not read."""
     with start_moon(args=["--client-output-buffer-limit", "normal 20mb 0 0"]) as node, node.client() as c:

@@ -144,6 +144,7 @@ def test_it_shows(nodes, shards):
 
 
 @pytest.mark.parametrize("shards, io", crossing(SHARDS, IOS))
+@pytest.mark.heavy
 def test_what_is_sent_while_waiting_runs_after_it(nodes, shards, io):
     node = nodes.get(shards, io)
     control = node.client()

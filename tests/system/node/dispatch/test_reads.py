@@ -302,6 +302,7 @@ def test_long_pipelines_beside_writers(node):
              after_reads(node, done))
 
 
+@pytest.mark.heavy
 def test_a_read_behind_requests_that_were_given_back_is_answered(node):
     """The client does not read, so the other shard returns its GETs of large values unexecuted, and must not run the requests after them.
     That refusal is the last message that the connection gets before they are sent again."""

@@ -364,6 +364,7 @@ def test_requests_that_arrive_together_with_an_endless_script_are_answered(shard
 
 
 @pytest.mark.parametrize("shards", [1, 3])
+@pytest.mark.heavy
 def test_endless_functions_are_killed(shards):
     with start_moon(shards=shards, args=LATE) as node, node.client() as c, node.client() as other:
         c.call("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function() while true do end end)")
