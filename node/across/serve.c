@@ -358,6 +358,9 @@ static enum status admit_items(struct message *m, const struct worker *w)
     EACH_KEY (key, m) {
         if (!migration_is_stable(w, key->slot)) return STATUS_LATER;
         if (store__is_locked(m->part, key)) return STATUS_BUSY;
+        if (m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN)) &&
+            claims_must_drain(w, key->slot))
+            return STATUS_BUSY;
     }
     bool is_warm = true;
     EACH_KEY (key, m)

@@ -35,9 +35,14 @@ extern struct claims {
     _Atomic uint64_t yield_until_ms;
     /* When a request last met a lock in a slot. Slots share the entries. */
     _Atomic uint64_t met_ms[1024];
+    /* Since when a request has been waiting for all claims in a slot to end, or 0. */
+    _Atomic uint64_t awaited_ms[SLOT_COUNT];
 } claims;
 /* Makes new parts wait for a moment, so that the node is soon without any. */
 void claims_ask_for_gap(const struct worker *w);
+/* Returns true if no new part may claim keys of the slot, because a request has long waited for all
+ * claims there to end. Those of different keys could overlap for ever. */
+bool claims_must_drain(const struct worker *w, uint16_t slot);
 /* Returns the error if a running script must not make this call, because it cannot wait for a claim
  * any more. Otherwise returns NULL. */
 const char *claims_refuse_call(struct worker *w, const struct request *rq);

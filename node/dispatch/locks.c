@@ -5,6 +5,7 @@
 #include "node/dispatch/dispatch_priv.h"
 
 #define YIELD_MS 50u
+#define SLOT_WAIT_MS 100u
 
 struct claims claims;
 /* The last lock that this thread has met belongs to a transaction that is in doubt. */
@@ -38,6 +39,20 @@ void claims_ask_for_gap(const struct worker *w)
     if (claims.parts > 0) claims.yield_until_ms = reactor_mono_ms(&w->shard.reactor) + YIELD_MS;
 }
 
+static struct shard *of_slot(const struct worker *w, uint16_t slot)
+{
+    _Atomic uint64_t *since_ms = &claims.awaited_ms[slot];
+    struct shard *met = of_hash(slot, claim_of_slot(slot));
+    if (met != NULL && *since_ms == 0) *since_ms = reactor_mono_ms(&w->shard.reactor);
+    return met;
+}
+
+bool claims_must_drain(const struct worker *w, uint16_t slot)
+{
+    uint64_t since_ms = claims.awaited_ms[slot];
+    return since_ms != 0 && since_ms + SLOT_WAIT_MS <= reactor_mono_ms(&w->shard.reactor);
+}
+
 /* A read of one node's keys does not wait for transactions across nodes. */
 static struct shard *met_everywhere(const struct worker *w, const struct request *rq)
 {
@@ -61,7 +76,7 @@ struct shard *locks__met(struct worker *w, const struct request *rq)
     for (uint32_t i = 0; i < count && met == NULL; i++) {
         struct db_key key = db_key(0, rq->argv[at[i]]);
         met = locks__of_key(&key);
-        if (met == NULL && takes_slots) met = of_hash(key.slot, claim_of_slot(key.slot));
+        if (met == NULL && takes_slots) met = of_slot(w, key.slot);
     }
     arena_rewind(&w->args, mark);
     return met;

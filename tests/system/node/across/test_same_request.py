@@ -9,7 +9,7 @@ from moonlib.across import PROXY, apart, counter, is_idle
 from moonlib.cluster import soon, start_cluster
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until
 
 A, B, C = apart()
 STRINGS, LISTS, SETS = ([(*words[:1], key, *words[1:]) for key in (A, B)] for words in (("SET", "abc"), ("RPUSH", 2, 1), ("SADD", "x", "y")))
@@ -156,6 +156,43 @@ def test_a_script_can_be_killed_and_then_has_changed_nothing(nodes, kind, loop):
         assert f"killed by user with {kind} KILL".encode() in c.read_raw()
     assert nodes[0].call("EXISTS", B) == 0 and nodes[0].error(kind, "KILL").startswith("NOTBUSY")
     assert any(entry[3][:2] == [word.encode() for word in request[:2]] for entry in nodes[0].call("SLOWLOG", "GET", 100))
+
+
+@pytest.mark.parametrize("declared", [(2, B, C), (1, f"{{{B}}}")])
+def test_any_member_kills_a_script_across_nodes(nodes, declared):
+    """With one declared key, the script begins on that key's node, which then coordinates it."""
+    configure(nodes, "busy-reply-threshold", 50)
+    with nodes[0].client() as c:
+        c.send(encode(["EVAL", f"redis.call('SET', '{C}', 1) while true do end", *declared]))
+        soon(lambda: not nodes[2].error("SCRIPT", "KILL"))
+        assert b"killed by user" in c.read_raw()
+    assert nodes[2].error("FUNCTION", "KILL").startswith("NOTBUSY")
+
+
+@pytest.mark.parametrize("words", [("EVAL", "return redis.call('INCR', KEYS[1])", 1, f"{{{B}}}"), ("TS.INCRBY", f"{{{B}}}", 1)])
+def test_a_request_that_needs_a_whole_slot_gets_its_turn_between_the_claims_of_other_keys(nodes, words):
+    """Two coordinators take turns, and each releases its claim only when the other has one, or has been refused."""
+    def hold(i):
+        node = nodes[i % 2 * 2]
+        node.call("DEBUG", "HOLD-COMMITS", "VOTE")
+        client, retries = node.client(), counter(node, "retries")
+        client.send(encode(["MSET", f"{{{B}}}{i}", 1, f"{{{C}}}{i}", 1]))
+        until(lambda: counter(nodes[1], "parts") > min(i, 1) or counter(node, "retries") > retries)
+        return node, client
+
+    node, client = hold(0)
+    with nodes[1].client() as waiter:
+        waiter.send(encode(words))
+        for i in range(1, 6):
+            let_pass(0.1, "the waiter's patience ends")
+            following = hold(i)
+            node.call("DEBUG", "HOLD-COMMITS", "NONE")
+            assert client.read_raw() == b"+OK\r\n"
+            until(lambda: counter(nodes[1], "parts") <= 1)
+            node, client = following
+        is_served = select.select([waiter.socket], [], [], 0)[0]
+        node.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert client.read_raw() == b"+OK\r\n" and is_served and waiter.read_raw().startswith(b":")
 
 
 def tenant(node, name, *options):
