@@ -294,6 +294,8 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
 void across_start(struct conn *c, const struct request *rq)
 {
     struct ticket ticket = receipt_ticket(c, CMD_WRITE);
+    /* After a script was undone, its reply no longer rests on this node's lease. */
+    if (conn_output_bytes(c) == 0) c->flags &= ~(uint32_t)CONN_COMMITS;
     struct attempt *a = request__take(c, rq, run);
     if (a == NULL || ticket.channel == 0) return;
     receipt_hooks.issue(ticket, shard_bit(c->worker->index), BYTES_LIT(""));

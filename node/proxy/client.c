@@ -161,7 +161,8 @@ static void describe(const struct conn *c, struct conn_traits *t)
 bool proxy_has_all_pends(const struct conn *c)
 {
     const struct proxy_client *p = proxy__of(c);
-    return conn_traits(c).runs_elsewhere && (p->jobs == NULL || !(p->jobs->flags & JOB_ASKS)) &&
+    return p != NULL && conn_traits(c).runs_elsewhere &&
+           (p->jobs == NULL || !(p->jobs->flags & JOB_ASKS)) &&
            (c->pends_count == 1 || config.strict_order);
 }
 

@@ -341,8 +341,7 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     const struct slotmap *m = c->worker->map;
     struct proxy_client *p = proxy__client(c);
     uint16_t own = m->nodes[c->worker->map_me].group;
-    if ((p->written.len == 0 && (cluster_is_primary(c->worker) || conn_is_peer(c))) ||
-        (c->flags & CONN_MULTI))
+    if ((cluster_is_primary(c->worker) && p->written.len == 0) || (c->flags & CONN_MULTI))
         return after_jobs(c, rq);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if ((c->flags & CONN_WROTE) && own != SLOTMAP_NONE) proxy__note_write(p, m->groups[own].id);
@@ -375,10 +374,39 @@ bool proxy_wrote_elsewhere(const struct conn *c)
             !bytes_equal(groups, bytes_view(&w->map->groups[own].id, sizeof(struct topo_id))));
 }
 
-/* A command that is not about keys runs here, except that a cursor is read where it was made. */
+/* A node whose thread runs the script cannot answer, so the client must go there itself. */
+static void merge_kills(struct proxy_job *j, struct reply *r)
+{
+    const struct fragment *best = j->fragments;
+    for (const struct fragment *f = best; f < j->fragments + j->count; f++)
+        if (f->reply.data[0] == '+' || proxy__begins(buf_bytes(&best->reply), "-NOTBUSY")) best = f;
+    if (!proxy__begins(buf_bytes(&best->reply), "-IOERR"))
+        reply_raw(r, buf_bytes(&best->reply));
+    else
+        reply_errorf(r, "BUSY Node %s does not answer. Send this command to it: see CLUSTER NODES",
+                     topo_id_hex(best->node).text);
+}
+
+static enum proxy_verdict kill_everywhere(struct conn *c, const struct request *rq)
+{
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    struct proxy_job *j = job__new(c, JOB_SLOTLESS | JOB_OWN_NODE, merge_kills);
+    job__add_primaries(j, rq->argv, rq->argc);
+    for (uint32_t i = 0; i < j->count; i++)
+        j->fragments[i].is_optional = true;
+    job__submit(j);
+    return PROXY_TAKEN;
+}
+
+/* A command that is not about keys runs here, except that a cursor is read where it was made, and
+ * that a script is killed where it runs. */
 static enum proxy_verdict here_or_at_cursor(struct conn *c, const struct request *rq)
 {
     const struct slotmap *m = c->worker->map;
+    if ((rq->spec->flags & CMD_ALLOW_BUSY) && rq->spec->run != NULL && rq->argc == 2 &&
+        bytes_is(rq->argv[1], "kill") && proxy_is_one_address(c) && !node_is_busy() &&
+        !(c->flags & CONN_MULTI))
+        return kill_everywhere(c, rq);
     uint64_t origin = c->flags & CONN_MULTI ? 0 : search_cursor_origin_of(rq);
     for (uint32_t i = 0; origin != 0 && i < m->nodes_count; i++) {
         if (i == c->worker->map_me || route__cursor_origin(m->nodes[i].info.id) != origin) continue;
@@ -605,7 +633,10 @@ static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
     if (!peer__admits(c, rq)) return PROXY_TAKEN;
     if (c->flags & CONN_MULTI) return queue_for_peer(c, rq);
     /* Only this node knows where such a request has written. */
-    if (unlikely(rq->spec->proxy == VIA_WAIT)) return wait_for_copies(c, rq);
+    if (unlikely(rq->spec->proxy == VIA_WAIT))
+        return cluster_is_primary(c->worker) || proxy__of(c)->written.len > 0
+                   ? wait_for_copies(c, rq)
+                   : route__refuse(c, rq, RESEND_ERROR);
     if (likely(spec_is_simple(rq->spec, rq->argc)) || rq->spec->run == NULL ||
         (c->flags & CONN_TXN))
         return PROXY_LOCAL;

@@ -185,7 +185,8 @@ size_t flow_commit_wait(struct conn *c, size_t ready)
         }
         fc->open_end = fc->wait_end;
     }
-    if (c->pends_count == 0 && ready == c->out.len) c->flags &= ~(uint32_t)CONN_COMMITS;
+    if (ready == c->out.len && (c->pends_count == 0 || proxy_has_all_pends(c)))
+        c->flags &= ~(uint32_t)CONN_COMMITS;
     return ready;
 }
 
