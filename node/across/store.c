@@ -240,7 +240,7 @@ static void host_lock(struct commit_table *t, struct commit_claim claim, bool on
     }
     set_lock(claim.slot, claim.hash, on);
     set_lock(claim.slot, claim_of_slot(claim.slot), on);
-    if (!on && !key_locks_has(&shard_of(claim.slot)->locks, claim_of_slot(claim.slot)))
+    if (!on && !key_locks_has(&store__shard(claim.slot)->locks, claim_of_slot(claim.slot)))
         claims.awaited_ms[claim.slot] = 0;
 }
 
