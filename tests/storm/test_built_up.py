@@ -47,7 +47,7 @@ def run(client, commands):
 def check(node, tenant, neighbour, idle_bytes):
     c, admin = tenant.client(node), node.client()
     c.pipeline([("FT.COMPACT", name) for name in c.call("FT._LIST")[:20]])
-    until(lambda: tenant.info(node)["bytes"] <= STORED_MAX and used_bytes(admin) - idle_bytes <= USED_MAX)
+    until(lambda: tenant.info(node)["bytes"] <= STORED_MAX and used_bytes(admin) - idle_bytes <= USED_MAX, tell=lambda: "the tenant stays above its quota")
     assert neighbour.client(node).call("DBSIZE") == NEIGHBOURS_KEYS, "the neighbour has lost keys"
     assert "outside the work budget" not in node.log_tail()
     assert admin.call("DEBUG", "CHECK") == b"OK"
@@ -114,5 +114,5 @@ def test_no_state_of_a_tenant_harms_a_node(tmp_path, kind, first):
 @pytest.mark.full
 @pytest.mark.parametrize("state", ["indexes", "indexes of JSON", "names of a field", "documents"])
 def test_the_faults_of_the_previous_release_are_found(tmp_path, state):
-    with pytest.raises((AssertionError, Disconnected, ReplyError), match="lost keys|closed by the server|OOM command not allowed"):
+    with pytest.raises((AssertionError, Disconnected, ReplyError), match="above its quota|lost keys|closed by the server|OOM command not allowed"):
         try_states(tmp_path, random.Random(f"1/{state}"), [state], binary=released_binary(PREVIOUS))
