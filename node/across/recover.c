@@ -13,6 +13,7 @@
 static struct timer sweep_timer;
 static struct recovery {
     uint16_t slot;
+    int64_t time_ms; /* The part's time in history. */
     struct attempt *attempt;
     struct conn conn; /* It is on none of the worker's lists, and only gives jobs their session. */
 } running[RECOVERIES_MAX];
@@ -28,6 +29,7 @@ static void run(struct attempt *a)
         own++;
     steps__begin(a);
     a->id = r->id;
+    a->time_ms = own->time_ms;
     /* Two parts may be on one node by now, so each has a member of its own. */
     struct member *members = arena_alloc(&a->arena, r->count * sizeof *members);
     struct member **of = arena_alloc(&a->arena, r->count * sizeof(struct member *));
@@ -65,6 +67,7 @@ static void recover(void *worker, struct commit_part *p)
         return;
     }
     *vacant = (struct recovery){.slot = p->slot,
+                                .time_ms = part->time_ms,
                                 .conn = {.worker = w, .session = {.proto = 2, .user = ACL_NODE}}};
     vacant->attempt = attempt__new(&vacant->conn, run);
     if (vacant->attempt != NULL) commit_round_recover(&vacant->attempt->round, p);

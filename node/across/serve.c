@@ -451,14 +451,25 @@ static enum status admit_verb(struct message *m, const struct worker *w)
     return STATUS_FINAL;
 }
 
+/* A message has the low bits of the transaction's time. No record stores it, so a part that was
+ * rebuilt learns it again from the home. */
+static void agree_on_time(struct message *m, const struct worker *w)
+{
+    struct part *p = m->part;
+    int64_t now_ms = reactor_now_ms(&w->shard.reactor);
+    if (p->commit.stage == COMMIT_OPEN && p->time_ms != 0)
+        p->time_ms =
+            m->head.time == 0 ? 0 : p->time_ms + (uint32_t)(m->head.time - (uint32_t)p->time_ms);
+    if (p->commit.is_inherited && m->head.time != 0)
+        p->time_ms = now_ms + (int32_t)(m->head.time - (uint32_t)now_ms);
+    if (m->head.verb == COMMIT_ASK && p->commit.stage == COMMIT_DECIDED && p->time_ms != 0)
+        wire__add_chunk(&m->results, bytes_view(&p->time_ms, sizeof p->time_ms));
+}
+
 static void run_verb(struct message *m, struct worker *w)
 {
     if ((m->status = admit_verb(m, w)) != STATUS_YES) return;
-    if (m->part != NULL && m->part->commit.stage == COMMIT_OPEN && m->part->time_ms != 0)
-        m->part->time_ms =
-            m->head.time == 0
-                ? 0
-                : m->part->time_ms + (uint32_t)(m->head.time - (uint32_t)m->part->time_ms);
+    if (m->part != NULL) agree_on_time(m, w);
     const struct commit_message message = {m->head.verb, m->head.id, m->head.slot, m->body};
     struct commit_reply r = commit_take(&store.table, &message, reactor_mono_ms(&w->shard.reactor));
     m->status = (enum status)r.answer;

@@ -174,6 +174,15 @@ static void want_keys(struct attempt *a, const struct member *m)
     }
 }
 
+static void take_time(struct attempt *a, struct bytes chunks)
+{
+    struct bytes chunk;
+    int64_t time_ms = 0;
+    if (wire__take_chunk(&chunks, &chunk) && chunk.len == sizeof time_ms)
+        memcpy(&time_ms, chunk.data, sizeof time_ms);
+    if (time_ms > a->time_ms) a->time_ms = time_ms;
+}
+
 static void take_results(struct attempt *a, struct member *m, bool may_wait)
 {
     struct bytes chunks, chunk;
@@ -188,11 +197,7 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
         if (a->failure != FAILED_NOT) break;
         buf_add_bytes(*target, chunk);
     }
-    int64_t time_ms = 0;
-    if (a->failure == FAILED_NOT && wire__take_chunk(&chunks, &chunk) &&
-        chunk.len == sizeof time_ms)
-        memcpy(&time_ms, chunk.data, sizeof time_ms);
-    if (time_ms > a->time_ms) a->time_ms = time_ms;
+    if (a->failure == FAILED_NOT) take_time(a, chunks);
     m->items.len = m->targets.len = 0;
     m->is_due = false;
     m->has_part = true;
@@ -298,7 +303,9 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
     attempt__await(a, j);
     for (uint32_t i = 0; i < r->count; i++) {
         if (!commit_has_answer(r->members[i].verb)) continue;
-        enum status status = take_status(a, of[i], &(struct bytes){0});
+        struct bytes chunks;
+        enum status status = take_status(a, of[i], &chunks);
+        if (status == STATUS_YES) take_time(a, chunks);
         r->members[i].answer = status <= STATUS_LATER ? (enum commit_answer)status : COMMIT_LATER;
     }
 }

@@ -91,6 +91,21 @@ def test_a_restart_at_any_step(bare, step, victims):
     bare.wait_ok()
 
 
+@pytest.mark.parametrize("stage", ["prepared", "decided"])
+def test_a_part_that_is_rebuilt_keeps_its_time_in_history(bare, stage):
+    *primaries, front = bare.nodes
+    front.call("TEMPORAL.RETAIN", "key", 600000)
+    before = count_of(front)
+    client = hold_at("APPLY", front, primaries)
+    victim = next(node for node in primaries if stages(node) == [stage])
+    victim.kill()
+    victim.start()
+    check_outcome("APPLY", client, front, before)
+    soon(lambda: is_idle(bare.nodes))
+    assert len({front.call("TEMPORAL.HISTORY", key)[-1][0] for key in KEYS}) == 1
+    front.call("TEMPORAL.RETAIN", "key", 0)
+
+
 @pytest.mark.parametrize("step, victims", [
     pytest.param(step, victims, marks=[] if (step, victims) == ("APPLY", (0, 1, 2, 3)) else [pytest.mark.full])
     for step in STEPS for victims in [(3,), (0, 1, 2, 3)]])
