@@ -10,6 +10,7 @@
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
+#include "shard/base/crc.h"
 
 static _Atomic uint32_t listening_peers;
 
@@ -60,21 +61,39 @@ void listeners__cron(struct conn *c)
             (void)upstream__keep_reported(proxy__client(c), w->map->nodes[i].info.id);
 }
 
-static void drop_cache(struct conn *c, void *unused)
+static void drop_cache(struct conn *c, void *with_peers)
 {
-    (void)unused;
-    if (tracking_of(c) != NULL && !conn_is_peer(c) && route__is_one_address(c))
+    if (tracking_of(c) != NULL &&
+        (conn_is_peer(c) ? *(bool *)with_peers : route__is_one_address(c)))
         tracking_report(c, bytes_view(NULL, 0));
 }
 
+/* Returns a checksum of the slots that move key by key from or to this node's group. */
+static uint64_t own_marks(const struct worker *w)
+{
+    const struct slotmap *m = w->map;
+    uint16_t own = m->nodes[w->map_me].group;
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < m->marks_count; i++) {
+        uint16_t target = slotmap_group_find(m, m->marks[i].migrating_to);
+        if (target != SLOTMAP_NONE && (target == own || m->group_of[m->marks[i].slot] == own))
+            sum = crc64(sum + 1, &m->marks[i].slot, sizeof m->marks[i].slot);
+    }
+    return sum;
+}
+
 /* Invalidates the tracking clients' caches when a slot gets a new primary, because that node does
- * not know which clients have read the slot's keys. */
+ * not know which clients have read the slot's keys. While a slot moves key by key, the same holds for
+ * the keys that were absent, which are then created on the other node. */
 void listeners__follow_map(struct worker *w)
 {
     struct proxy_worker *pw = part_state(w, proxy);
     if (likely(pw->map_version == w->map_version) || w->map == NULL) return;
-    uint64_t layout = peer__layout(w->map);
-    if (layout != pw->layout && tracking_clients > 0) worker_each_conn(w, drop_cache, NULL);
+    uint64_t layout = peer__layout(w->map), marks = own_marks(w);
+    bool has_new_marks = marks != pw->marks;
+    if ((layout != pw->layout || has_new_marks) && tracking_clients > 0)
+        worker_each_conn(w, drop_cache, &has_new_marks);
+    pw->marks = marks;
     pw->map_version = w->map_version;
     pw->layout = layout;
     search_cursor_origin = route__cursor_origin(w->map->nodes[w->map_me].info.id);

@@ -250,7 +250,7 @@ struct proxy_client {
 struct proxy_worker {
     struct proxy_client *ready;
     /* The version of the last slot map seen, and the checksum of its slot assignment. */
-    uint64_t map_version, layout;
+    uint64_t map_version, layout, marks;
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint64_t upstreams;

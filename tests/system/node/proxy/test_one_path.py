@@ -174,6 +174,23 @@ def test_what_is_cached_is_invalidated_once(same, read, mode, caching):
     same(scenario)
 
 
+def test_a_cached_miss_is_invalidated_while_its_slot_moves_key_by_key():
+    """The key would be created on the target, and after the move is abandoned on the source."""
+    with start_cluster(primaries=2, args=PROXY) as cluster:
+        target, source = cluster.nodes
+        cluster.wait_ok()
+        slot = source.call("CLUSTER", "KEYSLOT", FAR)
+        target.call("CLUSTER", "SETSLOT", slot, "IMPORTING", source.id)
+        for step in (("MIGRATING", target.id), ("STABLE",)):
+            assert [node.call("GET", FAR) for node in cluster.nodes] == [None, None]  # Both nodes then know of the last step.
+            clients = [node.client(resp=3) for node in cluster.nodes]
+            for client in clients:
+                assert client.pipeline([("CLIENT", "TRACKING", "ON"), ("GET", FAR)])[1] is None
+            source.call("CLUSTER", "SETSLOT", slot, *step)
+            for client in clients:
+                assert client.read_raw() == b">2\r\n$10\r\ninvalidate\r\n_\r\n"
+
+
 PUBLISHERS = {
     "exec": lambda key, text: [MULTI, ("SET", key, 1), ("PUBLISH", "news", text), EXEC],
     "script": lambda key, text: [("EVAL", "redis.call('SET', KEYS[1], 1) return redis.call('PUBLISH', 'news', ARGV[1])", 1, key, text)],
