@@ -11,7 +11,7 @@ import (
 )
 
 // The fault "cuts" checks liveness. It keeps a core of nodes connected: a majority of the voters, and enough in-sync members of each
-// group. Any other link may be cut, in one direction or both.
+// group. Any other link may be cut, in one direction or both, or lose packets, or be slow.
 
 const (
 	serveLimit   = 5 * time.Second // After this long, every group must take writes at a node of the core.
@@ -27,11 +27,16 @@ func cutAroundCore(s scene) {
 	time.Sleep(calmBeforeCuts)
 	members, core := s.members(), s.chooseCore()
 	percent := 30 + s.rng.Intn(71)
-	var heals []func()
-	cut := map[*node][]*node{}
+	cut, flaws := map[*node][]*node{}, map[link]flaw{}
 	for i, a := range members {
 		for _, b := range members[:i] {
 			if contains(core, a) && contains(core, b) || s.rng.Intn(100) >= percent {
+				continue
+			}
+			if s.rng.Intn(3) == 0 {
+				f := randomFlaw(s.rng)
+				flaws[link{a, b}], flaws[link{b, a}] = f, f
+				s.note("the link between %v and %v %v", a, b, f)
 				continue
 			}
 			ends := shuffled(s.rng, []*node{a, b})
@@ -41,6 +46,7 @@ func cutAroundCore(s scene) {
 			}
 		}
 	}
+	heals := []func(){impair(flaws)}
 	for source, targets := range cut {
 		s.note("%v cannot send to %v", source, targets)
 		heals = append(heals, drop([]*node{source}, targets))

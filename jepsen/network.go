@@ -14,6 +14,7 @@ const (
 	hostCount = 9
 	scratch   = "/run"              // a tmpfs of the sandbox: names of namespaces, and the nodes' disks
 	nobody    = "02:00:00:00:00:ff" // a hardware address that no host has
+	hub       = "02:00:00:00:00:fe" // the hardware address of the bridge
 )
 
 // enterSandbox runs this program again in its own network and mount namespaces, and returns only in that process. So no packet
@@ -57,7 +58,7 @@ func (h host) ip() string     { return fmt.Sprintf("10.231.0.%d", int(h)) }
 func (h host) addr() string   { return h.ip() + ":6379" }
 
 func buildNetwork() {
-	ip("link set lo up\nlink add hub up type bridge\naddr add 10.231.0.254/24 dev hub\n")
+	ip("link set lo up\nlink add hub address " + hub + " up type bridge\naddr add 10.231.0.254/24 dev hub\n")
 	for h := host(1); h <= hostCount; h++ {
 		ip(fmt.Sprintf("netns add %[1]s\nlink add %[1]s type veth peer name eth0 netns %[1]s\nlink set %[1]s master hub up\n", h))
 		ip(fmt.Sprintf("addr add %s/24 dev eth0\nlink set eth0 up\nlink set lo up\n", h.ip()), "-n", h.String())
@@ -65,10 +66,13 @@ func buildNetwork() {
 }
 
 // drop silently loses the packets of one direction. Clients still reach every node.
-func drop(sources, targets []*node) (heal func()) {
+func drop(sources, targets []*node) (heal func()) { return divert(sources, targets, nobody) }
+
+// divert sends the packets of one direction to another hardware address.
+func divert(sources, targets []*node, address string) (heal func()) {
 	script := ""
 	for _, target := range targets {
-		script += fmt.Sprintf("neigh replace %s lladdr %s dev eth0 nud permanent\n", target.ip(), nobody)
+		script += fmt.Sprintf("neigh replace %s lladdr %s dev eth0 nud permanent\n", target.ip(), address)
 	}
 	for _, source := range sources {
 		ip(script, "-n", source.String())
