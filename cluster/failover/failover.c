@@ -232,16 +232,19 @@ static bool same_orders(const struct group_orders *a, const struct group_orders 
 }
 
 /* Turns a long GROUP_HOLD into GROUP_REFUSE. Clients thus see no error for a short interruption,
- * but do not hang in a long one. */
+ * but do not hang in a long one. A lease that arrives just before its end, as over a very slow
+ * link, does not end the interruption. */
 static void limit_hold(struct group *g)
 {
     uint64_t *since = &g->tenure.unserved_ms;
-    if (g->next.service == GROUP_SERVE)
-        *since = 0;
-    else if (*since == 0)
+    if (g->next.service == GROUP_SERVE) {
+        if (g->next.role != GROUP_PRIMARY || g->next_lease_ms > g->in.now_ms + tenths(g, 1))
+            *since = 0;
+    } else if (*since == 0) {
         *since = g->in.now_ms;
-    else if (g->in.now_ms - *since > tenths(g, HOLD_TENTHS))
+    } else if (g->in.now_ms - *since > tenths(g, HOLD_TENTHS)) {
         g->next.service = GROUP_REFUSE;
+    }
     if (g->next.service == GROUP_REFUSE && g->orders.service != GROUP_REFUSE)
         log_warning("group",
                     "this primary answers CLUSTERDOWN (%s); CLUSTER GROUP INFO shows the members "

@@ -21,6 +21,22 @@
 /* When the voters fail, the members notice at different times. This delay covers that. */
 #define OUTDONE_TENTHS 5u
 
+static bool voters_answer(struct group *g)
+{
+    g->needs_voters = true;
+    return g->in.reach.unconfirmed_ms < tenths(g, SUSPECT_TENTHS - 1);
+}
+
+/* A replica may notice its own bad links later than its primary does. So while the primary is in
+ * trouble with its links, the replica is fit only if the voters answer its probes. */
+static bool is_proven(struct group *g)
+{
+    const struct peer *p = group__primary(g);
+    if (p == NULL || p->heartbeat.bad_links == 0 || (p->heartbeat.flags & HEARTBEAT_FIT) != 0)
+        return true;
+    return voters_answer(g);
+}
+
 void group__review_fitness(struct group *g)
 {
     uint64_t now_ms = g->in.now_ms;
@@ -34,7 +50,7 @@ void group__review_fitness(struct group *g)
     if (g->in.strained_percent >= STRAINED_PERCENT) g->fitness.strained_ms = now_ms;
     if (now_ms - g->fitness.yielded_ms > tenths(g, FORGIVE_TENTHS)) g->fitness.yields = 0;
     uint64_t calm_ms = tenths(g, FIT_TENTHS << g->fitness.yields);
-    if (now_ms - later(g->fitness.unfit_ms, g->started_ms) >= calm_ms)
+    if (now_ms - later(g->fitness.unfit_ms, g->started_ms) >= calm_ms && is_proven(g))
         g->heartbeat.flags |= HEARTBEAT_FIT;
     if (now_ms - g->fitness.strained_ms >= calm_ms) g->heartbeat.flags |= HEARTBEAT_AT_EASE;
     if (topology_level(g->in.topology) >= LEVEL_0_3) g->heartbeat.bad_links = g->in.reach.bad_links;
@@ -79,7 +95,5 @@ bool group__should_yield(struct group *g)
 
 bool group__may_blame(struct group *g, uint64_t silent_ms)
 {
-    if (silent_ms >= tenths(g, DEFER_TENTHS)) return true;
-    g->needs_voters = true;
-    return g->in.reach.unconfirmed_ms < tenths(g, SUSPECT_TENTHS - 1) && !g->in.reach.is_shaky;
+    return silent_ms >= tenths(g, DEFER_TENTHS) || (voters_answer(g) && !g->in.reach.is_shaky);
 }

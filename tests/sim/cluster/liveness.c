@@ -376,6 +376,20 @@ static void lossy_nodes_leave_the_lead_to_others(void)
     }
 }
 
+/* With this seed a shaky primary's round trip to its replica takes 996 ms of the lease's 1,000. */
+static void a_lease_that_ends_on_arrival_is_no_service(void)
+{
+    const char *failure = run_seed(1390, false, false);
+    require(failure == NULL, failure);
+}
+
+/* With this seed a replica is isolated too, and notices that 600 ms after its primary. */
+static void only_a_replica_that_the_voters_answer_takes_over(void)
+{
+    const char *failure = run_seed(2125, false, false);
+    require(failure == NULL, failure);
+}
+
 static void two_verdicts_are_found(void)
 {
 #ifdef MOON_TEST
@@ -403,6 +417,8 @@ uint32_t liveness_scenarios(void)
     slow_primary_hands_over_to_a_better_replica();
     slowness_that_follows_the_role_is_damped();
     lossy_nodes_leave_the_lead_to_others();
+    a_lease_that_ends_on_arrival_is_no_service();
+    only_a_replica_that_the_voters_answer_takes_over();
     two_verdicts_are_found();
-    return 13;
+    return 15;
 }
