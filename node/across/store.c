@@ -240,8 +240,6 @@ static void host_lock(struct commit_table *t, struct commit_claim claim, bool on
     }
     set_lock(claim.slot, claim.hash, on);
     set_lock(claim.slot, claim_of_slot(claim.slot), on);
-    if (!on && !key_locks_has(&store__shard(claim.slot)->locks, claim_of_slot(claim.slot)))
-        claims.awaited_ms[claim.slot] = 0;
 }
 
 /* A part locks the hash of no key for as long as it exists, so that no flush deletes its record. */

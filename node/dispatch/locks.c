@@ -50,7 +50,12 @@ static struct shard *of_slot(const struct worker *w, uint16_t slot)
 bool claims_must_drain(const struct worker *w, uint16_t slot)
 {
     uint64_t since_ms = claims.awaited_ms[slot];
-    return since_ms != 0 && since_ms + SLOT_WAIT_MS <= reactor_mono_ms(&w->shard.reactor);
+    const struct shard *owner = &node.workers[slot_shard(slot, node.shards)]->shard;
+    if (likely(since_ms == 0)) return false;
+    if (key_locks_has(&owner->locks, claim_of_slot(slot)))
+        return since_ms + SLOT_WAIT_MS <= reactor_mono_ms(&w->shard.reactor);
+    claims.awaited_ms[slot] = 0;
+    return false;
 }
 
 /* A read of one node's keys does not wait for transactions across nodes. */

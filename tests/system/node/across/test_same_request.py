@@ -195,6 +195,17 @@ def test_a_request_that_needs_a_whole_slot_gets_its_turn_between_the_claims_of_o
         assert client.read_raw() == b"+OK\r\n" and is_served and waiter.read_raw().startswith(b":")
 
 
+def test_a_slot_takes_claims_again_after_a_request_has_waited_behind_one_of_all_keys(nodes):
+    script = "redis.call('SET', KEYS[1], 1) for i = 1, 1e7 do end return redis.call('DBSIZE')"
+    with nodes[0].client() as c:
+        c.send(encode(["EVAL", script, 2, f"{{{B}}}1", C]))
+        until(lambda: counter(nodes[1], "parts") == 1 or select.select([c.socket], [], [], 0)[0])
+        assert nodes[1].call("EVAL", "return redis.call('INCR', KEYS[1])", 1, f"{{{B}}}2") == 1
+        assert c.read_raw().startswith(b":")
+        let_pass(0.1, "the waiter's patience would have ended")
+        assert c.call("MSET", B, 1, C, 1) == b"OK"
+
+
 def tenant(node, name, *options):
     node.call("ACL", "SETUSER", name, "on", ">pw", "~*", "&*", "+@all", f"workspace={node.call('WS', 'CREATE', name, 'SPREAD', *options).decode()}")
     client = node.client()
