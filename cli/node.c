@@ -235,6 +235,27 @@ static enum cli_exit remove_nodes(const struct change *c, struct members *member
 typedef enum cli_exit action(const struct change *c, struct members *members);
 
 /* The new nodes are checked first, so that a mistake in their names changes nothing. */
+/* Makes the CDC slots of a node that has had all keys cover its cluster. They would otherwise show
+ * the keys that move to other nodes as deleted. */
+static enum cli_exit widen_cdc_slots(struct peer *node)
+{
+    const struct resp_value *all = PEER_TRY(node, "CDC.SLOT", "LIST");
+    for (const struct resp_value *s = all->items; s < all->items + all->count; s++) {
+        char name[80];
+        if (fields_get(s, "scope")->text.len > 0 ||
+            bytes_is(fields_get(s, "state")->text, "broken"))
+            continue;
+        snprintf(name, sizeof name, "@%.*s", BYTES_ARG(fields_get(s, "name")->text));
+        (void)PEER_CALL(node, "CDC.SLOT", "CREATE", name + 1, name, "CLUSTER");
+        if (node->failure != CLI_OK) {
+            node->next_step = "No key has moved. Upgrade the node first, or drop its CDC slots.";
+            break;
+        }
+        fprintf(stderr, "The CDC slot %s now covers the cluster.\n", name + 1);
+    }
+    return peer_check(node);
+}
+
 static enum cli_exit enable_cluster(struct change *c, struct members *members)
 {
     for (const char **name = c->names; *name != NULL; name++) {
@@ -267,6 +288,8 @@ static enum cli_exit run(struct change *c, action *act)
         else if (code == CLI_OK && !members.cluster)
             code = cli_fail(CLI_REFUSED, "`moonctl status` shows a node that stands alone.",
                             "%s is not in cluster mode", c->node.address);
+        if (code == CLI_OK && act == add_nodes && members.count == 1 && !c->dry_run)
+            code = widen_cdc_slots(&c->node);
         if (code == CLI_OK && members.cluster) code = act(c, &members);
         members_free(&members);
     }

@@ -66,18 +66,36 @@ static bool connect_feed(struct feed *f)
     if (f->peer.link.fd >= 0 && f->peer.failure == CLI_OK) return true;
     if (!peer_connect(&f->peer)) return false;
     if (f->follower->from_cluster) peer_ask_node_only(&f->peer);
-    return (!f->follower->from_cluster || PEER_CALL(&f->peer, "READONLY")->type != RESP_NULL);
+    if (f->follower->from_cluster) (void)PEER_TRY(&f->peer, "READONLY");
+    return f->peer.failure == CLI_OK;
+}
+
+/* False for a node that has left a Moon source, or that another installation has replaced. */
+static bool is_of_source(const struct import *im, struct peer *p)
+{
+    return !im->from.is_kept || site_names_match(site_of(p).name, im->from.name);
 }
 
 /* Connects to the given source address, or else to any known primary. */
 struct peer *feeds_reach_source(struct import *im)
 {
     peer_forget(&im->source);
-    if (im->source.failure == CLI_OK || peer_connect(&im->source)) return &im->source;
+    if ((im->source.failure == CLI_OK || peer_connect(&im->source)) &&
+        is_of_source(im, &im->source))
+        return &im->source;
     EACH_FEED (f, im) {
-        if (connect_feed(f)) return &f->peer;
+        if (connect_feed(f) && is_of_source(im, &f->peer)) return &f->peer;
     }
     return NULL;
+}
+
+static void note_new_shape(struct import *im, const struct peer *asked)
+{
+    im->is_reshaped = true;
+    if (asked == &im->source) return;
+    im->source.target = asked->target;
+    im->source.target.host = cli_keep(bytes_of(asked->target.host));
+    (void)peer_connect(&im->source);
 }
 
 static struct slot_set slots_of(const struct members *list, const struct member *m)
@@ -169,12 +187,14 @@ static bool follow_members(struct import *im, const struct members *list, const 
 
 bool feeds_follow_topology(struct import *im)
 {
-    if (!im->from_cluster && im->feeds.len > 0) return true;
+    if (!im->from_cluster && !im->from_moon && im->feeds.len > 0) return true;
     struct peer *asked = feeds_reach_source(im);
     if (asked == NULL) return false;
     struct members list = members_read(asked, false);
-    bool known = asked->failure == CLI_OK && (!im->from_cluster || list.self->id[0] != 0);
-    bool same = known && follow_members(im, &list, asked);
+    bool known = asked->failure == CLI_OK && (!list.cluster || list.self->id[0] != 0);
+    bool is_reshaped = known && list.cluster != im->from_cluster;
+    bool same = known && !is_reshaped && follow_members(im, &list, asked);
+    if (is_reshaped && im->from_moon) note_new_shape(im, asked);
     members_free(&list);
     return same;
 }

@@ -73,6 +73,14 @@ static bool goes_on(struct session *s)
     return !s->f->stops && s->source.failure == CLI_OK && sink_is_ok(s->replay.sink);
 }
 
+/* Ends the connection to a source that has become a cluster, or a single node again. The import
+ * then replaces this follower. It would take the keys that move to other nodes for deleted. */
+static void leave_reshaped_source(struct session *s)
+{
+    (void)peer_fail(&s->source, CLI_FAILED, NULL, "%s has become %s", s->source.address,
+                    s->f->from_cluster ? "a single node" : "a cluster");
+}
+
 /* ---- Copying the snapshot. */
 
 static uint64_t hash_of(uint32_t db, struct bytes key)
@@ -139,6 +147,8 @@ static void take(struct session *s, enum rdb_what what, struct buf *args)
     if (what == RDB_FUNCTIONS) library_load(s->replay.sink, file->value);
     if (what == RDB_COMMANDS) indexes_load(s->replay.sink, file->value, s->f->overwrites);
     if (what == RDB_KEY) take_key(s, &s->snapshot);
+    if (what == RDB_ABOUT && !s->f->from_cluster && bytes_is(file->key, LANDMARK_OWNERS))
+        leave_reshaped_source(s);
     if (what == RDB_ABOUT && s->tracker != NULL && bytes_is(file->key, LANDMARK_OWNERS)) {
         tracker_begin(s->tracker, file->value);
         s->copying = s->tracker->live;
@@ -271,6 +281,12 @@ static void find_parts(struct session *s, struct bytes in, const struct resp_req
     s->part_landmarks.len = 0;
 }
 
+static bool names_owners(const struct resp_request *c)
+{
+    struct bytes text = c->argc == 2 && bytes_is(c->argv[0], "PING") ? c->argv[1] : BYTES_LIT("");
+    return fields_skip(&text, LANDMARK_OWNERS);
+}
+
 static bool scan(struct session *s, struct bytes in)
 {
     for (struct resp_request c; s->scanned < in.len;) {
@@ -282,6 +298,10 @@ static bool scan(struct session *s, struct bytes in)
                              s->source.address, s->parser.error);
         if (c.argc == 1 && (bytes_is(c.argv[0], "MULTI") || bytes_is(c.argv[0], "EXEC")))
             s->in_multi = bytes_is(c.argv[0], "MULTI");
+        if (!s->f->from_cluster && names_owners(&c)) {
+            leave_reshaped_source(s);
+            break;
+        }
         if (s->tracker != NULL) find_parts(s, in, &c);
         s->scanned += c.wire_bytes;
         if (!s->in_multi) s->whole = s->scanned;
@@ -458,6 +478,12 @@ static void cross_fork(struct session *s)
     peer_forget(&s->source);
 }
 
+static void check_shape(struct session *s)
+{
+    struct bytes mode = fields_get(PEER_CALL(&s->source, "HELLO"), "mode")->text;
+    if (goes_on(s) && bytes_is(mode, "cluster") != s->f->from_cluster) leave_reshaped_source(s);
+}
+
 static bool has_old_json(struct peer *source)
 {
     struct bytes rest = PEER_TRY(source, "INFO", "modules")->text, name, module;
@@ -475,6 +501,7 @@ static bool run_session(struct session *s)
     struct sink *sink = s->replay.sink;
     bool readable = !goes_on(s) || is_same_source(s);
     s->is_exact = false;
+    if (goes_on(s) && s->f->from_moon) check_shape(s);
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
     if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
     if (goes_on(s) && snapshot_open(&s->snapshot, &s->source, &s->place)) {

@@ -141,7 +141,8 @@ static enum cli_exit report_troubles(struct import *im, uint64_t *keys_out)
     enum cli_exit code = CLI_OK;
     EACH_FEED (f, im) {
         struct follower *w = f->follower;
-        bool failed = w->state == FOLLOWER_FAILED;
+        /* A primary without slots may have left the source. */
+        bool failed = w->state == FOLLOWER_FAILED && f->has_slots;
         *keys_out += w->keys;
         (void)pthread_mutex_lock(&w->lock);
         if (w->why[0] != 0 && (failed || strcmp(f->last_trouble, w->why) != 0)) cli_progress_end();
@@ -229,16 +230,48 @@ static void finish_commits(struct import *im)
     buf_free(&said);
 }
 
-static enum cli_exit follow(struct import *im, bool compares_all)
+static enum cli_exit prepare_sites(struct import *im)
 {
-    struct following w = {.im = im, .members.tag = MEM_CONN};
     enum cli_exit code = im->to.is_kept ? make_standby(im) : CLI_OK;
-    bool over = false;
     if (code != CLI_OK) return code;
     struct members target = members_read(&im->target, false);
     if (target.cluster) tag_rules_bring(&im->target, &im->tag_rules);
     members_free(&target);
     if (im->is_tracked) (void)PEER_TRY(&im->source, "SITE", "FOLLOWED");
+    return CLI_OK;
+}
+
+/* Ends the followers of a source that has changed its shape. The next look starts new ones, which
+ * copy over the target's keys. The target learns the source's name anew, as that has changed too. */
+static enum cli_exit reshape(struct following *w)
+{
+    struct import *im = w->im;
+    const struct site from = site_of(&im->source);
+    enum cli_exit code = CLI_OK;
+    im->is_reshaped = false;
+    if (im->source.failure == CLI_OK && site_names_match(from.name, im->from.name) &&
+        peer_connect(&im->target)) {
+        feeds_stop(im);
+        finish_commits(im);
+        im->from = from;
+        im->to.epoch = im->epoch;
+        im->sets_aside = im->is_way_back = false;
+        import_take_shape(im, !im->from_cluster);
+        cli_progress_end();
+        fprintf(stderr, "the source has become %s, and is copied again\n",
+                im->from_cluster ? "a cluster" : "a single node");
+        code = prepare_sites(im);
+    }
+    listen_on_target(w);
+    return code;
+}
+
+static enum cli_exit follow(struct import *im, bool compares_all)
+{
+    struct following w = {.im = im, .members.tag = MEM_CONN};
+    enum cli_exit code = prepare_sites(im);
+    bool over = false;
+    if (code != CLI_OK) return code;
     if (!import_set_mode(&im->target, "yes"))
         return cli_fail(CLI_REFUSED, NULL,
                         "import: CONFIG SET import-mode fails on a node of the target");
@@ -250,6 +283,10 @@ static enum cli_exit follow(struct import *im, bool compares_all)
         if (over || cli_now_s() < look_s) continue;
         look_s = cli_now_s() + (w.was_near ? LOOK_S : LOOK_S / 5);
         over = look(&w, compares_all, &code);
+        if (over || !im->is_reshaped) continue;
+        code = reshape(&w);
+        over = code != CLI_OK;
+        look_s = 0;
     }
     cli_progress_end();
     buf_free(&w.members);

@@ -25,6 +25,8 @@ struct import {
     bool replaces, replaces_live, skips_refused, cuts_over;
     bool from_cluster, from_moon;
     bool is_tracked; /* The source's streams report how its slots move (tracker.h). */
+    /* The source has become a cluster, or a single node again, so its followers must be replaced. */
+    bool is_reshaped;
     /* This is a failback: the source was the target's standby, and was promoted. */
     bool is_way_back;
     /* The target's keys are not a copy of the source's, so it sets its files aside first. */
@@ -49,10 +51,12 @@ struct import {
 /* ---- Initial checks (survey.c). Prints what cannot be imported, and refuses a source or target
  * that cannot work. */
 enum cli_exit import_survey(struct import *im);
+/* Notes whether the source is a cluster, and what follows from that. No follower may be running. */
+void import_take_shape(struct import *im, bool is_cluster);
 
 /* ---- Following the source's primaries (feeds.c) */
 /* Reads the source's topology, and starts, redirects and ends followers. Returns true if none had
- * to be started or ended. */
+ * to be started or ended. If it sets `is_reshaped`, `source` is a node of the new shape. */
 bool feeds_follow_topology(struct import *im);
 /* Returns a connection to any node of the source, or NULL. */
 struct peer *feeds_reach_source(struct import *im);

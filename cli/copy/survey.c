@@ -329,6 +329,14 @@ static bool is_target(struct survey *s, struct peer *p)
     return same;
 }
 
+void import_take_shape(struct import *im, bool is_cluster)
+{
+    im->from_cluster = is_cluster;
+    im->is_tracked = is_cluster && im->from.is_kept;
+    im->tag_rules = is_cluster ? tag_rules_of(&im->source) : (struct tag_rules){0};
+    tag_rules_use_for_source(&im->tag_rules);
+}
+
 enum cli_exit import_survey(struct import *im)
 {
     struct survey s = {.im = im, .target = sink_open(&im->target), .types.tag = MEM_CONN};
@@ -339,12 +347,11 @@ enum cli_exit import_survey(struct import *im)
     im->to = site_of(&im->target);
     im->is_way_back = im->from.is_kept && im->to.is_kept && !im->from.is_standby &&
                       !im->from.is_closed && site_names_match(im->from.peer, im->to.name);
-    im->is_tracked = list.cluster && im->from.is_kept;
+    /* A standby takes the probes only from its import. */
+    if (im->to.is_standby) site_attach(s.target, im->to.epoch);
     if (code == CLI_OK) code = peer_check(&im->source);
     if (code == CLI_OK) code = peer_check(&im->target);
-    im->from_cluster = list.cluster;
-    if (list.cluster) im->tag_rules = tag_rules_of(&im->source);
-    tag_rules_use_for_source(&im->tag_rules);
+    import_take_shape(im, list.cluster);
     im->from_moon = PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->count == 1 &&
                     !PEER_TRY(&im->source, "COMMAND", "INFO", "CDC.READ")->items[0].null;
     EACH_MEMBER (m, &list) {

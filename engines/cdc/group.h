@@ -45,7 +45,8 @@ struct group_slot {
     /* If not 0, the consumer is still reading that member's WAL, up to `born`. */
     uint32_t snapshot_node;
     uint8_t of_cluster, broken;
-    uint16_t zero;
+    uint8_t was_widened; /* It was a slot of the snapshot's node, whose cursors lead into it. */
+    uint8_t zero;
     uint64_t owned
         [SLOT_COUNT /
          64]; /* The hash slots of the group at `born`. It is logged only during a cluster's snapshot. */

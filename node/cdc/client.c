@@ -164,6 +164,8 @@ static void push_batch(struct client *k, const struct cdc_job *job, struct reply
         cdc_unsubscribe(k->conn);
         return;
     }
+    k->stream.route = job->rq.route; /* It changes where a CDC slot was widened. */
+    memcpy(k->stream.slot, job->rq.slot, sizeof k->stream.slot);
     k->stream.cursor = job->rq.cursor;
     k->stream.stream = job->rq.stream;
     if (job->events > 0 || (job->moved && k->batches.len == 0)) {

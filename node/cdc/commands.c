@@ -189,6 +189,20 @@ static const char *route_new_slot(struct cdc_request *rq, bool of_cluster)
     return NULL;
 }
 
+/* CDC.SLOT CREATE name @name CLUSTER widens a CDC slot of this node to the cluster. */
+static const char *route_widening(struct bytes start, struct cdc_request *rq)
+{
+    const struct worker *w = worker_self();
+    if (!bytes_equal(start, bytes_of(rq->slot))) return ERR_CURSOR;
+    if (w->map == NULL || role_is_replica() || cluster_has_other_groups(w))
+        return "ERR a slot can be widened only on the primary of a cluster with one group: do it "
+               "after CLUSTER ENABLE, and before other nodes get hash slots";
+    rq->start = CDC_FROM_SLOT;
+    rq->route = CDC_OF_STREAM;
+    rq->stream.of_cluster = true;
+    return NULL;
+}
+
 static void run_slot(struct call *c, enum cdc_verb verb)
 {
     bool of_cluster =
@@ -197,6 +211,11 @@ static void run_slot(struct call *c, enum cdc_verb verb)
     struct cdc_request rq = {
         .verb = verb, .start = argc > 3 ? CDC_FROM_CURSOR : CDC_FROM_ORIGIN, .block_ms = -1};
     const char *error = argc > 2 ? parse_name(c->argv[2], &rq) : NULL;
+    struct bytes start = c->argv[argc - 1];
+    if (error == NULL && of_cluster && argc == 4 && fields_skip(&start, "@")) {
+        ask_unless(route_widening(start, &rq), c, &rq);
+        return;
+    }
     if (error == NULL && argc > 3) error = argc == 4 ? parse_start(c->argv[3], &rq) : ERR_SYNTAX;
     /* A client that takes the cluster for one node cannot know that it must ask for all of it. */
     of_cluster |= rq.start != CDC_FROM_CURSOR && proxy_is_standalone(call_conn(c));
@@ -286,8 +305,8 @@ static void run_part(struct call *c)
     }
     rq.route = CDC_OF_MEMBER;
     rq.until_tick = rq.verb == CDC_READ ? (uint64_t)number : 0;
-    rq.start = rq.verb == CDC_SLOT_CREATE && number <= CDC_FROM_END ? (enum cdc_start)number
-                                                                    : CDC_FROM_CURSOR;
+    rq.start = rq.verb == CDC_SLOT_CREATE && number <= CDC_FROM_SLOT ? (enum cdc_start)number
+                                                                     : CDC_FROM_CURSOR;
     cdc_ask(c, &rq);
 }
 

@@ -410,7 +410,7 @@ static void run_round(struct run *r, uint32_t *dropped)
     r->map = slotmap_hold(r->coordinator->worker->map);
     r->me = r->coordinator->worker->map_me;
     r->is_held_up = r->map->unconfirmed;
-    if (!r->is_held_up && rq->start == CDC_FROM_SLOT) find_slot(r);
+    if (!r->is_held_up && rq->start == CDC_FROM_SLOT && rq->verb != CDC_SLOT_CREATE) find_slot(r);
     if (!r->is_held_up && r->job->error == NULL) {
         if (rq->verb == CDC_READ) read_round(r);
         if (rq->verb == CDC_SLOT_CREATE) create_round(r);

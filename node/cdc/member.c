@@ -21,6 +21,7 @@
     "again and begin with an empty copy"
 
 static uint64_t held_bytes;
+static uint32_t widened_in; /* This node's group when it last widened a CDC slot. */
 
 /* The name of this node's hidden CDC slot that holds the snapshot for one of the group's CDC
  * slots. */
@@ -68,7 +69,9 @@ static const char *add_slot(struct cdc_job *job, struct group_slot **out)
     struct group_slot *s = *out = cdc_group_add(rq->slot);
     if (s == NULL) return "ERR a group has at most 256 slots: drop one first";
     s->of_cluster = rq->stream.of_cluster;
-    s->snapshot_node = rq->start == CDC_FROM_ORIGIN ? rq->node : 0;
+    s->was_widened = rq->start == CDC_FROM_SLOT;
+    s->snapshot_node = rq->start == CDC_FROM_ORIGIN || s->was_widened ? rq->node : 0;
+    if (s->was_widened) widened_in = rq->group;
     if (given != NULL) s->born = s->acked = given->tick;
     job->ticket = ticker_note_change(true);
     return NULL;
@@ -146,11 +149,14 @@ static bool is_in_snapshot(const char *hidden)
 
 static const char *hold_snapshot(const struct cdc_log *log, struct cdc_request *rq)
 {
-    if (cdc_slot_exists(rq->slot)) return ERR_BUSY_SLOT;
+    bool widens = rq->start == CDC_FROM_SLOT;
+    if (cdc_slot_exists(rq->slot) && !widens) return ERR_BUSY_SLOT;
     cdc_slots_drop_hidden(log, is_in_snapshot);
-    if (rq->start != CDC_FROM_ORIGIN) return NULL;
-    cdc_origin(log, true, &rq->cursor);
-    const char *error = cdc_slot_create(log, hidden_name(rq->slot).text, &rq->cursor);
+    if (rq->start != CDC_FROM_ORIGIN && !widens) return NULL;
+    /* The snapshot of a widened slot is what its consumer has not read yet. */
+    const char *error = widens ? cdc_slot_cursor(rq->slot, &rq->cursor) : NULL;
+    if (!widens) cdc_origin(log, true, &rq->cursor);
+    if (error == NULL) error = cdc_slot_create(log, hidden_name(rq->slot).text, &rq->cursor);
     rq->cursor.generation = 0;
     return error;
 }
@@ -181,6 +187,8 @@ static enum progress run_about_slot(const struct cdc_log *log, struct cdc_job *j
     if (job->error == NULL && job->rq.verb == CDC_SLOT_CREATE && ticket == TICKET_CONFIRMED)
         job->error = s != NULL ? report_place(job, s) : ERR_NOT_NOW;
     cdc_group_unlock();
+    if (job->error == NULL && job->rq.start == CDC_FROM_SLOT && ticket == TICKET_CONFIRMED)
+        (void)cdc_slot_drop(log, job->rq.slot); /* If that is not saved, the upkeep does it. */
     if (begins && job->ticket != 0) (void)cdc_member_upkeep(log);
     return ticket == TICKET_WAITS  ? wait_or_fail(job, now_ms)
            : ticket == TICKET_LOST ? end_with(job, ERR_NOT_NOW)
@@ -342,6 +350,41 @@ enum progress cdc_member_run(const struct cdc_log *log, struct cdc_job *job, uin
     if (job->until_ms == 0) job->until_ms = now_ms + PATIENCE_MS;
     if (cdc_group.any_count > 0 && !cdc_slot_exists(CDC_BASE_SLOT)) (void)cdc_member_upkeep(log);
     return job->rq.verb == CDC_READ ? run_read(log, job, now_ms) : run_about_slot(log, job, now_ms);
+}
+
+/* ---- Consumers of a widened slot that still have a cursor of this node. */
+
+bool cdc_member_takes_over(struct cdc_request *rq, struct buf *changes)
+{
+    struct cdc_tick tick;
+    if (!cdc_marks_moves() || !intervals_tick_of(changes, &tick, NULL)) return false;
+    cdc_group_lock();
+    EACH_GROUP_SLOT (s) {
+        if (!s->was_widened || s->snapshot_node == 0 || s->broken || s->born != tick.time ||
+            (rq->slot[0] != 0 && strcmp(rq->slot, s->name) != 0))
+            continue;
+        (void)snprintf(rq->slot, sizeof rq->slot, "%.64s", s->name);
+        rq->route = CDC_OF_STREAM;
+        rq->stream.of_cluster = true;
+        rq->stream.count = 1;
+        /* A read that has waited since before CLUSTER ENABLE knows no group. */
+        rq->stream.places[0] = (struct stream_place){
+            .group = rq->group != 0 ? rq->group : widened_in, .tick = tick.time};
+    }
+    cdc_group_unlock();
+    return rq->route == CDC_OF_STREAM;
+}
+
+bool cdc_member_advances_widened(const struct cdc_log *log, struct cdc_job *job)
+{
+    const struct hidden_name hidden = hidden_name(job->rq.slot);
+    cdc_group_lock();
+    const struct group_slot *s = cdc_group_find(job->rq.slot);
+    bool was_widened = s != NULL && s->was_widened;
+    cdc_group_unlock();
+    if (was_widened && cdc_slot_exists(hidden.text))
+        job->error = cdc_slot_advance(log, hidden.text, &job->rq.cursor);
+    return was_widened;
 }
 
 /* ---- periodic upkeep, and CDC.SLOT LIST */

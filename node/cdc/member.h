@@ -26,5 +26,10 @@ uint32_t cdc_member_list(const struct cdc_request *rq, struct reply *r);
  * is advanced with a node cursor. Returns false if there is no such slot or it cannot be
  * converted. */
 bool cdc_member_give_up(const char *name);
+/* If `changes` is the first tick of a CDC slot that was widened from this node to the cluster, turns
+ * a read of this node into one of the cluster's stream, at that tick. */
+bool cdc_member_takes_over(struct cdc_request *rq, struct buf *changes);
+/* Advances a widened CDC slot to a cursor of this node. Returns false if it is no such slot. */
+bool cdc_member_advances_widened(const struct cdc_log *log, struct cdc_job *job);
 
 #endif

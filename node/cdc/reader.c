@@ -122,6 +122,7 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         job->moved = true;
         reader.active_ms = reader.now_ms;
         if (!keeps) continue;
+        if (cdc_member_takes_over(&job->rq, changes)) break;
         if (cdc_view_lacks_value(&job->rq.view, changes)) return RC_EXISTS;
         job->events +=
             cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes);
@@ -141,6 +142,10 @@ static enum progress run_at_cursor(struct cdc_job *job)
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
+    if (rq->route == CDC_OF_STREAM) {
+        rq->cursor.generation = 0;
+        return JOB_DONE;
+    }
     if (rc == RC_AGAIN && job->moved) reader.last_end = rq->cursor;
     if (seeks)
         return hurried ? end_with(job, "UNBLOCKED the end of the WAL was not reached: try again")
@@ -176,6 +181,7 @@ static enum progress run(struct cdc_job *job)
         reader.active_ms = reader.now_ms;
         return cdc_member_run(log, job, reader.now_ms);
     }
+    if (rq->verb == CDC_SLOT_ADVANCE && cdc_member_advances_widened(log, job)) return JOB_DONE;
     if (rq->verb == CDC_SLOT_ADVANCE && !cdc_slot_exists(rq->slot) &&
         cdc_lag(log, &rq->cursor, &(uint64_t){0}) && cdc_member_give_up(rq->slot))
         return end_with(job, cdc_slot_create(log, rq->slot, &rq->cursor));

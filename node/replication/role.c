@@ -45,7 +45,7 @@ void role_set_replica(bool replica)
 
 struct needs {
     const struct conn *conn; /* NULL for a script. */
-    bool moves_slots;
+    bool copies;             /* It is part of a migration or an import, which no site refuses. */
     bool writes, grows, fresh_data, loaded_data;
 };
 
@@ -53,7 +53,7 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
 {
     struct needs *n = ctx;
     n->conn = c;
-    n->moves_slots = conn_is_peer(c) && (rq->spec->flags & CMD_ADMIN);
+    n->copies = conn_is_peer(c) && (rq->spec->flags & CMD_ADMIN);
     n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
     n->grows |= (rq->spec->flags & CMD_WRITE) && (rq->spec->flags & CMD_DENYOOM);
     n->fresh_data |= !(rq->spec->flags & CMD_STALE);
@@ -68,7 +68,7 @@ static const char *refusal(struct needs n)
     if (!node_loading()) role_set_limit(ROLE_STARTING, false);
     uint32_t limits = atomic_load(&node.role_limits);
     const char *fence =
-        limits & ROLE_FENCED ? role_site.refuses(n.conn, n.writes && !n.moves_slots) : NULL;
+        limits & ROLE_FENCED ? role_site.refuses(n.conn, n.writes && !n.copies) : NULL;
     if (fence != NULL) return fence;
     if (limits & ROLE_REPLICA) {
         if (n.writes && (replication_opts.read_only || worker_self()->map != NULL))
@@ -102,7 +102,9 @@ const char *role_refuses_call(struct worker *w, const struct request *rq, bool w
     (void)w;
     if (wrote || !role_is_limited()) return NULL;
     bool writes = (rq->spec->flags & CMD_WRITE) != 0;
+    /* Redis 4 replicates a script as its text, so an import may run one. */
     return refusal((struct needs){.writes = writes,
+                                  .copies = (rq->access & ACCESS_EXPIRED) != 0,
                                   .grows = writes && (rq->spec->flags & CMD_DENYOOM),
                                   .fresh_data = !(rq->spec->flags & CMD_STALE)});
 }

@@ -85,9 +85,10 @@ static void on_map(const struct slotmap *map, uint16_t me)
 static void describe(struct buf *about)
 {
     assert(backlog_is_locked());
-    if (owners.len == 0) return;
+    /* This holds for a single node too, whose first slot map tells the import that it has become a
+     * cluster. */
     backlog.has_landmarks |= has_reader();
-    rdb_save_about(about, LANDMARK_OWNERS, buf_bytes(&owners));
+    if (owners.len > 0) rdb_save_about(about, LANDMARK_OWNERS, buf_bytes(&owners));
 }
 
 /* ---- Positions in the group's replication stream. */

@@ -11,6 +11,10 @@
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 
+#define ERR_STANDBY                                                                                \
+    "READONLY This site is a standby, and takes writes only from its import. Write to its "        \
+    "source, or promote it with moonctl import cutover."
+
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct { /* Guarded by the lock. */
     struct site_record record;
@@ -44,6 +48,11 @@ static bool is_closed(void)
 
 /* ---- The site's record in the Raft log. */
 
+static void set_fence(void)
+{
+    role_set_limit(ROLE_FENCED, (flags & (SITE_CLOSED | SITE_STANDBY)) != 0 || site.attached > 0);
+}
+
 uint64_t site_read(const struct topology *t, struct site_record *out)
 {
     const struct topo_item *item =
@@ -66,13 +75,13 @@ void site_observe(const struct topology *t)
         site.equal_ms = now_ms();
         site.has_report = false;
     }
-    role_set_limit(ROLE_FENCED, (now & SITE_CLOSED) != 0 || site.attached > 0);
+    set_fence();
     (void)pthread_mutex_unlock(&lock);
     if (is_new)
         log_notice("site",
                    "in epoch %" PRIu64 "{epoch} this site is %s{site_role}, and %s{door} to writes",
                    site_epoch(), now & SITE_STANDBY ? "a standby" : "on its own",
-                   now & SITE_CLOSED ? "closed" : "open");
+                   now & (SITE_CLOSED | SITE_STANDBY) ? "closed" : "open");
 }
 
 void site_open_soon(void)
@@ -92,7 +101,7 @@ static void count_attached(uint32_t more)
 {
     (void)pthread_mutex_lock(&lock);
     site.attached += more;
-    role_set_limit(ROLE_FENCED, (flags & SITE_CLOSED) != 0 || site.attached > 0);
+    set_fence();
     (void)pthread_mutex_unlock(&lock);
 }
 
@@ -114,6 +123,12 @@ static void detach(struct conn *c)
     count_attached(UINT32_MAX);
 }
 
+/* Returns the error for a client's write, or NULL. */
+static const char *write_refusal(void)
+{
+    return is_closed() ? ERR_SITE_CLOSED : flags & SITE_STANDBY ? ERR_STANDBY : NULL;
+}
+
 const char *site_refuses(const struct conn *c, bool writes)
 {
     uint64_t attached = c != NULL ? site_attached_to(c) : 0;
@@ -122,7 +137,7 @@ const char *site_refuses(const struct conn *c, bool writes)
     /* The node's connections to itself are exempt, because they apply the definitions from the Raft
      * log. */
     bool is_exempt = attached != 0 || (c != NULL && c->session.user == ACL_NODE);
-    return writes && !is_exempt && is_closed() ? ERR_SITE_CLOSED : NULL;
+    return writes && !is_exempt ? write_refusal() : NULL;
 }
 
 /* ---- INFO */
@@ -199,18 +214,18 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-/* On a closed site, disconnects the clients that are blocked in a pop. They would otherwise take
+/* On a closed or standby site, disconnects the clients that are blocked in a pop. They would otherwise take
  * the elements that an import pushes. */
 static void cron(struct worker *w, int64_t wall_ms)
 {
     uint64_t *released_in = part_state(w, site);
     (void)wall_ms;
-    if ((flags & SITE_CLOSED) == 0) return;
-    if (!is_closed()) {
-        if (w->index == 0) site_propose_open();
+    const char *refusal = write_refusal();
+    if (refusal == NULL) {
+        if (w->index == 0 && (flags & SITE_CLOSED) != 0) site_propose_open();
     } else if (*released_in != epoch) {
         *released_in = epoch;
-        role_release_writers(w, ERR_SITE_CLOSED);
+        role_release_writers(w, refusal);
     }
 }
 

@@ -32,6 +32,13 @@ def await_following(run, target):
     assert run.process.poll() is None
 
 
+def meddle(target, *words):
+    """Writes to a standby, as only its import may."""
+    with target.client() as client:
+        client.call("SITE", "ATTACH", re.search(rb"site_epoch:(\d+)", client.call("SITE", "INFO"))[1])
+        client.call(*words)
+
+
 def cut_over(run, target, *more):
     """Runs the cutover, and returns for how many milliseconds writes were paused."""
     out = done("import", "cutover", "-p", target.port, *more)
@@ -165,7 +172,7 @@ def test_a_difference_stops_the_cutover_and_a_lost_source_does_not(tmp_path):
         with follow(tmp_path, source, target, "--replace-live", "--yes") as run:
             await_following(run, target)
             assert contents(there) == contents(c)
-            there.call("SET", "k", "meddled")
+            meddle(target, "SET", "k", "meddled")
             code, _, err = ctl("import", "cutover", "-p", target.port)
             assert code == 10 and "such as k" in err
             c.pipeline([("SET", "k", 2), ("SET", "timed", 1, "PX", 2000)])
@@ -276,9 +283,9 @@ def test_suggestions_of_redis_pass_the_comparison_of_a_cutover(tmp_path):
         with redis_with_search(oracle, ["FT.SUGADD sug hero 9"], b"REDIS0012\xff" + bytes(8), replies) as source, follow(tmp_path, source, target) as run:
             await_following(run, target)
             soon(lambda: there.call("EXISTS", "sug"))
-            there.call("FT.SUGADD", "sug", "more", 1)
+            meddle(target, "FT.SUGADD", "sug", "more", 1)
             assert "such as sug" in ctl("import", "cutover", "-p", target.port, "--compare-all")[2]
-            there.call("FT.SUGDEL", "sug", "more")
+            meddle(target, "FT.SUGDEL", "sug", "more")
             cut_over(run, target, "--compare-all")
 
 

@@ -1,0 +1,113 @@
+"""Tests that a second site and CDC consumers follow a node that becomes a cluster, and that a standby takes no other writes."""
+import os
+
+import pytest
+
+from moonlib.cluster import Cluster, soon
+from moonlib.copies import OPTIONS, Anywhere, Running, Writer, ctl, done, everything, redis_writes
+from moonlib.resp import ReplyError, encode, parse, to_python
+from moonlib.server import start_moon
+
+KEYS = [f"kept:{i}" for i in range(300)]
+
+
+def follow(tmp_path, source, site, *more):
+    run = Running(tmp_path / f"import-{len(os.listdir(tmp_path))}.log", "import", "follow", f"redis://127.0.0.1:{source.port}", "-p", site.port, *more)
+    soon(lambda: "changes follow" in run.said() or run.process.poll() is not None)
+    assert run.process.poll() is None, run.said()
+    return run
+
+
+def address(node):
+    return f"127.0.0.1:{node.port}"
+
+
+def write(node, value):
+    with Anywhere([node]) as client:
+        for key in KEYS:
+            client.call("SET", key, value)
+
+
+def deleted_keys(listener):
+    """Returns the keys of KEYS whose deletion the subscriber has heard of."""
+    listener.send(encode(("PING",)))
+    keys = set()
+    while (message := to_python(parse(listener.read_raw())))[0] != b"pong":
+        keys.add(message[2].decode())
+    return keys & set(KEYS)
+
+
+def test_a_second_site_follows_a_node_into_a_cluster_and_back(tmp_path):
+    with start_moon(**OPTIONS) as first, start_moon(**OPTIONS) as site, site.client() as there, Cluster(**OPTIONS) as more:
+        second, listener = more.start_node(), site.client()
+        there.call("CONFIG", "SET", "notify-keyspace-events", "Eg")
+        listener.call("SUBSCRIBE", "__keyevent@0__:del")
+
+        def arrives(node, value):
+            write(node, value)
+            soon(lambda: run.process.poll() is not None or set(there.call("MGET", *KEYS)) == {value})
+            assert run.process.poll() is None
+
+        write(first, b"single")
+        with follow(tmp_path, first, site) as run:
+            with Writer([first], redis_writes) as writer:
+                done("node", "add", address(second), "-p", first.port, "--yes")
+                writer.go_on()
+            arrives(first, b"cluster")
+            soon(lambda: everything([site]) == everything([first, second]))
+            # The node that the import was given leaves.
+            done("node", "remove", address(first), "-p", second.port, "--yes")
+            arrives(second, b"alone")
+            second.stop()
+            with start_moon(folder=second.folder, port=second.port, **OPTIONS) as last:
+                arrives(last, b"single again")
+                assert not deleted_keys(listener)
+                assert run.stop() != 0
+                with follow(tmp_path, last, site, "--replace", "--yes") as again:
+                    assert " 0 differ" in done("import", "cutover", "--compare-all", "-p", site.port)
+                    assert again.process.wait(60) == 0
+
+
+def test_a_standby_takes_writes_only_from_its_import(tmp_path):
+    with start_moon(**OPTIONS) as source, start_moon(shards=2, **OPTIONS) as site, site.client() as there, site.client() as waiter:
+        write(source, b"1")
+        waiter.send(encode(("BLPOP", "jobs", 0)))
+        soon(lambda: b"blocked_clients:1" in there.call("INFO", "clients"))
+        with follow(tmp_path, source, site) as run:
+            soon(lambda: b"blocked_clients:0" in there.call("INFO", "clients"))
+            run.process.kill()  # The role does not depend on a running import.
+        for words in (("FLUSHALL",), ("DEL", KEYS[0]), ("EVAL", "return redis.call('DEL', KEYS[1])", 1, KEYS[0]), ("FUNCTION", "FLUSH"),
+                      ("FT.CREATE", "ix", "SCHEMA", "t", "TEXT")):
+            with pytest.raises(ReplyError, match="READONLY This site is a standby"):
+                there.call(*words)
+        assert there.call("EVAL", "return redis.call('GET', KEYS[1])", 1, KEYS[0]) == b"1" and there.call("DBSIZE") == len(KEYS)
+        soon(lambda: ctl("import", "cutover", "--force", "-p", site.port, "--timeout", 1)[0] == 0)
+        assert there.call("DEL", KEYS[0]) == 1
+
+
+def test_cdc_consumers_follow_a_node_into_a_cluster():
+    with start_moon(shards=2, **OPTIONS) as first, first.client() as c, first.client(resp=3) as subscriber, Cluster(**OPTIONS) as more:
+        for slot in ("by-cursor", "by-name", "pushed"):
+            c.call("CDC.SLOT", "CREATE", slot, "$")
+        old = c.call("CDC.READ", "*", "@by-cursor")[0]
+        subscriber.call("CDC.SUBSCRIBE", "*", "@pushed", "FORMAT", "RESP")
+        write(first, b"before")
+        done("node", "add", address(more.start_node()), "-p", first.port, "--yes")
+        write(first, b"after")
+        c.call("CDC.SLOT", "ADVANCE", "by-cursor", old)
+
+        def check(next_batch):
+            seen = {}
+            while sum(map(len, seen.values())) < 2 * len(KEYS):
+                for event in next_batch():
+                    seen.setdefault(event[3][1].decode(), []).append(event[3][2:3])
+            assert seen == {key: [[b"before"], [b"after"]] for key in KEYS}
+
+        for slot, cursor in (("by-cursor", old), ("by-name", "@by-name")):
+            def read(slot=slot, at=[cursor]):  # noqa: B006
+                at[0], *events = c.call("CDC.READ", "*", at[0], "FORMAT", "RESP", "LIMIT", 100, "BLOCK", 1000)
+                c.call("CDC.SLOT", "ADVANCE", slot, at[0])
+                return events
+            check(read)
+        check(lambda: to_python(parse(subscriber.read_raw()))[2:])
+        assert [slot[slot.index(b"scope") + 1] for slot in c.call("CDC.SLOT", "LIST")] == [b"cluster"] * 3
