@@ -138,6 +138,24 @@ static enum cli_exit find_moment(struct repository *r, const struct backup *newe
     return code;
 }
 
+/* The archive of a backup goes on while the next is made, so for a short time it reaches further
+ * than that one. */
+static enum cli_exit find_furthest(struct repository *r, struct backup **newest)
+{
+    struct backup *all = (void *)r->backups.data, *b = *newest;
+    enum cli_exit code = backup_list_archive(r, b);
+    if (code != CLI_OK || b->kind != BACKUP_WHOLE) return code;
+    while (b-- > all) {
+        if (!may_give(r, b, (*newest)->manifest.era)) continue;
+        code = backup_list_archive(r, b);
+        if (b->pieces.len > 0 && b->archived_us > (*newest)->archived_us &&
+            store_has(&r->store, b->name, DISPROVEN_FILE) == CLI_NOT_FOUND)
+            *newest = b;
+        break;
+    }
+    return code;
+}
+
 enum cli_exit choice_make(struct repository *r, int64_t at_us, struct choice *c)
 {
     struct backup *all = (void *)r->backups.data;
@@ -157,9 +175,9 @@ enum cli_exit choice_make(struct repository *r, int64_t at_us, struct choice *c)
     if (at_us > newest->until_us && newest->until_us > 0)
         return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: %s ends at %s", newest->name,
                         time_text_of(newest->until_us).text);
+    enum cli_exit code = at_us != 0 || r->named ? CLI_OK : find_furthest(r, &newest);
     c->backup = newest;
     buf_add(&c->all, &newest, sizeof(struct backup *));
-    enum cli_exit code = at_us != 0 || r->named ? CLI_OK : backup_list_archive(r, newest);
     if (newest->pieces.len > 0) c->at_us = AT_THE_END;
     return code;
 }

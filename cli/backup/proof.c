@@ -1,15 +1,10 @@
 #include "cli/backup/proof.h"
 
-#include <errno.h>
-#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/prctl.h>
 #include <sys/statvfs.h>
 
-#include <sys/wait.h>
-#include <unistd.h>
-
+#include "cli/backup/chore.h"
 #include "cli/backup/claims.h"
 #include "cli/backup/stage.h"
 #include "cli/copy/sink.h"
@@ -267,39 +262,34 @@ static enum cli_exit prove(const struct proof *p, const char *url)
     return code;
 }
 
-/* Makes the OOM killer pick the trial's scratch node rather than a real node on this machine. */
-static void give_way(void)
+struct trial {
+    const struct proof *proof;
+    const char *url;
+};
+
+static enum cli_exit run_trial(void *trial)
 {
+    const struct trial *t = trial;
+    /* Make the OOM killer pick the trial's scratch node rather than a real node on this machine. */
     FILE *f = fopen("/proc/self/oom_score_adj", "we");
     if (f != NULL) (void)fputs("1000", f);
     if (f != NULL) (void)fclose(f);
-
-    (void)prctl(PR_SET_PDEATHSIG, SIGTERM);
+    return prove(t->proof, t->url);
 }
 
 void proof_start(struct proof *p, const char *url)
 {
-    (void)fflush(stdout);
-    pid_t child = fork();
-    if (child < 0) fprintf(stderr, "the trial restore cannot start: %s\n", strerror(errno));
-    if (child > 0) p->child = child;
-    if (child == 0) {
-        give_way();
-        /* Exit without cleanup, because the connections belong to the parent process. */
-        _exit((int)prove(p, url));
-    }
+    p->child = chore_start("the trial restore", run_trial, &(struct trial){p, url});
     forget_samples(p);
     put_off(p, FIRST_S);
 }
 
 bool proof_collect(struct proof *p, struct sources *sources, struct store *store)
 {
-    int status = 0;
+    enum cli_exit code;
     double patience_s = p->every_s > OVERDUE_S_MIN ? p->every_s : OVERDUE_S_MIN;
     if (p->owed_s != 0 && cli_now_s() > p->owed_s + patience_s) report_untried(p, sources);
-    if (p->child == 0 || waitpid(p->child, &status, WNOHANG) == 0) return false;
-    int code = WIFEXITED(status) ? WEXITSTATUS(status) : CLI_FAILED;
-    p->child = 0;
+    if (!chore_has_ended(&p->child, &code)) return false;
     put_off(p, code == CLI_OK || (code == CLI_UNHEALTHY && p->has_failed) ? p->every_s : RETRY_S);
     p->has_failed = code == CLI_UNHEALTHY;
     if (code == CLI_OK) printf("proven: a trial restore of %s is equal to its source\n", p->backup);
@@ -321,9 +311,6 @@ bool proof_collect(struct proof *p, struct sources *sources, struct store *store
 void proof_stop(struct proof *p)
 {
     if (p->child == 0) return;
-    (void)kill(p->child, SIGTERM);
-    while (waitpid(p->child, NULL, 0) < 0 && errno == EINTR) {
-    }
-    p->child = 0;
+    chore_stop(&p->child);
     p->due_s = 0;
 }

@@ -63,15 +63,8 @@ static enum cli_exit count_surplus(struct repository *r, const struct retention 
  * deleted newest piece first, so that an interruption leaves no gap. */
 static enum cli_exit unlist(struct store *s, const struct backup *b)
 {
-    struct buf names = {.tag = MEM_CONN};
-    enum cli_exit code = store_list(s, store_path("%s/archive", b->name).text, &names);
-    for (size_t i = COUNT_IN(struct store_name, &names); i > 0 && code == CLI_OK; i--)
-        code = store_remove(s, store_path("%s/archive/%s", b->name,
-                                          ((struct store_name *)(void *)names.data)[i - 1].text)
-                                   .text);
-    buf_free(&names);
-    if (code == CLI_OK)
-        code = store_remove_all(s, store_path("%s/archive", b->name).text, NULL, NULL);
+    if (cli_interrupted) return store_interrupted(s);
+    enum cli_exit code = store_remove_all(s, store_path("%s/archive", b->name).text, NULL, NULL);
     if (code == CLI_OK) code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
     return code == CLI_OK ? store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text) : code;
 }

@@ -1,11 +1,13 @@
 /* moonctl backup run: makes backups on a schedule, archives the WAL between them (archive.h), and
- * runs trial restores (proof.h). When a group gets another primary, a new backup is made at once.
- * Every member keeps its WAL from before the last archive piece, so that backup reaches back to
- * where the archive ends. A failure is printed and retried. */
+ * runs trial restores (proof.h). Scheduled backups and pruning run in a child process (chore.h),
+ * while the archive goes on. When a group gets another primary, the archive cannot go on, and a new
+ * backup is made at once. Every member keeps its WAL from before the last archive piece, so that
+ * backup reaches back to where the archive ends. A failure is printed and retried. */
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "cli/backup/archive.h"
+#include "cli/backup/chore.h"
 #include "cli/backup/create.h"
 #include "cli/backup/proof.h"
 #include "shard/base/time_text.h"
@@ -13,6 +15,7 @@
 
 #define RETRY_S_MAX 30.0
 #define WATCH_S 0.1
+#define CHORE_TOKEN 3u /* A scheduled backup's leases have the archive's token plus this. */
 /* Wait this long before reporting a gap in the archive. A node that only restarts is back by then,
  * and closes the gap. */
 #define GAP_PATIENCE_S 10.0
@@ -45,6 +48,14 @@ struct runner {
     double looked_s, version;
     bool must_resume, has_said_wait;
     struct proof proof;
+    /* The child that makes a scheduled backup, and the one that prunes. At most one runs. */
+    pid_t creator, pruner;
+    double create_s; /* After a scheduled backup has failed, the next is not begun before this. */
+    bool is_disproven, must_prune;
+    /* A scheduled backup is made. The old archive gets one more piece, which ends after that
+     * backup's moment. Then the new archive catches up at once. */
+    bool has_successor, must_catch_up;
+    bool has_chore_lease; /* The leases of a scheduled backup have yet to be ended. */
 };
 
 /* ---- Finding and closing gaps in the archive. */
@@ -172,6 +183,12 @@ static void say_wait(struct runner *r, enum round result)
     r->has_said_wait = result == ROUND_WAITS;
 }
 
+static bool is_backup_due(const struct runner *r)
+{
+    double age_us = (double)(clocks_now_us(&r->sources.clocks) - r->archive.backup_us);
+    return (r->is_disproven || age_us >= r->schedule->every_s * 1e6) && cli_now_s() >= r->create_s;
+}
+
 static enum round archive(struct runner *r, bool is_last)
 {
     struct archive *a = &r->archive;
@@ -179,22 +196,34 @@ static enum round archive(struct runner *r, bool is_last)
     enum round others = look_for_others(r, hold_members(r, !r->good));
     if (others == ROUND_FAILED || others == ROUND_ENDS) return others;
     if (clocks_now_us(&r->sources.clocks) + CLOCKS_AGREE_US < a->tips.until_us) return ROUND_ENDS;
-    bool is_due =
-        has_stepped || others != ROUND_WHOLE ||
-        (double)(clocks_now_us(&r->sources.clocks) - a->backup_us) >= r->schedule->every_s * 1e6;
-    bool proves = !is_last && !is_due && proof_sample(&r->proof, &r->sources, a);
-    enum round result =
-        archive_round(a, &r->sources, &r->held[!r->good], is_last || is_due || proves);
+    bool ends = has_stepped || others != ROUND_WHOLE;
+    bool proves = !is_last && !ends && r->creator == 0 && !is_backup_due(r) &&
+                  proof_sample(&r->proof, &r->sources, a);
+    enum round result = archive_round(a, &r->sources, &r->held[!r->good],
+                                      is_last || ends || proves || r->has_successor);
     say_wait(r, result);
     if (result != ROUND_WHOLE) return result;
     r->good = !r->good;
     sources_note(&r->sources, a->backup_us, a->tips.until_us);
     if (proves) proof_start(&r->proof, a->repository->store.root);
-    bool is_disproven = proof_collect(&r->proof, &r->sources, &a->repository->store);
-    return !is_last && (is_due || is_disproven) ? ROUND_ENDS : ROUND_WHOLE;
+    r->is_disproven |= proof_collect(&r->proof, &r->sources, &a->repository->store);
+    return !is_last && ends ? ROUND_ENDS : ROUND_WHOLE;
 }
 
 /* ---- Making the next backup */
+
+/* Lets the archive continue the backup that has just been made. */
+static enum cli_exit follow_new_backup(struct runner *r)
+{
+    struct archive before = r->archive;
+    archive_init(&r->archive, before.repository);
+    enum cli_exit code = archive_resume(&r->archive);
+    r->must_resume = code != CLI_OK;
+    r->is_disproven = r->has_successor = false;
+    r->must_prune = r->schedule->keep.seconds > 0 || r->schedule->keep.count > 0;
+    note_succession(r, &before);
+    return code;
+}
 
 static enum cli_exit begin_backup(struct runner *r)
 {
@@ -211,19 +240,73 @@ static enum cli_exit begin_backup(struct runner *r)
     /* The WAL that the leases described is gone, so forget them. */
     if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
     if (code != CLI_OK) return code;
-    struct archive before = r->archive;
-    archive_init(&r->archive, repository);
     r->epoch_us = r->next_epoch_us;
-    code = archive_resume(&r->archive);
-    r->must_resume = code != CLI_OK;
-    note_succession(r, &before);
-    /* Stop any trial restore, which may be reading an older backup. A prune prints its own errors,
-     * so its result is ignored. */
-    if (code == CLI_OK && (s->keep.seconds > 0 || s->keep.count > 0)) {
-        proof_stop(&r->proof);
-        (void)repository_prune(repository, &s->keep);
+    return follow_new_backup(r);
+}
+
+/* ---- The work of the child processes */
+
+/* The archive goes on past this backup's moment, so the backup need not reach back. Its leases keep
+ * the WAL after it until the archive has taken that over. */
+static enum cli_exit create_in_child(void *runner)
+{
+    const struct runner *r = runner;
+    struct repository repository;
+    struct peer node = {.verb = r->node->verb, .target = r->node->target, .link.fd = -1};
+    struct create_options options = r->schedule->create;
+    options.from_primaries = true;
+    options.token = r->token + CHORE_TOKEN;
+    options.epoch_us = r->epoch_us;
+    enum cli_exit code = repository_open(&repository, r->archive.repository->verb,
+                                         r->archive.repository->store.root);
+    if (code != CLI_OK) return code;
+    return peer_connect(&node) ? backup_create(&repository, &node, &options) : peer_check(&node);
+}
+
+static enum cli_exit prune_in_child(void *runner)
+{
+    const struct runner *r = runner;
+    struct repository repository;
+    enum cli_exit code = repository_open(&repository, r->archive.repository->verb,
+                                         r->archive.repository->store.root);
+    return code == CLI_OK ? repository_prune(&repository, &r->schedule->keep) : code;
+}
+
+/* A child prints its own errors. What a prune has left is removed by the next. */
+static void collect_chores(struct runner *r)
+{
+    enum cli_exit code;
+    double retry_s = r->schedule->every_s < RETRY_S_MAX ? r->schedule->every_s : RETRY_S_MAX;
+    (void)chore_has_ended(&r->pruner, &code);
+    if (!chore_has_ended(&r->creator, &code)) return;
+    r->has_successor = code == CLI_OK;
+    if (code != CLI_OK) r->create_s = cli_now_s() + retry_s;
+}
+
+static void end_chore_leases(struct runner *r)
+{
+    const struct sources leasing = {.token = r->token + CHORE_TOKEN};
+    EACH_MEMBER (m, &r->sources.members) {
+        if (!m->failed && m->primary_id[0] == 0 && m->slots > 0)
+            source_hold(&leasing, &(struct source){.member = m}, 0, NULL);
     }
-    return code;
+    r->has_chore_lease = false;
+}
+
+/* Runs after a whole round, when the archive of the newest backup has all that an older one has. */
+static void begin_chores(struct runner *r)
+{
+    if (r->creator != 0 || r->pruner != 0) return;
+    if (r->has_chore_lease) end_chore_leases(r);
+    /* An open former archive may still get a piece, and a trial restore may read an older backup. */
+    if (r->must_prune && r->formers.len == 0) {
+        if (strcmp(r->proof.backup, r->archive.name) != 0) proof_stop(&r->proof);
+        r->pruner = chore_start("the prune", prune_in_child, r);
+        r->must_prune = r->pruner == 0;
+    } else if (is_backup_due(r)) {
+        r->creator = chore_start("the backup", create_in_child, r);
+        r->has_chore_lease = true;
+    }
 }
 
 /* ---- The schedule */
@@ -237,6 +320,8 @@ static double version_of(struct peer *node)
 
 static enum cli_exit turn(struct runner *r, bool is_last)
 {
+    collect_chores(r);
+    r->must_catch_up = false;
     enum cli_exit code = r->must_resume ? archive_resume(&r->archive) : CLI_OK;
     r->version = version_of(r->node);
     if (code != CLI_OK) return code;
@@ -251,24 +336,29 @@ static enum cli_exit turn(struct runner *r, bool is_last)
                                                   : ROUND_ENDS;
     if (result == ROUND_ENDS && r->held[r->good].parts.len == 0) (void)hold_members(r, r->good);
     if (code == CLI_OK && r->formers.len > 0) close_gaps(r, is_last);
+    if (result == ROUND_WHOLE && !is_last && !r->has_successor) begin_chores(r);
     sources_close(&r->sources);
     r->must_resume = result == ROUND_FAILED;
+    r->must_catch_up = result == ROUND_WHOLE && !is_last && r->has_successor;
+    if (r->must_catch_up) return follow_new_backup(r);
     if (result != ROUND_ENDS) return result == ROUND_WHOLE ? CLI_OK : CLI_FAILED;
     if (is_last)
         return cli_fail(CLI_FAILED, "The next run makes a new backup.",
                         "backup: stopped while the WAL could not be archived");
+    chore_stop(&r->creator);
     code = peer_connect(r->node) ? begin_backup(r) : peer_check(r->node);
     return code;
 }
 
 /* Sleeps between rounds, but wakes early when the cluster changes. The WAL must then be read soon:
  * a replica that has just caught up lacks the earlier WAL, and a primary that has just handed over
- * may be stopped next. */
+ * may be stopped next. It also wakes when a scheduled backup is made. */
 static void wait_for(struct runner *r, double seconds)
 {
     bool watches = r->seeds.len > 0 && r->node->failure == CLI_OK;
     for (double end_s = cli_now_s() + seconds; !cli_interrupted && cli_now_s() < end_s;) {
         cli_sleep(end_s - cli_now_s() < WATCH_S ? end_s - cli_now_s() : WATCH_S);
+        if (chore_is_over(r->creator)) return;
         if (watches && version_of(r->node) != r->version) return;
     }
 }
@@ -298,11 +388,13 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
         bool is_calm = code == CLI_OK && r.formers.len == 0;
         double longest_s = r.has_said_wait || code == CLI_OK ? s->interval_s : RETRY_S_MAX;
         retry_s = is_calm ? WATCH_S : retry_s * 1.25 < longest_s ? retry_s * 1.25 : longest_s;
-        wait_for(&r, is_calm ? s->interval_s : retry_s);
+        if (!r.must_catch_up) wait_for(&r, is_calm ? s->interval_s : retry_s);
         /* After an interrupt, one last round still writes a piece. */
         stops = atomic_exchange(&cli_interrupted, false);
         code = seeds_connect(&r.seeds, node, &given) ? turn(&r, stops) : peer_check(node);
     }
+    chore_stop(&r.creator);
+    chore_stop(&r.pruner);
     proof_stop(&r.proof);
     proof_free(&r.proof);
     archive_free(&r.archive);

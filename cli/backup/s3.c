@@ -11,6 +11,7 @@
 #include "shard/base/base64.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
+#include "shard/base/md5.h"
 #include "shard/base/rng.h"
 #include "shard/base/sha.h"
 #include "shard/link/curl.h"
@@ -34,7 +35,7 @@ struct s3 {
     CURL *curl;
     struct credentials credentials;
     double renewed_s;
-    bool has_answered;
+    bool has_answered, lacks_remove_many;
     /* Whether the last answer had the header ETag, with which S3 confirms that it has stored a file;
      * and whether any has. Some simple servers never send it. */
     bool has_etag, sends_etags;
@@ -160,15 +161,27 @@ static size_t on_upload(char *to, size_t size, size_t count, void *unsent)
     return n;
 }
 
-/* Builds the request headers. The body is not hashed for the signature; the server checks it by its
+/* A request to remove many files must have a checksum, and MD5 is the one that all servers know. */
+static void add_md5(struct buf *line, struct bytes body)
+{
+    uint8_t digest[MD5_BYTES];
+    md5(body, digest);
+    buf_addf(line, "Content-MD5: ");
+    base64_encode(line, bytes_view(digest, sizeof digest));
+    buf_addf(line, "%cContent-Type: application/xml%c", 0, 0);
+}
+
+/* Builds the request headers. A file is not hashed for the signature; the server checks it by its
  * CRC. */
-static struct curl_slist *headers_of(const struct s3 *s3, bool puts, struct bytes body)
+static struct curl_slist *headers_of(const struct s3 *s3, const char *method, struct bytes body)
 {
     struct buf line = {.tag = MEM_CONN};
-    char empty[SHA256_TEXT + 1] = "";
+    char hash[SHA256_TEXT + 1] = "";
+    bool puts = strcmp(method, "PUT") == 0;
     uint32_t crc = htobe32(crc32c(0, body.data, body.len));
-    sha256_text(BYTES_LIT(""), empty);
-    buf_addf(&line, "x-amz-content-sha256: %s%c", puts ? "UNSIGNED-PAYLOAD" : empty, 0);
+    if (!puts) sha256_text(body, hash);
+    if (strcmp(method, "POST") == 0) add_md5(&line, body);
+    buf_addf(&line, "x-amz-content-sha256: %s%c", puts ? "UNSIGNED-PAYLOAD" : hash, 0);
     if (puts) {
         buf_addf(&line, "x-amz-checksum-crc32c: ");
         base64_encode(&line, bytes_view(&crc, sizeof crc));
@@ -195,8 +208,9 @@ static int on_seek(void *s3, curl_off_t offset, int origin)
 static void set_method(struct s3 *s3, const char *method, struct bytes body)
 {
     s3->unsent = s3->body = body;
-    if (strcmp(method, "DELETE") == 0) SET(s3, CURLOPT_CUSTOMREQUEST, method);
-    if (strcmp(method, "PUT") != 0) return;
+    if (strcmp(method, "GET") == 0) return;
+    SET(s3, CURLOPT_CUSTOMREQUEST, method);
+    if (strcmp(method, "DELETE") == 0) return;
     SET(s3, CURLOPT_UPLOAD, 1L);
     SET(s3, CURLOPT_READFUNCTION, on_upload);
     SET(s3, CURLOPT_READDATA, &s3->unsent);
@@ -209,7 +223,7 @@ static CURLcode perform(struct s3 *s3, const char *method, struct bytes body, st
                         long *status_out)
 {
     const struct credentials *c = &s3->credentials;
-    struct curl_slist *headers = headers_of(s3, strcmp(method, "PUT") == 0, body);
+    struct curl_slist *headers = headers_of(s3, method, body);
     libcurl.easy_reset(s3->curl);
     reply->len = 0;
     s3->error[0] = 0;
@@ -308,13 +322,13 @@ static enum cli_exit judge_answer(struct store *s, struct request *r, long statu
 {
     struct s3_error error;
     struct bytes reply = buf_bytes(r->reply);
-    bool is_get = strcmp(r->method, "GET") == 0;
+    bool is_get = strcmp(r->method, "GET") == 0, is_post = strcmp(r->method, "POST") == 0;
     bool is_error = s3_read_error(reply, &error);
     if (is_error || (status != 200 && (is_get || status / 100 != 2)))
         return judge_error(s, r, status, &error);
     const char *fault = r->names != NULL ? s3_read_page(reply, r->prefix, r->names, r->token)
-                        : !is_get && reply.len > 0 ? "it has a body"
-                                                   : NULL;
+                        : !is_get && !is_post && reply.len > 0 ? "it has a body"
+                                                               : NULL;
     s->s3->sends_etags |= s->s3->has_etag && fault == NULL;
     if (fault == NULL && strcmp(r->method, "PUT") == 0 && s->s3->sends_etags && !s->s3->has_etag)
         fault = "it lacks an ETag";
@@ -377,6 +391,32 @@ enum cli_exit s3_request(struct store *s, const char *method, const char *path, 
                                           .path = path,
                                           .body = body,
                                           .reply = reply_out != NULL ? reply_out : &s->s3->reply});
+}
+
+bool s3_remove_many(struct store *s, const char *folder, const struct store_name *names,
+                    size_t count)
+{
+    struct buf body = {.tag = MEM_CONN};
+    struct bytes root;
+    if (s->s3->lacks_remove_many) return false;
+    (void)bucket_of(s, &root);
+    buf_addf(&body, "<Delete><Quiet>true</Quiet>");
+    for (size_t i = count; i > 0; i--) {
+        buf_addf(&body, "<Object><Key>");
+        s3_add_text(&body, root);
+        if (root.len > 0) buf_add_byte(&body, '/');
+        s3_add_text(&body, bytes_of(store_path("%s/%s", folder, names[i - 1].text).text));
+        buf_addf(&body, "</Key></Object>");
+    }
+    buf_addf(&body, "</Delete>");
+    begin_url(s);
+    buf_addf(&s->s3->url, "?delete=");
+    struct request r = {
+        .method = "POST", .path = folder, .body = buf_bytes(&body), .reply = &s->s3->reply};
+    enum cli_exit code = send_request(s, &r);
+    buf_free(&body);
+    s->s3->lacks_remove_many = code != CLI_OK && !r.may_pass;
+    return code == CLI_OK && s3_says_removed(buf_bytes(r.reply));
 }
 
 enum cli_exit s3_list(struct store *s, const char *folder, struct buf *out)

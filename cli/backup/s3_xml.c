@@ -91,6 +91,38 @@ bool s3_read_error(struct bytes xml, struct s3_error *out)
     return xml.len < (1u << 20) && walk_through(&e.walk, xml) && e.is_error;
 }
 
+/* ---- Removing many files. */
+
+void s3_add_text(struct buf *xml, struct bytes text)
+{
+    for (const uint8_t *ch = text.data; ch < text.data + text.len; ch++) {
+        const char *name = *ch == '&' ? "amp" : *ch == '<' ? "lt" : *ch == '>' ? "gt" : NULL;
+        if (name != NULL)
+            buf_addf(xml, "&%s;", name);
+        else
+            buf_addf(xml, *ch < ' ' ? "&#%d;" : "%c", *ch);
+    }
+}
+
+struct removal_walk {
+    struct walk walk;
+    bool is_result, has_error;
+};
+
+static void on_removal_element(struct walk *w, struct bytes path, struct bytes text)
+{
+    struct removal_walk *r = container_of(w, struct removal_walk, walk);
+    (void)text;
+    r->is_result |= bytes_is(path, "/DeleteResult");
+    r->has_error |= bytes_is(path, "/DeleteResult/Error");
+}
+
+bool s3_says_removed(struct bytes xml)
+{
+    struct removal_walk r = {.walk.on_element = on_removal_element};
+    return walk_through(&r.walk, xml) && r.is_result && !r.has_error;
+}
+
 /* ---- Parsing listings. */
 
 struct page_walk {

@@ -10,6 +10,11 @@ struct s3_error {
 /* Returns true if the text is an error document. */
 bool s3_read_error(struct bytes xml, struct s3_error *out);
 
+/* Appends text as the content of an element. */
+void s3_add_text(struct buf *xml, struct bytes text);
+/* Returns true if the text is a whole result of DeleteObjects, and names no failure. */
+bool s3_says_removed(struct bytes xml);
+
 /* Reads one page of ListObjectsV2 for `prefix`, and appends a struct store_name for each file and folder. It replaces *token by that
  * of the next page, which is empty after the last. Returns NULL, or why the page cannot be trusted; then nothing has changed. */
 const char *s3_read_page(struct bytes xml, struct bytes prefix, struct buf *names,

@@ -59,6 +59,13 @@ enum cli_exit store_fail(const struct store *s, enum cli_exit code, const char *
     return cli_fail(code, s->next_step, "%s: %s", verb, s->why);
 }
 
+enum cli_exit store_interrupted(struct store *s)
+{
+    snprintf(s->why, sizeof s->why, "interrupted");
+    s->next_step = NULL;
+    return CLI_FAILED;
+}
+
 struct store_path store_step_up(struct store *s)
 {
     char whole[PATH_MAX];
@@ -150,6 +157,21 @@ enum cli_exit store_remove(struct store *s, const char *path)
     return unlink(file.text) == 0 || errno == ENOENT ? CLI_OK : fail(s, "remove", file.text);
 }
 
+enum cli_exit store_remove_files(struct store *s, const char *folder, const struct buf *names)
+{
+    const struct store_name *all = (const void *)names->data;
+    enum cli_exit code = CLI_OK;
+    for (size_t end = COUNT_IN(struct store_name, names), first; end > 0 && code == CLI_OK;
+         end = first) {
+        first = end > S3_REMOVE_MAX ? end - S3_REMOVE_MAX : 0;
+        if (s->s3 != NULL && end - first > 1 && s3_remove_many(s, folder, all + first, end - first))
+            continue;
+        for (size_t i = end; i > first && code == CLI_OK; i--)
+            code = store_remove(s, store_path("%s/%s", folder, all[i - 1].text).text);
+    }
+    return code;
+}
+
 void store_add_name(struct buf *names, struct bytes name, bool is_folder, uint64_t bytes)
 {
     struct store_name n = {.bytes = bytes};
@@ -223,7 +245,7 @@ enum cli_exit store_rename(struct store *s, const char *from, const char *to)
 // NOLINTNEXTLINE(misc-no-recursion)
 enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps *keeps, void *ctx)
 {
-    struct buf names = {.tag = MEM_CONN};
+    struct buf names = {.tag = MEM_CONN}, files = {.tag = MEM_CONN};
     enum cli_exit code = store_list(s, folder, &names);
     EACH_IN (struct store_name, n, &names) {
         size_t len = strlen(n->text);
@@ -231,8 +253,10 @@ enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps 
         struct store_path path = store_path("%s/%.*s", folder, (int)(len - is_folder), n->text);
         if (code == CLI_OK && is_folder) code = store_remove_all(s, path.text, keeps, ctx);
         if (code == CLI_OK && !is_folder && (keeps == NULL || !keeps(ctx, path.text)))
-            code = store_remove(s, path.text);
+            buf_add(&files, n, sizeof *n);
     }
+    if (code == CLI_OK) code = store_remove_files(s, folder, &files);
+    buf_free(&files);
     if (s->s3 == NULL) (void)rmdir(file_of(s, folder).text);
     buf_free(&names);
     return code;

@@ -38,6 +38,7 @@ struct store {
 enum cli_exit store_open(struct store *s, const char *url); /* Prints the reason if it fails. */
 void store_close(struct store *s);
 enum cli_exit store_fail(const struct store *s, enum cli_exit code, const char *verb);
+enum cli_exit store_interrupted(struct store *s); /* Makes an interrupt the store's failure. */
 /* Moves the store's root up to its parent folder, and returns the old root's name within it. */
 struct store_path store_step_up(struct store *s);
 
@@ -54,13 +55,17 @@ struct store_name {
     uint64_t bytes;
 };
 enum cli_exit store_list(struct store *s, const char *folder, struct buf *out);
+/* Removes the files of a folder that `names`, a part of its listing, has. It begins with the last.
+ * A bucket is sent a thousand names in one request. */
+enum cli_exit store_remove_files(struct store *s, const char *folder, const struct buf *names);
 /* Returns the listing's entry with that name, or NULL. */
 const struct store_name *store_find(const struct buf *names, const char *name);
 enum cli_exit store_has(struct store *s, const char *folder, const char *name);
 /* Hard-links a file. It works only in a local folder, not in a bucket. */
 enum cli_exit store_link(struct store *s, const char *from, const char *to);
 enum cli_exit store_rename(struct store *s, const char *from, const char *to);
-/* Removes a folder with all in it, except the files for which `keeps`, which may be NULL, is true. */
+/* Removes a folder with all in it, except the files for which `keeps`, which may be NULL, is
+ * true. Each folder's files go last name first. */
 typedef bool store_keeps(void *ctx, const char *path);
 enum cli_exit store_remove_all(struct store *s, const char *folder, store_keeps *keeps, void *ctx);
 
@@ -70,6 +75,10 @@ void s3_close(struct store *s);
 enum cli_exit s3_request(struct store *s, const char *method, const char *path, struct bytes body,
                          struct buf *reply_out);
 enum cli_exit s3_list(struct store *s, const char *folder, struct buf *out);
+#define S3_REMOVE_MAX 1000u
+/* Returns false unless the server has confirmed that it removed them all. Some lack that request. */
+bool s3_remove_many(struct store *s, const char *folder, const struct store_name *names,
+                    size_t count);
 void store_add_name(struct buf *names, struct bytes name, bool is_folder, uint64_t bytes);
 
 #endif

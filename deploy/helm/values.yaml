@@ -49,7 +49,7 @@ backup:
   keep: 7d
   resources:
     requests: {cpu: 100m, memory: 256Mi}
-    limits: {memory: 512Mi}
+    limits: {memory: 2560Mi} # a trial restore loads one group: keep this above 1.5 times maxmemory
 
 admin:
   hosts: [] # more names by which the console is reached, such as that of an Ingress

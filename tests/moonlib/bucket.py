@@ -1,7 +1,10 @@
 """An S3 bucket on loopback that can fail any chosen request, in any of the ways that S3 and the network fail."""
+import base64
+import hashlib
 import http.server
 import threading
 import urllib.parse
+from xml.etree import ElementTree
 from xml.sax.saxutils import escape
 
 
@@ -49,18 +52,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
             self.end_headers()
             self.wfile.write(body)
 
-    do_GET = do_PUT = do_DELETE = serve
+    do_GET = do_PUT = do_DELETE = do_POST = serve
 
     def log_message(self, *_):
         pass
 
 
 class Bucket(http.server.ThreadingHTTPServer):
-    """`fault` is (the number of a request, a key of WAYS). If `key_id` is set, all other access keys count as expired."""
+    """`fault` is (the number of a request, a key of WAYS). If `key_id` is set, all other access keys count as expired. `before` is called
+    with the method and the key of each request, and may hold it up. Without `removes_many`, the server lacks DeleteObjects."""
 
     def __init__(self, page=1000):
         super().__init__(("127.0.0.1", 0), Handler)
         self.objects, self.requests, self.page, self.fault, self.key_id, self.lock = {}, [], page, None, None, threading.Lock()
+        self.before, self.removes_many = lambda method, key: None, True
         self.endpoint = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}"}
         self.env = {**self.endpoint, "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -88,12 +93,20 @@ class Bucket(http.server.ThreadingHTTPServer):
     def answer(self, method, target, headers, sent):
         path, _, query = target.partition("?")
         key = urllib.parse.unquote(path).split("/", 2)[2]
+        self.before(method, key)
+        gone = [key] if method == "DELETE" else []
         with self.lock:
             acts, status, body, length = True, 204 if method == "DELETE" else 200, b"", None
             if method == "GET" and not key:
                 body = self.listing(dict(urllib.parse.parse_qsl(query, keep_blank_values=True)))
             elif method == "GET":
                 status, body = (200, self.objects[key]) if key in self.objects else (404, error("NoSuchKey"))
+            elif method == "POST":
+                gone, body = [name.text for name in ElementTree.fromstring(sent).iter("Key")], b"<DeleteResult></DeleteResult>"
+                if not self.removes_many:
+                    acts, status, body = False, 501, error("NotImplemented")
+                elif len(gone) > 1000 or headers["Content-MD5"] != base64.b64encode(hashlib.md5(sent).digest()).decode():
+                    acts, status, body = False, 400, error("InvalidRequest")
             if self.key_id is not None and f"={self.key_id}/" not in headers["Authorization"]:
                 acts, status, body = False, 400, error("ExpiredToken")
             if self.fault is not None and self.fault[0] == len(self.requests):
@@ -101,6 +114,6 @@ class Bucket(http.server.ThreadingHTTPServer):
             self.requests.append((method, key, len(body)))
             if acts and method == "PUT":
                 self.objects[key] = sent
-            if acts and method == "DELETE":
-                self.objects.pop(key, None)
+            for name in gone if acts else ():
+                self.objects.pop(name, None)
             return acts, status, body, length

@@ -1,0 +1,90 @@
+"""Tests that the archive goes on while `moonctl backup run` makes a backup or prunes, and that a prune deletes in batches."""
+import threading
+
+import pytest
+
+from moonlib.bucket import Bucket
+from moonlib.cluster import soon
+from moonlib.copies import OPTIONS, Running, call, done, now
+from moonlib.server import start_moon
+
+URL = "s3://b/moon"
+
+
+def backups(bucket):
+    return sorted(key.split("/")[1] for key in list(bucket.objects) if key.endswith("/BACKUP"))
+
+
+class Gate:
+    """Holds up the chosen requests of a bucket until it is opened."""
+
+    def __init__(self, bucket, holds):
+        self.holds, self.reached, self.opened = holds, threading.Event(), threading.Event()
+        bucket.before = self.before
+
+    def before(self, method, key):
+        if self.holds(method, key):
+            self.reached.set()
+            self.opened.wait(120)
+
+
+def restored(bucket, *options):
+    with start_moon(**OPTIONS) as target:
+        done("restore", URL, "-p", target.port, *options, env=bucket.env)
+        return call(target, "GET", "k")
+
+
+def archive(bucket, node, value):
+    """Writes the value, and waits until it is in a piece of the archive."""
+    call(node, "SET", "k", value)
+    soon(lambda: any(value in data for key, data in list(bucket.objects.items()) if "/archive/" in key))
+
+
+def run_backups(tmp_path, bucket, node, *options):
+    return Running(tmp_path / "log", "backup", "run", URL, "--interval", "20ms", "--every", "1s", "--prove-every", 0, "-p", node.port, *options, env=bucket.env)
+
+
+def test_the_archive_goes_on_while_a_backup_is_made(tmp_path):
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        gate = Gate(bucket, lambda method, key: method == "PUT" and key.endswith("/BACKUP") and len(backups(bucket)) == 1)
+        with run_backups(tmp_path, bucket, node) as run:
+            soon(gate.reached.is_set)
+            archive(bucket, node, b"during the backup")
+            moment = now()
+            call(node, "BGREWRITEAOF")
+            archive(bucket, node, b"after a checkpoint")
+            # The new backup is older than the end of the old archive until its own archive has caught up.
+            first = backups(bucket)[0]
+            own = Gate(bucket, lambda method, key: method == "PUT" and first not in key and not key.endswith("/BACKUP"))
+            gate.opened.set()
+            soon(own.reached.is_set)
+            assert len(backups(bucket)) == 2 and restored(bucket) == b"after a checkpoint"
+            own.opened.set()
+            archive(bucket, node, b"in the next archive")
+            assert run.stop() == 0 and "GAP" not in run.said()
+        assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
+
+
+def test_the_archive_goes_on_while_backups_are_pruned(tmp_path):
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        gate = Gate(bucket, lambda method, _: method in ("DELETE", "POST"))
+        with run_backups(tmp_path, bucket, node, "--keep-last", 1) as run:
+            soon(gate.reached.is_set)
+            archive(bucket, node, b"during the prune")
+            gate.opened.set()
+            soon(lambda: "removed" in run.said())
+            assert run.stop() == 0 and "GAP" not in run.said()
+        assert restored(bucket) == b"during the prune"
+
+
+@pytest.mark.parametrize("removes_many, requests", [(True, 2), (False, 1)])
+def test_a_prune_deletes_in_batches_where_the_server_can(removes_many, requests):
+    url = "s3://b/a&<b>"
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        bucket.removes_many = removes_many
+        old, new = (done("backup", "create", url, "--full", "-p", node.port, env=bucket.env).split("/")[-1].strip() for _ in range(2))
+        bucket.objects.update({f"a&<b>/{old}/archive/{1000000001 + i}-{1798501624128395 + i}": b"" for i in range(1100 if removes_many else 20)})
+        done("backup", "prune", url, "--keep-last", 1, env=bucket.env)
+        assert {key.split("/")[1] for key in bucket.objects} == {new}
+        methods = [request[0] for request in bucket.requests]
+        assert methods.count("POST") == requests and (methods.count("DELETE") < 10) == removes_many
