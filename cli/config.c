@@ -6,6 +6,7 @@
 #include "cli/moon.h"
 #include "cli/output.h"
 #include "shard/base/glob.h"
+#include "shard/base/num.h"
 
 #define WORDS_MAX 65u
 
@@ -14,7 +15,7 @@ struct config_args {
     struct peer node;
     const char *words[WORDS_MAX + 1]; /* The action comes first, and NULL ends the list. */
     size_t count;
-    bool all, dry_run, rewrite, show_secrets;
+    bool all, dry_run, rewrite, show_secrets, yes;
 };
 
 static bool matches_any(struct bytes name, const char *patterns)
@@ -128,16 +129,62 @@ static void set_on(const struct config_args *c, struct member *m, const struct b
     if (!c->dry_run && c->rewrite) PEER_CALL(m->peer, "CONFIG", "REWRITE");
 }
 
+/* Returns the value that is about to be set, or `otherwise`. */
+static struct bytes new_value(const struct config_args *c, const char *name, struct bytes otherwise)
+{
+    for (size_t i = 1; i < c->count; i += 2)
+        if (bytes_is(bytes_of(c->words[i]), name)) otherwise = bytes_of(c->words[i + 1]);
+    return otherwise;
+}
+
+static double keys_with_ttl(struct bytes info)
+{
+    double keys = 0;
+    for (struct bytes name, list; fields_next(&info, &name, &list);)
+        if (fields_skip(&name, "db")) keys += fields_item(list, "expires");
+    return keys;
+}
+
+/* Says so if the new memory limit or policy would make the member evict most of its data. */
+static bool would_evict_most(const struct config_args *c, struct member *m)
+{
+    uint64_t limit;
+    if (new_value(c, "maxmemory", new_value(c, "maxmemory-policy", BYTES_LIT(""))).len == 0)
+        return false;
+    struct bytes info = PEER_TRY(m->peer, "INFO")->text;
+    struct bytes policy = new_value(c, "maxmemory-policy", fields_text(info, "maxmemory_policy"));
+    if (!num_parse_size(new_value(c, "maxmemory", fields_text(info, "maxmemory")), &limit) ||
+        limit == 0)
+        return false;
+    double used =
+        fields_number(info, "used_memory") - fields_number(info, "mem_not_counted_for_evict");
+    double keys = fields_keys(info);
+    double evictable = matches_any(policy, "allkeys-*")    ? keys
+                       : matches_any(policy, "volatile-*") ? keys_with_ttl(info)
+                                                           : 0;
+    if (evictable <= keys / 2 ||
+        used - (double)limit <= fields_number(info, "used_memory_dataset") / 2)
+        return false;
+    fprintf(stderr,
+            "%s would EVICT most of its %.0f keys: it uses %.0f bytes, and maxmemory would be %llu "
+            "bytes\n",
+            m->address, keys, used, (unsigned long long)limit);
+    return true;
+}
+
 static enum cli_exit set(struct config_args *c, struct members *members)
 {
     struct bytes *before = arena_alloc(&c->node.arena, members->count * c->count * sizeof *before);
+    bool evicts = false;
     EACH_MEMBER (m, members) {
         const char *unknown = read_before(c, m, before + (size_t)(m - members->all) * c->count);
         if (m->peer->failure != CLI_OK) return peer_check(m->peer);
         if (unknown != NULL)
             return cli_fail(CLI_NOT_FOUND, "`moonctl config get` lists them.",
                             "config: no setting \"%s\"", unknown);
+        evicts |= would_evict_most(c, m);
     }
+    if (evicts && !c->dry_run && !c->yes && !cli_confirm("Evict those keys?")) return CLI_REFUSED;
     /* A setting stored in the Raft log also applies to nodes that restart or join. */
     bool for_cluster = c->all && members->cluster;
     bool is_set = c->dry_run || (for_cluster && send_pairs(c, &c->node, "CLUSTER"));
@@ -191,6 +238,10 @@ enum cli_exit cli_config(int argc, char **argv)
          .kind = ARGS_FLAG,
          .target = &c.dry_run,
          .help = "set: only show what would change"},
+        {.name = "yes",
+         .kind = ARGS_FLAG,
+         .target = &c.yes,
+         .help = "set: do not ask before most keys are evicted"},
         {.name = "show-secrets",
          .kind = ARGS_FLAG,
          .target = &c.show_secrets,

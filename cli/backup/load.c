@@ -68,9 +68,14 @@ static void report_of_crossing_rule(struct load *l, const struct snapshot *s)
 static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms)
 {
     const struct snapshot *s = &p->snapshot;
-    if (!begins_with(s->file.key, l->prefix)) return;
+    if (!begins_with(s->file.key, l->prefix) || !selection_has(l->selection, s->file.key)) return;
     uint16_t slot = slot_of_key(s->file.key);
     if (!slot_set_has(p->slots, p->has_same_rules ? slot : source_slot(s->file.key))) return;
+    selection_note_key(l->selection, s->file.db, s->file.key, l->is_dry);
+    if (l->is_dry) {
+        l->sent++;
+        return;
+    }
     int64_t expire_ms = s->file.expire_ms;
     /* A hash with expiring fields vanishes with its last field, so count it as a key that may
      * expire. */
@@ -166,6 +171,7 @@ static bool take_turn(struct load *l, struct load_part *p, int64_t begun_ms)
             keys++;
             bytes += s->value.len;
         }
+        if (l->is_dry || selection_is_some(l->selection)) continue;
         if (what == RDB_ABOUT && bytes_is(s->file.key, RDB_TAG_RULES) && p->is_first &&
             !l->merges && l->prefix.len == 0 && l->sink->members.cluster)
             tag_rules_bring(&l->sink->entry, &s->tag_rules);

@@ -7,12 +7,14 @@
 
 #include <stdio.h>
 
-#include "cli/copy/sink.h"
+#include "cli/backup/selection.h"
 
 struct load {
     /* The caller sets the following fields. */
     struct sink *sink;
-    struct bytes prefix;     /* Only keys with this prefix are restored. */
+    struct bytes prefix;         /* Only keys with this prefix are restored. */
+    struct selection *selection; /* If it takes only some keys, nothing else is restored. */
+    bool is_dry;                 /* The keys are counted, and nothing is sent. */
     bool of_workspace;       /* The prefix is a workspace's, whose definitions are restored too. */
     bool merges;             /* The target's existing keys are kept. */
     bool replaces;           /* The target's definitions are deleted. */

@@ -30,14 +30,14 @@ static const char epilogue[] = "URL is one backup, or the folder or s3://bucket/
                                "them: then the newest moment is taken,\n"
                                "or the one of --at. The target runs and is empty; it may be one "
                                "node or a cluster of any size.\n"
-                               "One prefix or workspace can be restored beside other data. This "
+                               "Some keys or one workspace can be restored beside other data. This "
                                "machine needs disk for the backup and\n"
                                "memory for its largest group. Several URLs are the backups that "
                                "older versions made of each primary.\n"
                                "\nexamples:\n"
                                "  moonctl restore s3://acme/moon -h new-cluster\n"
                                "  moonctl restore /backup --at 2026-12-24T21:45:10Z --yes\n"
-                               "  moonctl restore /backup --prefix cart: --replace\n";
+                               "  moonctl restore /backup --match 'cart:*' --merge --dry-run\n";
 
 struct restore {
     struct peer node;
@@ -55,6 +55,7 @@ struct restore {
     struct store work;
     struct scope scope;
     char workspace_id[SCOPE_ID_TEXT + 1];
+    struct selection selection;
     struct load load;
     uint64_t live; /* The number of existing keys in the target that conflict with the restore. */
     bool has_begun, resumes, drops_definitions;
@@ -65,6 +66,17 @@ static size_t parts_of(const struct restore *r)
 {
     return r->backup->kind == BACKUP_WHOLE ? COUNT_IN(struct part, &r->backup->manifest.parts)
                                            : r->count;
+}
+
+/* True if keys are chosen by their names, and so come without definitions and users. */
+static bool takes_named_keys(const struct restore *r)
+{
+    return r->prefix != NULL || selection_is_some(&r->selection);
+}
+
+static bool takes_all(const struct restore *r)
+{
+    return !takes_named_keys(r) && r->workspace == NULL;
 }
 
 /* ---- Choosing the backup. */
@@ -109,8 +121,8 @@ static bool always(void *ctx, uint32_t db, struct bytes key)
 
 static uint64_t count_target(struct restore *r)
 {
-    return r->load.prefix.len > 0 ? sink_scan(r->load.sink, r->load.prefix, NULL, NULL)
-                                  : sink_count_keys(r->load.sink);
+    return takes_all(r) ? sink_count_keys(r->load.sink)
+                        : selection_scan(&r->selection, r->load.sink, r->load.prefix, NULL, NULL);
 }
 
 static enum cli_exit check_target(struct restore *r)
@@ -122,13 +134,15 @@ static enum cli_exit check_target(struct restore *r)
         return cli_fail(CLI_REFUSED, "Restore into its primary.", "restore: %s is a replica",
                         s->entry.address);
     r->live = r->workspace != NULL && r->scope.len == 0 ? 0 : count_target(r);
-    if (!sink_is_ok(s) || r->live == 0 || r->replaces || r->merges || r->resumes)
+    if (!sink_is_ok(s) || r->live == 0 || r->replaces || r->merges || r->resumes || r->load.is_dry)
         return peer_check(&s->entry);
     return cli_fail(
         CLI_REFUSED,
         "--replace deletes them first; --merge keeps them, and adds the keys that are missing.",
         "restore: the target has %s%s", keys_text(r->live).text,
-        r->load.prefix.len > 0 ? " of that prefix or workspace" : "");
+        selection_is_some(&r->selection) ? " of those; --dry-run names the conflicts"
+        : r->load.prefix.len > 0         ? " of that prefix or workspace"
+                                         : "");
 }
 
 static void take_workspace(struct restore *r, struct bytes id)
@@ -165,23 +179,24 @@ static bool note_database(void *other_out, uint32_t db, struct bytes key)
     return false;
 }
 
-/* Counts the keys with the wanted prefix on a scratch node. */
+/* Counts the wanted keys on a scratch node. */
 static uint64_t count_wanted(struct restore *r, struct peer *scratch, bool *other_databases_out)
 {
     struct sink *part = sink_open(scratch);
-    uint64_t count = sink_scan(part, r->load.prefix, note_database, other_databases_out);
+    uint64_t count =
+        selection_scan(&r->selection, part, r->load.prefix, note_database, other_databases_out);
     sink_close(part);
     return count;
 }
 
-/* Deletes the target's keys for --replace. Keys under a prefix are deleted only if the backup has
- * some with that prefix. */
+/* Deletes the target's keys for --replace. Keys that are chosen by name are deleted only if the
+ * backup has some of them. */
 static void clear_target(struct restore *r, struct peer *scratch)
 {
-    if (!r->replaces || r->live == 0 ||
-        (r->prefix != NULL && count_wanted(r, scratch, &(bool){false}) == 0))
+    if (!r->replaces || r->live == 0 || r->load.is_dry ||
+        (takes_named_keys(r) && count_wanted(r, scratch, &(bool){false}) == 0))
         return;
-    (void)sink_scan(r->load.sink, r->load.prefix, always, NULL);
+    (void)selection_scan(&r->selection, r->load.sink, r->load.prefix, always, NULL);
     if (sink_is_ok(r->load.sink)) r->live = 0;
 }
 
@@ -195,7 +210,7 @@ static enum cli_exit begin(struct restore *r, struct peer *scratch)
     if (code != CLI_OK) return code;
     bool other_databases =
         !s->has_databases && (databases[0] >> 1 | databases[1] | databases[2] | databases[3]) != 0;
-    if (other_databases && r->load.prefix.len > 0) {
+    if (other_databases && !takes_all(r)) {
         other_databases = false;
         (void)count_wanted(r, scratch, &other_databases);
     }
@@ -203,8 +218,11 @@ static enum cli_exit begin(struct restore *r, struct peer *scratch)
         return cli_fail(
             CLI_REFUSED, "Run `moonctl cluster upgrade finish`, or restore into a single node.",
             "restore: the backup has keys outside database 0, the only one of this cluster");
+    /* What an interrupted restore has written is no conflict. */
+    if (r->live > 0 && !r->resumes && (r->merges || selection_is_some(&r->selection)))
+        selection_note_target(&r->selection, s, r->load.prefix);
     r->has_begun = true;
-    restore_target_mark(&r->target);
+    if (!r->load.is_dry) restore_target_mark(&r->target);
     load_begin(&r->load);
     return peer_check(&s->entry);
 }
@@ -240,7 +258,10 @@ static void show_plan(struct restore *r)
     fprintf(to, "as of  %s\n", us != 0 ? time_text_of(us).text : "its end");
     fprintf(to, "into   %s, %s %zu primar%s\n", s->entry.address,
             s->members.cluster ? "a cluster of" : "alone:", s->count, s->count == 1 ? "y" : "ies");
-    if (r->workspace != NULL || r->prefix != NULL)
+    if (selection_is_some(&r->selection))
+        fprintf(to, "only   the keys %s %s\n", r->selection.pattern != NULL ? "that match" : "in",
+                r->selection.pattern != NULL ? r->selection.pattern : r->selection.list_file);
+    else if (!takes_all(r))
         fprintf(to, "only   the %s %s\n", r->prefix != NULL ? "keys that begin with" : "workspace",
                 r->prefix != NULL ? r->prefix : r->workspace);
     else
@@ -250,12 +271,15 @@ static void show_plan(struct restore *r)
                 : b->manifest.settings.len > 0
                     ? "; users that the target lacks; settings of the cluster"
                     : "; users that the target lacks");
-    if (r->replaces && r->prefix == NULL && r->workspace == NULL)
+    if (r->replaces && takes_all(r))
         fprintf(to, "       They replace the indexes and functions of the target.\n");
     if (r->resumes && !r->replaces)
         fprintf(to, "       This restore was begun before, and goes on.\n");
     if (r->live > 0)
-        fprintf(to, "%s %s of the target\n", r->replaces ? "DELETES" : "keeps ",
+        fprintf(to, "%s %s of the target\n",
+                r->replaces               ? "DELETES"
+                : r->merges || r->resumes ? "keeps "
+                                          : "meets ",
                 keys_text(r->live).text);
     (void)fflush(to);
 }
@@ -347,7 +371,7 @@ static enum cli_exit download_part(struct restore *r, const struct backup *b, si
         s.bytes += segment->bytes;
     }
     buf_add(&r->parts, &s, sizeof s);
-    if (r->load.prefix.len == 0) r->load.expected += c->part->keys;
+    if (takes_all(r)) r->load.expected += c->part->keys;
     enum cli_exit code =
         stage_part(r->repositories, b, index, &r->work, store_path("%zu", folder).text);
     return code == CLI_OK && r->at != NULL ? check_exact(r, c->part, &s) : code;
@@ -433,7 +457,7 @@ static enum cli_exit replay_batch(struct restore *r, size_t first, size_t count)
 {
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
     /* clear_target() scans the scratch node's keys. Finishing a transaction may change any key. */
-    bool is_scanned = r->replaces && r->prefix != NULL;
+    bool is_scanned = (r->replaces && r->prefix != NULL) || selection_is_some(&r->selection);
     enum cli_exit code = CLI_OK;
     size_t started = 0;
     for (; started < count && code == CLI_OK; started++)
@@ -524,10 +548,10 @@ static void load_rest(struct restore *r, struct outcome *o)
     o->restored = l->sent - l->sink->kept;
     o->found = count_target(r);
     o->may_lack = load_count_volatile(l);
-    if (!r->data_only && r->prefix == NULL)
+    if (!r->data_only && !takes_named_keys(r))
         o->users += load_users(l->sink, buf_bytes(&m->users),
                                r->workspace != NULL ? r->workspace_id : NULL);
-    if (!r->data_only && !r->merges && l->prefix.len == 0)
+    if (!r->data_only && !r->merges && takes_all(r))
         o->settings = load_settings(l->sink, buf_bytes(&m->settings));
 }
 
@@ -539,10 +563,12 @@ static enum cli_exit load_all(struct restore *r, struct outcome *o)
         uint32_t reopened = r->target.reopened;
         enum cli_exit code = load_keys(r);
         if (code != CLI_OK) return code;
-        r->has_begun = !r->replaces || r->live == 0;
+        bool finds_none = selection_is_some(&r->selection) && r->load.sent == 0;
+        r->has_begun = !r->load.is_dry && !finds_none && (!r->replaces || r->live == 0);
+        if (r->load.is_dry && !finds_none) return CLI_OK;
         if (!r->has_begun)
-            return cli_fail(CLI_NOT_FOUND, NULL,
-                            "restore: at that moment the backup has no key with that prefix");
+            return cli_fail(CLI_NOT_FOUND, NULL, "restore: at that moment the backup has %s",
+                            r->prefix != NULL ? "no key with that prefix" : "none of those keys");
         bool may_lack =
             reopened != r->target.reopened &&
             (r->merges || count_target(r) + load_count_volatile(&r->load) < r->load.sent);
@@ -550,6 +576,7 @@ static enum cli_exit load_all(struct restore *r, struct outcome *o)
         if (!may_lack && sink_is_ok(r->load.sink)) return CLI_OK;
         if (!sink_is_ok(r->load.sink) && !goes_on(r)) return peer_check(&r->load.sink->entry);
         r->load.sink->kept = 0;
+        r->selection.existing.len = 0; /* The conflicts were named. */
         load_start_over(&r->load);
     }
 }
@@ -576,9 +603,18 @@ static enum cli_exit report(const struct load *l, const struct outcome *o)
                     (unsigned long long)(o->restored - o->found - o->may_lack));
 }
 
+static void report_dry_run(const struct restore *r)
+{
+    output_begin("restore.dry-run");
+    output_fact("keys_in_backup", AS_NUMBER(r->load.sent));
+    output_fact("keys_in_conflict", AS_NUMBER(r->selection.conflicts));
+    output_end();
+    fputs("Dry run: nothing was changed.\n", stderr);
+}
+
 static void report_state_of_target(const struct restore *r)
 {
-    if (!r->has_begun)
+    if (!r->has_begun || r->load.is_dry)
         fputs("The target is unchanged.\n", stderr);
     else /* After a merge, --replace would delete the keys that the merge was to keep. */
         fprintf(stderr, "The target may hold a part of the data now. Run it again%s.\n",
@@ -609,7 +645,9 @@ static enum cli_exit work(struct restore *r)
     if (code == CLI_OK && may_halve_transactions(r))
         code = whole_cut(&r->work, &r->parts, r->approximates, &r->committed);
     if (code == CLI_OK) code = load_all(r, &outcome);
-    if (code == CLI_OK) code = report(&r->load, &outcome);
+    if (code == CLI_OK) selection_report(&r->selection, r->load.is_dry);
+    if (code == CLI_OK && r->load.is_dry) report_dry_run(r);
+    if (code == CLI_OK && !r->load.is_dry) code = report(&r->load, &outcome);
     if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
         restore_target_unmark(&r->target);
     if (code != CLI_OK) report_state_of_target(r);
@@ -620,7 +658,12 @@ static enum cli_exit work(struct restore *r)
 
 static uint64_t mark_of(const struct restore *r)
 {
-    return xxh3(bytes_of(store_path("%s %lld %zu %zu %s/%s", r->backup->name, (long long)r->at_us,
+    const struct selection *s = &r->selection;
+    uint64_t some = s->pattern != NULL     ? xxh3(bytes_of(s->pattern))
+                    : s->list_file != NULL ? xxh3(buf_bytes(&s->text))
+                                           : 0;
+    return some ^
+           xxh3(bytes_of(store_path("%s %lld %zu %zu %s/%s", r->backup->name, (long long)r->at_us,
                                     r->at_us == AT_THE_END ? r->backup->pieces.len : 0, r->count,
                                     r->workspace != NULL ? r->workspace : "",
                                     r->prefix != NULL ? r->prefix : "")
@@ -629,12 +672,16 @@ static uint64_t mark_of(const struct restore *r)
 
 static enum cli_exit run(struct restore *r)
 {
-    enum cli_exit code = open_all(r);
+    enum cli_exit code = selection_open(&r->selection);
+    if (code == CLI_OK) code = open_all(r);
     if (code == CLI_OK) code = target_resolve(&r->node.target);
     if (code != CLI_OK) return code;
     r->resumes = restore_target_open(&r->target, &r->node, mark_of(r));
-    r->drops_definitions = r->replaces && r->prefix == NULL && r->workspace == NULL;
+    r->drops_definitions = r->replaces && takes_all(r);
     r->load = (struct load){.sink = r->target.sink,
+                            .selection = &r->selection,
+                            /* Only the backup's keys show what is in conflict. */
+                            .is_dry = r->dry_run && (r->merges || selection_is_some(&r->selection)),
                             .replaces = r->replaces,
                             .repeats = r->resumes,
                             .owns_rules = (r->target.mark & MARK_HAS_RULES) != 0,
@@ -660,7 +707,7 @@ static enum cli_exit run(struct restore *r)
     code = unseal(r);
     if (code != CLI_OK) return code;
     show_plan(r);
-    if (r->dry_run) return CLI_OK;
+    if (r->dry_run) return r->load.is_dry ? work(r) : CLI_OK;
     bool destroys = r->replaces && (r->live > 0 || r->workspace != NULL);
     return r->yes || !destroys || cli_confirm("Delete those keys and restore?") ? work(r)
                                                                                 : CLI_REFUSED;
@@ -676,6 +723,10 @@ static const char *fault_of(struct restore *r)
         return "--at takes a time such as 2026-12-24T21:45:10Z or 2026-12-24T22:45:10.250+01:00";
     if (r->prefix != NULL && (r->workspace != NULL || r->prefix[0] == 0))
         return "give a prefix that is not empty, or a workspace";
+    if ((r->prefix != NULL || r->workspace != NULL) + (r->selection.pattern != NULL) +
+            (r->selection.list_file != NULL) >
+        1)
+        return "give only one of --match, --keys, --prefix and --workspace";
     return r->replaces && r->merges ? "--replace and --merge exclude each other" : NULL;
 }
 
@@ -689,8 +740,10 @@ enum cli_exit cli_restore(int argc, char **argv)
         {.name = "at", .kind = ARGS_TEXT, .target = &r.at, .value = "TIME", .help = "the moment, such as 2026-12-24T21:45:10Z"},
         {.name = "approximate", .kind = ARGS_FLAG, .target = &r.approximates, .help = "accept a moment that may lack its last 300 ms, or that halves a transaction"},
         {.name = "prefix", .kind = ARGS_TEXT, .target = &r.prefix, .help = "only keys that begin so"},
+        {.name = "match", .kind = ARGS_TEXT, .target = &r.selection.pattern, .value = "PATTERN", .help = "only keys that match, as in SCAN"},
+        {.name = "keys", .kind = ARGS_TEXT, .target = &r.selection.list_file, .value = "FILE", .help = "only these keys, one on each line"},
         {.name = "workspace", .kind = ARGS_TEXT, .target = &r.workspace, .value = "ID", .help = "only this workspace, by id or name"},
-        {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or the keys of the prefix"},
+        {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or only the chosen keys"},
         {.name = "merge", .kind = ARGS_FLAG, .target = &r.merges, .help = "keep them, and add the keys that are missing"},
         {.name = "no-users", .kind = ARGS_FLAG, .target = &r.data_only, .help = "restore no users and no settings"},
         {.name = "key-file", .kind = ARGS_TEXT, .target = &moon_key_file, .value = "FILE", .help = "keys of an encrypted backup (those of the target)"},
@@ -713,6 +766,7 @@ enum cli_exit cli_restore(int argc, char **argv)
     for (size_t i = 0; i < r.count; i++)
         repository_close(&r.repositories[i]);
     load_free(&r.load);
+    selection_free(&r.selection);
     restore_target_close(&r.target);
     buf_free(&r.choice.all);
     buf_free(&r.parts);

@@ -4,6 +4,7 @@
 #include "engines/timeseries/commands.h"
 #include "node/acl/acl_priv.h"
 #include "node/dispatch/dispatch.h"
+#include "node/dispatch/erasures.h"
 #include "node/oversized.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/links.h"
@@ -115,6 +116,7 @@ static bool init(void)
                                            .reset_denials = acl_reset_denials};
     authority = &users;
     oversized_bind = bind_early;
+    erasures_user_name = acl_user_name;
     search_caller_may_read = ts_caller_may_read = caller_may_read;
     script_host.allows = allows_call;
     links_user_may_use = running_user_may_use;

@@ -6,6 +6,7 @@
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch_priv.h"
+#include "node/dispatch/erasures.h"
 #include "shard/base/log.h"
 
 #define NO_DEBUG                                                                                   \
@@ -101,6 +102,7 @@ const char *admit_call(const struct request *rq, bool wrote)
     struct worker *w = worker_self();
     for (enum call_stage stage = 0; stage < CALL_STAGES && error == NULL; stage++)
         error = part_steps.admit_call[stage](w, rq, wrote);
+    if (unlikely(erasures__may_be(rq->spec)) && error == NULL) erasures__note_call(w, rq);
     return error;
 }
 
@@ -131,7 +133,8 @@ enum admission admit_locally(struct conn *c, struct request *rq)
 HOT_INLINE bool is_plain(const struct worker *w, const struct conn *c, const struct request *rq)
 {
     return rq->spec != NULL && admit__is_open(w, c) && spec_fits_arity(rq->spec, rq->argc) &&
-           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS));
+           !(rq->spec->flags & (CMD_PROTECTED | CMD_NEEDS_ID | CMD_NEEDS_FIELDS)) &&
+           rq->spec->spread != SPREAD_EVERY_OK;
 }
 
 /* True if another node has checked the arity and then appended a workspace's prefix as an extra
@@ -171,13 +174,23 @@ __attribute__((noinline)) static enum admission check_all(struct worker *w, stru
     return w->map != NULL ? admit_at(ADMIT_ROUTE, c, rq) : admit_locally(c, rq);
 }
 
+static COLD enum admission check_erasure(struct worker *w, struct conn *c, struct request *rq)
+{
+    const struct request sent = *rq;
+    enum admission outcome = check_all(w, c, rq);
+    if (outcome == ADMISSION_RUN || outcome == ADMISSION_TAKEN) erasures__note_request(c, &sent);
+    return outcome;
+}
+
 enum admission admit__request(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(worker_is_self(w) && c->worker == w && rq->argc > 0);
     if (likely(is_plain(w, c, rq) && rq->spec->subs == NULL &&
                !(c->flags & (CONN_INSPECTED | CONN_OFFLOADS))))
         return ADMISSION_RUN;
-    enum admission outcome = check_all(w, c, rq);
+    enum admission outcome = unlikely(rq->spec != NULL && erasures__may_be(rq->spec))
+                                 ? check_erasure(w, c, rq)
+                                 : check_all(w, c, rq);
     assert_slow((outcome == ADMISSION_WAIT) == conn_is_postponed(c) || (c->flags & CONN_CLOSING));
     return outcome;
 }
