@@ -388,7 +388,8 @@ static enum cli_exit copy_range(struct creating *c, size_t index, const struct l
     struct log_frames seen = {.end = r->from, .chain = r->chain};
     share_range(c, index, r, &seen);
     for (bool more = true; more;) {
-        if (cli_interrupted) return store_interrupted(&c->repository->store);
+        if (cli_interrupted && c->options->may_stop)
+            return store_interrupted(&c->repository->store);
         struct segment s = {.generation = r->generation, .log = r->log, .from = seen.end};
         c->frames.len = c->file.len = 0;
         seen.first_us = 0;

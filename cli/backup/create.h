@@ -14,6 +14,7 @@ struct create_options {
     const char *adopted;
     uint64_t max_rate; /* bytes a second; 0: no limit */
     /* Only `backup run` sets the remaining fields. */
+    bool may_stop;  /* An interrupt withdraws the backup, as the archive does not need it. */
     uint64_t token; /* The token of WAL leases that outlast the backup, or 0. */
     const struct manifest
         *held;        /* The WALs that those leases keep. The backup starts at their checkpoints. */

@@ -254,7 +254,7 @@ static enum cli_exit create_in_child(void *runner)
     struct repository repository;
     struct peer node = {.verb = r->node->verb, .target = r->node->target, .link.fd = -1};
     struct create_options options = r->schedule->create;
-    options.from_primaries = true;
+    options.from_primaries = options.may_stop = true;
     options.token = r->token + CHORE_TOKEN;
     options.epoch_us = r->epoch_us;
     enum cli_exit code = repository_open(&repository, r->archive.repository->verb,
