@@ -30,7 +30,7 @@ static struct report newest = {.control.raft_role = "none", .messages.type = "bu
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static _Atomic uint64_t own_offset;
 /* While these are 0, cluster_cut() and cluster_is_behind() need no lock. */
-static _Atomic uint32_t cut_links, replicas_behind;
+static _Atomic uint32_t bad_links, replicas_behind;
 struct cluster_definitions cluster_definitions;
 
 void cluster_set_offset(uint64_t offset)
@@ -113,19 +113,19 @@ static void report(struct loop *l)
     buf_init(&r.links, MEM_CLUSTER);
     membership_control(l, &r.control);
     r.control.health = health;
-    uint32_t cut = 0;
+    uint32_t bad = 0;
     for (uint32_t i = 0; i < topology_nodes(t); i++) {
         struct topo_id id = topology_node_at(t, i)->info.id;
         struct seen seen = {
             .node = id, .peer = membership_peer(l, id), .link = membership_link(l, id)};
         if (topology_level(t) < LEVEL_0_3) seen.link.detour = (struct topo_id){{0}};
-        cut += seen.link.state == LINK_CUT || !topo_id_is_none(seen.link.detour);
+        bad += seen.link.state == LINK_CUT || seen.link.is_slow;
         buf_add(&r.nodes, &seen, sizeof seen);
     }
     bus_each_link(loop_bus(l), add_link, &r.links);
     atomic_store_explicit(&replicas_behind, mark_replicas_behind(t, &r), memory_order_relaxed);
     replace(r);
-    atomic_store_explicit(&cut_links, cut, memory_order_relaxed);
+    atomic_store_explicit(&bad_links, bad, memory_order_relaxed);
 }
 
 static void tick(struct loop *l)
@@ -258,7 +258,7 @@ void cluster_reach_info(struct info_writer *w, const struct info_sums *t)
 struct cluster_cut cluster_cut(struct topo_id id)
 {
     struct cluster_cut cut = {0};
-    if (likely(atomic_load_explicit(&cut_links, memory_order_relaxed) == 0)) return cut;
+    if (likely(atomic_load_explicit(&bad_links, memory_order_relaxed) == 0)) return cut;
     (void)pthread_mutex_lock(&lock);
     const struct seen *seen = find_seen(&newest, id);
     if (seen != NULL && seen->link.state == LINK_CUT) cut.ms = seen->link.cut_for_ms + 1;

@@ -221,6 +221,7 @@ struct proxy_client {
     struct timer linger;   /* Ends the time in which replies wait for later ones (CONN_LINGERS). */
     uint64_t lingers_from; /* The output offset for which `linger` was armed, plus 1. */
     uint32_t waited_ms;    /* Time spent on retries and dials since the last reply. */
+    uint32_t oldest_s;     /* For how many seconds the oldest job has been that. */
     struct {
         /* The keys watched on another node, or NOWHERE if there are none. */
         struct whereabouts keys;
@@ -301,6 +302,7 @@ void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
 struct bytes job__error(const struct proxy_job *j);
 void jobs__advance(struct proxy_client *p);
+void jobs__limit_bad_way(struct proxy_client *p); /* Call it once a second. */
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc);
 /* Adds a client's command to the fragment. If it is a script, both this node and the other will
  * then know it by its hash. */

@@ -631,6 +631,10 @@ static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
 {
     struct whereabouts keys = NOWHERE;
     if (!peer__admits(c, rq)) return PROXY_TAKEN;
+    /* These may name no key, so no redirect would tell their sender that this node has handed over. */
+    if (unlikely(rq->spec->spread == SPREAD_SCRIPT || rq->spec->proxy == VIA_EXEC) &&
+        !cluster_is_primary(c->worker) && !(c->flags & CONN_TXN))
+        return route__refuse(c, rq, RESEND_ERROR);
     if (c->flags & CONN_MULTI) return queue_for_peer(c, rq);
     /* Only this node knows where such a request has written. */
     if (unlikely(rq->spec->proxy == VIA_WAIT))

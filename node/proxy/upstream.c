@@ -398,6 +398,7 @@ void upstreams__cron(struct proxy_client *p)
     bool cancelled = p->saw_eof && p->jobs != NULL && (p->jobs->flags & (JOB_ASKS | JOB_UNBLOCKED));
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
     upstreams__move(p);
+    jobs__limit_bad_way(p);
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
         bool lacks_credit = u->channel.has_credit && u->channel.heard >= MUX_CREDIT_BYTES;
         u->silent_s += u->sent != NULL && !lacks_credit;

@@ -8,7 +8,7 @@ from moonlib.across import PROXY, apart
 from moonlib.apart import apart_cluster
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
-from moonlib.groups import group_info, groups_of, in_sync
+from moonlib.groups import group_info, groups_of, hand_over, in_sync
 from moonlib.resp import encode
 from moonlib.together import let_pass
 
@@ -78,6 +78,32 @@ def test_readonly_reads_leave_a_replica_that_is_behind():
         cluster.cut(primary, replica)
         soon(lambda: front.error("SET", "key", "new") == "")
         soon(lambda: front.call("GET", "key") == b"new")
+
+
+def test_a_request_that_is_stuck_on_a_slow_link_without_a_detour_ends():
+    with apart_cluster(2, args=PATIENT) as cluster:
+        front, far = cluster.primaries
+        front.call("SET", C, 1)
+        with cluster.net.slow(front.server.host, far.server.host, 0.15, loses=lambda packet: b"stuck" in packet), front.client() as c:
+            soon(lambda: link_state(front, far) == "slow")
+            assert c.call_raw("SET", C, "stuck").startswith(b"-IOERR")
+
+
+def test_scripts_without_keys_follow_a_handover():
+    script = ("EVAL", "return redis.call('INCR', ARGV[1])", 0, A)
+    with start_cluster(1, 2, args=PATIENT) as cluster:
+        members = in_sync(cluster.nodes)
+        primary, replica, front = members
+        for count, request in enumerate([[script], [("MULTI",), script, ("EXEC",)]], 1):
+            with front.client() as c:
+                primary.call("CLIENT", "PAUSE", 600000, "WRITE")
+                c.send(b"".join(map(encode, request)))
+                soon(lambda primary=primary: field(primary, "clients", "blocked_clients") == "1")
+                hand_over(replica)
+                primary.call("CLIENT", "UNPAUSE")
+                assert [c.read_raw() for _ in request][-1].endswith(b":%d\r\n" % count)
+            primary, replica = replica, primary
+            in_sync(members)
 
 
 def test_requests_follow_the_failover_of_a_frozen_primary():
