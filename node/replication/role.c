@@ -5,6 +5,7 @@
 
 #include "engines/search/settings.h"
 #include "engines/temporal/temporal.h"
+#include "node/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/disk.h"
 #include "node/replication/options.h"
@@ -46,6 +47,7 @@ void role_set_replica(bool replica)
 struct needs {
     const struct conn *conn; /* NULL for a script. */
     bool copies;             /* It is part of a migration or an import, which no site refuses. */
+    bool defines;            /* It changes a cluster's definitions, which a replica accepts too. */
     bool writes, grows, fresh_data, loaded_data;
 };
 
@@ -55,6 +57,8 @@ static void add_needs(struct conn *c, const struct request *rq, void *ctx)
     n->conn = c;
     n->copies = conn_is_peer(c) && (rq->spec->flags & CMD_ADMIN);
     n->writes |= (rq->spec->flags & CMD_WRITE) != 0;
+    n->defines |=
+        (rq->spec->flags & CMD_MAY_REPLICATE) && (commands_by_id(rq->spec->id)->flags & CMD_WRITE);
     n->grows |= (rq->spec->flags & CMD_WRITE) && (rq->spec->flags & CMD_DENYOOM);
     n->fresh_data |= !(rq->spec->flags & CMD_STALE);
     /* REPLICAOF is allowed during a full sync, so that the sync can be cancelled. */
@@ -67,8 +71,9 @@ static const char *refusal(struct needs n)
     assert_slow(!worker_is_self(NULL));
     if (!node_loading()) role_set_limit(ROLE_STARTING, false);
     uint32_t limits = atomic_load(&node.role_limits);
-    const char *fence =
-        limits & ROLE_FENCED ? role_site.refuses(n.conn, n.writes && !n.copies) : NULL;
+    const char *fence = limits & ROLE_FENCED
+                            ? role_site.refuses(n.conn, (n.writes || n.defines) && !n.copies)
+                            : NULL;
     if (fence != NULL) return fence;
     if (limits & ROLE_REPLICA) {
         if (n.writes && (replication_opts.read_only || worker_self()->map != NULL))

@@ -68,6 +68,23 @@ def test_a_second_site_follows_a_node_into_a_cluster_and_back(tmp_path):
                     assert again.process.wait(60) == 0
 
 
+def test_a_second_site_may_become_a_cluster_itself(tmp_path):
+    with start_moon(**OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there, Cluster(**OPTIONS) as more:
+        second = more.start_node()
+        with follow(tmp_path, source, site) as run:
+            with Writer([source], redis_writes) as writer:
+                done("node", "add", address(second), "-p", site.port, "--yes")
+                writer.go_on()
+            write(source, b"grown")
+            soon(lambda: run.process.poll() is not None or everything([site, second]) == everything([source]))
+            assert run.process.poll() is None
+            for words in (("FLUSHALL",), ("DEL", *KEYS), *(("SET", key, 1) for key in KEYS[:8]), ("FT.CREATE", "ix", "SCHEMA", "t", "TEXT"), ("FUNCTION", "FLUSH")):
+                with pytest.raises(ReplyError, match="READONLY This site is a standby"):
+                    there.call(*words)
+            soon(lambda: ctl("import", "status", "-p", site.port)[0] == 0)
+            assert " 0 differ" in done("import", "cutover", "--compare-all", "-p", site.port)
+
+
 def test_a_standby_takes_writes_only_from_its_import(tmp_path):
     with start_moon(**OPTIONS) as source, start_moon(shards=2, **OPTIONS) as site, site.client() as there, site.client() as waiter:
         write(source, b"1")
