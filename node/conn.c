@@ -816,16 +816,33 @@ static void leave_head(struct conn *c)
     if (c->waits & WAIT_ORDER) conn_resume(c, WAIT_ORDER);
 }
 
+/* Closes c after the replies that precede `number`. Its command has run, so an error in place of its
+ * reply would be false. */
+static COLD void close_before(struct conn *c, uint32_t number)
+{
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: the unread replies of its "
+                "workspace take too much memory",
+                (unsigned long long)c->id, c->peer);
+    for (struct pend *p; (p = conn_pend_at(c, number)) != NULL; number++) {
+        p->muted = true;
+        if (!p->is_ready) continue;
+        c->held_bytes -= p->len;
+        p->len = 0;
+    }
+    conn_close_after_reply(c);
+}
+
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
 {
     struct pend *p = conn_pend_at(c, number);
     if (p == NULL) return;
     assert(!p->is_ready);
-    p->is_ready = true;
     if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
-    if (unlikely(c->unread.tenant != 0) && !conn_is_peer(c) &&
-        account_drops_reply(c->unread.tenant, wire.len))
-        wire = BYTES_LIT(REPLY_DROPPED);
+    if (unlikely(c->unread.tenant != 0) && wire.len > SMALL_OUTPUT_BYTES && !p->muted &&
+        !conn_is_peer(c) && account_is_flooded(c->unread.tenant))
+        close_before(c, number);
+    p->is_ready = true;
     if (p->muted) wire.len = 0;
     if (number != c->pends_head) {
         p->off = c->held.len;

@@ -17,7 +17,6 @@
  * WAL has fallen behind within the batch. */
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "shard/base/account.h"
 
 /* Flow control ignores answers smaller than this, because the limit on unanswered messages already
  * bounds their total. */
@@ -177,11 +176,6 @@ void answer__send(struct worker *w, const struct queued *q)
 {
     assert_slow(q->conn == NULL && q->from != w->index);
     struct buf *out = &w->part_reply;
-    if (unlikely(out->len > SMALL_OUTPUT_BYTES) && (q->rq.spec->flags & CMD_READONLY) &&
-        account_drops_reply(account_payer(), out->len)) {
-        buf_free(out);
-        buf_add_bytes(out, BYTES_LIT(REPLY_DROPPED));
-    }
     struct msg_answer a = {.conn_id = q->conn_id,
                            .conn_index = q->conn_index,
                            .pend = q->pend,

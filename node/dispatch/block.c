@@ -386,14 +386,10 @@ static void start(struct conn *c, struct blocked *b)
  * of its readers. */
 static void charge_reply(const struct blocked *b, struct buf *reply)
 {
-    uint64_t tenant = work_memory_for(b->waiter.rq.argv[b->end - 1]).tenant,
-             before = account_work_for(tenant);
-    if (b->waiter.rq.spec->spread == SPREAD_WAIT_READ && account_drops_reply(tenant, reply->len)) {
-        buf_free(reply);
-        buf_add_bytes(reply, BYTES_LIT(REPLY_DROPPED));
-    } else if (account_quota(tenant) != 0) {
-        reply->data = mem_resize(reply->tag, reply->data, reply->cap, reply->cap);
-    }
+    uint64_t tenant = work_memory_for(b->waiter.rq.argv[b->end - 1]).tenant;
+    if (account_quota(tenant) == 0) return;
+    uint64_t before = account_work_for(tenant);
+    reply->data = mem_resize(reply->tag, reply->data, reply->cap, reply->cap);
     (void)account_work_for(before);
 }
 

@@ -448,16 +448,30 @@ HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *
 
 /* ---- Running the batch */
 
+/* Returns the workspace of a bound connection's request by its first key, or 0 if it has none. */
+static uint64_t tenant_of(struct worker *w, const struct request *rq)
+{
+    if (request_has_key(rq)) return work_memory_for(rq->argv[rq->spec->keys.first]).tenant;
+    struct arena_mark mark = arena_mark(&w->args);
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    bool has_key = spec_key_positions(rq->spec, rq->argv, rq->argc, at) > 0;
+    uint64_t tenant = has_key ? work_memory_for(rq->argv[at[0]]).tenant : 0;
+    arena_rewind(&w->args, mark);
+    return tenant;
+}
+
 __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
 {
     assert_slow(q->from != w->index && w->part_reply.len == 0);
     if (answer__gave_back(w, q)) return;
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
     worker_runs_for(w, asker_of(q));
-    bool is_scoped = unlikely(q->rq.access & ACCESS_SCOPED) && request_has_key(&q->rq);
-    uint64_t before = account_work_for(
-        is_scoped ? work_memory_for(q->rq.argv[q->rq.spec->keys.first]).tenant : 0);
-    if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
+    uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED) ? tenant_of(w, &q->rq) : 0,
+             before = account_work_for(tenant);
+    if (unlikely(tenant != 0) && account_is_overrun(tenant)) {
+        w->shard.commit_lsn = 0;
+        reply_error(&reply, ERR_OVERRUN);
+    } else if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
         script__run_peer(w, &q->rq, message__ticket(q), &reply);
     } else {
         shard_run(&w->shard, &q->rq, &reply);

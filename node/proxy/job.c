@@ -11,6 +11,7 @@
 #include "node/pubsub/tracking.h"
 #include "node/queue/trigger.h"
 #include "node/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
 
@@ -658,6 +659,11 @@ static void answer(struct conn *c, struct proxy_job *j)
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
         across_takes_parted(c, j))
         return;
+    if ((j->flags & JOB_READS) && !(j->flags & JOB_EXEC) && j->count == 1 &&
+        j->fragments->reply.len > SMALL_OUTPUT_BYTES && account_is_overrun(c->unread.tenant)) {
+        conn_answer(c, j->pend, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
+        return;
+    }
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
         if (unlikely(j->flags & JOB_EXEC)) transaction__explain(&f->reply);

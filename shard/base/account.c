@@ -11,6 +11,7 @@
 #define PROBES 32u
 #define EXHAUSTED_LIMITS 4
 #define OVERRUN_LIMITS 6
+#define FLOODED_LIMITS 8
 
 static struct account {
     _Atomic uint64_t tenant, quota;
@@ -94,7 +95,7 @@ bool account_is_overrun(uint64_t tenant)
     return fill(tenant, 0) > OVERRUN_LIMITS;
 }
 
-bool account_drops_reply(uint64_t tenant, size_t bytes)
+bool account_is_flooded(uint64_t tenant)
 {
-    return bytes > SMALL_OUTPUT_BYTES && account_is_overrun(tenant);
+    return fill(tenant, 0) > FLOODED_LIMITS;
 }

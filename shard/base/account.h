@@ -51,12 +51,11 @@ bool account_has_spare(uint64_t tenant);
 bool account_is_exhausted(uint64_t tenant);
 /* True beyond six times the limit, which only input and requests that are under way can reach. */
 bool account_is_overrun(uint64_t tenant);
-
-/* Returns true if a reply of `bytes` must be replaced by REPLY_DROPPED. */
-bool account_drops_reply(uint64_t tenant, size_t bytes);
-#define REPLY_DROPPED                                                                              \
-    "-OOM the command has run, but the unread replies of this workspace leave no memory for its "  \
-    "reply. Read them, or have its quota raised with WS QUOTA id BYTES n\r\n"
+#define ERR_OVERRUN                                                                                \
+    "OOM the unread replies of this workspace leave no memory for this request. Read them, or "    \
+    "have its quota raised with WS QUOTA id BYTES n"
+/* True beyond eight times the limit, which only the replies of commands that have run can reach. */
+bool account_is_flooded(uint64_t tenant);
 /* A connection with this little output is spared when its workspace takes too much memory. */
 #define SMALL_OUTPUT_BYTES (16u << 10)
 

@@ -4,6 +4,8 @@
 
 #include <math.h>
 
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/num.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
@@ -170,11 +172,21 @@ void exec__close_run(struct exec *x, struct block_run *run)
     x->wait = NULL;
 }
 
+/* A job may have begun to write, so it goes on. */
+bool exec__refuses_waiter(const struct request *rq, struct bytes key, struct reply *reply)
+{
+    if (likely(!(rq->access & ACCESS_SCOPED)) || rq->spec->spread == SPREAD_JOB ||
+        !account_is_overrun(work_memory_for(key).tenant))
+        return false;
+    reply_error(reply, ERR_OVERRUN);
+    return true;
+}
+
 void shard_run_waiter(struct shard *s, const struct request *rq, struct block_run *run,
                       struct reply *reply)
 {
     s->run.wait = run;
-    shard_run(s, rq, reply);
+    if (!exec__refuses_waiter(rq, rq->key.name, reply)) shard_run(s, rq, reply);
     exec__close_run(&s->run, run);
 }
 
@@ -186,7 +198,7 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
     struct slab *slab = slab_use(s->home->slab);
     x->cross = s;
     x->wait = run;
-    cross_run(s, rq, reply);
+    if (!exec__refuses_waiter(rq, rq->key.name, reply)) cross_run(s, rq, reply);
     exec__close_run(x, run);
     x->cross = before;
     (void)slab_use(slab);

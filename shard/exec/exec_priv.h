@@ -75,6 +75,9 @@ void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec);
 COLD struct shard *exec__core_of(const struct exec *x, uint16_t slot);
 COLD void exec__switch_shard(struct exec *x, uint16_t slot);
 COLD enum rc exec__reserve_cross(struct exec *x, size_t bytes);
+/* Returns true after an error reply, if the blocked command's workspace has no memory left for its
+ * reply. `key` is one of its keys. */
+bool exec__refuses_waiter(const struct request *rq, struct bytes key, struct reply *reply);
 /* Ends a run of a blocking command. Unless the command blocks, this claims the right to answer the
  * client, or discards the reply if another thread has answered. */
 void exec__close_run(struct exec *x, struct block_run *run);

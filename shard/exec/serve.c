@@ -96,7 +96,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     x->key.name = rq->argv[place];
     x->access = rq->access;
     x->wait = &run;
-    rq->spec->run(x);
+    if (!exec__refuses_waiter(rq, x->key.name, &reply)) rq->spec->run(x);
     exec_meter_end();
     exec__close_run(x, &run);
     if (unlikely(x->events != NULL)) exec__publish_events(x);
