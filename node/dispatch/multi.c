@@ -372,6 +372,9 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
         reply_error(&reply, e->denied);
     } else if (!has_room_for_reply(c, e, out)) {
         reply_error(&reply, ERR_BUDGET);
+    } else if (unlikely(c->unread.tenant != 0) && (e->spec->flags & MAY_WRITE) &&
+               !allowance_takes_effects(c->unread.tenant)) {
+        reply_error(&reply, ERR_EFFECTS);
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
         ask_run_held(c, &rq, &reply);
     } else {
@@ -405,10 +408,13 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
         reply_null_array(reply);
     } else if (admit_all(s, b, reply)) {
         reply_array(reply, b->data_count);
+        bool is_tenant = c->unread.tenant != 0;
+        if (unlikely(is_tenant)) allowance_begin_effects();
         if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
             if (entry_at(&m->queue, at)->is_data)
                 run_data(w, c, entry_at(&m->queue, at), reply->out);
+        if (unlikely(is_tenant)) allowance_end_effects();
         budget_earlier_replies = 0;
         s->home->runs_to_end = false;
         if (b->flags & MAY_WRITE) cross__tx_end(w);

@@ -1,10 +1,14 @@
 /* Measures a thread's allocations by its own counters (mem.c), so allocating costs nothing more. */
 #include "shard/base/allowance.h"
 
+#include "shard/base/account.h"
 #include "shard/base/assert.h"
+#include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
 
 #define STEP_BYTES (64 << 10)
+/* Rewriting all its data takes a workspace's quota once for the WAL, and twice for its replicas. */
+#define EFFECTS_LIMITS 4
 
 static _Thread_local struct allowance {
     allowance_judge *judge;
@@ -41,4 +45,37 @@ int64_t allowance_end(void)
     current.judge = NULL;
     current.is_spent = false;
     return thread_bytes() - current.began;
+}
+
+/* ---- The effects of a transaction */
+
+static _Thread_local struct {
+    uint32_t depth;
+    int64_t began, judged;
+} effects;
+
+void allowance_begin_effects(void)
+{
+    if (effects.depth++ > 0) return;
+    effects.began = thread_bytes();
+    effects.judged = ACCOUNT_LIMIT_MIN_BYTES;
+}
+
+void allowance_end_effects(void)
+{
+    assert(effects.depth > 0);
+    effects.depth--;
+}
+
+bool allowance_takes_effects(uint64_t tenant)
+{
+    int64_t grown = effects.depth > 0 ? thread_bytes() - effects.began : 0;
+    if (likely(grown <= effects.judged)) return true;
+    int64_t quota = (int64_t)account_quota(tenant),
+            limit = quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES;
+    /* A buffer may double, and is copied at the end. */
+    if ((quota != 0 && grown / EFFECTS_LIMITS >= limit) || !headroom_has(2 * (size_t)grown))
+        return false;
+    effects.judged = grown + STEP_BYTES;
+    return true;
 }

@@ -18,6 +18,17 @@ bool allowance_is_spent(void);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 
+/* The WAL records, replicated commands and messages of a MULTI or a script stay in memory until it
+ * ends. These bracket one that a workspace runs on this thread, and may nest. */
+void allowance_begin_effects(void);
+void allowance_end_effects(void);
+/* Returns true if the thread has allocated so little in the outermost bracket that the workspace
+ * (budget.h) may cause more effects. It is true outside a bracket. */
+bool allowance_takes_effects(uint64_t tenant);
+#define ERR_EFFECTS                                                                                \
+    "OOM this MULTI or script has written and published too much at once for its workspace. Its "  \
+    "earlier commands have run. Split it, or have the quota raised with WS QUOTA id BYTES n"
+
 /* The bytes of the replies that the running EXEC has written before its current command. They count
  * toward the size of that command's reply. */
 extern _Thread_local size_t budget_earlier_replies;

@@ -5,14 +5,16 @@
  * and one for EVAL, and so do the clients outside workspaces. Only the last EVAL_SCRIPTS_MAX
  * scripts from EVAL are kept (as in Redis since 7.4), because some clients embed values in their
  * scripts. When the cache is full, the largest holding loses its oldest script, so a tenant cannot
- * push out the scripts of a smaller one. Scripts loaded outside workspaces stay until SCRIPT
+ * push out the scripts of a smaller one. So does a holding that outgrows the share of its workspace's quota. Scripts loaded outside workspaces stay until SCRIPT
  * FLUSH. */
 #include <pthread.h>
 
+#include "shard/base/account.h"
 #include "shard/base/limits.h"
 #include "shard/script/script_priv.h"
 
 #define BUCKETS 4096u
+#define SHARE_PART 4u /* A holding gets this part of its workspace's limit for working memory. */
 #define SEVERAL_TENANTS 1u /* The owner id of scripts that several tenants have added. */
 
 struct holding {
@@ -121,11 +123,21 @@ static struct holding *who_yields(struct holder by, size_t size)
     return largest->bytes > (own != NULL ? own->bytes : 0) + size ? largest : own;
 }
 
+size_t script__cache_share(struct holder by)
+{
+    uint64_t quota = account_quota(by.tenant);
+    if (quota == 0 || quota / SHARE_PART > SCRIPTS_BYTES_MAX) return SCRIPTS_BYTES_MAX;
+    return (quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES) / SHARE_PART;
+}
+
 static bool make_room(struct holder by, size_t size)
 {
     struct holding *own = *holding_link(by);
-    if (size > SCRIPTS_BYTES_MAX) return false;
+    size_t share = script__cache_share(by);
+    if (size > share) return false;
     if (own != NULL && !by.loads && own->count >= EVAL_SCRIPTS_MAX) forget(own->oldest);
+    while (by.tenant != 0 && (own = *holding_link(by)) != NULL && own->bytes + size > share)
+        forget(own->oldest);
     for (struct holding *h; bytes + size > SCRIPTS_BYTES_MAX; forget(h->oldest))
         if ((h = who_yields(by, size)) == NULL) return false;
     return true;
@@ -162,6 +174,7 @@ static struct source *add(const struct source *like, struct bytes text, struct h
     struct source *s = mem_try_alloc(MEM_SCRIPT, size);
     if (s == NULL) return NULL;
     *s = (struct source){.refs = 1, .flags = like->flags, .skip = like->skip, .len = text.len};
+    s->is_of_tenant = by.tenant != 0;
     memcpy(s->sha, like->sha, SHA1_TEXT);
     if (text.len > 0) memcpy(s->text, text.data, text.len);
     *link_of(s->sha) = s; /* The source goes at the end of its bucket. */

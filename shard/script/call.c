@@ -3,6 +3,7 @@
 #include <math.h>
 #include <stdio.h>
 
+#include "shard/base/allowance.h"
 #include "shard/base/limits.h"
 #include "shard/base/slot.h"
 #include "shard/exec/cross.h"
@@ -314,6 +315,9 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
         if (!may_need_others || !leaves(s)) reply_error(&reply, error);
         return NULL;
     }
+    if (unlikely(r->scope.len > 0) && (rq.spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE)) &&
+        !allowance_takes_effects(s->memory.tenant))
+        return reject(sh, &rq, "-" ERR_EFFECTS);
     if (needs_shards(rq.spec) && !place(s, &rq, &sh->scratch)) return run_again(r);
     if (waits_for_disk(s, &rq) || !may_commit(s, &rq)) return run_again(r);
     if (rq.spec->run == NULL) return run_here(s, &rq, &reply);

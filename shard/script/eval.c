@@ -1,6 +1,7 @@
 /* EVAL, EVALSHA, their _RO forms, and SCRIPT. A script runs to completion on the shard of its keys,
  * inside shard_run(). The commands that it calls also go through shard_run() and overwrite struct
  * exec, so EVAL first copies out what it needs. */
+#include "shard/base/allowance.h"
 #include "shard/base/clock.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
@@ -227,7 +228,7 @@ static int run_protected(lua_State *l)
 /* Collects a script's garbage, which counts as used memory and could make other clients' writes
  * fail. Lua's incremental steps suffice for small scripts. Each collection halves Lua's string
  * table and stack. */
-static void collect(struct script *s)
+void script__collect(struct script *s)
 {
     if (likely(s->bytes <= 2 * s->bytes_kept + SCRIPT_GARBAGE_BYTES)) return;
     size_t before;
@@ -248,7 +249,7 @@ static void end(struct script *s, struct run *r)
     s->run = NULL;
     if (s->inner.cap > SCRIPT_KEEP_BYTES) buf_free(&s->inner);
     if (s->text.cap > SCRIPT_KEEP_BYTES) buf_free(&s->text);
-    collect(s);
+    script__collect(s);
     work_memory_release(&s->memory);
 }
 
@@ -407,7 +408,10 @@ void script__execute(struct exec *x, struct script *s, struct run *r, uint32_t f
     r->has_undo = !r->confined && script__host()->undo_begins != NULL && !script__is_across(sh) &&
                   script__host()->undo_begins(sh);
     uint64_t ticks = sh->ticks;
+    bool is_measured = unlikely(r->scope.len > 0) && !script__is_across(sh);
+    if (is_measured) allowance_begin_effects();
     run(s, r);
+    if (is_measured) allowance_end_effects();
     /* Restore the start time. The script's commands advanced it, but the script is charged for the
      * whole duration. */
     sh->ticks = ticks;
@@ -443,6 +447,7 @@ static void eval(struct exec *x, bool by_sha, bool read_only)
     r.name = bytes_view(f->source->sha, SHA1_TEXT);
     r.ref = f->ref;
     script__execute(x, s, &r, f->source->flags);
+    script__trim(s);
 }
 
 static void cmd_eval(struct exec *x)
@@ -515,6 +520,7 @@ static void cmd_load(struct exec *x)
     const struct function *f =
         script__function_of_text(s, x->argv[2], holder_of(scope, true), x->reply);
     if (f != NULL) reply_bulk(x->reply, bytes_view(f->source->sha, SHA1_TEXT));
+    script__trim(s);
 }
 
 static void cmd_exists(struct exec *x)

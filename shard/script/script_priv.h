@@ -52,6 +52,7 @@ struct source {
     uint32_t flags; /* bits of enum script_flag */
     /* The owner's group of scripts that this one counts toward. Guarded by the cache's mutex. */
     struct holding *holding;
+    bool is_of_tenant; /* A workspace was the first to add it. */
     char sha[SHA1_TEXT];
     struct source *next; /* the next source in the same bucket */
     /* Links the scripts of the same owner, in the order in which they were added. */
@@ -67,6 +68,8 @@ struct holder {
     uint64_t tenant; /* The hash of the owner's workspace prefix, or 0. */
     bool loads;      /* The script came from SCRIPT LOAD, not EVAL. */
 };
+/* Returns the most that the holder's scripts may take in the cache. */
+size_t script__cache_share(struct holder by);
 /* Adds the script unless it is already cached, and returns a reference for the caller. Returns NULL
  * if the cache has no room. */
 struct source *script__cache_add(const struct source *like, struct bytes text, struct holder by);
@@ -84,9 +87,15 @@ struct function {                /* A function is a script that this shard has c
     struct function *by_sha, *by_text;
     struct source *source;
     uint64_t text_hash;
-    int ref; /* The compiled function's reference in the Lua registry. */
+    size_t tenant_bytes; /* What it keeps in memory, if its source is of a tenant. */
+    int ref;             /* The compiled function's reference in the Lua registry. */
 };
 #define FUNCTION_BUCKETS 1024u
+struct script;
+/* Forgets the largest functions of workspaces if they take too much. No function may be in use. */
+void script__trim(struct script *s);
+/* Collects the garbage if there may be much of it. eval.c defines it. */
+void script__collect(struct script *s);
 struct callable { /* A callable is a library function that this shard has compiled. */
     struct callable *next;
     struct library *library;
@@ -123,6 +132,7 @@ struct script {
     size_t work; /* Steps of work in C since the clock was last read; see script__work(). */
     uint64_t generation;
     uint32_t functions;
+    size_t tenant_bytes; /* The sum over these functions. */
     struct function *by_sha[FUNCTION_BUCKETS], *by_text[FUNCTION_BUCKETS];
     /* The value of libraries_version() when this shard compiled its library functions. */
     uint64_t libraries;

@@ -1,6 +1,7 @@
 /* A shard's Lua state: its memory, which is counted and limited, and its compiled functions.
  * Anything that may raise a Lua error, including lack of memory, runs inside lua_pcall, so the
  * state is never left inconsistent. */
+#include "shard/base/account.h"
 #include "shard/base/hash.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
@@ -12,6 +13,9 @@
 #define LARGE_BYTES 4096u
 #define SPARE_STEP ((size_t)16)
 #define SPARE_BYTES_MAX (16u << 10)
+/* What the compiled scripts of all workspaces may take on a node, and at least on each shard. */
+#define TENANTS_BYTES_MAX (16u << 20)
+#define TENANTS_SHARD_BYTES_MIN (1u << 20)
 
 size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
@@ -154,19 +158,37 @@ static struct script *state_new(struct shard *sh)
     return NULL;
 }
 
-static void forget_functions(struct script *s)
+/* Forgets the functions whose tenant_bytes are `least` or more. With 0, that is all. */
+static void forget_functions(struct script *s, size_t least)
 {
-    for (uint32_t i = 0; i < FUNCTION_BUCKETS; i++) {
-        while (s->by_sha[i] != NULL) {
-            struct function *f = s->by_sha[i];
-            s->by_sha[i] = f->by_sha;
+    memset(s->by_text, 0, sizeof s->by_text);
+    for (uint32_t i = 0; i < FUNCTION_BUCKETS; i++)
+        for (struct function **link = &s->by_sha[i], *f; (f = *link) != NULL;) {
+            if (f->tenant_bytes < least) {
+                f->by_text = s->by_text[f->text_hash % FUNCTION_BUCKETS];
+                s->by_text[f->text_hash % FUNCTION_BUCKETS] = f;
+                link = &f->by_sha;
+                continue;
+            }
+            *link = f->by_sha;
+            s->functions--;
+            s->tenant_bytes -= f->tenant_bytes;
             luaL_unref(s->lua, LUA_REGISTRYINDEX, f->ref);
             script__source_drop(f->source);
             mem_free(MEM_SCRIPT, f, sizeof *f);
         }
-        s->by_text[i] = NULL;
-    }
-    s->functions = 0;
+}
+
+void script__trim(struct script *s)
+{
+    if (likely(s->tenant_bytes <= TENANTS_SHARD_BYTES_MIN)) return;
+    size_t most =
+        TENANTS_BYTES_MAX / (s->shard->origin != NULL ? s->shard->origin : s->shard)->count;
+    if (s->tenant_bytes <= most) return;
+    for (size_t least = most; s->tenant_bytes > most / 2; least = (least + 1) / 2)
+        forget_functions(s, least);
+    lua_gc(s->lua, LUA_GCCOLLECT);
+    s->bytes_kept = s->bytes;
 }
 
 void script_close(struct shard *sh)
@@ -174,7 +196,7 @@ void script_close(struct shard *sh)
     struct script *s = sh->script;
     if (s == NULL) return;
     sh->script = NULL;
-    forget_functions(s);
+    forget_functions(s, 0);
     script__forget_callables(s);
     lua_close(s->lua);
     assert(s->bytes == 0);
@@ -221,11 +243,12 @@ static uint32_t sha_bucket(const char sha[static SHA1_TEXT])
     return h % FUNCTION_BUCKETS;
 }
 
-/* The input and output of compile_protected(): source text, and the registry reference of its
- * function. */
+/* The input and output of compile(). */
 struct compile {
     struct bytes text;
-    int ref;
+    uint64_t tenant; /* The workspace whose work budget applies, or 0. */
+    int ref;         /* The registry reference of the function. */
+    size_t bytes;    /* What compiling it has allocated. */
 };
 
 static int compile_protected(lua_State *l)
@@ -236,33 +259,46 @@ static int compile_protected(lua_State *l)
     return 0;
 }
 
-static bool compile(struct script *s, struct bytes text, int *ref_out, struct reply *reply)
+/* The collector rests meanwhile, so that the state's growth is that of the function. */
+static bool compile(struct script *s, struct compile *c, struct reply *reply)
 {
-    struct compile c = {.text = text};
+    struct run r = {.limit_ns = 0};
+    script__trim(s);
+    size_t before = s->bytes_before = s->bytes;
+    s->memory = (struct work_memory){.tenant = c->tenant};
+    if (account_quota(c->tenant) != 0) s->run = &r;
+    lua_gc(s->lua, LUA_GCSTOP);
     lua_pushcfunction(s->lua, compile_protected);
-    lua_pushlightuserdata(s->lua, &c);
+    lua_pushlightuserdata(s->lua, c);
     int rc = lua_pcall(s->lua, 1, 0, 0);
+    lua_gc(s->lua, LUA_GCRESTART);
+    s->run = NULL;
+    work_memory_release(&s->memory);
+    c->bytes = s->bytes > before ? s->bytes - before : 0;
     if (rc == LUA_ERRMEM)
-        reply_error(reply, NOT_ENOUGH_MEMORY);
+        reply_error(reply, r.over_budget ? ERR_BUDGET : NOT_ENOUGH_MEMORY);
     else if (rc != LUA_OK)
         reply_errorf(reply, "ERR Error compiling script (new function): %s",
                      lua_tostring(s->lua, -1));
     lua_settop(s->lua, 0);
-    *ref_out = c.ref;
+    if (rc != LUA_OK) script__collect(s);
     return rc == LUA_OK;
 }
 
 /* Creates a compiled script's entry, which takes over the reference to `source` and the registry
- * reference `ref`. */
-static const struct function *function_new(struct script *s, struct source *source, int ref)
+ * reference of `c`. */
+static const struct function *function_new(struct script *s, struct source *source,
+                                           const struct compile *c)
 {
-    if (s->functions >= SCRIPT_FUNCTIONS_MAX) forget_functions(s);
+    if (s->functions >= SCRIPT_FUNCTIONS_MAX) forget_functions(s, 0);
     struct function *f = mem_alloc(MEM_SCRIPT, sizeof *f);
     uint64_t hash = hash_bytes(bytes_view(source->text, source->len));
     struct function **by_sha = &s->by_sha[sha_bucket(source->sha)];
     struct function **by_text = &s->by_text[hash % FUNCTION_BUCKETS];
     *f = (struct function){
-        .by_sha = *by_sha, .by_text = *by_text, .source = source, .text_hash = hash, .ref = ref};
+        .by_sha = *by_sha, .by_text = *by_text, .source = source, .text_hash = hash, .ref = c->ref};
+    if (source->is_of_tenant) f->tenant_bytes = source->len + c->bytes;
+    s->tenant_bytes += f->tenant_bytes;
     *by_sha = f;
     *by_text = f;
     s->functions++;
@@ -303,12 +339,17 @@ const struct function *script__function_of_text(struct script *s, struct bytes t
     const struct function *f = find_text(s, text);
     if (likely(f != NULL && !by.loads)) return f;
     struct source like = {.refs = 0};
-    int ref = LUA_NOREF;
+    struct compile c = {.tenant = by.tenant, .ref = LUA_NOREF};
     if (f == NULL) {
+        if (by.tenant != 0 && sizeof like + text.len > script__cache_share(by)) {
+            reply_error(reply, "OOM the script is too large for this workspace. Pass its data as "
+                               "arguments, or have the quota raised with WS QUOTA id BYTES n");
+            return NULL;
+        }
         if (!read_shebang(text, &like, reply)) return NULL;
-        struct bytes code = bytes_view(text.data + like.skip, text.len - like.skip);
-        if (!compile(s, code, &ref, reply)) return NULL;
-        if (script__is_confined(code)) like.flags |= SCRIPT_CONFINED;
+        c.text = bytes_view(text.data + like.skip, text.len - like.skip);
+        if (!compile(s, &c, reply)) return NULL;
+        if (script__is_confined(c.text)) like.flags |= SCRIPT_CONFINED;
         sha1_text(text, like.sha);
     } else {
         like.flags = f->source->flags;
@@ -317,12 +358,12 @@ const struct function *script__function_of_text(struct script *s, struct bytes t
     }
     struct source *source = script__cache_add(&like, text, by);
     if (source == NULL) {
-        luaL_unref(s->lua, LUA_REGISTRYINDEX, ref);
+        luaL_unref(s->lua, LUA_REGISTRYINDEX, c.ref);
         reply_error(reply, "OOM the scripts of this node take all the memory that is set aside for "
                            "them; SCRIPT FLUSH gives it back");
         return NULL;
     }
-    if (f == NULL) return function_new(s, source, ref);
+    if (f == NULL) return function_new(s, source, &c);
     script__source_drop(source);
     return f;
 }
@@ -346,11 +387,11 @@ const struct function *script__function_of_sha(struct script *s, struct bytes sh
     if (likely(f != NULL)) return f;
     struct source *source = script__cache_find(lower);
     if (source == NULL) return NULL;
-    int ref;
-    if (!compile(s, bytes_view(source->text + source->skip, source->len - source->skip), &ref,
-                 reply)) {
+    struct compile c = {.text =
+                            bytes_view(source->text + source->skip, source->len - source->skip)};
+    if (!compile(s, &c, reply)) {
         script__source_drop(source);
         return NULL;
     }
-    return function_new(s, source, ref);
+    return function_new(s, source, &c);
 }
