@@ -431,12 +431,17 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         stayed &= leave(sandboxes.shard[i]);
     (void)slab_use(own);
     d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : grows;
-    bool fits = d->has_no_limit || d->bytes <= txn_settings.bytes_max;
+    /* A small command can make a large copy. */
+    bool fits =
+        d->has_no_limit || (ran && writes ? draft__fits(d, 0, &(struct reply){.muted = true})
+                                          : d->bytes <= txn_settings.bytes_max);
     d->has_run = ran && stayed && fits;
     if (stayed && fits) return ran && !(writes && reply->errored);
     reply->out->len = start;
     if (draft__fits(d, 0, reply))
-        reply_error(reply, "ERR inside TXN a command may write only the keys that it names");
+        reply_error(reply, stayed
+                               ? ERR_BUDGET
+                               : "ERR inside TXN a command may write only the keys that it names");
     return false;
 }
 

@@ -145,6 +145,15 @@ static void refuse(struct conn *c, const struct request *rq, const char *error)
     dispatch__reply_error(c, error);
 }
 
+/* The transaction cannot commit any more. A workspace's does not keep what the budget has refused. */
+static void fail(struct transaction *t, const struct cmd_spec *spec)
+{
+    const struct draft *d = &t->draft;
+    txn_refused(t->conn, spec);
+    if (d->memory.tenant != 0 && d->bytes > (int64_t)(d->memory.held + WORK_STEP_BYTES))
+        roll_back(t);
+}
+
 /* Runs one request of the transaction on held shards. t may be freed by the time this returns. */
 static void start(struct transaction *t, const struct request *rq, struct step step)
 {
@@ -159,7 +168,7 @@ static void start(struct transaction *t, const struct request *rq, struct step s
     if (t->conn == NULL || (is_answered && txn_is_commit(rq->spec)))
         end(t);
     else if (is_answered && !t->step_ok)
-        txn_refused(t->conn, rq->spec);
+        fail(t, rq->spec);
 }
 
 static void note_conflict(struct transaction *t, struct bytes wire)
