@@ -12,14 +12,23 @@
 
 #include <stdio.h>
 
+#include "shard/base/account.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 
 #define PAGE_IDS 128
 #define PAGE_BYTES (PAGE_IDS * sizeof(struct entry))
 #define DIMENSION_MAX 32768
 #define STOP_WORDS_MAX 4096
+#define TENANTS 16384u
+/* The indexes of a workspace's graphs may take its quota, or this if that is more. */
+#define TENANT_BYTES_MIN (8 << 20)
+#define UNCHECKED_BYTES (32u << 10) /* The process's memory is checked after values of this size. */
+#define RESERVE_BYTES (8u << 20)
+#define TEXT_EXPANSION 16u
+#define NO_ROOM "OOM the index does not fit "
 
 struct entry {
     union {
@@ -54,6 +63,41 @@ static size_t id_bound(const struct gderived *d)
 static struct entry *entry_of(const struct gderived *d, uint32_t id)
 {
     return *page_of(d, id) + id % PAGE_IDS;
+}
+
+/* ---- Memory. Ids stay pending while there is no room, and the queries that need them fail. */
+
+/* Indexed by the hash of a workspace, like the work budget's table. */
+static _Atomic int64_t tenants_bytes[TENANTS];
+
+static void count(struct gderived *d, size_t bytes)
+{
+    if (d->tenant == 0) return;
+    tenants_bytes[d->tenant % TENANTS] += (int64_t)bytes - (int64_t)d->counted_bytes;
+    d->counted_bytes = bytes;
+}
+
+void gderived_charge(struct gderived *d, uint64_t tenant)
+{
+    if (d->tenant != tenant) count(d, 0);
+    d->tenant = tenant;
+    if (tenant != 0) count(d, gderived_bytes(d));
+}
+
+/* Returns NULL if a value of `bytes` may be indexed, or else the error. */
+static const char *why_no_room(const struct gderived *d, size_t bytes)
+{
+    static _Thread_local size_t unchecked_bytes;
+    int64_t quota = (int64_t)account_quota(d->tenant);
+    if (quota != 0 && tenants_bytes[d->tenant % TENANTS] + (int64_t)bytes >
+                          (quota > TENANT_BYTES_MIN ? quota : TENANT_BYTES_MIN))
+        return NO_ROOM "the BYTES quota of its workspace. Drop indexes of its graphs, or have the "
+                       "quota raised with WS QUOTA id BYTES n";
+    if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return NULL;
+    if (!headroom_has(RESERVE_BYTES + TEXT_EXPANSION * bytes))
+        return NO_ROOM "the memory of the node. Drop indexes, or give the node more memory";
+    unchecked_bytes = 0;
+    return NULL;
 }
 
 /* ---- options */
@@ -145,6 +189,7 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
 
 void gderived_free(struct gderived *d)
 {
+    count(d, 0);
     for (size_t id = 0; id < id_bound(d); id += PAGE_IDS) {
         struct entry *page = *page_of(d, id);
         for (size_t i = 0; page != NULL && d->text != NULL && i < PAGE_IDS; i++)
@@ -303,18 +348,29 @@ static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
      * the mark. */
     mark_pending(d, id);
     if (!has_value(d, id, v)) {
-        (d->text != NULL ? put_text : put_vector)(d, id, bytes_of_value(d, v));
+        struct bytes value = bytes_of_value(d, v);
+        const char *why = value.len > 0 ? why_no_room(d, value.len) : NULL;
+        if (why != NULL) return gctx_fail(c, "%s", why);
+        (d->text != NULL ? put_text : put_vector)(d, id, value);
+        gderived_charge(d, d->tenant);
         log_entry(d, id, true);
     }
     gpool_rewind(c, &c->scratch, mark);
     return gctx_work(c, 20 + v.len);
 }
 
+static bool tidy(struct gderived *d, uint32_t budget_us)
+{
+    bool more = d->text != NULL ? text_work(d->text, budget_us)
+                                : (d->pending.len == 0 && gderived__restore_links(d)) ||
+                                      vectors_work(d->vectors, budget_us);
+    gderived_charge(d, d->tenant);
+    return more;
+}
+
 bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us)
 {
-    if (d->pending.len == 0)
-        return d->text != NULL ? text_work(d->text, budget_us)
-                               : gderived__restore_links(d) || vectors_work(d->vectors, budget_us);
+    if (d->pending.len == 0) return tidy(d, budget_us);
     uint64_t began = clock_ticks();
     do {
         uint32_t id = id_at(&d->pending, d->pending.len / sizeof id - 1);
@@ -324,7 +380,9 @@ bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us)
         d->pending.len -= sizeof id;
     } while (d->pending.len > 0 && clock_ticks_to_ns(clock_ticks() - began) / 1000 < budget_us);
     buf_shrink(&d->pending, 4096);
-    return true;
+    if (!c->failed || strncmp(c->error, NO_ROOM, strlen(NO_ROOM)) != 0) return true;
+    c->failed = false; /* The next write tries again. */
+    return tidy(d, budget_us);
 }
 
 uint32_t gderived__owner(struct gctx *c, const struct gderived *d, uint32_t doc)

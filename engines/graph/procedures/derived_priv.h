@@ -24,6 +24,8 @@ struct gderived {
      * its snapshot. */
     uint64_t checker, checked;
     size_t entry_bytes;
+    uint64_t tenant; /* The workspace that is charged `counted_bytes` for the index, or 0. */
+    size_t counted_bytes;
 
     struct text *text; /* NULL in a vector index. */
     struct buf owners; /* The entity id for each document number of `text`. */

@@ -29,6 +29,8 @@ bool gderived_save_links(struct gderived *d, uint64_t entities, uint64_t *cursor
 void gderived_take_links(struct gderived *d, struct bytes piece);
 void gderived_graph_has(struct gderived *d, uint64_t entities);
 size_t gderived_bytes(const struct gderived *d);
+/* Counts the index's memory for that workspace (budget.h) from now on, or for none. */
+void gderived_charge(struct gderived *d, uint64_t tenant);
 /* Call it when no transaction can see the index any more. */
 void gderived_free(struct gderived *d);
 
@@ -37,5 +39,8 @@ void gderived_free(struct gderived *d);
  * marks. */
 void graph_repeat_changes(const struct graph_txn *t, struct gderived *d);
 uint64_t graph_txn_number(const struct graph_txn *t);
+/* Calls gderived_charge() for each index of the graph. */
+struct graph;
+void graph_charge_derived(struct graph *g, uint64_t tenant);
 
 #endif

@@ -219,6 +219,12 @@ size_t graph_derived_bytes(const struct graph *g)
     return bytes;
 }
 
+void graph_charge_derived(struct graph *g, uint64_t tenant)
+{
+    for (const struct derived *d = g->derived; d != NULL; d = d->next)
+        gderived_charge(d->content, tenant);
+}
+
 bool graph_needs_upkeep(const struct graph *g)
 {
     return g->garbage != NULL || (g->derived_due && g->writers == 0);
