@@ -214,14 +214,17 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
          by = by->next) {
         struct index *ix = by->index;
         if (unlikely(room_is_suspended(ix))) {
-            if (c->bytes < c->bytes_before)
-                ix->suspension.deleted_bytes += c->bytes_before - c->bytes;
+            room_note_change(ix, c);
             continue;
         }
         bool had = docs_find(&ix->docs, c->key) != NULL, spares = false;
         if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
         bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
-        if (!had && (!covered || !room_for_document(ix))) continue;
+        if (!had && !covered) continue;
+        if (!had && !room_for_document(ix)) {
+            room_blame(ix, c->key, c->record);
+            continue;
+        }
         if (planted(INDEX_SKIPS) && !had && c->key->hash % 8 == 0) continue;
         if (had) {
             if (s == NULL) s = find_saved(e, c->key);
@@ -240,7 +243,10 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         if (covered) room_begin(ix);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
-        if (covered && !room_end(ix)) continue;
+        if (covered && !room_end(ix)) {
+            room_blame(ix, c->key, c->record);
+            continue;
+        }
         ix->hides_failures = false;
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
@@ -381,16 +387,22 @@ static void index_scanned(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
     const struct definition *def = s->ix->def;
-    if (room_is_suspended(s->ix) || !index_wants(s->ix, def->db, r) || !room_for_document(s->ix))
-        return;
+    if (room_is_suspended(s->ix) || !index_wants(s->ix, def->db, r)) return;
     struct db_key key = db_key(def->db, record_key(r));
+    if (!room_for_document(s->ix)) {
+        room_blame(s->ix, &key, r);
+        return;
+    }
     values_read(&s->e->now, def, r);
     s->ix->loads = true;
     s->ix->built_docs++;
     s->ix->hides_failures = docs_find(&s->ix->failed, &key) != NULL;
     room_begin(s->ix);
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
-    if (!room_end(s->ix)) return;
+    if (!room_end(s->ix)) {
+        room_blame(s->ix, &key, r);
+        return;
+    }
     s->ix->hides_failures = false;
     if (unlikely(r->flags & RECORD_TIMED)) stand_ins_watch(s->ix, &key, r);
 }
@@ -538,6 +550,7 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     bool has_time = true;
     /* Subscribe to key changes if there are indexes. After startup, that has not happened yet. */
     engine_listen(e->host, e->indexes != NULL);
+    room_yield_if_asked(e);
     if (e->loads) segments_notice(e, NOTICE_EARLY);
     for (uint32_t i = 0; i < SAVED_KEYS; i++)
         release_saved(&e->saved[i]);

@@ -72,9 +72,10 @@ struct engine_state {
     struct values was, now;
     /* For search_take_changed(): how many documents have changed, and the hash of the last key. */
     uint64_t changed_docs, changed_key;
-    bool has_suspended;      /* Some index has been suspended since the start (room.h). */
-    int64_t unchecked_bytes; /* The indexes' growth since the process's memory was checked. */
-    uint64_t index_bytes;    /* The sum of the indexes' counted_bytes. */
+    bool has_suspended;         /* Some index has been suspended since the start (room.h). */
+    _Atomic size_t yield_bytes; /* The room that another shard needs for its keys, or 0. */
+    int64_t unchecked_bytes;    /* The indexes' growth since the process's memory was checked. */
+    uint64_t index_bytes;       /* The sum of the indexes' counted_bytes. */
     uint64_t bytes, indexes_count, docs_count,
         restored_docs; /* Counters for INFO, which other threads read. */
 };

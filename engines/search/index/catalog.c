@@ -96,6 +96,7 @@ static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
         link = &(*link)->next;
     *link = ix->next;
     coverage_remove(&e->coverage, ix);
+    room_note_drop(ix);
     index_leave_graphs(ix);
     drop(e, ix);
 }

@@ -57,7 +57,9 @@ struct failures {
 struct suspension { /* See room.h. */
     enum { NOT_SUSPENDED, OVER_QUOTA, OVER_MEMORY } cause;
     uint64_t wanted_bytes;  /* The size of the index when it was suspended. */
+    uint64_t needed_bytes;  /* The room that the node must have for another try. */
     uint64_t deleted_bytes; /* How much its documents have shrunk since. */
+    uint64_t culprit;       /* The hash of the key of a document that was too costly, or 0. */
     bool is_pinned;         /* A TXN's query runs, whose documents a new index would lack. */
 };
 

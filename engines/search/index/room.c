@@ -1,11 +1,17 @@
 #include "engines/search/index/room.h"
 
+#include <unistd.h>
+
 #include "engines/search/question.h"
 #include "engines/search/search.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/base/allowance.h"
+#include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/base/stat.h"
 #include "shard/exec/engines.h"
 
 /* The process's memory is checked after this much growth of a shard's indexes. */
@@ -16,10 +22,26 @@
 #define OLD_VALUES_COPIES 4u
 /* An index may take this many times the bytes of its documents. */
 #define EXPANSION 32u
+/* A document is costly if its indexes read this much from it, and this part of the quota. */
+#define COSTLY_BYTES (64u << 10)
+#define COSTLY_PART (4 * EXPANSION)
+/* An index that reads less than this part of what another reads is not to blame. */
+#define LIGHT_PART 16u
+#define YIELD_MS_MAX 2000u
 
 static bool fits_workspace(const struct index *ix, int64_t more)
 {
     return workspace_has_index_room(engine_shard(ix->host), ix->def->scope, more);
+}
+
+/* Indexes also leave room for what each shard's WAL and checkpoint may have to write, up to an eighth of
+ * the process's memory. */
+static size_t reserve_bytes(const struct engine_state *e)
+{
+    const struct shard *s = engine_shard(e->host);
+    size_t logs = s->journal != NULL ? (size_t)2 * JOURNAL_BEHIND_BYTES * s->count : 0,
+           most = memory_budget.process_bytes / 8;
+    return RESERVE_BYTES + (logs < most ? logs : most);
 }
 
 static bool may_grow(void *index, int64_t grown)
@@ -27,7 +49,7 @@ static bool may_grow(void *index, int64_t grown)
     struct index *ix = index;
     if (!fits_workspace(ix, grown))
         ix->suspension.cause = OVER_QUOTA;
-    else if (!headroom_has(RESERVE_BYTES))
+    else if (!headroom_has(reserve_bytes(ix->engine)))
         ix->suspension.cause = OVER_MEMORY;
     return !room_is_suspended(ix);
 }
@@ -41,6 +63,29 @@ static const char *cause_of(const struct index *ix)
                  "give the node more memory";
 }
 
+/* Returns what the indexes of the workspace take, without those that were suspended before `ix` and
+ * are not freed yet. */
+static uint64_t workspace_bytes(const struct index *ix)
+{
+    const struct workspace *ws = workspace_find(engine_shard(ix->host), ix->def->scope);
+    if (ws == NULL || ix->suspension.cause != OVER_QUOTA) return UINT64_MAX;
+    int64_t bytes = ws->totals->index_bytes;
+    for (const struct index *old = ix->engine->dropped; old != NULL; old = old->next)
+        if (old != ix && old->unfreed_bytes > 0 && bytes_equal(old->def->scope, ix->def->scope))
+            bytes -= (int64_t)old->unfreed_bytes;
+    return bytes > 0 ? (uint64_t)bytes : 0;
+}
+
+/* Returns the room that indexes may need on the node, if they take `bytes` on this shard. Each shard
+ * may need as much, but together not more than `most`. Without the margin, an index that has just
+ * failed would be built for each query. */
+static uint64_t needed_for(const struct index *ix, uint64_t bytes, uint64_t most)
+{
+    uint64_t all = bytes * engine_shard(ix->host)->count;
+    if (most < all) all = most;
+    return all + all / 8;
+}
+
 static COLD void suspend(struct index *ix)
 {
     const struct shard *s = engine_shard(ix->host);
@@ -50,6 +95,7 @@ static COLD void suspend(struct index *ix)
     ix->engine->has_suspended = true;
     search_count_bytes(ix->engine, ix);
     ix->suspension.wanted_bytes = ix->counted_bytes;
+    ix->suspension.needed_bytes = needed_for(ix, ix->counted_bytes, workspace_bytes(ix));
     search_count_bytes(ix->engine, catalog_replace(ix, ix->suspension));
     /* The workspace pays for the old index until it is freed, or else its other indexes could each
      * grow as far before that. */
@@ -97,6 +143,68 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
     return false;
 }
 
+/* ---- A costly document. Copies reach the limit in different indexes, because they index in another
+ * order. So all that read much of the document are suspended, and they resume together. */
+
+static size_t bytes_read(struct index *ix, const struct index *failed, const struct record *r)
+{
+    struct values *v = &ix->engine->now;
+    size_t bytes = 0;
+    if (!bytes_equal(ix->def->scope, failed->def->scope) || !index_wants(ix, ix->def->db, r))
+        return 0;
+    values_read(v, ix->def, r);
+    for (uint32_t i = 0; i < ix->def->fields_count; i++)
+        bytes += v->v[i].len;
+    return bytes;
+}
+
+void room_blame(const struct index *failed, const struct db_key *key, const struct record *r)
+{
+    if (failed->suspension.cause != OVER_QUOTA) return;
+    const struct covered *first = coverage_find(&failed->engine->coverage, key);
+    struct suspension all = {
+        .cause = OVER_QUOTA, .wanted_bytes = failed->counted_bytes, .culprit = key->hash};
+    size_t sum = 0, most = 0;
+    for (const struct covered *c = first; c != NULL; c = c->next) {
+        size_t bytes = bytes_read(c->index, failed, r);
+        sum += bytes;
+        if (bytes > most) most = bytes;
+    }
+    if (sum < COSTLY_BYTES ||
+        sum < account_quota(work_memory_for(failed->def->scope).tenant) / COSTLY_PART)
+        return;
+    uint64_t in_workspace = workspace_bytes(failed);
+    for (const struct covered *c = first; c != NULL; c = c->next) {
+        struct index *ix = c->index;
+        if (bytes_read(ix, failed, r) <= most / LIGHT_PART) continue;
+        if (!room_is_suspended(ix)) {
+            ix->suspension.cause = OVER_QUOTA;
+            suspend(ix);
+            all.wanted_bytes += ix->counted_bytes;
+        }
+        c->index->suspension.culprit = all.culprit;
+    }
+    all.needed_bytes = needed_for(failed, all.wanted_bytes, in_workspace);
+    for (const struct covered *c = first; c != NULL; c = c->next)
+        if (c->index->suspension.culprit == all.culprit) c->index->suspension = all;
+}
+
+void room_note_change(struct index *ix, const struct engine_change *c)
+{
+    if (c->bytes < c->bytes_before) ix->suspension.deleted_bytes += c->bytes_before - c->bytes;
+    if (c->bytes < c->bytes_before && c->key->hash == ix->suspension.culprit)
+        ix->suspension.wanted_bytes = 0;
+}
+
+void room_note_drop(const struct index *dropped)
+{
+    uint64_t culprit = dropped->suspension.culprit;
+    for (struct index *ix = dropped->engine->indexes; culprit != 0 && ix != NULL; ix = ix->next)
+        if (ix->suspension.culprit == culprit) ix->suspension.wanted_bytes = 0;
+}
+
+/* ---- Giving way to keys */
+
 /* An index that waits for its saved words is still empty, but they take memory. */
 static struct index *largest_index(struct engine_state *e)
 {
@@ -109,33 +217,74 @@ static struct index *largest_index(struct engine_state *e)
     return largest;
 }
 
-void room_for_keys(struct engine_state *e, size_t bytes)
+/* Frees this shard's largest indexes until the process has `bytes` of room. Returns false if that is
+ * not enough. */
+static bool yield(struct engine_state *e, size_t bytes)
 {
-    e->unchecked_bytes += (int64_t)bytes;
-    if (e->unchecked_bytes < UNCHECKED_BYTES) return;
-    e->unchecked_bytes = 0;
-    /* The next key may be as large as this one. */
-    while (!headroom_has(RESERVE_BYTES / 2 + 2 * bytes)) {
+    while (!headroom_has(bytes)) {
         struct index *ix = e->dropped == NULL ? largest_index(e) : NULL;
         if (ix != NULL) {
             ix->suspension.cause = OVER_MEMORY;
             suspend(ix);
         }
-        if (e->dropped == NULL) return;
+        if (e->dropped == NULL) return false;
         search_free_dropped(e, 0);
-        if (e->dropped != NULL) return;
+        if (e->dropped != NULL) return false;
+    }
+    return true;
+}
+
+void room_yield_if_asked(struct engine_state *e)
+{
+    size_t bytes = e->yield_bytes;
+    if (likely(bytes == 0)) return;
+    (void)yield(e, bytes);
+    e->yield_bytes = 0;
+}
+
+/* Waits for the other shard, because keys are loaded faster than a busy machine may let it answer. This
+ * thread may hold that shard, so the wait is limited, and is not repeated before it has answered. */
+static void ask_to_yield(struct engine_state *e, struct engine_state *other, size_t bytes)
+{
+    if (stat_get(&other->bytes) < UNCHECKED_BYTES || atomic_exchange(&other->yield_bytes, bytes))
+        return;
+    engine_wake_remote(other->host);
+    for (uint32_t ms = 0; ms < YIELD_MS_MAX && other->yield_bytes != 0; ms++) {
+        room_yield_if_asked(e);
+        (void)usleep(1000);
     }
 }
+
+void room_for_keys(struct engine_state *e, size_t bytes)
+{
+    const struct shard *s = engine_shard(e->host);
+    e->unchecked_bytes += (int64_t)bytes;
+    if (e->unchecked_bytes < UNCHECKED_BYTES) return;
+    e->unchecked_bytes = 0;
+    /* The next key may be as large as this one. */
+    size_t room = reserve_bytes(e) - RESERVE_BYTES / 2 + 2 * bytes;
+    if (likely(yield(e, room))) return;
+    for (uint32_t i = 0; i < s->count && !headroom_has(room); i++) {
+        const struct shard *at = s->shared->shards[i];
+        struct engine_state *other = at != NULL ? engine_state_on(at, &search_engine) : NULL;
+        if (other != NULL && other != e) ask_to_yield(e, other, room);
+    }
+}
+
+/* ---- Queries */
 
 struct index *room_resume(struct index *ix)
 {
     const struct suspension *s = &ix->suspension;
     if (likely(!room_is_suspended(ix)) || s->is_pinned) return ix;
-    /* Without that margin, an index that has just failed would be built for each query. The shards
-     * of one node share the room, and each may need as much. */
-    uint64_t wanted = (s->wanted_bytes + s->wanted_bytes / 8) * engine_shard(ix->host)->count;
-    bool has_room = fits_workspace(ix, (int64_t)wanted) && headroom_has(wanted + RESERVE_BYTES);
+    bool has_room = fits_workspace(ix, (int64_t)s->needed_bytes) &&
+                    headroom_has(s->needed_bytes + reserve_bytes(ix->engine));
     if (!has_room && s->deleted_bytes * EXPANSION < s->wanted_bytes) return ix;
+    for (struct index **link = &ix->engine->indexes; s->culprit != 0 && *link != NULL;
+         link = &(*link)->next)
+        if (*link != ix && (*link)->suspension.culprit == s->culprit &&
+            !(*link)->suspension.is_pinned)
+            catalog_restart(ix->engine, link);
     return catalog_replace(ix, (struct suspension){0});
 }
 

@@ -24,9 +24,19 @@ bool room_for_document(struct index *ix);
  * changes, for all its indexes so far. Otherwise it suspends `ix`, like room_end(). */
 bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes);
 
+/* Call it after `failed` was suspended at this document. If the document is costly, it suspends all
+ * indexes of the workspace that read much of it. */
+void room_blame(const struct index *failed, const struct db_key *key, const struct record *r);
+/* These note what may make room for suspended indexes: a change of a key that one covers, and the
+ * drop of an index. */
+struct engine_change;
+void room_note_change(struct index *ix, const struct engine_change *c);
+void room_note_drop(const struct index *dropped);
+
 /* Call it when keys or saved words have grown by `bytes` in a load or on a replica, where no write can be refused.
- * If memory is short, it suspends and frees the shard's largest indexes. */
+ * If memory is short, it suspends and frees the shard's largest indexes, and then has the other shards do so. */
 void room_for_keys(struct engine_state *e, size_t bytes);
+void room_yield_if_asked(struct engine_state *e);
 /* Frees at once the dropped indexes that were created in that loop iteration or later, unless
  * queries still read them. search.c defines it. */
 void search_free_dropped(struct engine_state *e, uint64_t first_turn);

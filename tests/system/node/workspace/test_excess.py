@@ -3,6 +3,7 @@ import contextlib
 import random
 import re
 import select
+import socket
 
 import pytest
 
@@ -10,7 +11,7 @@ from moonlib.admin import start_with_admin
 from moonlib.cluster import start_cluster
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
-from moonlib.server import StartFailed, start_moon
+from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -240,6 +241,36 @@ def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
         until(tenant.has_room_again)
 
 
+def first_replies(clients):
+    """Returns the first bytes of each client's reply, which are empty if its connection was closed."""
+    return [client.socket.recv(4, socket.MSG_WAITALL) for client in clients]
+
+
+@pytest.mark.parametrize("way", ["script", "group", "move"])
+def test_a_write_that_is_refused_for_unread_replies_has_not_run(way):
+    with start_moon(shards=4, prefix=CAPPED, args=[*CACHE, "--client-write-timeout-ms", 0]) as node:
+        tenant = Workspace(node, "BYTES", "4mb")
+        c, clients = tenant.client(), [tenant.client() for _ in range(600)]
+        c.pipeline([("SET", "page", LONG), *[("XGROUP", "CREATE", "s", i, "$", "MKSTREAM") for i in range(len(clients))]])
+        for i, client in enumerate(clients):
+            client.send(encode({"script": ("EVAL", "redis.call('INCR', KEYS[2]) return redis.call('GET', KEYS[1])", 2, "page", "n"),
+                                "group": ("XREADGROUP", "GROUP", i, "worker", "BLOCK", 0, "STREAMS", "s", ">"),
+                                "move": ("BLMOVE", "l", "l", "LEFT", "RIGHT", 0)}[way]))
+        if way != "script":
+            until(lambda: figure(tenant.admin, "blocked_clients") == len(clients))
+            c.call_raw(*{"group": ("XADD", "s", "*", "f", LONG), "move": ("RPUSH", "l", LONG)}[way])
+        refused = [reply == b"-OOM" for reply in first_replies(clients)]
+        for client in clients:
+            client.close()
+        until(tenant.has_room_again)
+        if way == "script":
+            assert int(c.call("GET", "n")) == refused.count(False)
+        elif way == "group":
+            assert [pending == 0 for pending, *_ in c.pipeline([("XPENDING", "s", i) for i in range(len(clients))])] == refused
+        else:
+            assert c.call("LLEN", "l") == 1
+
+
 def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
     with start_moon(prefix=CAPPED) as node:
         tenant = Workspace(node, "BYTES", "1mb")
@@ -276,6 +307,50 @@ def test_pending_entries_and_longer_names_stop_soon_after_the_quota():
         assert c.call("XREADGROUP", "GROUP", 59, "worker", "COUNT", 1, "STREAMS", "s", ">")
 
 
+# ---- Scripts and transactions
+
+@pytest.mark.parametrize("way", ["SCRIPT LOAD", "EVAL", "functions"])
+def test_the_scripts_of_a_workspace_take_a_part_of_its_limit(way):
+    with start_moon(shards=2) as node:
+        tenant, neighbour = Workspace(node, "SPREAD", "BYTES", "1mb"), neighbour_in(node)
+        c, kept, before = tenant.client(), neighbour.call("SCRIPT", "LOAD", "return 7"), figure(tenant.admin, "used_memory")
+        for i in range(20 if way == "functions" else 50):
+            text = f"local t = {{{'function() end, ' * 20_000}}} return {i}" if way == "functions" else f"return #'{LONG}' > 0 and {i}"
+            assert (c.call("EVALSHA", c.call("SCRIPT", "LOAD", text), 0) if way == "SCRIPT LOAD" else c.call("EVAL", text, 1, i)) == i
+        # 4 MiB of loaded scripts, 16 MiB of compiled ones, and as much garbage.
+        until(lambda: figure(tenant.admin, "used_memory") - before < 40 << 20)
+        assert "too large for this workspace" in refusal(c, "SCRIPT", "LOAD", f"return '{LONG * 5}'")
+        assert "working memory" in refusal(c, "SCRIPT", "LOAD", f"return {{{'function() end, ' * 130_000}}}")
+        assert neighbour.call("EVALSHA", kept, 0) == 7
+
+
+@pytest.mark.parametrize("way", ["script", "MULTI", "messages"])
+def test_the_effects_of_one_transaction_are_limited(tmp_path, way):
+    with start_moon(shards=2, folder=tmp_path, appendonly="yes", args=CACHE, prefix=CAPPED) as node, \
+            start_moon(args=[*CACHE, "--replicaof", "127.0.0.1", node.port], prefix=CAPPED) as replica:
+        until(lambda: b"master_link_status:up" in replica.client().call("INFO", "replication"))
+        tenant, neighbour = Workspace(node, "BYTES", "4mb"), neighbour_in(node)
+        c = tenant.client()
+        c.call("SADD", "s", LONG)
+        if way == "MULTI":
+            replies = c.pipeline([("MULTI",), *[("SUNIONSTORE", "d", "s"), ("INCR", "n")] * 1000, ("EXEC",)])[-1]
+            assert is_refused(replies[-1], "too much at once") and int(c.call("GET", "n")) == sum(not is_refused(r) for r in replies[1::2]) > 4
+        else:
+            call = "'SET', KEYS[1]" if way == "script" else "'PUBLISH', 'news'"
+            assert "too much at once" in refusal(c, "EVAL", f"for i = 1, 1000 do redis.call({call}, ARGV[1]) end", 1, "d", LONG)
+        assert c.call("EVAL", "return redis.call('SET', KEYS[1], 1)", 1, "d") == b"OK" and is_unharmed(neighbour)
+        until(lambda: replica.client().call_raw("DEBUG", "DIGEST") == tenant.admin.call_raw("DEBUG", "DIGEST"))
+
+
+def test_the_values_that_small_commands_make_in_open_txns_share_one_limit():
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "2mb")
+        clients = [tenant.client() for _ in range(40)]
+        replies = [c.pipeline([("TXN", "BEGIN"), ("SETRANGE", i, 900_000, "x")])[1] for i, c in enumerate(clients)]
+        assert replies[0] == 900_001 and sum(map(is_refused, replies)) >= 40 - 18
+        until(lambda: figure(tenant.admin, "used_memory") < 32 << 20)
+
+
 # ---- Indexes
 
 def test_a_field_under_many_names_is_a_failure_of_its_document(tmp_path):
@@ -299,7 +374,7 @@ def test_one_document_under_many_indexes_suspends_them_on_every_copy(tmp_path, m
     names = [f"i{i}" for i in range(40)]
 
     def check(server):
-        assert len(suspended(tenant.client(server), names)) > 30
+        until(lambda: suspended(tenant.client(server), [*names, "light"]) == names)
         until(lambda: tenant.info(server)["bytes"] < MOST_BYTES)
         assert server.client().call("DEBUG", "CHECK") == b"OK"
 
@@ -308,7 +383,8 @@ def test_one_document_under_many_indexes_suspends_them_on_every_copy(tmp_path, m
         tenant, neighbour = Workspace(node, mode, "BYTES", "1mb"), neighbour_in(node)
         c = tenant.client()
         assert c.pipeline([("FT.CREATE", name, "SCHEMA", "t", kind) for name in names]) == [b"OK"] * len(names)
-        assert c.call("HSET", "d", "t", words(30_000, separator)) == 1
+        c.call("FT.CREATE", "light", "SCHEMA", "n", "NUMERIC")
+        assert c.call("HSET", "d", "t", words(30_000, separator), "n", 1) == 2
         until(lambda: replica.client().call_raw("DBSIZE") == b":1001\r\n")
         check(node)
         check(replica)
@@ -319,6 +395,51 @@ def test_one_document_under_many_indexes_suspends_them_on_every_copy(tmp_path, m
         c = tenant.client(node)
         assert c.call("DEL", "d") == 1
         until(lambda: c.pipeline([("FT.SEARCH", name, "*") for name in names]) == [[0]] * len(names))
+
+
+@pytest.mark.parametrize("remedy", ["fewer indexes", "a shorter text", "a higher quota"])
+def test_the_indexes_of_a_costly_document_resume_together(remedy):
+    names = [f"i{i}" for i in range(10)]
+    with start_moon(shards=4) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.pipeline([*[("FT.CREATE", name, "SCHEMA", "t", "TEXT") for name in names], ("HSET", "d", "t", words(30_000))])
+        until(lambda: suspended(c, names) == names)
+        if remedy == "fewer indexes":
+            c.pipeline([("FT.DROPINDEX", names.pop()) for _ in range(9)])
+        elif remedy == "a shorter text":
+            until(lambda: c.call_raw("HSET", "d", "t", "short") == b":0\r\n")
+        else:
+            tenant.quota("BYTES", "1gb")
+        until(lambda: not suspended(c, names))
+
+
+@pytest.mark.parametrize("quota", ["2mb", 0], ids=["quota", "no quota"])
+def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota):
+    labels, text, args = [f"L{i}" for i in range(200)], words(30_000), CACHE if quota else []
+    capped = ["prlimit", f"--as={250 << 20}", "--core=0"]
+
+    def check(server):
+        c = tenant.client(server)
+        replies = c.pipeline([("GRAPH.RO_QUERY", "g", f"CALL db.idx.fulltext.queryNodes('{label}', '{text[:8]}*') YIELD node RETURN 1") for label in labels])
+        assert any(map(is_refused, replies))
+        assert all(is_refused(reply, "OOM the index does not fit") or reply[1] == [[1]] for reply in replies)
+        assert neighbour.client(server).call("DBSIZE") == 1000
+        return c
+
+    with start_moon(folder=tmp_path, appendonly="yes", args=args, prefix=capped) as node:
+        tenant, neighbour = Workspace(node, "BYTES", quota), Workspace(node)
+        neighbour.client().pipeline([("SET", i, "x" * 1000) for i in range(1000)])
+        tenant.client().pipeline([*[("GRAPH.QUERY", "g", f"CREATE FULLTEXT INDEX FOR (n:{label}) ON (n.t)") for label in labels],
+                                  ("GRAPH.QUERY", "g", f"CREATE (:{':'.join(labels)} {{t: '{text}'}})")])
+        check(node)
+        node.stop()
+    with start_moon(folder=tmp_path, appendonly="yes", args=args, prefix=capped) as node:
+        c = check(node)
+        c.call("DEL", "g")
+        c.call("GRAPH.QUERY", "g", "CREATE FULLTEXT INDEX FOR (n:A) ON (n.t)")
+        until(lambda: c.call_raw("GRAPH.QUERY", "g", "CREATE (:A {t: 'word'})")[:1] == b"*")
+        until(lambda: c.call_raw("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('A', 'word') YIELD node RETURN 1")[:1] == b"*")
 
 
 def test_indexes_that_are_built_later_stop_at_the_limit_and_resume_with_more_room():
@@ -423,24 +544,26 @@ def test_a_directory_in_which_the_previous_release_ends_at_each_start_opens(tmp_
         c.call("FT.CREATE", "wide", "SCHEMA", *[word for i in range(60) for word in ("t", "AS", f"t{i}", "TAG")])
         c.pipeline([("FT.CREATE", name, "SCHEMA", "t", "TAG") for name in names])
         assert c.call("HSET", "d", "t", words(30_000, ",")) == 1
+        assert figure(tenant.admin, "used_memory") > 300 << 20
         node.stop()
-    with pytest.raises((StartFailed, Disconnected, OSError)), start_moon(folder=tmp_path, appendonly="yes", prefix=capped, binary=released_binary(PREVIOUS)) as node:
-        suspended(tenant.client(node), names)
     with start_moon(folder=tmp_path, appendonly="yes", prefix=capped) as node:
         c = tenant.client(node)
-        assert len(suspended(c, names)) > 60 and c.call("HSTRLEN", "d", "t") > 250_000
+        until(lambda: suspended(c, names) == names)
+        assert c.call("HSTRLEN", "d", "t") > 250_000
 
 
+@pytest.mark.parametrize("shards", [1, 2])
 @pytest.mark.parametrize("copy", ["restart", "replica"])
-def test_indexes_give_way_to_the_keys_that_are_loaded_after_them(tmp_path, copy):
-    names, capped = [f"i{i}" for i in range(30)], ["prlimit", f"--as={250 << 20}", "--core=0"]
+def test_indexes_give_way_to_the_keys_that_are_loaded_after_them(tmp_path, copy, shards):
+    """With two shards, the document is on one and the other keys are on the other."""
+    names, capped = [f"i{i}" for i in range(30)], ["prlimit", f"--as={(200 + 50 * shards) << 20}", "--core=0"]
 
     def fill(c):
         c.pipeline([("FT.CREATE", name, "SCHEMA", "t", "TEXT") for name in names])
         assert c.call("FT.SEARCH", names[-1], "*") == [0]
         c.call("HSET", "d", "t", words(30_000))
         for i in range(80):
-            c.call("SET", i, LONG)
+            c.call("SET", f"{{a}}{i}", LONG)
 
     def check(server):
         until(lambda: server.client().call_raw("DBSIZE") == b":81\r\n")
@@ -448,14 +571,14 @@ def test_indexes_give_way_to_the_keys_that_are_loaded_after_them(tmp_path, copy)
 
     with start_moon(folder=tmp_path, appendonly="yes") as node:
         if copy == "replica":
-            with start_moon(args=["--replicaof", "127.0.0.1", node.port], prefix=capped) as replica:
+            with start_moon(args=["--replicaof", "127.0.0.1", node.port], prefix=capped, shards=shards) as replica:
                 until(lambda: b"master_link_status:up" in replica.client().call("INFO", "replication"))
                 fill(node.client())
                 check(replica)
             return
         fill(node.client())
         node.stop()
-    with start_moon(folder=tmp_path, appendonly="yes", prefix=capped) as node:
+    with start_moon(folder=tmp_path, appendonly="yes", prefix=capped, shards=shards) as node:
         check(node)
 
 
