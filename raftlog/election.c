@@ -72,6 +72,12 @@ static void stand(struct rl *rl)
         return;
     }
     bool is_first = rl->state == RAFT_FOLLOWER;
+    /* libraft asks for pre-votes only once. A candidate that is cut off afterwards would raise its
+     * term with each attempt, and spoil the next election of the others. */
+    if (rl->state == RAFT_CANDIDATE) {
+        rl->raft.candidate_state.in_pre_vote = true;
+        rl->raft.candidate_state.disrupt_leader = false;
+    }
     rl->skew_ms += 2 * rl->opts.election_ms;
     rl->tick(&rl->io);
     rl__after_call(rl);

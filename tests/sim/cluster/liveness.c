@@ -390,6 +390,13 @@ static void only_a_replica_that_the_voters_answer_takes_over(void)
     require(failure == NULL, failure);
 }
 
+/* With this seed a leader hands over to a voter that is cut off from the majority. */
+static void a_failed_heir_spoils_no_later_election(void)
+{
+    const char *failure = run_seed(3644, false, false);
+    require(failure == NULL, failure);
+}
+
 static void two_verdicts_are_found(void)
 {
 #ifdef MOON_TEST
@@ -419,6 +426,7 @@ uint32_t liveness_scenarios(void)
     lossy_nodes_leave_the_lead_to_others();
     a_lease_that_ends_on_arrival_is_no_service();
     only_a_replica_that_the_voters_answer_takes_over();
+    a_failed_heir_spoils_no_later_election();
     two_verdicts_are_found();
-    return 15;
+    return 16;
 }
