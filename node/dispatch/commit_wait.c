@@ -92,7 +92,9 @@ bool commit_wait_hold_pushes(struct worker *w, struct push *list)
 {
     assert_slow(worker_is_held(w));
     uint64_t lsn = shard_commit_lsn(&w->shard);
-    if (likely(!w->shard.waits) || lsn <= shard_released(&w->shard)) return false;
+    /* The WAL can be safe before this worker has heard so, and has let the earlier pushes go. */
+    if (likely(!w->shard.waits) || (w->held_pushes == NULL && lsn <= shard_released(&w->shard)))
+        return false;
     struct held_pushes *h = mem_alloc(MEM_REPLY, sizeof *h);
     *h = (struct held_pushes){.lsn = lsn, .list = list};
     *w->held_pushes_tail = h;
