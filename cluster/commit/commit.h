@@ -74,6 +74,8 @@ struct commit_part { /* The host embeds this struct in its own. */
     struct buf claims; /* Each entry is a struct commit_claim. */
     struct buf peers;  /* The peers of the message that made its record. */
     uint64_t due_ms;   /* When the part is dropped or recovered. */
+    /* The host's allowance for a large transaction. It adds to `due_ms` while nobody waits. */
+    uint32_t grace_ms;
 };
 
 enum commit_write { /* What the host logs for a part, as one atomic group. */

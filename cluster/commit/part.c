@@ -236,8 +236,9 @@ struct commit_reply commit_take(struct commit_table *t, const struct commit_mess
 
 bool commit_is_due(struct commit_table *t, struct commit_part *p, uint64_t now_ms)
 {
-    if (p->due_ms <= now_ms) return true;
-    bool is_recovering = p->stage != COMMIT_OPEN && p->due_ms <= now_ms + COMMIT_RECOVERY_PAUSE_MS;
+    if (p->due_ms == 0 || p->due_ms + p->grace_ms <= now_ms) return true;
+    bool is_recovering = p->stage != COMMIT_OPEN && p->grace_ms == 0 &&
+                         p->due_ms <= now_ms + COMMIT_RECOVERY_PAUSE_MS;
     bool has_lapsed = p->due_ms + t->lapse_ms <= now_ms + COMMIT_SILENCE_MS && commit_keeps(LAPSE);
     return has_lapsed && !is_recovering && !p->is_released && t->host->is_awaited(t, p);
 }
@@ -250,6 +251,7 @@ void commit_sweep(struct commit_table *t, uint64_t now_ms,
             next = p->next;
             if (!commit_is_due(t, p, now_ms)) continue;
             p->due_ms = now_ms + COMMIT_RECOVERY_PAUSE_MS;
+            p->grace_ms = 0;
             if (p->stage == COMMIT_OPEN)
                 drop(t, p);
             else

@@ -28,7 +28,9 @@ struct head { /* The first argument of @PART. The second has the items or the pe
     uint16_t slot;
     uint8_t verb; /* An enum commit_verb. COMMIT_NOTHING means that items follow. */
     uint8_t flags;
-    uint32_t time; /* For a verb: the low bits of the transaction's time in history, or 0. */
+    /* For a verb: the low bits of the transaction's time in history, or 0. For items: the part's
+     * `grace_ms`. */
+    uint32_t time;
 };
 enum item_kind {
     ITEM_CLAIM, /* Claims the keys that are its arguments. */
@@ -211,7 +213,7 @@ struct attempt {
     uint32_t job_flags;
     uint8_t item_flags;        /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
-    size_t request_bytes, result_bytes;
+    size_t request_bytes, result_bytes, item_bytes;
     struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
     uint64_t resumed_ms; /* When its fiber last began to run. */
     uint64_t script_since_ms; /* When its script began, plus the time that others made it wait. */

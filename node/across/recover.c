@@ -112,7 +112,8 @@ static void hear_of_leave(struct worker *w, struct bytes body)
     memcpy(&left, body.data, sizeof left);
     struct commit_part *p = commit_find(&store.table, left.id);
     uint64_t soon_ms = reactor_mono_ms(&w->shard.reactor) + SWEEP_MS;
-    if (p != NULL && p->slot == left.slot && p->due_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS)
+    if (p != NULL && p->slot == left.slot &&
+        p->due_ms + p->grace_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS)
         p->due_ms = 0;
 }
 

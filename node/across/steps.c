@@ -13,6 +13,7 @@
     "its role"
 #define BUSY_ERROR "TRYAGAIN The command did not run, because other transactions kept its keys"
 
+#define GRACE_MS_PER_MIB 500u /* A part hears nothing while another takes in and logs its values. */
 #define WANTED_BYTES_MAX (1u << 20)
 #define COLD_TRIES_MAX                                                                             \
     200u /* About a millisecond each. After that a part waits for the disk itself. */
@@ -25,7 +26,7 @@ void steps__begin(struct attempt *a)
     a->id = last;
     a->map = slotmap_hold(a->worker->map);
     a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
-    a->error.len = a->messages.len = a->result_bytes = 0;
+    a->error.len = a->messages.len = a->result_bytes = a->item_bytes = 0;
     a->has_met_others = a->meets_cut = a->is_unknown = a->names_several = false;
     a->touched_ms = attempt__now_ms(a);
     assert(a->gatherings == NULL);
@@ -89,7 +90,9 @@ void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, str
     if (a->failure != FAILED_NOT) return;
     struct item flagged = *item;
     flagged.flags |= a->item_flags;
+    size_t before = m->items.len;
     wire__add_item(&m->items, &flagged);
+    a->item_bytes += m->items.len - before;
     if (first != NULL) buf_add(&m->targets, &first, sizeof(struct buf *));
     if (second != NULL) buf_add(&m->targets, &second, sizeof(struct buf *));
     if ((int64_t)m->items.len > txn_settings.bytes_max)
@@ -234,7 +237,8 @@ static void send_items(struct attempt *a, bool may_wait)
         EACH_MEMBER (m, a) {
             if (!m->is_due) continue;
             struct head head = {a->id, m->slot, COMMIT_NOTHING,
-                                (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)), 0};
+                                (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)),
+                                (uint32_t)(a->item_bytes >> 20) * GRACE_MS_PER_MIB};
             if (a->is_in_txn) address_share(a, m, &head);
             add_message(j, m, &head, buf_bytes(&m->items));
         }

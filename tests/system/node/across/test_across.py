@@ -177,6 +177,18 @@ def test_requests_wait_for_a_commit_and_never_see_its_record(nodes):
         assert writer.read_raw() == flusher.read_raw() == b"+OK\r\n"
 
 
+@pytest.mark.full
+def test_the_parts_of_a_large_request_outlast_a_slow_step(nodes):
+    retries = counter(nodes[0], "retries")
+    nodes[0].call("DEBUG", "HOLD-COMMITS", "DECIDE")
+    with nodes[0].client() as writer:
+        writer.send(encode(["MSET", A, "x" * (12 << 20), B, "x" * (12 << 20), C, 1]))
+        until(lambda: sum(counter(node, "undecided") for node in nodes) == 2)
+        let_pass(7, "the parts of a small request are given up after six seconds")
+        nodes[0].call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert writer.read_raw() == b"+OK\r\n" and counter(nodes[0], "retries") == retries
+
+
 def test_splitting_is_a_setting(nodes):
     commits = counter(nodes[0], "commits")
     nodes[0].call("CONFIG", "SET", "cluster-proxy-split-keys", "yes")
