@@ -32,6 +32,8 @@ bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec);
 /* Returns the id of the client for which that connection stands, or else its own. Any thread may
  * call it. */
 uint64_t proxy_client_id(uint64_t conn_id);
+/* Returns true if c waits in a forwarded command that CLIENT UNBLOCK can end. */
+bool proxy_shows_blocked(const struct conn *c);
 bool proxy_watches(const struct conn *c); /* Returns true if c watches keys, here or elsewhere. */
 /* Returns true if no reply that c awaits rests on what this node has done as a primary. */
 bool proxy_has_all_pends(const struct conn *c);

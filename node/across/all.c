@@ -20,13 +20,13 @@ static bool is_flush(const struct cmd_spec *spec)
 bool across_covers(const struct conn *c, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    bool is_alone = !(c->flags & (CONN_MULTI | CONN_TXN)) && c->last_spec == spec;
+    bool is_alone = !(c->flags & (CONN_MULTI | CONN_TXN)) && c->last_spec->id == spec->id;
     bool scans = !is_alone && !(c->flags & CONN_TXN) && c->worker->map->level >= LEVEL_0_3;
     if (c->worker->map->marks_count > 0) return false;
-    if (spec->spread == SPREAD_CURSOR) return spec->txn == IN_TXN_LISTING && scans;
-    return !workspace_is_bound(c) &&
-           (spec->txn == IN_TXN_LISTING || is_flush(spec) ||
-            (is_alone ? spec->opcode == OP_SWAPDB : spec->spread == SPREAD_ANY));
+    if (spec->spread == SPREAD_CURSOR || workspace_is_bound(c))
+        return spec->txn == IN_TXN_LISTING && scans;
+    return spec->txn == IN_TXN_LISTING || is_flush(spec) ||
+           (is_alone ? spec->opcode == OP_SWAPDB : spec->spread == SPREAD_ANY);
 }
 
 /* ---- The coordinator's side, on its fiber */
@@ -92,7 +92,7 @@ static void list(struct worker *w, const struct draft *d, const struct request *
         if (rq->spec->spread == SPREAD_CURSOR)
             reply_raw(&committed, BYTES_LIT("*2\r\n$1\r\n0\r\n"));
         (rq->spec->spread == SPREAD_EVERY_SUM ? reply_i64 : reply_array)(&committed, 0);
-    } else if (rq->spec->spread == SPREAD_EVERY_SUM) {
+    } else if (rq->spec->spread == SPREAD_EVERY_SUM && !(rq->access & ACCESS_SCOPED)) {
         bool *foreign = proxy_foreign_slots(w);
         EACH_SHARD (i, shards_all())
             keys += (int64_t)(db_count(d->shard[i]->ks, rq->key.db) -

@@ -117,7 +117,13 @@ static bool try_command(struct message *m, const struct request *rq, struct repl
     if ((m->txn != NULL ? !txn_reads_committed(m->txn) : !m->part->claims_all) &&
         !draft_watches(m->draft, &p))
         draft_watch(m->draft, &p);
-    return all__answer(w, m->draft, rq, reply);
+    struct request confined = *rq;
+    confined.spec = workspace_spec(m->conn, rq->spec);
+    if (!workspace_is_bound(m->conn) || confined.spec != rq->spec ||
+        rq->spec->spread == SPREAD_CURSOR)
+        return all__answer(w, m->draft, &confined, reply);
+    reply_error(reply, "TRYAGAIN A node does not have the workspace. Nothing was changed");
+    return false;
 }
 
 /* Runs a command on the draft. Unless its reply is a result, an error ends the attempt. */
@@ -397,6 +403,7 @@ static void run_items(struct message *m, struct worker *w)
     if (m->part == NULL) m->part = store__open(w, &m->head, workspace_scope(m->conn));
     m->draft = &m->part->draft;
     m->part->commit.due_ms = reactor_mono_ms(&w->shard.reactor) + COMMIT_SILENCE_MS;
+    m->part->commit.grace_ms = m->head.time;
     m->part->shards |= m->step.shards;
     if (m->layout != 0) m->part->layout = m->layout;
     if (claims_all(m)) store__claim_all(m->part);

@@ -12,6 +12,7 @@
 void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
 {
     struct conn_traits t = conn_traits(c);
+    bool is_blocked_elsewhere = t.blocks_elsewhere || proxy_shows_blocked(c);
     const struct {
         bool on;
         char flag;
@@ -20,7 +21,7 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
                  {t.subscriber, 'P'},
                  {c->flags & CONN_MULTI, 'x'},
                  {c->flags & CONN_TXN, 'X'},
-                 {block_shown(c) || (c->waits & WAIT_PAUSE) || t.blocks_elsewhere, 'b'},
+                 {block_shown(c) || (c->waits & WAIT_PAUSE) || is_blocked_elsewhere, 'b'},
                  {t.tracks, 't'},
                  {t.tracking_broken, 'R'},
                  {t.tracks_prefixes, 'B'},

@@ -5,10 +5,12 @@
 #include <pthread.h>
 #include <unistd.h>
 
+#include "cluster/topology/slotmap.h"
 #include "node/acl/acl.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/conn.h"
+#include "node/one_address.h"
 #include "node/worker.h"
 #include "shard/base/thread.h"
 #include "shard/rt/inbox.h"
@@ -27,6 +29,7 @@ struct job {
     /* Size of this allocation, which continues with argv, the key states and the argument bytes. */
     size_t bytes;
     uint8_t db;
+    bool is_forwarded; /* The keys may be on other nodes. */
 };
 struct migrate_work { /* One worker's MIGRATE jobs. */
     struct inbox done;
@@ -86,6 +89,7 @@ static bool connect_here(struct worker *w, struct job *j)
     c->session.user = ACL_NODE;
     c->session.authenticated = true;
     c->session.db = j->db;
+    c->session.wants_proxy = j->is_forwarded;
     return true;
 }
 
@@ -227,7 +231,10 @@ static void run_migrate(struct call *c)
         return;
     }
     j->db = call_conn(c)->session.db;
-    m->cluster = config.cluster_enabled;
+    j->is_forwarded = proxy_is_one_address(call_conn(c)) && call_conn(c)->worker->map != NULL &&
+                      call_conn(c)->worker->map->marks_count == 0;
+    m->cluster =
+        config.cluster_enabled && !(j->is_forwarded && proxy_identity == IDENTITY_STANDALONE);
     assert(m->count < c->argc);
     memset(m->state, KEY_IN, m->count);
     buf_init(&m->said, MEM_NODE);

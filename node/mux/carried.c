@@ -13,6 +13,7 @@
 #define CONGESTED_BYTES (2u << 20)
 /* A long reply goes in pieces, and each waits until the link has less than two unsent. */
 #define PIECE_BYTES (128u << 10)
+#define SHORT_BYTES (16u << 10) /* So much output need not wait for a congested link. */
 #define NO_LIMIT INT64_MAX
 
 enum { STREAM_IDLE, STREAM_SENDS, STREAM_LACKS_CREDIT }; /* Only the second is on link.sending. */
@@ -44,7 +45,7 @@ static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data,
     struct mux_link *l = container_of(io, struct mux_link, io);
     s->send_data = data;
     s->send_left = conn_of(s)->flags & CONN_GONE ? 0 : len;
-    send_piece(l, s);
+    if (len <= SHORT_BYTES || link__unsent_bytes(l) <= CONGESTED_BYTES) send_piece(l, s);
     enlist(l, s);
 }
 

@@ -11,7 +11,6 @@
 #include "node/pubsub/tracking.h"
 #include "node/queue/trigger.h"
 #include "node/workspace/workspace.h"
-#include "shard/base/account.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
 
@@ -659,11 +658,6 @@ static void answer(struct conn *c, struct proxy_job *j)
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
         across_takes_parted(c, j))
         return;
-    if ((j->flags & JOB_READS) && !(j->flags & JOB_EXEC) && j->count == 1 &&
-        j->fragments->reply.len > SMALL_OUTPUT_BYTES && account_is_overrun(c->unread.tenant)) {
-        conn_answer(c, j->pend, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
-        return;
-    }
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
         if (unlikely(j->flags & JOB_EXEC)) transaction__explain(&f->reply);
@@ -698,7 +692,7 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
         f->reply.len < (f->merged > 0 ? 2 : MUX_CREDIT_BYTES) || f->reply.data[0] == '-' ||
         j->merge != replies__first || (j->flags & (JOB_BLOCKS | JOB_FLUSHES)) ||
         j->deliver != NULL || f->inquires || !conn_is_next(c, j->pend) ||
-        conn_pend_at(c, j->pend)->join != NULL)
+        conn_pend_at(c, j->pend)->join != NULL || !conn__try_room(c, &c->out, f->reply.len))
         return;
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);
@@ -728,9 +722,18 @@ void jobs__advance(struct proxy_client *p)
     if (p->jobs != NULL && p->in_flight == 0 && !timer_armed(&p->retry)) send_run(p);
 }
 
+static bool awaits(const struct proxy_client *p, uint32_t kinds)
+{
+    return p != NULL && p->jobs != NULL && (p->jobs->flags & kinds) &&
+           p->jobs->done < p->jobs->count;
+}
+
 bool proxy_blocks(const struct conn *c)
 {
-    const struct proxy_client *p = proxy__of(c);
-    return p != NULL && p->jobs != NULL && (p->jobs->flags & JOB_BLOCKS) &&
-           p->jobs->done < p->jobs->count;
+    return awaits(proxy__of(c), JOB_BLOCKS);
+}
+
+bool proxy_shows_blocked(const struct conn *c)
+{
+    return awaits(proxy__of(c), JOB_BLOCKS | JOB_IN_SLICES);
 }

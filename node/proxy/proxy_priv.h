@@ -110,9 +110,10 @@ enum job_flag {
     JOB_WRITES = 1 << 22,
     JOB_ASKS =
         1 << 23, /* Its owner is a struct everywhere. The node's other own jobs are never resent. */
-    JOB_WAKES = 1 << 24,  /* The first answer ends the waits of the other fragments. */
-    JOB_NEARBY = 1 << 26, /* After READONLY: a replica in this node's zone may answer. */
-    JOB_LATE = 1 << 27,   /* The request's deadline has passed. */
+    JOB_WAKES = 1 << 24,     /* The first answer ends the waits of the other fragments. */
+    JOB_IN_SLICES = 1 << 25, /* Its client counts as blocked meanwhile, as for a graph statement. */
+    JOB_NEARBY = 1 << 26,    /* After READONLY: a replica in this node's zone may answer. */
+    JOB_LATE = 1 << 27,      /* The request's deadline has passed. */
 };
 
 #define WINDOW_BYTES (256u << 10) /* The bytes of a client's requests that may be unanswered. */

@@ -232,7 +232,8 @@ static struct proxy_job *job_for(struct conn *c, const struct request *rq, struc
         flags |= JOB_READS;
     if (unlikely(c->session.readonly) && flags == (JOB_PIPELINED | JOB_READS) && may_read_nearby(c))
         flags |= JOB_NEARBY;
-    if (rq->spec->spread != SPREAD_CONN && rq->spec->spread != SPREAD_JOB) flags |= JOB_HAS_RECEIPT;
+    if (rq->spec->spread != SPREAD_CONN)
+        flags |= rq->spec->spread == SPREAD_JOB ? JOB_IN_SLICES : JOB_HAS_RECEIPT;
     struct proxy_job *j = job__new(c, flags, replies__first);
     fragment__add_request(job__add(j, keys), rq);
     return j;
@@ -287,6 +288,10 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         if (route__may_start(c, rq, false)) split__start(c, rq);
         return PROXY_TAKEN;
     }
+    /* MIGRATE fetches and deletes such keys as a client of the one address. */
+    if (keys.apart && (rq->spec->traits & TRAIT_SENDS_KEYS) && across_is_on(c) &&
+        c->worker->map->marks_count == 0)
+        return route__may_start(c, rq, false) ? PROXY_QUEUE : PROXY_TAKEN;
     if (keys.apart) return refuse_apart(c, rq);
     bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c);
     if (route__is_local(c, keys, c->session.readonly && route__writes(rq)))
@@ -536,7 +541,7 @@ static bool wants_forwarding(const struct conn *c)
 
 static bool wants_own_node(const struct conn *c)
 {
-    return c->session.wants_node || c->session.user == ACL_NODE;
+    return c->session.wants_node || (c->session.user == ACL_NODE && !c->session.wants_proxy);
 }
 
 /* True if a tag rule decides the slot of one of the request's keys. A cluster client computes a

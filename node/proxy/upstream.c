@@ -5,6 +5,7 @@
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/tracking.h"
+#include "shard/base/account.h"
 #include "shard/base/sha.h"
 #include "shard/resp/value.h"
 #include "shard/script/script.h"
@@ -243,7 +244,7 @@ void upstream__send(struct fragment *f, bool has_successor)
 bool upstreams__unblock(struct conn *c, struct bytes error)
 {
     bool sent = false;
-    if (!proxy_blocks(c)) return false;
+    if (!proxy_shows_blocked(c)) return false;
     if (proxy__of(c)->jobs->flags & JOB_UNBLOCKED) return true;
     for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
         if (u->sent == NULL || !is_open(u)) continue;
@@ -285,6 +286,36 @@ static void end_value(struct upstream *u)
     buf_free(&u->push);
 }
 
+/* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
+ * for that. The parts of a search go soonest, because merging copies them. */
+static void limit_reply(struct upstream *u, struct conn *c)
+{
+    const struct proxy_job *j = u->sent->job;
+    if (j->scatter != NULL ? account_is_exhausted(c->unread.tenant)
+                           : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
+        buf_free(u->value);
+        buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
+        u->value = NULL;
+    } else if (account_is_flooded(c->unread.tenant)) {
+        u->lost = true;
+        conn_close_now(c);
+    }
+}
+
+/* A reply counts for the client's workspace while it arrives. One that is being passed on is bounded by
+ * credit, and a request across nodes has its own budget. */
+static void add_to_value(struct upstream *u, struct bytes more)
+{
+    struct conn *c = u->client->conn;
+    uint64_t before = account_work_for(c->unread.tenant);
+    buf_add_bytes(u->value, more);
+    (void)account_work_for(before);
+    if (unlikely(c->unread.tenant != 0) && u->value != &u->push &&
+        u->value->len > SMALL_OUTPUT_BYTES && u->sent->merged == 0 && !u->sent->inquires &&
+        u->sent->taker == NULL && !conn_is_peer(c))
+        limit_reply(u, c);
+}
+
 /* Returns the bytes of `in` that it has used. */
 static size_t read_values(struct upstream *u, struct bytes in)
 {
@@ -293,10 +324,10 @@ static size_t read_values(struct upstream *u, struct bytes in)
         if (resp_scan_is_done(&u->scan)) begin_value(u, in.data[at]);
         int64_t len = resp_scan(&u->scan, bytes_view(in.data + at, in.len - at));
         if ((u->lost |= len < 0)) break;
-        if (u->value != NULL && len > 0) buf_add(u->value, in.data + at, (size_t)len);
+        if (u->value != NULL && len > 0) add_to_value(u, bytes_view(in.data + at, (size_t)len));
         if (u->value != &u->push) u->silent_s = 0;
         at += (size_t)len;
-        if (!resp_scan_is_done(&u->scan)) break;
+        if (!resp_scan_is_done(&u->scan) || u->lost) break;
         end_value(u);
     }
     return at;
@@ -404,6 +435,9 @@ void upstreams__cron(struct proxy_client *p)
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
         if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);
+        /* A graph statement, too, outlasts its client by only a second. */
+        if (p->saw_eof && u->silent_s > 1 && u->sent != NULL && u->sent->job == p->jobs)
+            (void)upstreams__unblock(p->conn, BYTES_LIT("-"));
         if (cancelled || is_hopeless(u)) {
             u->lost = true;
             proxy__wake(p);

@@ -135,9 +135,12 @@ static const char *rewrite(struct conn *c, struct request *rq)
     /* What sets up a peer must not wait, because a commit that holds claims may follow it. */
     bool is_setup = conn_is_peer(c) && (rq->spec->flags & CMD_NO_AUTH);
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
+    /* A peer's MULTI is never refused, because the commands behind it would run one by one. */
+    if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec) &&
+        (!conn_is_peer(c) || rq->spec->run != NULL))
+        return EXHAUSTED;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
-        if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec)) return EXHAUSTED;
         const char *error = confine(rq, scope, &w->args);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
@@ -210,10 +213,10 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
 }
 
 /* Closes a blocked or subscribed client of a dropped workspace. It sends no request, so it would
- * never get an error. */
+ * never get an error. A peer ends with its client, to which its own end would look like a lost node. */
 static void close_if_orphaned(struct conn *c, void *shard)
 {
-    if (workspace_is_bound(c) &&
+    if (workspace_is_bound(c) && !conn_is_peer(c) &&
         ((c->waits & WAIT_BLOCKED) || conn_traits(c).blocks_elsewhere ||
          conn_traits(c).subscriber) &&
         workspace_active(shard, workspace_scope(c)) == NULL && !is_on_its_way(workspace_scope(c)))

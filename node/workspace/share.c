@@ -227,7 +227,7 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
 static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
 {
     struct binding *b = workspace__binding(c);
-    if (likely(!account_is_exhausted(c->unread.tenant)) || conn_is_peer(c))
+    if (likely(!account_is_exhausted(c->unread.tenant)))
         b->exhausted_ns = 0;
     else if (b->exhausted_ns == 0)
         b->exhausted_ns = now_ns;

@@ -196,6 +196,7 @@ def test_the_pipeline_behind_a_blocked_client_is_not_read_beyond_the_limit():
         until(tenant.has_room_again)
 
 
+@pytest.mark.heavy
 def test_clients_that_do_not_read_stop_their_own_workspace():
     with start_moon(prefix=CAPPED, args=["--client-write-timeout-ms", 0]) as node:
         tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
@@ -225,6 +226,7 @@ def test_small_unfinished_requests_of_many_clients_share_one_limit():
 
 
 @pytest.mark.parametrize("command", [("GET", "page"), ("FT.SEARCH", "i", "*", "LIMIT", 0, 1000), ("XREAD", "BLOCK", 0, "STREAMS", "s", 0)], ids=lambda c: c[0])
+@pytest.mark.heavy
 def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
     with start_moon(shards=4, prefix=CAPPED, args=CACHE) as node:
         tenant, neighbour = Workspace(node, "SPREAD", "BYTES", "4mb"), neighbour_in(node)

@@ -125,6 +125,22 @@ def test_scripts_functions_and_sort(ws):
         assert c.pipeline([[*call, 1, "w1", "x"], ["MULTI"], [*call, 1, "w1", "x"], ["EXEC"]])[::3] == [wanted, [wanted]]
     assert "greater" in refusal(c, "EVAL", body, 2, "w1")
     assert "not allowed in a workspace" in refusal(c, "EVAL", "return redis.call('SWAPDB', 0, 1)", 0)
+
+
+def test_a_script_lists_its_own_writes_and_no_foreign_keys(ws):
+    c = ws.client()
+    ws.admin.call("MSET", "a", 1, "other", 2)
+    c.call("MSET", "a", 1, "b", 2, "c", 3)
+    body = "redis.call('DEL', 'a') redis.call('MSET', 'd', 4, 'e', 5) return {redis.call('DBSIZE'), redis.call('KEYS', '*')}"
+    count, names = c.call("EVAL", body, 0)
+    assert (count, sorted(names)) == (4, [b"b", b"c", b"d", b"e"])
+    assert c.pipeline([["MULTI"], ["SET", "f", 6], ["DBSIZE"], ["KEYS", "[af]"], ["EXEC"]])[-1] == [b"OK", 5, [b"f"]]
+
+
+def test_a_script_flushes_only_its_workspace(ws):
+    c = ws.client()
+    ws.admin.call("MSET", "w1", 1, "w2", 2, "other", "foreign")
+    c.call("MSET", "w1", 9, "w2", 8)
     c.call("EVAL", "return redis.call('FLUSHALL')", 0)
     assert ws.admin.call("DBSIZE") == 3
 

@@ -54,6 +54,7 @@ def lengths(client, keys):
     ("exec", 1, "everysec", False), ("script", 1, "always", True), ("undeclared", 4, "everysec", True),
     ("scripts in exec", 4, "no", False), ("txn", 4, "everysec", False), ("mset", 4, "always", False),
     *((way, 16, "always", True) for way in WAYS if FULL)])
+@pytest.mark.heavy
 def test_it_is_applied_whole_and_kept_once_answered(tmp_path, way, shards, fsync, encrypted):
     (tmp_path / "key").write_text(secrets.token_hex(32))
     cipher = ["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", tmp_path / "key"] if encrypted else []
