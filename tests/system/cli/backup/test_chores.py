@@ -3,7 +3,7 @@ import threading
 
 import pytest
 
-from moonlib.bucket import Bucket
+from moonlib.bucket import WAYS, Bucket
 from moonlib.cluster import soon
 from moonlib.copies import OPTIONS, Running, call, done, now
 from moonlib.server import start_moon
@@ -88,3 +88,19 @@ def test_a_prune_deletes_in_batches_where_the_server_can(removes_many, requests)
         assert {key.split("/")[1] for key in bucket.objects} == {new}
         methods = [request[0] for request in bucket.requests]
         assert methods.count("POST") == requests and (methods.count("DELETE") < 10) == removes_many
+
+
+def test_a_batch_that_fails_in_any_way_is_still_deleted():
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        old, new = (done("backup", "create", URL, "--full", "-p", node.port, env=bucket.env).split("/")[-1].strip() for _ in range(2))
+        before = {**bucket.objects, **{f"moon/{old}/archive/{1000000001 + i}-{1798501624128395 + i}": b"" for i in range(3)}}
+
+        def prune(fault):
+            bucket.objects, bucket.requests, bucket.fault = dict(before), [], fault
+            done("backup", "prune", URL, "--keep-last", 1, env=bucket.env)
+            assert {key.split("/")[1] for key in bucket.objects} == {new}, fault
+            return [request[0] for request in bucket.requests].index("POST")
+
+        batch = prune(None)
+        for way in WAYS:
+            prune((batch, way))
