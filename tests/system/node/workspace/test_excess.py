@@ -249,6 +249,7 @@ def first_replies(clients):
 
 
 @pytest.mark.parametrize("way", ["script", "group", "move"])
+@pytest.mark.heavy
 def test_a_write_that_is_refused_for_unread_replies_has_not_run(way):
     with start_moon(shards=4, prefix=CAPPED, args=[*CACHE, "--client-write-timeout-ms", 0]) as node:
         tenant = Workspace(node, "BYTES", "4mb")
