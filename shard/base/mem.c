@@ -495,8 +495,9 @@ static size_t block_bytes(size_t bytes, charge to)
 
 static void count_block(enum mem_tag tag, size_t bytes, charge to, int64_t sign)
 {
-    mem__count(tag, sign * (int64_t)mem__class_bytes(block_bytes(bytes, to)));
-    if (to != NULL) *to += sign * (int64_t)mem__class_bytes(bytes);
+    int64_t change = sign * (int64_t)mem__class_bytes(block_bytes(bytes, to));
+    mem__count(tag, change);
+    if (to != NULL) *to += change;
 }
 
 /* Allocates or resizes a block. From now on it is charged to the workspace that the thread works
@@ -534,7 +535,7 @@ void account_disown(void *p, size_t bytes)
     static _Atomic int64_t nobodys;
     charge from = account__is_in_use ? charge_of(p, bytes) : NULL, to = &nobodys;
     if (from == NULL || from == to) return;
-    *from -= (int64_t)mem__class_bytes(bytes);
+    *from -= (int64_t)mem__class_bytes(block_bytes(bytes, from));
     memcpy((uint8_t *)p + mem__class_bytes(bytes), &to, sizeof to);
 }
 

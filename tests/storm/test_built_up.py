@@ -33,7 +33,9 @@ CAPS = ["address space", *["cgroup"] * bool(CGROUP)]
 
 
 def used_bytes(admin):
-    return int(re.search(rb"\nused_memory:(\d+)", admin.call("INFO", "memory"))[1])
+    """Leaves out the buffers of the WAL, which all clients share."""
+    info = admin.call("INFO", "memory")
+    return int(re.search(rb"\nused_memory:(\d+)", info)[1]) - int(re.search(rb"\nused_memory_journal:(\d+)", info)[1])
 
 
 def run(client, commands):

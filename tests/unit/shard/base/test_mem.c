@@ -334,10 +334,10 @@ static void test_a_block_is_charged_until_anybody_frees_it(void **state)
         void *p = mem_zalloc(MEM_CONN, bytes), *data = mem_alloc(MEM_DATA, bytes);
         memset(p, 0xff, bytes);
         mem_free(MEM_CONN, nobodys, bytes);
-        assert_true(is_charged(ann, (int64_t)mem_good_size(bytes)) && is_charged(bob, 0));
+        assert_true(is_charged(ann, (int64_t)mem_live_bytes(MEM_CONN)) && is_charged(bob, 0));
         (void)account_work_for(bob);
         p = mem_resize(MEM_CONN, p, bytes, 2 * bytes);
-        assert_true(is_charged(ann, 0) && is_charged(bob, (int64_t)mem_good_size(2 * bytes)));
+        assert_true(is_charged(ann, 0) && is_charged(bob, (int64_t)mem_live_bytes(MEM_CONN)));
         (void)account_work_for(0);
         mem_free(MEM_CONN, p, 2 * bytes);
         mem_free(MEM_DATA, data, bytes);
