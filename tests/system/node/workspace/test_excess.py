@@ -243,6 +243,22 @@ def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
         until(tenant.has_room_again)
 
 
+@pytest.mark.parametrize("commands", [[("GETEX", "page")], [("MULTI",), ("GETEX", "page"), ("EXEC",)]], ids=["alone", "MULTI"])
+def test_the_replies_of_forwarded_requests_share_one_limit_where_they_are_made(commands):
+    with start_cluster(primaries=2, prefix=CAPPED) as cluster:
+        tenant = Workspace(cluster.nodes[0].server, "BYTES", "4mb")
+        tenant.client().call("SET", "page", LONG)
+        front = next(node.server for node in cluster.nodes if b"db0" not in node.call("INFO", "keyspace"))
+        until(lambda: front.client().call_raw("WS", "AUTH", tenant.id) == b"+OK\r\n")
+        clients = [tenant.client(front) for _ in range(600)]
+        for client in clients:
+            client.send(b"".join(map(encode, commands)) + encode(["QUIT"]))
+        for client in clients:
+            with client, contextlib.suppress(Disconnected, OSError):
+                client.read_all()
+        assert all(node.call("PING") == b"PONG" for node in cluster.nodes)
+
+
 def first_replies(clients):
     """Returns the first bytes of each client's reply, which are empty if its connection was closed."""
     return [client.socket.recv(4, socket.MSG_WAITALL) for client in clients]
