@@ -27,6 +27,8 @@
 #define TENANT_BYTES_MIN (8 << 20)
 #define UNCHECKED_BYTES (32u << 10) /* The process's memory is checked after values of this size. */
 #define RESERVE_BYTES (8u << 20)
+#define STACKS_BYTES                                                                               \
+    (72u << 20) /* Address space for the stack of a query, which may drop the index. */
 #define TEXT_EXPANSION 16u
 #define NO_ROOM "OOM the index does not fit "
 
@@ -94,7 +96,8 @@ static const char *why_no_room(const struct gderived *d, size_t bytes)
         return NO_ROOM "the BYTES quota of its workspace. Drop indexes of its graphs, or have the "
                        "quota raised with WS QUOTA id BYTES n";
     if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return NULL;
-    if (!headroom_has(RESERVE_BYTES + TEXT_EXPANSION * bytes))
+    if (!headroom_has(RESERVE_BYTES + TEXT_EXPANSION * bytes) ||
+        !headroom_may_map(STACKS_BYTES + TEXT_EXPANSION * bytes))
         return NO_ROOM "the memory of the node. Drop indexes, or give the node more memory";
     unchecked_bytes = 0;
     return NULL;

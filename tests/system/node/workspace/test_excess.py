@@ -244,6 +244,7 @@ def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
 
 
 @pytest.mark.parametrize("commands", [[("GETEX", "page")], [("MULTI",), ("GETEX", "page"), ("EXEC",)]], ids=["alone", "MULTI"])
+@pytest.mark.heavy
 def test_the_replies_of_forwarded_requests_share_one_limit_where_they_are_made(commands):
     with start_cluster(primaries=2, prefix=CAPPED) as cluster:
         tenant = Workspace(cluster.nodes[0].server, "BYTES", "4mb")
@@ -344,10 +345,9 @@ def test_the_scripts_of_a_workspace_take_a_part_of_its_limit(way):
 
 
 @pytest.mark.parametrize("way", ["script", "MULTI", "messages"])
-def test_the_effects_of_one_transaction_are_limited(tmp_path, way):
-    with start_moon(shards=2, folder=tmp_path, appendonly="yes", args=CACHE, prefix=CAPPED) as node, \
-            start_moon(args=[*CACHE, "--replicaof", "127.0.0.1", node.port], prefix=CAPPED) as replica:
-        until(lambda: b"master_link_status:up" in replica.client().call("INFO", "replication"))
+def test_the_effects_of_one_transaction_are_limited(way):
+    with start_cluster(primaries=1, replicas=1, shards=2, appendonly="yes", args=CACHE, prefix=CAPPED) as cluster:
+        node, replica = (member.server for member in cluster.nodes)
         tenant, neighbour = Workspace(node, "BYTES", "4mb"), neighbour_in(node)
         c = tenant.client()
         c.call("SADD", "s", LONG)
