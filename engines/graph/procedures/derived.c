@@ -31,6 +31,9 @@
     (72u << 20) /* Address space for the stack of a query, which may drop the index. */
 #define TEXT_EXPANSION 16u
 #define NO_ROOM "OOM the index does not fit "
+#define OVER_QUOTA                                                                                 \
+    NO_ROOM "the BYTES quota of its workspace. Drop indexes of its graphs, or have the quota "     \
+            "raised with WS QUOTA id BYTES n"
 
 struct entry {
     union {
@@ -86,15 +89,23 @@ void gderived_charge(struct gderived *d, uint64_t tenant)
     if (tenant != 0) count(d, gderived_bytes(d));
 }
 
+static bool fits_quota(uint64_t tenant, size_t more)
+{
+    int64_t quota = (int64_t)account_quota(tenant);
+    return quota == 0 || tenants_bytes[tenant % TENANTS] + (int64_t)more <=
+                             (quota > TENANT_BYTES_MIN ? quota : TENANT_BYTES_MIN);
+}
+
+bool gderived_refuse(struct gctx *c)
+{
+    return gctx_fail(c, OVER_QUOTA);
+}
+
 /* Returns NULL if a value of `bytes` may be indexed, or else the error. */
 static const char *why_no_room(const struct gderived *d, size_t bytes)
 {
     static _Thread_local size_t unchecked_bytes;
-    int64_t quota = (int64_t)account_quota(d->tenant);
-    if (quota != 0 && tenants_bytes[d->tenant % TENANTS] + (int64_t)bytes >
-                          (quota > TENANT_BYTES_MIN ? quota : TENANT_BYTES_MIN))
-        return NO_ROOM "the BYTES quota of its workspace. Drop indexes of its graphs, or have the "
-                       "quota raised with WS QUOTA id BYTES n";
+    if (!fits_quota(d->tenant, bytes)) return OVER_QUOTA;
     if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return NULL;
     if (!headroom_has(RESERVE_BYTES + TEXT_EXPANSION * bytes) ||
         !headroom_may_map(STACKS_BYTES + TEXT_EXPANSION * bytes))
@@ -176,6 +187,10 @@ static bool make_vectors(struct gctx *c, struct gderived *d, struct gvalue given
 
 struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
 {
+    if (!fits_quota(c->memory.tenant, 0)) {
+        (void)gderived_refuse(c);
+        return NULL;
+    }
     struct gderived *d = mem_zalloc(MEM_ENGINE, sizeof *d);
     d->on = (struct graph_index_key){index->edges, index->label, index->keys[0]};
     buf_init(&d->pages, MEM_ENGINE);
@@ -183,8 +198,10 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
     buf_init(&d->owners, MEM_ENGINE);
     buf_init(&d->log, MEM_ENGINE);
     buf_init(&d->links.records, MEM_ENGINE);
-    if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options))
+    if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options)) {
+        gderived_charge(d, c->memory.tenant);
         return d;
+    }
     mem_free(MEM_ENGINE, d, sizeof *d);
     if (index->kind == GRAPH_INDEX_VECTOR) gctx_lead_error(c, "Invalid vector index configuration");
     return NULL;
@@ -282,10 +299,14 @@ static void mark_pending(struct gderived *d, uint32_t id)
     entry_of(d, id)->pending = true;
 }
 
-void gderived_changed(struct gderived *d, uint32_t id)
+bool gderived_changed(struct gderived *d, uint32_t id)
 {
+    size_t before = d->entry_bytes;
     d->viewer = 0;
     mark_pending(d, id);
+    if (d->entry_bytes == before) return true;
+    gderived_charge(d, d->tenant);
+    return fits_quota(d->tenant, 0);
 }
 
 struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id)

@@ -12,8 +12,10 @@
 struct gderived *gderived_new(struct gctx *c, const struct graph_index *index);
 /* Reports that an entity's indexed property or label was set, changed or removed, or that the
  * entity existed when the index was created. It is called at the write, which may yet be rolled
- * back, so it only records the id. Never suspends. */
-void gderived_changed(struct gderived *d, uint32_t id);
+ * back, so it only records the id. Never suspends. Returns false if that took memory beyond the
+ * workspace's limit. A statement must then fail with gderived_refuse(), which returns false. */
+bool gderived_changed(struct gderived *d, uint32_t id);
+bool gderived_refuse(struct gctx *c);
 /* Indexes the recorded ids in the background, and returns true to be called again. c->txn reads the
  * newest version and no writer is running, but readers may be suspended. */
 bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us);

@@ -161,11 +161,11 @@ static void end_fork(struct graph *g)
     g->version = (struct gversion){.serial = 0};
 }
 
-void graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id)
+bool graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id)
 {
     const struct derived_change change = {.content = d, .id = id};
-    gderived_changed(d, id);
     if (g->fork != NULL) buf_add(&g->fork->changes, &change, sizeof change);
+    return gderived_changed(d, id);
 }
 
 void graph_repeat_changes(const struct graph_txn *t, struct gderived *d)
@@ -174,7 +174,7 @@ void graph_repeat_changes(const struct graph_txn *t, struct gderived *d)
     if (f == NULL) return;
     const struct derived_change *changes = (const void *)f->changes.data;
     for (size_t i = 0; i < f->changes.len / sizeof *changes; i++)
-        if (changes[i].content == d) gderived_changed(d, changes[i].id);
+        if (changes[i].content == d) (void)gderived_changed(d, changes[i].id);
 }
 
 /* ---- derived indexes */
@@ -361,6 +361,7 @@ bool graph__charge(struct gctx *c)
         budget_count_as_work((int64_t)(c->fresh_bytes - c->fresh_counted));
         c->fresh_counted = c->fresh_bytes;
     }
+    if (unlikely(t->outgrows_indexes) && !t->replays) return gderived_refuse(c);
     if (!gctx_fits(c, 0, "write in smaller batches")) return false;
     return gctx_work(c, WORK_PER_WRITE);
 }

@@ -139,7 +139,7 @@ static void update(struct graph_txn *t, uint32_t index_id, uint32_t id, bool add
         buf_add(&t->unchecked, &(struct unchecked){index_id, id}, sizeof(struct unchecked));
     if (index->kind == GRAPH_MANDATORY || missing_key(t, index, id) != GRAPH_NONE) return;
     if (index->derived != NULL) {
-        graph__derived_changed(t->graph, index->derived, id);
+        t->outgrows_indexes |= !graph__derived_changed(t->graph, index->derived, id);
         return;
     }
     struct gctx scratch = {.pool = NULL};

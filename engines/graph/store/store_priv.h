@@ -42,6 +42,7 @@ struct gversion {
 };
 
 struct graph_txn {
+    bool outgrows_indexes; /* gderived_changed() has returned false. */
     struct gversion now, base;
     struct graph *graph;
     struct graph_txn *older, *newer;
@@ -93,7 +94,7 @@ static inline const union gslot *graph__slot(const struct gslots *s, uint32_t id
 void graph__schema_changed(struct gversion *v);
 /* Called after each write, to count its work and memory. May suspend the query. */
 bool graph__charge(struct gctx *c);
-void graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id);
+bool graph__derived_changed(struct graph *g, struct gderived *d, uint32_t id);
 void graph__adopt_derived(struct graph *g, struct gderived *d, uint32_t index);
 
 /* ids.c */

@@ -461,6 +461,16 @@ def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota)
         until(lambda: c.call_raw("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('A', 'word') YIELD node RETURN 1")[:1] == b"*")
 
 
+def test_many_nodes_under_many_indexes_of_a_graph_are_refused():
+    labels, keys = [f"L{i}" for i in range(30)], [f"p{i}" for i in range(30)]
+    with start_moon(args=CACHE) as node:
+        c, neighbour = Workspace(node, "BYTES", "2mb").client(), neighbour_in(node)
+        c.pipeline([("GRAPH.QUERY", "g", f"CREATE FULLTEXT INDEX FOR (n:{label}) ON (n.{', n.'.join(keys)})") for label in labels])
+        create = f"UNWIND range(1, 3000) AS x CREATE (:{':'.join(labels)} {{{': 1, '.join(keys)}: 1}})"
+        assert "the index does not fit" in refusal(c, "GRAPH.QUERY", "g", create) and is_unharmed(neighbour)
+        assert c.call("GRAPH.RO_QUERY", "g", "MATCH (n) RETURN count(n)")[1] == [[0]]
+
+
 def test_indexes_that_are_built_later_stop_at_the_limit_and_resume_with_more_room():
     names = [f"i{i}" for i in range(8)]
     with start_moon(shards=2, args=CACHE) as node:
