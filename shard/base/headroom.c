@@ -9,6 +9,8 @@
 #include "shard/base/mem_priv.h"
 
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
+#define LARGE_BACKLOG_BYTES (16u << 20)
+#define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
 
 static _Atomic uint64_t granted, live_at_look, waste;
 static _Atomic bool counts_mappings;
@@ -74,6 +76,13 @@ bool headroom_has(size_t more)
     mem__release();
     look();
     return is_within_limit(live + waste + more);
+}
+
+bool headroom_lacks_for_backlog(uint64_t bytes)
+{
+    if (likely(bytes < LARGE_BACKLOG_BYTES)) return false;
+    uint64_t reserve = memory_budget.process_bytes / 8;
+    return !headroom_has(reserve < BURST_BYTES ? reserve : BURST_BYTES);
 }
 
 bool headroom_may_map(size_t bytes)

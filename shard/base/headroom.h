@@ -19,6 +19,9 @@ uint64_t headroom_set_limit(uint64_t granted_bytes);
 /* Returns true if the process could allocate `more` bytes and stay below fifteen sixteenths of its
  * limit. It sums the counters of all threads, so it is not for each request. */
 bool headroom_has(size_t more);
+/* Returns true if a backlog of `bytes` for replicas is large, and the process is so near its limit
+ * that it must let them go. It is as costly as headroom_has() only for a large one. */
+bool headroom_lacks_for_backlog(uint64_t bytes);
 /* Returns true if `bytes` may be mapped that will hardly be touched, such as a stack. */
 bool headroom_may_map(size_t bytes);
 

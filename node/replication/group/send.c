@@ -4,6 +4,7 @@
 #include "node/config/config.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
+#include "shard/base/headroom.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"
 
@@ -254,6 +255,10 @@ static void trim_backlog(struct flow_worker *fw)
         if (full && wanted > share + lane->keep_bytes) wanted = share + lane->keep_bytes;
         if (wanted > kept) kept = wanted;
     }
+    /* The shards with most of the backlog halve theirs before it ends the node. */
+    if (unlikely(kept > 2 * KEPT_BYTES) && kept >= flow__backlog_bytes() / node.shards / 2 &&
+        headroom_lacks_for_backlog(flow__backlog_bytes()))
+        kept /= 2;
     if (b->end > kept) byte_window_trim(b, b->end - kept);
     stat_set(&source->backlog_bytes, b->end - b->begin);
 }

@@ -4,7 +4,10 @@
 
 #include "node/replication/options.h"
 #include "node/replication/part.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+
+#define LOOK_BYTES (1u << 20) /* The process's memory is checked after this much of the stream. */
 
 struct backlog backlog;
 /* The lock is held only briefly, so waiters spin before they sleep. */
@@ -48,9 +51,14 @@ void backlog_add(struct bytes b)
     byte_window_add(&backlog.ring, b);
     uint64_t end = backlog.ring.end, size = replication_opts.backlog_bytes;
     uint64_t keep = end > size ? end - size : 0;
-    for (const struct replica *r = backlog.replicas; r != NULL; r = r->next) {
+    bool looks = end % LOOK_BYTES < b.len;
+    for (struct replica *r = backlog.replicas; r != NULL; r = r->next) {
         if (r->state == REPLICA_WAITS || r->state == REPLICA_DROPPED || r->rdb_only) continue;
         assert(r->sent >= backlog.ring.begin && r->sent <= end);
+        if (unlikely(looks) && end - r->sent > size && headroom_lacks_for_backlog(end - r->sent)) {
+            backlog_drop(r, "it is further behind than the memory of this node allows");
+            continue;
+        }
         if (r->sent < keep) keep = r->sent;
         if (r->state == REPLICA_ONLINE) backlog_wake(r);
     }

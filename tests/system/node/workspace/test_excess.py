@@ -361,6 +361,20 @@ def test_the_effects_of_one_transaction_are_limited(way):
         until(lambda: replica.client().call_raw("DEBUG", "DIGEST") == tenant.admin.call_raw("DEBUG", "DIGEST"))
 
 
+def test_the_backlog_for_a_replica_that_does_not_read_stays_within_memory():
+    with start_cluster(primaries=1, replicas=1, args=CACHE, prefix=["prlimit", f"--as={300 << 20}", "--core=0"]) as cluster:
+        primary, replica = cluster.nodes
+        c, neighbour = Workspace(primary.server, "BYTES", "4mb").client(), neighbour_in(primary.server)
+        c.call("SADD", "s", LONG)
+        replica.stop()
+        with primary.client() as follower:
+            follower.send(encode(["PSYNC", "?", -1]))
+            assert follower.read_raw().lstrip(b"\n").startswith(b"+FULLRESYNC")
+            for _ in range(400):
+                c.call("SUNIONSTORE", "d", "s")
+        assert is_unharmed(neighbour)
+
+
 def test_the_values_that_small_commands_make_in_open_txns_share_one_limit():
     with start_moon() as node:
         tenant = Workspace(node, "BYTES", "2mb")
