@@ -25,7 +25,13 @@ static enum cli_exit read_directory(struct store *s, struct backup *b, const cha
 {
     bool has_archive = store_find(names, "archive/") != NULL,
          has_parts = store_find(names, "part-1/") != NULL;
-    enum cli_exit code = store_list(s, store_path("%s/log", b->name).text, names);
+    enum cli_exit code = CLI_OK;
+    /* Some S3 servers go on listing a folder whose files were removed. */
+    if (has_archive && s->s3 != NULL) {
+        code = store_list(s, store_path("%s/archive", b->name).text, names);
+        has_archive = names->len > 0;
+    }
+    if (code == CLI_OK) code = store_list(s, store_path("%s/log", b->name).text, names);
     if (code == CLI_OK && !has_archive && store_find(names, mark) == NULL) code = CLI_NOT_FOUND;
     b->kind = has_archive || has_parts ? BACKUP_DAMAGED : BACKUP_DIRECTORY;
     if (code == CLI_OK && b->kind == BACKUP_DAMAGED)

@@ -104,3 +104,11 @@ def test_a_batch_that_fails_in_any_way_is_still_deleted():
         batch = prune(None)
         for way in WAYS:
             prune((batch, way))
+
+
+def test_an_empty_folder_that_the_server_still_lists_is_no_archive():
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        old, _ = (done("backup", "create", URL, "--full", "-p", node.port, env=bucket.env).split("/")[-1].strip() for _ in range(2))
+        bucket.objects[f"moon/{old}/archive/"] = b""
+        done("backup", "prune", URL, "--keep-last", 1, env=bucket.env)
+        assert [key for key in bucket.objects if old in key] == [f"moon/{old}/archive/"]
