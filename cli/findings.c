@@ -125,7 +125,11 @@ void findings_of_votes(struct bytes info, const struct findings_census *census,
                        struct buf *problems)
 {
     if (fields_text(info, "cluster_raft_role").len == 0) return;
-    if (fields_text(info, "cluster_raft_leader").len == 0)
+    struct bytes failure = fields_text(info, "cluster_raft_failure");
+    if (failure.len > 0)
+        buf_addf(problems, "its Raft log has stopped: %.*s\n", (int)failure.len,
+                 (const char *)failure.data);
+    else if (fields_text(info, "cluster_raft_leader").len == 0)
         buf_addf(problems, "%s\n", why_no_leader(info, census));
     else if (is(info, "cluster_raft_vote_to_spare", "0") &&
              fields_number(info, "cluster_known_nodes") >= 3)

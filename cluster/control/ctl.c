@@ -528,7 +528,8 @@ uint64_t ctl_incarnation(const struct ctl *c)
 uint64_t ctl_listed_incarnation(const struct ctl *c)
 {
     const struct topo_node *node = topology_node_find(c->t, c->me);
-    if (node == NULL || (c->is_member && node->info.incarnation != c->life)) return 0;
+    if (node == NULL || c->is_halted || (c->is_member && node->info.incarnation != c->life))
+        return 0;
     return node->info.incarnation;
 }
 

@@ -2,6 +2,7 @@
  * Raft log, but from the member file at startup or from other nodes. Only committed states are
  * copied, so the node safely uses whichever is newer: the copy or what its log has applied. Runs
  * on the ctl's thread. */
+#include "cluster/control/ctl_halt.h"
 #include "cluster/control/ctl_priv.h"
 #include "shard/base/log.h"
 
@@ -24,9 +25,25 @@ void ctl__set_applied(struct ctl *c, struct topology *applied)
     c->applied = applied;
 }
 
+bool ctl__has_bypassed(const struct topology *t, struct ancestry_mark seen)
+{
+    if (seen.era == 0 || seen.position > topology_version(t)) return false;
+    if (seen.position == topology_version(t)) return seen.era != topology_hlc(t);
+    return seen.era > topology_hlc(t) || ancestry_contains(&t->ancestry, seen) == ANCESTRY_NO;
+}
+
+bool ctl__log_has_parted(const struct ctl *c)
+{
+    return c->log_has_parted;
+}
+
+/* A copy of another history than the log's is kept, until the node has set its data aside. */
 void ctl__use_newest(struct ctl *c)
 {
-    if (topology_version(c->applied) >= topology_version(c->t)) ctl__set_copy(c, NULL);
+    struct ancestry_mark in_use = {topology_hlc(c->t), topology_version(c->t)};
+    c->log_has_parted |= ctl__has_bypassed(c->applied, in_use);
+    if (topology_version(c->applied) >= in_use.position && !c->log_has_parted)
+        ctl__set_copy(c, NULL);
     if (!c->batching) ctl__show_map(c);
 }
 

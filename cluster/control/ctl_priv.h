@@ -69,7 +69,8 @@ struct ctl {
     struct ctl_kept *kept; /* A ring of CTL_KEPT results, indexed by Raft index. */
     uint32_t kept_count;   /* The places of the ring that are allocated. */
     bool starting;         /* The log is being opened; no slot map is published yet. */
-    bool ending;
+    bool ending, is_halted;
+    bool log_has_parted;   /* `applied` has overtaken `t` by another history. */
     bool recovers, founds; /* Set only during ctl_recover(). */
     /* Build one slot map after all entries of the current message, not one per entry. */
     bool batching;

@@ -9,6 +9,8 @@
 
 #include <stdio.h>
 
+#include "cluster/control/ctl_halt.h"
+#include "shard/base/log.h"
 #include "shard/base/rng.h"
 #include "shard/rt/io.h"
 
@@ -208,6 +210,16 @@ static enum rc open_found(struct ctl *c, bool cluster_mode, char *why, size_t wh
     if (rc == RC_NOTFOUND) return open_alone(c, why, why_bytes);
     if (rc != RC_OK) return rc;
     if (m.raft_id == 0) return open_after_leaving(c, &m, why, why_bytes);
+    if (cluster_mode && member_is_clone(c->opts.io, c->opts.dir)) {
+        topology_free(m.topology);
+        (void)snprintf(why, why_bytes,
+                       "%s: the cluster refused this node, because another process had its id. If "
+                       "this is the copy, empty its data directory to join as a new node. To go on "
+                       "with this data instead, stop the other and delete the file "
+                       "`" MEMBER_CLONE_FILE "` here",
+                       c->opts.dir);
+        return RC_INVALID;
+    }
     if (cluster_mode) {
         rc = open_as_member(c, &m, why, why_bytes);
         c->life = c->incarnation; /* The cluster has yet to register this incarnation. */
@@ -351,4 +363,45 @@ enum rc ctl_recover(struct ctl *c, struct topo_cluster_id cluster, bool founds, 
     rc = change_cluster(c, &m, why_out, why_bytes);
     c->recovers = c->founds = false;
     return rc;
+}
+
+/* ---- Halting (ctl_halt.h). */
+
+void ctl__halt(struct ctl *c, const char *why)
+{
+    c->stop = why;
+    c->is_halted = true;
+}
+
+/* The log goes first. After a crash in between, the node has its old topology, and halts again. */
+enum rc ctl__adopt(struct ctl *c, struct bytes snapshot, char *why_out, size_t why_bytes)
+{
+    assert(c->is_halted);
+    struct member m = ctl__member(c);
+    m.topology = NULL;
+    enum rc rc = c->log_has_parted ? ctl__clone(c->applied, &m.topology)
+                                   : ctl__restore(snapshot, &m.topology);
+    const struct topo_node *node = rc == RC_OK ? topology_node_find(m.topology, c->me) : NULL;
+    if (node == NULL) {
+        topology_free(m.topology);
+        (void)snprintf(why_out, why_bytes,
+                       "it lacks this node, which must join again with an empty directory");
+        return RC_INVALID;
+    }
+    m.raft_id = node->number;
+    ctl__close_log(c);
+    int err = c->log_has_parted ? 0 : rl_erase(c->opts.io, c->opts.dir);
+    if (err >= 0) err = member_file_commit(&c->file, &m);
+    topology_free(m.topology);
+    return disk_result(c, err, why_out, why_bytes);
+}
+
+void ctl__mark_as_clone(struct ctl *c)
+{
+    int err = member_mark_as_clone(c->opts.io, c->opts.dir);
+    if (err < 0)
+        log_warning("cluster",
+                    "%s{dir}/" MEMBER_CLONE_FILE " cannot be saved: %s{error}. Do not start this "
+                    "copy again",
+                    c->opts.dir, strerror(-err));
 }

@@ -61,6 +61,12 @@ static void net_send(void *ctx, uint64_t to, const char *address, uint16_t chann
     struct loop *l = ctx;
     const struct peer *p = peers__by_raft_id(l, to);
     (void)address;
+    /* Raft would take a node with another history for one that is merely behind, so it waits for
+     * the status that shows the difference. */
+    if (p != NULL && channel == BUS_RAFT &&
+        ((p->has_link && p->status_due) || parting__has_parted(l, p) ||
+         l->parting.stage != PARTING_NONE))
+        return;
     if (p == NULL || (channel == BUS_META && relay__send(l, p, type, body))) return;
     if (loop_link(l, p->id)) (void)bus_send(l->bus, p->id, channel, type, body);
 }
@@ -152,6 +158,7 @@ static bool on_message(void *ctx, const struct bus_node *from, uint16_t channel,
     struct peer *p = ours ? peers__find(l, from->id) : peers__note(l, from->id);
     if (p == NULL || (!ours && !l->data_loaded)) return false;
     if (channel != BUS_HEALTH || type != HEALTH_RELEASE) p->used_ms = l->now_ms;
+    if (!parting__admits(l, p, channel, type)) return true;
     for (const struct handling *h = handlings;
          h < handlings + COUNT_OF(handlings) && has_membership(l); h++)
         if (h->channel == channel && h->type == type)
@@ -198,15 +205,15 @@ static const char *veto(void *ctx, const struct bus_node *node)
 {
     struct loop *l = ctx;
     if (l->changing) return LOOP_WHY_CHANGING;
-    const struct peer *p = peers__find(l, node->id);
+    struct peer *p = peers__find(l, node->id);
+    const char *why = parting__veto(l, p, node);
+    if (why != NULL) return why;
     const struct bus_node *running = bus_find(l->bus, node->id);
     if (running == NULL) return links__awaits_registration(l, node) ? LOOP_WHY_UNREGISTERED : NULL;
     if (p == NULL || !health__is_alive(l, p)) return NULL;
     bool same_place = node->address[0] != '\0' && strcmp(running->address, node->address) == 0;
     if (running->incarnation == node->incarnation || same_place) return NULL;
-    /* Probe the old link: an idle link to a dead process fails only when it is used. */
-    health__send_status(l, p);
-    return "another process runs with the same node id: was a data directory copied?";
+    return parting__doubt_newcomer(l, p, node);
 }
 
 /* Returns true if a refused link needs no warning. The topology lists a joining node a moment
@@ -215,12 +222,13 @@ static const char *veto(void *ctx, const struct bus_node *node)
  * even by the node itself. Only the other nodes that dial it log that refusal. */
 static bool expects_refusal(void *ctx, struct topo_id dialled, const char *why)
 {
-    const struct loop *l = ctx;
+    struct loop *l = ctx;
     const struct peer *p = peers__find(l, dialled);
+    parting__on_refusal(l, why);
     if (strstr(why, BUS_WHY_SELF) != NULL) return true;
     if (strstr(why, BUS_WHY_OTHER) != NULL && topo_id_is_none(dialled)) return true;
     return !topo_id_is_none(l->joining.host) || strstr(why, LOOP_WHY_CHANGING) != NULL ||
-           strstr(why, LOOP_WHY_UNREGISTERED) != NULL ||
+           strstr(why, LOOP_WHY_UNREGISTERED) != NULL || strstr(why, LOOP_WHY_PROBING) != NULL ||
            (p != NULL && l->now_ms < p->newcomer_until_ms);
 }
 
@@ -263,6 +271,7 @@ void loop__before_change(struct loop *l)
     l->quorum = (struct quorum){0};
     l->votes.spare = l->votes.taken_up = false;
     l->retiring_until_ms = 0;
+    l->parting.version = 0;
 }
 
 void loop__after_change(struct loop *l)
@@ -346,6 +355,7 @@ enum rc loop_open(const struct loop_opts *opts, struct loop **out, char *why_out
     const char *why_not = NULL;
     l->opts = *opts;
     buf_init(&l->pull.snapshot, MEM_CLUSTER);
+    buf_init(&l->parting.snapshot, MEM_CLUSTER);
     l->now_ms = l->tick_at_ms = read_clock(l);
     delta_backlog_init(&l->backlog);
     l->io = opts->ctl.io;
@@ -389,6 +399,7 @@ static void tick(struct loop *l)
     bus_tick(l->bus, l->now_ms);
     ctl_tick(l->ctl, l->now_ms);
     if (has_membership(l)) {
+        parting__tick(l);
         peers__tick(l);
         health__tick(l);
         reach__tick(l);
@@ -450,6 +461,7 @@ void loop_close(struct loop *l)
     meet__cancel(l, "the node stops");
     join__close(l);
     leave__close(l);
+    buf_free(&l->parting.snapshot);
     observe__end_pull(l);
     delta_backlog_clear(&l->backlog);
     if (l->is_open) EACH_PART(l, close, l);

@@ -5,6 +5,7 @@
 #define MOON_CLUSTER_CONTROL_LOOP_PRIV_H
 
 #include "cluster/control/backlog.h"
+#include "cluster/control/ctl_halt.h"
 #include "cluster/control/large.h"
 #include "cluster/control/meta.h"
 #include "cluster/membership/membership.h"
@@ -15,6 +16,7 @@
 #define LOOP_VERDICTS_MAX 64u /* The leader marks at most this many nodes down or up at once. */
 #define LOOP_WHY_CHANGING "this node is changing clusters"
 #define LOOP_WHY_UNREGISTERED "the voters have not registered its restart yet"
+#define LOOP_WHY_PROBING "its previous process may still run"
 #define LINK_IDLE_MS 15000u /* A link that was opened on demand is closed after this long. */
 #define LOOP_WHY_STRAY_KEYS                                                                        \
     "a node that has keys but no slots cannot join a cluster: empty it first"
@@ -42,6 +44,35 @@ struct reach {
     bool measures, wants_leader, watches_all;
     uint32_t good_links;
     struct buf cut; /* struct meta_name, sorted by id. */
+};
+
+/* A process of a peer whose topology has another history than this node's (parting.c). */
+struct parted {
+    uint64_t incarnation;
+    uint64_t leads_since_ms, leads_ms; /* Its statuses show it as leader from and until then. */
+};
+/* A second process with a peer's id, which has tried to link since since_us. */
+struct rival {
+    uint64_t incarnation, since_us;
+    bool is_proven; /* The first process has answered since then. */
+};
+/* A node that gives way to another history goes through the first four stages. */
+enum parting_stage {
+    PARTING_NONE,
+    PARTING_SETS_ASIDE,
+    PARTING_PULLS,
+    PARTING_OVER,
+    PARTING_IS_CLONE,
+    PARTING_CLONE_OVER,
+};
+struct parting {
+    enum parting_stage stage;
+    uint64_t met_ms;   /* When a status last came from a node with another history, or 0. */
+    uint64_t began_ms; /* When the loop first ticked. */
+    /* The topology's version, since when it has that, and its checksum or 0. */
+    uint64_t version, version_ms;
+    uint32_t digest;
+    struct buf snapshot; /* The topology of the other history, once it has arrived. */
 };
 
 /* Another node that is in the topology or has a link to this one. */
@@ -75,6 +106,8 @@ struct peer {
      * lose its vote. */
     uint64_t retiring_until_ms;
     struct reach reach;
+    struct parted parted;
+    struct rival rival;
     /* The node through which the peer's last proposal came; all zeros if it came directly. */
     struct topo_id via;
     uint64_t relayed_until_ms; /* Until then this node passes committed entries on to the peer. */
@@ -212,6 +245,7 @@ struct loop {
     struct joining joining;
     struct removal *removals;
     struct seeds seeds;
+    struct parting parting;
 };
 
 static inline const struct topology *loop__topology(const struct loop *l)
@@ -314,6 +348,21 @@ bool reach__is_vouched_for(const struct loop *l, const struct peer *p);
 const struct peer *reach__better_leader(struct loop *l);
 void reach__add_vitals(const struct loop *l, struct node_vitals *v);
 void reach__tick(struct loop *l);
+
+/* ---- Clones, and nodes with another history of the cluster (parting.c). */
+bool parting__has_parted(const struct loop *l, const struct peer *p);
+void parting__describe(const struct loop *l, const struct peer *to, struct meta_status *s);
+/* Returns false if what the status says of the leader and the topology must be ignored. */
+bool parting__on_status(struct loop *l, struct peer *from, const struct meta_status *s);
+/* Returns true if a node at this version must not get the topology from this one yet. */
+bool parting__withholds(const struct loop *l, uint64_t version);
+bool parting__admits(const struct loop *l, const struct peer *from, uint16_t channel, uint8_t type);
+/* These return why a link is refused. The first may return NULL, and its peer may be NULL. The
+ * second is for a new process of a peer whose known process seems to be alive. */
+const char *parting__veto(const struct loop *l, const struct peer *p, const struct bus_node *node);
+const char *parting__doubt_newcomer(struct loop *l, struct peer *p, const struct bus_node *node);
+void parting__on_refusal(struct loop *l, const char *why);
+void parting__tick(struct loop *l);
 
 /* ---- Messages that pass through a third node (relay.c). */
 loop_handler relay__on_relayed;

@@ -1,5 +1,5 @@
-/* cluster/control/member_file.c: reads and replaces the files `member` and `incarnation`, on the
- * ctl's thread. */
+/* cluster/control/member_file.c: reads and replaces the files `member`, `incarnation` and
+ * `refused-clone`, on the ctl's thread. */
 #include "cluster/control/member_file.h"
 
 #include <errno.h>
@@ -176,4 +176,27 @@ int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnati
     replace(&f);
     member_file_wait(&f);
     return f.error;
+}
+
+/* ---- the file `refused-clone` */
+
+int member_mark_as_clone(struct io *io, const char *dir)
+{
+    struct member_file f = {.io = io, .dir = dir, .fd = -1, .bytes.tag = MEM_CLUSTER};
+    (void)snprintf(f.path, sizeof f.path, "%s/" MEMBER_CLONE_FILE, dir);
+    (void)snprintf(f.temporary, sizeof f.temporary, "%s/" MEMBER_CLONE_FILE ".new", dir);
+    buf_addf(&f.bytes, "The cluster refused this node, because another process had its id.\n");
+    replace(&f);
+    member_file_wait(&f);
+    return f.error;
+}
+
+bool member_is_clone(struct io *io, const char *dir)
+{
+    char path[PATH_MAX];
+    struct buf text = {.tag = MEM_CLUSTER};
+    (void)snprintf(path, sizeof path, "%s/" MEMBER_CLONE_FILE, dir);
+    bool exists = rl_read_file(io, path, &text) >= 0;
+    buf_free(&text);
+    return exists;
 }

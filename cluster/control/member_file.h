@@ -49,4 +49,10 @@ MUST_CHECK int member_file_remove(struct member_file *f);
  * durably, running the event loop meanwhile. Returns 0 or -errno. */
 MUST_CHECK int member_claim_incarnation(struct io *io, const char *dir, uint64_t *incarnation);
 
+/* This file marks the directory of a clone that the cluster has refused. Both functions run
+ * the event loop. The first returns 0 or -errno. */
+#define MEMBER_CLONE_FILE "refused-clone"
+MUST_CHECK int member_mark_as_clone(struct io *io, const char *dir);
+bool member_is_clone(struct io *io, const char *dir);
+
 #endif

@@ -78,10 +78,10 @@ struct meta_name {
 #define META_SUSPECTS_MAX 2048u /* With this limit a status fits in one frame. */
 #define META_CUT_MAX 32u
 struct meta_status {
-    uint64_t raft_id, version, offset, term, stamp_us, echo_us, held_us;
+    uint64_t raft_id, version, offset, term, stamp_us, echo_us, held_us, era;
     const struct meta_name *suspects, *voters, *cut;
-    uint32_t suspects_count, voters_count, cut_count, reach;
-    bool settled, log_failed, wants_leader, watches_all;
+    uint32_t suspects_count, voters_count, cut_count, reach, digest;
+    bool settled, log_failed, wants_leader, watches_all, parted;
     struct topo_id leader;
 };
 struct meta_relayed {

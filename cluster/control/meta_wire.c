@@ -43,7 +43,10 @@ TABLE(meta_status, status,
       MANY(meta_status, cut, meta_name, META_CUT_MAX),
       BOOL(meta_status, wants_leader),
       FIXED(meta_status, leader),
-      BOOL(meta_status, watches_all));
+      BOOL(meta_status, watches_all),
+      U64(meta_status, era),
+      U32(meta_status, digest),
+      BOOL(meta_status, parted));
 TABLE(meta_relayed, relayed,
       FIXED(meta_relayed, origin),
       FIXED(meta_relayed, target),

@@ -202,7 +202,7 @@ void health__take_own_log(struct loop *l)
 {
     struct rl_status s;
     ctl_status(l->ctl, &s);
-    if (s.state != RL_LEADER) {
+    if (s.state != RL_LEADER || l->parting.stage != PARTING_NONE) {
         if (loop__leads(l) || !is_recent(l, l->quorum.heard_ms))
             l->quorum.leader = l->quorum.via = (struct topo_id){{0}};
         return;
@@ -284,6 +284,7 @@ void health__on_status(struct loop *l, struct peer *from, const union meta_messa
         buf_add(&from->suspects, s->suspects, s->suspects_count * sizeof *s->suspects);
     bool lost_leader = s->wants_leader && !from->reach.wants_leader;
     reach__on_status(l, from, s);
+    if (!parting__on_status(l, from, s)) return;
     take_quorum(l, from, s);
     observe__note_version(l, from, s->version);
     if ((lost_leader && !l->reach.wants_leader) || reach__answers_at_once(l, from))
@@ -320,6 +321,7 @@ static struct meta_status status_for(const struct loop *l, struct meta_status s,
 {
     bool measures = reach__is_understood(l, to);
     if (measures) reach__describe(l, to, &s);
+    if (measures) parting__describe(l, to, &s);
     if (!loop__leads(l)) {
         if (!measures || !to->reach.wants_leader || l->reach.wants_leader ||
             topo_id_is_none(l->quorum.leader))

@@ -69,7 +69,7 @@ void observe__on_deltas(struct loop *l, struct peer *from, const union meta_mess
 static void ask(struct loop *l)
 {
     struct meta_pull pull = {.offset = l->pull.snapshot.len};
-    if (pull.offset == 0 && peers__is_linked(l, l->pull.from))
+    if (pull.offset == 0 && peers__is_linked(l, l->pull.from) && l->parting.stage == PARTING_NONE)
         pull.version = topology_version(loop__topology(l));
     l->pull.asked_ms = l->now_ms;
     loop__send(l, l->pull.from, META_PULL, &meta_pull_wire, &pull);
@@ -101,7 +101,9 @@ void observe__on_piece(struct loop *l, struct peer *from, const union meta_messa
         ask(l);
         return;
     }
-    if (!topo_id_equal(from->id, l->joining.host))
+    if (l->parting.stage == PARTING_PULLS)
+        buf_add_bytes(&l->parting.snapshot, buf_bytes(snapshot));
+    else if (!topo_id_equal(from->id, l->joining.host))
         ctl_observe_snapshot(l->ctl, buf_bytes(snapshot));
     else if (l->joining.snapshot.len == 0)
         buf_add_bytes(&l->joining.snapshot, buf_bytes(snapshot));
@@ -146,6 +148,7 @@ void observe__on_pull(struct loop *l, struct peer *from, const union meta_messag
     /* Ignore a node that is neither in the topology nor linked as a member of this cluster. */
     if (!from->listed && !peers__is_linked(l, from->id)) return;
     if (m->pull.version != 0 && send_backlog(l, from->id, m->pull.version)) return;
+    if (parting__withholds(l, m->pull.version)) return;
     if (offset == 0) {
         snapshot->len = 0;
         if (topology_snapshot(loop__topology(l), snapshot) != RC_OK) return;

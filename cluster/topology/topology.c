@@ -354,8 +354,10 @@ enum rc topology_apply(struct topology *t, uint64_t index, struct bytes bytes,
     else if (rc == RC_INVALID)
         rc = topology__unreadable(&c, "the entry: %s", why);
     if (rc == RC_OK) {
+        t->ancestry.position = t->version; /* A snapshot has no ancestry, so it begins here. */
         t->version = index;
         if (entry.hlc > t->hlc) t->hlc = entry.hlc;
+        ancestry_advance(&t->ancestry, (struct ancestry_mark){t->hlc, index});
     }
     wire_pool_free(&pool);
     return rc;

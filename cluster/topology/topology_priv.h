@@ -13,6 +13,7 @@
 #define MOON_CLUSTER_TOPOLOGY_TOPOLOGY_PRIV_H
 
 #include "cluster/topology/topology.h"
+#include "shard/base/ancestry.h"
 #include "shard/base/assert.h"
 #include "shard/base/limits.h"
 
@@ -53,6 +54,9 @@ struct topology {
     struct topo_member forgotten[TOPOLOGY_FORGOTTEN_KEPT];
     uint32_t forgotten_count;
     uint64_t items_bytes;
+    /* The versions that this topology has had since it was created or restored. An era is a value of
+     * `hlc`, which is a proposer's clock in microseconds, so another history has other eras. */
+    struct ancestry ancestry;
 };
 
 /* The context of the entry that is being applied. */

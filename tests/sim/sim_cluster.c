@@ -6,6 +6,7 @@
  *     sim_cluster all NODES [SEED]      also runs restarts, partitions, a join and a removal
  *     sim_cluster liveness COUNT [SEED] cuts links at random, and checks that all groups serve
  *     sim_cluster loss COUNT [SEED]     does the same with loss on most links
+ *     sim_cluster rollbacks COUNT [SEED] rolls any subset of the nodes back to disk snapshots
  *
  * All times except CPU times are simulated, so a seed gives the same figures on every machine. */
 #include <inttypes.h>
@@ -16,6 +17,7 @@
 #include "tests/lib/draws.h"
 #include "tests/sim/cluster/liveness.h"
 #include "tests/sim/cluster/nodes.h"
+#include "tests/sim/cluster/rollbacks.h"
 
 #define NODE_TIMEOUT_MS 15000u /* The figures are measured with the default timeout. */
 #define NODE_TIMEOUT_MS_TEST 5000u
@@ -572,7 +574,9 @@ static uint32_t run_fixed_seeds(void)
     become_large_and_small_again();
     for (uint32_t i = 0; i < runs; i++)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
-    return runs + 3 + liveness_scenarios() + liveness_seeds(1, draws_usual_or_full(12, 300), false);
+    return runs + 3 + liveness_scenarios() +
+           liveness_seeds(1, draws_usual_or_full(12, 300), false) +
+           rollbacks_seeds(1, draws_usual_or_full(12, 300));
 }
 
 int main(int argc, char **argv)
@@ -586,6 +590,8 @@ int main(int argc, char **argv)
     prints_figures = argc > 1;
     if (argc == 1) {
         runs = run_fixed_seeds();
+    } else if (strcmp(argv[1], "rollbacks") == 0) {
+        runs = rollbacks_seeds(argc > 3 ? strtoull(argv[3], NULL, 10) : 1, (uint32_t)count);
     } else if (loss || strcmp(argv[1], "liveness") == 0) {
         runs = count == 0 ? liveness_scenarios()
                           : liveness_seeds(argc > 3 ? strtoull(argv[3], NULL, 10) : 1,
@@ -594,11 +600,11 @@ int main(int argc, char **argv)
                count < TOPOLOGY_NODES_MAX) {
         run((uint32_t)count, argc > 3 ? strtoull(argv[3], NULL, 10) : 1, all);
     } else {
-        fprintf(
-            stderr,
-            "usage: sim_cluster [figures|all NODES [SEED] | liveness|loss COUNT [SEED]]; NODES is "
-            "even, from 16 to %u\n",
-            TOPOLOGY_NODES_MAX - 2);
+        fprintf(stderr,
+                "usage: sim_cluster [figures|all NODES [SEED] | liveness|loss|rollbacks COUNT "
+                "[SEED]]; NODES is "
+                "even, from 16 to %u\n",
+                TOPOLOGY_NODES_MAX - 2);
         return 2;
     }
     printf("sim: %u passed, 0 failed\n", runs);

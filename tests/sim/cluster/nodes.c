@@ -277,6 +277,8 @@ static void turn(uint32_t host, uint64_t now_ms)
     n->due_ms = l->wake_at_ms < l->tick_at_ms ? l->wake_at_ms : l->tick_at_ms;
     if (io_sim_next_ns(n->machine) != UINT64_MAX) n->due_ms = now_ms + 1;
     if (nodes.loud) show_state(host);
+    if (nodes.may_have_parted) return;
+    require(l->parting.stage == PARTING_NONE, "a node stops only after a rollback");
     if (host == nodes.count || !node_serves(host)) return;
     for (uint32_t i = 0, first = host - host % nodes.group_size; i < nodes.group_size; i++)
         require(first + i == host || !node_serves(first + i), "one primary serves a group");

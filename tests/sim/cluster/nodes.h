@@ -37,10 +37,11 @@ extern struct sim_nodes {
     uint32_t count;                   /* This count excludes the spare node. */
     uint32_t group_size, min_in_sync; /* 2 and 1, unless they are changed before nodes_lay_out() */
     struct rng rng;
-    uint32_t timeout_ms; /* the setting cluster-node-timeout */
-    uint32_t published;  /* the number of the last message that node_publish() sent */
-    bool loud;           /* Each change of a node's state is printed. */
-    bool loading;        /* While this is set, the groups do nothing. */
+    uint32_t timeout_ms;  /* the setting cluster-node-timeout */
+    uint32_t published;   /* the number of the last message that node_publish() sent */
+    bool loud;            /* Each change of a node's state is printed. */
+    bool loading;         /* While this is set, the groups do nothing. */
+    bool may_have_parted; /* Disks were rolled back, so a group may have two primaries for now. */
 } nodes;
 
 /* Exits with the message `what` unless `holds` is true. */
