@@ -177,6 +177,7 @@ static void take_replicas(struct creating *c, struct stand_in *stand_ins, struct
             struct part own = *manifest_part(&c->manifest, i);
             *manifest_part(&c->manifest, i) = *manifest_part(theirs, i);
             *manifest_part(theirs, i) = own;
+            buf_add_bytes(&manifest_part(&c->manifest, i)->ancestry, buf_bytes(&own.ancestry));
             unused = c->sources.all[i];
             c->sources.all[i] = stand_ins[i].source;
         }
@@ -231,6 +232,7 @@ static void describe_moment(struct creating *c)
     struct manifest *m = &c->manifest;
     snprintf(m->origin, sizeof m->origin, "%.*s", BYTES_ARG(first->origin));
     m->step_us = first->step_us;
+    manifest_take_marks(m);
     for (size_t i = 0; i < c->sources.count; i++) {
         reach_back(c, i);
         /* This node's clock was never stepped, so record no step for the backup. */

@@ -15,6 +15,7 @@
 void manifest_init(struct manifest *m)
 {
     *m = (struct manifest){.parts.tag = MEM_CONN,
+                           .marks.tag = MEM_CONN,
                            .users.tag = MEM_CONN,
                            .settings.tag = MEM_CONN,
                            .topology.tag = MEM_CONN};
@@ -26,9 +27,11 @@ void manifest_free(struct manifest *m)
         buf_free(&p->log);
         buf_free(&p->slots);
         buf_free(&p->clock);
+        buf_free(&p->ancestry);
         buf_free(&p->segments);
     }
     buf_free(&m->parts);
+    buf_free(&m->marks);
     buf_free(&m->users);
     buf_free(&m->settings);
     buf_free(&m->topology);
@@ -40,6 +43,7 @@ struct part *manifest_add_part(struct manifest *m)
     const struct part p = {.log.tag = MEM_CONN,
                            .slots.tag = MEM_CONN,
                            .clock.tag = MEM_CONN,
+                           .ancestry.tag = MEM_CONN,
                            .segments.tag = MEM_CONN};
     buf_add(&m->parts, &p, sizeof p);
     return manifest_part(m, COUNT_IN(struct part, &m->parts) - 1);
@@ -73,12 +77,13 @@ static const char *or_dash(const char *text)
 void manifest_format(const struct manifest *m, struct buf *out)
 {
     size_t start = out->len;
-    buf_addf(out, "moon-backup %u\nof %s %" PRId64 "\n", FORMAT,
+    buf_addf(out, "moon-backup %u\nof %s %" PRId64, FORMAT,
              m->is_partial   ? "partial"
              : m->of_cluster ? "cluster"
                              : "node",
              m->until_us);
-    buf_addf(out, "order %" PRIu64 " %" PRIu64 " %s\n", m->sequence, m->era, or_dash(m->origin));
+    buf_add_bytes(out, buf_bytes(&m->marks));
+    buf_addf(out, "\norder %" PRIu64 " %" PRIu64 " %s\n", m->sequence, m->era, or_dash(m->origin));
     if (m->step_us != 0) buf_addf(out, "step %" PRId64 " %" PRId64 "\n", m->step_us, m->step_by_us);
     add_lines(out, "member", &m->topology);
     add_lines(out, "acl", &m->users);
@@ -174,6 +179,7 @@ static bool take_line(struct manifest *m, struct bytes line)
         m->of_cluster = !bytes_is(kind, "node");
         m->is_partial = bytes_is(kind, "partial");
         m->until_us = (int64_t)take_number(&w, INT64_MAX);
+        if (w.rest.len > 0) buf_addf(&m->marks, " %.*s", BYTES_ARG(w.rest));
     } else if (bytes_is(word, "order")) {
         m->sequence = take_number(&w, INT64_MAX);
         m->era = take_number(&w, INT64_MAX);
@@ -268,6 +274,44 @@ struct bytes wal_identity(struct bytes log)
         if (fields_skip(&line, "node ")) return line;
     }
     return BYTES_LIT("");
+}
+
+void manifest_take_marks(struct manifest *m)
+{
+    struct ancestry a;
+    EACH_IN (const struct part, p, &m->parts) {
+        struct bytes text = buf_bytes(&p->ancestry), wal = fields_cut(&text, ' ');
+        (void)fields_cut(&text, ' ');
+        ancestry_parse(text, &a);
+        if (a.count == 0) continue;
+        buf_addf(&m->marks, " %.*s=", BYTES_ARG(wal));
+        ancestry_format_mark(ancestry_head(&a), &m->marks);
+    }
+}
+
+static struct ancestry_mark mark_of(const struct manifest *m, struct bytes wal)
+{
+    for (struct bytes rest = buf_bytes(&m->marks); rest.len > 0;) {
+        struct bytes word = fields_cut(&rest, ' ');
+        if (bytes_equal(fields_cut(&word, '='), wal)) return ancestry_parse_mark(word);
+    }
+    return (struct ancestry_mark){0};
+}
+
+const struct part *manifest_parted_from(const struct manifest *m, const struct manifest *earlier)
+{
+    struct ancestry a;
+    EACH_IN (const struct part, p, &m->parts) {
+        struct bytes text = buf_bytes(&p->ancestry);
+        struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '));
+        uint64_t copied_us;
+        /* A node that has copied from another since then may have got back what it had lost. */
+        if (!num_parse_u64(fields_cut(&text, ' '), &copied_us) || copied_us > seen.position)
+            continue;
+        ancestry_parse(text, &a);
+        if (ancestry_contains(&a, seen) == ANCESTRY_NO) return p;
+    }
+    return NULL;
 }
 
 int64_t manifest_from_us(const struct manifest *m)

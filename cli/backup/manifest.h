@@ -7,6 +7,7 @@
 #define MOON_CLI_BACKUP_MANIFEST_H
 
 #include "cli/backup/store.h"
+#include "shard/base/ancestry.h"
 #include "shard/journal/ship.h"
 
 #define BACKUP_NAME_BYTES 64u
@@ -34,8 +35,11 @@ struct part {
     /* Lines "stamp ahead": from WAL timestamp `stamp` on, timestamps are `ahead` µs ahead of real
      * time. */
     struct buf clock;
-    struct buf log;      /* the text of the WAL's manifest */
-    struct buf slots;    /* The slot history, as lines "stamp version owned staged importing". */
+    struct buf log;   /* the text of the WAL's manifest */
+    struct buf slots; /* The slot history, as lines "stamp version owned staged importing". */
+    /* The text "WAL copied ancestry", which is not stored: the WAL of the group's primary, when that
+     * node last copied from another, and its ancestry (shard/base/ancestry.h). */
+    struct buf ancestry;
     struct buf segments; /* Array of struct segment. */
 };
 struct manifest {
@@ -48,7 +52,8 @@ struct manifest {
     char origin[48]; /* the id of the cluster, or empty */
     /* When the clock was last stepped permanently, or 0, and by how much. */
     int64_t step_us, step_by_us;
-    struct buf parts;                     /* Array of struct part. */
+    struct buf marks; /* How far each primary's WAL had come, as words " WAL=mark". */
+    struct buf parts; /* Array of struct part. */
     struct buf users, settings, topology; /* Each of these is text with one entry per line. */
 };
 
@@ -79,6 +84,12 @@ static inline int64_t part_paused_us(const struct part *p)
 bool part_covers(const struct part *p, int64_t time_us);
 /* Returns the line of a WAL's manifest that names its node, or empty text. */
 struct bytes wal_identity(struct bytes log);
+
+/* Sets the marks of a new backup from the ancestries of its parts. */
+void manifest_take_marks(struct manifest *m);
+/* Returns a part of the new backup `m` whose primary lacks writes that it had at the earlier
+ * backup, or NULL. */
+const struct part *manifest_parted_from(const struct manifest *m, const struct manifest *earlier);
 
 int64_t manifest_from_us(const struct manifest *m);
 uint64_t manifest_keys(const struct manifest *m);

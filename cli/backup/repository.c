@@ -212,13 +212,18 @@ enum cli_exit repository_admit(struct repository *r, const struct manifest *m, c
                                            : has_wal(m, buf_bytes(&log));
     buf_free(&log);
     if (code != CLI_OK) return store_fail(&r->store, code, r->verb);
-    if (same) return CLI_OK;
-    return cli_fail(CLI_REFUSED,
-                    store_path("Restore them if they are needed, or choose another URL. To go on "
-                               "here, which lets prune remove them, add "
-                               "--adopt %s",
-                               last->name)
-                        .text,
+    const struct part *parted = manifest_parted_from(m, &last->manifest);
+    if (same && parted == NULL) return CLI_OK;
+    struct store_path next_step =
+        store_path("Restore them if they are needed, or choose another URL. To go on here, which "
+                   "lets prune remove them, add --adopt %s",
+                   last->name);
+    if (same)
+        return cli_fail(CLI_REFUSED, next_step.text,
+                        "backup: not made: the backups in %s have writes that the group of %s "
+                        "lacks. It is a clone, or was rolled back",
+                        r->store.root, parted->address);
+    return cli_fail(CLI_REFUSED, next_step.text,
                     "backup: not made: %s holds the backups of another cluster or node",
                     r->store.root);
 }

@@ -32,8 +32,8 @@ void repository_close(struct repository *r);
 /* Returns the newest backup that has a manifest and is not partial, or NULL. */
 struct backup *repository_newest(const struct repository *r);
 
-/* Refuses a new backup if the repository's newest backup is of another installation, unless
- * `adopted` names that backup. `m` has the origin, the members and the WALs of the new backup. */
+/* Refuses a new backup if the repository's newest backup is of another installation, or has
+ * writes that the source lacks, unless `adopted` names that backup. `m` has the origin, the members and the WALs of the new backup. */
 enum cli_exit repository_admit(struct repository *r, const struct manifest *m, const char *adopted);
 
 /* True if the backup lacks some groups. One node's directory also counts as partial if the

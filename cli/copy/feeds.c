@@ -215,6 +215,14 @@ static void track_lag(struct import *im, double asked_s, uint64_t lag)
     }
 }
 
+static void note_source(struct feed *f)
+{
+    struct ancestry source;
+    if (!f->follower->from_moon || f->follower->epoch == 0 || f->peer.failure != CLI_OK) return;
+    site_ancestry_of(&f->peer, &source);
+    follower_note_source(f->follower, ancestry_head(&source));
+}
+
 /* Uses the end of the backlog as the stream's end, because in a Moon cluster master_repl_offset may
  * refer to the group's internal replication. */
 uint64_t feeds_lag(struct import *im)
@@ -230,6 +238,7 @@ uint64_t feeds_lag(struct import *im)
         f->end =
             first > 0 ? (uint64_t)(first - 1 + fields_number(info, "repl_backlog_histlen")) : 0;
         uint64_t applied = f->follower->applied;
+        note_source(f);
         if (first == 0 || f->follower->state != FOLLOWER_STREAMS) lag = UINT64_MAX;
         if (lag != UINT64_MAX && f->end > applied) lag += f->end - applied;
     }

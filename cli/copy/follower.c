@@ -55,6 +55,10 @@ struct session {
     uint64_t forked_at;
     /* The sink has failed, but the target has exactly the stream up to `place`. */
     bool is_exact;
+    /* What the target must keep before the next full copy, and when the stream last ended. */
+    enum site_aside keeps;
+    double streamed_s;
+    char seen_at[300]; /* The address of the node of which f->seen is a mark. */
 };
 
 static const struct resp_limits limits = {
@@ -79,6 +83,61 @@ static void leave_reshaped_source(struct session *s)
 {
     (void)peer_fail(&s->source, CLI_FAILED, NULL, "%s has become %s", s->source.address,
                     s->f->from_cluster ? "a single node" : "a cluster");
+}
+
+/* ---- Keeping what the source may have lost. */
+
+/* One safety copy serves all followers whose streams had ended before it. More would push it out. */
+void follower_set_aside(struct sink *sink, enum site_aside kind, double since_s)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static double made_s[SITE_KEEPS_ALL + 1];
+    while (pthread_mutex_trylock(&lock) != 0) {
+        if (sink->tick != NULL) sink->tick(sink->tick_ctx);
+        cli_sleep(0.02);
+    }
+    double now_s = cli_now_s();
+    if (made_s[kind] <= since_s && made_s[SITE_KEEPS_ALL] <= since_s) {
+        site_set_aside(sink, kind);
+        if (sink_is_ok(sink)) made_s[kind] = now_s;
+    }
+    (void)pthread_mutex_unlock(&lock);
+}
+
+void follower_note_source(struct follower *f, struct ancestry_mark now)
+{
+    (void)pthread_mutex_lock(&f->lock);
+    if (now.era == f->seen.era && now.position > f->seen.position) f->seen = now;
+    (void)pthread_mutex_unlock(&f->lock);
+}
+
+/* Asks whether the source still has what this follower last saw of it. The mark is a moment old, so
+ * only a process that has kept running is sure to have everything. */
+static void judge_source(struct session *s)
+{
+    struct ancestry source = {.count = 0};
+    if (s->f->from_moon) site_ancestry_of(&s->source, &source);
+    if (s->source.failure != CLI_OK) return;
+    (void)pthread_mutex_lock(&s->f->lock);
+    struct ancestry_mark seen = s->f->seen, now = s->f->seen = ancestry_head(&source);
+    (void)pthread_mutex_unlock(&s->f->lock);
+    if (strcmp(s->seen_at, s->source.address) == 0 && seen.era != now.era &&
+        ancestry_contains(&source, seen) == ANCESTRY_NO)
+        s->keeps = SITE_KEEPS_ALL;
+    else if ((now.era == 0 || now.era != seen.era) && s->keeps == SITE_KEEPS_NOTHING)
+        s->keeps = SITE_PRECAUTION;
+    snprintf(s->seen_at, sizeof s->seen_at, "%s", s->source.address);
+}
+
+static void keep_before_copy(struct session *s)
+{
+    if (s->keeps == SITE_KEEPS_NOTHING || !s->f->overwrites || s->f->epoch == 0) return;
+    if (s->keeps == SITE_KEEPS_ALL)
+        fprintf(stderr,
+                "%s lacks writes that it had before: it was rolled back, or is a clone. The target "
+                "sets its files aside first\n",
+                s->source.address);
+    follower_set_aside(s->replay.sink, s->keeps, s->streamed_s);
 }
 
 /* ---- Copying the snapshot. */
@@ -184,7 +243,7 @@ static bool end_copy(struct session *s, bool is_whole, bool is_full)
                 "%s lacks most keys that the target has of it: the target sets its files "
                 "aside first\n",
                 s->source.address);
-        site_set_aside(sink);
+        follower_set_aside(sink, SITE_KEEPS_ALL, s->streamed_s);
     }
     if (deletes) (void)sink_scan(sink, BYTES_LIT(""), is_stale, s);
     s->f->overwrites = true;
@@ -200,6 +259,7 @@ static bool copy(struct session *s)
     enum rdb_what what = RDB_ABOUT;
     s->f->state = FOLLOWER_COPIES;
     gate_note_copy(&s->gate);
+    keep_before_copy(s);
     s->f->keys = 0;
     s->place.id[0] = 0;
     s->copying = s->tracker != NULL ? (struct slot_set){{0}} : s->f->slots;
@@ -502,6 +562,7 @@ static bool run_session(struct session *s)
     bool readable = !goes_on(s) || is_same_source(s);
     s->is_exact = false;
     if (goes_on(s) && s->f->from_moon) check_shape(s);
+    if (goes_on(s)) judge_source(s);
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
     if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
     if (goes_on(s) && snapshot_open(&s->snapshot, &s->source, &s->place)) {
@@ -509,8 +570,12 @@ static bool run_session(struct session *s)
         if (s->snapshot.is_full) s->forked_at = UINT64_MAX;
         bool whole = !s->snapshot.is_full || copy(s);
         readable = s->snapshot.in.rc == RC_OK || s->snapshot.in.rc == RC_IO;
-        if (whole) s->place = s->snapshot.place;
-        if (whole) stream(s);
+        if (whole) {
+            s->place = s->snapshot.place;
+            s->keeps = SITE_KEEPS_NOTHING;
+            stream(s);
+            s->streamed_s = cli_now_s();
+        }
         if (!sink_is_ok(sink) && !s->is_exact) s->place.id[0] = 0;
     }
     const struct peer *failed = sink_is_ok(sink) ? &s->source : &sink->entry;

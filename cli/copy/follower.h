@@ -6,7 +6,7 @@
 
 #include <pthread.h>
 
-#include "cli/copy/sink.h"
+#include "cli/copy/site.h"
 
 enum follower_state { FOLLOWER_CONNECTS, FOLLOWER_COPIES, FOLLOWER_STREAMS, FOLLOWER_FAILED };
 struct follower {
@@ -20,7 +20,8 @@ struct follower {
     bool from_cluster, from_moon, skips_refused;
     bool overwrites; /* The target may already have keys in this follower's slots. */
 
-    pthread_mutex_t lock; /* Guards the next six fields. */
+    pthread_mutex_t lock;      /* Guards the next seven fields. */
+    struct ancestry_mark seen; /* How far the source's WAL had come when it was last asked. */
     struct slot_set slots;
     struct target from, to;
     char host[256], why[600]; /* `why` is the current error, or empty. */
@@ -36,6 +37,10 @@ struct follower {
 MUST_CHECK bool follower_start(struct follower *f, const struct target *from);
 /* Points the follower at the new primary of its source group. */
 void follower_redirect(struct follower *f, const struct target *from);
+/* Notes how far the source's WAL has come. Any thread may call it. */
+void follower_note_source(struct follower *f, struct ancestry_mark now);
+/* Makes the target set its files aside, unless this process has done as much since `since_s`. */
+void follower_set_aside(struct sink *sink, enum site_aside kind, double since_s);
 struct slot_set follower_slots(struct follower *f);
 /* Stops the follower, after it has sent what it already received. */
 void follower_stop(struct follower *f);

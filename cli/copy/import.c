@@ -213,7 +213,7 @@ static enum cli_exit make_standby(struct import *im)
     if (!ok || !im->sets_aside) return code;
     struct sink *sink = sink_open(&im->target);
     site_attach(sink, im->epoch);
-    site_set_aside(sink);
+    follower_set_aside(sink, SITE_KEEPS_ALL, 0);
     code = peer_check(&sink->entry);
     sink_close(sink);
     if (code == CLI_OK) puts("the target has set its files aside: `moonctl data list` shows them");

@@ -24,6 +24,11 @@ struct site site_of(struct peer *p)
     return s;
 }
 
+void site_ancestry_of(struct peer *p, struct ancestry *out)
+{
+    ancestry_parse(fields_text(PEER_TRY(p, "SITE", "INFO")->text, "site_ancestry"), out);
+}
+
 /* True if two site names mean the same site. A standalone node that becomes a cluster loses the
  * part of its name from the "-" on. */
 bool site_names_match(const char *a, const char *b)
@@ -104,13 +109,18 @@ void site_note_gaps(struct sink *s, const struct slot_set *slots, bool are_gaps)
                 BYTES_LIT("this import"));
 }
 
-void site_set_aside(struct sink *s)
+void site_set_aside(struct sink *s, enum site_aside kind)
 {
     double end_s = cli_now_s() + ASIDE_S;
     EACH_LANE (l, s) {
         while (sink_drain(s)) {
             const struct resp_value *done =
-                SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"));
+                kind == SITE_PRECAUTION
+                    ? SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"),
+                                BYTES_LIT("PRECAUTION"))
+                    : SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"));
+            struct bytes error = done->text;
+            if (kind == SITE_PRECAUTION && fields_skip(&error, "ERR wrong number")) break;
             sink_expect(s, done, BYTES_LIT("this import"));
             if (done->integer == 1) break;
             if (cli_now_s() > end_s || cli_interrupted)

@@ -4,6 +4,7 @@
 #define MOON_CLI_COPY_SITE_H
 
 #include "cli/copy/sink.h"
+#include "shard/base/ancestry.h"
 
 #define SITE_UNNAMED "other" /* The site name used for a source that has no site roles. */
 struct site {
@@ -12,6 +13,8 @@ struct site {
     char name[48], peer[48];
 };
 struct site site_of(struct peer *p);
+/* Reads the ancestry of the node's WAL, which is empty if the node tells none. */
+void site_ancestry_of(struct peer *p, struct ancestry *out);
 bool site_names_match(const char *a, const char *b);
 /* Sends a SITE command that changes the role, and waits until all running members know the new
  * role. On false, the reason has been appended to `said`. */
@@ -25,8 +28,10 @@ void site_report_missing(const struct peer *like, struct buf *said);
  * epoch 0. */
 void site_attach(struct sink *s, uint64_t epoch);
 void site_note_gaps(struct sink *s, const struct slot_set *slots, bool are_gaps);
+/* A precaution raises no alert, and later ones replace it. A target of 0.2 takes none. */
+enum site_aside { SITE_KEEPS_NOTHING, SITE_PRECAUTION, SITE_KEEPS_ALL };
 /* Makes every primary set a copy of its data files aside, and waits for that. */
-void site_set_aside(struct sink *s);
+void site_set_aside(struct sink *s, enum site_aside kind);
 
 /* Copies the users of a Moon source to the target, except `default` and the one that moonctl uses.
  * `copied` holds the names from the last call, so that deletions are copied too. */

@@ -17,6 +17,8 @@ enum lineage_flag {
     /* There is only one offset, the sum over all shards' replication streams, as older programs
      * report it. */
     LINEAGE_SUM = 4,
+    /* The former primary's copy lacks the keys of slots that it has imported. It is not stored. */
+    LINEAGE_LACKS_IMPORT = 8,
 };
 
 /* The struct is also the stored and transmitted format: little-endian, without padding, and cut off

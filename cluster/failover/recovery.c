@@ -107,6 +107,10 @@ static void find_witnesses(const struct group *g, struct copies *all)
         EACH_COPY(other, all)
         {
             c->lost_writes |= c->is_primary && !lineage_covers(c->lineage, other->lineage);
+            /* A copy that has no more than one without an import lacks that import too. */
+            c->may_lead &= (other->lineage->flags & LINEAGE_LACKS_IMPORT) == 0 ||
+                           c->claim == CLAIM_IN_MEMORY ||
+                           !lineage_covers(other->lineage, c->lineage);
         }
         /* Missing writes disqualify a copy only in sync mode. In sync-fsync mode a power failure
          * loses only writes that were not acknowledged. */

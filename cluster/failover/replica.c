@@ -252,7 +252,8 @@ void group__follow(struct group *g)
         t->gone_ms = 0;
     else if (t->gone_ms == 0)
         t->gone_ms = g->in.now_ms;
-    if (has_lost_wal(g)) g->heartbeat.flags |= HEARTBEAT_NOT_CANDIDATE;
+    if (has_lost_wal(g) || (g->heartbeat.lineage.flags & LINEAGE_LACKS_IMPORT) != 0)
+        g->heartbeat.flags |= HEARTBEAT_NOT_CANDIDATE;
     if (!t->source.known || t->gone_ms != 0) g->heartbeat.flags |= HEARTBEAT_ASKS_LINEAGE;
     if (t->bound && t->bound_epoch != g->topo->epoch) t->bound = false;
     if (t->bound && guard(FENCE)) {

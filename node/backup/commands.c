@@ -8,6 +8,7 @@
 #include "node/admin/info.h"
 #include "node/backup/backup.h"
 #include "node/config/config.h"
+#include "node/persistence/lives.h"
 #include "node/persistence/notes.h"
 #include "shard/base/budget.h"
 #include "shard/base/steady.h"
@@ -35,10 +36,9 @@ static _Atomic uint64_t backups_noted;
 
 struct shard_state {
     uint64_t lsn, keys;
-    /* The timestamp of the shard's newest WAL frame if it is in the future because the clock
-     * stepped back a little, or else 0. */
-    int64_t ahead_us;
     int64_t woke_us;
+    int64_t newest_us; /* The timestamp of the shard's newest WAL frame. */
+    bool is_ahead;     /* That is in the future, because the clock stepped back a little. */
 };
 struct question {
     int64_t since_us, asked_us;
@@ -54,8 +54,8 @@ static void report_state(struct worker *w, struct everywhere *ask, void *questio
         shard_end_iteration(s);
         state.lsn = journal_lsn(s->journal);
         state.woke_us = journal_recovered_us(s->journal);
-        if (journal_newest_us(s->journal) > steady_stamp_now())
-            state.ahead_us = journal_newest_us(s->journal);
+        state.newest_us = journal_newest_us(s->journal);
+        state.is_ahead = state.newest_us > steady_stamp_now();
     }
     for (uint32_t db = 0; db < (config.databases > RESERVED_DB ? DATABASES_MAX : RESERVED_DB); db++)
         state.keys += db_count(s->ks, (uint8_t)db);
@@ -99,20 +99,21 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
 {
     const struct worker *w = worker_self();
     struct buf manifest = {.tag = MEM_NODE}, history = {.tag = MEM_NODE},
-               origin = {.tag = MEM_NODE};
+               origin = {.tag = MEM_NODE}, ancestry = {.tag = MEM_NODE};
     struct shard_state state = {.woke_us = 0};
-    int64_t until_us = q->asked_us, keys = 0;
+    int64_t until_us = q->asked_us, keys = 0, newest_us = 0;
     journal_outline(set, &manifest, &history);
     for (size_t i = 0; w->map != NULL && i < sizeof w->map->cluster_id.bytes; i++)
         buf_addf(&origin, "%02x", w->map->cluster_id.bytes[i]);
-    reply_map(r, 18);
+    reply_map(r, 19);
     reply_bulk_text(r, "ends");
     reply_array(r, count);
     for (uint32_t i = 0; i < count; i++) {
         memcpy(&state, parts[i].data, sizeof state);
         reply_i64(r, (int64_t)state.lsn);
         keys += (int64_t)state.keys;
-        if (state.ahead_us > until_us) until_us = state.ahead_us;
+        if (state.is_ahead && state.newest_us > until_us) until_us = state.newest_us;
+        if (state.newest_us > newest_us) newest_us = state.newest_us;
     }
     reply_times(r, q, until_us);
     reply_number(r, "woke", state.woke_us);
@@ -121,6 +122,8 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     reply_number(r, "undecided", !across_is_settled());
     reply_number(r, "backups", (int64_t)backups_noted);
     reply_text(r, "origin", &origin);
+    lives_describe(newest_us, &ancestry);
+    reply_text(r, "ancestry", &ancestry);
     reply_text(r, "manifest", &manifest);
     reply_text(r, "history", &history);
     reply_bulk_text(r, "slots");

@@ -13,6 +13,7 @@
 struct group_settings cluster_group_settings;
 atomic_bool cluster_group_refusing, cluster_group_promotion_due;
 _Atomic uint64_t cluster_group_lost_bytes;
+bool (*cluster_group_lacks_import)(const struct group_inputs *in);
 
 static pthread_mutex_t settings_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct group_settings settings;
@@ -138,6 +139,7 @@ static void turn(struct loop *l)
     in.stalled_percent = watchdog_report().stalled_percent;
     in.strained_percent = watchdog_report().strained_percent;
     flow_report(&report);
+    if (cluster_group_lacks_import(&in)) report.lineage.flags |= LINEAGE_LACKS_IMPORT;
     /* Without its Raft log, a node can neither be promoted nor change the in-sync set. */
     report.disk_failed |= ctl_failure(ctl) != NULL;
     report.hangs = watchdog_report().shard_hangs || watchdog_report().disk_hangs;

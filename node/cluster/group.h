@@ -22,6 +22,8 @@ extern _Atomic uint64_t cluster_group_lost_bytes; /* A copy of group_status.lost
 
 /* ---- Functions for the control thread only. */
 struct group *cluster_group(void);
+/* A hook that node/backup/rollback.c sets: the WAL lacks the keys of slots that moved here. */
+extern bool (*cluster_group_lacks_import)(const struct group_inputs *in);
 /* A command that waits for the group. `is_over` is called after every step, and with NULL when
  * the node stops. Once it returns true, the wait is not touched again. */
 struct group_wait {

@@ -37,6 +37,7 @@ struct driver {
     bool ended;       /* The topology shows the migration as finished. */
     bool frozen;      /* The slots are frozen, so clients are waiting. */
     char why[TOPOLOGY_NOTE_BYTES_MAX];
+    char synced[TOPOLOGY_NOTE_BYTES_MAX]; /* The target's answer to the last SYNC. */
     /* The current proposal, while the control thread handles it. */
     struct loop_post post;
     struct ctl_call call;
@@ -186,6 +187,9 @@ static bool sync_target(struct driver *d)
         if (!exchange(d, &reply)) return false;
     } while (error_begins(&reply, "TRYAGAIN") && now_ms() < until_ms && nap(d));
     if (!accepted(d, &reply)) return false;
+    if (reply.type == RESP_BULK)
+        (void)snprintf(d->synced, sizeof d->synced, "%.*s", (int)reply.text.len,
+                       (const char *)reply.text.data);
     LINK_ADD(&d->link, BYTES_LIT("WAITAOF"), BYTES_LIT("1"), BYTES_LIT("0"), BYTES_LIT("0"));
     if (!exchange(d, &reply)) return false;
     /* The target has no WAL to sync. */
@@ -314,15 +318,16 @@ static bool hand_over(struct driver *d)
 {
     assert(!d->frozen && d->unanswered == 0);
     const struct topo_migration *m = d->migration;
-    const struct topo_mig_commit commit = {
+    struct topo_mig_commit commit = {
         .id = m->id, .source_epoch = m->source_epoch, .target_epoch = m->target_epoch};
     uint64_t since_ms = now_ms();
     bool copied;
     d->frozen = true;
     d->link.idle_ms_max = FROZEN_PATIENCE_MS;
     if (!await_source(d)) return false;
-    bool ok = send_lanes(d, &copied) && hand_over_stream(d) && sync_target(d) && goes_on(d) &&
-              propose(d, TOPO_MIG_COMMIT, &commit);
+    bool ok = send_lanes(d, &copied) && hand_over_stream(d) && sync_target(d) && goes_on(d);
+    commit.position = bytes_of(d->synced);
+    ok = ok && propose(d, TOPO_MIG_COMMIT, &commit);
     slot_export.pause_ms = now_ms() - since_ms;
     return ok;
 }

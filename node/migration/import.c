@@ -9,10 +9,12 @@
 #include "node/cluster/durability.h"
 #include "node/migration/export.h"
 #include "node/persistence/checkpoint.h"
+#include "node/persistence/lives.h"
 #include "node/replication/group/flow.h"
 #include "shard/db/cold.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
+#include "shard/journal/ship.h"
 
 #define PURGE_SLICE_NS 300000u
 #define MARGIN_SHARE 32u /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
@@ -117,6 +119,7 @@ struct delivery {
     struct topo_id id;
     bool sync;
     struct buf records;
+    int64_t synced_us[SHARDS_MAX]; /* For a SYNC: the timestamp of each shard's newest frame. */
 };
 
 static bool is_expected(const struct journal_record_raw *u, const uint8_t *states)
@@ -164,7 +167,7 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
 static void deliver(struct worker *w, void *arg, struct buf *error)
 {
     assert(worker_is_self(w));
-    const struct delivery *d = arg;
+    struct delivery *d = arg;
     const struct migration_worker *s = migration__of(w);
     const struct topo_migration *m = migration__migration_of(s->map, s->group);
     if (m == NULL || !topo_id_equal(m->id, d->id) || !s->primary ||
@@ -178,8 +181,24 @@ static void deliver(struct worker *w, void *arg, struct buf *error)
         if (rc != RC_OK && error->len == 0) buf_addf(error, "%s", rc_text(rc));
     } else if (w->shard.journal != NULL) {
         shard_end_iteration(&w->shard);
+        d->synced_us[w->index] = journal_newest_us(w->shard.journal);
         journal_sync_now(w->shard.journal);
     }
+}
+
+/* Replies with this node's incarnation and a mark of its WAL. The source puts them into the commit,
+ * so that a later start of this node can tell whether it has the import. */
+static void reply_synced(struct call *c, const struct delivery *d)
+{
+    const struct worker *w = call_conn(c)->worker;
+    struct buf text = {.tag = MEM_CLUSTER};
+    int64_t newest_us = 0;
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (d->synced_us[i] > newest_us) newest_us = d->synced_us[i];
+    buf_addf(&text, "%llu ", (unsigned long long)w->map->nodes[w->map_me].info.incarnation);
+    ancestry_format_mark(lives_mark(newest_us), &text);
+    reply_bulk(c->reply, buf_bytes(&text));
+    buf_free(&text);
 }
 
 static void delivered(struct call *c, void *arg, const struct bytes *errors, uint32_t count)
@@ -191,6 +210,8 @@ static void delivered(struct call *c, void *arg, const struct bytes *errors, uin
         i++;
     if (i < count)
         reply_errorf(c->reply, "ERR %.*s", (int)errors[i].len, (const char *)errors[i].data);
+    else if (d->sync)
+        reply_synced(c, d);
     else
         reply_ok(c->reply);
     buf_free(&d->records);

@@ -220,7 +220,7 @@ static void *run_job(void *arg)
     struct aside_job *job = arg;
     char name[ASIDE_NAME_BYTES];
     log_set_thread("aside");
-    bool ok = aside_make(job->kind, job->kind != ASIDE_REPLACED ? &job->lineage : NULL, name);
+    bool ok = aside_make(job->kind, job->has_lineage ? &job->lineage : NULL, name);
     if (ok) aside_announce(name);
     job->retry_at_ms = ok ? 0 : now_ms() + RETRY_MS;
     job->stage = ok ? ASIDE_DONE : ASIDE_IDLE;
@@ -233,6 +233,7 @@ bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lin
     if (job->stage != ASIDE_IDLE || now_ms() < job->retry_at_ms || node.stopping)
         return job->stage == ASIDE_DONE;
     job->kind = kind;
+    job->has_lineage = lineage != NULL;
     if (lineage != NULL) job->lineage = *lineage;
     job->stage = ASIDE_RUNS;
     jobs++;

@@ -12,8 +12,8 @@
 enum aside_kind {
     ASIDE_AHEAD,   /* The node's data is replaced by data that may lack acknowledged writes. */
     ASIDE_FOREIGN, /* The data belongs to another group or installation. */
-    /* An async failover dropped the node's last writes. Only the newest few such copies are
-     * kept. */
+    /* An async failover dropped the node's last writes, or an import may. Only the newest few
+     * such copies are kept. */
     ASIDE_FAILOVER,
     ASIDE_REPLACED, /* The data is replaced by that of a REPLICAOF primary, or by an import. */
 };
@@ -33,6 +33,7 @@ struct aside_job {
     /* An enum aside_stage. The job's owner resets it after seeing ASIDE_DONE. */
     _Atomic uint32_t stage;
     enum aside_kind kind;
+    bool has_lineage;
     struct lineage lineage;
     uint64_t retry_at_ms;
 };

@@ -15,6 +15,7 @@
 #include "engines/search/loading.h"
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
+#include "node/persistence/lives.h"
 #include "node/persistence/saving.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
@@ -90,6 +91,7 @@ static enum rc commit(struct io *io)
     uint32_t keep_s = checkpoint_opts.retention_s;
     if (keep_s > atomic_load(&run.kept_s)) atomic_store(&run.kept_s, keep_s);
     journal_set_keep(node.journal_set, keep_s);
+    lives_save();
     enum rc rc = journal_checkpoint_commit(run.cp, io, &stats, &why);
     if (rc == RC_OK) {
         late_log_counts();

@@ -28,6 +28,7 @@
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump_file.h"
 #include "node/persistence/import/import.h"
+#include "node/persistence/lives.h"
 #include "node/persistence/log_check.h"
 #include "node/persistence/log_copy.h"
 #include "node/persistence/renames.h"
@@ -406,6 +407,8 @@ static void follow(struct worker *w, struct loading *l)
     }
     if (!await(w, NODE_OPENS)) return;
     bool ok = worker__open_log(w);
+    if (ok && w->index == 0 && w->shard.journal != NULL && !bypass_is_on)
+        lives_begin(journal_recovered_us(w->shard.journal));
     if (ok && w->index == 0) ok = cluster_claim_slots(w);
     report(ok);
     if (!import_follow(w) || !load_take(w, NODE_READIES, make_ready)) return;

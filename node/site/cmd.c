@@ -255,15 +255,19 @@ static void run_report(struct call *c)
 }
 
 /* Makes a safety copy of the node's files in the background. The client repeats the command until
- * the reply is 1. */
+ * the reply is 1. A PRECAUTION is kept like the copy of an async failover, and raises no alert. */
 static void run_aside(struct call *c)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
     static struct aside_job job;
     if (!is_attached(c)) return;
+    if (c->argc > 3 || (c->argc == 3 && !bytes_is(c->argv[2], "precaution"))) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
     (void)pthread_mutex_lock(&lock);
     bool done = call_conn(c)->worker->shard.journal == NULL || aside_count_keys() == 0 ||
-                aside_advance(&job, ASIDE_REPLACED, NULL);
+                aside_advance(&job, c->argc == 3 ? ASIDE_FAILOVER : ASIDE_REPLACED, NULL);
     if (job.stage == ASIDE_DONE && done) job.stage = ASIDE_IDLE;
     (void)pthread_mutex_unlock(&lock);
     reply_i64(c->reply, done);
@@ -304,7 +308,7 @@ static void run_digest(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "ASIDE", .run_conn = run_aside, .arity = 2, ASKS, .summary = "Sets the files of a standby's node aside before an import replaces its keys.", .syntax = ""},
+    {.name = "ASIDE", .run_conn = run_aside, .arity = -2, ASKS, .summary = "Sets the files of a standby's node aside before an import replaces its keys.", .syntax = "[PRECAUTION]"},
     {.name = "ATTACH", .run_conn = run_attach, .arity = 3, ASKS, .summary = "Binds the connection of an import to the standby's epoch.", .syntax = "epoch"},
     {.name = "CLOSE", .run_conn = run_close, .arity = 3, ASKS, .summary = "Makes the site refuse writes, because another has taken over.", .syntax = "successor"},
     {.name = "DIGEST", .run = run_digest, .arity = 3, .flags = CMD_ADMIN | CMD_READONLY | CMD_NOSCRIPT, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO | KEY_ACCESS, .proxy = VIA_SLOT,

@@ -6,6 +6,7 @@
 
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
+#include "node/persistence/lives.h"
 #include "node/replication/role.h"
 #include "node/site/landmarks.h"
 #include "shard/base/log.h"
@@ -188,6 +189,8 @@ void site_describe(struct buf *out)
         buf_addf(out, "%02x", site.record.name.bytes[i]);
     if (!config.cluster_enabled && node.journal_set != NULL)
         buf_addf(out, "-%08" PRIx32, journal_identity(node.journal_set));
+    buf_addf(out, "\r\nsite_ancestry:");
+    lives_describe(0, out);
     buf_addf(out, "\r\nsite_gaps:");
     for (uint32_t slot = 0, ranges = 0; slot < SLOT_COUNT; slot++) {
         if (!is_gap(slot)) continue;

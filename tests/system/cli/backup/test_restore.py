@@ -359,11 +359,14 @@ def test_a_node_that_went_back_shares_nothing_of_its_other_future(tmp_path):
     with start_moon(folder=str(tmp_path / "data"), **OPTIONS) as node, node.client() as c:
         c.call("SET", "k", "first")
     shutil.copytree(tmp_path / "data" / "log", tmp_path / "earlier" / "log")
+    adopt = []
     for folder, value in (("data", "aaaa"), ("earlier", "bbbb")):
         with start_moon(folder=str(tmp_path / folder), **OPTIONS) as node, node.client() as c:
             c.call("SET", "k", value)
-            restore(create(tmp_path / "b", node), node, "--replace")
+            backup = create(tmp_path / "b", node, *adopt)
+            restore(backup, node, "--replace")
             assert c.call("GET", "k") == value.encode()
+            adopt = ["--adopt", os.path.basename(backup)]
 
 
 def test_a_checkpoint_does_not_take_the_log_from_a_slow_backup(tmp_path):

@@ -490,6 +490,6 @@ def test_a_dump_on_a_full_disk(small_disk):
         assert "the previous one is kept: No space left on device" in node.log_tail()
         assert c.call("SET", "k0", "more") == b"OK"
         assert (data / "dump.rdb").stat().st_size == size
-        assert sorted(os.listdir(data)) == ["dump.rdb", "log", "raft", "stderr.log"]
+        assert sorted(os.listdir(data)) == ["ancestry", "dump.rdb", "log", "raft", "stderr.log"]
         os.unlink(where / "ballast")
         assert c.call("SAVE") == b"OK" and (data / "dump.rdb").stat().st_size > size
