@@ -98,15 +98,18 @@ func (s scene) probeAll(members, core []*node) {
 func probe(n *node, key string, began time.Time, inCore bool) error {
 	ctx, pool := context.Background(), dial(n.addr(), 2*requestLimit)
 	defer pool.Close()
-	conn := pool.Conn()
-	defer conn.Close()
-	do := func(args ...any) error { return conn.Process(ctx, redis.NewCmd(ctx, args...)) }
-	if err := do("CLIENT", "CAPA", "proxy"); err != nil {
-		return fmt.Errorf("%s: %w", n, err)
+	// A primary that loses its role closes the connections that await a commit, so each write may need a new one.
+	write := func() error {
+		_, err := pool.Pipelined(ctx, func(p redis.Pipeliner) error {
+			p.Do(ctx, "CLIENT", "CAPA", "proxy")
+			p.Do(ctx, "SET", key, 1, "PX", 1000)
+			return nil
+		})
+		return err
 	}
 	for served := began; time.Since(began) < cutsLength; time.Sleep(200 * time.Millisecond) {
 		sent := time.Now()
-		err := do("SET", key, 1, "PX", 1000)
+		err := write()
 		switch took := time.Since(sent); {
 		case took > requestLimit:
 			return fmt.Errorf("%s: a write of %s took %s: %v", n, key, took.Round(time.Millisecond), err)

@@ -615,19 +615,25 @@ void job__set_deadline(struct proxy_job *j, uint64_t ms)
     reactor_arm(&j->client->worker->shard.reactor, &j->deadline, ms);
 }
 
+static bool has_bad_way(const struct fragment *f)
+{
+    struct cluster_cut cut = cluster_cut(f->node);
+    return cut.is_only_slow || !topo_id_is_none(cut.detour);
+}
+
 /* A detour or a slow link keeps showing signs of life, so its watch may never end it. A request
- * on such a way gets RETRY_MS_MAX in all, unless it blocks or much has to travel. */
+ * that has met such a way gets RETRY_MS_MAX in all, unless it blocks or much has to travel. */
 void jobs__limit_bad_way(struct proxy_client *p)
 {
     const struct proxy_job *j = p->jobs;
-    if (j == NULL || ++p->oldest_s < RETRY_MS_MAX / 1000 || j->deliver != NULL ||
-        (j->flags & (JOB_HAS_RECEIPT | JOB_BLOCKS)) != JOB_HAS_RECEIPT || j->bytes >= WINDOW_BYTES)
+    if (j == NULL || j->deliver != NULL || j->bytes >= WINDOW_BYTES ||
+        (j->flags & (JOB_HAS_RECEIPT | JOB_BLOCKS)) != JOB_HAS_RECEIPT)
         return;
+    p->oldest.seconds++;
     for (const struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
-        struct cluster_cut cut = cluster_cut(f->node);
-        if (f->state == FRAGMENT_DONE || (f->state == FRAGMENT_SENT && f->reply.len > 0) ||
-            (!cut.is_only_slow && topo_id_is_none(cut.detour)))
-            continue;
+        if (f->state == FRAGMENT_DONE || (f->state == FRAGMENT_SENT && f->reply.len > 0)) continue;
+        p->oldest.met_bad_way |= has_bad_way(f);
+        if (!p->oldest.met_bad_way || p->oldest.seconds < RETRY_MS_MAX / 1000) continue;
         struct upstream *u = upstream__find(p, f->node);
         if (u != NULL) u->lost = true;
         p->waited_ms = INQUIRY_MS_MAX;
@@ -710,7 +716,7 @@ void jobs__advance(struct proxy_client *p)
             continue;
         }
         p->jobs = j->next;
-        p->oldest_s = 0;
+        p->oldest = (struct job_age){0};
         if ((p->jobs_bytes -= j->bytes) == 0) p->waited_ms = 0;
         if (unlikely(j->deliver != NULL))
             j->deliver(j);

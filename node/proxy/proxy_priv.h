@@ -222,7 +222,10 @@ struct proxy_client {
     struct timer linger;   /* Ends the time in which replies wait for later ones (CONN_LINGERS). */
     uint64_t lingers_from; /* The output offset for which `linger` was armed, plus 1. */
     uint32_t waited_ms;    /* Time spent on retries and dials since the last reply. */
-    uint32_t oldest_s;     /* For how many seconds the oldest job has been that. */
+    struct job_age {       /* Of the oldest job, since it became that. */
+        uint16_t seconds;
+        bool met_bad_way;
+    } oldest;
     struct {
         /* The keys watched on another node, or NOWHERE if there are none. */
         struct whereabouts keys;
