@@ -68,8 +68,12 @@ def test_a_member_whose_history_the_voters_have_lost_sets_its_data_aside_and_joi
             put_back(node.folder, disk)
         for node in disks:
             node.start()
-        soon(lambda: any(node.call("ROLE")[0] == b"master" and not node.error("SET", "k", 1) for node in disks)
-             or first.error("CLUSTER", "FAILOVER", "TAKEOVER") is True)
+
+        def goes_on():
+            first.error("CLUSTER", "FAILOVER", "TAKEOVER")  # The group would wait for the intact member.
+            return any(not node.error("SET", "k", 1) for node in disks)
+
+        soon(goes_on)
         intact.start()
         soon(lambda: "restart this node" in "".join(ctl("health", "-p", intact.port)[1:]))
         assert intact.error("SET", "k", 2)
