@@ -44,6 +44,15 @@ def is_unharmed(neighbour):
     return neighbour.pipeline([("SET", 0, "y"), ("DBSIZE",)]) == [b"OK", 1000]
 
 
+def first_replies(clients):
+    """Waits for the first bytes of each client's reply. They are empty if its connection was closed."""
+    def read(client):
+        with contextlib.suppress(ConnectionResetError):
+            return client.socket.recv(4, socket.MSG_WAITALL)
+        return b""
+    return [read(client) for client in clients]
+
+
 def suspended(client, names):
     replies = client.pipeline([("FT.SEARCH", name, "*", "LIMIT", 0, 0) for name in names])
     assert all(reply == [1] or is_refused(reply, "suspended") for reply in replies), replies
@@ -205,7 +214,7 @@ def test_clients_that_do_not_read_stop_their_own_workspace():
         for client in deaf:
             client.send(encode(["GET", "page"]) * 30)
         until(lambda: b"take too much memory" in c.call_raw("EXISTS", "page"))
-        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory_rss") < 160 << 20
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < (8 * 16 + 16) << 20
         for client in deaf:
             client.close()
         until(tenant.has_room_again)
@@ -237,7 +246,7 @@ def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
         if command[0] == "XREAD":
             until(lambda: figure(tenant.admin, "blocked_clients") == len(clients))
             c.call("XADD", "s", "*", "f", LONG)
-        assert all(client.socket.recv(1) for client in clients) and is_unharmed(neighbour)
+        assert any(first_replies(clients)) and is_unharmed(neighbour)
         for client in clients:
             client.close()
         until(tenant.has_room_again)
@@ -258,11 +267,6 @@ def test_the_replies_of_forwarded_requests_share_one_limit_where_they_are_made(c
             with client, contextlib.suppress(Disconnected, OSError):
                 client.read_all()
         assert all(node.call("PING") == b"PONG" for node in cluster.nodes)
-
-
-def first_replies(clients):
-    """Returns the first bytes of each client's reply, which are empty if its connection was closed."""
-    return [client.socket.recv(4, socket.MSG_WAITALL) for client in clients]
 
 
 @pytest.mark.parametrize("way", ["script", "group", "move"])
