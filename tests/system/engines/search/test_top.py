@@ -59,6 +59,7 @@ def random_query(rng):
                        f"%{a}%", f"{a} @n:[0 30000]", f"{a}|@sku:{{k1*}}", f"({a})=>{{$weight: 5}}|{b}", f"{a}|sn1*", "*"])
 
 
+@pytest.mark.heavy
 def test_the_first_hits_are_those_of_an_unpruned_search(world):
     _, c, docs = world
     rng = random.Random(1)

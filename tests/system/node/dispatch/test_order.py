@@ -356,6 +356,7 @@ def test_a_connection_that_ends_in_the_middle_leaves_a_prefix_on_each_shard(node
             assert c.read_bytes(len(lengths)) == lengths
 
 
+@pytest.mark.heavy
 def test_connections_that_end_with_large_answers_under_way_leave_nothing(node):
     """The shards return requests to connections that no longer exist."""
     shards = shards_of(node)
