@@ -62,7 +62,7 @@ static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
         else
             to = mid;
     }
-    struct broadcast_link fresh = {.node = node, .arriving.tag = MEM_CLUSTER};
+    struct broadcast_link fresh = {.node = node, .arriving.tag = MEM_REPLY};
     if (b->links.data == NULL) buf_init(&b->links, MEM_CLUSTER);
     buf_add(&b->links, &fresh, sizeof fresh);
     struct broadcast_link *k = &FIRST_LINK(b)[from];
@@ -229,7 +229,7 @@ static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
     buf_add_bytes(&k->arriving, piece->data);
     if (k->arriving.len < piece->total) return;
     arrives(k->arriving);
-    buf_init(&k->arriving, MEM_CLUSTER);
+    buf_init(&k->arriving, MEM_REPLY);
 }
 
 bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channel, uint8_t type,

@@ -57,7 +57,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
     outbox.posted = false;
     for (uint32_t i = 0; i < 2; i++) {
         batch[i] = outbox.batch[i];
-        buf_init(&outbox.batch[i], MEM_CLUSTER);
+        buf_init(&outbox.batch[i], MEM_REPLY);
     }
     (void)pthread_mutex_unlock(&outbox.lock);
     for (uint32_t i = 0; i < 2; i++)
@@ -117,7 +117,7 @@ static void set_loop(struct loop *l)
     outbox.post.run = take_outbox;
     for (uint32_t i = 0; i < 2; i++) {
         buf_free(&outbox.batch[i]);
-        buf_init(&outbox.batch[i], MEM_CLUSTER);
+        buf_init(&outbox.batch[i], MEM_REPLY);
     }
     (void)pthread_mutex_unlock(&outbox.lock);
 }

@@ -361,7 +361,9 @@ def test_the_effects_of_one_transaction_are_limited(way):
         else:
             call = "'SET', KEYS[1]" if way == "script" else "'PUBLISH', 'news'"
             assert "too much at once" in refusal(c, "EVAL", f"for i = 1, 1000 do redis.call({call}, ARGV[1]) end", 1, "d", LONG)
-        assert c.call("EVAL", "return redis.call('SET', KEYS[1], 1)", 1, "d") == b"OK" and is_unharmed(neighbour)
+        assert is_unharmed(neighbour)
+        until(lambda: c.call_raw("EVAL", "return redis.call('SET', KEYS[1], 1)", 1, "d") == b"+OK\r\n")
+        assert is_unharmed(neighbour)
         until(lambda: replica.client().call_raw("DEBUG", "DIGEST") == tenant.admin.call_raw("DEBUG", "DIGEST"))
 
 
