@@ -350,7 +350,7 @@ def test_the_scripts_of_a_workspace_take_a_part_of_its_limit(way):
 
 @pytest.mark.parametrize("way", ["script", "MULTI", "messages"])
 def test_the_effects_of_one_transaction_are_limited(way):
-    with start_cluster(primaries=1, replicas=1, shards=2, appendonly="yes", args=CACHE, prefix=CAPPED) as cluster:
+    with start_cluster(primaries=1, replicas=1, shards=2, appendonly="yes", args=[*CACHE, "--cluster-lease-time", 30_000], prefix=CAPPED) as cluster:
         node, replica = (member.server for member in cluster.nodes)
         tenant, neighbour = Workspace(node, "BYTES", "4mb"), neighbour_in(node)
         c = tenant.client()
