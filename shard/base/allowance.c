@@ -9,6 +9,7 @@
 #define STEP_BYTES (64 << 10)
 /* Rewriting all its data takes a workspace's quota once for the WAL, and twice for its replicas. */
 #define EFFECTS_LIMITS 4
+#define FREE_EFFECTS_BYTES (4 << 20)
 
 static _Thread_local struct allowance {
     allowance_judge *judge;
@@ -51,20 +52,24 @@ int64_t allowance_end(void)
 
 static _Thread_local struct {
     uint32_t depth;
+    bool is_large;
     int64_t began, judged;
 } effects;
+static _Atomic uint32_t large_effects; /* The threads whose effects are being judged. */
 
 void allowance_begin_effects(void)
 {
     if (effects.depth++ > 0) return;
     effects.began = thread_bytes();
-    effects.judged = ACCOUNT_LIMIT_MIN_BYTES;
+    effects.judged = FREE_EFFECTS_BYTES;
 }
 
 void allowance_end_effects(void)
 {
     assert(effects.depth > 0);
-    effects.depth--;
+    if (--effects.depth > 0 || !effects.is_large) return;
+    effects.is_large = false;
+    large_effects--;
 }
 
 bool allowance_takes_effects(uint64_t tenant)
@@ -73,8 +78,11 @@ bool allowance_takes_effects(uint64_t tenant)
     if (likely(grown <= effects.judged)) return true;
     int64_t quota = (int64_t)account_quota(tenant),
             limit = quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES;
-    /* A buffer may double, and is copied at the end. */
-    if ((quota != 0 && grown / EFFECTS_LIMITS >= limit) || !headroom_has(2 * (size_t)grown))
+    if (!effects.is_large) large_effects++;
+    effects.is_large = true;
+    /* A buffer may double and is copied at the end, on each of those threads at once. */
+    if ((quota != 0 && grown / EFFECTS_LIMITS >= limit) ||
+        !headroom_has(3 * (size_t)grown * large_effects))
         return false;
     effects.judged = grown + STEP_BYTES;
     return true;
