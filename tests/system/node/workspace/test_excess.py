@@ -585,6 +585,7 @@ def test_searches_of_the_past_are_charged():
         assert "no room for copies" in refusal(c, "FT.SEARCH", "i", "*", "NOCONTENT", "AS_OF", then_ms)
 
 
+@pytest.mark.full
 def test_a_directory_in_which_the_previous_release_ends_at_each_start_opens(tmp_path):
     names, capped = [f"i{i}" for i in range(80)], ["prlimit", f"--as={300 << 20}", "--core=0"]
     with start_moon(folder=tmp_path, appendonly="yes", binary=released_binary(PREVIOUS)) as node:
