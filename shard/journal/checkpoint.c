@@ -71,7 +71,6 @@ struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const stru
     cp->open->log[j->log].start_crc = j->crc;
     struct journal *k = journal__new(cp->set, cp->keys, j->log, io, timers, &none);
     k->background = true;
-    k->hlc_us = j->hlc_us; /* It replaces the frames of `j`, so it must not look older. */
     k->fsync = JOURNAL_NO;
     /* Not a copy of the descriptor: `j` owns it and outlives the checkpoint. */
     k->dir_fd = j->dir_fd;

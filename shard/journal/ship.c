@@ -128,6 +128,11 @@ int64_t journal_newest_us(const struct journal *j)
     return j->hlc_us;
 }
 
+void journal_not_before(struct journal *j, int64_t us)
+{
+    if (us > j->hlc_us) j->hlc_us = us;
+}
+
 int64_t journal_recovered_us(const struct journal *j)
 {
     return j->set->hlc_us;

@@ -11,6 +11,8 @@
  * the disk space. */
 #include "shard/snapshot/checkpoint.h"
 
+#include "shard/journal/ship.h"
+
 #define AHEAD_BYTES (4u << 20)
 #define TICK_MS 1u
 /* While the shard serves clients, each write has at least this size, because it wakes two threads. */
@@ -122,6 +124,8 @@ void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint 
     c->cp = cp;
     c->walked = c->gives_up = false;
     c->log = journal_checkpoint_log(cp, s->journal, s->io, s->reactor.timers);
+    /* It replaces the frames of the WAL, so it must not look older. */
+    journal_not_before(c->log, journal_newest_us(s->journal));
     journal_beside(s->journal, c->log);
     c->first_lsn = c->rested_lsn = c->sent_lsn = journal_lsn(c->log);
     c->first_wal_lsn = shard_newest_lsn(s);
