@@ -104,6 +104,8 @@ enum wait_reason {
     WAIT_PAUSE = 1 << 7,
     WAIT_DISK = 1 << 8,  /* Waits for offloaded values to be loaded, or for memory to be freed. */
     WAIT_SHARD = 1 << 9, /* Waits for a shard that is running a long command (dispatch/hold.c). */
+    /* Waits for its workspace's flush in slices, as do requests that were sent back. */
+    WAIT_FLUSH = 1 << 10,
 };
 /* A connection that waits for one of these reasons is in its worker's backpressure queue
  * (dispatch/backpressure.h). */

@@ -49,6 +49,8 @@ struct workspace_totals { /* All shards of the node share these totals. */
      * a shard needs another slice. */
     _Atomic uint32_t flushes;
     _Atomic bool flushing, flush_has_more;
+    /* The workers that may still run requests that were admitted before the flush began. */
+    _Atomic uint64_t unsettled;
 };
 
 struct workspace_usage {

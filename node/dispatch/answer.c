@@ -236,7 +236,7 @@ static void send_round(struct worker *w, struct conn *c)
 
 void dispatch_resend(struct conn *c)
 {
-    if (c->returned_count == 0 || c->due > 0 || (c->waits & WAITS_IN_QUEUE)) return;
+    if (c->returned_count == 0 || c->due > 0 || (c->waits & (WAITS_IN_QUEUE | WAIT_FLUSH))) return;
     if (!conn_takes_output(c)) return;
     send_round(c->worker, c);
     if (c->returned_count == 0) conn_resume(c, WAIT_OUTPUT);

@@ -745,7 +745,7 @@ static void time_out(struct conn *c, void *ctx)
     struct transaction *t = txn_of(c);
     (void)ctx;
     if (t == NULL || t->stepping || t->outcome == TIMED_OUT) return;
-    if (c->waits & (WAIT_ORDER | WAITS_IN_QUEUE | WAIT_PAUSE)) note_use(t);
+    if (c->waits & (WAIT_ORDER | WAIT_FLUSH | WAITS_IN_QUEUE | WAIT_PAUSE)) note_use(t);
     uint64_t idle_ms = reactor_mono_ms(&t->worker->shard.reactor) - t->used_ms;
     if (idle_ms <= (uint64_t)txn_settings.idle_s * 1000) return;
     roll_back(t);

@@ -131,7 +131,6 @@ static const char *rewrite(struct conn *c, struct request *rq)
         workspace__wait_for_flush(c);
         return NULL;
     }
-    workspace__binding(c)->waits = false;
     /* What sets up a peer must not wait, because a commit that holds claims may follow it. */
     bool is_setup = conn_is_peer(c) && (rq->spec->flags & CMD_NO_AUTH);
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;

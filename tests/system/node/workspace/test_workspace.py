@@ -106,6 +106,19 @@ def test_a_large_flush_runs_in_slices_that_the_workspace_does_not_see(ws):
     assert rival.pipeline([["FLUSHALL"], ["DBSIZE"]]) == [b"OK", 0] and ws.info()["keys"] == 0
 
 
+def test_requests_that_are_under_way_see_no_part_of_a_flush(server):
+    ws = Workspace(server, "TAGGED")
+    flusher, readers = ws.client(), [ws.client() for _ in range(6)]
+    reads = [["MGET", *(f"k{i}" for i in range(first, 5000, 50))] for first in range(50)]
+    for sleeper in [server.client() for _ in range(9)]:
+        fill(flusher, 5000)
+        sleeper.send(encode(["DEBUG", "SLEEP", 0.02]))  # Requests for its shard pile up.
+        for reader in readers:
+            reader.send(b"".join(map(encode, reads)))
+        assert flusher.call("FLUSHDB") == heard(sleeper) == b"OK"
+        assert {len(set(heard(reader))) for reader in readers for _ in reads} == {1}
+
+
 def test_a_dropped_workspace_comes_back_empty(server):
     ws = Workspace(server, "SPREAD")
     fill(ws.client(), 12000)
