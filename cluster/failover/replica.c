@@ -94,9 +94,12 @@ static bool is_successor(struct group *g)
 }
 
 /* Returns true if this member reaches enough others to meet min_isr. An eligible member that
- * could not serve would only keep displacing one that can. */
-static bool could_serve(const struct group *g)
+ * could not serve would only keep displacing one that can. So would one whose links with the
+ * others are poor, which therefore lets them go first. */
+static bool could_serve(struct group *g)
 {
+    if (g->in.reach.lacks_replicas && g->in.now_ms - g->tenure.gone_ms < tenths(g, DEFER_TENTHS))
+        return false;
     uint32_t reached = 1;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++)
         reached += group__hears(g, &g->tenure.peers[i]);

@@ -56,6 +56,25 @@ bool reach__is_steady(const struct loop *l, const struct peer *p)
             l->now_ms - p->reach.stalled_ms >= STALL_LEASES * l->settings.lease_ms);
 }
 
+/* A link that is silent may be cut, although that takes the whole patience to prove. */
+static bool is_prompt(const struct loop *l, const struct peer *p)
+{
+    uint64_t due_ms = 2 * health__period_ms(l) + l->settings.lease_ms / LATE_PER_LEASE;
+    return reach__is_steady(l, p) && l->now_ms <= p->reach.confirmed_ms + due_ms;
+}
+
+/* Returns true unless the links with a majority of the voters pass this test. */
+static bool most_voters_fail(const struct loop *l,
+                             bool (*is_fine)(const struct loop *, const struct peer *))
+{
+    uint32_t fine = 0;
+    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
+        struct topo_id id = l->quorum.voters[i].node;
+        fine += loop__is_me(l, id) || is_fine(l, peers__find(l, id));
+    }
+    return 2 * fine <= l->quorum.voters_count;
+}
+
 /* ---- The fields of a status. */
 
 bool reach__is_understood(const struct loop *l, const struct peer *p)
@@ -66,7 +85,8 @@ bool reach__is_understood(const struct loop *l, const struct peer *p)
 
 void reach__describe(const struct loop *l, const struct peer *to, struct meta_status *s)
 {
-    s->reach = l->reach.good_links;
+    /* The leader picks its heir by this, perhaps before this node has noticed the same outage. */
+    s->reach = most_voters_fail(l, is_prompt) ? 0 : l->reach.good_links;
     s->wants_leader = l->reach.wants_leader;
     s->watches_all = l->reach.watches_all;
     s->cut = l->reach.cut;
@@ -263,18 +283,6 @@ static void review_leader(struct loop *l)
     l->reach.wants_leader = wants;
     if (!wants) l->quorum.via = (struct topo_id){{0}};
     if (is_news) health__send_status(l, NULL);
-}
-
-/* Returns true unless the links with a majority of the voters pass this test. */
-static bool most_voters_fail(const struct loop *l,
-                             bool (*is_fine)(const struct loop *, const struct peer *))
-{
-    uint32_t fine = 0;
-    for (uint32_t i = 0; i < l->quorum.voters_count; i++) {
-        struct topo_id id = l->quorum.voters[i].node;
-        fine += loop__is_me(l, id) || is_fine(l, peers__find(l, id));
-    }
-    return 2 * fine <= l->quorum.voters_count;
 }
 
 void reach__tick(struct loop *l)

@@ -397,6 +397,20 @@ static void a_failed_heir_spoils_no_later_election(void)
     require(failure == NULL, failure);
 }
 
+/* With this seed the leader's heir is cut off too, and has not noticed yet. */
+static void an_heir_that_hears_no_answers_is_passed_over(void)
+{
+    const char *failure = run_seed(2397, false, false);
+    require(failure == NULL, failure);
+}
+
+/* With this seed a deposed primary reaches most voters, but its replicas only slowly. */
+static void a_primary_without_replicas_does_not_come_back(void)
+{
+    const char *failure = run_seed(2783, false, false);
+    require(failure == NULL, failure);
+}
+
 static void two_verdicts_are_found(void)
 {
 #ifdef MOON_TEST
@@ -427,6 +441,8 @@ uint32_t liveness_scenarios(void)
     a_lease_that_ends_on_arrival_is_no_service();
     only_a_replica_that_the_voters_answer_takes_over();
     a_failed_heir_spoils_no_later_election();
+    an_heir_that_hears_no_answers_is_passed_over();
+    a_primary_without_replicas_does_not_come_back();
     two_verdicts_are_found();
-    return 16;
+    return 18;
 }
