@@ -23,7 +23,7 @@ static struct keyspace *keyspace_of(struct worker *w, const struct request *rq,
 
 static bool has_key(const struct request *rq)
 {
-    return rq->argc != 0 && rq->spec != NULL && request_has_key(rq);
+    return rq->spec != NULL && request_has_key(rq);
 }
 
 /* Prefetches the slots of keys on other shards. The parser prefetches only those of this worker's

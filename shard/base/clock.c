@@ -4,6 +4,7 @@
 #include "shard/base/clock.h"
 #include "shard/base/boot_clock.h"
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <time.h>
 #ifdef __x86_64__
@@ -15,7 +16,7 @@
  * over this time. */
 #define CALIBRATE_NS 200000u
 
-static uint64_t ns_per_tick_q32; /* In 32.32 fixed point, or 0 if ticks are nanoseconds. */
+static uint64_t ns_per_tick_q32 = UINT64_C(1) << 32; /* In 32.32 fixed point. */
 
 static uint64_t read_ns(clockid_t id)
 {
@@ -82,6 +83,8 @@ static struct reading read_both(void)
     return best;
 }
 
+static bool ticks_are_cycles;
+
 __attribute__((constructor)) static void calibrate(void)
 {
     if (!tsc_is_steady()) return;
@@ -89,21 +92,20 @@ __attribute__((constructor)) static void calibrate(void)
     while (read_ns(CLOCK_MONOTONIC) - from.ns < CALIBRATE_NS)
         continue;
     struct reading to = read_both();
-    if (to.ticks > from.ticks)
-        ns_per_tick_q32 = ((to.ns - from.ns) << 32) / (to.ticks - from.ticks);
+    ticks_are_cycles = to.ticks > from.ticks;
+    if (ticks_are_cycles) ns_per_tick_q32 = ((to.ns - from.ns) << 32) / (to.ticks - from.ticks);
 }
 #endif
 
 uint64_t clock_ticks(void)
 {
 #ifdef __x86_64__
-    if (ns_per_tick_q32 != 0) return __rdtsc();
+    if (ticks_are_cycles) return __rdtsc();
 #endif
     return read_ns(CLOCK_MONOTONIC);
 }
 
 uint64_t clock_ticks_to_ns(uint64_t ticks)
 {
-    if (ns_per_tick_q32 == 0) return ticks;
     return (uint64_t)((unsigned __int128)ticks * ns_per_tick_q32 >> 32);
 }

@@ -9,10 +9,9 @@
 
 static uint32_t bucket_of(uint64_t ns)
 {
-    if (ns < STEPS) return (uint32_t)ns;
-    uint32_t exponent = 63u - (uint32_t)__builtin_clzll(ns);
-    uint32_t shift = exponent - STAT_SUB_BITS;
-    uint32_t index = ((shift + 1) << STAT_SUB_BITS) + (uint32_t)((ns >> shift) & (STEPS - 1));
+    /* Below 2 * STEPS nothing is shifted, so each value has a bucket of its own. */
+    uint32_t shift = 63u - (uint32_t)__builtin_clzll(ns | STEPS) - STAT_SUB_BITS;
+    uint32_t index = (shift << STAT_SUB_BITS) + (uint32_t)(ns >> shift);
     /* The last bucket takes all larger values. */
     return index < STAT_BUCKETS ? index : STAT_BUCKETS - 1;
 }

@@ -268,15 +268,20 @@ static void set_general(struct exec *x, struct bytes key, struct bytes value, st
     if (!(o->flags & SET_GET)) reply_ok(x->reply);
 }
 
-void string_run_set(struct exec *x)
+/* It is a function of its own, so that a plain SET needs no stack frame for the options. */
+__attribute__((noinline)) static void set_with_options(struct exec *x)
 {
-    if (likely(x->argc == 3)) {
-        set_plain(x, x->argv[1], x->argv[2], -1);
-        return;
-    }
     struct set_options o;
     if (!parse_options(x, 3, OF_SET, &o) || !read_time(x, &o)) return;
     set_general(x, x->argv[1], x->argv[2], &o);
+}
+
+void string_run_set(struct exec *x)
+{
+    if (likely(x->argc == 3))
+        set_plain(x, x->argv[1], x->argv[2], -1);
+    else
+        set_with_options(x);
 }
 
 void string_run_setnx(struct exec *x)
