@@ -3,8 +3,10 @@
 #include "shard/base/account.h"
 
 #include <pthread.h>
+#include <stdlib.h>
 
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
 
 #define ACCOUNTS 32768u
@@ -12,10 +14,14 @@
 #define EXHAUSTED_LIMITS 4
 #define OVERRUN_LIMITS 6
 #define FLOODED_LIMITS 8
+#define FREE_BYTES (2 << 20) /* A workspace gets this however little the process has left. */
+#define STEP_BYTES (256 << 10)
 
 static struct account {
     _Atomic uint64_t tenant, quota;
     _Atomic int64_t bytes;
+    /* The workspace's use when it was last compared with the process's headroom, and their sum. */
+    _Atomic int64_t used_then, room;
 } accounts[ACCOUNTS];
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
@@ -65,37 +71,62 @@ _Atomic int64_t *account__counter(uint64_t tenant)
     return a != NULL && a->quota != 0 ? &a->bytes : NULL;
 }
 
-/* Returns the part of its limit that the workspace would use with `more` bytes. */
-static double fill(uint64_t tenant, int64_t more)
+uint64_t account_limit(uint64_t tenant)
 {
-    const struct account *a = find(tenant);
-    uint64_t quota = a != NULL ? a->quota : 0;
-    if (quota == 0) return 0;
-    return (double)(a->bytes - budget__held_by(tenant) + more) /
-           (double)(quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES);
+    uint64_t quota = account_quota(tenant);
+    return quota == 0 || quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES;
+}
+
+/* Returns true if `wanted` bytes are at most this part of what the workspace could take before the
+ * process is full. Reading the headroom is costly, so a yes holds until the use has moved. */
+static bool is_within_room(struct account *a, int64_t used, double wanted, double part)
+{
+    if (llabs(used - a->used_then) < STEP_BYTES && wanted <= part * (double)a->room) return true;
+    double room = (double)used + (double)headroom_left() - (double)headroom_reserve();
+    a->room = room < 0x1p62 ? (int64_t)room : INT64_MAX;
+    a->used_then = used;
+    return wanted <= part * room;
+}
+
+/* Returns true if the workspace stays within so many times its limit with `more` bytes. Its part of
+ * the room rises evenly from about a fifth at one limit to a half at eight. */
+static bool is_within(uint64_t tenant, int64_t more, double limits)
+{
+    struct account *a = find(tenant);
+    if (a == NULL || a->quota == 0) return true;
+    int64_t used = a->bytes - budget__held_by(tenant);
+    double wanted = (double)used + (double)more;
+    if (wanted <= FREE_BYTES) return true;
+    return wanted <= limits * (double)account_limit(tenant) &&
+           is_within_room(a, used, wanted, (limits + 4) / 24);
 }
 
 bool account_has_room(uint64_t tenant, int64_t more)
 {
-    return fill(tenant, more) <= 1;
+    return is_within(tenant, more, 1);
 }
 
 bool account_has_spare(uint64_t tenant)
 {
-    return fill(tenant, 0) <= 0.5;
+    return is_within(tenant, 0, 0.5);
 }
 
 bool account_is_exhausted(uint64_t tenant)
 {
-    return fill(tenant, 0) > EXHAUSTED_LIMITS;
+    return account_would_exhaust(tenant, 0);
+}
+
+bool account_would_exhaust(uint64_t tenant, size_t more)
+{
+    return !is_within(tenant, (int64_t)more, EXHAUSTED_LIMITS);
 }
 
 bool account_is_overrun(uint64_t tenant)
 {
-    return fill(tenant, 0) > OVERRUN_LIMITS;
+    return !is_within(tenant, 0, OVERRUN_LIMITS);
 }
 
 bool account_is_flooded(uint64_t tenant)
 {
-    return fill(tenant, 0) > FLOODED_LIMITS;
+    return !is_within(tenant, 0, FLOODED_LIMITS);
 }

@@ -38,10 +38,13 @@ static inline uint64_t account_payer(void)
  * what counts toward the quota itself. mem.c defines it. */
 void account_disown(void *p, size_t bytes);
 
+/* Returns the workspace's limit when memory is plentiful, or 0 if it has no quota. */
+uint64_t account_limit(uint64_t tenant);
 void account_set_quota(uint64_t tenant, uint64_t bytes);
 uint64_t account_quota(uint64_t tenant);
 
-/* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own. */
+/* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own.
+ * They shrink when the process has little memory left, so that a workspace never takes over half of that. */
 
 /* True if the workspace stays within its limit with `more` bytes, which may be negative. */
 bool account_has_room(uint64_t tenant, int64_t more);
@@ -49,6 +52,7 @@ bool account_has_room(uint64_t tenant, int64_t more);
 bool account_has_spare(uint64_t tenant);
 /* True beyond four times the limit. Nothing more may be done for the workspace then. */
 bool account_is_exhausted(uint64_t tenant);
+bool account_would_exhaust(uint64_t tenant, size_t more);
 /* True beyond six times the limit, which only input and requests that are under way can reach. */
 bool account_is_overrun(uint64_t tenant);
 #define ERR_OVERRUN                                                                                \

@@ -9,7 +9,7 @@
 #define STEP_BYTES (64 << 10)
 /* Rewriting all its data takes a workspace's quota once for the WAL, and twice for its replicas. */
 #define EFFECTS_LIMITS 4
-#define FREE_EFFECTS_BYTES (4 << 20)
+#define FREE_EFFECTS_BYTES (256 << 10)
 
 static _Thread_local struct allowance {
     allowance_judge *judge;
@@ -76,13 +76,12 @@ bool allowance_takes_effects(uint64_t tenant)
 {
     int64_t grown = effects.depth > 0 ? thread_bytes() - effects.began : 0;
     if (likely(grown <= effects.judged)) return true;
-    int64_t quota = (int64_t)account_quota(tenant),
-            limit = quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES;
+    int64_t limit = (int64_t)account_limit(tenant);
     if (!effects.is_large) large_effects++;
     effects.is_large = true;
     /* A buffer may double and is copied at the end, on each of those threads at once. */
-    if ((quota != 0 && grown / EFFECTS_LIMITS >= limit) ||
-        !headroom_has(3 * (size_t)grown * large_effects))
+    if ((limit != 0 && grown / EFFECTS_LIMITS >= limit) ||
+        !headroom_has(3 * (size_t)grown * large_effects + headroom_reserve()))
         return false;
     effects.judged = grown + STEP_BYTES;
     return true;

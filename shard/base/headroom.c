@@ -60,16 +60,35 @@ uint64_t headroom_set_limit(uint64_t granted_bytes)
     return waste;
 }
 
+static uint64_t usable_bytes(void)
+{
+    return memory_budget.process_bytes / 16 * 15;
+}
+
 static bool is_within_limit(uint64_t bytes)
 {
-    return bytes <= memory_budget.process_bytes / 16 * 15;
+    return bytes <= usable_bytes();
+}
+
+/* Returns the allocated bytes, and asks the kernel again if they have moved. */
+static uint64_t read_live(void)
+{
+    uint64_t live = mem_live_bytes_all(), was = live_at_look;
+    if (minus(live, was) + minus(was, live) > granted / LOOKS) look();
+    return live;
+}
+
+uint64_t headroom_left(void)
+{
+    if (granted == 0) return PTRDIFF_MAX;
+    uint64_t live = read_live();
+    return minus(usable_bytes(), live + waste);
 }
 
 bool headroom_has(size_t more)
 {
-    uint64_t live = mem_live_bytes_all(), was = live_at_look;
     if (granted == 0) return true;
-    if (minus(live, was) + minus(was, live) > granted / LOOKS) look();
+    uint64_t live = read_live();
     if (is_within_limit(live + waste + more)) return true;
     if (!is_within_limit(live + more)) return false;
     /* Pages that were freed a moment ago are still resident. */
@@ -78,11 +97,15 @@ bool headroom_has(size_t more)
     return is_within_limit(live + waste + more);
 }
 
+uint64_t headroom_reserve(void)
+{
+    uint64_t part = memory_budget.process_bytes / 8;
+    return part < BURST_BYTES ? part : BURST_BYTES;
+}
+
 bool headroom_lacks_for_backlog(uint64_t bytes)
 {
-    if (likely(bytes < LARGE_BACKLOG_BYTES)) return false;
-    uint64_t reserve = memory_budget.process_bytes / 8;
-    return !headroom_has(reserve < BURST_BYTES ? reserve : BURST_BYTES);
+    return unlikely(bytes >= LARGE_BACKLOG_BYTES) && !headroom_has(headroom_reserve());
 }
 
 bool headroom_may_map(size_t bytes)

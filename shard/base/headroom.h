@@ -19,6 +19,11 @@ uint64_t headroom_set_limit(uint64_t granted_bytes);
 /* Returns true if the process could allocate `more` bytes and stay below fifteen sixteenths of its
  * limit. It sums the counters of all threads, so it is not for each request. */
 bool headroom_has(size_t more);
+/* Returns about how much headroom_has() would grant, at the same cost. */
+uint64_t headroom_left(void);
+/* Returns the headroom that tenants and backlogs leave alone, because all threads together may
+ * allocate that much before they next ask. */
+uint64_t headroom_reserve(void);
 /* Returns true if a backlog of `bytes` for replicas is large, and the process is so near its limit
  * that it must let them go. It is as costly as headroom_has() only for a large one. */
 bool headroom_lacks_for_backlog(uint64_t bytes);

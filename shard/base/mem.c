@@ -573,20 +573,30 @@ static inline void check_size(enum mem_tag tag, size_t old_bytes, size_t bytes)
     if (unlikely(bytes > UNCHECKED_BYTES_MAX)) check_large(tag, old_bytes, bytes);
 }
 
+static void *resize_raw(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes);
+
+/* Repeats an allocation that must not fail. Under a limit on address space, the pages that other
+ * threads have just freed may be all that is in its way. */
+static COLD void *resize_or_die(enum mem_tag tag, void *p, size_t old_bytes, size_t bytes)
+{
+    heap_release();
+    void *moved = resize_raw(tag, p, old_bytes, bytes);
+    if (moved == NULL) mem_die(bytes);
+    return moved;
+}
+
 void *mem_alloc(enum mem_tag tag, size_t bytes)
 {
     check_size(tag, 0, bytes);
     void *p = mem__alloc(tag, bytes);
-    if (unlikely(p == NULL)) mem_die(bytes);
-    return p;
+    return likely(p != NULL) ? p : resize_or_die(tag, NULL, 0, bytes);
 }
 
 void *mem_zalloc(enum mem_tag tag, size_t bytes)
 {
     check_size(tag, 0, bytes);
     void *p = zalloc_raw(tag, bytes);
-    if (unlikely(p == NULL)) mem_die(bytes);
-    return p;
+    return likely(p != NULL) ? p : memset(resize_or_die(tag, NULL, 0, bytes), 0, bytes);
 }
 
 void *mem_try_alloc(enum mem_tag tag, size_t bytes)
@@ -636,8 +646,7 @@ void *mem_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)
 {
     check_size(tag, old_bytes, new_bytes);
     void *moved = resize_raw(tag, p, old_bytes, new_bytes);
-    if (unlikely(moved == NULL)) mem_die(new_bytes);
-    return moved;
+    return likely(moved != NULL) ? moved : resize_or_die(tag, p, old_bytes, new_bytes);
 }
 
 void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)

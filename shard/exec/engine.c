@@ -461,7 +461,7 @@ struct answering {
     const _Atomic bool *cancelled;
     engine_answered *done;
     void *ctx;
-    uint64_t tenant; /* Who pays for its memory (account.h). */
+    uint64_t tenant; /* The workspace that the query's memory is charged to (account.h). */
 };
 
 /* Runs one slice of a query. Returns true if there is more to do. */

@@ -11,6 +11,7 @@
  * When everything is written, the newest chunk is reused from its start, so a busy log stays in
  * the CPU cache. */
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u
@@ -376,9 +377,18 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
     return RC_OK;
 }
 
+/* In a small process a log is behind sooner: the unwritten data of all logs together get an eighth of the memory. */
+static COLD bool is_too_much(const struct journal *j, uint64_t unwritten)
+{
+    uint64_t process = memory_budget.process_bytes;
+    return !j->refusing && (unwritten > JOURNAL_BEHIND_BYTES ||
+                            (process != 0 && unwritten * j->logs > process / 8));
+}
+
 static bool is_behind(const struct journal *j)
 {
-    return !j->refusing && journal__lsn(j) - j->written > JOURNAL_BEHIND_BYTES;
+    uint64_t unwritten = journal__lsn(j) - j->written;
+    return unlikely(unwritten > FRAME_BYTES_MAX) && is_too_much(j, unwritten);
 }
 
 bool journal_behind(const struct journal *j)
