@@ -4,6 +4,7 @@
  * iteration, for which the buffers are swapped rather than copied. */
 #include "node/conn.h"
 
+#include <pthread.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -32,6 +33,13 @@
 /* A connection with this little input is not closed for the memory that its workspace takes. */
 #define SMALL_INPUT_BYTES (4u << 10)
 #define FEW_REQUESTS 4u
+#define TINY_OUTPUT_BYTES 512u
+#define ERR_CLOSES                                                                                 \
+    "-OOM the connections of this workspace take too much memory, so this one is closed. Read "    \
+    "replies and messages sooner, or have the quota raised with WS QUOTA id BYTES n\r\n"
+#define ERR_REPLY_DROPPED                                                                          \
+    "-IOERR the command has run, but the unread replies of this workspace leave no memory for "    \
+    "its reply. Read them, or have the quota raised with WS QUOTA id BYTES n\r\n"
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 const struct authority *authority;
@@ -313,6 +321,21 @@ static inline void add(const struct conn *c, struct buf *b, const void *data, si
     buf_add(b, data, len);
 }
 
+static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest);
+
+/* Closes c after its replies so far and an error. `what` is plural. */
+static COLD void close_for_memory(struct conn *c, const char *what)
+{
+    if (c->flags & CONN_CLOSE_AFTER_REPLY) return;
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of its workspace "
+                "take too much memory",
+                (unsigned long long)c->id, c->peer, what);
+    /* A peer's client would take the error for the reply to a request that may have run. */
+    if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, BYTES_LIT(ERR_CLOSES), BYTES_LIT(""));
+    conn_close_after_reply(c);
+}
+
 /* ---- Receiving and parsing input */
 
 void conn__ready(struct conn *c)
@@ -385,12 +408,16 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
 {
     if (bytes <= SMALL_INPUT_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
         return true;
-    log_warning("net",
-                "closing client id=%llu{client_id} addr=%s{peer}: the waiting requests of its "
-                "workspace take too much memory",
-                (unsigned long long)c->id, c->peer);
-    conn_close_after_reply(c);
+    close_for_memory(c, "waiting requests");
     return false;
+}
+
+/* Gives up the input that may_keep_input() has refused. c does not wait for earlier replies, because
+ * it would keep its memory meanwhile. */
+static COLD void drop_input(struct conn *c)
+{
+    c->chunk = NULL;
+    if (c->pends_count > 0 || conn_output_bytes(c) > SMALL_OUTPUT_BYTES) conn_close_now(c);
 }
 
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
@@ -409,7 +436,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         c->chunk_len = len;
     } else {
         if (!may_keep_input(c, conn_input(c).len + len)) {
-            conn_close_now(c);
+            drop_input(c);
             return;
         }
         copy_chunk(c);
@@ -443,7 +470,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     if (may_keep_input(c, c->chunk != NULL ? c->chunk_len : 0))
         copy_chunk(c);
     else
-        conn_close_now(c);
+        drop_input(c);
 }
 
 /* A worker that opens its WAL polls for I/O several times without running requests, and each
@@ -747,30 +774,46 @@ static bool blocks_elsewhere(const struct conn *c)
 
 static bool is_unaffordable(const struct conn *c, size_t more)
 {
-    return conn_output_bytes(c) + more > SMALL_OUTPUT_BYTES &&
-           account_is_exhausted(c->unread.tenant);
+    size_t bytes = conn_output_bytes(c) + more;
+    if (bytes > SMALL_OUTPUT_BYTES) return account_would_exhaust(c->unread.tenant, more);
+    return bytes > TINY_OUTPUT_BYTES && account_is_flooded(c->unread.tenant);
+}
+
+/* Makes room for a push in b, if c's workspace can pay for it. All workers copy a message at the same
+ * moment, so for a long one they take turns, and each sees what the others have taken. */
+static bool affords_push(const struct conn *c, struct buf *b, size_t len)
+{
+    static pthread_mutex_t turn = PTHREAD_MUTEX_INITIALIZER;
+    bool is_long = len > SMALL_OUTPUT_BYTES;
+    if (is_long) (void)pthread_mutex_lock(&turn);
+    bool affords = !is_unaffordable(c, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
+    if (is_long) (void)pthread_mutex_unlock(&turn);
+    return affords;
+}
+
+static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest)
+{
+    struct buf *to = is_behind ? &c->held : &c->out;
+    size_t start = to->len, len = head.len + rest.len;
+    if (unlikely(to->cap - start < len)) grow(c, to, len);
+    buf_add_bytes(to, head);
+    buf_add_bytes(to, rest);
+    c->pushed += len;
+    if (is_behind) hold_back(c, start);
+    conn__dirty(c);
 }
 
 /* Replies in flight may be older than the push message, so the message is queued after them. A
  * client in a blocking command gets the message at once. */
-void conn_push_here(struct conn *c, struct bytes wire)
+void conn_push_parts(struct conn *c, struct bytes head, struct bytes rest)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
-    if (unlikely(c->unread.tenant != 0) && is_unaffordable(c, wire.len)) {
-        log_warning("net",
-                    "closing client id=%llu{client_id} addr=%s{peer}: the unread messages of its "
-                    "workspace take too much memory",
-                    (unsigned long long)c->id, c->peer);
-        conn_close_after_reply(c);
-        return;
-    }
-    bool behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
-    struct buf *to = behind ? &c->held : &c->out;
-    size_t start = to->len;
-    add(c, to, wire.data, wire.len);
-    c->pushed += wire.len;
-    if (behind) hold_back(c, start);
-    conn__dirty(c);
+    bool is_behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
+    if (likely(c->unread.tenant == 0) ||
+        affords_push(c, is_behind ? &c->held : &c->out, head.len + rest.len))
+        add_push(c, is_behind, head, rest);
+    else
+        close_for_memory(c, "unread messages");
 }
 
 uint32_t conn_pend(struct conn *c)
@@ -816,23 +859,6 @@ static void leave_head(struct conn *c)
     if (c->waits & WAIT_ORDER) conn_resume(c, WAIT_ORDER);
 }
 
-/* Closes c after the replies that precede `number`. Its command has run, so an error in place of its
- * reply would be false. */
-static COLD void close_before(struct conn *c, uint32_t number)
-{
-    log_warning("net",
-                "closing client id=%llu{client_id} addr=%s{peer}: the unread replies of its "
-                "workspace take too much memory",
-                (unsigned long long)c->id, c->peer);
-    for (struct pend *p; (p = conn_pend_at(c, number)) != NULL; number++) {
-        p->muted = true;
-        if (!p->is_ready) continue;
-        c->held_bytes -= p->len;
-        p->len = 0;
-    }
-    conn_close_after_reply(c);
-}
-
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
 {
     struct pend *p = conn_pend_at(c, number);
@@ -841,7 +867,7 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
     if (unlikely(c->unread.tenant != 0) && wire.len > SMALL_OUTPUT_BYTES && !p->muted &&
         !conn_is_peer(c) && account_is_flooded(c->unread.tenant))
-        close_before(c, number);
+        wire = BYTES_LIT(ERR_REPLY_DROPPED);
     p->is_ready = true;
     if (p->muted) wire.len = 0;
     if (number != c->pends_head) {

@@ -7,12 +7,23 @@
 #include "node/push.h"
 
 #include "node/dispatch/commit_wait.h"
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
+
+#define SHARED_BYTES_MIN 256u
+
+struct shared_body {
+    _Atomic uint32_t readers;
+    size_t len;
+    uint8_t bytes[];
+};
 
 struct push {
     struct inbox_link link;
     struct push *next;
     push_hear *hear;
     uint32_t from, to;
+    struct shared_body *shared; /* If it is set, `body` is empty. */
     size_t len;
     uint8_t body[];
 };
@@ -20,6 +31,23 @@ struct push {
 _Atomic uint64_t push_channels;
 
 /* ---- Creating pushes */
+
+static void count_in(struct worker *w, size_t bytes)
+{
+    if (atomic_fetch_add_explicit(&push_work(w)->ahead, bytes, memory_order_relaxed) + bytes >
+        PUSH_AHEAD_BYTES)
+        w->pushes_behind = true;
+}
+
+/* A MULTI or a script gets an error before its workspace is overrun (allowance.h). Ordinary
+ * traffic passes PUSH_AHEAD_BYTES a little, which must cost no message even on a full node. */
+bool push_has_room(const struct worker *w, size_t bytes)
+{
+    size_t ahead = atomic_load_explicit(&push_work(w)->ahead, memory_order_relaxed) + bytes;
+    if (likely(ahead <= PUSH_AHEAD_BYTES)) return true;
+    return !account_is_overrun(account_payer()) &&
+           (ahead <= 2 * PUSH_AHEAD_BYTES || headroom_has(2 * bytes + headroom_reserve() / 2));
+}
 
 static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t len)
 {
@@ -29,10 +57,7 @@ static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t 
     part_use(PART_push);
     *work->made_tail = p;
     work->made_tail = &p->next;
-    size_t bytes = sizeof *p + len;
-    if (atomic_fetch_add_explicit(&work->ahead, bytes, memory_order_relaxed) + bytes >
-        PUSH_AHEAD_BYTES)
-        w->pushes_behind = true;
+    count_in(w, sizeof *p + len);
     w->publish_due = true;
     return p;
 }
@@ -41,6 +66,22 @@ void worker_notify(struct worker *w, uint32_t to, push_hear *hear, struct bytes 
 {
     struct push *p = make(w, to, hear, body.len);
     if (body.len > 0) memcpy(p->body, body.data, body.len);
+}
+
+void workers_notify(struct worker *w, uint64_t to, push_hear *hear, struct bytes body)
+{
+    uint32_t readers = (uint32_t)__builtin_popcountll(to);
+    if (readers < 2 || body.len < SHARED_BYTES_MIN) {
+        EACH_SHARD (i, to)
+            worker_notify(w, i, hear, body);
+        return;
+    }
+    struct shared_body *shared = mem_alloc(MEM_REPLY, sizeof *shared + body.len);
+    *shared = (struct shared_body){.readers = readers, .len = body.len};
+    memcpy(shared->bytes, body.data, body.len);
+    count_in(w, body.len);
+    EACH_SHARD (i, to)
+        make(w, i, hear, 0)->shared = shared;
 }
 
 void worker_post(uint32_t to, push_hear *hear, struct bytes body)
@@ -109,6 +150,7 @@ void push_publish(struct worker *w)
 {
     struct push_work *work = push_work(w);
     struct push *made = work->made;
+    work->batches++;
     work->made = NULL;
     work->made_tail = &work->made;
     if (made != NULL && !commit_wait_hold_pushes(w, made)) push_let_go(w, made);
@@ -129,13 +171,20 @@ static void take_in(struct worker *w)
 
 /* Subtracts a delivered push message from its sender's undelivered bytes, and wakes the sender if
  * that ends its backpressure. */
-static void count_off(const struct push *p)
+static void count_off(struct worker *from, size_t bytes)
 {
-    struct worker *from = node.workers[p->from];
-    size_t bytes = sizeof *p + p->len;
     size_t before = atomic_fetch_sub_explicit(&push_work(from)->ahead, bytes, memory_order_seq_cst);
     if (before > PUSH_AHEAD_BYTES && before - bytes <= PUSH_AHEAD_BYTES)
         reactor_wake(&from->shard.reactor);
+}
+
+static void hear_shared(struct worker *w, const struct push *p)
+{
+    struct shared_body *shared = p->shared;
+    p->hear(w, bytes_view(shared->bytes, shared->len));
+    if (--shared->readers > 0) return;
+    count_off(node.workers[p->from], shared->len);
+    mem_free(MEM_REPLY, shared, sizeof *shared + shared->len);
 }
 
 static void deliver(struct worker *w)
@@ -145,8 +194,11 @@ static void deliver(struct worker *w)
     while (link != NULL) {
         struct push *p = container_of(link, struct push, link);
         link = link->next;
-        p->hear(w, bytes_view(p->body, p->len));
-        count_off(p);
+        if (p->shared != NULL)
+            hear_shared(w, p);
+        else
+            p->hear(w, bytes_view(p->body, p->len));
+        count_off(node.workers[p->from], sizeof *p + p->len);
         mem_free(MEM_REPLY, p, sizeof *p + p->len);
     }
 }

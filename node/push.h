@@ -9,7 +9,9 @@
  *
  * Bounds. Undelivered pushes count against w. Above PUSH_AHEAD_BYTES, w starts no further write
  * or PUBLISH, just as when its WAL lags. Delivered pushes count against the receiving
- * connection, under the output limits of class pubsub.
+ * connection, under the output limits of class pubsub. One command, or background work, can make
+ * any number of pushes, so whoever makes them asks push_has_room(), and otherwise tells their
+ * receivers that they have missed something.
  *
  * Order. A connection gets the pushes of one worker in order, always between two replies.
  * Replies made before the push leave first, and so do replies in flight when it arrives. So a
@@ -33,12 +35,20 @@ void conn_push(struct worker *w, const struct for_conn *to, struct bytes wire);
  * body. */
 typedef void push_hear(struct worker *w, struct bytes body);
 void worker_notify(struct worker *w, uint32_t to, push_hear *hear, struct bytes body);
+/* Like worker_notify() for each worker in the mask `to`. They share one copy of a long body. */
+void workers_notify(struct worker *w, uint64_t to, push_hear *hear, struct bytes body);
+/* True if the node, and the workspace that this thread works for, have memory for a push of `bytes`. */
+bool push_has_room(const struct worker *w, size_t bytes);
 /* Like worker_notify(), for a thread that is not a worker. It sends at once, without waiting for
  * any WAL. */
 void worker_post(uint32_t to, push_hear *hear, struct bytes body);
 /* Appends a push to c's output. Call it on c's own thread between two commands: in hear() or in a
  * module's per-iteration hook. */
-void conn_push_here(struct conn *c, struct bytes wire);
+void conn_push_parts(struct conn *c, struct bytes head, struct bytes rest);
+static inline void conn_push_here(struct conn *c, struct bytes wire)
+{
+    conn_push_parts(c, wire, BYTES_LIT(""));
+}
 
 /* The number of channels and patterns that have subscribers on this node. pubsub/ maintains it. */
 extern _Atomic uint64_t push_channels;
@@ -47,6 +57,7 @@ extern _Atomic uint64_t push_channels;
 struct push;
 struct push_work {                  /* The push queues of one worker. */
     struct push *made, **made_tail; /* Pushes created in this loop iteration. */
+    uint64_t batches;               /* How often `made` has been emptied. */
     /* Pushes that may leave, right after this iteration's answers are published. */
     struct push *ready, **ready_tail;
     struct inbox in; /* Incoming pushes from any thread. */

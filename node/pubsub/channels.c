@@ -15,11 +15,17 @@
 #define ERR_PATTERN_STEPS                                                                          \
     "ERR the patterns of PSUBSCRIBE take too many steps for this channel: use shorter patterns "   \
     "or names"
+#define ERR_MISSED                                                                                 \
+    "OOM too many messages were made at once, and this subscriber has missed some. Write less at " \
+    "once, or use shorter names"
 #define KEEP_BYTES (16u << 10) /* A larger message buffer is freed after use. */
 
 struct pubsub { /* Per-worker state. */
     /* Scratch buffers for a message being published, and one being delivered. */
     struct buf said, heard;
+    /* The subscriptions that have been told of a lost message in this batch of pushes. */
+    struct idset told;
+    uint64_t told_batch;
 };
 
 static struct pubsub *pubsub_of(const struct worker *w)
@@ -43,19 +49,23 @@ struct delivery {
     struct bytes channel, payload; /* `payload` is already a RESP bulk string. */
 };
 
-/* Subscribers in a workspace get the pattern and channel without the workspace's prefix. */
-static void write_message(struct buf *wire, const struct page *p, const struct delivery *d,
-                          bool bound)
+/* Writes the start of a message, and returns the rest: the channel's name and the payload, which
+ * follows it. Subscribers in a workspace get the pattern and channel without the workspace's prefix. */
+static struct bytes write_head(struct buf *wire, const struct page *p, const struct delivery *d,
+                               bool bound)
 {
     static const char *const words[CHANNEL_KINDS] = {"message", "pmessage", "smessage"};
     struct reply reply = {.out = wire, .proto = 2};
+    struct bytes name = bound ? scope_strip(d->channel) : d->channel;
     wire->len = 0;
     reply_array(&reply, d->kind == CHANNEL_PATTERN ? 4 : 3);
     reply_bulk_text(&reply, words[d->kind]);
     if (d->kind == CHANNEL_PATTERN)
         reply_bulk(&reply, bound ? scope_strip(page_name(p)) : page_name(p));
-    reply_bulk(&reply, bound ? scope_strip(d->channel) : d->channel);
-    reply_raw(&reply, d->payload);
+    size_t at = wire->len;
+    reply_i64(&reply, (int64_t)name.len);
+    wire->data[at] = '$';
+    return bytes_view(d->channel.data + d->channel.len - name.len, name.len + 2 + d->payload.len);
 }
 
 static bool is_among(const struct conn *c, enum hearers by)
@@ -73,6 +83,7 @@ static void report_page(void *delivery, const struct page *p)
     struct worker *w = d->worker;
     struct buf *wire = &pubsub_of(w)->heard;
     const struct entry *e;
+    struct bytes rest = {.len = 0};
     bool bound = false;
     wire->len = 0;
     for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
@@ -80,12 +91,23 @@ static void report_page(void *delivery, const struct page *p)
         if (d->by != HEARD_BY_ALL && !is_among(c, d->by)) continue;
         if (wire->len == 0 || bound != workspace_is_bound(c)) {
             bound = workspace_is_bound(c);
-            write_message(wire, p, d, bound);
+            rest = write_head(wire, p, d, bound);
         }
         wire->data[0] = c->session.proto == 2 ? '*' : '>';
-        conn_push_here(c, buf_bytes(wire));
+        conn_push_parts(c, buf_bytes(wire), rest);
     }
     if (wire->cap > KEEP_BYTES) buf_free(wire);
+}
+
+static void close_subscribers(const struct worker *w, const struct page *p, struct bytes error)
+{
+    const struct entry *e;
+    for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
+        struct conn *c = w->conns[e->with];
+        if (c->flags & CONN_CLOSE_AFTER_REPLY) continue;
+        conn_push_here(c, error);
+        conn_close_after_reply(c);
+    }
 }
 
 /* A message that cannot be refused, such as a keyspace event, may or may not match this pattern.
@@ -93,14 +115,53 @@ static void report_page(void *delivery, const struct page *p)
 static void drop_page(void *delivery, const struct page *p)
 {
     const struct delivery *d = delivery;
-    const struct entry *e;
-    for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
-        struct conn *c = d->worker->conns[e->with];
-        if (c->flags & CONN_CLOSE_AFTER_REPLY) continue;
-        conn_push_here(c, BYTES_LIT("-" ERR_PATTERN_STEPS "\r\n"));
-        conn_close_after_reply(c);
-    }
+    close_subscribers(d->worker, p, BYTES_LIT("-" ERR_PATTERN_STEPS "\r\n"));
 }
+
+/* ---- A message for which there is no memory. Its subscribers are disconnected too. */
+
+struct loss {
+    struct worker *worker;
+    enum channel_kind kind;
+};
+
+/* The body is the kind in one byte, and the channel or pattern. */
+static void hear_of_loss(struct worker *w, struct bytes body)
+{
+    struct bytes name = bytes_view(body.data + 1, body.len - 1);
+    const struct page *p = subscribers_find(w, body.data[0], hash_bytes(name), name);
+    if (p != NULL) close_subscribers(w, p, BYTES_LIT("-" ERR_MISSED "\r\n"));
+}
+
+/* Tells each subscription once in a batch, so the notices take no more than the subscriptions do. */
+static void report_loss(void *loss, const struct page *of_all_workers)
+{
+    const struct loss *l = loss;
+    struct pubsub *own = pubsub_of(l->worker);
+    const struct entry *e;
+    uint64_t workers = 0;
+    if (own->told_batch != push_work(l->worker)->batches) idset_free(&own->told);
+    own->told_batch = push_work(l->worker)->batches;
+    if (!idset_add(&own->told, (of_all_workers->hash << 3 | l->kind << 1) + 1, 0)) return;
+    for (uint32_t i = 0; (e = idset_next(&of_all_workers->who, &i)) != NULL;)
+        workers |= shard_bit((uint32_t)e->id - 1);
+    struct buf body = {.tag = MEM_REPLY};
+    buf_add_byte(&body, (uint8_t)l->kind);
+    buf_add_bytes(&body, page_name(of_all_workers));
+    workers_notify(l->worker, workers, hear_of_loss, buf_bytes(&body));
+    buf_free(&body);
+}
+
+static COLD void lose(struct worker *w, enum channel_kind kind, uint64_t hash, struct bytes channel)
+{
+    struct loss l = {w, kind};
+    struct audience a = {.each = report_loss, .ctx = &l};
+    audience_add(&a, kind, hash, channel);
+    l.kind = CHANNEL_PATTERN;
+    if (kind == CHANNEL_PLAIN) audience_add_matching(&a, CHANNEL_PATTERN, channel);
+}
+
+/* ---- Publishing */
 
 static void hear(struct worker *w, struct bytes body)
 {
@@ -131,6 +192,10 @@ static uint64_t send_to(struct worker *w, struct audience a, enum channel_kind k
                         enum hearers by, uint64_t hash, struct bytes channel, struct bytes message)
 {
     if (a.workers == 0) return 0;
+    if (unlikely(!push_has_room(w, channel.len + message.len))) {
+        lose(w, kind, hash, channel);
+        return a.subscribers;
+    }
     struct buf *said = &pubsub_of(w)->said;
     struct reply reply = {.out = said, .proto = 2};
     struct message m = {.hash = hash, .kind = kind, .by = by, .channel_len = (uint32_t)channel.len};
@@ -140,8 +205,7 @@ static uint64_t send_to(struct worker *w, struct audience a, enum channel_kind k
     m.channel_at = (uint32_t)(said->len - sizeof m - channel.len - 2);
     reply_bulk(&reply, message);
     memcpy(said->data, &m, sizeof m);
-    for (uint64_t left = a.workers; left != 0; left &= left - 1)
-        worker_notify(w, (uint32_t)__builtin_ctzll(left), hear, buf_bytes(said));
+    workers_notify(w, a.workers, hear, buf_bytes(said));
     if (said->cap > KEEP_BYTES) buf_free(said);
     return a.subscribers;
 }
@@ -264,6 +328,9 @@ void channel__publish_for_client(struct worker *w, enum channel_kind kind, const
                            "use another channel");
     } else if (a.is_too_costly) {
         reply_error(reply, ERR_PATTERN_STEPS);
+    } else if (a.workers != 0 && !push_has_room(w, argv[1].len + argv[2].len)) {
+        reply_error(reply, "OOM the messages that are not yet delivered take too much memory. "
+                           "Publish less at once");
     } else if (send_back(kind, argv)) {
         reply_i64(reply, (int64_t)a.subscribers);
     } else {
@@ -306,6 +373,7 @@ static void close_part(struct worker *w)
 {
     buf_free(&pubsub_of(w)->said);
     buf_free(&pubsub_of(w)->heard);
+    idset_free(&pubsub_of(w)->told);
 }
 
 static bool run_here(struct shard *s, const struct request *rq, struct reply *reply)

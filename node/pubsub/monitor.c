@@ -11,6 +11,7 @@
 struct monitors {     /* Per-worker state. */
     struct idset who; /* The monitoring connections, from id to index. */
     struct buf lines; /* The MONITOR lines produced in this loop iteration. */
+    bool has_lost;    /* There was no memory for one of them. */
 };
 
 static struct monitors *monitors_of(const struct worker *w)
@@ -51,6 +52,11 @@ static void add_line(struct worker *w, const char *from, uint8_t db, const struc
     if (rq->spec->flags & CMD_ADMIN) return;
     if ((rq->spec->flags & CMD_SKIP_MONITOR) && rq->spec->spread != SPREAD_SCRIPT) return;
     struct buf *out = &monitors_of(w)->lines;
+    size_t most = out->cap;
+    for (uint32_t i = 0; i < rq->argc; i++)
+        most += sizeof "\\xff" * (rq->argv[i].len + 1);
+    monitors_of(w)->has_lost |= !push_has_room(w, most);
+    if (monitors_of(w)->has_lost) return;
     int64_t now_us = clock_wall_us(&clock_real);
     buf_addf(out, "+%lld.%06lld [%u %s]", (long long)(now_us / 1000000),
              (long long)(now_us % 1000000), db, from);
@@ -100,13 +106,26 @@ static void hear(struct worker *w, struct bytes lines)
         conn_push_here(w->conns[e->with], lines);
 }
 
+static void hear_of_loss(struct worker *w, struct bytes body)
+{
+    const struct entry *e;
+    (void)body;
+    hear(w, BYTES_LIT("-OOM there is no memory for the commands that MONITOR would show\r\n"));
+    for (uint32_t i = 0; (e = idset_next(&monitors_of(w)->who, &i)) != NULL;)
+        conn_close_after_reply(w->conns[e->with]);
+}
+
 static void end_iteration(struct worker *w)
 {
-    struct buf *lines = &monitors_of(w)->lines;
-    if (likely(lines->len == 0)) return;
+    struct monitors *own = monitors_of(w);
+    struct buf *lines = &own->lines;
+    if (likely(lines->len == 0 && !own->has_lost)) return;
     uint64_t to = atomic_load_explicit(&node.monitors, memory_order_relaxed);
-    for (; to != 0; to &= to - 1)
-        worker_notify(w, (uint32_t)__builtin_ctzll(to), hear, buf_bytes(lines));
+    if (own->has_lost)
+        workers_notify(w, to, hear_of_loss, bytes_view(NULL, 0));
+    else
+        workers_notify(w, to, hear, buf_bytes(lines));
+    own->has_lost = false;
     lines->len = 0;
     if (lines->cap > KEEP_BYTES) buf_free(lines);
 }

@@ -102,6 +102,7 @@ static void add_page(void *audience, const struct page *p)
 {
     struct audience *a = audience;
     const struct entry *e;
+    if (unlikely(a->each != NULL)) a->each(a->ctx, p);
     for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
         a->subscribers += e->with;
         a->workers |= UINT64_C(1) << (e->id - 1);

@@ -37,6 +37,9 @@ void channels_each(enum channel_kind kind, void (*each)(void *ctx, struct bytes 
 struct audience {
     uint64_t subscribers, workers; /* The number of subscribers, and the mask of their workers. */
     bool is_too_costly; /* Some patterns took too many steps, and are counted as matches. */
+    /* If it is set, it is called under a lock for each name that is added. */
+    matcher_found *each;
+    void *ctx;
 };
 void audience_add(struct audience *a, enum channel_kind kind, uint64_t hash, struct bytes name);
 /* Adds the subscribers of the patterns or prefixes that match `text`. */

@@ -46,29 +46,20 @@ static inline uint64_t pack(const struct for_conn *c)
     return (uint64_t)c->home << 32 | c->index;
 }
 
-/* Sends one message to each worker with readers. It lists those readers and then the key. */
+/* Sends one message to the workers with readers. It lists the readers and then the key. */
 static void report(struct worker *w, const struct idset *who, struct bytes key, uint64_t by)
 {
     const struct entry *e;
     uint64_t homes = 0;
-    for (uint32_t i = 0; (e = idset_next(who, &i)) != NULL;)
+    struct tracking_news news = {.by = by, .readers = who->count};
+    struct buf body = {.tag = MEM_REPLY};
+    buf_add(&body, &news, sizeof news);
+    for (uint32_t i = 0; (e = idset_next(who, &i)) != NULL;) {
         homes |= UINT64_C(1) << (e->with >> 32);
-    struct buf body;
-    buf_init(&body, MEM_REPLY);
-    for (; homes != 0; homes &= homes - 1) {
-        uint32_t home = (uint32_t)__builtin_ctzll(homes);
-        struct tracking_news news = {.by = by};
-        body.len = 0;
-        buf_add(&body, &news, sizeof news);
-        for (uint32_t i = 0; (e = idset_next(who, &i)) != NULL;) {
-            if (e->with >> 32 != home) continue;
-            buf_add(&body, e, sizeof *e);
-            news.readers++;
-        }
-        memcpy(body.data, &news, sizeof news);
-        buf_add_bytes(&body, key);
-        worker_notify(w, home, tracking_hear_key, buf_bytes(&body));
+        buf_add(&body, e, sizeof *e);
     }
+    buf_add_bytes(&body, key);
+    workers_notify(w, homes, tracking_hear_key, buf_bytes(&body));
     buf_free(&body);
 }
 

@@ -15,9 +15,13 @@
 #include "node/pubsub/tracked.h"
 #include "node/push.h"
 #include "node/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/db/reserved.h"
 
 #define KEEP_BYTES (64u << 10)
+/* Each worker copies names several times, outside any account. So it collects only this much of the
+ * changes in workspaces for one message, and invalidates all keys in place of a longer name. */
+#define TENANT_NAMES_BYTES (256u << 10)
 
 struct trackings { /* Per-worker state. */
     /* This iteration's changes for BCAST clients. Each is a struct changed, followed by the key's
@@ -31,6 +35,8 @@ struct trackings { /* Per-worker state. */
      * while worker.txids equals `sender_txids`. */
     struct worker *sender;
     uint64_t sender_txids;
+    /* The workers that report_loss() has told, in which batch of pushes, and of which workspace. */
+    uint64_t told, told_batch, told_tenant;
 };
 struct changed {
     uint64_t by;
@@ -52,10 +58,57 @@ static struct for_conn who_runs(const struct worker *w)
     return (struct for_conn){.id = c->id, .index = c->index, .home = (uint16_t)c->worker->index};
 }
 
+static bool is_too_long(struct bytes name)
+{
+    return name.len > TENANT_NAMES_BYTES && scope_of(name).len > 0;
+}
+
+static void report_changes(struct worker *w);
+
+static void invalidate_all(void *worker, const struct page *prefix)
+{
+    const struct worker *w = worker;
+    const struct entry *e;
+    for (uint32_t i = 0; (e = idset_next(&prefix->who, &i)) != NULL;)
+        tracking_report(w->conns[e->with], bytes_view(NULL, 0));
+}
+
 static void hear_changed(struct worker *w, struct bytes body)
 {
+    struct buf *news = &trackings_of(w)->news;
+    struct bytes key =
+        bytes_view(body.data + sizeof(struct changed), body.len - sizeof(struct changed));
     part_use(PART_tracking);
-    buf_add_bytes(&trackings_of(w)->news, body);
+    if (unlikely(is_too_long(key))) {
+        subscribers_matching(w, CHANNEL_KEYS, key, invalidate_all, NULL, w);
+        return;
+    }
+    buf_add_bytes(news, body);
+    if (news->len > TENANT_NAMES_BYTES && scope_of(key).len > 0) report_changes(w);
+}
+
+static void invalidate_if_bcast(struct conn *c, void *scope)
+{
+    if (channel_count(c, CHANNEL_KEYS) > 0 &&
+        scope_holds(workspace_scope(c), *(struct bytes *)scope))
+        tracking_report(c, bytes_view(NULL, 0));
+}
+
+static void hear_of_loss(struct worker *w, struct bytes scope)
+{
+    worker_each_conn(w, invalidate_if_bcast, &scope);
+}
+
+/* Stands in for changes that there is no memory to name. */
+static COLD void report_loss(struct worker *w, uint64_t workers, struct bytes scope)
+{
+    struct trackings *t = trackings_of(w);
+    uint64_t tenant = work_memory_for(scope).tenant;
+    if (t->told_batch != push_work(w)->batches || t->told_tenant != tenant) t->told = 0;
+    t->told_batch = push_work(w)->batches;
+    t->told_tenant = tenant;
+    workers_notify(w, workers & ~t->told, hear_of_loss, scope);
+    t->told |= workers;
 }
 
 static void report_prefixes(struct worker *w, struct bytes key, uint64_t by)
@@ -63,13 +116,16 @@ static void report_prefixes(struct worker *w, struct bytes key, uint64_t by)
     struct audience a = {.subscribers = 0};
     audience_add_matching(&a, CHANNEL_KEYS, key);
     if (a.workers == 0) return;
+    if (unlikely(!push_has_room(w, key.len))) {
+        report_loss(w, a.workers, scope_of(key));
+        return;
+    }
     struct changed head = {.by = by, .len = key.len};
     struct buf body;
     buf_init(&body, MEM_REPLY);
     buf_add(&body, &head, sizeof head);
     buf_add_bytes(&body, key);
-    for (uint64_t left = a.workers; left != 0; left &= left - 1)
-        worker_notify(w, (uint32_t)__builtin_ctzll(left), hear_changed, buf_bytes(&body));
+    workers_notify(w, a.workers, hear_changed, buf_bytes(&body));
     buf_free(&body);
 }
 
@@ -93,8 +149,7 @@ static void report_flushed(struct worker *w)
 {
     if (w->index != 0) return;
     forget_keys(w);
-    for (uint32_t i = 0; i < node.shards; i++)
-        worker_notify(w, i, hear_flushed, bytes_view(NULL, 0));
+    workers_notify(w, shards_all(), hear_flushed, bytes_view(NULL, 0));
 }
 
 /* Returns the worker that sends a BCAST change of w's shard. All changes of a transaction on held
@@ -239,8 +294,11 @@ void tracking_report(struct conn *c, struct bytes keys)
     struct buf body;
     buf_init(&body, MEM_REPLY);
     buf_add(&body, &r, sizeof r);
-    buf_add_bytes(&body, keys);
+    /* Without its keys, the message invalidates all of them. */
+    if (!account_would_exhaust(c->unread.tenant, keys.len)) buf_add_bytes(&body, keys);
+    uint64_t before = account_work_for(c->unread.tenant);
     worker_notify(w, t->to.home, hear_redirected, buf_bytes(&body));
+    (void)account_work_for(before);
     buf_free(&body);
 }
 
@@ -256,8 +314,10 @@ void tracking_hear_key(struct worker *w, struct bytes body)
     struct buf key;
     buf_init(&key, MEM_REPLY);
     struct reply reply = {.out = &key, .proto = 3};
-    reply_array(&reply, 1);
-    reply_bulk(&reply, name);
+    if (likely(!is_too_long(name))) {
+        reply_array(&reply, 1);
+        reply_bulk(&reply, name);
+    }
     for (uint64_t i = 0; i < news.readers; i++) {
         struct entry e;
         memcpy(&e, body.data + sizeof news + i * sizeof e, sizeof e);
@@ -387,6 +447,7 @@ static void report_changes(struct worker *w)
         report_page(w, list[from].prefix, list + from, to - from);
     }
     buf_free(&m.all);
+    trackings_of(w)->news.len = 0;
     arena_rewind(&w->args, mark);
 }
 
@@ -405,9 +466,7 @@ static void go_on(struct worker *w)
         t->flushed = false;
         worker_each_conn(w, report_all_flushed, NULL);
     }
-    if (likely(t->news.len == 0)) return;
-    report_changes(w);
-    t->news.len = 0;
+    if (unlikely(t->news.len > 0)) report_changes(w);
     if (t->news.cap > KEEP_BYTES) buf_free(&t->news);
 }
 
