@@ -25,17 +25,16 @@ SECONDS = float(os.environ.get("MOON_AMPLIFY_SECONDS", "inf"))
 QUOTA, NEIGHBOURS_KEYS = 2 << 20, 1000
 # The allowances of docs/guides/workspace.md: 8 MiB for indexes, and 16 MiB for what connections keep. A write may exceed the quota once.
 STORED_MAX = QUOTA * 5 // 4 + (8 << 20) + QUOTA
-USED_MAX = STORED_MAX + (16 << 20)
+WAL_SPARE_BYTES = 2 * 2 * (5 << 18)  # Each of the two shards keeps two spare buffers for its WAL.
+USED_MAX = STORED_MAX + (16 << 20) + WAL_SPARE_BYTES
 SETTINGS = ["--maxmemory", "40mb", "--maxmemory-policy", "allkeys-lru", "--save", "", "--enable-debug-command", "yes"]
 ADDRESS_SPACE, RESIDENT = 600 << 20, 256 << 20
 CGROUP = os.environ.get("MOON_TEST_CGROUP")  # A cgroup with the memory controller, in which the tests may make their own.
-CAPS = ["address space", *["cgroup"] * bool(CGROUP)]
+NEEDS_CGROUP = pytest.mark.skipif(not CGROUP, reason="MOON_TEST_CGROUP names no cgroup in which the tests may make their own")
 
 
 def used_bytes(admin):
-    """Leaves out the buffers of the WAL, which all clients share."""
-    info = admin.call("INFO", "memory")
-    return int(re.search(rb"\nused_memory:(\d+)", info)[1]) - int(re.search(rb"\nused_memory_journal:(\d+)", info)[1])
+    return int(re.search(rb"\nused_memory:(\d+)", admin.call("INFO", "memory"))[1])
 
 
 def run(client, commands):
@@ -102,9 +101,9 @@ def try_states(folder, rng, names, kind="address space", binary=None):
 
 @pytest.mark.timeout(7200)
 @pytest.mark.parametrize("first", STATES)
-@pytest.mark.parametrize("kind", CAPS)
+@pytest.mark.parametrize("kind", ["address space", pytest.param("cgroup", marks=NEEDS_CGROUP)])
 def test_no_state_of_a_tenant_harms_a_node(tmp_path, kind, first):
-    end = time.monotonic() + SECONDS / len(STATES) / len(CAPS)
+    end = time.monotonic() + SECONDS / len(STATES) / (2 if CGROUP else 1)
     for turn in itertools.takewhile(lambda turn: turn == 0 or time.monotonic() < end, range(ROUNDS)):
         rng = random.Random(f"{SEED + turn}/{first}")
         names = [first, *rng.sample(list(STATES), turn % 2)]

@@ -129,8 +129,11 @@ def test_the_names_that_connections_keep_share_one_limit(command, undo):
     with start_moon() as node:
         tenant = Workspace(node, "BYTES", "1mb")
         clients = [tenant.client(resp=3) for _ in range(20)]
-        taken = [takes(c, i) for i, c in enumerate(clients)]
-        assert 2 <= sum(taken) <= 18 and takes(Workspace(node, "BYTES", "1mb").client(resp=3), 0)
+        # A name takes 1 MiB, and a subscription keeps two copies. The request itself takes up to 4 MiB of the 16, for a moment.
+        for i, c in enumerate(clients[:6]):
+            until(lambda i=i, c=c: takes(c, i))
+        assert 6 + sum(takes(c, i) for i, c in enumerate(clients[6:], 6)) <= (16 if command == ["WATCH"] else 8)
+        assert takes(Workspace(node, "BYTES", "1mb").client(resp=3), 0)
         for c in clients[:3]:
             c.call_raw(*undo) if undo else c.close()
         until(lambda: takes(clients[-1], 99))
@@ -175,7 +178,7 @@ def test_tracked_names_beyond_the_limit_are_invalidated_at_once():
             while c.read_raw().startswith(b">"):
                 invalidated += 1
         tracked = figure(tenant.admin, "tracking_total_keys")
-        assert 50 <= tracked <= 84  # They get 8 MiB, less the connection's buffers.
+        assert 56 <= tracked <= 64  # They take 128 KiB each of 8 MiB, and the connection's buffers take up to 1 MiB.
         assert all(c.read_raw().startswith(b">") for _ in range(100 - tracked - invalidated))
 
 
@@ -214,7 +217,9 @@ def test_clients_that_do_not_read_stop_their_own_workspace():
         for client in deaf:
             client.send(encode(["GET", "page"]) * 30)
         until(lambda: b"take too much memory" in c.call_raw("EXISTS", "page"))
+        # Eight times the limit, and the workspace's part of the work budget. Freed pages stay resident for a second.
         assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < (8 * 16 + 16) << 20
+        until(lambda: figure(tenant.admin, "used_memory_rss") < 160 << 20)
         for client in deaf:
             client.close()
         until(tenant.has_room_again)
@@ -246,7 +251,7 @@ def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
         if command[0] == "XREAD":
             until(lambda: figure(tenant.admin, "blocked_clients") == len(clients))
             c.call("XADD", "s", "*", "f", LONG)
-        assert any(first_replies(clients)) and is_unharmed(neighbour)
+        assert all(first_replies(clients)) and is_unharmed(neighbour)
         for client in clients:
             client.close()
         until(tenant.has_room_again)
@@ -302,7 +307,7 @@ def test_one_message_is_not_copied_for_subscribers_beyond_the_limit():
         for client in subscribers:
             client.call("SUBSCRIBE", "news")
         assert c.call("PUBLISH", "news", bytes(5_000_000)) == 150
-        until(lambda: "unread messages of its workspace" in node.log_tail())
+        assert {client.socket.recv(4, socket.MSG_WAITALL) for client in subscribers} == {b"*3\r\n", b"-OOM"}
         for client in subscribers:
             client.close()
         until(tenant.has_room_again)
