@@ -13,12 +13,10 @@ struct proxy_job;
 
 /* Returns true if c's requests may use the keys of several groups. */
 bool across_is_on(const struct conn *c);
-/* Returns true for a script that may name any key while it runs, and so cannot run in place. */
+/* Returns true for a script that is not to run in place, because it may need other nodes. */
 bool across_wants_script(struct conn *c, const struct request *rq);
 /* Returns true for a SORT whose patterns may name the keys of any group. */
 bool across_wants_sort(const struct conn *c, const struct request *rq);
-/* Returns true if c's last script was undone, and has yet to run again across nodes. */
-bool across_has_undone(const struct conn *c);
 /* Returns true for a command about all keys that can be a transaction across nodes. */
 bool across_covers(const struct conn *c, const struct request *rq);
 /* Runs the request, which may be an EXEC, as a transaction across nodes, and answers it later. */

@@ -352,6 +352,10 @@ bool all__answer(struct worker *w, struct draft *d, const struct request *rq, st
 void undo__init(void);
 void undo__close(void);
 void scripts__init(void);
+/* Returns true if the declared keys, if there are any, share a hash tag. */
+bool scripts__have_one_tag(struct worker *w, const struct request *rq);
+/* Notes whether that script, hash or function is likely to need other nodes in its next call. */
+void scripts__note(struct bytes script, bool roams);
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Sends the messages that were kept as items. */
 void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena);

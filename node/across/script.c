@@ -9,9 +9,11 @@
 
 #define TURN_MS 3u
 
-/* A script whose declared keys share a hash tag is likely to keep to that tag (undo.c). One
- * that declares none may only compute. */
-static bool begins_in_place(struct worker *w, const struct request *rq)
+/* The hashes of scripts that were undone, and have not kept to one group since. All workers share
+ * them. They are only a hint, so one may displace another. */
+static _Atomic uint64_t roamers[256];
+
+bool scripts__have_one_tag(struct worker *w, const struct request *rq)
 {
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at, count = route__keys(&w->args, rq, &at);
@@ -25,10 +27,21 @@ static bool begins_in_place(struct worker *w, const struct request *rq)
     return has;
 }
 
-bool across_has_undone(const struct conn *c)
+void scripts__note(struct bytes script, bool roams)
+{
+    uint64_t hash = hash_bytes(script);
+    _Atomic uint64_t *place = &roamers[hash % COUNT_OF(roamers)];
+    if (roams != (*place == hash)) *place = roams ? hash : 0;
+}
+
+/* A member of 0.2 would let a script without a tag occupy it for any time. */
+static bool begins_in_place(struct conn *c, const struct request *rq)
 {
     const struct across_conn *own = c->part[CONN_PART(across)];
-    return own != NULL && own->has_left;
+    if (own != NULL && own->has_left) return false;
+    if (scripts__have_one_tag(c->worker, rq)) return true;
+    uint64_t hash = hash_bytes(rq->argv[1]);
+    return c->worker->map->level >= LEVEL_0_3 && roamers[hash % COUNT_OF(roamers)] != hash;
 }
 
 /* An undo list cannot take back the other commands of an EXEC. */
@@ -37,8 +50,7 @@ bool across_wants_script(struct conn *c, const struct request *rq)
     struct bytes scope = workspace_scope(c);
     if (rq->spec->spread != SPREAD_SCRIPT || !across_is_on(c) || scope_is_tagged(scope))
         return false;
-    if (!(c->flags & CONN_MULTI) && !across_has_undone(c) && begins_in_place(c->worker, rq))
-        return false;
+    if (!(c->flags & CONN_MULTI) && begins_in_place(c, rq)) return false;
     return !script_keeps_to_keys(&c->worker->shard, rq, scope);
 }
 
@@ -139,6 +151,8 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
     commands_by_id(rq->spec->id)->run(&x);
     a->item_flags = 0;
+    if (a->failure == FAILED_NOT && a->members != NULL)
+        scripts__note(rq->argv[1], a->members->next != NULL);
     count_errors(x.shard, &a->worker->shard);
     if (reply.errored && a->failure == FAILED_NOT)
         stat_bump(&a->worker->shard.cmd_stats[rq->spec->id].failed, 1);

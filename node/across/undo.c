@@ -1,5 +1,5 @@
-/* node/across/undo.c: the undo list of a script that runs in place because its declared keys share a
- * hash tag. If the script then names a key of another node, or a claimed one, all that it has done is
+/* node/across/undo.c: the undo list of a script that runs in place because its declared keys are on
+ * this node. If the script then names a key of another node, or a claimed one, all that it has done is
  * taken back, and it runs again across nodes. This code runs inside the script, on its thread.
  *
  * A small value is changed in place, after a copy has been put on the list. So is a large list or
@@ -26,9 +26,10 @@ struct saved_value {
 };
 
 static _Thread_local struct undo {
-    struct conn *conn; /* NULL while no list is kept. */
-    bool is_keyless;   /* The script declares no keys, and leaves at its first command on data. */
-    struct buf values; /* Each entry is a struct saved_value. */
+    struct conn *conn;   /* NULL while no list is kept. */
+    bool is_keyless;     /* The script declares no keys, and leaves at its first command on data. */
+    struct request call; /* The script's own request. */
+    struct buf values;   /* Each entry is a struct saved_value. */
     struct key_locks hashes;
     struct key_locks inverted; /* The hashes of the keys whose changes have inverses. */
     struct arena names;
@@ -110,12 +111,15 @@ static void keep_all(struct shard *s)
     drop_list(false);
 }
 
-static bool undo_all(struct shard *s)
+/* A late script leaves too, because across nodes it blocks nobody and can always be killed. A hash
+ * tag is the way to let it take its time. */
+static bool undo_all(bool is_late)
 {
     struct conn *c = undo.conn;
-    (void)s;
-    if (c == NULL) return false;
-    across_stats.undos += count_values() > 0 || undo.inverted.count > 0 || undo.draft.written != 0;
+    if (c == NULL || (is_late && scripts__have_one_tag(worker_self(), &undo.call))) return false;
+    bool wrote = count_values() > 0 || undo.inverted.count > 0 || undo.draft.written != 0;
+    across_stats.undos += wrote;
+    if (wrote || is_late) scripts__note(undo.call.argv[1], true);
     drop_draft();
     buf_free(&undo.messages);
     drop_list(true);
@@ -271,6 +275,7 @@ static bool begin(struct shard *s)
     }
     undo.start = arena_mark(&undo.names);
     undo.conn = c->worker->conns[c->index];
+    undo.call = (struct request){.spec = s->run.spec, .argv = s->run.argv, .argc = s->run.argc};
     undo.is_keyless = bytes_equal(s->run.argv[2], BYTES_LIT("0"));
     return true;
 }

@@ -651,9 +651,7 @@ static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
         return PROXY_LOCAL;
     if (c->worker->map->marks_count == 0 && !route__may_block(rq))
         route__add_keys(c->worker, &keys, rq);
-    if (!(keys.apart || (rq->spec->spread == SPREAD_SCRIPT && across_has_undone(c))) ||
-        !across_is_on(c))
-        return PROXY_LOCAL;
+    if (!(keys.apart || across_wants_script(c, rq)) || !across_is_on(c)) return PROXY_LOCAL;
     if (route__may_start(c, rq, false)) across_start(c, rq);
     return PROXY_TAKEN;
 }

@@ -96,7 +96,7 @@ static void (*const here[IN_SCRIPT_KINDS])(struct script *, const struct request
  * writes cannot be undone. */
 static bool leaves(struct script *s)
 {
-    return s->run->again = s->run->has_undo && script__host()->undo_all(s->shard);
+    return s->run->again = s->run->has_undo && script__host()->undo_all(false);
 }
 
 static const char *run_here(struct script *s, const struct request *rq, struct reply *reply)

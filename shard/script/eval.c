@@ -58,7 +58,9 @@ static bool may_go_on(const struct script *s, struct run *r)
     /* End a workspace's script at its limit, because a tenant must not make the node answer
      * BUSY. */
     if (took_ns >= r->limit_ns && r->scope.len > 0) return false;
-    if (took_ns >= r->limit_ns) return !script__is_killed(r);
+    if (took_ns >= r->limit_ns && r->has_undo && r->late == NULL && !r->again)
+        r->again = script__host()->undo_all(true);
+    if (took_ns >= r->limit_ns) return !r->again && !script__is_killed(r);
     return took_ns < STOPPED_NS || !script__is_stopped(r);
 }
 

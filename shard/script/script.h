@@ -80,8 +80,8 @@ struct script_host {
     /* Called before each command runs. After SCRIPT_CALL_LEAVES, `undo_all` must succeed. */
     enum script_call (*undo_call)(struct shard *s, const struct request *rq, struct reply *reply);
     /* Takes back all that the script has done, and has it run again across nodes. Returns false if
-     * that is no longer possible. */
-    bool (*undo_all)(struct shard *s);
+     * that is no longer possible, or if it only `is_late` and may go on. */
+    bool (*undo_all)(bool is_late);
     void (*undo_ends)(struct shard *s); /* Called inside the script's atomic group. */
     const char *version;                /* the value of redis.REDIS_VERSION */
 };
