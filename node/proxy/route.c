@@ -392,10 +392,19 @@ static void merge_kills(struct proxy_job *j, struct reply *r)
                      topo_id_hex(best->node).text);
 }
 
-static enum proxy_verdict kill_everywhere(struct conn *c, const struct request *rq)
+/* The nodes' replies to FUNCTION STATS differ only in the running function. */
+static void merge_stats(struct proxy_job *j, struct reply *r)
+{
+    const struct fragment *best = j->fragments;
+    EACH_ANSWER(f, j) if (best->reply.data[0] == '-' || f->reply.len > best->reply.len) best = f;
+    reply_raw(r, buf_bytes(&best->reply));
+}
+
+static enum proxy_verdict to_running_scripts(struct conn *c, const struct request *rq)
 {
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    struct proxy_job *j = job__new(c, JOB_SLOTLESS | JOB_OWN_NODE, merge_kills);
+    struct proxy_job *j = job__new(c, JOB_SLOTLESS | JOB_OWN_NODE,
+                                   bytes_is(rq->argv[1], "kill") ? merge_kills : merge_stats);
     job__add_primaries(j, rq->argv, rq->argc);
     for (uint32_t i = 0; i < j->count; i++)
         j->fragments[i].is_optional = true;
@@ -404,14 +413,14 @@ static enum proxy_verdict kill_everywhere(struct conn *c, const struct request *
 }
 
 /* A command that is not about keys runs here, except that a cursor is read where it was made, and
- * that a script is killed where it runs. */
+ * that a script is shown and killed where it runs. */
 static enum proxy_verdict here_or_at_cursor(struct conn *c, const struct request *rq)
 {
     const struct slotmap *m = c->worker->map;
     if ((rq->spec->flags & CMD_ALLOW_BUSY) && rq->spec->run != NULL && rq->argc == 2 &&
-        bytes_is(rq->argv[1], "kill") && proxy_is_one_address(c) && !node_is_busy() &&
-        !(c->flags & CONN_MULTI))
-        return kill_everywhere(c, rq);
+        (bytes_is(rq->argv[1], "kill") || bytes_is(rq->argv[1], "stats")) &&
+        proxy_is_one_address(c) && !node_is_busy() && !(c->flags & CONN_MULTI))
+        return to_running_scripts(c, rq);
     uint64_t origin = c->flags & CONN_MULTI ? 0 : search_cursor_origin_of(rq);
     for (uint32_t i = 0; origin != 0 && i < m->nodes_count; i++) {
         if (i == c->worker->map_me || route__cursor_origin(m->nodes[i].info.id) != origin) continue;

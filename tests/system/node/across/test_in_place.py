@@ -78,6 +78,7 @@ def test_an_endless_script_that_has_written_can_be_killed_from_any_member(nodes,
     with nodes[0].client() as client:
         client.send(encode([*call, 1, B, 1]))
         soon(lambda: total(nodes, "undos") == undos + 1)
+        assert kind == "EVAL" or soon(lambda: nodes[2].call("FUNCTION", "STATS")[1])[:2] == [b"name", b"endless"]
         soon(lambda: not nodes[2].error(killer, "KILL"))
         assert b"killed by user" in client.read_raw()
     assert nodes[0].call("EXISTS", B) == 0
