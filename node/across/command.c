@@ -9,6 +9,8 @@
 #include "shard/cmd/sort.h"
 #include "shard/cmd/stream_args.h"
 
+#define POP_KEYS_MAX 16u
+
 struct scratch {
     struct scratch *next;
     struct buf buf;
@@ -233,10 +235,16 @@ static struct buf *queue_one(struct command *c, uint32_t k, const struct bytes *
                           first + 1 + count);
 }
 
+/* Trying a key takes a round trip. So a pop that has many asks first which of them exist. */
 static void run_pop(struct command *c)
 {
-    uint32_t end = c->at[c->keys - 1] + 1;
+    uint32_t end = c->at[c->keys - 1] + 1, asked = c->keys > POP_KEYS_MAX ? c->keys - 1 : 0;
+    struct buf **exists = arena_alloc(&c->attempt->arena, (asked + 1) * sizeof(struct buf *));
+    for (uint32_t k = 0; k < asked; k++)
+        exists[k] = COMMAND_QUEUE(c->attempt, c->rq, 0, BYTES_LIT("EXISTS"), key_of(c, k));
+    if (asked > 0 && !steps__flush(c->attempt)) return;
     for (uint32_t k = 0; k < c->keys; k++) {
+        if (k < asked && is(exists[k], ":0")) continue;
         const struct buf *reply = queue_one(c, k, c->rq->argv + end, c->rq->argc - end);
         if (!steps__flush(c->attempt)) return;
         if (command__is_null(reply) && k + 1 < c->keys) continue;
