@@ -22,6 +22,7 @@ enum head_flag {
     HEAD_IN_TXN = 1 << 5,
     HEAD_OF_CLIENT =
         1 << 6, /* That TXN is a client's on the same worker. `id` has its id and index. */
+    HEAD_PIPELINE = 1 << 7, /* From LEVEL_0_3 on: the claims are for the peer's next requests. */
 };
 struct head { /* The first argument of @PART. The second has the items or the peers. */
     struct commit_id id;
@@ -63,6 +64,9 @@ enum item_flag {
     /* The call is a piece of another command, and is neither counted, logged nor tracked. */
     ITEM_IS_HELPER = 1 << 6,
     ITEM_IS_SILENT = 1 << 7, /* It raises no keyspace event. */
+    /* With HEAD_PIPELINE: the request of this claim may list the whole value, or may write. */
+    ITEM_LISTS = 1 << 2,
+    ITEM_WRITES = 1 << 3,
 };
 struct item {
     uint8_t kind, db, proto, flags;
@@ -106,8 +110,10 @@ struct part {
     int64_t time_ms; /* The time of its writes in history, or 0 for the time of the node. */
     uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
     bool peeks, claims_all;
-    bool is_in_doubt;   /* Requests for its keys are refused instead of waiting. */
-    struct buf doubted; /* The claims that are marked as in doubt. */
+    bool writes_in_place; /* It is a pipeline's, and some of its requests may write. */
+    atomic_bool has_run;  /* One of those requests has run. */
+    bool is_in_doubt;     /* Requests for its keys are refused instead of waiting. */
+    struct buf doubted;   /* The claims that are marked as in doubt. */
 };
 extern struct across_store {
     struct commit_table table;
@@ -152,11 +158,19 @@ struct across_conn { /* The state of a connection. */
     /* For a peer: its last message for a part, and that part's shards, or 0 if it has ended. */
     struct head served;
     uint64_t shards;
+    /* That part, if it is a pipeline's. It may have been freed (pipeline.c). */
+    struct part *batch;
+    uint64_t claimed_ms; /* When a pipeline last asked for claims. */
 };
 struct across_conn *across__conn(struct conn *c);
+extern const struct cmd_spec *serve__keyless; /* A step with this command waits for no lock. */
 void serve__init(void);
 /* Returns that connection of w, or NULL if it has closed. */
 struct conn *serve__find_conn(const struct worker *w, struct for_conn of);
+
+/* ---- The part of a pipeline (pipeline.c). The caller holds the shards of its keys. */
+bool pipeline__may_claim(struct conn *c, struct bytes items);
+void pipeline__open(struct conn *c, struct part *p);
 
 /* ---- Recovery (recover.c), on worker 0. */
 void recover__note_part(void); /* Starts the sweeps. The caller holds shard 0. */
@@ -244,7 +258,7 @@ struct attempt {
 #define ACROSS_PATIENCE_MS 10000u /* A request is retried for this long. */
 
 extern struct across_stats {
-    _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos;
+    _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos, pipeline_trips;
 } across_stats;
 bool hold__is_on(void); /* Returns true between across_hold() and its end (hold.c). */
 extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. */
@@ -283,6 +297,9 @@ void batch__hand_over(struct attempt *a);
 void batch__close(void);
 
 /* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
+struct commit_id steps__new_id(void);
+/* Sends a verb that has no answer. If the channel is gone, the part recovers by itself. */
+void steps__tell(const struct proxy_client *p, struct topo_id to, struct head head);
 void steps__begin(struct attempt *a);
 void steps__fail(struct attempt *a, enum failure failure, const char *error);
 void steps__fail_with(struct attempt *a, enum failure failure, struct bytes wire);

@@ -198,6 +198,7 @@ void attempt__await(struct attempt *a, struct proxy_job *j)
     a->job = j;
     for (uint32_t i = 0; i < j->count; i++)
         j->fragments[i].taker->len = 0;
+    j->flags |= JOB_ONCE;
     j->owner = a;
     j->deliver = take_replies;
     job__submit(j);

@@ -116,6 +116,7 @@ void across_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "txn_across_recoveries", across_stats.recoveries);
     info_u64(w, "txn_across_batched", across_stats.batched);
     info_u64(w, "txn_across_undos", across_stats.undos);
+    info_u64(w, "txn_across_pipeline_trips", across_stats.pipeline_trips);
     info_u64(w, "txn_across_parts", claims.parts);
     info_u64(w, "txn_across_undecided", store.table.count[COMMIT_PREPARED]);
     info_u64(w, "txn_across_in_doubt", claims.in_doubt);

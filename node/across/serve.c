@@ -41,13 +41,14 @@ struct message {
 
 #define EACH_KEY(key, m) EACH_IN (const struct db_key, key, &(m)->keys)
 
-static const struct cmd_spec *keyless, *dump, *expire_time;
+const struct cmd_spec *serve__keyless;
+static const struct cmd_spec *dump, *expire_time;
 /* RESTORE for a value that only travels, so that a queue keeps its trigger. */
 static struct cmd_spec carry;
 
 void serve__init(void)
 {
-    keyless = commands_by_own_name("ping");
+    serve__keyless = commands_by_own_name("ping");
     dump = commands_by_own_name("dump");
     carry = *commands_by_own_name("restore");
     carry.traits &= ~(uint32_t)TRAIT_RESTORES;
@@ -316,6 +317,8 @@ static void adopt(struct message *m, const struct item *item)
 static void run_item(struct message *m, const struct item *item)
 {
     m->item_flags = item->flags;
+    if ((m->head.flags & HEAD_PIPELINE) && m->part != NULL)
+        m->part->writes_in_place |= (item->flags & ITEM_WRITES) != 0;
     m->draft->is_in_script = item->flags & ITEM_IN_SCRIPT;
     m->draft->allows_oom = item->flags & ITEM_ALLOWS_OOM;
     m->draft->is_helper = item->flags & ITEM_IS_HELPER;
@@ -368,6 +371,8 @@ static enum status admit_items(struct message *m, const struct worker *w)
             claims_must_drain(w, key->slot))
             return STATUS_BUSY;
     }
+    if ((m->head.flags & HEAD_PIPELINE) && !pipeline__may_claim(m->conn, m->body))
+        return STATUS_BUSY;
     bool is_warm = true;
     EACH_KEY (key, m)
         is_warm &= db_prefetch_value(store__shard(key->slot)->ks, key);
@@ -409,6 +414,7 @@ static void run_items(struct message *m, struct worker *w)
     if (claims_all(m)) store__claim_all(m->part);
     EACH_KEY (key, m)
         store__claim(m->part, key);
+    if (m->head.flags & HEAD_PIPELINE) pipeline__open(m->conn, m->part);
     run_each_item(m, w);
     /* A command may have followed a link to another key of its slot. */
     if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
@@ -494,6 +500,7 @@ static void run_verb(struct message *m, struct worker *w)
 static void run_in_part(struct message *m, struct worker *w)
 {
     struct across_conn *own = across__conn(m->conn);
+    own->batch = NULL;
     m->part = find_part(m);
     if (m->part != NULL && (m->part->shards & ~m->step.shards) != 0)
         m->status = STATUS_LATER; /* The part was rebuilt with other shards meanwhile. */
@@ -612,7 +619,7 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
         own->shards != 0 && memcmp(&own->served.id, &m->head.id, sizeof m->head.id) == 0;
     bool is_new = verb == COMMIT_NOTHING && (m->head.flags & HEAD_FIRST);
     struct request as = *rq;
-    as.spec = c->last_spec = keyless;
+    as.spec = c->last_spec = serve__keyless;
     m->step.shards |= shard_bit(0) | shard_bit_of(m->head.slot);
     if (!(m->head.flags & HEAD_IN_TXN))
         m->step.shards |= is_known ? own->shards : is_new ? 0 : shards_all();

@@ -18,12 +18,17 @@
 #define COLD_TRIES_MAX                                                                             \
     200u /* About a millisecond each. After that a part waits for the disk itself. */
 
-void steps__begin(struct attempt *a)
+struct commit_id steps__new_id(void)
 {
     static _Thread_local struct commit_id last;
     if (last.origin == 0) rng_secret(&last, sizeof last);
     last.serial++;
-    a->id = last;
+    return last;
+}
+
+void steps__begin(struct attempt *a)
+{
+    a->id = steps__new_id();
     a->map = slotmap_hold(a->worker->map);
     a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
     a->error.len = a->messages.len = a->result_bytes = a->item_bytes = 0;
@@ -115,12 +120,15 @@ static void add_message(struct proxy_job *j, struct member *m, const struct head
     job__add_at(j, m->node, argv, COUNT_OF(argv))->taker = &m->reply;
 }
 
-/* Sends a verb that has no answer. If the channel is gone, the part recovers by itself. */
+void steps__tell(const struct proxy_client *p, struct topo_id to, struct head head)
+{
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head), BYTES_LIT("")};
+    upstream__tell(upstream__find(p, to), argv, COUNT_OF(argv));
+}
+
 static void tell(struct attempt *a, const struct member *m, enum commit_verb verb)
 {
-    const struct head head = {.id = a->id, .slot = m->slot, .verb = (uint8_t)verb};
-    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head), BYTES_LIT("")};
-    upstream__tell(upstream__find(proxy__of(a->conn), m->node), argv, COUNT_OF(argv));
+    steps__tell(proxy__of(a->conn), m->node, (struct head){a->id, m->slot, (uint8_t)verb, 0, 0});
 }
 
 /* Returns the status for a reply that is an error of the proxy or of the other node's dispatch. */

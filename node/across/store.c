@@ -279,12 +279,20 @@ void store__note_doubt(struct part *p)
 
 /* ---- The host of the state machine */
 
+/* A listing without claims could see a pipeline's later write on one node before its earlier one. */
+static bool meets_pipeline(const struct part *p)
+{
+    if (!p->peeks || !draft_has_predicates(&p->draft)) return false;
+    EACH_PART(other) if (part_of(other)->writes_in_place) return true;
+    return false;
+}
+
 static bool host_is_valid(struct commit_table *t, struct commit_part *commit)
 {
     struct part *p = part_of(commit);
     struct reply reply = {.out = &store.refusal, .proto = 2};
     (void)t;
-    if (across_threatens(&p->draft) ||
+    if (across_threatens(&p->draft) || meets_pipeline(p) ||
         (p->layout != 0 && p->layout != peer__layout(worker_self()->map)))
         return false;
     return store__claim_draft(p) && txn_fits_quota(&p->draft, &reply) &&
@@ -339,6 +347,8 @@ static bool host_is_awaited(struct commit_table *t, struct commit_part *commit)
 {
     const struct part *p = container_of(commit, struct part, commit);
     (void)t;
+    if (p->has_run)
+        return false; /* Its claims hide writes that others have yet to catch up with. */
     EACH_IN (const struct commit_claim, claim, &commit->claims)
         if (claims.met_ms[claim->slot % COUNT_OF(claims.met_ms)] >= p->since_ms) return true;
     return p->claims_all;

@@ -22,8 +22,9 @@
 #define GONE_MS_MAX 300u
 
 /* A request takes at least this much of the window, because a successor keeps only so many replies
- * (inquiry.c). */
-#define JOB_BYTES_MIN (4u << 10)
+ * of writes (inquiry.c). */
+#define WRITE_BYTES_MIN (2u << 10)
+#define READ_BYTES_MIN 256u
 
 /* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
  * short fragment. */
@@ -298,8 +299,7 @@ static void retry(struct fragment *f)
     if (unlikely(f->job->flags & JOB_LATE))
         set_error(f, "Timeout limit was reached:", "has not answered");
     if ((!was_nearby && p->waited_ms >= retry_limit_ms(f)) || f->is_optional ||
-        (f->job->flags & JOB_LATE) ||
-        (f->job->deliver != NULL && !(f->job->flags & JOB_ASKS) && !f->inquires) ||
+        (f->job->flags & JOB_LATE) || ((f->job->flags & JOB_ONCE) && !f->inquires) ||
         (f->job->flags & JOB_UNBLOCKED)) {
         finish(f);
         return;
@@ -525,6 +525,11 @@ static void send_fragment(struct fragment *f)
         finish(f);
     } else if (has_lost_txn(f)) {
         lose_txn(f);
+    } else if (f->job->is_claimed && !f->inquires &&
+               reactor_mono_ms(&f->job->client->worker->shard.reactor) >
+                   f->job->client->batch.until_ms) {
+        set_error(f, "TRYAGAIN", "did not run this command in time to keep the pipeline's order");
+        finish(f);
     } else if (is_unreachable(f, index)) {
         fragment__not_delivered(f);
     } else {
@@ -532,7 +537,7 @@ static void send_fragment(struct fragment *f)
     }
 }
 
-static void send_job(struct proxy_job *j)
+void job__send(struct proxy_job *j)
 {
     take_newest_map(j);
     if (j->split != NULL) split__again(j);
@@ -549,7 +554,8 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
     const struct fragment *sent = before->fragments, *next = j->fragments;
     if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m || j->client->inquiries > 0)
         return false;
-    if ((before->flags ^ j->flags) & JOB_NEARBY) return false;
+    if (((before->flags ^ j->flags) & JOB_NEARBY) || before->is_claimed != j->is_claimed)
+        return false;
     return sent->state != FRAGMENT_UNSENT && !sent->asking && !next->asking &&
            (!config.strict_order || m->group_of[sent->slot] == m->group_of[next->slot]);
 }
@@ -558,12 +564,12 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
 static void send_run(struct proxy_client *p)
 {
     struct proxy_job *j = p->jobs;
-    send_job(j);
+    job__send(j);
     while (config.strict_order && j->next != NULL && may_follow(j, j->next))
-        send_job(j = j->next);
+        job__send(j = j->next);
 }
 
-void job__submit(struct proxy_job *j)
+static void enqueue(struct proxy_job *j)
 {
     assert(j->client->unsent >= j->count - j->done &&
            (j->client->jobs == NULL) == (j->client->jobs_bytes == 0));
@@ -572,15 +578,26 @@ void job__submit(struct proxy_job *j)
     if (has_place && !(j->flags & JOB_EXEC)) j->pend = conn_pend(p->conn);
     if (has_place && !(j->flags & JOB_BLOCKS) && (p->jobs != NULL || p->conn->out.len > 0))
         proxy__linger(p);
-    bool is_held = p->jobs != NULL && (j->flags & JOB_PIPELINED) && !may_follow(p->last_job, j);
     *(p->jobs == NULL ? &p->jobs : &p->last_job->next) = j;
     p->last_job = j;
     size_t bytes = j->count > 0 ? j->fragments->request.len : 0;
-    j->bytes = bytes < JOB_BYTES_MIN  ? JOB_BYTES_MIN
-               : bytes < WINDOW_BYTES ? (uint32_t)bytes
-                                      : WINDOW_BYTES;
+    uint32_t least = j->flags & JOB_READS ? READ_BYTES_MIN : WRITE_BYTES_MIN;
+    j->bytes = bytes < least ? least : bytes < WINDOW_BYTES ? (uint32_t)bytes : WINDOW_BYTES;
     p->jobs_bytes += j->bytes;
-    if (!is_held && p->unsent == j->count - j->done) send_job(j);
+}
+
+void job__hold(struct proxy_job *j)
+{
+    enqueue(j);
+    proxy__wake(j->client);
+}
+
+void job__submit(struct proxy_job *j)
+{
+    struct proxy_client *p = j->client;
+    bool is_held = p->jobs != NULL && (j->flags & JOB_PIPELINED) && !may_follow(p->last_job, j);
+    enqueue(j);
+    if (!is_held && p->unsent == j->count - j->done) job__send(j);
     if (unlikely(j->flags & JOB_WAKES) && j->done > 0) end_other_waits(j);
 }
 
@@ -686,7 +703,7 @@ static void follow_flush(struct proxy_job *j)
     drop_fragments(j);
     j->flags = 0;
     (void)job__add_at(j, p->worker->map->nodes[p->worker->map_me].info.id, argv, COUNT_OF(argv));
-    send_job(j);
+    job__send(j);
 }
 
 /* Passes a long reply on while it arrives, so that only the client's own limits on output apply. Its
@@ -717,6 +734,8 @@ void jobs__advance(struct proxy_client *p)
         }
         p->jobs = j->next;
         p->oldest = (struct job_age){0};
+        p->batch.skips -= p->batch.skips > 0;
+        if (j->is_claimed && p->conn != NULL && --p->batch.jobs == 0) pipeline__release(p);
         if ((p->jobs_bytes -= j->bytes) == 0) p->waited_ms = 0;
         if (unlikely(j->deliver != NULL))
             j->deliver(j);
@@ -725,7 +744,7 @@ void jobs__advance(struct proxy_client *p)
         job__free(j);
     }
     if (p->jobs != NULL && p->conn != NULL) pass_on(p->conn, p->jobs);
-    if (p->jobs != NULL && p->in_flight == 0 && !timer_armed(&p->retry)) send_run(p);
+    if ((p->jobs != NULL || unlikely(p->batch.claim != NULL)) && pipeline__advance(p)) send_run(p);
 }
 
 static bool awaits(const struct proxy_client *p, uint32_t kinds)

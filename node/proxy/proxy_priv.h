@@ -5,6 +5,7 @@
 #ifndef MOON_NODE_PROXY_PROXY_PRIV_H
 #define MOON_NODE_PROXY_PROXY_PRIV_H
 
+#include "cluster/commit/commit.h"
 #include "cluster/topology/slotmap.h"
 #include "node/across.h"
 #include "node/cluster/cluster.h"
@@ -108,14 +109,19 @@ enum job_flag {
     JOB_PARTED = 1 << 20,    /* The request has not run, because a slot move has parted its keys. */
     JOB_UNTRACKED = 1 << 21, /* The client tracks keys, but will not cache this reply. */
     JOB_WRITES = 1 << 22,
-    JOB_ASKS =
-        1 << 23, /* Its owner is a struct everywhere. The node's other own jobs are never resent. */
+    JOB_ASKS = 1 << 23,      /* Its owner is a struct everywhere. */
     JOB_WAKES = 1 << 24,     /* The first answer ends the waits of the other fragments. */
     JOB_IN_SLICES = 1 << 25, /* Its client counts as blocked meanwhile, as for a graph statement. */
     JOB_NEARBY = 1 << 26,    /* After READONLY: a replica in this node's zone may answer. */
     JOB_LATE = 1 << 27,      /* The request's deadline has passed. */
+    JOB_ONCE = 1 << 28,      /* The job is the node's own, and is never resent. */
+    /* For a pipeline (across/pipeline.c): the request can join a batch, and its reply can list a
+     * whole value. */
+    JOB_BATCHES = 1 << 29,
+    JOB_LISTS = 1 << 30,
 };
 
+#define PIPELINE_MS 5000u /* The jobs of a batch may be sent for this long after their claims. */
 #define WINDOW_BYTES (256u << 10) /* The bytes of a client's requests that may be unanswered. */
 
 /* One forwarded request of a client. */
@@ -136,8 +142,9 @@ struct proxy_job {
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
     bool malformed;
-    uint32_t bytes; /* Its share of the client's window. */
-    uint32_t pend;  /* The job's place in the connection's reply order. */
+    bool is_claimed; /* It has been sent in a batch. */
+    uint32_t bytes;  /* Its share of the client's window. */
+    uint32_t pend;   /* The job's place in the connection's reply order. */
     struct timer deadline;
     /* If set, this function takes the result for `owner`, and `pend` is not used. */
     void (*deliver)(struct proxy_job *j);
@@ -222,10 +229,21 @@ struct proxy_client {
     struct timer linger;   /* Ends the time in which replies wait for later ones (CONN_LINGERS). */
     uint64_t lingers_from; /* The output offset for which `linger` was armed, plus 1. */
     uint32_t waited_ms;    /* Time spent on retries and dials since the last reply. */
-    struct job_age {       /* Of the oldest job, since it became that. */
+    /* How long the first job has been at the head of the queue, and whether it has met a detour or a
+     * slow link in that time. */
+    struct job_age {
         uint16_t seconds;
         bool met_bad_way;
     } oldest;
+    struct { /* The first jobs of the queue, if they run as a batch (across/pipeline.c). */
+        uint32_t jobs;
+        struct proxy_job *claim; /* It claims their keys, and is not in the queue. */
+        struct commit_id id;
+        uint64_t until_ms;
+        /* The jobs that are yet to be sent in turn after a refusal, and how many those were. */
+        uint32_t skips, pause;
+        uint32_t locals; /* How many of the last requests were for this node's own keys. */
+    } batch;
     struct {
         /* The keys watched on another node, or NOWHERE if there are none. */
         struct whereabouts keys;
@@ -297,6 +315,9 @@ struct fragment *job__add_at(struct proxy_job *j, struct topo_id id, const struc
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
 void job__submit(struct proxy_job *j);
+/* Queues the job, to be sent in the next event-loop iteration at the earliest. */
+void job__hold(struct proxy_job *j);
+void job__send(struct proxy_job *j); /* Sends its unsent fragments, whether or not it is queued. */
 /* Submits the job as the work of a worker_ask(), whose join then reads it. */
 void job__submit_ask(struct worker *w, struct everywhere *ask, void *job);
 /* Fails what is still unanswered of the job after `ms`. */
@@ -317,6 +338,13 @@ struct request fragment__parse(const struct fragment *f, struct arena *arena);
 void fragment__answered(struct fragment *f);
 void fragment__not_delivered(struct fragment *f);
 void fragment__outcome_unknown(struct fragment *f);
+
+/* ---- Pipelines that run as batches (across/pipeline.c). */
+bool pipeline__takes(const struct conn *c, const struct request *rq);
+/* Begins or continues a batch. Returns true if the oldest jobs are now to be sent in turn instead. */
+bool pipeline__advance(struct proxy_client *p);
+void pipeline__release(struct proxy_client *p);
+admit_step pipeline__admit; /* Runs a peer's admitted request, if that belongs to a batch. */
 
 /* ---- A client's channels to other nodes (upstream.c). */
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id);

@@ -24,6 +24,9 @@
     "ERR In a cluster, a flush inside a script or MULTI cannot drop the indexes. Send it by "      \
     "itself"
 
+/* A pipeline that stays on this node for more requests than these no longer joins a batch. */
+#define LOCALS_MAX 16u
+
 uint32_t route__keys(struct arena *arena, const struct request *rq, uint32_t **at_out)
 {
     *at_out = arena_alloc(arena, rq->argc * sizeof **at_out);
@@ -172,7 +175,8 @@ static bool may_overlap(const struct conn *c)
 
 static void await_earlier(struct conn *c)
 {
-    if (config.strict_order) c->flags |= CONN_PARSES_FEW;
+    if (config.strict_order && (proxy__of(c) == NULL || proxy__of(c)->jobs_bytes < WINDOW_BYTES))
+        c->flags |= CONN_PARSES_FEW;
     conn_postpone(c, WAIT_ORDER);
 }
 
@@ -262,6 +266,26 @@ static bool goes_across(struct conn *c, const struct request *rq, struct whereab
            !(cluster_opts.proxy_splits_keys && split__merge_of(rq->spec) != NULL);
 }
 
+/* Returns true if a request for this node's own keys is to be forwarded too, so that it can join the
+ * batch of the jobs before it. */
+static bool joins_batch(struct conn *c, const struct request *rq)
+{
+    struct proxy_client *p = proxy__of(c);
+    return p->last_job->fragments->state == FRAGMENT_UNSENT && p->batch.skips == 0 &&
+           tracking_of(c) == NULL && pipeline__takes(c, rq) && p->batch.locals++ < LOCALS_MAX;
+}
+
+/* The first job of a pipeline waits for the rest of this iteration, in which a batch may form. */
+static void forward(struct conn *c, const struct request *rq, struct whereabouts keys)
+{
+    struct proxy_job *j = job_for(c, rq, keys);
+    bool is_first = j->client->jobs == NULL;
+    if ((!is_first || conn_input(c).len > c->consumed + rq->wire_bytes) && pipeline__takes(c, rq))
+        j->flags |= JOB_BATCHES;
+    if ((rq->spec->flags & (CMD_READONLY | CMD_FAST)) == CMD_READONLY) j->flags |= JOB_LISTS;
+    (is_first && (j->flags & JOB_BATCHES) ? job__hold : job__submit)(j);
+}
+
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 {
     struct whereabouts keys = keys_of(c, rq);
@@ -294,10 +318,12 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         return route__may_start(c, rq, false) ? PROXY_QUEUE : PROXY_TAKEN;
     if (keys.apart) return refuse_apart(c, rq);
     bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c);
-    if (route__is_local(c, keys, c->session.readonly && route__writes(rq)))
+    bool is_local = route__is_local(c, keys, c->session.readonly && route__writes(rq));
+    if (is_local && !(overlaps && joins_batch(c, rq)))
         return overlaps && !config.strict_order && !c->session.readonly ? PROXY_LOCAL
                                                                         : after_jobs(c, rq);
-    if (route__may_start(c, rq, overlaps)) job__submit(job_for(c, rq, keys));
+    if (!is_local) proxy__client(c)->batch.locals = 0;
+    if (route__may_start(c, rq, overlaps)) forward(c, rq, keys);
     return PROXY_TAKEN;
 }
 
@@ -757,7 +783,10 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
         return admit_stopped(c);
     }
     enum admission outcome = admit_to_slots(c, rq);
-    if (outcome == ADMISSION_RUN) return admit_locally(c, rq);
+    if (outcome == ADMISSION_RUN) {
+        outcome = admit_locally(c, rq);
+        return outcome == ADMISSION_RUN && conn_is_peer(c) ? pipeline__admit(c, rq) : outcome;
+    }
     /* If another node forwarded the refused request, refuse the requests that it sent after it
      * too. */
     if (conn_is_peer(c) && outcome != ADMISSION_WAIT) proxy__of(c)->peer.fenced = true;
