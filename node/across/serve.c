@@ -349,7 +349,8 @@ static enum status admit_part(const struct message *m, const struct worker *w)
         return STATUS_NO;
     } else if (!migration_is_stable(w, m->head.slot)) {
         return STATUS_LATER;
-    } else if (claims.parts > 0 && reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
+    } else if (!claims_all(m) && reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
+        /* Also if there is no part, or a stream of new ones could always take the gap first. */
         return STATUS_BUSY;
     }
     if (!claims_all(m) || claims.parts == (m->part != NULL)) return STATUS_YES;
