@@ -233,7 +233,7 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
 
 static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 {
-    assert_slow(c->pends_count == 0);
+    assert_slow(c->pends_count == 0 || (rq->spec->traits & TRAIT_BEGINS_MULTI));
     bool exec = rq->spec->run_conn == multi__exec;
     uint32_t full = backpressure__any_full(w);
     if (unlikely(full != SHARDS_MAX)) {
@@ -294,6 +294,12 @@ static bool may_block(const struct conn *c, const struct request *rq)
     return block_may_wait(rq) && !((rq->spec->flags & CMD_SELDOM_JOB) && (c->flags & CONN_TXN));
 }
 
+/* MULTI need not wait for forwarded requests, so that its EXEC can follow them at once. */
+static bool may_begin_multi(const struct conn *c, const struct request *rq)
+{
+    return (rq->spec->traits & TRAIT_BEGINS_MULTI) && conn_traits(c).runs_elsewhere;
+}
+
 static void place(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(!conn_is_postponed(c) && !w->hold.on);
@@ -302,7 +308,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     rq->key.db = c->session.db;
     rq->access = c->session.access;
     /* A connection command, such as SELECT, or a blocking one runs after all earlier replies. */
-    if (c->pends_count > 0 && (spread == SPREAD_CONN || blocks))
+    if (c->pends_count > 0 && (spread == SPREAD_CONN || blocks) && !may_begin_multi(c, rq))
         conn_postpone(c, WAIT_ORDER);
     else if (spread == SPREAD_CONN)
         run_conn(w, c, rq);

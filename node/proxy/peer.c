@@ -108,6 +108,7 @@ enum session_option {
     OPTION_UNTRACKED = 1 << 17,
     OPTION_PUBLISHES = 1 << 18, /* The client's node takes its messages back. */
     OPTION_READONLY = 1 << 19,
+    OPTION_STANDALONE = 1 << 20, /* The client's address passes for one Redis. */
 };
 
 static uint32_t options_of(const struct proxy_job *j)
@@ -116,6 +117,7 @@ static uint32_t options_of(const struct proxy_job *j)
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8;
     if (c->worker->map->level >= LEVEL_0_3) options |= OPTION_PUBLISHES;
+    if (proxy_is_standalone(c)) options |= OPTION_STANDALONE;
     if (j->client->listens) options |= OPTION_LISTENS;
     if (j->flags & JOB_NEARBY) options |= OPTION_READONLY;
     if (j->flags & JOB_UNTRACKED) options |= OPTION_UNTRACKED;
@@ -233,6 +235,7 @@ static void run_session(struct call *call)
     c->session.db = (uint8_t)(options >> 8);
     if (options & OPTION_PUBLISHES) c->flags |= CONN_RETURNS_MESSAGES;
     c->session.readonly = (options & OPTION_READONLY) != 0;
+    p->peer.is_standalone = (options & OPTION_STANDALONE) != 0;
     listeners__set_peer(p, options & OPTION_LISTENS);
     tracking_set_keeps(c, !(options & OPTION_UNTRACKED));
     c->session.user = ACL_PEER;

@@ -259,7 +259,7 @@ struct proxy_client {
             uint64_t own, client;
             struct caller_id *next, **from;
         } id;
-        bool fenced, lacks_user, listens;
+        bool fenced, lacks_user, listens, is_standalone;
         bool has_foreign_keys; /* A queued command has a key of another group. */
         /* CLIENT UNBLOCK has arrived, and the request that it is for has yet to block. */
         bool unblocks, unblocks_by_error;
@@ -423,6 +423,9 @@ bool route__writes(const struct request *rq);
 /* The next functions implement struct cluster_proxy. */
 bool route__takes_request(struct conn *c, const struct request *rq);
 bool route__takes_blocked(struct conn *c);
+/* Lets a request run on this node, but only after the client's forwarded requests have finished. */
+enum proxy_verdict route__after_jobs(struct conn *c, const struct request *rq);
+bool route__may_overlap(const struct conn *c);
 /* Returns false if the request must wait for earlier requests or for the end of a pause, or if
  * it was refused. */
 bool route__may_start(struct conn *c, const struct request *rq, bool overlaps);

@@ -164,7 +164,7 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
 /* Returns true if a request may be admitted before the client's earlier forwarded requests have
  * ended. Under strict order the job queue holds the request back until its turn (job.c), so it is
  * parsed only once. */
-static bool may_overlap(const struct conn *c)
+bool route__may_overlap(const struct conn *c)
 {
     const struct proxy_client *p = proxy__of(c);
     const struct slotmap *m = c->worker->map;
@@ -197,8 +197,7 @@ bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
     return admit_inspect(c, &inspected) == ADMISSION_RUN;
 }
 
-/* Lets a request run on this node, but only after the client's forwarded requests have finished. */
-static enum proxy_verdict after_jobs(struct conn *c, const struct request *rq)
+enum proxy_verdict route__after_jobs(struct conn *c, const struct request *rq)
 {
     (void)rq;
     if (proxy__of(c) == NULL || proxy__of(c)->jobs == NULL) return PROXY_LOCAL;
@@ -290,9 +289,9 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 {
     struct whereabouts keys = keys_of(c, rq);
     if (keys.slot == NO_SLOT || (unlikely(rq->spec->flags & CMD_PUBSUB) && proxy_is_one_address(c)))
-        return after_jobs(c, rq);
+        return route__after_jobs(c, rq);
     /* Do not forward MIGRATE: resharding tools send it to the node that must run it. */
-    if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return after_jobs(c, rq);
+    if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return route__after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
         if (keys.apart && !across_is_on(c)) return refuse_apart(c, rq);
         const char *error = across_wants_sort(c, rq) ? NULL : cluster_refuses(rq);
@@ -317,11 +316,11 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         c->worker->map->marks_count == 0)
         return route__may_start(c, rq, false) ? PROXY_QUEUE : PROXY_TAKEN;
     if (keys.apart) return refuse_apart(c, rq);
-    bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && may_overlap(c);
+    bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && route__may_overlap(c);
     bool is_local = route__is_local(c, keys, c->session.readonly && route__writes(rq));
     if (is_local && !(overlaps && joins_batch(c, rq)))
         return overlaps && !config.strict_order && !c->session.readonly ? PROXY_LOCAL
-                                                                        : after_jobs(c, rq);
+                                                                        : route__after_jobs(c, rq);
     if (!is_local) proxy__client(c)->batch.locals = 0;
     if (route__may_start(c, rq, overlaps)) forward(c, rq, keys);
     return PROXY_TAKEN;
@@ -355,7 +354,7 @@ bool route__takes_blocked(struct conn *c)
 static enum proxy_verdict end_watch(struct conn *c, const struct request *rq)
 {
     enum cmd_proxy without_effect = c->flags & CONN_MULTI ? VIA_UNWATCH : VIA_DISCARD;
-    if (after_jobs(c, rq) == PROXY_TAKEN) return PROXY_TAKEN;
+    if (route__after_jobs(c, rq) == PROXY_TAKEN) return PROXY_TAKEN;
     if (rq->spec->proxy != without_effect) transaction__unwatch(c);
     return PROXY_LOCAL;
 }
@@ -373,7 +372,7 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     struct proxy_client *p = proxy__client(c);
     uint16_t own = m->nodes[c->worker->map_me].group;
     if ((cluster_is_primary(c->worker) && p->written.len == 0) || (c->flags & CONN_MULTI))
-        return after_jobs(c, rq);
+        return route__after_jobs(c, rq);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if ((c->flags & CONN_WROTE) && own != SLOTMAP_NONE) proxy__note_write(p, m->groups[own].id);
     struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
@@ -443,6 +442,9 @@ static enum proxy_verdict to_running_scripts(struct conn *c, const struct reques
 static enum proxy_verdict here_or_at_cursor(struct conn *c, const struct request *rq)
 {
     const struct slotmap *m = c->worker->map;
+    if ((rq->spec->traits & TRAIT_BEGINS_MULTI) && !(c->flags & CONN_MULTI) &&
+        config.strict_order && route__may_overlap(c))
+        return PROXY_LOCAL; /* It only begins a queue, whose EXEC may follow the jobs. */
     if ((rq->spec->flags & CMD_ALLOW_BUSY) && rq->spec->run != NULL && rq->argc == 2 &&
         (bytes_is(rq->argv[1], "kill") || bytes_is(rq->argv[1], "stats")) &&
         proxy_is_one_address(c) && !node_is_busy() && !(c->flags & CONN_MULTI))
@@ -452,7 +454,7 @@ static enum proxy_verdict here_or_at_cursor(struct conn *c, const struct request
         if (i == c->worker->map_me || route__cursor_origin(m->nodes[i].info.id) != origin) continue;
         return route__to_node(c, rq, m->nodes[i].info.id);
     }
-    return after_jobs(c, rq);
+    return route__after_jobs(c, rq);
 }
 
 uint32_t route__cursor_origin(struct topo_id id)
@@ -476,7 +478,7 @@ static enum proxy_verdict in_one_group(struct conn *c, const struct request *rq)
     struct whereabouts home = route__home(c->worker, workspace_scope(c));
     if (!proxy_is_one_address(c) ||
         (!cluster_has_other_groups(w) && (is_stream || cluster_is_primary(w))))
-        return after_jobs(c, rq);
+        return route__after_jobs(c, rq);
     if (is_stream)
         return route__refuse(
             c, rq,
@@ -505,10 +507,10 @@ static const struct rule {
     [VIA_ALL_PICK] = {NULL, replies__any, JOB_SAME_LAYOUT},
     [VIA_SCRIPTS] = {NULL, replies__first, JOB_SLOTLESS | JOB_OWN_NODE | JOB_READS},
     /* This node sends a script's text along when it forwards a call, so only its own cache matters. */
-    [VIA_SCRIPTS_EXIST] = {.route = after_jobs},
+    [VIA_SCRIPTS_EXIST] = {.route = route__after_jobs},
     /* The catalog takes the commands of the next two rules, unless the node itself sends them. */
-    [VIA_FUNCTIONS] = {.route = after_jobs},
-    [VIA_CATALOG] = {.route = after_jobs},
+    [VIA_FUNCTIONS] = {.route = route__after_jobs},
+    [VIA_CATALOG] = {.route = route__after_jobs},
     [VIA_CATALOG_SUM] = {NULL, replies__workspace, JOB_SLOTLESS | JOB_CATALOG},
     [VIA_SCAN] = {.route = cluster_scan__route},
     [VIA_WATCH] = {.route = transaction__watch},
@@ -517,7 +519,7 @@ static const struct rule {
     [VIA_DISCARD] = {.route = end_watch},
     [VIA_RESET] = {.route = end_watch},
     [VIA_WAIT] = {.route = wait_for_copies},
-    [VIA_TRACKING] = {.route = after_jobs},
+    [VIA_TRACKING] = {.route = route__after_jobs},
     [VIA_ONE_GROUP] = {.route = in_one_group},
 };
 
@@ -541,7 +543,7 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
                            w->map->nodes_count > 1 && !(c->flags & CONN_MULTI);
     if (flushes && (c->flags & CONN_MULTI)) return route__refuse(c, rq, FLUSH_ALONE);
     if (cluster_is_primary(w) && !cluster_has_other_groups(w) && !flushes && !is_for_replicas)
-        return after_jobs(c, rq);
+        return route__after_jobs(c, rq);
     bool is_atomic = across_is_on(c) && across_covers(c, rq);
     if (c->flags & CONN_MULTI)
         return is_atomic || route__is_one_group(w->map) || route__loads_script(rq->spec)
@@ -626,8 +628,10 @@ bool route__is_one_address(const struct conn *c)
 /* A client that sends CLIENT CAPA proxy knows of the cluster, and may route by its slots. */
 bool proxy_is_standalone(const struct conn *c)
 {
+    if (c != NULL && conn_is_peer(c))
+        return proxy__of(c) != NULL && proxy__of(c)->peer.is_standalone;
     return proxy_identity == IDENTITY_STANDALONE && c != NULL && c->worker->map != NULL &&
-           !conn_is_peer(c) && !c->session.wants_proxy && route__is_one_address(c) &&
+           !c->session.wants_proxy && route__is_one_address(c) &&
            (proxy_is_asked_for(c) || cluster_opts.mode == CLUSTER_MODE_PROXY);
 }
 
@@ -673,8 +677,10 @@ static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
     if (!peer__admits(c, rq)) return PROXY_TAKEN;
     /* These may name no key, so no redirect would tell their sender that this node has handed over. */
     if (unlikely(rq->spec->spread == SPREAD_SCRIPT || rq->spec->proxy == VIA_EXEC) &&
-        !cluster_is_primary(c->worker) && !(c->flags & CONN_TXN))
+        !cluster_is_primary(c->worker) && !(c->flags & CONN_TXN)) {
+        proxy__of(c)->peer.fenced = true;
         return route__refuse(c, rq, RESEND_ERROR);
+    }
     if (c->flags & CONN_MULTI) return queue_for_peer(c, rq);
     /* Only this node knows where such a request has written. */
     if (unlikely(rq->spec->proxy == VIA_WAIT))
@@ -696,14 +702,14 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     const struct rule *rule = &rules[rq->spec->proxy];
     assert(rq->spec->proxy != 0);
     if (conn_is_peer(c)) return for_peer(c, rq);
-    if (c->flags & CONN_LOCAL) return after_jobs(c, rq);
+    if (c->flags & CONN_LOCAL) return route__after_jobs(c, rq);
     if (proxy__of(c) != NULL && !topo_id_is_none(proxy__of(c)->chosen_node) &&
         rq->spec->run_conn != scope__run)
         return scope__to_node(c, rq);
     if ((c->flags & CONN_TXN)) return away__route(c, rq);
     note_ruled(c, rq);
     bool in_any_mode = (rule->flags & JOB_CATALOG) && cluster_is_primary(c->worker);
-    if (!in_any_mode && !route__is_proxied(c, rq)) return after_jobs(c, rq);
+    if (!in_any_mode && !route__is_proxied(c, rq)) return route__after_jobs(c, rq);
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
 }
 
@@ -726,7 +732,7 @@ static enum admission admit_to_slots(struct conn *c, const struct request *rq)
 
 static enum admission admit_definition(struct conn *c, struct request *rq)
 {
-    if (conn_is_peer(c) ? !peer__admits(c, rq) : after_jobs(c, rq) == PROXY_TAKEN)
+    if (conn_is_peer(c) ? !peer__admits(c, rq) : route__after_jobs(c, rq) == PROXY_TAKEN)
         return admit_stopped(c);
     enum catalog_followers followers = catalog_followers_of(rq);
     catalog_take(rq);

@@ -96,8 +96,9 @@ struct survey { /* A summary of the queued commands. */
     bool writes;
     bool needs_data; /* A command without keys reads or writes data. */
     bool covers_all_keys, has_query;
-    bool is_partial; /* A command about all keys cannot be part of a transaction across nodes. */
-    bool may_roam;   /* A script or SORT may name keys of any node. */
+    bool is_partial;  /* A command about all keys cannot be part of a transaction across nodes. */
+    bool may_roam;    /* A script or SORT may name keys of any node. */
+    bool has_keyless; /* A command may run on this node, or change the connection. */
 };
 
 /* SCRIPT LOAD runs where its transaction does, and the other members get the text from here. */
@@ -120,6 +121,8 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
     s->has_query |= ask_is_query(rq->spec) && !is_one_group;
     s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
+    s->has_keyless |=
+        rq->spec->run == NULL || !request_has_key(rq) || (rq->spec->flags & CMD_PUBSUB);
     s->writes |= route__writes(rq);
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
     s->is_partial |= route__covers_all_keys(rq->spec) && !(across_is_on(c) && across_covers(c, rq));
@@ -146,9 +149,16 @@ void transaction__explain(struct buf *reply)
     *reply = whole;
 }
 
+/* Returns true if the EXEC can be part of a pipeline, like a command on its keys. */
+static bool is_plain(const struct conn *c, const struct survey *s)
+{
+    return config.strict_order && !s->has_keyless && !s->keys.marked && !proxy_watches(c);
+}
+
 static void forward_exec(struct conn *c, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
+    if (is_plain(c, s)) flags |= JOB_PIPELINED;
     proxy__of(c)->writes = s->writes;
     struct proxy_job *j = job__new(c, flags | JOB_EXEC | JOB_HAS_RECEIPT, replies__first);
     struct fragment *f = job__add(j, s->keys);
@@ -157,7 +167,8 @@ static void forward_exec(struct conn *c, const struct survey *s)
     multi_aim_at_one_node(c);
     j->pend = multi_send_away(c, add_queued, f);
     fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
-    conn_wait(c, WAIT_ORDER); /* A queued SELECT or AUTH decides how later requests are admitted. */
+    /* A queued SELECT or AUTH decides how later requests are admitted. */
+    if (!(flags & JOB_PIPELINED)) conn_wait(c, WAIT_ORDER);
     job__submit(j);
 }
 
@@ -217,8 +228,8 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     if (!aborted && !is_partial && (watches_widely(c) || (spans && across_is_on(c))))
         return exec_across(c, rq, &s);
     if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)
-        return PROXY_LOCAL;
-    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+        return route__after_jobs(c, rq);
+    if (!route__may_start(c, rq, is_plain(c, &s) && route__may_overlap(c))) return PROXY_TAKEN;
     if (aborted)
         dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
     else if (is_partial)

@@ -38,6 +38,12 @@ def test_every_member_answers_as_a_single_primary(nodes):
             assert identity(node.client()) == identity(alone.client())
 
 
+@pytest.mark.parametrize("key", ["{a}", "{b}"])
+def test_a_script_hears_the_same_wherever_it_runs(nodes, key):
+    for node in nodes:
+        assert b"redis_mode:standalone" in node.client().call("EVAL", "return redis.call('INFO', 'server')", 1, key)
+
+
 def test_no_change_stream_shows_one_member_only(nodes):
     client = nodes[2].client()
     assert all(b"CDC.SLOT CREATE" in client.call_raw("CDC.READ", "*", cursor) for cursor in "0$")

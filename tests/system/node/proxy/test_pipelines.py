@@ -8,7 +8,7 @@ import pytest
 from moonlib.across import PROXY, apart, counter, is_idle
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
-from moonlib.resp import encode
+from moonlib.resp import encode, value_of
 from moonlib.together import until
 
 
@@ -32,12 +32,30 @@ def trips_of(front, commands):
     return counter(front, "pipeline_trips") - before
 
 
+def calls_of(node, command):
+    return int(node.text("INFO", "commandstats").partition(f"cmdstat_{command}:calls=")[2].partition(",")[0] or 0)
+
+
 @pytest.mark.parametrize("words", [("GET",), ("SET", 1), ("HGETALL",), ("DEL",)])
 def test_a_hundred_requests_take_two_round_trips(nodes, words):
     """A busy machine can make a claim late, and then the pipeline is sent in turn."""
     commands = [(words[0], key, *words[1:]) for key in alternating(words[0], 102)[1:101]]
     soon(lambda: trips_of(nodes[0], commands) == 2)
     until(lambda: is_idle(nodes))
+
+
+def test_transactions_for_one_node_follow_each_other_at_once(nodes):
+    """The node holds the first one back, so all ten are forwarded before any has a reply."""
+    far = apart("multi")[2]
+    with nodes[0].client() as client:
+        nodes[2].call("CLIENT", "PAUSE", 60_000, "WRITE")
+        try:
+            before = calls_of(nodes[0], "multi")
+            client.send(b"".join(map(encode, [("MULTI",), ("INCR", far), ("GET", far), ("EXEC",)])) * 10)
+            until(lambda: calls_of(nodes[0], "multi") == before + 10)
+        finally:
+            nodes[2].call("CLIENT", "UNPAUSE")
+        assert [value_of(client.read_raw()) for _ in range(40)][3::4] == [[n, b"%d" % n] for n in range(1, 11)]
 
 
 def count_up(front, keys, stop):
