@@ -353,14 +353,19 @@ static bool is_blocked(const struct conn *c)
     return c->waits != 0 || (c->flags & CONN_CLOSE_AFTER_REPLY);
 }
 
+static bool blocks_elsewhere(const struct conn *c)
+{
+    return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
+}
+
 /* True if c's socket must still be read although its requests wait. A client in a blocking command
  * may write a lot before it reads, or plan to unblock itself from another connection. A client
  * whose replies exceed the work budget may read them only after it has written its whole
  * pipeline. */
 static bool is_read_on(const struct conn *c)
 {
-    return unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) && !conn__memory_is_short(c) &&
-           account_has_room(c->unread.tenant, (int64_t)c->in.cap);
+    return unlikely((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || blocks_elsewhere(c)) &&
+           !conn__memory_is_short(c) && account_has_room(c->unread.tenant, (int64_t)c->in.cap);
 }
 
 /* Pauses reading if much input is waiting. A single larger request is read to its end, since
@@ -765,11 +770,6 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
         queue_reply(c, r->out, start);
     else
         end_in_other_mode(c, r, start);
-}
-
-static bool blocks_elsewhere(const struct conn *c)
-{
-    return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
 }
 
 static bool is_unaffordable(const struct conn *c, size_t more)
