@@ -5,6 +5,7 @@
 
 #include "node/commands.h"
 #include "node/config/config.h"
+#include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "node/one_address.h"
 #include "node/workspace/workspace_priv.h"
@@ -201,7 +202,10 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
         p->purge_at++;
     if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
     /* Some of the keys to delete may be locked, so try again later. */
-    if (key_locks_any(&s->locks)) return true;
+    if (key_locks_any(&s->locks)) {
+        claims_ask_for_gap(worker_self());
+        return true;
+    }
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = s->run;
     /* Expired keys are deleted like the others, without an "expired" event. */
