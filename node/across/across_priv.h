@@ -118,6 +118,7 @@ struct part {
 extern struct across_store {
     struct commit_table table;
     bool is_primary;
+    bool awaits_gap;        /* A claim of all keys waits, so no other part may take the next gap. */
     atomic_bool claims_all; /* A part has claimed all keys. */
     struct buf refusal;     /* The error for which a part has just been found invalid, or empty. */
 } store;

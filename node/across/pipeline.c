@@ -144,8 +144,8 @@ bool pipeline__advance(struct proxy_client *p)
         claim = p->batch.claim = NULL;
     }
     /* The answers to claims that were given up hold nothing back. */
-    if (p->jobs == NULL || p->in_flight > (claim != NULL ? claim->count - claim->done : 0) ||
-        timer_armed(&p->retry))
+    if (p->conn == NULL || p->jobs == NULL ||
+        p->in_flight > (claim != NULL ? claim->count - claim->done : 0) || timer_armed(&p->retry))
         return false;
     const struct proxy_job *end = claim == NULL && p->batch.skips == 0 ? end_of_batch(p) : p->jobs;
     across_stats.pipeline_trips++;

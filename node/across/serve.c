@@ -349,11 +349,12 @@ static enum status admit_part(const struct message *m, const struct worker *w)
         return STATUS_NO;
     } else if (!migration_is_stable(w, m->head.slot)) {
         return STATUS_LATER;
-    } else if (!claims_all(m) && reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
-        /* Also if there is no part, or a stream of new ones could always take the gap first. */
+    } else if (!claims_all(m) && (claims.parts > 0 || store.awaits_gap) &&
+               reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
         return STATUS_BUSY;
     }
     if (!claims_all(m) || claims.parts == (m->part != NULL)) return STATUS_YES;
+    store.awaits_gap = true;
     claims_ask_for_gap(w);
     return STATUS_BUSY;
 }
@@ -539,6 +540,7 @@ static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struc
         return true;
     const struct part *other = claims_all(m) ? store__oldest() : NULL;
     if (other != NULL) {
+        store.awaits_gap = true;
         claims_ask_for_gap(w);
         return other->since_ms + SLOW_PART_MS < reactor_mono_ms(&w->shard.reactor) ||
                each(ctx, &(struct db_key){.hash = claim_of_slot(SLOT_COUNT),

@@ -173,6 +173,7 @@ void store__claim_all(struct part *p)
     assert(claims.parts == 1);
     p->claims_all = true;
     claims.yield_until_ms = 0;
+    store.awaits_gap = false;
     commit_claim(&store.table, &p->commit, (struct commit_claim){CLAIM_OF_ALL, p->commit.slot});
 }
 
