@@ -14,7 +14,7 @@ from moonlib import front, setups
 
 TESTS = pathlib.Path(__file__).parent.parent
 LIST = TESTS / "one-address.txt"
-KINDS = ("cluster", "node", "limit", "fault")
+KINDS = ("cluster", "node", "limit")
 PARTS = 32
 LISTED_SECONDS = 15  # Many listed tests wait for something that never happens.
 

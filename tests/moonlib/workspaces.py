@@ -12,8 +12,8 @@ class Workspace:
         self.id = self.admin.call("WS", "CREATE", "tenant", *options, *(["TOKEN", token] if token else []))
         self.prefix = self.info()["prefix"]
 
-    def client(self, server=None, resp=2):
-        client = (server or self.server).client(resp=resp)
+    def client(self, server=None, resp=2, **options):
+        client = (server or self.server).client(resp=resp, **options)
         assert client.call("WS", "AUTH", self.id, *self.token) == b"OK"
         return client
 

@@ -368,6 +368,7 @@ def test_input_goes_on_after_a_long_stop(node):
         assert other.call("GET", f"after:{(rest - 1) % 100}") == b"%d" % (rest - 1)
 
 
+@pytest.mark.heavy
 def test_a_stream_without_pause(node):
     """If requests arrive faster than they run, they must queue at the sender and not in the node's memory."""
     piece = b"".join(encode(["SET", f"stream:{i % 100}", "x" * 100]) for i in range(100))

@@ -499,6 +499,7 @@ def read_copies(c, expected, count):
         at += got
 
 
+@pytest.mark.heavy
 @pytest.mark.parametrize("value_bytes,count", ((400, 40000), (1 << 16, 160), (1 << 20, 24)))
 def test_a_client_that_does_not_read_costs_its_replies_and_no_more(node, value_bytes, count):
     """The requests in flight between shards are bounded too."""

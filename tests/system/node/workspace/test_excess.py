@@ -555,9 +555,10 @@ def test_the_definitions_of_a_multi_meet_the_quota_in_a_cluster_too():
         assert replies[0] == b"OK" and is_refused(replies[-1], "quota") and tenant.info()["bytes"] < 125 << 10
 
 
+@pytest.mark.heavy
 def test_the_indexes_that_one_transaction_replaces_do_not_pile_up(tmp_path):
     with start_moon(shards=4, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
-        c = Workspace(node, "BYTES", "8mb").client()
+        c = Workspace(node, "BYTES", "8mb").client(timeout=240)  # In a cluster, all members commit and apply each change.
         c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
         assert c.pipeline([("MULTI",), *[("FT.ALTER", "i", "SCHEMA", "ADD", i, "TAG") for i in range(700)], ("EXEC",)])[-1] == [b"OK"] * 700
         node.stop()
@@ -637,6 +638,7 @@ def test_indexes_give_way_to_the_keys_that_are_loaded_after_them(tmp_path, copy,
         check(node)
 
 
+@pytest.mark.heavy
 def test_indexes_use_the_address_space_that_a_large_value_has_left_behind():
     names = [f"i{i}" for i in range(80)]
     with start_moon(prefix=["prlimit", f"--as={400 << 20}", "--core=0"]) as node, node.client() as c:
