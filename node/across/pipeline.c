@@ -28,7 +28,8 @@ bool pipeline__takes(const struct conn *c, const struct request *rq)
            rq->spec->keys.first == 1 && !c->session.readonly && across_is_on(c);
 }
 
-/* Returns the first job after those that are to run as a batch, or the oldest job if none are. */
+/* Returns the first job after those that are to run as a batch, or the oldest job if none are. A large
+ * request could travel for longer than the claims last. */
 static struct proxy_job *end_of_batch(const struct proxy_client *p)
 {
     const struct slotmap *m = p->worker->map;
@@ -37,7 +38,7 @@ static struct proxy_job *end_of_batch(const struct proxy_client *p)
     for (uint32_t count = 0; j != NULL && count < JOBS_MAX; j = j->next, count++) {
         const struct fragment *f = j->fragments;
         if (!(j->flags & JOB_BATCHES) || j->map != m || f->state != FRAGMENT_UNSENT ||
-            f->reply.len > 0 || m->group_of[f->slot] == SLOTMAP_NONE)
+            j->bytes >= WINDOW_BYTES || f->reply.len > 0 || m->group_of[f->slot] == SLOTMAP_NONE)
             break;
         turns += m->group_of[f->slot] != last;
         last = m->group_of[f->slot];
