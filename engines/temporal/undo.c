@@ -4,85 +4,39 @@
 #include "engines/timeseries/undo.h"
 #include "engines/sketch/sketch.h"
 #include "engines/temporal/history_priv.h"
-#include "shard/types/hash.h"
-#include "shard/types/list.h"
-#include "shard/types/set.h"
-#include "shard/types/zset.h"
+#include "shard/exec/inverse.h"
 
 #define VALUE_BYTES_MIN 1024u /* A smaller value is simply copied. */
 #define USUAL_KEY_BYTES 256u
 #define SKETCH_ITEMS_MAX 20000u /* A command with more items copies its sketch. */
 
+/* For each kind of command: its type, and which arguments name elements. They are every step-th one,
+ * starting from_end before the last. A list has no names. */
+static const struct naming {
+    enum value_type type;
+    uint32_t from_end, step;
+} namings[HISTORY_KINDS] = {
+    [HISTORY_FIELDS] = {VALUE_HASH, 0, 1},
+    [HISTORY_FIELD_PAIRS] = {VALUE_HASH, 1, 2},
+    [HISTORY_MEMBERS] = {VALUE_SET, 0, 1},
+    [HISTORY_SCORES] = {VALUE_ZSET, 0, 1},
+    /* A ZADD option may be mistaken for a member. That only adds a harmless undo entry. */
+    [HISTORY_SCORE_PAIRS] = {VALUE_ZSET, 0, 2},
+    [HISTORY_PUSH_HEAD] = {.type = VALUE_LIST},
+    [HISTORY_PUSH_TAIL] = {.type = VALUE_LIST},
+    [HISTORY_POP_HEAD] = {.type = VALUE_LIST},
+    [HISTORY_POP_TAIL] = {.type = VALUE_LIST},
+};
+
 struct undo {
-    const struct exec *x;
-    const struct record *value;
+    struct inverse inverse;
     struct recording *to;
 };
 
-static void undo_field(const struct undo *u, struct bytes field)
+static void add_entry(struct inverse *v, enum opcode op, const struct bytes *args, uint32_t argc)
 {
-    char tmp[NUM_I64_TEXT_MAX];
-    struct bytes args[2] = {field};
-    bool has = hash_get(u->value, field, tmp, &args[1]);
-    recording_add(u->to, has ? OP_HSET : OP_HDEL, args, has ? 2 : 1);
+    recording_add(container_of(v, struct undo, inverse)->to, op, args, argc);
 }
-
-static void undo_member(const struct undo *u, struct bytes member)
-{
-    recording_add(u->to, set_has(u->value, member) ? OP_SADD : OP_SREM, &member, 1);
-}
-
-static void undo_score(const struct undo *u, struct bytes member)
-{
-    char text[NUM_DOUBLE_TEXT_MAX];
-    double score;
-    if (zset_score(u->value, member, &score))
-        recording_add(u->to, OP_ZADD,
-                      (struct bytes[]){bytes_view(text, num_format_double(text, score)), member},
-                      2);
-    else
-        recording_add(u->to, OP_ZREM, &member, 1);
-}
-
-/* Records the undo of a single list push or pop: trim the list to the elements that the command
- * does not touch, then push the current end element back. */
-static void undo_end(const struct undo *u, struct bytes unused)
-{
-    char tmp[NUM_I64_TEXT_MAX], text[NUM_I64_TEXT_MAX];
-    uint8_t how = u->x->spec->temporal;
-    bool left = how == HISTORY_PUSH_HEAD || how == HISTORY_POP_HEAD;
-    int64_t others = (int64_t)value_len(u->value) - 1;
-    struct bytes end, bound = bytes_view(text, num_format_i64(text, left ? -others : others - 1));
-    struct list_iter it;
-    bool found = list_iter_start(u->value, left ? 0 : -1, 1, &it) && list_iter_next(&it, tmp, &end);
-    assert(found);
-    (void)unused;
-    recording_add(u->to, left ? OP_LPUSH : OP_RPUSH, &end, 1);
-    recording_add(u->to, OP_LTRIM,
-                  (struct bytes[]){left ? bound : BYTES_LIT("0"), left ? BYTES_LIT("-1") : bound},
-                  2);
-}
-
-#define ONCE INT32_MAX
-static const struct inverse {
-    void (*undo)(const struct undo *u, struct bytes argument);
-    enum value_type type;
-    /* Which arguments `undo` is called for: every step-th one, starting from_end before the
-     * last. */
-    uint32_t from_end, step;
-    uint32_t argc; /* The required argument count, or 0 for any. */
-} inverses[HISTORY_KINDS] = {
-    [HISTORY_FIELDS] = {undo_field, VALUE_HASH, 0, 1, 0},
-    [HISTORY_FIELD_PAIRS] = {undo_field, VALUE_HASH, 1, 2, 0},
-    [HISTORY_MEMBERS] = {undo_member, VALUE_SET, 0, 1, 0},
-    [HISTORY_SCORES] = {undo_score, VALUE_ZSET, 0, 1, 0},
-    /* A ZADD option may be mistaken for a member. That only adds a harmless undo entry. */
-    [HISTORY_SCORE_PAIRS] = {undo_score, VALUE_ZSET, 0, 2, 0},
-    [HISTORY_PUSH_HEAD] = {undo_end, VALUE_LIST, 0, ONCE, 0},
-    [HISTORY_PUSH_TAIL] = {undo_end, VALUE_LIST, 0, ONCE, 0},
-    [HISTORY_POP_HEAD] = {undo_end, VALUE_LIST, 0, ONCE, 2},
-    [HISTORY_POP_TAIL] = {undo_end, VALUE_LIST, 0, ONCE, 2},
-};
 
 /* ---- The values of engines. A TXN commits their changes as effects, which are the last argument. */
 
@@ -158,12 +112,17 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
     if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED) ||
         is_key_too_long(value, x->argc))
         return false;
-    const struct inverse *inverse = &inverses[x->spec->temporal];
-    if (inverse->undo == NULL || inverse->type != record_type(value)) return false;
-    if (inverse->argc != 0 && inverse->argc != x->argc) return false;
-    int64_t at = x->argc - 1 - inverse->from_end;
-    do
-        inverse->undo(&(struct undo){x, value, to}, x->argv[at]);
-    while ((at -= inverse->step) > 1);
+    uint8_t how = x->spec->temporal;
+    const struct naming *naming = &namings[how];
+    struct undo u = {.inverse.note = add_entry, .to = to};
+    bool pops = how >= HISTORY_POP_HEAD,
+         is_head = how == HISTORY_PUSH_HEAD || how == HISTORY_POP_HEAD;
+    if (how < HISTORY_FIELDS || naming->type != record_type(value) || (pops && x->argc != 2))
+        return false;
+    if (naming->type == VALUE_LIST)
+        inverse_of_end(&u.inverse, value, is_head ? LIST_HEAD : LIST_TAIL, pops);
+    else
+        for (int64_t at = x->argc - 1 - naming->from_end; at > 1; at -= naming->step)
+            inverse_of_element(&u.inverse, value, x->argv[at]);
     return true;
 }

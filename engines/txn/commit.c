@@ -39,14 +39,14 @@ void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)
             if (!k->written) continue;
             const struct record *stored = db_find(d->shard[i]->ks, &k->key);
             *keys_out += (k->copy != NULL) - (stored != NULL);
-            *bytes_out += k->bytes;
+            *bytes_out += k->bytes + k->partial.growth;
             if (stored != NULL && k->kind == COPY_WHOLE) *bytes_out -= (int64_t)value_bytes(stored);
         }
     }
 }
 
-static bool apply_record(struct shard *s, const struct db_key *key, uint32_t opcode,
-                         const struct bytes *args, uint32_t argc)
+bool draft__apply(struct shard *s, const struct db_key *key, uint32_t opcode,
+                  const struct bytes *args, uint32_t argc)
 {
     struct journal_record record = {.args = args,
                                     .argc = argc,
@@ -56,11 +56,6 @@ static bool apply_record(struct shard *s, const struct db_key *key, uint32_t opc
                                     .log = (uint16_t)s->index,
                                     .logs = (uint16_t)s->count};
     return shard_apply_admitted(s, record);
-}
-
-bool draft__apply(struct shard *s, const struct saved_args *effect)
-{
-    return apply_record(s, &effect->key->key, effect->opcode, effect->argv, effect->argc);
 }
 
 /* Sends the keyspace notifications that the original commands produced, not those of the replayed
@@ -118,7 +113,7 @@ void draft_apply_to_all_keys(void *shard, const struct db_key *key, uint32_t opc
                              const struct bytes *args, uint32_t argc)
 {
     const struct db_key all = {.slot = JOURNAL_SLOT_ALL, .db = key->db};
-    bool ok = apply_record(shard, &all, opcode, args, argc);
+    bool ok = draft__apply(shard, &all, opcode, args, argc);
     assert(ok); /* A replayed flush or swap refuses nothing. */
     shard_free_some(shard);
 }
@@ -144,11 +139,11 @@ static bool apply_overlay(const struct overlay *o, bool announces)
     s->events = 0;
     each_about_all_keys(o, draft_apply_to_all_keys, s);
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
-        if (hides_expired(k)) ok &= apply_record(s, &k->key, OP_DEL, &k->key.name, 1);
+        if (hides_expired(k)) ok &= draft__apply(s, &k->key, OP_DEL, &k->key.name, 1);
     for (const struct saved_args *e = o->effects.first; e != NULL; e = e->next) {
         /* An effect on a key that was not checked for conflicts could undo another client's write. */
         assert(e->key->overlay == o && e->key->watched && e->key->written);
-        ok &= draft__apply(s, e);
+        ok &= draft__apply(s, &e->key->key, e->opcode, e->argv, e->argc);
     }
     s->events = events;
     if (announces) report_events(o);

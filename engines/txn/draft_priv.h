@@ -6,6 +6,7 @@
 #include "engines/graph/store/ids.h"
 #include "engines/txn/draft.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/inverse.h"
 
 #define EACH_SHARD(i, mask)                                                                        \
     for (uint64_t left = (mask), i; left != 0 && ((i) = (uint64_t)__builtin_ctzll(left), true);    \
@@ -58,8 +59,12 @@ struct txn_key {
         struct record *fetched; /* A set of the names of the elements that were copied. */
         /* The number of the value's elements that the partial copy lacks. */
         int64_t omitted;
-        uint64_t pops;
+        /* The copy has only the type and the expiry right, because a loan has changed elements. */
+        bool is_outdated;
+        uint64_t loan_steps; /* What the loans have cost so far. */
+        int64_t growth;      /* The bytes by which the value had grown in the last loan. */
     } partial;
+    struct loan *loan; /* Set while the stored value itself is mounted (loan.c). */
     struct { /* What is needed to run the transaction's commands on this key again (redo.c). */
         struct saved_list commands;
         struct graph_new_ids new_ids;
@@ -128,10 +133,18 @@ bool draft__fits(struct draft *d, size_t bytes, struct reply *reply);
 /* ---- commit.c */
 void draft__reply_conflict(const struct overlay *o, struct reply *reply, const char *what,
                            struct bytes name, const char *how);
-MUST_CHECK bool draft__apply(struct shard *s, const struct saved_args *effect);
+MUST_CHECK bool draft__apply(struct shard *s, const struct db_key *key, uint32_t opcode,
+                             const struct bytes *args, uint32_t argc);
 
 /* ---- sandbox.c */
 void sandbox__free(struct sandbox *b);
+/* Swaps *r with the key's record in the sandbox. Returns false if memory runs out. */
+bool sandbox__exchange(const struct txn_key *k, struct record **r);
+int64_t sandbox__mounted_bytes(const struct txn_key *k); /* 0 if the key is absent. */
+/* Applies an effect to a mounted key without keeping it. `overlay` is the key's. */
+inverse_effect sandbox__apply;
+/* Applies the draft's effects on a mounted key. Returns false if memory runs out. */
+bool sandbox__repeat_effects(struct txn_key *k, uint64_t *steps);
 /* The circumstances in which a command first ran. */
 struct origin {
     int64_t now_ms;
@@ -159,7 +172,17 @@ bool redo__is_possible(const struct txn_key *k);
 void redo__run(struct draft *d, struct txn_key *k);
 void redo__offer_ids(const struct exec *x, struct bytes name, struct graph_txn *t);
 
+/* ---- loan.c */
+/* Returns true if the command can and should run on a loan instead of a whole copy. */
+bool loan__prepare(struct draft *d, struct txn_key *k, const struct record *stored,
+                   const struct request *rq, int64_t now_ms);
+/* Mounts the stored value with the draft's changes. Returns false if memory runs out. */
+bool loan__begin(struct txn_key *k, struct arena *arena);
+void loan__end(struct txn_key *k);
+
 /* ---- partial.c */
+/* Gives k a partial copy without elements, unless it has one. Returns false if none can be made. */
+bool partial__begin(struct txn_key *k, const struct record *stored);
 /* Makes or extends k's partial copy for this command. Returns false if it needs the whole value. */
 bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *stored,
                       const struct request *rq, int64_t now_ms);

@@ -1,16 +1,14 @@
 /* Partial copies: a small write to a large value copies only what the command looks at.
  *
  *   hash, set, sorted set, vector set   the named elements, and a filler that keeps it non-empty
- *   list, sorted set                    the ends that are popped
+ *   list                                only the filler, beside which elements can be pushed
  *   stream                              the counters, and the entries and groups that are reached (partial_stream.c)
  *   queue                               the acknowledged messages, without their bodies
  *   graph, JSON, series, sketch         a fork, which shares all unchanged blocks
  *   any type                            type and expiry
  *
  * A command spec sets `copy` only if the command's reply and effects are the same on such a copy as
- * on the whole value. */
-#include <math.h>
-
+ * on the whole value. Other commands may get a loan (loan.c). */
 #include "engines/graph/graph.h"
 #include "engines/json/json.h"
 #include "engines/queue/edit.h"
@@ -26,7 +24,6 @@
 #include "shard/types/stream.h"
 #include "shard/types/zset.h"
 
-#define LIST_END_ELEMENTS 64
 /* A dummy element that keeps a partial copy from becoming empty. A command that happens to name it
  * gets a whole copy. */
 #define FILLER BYTES_LIT("\xff txn filler")
@@ -45,26 +42,12 @@ static bool is_blind_set(const struct request *rq)
 static enum cmd_copy need_of(const struct request *rq)
 {
     enum cmd_copy need = rq->spec->copy;
-    /* BLPOP and BZPOPMIN, which only a transaction across nodes runs on a draft. */
-    if (rq->spec->spread == SPREAD_WAIT && !(rq->spec->flags & CMD_MOVABLE_KEYS))
-        return COPIES_ENDS;
     if (need == COPIES_IF_READ) return is_blind_set(rq) ? COPIES_NOTHING : COPIES_VALUE;
     return need;
 }
 
 /* ---- Creating a partial copy. These return false if none can be made, and the caller then frees
  * *copy. */
-
-static bool copy_list_end(struct record **copy, const struct record *stored, int64_t from)
-{
-    char tmp[NUM_I64_TEXT_MAX];
-    struct list_iter it;
-    struct bytes element;
-    bool ok = list_iter_start(stored, from, 1, &it);
-    for (int i = 0; ok && i < LIST_END_ELEMENTS; i++)
-        ok = list_iter_next(&it, tmp, &element) && list_try_push(copy, LIST_TAIL, element);
-    return ok;
-}
 
 static bool begin_engine_copy(struct record **copy, const struct record *stored)
 {
@@ -88,8 +71,7 @@ static bool begin_copy(struct record **copy, const struct record *stored)
         return *copy != NULL;
     case VALUE_LIST:
         *copy = list_try_new(key, expire_ms);
-        return *copy != NULL && list_len(stored) / 2 >= LIST_END_ELEMENTS &&
-               copy_list_end(copy, stored, 0) && copy_list_end(copy, stored, -LIST_END_ELEMENTS);
+        return *copy != NULL && list_try_push(copy, LIST_TAIL, FILLER);
     case VALUE_SET:
         *copy = set_try_new(key, FILLER, 0, expire_ms);
         return *copy != NULL && set_add(copy, FILLER) > 0;
@@ -107,6 +89,19 @@ static bool begin_copy(struct record **copy, const struct record *stored)
         break;
     }
     return false;
+}
+
+bool partial__begin(struct txn_key *k, const struct record *stored)
+{
+    if (k->kind != COPY_NONE) return true;
+    if (!begin_copy(&k->copy, stored)) {
+        draft__drop_copy(k);
+        return false;
+    }
+    k->kind = COPY_PARTIAL;
+    k->stale = false;
+    k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
+    return true;
 }
 
 /* ---- elements */
@@ -153,42 +148,6 @@ static bool fetch(struct txn_key *k, const struct record *stored, struct bytes n
     return p->fetched != NULL && set_add(&p->fetched, name) > 0 && --p->omitted >= 0;
 }
 
-static bool may_pop(struct partial *p, const struct request *rq)
-{
-    uint64_t count;
-    bool has_count = rq->argc == 3 && rq->spec->keys.last == 1;
-    if (!has_count || !num_parse_u64(rq->argv[2], &count)) count = 1;
-    if (count > LIST_END_ELEMENTS - p->pops) return false;
-    p->pops += count;
-    return true;
-}
-
-/* Copies the `count` highest or lowest members that are not copied yet. Returns the score of the
- * last one, or NaN on failure. */
-static double fetch_end(struct txn_key *k, const struct record *stored, bool highest,
-                        uint64_t count)
-{
-    char tmp[NUM_I64_TEXT_MAX];
-    struct zset_iter it;
-    struct bytes member;
-    double score = (double)NAN;
-    zset_iter_start(stored, highest ? zset_len(stored) - 1 : 0, highest ? -1 : 1, &it);
-    while (count > 0 && zset_iter_next(&it, tmp, &member, &score)) {
-        count -= k->partial.fetched == NULL || !set_has(k->partial.fetched, member);
-        if (!fetch(k, stored, member)) return (double)NAN;
-    }
-    return count == 0 ? score : (double)NAN;
-}
-
-/* Copies both ends of a sorted set, and gives the filler a score between them, so that no pop
- * reaches it. */
-static bool fetch_ends(struct txn_key *k, const struct record *stored, uint64_t count)
-{
-    double low = fetch_end(k, stored, false, count), high = fetch_end(k, stored, true, count);
-    double middle = low / 2 + high / 2;
-    return low < middle && middle < high && zset_put(&k->copy, FILLER, middle) >= 0;
-}
-
 bool partial__may_grow(struct draft *d, const struct txn_key *k, size_t bytes)
 {
     return (int64_t)bytes <= k->bytes ||
@@ -215,13 +174,9 @@ bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *s
 {
     enum cmd_copy need = need_of(rq);
     if (need == COPIES_VALUE || record_is_due(stored, k->overlay->shard->run.now_ms)) return false;
-    if (need != COPIES_NOTHING && may_count_names(stored, rq)) return false;
-    if (k->kind == COPY_NONE) {
-        if (!begin_copy(&k->copy, stored)) return false;
-        k->kind = COPY_PARTIAL;
-        k->stale = false;
-        k->partial.omitted = (int64_t)value_len(stored) - (int64_t)value_len(k->copy);
-    }
+    if (need != COPIES_NOTHING && (k->partial.is_outdated || may_count_names(stored, rq)))
+        return false;
+    if (!partial__begin(k, stored)) return false;
     if (need == COPIES_IF_OPTIONS && record_type(stored) == VALUE_STREAM)
         return partial__fetch_stream(d, k, stream_of(stored), rq, now_ms);
     if (record_is_engine(stored) && sketch_may_fork(engine_value_of(stored)) &&
@@ -232,10 +187,7 @@ bool partial__prepare(struct draft *d, struct txn_key *k, const struct record *s
      * harm. */
     for (uint32_t i = 2; need == COPIES_ELEMENTS && i < rq->argc; i++)
         if (!fetch(k, stored, rq->argv[i])) return false;
-    if (need != COPIES_ENDS) return true;
-    uint64_t before = k->partial.pops;
-    return may_pop(&k->partial, rq) &&
-           (record_type(stored) != VALUE_ZSET || fetch_ends(k, stored, k->partial.pops - before));
+    return true;
 }
 
 int64_t partial__acknowledged(const struct txn_key *k)

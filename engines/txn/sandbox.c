@@ -11,6 +11,7 @@
  * repeatable. */
 #define SMALL_BYTES 8192u
 #define RECORD_OVERHEAD_BYTES 64u
+#define STEPS_PER_ARGUMENT 16u /* Passing over the effect of another key is one step. */
 
 struct sandbox {
     struct shard shard;
@@ -177,8 +178,7 @@ static bool leave(struct shard *s)
 
 /* ---- keys */
 
-/* Swaps *r with the key's record in the sandbox. Returns false if memory runs out. */
-static bool exchange(const struct txn_key *k, struct record **r)
+bool sandbox__exchange(const struct txn_key *k, struct record **r)
 {
     struct keyspace *ks = k->overlay->engine->sandbox->shard.ks;
     struct db_entry entry;
@@ -190,17 +190,39 @@ static bool exchange(const struct txn_key *k, struct record **r)
     return true;
 }
 
-/* Replays the effects made on a key's partial copy onto its new whole copy. */
-static bool repeat_effects(struct draft *d, struct txn_key *k)
+int64_t sandbox__mounted_bytes(const struct txn_key *k)
 {
-    struct sandbox *b = k->overlay->engine->sandbox;
-    bool ok = true;
-    if (!exchange(k, &k->copy)) return false;
+    const struct record *r = db_peek(k->overlay->engine->sandbox->shard.ks, &k->key);
+    return r != NULL ? (int64_t)value_bytes(r) : 0;
+}
+
+bool sandbox__apply(void *overlay, const struct db_key *key, uint32_t opcode,
+                    const struct bytes *args, uint32_t argc)
+{
+    struct sandbox *b = ((struct overlay *)overlay)->engine->sandbox;
+    struct draft *d = b->draft;
     b->draft = NULL;
-    for (const struct saved_args *e = k->overlay->effects.first; ok && e != NULL; e = e->next)
-        ok = e->key != k || draft__apply(&b->shard, e);
+    bool ok = draft__apply(&b->shard, key, opcode, args, argc);
     b->draft = d;
-    return exchange(k, &k->copy) && ok;
+    return ok;
+}
+
+bool sandbox__repeat_effects(struct txn_key *k, uint64_t *steps)
+{
+    for (const struct saved_args *e = k->overlay->effects.first; e != NULL; e = e->next) {
+        *steps += e->key == k ? STEPS_PER_ARGUMENT * e->argc : 1;
+        if (e->key == k && !sandbox__apply(k->overlay, &k->key, e->opcode, e->argv, e->argc))
+            return false;
+    }
+    return true;
+}
+
+/* Replays the effects made on a key's partial copy onto its new whole copy. */
+static bool repeat_effects(struct txn_key *k)
+{
+    if (!sandbox__exchange(k, &k->copy)) return false;
+    bool ok = sandbox__repeat_effects(k, &(uint64_t){0});
+    return sandbox__exchange(k, &k->copy) && ok;
 }
 
 static void recount(struct draft *d, struct txn_key *k)
@@ -218,7 +240,7 @@ static bool copy_whole(const struct command *c, struct txn_key *k, const struct 
     if (stored == NULL) return true;
     if (!draft__fits(c->draft, value_bytes(stored), c->reply)) return false;
     k->copy = value_try_copy(stored, k->key.name);
-    bool ok = k->copy != NULL && (!k->written || repeat_effects(c->draft, k));
+    bool ok = k->copy != NULL && (!k->written || repeat_effects(k));
     recount(c->draft, k);
     if (!ok) shard_reply_refused(c->reply, RC_NOMEM);
     return ok;
@@ -234,7 +256,7 @@ static void watch(struct txn_key *k, const struct record *stored)
     k->due_ms = has_expired_fields ? record_expire_ms(stored) : record_due_ms(stored);
 }
 
-/* Copies as much as the command needs. Returns false after an error reply. */
+/* Copies as much as the command needs, or begins a loan. Returns false after an error reply. */
 static bool copy(const struct command *c, struct txn_key *k, const struct record *stored)
 {
     if (!k->watched) watch(k, stored);
@@ -248,8 +270,13 @@ static bool copy(const struct command *c, struct txn_key *k, const struct record
     if (stored == NULL || (value_bytes(stored) <= SMALL_BYTES && !needs_none))
         return copy_whole(c, k, stored);
     if (k->kind == COPY_NONE && (c->rq->spec->flags & CMD_READONLY)) return true;
-    return partial__prepare(c->draft, k, stored, c->rq, c->sandboxes->home->run.now_ms) ||
-           copy_whole(c, k, stored);
+    struct shard *home = c->sandboxes->home;
+    if (partial__prepare(c->draft, k, stored, c->rq, home->run.now_ms)) return true;
+    if (!loan__prepare(c->draft, k, stored, c->rq, home->run.now_ms))
+        return copy_whole(c, k, stored);
+    if (loan__begin(k, &home->scratch)) return true;
+    shard_reply_refused(c->reply, RC_NOMEM);
+    return false;
 }
 
 static void note_mounted(struct command *c, struct txn_key *k)
@@ -277,7 +304,7 @@ static bool mount(struct command *c, uint8_t db, struct bytes name)
         stored = draft__stored(k);
         if (!copy(c, k, stored)) return false;
     }
-    k->mounted = exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
+    k->mounted = k->loan != NULL || sandbox__exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
     if (k->mounted)
         note_mounted(c, k);
     else
@@ -320,12 +347,15 @@ static void unmount(const struct command *c, struct txn_key *k)
 {
     struct record *stored = NULL;
     (void)slab_use(k->overlay->shard->slab);
-    (void)exchange(k, k->kind == COPY_NONE ? &stored : &k->copy); /* Only inserts can fail. */
     k->mounted = false;
-    if (k->kind == COPY_PARTIAL) {
-        if (!c->reply->errored) partial__correct(k, c->rq, c->reply);
-        if (!k->written) draft__drop_copy(k);
+    if (k->loan != NULL) {
+        loan__end(k);
+    } else {
+        /* Only inserts can fail. */
+        (void)sandbox__exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
+        if (k->kind == COPY_PARTIAL && !c->reply->errored) partial__correct(k, c->rq, c->reply);
     }
+    if (k->kind == COPY_PARTIAL && !k->written) draft__drop_copy(k);
     recount(c->draft, k);
 }
 
@@ -489,7 +519,7 @@ bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct re
     struct record *queue = k->written && k->kind == COPY_WHOLE ? k->copy : draft__stored(k);
     /* A queue's partial copy differs from the stored value only in its TTL and in acknowledged messages. */
     if (k->kind == COPY_PARTIAL && record_expired(k->copy, x.now_ms)) queue = NULL;
-    if (!exchange(k, &queue)) {
+    if (!sandbox__exchange(k, &queue)) {
         shard_reply_refused(reply, RC_NOMEM);
         return false;
     }
@@ -500,5 +530,5 @@ bool sandbox__may_push(struct draft *d, const struct saved_args *push, struct re
     x.key = k->key;
     x.reply = reply;
     bool ok = d->queues->may_push(&x, (int64_t)k->pushes - 1 - partial__acknowledged(k));
-    return exchange(k, &queue) && ok;
+    return sandbox__exchange(k, &queue) && ok;
 }

@@ -378,18 +378,6 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
 /* Sends the messages that were kept as items. */
 void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena);
 
-/* ---- The inverses of a script's changes to large lists and sorted sets (inverse.c). */
-void inverse__init(void);
-bool inverse__exists(const struct cmd_spec *spec);
-/* Call this function before a key's first change, since an emptied key loses its expiry time. */
-void inverse__keep_expiry(const struct db_key *key, const struct record *r);
-/* Notes the inverses of the changes to that key, until inverse__pause(). */
-void inverse__follow(const struct db_key *key);
-void inverse__pause(void);
-size_t inverse__bytes(void);
-/* Applies the inverses if `undoes`, and forgets them. */
-void inverse__end(bool undoes, struct arena *arena);
-
 /* ---- WATCH (watch.c). */
 /* Queues the claims and checks of the watched keys. Returns false if the client watches none. */
 bool watched__queue(struct attempt *a);

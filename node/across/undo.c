@@ -2,9 +2,10 @@
  * this node. If the script then names a key of another node, or a claimed one, all that it has done is
  * taken back, and it runs again across nodes. This code runs inside the script, on its thread.
  *
- * A small value is changed in place, after a copy has been put on the list. So is a large list or
- * sorted set, whose changes have inverses (inverse.c). Any other change is made on a draft, which is
+ * A small value is changed in place, after a copy has been put on the list. So are the elements
+ * of a large collection, whose changes have inverses. Any other change is made on a draft, which is
  * applied when the script ends. A list that outgrows the work budget makes the script leave too. */
+#include "engines/search/version.h"
 #include "engines/temporal/temporal.h"
 #include "node/across/across_priv.h"
 #include "node/dispatch/block.h"
@@ -15,6 +16,7 @@
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 #include "shard/exec/cross.h"
+#include "shard/exec/inverse.h"
 #include "shard/exec/replay.h"
 
 #define SMALL_BYTES 8192u
@@ -25,13 +27,19 @@ struct saved_value {
     struct record *record; /* NULL if the key was absent. */
 };
 
+struct inverted { /* What one command has done to one large value. It is in the arena. */
+    struct inverse inverse;
+    struct inverted *earlier;
+};
+
 static _Thread_local struct undo {
     struct conn *conn;   /* NULL while no list is kept. */
     bool is_keyless;     /* The script declares no keys, and leaves at its first command on data. */
     struct request call; /* The script's own request. */
     struct buf values;   /* Each entry is a struct saved_value. */
     struct key_locks hashes;
-    struct key_locks inverted; /* The hashes of the keys whose changes have inverses. */
+    struct key_locks inverted;         /* The hashes of the keys whose changes have inverses. */
+    struct inverted *latest, *stopped; /* Those after `stopped` are still taking notes. */
     struct arena names;
     struct arena_mark start;
     size_t bytes;
@@ -59,14 +67,33 @@ static void restore(struct saved_value *v)
     v->record = NULL;
 }
 
+static void stop_inverses(void)
+{
+    for (const struct inverted *i = undo.latest; unlikely(i != undo.stopped); i = i->earlier) {
+        inverse_stop(&i->inverse);
+        undo.bytes += sizeof *i + i->inverse.key.name.len + i->inverse.notes.cap;
+    }
+    undo.stopped = undo.latest;
+}
+
+static bool apply(void *unused, const struct db_key *key, uint32_t opcode, const struct bytes *args,
+                  uint32_t argc)
+{
+    (void)unused;
+    return store__apply(key, opcode, args, argc);
+}
+
 static void drop_list(bool undoes)
 {
     struct slab *own = slab_use(NULL);
-    if (unlikely(undo.inverted.count > 0)) {
-        inverse__pause();
-        inverse__end(undoes, &undo.names);
-        key_locks_free(&undo.inverted);
+    stop_inverses();
+    for (struct inverted *i = undo.latest; unlikely(i != NULL); i = i->earlier) {
+        if (undoes && !inverse_apply(&i->inverse, apply, NULL))
+            log_warning("script", "a script was undone in part: the allocator refused an element");
+        buf_free(&i->inverse.notes);
     }
+    undo.latest = undo.stopped = NULL;
+    if (unlikely(undo.inverted.count > 0)) key_locks_free(&undo.inverted);
     if (unlikely(undo.memory.held > 0)) work_memory_release(&undo.memory);
     EACH_IN (struct saved_value, v, &undo.values) {
         if (v->record == NULL && !undoes) continue;
@@ -97,7 +124,7 @@ static void keep_all(struct shard *s)
 {
     if (undo.conn == NULL) return;
     if (unlikely(undo.draft.shards != 0)) {
-        inverse__pause();
+        stop_inverses();
         struct slab *own = slab_use(NULL);
         if (!draft_apply(&undo.draft, true))
             log_warning("script", "a script was applied in part: the allocator refused a value");
@@ -144,17 +171,25 @@ static bool is_inverted(const struct db_key *key)
     return unlikely(undo.inverted.count > 0) && key_locks_has(&undo.inverted, key->hash + key->db);
 }
 
+static struct db_key keep_key(struct db_key key)
+{
+    key.name.data = memcpy(arena_alloc(&undo.names, key.name.len + 1), key.name.data, key.name.len);
+    return key;
+}
+
 /* Makes the command's changes of that large value leave inverses. Returns false if they have none. */
 static bool invert(const struct db_key *key, const struct record *r, const struct cmd_spec *spec)
 {
-    if (!inverse__exists(spec)) return false;
+    if (!inverse_exists(spec)) return false;
     if (!is_inverted(key)) {
-        if (record_is_cold(r) || (record_type(r) != VALUE_LIST && record_type(r) != VALUE_ZSET))
-            return false;
+        if (!inverse_fits(r) || record_is_due(r, store__shard(key->slot)->run.now_ms)) return false;
         key_locks_add(&undo.inverted, key->hash + key->db, LOCK_CLAIM);
-        inverse__keep_expiry(key, r);
     }
-    inverse__follow(key);
+    struct inverted *i = arena_alloc(&undo.names, sizeof *i);
+    const struct db_key kept = keep_key(*key);
+    inverse_begin(&i->inverse, &kept, r);
+    i->earlier = undo.latest;
+    undo.latest = i;
     return true;
 }
 
@@ -165,18 +200,16 @@ static bool save(const struct db_key *key, const struct cmd_spec *spec)
     struct shard *s = store__shard(key->slot);
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
-    /* A draft holds events back, and leaves no trace in history. */
-    if (s->events != 0 || temporal_records(s, key)) return false;
+    /* A draft holds events back, and leaves no trace in history or in an index. */
+    if (s->events != 0 || temporal_records(s, key) || search_covers(s, key)) return false;
     if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, spec);
-    struct saved_value v = {.key = *key};
+    struct saved_value v = {.key = keep_key(*key)};
     if (r != NULL) {
         struct slab *own = slab_use(s->slab);
         v.record = value_try_copy(r, key->name);
         (void)slab_use(own);
         if (v.record == NULL) return false;
     }
-    v.key.name.data =
-        memcpy(arena_alloc(&undo.names, key->name.len + 1), key->name.data, key->name.len);
     undo.bytes += bytes + key->name.len + sizeof v;
     buf_add(&undo.values, &v, sizeof v);
     const struct saved_value *all = (const void *)undo.values.data;
@@ -211,7 +244,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
 {
     struct worker *w = worker_self();
     struct draft *d = &undo.draft;
-    inverse__pause();
+    stop_inverses();
     if (d->shards == 0) *d = txn_empty_draft(w, workspace_scope(undo.conn));
     d->is_part = d->is_alone = d->is_in_script = d->has_no_limit = true;
     struct arena_mark mark = arena_mark(&w->args);
@@ -228,8 +261,7 @@ static enum script_call run_on_draft(struct shard *s, const struct request *rq, 
 
 static bool fits_budget(void)
 {
-    size_t bytes =
-        undo.bytes + undo.messages.len + (undo.inverted.count > 0 ? inverse__bytes() : 0);
+    size_t bytes = undo.bytes + undo.messages.len;
     if (likely(bytes < WORK_STEP_BYTES)) return true;
     if (undo.memory.held == 0) undo.memory = work_memory_for(workspace_scope(undo.conn));
     return work_memory_resize(&undo.memory, bytes);
@@ -238,7 +270,7 @@ static bool fits_budget(void)
 static enum script_call before_call(struct shard *s, const struct request *rq, struct reply *reply)
 {
     if (undo.conn == NULL) return SCRIPT_CALL_RUNS;
-    if (unlikely(undo.inverted.count > 0)) inverse__pause();
+    stop_inverses();
     if (unlikely(!fits_budget())) return SCRIPT_CALL_LEAVES;
     if (unlikely(rq->spec->run == NULL)) {
         if (rq->spec->script != IN_SCRIPT_PUBLISH) return SCRIPT_CALL_RUNS;
@@ -287,7 +319,6 @@ static bool may_leave(struct conn *c, const struct request *rq)
 
 void undo__init(void)
 {
-    inverse__init();
     script_host.undo_begins = begin;
     script_host.undo_call = before_call;
     script_host.undo_all = undo_all;

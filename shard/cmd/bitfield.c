@@ -5,6 +5,7 @@
 #include "shard/ds/bits.h"
 #include "shard/exec/exec.h"
 #include "shard/types/str.h"
+#include "shard/types/trail.h"
 
 /* ---- Helpers that SETBIT shares. */
 
@@ -224,6 +225,8 @@ static void run_bitfield(struct exec *x)
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
         const struct operation *op = &f.ops[i];
+        if (unlikely(value_trail != NULL) && op->kind != GET)
+            value_trail->bytes_change(c.e.record, op->at / 8, (op->at % 8 + op->width + 7) / 8);
         if (op->kind == GET)
             read_number(x, op, bytes_view(bytes, len));
         else

@@ -7,6 +7,7 @@
 #include "shard/exec/exec.h"
 #include "shard/exec/meter.h"
 #include "shard/types/str.h"
+#include "shard/types/trail.h"
 
 /* ---- one bit */
 
@@ -29,6 +30,7 @@ static void run_setbit(struct exec *x)
         reply_i64(x->reply, was);
         return;
     }
+    if (unlikely(value_trail != NULL)) value_trail->bytes_change(c.e.record, at / 8, 1);
     *byte = (uint8_t)(bit ? *byte | mask : *byte & ~mask);
     char offset[NUM_I64_TEXT_MAX];
     uint8_t now = *byte;

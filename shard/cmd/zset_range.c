@@ -10,7 +10,6 @@
 #include "shard/cmd/store.h"
 #include "shard/cmd/zset_reply.h"
 #include "shard/exec/exec.h"
-#include "shard/types/trail.h"
 
 enum range_by { BY_RANK, BY_SCORE, BY_LEX };
 
@@ -318,7 +317,7 @@ static void remove_generic(struct exec *x, enum range_by by, const char *event)
     if (c.e.record != NULL) run = find_run(c.e.record, &q);
     if (run.count > 0) {
         log_removed(x, &c, &run);
-        if (run.count == zset_len(c.e.record) && value_trail == NULL) {
+        if (run.count == zset_len(c.e.record)) {
             exec_notify(x, &c.key, NOTIFY_ZSET, event);
             exec_delete(x, &c, NOTIFY_GENERIC, "del"); /* The set is freed in slices. */
         } else {

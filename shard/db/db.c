@@ -3,6 +3,7 @@
 #include "shard/db/db.h"
 
 #include "shard/db/db_priv.h"
+#include "shard/db/loan.h"
 #include "shard/types/cold.h"
 
 #define GARBAGE_AT_ONCE 64u /* This many elements of a flushed value are freed at once. */
@@ -166,12 +167,28 @@ static inline void entry_settle(const struct keyspace *ks, struct db_entry *entr
     entry->bytes_before = mem_thread_data_bytes() - ks->attributed;
 }
 
-COLD static void report_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
+static void prepare_change(struct keyspace *ks, const struct db_key *key, const struct record *r)
 {
-    const struct record *r = entry->record;
     if (ks->walk.open != 0) db__walk_before(ks, key);
     if (ks->walk.held != NULL) db__walk_release(ks, r);
     if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
+}
+
+struct record *db_stand_in(struct keyspace *ks, const struct db_key *key, struct record *r)
+{
+    struct table *t = db__table(database_of(ks, key), key->slot);
+    struct table_pos pos;
+    struct record *was = table_find(t, key->hash, key->name, db__key_of, &pos);
+    assert(was != NULL && r != NULL);
+    prepare_change(ks, key, was);
+    table_replace(t, &pos, r);
+    return was;
+}
+
+COLD static void report_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
+{
+    const struct record *r = entry->record;
+    prepare_change(ks, key, r);
     if (ks->on_open == NULL) return;
     /* The listener runs before entry->before is filled, because it may load a cold value. */
     ks->on_open(ks->on_open_ctx, key, r);

@@ -13,6 +13,7 @@
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
+#include "shard/types/trail.h"
 
 /* A value of up to this many elements is freed at once, which takes a few microseconds. Larger
  * ones go to the background task. */
@@ -591,6 +592,7 @@ __attribute__((noinline)) void exec_delete(struct exec *x, struct change *c, enu
     struct record *r = c->e.record;
     assert(r != NULL);
     assert_slow(is_on_shard(x, c->key.slot));
+    if (unlikely(value_trail != NULL)) value_trail->value_goes(r);
     /* Notify first: the key's name may point into the record that is about to be freed. */
     report(x, &c->key, cls, event);
     if (c->e.was != NULL) {

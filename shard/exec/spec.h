@@ -243,7 +243,7 @@ struct cmd_secrets {
 
 /* How much of a large value a TXN copies for the command. Its reply and effects must be the same
  * on that partial copy (engines/txn/partial.c). */
-enum cmd_copy { COPIES_VALUE, COPIES_NOTHING, COPIES_LENGTH, COPIES_ELEMENTS, COPIES_ENDS, COPIES_IF_READ, COPIES_IF_OPTIONS };
+enum cmd_copy { COPIES_VALUE, COPIES_NOTHING, COPIES_LENGTH, COPIES_ELEMENTS, COPIES_IF_READ, COPIES_IF_OPTIONS };
 enum cmd_rights { /* The rights that ACL requires beyond the command and the keys that it names. */
     /* Channel rights: for argument 1, for all arguments, or for all arguments as patterns. */
     NEEDS_CHANNEL = 1, NEEDS_CHANNELS, NEEDS_PATTERNS,

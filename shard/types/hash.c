@@ -6,6 +6,7 @@
 #include "shard/ds/listpack.h"
 #include "shard/types/hash_priv.h"
 #include "shard/types/packed_priv.h"
+#include "shard/types/trail.h"
 #include "shard/types/value.h"
 
 static void note_due(struct record *r);
@@ -147,6 +148,7 @@ static enum hash_set_result set(struct record **r, struct bytes field, struct by
                                 bool keeps)
 {
     uint32_t longest = type_limits.hash_listpack_value;
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, field);
     if (!hash_is_full(*r)) {
         bool fits = field.len <= longest && value.len <= longest &&
                     record_blob(*r).len + field.len + value.len <= PACKED_BYTES_MAX;
@@ -172,6 +174,7 @@ enum hash_set_result hash_set_value(struct record **r, struct bytes field, struc
 
 bool hash_delete(struct record **r, struct bytes field)
 {
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, field);
     if (!hash_is_full(*r)) {
         const uint8_t *p = find_packed(*r, field);
         if (p == NULL) return false;
@@ -200,6 +203,7 @@ int64_t hash_time(const struct record *r, struct bytes field)
 
 bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms)
 {
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, field);
     if (!hash_is_full(*r)) {
         if (time_ms == -1 && !hash_is_timed(*r)) return true;
         if (hash_is_timed(*r) || stays_timed(*r, 0)) {

@@ -163,7 +163,7 @@ _Thread_local const struct value_trail *value_trail;
 
 bool list_try_push(struct record **r, enum list_end end, struct bytes element)
 {
-    if (unlikely(value_trail != NULL)) value_trail->list_grows(*r, end);
+    if (unlikely(value_trail != NULL)) value_trail->end_changes(*r, end, 0);
     if (!try_grow(r, element.len)) return false;
     struct lp_item item;
     lp_item_text(element, &item);
@@ -228,7 +228,7 @@ void list_drop(struct record **r, enum list_end end, uint64_t count)
     uint64_t len = list_len(*r);
     assert(count <= len);
     if (count == 0) return;
-    if (unlikely(value_trail != NULL)) value_trail->list_shrinks(*r, end, count);
+    if (unlikely(value_trail != NULL)) value_trail->end_changes(*r, end, count);
     if (is_full(*r)) {
         quicklist_drop(list_full(*r), end == LIST_HEAD, count);
         shrink(r);
@@ -293,11 +293,34 @@ bool list_iter_next(struct list_iter *it, char tmp[NUM_I64_TEXT_MAX], struct byt
 
 /* ---- Operations in the middle of a list. */
 
+/* Reports a change of `count` elements from `index` on as one of the nearer end. */
+static void report_middle(const struct record *r, uint64_t index, uint64_t count)
+{
+    uint64_t head = index + count, tail = list_len(r) - index;
+    value_trail->end_changes(r, head < tail ? LIST_HEAD : LIST_TAIL, head < tail ? head : tail);
+}
+
+/* Reports the elements from the first to the last that list_remove_equal() will remove. */
+static void report_equal(const struct record *r, struct bytes wanted, uint64_t most, bool from_tail)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct list_iter it;
+    struct bytes element;
+    uint64_t first = 0, end = 0, found = 0;
+    if (!list_iter_start(r, from_tail ? -1 : 0, from_tail ? -1 : 1, &it)) return;
+    for (uint64_t at = 0; (most == 0 || found < most) && list_iter_next(&it, tmp, &element); at++) {
+        if (!bytes_equal(element, wanted)) continue;
+        if (found++ == 0) first = at;
+        end = at + 1;
+    }
+    if (found > 0) report_middle(r, from_tail ? list_len(r) - end : first, end - first);
+}
+
 bool list_try_set(struct record **r, int64_t index, struct bytes element)
 {
     if (index < 0) index += (int64_t)list_len(*r);
     assert(index >= 0);
-    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, index);
+    if (unlikely(value_trail != NULL)) value_trail->index_changes(*r, index);
     if (!try_grow(r, element.len)) return false;
     struct lp_item item;
     lp_item_text(element, &item);
@@ -313,6 +336,7 @@ bool list_try_set(struct record **r, int64_t index, struct bytes element)
 bool list_try_insert(struct record **r, uint64_t index, struct bytes element)
 {
     assert(index <= list_len(*r));
+    if (unlikely(value_trail != NULL)) report_middle(*r, index, 0);
     if (!try_grow(r, element.len)) return false;
     struct lp_item item;
     lp_item_text(element, &item);
@@ -326,6 +350,7 @@ void list_remove(struct record **r, uint64_t index, uint64_t count)
     assert(index <= len);
     assert(count <= len - index);
     if (count == 0) return;
+    if (unlikely(value_trail != NULL)) report_middle(*r, index, count);
     if (is_full(*r)) {
         quicklist_remove(list_full(*r), index, count, chunk_limit());
         shrink(r);
@@ -361,6 +386,7 @@ uint64_t list_remove_equal(struct record **r, struct bytes element, uint64_t cou
 {
     struct lp_item item;
     lp_item_text(element, &item);
+    if (unlikely(value_trail != NULL)) report_equal(*r, element, count, from_tail);
     if (!is_full(*r))
         return blob_remove_equal(r, &item, count == 0 ? UINT64_MAX : count, from_tail);
     uint64_t removed =

@@ -8,6 +8,7 @@
 #include "shard/ds/compact.h"
 #include "shard/ds/intset.h"
 #include "shard/types/packed_priv.h"
+#include "shard/types/trail.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/value.h"
 
@@ -335,6 +336,7 @@ static int listpack_add(struct record **r, struct bytes member)
 
 int set_add(struct record **r, struct bytes member)
 {
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, member);
     switch ((unsigned)encoding(*r)) {
     case ENC_INTSET:
         return intset_add(r, member);
@@ -370,6 +372,7 @@ static bool full_remove(struct set_full *s, struct bytes member)
 
 bool set_remove(struct record **r, struct bytes member)
 {
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, member);
     if (encoding(*r) == ENC_HASHTABLE) return full_remove(set_full(*r), member);
     if (encoding(*r) == ENC_INTSET) return intset_remove_member(r, member);
     const uint8_t *p = find_packed(*r, member);

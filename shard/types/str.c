@@ -4,6 +4,7 @@
 #include "shard/types/str.h"
 
 #include "shard/base/assert.h"
+#include "shard/types/trail.h"
 
 #define EMBSTR_BYTES_MAX 44u
 #define INT_TEXT_MAX 20u /* The longest text of a 64-bit integer. */
@@ -153,6 +154,7 @@ bool str_try_setrange(struct record **r, uint32_t offset, struct bytes part)
 {
     size_t len = str_len(*r);
     assert(part.len <= STRING_BYTES_MAX - offset);
+    if (unlikely(value_trail != NULL)) value_trail->bytes_change(*r, offset, part.len);
     size_t end = offset + part.len, total = end > len ? end : len;
     if (!str_try_resize(r, total)) return false;
     if (offset > len) memset(blob_bytes(*r) + len, 0, offset - len);

@@ -195,7 +195,7 @@ bool zset_score(const struct record *r, struct bytes member, double *out)
 
 enum zset_result zset_update(struct record **r, struct bytes member, uint32_t how, double *score)
 {
-    if (unlikely(value_trail != NULL)) value_trail->member_changes(*r, member);
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, member);
     return is_full(*r) ? zset_full_update(zset_full(*r), member, how, score)
                        : packed_update(r, member, how, score);
 }
@@ -208,7 +208,7 @@ int zset_put(struct record **r, struct bytes member, double score)
 
 bool zset_remove(struct record **r, struct bytes member)
 {
-    if (unlikely(value_trail != NULL)) value_trail->member_changes(*r, member);
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, member);
     if (is_full(*r)) return zset_full_remove(zset_full(*r), member);
     const uint8_t *pair = find_packed(*r, member);
     if (pair == NULL) return false;

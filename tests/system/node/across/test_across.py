@@ -132,9 +132,9 @@ def test_limits_refuse_a_transaction_whole(nodes):
     nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
     try:
         client = nodes[0].connection
-        assert b"too large" in client.pipeline_raw([("MULTI",), ("SET", A, 1), ("LREM", B, 1, "y"), ("EXEC",)])[-1]
+        assert b"too large" in client.pipeline_raw([("MULTI",), ("SET", A, 1), ("COPY", B, f"{{{B}}}"), ("EXEC",)])[-1]
         assert "too large" in nodes[0].error("RENAME", B, A)
-        assert "too large" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('LTRIM', ARGV[1], 0, 0)", 1, A, B)
+        assert "too large" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('SORT', ARGV[1], 'ALPHA', 'STORE', ARGV[1])", 1, A, B)
         assert "across nodes" in nodes[0].error("EVAL", "redis.call('SET', KEYS[1], 1) redis.pcall('SWAPDB', ARGV[1], 1)", 1, A, 0)
         assert nodes[0].call("EXISTS", A) == 0
         # The ends of a long list travel without the list.
@@ -283,7 +283,8 @@ def test_an_undone_script_leaves_all_shards_and_the_wal_as_they_were():
 
 
 def test_a_tagged_script_beyond_the_limits_runs_whole_or_not_at_all(nodes):
-    script = "redis.call('INCR', KEYS[1] .. 'count') redis.call('LREM', KEYS[1], 1, 'y') return redis.call('INCR', ARGV[1])"
+    script = """redis.call('INCR', KEYS[1] .. 'count') redis.call('LREM', KEYS[1], 1, 'y')
+    redis.call('COPY', KEYS[1], KEYS[1] .. 'copy', 'REPLACE') return redis.call('INCR', ARGV[1])"""
     key = TAGGED[1]
     nodes[1].call("RPUSH", key, *["x" * 100] * 3000, "y", "y")
     nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
@@ -424,7 +425,7 @@ def test_requests_on_a_hot_key_commit_together_and_fail_alone(nodes):
         replies += queue_up()
     assert sorted(replies) == sorted(b"*2\r\n:%d\r\n:%d\r\n" % (n + 1, n + 1) for n in range(len(replies)))
     nodes[2].call("CONFIG", "SET", "txn-max-bytes", 100_000)
-    *others, refused = queue_up(("APPEND", C, "y"))
+    *others, refused = queue_up(("GETSET", C, "y"))
     nodes[2].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
     assert b"too large" in refused and all(reply.startswith(b"*2") for reply in others)
     assert front.call("MGET", A, B) == [b"%d" % (len(replies) + len(others))] * 2

@@ -22,7 +22,7 @@ def fixture_nodes(three):
     three[0].call("FLUSHALL")
     yield three
     for node in three:
-        node.call("CONFIG", "SET", "busy-reply-threshold", 5000)
+        node.call("CONFIG", "SET", "busy-reply-threshold", 5000, "txn-max-bytes", 64 << 20)
     soon(lambda: is_idle(three))
 
 
@@ -82,3 +82,13 @@ def test_an_endless_script_that_has_written_can_be_killed_from_any_member(nodes,
         soon(lambda: not nodes[2].error(killer, "KILL"))
         assert b"killed by user" in client.read_raw()
     assert nodes[0].call("EXISTS", B) == 0
+
+
+@pytest.mark.parametrize("ready", [NEAR_B, C])
+def test_a_due_job_leaves_a_schedule_that_is_too_large_to_copy(nodes, ready):
+    script = """local due = redis.call('ZRANGEBYSCORE', KEYS[1], 0, 5) redis.call('ZREMRANGEBYRANK', KEYS[1], 0, #due - 1)
+    redis.call('RPUSH', KEYS[2], unpack(due)) return redis.call('ZRANGE', KEYS[1], 0, 0)"""
+    nodes[0].call("ZADD", B, 1, "due", *(word for n in range(3000) for word in (10 + n, f"{n:0100}")))
+    nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
+    assert nodes[0].call("EVAL", script, 2, B, ready) == [b"0" * 100]
+    assert nodes[0].connection.pipeline([("LRANGE", ready, 0, -1), ("ZCARD", B)]) == [[b"due"], 3000]

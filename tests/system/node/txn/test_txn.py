@@ -435,7 +435,7 @@ def test_small_writes_do_not_copy_large_values(a, b):
         for serial in range(150):
             run(a, BEGIN, "STRLEN t", small_command(rng, "", serial), COMMIT)
         run(a, BEGIN, "HSET h f 1")
-        fails(a, "HGETALL h", "raise txn-max-bytes")
+        fails(a, "COPY h other", "raise txn-max-bytes")
         fails(a, COMMIT, "EXECABORT")
     run(a, BEGIN, "GRAPH.ADDNODE g L")
     run(b, "DEL g")

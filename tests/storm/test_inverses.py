@@ -1,0 +1,151 @@
+"""Draws the commands on large strings, lists, sets, sorted sets and hashes from the command table, runs them, and takes them back. Nothing of them may
+remain, also not on the replica, in the WAL, in history, in events or in an index."""
+import itertools
+
+import pytest
+
+from grammar import KINDS, MEMBERS, Draw, Table, text_of
+from moonlib.across import PROXY, counter
+from moonlib.cluster import soon, start_cluster
+from moonlib.group_replication import caught_up, reader
+from moonlib.server import start_moon
+from moonlib.setups import FULL
+from moonlib.workspaces import Workspace
+from test_three_groups import RUN_EACH, UNEQUAL, UNEQUAL_WORDS, send
+
+GROUPS = ("list", "set", "sorted-set", "hash", "geo", "bitmap", "string")
+KEYS = [f"{KINDS[group]}:{n}{{a}}" for group in GROUPS[:-1] for n in (1, 2)]
+SERIALS = itertools.count()
+FOREIGN = "runs{b}"
+# The other primary refuses the last call as too large. So the script is first undone in place, and then aborted across nodes.
+FAILS = RUN_EACH.replace("redis.call('INCR', ARGV[at])", "redis.call('SET', ARGV[at], string.rep('x', 200000))")
+STATE = [("DEBUG", "DIGEST-VALUE", *KEYS), *(("PEXPIRETIME", key) for key in KEYS)]
+TRACES = [*(("TEMPORAL.HISTORY", key, "REV", "COUNT", 1) for key in KEYS), ("FT.SEARCH", "hashes", "@text:red", "NOCONTENT")]
+
+
+@pytest.fixture(scope="module", name="servers")
+def fixture_servers():
+    with start_cluster(primaries=2, shards=2, appendonly="yes", args=PROXY) as cluster, start_moon(args=PROXY[2:]) as single:
+        other, owner = cluster.primaries
+        replica = cluster.add(owner)
+        cluster.settle()
+        other.call("CONFIG", "SET", "txn-max-bytes", 100_000)
+        yield cluster, replica, single
+
+
+def fill(draw, key):
+    """A value is large by the number of its elements, or by the size of so few that commands empty it."""
+    names = draw.one([*MEMBERS, *(f"{n:012}" for n in range(1100))], [*MEMBERS[:draw.one(0, 3)], "m" * 9000])
+    pairs = [word for n, name in enumerate(names) for word in (name, n % 9)]
+    command = {"s": ("SET", key, "0123456789" * 1000), "l": ("RPUSH", key, *names, *names[:draw.one(0, 5)]),
+               "t": ("SADD", key, *names), "h": ("HSET", key, "text", "red", "f", 1, *pairs)}
+    return [("DEL", key), command.get(key[0], ("ZADD", key, *pairs[::-1])), *[("PEXPIREAT", key, 1 << 42)] * draw.one(0, 1)]
+
+
+def commands_of(draw, group, is_repeatable):
+    names = [name for name in draw.table.names if text_of(draw.table.docs[name], b"group") == group and not name.startswith(("himport", "lcs"))]
+    commands = [draw.command(draw.one(*names)) for _ in range(draw.one(1, 3, 12))]
+    if draw.chance(0.3):
+        key = draw.key(KINDS[group])
+        commands.insert(draw.rng.randrange(len(commands)), draw.one(["PERSIST", key], ["PEXPIREAT", key, 1 << 43], ["DEL", key]))
+    return [c for c in commands if not (is_repeatable and (UNEQUAL.search(c[0].lower()) or UNEQUAL_WORDS & set(map(str, c))))]
+
+
+def script_of(script, commands):
+    """Each script is new, because one that is known to leave does not begin in place."""
+    return [("EVAL", f"{script} -- {next(SERIALS)}", 1, KEYS[0], *(word for command in commands for word in (len(command), *command)), FOREIGN)]
+
+
+def take_back(draw, group, client):
+    commands, before = commands_of(draw, group, False), client.pipeline_raw(STATE + TRACES)
+    if draw.chance(0.5):
+        send(client, [("TXN", "BEGIN"), *commands, ("TXN", "ABORT")])
+    else:
+        assert send(client, script_of(FAILS, commands)) == [("error", b"ERR transaction too large")], commands
+    assert client.pipeline_raw(STATE + TRACES) == before, commands
+
+
+def keep(draw, group, client, reference):
+    commands = commands_of(draw, group, True)
+    request = draw.one([("TXN", "BEGIN"), *commands, ("TXN", "COMMIT")], [("MULTI",), *commands, ("INCR", FOREIGN), ("EXEC",)], script_of(RUN_EACH, commands))
+    is_ordered = group in ("list", "sorted-set")
+    ours, theirs = (c.pipeline_raw(request) if is_ordered else send(c, request) for c in (client, reference))
+    assert ours == theirs, request
+    assert client.pipeline(STATE) == reference.pipeline(STATE), request
+
+
+@pytest.mark.parametrize("seed", range(30 if FULL else 3))
+def test_what_is_taken_back_leaves_nothing_and_what_is_kept_is_as_on_one_node(servers, seed):
+    cluster, replica, single = servers
+    owner = cluster.primaries[1]
+    with single.client(resp=3) as describer, single.client() as reference, owner.client() as client, owner.client() as listener:
+        draw, undos = Draw(Table(describer), seed), counter(owner, "undos")
+        draw.tag = "{a}"
+        for c in (reference, client):
+            c.call("FLUSHALL")
+        client.call("FT.CREATE", "hashes", "PREFIX", 1, "h:", "SCHEMA", "text", "TEXT")
+        client.call("TEMPORAL.RETAIN", "", 10 ** 8 if seed % 3 == 1 else 0)
+        client.call("CONFIG", "SET", "notify-keyspace-events", "KA" if seed % 3 == 2 else "")
+        for turn in range(600 if FULL else 60):
+            group = draw.one(*GROUPS)
+            refill = [command for key in KEYS if turn == 0 or (key[0] == KINDS[group] and draw.chance(0.8)) for command in fill(draw, key)]
+            assert send(client, refill) == send(reference, refill)
+            if turn % 20 == 0:
+                client.call_raw("BGREWRITEAOF")
+            take_back(draw, group, client)
+            keep(draw, group, client, reference)
+        listener.call("PSUBSCRIBE", "__keyspace@0__:*")
+        for _ in range(30):
+            take_back(draw, draw.one(*GROUPS), client)
+        client.call("PUBLISH", "__keyspace@0__:end", "end")
+        assert listener.read_raw().endswith(b"\r\nend\r\n") and counter(owner, "undos") > undos
+        caught_up(owner, replica)
+        with reader(replica) as copy:
+            assert copy.pipeline(STATE) == reference.pipeline(STATE)
+
+
+def test_the_wal_has_what_the_primary_has(servers):
+    cluster, replica, _ = servers
+    owner = cluster.primaries[1]
+    with owner.client(resp=3) as describer, owner.client() as client:
+        draw = Draw(Table(describer), 0)
+        draw.tag = "{a}"
+        client.pipeline([("TEMPORAL.RETAIN", "", 0), ("CONFIG", "SET", "notify-keyspace-events", ""), *(c for key in KEYS for c in fill(draw, key))])
+        for _ in range(60):
+            take_back(draw, draw.one(*GROUPS), client)
+        before = client.pipeline(STATE)
+    replica.kill()
+    owner.kill()
+    owner.start()
+    replica.start()
+    soon(lambda: owner.connection.pipeline(STATE) == before)
+
+
+# After that write, each of its commands would need the whole value in a copy.
+BY_POSITION = {"RPUSH": ["LPOP 100", "LTRIM 3 -3", "LREM -1 new", "LINSERT BEFORE absent x", "LSET 2500 x", "LRANGE 0 3", "LPOS new"],
+               "SADD": ["SPOP 3", "SRANDMEMBER", "SSCAN 0"], "HSET": ["HRANDFIELD", "HSCAN 0", "HGETDEL FIELDS 1 new", "HEXPIRE 999 FIELDS 1 new"],
+               "ZADD": ["ZREVRANK new", "ZRANGE 0 0", "ZREMRANGEBYRANK 0 5", "ZREMRANGEBYSCORE 0 50", "ZPOPMIN 3", "ZCOUNT 0 9000"],
+               "SETRANGE": ["APPEND more", "SETBIT 9000000 1", "BITFIELD INCRBY u9 7 1", "GETRANGE 0 9", "STRLEN"]}
+
+
+@pytest.mark.parametrize("write", BY_POSITION)
+def test_no_large_value_is_copied_and_its_tenant_pays_for_what_it_takes(write):
+    """The value is larger than txn-max-bytes, so a copy would be refused."""
+    elements = [word for n in range(5000) for word in (n, f"{n:040}")]
+    commands = [c for name, *words in map(str.split, BY_POSITION[write]) for c in ([write, "k", 1, "new"], [name, "k", *words])]
+    with start_moon(args=["--txn-max-bytes", 100_000]) as node, (tenant := Workspace(node)).client() as c:
+        c.call("SET", "stays", 1)
+        empty = tenant.info()["bytes"]
+        c.call(write, "k", *([300_000, "x"] if write == "SETRANGE" else elements))
+        assert c.call("MEMORY", "USAGE", "k") > 100_000
+        for request in [("TXN", "BEGIN"), *commands * 20, ("TXN", "ABORT")], [("TXN", "BEGIN"), *commands[:-2], ("TXN", "COMMIT")]:
+            assert not [reply for reply in c.pipeline_raw(request) if reply.startswith(b"-")]
+        assert c.call("DEL", "k") == 1 and tenant.info()["bytes"] == empty
+
+
+def test_a_loan_does_not_get_around_a_quota():
+    with start_moon() as node, (tenant := Workspace(node)).client() as c:
+        c.call("RPUSH", "k", *range(5000))
+        tenant.quota("BYTES", tenant.info()["bytes"] + 50_000)
+        assert b"quota" in b"".join(c.pipeline_raw([("TXN", "BEGIN"), *(("LSET", "k", n, "x" * 9000) for n in range(9)), ("TXN", "COMMIT")]))
+        assert c.call("LINDEX", "k", 0) == b"0"
