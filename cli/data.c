@@ -18,8 +18,9 @@ struct data {
 
 static const char epilogue[] =
     "DIR is the data directory (dir) of a node. For check and repair the node must be stopped.\n"
-    "  check    says whether the WAL is whole, and what a repair would lose. Exit 10: damaged\n"
-    "  repair   cuts the WAL at the damage: what follows it, and what depends on it, is given up\n"
+    "  check    looks for damage in the WAL and the Raft log, and says what a repair loses. Exit "
+    "10: damaged\n"
+    "  repair   cuts them at the damage: what follows it, and what depends on it, is given up\n"
     "  list     shows the files that the node set aside when it was to take a lesser copy\n"
     "  restore  writes the keys of such a copy into a running node or cluster; the options of\n"
     "           `moonctl restore` follow NAME\n"
@@ -87,7 +88,6 @@ enum cli_exit cli_data(int argc, char **argv)
     code = run_moon(d.dir, false); /* This first run only shows the plan. */
     if (check || code != CLI_UNHEALTHY) return code;
     if (d.dry_run) return CLI_OK;
-    if (!d.yes && !cli_confirm("Cut the WAL there? What is named above is lost."))
-        return CLI_REFUSED;
+    if (!d.yes && !cli_confirm("Cut it there? What is named above is lost.")) return CLI_REFUSED;
     return run_moon(d.dir, true);
 }

@@ -32,6 +32,14 @@ static void find_in_disk(struct bytes info, struct buf *problems, struct buf *no
     if (is(info, "rdb_last_bgsave_status", "err") || is(info, "aof_last_bgrewrite_status", "err"))
         buf_addf(problems,
                  "the last save or checkpoint failed: see the node's log and `moonctl doctor`\n");
+    if (is(info, "scrub_damage_left", "1"))
+        buf_addf(problems, "its files are damaged, and it writes them anew: do not stop it before "
+                           "that is done. Its log names the file\n");
+    else if (fields_number(info, "scrub_damage_found") > 0)
+        buf_addf(notes, "it has found and repaired damage in its files: check its disk\n");
+    if (fields_number(info, "scrub_offload_blocks_damaged") > 0)
+        buf_addf(problems, "offloaded values are damaged, and it stops when it needs them: check "
+                           "its disk, and restart it to load them from its WAL\n");
     if (is(info, "aside_last_status", "err"))
         buf_addf(is(info, "master_link_status", "down") ? problems : notes,
                  "it could not set its files aside before a new copy: its log says why; usually "
@@ -41,6 +49,17 @@ static void find_in_disk(struct bytes info, struct buf *problems, struct buf *no
                  "it has set aside %.0f copies of data that may exist nowhere else: see `moonctl "
                  "data list DIR` there, and restore or delete them\n",
                  fields_number(info, "aside_copies"));
+}
+
+static void find_in_comparison(struct bytes info, struct buf *problems, struct buf *notes)
+{
+    struct bytes slots = fields_text(info, "compare_slots");
+    if (fields_number(info, "compare_slots_left") > 0)
+        buf_addf(problems, "it differs from its primary, and will copy these slots again: %.*s\n",
+                 (int)slots.len, (const char *)slots.data);
+    else if (fields_number(info, "compare_slots_found") > 0)
+        buf_addf(notes, "it has differed from its primary in %.0f slots: its log names them\n",
+                 fields_number(info, "compare_slots_found"));
 }
 
 /* A node whose certificate has expired keeps its links, but cannot rejoin after a restart. */
@@ -92,6 +111,7 @@ void findings_of_node(struct bytes info, struct buf *problems, struct buf *notes
         buf_addf(problems, "transactions across nodes are in doubt, and their keys are refused: "
                            "see `moonctl cluster transactions`\n");
     find_in_disk(info, problems, notes);
+    find_in_comparison(info, problems, notes);
     find_in_backups(info, notes);
     find_in_certificates(info, problems, notes);
 }

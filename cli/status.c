@@ -48,6 +48,24 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
     add_lines(&s->notes, m, &notes);
 }
 
+/* Notes the replica whose last complete comparison with its primary is the oldest. */
+static void note_comparisons(struct survey *s)
+{
+    const struct member *oldest = NULL;
+    double most_s = -1;
+    for (size_t i = 0; i < s->members.count; i++) {
+        double age_s = fields_number(s->infos[i], "compare_age_seconds");
+        if (fields_text(s->infos[i], "compare_age_seconds").len == 0 || age_s <= most_s) continue;
+        oldest = &s->members.all[i];
+        most_s = age_s;
+    }
+    if (oldest != NULL)
+        buf_addf(&s->notes,
+                 "%s\tits keys were last compared with its primary's %.0f s ago, the longest of "
+                 "all replicas\n",
+                 oldest->address, most_s);
+}
+
 static void count_member(struct findings_census *census, const struct peer *p, struct bytes info)
 {
     census->has_leader |= fields_text(info, "cluster_raft_leader").len > 0;
@@ -69,6 +87,7 @@ static struct survey take_survey(struct peer *node, bool local)
     }
     for (size_t i = 0; i < s.members.count; i++)
         find_problems(&s, &s.members.all[i], s.infos[i], local);
+    if (!local) note_comparisons(&s);
     const struct resp_value *problems = s.members.cluster && !local ? agent_problems(node) : NULL;
     for (uint32_t i = 0; problems != NULL && i < problems->count; i++)
         buf_addf(&s.problems, "%.*s\t%.*s\n",

@@ -16,6 +16,7 @@
 /* After this long without a write, a mark record is written to show that the last records are
  * synced. */
 #define MARK_AFTER_MS 1000u
+#define RETRY_MS 200u /* The pause between attempts to write to a full disk. */
 
 /* ---- Results of calls. */
 
@@ -199,6 +200,7 @@ static void look(struct rl *rl)
 
 void rl__stop(struct rl *rl, const char *why)
 {
+    rl->awaits_space = false;
     if (rl->failed) return;
     rl->failed = true;
     (void)snprintf(rl->failure, sizeof rl->failure, "%s", why);
@@ -211,7 +213,9 @@ void rl__stop(struct rl *rl, const char *why)
 static void check_health(struct rl *rl)
 {
     if (rl->store.failed) {
+        bool may_resume = !rl->failed || rl->awaits_space;
         rl__stop(rl, rl->store.why);
+        rl->awaits_space = may_resume && rl->store.lacks_space;
     } else if (rl->state == RAFT_UNAVAILABLE && !rl->closing) {
         char why[RAFT_ERRMSG_BUF_SIZE + 64];
         (void)snprintf(why, sizeof why, "libraft gave up: %s", raft_errmsg(&rl->raft));
@@ -258,8 +262,43 @@ void rl_run(struct rl *rl)
     rl__pump(rl);
 }
 
+/* Once the queued operations are on disk, the member goes on as it would after a restart. */
+static void resume_if_room(struct rl *rl, uint64_t now_ms)
+{
+    rl->now_ms = now_ms;
+    store_retry(&rl->store);
+    if (rl->store.failed || !store_is_idle(&rl->store)) return;
+    rl->failed = rl->awaits_space = false;
+    rl->leader = 0;
+    rl->report_changed = true;
+    rl__reset_timer(rl);
+    rl__raft_restart(rl);
+}
+
+void rl_rewrite(struct rl *rl)
+{
+    rl->wants_rewrite = true;
+}
+
+static void rewrite_if_applied(struct rl *rl)
+{
+    if (!store_is_idle(&rl->store) || rl->applied == 0 || rl->applied != rl__last_index(rl)) return;
+    struct buf members = {.tag = MEM_RAFT}, data = {.tag = MEM_RAFT};
+    rl->wants_rewrite = false;
+    members_encode(&rl->members.list, &members);
+    rl__machine_save(rl, &data);
+    store_rewrite(&rl->store, (struct store_snapshot){.index = rl->applied,
+                                                      .members_index = rl->members.index,
+                                                      .members = buf_bytes(&members),
+                                                      .data = buf_bytes(&data)});
+    buf_free(&members);
+    buf_free(&data);
+}
+
 void rl_tick(struct rl *rl, uint64_t now_ms)
 {
+    if (rl->awaits_space && !rl->closing && now_ms >= rl->now_ms + RETRY_MS)
+        resume_if_room(rl, now_ms);
     if (rl->failed || rl->closing) {
         rl__pump(rl);
         return;
@@ -270,6 +309,7 @@ void rl_tick(struct rl *rl, uint64_t now_ms)
     rl->disk_ops_seen = rl->store.ops;
     rl__election_tick(rl);
     rl__pieces_tick(rl);
+    if (rl->wants_rewrite) rewrite_if_applied(rl);
     if (!store_is_idle(&rl->store)) rl->last_mark_ms = rl->now_ms;
     if (rl->now_ms - rl->last_mark_ms >= MARK_AFTER_MS) {
         rl->last_mark_ms = rl->now_ms;

@@ -170,7 +170,9 @@ static enum rc metas_read(struct store *s, const struct names *names, bool *pris
         return RC_CORRUPT;
     }
     for (int i = 0; i < 2; i++)
-        if (why[i] != NULL)
+        if (why[i] != NULL && s->only_reads)
+            (void)refuse(s, RC_CORRUPT, s->path[TARGET_META0 + i], at[i], why[i]);
+        else if (why[i] != NULL)
             log_warning("raftlog",
                         "%s{path}: offset %llu{offset}: %s{reason}: rewritten from the other copy",
                         s->path[TARGET_META0 + i], (unsigned long long)at[i], why[i]);
@@ -210,7 +212,7 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
             s->snapshot_term[known] = names->snap[i].term;
             known++;
         } else {
-            (void)s->io->ops->file_unlink(s->io, path);
+            if (!s->only_reads) (void)s->io->ops->file_unlink(s->io, path);
             continue;
         }
         if (load->has_snapshot) continue;
@@ -228,8 +230,9 @@ static enum rc snapshots_read(struct store *s, const struct names *names, struct
         load->forms = why == NULL ? load->snapshot.form : 0;
         if (why != NULL && is_foreign(why)) rc = refuse(s, RC_INVALID, path, 0, why);
         if (why == NULL || rc != RC_OK) continue;
-        log_warning("raftlog", "%s{path}: offset %llu{offset}: %s{reason}", path,
-                    (unsigned long long)at, why);
+        if (!s->only_reads)
+            log_warning("raftlog", "%s{path}: offset %llu{offset}: %s{reason}", path,
+                        (unsigned long long)at, why);
         /* Keep this as the reason, in case no older snapshot is usable. */
         (void)snprintf(s->why, sizeof s->why, "%s: offset %llu: %s", path, (unsigned long long)at,
                        why);
@@ -327,7 +330,7 @@ static enum rc segment_scan(struct store *s, const char *path, struct bytes file
     if (bytes_all_zero(bytes_view(file.data + at, file.len - at))) return RC_OK;
     if (!newest || segment_is_damaged(file, s->head.crc, at))
         return refuse(s, RC_CORRUPT, path, at, "a record is damaged");
-    return zero_tail(s, path, file, at);
+    return s->only_reads ? RC_OK : zero_tail(s, path, file, at);
 }
 
 static enum rc segment_load(struct store *s, struct name_seg name, bool newest,
@@ -370,14 +373,14 @@ static enum rc segments_read(struct store *s, const struct names *names, struct 
         /* Delete a segment that the meta file does not list. A crash came before it was listed, or
          * before it was unlinked. */
         if (!used) {
-            int err = s->io->ops->file_unlink(s->io, path);
+            int err = s->only_reads ? 0 : s->io->ops->file_unlink(s->io, path);
             if (err < 0) return refuse_io(s, path, "unlink", err);
             continue;
         }
         if (name.sequence != expected)
             return refuse(s, RC_CORRUPT, path, 0, "the segment before it is missing");
         struct buf *file = &load->file[load->file_count++];
-        buf_init(file, MEM_RAFT);
+        buf_init(file, s->only_reads ? MEM_JOURNAL : MEM_RAFT); /* A check must evict no keys. */
         enum rc rc = segment_load(s, name, expected == s->meta.last_segment, load, file);
         if (rc != RC_OK) return rc;
         expected++;
@@ -394,7 +397,7 @@ static enum rc segments_read(struct store *s, const struct names *names, struct 
 /* ---- Combining the snapshot and the log */
 
 /* Returns true if the log has the snapshot's last entry at the same index and term. */
-static bool log_agrees(const struct store_load *load)
+bool store__log_agrees(const struct store_load *load)
 {
     uint64_t at = load->snapshot.index, last = load->base_index + load->count;
     if (at > last || at < load->base_index) return false;
@@ -424,14 +427,15 @@ static enum rc join(struct store *s, const struct names *names, struct store_loa
         if (load->base_index == 0) return RC_OK;
         return refuse(s, RC_CORRUPT, s->path[TARGET_SEGMENT], 56, "the snapshot is missing");
     }
-    if (!log_agrees(load)) {
+    if (!store__log_agrees(load)) {
         /* A newer snapshot is damaged, and the log cannot do without it. */
         if (!newest) return RC_CORRUPT;
-        if (load->snapshot.index >= load->base_index) return finish_install(s, load);
+        if (load->snapshot.index >= load->base_index)
+            return s->only_reads ? RC_OK : finish_install(s, load);
         return refuse(s, RC_CORRUPT, s->path[TARGET_SEGMENT], 56,
                       "entries between snapshot and log are missing");
     }
-    if (newest || names->snap_count < 2) return RC_OK;
+    if (newest || names->snap_count < 2 || s->only_reads) return RC_OK;
     /* Remove the damaged snapshot, which would otherwise count as the newest forever. */
     char path[STORE_PATH_MAX];
     store__snapshot_path(s, names->snap[0].index, names->snap[0].term, path);
@@ -470,14 +474,14 @@ static enum rc open_all(struct store *s, struct names *names, struct store_load 
     bool pristine = false, repair = false;
     enum rc rc = names_read(s, names);
     if (rc == RC_OK) rc = metas_read(s, names, &pristine, &repair);
-    if (rc == RC_OK) rc = metas_open(s);
+    if (rc == RC_OK && !s->only_reads) rc = metas_open(s);
     if (rc != RC_OK) return rc;
-    if (pristine || repair) {
+    if ((pristine || repair) && !s->only_reads) {
         store__plan_meta(s);
         store__step(s, (struct step){.kind = STEP_SYNC, .target = TARGET_DIR});
         if (!store__run_blocking(s)) return RC_IO;
     }
-    if (names->tmp) {
+    if (names->tmp && !s->only_reads) {
         (void)snprintf(s->path[TARGET_SNAPSHOT], STORE_PATH_MAX, "%s/snap.tmp", s->dir);
         (void)s->io->ops->file_unlink(s->io, s->path[TARGET_SNAPSHOT]);
     }
@@ -485,15 +489,17 @@ static enum rc open_all(struct store *s, struct names *names, struct store_load 
     if (rc == RC_OK) rc = segments_read(s, names, load);
     if (rc == RC_OK && !(load->file_count == 0 && names->snap_count == 0))
         rc = join(s, names, load);
-    if (rc == RC_OK) rc = segment_reopen(s, load);
+    if (rc == RC_OK && !s->only_reads) rc = segment_reopen(s, load);
     return rc;
 }
 
+/* With a `segment_bytes` of 0 it only reads. */
 static enum rc open_once(struct store *s, struct io *io, const char *dir,
                          const struct store_ids *ids, uint32_t segment_bytes,
                          struct store_load *load)
 {
     *s = (struct store){.io = io, .dir = dir, .ids = *ids, .segment_bytes = segment_bytes};
+    s->only_reads = segment_bytes == 0;
     *load = (struct store_load){0};
     buf_init(&s->out, MEM_RAFT);
     buf_init(&load->snapshot_body, MEM_RAFT);
@@ -512,6 +518,13 @@ static enum rc open_once(struct store *s, struct io *io, const char *dir,
     }
     load->start_index = load->base_index + 1;
     return rc;
+}
+
+enum rc store__read(struct store *s, struct io *io, const char *dir, struct store_load *load)
+{
+    struct store_ids ids = {.raft_id = 0};
+    (void)store__read_ids(io, dir, &ids); /* If this fails, loading says why. */
+    return open_once(s, io, dir, &ids, 0, load);
 }
 
 enum rc store_open(struct store *s, struct io *io, const char *dir, const struct store_ids *ids,

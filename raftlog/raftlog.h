@@ -85,6 +85,13 @@ bool rl_identity(struct io *io, const char *dir, uint8_t cluster_out[16],
 /* Erases the log. Its identity is erased last, so that after a crash rl_identity() still finds the
  * log and the caller erases it again. */
 int rl_erase(struct io *io, const char *dir);
+/* Reads the files and changes none. RC_CORRUPT: a start would fail. With `is_open` any thread may
+ * check the log of a running member, and damage counts even where a second copy makes up for it. */
+#define RL_WHY_BYTES 768u
+MUST_CHECK enum rc rl_check(struct io *io, const char *dir, bool is_open, char *why_out,
+                            size_t why_bytes);
+/* Renames the files of a damaged log to dropped-…, and writes a log that ends before the damage. */
+MUST_CHECK enum rc rl_repair(struct io *io, const char *dir, char *why_out, size_t why_bytes);
 int rl_sync_dir(struct io *io, const char *dir);
 int rl_read_file(struct io *io, const char *path, struct buf *out);
 
@@ -106,6 +113,8 @@ MUST_CHECK enum rc rl_bootstrap(const struct rl_opts *opts, const struct rl_memb
 /* Waits for the disk operation in flight and marks the log as closed. Unfinished calls end with
  * RL_UNKNOWN. */
 void rl_close(struct rl *rl);
+/* Replaces the files by a snapshot of the state in memory, as soon as all entries are applied. */
+void rl_rewrite(struct rl *rl);
 /* Frees the member without touching io, for use after a simulated power loss. */
 void rl_abandon(struct rl *rl);
 

@@ -152,6 +152,8 @@ struct rl {
     struct rng rng;
     uint64_t now_ms;
     bool closing, failed, in_pump, report_changed;
+    bool awaits_space; /* It has failed only because the disk is full. */
+    bool wants_rewrite;
     char failure[STORE_WHY_MAX];
 
     raft_io_tick_cb tick;

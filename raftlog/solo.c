@@ -44,6 +44,7 @@ struct solo {
     uint64_t members_index;
     struct proposal *first, *last;
     struct saving saving;
+    bool wants_rewrite;
 };
 
 /* ---- Opening the directory. */
@@ -256,7 +257,7 @@ static void finish(struct proposal *p, const struct rl_result *result)
 {
     struct rl_call *call = p->call;
     mem_free(MEM_RAFT, p, sizeof *p + p->bytes);
-    call->done(call, result); /* The callback may free the call. */
+    if (call != NULL) call->done(call, result); /* The callback may free the call. */
 }
 
 static void written(struct store_op *op)
@@ -276,20 +277,23 @@ static void written(struct store_op *op)
     finish(p, &result);
 }
 
-/* Runs after a disk operation has completed or failed. A failed store completes no more operations,
- * so the pending calls are ended here. */
+/* Runs after a disk operation has completed or failed, and ends the calls that wait for a failed
+ * store. Their entries stay queued, and are still applied if a full disk gets room again. */
 static void disk_changed(struct store *store)
 {
     struct solo *s = store->owner;
     struct rl_result unknown = {.outcome = RL_UNKNOWN};
-    while (store->failed && s->first != NULL)
-        finish(pop(s), &unknown);
+    for (struct proposal *p = s->first; store->failed && p != NULL; p = p->next) {
+        struct rl_call *call = p->call;
+        p->call = NULL;
+        if (call != NULL) call->done(call, &unknown);
+    }
 }
 
 enum rc solo_propose(struct solo *s, struct rl_call *call, const struct rl_request *request,
                      struct bytes payload)
 {
-    if (s->store.failed) return RC_CLOSED;
+    if (s->store.failed || s->store.lacks_space) return RC_CLOSED;
     if (payload.len > RAFT_ENTRY_BYTES_MAX - ENVELOPE_BYTES) return RC_TOOBIG;
     if (s->queued == RAFT_BATCH_ENTRIES_MAX) return RC_FULL;
     size_t bytes = ENVELOPE_BYTES + payload.len;
@@ -315,8 +319,30 @@ enum rc solo_propose(struct solo *s, struct rl_call *call, const struct rl_reque
 
 /* ---- Closing, and status. */
 
+static void rewrite_if_idle(struct solo *s)
+{
+    if (!s->wants_rewrite || s->store.failed || !store_is_idle(&s->store)) return;
+    struct buf data = {.tag = MEM_RAFT};
+    s->wants_rewrite = false;
+    sessions_save(&s->sessions, &data);
+    s->opts.machine.save(s->opts.machine.ctx, &data);
+    store_rewrite(&s->store, (struct store_snapshot){.index = s->applied_index,
+                                                     .members_index = s->members_index,
+                                                     .members = buf_bytes(&s->members),
+                                                     .data = buf_bytes(&data)});
+    buf_free(&data);
+}
+
+void solo_rewrite(struct solo *s)
+{
+    s->wants_rewrite = true;
+    rewrite_if_idle(s);
+}
+
 void solo_tick(struct solo *s)
 {
+    store_retry(&s->store);
+    rewrite_if_idle(s);
     store_mark(&s->store);
 }
 
@@ -325,6 +351,8 @@ void solo_close(struct solo *s)
     run_to_end(s);
     disk_changed(&s->store);
     store_close(&s->store);
+    while (s->first != NULL)
+        finish(pop(s), NULL);
     release(s);
 }
 
@@ -337,7 +365,7 @@ void solo_status(const struct solo *s, struct solo_status *out)
         .snapshot_index = s->store.snapshot_index[0],
         .term = s->term,
         .queued = s->queued,
-        .failure = s->store.failed ? s->store.why : NULL,
+        .failure = s->store.failed || s->store.lacks_space ? s->store.why : NULL,
     };
     memcpy(out->cluster_id, s->store.ids.cluster, sizeof out->cluster_id);
     memcpy(out->node_id, s->store.ids.node, sizeof out->node_id);

@@ -4,7 +4,7 @@
  *
  * All calls and callbacks run on the thread that runs `io`. `done` is called inside io_turn(),
  * never inside solo_propose(). After the first disk error, proposals in flight end with RL_UNKNOWN
- * and no more are accepted. */
+ * and no more are accepted, until a disk that was only full has room again. */
 #ifndef MOON_RAFTLOG_SOLO_H
 #define MOON_RAFTLOG_SOLO_H
 
@@ -37,6 +37,7 @@ MUST_CHECK enum rc solo_open(const struct solo_opts *opts, struct solo **out, ch
 void solo_close(struct solo *s);
 /* Must be called periodically. After an idle time it marks the last entries as synced. */
 void solo_tick(struct solo *s);
+void solo_rewrite(struct solo *s); /* As rl_rewrite(). */
 
 /* As rl_propose(). */
 MUST_CHECK enum rc solo_propose(struct solo *s, struct rl_call *call,

@@ -18,8 +18,26 @@ void store__fail(struct store *s, const char *path, const char *what, int err)
 {
     if (s->failed) return;
     s->failed = true;
+    s->lacks_space = false;
     (void)snprintf(s->why, sizeof s->why, "%s: %s: %s", path, what, strerror(-err));
     log_warning("raftlog", "the Raft log of this node stops: %s{reason}", s->why);
+}
+
+/* A failed sync or close may have dropped data, so only the other steps can be repeated. */
+static void fail_step(struct store *s, const struct step *step, const char *what, int err)
+{
+    bool lacks_space =
+        (err == -ENOSPC || err == -EDQUOT) && step->kind != STEP_SYNC && step->kind != STEP_CLOSE;
+    s->failed = lacks_space && s->lacks_space; /* This is in the server log already. */
+    store__fail(s, s->path[step->target], what, err);
+    s->lacks_space = lacks_space;
+}
+
+void store_retry(struct store *s)
+{
+    if (!s->failed || !s->lacks_space) return;
+    s->failed = false;
+    store__run(s);
 }
 
 void store__step(struct store *s, struct step step)
@@ -96,7 +114,7 @@ static bool step_take(struct store *s, struct step *step, int64_t result)
     }
     if (result < 0 || (writes && result == 0)) {
         int err = result < 0 ? (int)result : -ENOSPC;
-        store__fail(s, s->path[step->target], step_name(step->kind), err);
+        fail_step(s, step, step_name(step->kind), err);
         return false;
     }
     if (writes) {
@@ -135,6 +153,9 @@ void store__run(struct store *s)
         if (step->call(s)) s->step_at++;
     }
     s->busy = false;
+    if (s->failed || !s->lacks_space) return;
+    s->lacks_space = false;
+    log_notice("raftlog", "the disk has room again, and the Raft log goes on");
 }
 
 static int64_t step_block(struct store *s, struct step *step)

@@ -225,6 +225,7 @@ static bool snapshot_drop_oldest(struct store *s)
 {
     const struct store_snapshot *fresh = &s->running->snapshot;
     char path[STORE_PATH_MAX];
+    if (fresh->index == s->snapshot_index[0]) return true; /* It has replaced its own file. */
     if (s->snapshot_index[1] != 0) {
         store__snapshot_path(s, s->snapshot_index[1], s->snapshot_term[1], path);
         int err = s->io->ops->file_unlink(s->io, path);
@@ -253,6 +254,10 @@ static uint32_t segments_below(const struct store *s, uint64_t keep_from)
 static void plan_snapshot(struct store *s)
 {
     struct store_op *op = s->running = pop(s);
+    for (enum target t = TARGET_META0; op == &s->rewrite && t <= TARGET_META1; t++) {
+        store__step(s, (struct step){.kind = STEP_CLOSE, .target = t}); /* It may be deleted. */
+        store__step(s, (struct step){.kind = STEP_OPEN, .target = t, .flags = O_RDWR | O_CREAT});
+    }
     s->out.len = 0;
     snapshot_put(&s->out, &s->ids, &op->snapshot);
     store__snapshot_path(s, op->snapshot.index, op->snapshot.term, s->path_to);
@@ -349,6 +354,25 @@ void store_mark(struct store *s)
     store_submit(s, &s->mark);
 }
 
+static void rewritten(struct store_op *op)
+{
+    buf_free(&container_of(op, struct store, rewrite)->rewritten);
+}
+
+void store_rewrite(struct store *s, struct store_snapshot snapshot)
+{
+    assert(store_is_idle(s) && snapshot.index == s->last_index);
+    buf_init(&s->rewritten, MEM_RAFT);
+    buf_add_bytes(&s->rewritten, snapshot.members);
+    buf_add_bytes(&s->rewritten, snapshot.data);
+    snapshot.members.data = s->rewritten.data;
+    snapshot.data.data = s->rewritten.data + snapshot.members.len;
+    snapshot.term = s->last_term;
+    s->rewrite = (struct store_op){
+        .done = rewritten, .kind = OP_SNAPSHOT, .snapshot = snapshot, .install = true};
+    store_submit(s, &s->rewrite);
+}
+
 enum rc store_read_snapshot(struct store *s, struct buf *body, struct store_snapshot *out)
 {
     char path[STORE_PATH_MAX];
@@ -367,6 +391,7 @@ enum rc store_read_snapshot(struct store *s, struct buf *body, struct store_snap
     if (why == NULL) return RC_OK;
     (void)snprintf(s->why, sizeof s->why, "%s: offset %llu: %s", path, (unsigned long long)at, why);
     s->failed = true;
+    s->lacks_space = false;
     log_warning("raftlog", "the Raft log of this node stops: %s{reason}", s->why);
     return RC_CORRUPT;
 }
@@ -375,6 +400,7 @@ static void release(struct store *s)
 {
     mem_free(MEM_RAFT, s->segment, s->segment_cap * sizeof *s->segment);
     buf_free(&s->out);
+    buf_free(&s->rewritten);
     *s = (struct store){.failed = true};
 }
 

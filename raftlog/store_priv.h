@@ -4,7 +4,7 @@
  *
  * Operations run strictly in order and each ends with a sync, so whatever a later one builds on is
  * on disk. Adjacent appends and truncations share one write and one sync. After the first error, no
- * operation completes. */
+ * operation completes, unless the disk was only full and store_retry() succeeds. */
 #ifndef MOON_RAFTLOG_STORE_PRIV_H
 #define MOON_RAFTLOG_STORE_PRIV_H
 
@@ -19,7 +19,7 @@
 #define RECORD_HEAD_BYTES 32u
 #define META_BYTES 4096u
 #define STORE_PATH_MAX 512u
-#define STORE_WHY_MAX 768u
+#define STORE_WHY_MAX RL_WHY_BYTES
 #define STORE_STEPS_MAX 40u
 
 /* Types of records: the first three are libraft's. */
@@ -200,6 +200,12 @@ struct store {
     struct buf out;
     uint64_t ops;
     bool failed;
+    /* A step has found the disk full. This stays set until the queue has been worked off. */
+    bool lacks_space;
+    bool only_reads; /* See store__read(). */
+    /* The operation of store_rewrite(), and the members and state that it writes. */
+    struct store_op rewrite;
+    struct buf rewritten;
     char why[STORE_WHY_MAX];
     /* Called after completions and after a failure. It may submit operations. */
     void (*on_done)(struct store *s);
@@ -245,6 +251,10 @@ static inline bool store_is_idle(const struct store *s)
 }
 /* Writes a RECORD_MARK, which proves that the last batch is synced. Call it when idle. */
 void store_mark(struct store *s);
+/* Repeats the step that found the disk full, if one did. */
+void store_retry(struct store *s);
+/* Replaces all files by this snapshot of the last entry, which is copied. Call it when idle. */
+void store_rewrite(struct store *s, struct store_snapshot snapshot);
 void store_close(struct store *s);
 void store_abandon(struct store *s);
 
@@ -265,6 +275,10 @@ void store__snapshot_path(const struct store *s, uint64_t index, uint64_t term, 
 void store__segment_add(struct store *s, struct segment segment);
 /* Reads the identity from either copy of the meta file. */
 bool store__read_ids(struct io *io, const char *dir, struct store_ids *out);
+/* Loads a directory like store_open(), but writes and logs nothing. After RC_CORRUPT, `load` has
+ * what precedes the damage. After RC_OK, s->why names any damage that a start would get over. */
+enum rc store__read(struct store *s, struct io *io, const char *dir, struct store_load *load);
+bool store__log_agrees(const struct store_load *load);
 bool store__unlink(struct store *s); /* Removes the segments that are not needed. */
 
 #endif

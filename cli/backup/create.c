@@ -36,6 +36,9 @@ struct creating {
     bool
         takes_any_primary; /* A primary without its lease makes the backup partial, instead of a retry. */
     bool lacks_lease;
+    /* The address of a member whose WAL an earlier attempt could not read, or an empty text. */
+    char *damaged;
+    bool turns; /* This attempt has met the first damage, and the next one can avoid it. */
 };
 
 /* ---- Fixing the moment of the backup. */
@@ -63,6 +66,7 @@ static struct source find_replica(struct creating *c, const struct member *prima
         if (strcmp(m->primary_id, primary->id) != 0 || m->primary_id[0] == 0) continue;
         ++*count_out;
         if (found.member != NULL || m->failed || member_peer(m)->failure != CLI_OK) continue;
+        if (strcmp(m->address, c->damaged) == 0) continue;
         if (m->peer == c->sources.node &&
             PEER_TRY(m->peer, "BACKUP.STATE", "0")->type == RESP_ERROR)
             continue;
@@ -497,6 +501,21 @@ static void withdraw(struct creating *c)
         (void)store_remove_all(store, c->folder, NULL, NULL);
 }
 
+/* A replica with a damaged WAL is left for another member. A primary first has to repair its own. */
+static bool turn_from_damage(struct creating *c)
+{
+    const struct member *m = c->sources.damaged;
+    if (m == NULL || strcmp(m->address, c->damaged) == 0) return false;
+    memcpy(c->damaged, m->address, sizeof m->address);
+    if (m->primary_id[0] != 0 && !c->has_stand_in) {
+        fprintf(stderr, "%s has not given an intact WAL; another member is read\n", m->address);
+        return peer_connect(m->peer);
+    }
+    char why[sizeof m->peer->why];
+    memcpy(why, m->peer->why, sizeof why);
+    return sources_await_repair(&c->sources) || peer_fail(m->peer, CLI_FAILED, NULL, "%s", why);
+}
+
 static enum cli_exit write_backup(struct creating *c)
 {
     struct store *store = &c->repository->store;
@@ -520,8 +539,10 @@ static enum cli_exit write_backup(struct creating *c)
         if (code != CLI_OK) withdraw(c);
         return code;
     }
-    code =
-        code != CLI_OK ? store_fail(store, code, "backup: not made") : sources_check(&c->sources);
+    c->turns = code == CLI_OK && turn_from_damage(c);
+    if (!c->turns)
+        code = code != CLI_OK ? store_fail(store, code, "backup: not made")
+                              : sources_check(&c->sources);
     withdraw(c);
     return code;
 }
@@ -575,6 +596,7 @@ static enum cli_exit attempt(struct creating *c, bool *again_out)
     *again_out = code == CLI_OK && !(fits && covers_cluster(c) && roles_hold(c));
     if (code == CLI_OK && !*again_out) code = take_place(c);
     if (code == CLI_OK && !*again_out) code = write_backup(c);
+    *again_out |= c->turns;
     if (code == CLI_OK && !*again_out) report(c);
     for (size_t i = 0; i < c->sources.count && c->options->token == 0; i++)
         source_hold(&c->sources, &c->sources.all[i], 0, NULL);
@@ -589,10 +611,12 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
     if (known != CLI_OK) return known;
     bool shares = newest != NULL && !o->full &&
                   store_has(&r->store, newest->name, DISPROVEN_FILE) == CLI_NOT_FOUND;
+    char damaged[sizeof((struct member *)NULL)->address] = "";
     if (token == 0) rng_secret(&token, sizeof token - 1);
     for (uint32_t i = 0; i < TRIES && !cli_interrupted; i++) {
         struct creating c = {.repository = r,
                              .options = o,
+                             .damaged = damaged,
                              .previous = shares ? newest : NULL,
                              .check = FILE_CHECK,
                              .frames.tag = MEM_CONN,

@@ -258,6 +258,46 @@ static void pace(struct sources *list)
         source_hold(list, &list->all[i], SOURCE_LEASE_S, NULL);
 }
 
+static bool is_about_files(struct bytes error)
+{
+    return fields_skip(&error, "IOERR") || fields_skip(&error, "LOGGONE");
+}
+
+/* Has the member scrub its files, and fails its connection. */
+static void meet_damage(struct sources *list, const struct source *s,
+                        const struct resp_value *reply)
+{
+    struct peer *p = s->member->peer;
+    char error[160] = "LOGGONE its log is damaged, or is not the one that was read before";
+    if (reply->type == RESP_ERROR) snprintf(error, sizeof error, "%.*s", BYTES_ARG(reply->text));
+    double scrubs = fields_number(PEER_TRY(p, "INFO", "persistence")->text, "scrubs");
+    if (PEER_TRY(p, "BACKUP.NOTE", "0", "0", "DAMAGE")->type != RESP_ERROR) {
+        list->damaged = s->member;
+        list->scrubs = scrubs;
+    }
+    refuse(p, error);
+}
+
+bool sources_await_repair(struct sources *list)
+{
+    if (list->damaged == NULL || !peer_connect(list->damaged->peer)) return false;
+    struct peer *p = list->damaged->peer;
+    fprintf(stderr,
+            "%s has not given an intact WAL; waiting until it has checked and repaired it\n",
+            list->damaged->address);
+    for (double end_s = cli_now_s() + SOURCE_LEASE_S; !cli_interrupted && cli_now_s() < end_s;) {
+        cli_sleep(0.2);
+        peer_forget(p);
+        struct bytes info = PEER_TRY(p, "INFO", "persistence")->text;
+        if (p->failure != CLI_OK || fields_number(info, "aof_rewrites_consecutive_failures") > 0)
+            return false;
+        if (fields_number(info, "scrubs") > list->scrubs &&
+            fields_number(info, "scrub_damage_left") == 0)
+            return true;
+    }
+    return false;
+}
+
 bool source_read(struct sources *list, struct source *s, const struct log_range *range,
                  int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out)
 {
@@ -266,13 +306,16 @@ bool source_read(struct sources *list, struct source *s, const struct log_range 
         if (out->len >= bytes_max) return true;
         pace(list);
         const uint64_t between[2] = {seen->end, range->to};
-        struct bytes frames = peer_expect(p, ask_frames(p, range->generation, range->log, between,
-                                                        range->is_open ? until_us : INT64_MAX))
-                                  ->text;
+        const struct resp_value *reply = ask_frames(p, range->generation, range->log, between,
+                                                    range->is_open ? until_us : INT64_MAX);
+        struct bytes frames = reply->text;
+        if (reply->type == RESP_ERROR ? is_about_files(frames)
+                                      : !journal_check_frames(frames, seen)) {
+            meet_damage(list, s, reply);
+            break;
+        }
+        frames = peer_expect(p, reply)->text;
         if (frames.len == 0) break;
-        if (!journal_check_frames(frames, seen))
-            refuse(p, "LOGGONE its log is damaged, or is not the one that was read before. "
-                      "BGREWRITEAOF writes it anew");
         buf_add_bytes(out, frames);
         list->read_bytes += frames.len;
     }

@@ -45,6 +45,9 @@ struct sources {
     struct clocks clocks;
     uint64_t read_bytes;
     struct sealing users, settings;
+    /* The member whose WAL could not be read, and the number of its scrubs before that. */
+    struct member *damaged;
+    double scrubs;
 };
 /* Finds the primaries. An unreachable primary without slots is left out. */
 void sources_open(struct sources *list, struct peer *node, uint64_t token, int64_t known_epoch_us);
@@ -72,6 +75,8 @@ void source_take_answer(const struct sources *list, struct source *s, struct par
 /* Reads frames of a range from seen->end on and checks them, until `out` has bytes_max. Returns whether there may be more. */
 bool source_read(struct sources *list, struct source *s, const struct log_range *range,
                  int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out);
+/* Returns true once the member whose WAL could not be read has found its files intact. */
+bool sources_await_repair(struct sources *list);
 /* True if the node's WAL holds this segment's last frame, and therefore all frames before it. */
 bool source_has(struct source *s, const struct segment *segment);
 /* Lists the WAL ranges of a part's manifest, ending where the node's logs ended. Returns false if

@@ -180,6 +180,8 @@ const struct topology *ctl_topology(const struct ctl *c);
 struct topo_id ctl_me(const struct ctl *c);
 /* Returns why the log has stopped, or NULL if it can be written. */
 const char *ctl_failure(const struct ctl *c);
+/* Has the Raft log and the member file written anew from memory, because they are damaged. */
+void ctl_rewrite_files(struct ctl *c);
 bool ctl_is_alone(const struct ctl *c); /* True with the standalone driver. */
 /* The incarnation of this process, which is higher at every start. */
 uint64_t ctl_incarnation(const struct ctl *c);

@@ -142,6 +142,12 @@ void ctl__save_copy(struct ctl *c)
     member_file_save(&c->file, &m);
 }
 
+void ctl_rewrite_files(struct ctl *c)
+{
+    if (c->log != NULL) c->driver->rewrite(c->log);
+    c->saved = 0;
+}
+
 bool ctl_store(struct ctl *c, uint64_t version)
 {
     if (!c->is_member) return true; /* A node that is alone applies its whole log at its start. */

@@ -17,6 +17,7 @@ struct ctl_driver {
                        struct bytes payload);
     void (*tick)(void *log, uint64_t now_ms);
     void (*close)(void *log);
+    void (*rewrite)(void *log);
     const char *(*failure)(const void *log);
     uint64_t (*leader)(const void *log);
     void (*status)(const void *log, struct rl_status *out);

@@ -27,6 +27,11 @@ static void close_log(void *log)
     rl_close(log);
 }
 
+static void rewrite(void *log)
+{
+    rl_rewrite(log);
+}
+
 static const char *failure(const void *log)
 {
     return rl_failure(log);
@@ -56,6 +61,7 @@ static void receive(void *log, uint64_t now_ms, struct bytes message)
 static const struct ctl_driver driver = {.propose = propose,
                                          .tick = tick,
                                          .close = close_log,
+                                         .rewrite = rewrite,
                                          .failure = failure,
                                          .leader = leader,
                                          .status = status,

@@ -21,6 +21,11 @@ static void close_log(void *log)
     solo_close(log);
 }
 
+static void rewrite(void *log)
+{
+    solo_rewrite(log);
+}
+
 static const char *failure(const void *log)
 {
     struct solo_status s;
@@ -56,6 +61,7 @@ static void status(const void *log, struct rl_status *out)
 static const struct ctl_driver driver = {.propose = propose,
                                          .tick = tick,
                                          .close = close_log,
+                                         .rewrite = rewrite,
                                          .failure = failure,
                                          .leader = leader,
                                          .status = status};

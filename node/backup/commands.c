@@ -10,6 +10,7 @@
 #include "node/config/config.h"
 #include "node/persistence/lives.h"
 #include "node/persistence/notes.h"
+#include "node/persistence/scrub.h"
 #include "shard/base/budget.h"
 #include "shard/base/steady.h"
 #include "shard/db/reserved.h"
@@ -208,7 +209,7 @@ static void run_read(struct call *c)
         backup_read(c, &range, (int64_t)words[4]);
 }
 
-/* ---- BACKUP.NOTE backup archived [PROVEN | DISPROVEN | GAP | RESTORING number] */
+/* ---- BACKUP.NOTE backup archived [PROVEN | DISPROVEN | GAP | DAMAGE | RESTORING number] */
 
 static _Atomic uint64_t restoring_until_ns;
 
@@ -228,6 +229,10 @@ static bool take_event(struct call *c)
     for (size_t i = 0; i < COUNT_OF(events) && c->argc == 4; i++) {
         if (!bytes_is(c->argv[3], events[i].word)) continue;
         note_set(events[i].note, steady_stamp_now());
+        return true;
+    }
+    if (c->argc == 4 && bytes_is(c->argv[3], "DAMAGE")) {
+        scrub_now();
         return true;
     }
     if (c->argc != 5 || !bytes_is(c->argv[3], "RESTORING") || !num_parse_i64(c->argv[4], &number))
@@ -297,7 +302,7 @@ static const struct cmd_spec rows[] = {
     {.name = "BACKUP.READ", .run_conn = run_read, .arity = 6, ASKS, .complexity = "O(N), N the bytes, on a thread of its own",
      .summary = "Returns frames of the WAL as they are on disk.", .syntax = "generation shard from to until-microseconds"},
     {.name = "BACKUP.NOTE", .run_conn = run_note, .arity = -3, ASKS, .complexity = "O(1)",
-     .summary = "Records the times of the last backup and of the archive, for INFO and the metrics.", .syntax = "backup-microseconds archive-microseconds [PROVEN | DISPROVEN | GAP | RESTORING number]"},
+     .summary = "Records the times of the last backup and of the archive, for INFO and the metrics.", .syntax = "backup-microseconds archive-microseconds [PROVEN | DISPROVEN | GAP | DAMAGE | RESTORING number]"},
     {.name = "BACKUP.DIGEST", .run_conn = backup_run_digest, .arity = -2, ASKS, .complexity = "O(N), N the size of the data, in the background", .tips = "nondeterministic_output",
      .summary = "Computes a checksum of all keys as of one moment, for a trial restore.", .syntax = "<START [WHOLE] | GET stamp>"},
     {.name = "BACKUP.SEAL", .run_conn = run_seal, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_STALE | CMD_SKIP_SLOWLOG, .spread = SPREAD_CONN, .rights = NEEDS_CAPTURE,

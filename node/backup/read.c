@@ -7,6 +7,7 @@
 #include "node/config/config.h"
 #include "node/persistence/late_log.h"
 #include "node/persistence/notes.h"
+#include "node/persistence/scrub.h"
 #include "shard/base/log.h"
 #include "shard/base/steady.h"
 #include "shard/base/thread.h"
@@ -101,6 +102,7 @@ static void read_frames(struct job *j)
         j->error = "LOGGONE a checkpoint has removed that part of the WAL";
     else if (rc != RC_OK)
         j->error = "IOERR the WAL cannot be read at that position";
+    if (rc == RC_IO || rc == RC_CORRUPT) scrub_now();
     inbox_add(&((struct backup_work *)part_state(w, backup))->done, &j->done);
     reactor_wake(&w->shard.reactor);
     /* Must come last: a shutdown waits for this call before it frees the worker. */

@@ -58,6 +58,7 @@ extern void (*cluster_before_map)(const struct slotmap *map, uint16_t me);
 
 /* ---- Functions that worker 0 calls. */
 struct ctl *cluster_solo(void); /* Returns the Raft log of a node without cluster mode, or NULL. */
+void cluster_rewrite_raft_log(void); /* See ctl_rewrite_files(). */
 /* cluster_post() queues work for the control thread, and returns false if the node is stopping.
  * The control thread sends the result back with cluster_answer(), whose `run` is then called on
  * worker 0. */

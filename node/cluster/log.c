@@ -134,6 +134,9 @@ static bool open_part(struct worker *w)
     log_warning("start", "%s: %s{error}",
                 config.cluster_enabled ? "cannot begin cluster mode" : "cannot open the Raft log",
                 why[0] != '\0' ? why : rc_text(rc));
+    if (rc == RC_CORRUPT)
+        log_warning("start", "a damaged Raft log can be cut with: moonctl data repair %s{dir}",
+                    node.dir);
     return false;
 }
 
@@ -169,6 +172,21 @@ void cluster__take_answers(struct worker *w)
         link = link->next;
         a->run(a, w); /* The callback may free the answer. */
     }
+}
+
+static void rewrite_arrives(struct loop_post *post, struct loop *l)
+{
+    ctl_rewrite_files(loop_ctl(l));
+    mem_free(MEM_CLUSTER, post, sizeof *post);
+}
+
+void cluster_rewrite_raft_log(void)
+{
+    if (solo != NULL) ctl_rewrite_files(solo);
+    if (control.loop == NULL) return;
+    struct loop_post *post = mem_zalloc(MEM_CLUSTER, sizeof *post);
+    post->run = rewrite_arrives;
+    loop_post(control.loop, post);
 }
 
 /* ---- passing settings to the control thread; only worker 0 may read them */

@@ -30,7 +30,8 @@
 static const char *const kind_names[] = {[ASIDE_AHEAD] = "ahead",
                                          [ASIDE_FOREIGN] = "foreign",
                                          [ASIDE_FAILOVER] = "failover",
-                                         [ASIDE_REPLACED] = "replaced"};
+                                         [ASIDE_REPLACED] = "replaced",
+                                         [ASIDE_DIFFERS] = "differs"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* One copy is made at a time. */
 static _Atomic uint32_t copies;
 static atomic_bool fails;

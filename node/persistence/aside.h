@@ -16,6 +16,7 @@ enum aside_kind {
      * such copies are kept. */
     ASIDE_FAILOVER,
     ASIDE_REPLACED, /* The data is replaced by that of a REPLICAOF primary, or by an import. */
+    ASIDE_DIFFERS,  /* A comparison has found slots that differ from the primary's. */
 };
 #define ASIDE_NAME_BYTES 64u
 

@@ -17,9 +17,11 @@
 #include "node/persistence/late_log.h"
 #include "node/persistence/lives.h"
 #include "node/persistence/saving.h"
+#include "node/persistence/scrub.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/exec/engines.h"
+#include "shard/journal/scrub.h"
 #include "shard/script/script.h"
 #include "shard/snapshot/checkpoint.h"
 
@@ -170,6 +172,10 @@ static enum rc cut_logs(struct worker *leader)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = node.workers[i];
         shard_end_iteration(&w->shard);
+        /* The damage may be in a file that is still in use. If the log cannot leave that now, the
+         * next scrub asks for another checkpoint. */
+        if (scrub_wal_is_damaged() && !journal_begin_new_files(w->shard.journal))
+            log_verbose("checkpoint", "log %u{wal} stays in its files", i);
         snap_checkpoint_begin(part_of(w), run.cp);
         search_note_checkpoint(&w->shard);
         FOR_PARTS (p, checkpoint)

@@ -13,6 +13,7 @@
 #include "node/persistence/disk.h"
 #include "node/persistence/load.h"
 #include "node/persistence/log_commits.h"
+#include "raftlog/raftlog.h"
 #include "shard/base/log.h"
 #include "shard/journal/ship.h"
 
@@ -58,12 +59,30 @@ static enum log_check_exit repair(struct io *io)
     return LOG_CHECK_DAMAGED;
 }
 
-int log_check_run(struct io *io)
+static enum log_check_exit check_raft_log(struct io *io)
 {
-    if (!has_log()) {
-        (void)fprintf(stderr, "moon: no log in %s: %s\n", config.dir, strerror(errno));
-        return LOG_CHECK_NOT_FOUND;
+    char dir[sizeof node.dir + 8], why[RL_WHY_BYTES];
+    (void)snprintf(dir, sizeof dir, "%s/raft", node.dir);
+    enum rc rc = rl_check(io, dir, false, why, sizeof why);
+    if (rc == RC_OK) return LOG_CHECK_OK;
+    if (rc == RC_CORRUPT) {
+        (void)printf(
+            "the Raft log is damaged: %s\nA repair cuts it there, and deletes no key. A member of "
+            "a cluster gets the rest from the others. A single node loses the later changes of its "
+            "slots and of its role as a second site, and in cluster mode those of its users\n",
+            why);
+        if (!config.log_repair) return LOG_CHECK_DAMAGED;
+        rc = rl_repair(io, dir, why, sizeof why);
     }
+    if (rc == RC_OK)
+        (void)printf("%s: repaired: the old files are named dropped-…\n", dir);
+    else
+        (void)fprintf(stderr, "moon: the Raft log cannot be read or repaired: %s\n", why);
+    return rc == RC_OK ? LOG_CHECK_OK : rc == RC_LOCKED ? LOG_CHECK_IN_USE : LOG_CHECK_FAILED;
+}
+
+static enum log_check_exit check_wal(struct io *io)
+{
     struct journal_opts opts = node_journal_opts(false);
     struct journal_set *set = NULL;
     struct buf why;
@@ -87,6 +106,18 @@ int log_check_run(struct io *io)
         code = fail(rc, &why);
     }
     buf_free(&why);
+    return code;
+}
+
+int log_check_run(struct io *io)
+{
+    if (!has_log()) {
+        (void)fprintf(stderr, "moon: no log in %s: %s\n", config.dir, strerror(errno));
+        return LOG_CHECK_NOT_FOUND;
+    }
+    enum log_check_exit code = check_wal(io), of_raft = LOG_CHECK_OK;
+    if (code == LOG_CHECK_OK || code == LOG_CHECK_DAMAGED) of_raft = check_raft_log(io);
+    if (of_raft != LOG_CHECK_OK) code = of_raft;
     if (fflush(stdout) != 0 && code == LOG_CHECK_OK) code = LOG_CHECK_FAILED;
     return (int)code;
 }

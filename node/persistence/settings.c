@@ -6,6 +6,7 @@
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/load.h"
 #include "node/persistence/log_commits.h"
+#include "node/persistence/scrub.h"
 #include "shard/base/num.h"
 #include "shard/rdb/rdb.h"
 
@@ -104,6 +105,8 @@ static const struct directive rows[] = {
     U32("auto-aof-rewrite-percentage", checkpoint_opts.percentage, "100", 0, INT32_MAX, LIVE),
     SIZE("auto-aof-rewrite-min-size", checkpoint_opts.min_bytes, "67108864", 0, INT64_MAX, LIVE),
     U32("log-retention", checkpoint_opts.retention_s, "0", 0, INT32_MAX, LIVE),
+    U32("scrub-interval", scrub_opts.interval_s, "60", 0, INT32_MAX, LIVE),
+    SIZE("scrub-rate", scrub_opts.rate, "2097152", 0, INT64_MAX, LIVE),
     FLAG("aof-load-truncated", "yes", ADVICE("a torn tail is always cut off with a warning, and a damaged WAL always prevents the start")),
     FLAG("aof-use-rdb-preamble", "yes", NONE),
     FLAG("aof-timestamp-enabled", "no", NONE),

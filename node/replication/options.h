@@ -15,6 +15,8 @@ struct replication_opts {
     uint32_t load; /* An enum replica_load. */
     bool serve_stale, read_only, announced, sends_modules;
     uint32_t ping_s, timeout_s, min_replicas, max_lag_s;
+    uint32_t compare_s;    /* compare-interval. */
+    bool compares_nonstop; /* For tests: comparisons never rest. */
     uint64_t backlog_bytes;
     int64_t backlog_ttl_s;
     /* An external tool is copying another server into this one, so keys do not expire and are

@@ -79,6 +79,8 @@ static const struct directive rows[] = {
     U32("replica-announce-port", replication_opts.announce_port, "0", 0, 65535, LIVE, ALSO("slave-announce-port")),
     U32("min-replicas-to-write", replication_opts.min_replicas, "0", 0, INT32_MAX, LIVE, ALSO("min-slaves-to-write"), .applied = apply_min_replicas),
     U32("min-replicas-max-lag", replication_opts.max_lag_s, "10", 0, INT32_MAX, LIVE, .applied = role_count_replicas, ALSO("min-slaves-max-lag")),
+    U32("compare-interval", replication_opts.compare_s, "60", 0, INT32_MAX, LIVE),
+    BOOL("compare-nonstop", replication_opts.compares_nonstop, "no", LIVE, .hidden = true),
     BOOL("import-mode", replication_opts.import_mode, "no", LIVE, .applied = apply_import_mode),
     BOOL("import-skip-refused", import_skips_refused, "no", LIVE),
     FLAG("replica-lazy-flush", "yes", ALSO("slave-lazy-flush")),

@@ -166,6 +166,13 @@ uint64_t journal__file_end(const struct journal__log *log, uint32_t k)
     return !last && log->files[k + 1].lsn < end ? log->files[k + 1].lsn : end;
 }
 
+bool journal__has_file_at(const struct journal__log *log, uint64_t lsn)
+{
+    for (uint32_t k = 0; k < log->files_count; k++)
+        if (log->files[k].lsn == lsn) return true;
+    return false;
+}
+
 /* ---- Cleaning up after recovery. */
 
 static bool is_needed(struct journal_set *set, const struct journal__name *name)

@@ -82,7 +82,7 @@ void journal__segment_close(struct journal *j, struct journal__segment *s)
     j->io->ops->close(j->io, &s->close_op, s->fd);
 }
 
-static void retire(struct journal *j)
+void journal__retire(struct journal *j)
 {
     assert(j->written == j->current->end && *j->retired_tail == NULL);
     struct journal__segment *s = j->current;
@@ -289,7 +289,7 @@ static void write_done(struct journal *j)
         set_synced(j, j->written, j->written_frames);
         if (j->sync_goal < j->written) j->sync_goal = j->written;
     }
-    if (j->written == j->current->end) retire(j);
+    if (j->written == j->current->end) journal__retire(j);
     if (j->fsync == JOURNAL_ALWAYS)
         journal__sync(j, j->written);
     else

@@ -77,6 +77,7 @@ struct log_follower {
     size_t used;
     uint64_t loaded;
     void (*between_steps)(void); /* Called before each read step. May be NULL. */
+    bool on_disk;
 };
 
 struct log_follower *log_follower_open(struct journal_set *set, struct io *io,
@@ -101,6 +102,11 @@ void log_follower_in_steps(struct log_follower *f, void (*between_steps)(void))
     (void)buf_room(&f->window, FRAME_BYTES_MAX + 2 * LOG_STEP_BYTES);
 }
 
+void journal__follow_on_disk(struct log_follower *f)
+{
+    f->on_disk = true;
+}
+
 void log_follower_close(struct log_follower *f)
 {
     if (f->fd >= 0) (void)f->io->ops->file_close(f->io, f->fd);
@@ -120,6 +126,12 @@ static void narrow_to_file(void *ctx, const char *text)
     if (name.lsn > f->loaded && name.lsn < f->file_end) f->file_end = name.lsn;
 }
 
+static bool read_head(struct log_follower *f, int fd, struct journal_file_head *out)
+{
+    return f->io->ops->file_pread(f->io, fd, f->raw, BLOCK_BYTES, 0) == BLOCK_BYTES &&
+           journal_file_head_decode(f->raw, out) == RC_OK;
+}
+
 /* Opens the segment. One that is written with O_DIRECT is read with O_DIRECT too, because cached
  * pages could be stale. */
 static int open_segment(struct log_follower *f)
@@ -129,11 +141,12 @@ static int open_segment(struct log_follower *f)
     struct journal_file_head head;
     journal__file_path(path, f->set->dir, f->file);
     int fd = ops->file_open(f->io, path, O_RDONLY | O_DIRECT, 0);
-    if (fd >= 0 && ops->file_pread(f->io, fd, f->raw, BLOCK_BYTES, 0) == BLOCK_BYTES &&
-        journal_file_head_decode(f->raw, &head) == RC_OK && head.prewritten)
-        return fd;
+    if (fd >= 0 && read_head(f, fd, &head) && (head.prewritten || f->on_disk)) return fd;
     if (fd >= 0) (void)ops->file_close(f->io, fd);
-    return ops->file_open(f->io, path, O_RDONLY, 0);
+    fd = ops->file_open(f->io, path, O_RDONLY, 0);
+    if (fd < 0 || !f->on_disk || read_head(f, fd, &head)) return fd;
+    (void)ops->file_close(f->io, fd);
+    return -EIO;
 }
 
 static enum rc next_file(struct log_follower *f)

@@ -10,6 +10,7 @@
 #include "shard/base/log.h"
 #include "shard/base/steady.h"
 #include "shard/journal/checkpoint.h"
+#include "shard/journal/scrub.h"
 #include "shard/journal/writer_priv.h"
 
 #define TICK_MS 1000u
@@ -95,6 +96,12 @@ struct journal *journal__new(struct journal_set *set, const struct journal__gene
     return j;
 }
 
+static void note_end(const struct journal *j, bool begins_file)
+{
+    journal__note_end(j->set, j->io, (struct journal__name){j->generation, j->log, j->synced},
+                      begins_file);
+}
+
 enum rc journal_open(struct journal_set *set, uint32_t log, struct io *io,
                      struct timer_wheel *timers, const struct journal_events *events,
                      struct journal **out)
@@ -119,6 +126,7 @@ enum rc journal_open(struct journal_set *set, uint32_t log, struct io *io,
         journal__discard(j);
         return rc;
     }
+    if (j->ready != NULL) note_end(j, true);
     arm_tick(j);
     *out = j;
     return RC_OK;
@@ -242,17 +250,39 @@ static void unlink_segment(struct journal *j, const struct journal__segment *s)
     (void)j->io->ops->file_unlink(j->io, path);
 }
 
+bool journal_begin_new_files(struct journal *j)
+{
+    assert(j->sealed == journal__lsn(j));
+    bool fits = j->sealed <= (j->current != NULL ? j->current->end : j->written);
+    if (j->sealed == j->run_lsn) return true; /* Its files are still unused. */
+    if (j->making != NULL || j->refusing || !fits) return false;
+    while (j->ready != NULL) {
+        struct journal__segment *s = j->ready;
+        j->ready = s->next;
+        unlink_segment(j, s);
+        journal__segment_close(j, s);
+    }
+    j->ready_tail = &j->ready;
+    j->ready_count = 0;
+    if (j->current != NULL) j->current->end = j->sealed;
+    if (j->current != NULL && j->written == j->sealed) journal__retire(j);
+    journal__prepare(j);
+    if (j->events.on_overflow != NULL) j->events.on_overflow(j->events.ctx);
+    return true;
+}
+
 /* Truncates the current segment to its contents and deletes the segments prepared ahead. */
 static void tidy(struct journal *j)
 {
     assert(j->synced == journal__lsn(j) && !journal__is_busy(j));
+    note_end(j, false);
     if (j->current != NULL) {
         uint64_t used = journal_file_offset(j->written - j->current->lsn);
         uint64_t want = (used + BLOCK_BYTES - 1) / BLOCK_BYTES * BLOCK_BYTES;
         (void)j->io->ops->file_truncate(j->io, j->current->fd, want);
     }
     for (const struct journal__segment *s = j->ready; s != NULL; s = s->next)
-        unlink_segment(j, s);
+        if (s->lsn != j->run_lsn) unlink_segment(j, s); /* ENDS may still name that one. */
     if (j->making != NULL) unlink_segment(j, j->making);
     if (j->io->ops->file_sync(j->io, j->dir_fd) < 0)
         log_warning("journal", "log %u{wal}: cannot sync the directory", j->log);

@@ -172,6 +172,7 @@ MUST_CHECK enum rc journal__sync_dir(struct io *io, const char *dir, struct buf 
 /* Returns the LSN at which the data of file k ends: at the file's capacity, or where the next
  * file begins if that is earlier. */
 uint64_t journal__file_end(const struct journal__log *log, uint32_t k);
+bool journal__has_file_at(const struct journal__log *log, uint64_t lsn);
 
 /* ---- Reading one log as a byte stream across its files, without the 4-byte stamp that ends
  * each block (reader.c). */
@@ -270,6 +271,16 @@ struct journal__verdict {
     uint64_t torn_bytes; /* Bytes from the bad frame to the last nonzero byte of the log. */
 };
 MUST_CHECK enum rc journal__verdict(struct journal__walk *w, struct journal__verdict *out);
+
+/* ---- The file ENDS (scrub.c). */
+/* Notes that a log is on disk up to `end`, and whether a file begins there. It blocks. */
+void journal__note_end(const struct journal_set *set, struct io *io, struct journal__name end,
+                       bool begins_file);
+/* Returns true if ENDS knows of more than the walk has found. */
+bool journal__ends_early(const struct journal_set *set, const struct journal__walk *w);
+/* Makes a follower bypass the page cache, and verify the headers of the files (follow.c). */
+struct log_follower;
+void journal__follow_on_disk(struct log_follower *f);
 
 /* ---- Recovery (recover.c). */
 MUST_CHECK enum rc journal__recover(struct journal_set *set, struct buf *why);

@@ -250,7 +250,7 @@ static enum rc check_end(struct journal_set *set, struct journal__walk *w,
         v = (struct journal__verdict){.damage = true,
                                       .proof = "its checksum is valid but its content is not",
                                       .torn_bytes = v.torn_bytes};
-    if (!v.damage && log->end != JOURNAL_LSN_OPEN) {
+    if (!v.damage && (log->end != JOURNAL_LSN_OPEN || journal__ends_early(set, w))) {
         v.damage = true;
         v.proof = "the log of this generation is known to be longer";
     }

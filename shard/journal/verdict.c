@@ -4,7 +4,8 @@
  *
  *   1. a later valid frame whose `synced` field is above the bad frame;
  *   2. a later clean-shutdown frame;
- *   3. stamps that show every block of the bad frame was fully written.
+ *   3. stamps that show every block of the bad frame was fully written;
+ *   4. a gap between the files, which are prepared in order.
  *
  * The checksum chain breaks at the bad frame. A later frame is therefore recognized by its
  * header, which holds its own LSN, log and generation, and is trusted if its checksum follows
@@ -161,9 +162,8 @@ static bool written_whole(const uint8_t block[static BLOCK_BYTES], size_t at)
     return true;
 }
 
-/* Returns true if every block of the bad frame was written in full. If its header is unreadable,
- * only the header's blocks are checked. */
-static bool stamped_through(struct search *s)
+/* Returns the end of the bad frame, or of its header if that is unreadable. */
+static uint64_t end_of_bad(struct search *s)
 {
     const uint8_t *p = NULL;
     struct journal_frame_head h;
@@ -172,6 +172,25 @@ static bool stamped_through(struct search *s)
     size_t n = journal__reader_view(&s->r, from, FRAME_HEAD_BYTES, &p);
     if (n == FRAME_HEAD_BYTES && journal_frame_decode(p, &h) && is_ours(s, &h, from))
         end += h.length;
+    return end;
+}
+
+/* Returns true if no file holds some of these bytes, although a later file exists. A clean stop
+ * leaves such a gap for a moment, but a later run would have begun a file where that stop ended. */
+static bool meets_gap(const struct journal__log *log, uint64_t from, uint64_t end)
+{
+    if (log->closed && !journal__has_file_at(log, from)) return false;
+    for (uint32_t k = 0; k < log->files_count && from < end; k++) {
+        if (log->files[k].lsn > from) return true;
+        if (journal__file_end(log, k) > from) from = journal__file_end(log, k);
+    }
+    return false;
+}
+
+/* Returns true if every block of the bad frame was written in full. */
+static bool stamped_through(struct search *s)
+{
+    uint64_t from = s->w->lsn, end = end_of_bad(s);
     for (uint64_t lsn = from; lsn < end;) {
         uint8_t block[BLOCK_BYTES];
         uint32_t stamp = 0;
@@ -205,6 +224,8 @@ enum rc journal__verdict(struct journal__walk *w, struct journal__verdict *out)
         v.proof = "a clean stop follows it";
     else if (stamped_through(&s))
         v.proof = "its blocks were written whole";
+    else if (meets_gap(s.r.log, w->lsn, end_of_bad(&s)))
+        v.proof = "a file is missing or cut short";
     v.damage = v.proof != NULL;
     rc = s.r.rc;
     journal__reader_close(&s.r);

@@ -174,6 +174,8 @@ void journal__append_closed(struct journal *j);
 /* Starts a write if sealed data is waiting and no write is in flight. */
 void journal__flush(struct journal *j);
 void journal__sync(struct journal *j, uint64_t goal);
+void journal__retire(
+    struct journal *j); /* Ends the current segment, which is written to its end. */
 /* Closes the segment asynchronously, then frees it. */
 void journal__segment_close(struct journal *j, struct journal__segment *s);
 void journal__refuse(struct journal *j, enum rc rc);

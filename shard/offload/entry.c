@@ -77,16 +77,31 @@ static const uint8_t *decrypt(struct extent at, const uint8_t *body, size_t len)
     return plain;
 }
 
+/* Sets at->bytes to the size of the entry at `from`, which has at most `left` bytes. Returns false
+ * if its checksum is wrong. */
+static bool check_frame(struct extent *at, const uint8_t *from, uint32_t left)
+{
+    struct frame frame = {0};
+    if (left >= sizeof frame) memcpy(&frame, from, sizeof frame);
+    at->bytes = frame.bytes;
+    return at->bytes <= left && at->bytes >= overhead(at->block->store) + sizeof(struct head) &&
+           checksum(*at, from + sizeof frame) == frame.crc;
+}
+
+bool entry_all_intact(struct block *b, const uint8_t *data)
+{
+    for (struct extent at = {.block = b}; at.offset < b->used; at.offset += at.bytes)
+        if (!check_frame(&at, data + at.offset, b->used - at.offset)) return false;
+    return true;
+}
+
 struct extent entry_parse(const struct store_read *r, uint32_t offset, struct entry *out)
 {
     const struct store *s = r->at.block->store;
     const uint8_t *from = r->data + (offset - r->at.offset), *body = from + sizeof(struct frame);
-    uint32_t left = r->at.offset + r->at.bytes - offset;
-    struct frame frame = {0};
     struct head head;
-    if (left >= sizeof frame) memcpy(&frame, from, sizeof frame);
-    struct extent at = {.block = r->at.block, .offset = offset, .bytes = frame.bytes};
-    if (at.bytes > left || at.bytes < overhead(s) + sizeof head || checksum(at, body) != frame.crc)
+    struct extent at = {.block = r->at.block, .offset = offset};
+    if (!check_frame(&at, from, r->at.offset + r->at.bytes - offset))
         store_lost(at, "wrong checksum");
     size_t len = at.bytes - overhead(s);
     if (s->encrypts != NULL) body = decrypt(at, body, len);

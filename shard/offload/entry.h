@@ -30,5 +30,7 @@ struct extent entry_append(struct store *s, const struct entry *e);
  * is damaged, the process exits. */
 struct extent entry_parse(const struct store_read *r, uint32_t offset, struct entry *out);
 struct bytes entry_chunk(const struct store_read *r, uint32_t offset);
+/* Returns true if all entries of a block, which was read into `data`, have the right checksums. */
+bool entry_all_intact(struct block *b, const uint8_t *data);
 
 #endif

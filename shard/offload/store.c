@@ -75,6 +75,9 @@ static void list_by_use(struct block *b)
     move_to(b->live == 0 ? &s->free : &s->graded[grade_of(b)], b);
     b->graded = b->live != 0;
     s->free_count += b->live == 0;
+    if (b->live > 0 || !b->is_damaged) return;
+    b->is_damaged = false;
+    tier_scrubs.damaged_blocks--;
 }
 
 static void add_live(struct block *b, int32_t bytes)
@@ -179,7 +182,9 @@ static bool grow(struct store *s)
     struct block *b = s->holes;
     if (b == NULL) {
         b = mem_alloc(MEM_EXEC, sizeof *b);
-        *b = (struct block){.owner.release = release_record, .store = s, .index = s->blocks};
+        *b = (struct block){
+            .owner.release = release_record, .store = s, .index = s->blocks, .older = s->newest};
+        s->newest = b;
     }
     s->blocks++;
     stat_bump(&s->stats->file_bytes, STORE_BLOCK_BYTES);
@@ -305,6 +310,7 @@ uint8_t *store_append(struct store *s, uint32_t bytes, struct extent *at_out)
 void store_tend(struct store *s)
 {
     shrink(s);
+    store_scrub(s);
     while (s->set_aside != NULL)
         list_by_use(s->set_aside);
     /* Do not retry failed blocks yet: the previous retry may still be in flight. */

@@ -7,6 +7,7 @@
 #define MOON_OFFLOAD_STORE_H
 
 #include "shard/base/buf.h"
+#include "shard/offload/scrub.h"
 #include "shard/offload/stats.h"
 #include "shard/rt/cipher.h"
 #include "shard/rt/io.h"
@@ -28,12 +29,21 @@ struct block {
     uint64_t serial; /* Changes each time the block is refilled. */
     uint32_t index, used;
     uint32_t live; /* The live bytes, counted once for each reference. */
-    bool graded;
+    bool graded, is_damaged;
+    struct block *older; /* The block that was allocated before this one. */
 };
 
 struct extent {
     struct block *block;
     uint32_t offset, bytes;
+};
+
+/* The state of scrub.c. `buffer` is NULL unless `block` is being read. */
+struct store_scrub {
+    struct io_op op;
+    struct block *block;
+    uint8_t *buffer;
+    uint64_t serial, round;
 };
 
 struct store {
@@ -49,6 +59,8 @@ struct store {
     /* The block whose disk space is being released by punching a hole, or NULL. */
     struct block *punched;
     struct io_op punch;
+    struct block *newest;
+    struct store_scrub scrub;
     bool lacks_holes; /* The file system cannot punch holes. */
     /* The encryption state, used by entry.c. */
     struct cipher *encrypts, *decrypts;
@@ -64,6 +76,7 @@ bool store_has_file(struct store *s);
 /* Call it once a second. It retries failed writes, undoes store_set_aside(), and gives spare blocks
  * back to the file system. */
 void store_tend(struct store *s);
+void store_scrub(struct store *s); /* Verifies the next block, if a scrub is in progress. */
 
 /* True if at least `blocks` blocks are free. Grows the file for that if the limits allow. */
 bool store_has_free(struct store *s, uint32_t blocks);

@@ -25,6 +25,7 @@ HEALTHY = {"up": 1, "moon_ready": 1, "moon_start_time_seconds": 1, "moon_aof_las
            "moon_backup_age_seconds": 3600, "moon_backup_archive_age_seconds": -1, "moon_cdc_slots_broken": 0,
            "moon_backup_archive_gap_age_seconds": -1, "moon_backup_proof_failed": 0, "moon_backup_proven_age_seconds": 3600,
            "moon_disk_free_bytes": 50, "moon_disk_total_bytes": 100, "moon_disk_low": 0, "moon_aside_copies": 0, "moon_site_lag_seconds": 0,
+           "moon_scrub_damage_left": 0, "moon_scrub_offload_blocks_damaged": 0, "moon_compare_slots_left": 0,
            "moon_txn_across_in_doubt": 0, "moon_site_slots_incomplete": 0, "moon_cdc_lag_seconds": 0, "moon_cdc_lag_bytes": 0, "moon_tls_ca_expires_in_seconds": 10**8,
            **{f'moon_command_duration_seconds_bucket le="{edge}"': "0+60x30" for edge in ("0.001", "1", "+Inf")}}
 FAULTS = {
@@ -42,7 +43,7 @@ FAULTS = {
     "MoonNeverBackedUp": {"moon_backup_age_seconds": -1},
     "MoonArchiveGap": {"moon_backup_archive_gap_age_seconds": 5}, "MoonBackupUnproven": {"moon_backup_proof_failed": 1},
     "MoonDiskNearlyFull": {"moon_disk_free_bytes": 1},
-    "MoonFilesSetAside": {"moon_aside_copies": 1},
+    "MoonFilesSetAside": {"moon_aside_copies": 1}, "MoonCopyDamaged": {"moon_compare_slots_left": 1},
     "MoonTransactionInDoubt": {"moon_txn_across_in_doubt": 1},
     "MoonSecondSiteBehind": {"moon_site_lag_seconds": 100},
     "MoonChangeConsumerBehind": {"moon_cdc_lag_seconds": 1000},

@@ -16,7 +16,7 @@ from moonlib import groups
 from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
 from moonlib.definitions import all_agree
-from moonlib.group_replication import caught_up
+from moonlib.group_replication import caught_up, replication
 from moonlib.offload import ALL_COLD, limit_memory
 from moonlib.psync import catch_up, follow, info, is_up
 from moonlib.resp import Client, Disconnected
@@ -199,7 +199,7 @@ class ClusterWorld(World):
     def start(self):
         self.settings.update(policy=None, shards=min(self.settings["shards"], 3))
         self.cluster = self.enter_context(start_cluster(2, 1, shards=self.settings["shards"], io=self.settings["io"], appendonly="yes",
-                                                        args=[*self.args, "--cluster-mode", "proxy"]))
+                                                        args=[*self.args, "--cluster-mode", "proxy", "--compare-nonstop", "yes"]))
         self.groups = groups.groups_of(self.cluster)
         for members in self.groups:
             groups.set_mode(members, "sync")
@@ -214,7 +214,12 @@ class ClusterWorld(World):
     def connect(self, rng):
         return Client(rng.choice(self.ports()))
 
+    def expect_no_difference(self):
+        for node in self.cluster.nodes:
+            assert replication(node)["compare_slots_found"] == 0, node.log()
+
     def kill(self):
+        self.expect_no_difference()
         node = self.rng.choice(groups.in_sync(self.rng.choice(self.groups)))
         with self.killing():
             node.kill()
@@ -267,5 +272,6 @@ class ClusterWorld(World):
         soon(self.cluster.is_settled)
         all_agree(self.cluster.nodes)
         first, second = self.read_primaries()
+        self.expect_no_difference()
         self.expect(wanted, {**first, **second}, "after a move, a restart and a failover:")
         self.expect(served, self.read_services(), "after a move, a restart and a failover:")

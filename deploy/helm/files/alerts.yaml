@@ -131,6 +131,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has set files aside that may hold lost writes. See `moonctl data list`."
+      - alert: MoonCopyDamaged
+        expr: moon_scrub_damage_left > 0 or moon_scrub_offload_blocks_damaged > 0 or moon_compare_slots_left > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has damaged files or differs from its primary, and has not healed. See `moonctl health`."
       - alert: MoonSecondSiteBehind
         expr: moon_site_lag_seconds > 60 or moon_site_slots_incomplete > 0
         for: 5m

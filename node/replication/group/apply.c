@@ -304,7 +304,7 @@ static void read_ahead(struct shard *s, struct reader r, uint32_t flow)
 {
     struct flow_group g;
     for (uint32_t n = 0; n < READ_AHEAD_GROUPS && r.block != NULL; n++) {
-        if (r.at == r.block->bytes.len) {
+        if (r.at == r.block->bytes.len || r.block->type == FLOW_COMPARE) {
             r = (struct reader){.block = r.block->next};
             continue;
         }
@@ -363,6 +363,11 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     assert(appliers[s->index].drop_slot == SLOT_COUNT);
     if (!flow__reads(fw, flow) || r->stands || !has_records(r, flow)) return false;
     if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
+    if (unlikely(r->block->type == FLOW_COMPARE)) {
+        flow__compare_check(fw, flow, buf_bytes(&r->block->bytes));
+        r->at = r->block->bytes.len;
+        return true;
+    }
     for (size_t at = r->at; count < BATCH_GROUPS && at < r->block->bytes.len; count++) {
         if (!scan(r, at, flow, &groups[count])) {
             damage("a malformed record", &(struct buf){.len = 0});

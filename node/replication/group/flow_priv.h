@@ -218,6 +218,18 @@ bool flow__take_receipt(uint32_t shard, uint32_t flow, struct bytes args);
 void flow__receipts_obey(void);
 void flow__receipts_free(uint32_t shard);
 
+/* ---- The replica's side of the comparison with its primary (compare.c). */
+/* Checks a COMPARE message, on each shard that has applied the flow up to it. */
+void flow__compare_check(struct flow_worker *fw, uint32_t flow, struct bytes facts);
+/* Ends the session if a repair of differing slots is due. Call it on worker 0. */
+void flow__compare_review(uint64_t now_ms);
+/* Adds those slots to *have. Returns false while the node's files are being set aside. */
+bool flow__compare_amend(struct flow_have *have);
+/* Forgets the differences in slots that are being copied, or with NULL all. Call it in a pause. */
+void flow__compare_forget(const struct flow_slots *slots);
+struct info_writer;
+void flow__compare_info(struct info_writer *w);
+
 /* ---- Reports for the control thread, ROLE, WAIT and INFO (report.c). */
 void flow__report_open(void);
 

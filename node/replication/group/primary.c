@@ -33,7 +33,7 @@ static void new_session(struct flow_feed *feed)
         lane->planned = false;
         lane->since_ms = flow__now_ms(flow__worker(0));
         lane->keep_bytes = lane->fsync_sent = 0;
-        lane->applied = lane->durable = 0;
+        lane->applied = lane->durable = lane->round.began_ns = 0;
         lane->online = lane->lacks_log = false;
     }
 }
@@ -145,6 +145,7 @@ void flow__primary_obey(const struct group_orders *before)
     bool begins = needed && !flows.leads;
     if (begins) begin_stream();
     if (!needed) flow__place(NULL, false);
+    flow__compare_forget(NULL);
     for (uint32_t i = 0; i < o->replicas_count; i++)
         add_member(&o->replicas[i], begins && fork_point.at.stream != 0);
 }

@@ -87,6 +87,7 @@ static void begin_streaming(void)
         in->fresh_ms = 0;
     }
     flow__apply_begin(node.workers[0]);
+    flow__compare_forget(&plan->slots);
     flows.resyncs[plan->kind]++;
     if (plan->kind == FLOW_REPAIR) flows.slots_repaired += slots;
     log_notice("flow",
@@ -195,6 +196,7 @@ static const char *on_offer(struct flow_inlet *in, const struct flow_offer *offe
     const char *why = flow__lineage_guard(&mine, offer);
     if (why != NULL) return why;
     flow_plan_have(&mine, offer, &have);
+    if (!flow__compare_amend(&have)) return "this node first sets its own files aside";
     flow_link_put(in->link, FLOW_HAVE, &have, sizeof have);
     enter(REPLICA_ASKS);
     return NULL;
@@ -204,7 +206,10 @@ static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 {
     assert(in == &flow_replica.inlets[in->layout.flow] && in->layout.flow < flows.count);
     bool in_snapshot = in->snapshot_due && in->received == flow_replica.plan.cut[in->layout.flow];
-    if (in_snapshot == (m->type == FLOW_RECORDS)) return "a message out of order";
+    bool compares = m->type == FLOW_COMPARE;
+    if (compares ? in->snapshot_due || in->partial.len > 0
+                 : in_snapshot == (m->type == FLOW_RECORDS))
+        return "a message out of order";
     if (!buf_try_room(&in->partial, m->body.len)) return "out of memory";
     buf_add_bytes(&in->partial, m->body);
     if (in_snapshot) in->snapshot_bytes += m->body.len;
@@ -216,7 +221,8 @@ static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 static const char *on_message(struct flow_inlet *in, const struct flow_message *m)
 {
     uint32_t stage = flow_replica.stage;
-    bool data = m->type == FLOW_RECORDS || m->type == FLOW_SNAPSHOT || m->type == FLOW_SNAPSHOT_END;
+    bool data = m->type == FLOW_RECORDS || m->type == FLOW_SNAPSHOT ||
+                m->type == FLOW_SNAPSHOT_END || m->type == FLOW_COMPARE;
     if (data && stage == REPLICA_STREAMS) return on_data(in, m);
     if (m->type == FLOW_PONG) {
         if (in->pong.stamp == 0) in->pong = m->pong;
@@ -318,6 +324,8 @@ static void write_inlet(struct flow_inlet *in, uint64_t now_ms)
     }
     if (now_ms >= in->ping_ms + FLOW_TICK_MS / 2) {
         in->ping_ms = now_ms;
+        if (in == flow_replica.inlets && flow_replica.stage == REPLICA_STREAMS && !flows.loading)
+            flow__compare_review(now_ms);
         flow_link_put(in->link, FLOW_PING, &now_ms, sizeof now_ms);
     }
     flow_link_flush(in->link);

@@ -200,4 +200,5 @@ void flow_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "flow_partial_syncs", flows.resyncs[FLOW_CONTINUE]);
     info_u64(w, "flow_repairs", flows.resyncs[FLOW_REPAIR]);
     info_u64(w, "flow_repaired_slots", flows.slots_repaired);
+    flow__compare_info(w);
 }

@@ -198,6 +198,21 @@ static void put_stream(uint32_t flow, struct flow_lane *lane)
               lane->snapshot_due ? lane->cut : source->backlog.end);
 }
 
+/* The replica's heartbeats also pace the comparison, so it adds nothing to the path of a write. */
+static COLD void answer_ping(struct flow_worker *fw, const struct flow_feed *feed,
+                             struct flow_lane *lane)
+{
+    /* Without a lease this primary may have been replaced, so it must not confirm that the
+     * replica is up to date. */
+    const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
+                                   .offset = source_of(fw)->backlog.end};
+    flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
+    lane->ping = 0;
+    if (!flow__lane_streams(feed, lane) || !lane->online) return;
+    put_stream(fw->worker->index, lane);
+    if (lane->sent == pong.offset) flow__compare_send(fw, lane);
+}
+
 static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
 {
     struct flow_lane *lane = &feed->lanes[fw->worker->index];
@@ -207,14 +222,7 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
         flow__lane_drop(fw, feed,
                         "the replica is further behind than client-output-buffer-limit allows");
     if (lane->link == NULL || flow_link_busy(lane->link)) return;
-    if (lane->ping != 0) {
-        /* Without a lease this primary may have been replaced, so it must not confirm that the
-         * replica is up to date. */
-        const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
-                                       .offset = backlog->end};
-        flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
-        lane->ping = 0;
-    }
+    if (lane->ping != 0) answer_ping(fw, feed, lane);
     if (flow__lane_streams(feed, lane)) put_stream(fw->worker->index, lane);
     flow_link_flush(lane->link);
 }

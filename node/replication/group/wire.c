@@ -59,6 +59,28 @@ static bool copy(void *to, size_t bytes, struct bytes body)
     return body.len == bytes;
 }
 
+bool flow_fact_take(struct bytes *in, struct flow_fact *out, struct bytes *key_out)
+{
+    if (in->len < sizeof *out) return false;
+    memcpy(out, in->data, sizeof *out);
+    size_t bytes = sizeof *out + (size_t)out->key_bytes;
+    if (bytes > in->len || out->kind > FACT_DIGEST ||
+        out->slot >= SLOT_COUNT + (out->kind == FACT_COUNT))
+        return false;
+    *key_out = bytes_view(in->data + sizeof *out, out->key_bytes);
+    *in = bytes_view(in->data + bytes, in->len - bytes);
+    return true;
+}
+
+static bool are_facts(struct bytes body)
+{
+    struct flow_fact fact;
+    struct bytes key;
+    while (flow_fact_take(&body, &fact, &key))
+        continue;
+    return body.len == 0;
+}
+
 static bool read_body(struct flow_message *m)
 {
     switch (m->type) {
@@ -83,6 +105,8 @@ static bool read_body(struct flow_message *m)
         return copy(&m->number, sizeof m->number, m->body);
     case FLOW_SNAPSHOT_END:
         return m->body.len == 0 && !m->more;
+    case FLOW_COMPARE:
+        return !m->more && are_facts(m->body);
     case FLOW_REFUSE:
     case FLOW_RECORDS:
     case FLOW_SNAPSHOT:
@@ -97,7 +121,7 @@ enum rc flow_message_take(struct bytes *in, struct flow_message *out, const char
     if (in->len < sizeof h) return RC_AGAIN;
     memcpy(&h, in->data, sizeof h);
     *why_out = "a message of an unknown type, or too long";
-    if (h.type < FLOW_MSYNC || h.type > FLOW_PONG || h.length > FLOW_BODY_MAX) return RC_CORRUPT;
+    if (h.type < FLOW_MSYNC || h.type > FLOW_COMPARE || h.length > FLOW_BODY_MAX) return RC_CORRUPT;
     if (in->len - sizeof h < h.length) return RC_AGAIN;
     out->type = (enum flow_type)h.type;
     out->more = h.more != 0;

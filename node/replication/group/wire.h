@@ -28,6 +28,7 @@ enum flow_type {
     FLOW_FSYNC = 11,
     FLOW_PING = 12,
     FLOW_PONG = 13,
+    FLOW_COMPARE = 14, /* It is sent from feature level 4 on. */
 };
 
 struct flow_slots {
@@ -79,6 +80,25 @@ struct flow_ack {
 struct flow_pong {
     uint64_t stamp, offset;
 };
+
+/* The body of a COMPARE message is a list of facts about the primary's data. */
+enum flow_fact_kind {
+    /* The flow's slots from `outline` up to `slot` are empty, and `slot` has `value` keys. A `slot`
+     * of SLOT_COUNT ends the database. */
+    FACT_COUNT,
+    /* The key that follows exists, and `outline` is a hash of its type and expiry. */
+    FACT_KEY,
+    FACT_LENGTH, /* Moreover `value` is the length of its value, */
+    FACT_DIGEST, /* or the digest. */
+};
+struct flow_fact {
+    uint8_t kind, db;
+    uint16_t slot;
+    uint32_t key_bytes, outline, zero;
+    uint64_t value;
+};
+/* Takes a fact and its key off *in. Returns false if no valid one begins there. */
+bool flow_fact_take(struct bytes *in, struct flow_fact *out, struct bytes *key_out);
 
 struct flow_message {
     enum flow_type type;

@@ -14,6 +14,7 @@
 #include "node/one_address.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/notes.h"
+#include "node/replication/options.h"
 #include "node/replication/role.h"
 #include "shard/script/script.h"
 #include "tests/sim/group/process_priv.h"
@@ -24,6 +25,7 @@ extern const struct cmd_table string_cmds, keys_cmds, scan_cmds;
 
 struct config config = {.cluster_enabled = true, .output_limit[CLIENT_REPLICA].hard = 64u << 10};
 _Atomic uint64_t cluster_group_lost_bytes;
+struct replication_opts replication_opts = {.compare_s = 0};
 struct claims claims; /* No transaction spans groups here. */
 
 bool across_may_leak(bool names_no_key)

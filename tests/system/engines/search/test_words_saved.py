@@ -10,6 +10,7 @@ import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.contents import pairs_of
+from moonlib.crc import crc32c
 from moonlib.offload import ALL_COLD, until_cold
 from moonlib.psync import catch_up, follow, info
 from moonlib.released import PREVIOUS, released_binary
@@ -321,15 +322,6 @@ def pieces_of(dump):
     at = -1
     while (at := dump.find(mark, at + 1)) >= 0:
         yield at + len(mark)
-
-
-def crc32c(data):
-    crc = 0xFFFFFFFF
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = crc >> 1 ^ 0x82F63B78 & -(crc & 1)
-    return crc ^ 0xFFFFFFFF
 
 
 @pytest.mark.parametrize("damage, said", [("flip", "is damaged"), ("drop", "lack a piece"), ("stemmer", "another stemmer"), ("forge", "are damaged")])

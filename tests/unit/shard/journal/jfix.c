@@ -217,7 +217,7 @@ static void sim_path(char *out, size_t cap, const char *name)
 static void collect(void *ctx, const char *name)
 {
     struct buf *names = ctx;
-    if (strcmp(name, "LOCK") != 0 && strcmp(name, "RESERVE") != 0)
+    if (strcmp(name, "LOCK") != 0 && strcmp(name, "RESERVE") != 0 && strcmp(name, "ENDS") != 0)
         buf_add(names, name, strlen(name) + 1);
 }
 

@@ -262,7 +262,7 @@ static void note_name(void *ctx, const char *name)
         *generations |= 1u << n.generation;
     else
         assert_true(strcmp(name, "LOCK") == 0 || strcmp(name, "MANIFEST") == 0 ||
-                    strcmp(name, "RESERVE") == 0);
+                    strcmp(name, "RESERVE") == 0 || strcmp(name, "ENDS") == 0);
 }
 
 static uint32_t generations_on_disk(struct jworld *w)

@@ -1,7 +1,7 @@
-import { askNodes, callOn, chosenNodes, cluster, type Member, SLOTS } from "../../lib/cluster";
+import { askNodes, callOn, chosenNodes, cluster, type Member, SLOTS, useNodes } from "../../lib/cluster";
 import { count, duration, plural, size } from "../../lib/format";
 import { useQuery } from "../../lib/hooks";
-import { type Fields, infoRows, live } from "../../lib/live";
+import { type Fields, infoRows, live, parseInfo } from "../../lib/live";
 import { lines, list, record, type Reply, text } from "../../lib/reply";
 import { href } from "../../lib/route";
 import { useStore } from "../../lib/store";
@@ -65,6 +65,7 @@ function NodeActions({ node, members }: { node: Member; members: Member[] }) {
 export default function Cluster() {
   const { enabled, info, members } = useStore(cluster);
   const events = useEvents();
+  const replication = useNodes([["INFO", "replication"]], 10000).data;
   if (!enabled) return <Alone />;
   if (!members[0]?.id)
     return (
@@ -74,8 +75,15 @@ export default function Cluster() {
     );
   const mayOperate = members.some(({ vitals }) => vitals.id);
   const offset = (id?: string) => Number(members.find((other) => other.id === id)?.vitals.offset);
+  const compared = (node: Member) => {
+    const answer = replication?.answers.find((other) => other.node.id === node.id);
+    const { compare_age_seconds: age, compare_slots_left: left } = answer ? parseInfo(answer.value[0]) : ({} as Fields);
+    if (Number(left)) return `differs in ${plural(Number(left), "slot")}`;
+    return Number(age) >= 0 ? `${duration(Number(age))} ago` : "–";
+  };
   const more: Column<Member>[] = [
     ["Lag", (node) => node.primary && !node.silent && size(Math.max(0, offset(node.primary) - offset(node.id))), "right"],
+    ["Compared", (node) => node.primary && !node.silent && compared(node), "right"],
     ["", (node) => mayOperate && <NodeActions node={node} members={members} />, "right"],
   ];
   const actions = mayOperate && (

@@ -1,0 +1,88 @@
+"""A replica compares its keys with its primary's, and copies the slots that differ (docs/operating/group-replication.md)."""
+import contextlib
+import glob
+import itertools
+import struct
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import Cluster, soon
+from moonlib.copies import done, make_engines, moon_writes
+from moonlib.crc import crc32c
+from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, replication, write
+from moonlib.groups import in_sync
+from moonlib.offload import ALL_COLD
+from moonlib.together import until
+
+RECORDS = 7
+# In each of these commands, the replica gets "wrong" in place of "right".
+PLANTED = [("SET", "string", "right"), ("RPUSH", "list", "a", "right"), ("SADD", "set", "right"), ("HSET", "hash", "f", "right"),
+           ("ZADD", "zset", 1, "right"), ("XADD", "stream", "1-1", "f", "right"), ("JSON.SET", "json", "$", '"right"'),
+           ("ARSET", "array", 5, "right"), ("VADD", "vectors", "VALUES", 2, 1, 1, "right"), ("MQ", "PUSH", "queue:0", "f", "right"),
+           ("GRAPH.QUERY", "graph:0", "CREATE (:A {name: 'right'})"), ("SET", "{renamed}right", 1), ("DEL", "{undeleted}right")]
+
+
+def falsify(data):
+    """The test's messages are small, so each chunk holds whole ones."""
+    out = b""
+    while data:
+        kind, more, length = struct.unpack_from("<BBxxI", data)
+        head, body, data = struct.pack("<BBxxI", kind, more, length), data[12:12 + length], data[12 + length:]
+        body = body.replace(b"right", b"wrong") if kind == RECORDS else body
+        out += head + struct.pack("<I", crc32c(head + body)) + body
+    return out
+
+
+@contextlib.contextmanager
+def pair(shards, replica_shards, *args):
+    with contextlib.closing(BusProxy()) as proxy, Cluster(appendonly="yes", args=[*STEADY, "--compare-interval", "0", *args]) as cluster:
+        primary = add_proxied_primary(cluster, proxy, shards=shards)
+        replica = add_replica(cluster, primary, proxy, shards=replica_shards)
+        in_sync(cluster.nodes)
+        make_engines(primary)
+        yield primary, replica, proxy
+
+
+@pytest.mark.parametrize("shards, replica_shards", [(2, 3), pytest.param(3, 1, marks=pytest.mark.full)])
+def test_differences_are_named_and_repaired(shards, replica_shards):
+    with pair(shards, replica_shards, "--enable-debug-command", "yes") as (primary, replica, proxy):
+        write(primary, [("SET", "{undeleted}right", 1), *(("SET", f"same{i}", i) for i in range(100))])
+        caught_up(primary, replica)
+        proxy.to_replica = falsify
+        for command in PLANTED:
+            primary.call(*command)
+            caught_up(primary, replica)
+        proxy.to_replica = None
+        full_syncs = copies(replica)[0]
+        assert (replication(replica)["compare_slots_found"], replication(replica)["compare_age_seconds"]) == (0, "-1")
+        primary.call("CONFIG", "SET", "compare-interval", 1)
+        soon(lambda: replication(replica)["compare_slots_found"] >= len(PLANTED) and replication(replica)["compare_slots_left"] == 0)
+        assert_equal(primary, replica)
+        lines = [line for line in replica.log().splitlines() if "differs from its primary" in line]
+        named = {int(slot) for line in lines for slot in line.rsplit(": ", 1)[1].split()}
+        assert named == {primary.call("CLUSTER", "KEYSLOT", words[2] if words[0] == "MQ" else words[1]) for words in PLANTED}
+        assert copies(replica)[0] == full_syncs
+        files = glob.glob(f"{replica.folder}/aside/*-differs/log/log-*")
+        assert any(b"wrong" in Path(path).read_bytes() for path in files)
+        soon(lambda: replication(replica)["compare_age_seconds"] != "-1")
+        in_sync([primary, replica])
+        said = done("health", "-p", primary.port, "--wait", "60s")
+        assert "last compared" in said and f"differed from its primary in {len(PLANTED)} slots" in said
+
+
+@pytest.mark.parametrize("args", [(), ALL_COLD], ids=["resident", "offloaded"])
+def test_equal_copies_never_differ(args):
+    """Comparisons run beside writes to every type, keys that expire, a large value and broken links."""
+    with pair(2, 3, "--compare-nonstop", "yes", "--compare-interval", "1", *args) as (primary, replica, proxy):
+        primary.call("RPUSH", "large", *["x" * 100] * 20000)
+        rounds = itertools.count()
+
+        def write_until_compared():
+            i = next(rounds)
+            write(primary, [*moon_writes(i), ("SET", f"brief{i % 50}", i, "PX", 1 + i % 40), ("HSETEX", "brief", "PX", 9, "FIELDS", 1, i, i)])
+            if i == 50:
+                proxy.break_flows()
+            return i >= 100 and replication(replica)["compare_keys"] >= 5000
+        until(write_until_compared)
+        assert replication(replica)["compare_slots_found"] == 0
