@@ -43,7 +43,7 @@ KNOWN = {
 LENIENT = {"cluster-announce-human-nodename", "cluster-link-sendbuf-limit", "cluster-slot-stats-enabled", "io-threads", "io-threads-do-reads",
            "locale-collate", "shutdown-on-sigint", "shutdown-on-sigterm", *re.findall(r'ANY\("([\w-]+)"', Path(ROOT, "node/config/foreign.c").read_text())}
 # CONFIG GET shows these only if they are asked for by name.
-HIDDEN = ("cluster-ping-interval", "key-load-delay", "list-commits-since", "log-discard-after",
+HIDDEN = ("cluster-ping-interval", "compare-nonstop", "key-load-delay", "list-commits-since", "log-discard-after",
           "loading-process-events-interval-bytes", "lua-enable-deprecated-api",
           "rdb-key-save-delay", "replay-for-restore", "use-exit-on-panic", "watchdog-period")
 OTHER_PRESETS = {
