@@ -517,6 +517,7 @@ def test_a_client_that_does_not_read_costs_its_replies_and_no_more(node, value_b
         sender.join()
 
 
+@pytest.mark.heavy
 def test_a_large_reply_leaves_no_memory_behind(node):
     keys = spread_keys(node, 1, "large")
 
