@@ -386,6 +386,25 @@ static uint8_t target_db_of(const struct request *rq, uint32_t databases)
     return is_valid ? (uint8_t)db : rq->key.db;
 }
 
+/* Mounts a key of a command like SINTERSTORE or BITOP, which only reads its sources and never reads
+ * its target. `at` has the positions of the keys, of which the target is the first. */
+static bool mount_to_store(struct command *c, const uint32_t *at, uint32_t count, uint32_t i)
+{
+    const struct request *rq = c->rq;
+    struct request role = *rq;
+    struct cmd_spec spec = *rq->spec;
+    bool is_source = i > 0;
+    for (uint32_t other = 1; !is_source && other < count; other++)
+        is_source = bytes_equal(rq->argv[at[0]], rq->argv[at[other]]);
+    if (i > 0) spec.flags |= CMD_READONLY;
+    if (!is_source) spec.copy = COPIES_NOTHING;
+    role.spec = &spec;
+    c->rq = &role;
+    bool ok = mount(c, rq->key.db, rq->argv[at[i]]);
+    c->rq = rq;
+    return ok;
+}
+
 /* Returns false if the command did not run. */
 static bool run_mounted(struct command c)
 {
@@ -396,8 +415,11 @@ static bool run_mounted(struct command c)
     uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
     uint8_t target_db = target_db_of(&rq, home->databases);
     bool ok = true;
+    bool stores = (rq.spec->acl & (ACL_SET | ACL_SORTEDSET | ACL_GEO | ACL_BITMAP)) &&
+                  rq.spec->key_specs_count > 1 && (rq.spec->key_specs[0].flags & KEY_OW);
     for (uint32_t i = 0; ok && i < count; i++)
-        ok = mount(&c, i == 0 ? rq.key.db : target_db, rq.argv[at[i]]);
+        ok = stores ? mount_to_store(&c, at, count, i)
+                    : mount(&c, i == 0 ? rq.key.db : target_db, rq.argv[at[i]]);
     if (ok && (rq.spec->traits & TRAIT_DB_ARGUMENT)) ok = mount(&c, target_db, rq.argv[1]);
     bool follows =
         rq.spec->spread == SPREAD_SCRIPT || links_are_followed(rq.spec, rq.argv, rq.argc);

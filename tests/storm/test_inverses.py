@@ -143,6 +143,13 @@ def test_no_large_value_is_copied_and_its_tenant_pays_for_what_it_takes(write):
         assert c.call("DEL", "k") == 1 and tenant.info()["bytes"] == empty
 
 
+def test_a_store_copies_neither_its_source_nor_its_target():
+    with start_moon(args=["--txn-max-bytes", 100_000]) as node, node.client() as c:
+        c.pipeline([("ZADD", key, *(word for n in range(5000) for word in (n, f"{n:040}"))) for key in ("from", "to")])
+        assert c.pipeline([("TXN", "BEGIN"), ("ZRANGESTORE", "to", "from", 0, 1), ("ZADD", "from", -1, "new"), ("ZRANGESTORE", "other", "from", 0, 0),
+                           ("TXN", "COMMIT"), ("ZCARD", "to"), ("ZRANGE", "other", 0, -1)])[4:] == [b"OK", 2, [b"new"]]
+
+
 def test_a_loan_does_not_get_around_a_quota():
     with start_moon() as node, (tenant := Workspace(node)).client() as c:
         c.call("RPUSH", "k", *range(5000))
