@@ -59,14 +59,15 @@ static enum cli_exit count_surplus(struct repository *r, const struct retention 
     return CLI_OK;
 }
 
-/* Deletes a backup's manifest and archive; its other files may still be shared. The archive is
- * deleted newest piece first, so that an interruption leaves no gap. */
+/* Deletes a backup's manifest and archive; its other files may still be shared. The manifest goes
+ * first, because a batch of deletions has no order, and an interruption could leave a gap. */
 static enum cli_exit unlist(struct store *s, const struct backup *b)
 {
     if (cli_interrupted) return store_interrupted(s);
-    enum cli_exit code = store_remove_all(s, store_path("%s/archive", b->name).text, NULL, NULL);
-    if (code == CLI_OK) code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
-    return code == CLI_OK ? store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text) : code;
+    enum cli_exit code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
+    if (code == CLI_OK) code = store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text);
+    return code == CLI_OK ? store_remove_all(s, store_path("%s/archive", b->name).text, NULL, NULL)
+                          : code;
 }
 
 /* ---- Choosing the files to delete */

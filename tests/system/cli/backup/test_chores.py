@@ -90,6 +90,17 @@ def test_a_prune_deletes_in_batches_where_the_server_can(removes_many, requests)
         assert methods.count("POST") == requests and (methods.count("DELETE") < 10) == removes_many
 
 
+def test_a_backup_is_unlisted_before_its_archive_loses_a_piece():
+    """A batch is deleted in any order, so a prune that ends in the middle of one would leave a backup with a gap."""
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        old, new = (done("backup", "create", URL, "--full", "-p", node.port, env=bucket.env).split("/")[-1].strip() for _ in range(2))
+        bucket.objects.update({f"moon/{old}/archive/{1000000001 + i}-{1798501624128395 + i}": b"" for i in range(3)})
+        listed = []
+        bucket.before = lambda method, _: method == "POST" and listed.append(backups(bucket))
+        done("backup", "prune", URL, "--keep-last", 1, env=bucket.env)
+        assert listed[0] == [new]
+
+
 def test_a_batch_that_fails_in_any_way_is_still_deleted():
     with Bucket() as bucket, start_moon(**OPTIONS) as node:
         old, new = (done("backup", "create", URL, "--full", "-p", node.port, env=bucket.env).split("/")[-1].strip() for _ in range(2))
