@@ -14,6 +14,8 @@
 #include "node/replication/options.h"
 #include "shard/base/log.h"
 #include "shard/base/xxh3.h"
+#include "shard/ds/hll.h"
+#include "shard/types/str.h"
 #include "shard/types/value.h"
 
 #define SLICE_NS 200000u
@@ -32,9 +34,22 @@ static uint32_t outline_of(const struct record *r)
     return (uint32_t)xxh3(bytes_view(words, sizeof words));
 }
 
+/* The bytes of a HyperLogLog depend on each node's hll-sparse-max-bytes, but its registers do not. */
+static uint64_t digest_of(const struct record *r)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    if (record_type(r) != VALUE_STRING || !hll_is_one(str_view(r, tmp))) return value_digest(r);
+    uint8_t *registers = mem_zalloc(MEM_JOURNAL, HLL_REGISTERS);
+    uint64_t digest = hll_merge(str_view(r, tmp), registers)
+                          ? xxh3(bytes_view(registers, HLL_REGISTERS))
+                          : value_digest(r);
+    mem_free(MEM_JOURNAL, registers, HLL_REGISTERS);
+    return digest;
+}
+
 static uint64_t measure(const struct record *r, enum flow_fact_kind kind)
 {
-    return kind == FACT_DIGEST ? value_digest(r) : kind == FACT_LENGTH ? value_len(r) : 0;
+    return kind == FACT_DIGEST ? digest_of(r) : kind == FACT_LENGTH ? value_len(r) : 0;
 }
 
 /* ---- The primary describes its keys. */

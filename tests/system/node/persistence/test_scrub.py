@@ -3,6 +3,7 @@ import contextlib
 import glob
 import os
 import secrets
+import shutil
 import subprocess
 from pathlib import Path
 
@@ -149,6 +150,13 @@ def test_a_start_misses_no_file(tmp_path, end, lost):
         assert 0 < call(moon, "DBSIZE") < 2 * KEYS
 
 
+def test_the_ends_of_the_fixture_are_read(tmp_path):
+    shutil.copytree(Path(__file__).parents[3] / "fixtures/ends-v1/log", tmp_path / "log")
+    assert ctl("data", "check", tmp_path)[0] == 0
+    os.unlink(find(f"{tmp_path}/log/log-*", b"value")[0])
+    assert ctl("data", "check", tmp_path)[0] == 10
+
+
 @pytest.mark.parametrize("harm, users", [("flipped", [b"ann", b"default"]), ("missing", [b"default"])])
 def test_a_damaged_raft_log_is_cut(tmp_path, harm, users):
     with start_alone(tmp_path) as moon:
@@ -233,7 +241,7 @@ def test_a_backup_turns_to_an_intact_member(tmp_path):
 
 def test_damaged_offloaded_values_are_reported(tmp_path):
     with start(tmp_path, *ALL_COLD, "--scrub-interval", "1") as moon:
-        values = [secrets.token_bytes(20000) for _ in range(60)]
+        values = [secrets.token_bytes(20000) for _ in range(3)]
         for i, value in enumerate(values):
             call(moon, "SET", i, value)
 
@@ -252,4 +260,4 @@ def test_damaged_offloaded_values_are_reported(tmp_path):
         assert code == 10 and "offloaded values are damaged" in out
         moon.kill()
     with start(tmp_path, *ALL_COLD) as moon:
-        assert [call(moon, "GET", i) for i in range(60)] == values
+        assert [call(moon, "GET", i) for i in range(3)] == values

@@ -15,22 +15,30 @@ from moonlib.groups import in_sync
 from moonlib.offload import ALL_COLD
 from moonlib.together import until
 
-RECORDS = 7
+RECORDS, COMPARE = 7, 14
+FIXTURE = Path(__file__).parents[3] / "fixtures/compare-v1/facts"
+OTHER_ENCODINGS = ("hash-max-listpack-entries", "set-max-intset-entries", "set-max-listpack-entries", "zset-max-listpack-entries",
+                   "list-max-listpack-size", "list-compress-depth", "stream-node-max-entries", "hll-sparse-max-bytes")
 # In each of these commands, the replica gets "wrong" in place of "right".
 PLANTED = [("SET", "string", "right"), ("RPUSH", "list", "a", "right"), ("SADD", "set", "right"), ("HSET", "hash", "f", "right"),
            ("ZADD", "zset", 1, "right"), ("XADD", "stream", "1-1", "f", "right"), ("JSON.SET", "json", "$", '"right"'),
            ("ARSET", "array", 5, "right"), ("VADD", "vectors", "VALUES", 2, 1, 1, "right"), ("MQ", "PUSH", "queue:0", "f", "right"),
-           ("GRAPH.QUERY", "graph:0", "CREATE (:A {name: 'right'})"), ("SET", "{renamed}right", 1), ("DEL", "{undeleted}right")]
+           ("GRAPH.QUERY", "graph:0", "CREATE (:A {name: 'right'})"), ("PFADD", "hll", "right"), ("SET", "{renamed}right", 1), ("DEL", "{undeleted}right")]
+
+
+def messages(data):
+    """The tests' messages are small, so each chunk holds whole ones."""
+    while data:
+        kind, length = struct.unpack_from("<BxxxI", data)
+        yield kind, data[:8], data[12:12 + length]
+        data = data[12 + length:]
 
 
 def falsify(data):
-    """The test's messages are small, so each chunk holds whole ones."""
     out = b""
-    while data:
-        kind, more, length = struct.unpack_from("<BBxxI", data)
-        head, body, data = struct.pack("<BBxxI", kind, more, length), data[12:12 + length], data[12 + length:]
-        body = body.replace(b"right", b"wrong") if kind == RECORDS else body
-        out += head + struct.pack("<I", crc32c(head + body)) + body
+    for kind, head, body in messages(data):
+        sent = body.replace(b"right", b"wrong") if kind == RECORDS else body
+        out += head + struct.pack("<I", crc32c(head + sent)) + sent
     return out
 
 
@@ -40,13 +48,13 @@ def pair(shards, replica_shards, *args):
         primary = add_proxied_primary(cluster, proxy, shards=shards)
         replica = add_replica(cluster, primary, proxy, shards=replica_shards)
         in_sync(cluster.nodes)
-        make_engines(primary)
         yield primary, replica, proxy
 
 
 @pytest.mark.parametrize("shards, replica_shards", [(2, 3), pytest.param(3, 1, marks=pytest.mark.full)])
 def test_differences_are_named_and_repaired(shards, replica_shards):
     with pair(shards, replica_shards, "--enable-debug-command", "yes") as (primary, replica, proxy):
+        make_engines(primary)
         write(primary, [("SET", "{undeleted}right", 1), *(("SET", f"same{i}", i) for i in range(100))])
         caught_up(primary, replica)
         proxy.to_replica = falsify
@@ -73,8 +81,11 @@ def test_differences_are_named_and_repaired(shards, replica_shards):
 
 @pytest.mark.parametrize("args", [(), ALL_COLD], ids=["resident", "offloaded"])
 def test_equal_copies_never_differ(args):
-    """Comparisons run beside writes to every type, keys that expire, a large value and broken links."""
+    """Comparisons run beside writes to every type, keys that expire, a large value, other encodings and broken links."""
     with pair(2, 3, "--compare-nonstop", "yes", "--compare-interval", "1", *args) as (primary, replica, proxy):
+        replica.call("CONFIG", "SET", *(word for name in OTHER_ENCODINGS for word in (name, 1)),
+                     "bf-initial-size", 7, "cf-initial-size", 64, "ts-chunk-size-bytes", 48)
+        make_engines(primary)
         primary.call("RPUSH", "large", *["x" * 100] * 20000)
         rounds = itertools.count()
 
@@ -86,3 +97,15 @@ def test_equal_copies_never_differ(args):
             return i >= 100 and replication(replica)["compare_keys"] >= 5000
         until(write_until_compared)
         assert replication(replica)["compare_slots_found"] == 0
+
+
+def test_the_facts_are_those_of_the_fixture():
+    """Members of different releases compare their digests, so these must never change."""
+    with pair(1, 1) as (primary, replica, proxy):
+        write(primary, [*PLANTED[:8], ("PEXPIREAT", "string", 4102444800000)])
+        caught_up(primary, replica)
+        seen = []
+        proxy.to_replica = lambda data: seen.extend(body for kind, _, body in messages(data) if kind == COMPARE) or data
+        primary.call("CONFIG", "SET", "compare-nonstop", "yes", "compare-interval", 1)
+        soon(lambda: seen)
+        assert seen[0] == FIXTURE.read_bytes()
