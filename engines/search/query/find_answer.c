@@ -7,6 +7,7 @@
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
+#include "shard/base/account.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
@@ -117,12 +118,16 @@ bool answer_count(struct engine_state *e, struct engine_answer *a, uint32_t budg
 
 /* ---- A document's fields for the reply */
 
+#define SHOWN_STEP_BYTES                                                                           \
+    (4u << 20) /* The work budget is asked each time that this much is shown. */
+
 struct showing {
     struct work *work;
     const struct definition *def; /* `def` and `words` are valid for one slice only. */
     struct highlighter *words;
     struct buf shown, fields;
     struct json_meter paths;
+    size_t bytes; /* The size of all fields that were shown. */
 };
 
 static void begin_showing(struct showing *w, struct work *work, const struct index *ix)
@@ -142,9 +147,27 @@ static void end_showing(struct showing *w)
     buf_free(&w->fields);
 }
 
+static void refuse_fields(struct showing *w)
+{
+    if (w->work->why.len == 0) buf_addf(&w->work->why, "%s", ERR_BUDGET);
+}
+
+/* A request's aliases and tags are repeated for each hit, so the data does not bound what is shown. */
+static void count_shown(struct showing *w, size_t bytes)
+{
+    size_t steps = w->bytes / SHOWN_STEP_BYTES;
+    w->bytes += bytes;
+    if (w->bytes / SHOWN_STEP_BYTES > steps && !budget_takes_reply(w->bytes, 2 * w->bytes))
+        refuse_fields(w);
+}
+
 static void write_value(struct showing *w, struct bytes name, struct bytes value, struct buf *out)
 {
-    write_bytes(out, show_value(&w->work->find.show, w->words, w->def, name, value, &w->shown));
+    if (w->work->why.len > 0) return;
+    if (!show_value(&w->work->find.show, w->words, w->def, name, &value, &w->shown))
+        refuse_fields(w);
+    count_shown(w, value.len);
+    write_bytes(out, value);
 }
 
 static bool has_payloads(const struct showing *w)
@@ -200,6 +223,7 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
             buf_addf(&work->why, "%s", DOCUMENT_TOO_COSTLY);
         else if (!work_memory_resize(&memory, 3 * out->len))
             buf_addf(&work->why, "%s", ERR_BUDGET);
+        count_shown(w, s.as.len);
         write_bytes(out, s.as);
         write_value(w, s.name, value, out);
     }
@@ -621,7 +645,8 @@ static bool next_is_resident(struct loading *l, struct bytes scope)
 static void expect_rest(const struct loading *l, struct buf *out)
 {
     size_t bytes = out->len / l->next * (l->count - l->next) / 8 * 9;
-    bool has_room = buf_try_room(out, bytes < EXPECTED_BYTES_MAX ? bytes : EXPECTED_BYTES_MAX);
+    if (bytes > EXPECTED_BYTES_MAX) bytes = EXPECTED_BYTES_MAX;
+    bool has_room = account_has_room(account_payer(), (int64_t)bytes) && buf_try_room(out, bytes);
     (void)has_room; /* If this fails, the buffer just grows on demand. */
 }
 
@@ -650,7 +675,8 @@ bool answer_load(struct engine_state *e, struct engine_answer *a, uint32_t budge
     }
     begin_showing(&l->show, &l->w, words);
     struct bytes scope = ix != NULL ? ix->def->scope : scope_of(l->w.find.index);
-    bool more = l->next < l->count;
+    if (a->cancelled && l->w.why.len == 0) buf_addf(&l->w.why, ERR_CANCELLED);
+    bool more = l->next < l->count && l->w.why.len == 0;
     while (more) {
         if (!next_is_resident(l, scope)) break;
         struct bytes key = scope_add(scope, read_bytes(&l->w.asked.rest), &l->w.arena);

@@ -225,7 +225,7 @@ static void reply_maps(struct reply *r, const struct asking *a, const struct byt
     if (a->is_partial) reply_status(r, ERR_LATE);
 }
 
-static void write_found(struct call *c, const struct asking *a, const struct bytes *fields)
+static void write_hits(struct call *c, const struct asking *a, const struct bytes *fields)
 {
     if (a->reply != NULL) {
         a->reply(c, a, fields);
@@ -237,6 +237,17 @@ static void write_found(struct call *c, const struct asking *a, const struct byt
     else
         asking_reply_resp2(c->reply, a, fields, 0);
     profile_end_reply(&a->profile, c->reply);
+}
+
+/* The names of scores are repeated for each hit, so the shards' answers do not bound the reply. */
+static void write_found(struct call *c, const struct asking *a, const struct bytes *fields)
+{
+    struct reply *r = c->reply;
+    r->start = r->out != NULL ? r->out->len : 0;
+    r->may_refuse = true;
+    write_hits(c, a, fields);
+    r->may_refuse = false;
+    if (r->too_large) reply_refuse_large(r);
 }
 
 struct long_reply {

@@ -98,11 +98,11 @@ static const struct summary *option_for(const struct show_option *o, const struc
     return for_all;
 }
 
-struct bytes show_value(const struct show *s, struct highlighter *h, const struct definition *d,
-                        struct bytes name, struct bytes value, struct buf *out)
+bool show_value(const struct show *s, struct highlighter *h, const struct definition *d,
+                struct bytes name, struct bytes *value, struct buf *out)
 {
-    const struct field *f = h == NULL || value.len == 0 ? NULL : text_field(d, name);
-    if (f == NULL) return value;
+    const struct field *f = h == NULL || value->len == 0 ? NULL : text_field(d, name);
+    if (f == NULL) return true;
     const struct summary *marks = option_for(s->highlight, d, f);
     const struct summary *passages = option_for(s->summarize, d, f);
     out->len = 0;
@@ -113,11 +113,12 @@ struct bytes show_value(const struct show *s, struct highlighter *h, const struc
             how.open = marks->open;
             how.close = marks->close;
         }
-        summarize(h, value, &how, out);
+        if (!summarize(h, *value, &how, out)) return false;
     } else if (marks != NULL) {
-        highlight(h, value, marks->open, marks->close, out);
+        if (!highlight(h, *value, marks->open, marks->close, out)) return false;
     } else {
-        return value;
+        return true;
     }
-    return buf_bytes(out);
+    *value = buf_bytes(out);
+    return true;
 }

@@ -28,9 +28,9 @@ MUST_CHECK bool show_read(struct show *s, struct args *a, struct arena *arena, s
  * summarizing. The result points into the index, so it must be closed in the slice that opened
  * it. */
 struct highlighter *show_open(const struct show *s, const struct index *ix, const struct query *q);
-/* Returns a field's value after highlighting and summarizing. `name` is the field's name or path. A
- * changed value is built in `out`. */
-struct bytes show_value(const struct show *s, struct highlighter *h, const struct definition *d,
-                        struct bytes name, struct bytes value, struct buf *out);
+/* Highlights and summarizes a field's value. `name` is the field's name or path. A changed value is
+ * built in `out`. Returns false if the work budget refuses it. */
+bool show_value(const struct show *s, struct highlighter *h, const struct definition *d,
+                struct bytes name, struct bytes *value, struct buf *out);
 
 #endif

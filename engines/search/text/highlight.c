@@ -8,7 +8,7 @@
 
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
-#include "shard/base/buf.h"
+#include "shard/resp/reply.h"
 
 struct highlighter {
     struct text *text;
@@ -113,12 +113,12 @@ struct marks {
     struct bytes value, open, close;
     uint32_t copied; /* The number of bytes of the value that are copied to the output. */
     uint32_t end;    /* The end offset of the currently open highlight, or 0. */
-    struct buf *out;
+    struct reply *out;
 };
 
 static void copy_to(struct marks *m, uint32_t end)
 {
-    buf_add(m->out, m->value.data + m->copied, end - m->copied);
+    reply_raw(m->out, bytes_view(m->value.data + m->copied, end - m->copied));
     m->copied = end;
 }
 
@@ -126,7 +126,7 @@ static void close_mark(struct marks *m)
 {
     if (m->end == 0) return;
     copy_to(m, m->end);
-    buf_add_bytes(m->out, m->close);
+    reply_raw(m->out, m->close);
     m->end = 0;
 }
 
@@ -137,15 +137,16 @@ static void mark(struct marks *m, uint32_t at, uint32_t end)
     if (m->end == 0 || at >= m->end) {
         close_mark(m);
         copy_to(m, at);
-        buf_add_bytes(m->out, m->open);
+        reply_raw(m->out, m->open);
     }
     if (end > m->end) m->end = end;
 }
 
-void highlight(const struct highlighter *h, struct bytes value, struct bytes open,
+bool highlight(const struct highlighter *h, struct bytes value, struct bytes open,
                struct bytes close, struct buf *out)
 {
-    struct marks marks = {.value = value, .open = open, .close = close, .out = out};
+    struct reply text = {.out = out, .may_refuse = true};
+    struct marks marks = {.value = value, .open = open, .close = close, .out = &text};
     UNINITIALIZED struct words words;
     struct word word;
     words_begin(&words, value, WORDS_OF_DOCUMENT);
@@ -153,7 +154,8 @@ void highlight(const struct highlighter *h, struct bytes value, struct bytes ope
         if (meant(h, word.text) != NULL) mark(&marks, word.at, word.at + word.len);
     }
     close_mark(&marks);
-    buf_add(out, value.data + marks.copied, value.len - marks.copied);
+    copy_to(&marks, (uint32_t)value.len);
+    return !text.too_large;
 }
 
 /* ---- Choosing passages. */
@@ -245,7 +247,7 @@ static void fill_up(struct passage *p, uint32_t words, uint32_t low, uint32_t hi
 }
 
 static void write_passage(const struct texture *x, const struct passage *p, struct bytes value,
-                          const struct summary *how, struct buf *out)
+                          const struct summary *how, struct reply *out)
 {
     struct marks marks = {.value = value, .open = how->open, .close = how->close, .out = out};
     marks.copied = x->words[p->first].at;
@@ -254,12 +256,13 @@ static void write_passage(const struct texture *x, const struct passage *p, stru
     }
     close_mark(&marks);
     if (x->words[p->last].end > marks.copied) copy_to(&marks, x->words[p->last].end);
-    buf_add_bytes(out, how->separator);
+    reply_raw(out, how->separator);
 }
 
-void summarize(const struct highlighter *h, struct bytes value, const struct summary *how,
+bool summarize(const struct highlighter *h, struct bytes value, const struct summary *how,
                struct buf *out)
 {
+    struct reply text = {.out = out, .may_refuse = true};
     struct texture x = {.count = 0};
     uint32_t words = how->words == 0 ? 1 : how->words;
     read_words(h, value, &x);
@@ -275,8 +278,9 @@ void summarize(const struct highlighter *h, struct bytes value, const struct sum
         uint32_t low = i == 0 ? 0 : x.passages[i - 1].last + 1;
         uint32_t high = i + 1 < count ? x.passages[i + 1].first - 1 : x.count - 1;
         fill_up(&x.passages[i], words, low, high);
-        write_passage(&x, &x.passages[i], value, how, out);
+        write_passage(&x, &x.passages[i], value, how, &text);
     }
     mem_free(MEM_ENGINE, x.words, x.cap * sizeof *x.words);
     mem_free(MEM_ENGINE, x.passages, x.passages_cap * sizeof *x.passages);
+    return !text.too_large;
 }

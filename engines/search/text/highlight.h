@@ -18,8 +18,9 @@ void highlighter_use_sounds(struct highlighter *h, bool on);
 /* Calls `each` with every word of the value that matches the query, in case-folded form. */
 void highlighter_each(const struct highlighter *h, struct bytes value,
                       void (*each)(void *ctx, struct bytes word), void *ctx);
-/* Appends the value with `open` and `close` around each word that matches the query. */
-void highlight(const struct highlighter *h, struct bytes value, struct bytes open,
+/* Appends the value with `open` and `close` around each word that matches the query. This and
+ * summarize() return false if the work budget refuses the result. */
+bool highlight(const struct highlighter *h, struct bytes value, struct bytes open,
                struct bytes close, struct buf *out);
 
 struct summary {
@@ -29,7 +30,7 @@ struct summary {
 };
 /* Appends the passages with the most and the rarest query words, in text order. Appends the whole
  * value if it has no query word. */
-void summarize(const struct highlighter *h, struct bytes value, const struct summary *how,
+bool summarize(const struct highlighter *h, struct bytes value, const struct summary *how,
                struct buf *out);
 
 #endif
