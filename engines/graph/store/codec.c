@@ -1,5 +1,6 @@
 #include "engines/graph/store/codec.h"
 
+#include "engines/graph/store/store_priv.h"
 #include "shard/base/codec.h"
 
 static_assert(GV_STRING == 4 && GV_POINT == 10 && GV_DURATION == 17, "types are logged by number");
@@ -40,6 +41,10 @@ bool gcodec_put_value(struct gctx *c, struct buf *out, struct gvalue v, bool is_
     if (out->len + bytes > GCODEC_BYTES_MAX)
         return gctx_fail(
             c, "ArgumentError: the properties of a node or relationship take at most 512 MiB");
+    /* A list can hold one value many times, so its encoding may be far larger than the list. */
+    if (out->len + bytes > WORK_STEP_BYTES && !c->txn->replays &&
+        !gctx_fits(c, out->len + bytes, "store smaller values"))
+        return false;
     buf_add_byte(out, v.type);
     if (v.type == GV_LIST || v.type == GV_MAP) return put_members(c, out, v, is_options);
     if (v.type == GV_BOOL)
