@@ -11,6 +11,14 @@
 #define SUFFIX "::mq:dlq"
 /* Extra WAL space for a move: the headers of two records, ids and small effects. */
 #define MOVE_LOG_SLACK 512u
+#define BATCH_EXCESS_BYTES (1u << 20)
+
+/* Returns how many of `wanted` messages may move at once. The log repeats the key for each. */
+static uint64_t batch_of(struct bytes key, uint64_t wanted)
+{
+    uint64_t excess = name_excess(key.len);
+    return wanted * excess <= BATCH_EXCESS_BYTES ? wanted : 1 + BATCH_EXCESS_BYTES / excess;
+}
 
 bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out)
 {
@@ -137,7 +145,7 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
      * would stop the migration. The queue's timer moves the messages later. */
     if (may_be_elsewhere(x, key)) return false;
     x->reply = &muted;
-    while (moved < max && move_first(x, key, q))
+    while (moved < batch_of(key, max) && move_first(x, key, q))
         moved++;
     x->reply = reply;
     return moved > 0;
@@ -206,7 +214,7 @@ void queue_run_dlq(struct exec *x)
     if (!queue_dead_are_here(x, x->argv[3])) return;
     if (count > QUEUE_BATCH_MAX) count = QUEUE_BATCH_MAX;
     if (bytes_is(x->argv[2], "REPLAY")) {
-        replay(x, x->argv[3], count);
+        replay(x, x->argv[3], (int64_t)batch_of(x->argv[3], (uint64_t)count));
         return;
     }
     struct db_key dead;

@@ -118,7 +118,9 @@ static void sweep(struct exec *x)
     forget_old_ids(&e);
     if (e.q->trigger_due_ms <= x->now_ms) queue_trigger_fire(&e);
     queue_close(&e, NULL);
-    queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
+    /* Like a client's writes, the moves wait while the WAL lags. */
+    if (x->shard->journal == NULL || !journal_behind(x->shard->journal))
+        queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
 }
 
 /* Returns true, and starts the read, if dead letters are due and their stream is on disk. */
