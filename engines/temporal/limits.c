@@ -1,5 +1,6 @@
 /* Refuses commands whose history there is no memory to record. */
 #include "engines/temporal/history_priv.h"
+#include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
@@ -134,6 +135,20 @@ static bool repeats_key_too_often(const struct history *h, const struct request 
     return false;
 }
 
+/* Returns true if the command would remove a part of a retained value in a workspace that is far
+ * above its quota. Such commands pass the quota, but their history can be far larger than the value. */
+static bool outgrows_workspace(const struct history *h, const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    if (likely(!(rq->access & ACCESS_SCOPED)) || (rq->access & ACCESS_FOREIGN) ||
+        spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || !(spec->flags & CMD_WRITE) ||
+        (spec->flags & CMD_DENYOOM) || (spec->key_flags & KEY_RM) ||
+        (h->shard->runs_to_end && spec->keys.last != spec->keys.first))
+        return false;
+    return chain_find(h, &rq->key) != NULL &&
+           !workspace_has_index_room(h->shard, scope_of(rq->key.name), 0);
+}
+
 const char *history_refusal(struct engine_state *e, const struct request *rq)
 {
     const struct history *h = history_from(e);
@@ -145,6 +160,10 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
     if (repeats_key_too_often(h, rq))
         return "ERR the key is too long for its history: the log would repeat it for each change. "
                "Use a shorter key, or shorten TEMPORAL.RETAIN";
+    if (outgrows_workspace(h, rq))
+        return "ERR workspace quota exceeded by far, and this would add to the key's history. "
+               "Delete "
+               "whole keys, shorten TEMPORAL.RETAIN, or have it raised with WS QUOTA id BYTES n";
     if (lacks_room_for_image(h, rq))
         return "OOM there is no room for the copy of this value that its history needs: raise "
                "maxmemory, or end its "
