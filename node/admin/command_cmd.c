@@ -208,7 +208,7 @@ static void run_command(struct call *c)
                      (const char *)c->argv[1].data);
 }
 
-static void run_info(struct call *c)
+static void write_info(struct call *c)
 {
     if (c->argc == 2) {
         reply_info_all(c->reply);
@@ -224,6 +224,22 @@ static void run_info(struct call *c)
     }
 }
 
+/* A request can name a command any number of times, so the work budget may refuse the reply. */
+static void describe(struct call *c, void (*write)(struct call *c))
+{
+    struct reply *r = c->reply;
+    r->start = r->muted ? 0 : r->out->len;
+    r->may_refuse = true;
+    write(c);
+    r->may_refuse = false;
+    if (r->too_large) reply_refuse_large(r);
+}
+
+static void run_info(struct call *c)
+{
+    describe(c, write_info);
+}
+
 static void run_count(struct call *c)
 {
     reply_i64(c->reply, commands_named_count());
@@ -231,7 +247,7 @@ static void run_count(struct call *c)
 
 static void run_docs(struct call *c)
 {
-    command_docs(c);
+    describe(c, command_docs);
 }
 
 /* ---- COMMAND LIST */

@@ -118,8 +118,9 @@ _Thread_local size_t budget_earlier_replies;
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
 {
     struct memory_use use = budget_use();
-    uint64_t process = memory_budget.process_bytes, tenant = budget_reply_tenant,
-             limit = budget_limit(use), quota = account_quota(tenant);
+    uint64_t tenant = budget_reply_tenant != 0 ? budget_reply_tenant : account_payer();
+    uint64_t process = memory_budget.process_bytes, limit = budget_limit(use),
+             quota = account_quota(tenant);
     bool is_of_data = bytes <= 2 * (quota != 0 ? lower(quota, use.lasting) : use.lasting);
     bool has_room = (uint64_t)memory_budget.held + 2 * bytes <= limit &&
                     (tenant == 0 || tenant_has_room(tenant, bytes, limit));

@@ -29,7 +29,10 @@ bool script__fits_budget(struct script *s, size_t more)
     if (s->run == NULL || bytes <= s->bytes_before ||
         work_memory_resize(&s->memory, bytes - s->bytes_before))
         return true;
-    if (s->run->wrote && budget_takes_reply(bytes / 4, 2 * more)) {
+    uint64_t before = account_work_for(s->memory.tenant);
+    bool fits = s->run->wrote && budget_takes_reply(bytes / 4, 4 * more);
+    (void)account_work_for(before);
+    if (fits) {
         s->bytes_before = bytes > s->memory.held ? bytes - s->memory.held : 0;
         return true;
     }

@@ -1,0 +1,62 @@
+"""A small request that makes the node repeat one long text many times. It fails, and neither the node nor a neighbour notices."""
+import pytest
+
+from moonlib.resp import ReplyError
+from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+CAPPED = ["prlimit", f"--as={600 << 20}", "--core=0"]
+LONG = "x" * 400_000
+VECTOR = b"\0\0\x80?"
+SEARCH = ["FT.SEARCH", "i", "hi", "LIMIT", 0, 1500]
+REQUESTS = {
+    "an alias": [*SEARCH, "RETURN", 3, "t", "AS", LONG],
+    "tags in many documents": [*SEARCH, "HIGHLIGHT", "TAGS", LONG, LONG],
+    "tags in one document": ["FT.SEARCH", "i", "ho", "HIGHLIGHT", "TAGS", LONG, LONG],
+    "a separator": ["FT.SEARCH", "i", "ho", "SUMMARIZE", "FRAGS", 5000, "LEN", 1, "SEPARATOR", LONG],
+    "the name of a distance": ["FT.SEARCH", "i", f"*=>[KNN 1500 @v $v AS {LONG}]", "PARAMS", 2, "v", VECTOR, "LIMIT", 0, 1500, "DIALECT", 2],
+    "a list in a graph": ["GRAPH.QUERY", "g", f"WITH '{LONG}' AS s CREATE ({{p: [i IN range(1, 1300) | s]}})"],
+    "properties": ["GRAPH.QUERY", "g", f"WITH '{LONG}' AS s CREATE ({{{', '.join(f'p{i}: s' for i in range(1300))}}})"],
+    "the reply of a script that wrote": [
+        "EVAL", "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[1], 1) local t = {} for i = 1, 5000 do t[i] = ARGV[1] end return t", 1, "k", LONG],
+    "facts of a command": ["COMMAND", "INFO", *["cluster"] * 50_000],
+    "documents of a command": ["COMMAND", "DOCS", *["cluster"] * 50_000],
+}
+
+
+@pytest.fixture(name="node")
+def fixture_node():
+    with start_moon(shards=2, appendonly="yes", prefix=CAPPED) as node:
+        yield node
+        assert Workspace(node, "BYTES", "1mb").client().call("SET", "k", 1) == b"OK"
+
+
+@pytest.mark.parametrize("name", REQUESTS)
+def test_a_request_that_repeats_a_long_text_fails(node, name):
+    c = Workspace(node, "BYTES", "4mb").client()
+    if REQUESTS[name][0] == "FT.SEARCH":
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
+        c.pipeline([("HSET", i, "t", "hi", "v", VECTOR) for i in range(1500)] + [("HSET", "long", "t", "ho one two " * 5000)])
+    with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+        c.call(*REQUESTS[name])
+    assert c.call("EXISTS", "g") == 0
+
+
+def test_dead_letters_under_a_long_key_move_a_few_at_a_time(node):
+    c, key = Workspace(node, "BYTES", "4mb").client(), LONG[:100_000]
+    c.call("MQ", "CREATE", "q", "MAXDELIVERY", 1, "LEASE", 1)
+    c.pipeline([("MQ", "PUSH", "q", "n", i) for i in range(30)] + [("RENAME", "q", key), ("MQ", "POP", key, "COUNT", 30)])
+    until(lambda: c.call("MQ", "DLQLEN", key) == 30)
+    assert [c.call("MQ", "DLQ", "REPLAY", key) for _ in range(3)] == [11, 11, 8]
+
+
+def test_the_history_of_removals_stays_near_the_quota(node):
+    tenant, key = Workspace(node, "BYTES", "1mb"), LONG[:50_000]
+    c = tenant.client()
+    c.pipeline([("RPUSH", key, *range(1000)), ("TEMPORAL.RETAIN", "", 10**9)])
+    with pytest.raises(ReplyError, match="quota exceeded by far"):
+        for _ in range(400):
+            c.call("LPOP", key)
+    assert tenant.info(node)["bytes"] < 10 << 20
+    assert c.call("DEL", key) == 1
