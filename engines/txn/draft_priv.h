@@ -62,6 +62,7 @@ struct txn_key {
         /* The copy has only the type and the expiry right, because a loan has changed elements. */
         bool is_outdated;
         uint64_t loan_steps; /* What the loans have cost so far. */
+        size_t note_bytes;   /* The size of the last loan's inverse, which the next has too. */
         int64_t growth;      /* The bytes by which the value had grown in the last loan. */
     } partial;
     struct loan *loan; /* Set while the stored value itself is mounted (loan.c). */

@@ -37,8 +37,9 @@ bool loan__prepare(struct draft *d, struct txn_key *k, const struct record *stor
 {
     bool only_reads = rq->spec->flags & CMD_READONLY;
     size_t bytes = value_bytes(stored);
-    if (!is_reversible(stored, rq->spec) || record_is_due(stored, k->overlay->shard->run.now_ms) ||
-        record_is_due(stored, now_ms))
+    if (!is_reversible(stored, rq->spec) ||
+        !inverse_is_affordable(rq, stored, k->partial.note_bytes) ||
+        record_is_due(stored, k->overlay->shard->run.now_ms) || record_is_due(stored, now_ms))
         return false;
     uint64_t copy_steps =
         STEPS_PER_COPIED * value_free_cost(stored) + bytes / COPIED_BYTES_PER_STEP;
@@ -85,6 +86,7 @@ void loan__end(struct txn_key *k)
     db_move_bytes(ks, &k->key, slack);
     engines_resized(k->overlay->shard, &k->key, slack);
     k->partial.loan_steps += loan->inverse.notes.len / NOTE_BYTES_PER_STEP;
+    k->partial.note_bytes = loan->inverse.notes.len;
     k->partial.growth = bytes_after > loan->bytes ? bytes_after - loan->bytes : 0;
     buf_free(&loan->inverse.notes);
     k->loan = NULL;

@@ -178,9 +178,11 @@ static struct db_key keep_key(struct db_key key)
 }
 
 /* Makes the command's changes of that large value leave inverses. Returns false if they have none. */
-static bool invert(const struct db_key *key, const struct record *r, const struct cmd_spec *spec)
+static bool invert(const struct db_key *key, const struct record *r, const struct request *rq)
 {
-    if (!inverse_exists(spec)) return false;
+    if (!inverse_exists(rq->spec) || (r != NULL && record_is_cold(r)) ||
+        !inverse_is_affordable(rq, r, 0))
+        return false;
     if (!is_inverted(key)) {
         if (!inverse_fits(r) || record_is_due(r, store__shard(key->slot)->run.now_ms)) return false;
         key_locks_add(&undo.inverted, key->hash + key->db, LOCK_CLAIM);
@@ -194,7 +196,7 @@ static bool invert(const struct db_key *key, const struct record *r, const struc
 }
 
 /* Prepares a key for a change in place. Returns false if that could not be taken back. */
-static bool save(const struct db_key *key, const struct cmd_spec *spec)
+static bool save(const struct db_key *key, const struct request *rq)
 {
     if (is_saved(key)) return true;
     struct shard *s = store__shard(key->slot);
@@ -202,7 +204,7 @@ static bool save(const struct db_key *key, const struct cmd_spec *spec)
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
     /* A draft holds events back, and leaves no trace in history or in an index. */
     if (s->events != 0 || temporal_records(s, key) || search_covers(s, key)) return false;
-    if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, spec);
+    if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, rq);
     struct saved_value v = {.key = keep_key(*key)};
     if (r != NULL) {
         struct slab *own = slab_use(s->slab);
@@ -218,10 +220,10 @@ static bool save(const struct db_key *key, const struct cmd_spec *spec)
     return true;
 }
 
-static bool fits_in_place(const struct db_key *key, const struct cmd_spec *spec)
+static bool fits_in_place(const struct db_key *key, const struct request *rq)
 {
     return (likely(undo.draft.shards == 0) || !draft_has_key(&undo.draft, key)) &&
-           (!(spec->flags & CMD_WRITE) || save(key, spec));
+           (!(rq->spec->flags & CMD_WRITE) || save(key, rq));
 }
 
 static bool runs_in_place(const struct request *rq)
@@ -229,12 +231,12 @@ static bool runs_in_place(const struct request *rq)
     bool writes = rq->spec->flags & CMD_WRITE, fits = true;
     if (!writes && undo.draft.shards == 0) return true;
     if (rq->spec->flags & CMD_LINKED) return false; /* A draft finds the linked keys. */
-    if (spec_is_simple(rq->spec, rq->argc)) return fits_in_place(&rq->key, rq->spec);
+    if (spec_is_simple(rq->spec, rq->argc)) return fits_in_place(&rq->key, rq);
     struct arena *arena = &worker_self()->args;
     struct arena_mark mark = arena_mark(arena);
     for (uint32_t *at, n = route__keys(arena, rq, &at); n > 0 && fits; n--) {
         struct db_key key = db_key(rq->key.db, rq->argv[at[n - 1]]);
-        fits = fits_in_place(&key, rq->spec);
+        fits = fits_in_place(&key, rq);
     }
     arena_rewind(arena, mark);
     return fits;

@@ -1,6 +1,8 @@
 /* The inverses of changes to collections (inverse.h). It runs inside commands, on their thread. */
 #include "shard/exec/inverse.h"
 
+#include "shard/base/budget.h"
+#include "shard/exec/shard.h"
 #include "shard/types/hash.h"
 #include "shard/types/set.h"
 #include "shard/types/str.h"
@@ -86,6 +88,14 @@ static void element_changes(const struct record *r, struct bytes name)
     if (v != NULL) inverse_of_element(v, r, name);
 }
 
+/* No field had a TTL at first (inverse_fits()). */
+static void time_changes(const struct record *r, struct bytes field)
+{
+    struct inverse *v = inverse_for(r);
+    if (v != NULL)
+        v->note(v, OP_HPERSIST, (struct bytes[]){BYTES_LIT("FIELDS"), BYTES_LIT("1"), field}, 3);
+}
+
 static void ranks_go(const struct record *r, uint64_t first, uint64_t count)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -135,7 +145,7 @@ static void value_goes(const struct record *r)
     v->note(v, OP_DEL, NULL, 0);
 }
 
-static const struct value_trail trail = {end_changes, index_changes, element_changes,
+static const struct value_trail trail = {end_changes, index_changes, element_changes, time_changes,
                                          ranks_go,    bytes_change,  value_goes};
 
 bool inverse_fits(const struct record *r)
@@ -157,9 +167,35 @@ bool inverse_exists(const struct cmd_spec *spec)
 /* ---- Keeping the notes. Each is its arguments and then this struct. */
 
 struct note_end {
-    uint32_t len[2];
+    uint32_t len[3];
     uint16_t opcode, argc;
 };
+
+/* Most notes take no more than their request, their reply or the element that goes. But a list packs
+ * short elements, and these three commands can reach any number of them. */
+static size_t most_bytes(const struct request *rq, const struct record *r)
+{
+    uint32_t op = rq->spec->opcode;
+    int64_t first, last;
+    if (r == NULL || record_type(r) != VALUE_LIST) return 0;
+    int64_t len = (int64_t)list_len(r);
+    if (op == OP_LREM || op == OP_LINSERT)
+        return (size_t)len * sizeof(struct note_end) + value_bytes(r);
+    if (op != OP_LTRIM || !num_parse_i64(rq->argv[2], &first) || !num_parse_i64(rq->argv[3], &last))
+        return 0;
+    first = first < -len ? 0 : first < 0 ? first + len : first;
+    last = last < 0 ? last + len : last < len ? last : len - 1;
+    return (size_t)(first <= last ? len - (last - first + 1) : len) * sizeof(struct note_end);
+}
+
+/* The buffer of the notes may be twice their size. */
+bool inverse_is_affordable(const struct request *rq, const struct record *r, size_t earlier_bytes)
+{
+    struct work_memory memory = work_memory_for(r != NULL ? record_key(r) : BYTES_LIT(""));
+    bool fits = work_memory_resize(&memory, 2 * (earlier_bytes + most_bytes(rq, r)));
+    work_memory_release(&memory);
+    return fits;
+}
 
 static void keep(struct inverse *v, enum opcode op, const struct bytes *args, uint32_t argc)
 {

@@ -30,6 +30,9 @@ void inverse_of_end(struct inverse *v, const struct record *r, enum list_end end
 bool inverse_fits(const struct record *r);
 /* Returns true if the command changes nothing but elements, and so replaces no value. */
 bool inverse_exists(const struct cmd_spec *spec);
+struct request;
+/* Returns false if the notes of that request on r might not fit into the work budget beside others. */
+bool inverse_is_affordable(const struct request *rq, const struct record *r, size_t earlier_bytes);
 /* Keeps notes about this thread's changes of the key, whose value is r or NULL, until inverse_stop().
  * The struct and the key's name must stay in place. The caller frees v->notes. */
 void inverse_begin(struct inverse *v, const struct db_key *key, const struct record *r);

@@ -5,7 +5,7 @@ import itertools
 import pytest
 
 from grammar import KINDS, MEMBERS, Draw, Table, text_of
-from moonlib.across import PROXY, counter
+from moonlib.across import PROXY, counter, is_idle
 from moonlib.cluster import soon, start_cluster
 from moonlib.group_replication import caught_up, reader
 from moonlib.server import start_moon
@@ -94,10 +94,12 @@ def test_what_is_taken_back_leaves_nothing_and_what_is_kept_is_as_on_one_node(se
                 client.call_raw("BGREWRITEAOF")
             take_back(draw, group, client)
             keep(draw, group, client, reference)
-        listener.call("PSUBSCRIBE", "__keyspace@0__:*")
+        soon(lambda: is_idle(cluster.primaries))
+        client.call("CONFIG", "SET", "notify-keyspace-events", "EA")
+        listener.call("PSUBSCRIBE", "__keyevent@0__:*")
         for _ in range(30):
             take_back(draw, draw.one(*GROUPS), client)
-        client.call("PUBLISH", "__keyspace@0__:end", "end")
+        client.call("PUBLISH", "__keyevent@0__:end", "end")
         assert listener.read_raw().endswith(b"\r\nend\r\n") and counter(owner, "undos") > undos
         caught_up(owner, replica)
         with reader(replica) as copy:
@@ -148,6 +150,18 @@ def test_a_store_copies_neither_its_source_nor_its_target():
         c.pipeline([("ZADD", key, *(word for n in range(5000) for word in (n, f"{n:040}"))) for key in ("from", "to")])
         assert c.pipeline([("TXN", "BEGIN"), ("ZRANGESTORE", "to", "from", 0, 1), ("ZADD", "from", -1, "new"), ("ZRANGESTORE", "other", "from", 0, 0),
                            ("TXN", "COMMIT"), ("ZCARD", "to"), ("ZRANGE", "other", 0, -1)])[4:] == [b"OK", 2, [b"new"]]
+
+
+def test_an_inverse_stays_within_the_work_budget():
+    with start_moon(args=["--txn-max-bytes", 100_000]) as node, node.client() as c:
+        c.pipeline([*[("RPUSH", "k", *[1] * 10_000)] * 50, ("CONFIG", "SET", "maxmemory-work", "4mb")])
+        assert c.pipeline_raw([("TXN", "BEGIN"), ("LTRIM", "k", 1, -2), ("LLEN", "k"), ("TXN", "COMMIT")])[2:] == [b":499998\r\n", b"+OK\r\n"]
+        for command in ("LTRIM", "k", 0, 0), ("LREM", "k", 0, 1):
+            assert b"too large" in c.pipeline_raw([("TXN", "BEGIN"), command, ("TXN", "ABORT")])[1]
+        assert c.call("LLEN", "k") == 499998
+        c.call("HSET", "h", "f", "v" * 1_000_000)
+        times = [("HEXPIRE", "h", 999, "FIELDS", 1, "f"), ("HPERSIST", "h", "FIELDS", 1, "f")] * 20
+        assert c.pipeline([("TXN", "BEGIN"), *times, ("TXN", "COMMIT")]) == [b"OK", *[[1]] * 40, b"OK"]
 
 
 def test_a_loan_does_not_get_around_a_quota():

@@ -20,6 +20,7 @@ def fixture_three():
 @pytest.fixture(name="nodes")
 def fixture_nodes(three):
     three[0].call("FLUSHALL")
+    soon(lambda: is_idle(three))
     yield three
     for node in three:
         node.call("CONFIG", "SET", "busy-reply-threshold", 5000, "txn-max-bytes", 64 << 20)
@@ -52,7 +53,9 @@ def test_a_script_that_has_left_is_not_undone_again_until_it_has_stayed(nodes, k
     call, undos, commits = define(nodes[0], kind, "leaves", BOTH), total(nodes, "undos"), total(nodes, "commits")
     assert nodes[0].connection.pipeline([(*call, 1, B, C), ("GET", B)] * 3) == [1, b"1", 2, b"2", 3, b"3"]
     assert (total(nodes, "undos"), total(nodes, "commits")) == (undos + 1, commits + 3)
-    assert [nodes[0].call(*call, 1, B, NEAR_B) for _ in range(3)] == [1, 2, 3]
+    for count in 1, 2, 3:
+        soon(lambda: is_idle(nodes))  # A script also leaves if it meets a claim.
+        assert nodes[0].call(*call, 1, B, NEAR_B) == count
     assert (total(nodes, "undos"), total(nodes, "commits"), nodes[0].call("GET", B)) == (undos + 1, commits + 4, b"6")
 
 
