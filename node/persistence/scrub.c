@@ -8,6 +8,7 @@
 #include "cluster/control/member_file.h"
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
+#include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/late_log.h"
 #include "raftlog/raftlog.h"
@@ -106,7 +107,8 @@ static void scrub_raft_log(struct io *io)
         rc = rl_check(io, dir, true, why, sizeof why);
         if (rc == RC_OK) rc = check_member_file(io, dir, why, sizeof why);
     }
-    note(&scrub.raft, rc == RC_OK ? RC_OK : RC_CORRUPT, "Raft log", bytes_of(why));
+    bool is_damaged = rc != RC_OK && rc != RC_FULL && rc != RC_NOMEM;
+    note(&scrub.raft, is_damaged ? RC_CORRUPT : rc, "Raft log", bytes_of(why));
 }
 
 static void *run(void *io)
@@ -190,7 +192,8 @@ static void cron(struct worker *w, int64_t now_ms)
     scrub.asked_before[w->index] = asked;
     if (w->index != 0 || scrub.runs) return;
     if (node_loading() || scrub.began_ms == 0) scrub.began_ms = mono_ms();
-    if (!node_loading() && !node.stopping) lead(w);
+    /* The temporary node of a restore lacks keys, so it must never write a checkpoint. */
+    if (!node_loading() && !node.stopping && !bypass_is_on) lead(w);
 }
 
 static bool is_running(const struct worker *w)

@@ -157,6 +157,7 @@ static enum rc next_file(struct log_follower *f)
     f->fd = err < 0 ? err : open_segment(f);
     int64_t size = f->fd < 0 ? f->fd : f->io->ops->file_size(f->io, f->fd);
     if (size < 0) f->file_end = 0; /* Make the next call open the file again. */
+    if (size < 0 && f->on_disk) return rc_from_errno((int)size);
     if (size < 0) return size == -ENOENT ? RC_NOTFOUND : RC_IO;
     uint64_t end = f->file.lsn + journal_file_capacity((uint64_t)size);
     if (end < f->file_end) f->file_end = end;

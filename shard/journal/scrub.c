@@ -53,6 +53,12 @@ bool journal__ends_early(const struct journal_set *set, const struct journal__wa
 
 /* ---- Reading the files again. */
 
+/* Any failure to read is damage, except a lack of descriptors or memory. */
+static enum rc verdict_on(enum rc rc)
+{
+    return rc == RC_OK || rc == RC_FULL || rc == RC_NOMEM ? rc : RC_CORRUPT;
+}
+
 static enum rc scrub_range(struct journal_set *set, struct io *io, const struct log_range *range,
                            const struct journal_scrub *scrub, struct buf *why)
 {
@@ -65,11 +71,9 @@ static enum rc scrub_range(struct journal_set *set, struct io *io, const struct 
     journal__follow_on_disk(f);
     while (rc == RC_OK && seen.end < range->to) {
         /* A recorded end may be inside a frame, and then that whole frame is needed. */
-        if (log_follower_next(f, range->is_open ? range->to : UINT64_MAX, &frame) != RC_OK ||
-            !journal_check_frames(frame, &seen))
-            rc = RC_CORRUPT;
-        else if (!scrub->pace(frame.len))
-            rc = RC_CLOSED;
+        rc = verdict_on(log_follower_next(f, range->is_open ? range->to : UINT64_MAX, &frame));
+        if (rc == RC_OK && !journal_check_frames(frame, &seen)) rc = RC_CORRUPT;
+        if (rc == RC_OK && !scrub->pace(frame.len)) rc = RC_CLOSED;
     }
     if (rc == RC_CORRUPT)
         buf_addf(why, "a file %s/log-%08u-%02u-… is damaged or missing at position %llu", set->dir,
@@ -99,7 +103,7 @@ enum rc journal_scrub(struct journal_set *set, struct io *io, const struct journ
     if (rc != RC_OK) {
         why->len = 0;
         buf_addf(why, "%s/MANIFEST is damaged or missing", set->dir);
-        return RC_CORRUPT;
+        return verdict_on(rc);
     }
     journal_outline(set, &manifest, &history);
     if (!journal_ranges(buf_bytes(&manifest), &ranges, &facts)) rc = RC_NOMEM;

@@ -106,6 +106,24 @@ def test_intact_files_are_never_taken_for_damaged(tmp_path):
             moon.kill()
 
 
+def test_a_backup_and_a_repaired_directory_count_as_intact(tmp_path):
+    """The segments of a backup have other sizes, and a repair leaves files that end before their planned size."""
+    def scrubs_clean(folder):
+        with start_moon(shards=3, folder=str(folder), appendonly="yes", args=["--scrub-interval", "1", "--scrub-rate", "0"]) as moon:
+            soon(lambda: facts(moon)["scrubs"] != "0")
+            return facts(moon)["scrub_damage_found"] == "0" and facts(moon)["scrub_bytes"] != "0"
+
+    with start(tmp_path) as moon:
+        fill(moon, "old")
+        checkpoint(moon)
+        fill(moon, "new")
+        backup = done("backup", "create", tmp_path / "store", "-p", moon.port).split()[-1]
+        moon.stop()
+    flip(*find(f"{tmp_path}/log/log-*", b"new-value"))
+    done("data", "repair", tmp_path, "--yes")
+    assert scrubs_clean(tmp_path) and scrubs_clean(backup)
+
+
 def test_members_rewrite_their_raft_logs():
     with start_cluster(1, 2, appendonly="yes", args=["--scrub-interval", "0"]) as cluster:
         ask(cluster.nodes, "ACL", "SETUSER", "ann", "~secret")
