@@ -171,21 +171,30 @@ struct note_end {
     uint16_t opcode, argc;
 };
 
-/* Most notes take no more than their request, their reply or the element that goes. But a list packs
- * short elements, and these three commands can reach any number of them. */
+static int64_t count_trimmed(const struct request *rq, int64_t len)
+{
+    int64_t first, last;
+    if (!num_parse_i64(rq->argv[2], &first) || !num_parse_i64(rq->argv[3], &last)) return 0;
+    first = first < -len ? 0 : first < 0 ? first + len : first;
+    last = last < 0 ? last + len : last < len ? last : len - 1;
+    return first <= last ? len - (last - first + 1) : len;
+}
+
+/* Most notes take no more than their request or the element that goes, but a list packs short
+ * elements. Any number among the arguments of a pop or move may be its count. */
 static size_t most_bytes(const struct request *rq, const struct record *r)
 {
     uint32_t op = rq->spec->opcode;
-    int64_t first, last;
-    if (r == NULL || record_type(r) != VALUE_LIST) return 0;
-    int64_t len = (int64_t)list_len(r);
+    if (r == NULL || record_type(r) != VALUE_LIST || !(rq->spec->flags & CMD_WRITE) ||
+        rq->spec->copy == COPIES_LENGTH || op == OP_LSET)
+        return 0;
+    int64_t len = (int64_t)list_len(r), reach = 0, count;
     if (op == OP_LREM || op == OP_LINSERT)
         return (size_t)len * sizeof(struct note_end) + value_bytes(r);
-    if (op != OP_LTRIM || !num_parse_i64(rq->argv[2], &first) || !num_parse_i64(rq->argv[3], &last))
-        return 0;
-    first = first < -len ? 0 : first < 0 ? first + len : first;
-    last = last < 0 ? last + len : last < len ? last : len - 1;
-    return (size_t)(first <= last ? len - (last - first + 1) : len) * sizeof(struct note_end);
+    if (op == OP_LTRIM) return (size_t)count_trimmed(rq, len) * sizeof(struct note_end);
+    for (uint32_t i = 2; i < rq->argc; i++)
+        if (num_parse_i64(rq->argv[i], &count) && count > reach) reach = count;
+    return (size_t)(reach < len ? reach : len) * sizeof(struct note_end);
 }
 
 /* The buffer of the notes may be twice their size. */

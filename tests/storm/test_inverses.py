@@ -156,7 +156,7 @@ def test_an_inverse_stays_within_the_work_budget():
     with start_moon(args=["--txn-max-bytes", 100_000]) as node, node.client() as c:
         c.pipeline([*[("RPUSH", "k", *[1] * 10_000)] * 50, ("CONFIG", "SET", "maxmemory-work", "4mb")])
         assert c.pipeline_raw([("TXN", "BEGIN"), ("LTRIM", "k", 1, -2), ("LLEN", "k"), ("TXN", "COMMIT")])[2:] == [b":499998\r\n", b"+OK\r\n"]
-        for command in ("LTRIM", "k", 0, 0), ("LREM", "k", 0, 1):
+        for command in ("LTRIM", "k", 0, 0), ("LREM", "k", 0, 1), ("LMPOP", 1, "k", "LEFT", "COUNT", 400_000):
             assert b"too large" in c.pipeline_raw([("TXN", "BEGIN"), command, ("TXN", "ABORT")])[1]
         assert c.call("LLEN", "k") == 499998
         c.call("HSET", "h", "f", "v" * 1_000_000)
