@@ -31,7 +31,7 @@ REPEATED = {("CONFIG", "SET"), ("CONFIG", "RESETSTAT"), ("FT.CONFIG", "SET"), ("
 # A test that uses one of these would wait for something that cannot happen, so it fails at once.
 REFUSED_SETTINGS = {"--replicaof", "--config"}
 REFUSED_COMMANDS = re.compile(rb"\*\d\r\n\$\d\r\n(DEBUG\r\n\$\d\r\n(SLEEP|LOCK-KEY)|REPLICAOF|SLAVEOF|PSYNC|CDC\.READ)\r\n")
-UNCOUNTED = re.compile(rb"^(\w+):0\r$", re.M)
+UNCOUNTED = re.compile(rb"^(\w+(?=:0\r)|acl_access_denied_\w+):(\d+)\r$", re.M)
 PORTS = {}  # Maps a test's folder to the ports of the members that have their data in it.
 
 
@@ -43,6 +43,15 @@ def with_text(raw, change):
     """Changes the text of a bulk or verbatim string."""
     text = change(raw[raw.index(b"\n") + 1:-2])
     return b"%s%d\r\n%s\r\n" % (raw[:1], len(text), text)
+
+
+def with_owners_denials(raw, others):
+    """Adds to a reply of ACL LOG what the owners have refused in scripts that ran there, newest first."""
+    def entries(reply):
+        return re.split(rb"(?=[*%]\d+\r\n\$5\r\ncount\r\n)", reply)[1:]
+    found = [entry for reply in others for entry in entries(reply) if b"\r\nlua\r\n" in entry]
+    merged = sorted(entries(raw) + found, key=lambda entry: -int(re.search(rb"last-updated\r\n:(\d+)", entry)[1]))
+    return b"*%d\r\n%s" % (len(merged), b"".join(merged)) if found else raw
 
 
 class FrontClient(Client):
@@ -72,6 +81,8 @@ class FrontClient(Client):
             return next((reply for reply in self.front.ask_owners(command) if reply.startswith(b"-")), raw)
         if name == ("DEBUG", "DIGEST"):
             return b"+%040x\r\n" % functools.reduce(operator.xor, (int(value_of(reply), 16) for reply in self.front.ask_owners(command)))
+        if name == ("ACL", "LOG"):
+            return with_owners_denials(raw, self.front.ask_owners(command))
         if name == ("CLIENT", "LIST"):
             return with_text(raw, lambda text: re.sub(rb"id=.* name=stand-in .*\n", b"", text))
         if name[:1] == ("INFO",):
@@ -112,7 +123,7 @@ class Front(Server):
 
     def with_owners_counts(self, raw, owners):
         """Replaces each count of INFO that is 0 at the front, such as that of expired keys, with the sum of the owners' counts, and adds the
-        calls of commands that only they have run."""
+        calls of commands that only they have run, and their denials."""
         counts = collections.Counter()
         for name, count in re.findall(rb"^(\w+):(\d+)\r$", owners, re.M):
             counts[name] += int(count)
@@ -122,7 +133,7 @@ class Front(Server):
         for name, count in re.findall(rb"^(cmdstat_\w+:calls=)(\d+)", owners, re.M):
             calls[name] += int(count)
         more = b"".join(b"%s%d,\r\n" % line for line in calls.items() if line[0] not in raw)
-        return with_text(raw, lambda text: UNCOUNTED.sub(lambda line: b"%s:%d\r" % (line[1], counts[line[1]]), text) + more)
+        return with_text(raw, lambda text: UNCOUNTED.sub(lambda line: b"%s:%d\r" % (line[1], int(line[2]) + counts[line[1]]), text) + more)
 
     def form(self, is_new):
         clients = list(map(self.log_in, self.members))
