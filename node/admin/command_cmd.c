@@ -215,7 +215,7 @@ static void write_info(struct call *c)
         return;
     }
     reply_array(c->reply, c->argc - 2);
-    for (uint32_t i = 2; i < c->argc; i++) {
+    for (uint32_t i = 2; i < c->argc && !c->reply->muted; i++) {
         const struct cmd_spec *s = commands_find_full(c->argv[i]);
         if (s != NULL)
             reply_info(c->reply, s);

@@ -158,7 +158,7 @@ void command_docs(struct call *c)
     for (uint32_t i = 2; i < c->argc; i++)
         known += commands_find_full(c->argv[i]) != NULL;
     reply_map(c->reply, known);
-    for (uint32_t i = 2; i < c->argc; i++) {
+    for (uint32_t i = 2; i < c->argc && !c->reply->muted; i++) {
         const struct cmd_spec *s = commands_find_full(c->argv[i]);
         if (s != NULL) reply_docs(&w, s, false);
     }

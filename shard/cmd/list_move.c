@@ -2,6 +2,7 @@
  * before they are dropped, because only pushing can fail. */
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 #include "shard/types/list.h"
 
 #define RECORD_ELEMENTS 128u
@@ -166,7 +167,9 @@ static void move(struct exec *x, struct move *m)
         return;
     }
     if (m->count > list_len(source)) m->count = list_len(source);
-    if (!exec_reserve(x, copy_elements(x, source, m))) return;
+    if (!exec_afford_scratch(x, m->count * (sizeof *m->elements + 2 * ELEMENT_LOG_BYTES)) ||
+        !exec_reserve(x, copy_elements(x, source, m)))
+        return;
     if (source == target ? !move_round(x, m, list_len(source)) : !move_between(x, m)) return;
     reply_array(x->reply, (int64_t)m->count);
     for (uint64_t i = 0; i < m->count; i++)

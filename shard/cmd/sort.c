@@ -34,6 +34,7 @@ struct sort {
 #define FREE_GETS 32u
 #define FREE_PATTERN_BYTES 4096u
 #define GET_STEPS 24u
+#define NUMBER_BYTES 16u /* The copy of an element that is stored as an integer. */
 
 struct item {
     struct bytes element;
@@ -497,6 +498,15 @@ static uint64_t pattern_steps(const struct sort *s, const struct record *r)
                        (GET_STEPS * window(s, len, &first) + COPY_STEPS(value_bytes(r)) / 16);
 }
 
+static uint64_t scratch_bytes(const struct sort *s, const struct record *r)
+{
+    uint64_t first, len = r != NULL ? value_len(r) : 0, kept = window(s, len, &first);
+    uint64_t bytes = (s->as_they_come ? kept : len) * (sizeof(struct item) + 2 * NUMBER_BYTES);
+    if (s->store_arg != 0)
+        bytes += kept * (s->gets > 0 ? s->gets : 1) * (sizeof(struct bytes) + NUMBER_BYTES);
+    return bytes;
+}
+
 static void sort(struct exec *x, bool stores)
 {
     struct sort s = {.x = x, .count = -1};
@@ -512,6 +522,7 @@ static void sort(struct exec *x, bool stores)
     }
     struct items items = {.x = x};
     give_set_an_order(&s, r);
+    if (!exec_afford_scratch(x, scratch_bytes(&s, r))) return;
     take(&s, &items, r);
     if (!s.as_they_come) {
         if (!weigh(&s, &items)) return;

@@ -1,5 +1,22 @@
 #include "shard/cmd/store.h"
 
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+
+#define SLACK_BYTES (1u << 20)
+
+bool store_fits_quota(struct exec *x, const struct record *fresh, struct bytes key)
+{
+    if (likely(!(x->access & ACCESS_SCOPED))) return true;
+    uint64_t quota = account_quota(work_memory_for(key).tenant);
+    if (quota == 0 || value_bytes(fresh) <= quota + SLACK_BYTES) return true;
+    reply_errorf(x->reply,
+                 "ERR workspace quota of %llu bytes exceeded by this value alone. Store less, or "
+                 "have it raised with WS QUOTA id BYTES n",
+                 (unsigned long long)quota);
+    return false;
+}
+
 void store_nothing(struct exec *x, struct bytes key)
 {
     struct change to;
@@ -19,7 +36,8 @@ static void replace(struct exec *x, struct bytes key, struct record *fresh, enum
     enum value_type was = exec_peek_type(x, &to);
     /* Reserve WAL space for the value, for a DEL of the destination, and for another DEL in case
      * the destination has expired. */
-    if (!exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
+    if (!store_fits_quota(x, fresh, key) ||
+        !exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
         exec_free_record(x, fresh);
         return;
     }

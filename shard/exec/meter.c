@@ -4,7 +4,9 @@
 
 #include <stdlib.h>
 
+#include "shard/base/account.h"
 #include "shard/base/glob.h"
+#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/running.h"
@@ -31,6 +33,8 @@ struct exec_meter *exec_meter(const struct exec *x)
                              .is_unlimited = is_logged};
     if (has_key || x->spec->find_keys != NULL)
         m->memory = work_memory_for(has_key ? x->argv[x->spec->keys.first] : x->key.name);
+    else
+        m->memory.tenant = account_payer();
     if (!is_logged) budget_reply_tenant = m->memory.tenant;
     return m;
 }
@@ -51,6 +55,16 @@ bool exec_take_memory(struct exec *x, size_t bytes)
     if (bytes > PTRDIFF_MAX || !work_memory_resize(&m->memory, m->taken + bytes)) return false;
     m->taken += bytes;
     return true;
+}
+
+bool exec_afford_scratch(struct exec *x, uint64_t bytes)
+{
+    if (likely(bytes < WORK_STEP_BYTES)) return true;
+    const struct exec_meter *m = exec_meter(x);
+    if (m->is_unlimited || (headroom_has(bytes) && !account_would_exhaust(m->memory.tenant, bytes)))
+        return true;
+    reply_error(x->reply, ERR_BUDGET);
+    return false;
 }
 
 bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,

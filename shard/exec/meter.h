@@ -31,6 +31,10 @@ struct exec_meter *exec_meter(const struct exec *x);
  * ends. */
 MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
 MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
+/* For scratch memory that grows with a value's elements, and so can be far larger than a compact
+ * value. It need not fit the work budget, only the process and the workspace's memory for
+ * connections. Returns false after replying ERR_BUDGET. */
+MUST_CHECK bool exec_afford_scratch(struct exec *x, uint64_t bytes);
 /* Matches a glob pattern, for a command that only reads. Once the steps are used up it returns
  * false, and `reply`, which is the command's own, is replaced by ERR_STEPS at its end. */
 bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,

@@ -60,3 +60,29 @@ def test_the_history_of_removals_stays_near_the_quota(node):
             c.call("LPOP", key)
     assert tenant.info(node)["bytes"] < 10 << 20
     assert c.call("DEL", key) == 1
+
+
+def test_sorting_small_numbers_counts_its_scratch_memory(node):
+    c = Workspace(node, "BYTES", "4mb").client()
+    for _ in range(10):
+        c.call("RPUSH", "l", *[1] * 60_000)
+    with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+        c.call("SORT", "l", "BY", "nosort", *["GET", "#"] * 32, "STORE", "sorted")
+    assert c.call("SORT", "l", "BY", "nosort", "LIMIT", 0, 1) == [b"1"]
+
+
+def test_a_union_of_integer_sets_counts_its_scratch_memory(node):
+    c = Workspace(node, "BYTES", "8mb").client()
+    c.pipeline([("SADD", k, *range(k * 500, k * 500 + 500)) for k in range(1500)])
+    with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+        c.call("ZUNION", 1500, *range(1500))
+
+
+def test_no_single_result_dwarfs_the_quota(node):
+    admin, c = node.client(), Workspace(node, "BYTES", "1mb").client()
+    admin.call("SETRANGE", "zeros", 10 << 20, "x")
+    c.pipeline([("SADD", k, *range(k * 500, k * 500 + 500)) for k in range(200)])
+    for request in ("RESTORE", "result", 0, admin.call("DUMP", "zeros")), ("ZUNIONSTORE", "result", 200, *range(200)):
+        with pytest.raises(ReplyError, match="exceeded by this value alone"):
+            c.call(*request)
+    assert c.call("EXISTS", "result") == 0
