@@ -8,7 +8,8 @@
 
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
-#include "shard/resp/reply.h"
+#include "shard/base/budget.h"
+#include "shard/base/buf.h"
 
 struct highlighter {
     struct text *text;
@@ -109,16 +110,31 @@ void highlighter_each(const struct highlighter *h, struct bytes value,
 
 /* ---- Marking the matched words. */
 
+#define FREE_BYTES (4u << 20) /* A result below this size grows without asking the work budget. */
+
+struct result {
+    struct buf *text;
+    bool is_refused;
+};
+
+static void add(struct result *r, struct bytes more)
+{
+    size_t need = r->text->len + more.len;
+    if (!r->is_refused && need > r->text->cap && need >= FREE_BYTES)
+        r->is_refused = !budget_takes_reply(need, 2 * need);
+    if (!r->is_refused) buf_add_bytes(r->text, more);
+}
+
 struct marks {
     struct bytes value, open, close;
     uint32_t copied; /* The number of bytes of the value that are copied to the output. */
     uint32_t end;    /* The end offset of the currently open highlight, or 0. */
-    struct reply *out;
+    struct result *out;
 };
 
 static void copy_to(struct marks *m, uint32_t end)
 {
-    reply_raw(m->out, bytes_view(m->value.data + m->copied, end - m->copied));
+    add(m->out, bytes_view(m->value.data + m->copied, end - m->copied));
     m->copied = end;
 }
 
@@ -126,7 +142,7 @@ static void close_mark(struct marks *m)
 {
     if (m->end == 0) return;
     copy_to(m, m->end);
-    reply_raw(m->out, m->close);
+    add(m->out, m->close);
     m->end = 0;
 }
 
@@ -137,7 +153,7 @@ static void mark(struct marks *m, uint32_t at, uint32_t end)
     if (m->end == 0 || at >= m->end) {
         close_mark(m);
         copy_to(m, at);
-        reply_raw(m->out, m->open);
+        add(m->out, m->open);
     }
     if (end > m->end) m->end = end;
 }
@@ -145,8 +161,8 @@ static void mark(struct marks *m, uint32_t at, uint32_t end)
 bool highlight(const struct highlighter *h, struct bytes value, struct bytes open,
                struct bytes close, struct buf *out)
 {
-    struct reply text = {.out = out, .may_refuse = true};
-    struct marks marks = {.value = value, .open = open, .close = close, .out = &text};
+    struct result result = {.text = out};
+    struct marks marks = {.value = value, .open = open, .close = close, .out = &result};
     UNINITIALIZED struct words words;
     struct word word;
     words_begin(&words, value, WORDS_OF_DOCUMENT);
@@ -155,7 +171,7 @@ bool highlight(const struct highlighter *h, struct bytes value, struct bytes ope
     }
     close_mark(&marks);
     copy_to(&marks, (uint32_t)value.len);
-    return !text.too_large;
+    return !result.is_refused;
 }
 
 /* ---- Choosing passages. */
@@ -247,7 +263,7 @@ static void fill_up(struct passage *p, uint32_t words, uint32_t low, uint32_t hi
 }
 
 static void write_passage(const struct texture *x, const struct passage *p, struct bytes value,
-                          const struct summary *how, struct reply *out)
+                          const struct summary *how, struct result *out)
 {
     struct marks marks = {.value = value, .open = how->open, .close = how->close, .out = out};
     marks.copied = x->words[p->first].at;
@@ -256,13 +272,13 @@ static void write_passage(const struct texture *x, const struct passage *p, stru
     }
     close_mark(&marks);
     if (x->words[p->last].end > marks.copied) copy_to(&marks, x->words[p->last].end);
-    reply_raw(out, how->separator);
+    add(out, how->separator);
 }
 
 bool summarize(const struct highlighter *h, struct bytes value, const struct summary *how,
                struct buf *out)
 {
-    struct reply text = {.out = out, .may_refuse = true};
+    struct result result = {.text = out};
     struct texture x = {.count = 0};
     uint32_t words = how->words == 0 ? 1 : how->words;
     read_words(h, value, &x);
@@ -278,9 +294,9 @@ bool summarize(const struct highlighter *h, struct bytes value, const struct sum
         uint32_t low = i == 0 ? 0 : x.passages[i - 1].last + 1;
         uint32_t high = i + 1 < count ? x.passages[i + 1].first - 1 : x.count - 1;
         fill_up(&x.passages[i], words, low, high);
-        write_passage(&x, &x.passages[i], value, how, &text);
+        write_passage(&x, &x.passages[i], value, how, &result);
     }
     mem_free(MEM_ENGINE, x.words, x.cap * sizeof *x.words);
     mem_free(MEM_ENGINE, x.passages, x.passages_cap * sizeof *x.passages);
-    return !text.too_large;
+    return !result.is_refused;
 }
