@@ -5,13 +5,14 @@
 
 #define SLACK_BYTES (1u << 20)
 
-bool store_fits_quota(struct exec *x, const struct record *fresh, struct bytes key)
+bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key)
 {
-    if (likely(!(x->access & ACCESS_SCOPED))) return true;
+    if (likely(bytes <= SLACK_BYTES || !(x->access & ACCESS_SCOPED))) return true;
     uint64_t quota = account_quota(work_memory_for(key).tenant);
-    if (quota == 0 || value_bytes(fresh) <= quota + SLACK_BYTES) return true;
+    if (quota == 0 || bytes <= quota + SLACK_BYTES) return true;
     reply_errorf(x->reply,
-                 "ERR workspace quota of %llu bytes exceeded by this value alone. Store less, or "
+                 "ERR workspace quota of %llu bytes exceeded by this command alone. Ask for less "
+                 "at once, or "
                  "have it raised with WS QUOTA id BYTES n",
                  (unsigned long long)quota);
     return false;
@@ -36,7 +37,7 @@ static void replace(struct exec *x, struct bytes key, struct record *fresh, enum
     enum value_type was = exec_peek_type(x, &to);
     /* Reserve WAL space for the value, for a DEL of the destination, and for another DEL in case
      * the destination has expired. */
-    if (!store_fits_quota(x, fresh, key) ||
+    if (!store_fits_quota(x, value_bytes(fresh), key) ||
         !exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
         exec_free_record(x, fresh);
         return;

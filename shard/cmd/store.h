@@ -11,8 +11,8 @@
 void store_result(struct exec *x, struct bytes key, struct record *fresh, enum notify_class cls,
                   const char *event);
 void store_nothing(struct exec *x, struct bytes key);
-/* Quotas see only a request's arguments. This returns false after an error reply if the value that
- * it has built is clearly larger than its workspace's whole quota. */
-MUST_CHECK bool store_fits_quota(struct exec *x, const struct record *fresh, struct bytes key);
+/* Quotas see only a request's arguments. This returns false after an error reply if the `bytes`
+ * that it would store are clearly larger than its workspace's whole quota. */
+MUST_CHECK bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key);
 
 #endif

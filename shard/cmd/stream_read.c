@@ -6,12 +6,17 @@
 #include <stdio.h>
 
 #include "shard/cmd/cmd.h"
+#include "shard/cmd/store.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/cmd/stream_deliver.h"
 #include "shard/db/cold.h"
 #include "shard/exec/block.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/long_names.h"
+
+#define ENTRY_REPLY_BYTES_MIN 29u
+#define PENDING_BYTES                                                                              \
+    112u /* A pending entry, with its places in the trees of its group and consumer. */
 #include "shard/exec/meter.h"
 
 struct reading {
@@ -353,6 +358,25 @@ static bool afford_names(struct exec *x, const struct reading *a, const struct s
     return true;
 }
 
+/* A pending entry can take ten times the memory of the entry itself. Returns false after an error
+ * reply if the new ones alone would exceed the workspace's quota. */
+static bool afford_pending(struct exec *x, const struct reading *a, const struct source *s)
+{
+    uint64_t count = 0;
+    if (likely(!(x->access & ACCESS_SCOPED))) return true;
+    uint64_t most = UINT64_MAX;
+    if (a->budget != NULL) {
+        size_t by_size = 1 + (a->budget->until - x->reply->start) / ENTRY_REPLY_BYTES_MIN;
+        most = a->budget->entries < by_size ? a->budget->entries : by_size;
+    }
+    for (uint32_t i = a->from; i < a->until && count < most; i++) {
+        struct reading rest = *a;
+        if (rest.max == 0 || rest.max > most - count) rest.max = most - count;
+        count += count_new(&rest, &s[i]);
+    }
+    return store_fits_quota(x, count * PENDING_BYTES, x->argv[a->first]);
+}
+
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */
 static bool reserve(struct exec *x, const struct reading *a, const struct source *s)
 {
@@ -457,7 +481,9 @@ static void run_xreadgroup(struct exec *x)
     }
     if (!parse(x, &a) || !exec_afford_keys(x, a.first, a.keys)) return;
     struct source *s = arena_alloc(x->scratch, a.keys * sizeof *s);
-    if (!find_group_sources(x, &a, s, &serving) || !afford_names(x, &a, s)) return;
+    if (!find_group_sources(x, &a, s, &serving) || !afford_names(x, &a, s) ||
+        !afford_pending(x, &a, s))
+        return;
     bool several = a.until - a.from > 1 || a.idle >= 0 || s[a.from].consumer == NULL;
     if (several && !reserve(x, &a, s)) return;
     if (serving > 0 && !exec_claim(x)) return;

@@ -82,7 +82,13 @@ def test_no_single_result_dwarfs_the_quota(node):
     admin, c = node.client(), Workspace(node, "BYTES", "1mb").client()
     admin.call("SETRANGE", "zeros", 10 << 20, "x")
     c.pipeline([("SADD", k, *range(k * 500, k * 500 + 500)) for k in range(200)])
-    for request in ("RESTORE", "result", 0, admin.call("DUMP", "zeros")), ("ZUNIONSTORE", "result", 200, *range(200)):
-        with pytest.raises(ReplyError, match="exceeded by this value alone"):
+    c.call("EVAL", "for i = 1, 25000 do redis.call('XADD', KEYS[1], '1-' .. i, 1, 1) end", 1, "s")
+    c.call("XGROUP", "CREATE", "s", "g", 0)
+    read = ("XREADGROUP", "GROUP", "g", "c")
+    for request in (
+        ("RESTORE", "result", 0, admin.call("DUMP", "zeros")), ("ZUNIONSTORE", "result", 200, *range(200)), (*read, "STREAMS", "s", ">")
+    ):
+        with pytest.raises(ReplyError, match="exceeded by this command alone"):
             c.call(*request)
     assert c.call("EXISTS", "result") == 0
+    assert c.call(*read, "COUNT", 1, "STREAMS", "s", ">") == [[b"s", [[b"1-1", [b"1", b"1"]]]]]
