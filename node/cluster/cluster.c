@@ -306,6 +306,9 @@ const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
     case ROUTE_DOWN:
         return "Script attempted to execute a command while the cluster is down";
     case ROUTE_UNSERVED:
+        /* A node that has yet to join has run nothing, so its clients may try again. */
+        if ((rq->access & ACCESS_ONE_ADDRESS) && w->map->slots_count == 0)
+            return "-CLUSTERDOWN Hash slot not served";
         return "Script attempted to access a slot not served";
     case ROUTE_CROSSSLOT:
     case ROUTE_ASK:

@@ -4,6 +4,7 @@ import pytest
 from moonlib.across import PROXY, apart, counter, is_idle
 from moonlib.cluster import soon, start_cluster
 from moonlib.resp import encode
+from moonlib.server import start_moon
 from moonlib.workspaces import Workspace
 
 A, B, C = apart()
@@ -95,3 +96,10 @@ def test_a_due_job_leaves_a_schedule_that_is_too_large_to_copy(nodes, ready):
     nodes[1].call("CONFIG", "SET", "txn-max-bytes", 100_000)
     assert nodes[0].call("EVAL", script, 2, B, ready) == [b"0" * 100]
     assert nodes[0].connection.pipeline([("LRANGE", ready, 0, -1), ("ZCARD", B)]) == [[b"due"], 3000]
+
+
+def test_a_node_that_has_yet_to_join_refuses_a_script_like_a_command():
+    with start_moon(args=["--cluster-enabled", "yes", *PROXY]) as node:
+        c = node.client()
+        for command in ["GET", "k"], ["EVAL", "return redis.call('GET', 'k')", 0]:
+            assert c.call_raw(*command).startswith(b"-CLUSTERDOWN Hash slot not served")
