@@ -163,7 +163,8 @@ static void end(struct attempt *a)
 /* Each byte is copied about three times on its way. */
 bool attempt__fits(struct attempt *a)
 {
-    return work_memory_resize(&a->memory, 3 * (a->request_bytes + a->result_bytes));
+    return work_memory_resize(&a->memory,
+                              3 * (a->request_bytes + a->result_bytes + a->messages.len));
 }
 
 void attempt__sleep(struct attempt *a, uint32_t ms)

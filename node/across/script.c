@@ -99,6 +99,7 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
         if ((int64_t)a->messages.len > txn_settings.bytes_max)
             steps__fail(a, FAILED_FINAL,
                         "ERR transaction too large: its messages are over txn-max-bytes");
+        if (!attempt__fits(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
         reply_i64(reply, (int64_t)channel_count_in_script(rq));
     } else if (rq->spec->run == NULL) {
         return false;

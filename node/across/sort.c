@@ -36,6 +36,7 @@ static bool count_bytes(struct sorting *s, uint64_t bytes)
     s->attempt->result_bytes += bytes;
     if ((int64_t)s->bytes > txn_settings.bytes_max)
         steps__fail(s->attempt, FAILED_FINAL, ACROSS_TOO_LARGE);
+    if (!attempt__fits(s->attempt)) steps__fail(s->attempt, FAILED_FINAL, ERR_BUDGET);
     return s->attempt->failure == FAILED_NOT;
 }
 

@@ -303,7 +303,7 @@ static void limit_reply(struct upstream *u, struct conn *c)
 }
 
 /* A reply counts for the client's workspace while it arrives. One that is being passed on is bounded by
- * credit, and a request across nodes has its own budget. */
+ * credit. A request across nodes has its own budget, but that sees a reply only once it is whole. */
 static void add_to_value(struct upstream *u, struct bytes more)
 {
     struct conn *c = u->client->conn;
@@ -312,7 +312,7 @@ static void add_to_value(struct upstream *u, struct bytes more)
     (void)account_work_for(before);
     if (unlikely(c->unread.tenant != 0) && u->value != &u->push &&
         u->value->len > SMALL_OUTPUT_BYTES && u->sent->merged == 0 && !u->sent->inquires &&
-        u->sent->taker == NULL && !conn_is_peer(c))
+        !conn_is_peer(c))
         limit_reply(u, c);
 }
 

@@ -1,7 +1,10 @@
 """A small request that makes the node repeat one long text many times. It fails, and neither the node nor a neighbour notices."""
+import contextlib
+
 import pytest
 
-from moonlib.resp import ReplyError
+from moonlib.cluster import start_cluster
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -92,3 +95,21 @@ def test_no_single_result_dwarfs_the_quota(node):
             c.call(*request)
     assert c.call("EXISTS", "result") == 0
     assert c.call(*read, "COUNT", 1, "STREAMS", "s", ">") == [[b"s", [[b"1-1", [b"1", b"1"]]]]]
+
+
+def test_requests_across_nodes_share_the_limits_of_their_workspace():
+    with start_cluster(primaries=3, prefix=CAPPED) as cluster:
+        tenant, keys = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "16mb"), range(40)
+        c = tenant.client()
+        for key in keys:  # Each node must first learn of the workspace.
+            until(lambda key=key: c.call_raw("SET", key, LONG[:200_000]) == b"+OK\r\n")
+        script = "for i = 1, #KEYS do redis.call('EXISTS', KEYS[i]) end for i = 1, 100 do redis.call('PUBLISH', 'news', ARGV[1]) end"
+        with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+            c.call("EVAL", script, len(keys), *keys, LONG)
+        clients = [tenant.client() for _ in range(100)]
+        for client in clients:
+            client.send(encode(["MGET", *keys, *keys, *keys]))
+        for client in clients:
+            with client, contextlib.suppress(ConnectionResetError):
+                client.socket.recv(1)
+        assert all(node.call("PING") == b"PONG" for node in cluster.nodes)
