@@ -387,8 +387,11 @@ void wake__init(void);
 const struct cmd_spec *wake__find(struct bytes name); /* Finds a peer's command that waits. */
 /* For a read of streams: writes each stream's last ID to `ends`, and puts it in place of a "$". */
 void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
-/* Waits for at most `ms` until one of the request's keys may have something. Returns false if
- * CLIENT UNBLOCK has ended the wait; an error of that is then in a->reply. */
-bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint32_t ms);
+/* Waits for at most `ms` until one of the request's keys may have something, and adds the ids of the
+ * nodes that have given it a turn to `turns`. Returns false if CLIENT UNBLOCK has ended the wait; an
+ * error of that is then in a->reply. */
+bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms,
+                 struct buf *turns);
+void wake__pass(struct attempt *a, struct buf *turns); /* Ends those turns. */
 
 #endif

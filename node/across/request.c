@@ -11,7 +11,6 @@
 
 #define CUT_PATIENCE_MS 4500u /* A request that cannot reach a node is refused after this long. */
 #define RETRY_PAUSE_MS_MAX 50u
-#define WAKE_MS_MAX 2000u /* A blocked client tries again after this long, whatever it has heard. */
 
 bool across_is_on(const struct conn *c)
 {
@@ -178,11 +177,11 @@ static bool may_go_on(struct attempt *a, const struct request *rq)
     return false;
 }
 
-/* Between its attempts a blocked client holds nothing. It waits for a wake-up, never for a pop. */
+/* Between its attempts a blocked client claims nothing. It waits for a wake-up, never for a pop. */
 static void try_until_served(struct attempt *a)
 {
     struct request *rq = &calls_of(a)->rq;
-    struct buf ends = {.tag = MEM_CONN};
+    struct buf ends = {.tag = MEM_CONN}, turns = {.tag = MEM_CONN};
     int64_t timeout_ms = 0;
     const char *error =
         block_timeout_of(rq, reactor_now_ms(&a->worker->shard.reactor), &timeout_ms);
@@ -190,18 +189,20 @@ static void try_until_served(struct attempt *a)
     if (error != NULL) reply_error(&(struct reply){.out = &a->reply, .proto = 2}, error);
     for (uint32_t futile = 0; error == NULL && may_go_on(a, rq);) {
         try_until_done(a, &ends);
+        wake__pass(a, &turns);
         uint64_t now_ms = attempt__now_ms(a);
         if (a->conn == NULL || !command__is_null(&a->reply)) break;
         /* Without the wait, a move replies as it does inside MULTI. */
         a->reply.len = 0;
         reply_null_array(&(struct reply){.out = &a->reply, .proto = calls_of(a)->proto});
         if (now_ms >= until_ms) break;
-        uint32_t ms = until_ms - now_ms < WAKE_MS_MAX ? (uint32_t)(until_ms - now_ms) : WAKE_MS_MAX;
-        if (!wake__await(a, rq, buf_bytes(&ends), ms) || attempt__now_ms(a) >= until_ms) break;
+        if (!wake__await(a, rq, buf_bytes(&ends), until_ms - now_ms, &turns)) break;
+        if (attempt__now_ms(a) >= until_ms) break;
         futile = attempt__now_ms(a) <= now_ms + 1 ? futile + 1 : 0;
         if (futile > 3)
             attempt__sleep(a, futile < RETRY_PAUSE_MS_MAX ? futile : RETRY_PAUSE_MS_MAX);
     }
+    wake__pass(a, &turns);
     buf_free(&ends);
 }
 

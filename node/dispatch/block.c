@@ -9,6 +9,7 @@
  *
  *   a part's note   to a shard: try your keys next, or unregister it if it is taken
  *   the home note   to the connection's worker: the answer is in the struct
+ *   the turn note   to a shard: the turn that you gave with the answer is over
  *
  * A worker that leaves a note for a sleeping shard borrows that shard and processes the note
  * itself. Each note in flight and each registration holds a reference.
@@ -72,7 +73,9 @@ struct blocked {
      * to the connection's worker. */
     struct buf reply;
     struct commit_wait *commit_wait; /* The WAL positions that the reply waits for, or NULL. */
-    struct block_note home_note;
+    struct block_note home_note, turn_note;
+    /* The part that was answered with a turn, or NULL. The connection then keeps its reference. */
+    struct block_part *turn;
     size_t bytes; /* Size of the whole allocation. */
     uint32_t parts;
     struct block_part part[]; /* Followed by argv and the arguments' bytes. */
@@ -81,7 +84,8 @@ struct blocked {
 /* Returns the command in which c is blocked, or NULL unless c has WAIT_BLOCKED. */
 static struct blocked *blocked_of(const struct conn *c)
 {
-    return c->part[CONN_PART(block)];
+    struct blocked *b = c->part[CONN_PART(block)];
+    return b != NULL && b->conn != NULL ? b : NULL;
 }
 
 static uint32_t shard_of_arg(const struct request *rq, uint32_t i)
@@ -137,7 +141,7 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
     b->ticket = receipt_ticket(c, rq->spec->flags);
     b->from = first;
     b->end = end;
-    b->home_note.of = b;
+    b->home_note.of = b->turn_note.of = b;
     buf_init(&b->reply, MEM_REPLY);
     copy_args(&b->waiter.rq, rq, (struct bytes *)(void *)(b->part + most));
     for (uint32_t i = first; i < end; i++)
@@ -306,8 +310,23 @@ bool block_let_go(struct conn *c, struct bytes wire)
     return true;
 }
 
+static void release_with_turn(struct blocked *b)
+{
+    if (b->turn != NULL) post(b->turn->shard, &b->turn_note);
+    release(b);
+}
+
+void block_pass_turn(struct conn *c)
+{
+    struct blocked *b = c->part[CONN_PART(block)];
+    if (b == NULL || b->conn != NULL) return;
+    c->part[CONN_PART(block)] = NULL;
+    release_with_turn(b);
+}
+
 static void conn_closed(struct conn *c)
 {
+    block_pass_turn(c);
     struct blocked *b = blocked_of(c);
     if (b == NULL) return;
     detach(c);
@@ -355,10 +374,13 @@ bool block_outlasts_eof(struct conn *c)
 static void arrive(struct blocked *b)
 {
     assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
-    if (b->conn != NULL && b->commit_wait != NULL)
-        commit_wait_begin_all(b->conn, b->conn->out.len, b->commit_wait);
-    if (b->conn != NULL) finish(b->conn, buf_bytes(&b->reply));
-    release(b);
+    struct conn *c = b->conn;
+    if (c != NULL && b->commit_wait != NULL) commit_wait_begin_all(c, c->out.len, b->commit_wait);
+    if (c != NULL) finish(c, buf_bytes(&b->reply));
+    if (c != NULL && b->turn != NULL && !(c->flags & CONN_CLOSING))
+        c->part[CONN_PART(block)] = b;
+    else
+        release_with_turn(b);
 }
 
 static void start(struct conn *c, struct blocked *b)
@@ -367,6 +389,7 @@ static void start(struct conn *c, struct blocked *b)
     struct worker *w = c->worker;
     const struct request *rq = &b->waiter.rq;
     int64_t ms;
+    block_pass_turn(c);
     b->conn = c;
     b->pend = conn_pend(c);
     c->part[CONN_PART(block)] = b;
@@ -442,6 +465,7 @@ static void on_served(struct shard *shard, struct waiter_part *wp, struct buf *r
     struct blocked *b = p->note.of;
     assert(worker_is_held(w) && p->shard == shard->index);
     p->registered = false;
+    if (wp->turn != NULL) b->turn = p;
     if (reply != NULL) {
         report_slowlog(w, b, reply->len);
         answer(w, b, reply, shard_bit(w->index));
@@ -639,6 +663,8 @@ void block_take(struct worker *w)
         (void)atomic_exchange_explicit(&n->posted, false, memory_order_acq_rel);
         if (n == &b->home_note)
             arrive(b);
+        else if (n == &b->turn_note)
+            shard_end_turn(&b->turn->wp);
         else
             look(w, container_of(n, struct block_part, note));
         if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);

@@ -248,7 +248,7 @@ static void close_if_recalled(const struct fragment *f)
     conn_close_after_reply(c);
 }
 
-static void end_other_waits(struct proxy_job *j)
+void job__end_waits(struct proxy_job *j)
 {
     if (j->client->unsent > 0 || j->client->conn == NULL || (j->flags & JOB_UNBLOCKED)) return;
     j->flags &= ~(uint32_t)JOB_WAKES;
@@ -262,7 +262,7 @@ static void finish(struct fragment *f)
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);
-    if (unlikely(f->job->flags & JOB_WAKES)) end_other_waits(f->job);
+    if (unlikely(f->job->flags & JOB_WAKES)) job__end_waits(f->job);
 }
 
 static void set_error(struct fragment *f, const char *code, const char *what)
@@ -598,7 +598,7 @@ void job__submit(struct proxy_job *j)
     bool is_held = p->jobs != NULL && (j->flags & JOB_PIPELINED) && !may_follow(p->last_job, j);
     enqueue(j);
     if (!is_held && p->unsent == j->count - j->done) job__send(j);
-    if (unlikely(j->flags & JOB_WAKES) && j->done > 0) end_other_waits(j);
+    if (unlikely(j->flags & JOB_WAKES) && j->done > 0) job__end_waits(j);
 }
 
 static void deliver_to_ask(struct proxy_job *j)

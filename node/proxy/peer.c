@@ -18,6 +18,7 @@
  *   @PATTERNS       lists the patterns that have subscribers
  *   @TICKET, @RECEIPT   see inquiry.c
  *   @OUTCOME id     see node/across/outcome.c
+ *   @PASS           ends the turn that a wake-up has brought (node/across/wake.c); no reply
  *   @NOP            replies as PING does
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
@@ -37,6 +38,7 @@
 #include "node/catalog/catalog.h"
 #include "node/commands.h"
 #include "node/dispatch/ask_held.h"
+#include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/channels.h"
@@ -283,7 +285,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[22], scope_command;
+static struct cmd_spec commands[23], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -306,6 +308,11 @@ static void run_join(struct call *call)
 static void run_abort(struct call *call)
 {
     txn_abort(call_conn(call));
+}
+
+static void run_pass(struct call *call)
+{
+    block_pass_turn(call_conn(call));
 }
 
 /* Builds the command spec of an internal command, which is admitted and counted like the public
@@ -337,6 +344,7 @@ void peer__init(void)
         derive("hello", "@TXN", -1, commands_by_own_name("txn.begin")->run_conn),
         derive("hello", "@JOIN", -1, run_join),
         derive("hello", "@ABORT", 1, run_abort),
+        derive("hello", "@PASS", 1, run_pass),
         derive("hello", "@FLUSHED", 2, catalog_run_flushed),
         derive("hello", "@AUDIENCE", 3, channel_run_audience),
         derive("hello", "@PATTERNS", 1, channel_run_patterns),

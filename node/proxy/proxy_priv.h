@@ -314,6 +314,7 @@ struct fragment *job__add_at(struct proxy_job *j, struct topo_id id, const struc
                              uint32_t argc);
 void job__add_answered(struct proxy_job *j, struct bytes reply);
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc);
+void job__end_waits(struct proxy_job *j); /* Makes all fragments of a JOB_WAKES answer now. */
 void job__submit(struct proxy_job *j);
 /* Queues the job, to be sent in the next event-loop iteration at the earliest. */
 void job__hold(struct proxy_job *j);

@@ -25,7 +25,9 @@ struct wait_key {
     bool ready; /* The key is in the list of ready keys. */
     /* waiters_take_ready() has returned the key, and its waiters are being served. */
     bool taken;
-    bool mixed; /* The key's waiters do not all wait for the same type. */
+    bool mixed;      /* The key's waiters do not all wait for the same type. */
+    bool has_lapsed; /* A turn has lapsed since the key was last served. */
+    uint32_t turns;
     /* Counts how often the key was taken to be served. After the first time it is never 0. */
     uint32_t round;
     uint32_t anys; /* The number of waiters that are also woken when the key is deleted. */
@@ -92,10 +94,10 @@ static struct wait_key *try_take_key(struct waiters *ws, const struct db_key *ke
     return *at = k;
 }
 
-/* Frees the key's entry unless it has waiters, is ready, or is being served. */
+/* Frees the key's entry unless it has waiters or turns, is ready, or is being served. */
 static void free_if_unused(struct waiters *ws, struct wait_key *k)
 {
-    if (k->head != NULL || k->ready || k->taken) return;
+    if (k->head != NULL || k->ready || k->taken || k->turns > 0) return;
     struct db_key key = waiters_address(k);
     *find(ws, &key) = k->next;
     stat_bump32(&ws->keys, UINT32_MAX);
@@ -245,6 +247,8 @@ static struct waiting *last_of(const struct wait_key *k, enum value_type type, u
 struct waiting *waiters_first(const struct wait_key *k, enum value_type type, uint32_t *place_out)
 {
     if (planted(LAST_WAITER_FIRST)) return last_of(k, type, place_out);
+    /* Without this, the pop that empties a key would walk its whole queue. */
+    if (k->head != NULL && !k->mixed && k->anys == 0 && !wants(k->head, type)) return NULL;
     for (const struct wait_entry *e = k->head; e != NULL; e = e->next) {
         if (!wants(e, type)) continue;
         /* All remaining waiters were already skipped in this round. */
@@ -274,7 +278,7 @@ bool waiters_are_alike(const struct wait_key *k)
 
 void waiters_release(struct waiters *ws, struct wait_key *k)
 {
-    k->taken = false;
+    k->taken = k->has_lapsed = false;
     free_if_unused(ws, k);
 }
 
@@ -288,12 +292,33 @@ void waiters_put_back(struct waiters *ws, struct wait_key *k)
     ws->ready_head = k;
 }
 
+/* ---- Turns. */
+
+void waiters_begin_turn(struct wait_key *k)
+{
+    k->turns++;
+}
+
+void waiters_end_turn(struct waiters *ws, struct wait_key *k, bool has_lapsed)
+{
+    assert(k->turns > 0);
+    k->turns--;
+    k->has_lapsed |= has_lapsed && k->head != NULL;
+    note_ready(ws, k);
+    free_if_unused(ws, k);
+}
+
+uint32_t waiters_set_aside(const struct wait_key *k)
+{
+    return k->has_lapsed ? 0 : k->turns;
+}
+
 /* ---- Checking the invariants. */
 
 static bool check_key(const struct wait_key *k, uint32_t *entries)
 {
     struct wait_entry *const *link = &k->head;
-    if (k->head == NULL && !k->ready && !k->taken) return false;
+    if (k->head == NULL && !k->ready && !k->taken && k->turns == 0) return false;
     for (const struct wait_entry *e = k->head; e != NULL; e = e->next) {
         if (e->link != link || e->key != k || entry_of(e->who, k) != e) return false;
         link = &e->next;

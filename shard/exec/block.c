@@ -229,6 +229,7 @@ bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq
 {
     p->in.type = run->type;
     p->in.any = run->waits_any;
+    p->takes_turn = run->takes_turn;
     if (run->job != NULL) {
         p->waiter->job = run->job;
         run->job->key = db_key(rq->key.db, rq->argv[run->first]);

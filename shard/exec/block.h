@@ -28,10 +28,12 @@ struct waiter {
 struct waiter_part {
     struct waiting in;
     struct waiter *waiter;
-    /* Only for a command that polls: its timer and the range of its keys in argv. */
+    /* Only for a command that polls or has a turn. */
     struct timer timer;
     struct shard *shard;
-    uint32_t first, end;
+    uint32_t first, end;   /* The keys in argv that it polls. */
+    bool takes_turn;       /* As in struct block_run. */
+    struct wait_key *turn; /* The key on which it has a turn, or NULL. */
 };
 
 static inline bool waiter_is_taken(const struct waiter *w)
@@ -59,6 +61,9 @@ struct block_run {
     bool waits_any; /* Also run again when a waited-for key is deleted or changes its type. */
     bool drained;   /* The key has no data left for its other waiters of this type either. */
     bool polls;     /* Also run again every few milliseconds. */
+    /* The command takes nothing, but wakes a client of another node. So when it is served from the
+     * queue of a list or sorted set, it gets a turn (serve.c). */
+    bool takes_turn;
     enum value_type type;
     uint32_t first, count;
     struct bytes kept;    /* Data from exec_keep(), to be handed to the waiter once there is one. */
@@ -80,6 +85,8 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
 MUST_CHECK bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq,
                            const struct block_run *run);
 void shard_unwait(struct shard *s, struct waiter_part *p);
+/* Ends p's turn, unless it has lapsed. Its key may then be ready. */
+void shard_end_turn(struct waiter_part *p);
 /* Serves the waiters of keys that have become ready, and reports each through s->on_served. Call
  * it after each command, or after the last command of an EXEC.
  *

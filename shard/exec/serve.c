@@ -10,13 +10,24 @@
  *
  * In the first two cases the key is locked until its waiters have been served. The lock belongs to
  * the key, not to a client: if one client gives up, the next takes its turn. While the WAL refuses
- * writes no key is locked, since that may last long and reads must go on. */
+ * writes no key is locked, since that may last long and reads must go on.
+ *
+ * A client that waits for keys of several nodes cannot be served here. It is woken with a turn: an
+ * element is set aside for it, so the waiters behind it are served only from what else the key has.
+ * A stream's consumers wait until the turn is over. A turn locks nothing. */
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/job.h"
 #include "shard/exec/meter.h"
 #include "shard/types/list.h"
+#include "shard/types/zset.h"
+
+/* A turn lapses after this long. All waiters of its key then get a chance, because many of those in
+ * front may belong to one node that has stopped. */
+#define TURN_MS 2000u
+
+static _Atomic uint32_t turns; /* Of all shards. */
 
 struct serving { /* A ready key that is locked, because its waiters cannot be served yet. */
     struct serving *next;
@@ -61,6 +72,49 @@ static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
     return true;
 }
 
+/* ---- Turns */
+
+static void end_turn(struct waiter_part *p, bool has_lapsed)
+{
+    waiters_end_turn(&p->shard->waiters, p->turn, has_lapsed);
+    p->turn = NULL;
+    turns--;
+}
+
+void shard_end_turn(struct waiter_part *p)
+{
+    if (p->turn == NULL) return;
+    timer_cancel(p->shard->reactor.timers, &p->timer);
+    end_turn(p, false);
+}
+
+static void on_lapse(struct timer *t)
+{
+    struct waiter_part *p = container_of(t, struct waiter_part, timer);
+    end_turn(p, true);
+    io_wake(p->shard->io);
+}
+
+static void begin_turn(struct shard *s, struct waiter_part *p, struct wait_key *k)
+{
+    turns++;
+    waiters_begin_turn(k);
+    p->turn = k;
+    p->shard = s;
+    p->timer.fire = on_lapse;
+    reactor_arm(&s->reactor, &p->timer, TURN_MS);
+    io_wake(s->io);
+}
+
+/* Returns true if all the key's elements are set aside for clients that have been woken. */
+static bool is_spoken_for(struct shard *s, const struct wait_key *k, const struct db_key *key)
+{
+    const struct record *r = waiters_set_aside(k) > 0 ? exec__peek_outside(&s->run, key) : NULL;
+    if (likely(r == NULL)) return false;
+    return (record_type(r) == VALUE_LIST && list_len(r) <= waiters_set_aside(k)) ||
+           (record_type(r) == VALUE_ZSET && zset_len(r) <= waiters_set_aside(k));
+}
+
 /* ---- Serving one waiter */
 
 /* Reserves WAL space for the command. Returns false if the WAL refuses writes; serving is then
@@ -78,7 +132,7 @@ enum outcome { ANSWERED, WAITS, ALL_WAIT };
 /* Runs p's command again, with only the key at argv[place] unless `on_all_keys`. Another thread may
  * have claimed the waiter meanwhile. */
 static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place,
-                          const struct db_key *key, bool on_all_keys)
+                          struct wait_key *k, bool on_all_keys)
 {
     const struct request *rq = &p->waiter->rq;
     struct block_run run = {
@@ -92,7 +146,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
     x->spec = rq->spec;
     x->argv = rq->argv;
     x->argc = rq->argc;
-    x->key = *key;
+    x->key = waiters_address(k);
     x->key.name = rq->argv[place];
     x->access = rq->access;
     x->wait = &run;
@@ -112,6 +166,7 @@ static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place
         stat_bump(&s->cmd_stats[rq->spec->id].failed, 1);
         shard_count_error(s, s->served.data, s->served.len);
     }
+    if (p->takes_turn && run.claimed && !reply.errored) begin_turn(s, p, k);
     s->on_served(s, p, run.claimed ? &s->served : NULL);
     return ANSWERED;
 }
@@ -120,15 +175,15 @@ enum served { SERVED, DRAINED, KEPT, NOT_NOW };
 
 /* Serves a blocked command that uses two keys, argv[1] and argv[2], and was waiting on
  * argv[place]. */
-static enum served serve_with_both(struct shard *s, const struct db_key *key, struct waiter_part *p,
+static enum served serve_with_both(struct shard *s, struct wait_key *k, struct waiter_part *p,
                                    uint32_t place)
 {
     const struct request *rq = &p->waiter->rq;
-    struct db_key to = db_key(key->db, rq->argv[place == 1 ? 2 : 1]);
+    struct db_key to = db_key(waiters_address(k).db, rq->argv[place == 1 ? 2 : 1]);
     uint32_t shard = slot_shard(to.slot, s->count);
     if (shard == s->index) {
         if (is_claimed(s, s, to.hash)) return KEPT;
-        (void)serve(s, p, place, key, false);
+        (void)serve(s, p, place, k, false);
         return SERVED;
     }
     if (s->serves_cross == NULL || !(s->serves_cross->held >> shard & 1)) {
@@ -153,7 +208,7 @@ static enum served move(struct shard *s, struct wait_key *k, const struct db_key
             return SERVED;
         }
     }
-    return serve_with_both(s, key, p, 1);
+    return serve_with_both(s, k, p, 1);
 }
 
 /* ---- Serving a waiter of several keys, which one transaction may all have filled */
@@ -208,7 +263,9 @@ static uint64_t shards_to_read(struct shard *s, const struct waiter *waiter)
 {
     const struct request *rq = &waiter->rq;
     uint64_t more = shards_with_more(s), shards = 0;
-    if (atomic_load_explicit(&waiter->met_other_type, memory_order_relaxed)) more = UINT64_MAX;
+    /* During a turn, a key can have both elements and waiters. */
+    if (atomic_load_explicit(&waiter->met_other_type, memory_order_relaxed) || turns > 0)
+        more = UINT64_MAX;
     if (likely(more == 0) || rq->spec->spread == SPREAD_JOB) return 0;
     struct arena_mark mark = arena_mark(&s->scratch);
     uint32_t count;
@@ -251,7 +308,7 @@ static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct
     if (others != 0)
         s->on_apart(s, p);
     else
-        (void)serve(s, p, place, &key, true);
+        (void)serve(s, p, place, k, true);
     const struct waiting *next = waiters_first(k, type_of(s, &key), &place);
     if ((uintptr_t)next == served) waiters_pass(k, next);
     return SERVED;
@@ -266,15 +323,19 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
         s->on_served(s, p, NULL);
         return SERVED;
     }
+    if (waiters_set_aside(k) > 0 && rq->spec->opcode == OP_XREADGROUP) {
+        waiters_pass(k, &p->in);
+        return SERVED;
+    }
     /* A job may be read-only. If it writes, it checks the WAL itself. */
     if (rq->spec->spread != SPREAD_JOB && !may_write(s, rq)) return NOT_NOW;
     if (is_claimed(s, s, key->hash)) return KEPT;
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (p->waiter->job != NULL && p->waiter->job->needs_source)
-        return serve_with_both(s, key, p, place);
-    uint64_t shards = shards_to_read(s, p->waiter);
+        return serve_with_both(s, k, p, place);
+    uint64_t shards = p->takes_turn ? 0 : shards_to_read(s, p->waiter);
     if (shards != 0) return serve_on_all_keys(s, k, p, place, shards);
-    enum outcome outcome = serve(s, p, place, key, false);
+    enum outcome outcome = serve(s, p, place, k, false);
     if (outcome == ALL_WAIT && waiters_are_alike(k)) return DRAINED;
     if (outcome != ANSWERED) waiters_pass(k, &p->in);
     return SERVED;
@@ -290,7 +351,7 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
         enum value_type type = type_of(sh, &key);
         struct waiting *who = waiters_first(k, type, &place);
         if (who == NULL && type != VALUE_NONE) mark_other_waiters(k, type);
-        if (who == NULL) return SERVED;
+        if (who == NULL || is_spoken_for(sh, k, &key)) return SERVED;
         struct waiter_part *p = container_of(who, struct waiter_part, in);
         enum served s = serve_next(sh, k, &key, p, place);
         if (s != SERVED) return s == DRAINED ? SERVED : s;
