@@ -22,6 +22,7 @@
 /* A claim of all keys does not wait for a part of this age, because it would stop other groups for
  * just as long. */
 #define SLOW_PART_MS 200u
+#define PREFETCH_KEYS_MAX 128u
 
 struct message {
     struct step step; /* Must be first: the step is cast back to its message. */
@@ -359,6 +360,21 @@ static enum status admit_part(const struct message *m, const struct worker *w)
     return STATUS_BUSY;
 }
 
+/* Looked up one by one, each key of an MGET or MSET would wait for three cache misses. */
+static void prefetch(const struct db_key *keys, uint32_t count)
+{
+    const struct table_bucket *buckets[PREFETCH_KEYS_MAX];
+    uint64_t hashes[PREFETCH_KEYS_MAX];
+    if (count > PREFETCH_KEYS_MAX) count = PREFETCH_KEYS_MAX;
+    for (uint32_t i = 0; i < count; i++)
+        db_prefetch_slot(store__shard(keys[i].slot)->ks, &keys[i]);
+    for (uint32_t i = 0; i < count; i++) {
+        buckets[i] = db_prefetch_bucket(store__shard(keys[i].slot)->ks, &keys[i]);
+        hashes[i] = keys[i].hash;
+    }
+    db_prefetch_records(buckets, hashes, count);
+}
+
 static enum status admit_items(struct message *m, const struct worker *w)
 {
     if (!is_serving(w) || cluster_fence.is_up) return STATUS_LATER;
@@ -366,6 +382,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
         return STATUS_LATER;
     enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
     if (status != STATUS_YES) return status;
+    prefetch((const void *)m->keys.data, (uint32_t)COUNT_IN(struct db_key, &m->keys));
     EACH_KEY (key, m) {
         if (!migration_is_stable(w, key->slot)) return STATUS_LATER;
         if (store__is_locked(m->part, key)) return STATUS_BUSY;
