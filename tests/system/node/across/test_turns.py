@@ -24,8 +24,8 @@ KINDS = {"list": (("BLPOP", A, B, 0), ("BLPOP", B, 0), ("RPUSH", B, "job")),
 
 @pytest.fixture(scope="module", name="four")
 def fixture_four():
-    """Three primaries, and a node without slots."""
-    with start_cluster(primaries=3, shards=2, args=PROXY) as cluster:
+    """Three primaries, and a node without slots. With these times, a node that is stopped for a moment does not count as failed."""
+    with start_cluster(primaries=3, shards=2, args=[*PROXY, "--cluster-lease-time", "30000", "--cluster-node-timeout", "120000"]) as cluster:
         cluster.add()
         cluster.settle()
         cluster.wait_ok()
@@ -44,7 +44,7 @@ class Queue:
         self.wide, self.narrow, self.push = KINDS[kind]
 
     def __enter__(self):
-        until(lambda: not any(map(blocked, self.nodes)))
+        until(lambda: not any(b"flags=b" in node.call("CLIENT", "LIST") or blocked(node) for node in self.nodes))
         self.nodes[0].call("DEL", A, B, C)
         for key in (A, B) if self.wide[0] == "XREADGROUP" else ():
             self.nodes[0].call("XGROUP", "CREATE", key, "g", "$", "MKSTREAM")
