@@ -89,9 +89,12 @@ class StormClient(threading.Thread):
     def some(self):
         commands = [self.draw.command() for _ in range(self.rng.randint(1, 8))]
         self.count += len(commands)
-        if self.world.is_cluster and self.workspace is None and any(command[0] == "FLUSHDB" for command in commands):
-            self.world.ledger_was_flushed = True  # A cluster has only one database, so FLUSHDB deletes the ledger too.
-        return commands
+        if not self.world.is_cluster:
+            return commands
+        # A cluster's ledger is in database 0, so FLUSHDB deletes it too. SWAPDB would move it, and ends the cluster's CDC sink.
+        if self.workspace is None and any(command[0] == "FLUSHDB" for command in commands):
+            self.world.ledger_was_flushed = True
+        return [command for command in commands if command[0] != "SWAPDB"]
 
     def plain(self):
         if not self.world.is_cluster and self.rng.random() < 0.05:
