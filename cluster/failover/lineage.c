@@ -75,6 +75,10 @@ enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, 
     const struct lineage *fork = &source->fork;
     if (lineage_is_foreign(own, group) || (topo_id_is_none(own->group) && own->stream == 0))
         return LOSES_FOREIGN;
+    /* After a rollback of the voters, two pasts can have the same numbers but other recoveries. */
+    uint64_t recovered_in = source->recovered ? history : fork->recovered_in;
+    if (recovered_in <= own->history && recovered_in != own->recovered_in)
+        return LOSES_ACKNOWLEDGED;
     if (own->history >= history)
         return own->history == history ? LOSES_NOTHING : LOSES_ACKNOWLEDGED;
     /* Nothing is lost if the primary's copy contains ours. Without a replication stream there are

@@ -1,0 +1,46 @@
+/* Checks what a member is told that it would lose by copying its primary's data. */
+#include "cluster/failover/lineage.h"
+
+#include "tests/unit/cluster/tfix.h"
+
+static const struct topo_id GROUP = {{1}};
+
+static struct lineage copy_at(uint64_t history, uint64_t recovered_in, uint64_t stream)
+{
+    return (struct lineage){
+        .group = GROUP, .history = history, .recovered_in = recovered_in, .stream = stream};
+}
+
+static enum lineage_loss loss(struct lineage own, uint64_t history, struct lineage_source source)
+{
+    source.known = true;
+    return lineage_loss(&own, GROUP, history, TOPO_SYNC, &source);
+}
+
+static void test_a_copy_from_the_same_past_loses_nothing(void **state)
+{
+    (void)state;
+    const struct lineage_source recovery = {.recovered = true, .fork = copy_at(4, 0, 7)};
+    const struct lineage_source failover = {.fork = copy_at(5, 5, 8)};
+    assert_int_equal(loss(copy_at(5, 5, 8), 5, recovery), LOSES_NOTHING);
+    assert_int_equal(loss(copy_at(5, 5, 8), 6, failover), LOSES_NOTHING);
+}
+
+/* This copy has seen a failover where the rolled-back members have made a recovery. */
+static void test_a_copy_from_another_past_with_the_same_numbers_is_kept(void **state)
+{
+    (void)state;
+    const struct lineage_source recovery = {.recovered = true, .fork = copy_at(4, 0, 7)};
+    const struct lineage_source failover = {.fork = copy_at(5, 5, 8)};
+    assert_int_equal(loss(copy_at(5, 0, 9), 5, recovery), LOSES_ACKNOWLEDGED);
+    assert_int_equal(loss(copy_at(5, 0, 9), 6, failover), LOSES_ACKNOWLEDGED);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_a_copy_from_the_same_past_loses_nothing),
+        cmocka_unit_test(test_a_copy_from_another_past_with_the_same_numbers_is_kept),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
