@@ -51,6 +51,7 @@ struct exchange {
     struct link upstream;     /* The connection to a worker, logged in as `who`. */
     int64_t deadline_ms;      /* The deadline for the worker's replies. */
     struct buf headers, body; /* The response being built. */
+    size_t promised_bytes;    /* See http__affords(). */
     bool cacheable, streaming;
     bool keep_alive; /* The response was sent, and another request may follow. */
 };
@@ -111,6 +112,11 @@ MUST_CHECK bool http__reply(struct exchange *x, struct resp_value *out);
 /* Works like http__reply(), but an error reply also refuses the request. */
 MUST_CHECK bool http__good_reply(struct exchange *x, struct resp_value *out);
 bool http__refuse_large_reply(struct exchange *x);
+/* Returns true if the process has the memory for the replies that have arrived, for as many more, and
+ * for their JSON. Call it after each http__upstream_pump(), and http__release() at the end. */
+MUST_CHECK bool http__affords(struct exchange *x);
+void http__release(struct exchange *x);
+#define HTTP_NO_MEMORY "The node has no memory for these replies. Ask for less at once."
 /* The next three functions are for callers with their own poll loop. The first returns what to poll
  * for. The second sends and receives, and returns false if the connection has ended or a reply is
  * too large. The third returns 1 for a whole reply, 0 if more must arrive, and -1 for the case that

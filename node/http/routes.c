@@ -192,6 +192,7 @@ bool http__exchange(struct http_stream *s)
     buf_free(&x.body);
     buf_free(&x.headers);
     link_close(&x.upstream);
+    http__release(&x);
     http_request_free(&x.request);
     return x.keep_alive;
 }

@@ -8,10 +8,13 @@
 
 #include "node/acl/acl.h"
 #include "node/dispatch/dispatch.h"
+#include "shard/base/headroom.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
 
 #define READ_BYTES (16u << 10)
+#define FREE_BYTES (1u << 20)
+#define ESCAPE_BYTES 6u /* JSON writes a control character as \u0000. */
 #define PEER_CHECK_MS 500
 #define PARSED_BYTES_PER_MS (64u << 10)
 
@@ -179,6 +182,34 @@ bool http__refuse_large_reply(struct exchange *x)
                         HTTP_REPLIES_BYTES_MAX >> 20);
 }
 
+/* What all connections may be about to allocate. Their threads cannot see each other's plans. */
+static _Atomic size_t promised_bytes;
+
+static size_t promise(struct exchange *x, size_t bytes)
+{
+    size_t all = promised_bytes += bytes - x->promised_bytes;
+    x->promised_bytes = bytes;
+    return all;
+}
+
+bool http__affords(struct exchange *x)
+{
+    struct bytes in = buf_bytes(&x->upstream.in);
+    size_t text_bytes = x->body.len;
+    for (size_t i = 0; i < in.len; i++)
+        text_bytes += in.data[i] < ' ' ? ESCAPE_BYTES : 1;
+    size_t bytes = 2 * (in.len + text_bytes); /* Buffers grow by doubling. */
+    size_t all = promise(x, bytes);
+    if (bytes < FREE_BYTES || headroom_has(all + headroom_reserve())) return true;
+    http__release(x);
+    return false;
+}
+
+void http__release(struct exchange *x)
+{
+    (void)promise(x, 0);
+}
+
 static bool wait_for_input(struct exchange *x)
 {
     struct pollfd p = http__upstream_events(&x->upstream);
@@ -191,7 +222,9 @@ static bool wait_for_input(struct exchange *x)
         return http__refuse(x, 504,
                             "The node did not answer in time; the commands may have run. Those "
                             "that wait long need the WebSocket.");
-    if (http__upstream_pump(&x->upstream)) return true;
+    if (http__upstream_pump(&x->upstream))
+        return http__affords(x) ||
+               http__refuse(x, 503, HTTP_NO_MEMORY " The commands may have run.");
     if (x->upstream.in.len > HTTP_REPLIES_BYTES_MAX) return http__refuse_large_reply(x);
     return http__refuse(x, 502,
                         "The node closed the connection before it had answered all commands.");

@@ -100,7 +100,10 @@ static void read_node(struct websocket *ws)
 {
     struct link *upstream = &ws->x->upstream;
     struct resp_value value;
-    if (http__upstream_pump(upstream)) {
+    bool is_open = http__upstream_pump(upstream);
+    if (!http__affords(ws->x)) {
+        close_with(ws, TOO_BIG, HTTP_NO_MEMORY);
+    } else if (is_open) {
         int found;
         while ((found = http__upstream_take(upstream, &value)) > 0)
             pass_on_value(ws, &value);
