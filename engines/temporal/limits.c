@@ -57,21 +57,22 @@ static bool writes_retained_key(const struct history *h, const struct request *r
 }
 
 /* Returns true if a flush or SWAPDB might have to load offloaded values to record their history. It
- * looks only at rules and settings, so all shards agree. Values of workspaces are never
- * offloaded. */
+ * looks only at rules and settings, so all shards agree. */
 static bool copies_from_disk(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     uint32_t op = spec->traits & TRAIT_FLUSHES_SLOTS ? OP_FLUSHDB : spec->opcode;
     if ((op != OP_FLUSHALL && op != OP_FLUSHDB && op != OP_SWAPDB) ||
-        (rq->access & ACCESS_SCOPED) || db_tier(h->shard->ks) == NULL ||
-        h->shard->shared->maxmemory == 0)
+        db_tier(h->shard->ks) == NULL || h->shard->shared->maxmemory == 0)
         return false;
+    /* A workspace's flush has its prefix as the last argument. */
+    struct bytes scope =
+        rq->access & ACCESS_SCOPED ? scope_of(rq->argv[rq->argc - 1]) : BYTES_LIT("");
     for (const struct rule *r = h->rules; r != NULL; r = r->next) {
         bool concerned = op == OP_SWAPDB ? names_database(rq->argv[1], r->db) ||
                                                names_database(rq->argv[2], r->db)
                                          : op == OP_FLUSHALL || r->db == rq->key.db;
-        if (concerned && scope_of(r->prefix).len == 0) return true;
+        if (concerned && bytes_equal(scope_of(r->prefix), scope)) return true;
     }
     return false;
 }
@@ -142,11 +143,14 @@ static bool outgrows_workspace(const struct history *h, const struct request *rq
     const struct cmd_spec *spec = rq->spec;
     if (likely(!(rq->access & ACCESS_SCOPED)) || (rq->access & ACCESS_FOREIGN) ||
         spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || !(spec->flags & CMD_WRITE) ||
-        (spec->flags & CMD_DENYOOM) || (spec->key_flags & KEY_RM) ||
+        (spec->flags & CMD_DENYOOM) ||
         (h->shard->runs_to_end && spec->keys.last != spec->keys.first))
         return false;
-    return chain_find(h, &rq->key) != NULL &&
-           !workspace_has_index_room(h->shard, scope_of(rq->key.name), 0);
+    /* Deleting a key only moves its bytes into its history, unless they were compressed on disk. */
+    bool grows = db_tier(h->shard->ks) != NULL
+                     ? writes_retained_key(h, rq)
+                     : !(spec->key_flags & KEY_RM) && chain_find(h, &rq->key) != NULL;
+    return grows && !workspace_has_index_room(h->shard, scope_of(rq->key.name), 0);
 }
 
 const char *history_refusal(struct engine_state *e, const struct request *rq)
@@ -162,8 +166,8 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
                "Use a shorter key, or shorten TEMPORAL.RETAIN";
     if (outgrows_workspace(h, rq))
         return "ERR workspace quota exceeded by far, and this would add to the key's history. "
-               "Delete "
-               "whole keys, shorten TEMPORAL.RETAIN, or have it raised with WS QUOTA id BYTES n";
+               "Shorten "
+               "TEMPORAL.RETAIN, or have the quota raised with WS QUOTA id BYTES n";
     if (lacks_room_for_image(h, rq))
         return "OOM there is no room for the copy of this value that its history needs: raise "
                "maxmemory, or end its "

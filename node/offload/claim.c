@@ -3,11 +3,18 @@
  * claim back. */
 #include "node/node.h"
 #include "node/offload/offload_priv.h"
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/types/cold.h"
 
 /* A value that is larger than this on disk is not read ahead. It is loaded only when its request is
  * next to run. */
 #define READ_AHEAD_BYTES_MAX (32u << 10)
+/* A quota counts a value's size on disk, which may be a ninetieth of that in memory. So a workspace's
+ * request loads this much from disk at a time, and goes on only if there is memory for more. */
+#define WAVE_DISK_BYTES (256u << 10)
+#define FREE_BYTES (1u << 20)
 
 struct claimed_key {
     struct tier_pin pin; /* pin.ready is NULL if the value is not pinned. */
@@ -53,32 +60,61 @@ static void grant(struct claim *claim)
 
 static void on_ready(struct tier_pin *pin)
 {
-    struct claim *claim = container_of(pin, struct claimed_key, pin)->claim;
-    if (--claim->unready == 0) grant(claim);
+    const struct claimed_key *k = container_of(pin, struct claimed_key, pin);
+    struct claim *claim = k->claim;
+    const struct record *r =
+        claim->is_bound ? db_peek(node.workers[claim->shard]->shard.ks, &k->key) : NULL;
+    if (r != NULL) claim->loaded_bytes += value_bytes(r);
+    if (--claim->unready > 0) return;
+    if (claim->asked < claim->keys.len)
+        post(claim, claim->shard);
+    else
+        grant(claim);
+}
+
+static void name_keys(struct claim *claim)
+{
+    const uint8_t *name = claim->names.data;
+    for (size_t at = 0; at < claim->keys.len; at += sizeof(struct claimed_key)) {
+        key_at(claim, at)->key.name.data = name;
+        name += key_at(claim, at)->key.name.len;
+    }
+}
+
+static bool has_room_for_wave(const struct claim *claim, uint64_t tenant)
+{
+    return claim->loaded_bytes < FREE_BYTES ||
+           (!account_would_exhaust(tenant, claim->loaded_bytes) &&
+            headroom_has(claim->loaded_bytes));
 }
 
 static void pin_all(struct claim *claim)
 {
     struct offload *o = offload_of(node.workers[claim->shard]);
-    const uint8_t *name = claim->names.data;
-    for (size_t at = 0; at < claim->keys.len; at += sizeof(struct claimed_key)) {
-        struct claimed_key *k = key_at(claim, at);
-        k->key.name.data = name;
-        name += k->key.name.len;
+    if (claim->asked == 0) name_keys(claim);
+    uint64_t tenant = claim->is_bound ? work_memory_for(key_at(claim, 0)->key.name).tenant : 0;
+    uint64_t disk_bytes = 0;
+    claim->is_too_large = tenant != 0 && !has_room_for_wave(claim, tenant);
+    while (!claim->is_too_large && claim->asked < claim->keys.len &&
+           (tenant == 0 || disk_bytes < WAVE_DISK_BYTES)) {
+        struct claimed_key *k = key_at(claim, claim->asked);
+        claim->asked += sizeof *k;
         const struct record *cold = tier_find_cold(o->tier, &k->key);
         stat_bump(&o->memory_hits, cold == NULL);
         if (cold == NULL) continue;
         if (k->request != claim->first && cold_disk_bytes(cold) > READ_AHEAD_BYTES_MAX) {
             claim->put_off = k->request;
+            claim->asked = claim->keys.len;
             break;
         }
+        disk_bytes += cold_disk_bytes(cold);
         k->pin.ready = on_ready;
         tier_pin(o->tier, &k->key, &k->pin);
-        claim->pinned++;
+        claim->unready++;
     }
-    claim->unready = claim->pinned;
-    stat_bump(&o->disk_hits, claim->pinned);
-    if (claim->pinned == 0) grant(claim);
+    claim->pinned += claim->unready;
+    stat_bump(&o->disk_hits, claim->unready);
+    if (claim->unready == 0) grant(claim);
 }
 
 static void unpin_and_free(struct claim *claim)

@@ -12,6 +12,7 @@
 #include "node/node.h"
 #include "node/offload/offload_priv.h"
 #include "node/workspace/workspace.h"
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
 #include "shard/cmd/sort.h"
 #include "shard/exec/engines.h"
@@ -40,6 +41,7 @@ struct client {
      * it is next to run. 0 for none. */
     uint64_t put_off;
     uint64_t rechecked; /* The last request that was checked a second time. */
+    uint64_t refused;   /* The request whose values do not fit into memory, plus one. */
     uint64_t granted_ms;
     /* The number of the last script request that was restarted. `script_waits` counts its
      * restarts. */
@@ -88,7 +90,13 @@ static void add_to_claim(struct survey *s, uint32_t shard, const struct db_key *
     struct claim **link = &s->claims;
     while (*link != NULL && (*link)->shard != shard)
         link = &(*link)->next;
-    if (*link == NULL) *link = claim__new(s->client, c->worker->index, shard, c->commands);
+    if (*link == NULL) {
+        const struct claim *before = s->client->granted;
+        *link = claim__new(s->client, c->worker->index, shard, c->commands);
+        (*link)->is_bound = workspace_is_bound(c);
+        if (before != NULL && before->first == c->commands)
+            (*link)->loaded_bytes = before->loaded_bytes;
+    }
     claim__add(*link, key, s->request);
 }
 
@@ -333,6 +341,10 @@ static enum admission admit(struct conn *c, struct request *rq)
     struct offload *o = offload_of(w);
     if ((c->flags & CONN_MULTI) && !(rq->spec->flags & CMD_AT_ONCE)) return ADMISSION_RUN;
     struct client *client = client_of(c);
+    if (unlikely(client->refused == c->commands + 1)) {
+        client->refused = client->seen_until = 0;
+        return dispatch_refuse(c, rq, ERR_BUDGET);
+    }
     /* Writes wait while offloading lags. A client with pinned values does not wait, because those
      * values may be what fills the memory. */
     if (tier_is_behind(o->tier) && client->granted == NULL && may_need_memory(c, rq)) {
@@ -363,6 +375,7 @@ void offload__granted(struct claim *claim)
         if (client->put_off == 0 || claim->put_off < client->put_off)
             client->put_off = claim->put_off;
     }
+    if (claim->is_too_large) client->refused = claim->first + 1;
     claim->next = client->granted;
     client->granted = claim;
     if (--client->asking > 0 || client->conn == NULL) return;

@@ -22,6 +22,11 @@ struct claim {
     uint64_t first, last;
     uint64_t put_off; /* The first later request whose value is too large to read ahead, or 0. */
     struct buf keys, names;
+    size_t
+        asked; /* The offset in `keys` of the next wave. A workspace's keys are pinned in waves. */
+    uint64_t loaded_bytes; /* What a workspace's request has loaded, with its earlier claims. */
+    bool is_bound;         /* The connection is in a workspace. */
+    bool is_too_large; /* The values do not fit into memory together, so the request must fail. */
 };
 
 struct offload { /* Per-worker state. */

@@ -6,6 +6,7 @@
 #include "shard/base/allowance.h"
 #include "shard/base/limits.h"
 #include "shard/base/slot.h"
+#include "shard/db/cold.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/links.h"
 #include "shard/script/script_priv.h"
@@ -318,6 +319,10 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     if (unlikely(r->scope.len > 0) && (rq.spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE)) &&
         !allowance_takes_effects(s->memory.tenant))
         return reject(sh, &rq, "-" ERR_EFFECTS);
+    /* The values that a script loads from disk stay in memory until it ends, like its effects. */
+    if (unlikely(r->scope.len > 0) && db_tier(sh->ks) != NULL &&
+        !allowance_takes_effects(s->memory.tenant))
+        return reject(sh, &rq, "-" ERR_BUDGET);
     if (needs_shards(rq.spec) && !place(s, &rq, &sh->scratch)) return run_again(r);
     if (waits_for_disk(s, &rq) || !may_commit(s, &rq)) return run_again(r);
     if (rq.spec->run == NULL) return run_here(s, &rq, &reply);

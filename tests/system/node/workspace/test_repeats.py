@@ -1,8 +1,10 @@
 """A small request that makes the node repeat one long text many times. It fails, and neither the node nor a neighbour notices."""
 import contextlib
+import json
 
 import pytest
 
+from moonlib.admin import start_with_admin
 from moonlib.cluster import start_cluster
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
@@ -113,3 +115,37 @@ def test_requests_across_nodes_share_the_limits_of_their_workspace():
             with client, contextlib.suppress(ConnectionResetError):
                 client.socket.recv(1)
         assert all(node.call("PING") == b"PONG" for node in cluster.nodes)
+
+
+def test_a_request_loads_no_more_offloaded_values_than_fit():
+    offload = ["--maxmemory", "64mb", "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
+    with start_moon(shards=1, args=offload, prefix=CAPPED) as node:
+        c, keys = Workspace(node, "BYTES", "8mb").client(), range(40)
+        for key in keys:
+            c.call("SETRANGE", key, 3 << 20, "x")
+            until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
+        undeclared = "redis.call('SET', 'written', 1) for i = 0, 39 do redis.call('GETRANGE', i, 0, 0) end"
+        for request in ("EVAL", "return 1", len(keys), *keys), ("EVAL", undeclared, 0):
+            until(lambda: all(c.call("OBJECT", "TIER", key) == b"disk" for key in keys))
+            with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+                c.call(*request)
+        assert c.call("GETRANGE", 0, -1, -1) == b"x"
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        with pytest.raises(ReplyError, match="would load all retained values"):
+            c.call("FLUSHALL")
+        with pytest.raises(ReplyError, match="quota exceeded by far"):
+            for key in keys:
+                c.call("DEL", key)
+
+
+def test_replies_over_http_stay_within_the_memory_of_the_process():
+    with start_with_admin(shards=1, prefix=CAPPED) as node:
+        node.client().call("SETRANGE", "zeros", 900_000, "x")  # Six times as large in JSON.
+        connections = [node.admin.connect() for _ in range(20)]
+        for connection in connections:
+            connection.request("POST", "/api/v1/batch", json.dumps({"commands": [["GET", "zeros"]] * 10}), {"Content-Type": "application/json"})
+        responses = [connection.getresponse() for connection in connections]  # Their bodies stay unread.
+        assert {response.status for response in responses} <= {200, 503}
+        for connection in connections:
+            connection.close()
+        assert node.client().call("PING") == b"PONG"
