@@ -1,5 +1,6 @@
 """Clients that are blocked on keys of several nodes wait in the same queues as others, and a push wakes one (docs/guarantees.md)."""
 import contextlib
+import functools
 import select
 import signal
 import time
@@ -9,8 +10,10 @@ import pytest
 from moonlib.across import PROXY, apart, counter, slot_of
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import move_slots
-from moonlib.resp import encode
+from moonlib.groups import hand_over, in_sync
+from moonlib.resp import Disconnected, encode
 from moonlib.together import let_pass, until
+from moonlib.workspaces import Workspace
 
 A, B, C = apart()
 TURN_SECONDS = 2
@@ -169,6 +172,24 @@ def test_a_user_that_loses_its_right_stops_waiting(four):
         assert client.read_raw().startswith(b"-NOPERM")
 
 
+def test_a_tenant_waits_until_it_is_served_or_its_workspace_is_gone(four):
+    keys, workspace = [f"queue{n}" for n in range(80)], Workspace(four.nodes[3], "SPREAD")
+    with Queue(four.nodes, "group"), workspace.client() as client, workspace.client() as producer:
+        def wait(*command):
+            client.send(encode(command))
+            until(lambda: all(map(blocked, four.primaries)))
+
+        producer.pipeline([("XGROUP", "CREATE", key, "g", "$", "MKSTREAM") for key in keys])
+        wait(*GROUP, *keys, *[">"] * len(keys))
+        producer.call("XADD", keys[-1], "*", "job", 1)
+        assert b"\r\nqueue79\r\n" in client.read_raw()
+        producer.call("DEL", *keys)
+        wait("BLPOP", *keys, 0)
+        workspace.admin.call("WS", "DROP", workspace.id)
+        with contextlib.suppress(Disconnected):
+            assert client.read_raw().startswith(b"-")
+
+
 @pytest.mark.parametrize("kind", ["list", "group"])
 def test_waits_follow_a_slot(four, kind):
     nodes, slot = four.nodes, slot_of(B)
@@ -178,3 +199,28 @@ def test_waits_follow_a_slot(four, kind):
         stack.callback(move_slots, nodes[2], nodes[1], slot, slot)
         soon(lambda: blocked(nodes[2]) == len(clients))
         assert {queue.serve_one() for _ in clients} == clients
+
+
+def test_waits_outlast_a_handover_and_a_failover():
+    def have_queued_at(node):
+        """A client gets an error if its keys have no primary for some seconds, and then waits anew."""
+        for client in queue.clients:
+            if select.select([client.socket], [], [], 0)[0]:
+                assert client.read_raw().startswith((b"-CLUSTERDOWN", b"-TRYAGAIN"))
+                client.send(encode(queue.wide))
+        return blocked(node) == len(queue.clients)
+
+    with start_cluster(primaries=3, args=PROXY) as cluster:
+        first, old, last = cluster.primaries
+        new = cluster.add(old)
+        cluster.settle()
+        with Queue(cluster.primaries, "list") as queue:
+            for node in (first, last):
+                queue.join(node, queue.wide)
+            for successor, take_over in ((new, functools.partial(hand_over, new)), (old, new.kill)):
+                in_sync([old, new])
+                take_over()
+                soon(functools.partial(have_queued_at, successor))
+                queue.nodes = [first, successor]
+                queue.clients.remove(served := queue.serve_one())
+                served.close()
