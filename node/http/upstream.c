@@ -187,7 +187,8 @@ static _Atomic size_t promised_bytes;
 
 static size_t promise(struct exchange *x, size_t bytes)
 {
-    size_t all = promised_bytes += bytes - x->promised_bytes;
+    size_t more = bytes - x->promised_bytes; /* It wraps around for a decrease. */
+    size_t all = atomic_fetch_add(&promised_bytes, more) + more;
     x->promised_bytes = bytes;
     return all;
 }
