@@ -10,6 +10,7 @@
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/shard.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
 #include "shard/types/set.h"
@@ -200,8 +201,10 @@ static bool value_of(const struct sort *s, struct bytes pattern, struct bytes el
     if (!sort_is_pattern(pattern)) return false;
     struct arena_mark mark = arena_mark(x->scratch);
     struct bytes name = sort_name_of(x, pattern, element, &field);
+    const void *last_event = x->events != NULL ? x->events_tail : NULL;
     const struct record *r = s->ahead != NULL ? s->ahead->peek(s->ahead, name) : exec_read(x, name);
-    if (s->ahead == NULL && x->events == NULL) arena_rewind(x->scratch, mark);
+    if (s->ahead == NULL && (x->events == NULL || x->events_tail == last_event))
+        arena_rewind(x->scratch, mark);
     if (r == NULL) return false;
     if (field.data != NULL)
         return record_type(r) == VALUE_HASH && hash_get(r, field, tmp, out) &&
@@ -498,13 +501,28 @@ static uint64_t pattern_steps(const struct sort *s, const struct record *r)
                        (GET_STEPS * window(s, len, &first) + COPY_STEPS(value_bytes(r)) / 16);
 }
 
+/* Each key that a pattern misses may raise an event, which keeps the key's name twice. */
+static uint64_t miss_bytes(const struct sort *s, struct bytes pattern, const struct record *r,
+                           uint64_t lookups)
+{
+    if (likely(!(s->x->shard->events & NOTIFY_KEY_MISS)) || !sort_is_pattern(pattern)) return 0;
+    return lookups == 0
+               ? 0
+               : lookups * (sizeof(struct exec_event) +
+                            2 * (pattern.len + NUMBER_BYTES + value_bytes(r) / value_len(r)));
+}
+
 static uint64_t scratch_bytes(const struct sort *s, const struct record *r)
 {
     uint64_t first, len = r != NULL ? value_len(r) : 0, kept = window(s, len, &first);
     uint64_t bytes = (s->as_they_come ? kept : len) * (sizeof(struct item) + 2 * NUMBER_BYTES);
     if (s->store_arg != 0)
         bytes += kept * (s->gets > 0 ? s->gets : 1) * (sizeof(struct bytes) + NUMBER_BYTES);
-    return bytes;
+    for (uint32_t n = 0, i = s->first_get; n < s->gets; n++, i++) {
+        i = next_get(s->x, i);
+        bytes += miss_bytes(s, s->x->argv[i], r, kept);
+    }
+    return bytes + miss_bytes(s, s->by, r, s->as_they_come ? 0 : len);
 }
 
 static void sort(struct exec *x, bool stores)

@@ -69,10 +69,13 @@ def test_the_history_of_removals_stays_near_the_quota(node):
 
 def test_sorting_small_numbers_counts_its_scratch_memory(node):
     c = Workspace(node, "BYTES", "4mb").client()
-    for _ in range(10):
+    for _ in range(20):
         c.call("RPUSH", "l", *[1] * 60_000)
     with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
         c.call("SORT", "l", "BY", "nosort", *["GET", "#"] * 32, "STORE", "sorted")
+    node.client().call("CONFIG", "SET", "notify-keyspace-events", "Em")
+    with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+        c.call("SORT", "l", "BY", "nosort", "GET", LONG[:4000] + "*", "LIMIT", 0, 100_000)
     assert c.call("SORT", "l", "BY", "nosort", "LIMIT", 0, 1) == [b"1"]
 
 
