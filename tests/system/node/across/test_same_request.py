@@ -261,8 +261,10 @@ def test_a_long_script_keeps_its_claims_although_others_wait(nodes):
     with nodes[0].client() as c, nodes[1].client() as waiter:
         began, turns = time.monotonic(), 5_000_000
         c.call("EVAL", script, 2, B, C, turns)
+        turns = int(turns * 2 / (time.monotonic() - began))
+        until(lambda: is_idle(nodes))  # The parts of that call end after its reply.
         retries = counter(nodes[0], "retries")
-        c.send(encode(["EVAL", script, 2, B, C, int(turns * 2 / (time.monotonic() - began))]))
+        c.send(encode(["EVAL", script, 2, B, C, turns]))
         until(lambda: counter(nodes[1], "parts") == 1 or select.select([c.socket], [], [], 0)[0])
         assert waiter.call("GET", B) == b"2" and c.read_raw() == b":2\r\n" and counter(nodes[0], "retries") == retries
 
