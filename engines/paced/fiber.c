@@ -35,7 +35,8 @@ extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp"
  * times what the worst case needs: PLAN_OPERATORS_MAX nested operators plus an expression of
  * CYPHER_HEIGHT_MAX. */
 #define STACK_BYTES ((size_t)32 << 20)
-static _Atomic size_t stacks; /* How many are mapped. */
+static _Atomic size_t stacks;   /* How many are mapped. */
+#define IDLE_HEADROOM_STACKS 8u /* Idle stacks leave this many times their size free. */
 #define GUARD_BYTES ((size_t)64 << 10)
 
 struct fiber {
@@ -69,6 +70,11 @@ struct fiber *fiber_new(void (*main)(void *arg), void *arg)
     *f = (struct fiber){.main = main, .arg = arg, .stack = stack};
     TSAN(f->inside_context = __tsan_create_fiber(0));
     return f;
+}
+
+bool fiber_may_idle(void)
+{
+    return headroom_may_map(IDLE_HEADROOM_STACKS * stacks * STACK_BYTES);
 }
 
 void fiber_free(struct fiber *f)

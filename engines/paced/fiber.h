@@ -3,10 +3,14 @@
 #ifndef MOON_PACED_FIBER_H
 #define MOON_PACED_FIBER_H
 
+#include <stdbool.h>
+
 struct fiber;
 
 /* `main` starts at the first resume and never returns. Returns NULL if memory runs out. */
 struct fiber *fiber_new(void (*main)(void *arg), void *arg);
+/* False if an idle fiber should be freed, because a limit on address space leaves little room. */
+bool fiber_may_idle(void);
 /* Frees the fiber without unwinding its stack. */
 void fiber_free(struct fiber *f);
 /* Runs the fiber until it calls fiber_suspend(). */

@@ -145,7 +145,7 @@ static void end(struct attempt *a)
 {
     struct across_worker *aw = part_state(a->worker, across);
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
-    if (aw->spare_count < SPARE_RUNNERS_MAX) {
+    if (aw->spare_count < SPARE_RUNNERS_MAX && fiber_may_idle()) {
         a->runner->next = aw->spare;
         aw->spare = a->runner;
         aw->spare_count++;

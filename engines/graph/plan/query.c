@@ -229,7 +229,7 @@ void gquery_free(struct gquery *q)
     budget_count_as_work(-(int64_t)q->c.fresh_counted);
     cache_release_plan(q->plan);
     cache_release_statement(q->statement);
-    if (deep || q->cache->idle_count == IDLE_QUERIES_MAX)
+    if (deep || q->cache->idle_count == IDLE_QUERIES_MAX || !fiber_may_idle())
         destroy(q);
     else
         q->cache->idle[q->cache->idle_count++] = q;
