@@ -203,7 +203,7 @@ int64_t hash_time(const struct record *r, struct bytes field)
 
 bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms)
 {
-    if (unlikely(value_trail != NULL)) value_trail->time_changes(*r, field);
+    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, field);
     if (!hash_is_full(*r)) {
         if (time_ms == -1 && !hash_is_timed(*r)) return true;
         if (hash_is_timed(*r) || stays_timed(*r, 0)) {

@@ -16,7 +16,7 @@ from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.slots import key_on
-from moonlib.together import client_of, together, until
+from moonlib.together import client_of, let_pass, together, until
 from moonlib.watch import cpu_seconds
 from system.node.persistence.test_checkpoint import wait_rewritten
 
@@ -673,3 +673,13 @@ def test_no_commit_is_lost_while_its_slot_moves():
         keys = [f"{{06S}}{i}" for i in range(3)]
         together(move, *(lambda key=key: count(key) for key in keys))
         assert sum(map(int, sides[0].call("MGET", *keys))) == sum(committed) > 0
+
+
+def test_an_abort_keeps_the_fields_that_have_expired_only_in_the_transaction(node):
+    with node.client() as c:
+        c.pipeline([("DEL", "timed"), ("HSET", "timed", *(word for n in range(2000) for word in (f"field{n}", n)))])
+        before = c.call("DEBUG", "DIGEST-VALUE", "timed")
+        c.pipeline([BEGIN, ("HPEXPIRE", "timed", 1, "FIELDS", 2, "field1", "field2")])
+        let_pass(0.01, "the fields expire")
+        assert c.pipeline([("HSET", "timed", "new", 1), ("HGET", "timed", "field1"), ABORT]) == [1, None, b"OK"]
+        assert c.call("DEBUG", "DIGEST-VALUE", "timed") == before
