@@ -11,8 +11,12 @@
  * A database that is flushed during the walk keeps its position (struct walk_place) and is saved as
  * it is freed. A swapped database keeps its position too, and is saved under its old number. */
 #include "shard/db/db_priv.h"
+#include "shard/types/value.h"
+
+#define STEP_BYTES (256u << 10) /* A bucket that has saved this much ends its step. */
 
 struct saving {
+    size_t bytes;
     const struct db_walk *walk;
     struct db_tier *tier;
     uint8_t db;
@@ -21,8 +25,9 @@ struct saving {
 
 static void save_record(void *ctx, void *item)
 {
-    const struct saving *s = ctx;
+    struct saving *s = ctx;
     const uint64_t *slots = s->walk->slots;
+    if (likely(!record_is_cold(item))) s->bytes += value_bytes(item);
     if (likely(!record_is_cold(item)))
         s->walk->save(s->walk->ctx, s->db, s->slot, item);
     else if (slots == NULL || (slots[s->slot / 64] >> s->slot % 64 & 1))
@@ -48,15 +53,17 @@ HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
     if (bucket < t->buckets) fetch_records(t, bucket);
 }
 
-static void save_bucket(struct keyspace *ks, const struct database *db, uint32_t slot,
-                        uint32_t bucket)
+/* Returns the size of the values that were saved. */
+static size_t save_bucket(struct keyspace *ks, const struct database *db, uint32_t slot,
+                          uint32_t bucket)
 {
     struct table *t = db__table(db, slot);
-    if (table_bucket_mark(t, bucket) == ks->walk.mark) return;
+    if (table_bucket_mark(t, bucket) == ks->walk.mark) return 0;
     struct saving s = {
         .walk = &ks->walk, .tier = ks->tier, .db = db->walk.db, .slot = (uint16_t)slot};
     if (ks->walk.save != NULL) table_bucket_each(t, bucket, save_record, &s);
     table_bucket_set_mark(t, bucket, ks->walk.mark);
+    return s.bytes;
 }
 
 void db__walk_before(struct keyspace *ks, const struct db_key *key)
@@ -126,7 +133,7 @@ bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets)
             if (*buckets == 0) return true;
             if (at->bucket == 0) fetch(t, 0);
             fetch(t, at->bucket + 1);
-            save_bucket(ks, db, at->slot, at->bucket);
+            if (save_bucket(ks, db, at->slot, at->bucket) >= STEP_BYTES) *buckets = 1;
         }
     }
     at->open = false;

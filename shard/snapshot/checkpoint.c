@@ -81,6 +81,13 @@ static void rest(struct snap_checkpoint *c, uint64_t lsn)
                                  : ms);
 }
 
+/* One slice can save megabytes, so none may run until the disk has caught up. */
+static bool is_disk_behind(struct snap_checkpoint *c)
+{
+    return journal_lsn(c->log) - c->sent_lsn >= WRITE_BYTES_MIN &&
+           journal_checkpoint_write(c->log, c->shard->reactor.wall_us) >= AHEAD_BYTES;
+}
+
 static bool run(struct task *t, uint32_t budget_us)
 {
     struct snap_checkpoint *c = container_of(t, struct snap_checkpoint, task);
@@ -88,6 +95,10 @@ static bool run(struct task *t, uint32_t budget_us)
                   atomic_load_explicit(c->stops, memory_order_relaxed);
     if (c->walked) {
         close_log(c);
+        return false;
+    }
+    if (!c->gives_up && is_disk_behind(c)) {
+        wait_for_disk(c);
         return false;
     }
     if (c->gives_up) snap_effects_give_up(&c->walk);

@@ -2,12 +2,14 @@
 it was being saved."""
 import functools
 import os
+import re
 import signal
 import threading
 import time
 
 import pytest
 
+from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.pair import DEBUG
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
@@ -361,3 +363,17 @@ def test_a_change_of_a_large_value_holds_nobody_up(command, count, tmp_path, mon
         node.kill()
     with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=(*DEBUG, "--save", "")) as node, node.client() as c:
         assert [c.call("DEBUG", "DIGEST-VALUE", *names[:3]), c.call("DBSIZE")] == held
+
+
+def test_a_checkpoint_waits_for_a_slow_disk_instead_of_copying_the_data(faulty):
+    """The keys share a slot, and so a few buckets of at most about 16 keys."""
+    disk = faulty(1, "no", ["--auto-aof-rewrite-percentage", "0"])
+    c = disk.node.client()
+    for i in range(400):
+        c.call("SET", f"{{a}}{i}", "x" * 200_000)
+    disk.order.write_text("stall log-00000002-\n")
+    assert c.call("BGREWRITEAOF") == STARTED
+    let_pass(0.5, "a checkpoint that does not wait would copy all keys meanwhile")
+    assert int(re.search(rb"used_memory_journal:(\d+)", c.call("INFO", "memory"))[1]) < 40 << 20
+    disk.heal()
+    wait_rewritten(c, 1)
