@@ -21,7 +21,7 @@ static void note_score(struct inverse *v, struct bytes member, double score)
             2);
 }
 
-/* HSET also removes a TTL that the field has got since, and brings it back if that has passed. */
+/* HSET also removes a TTL that the field has got since. */
 void inverse_of_element(struct inverse *v, const struct record *r, struct bytes name)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -88,6 +88,14 @@ static void element_changes(const struct record *r, struct bytes name)
     if (v != NULL) inverse_of_element(v, r, name);
 }
 
+/* No field had a TTL at first (inverse_fits()). */
+static void time_changes(const struct record *r, struct bytes field)
+{
+    struct inverse *v = inverse_for(r);
+    if (v != NULL)
+        v->note(v, OP_HPERSIST, (struct bytes[]){BYTES_LIT("FIELDS"), BYTES_LIT("1"), field}, 3);
+}
+
 static void ranks_go(const struct record *r, uint64_t first, uint64_t count)
 {
     char tmp[NUM_I64_TEXT_MAX];
@@ -137,7 +145,7 @@ static void value_goes(const struct record *r)
     v->note(v, OP_DEL, NULL, 0);
 }
 
-static const struct value_trail trail = {end_changes, index_changes, element_changes,
+static const struct value_trail trail = {end_changes, index_changes, element_changes, time_changes,
                                          ranks_go,    bytes_change,  value_goes};
 
 bool inverse_fits(const struct record *r)

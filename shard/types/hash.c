@@ -203,7 +203,7 @@ int64_t hash_time(const struct record *r, struct bytes field)
 
 bool hash_try_set_time(struct record **r, struct bytes field, int64_t time_ms)
 {
-    if (unlikely(value_trail != NULL)) value_trail->element_changes(*r, field);
+    if (unlikely(value_trail != NULL)) value_trail->time_changes(*r, field);
     if (!hash_is_full(*r)) {
         if (time_ms == -1 && !hash_is_timed(*r)) return true;
         if (hash_is_timed(*r) || stays_timed(*r, 0)) {
@@ -235,6 +235,7 @@ uint64_t hash_drop_due(struct record *r, int64_t now_ms, uint64_t max)
         double time_ms;
         bptree_seek(&h->due, 0, 1, &first);
         if (!bptree_next(&first, 1, &time_ms, &node) || time_ms > (double)now_ms) break;
+        if (unlikely(value_trail != NULL)) value_trail->element_changes(r, hash_node_field(node));
         hash_full_remove(h, hash_node_field(node));
     }
     note_due(r);
