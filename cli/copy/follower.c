@@ -519,6 +519,14 @@ static bool is_same_source(struct session *s)
                s->source.address);
 }
 
+/* The source lists a node that joins before that node has taken the source's name. Nothing depends
+ * on it until it has slots. */
+static bool may_be_joining(const struct session *s)
+{
+    struct slot_set slots = follower_slots(s->f);
+    return s->f->from_cluster && s->place.id[0] == 0 && slot_set_count(&slots) == 0;
+}
+
 /* After a failover in the source, translates the stream position to the newly promoted primary's
  * stream. */
 static void cross_fork(struct session *s)
@@ -559,7 +567,7 @@ static bool run_session(struct session *s)
 {
     open_links(s);
     struct sink *sink = s->replay.sink;
-    bool readable = !goes_on(s) || is_same_source(s);
+    bool readable = !goes_on(s) || is_same_source(s) || may_be_joining(s);
     s->is_exact = false;
     if (goes_on(s) && s->f->from_moon) check_shape(s);
     if (goes_on(s)) judge_source(s);
