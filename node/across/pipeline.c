@@ -6,6 +6,7 @@
 #include "node/across/across_priv.h"
 #include "node/admin/pause.h"
 #include "node/dispatch/claims.h"
+#include "node/migration/migration.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 
@@ -164,6 +165,8 @@ bool pipeline__may_claim(struct conn *c, struct bytes items)
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor), bytes = 0;
     uint64_t since_ms = own->claimed_ms + HOT_MS > now_ms ? own->claimed_ms : now_ms - HOT_MS;
     own->claimed_ms = now_ms;
+    /* A slot move would wait for the claims, while their requests wait for the move. */
+    if (migration_moving[c->worker->index]) return false;
     for (struct item item; wire__take_item(&items, &c->worker->args, &item);) {
         if (item.kind != ITEM_CLAIM) return false;
         struct db_key key = db_key(item.db, item.argv[0]);
