@@ -101,6 +101,7 @@ struct engine_answer {
  * disconnected, c->conn is NULL, the reply is muted, and no further round should be started. */
 typedef void engine_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count);
 
+struct ask_reach;
 struct shard;
 /* Hooks of an engine that indexes keys. The node uses them to ensure that a query sees each
  * transaction completely or not at all. At most one engine has these hooks. A `query` is a request
@@ -111,6 +112,8 @@ struct engine_indexes {
     uint64_t (*take_changed)(struct shard *s);
     bool (*reads_key)(struct shard *s, const struct request *query, struct bytes key);
     bool (*reads_engine_keys)(const struct request *query);
+    /* Says who can answer a question of engine_ask(), by that shard's definition of its index. */
+    struct ask_reach (*reach)(struct shard *s, struct bytes question);
     /* True if the query would first have to wait until its index is built on that shard. */
     bool (*is_building)(struct shard *s, const struct request *query);
     /* `deletes_keys` and `has_many` identify a request that deletes so many keys that it should run

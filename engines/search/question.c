@@ -3,6 +3,7 @@
 #include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/plan.h"
+#include "shard/base/slot.h"
 #include "shard/exec/engines.h"
 
 void question_write(struct buf *out, enum question kind, uint8_t db, const struct bytes *argv,
@@ -158,12 +159,48 @@ bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes 
     return false;
 }
 
+static struct index *index_in_question(const struct engine_state *e, struct bytes question)
+{
+    struct bytes args[2];
+    if (question_first_args(question, args, 2) < 2) return NULL;
+    return catalog_look(e, question.data[1], args[1]);
+}
+
+/* Returns the number of the slots that the index's keys are in, or 0 if they can be in any. A tag
+ * rule confines no index, because a key's own hash tag goes before it. */
+static uint32_t slots_of(const struct definition *d, uint16_t slots_out[ASK_SLOTS_MAX])
+{
+    if (slot_has_tag(d->scope)) {
+        slots_out[0] = slot_of_key(d->scope);
+        return 1;
+    }
+    if (d->prefixes.count > ASK_SLOTS_MAX) return 0;
+    struct buf start = {.tag = MEM_EXEC};
+    uint32_t count = 0;
+    for (; count < d->prefixes.count; count++) {
+        start.len = 0;
+        buf_add_bytes(&start, d->scope);
+        buf_add_bytes(&start, d->prefixes.v[count]);
+        if (!slot_has_tag(buf_bytes(&start))) break;
+        slots_out[count] = slot_of_key(buf_bytes(&start));
+    }
+    buf_free(&start);
+    return count == d->prefixes.count ? count : 0;
+}
+
+struct ask_reach question_reach(struct shard *s, struct bytes question)
+{
+    const struct index *ix = index_in_question(engine_state_on(s, &search_engine), question);
+    /* Each primary drops a TEMPORARY index that it is not asked about. */
+    struct ask_reach reach = {.spares_primaries = ix != NULL && ix->def->idle_ms_max == 0};
+    if (reach.spares_primaries) reach.slots_count = slots_of(ix->def, reach.slots);
+    return reach;
+}
+
 /* Begins to build the index that a new question is about, if it is suspended and may fit now. */
 static void resume_index(struct engine_state *e, struct bytes question)
 {
-    struct bytes args[2];
-    if (question_first_args(question, args, 2) < 2) return;
-    struct index *ix = catalog_look(e, question.data[1], args[1]);
+    struct index *ix = index_in_question(e, question);
     if (ix != NULL) (void)room_resume(ix);
 }
 

@@ -7,6 +7,7 @@
 #include "engines/paced/paced.h"
 #include "engines/search/query/figures.h"
 #include "engines/search/search.h"
+#include "shard/exec/ask_hints.h"
 
 /* The most answers to one request: one from each shard, and in a cluster from each shard of every
  * primary. Functions that merge them keep two arrays of this size on the stack. */
@@ -35,6 +36,7 @@ void question_write(struct buf *out, enum question kind, uint8_t db, const struc
                     uint32_t argc);
 void question_read(struct asked *q, struct bytes question, struct arena *arena);
 uint32_t question_first_args(struct bytes question, struct bytes *args_out, uint32_t count_max);
+struct ask_reach question_reach(struct shard *s, struct bytes question);
 
 /* Copies the arguments of a command, so that they still exist when the shards' answers arrive. */
 struct bytes *copy_args(const struct bytes *argv, uint32_t argc, struct arena *arena);
@@ -112,6 +114,7 @@ struct profile {
     struct profile_stage *stages;
     const struct query *query;
     struct figures figures;
+    struct ask_times nodes;
 };
 /* True if a request's arguments are those of FT.PROFILE. The shards then append their statistics to
  * their answers. */
@@ -119,8 +122,10 @@ static inline bool is_profiled(const struct bytes *argv)
 {
     return bytes_is(argv[0], "FT.PROFILE");
 }
+struct find;
 /* For FT.PROFILE, call this once the query has been parsed. */
-void profile_start(struct profile *p, uint64_t begin_ns, struct query *q, struct arena *arena);
+void profile_start(struct profile *p, uint64_t begin_ns, struct find *f, struct query *q,
+                   struct arena *arena);
 /* Each of these records a named entry with the time since its previous call. */
 void profile_note(struct profile *p, const char *name);
 void profile_stage(struct profile *p, const char *name, uint64_t rows);

@@ -207,6 +207,7 @@ static bool takes_part(const struct proxy_job *j, uint32_t index)
 
 void job__add_primaries(struct proxy_job *j, const struct bytes *argv, uint32_t argc)
 {
+    j->asks_all = true;
     for (uint32_t i = 0; i < j->map->nodes_count; i++)
         if (takes_part(j, i) || ((j->flags & JOB_OWN_NODE) && !j->map->nodes[i].down))
             job__add_at(j, j->map->nodes[i].info.id, argv, argc)->is_optional = !takes_part(j, i);
@@ -218,8 +219,8 @@ static void take_newest_map(struct proxy_job *j)
 {
     struct slotmap *newest = j->client->worker->map;
     if (newest == j->map) return;
-    bool start_over = (j->flags & JOB_SAME_LAYOUT) && j->fragments[0].slot == NO_SLOT &&
-                      peer__layout(newest) != peer__layout(j->map);
+    bool start_over =
+        (j->flags & JOB_SAME_LAYOUT) && j->asks_all && peer__layout(newest) != peer__layout(j->map);
     slotmap_release(j->map);
     j->map = slotmap_hold(newest);
     if (!start_over) return;
@@ -262,6 +263,7 @@ static void finish(struct fragment *f)
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);
+    if (unlikely(f->job->scatter != NULL)) scatter__note_time(f);
     if (unlikely(f->job->flags & JOB_WAKES)) job__end_waits(f->job);
 }
 
@@ -382,6 +384,8 @@ static bool has_not_run(const struct fragment *f)
 {
     struct bytes reply = buf_bytes(&f->reply);
     if (likely(reply.data[0] != '-') || (f->job->flags & JOB_IN_TXN)) return false;
+    /* The primary answers a search that a replica could not. */
+    if (f->job->scatter != NULL && is_replica(f->job->map, f->node)) return true;
     if (f->several && f->job->split != NULL && proxy__begins(reply, "-CROSSSLOT")) return true;
     return is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
            proxy__begins(reply, "-" RESEND_ERROR) ||
@@ -473,22 +477,35 @@ static bool has_lost_txn(const struct fragment *f)
     return u == NULL || u->lost || place == NULL || u->tag != place->tag;
 }
 
+static bool can_answer(const struct slotmap_node *n)
+{
+    return !n->down && cluster_cut(n->info.id).ms == 0 && !cluster_is_behind(n->info.id);
+}
+
 /* Returns the member of the group that should answer a read after READONLY: the primary, unless only an
  * in-sync replica is in this node's zone. Each client keeps to one such replica. */
-static uint16_t nearest_member(const struct proxy_job *j, uint16_t group)
+static uint16_t nearest_member(const struct proxy_job *j, const struct slotmap_group *g)
 {
     const struct slotmap *m = j->map;
-    const struct slotmap_group *g = &m->groups[group];
     struct bytes zone = j->client->worker->map->nodes[j->client->worker->map_me].info.az;
     if (bytes_equal(m->nodes[g->primary].info.az, zone)) return g->primary;
     for (uint32_t i = 0; i < g->members_count; i++) {
         uint16_t index = m->members[g->first_member + (j->client->conn->id + i) % g->members_count];
-        const struct slotmap_node *n = &m->nodes[index];
-        if (bytes_equal(n->info.az, zone) && !n->down && cluster_cut(n->info.id).ms == 0 &&
-            !cluster_is_behind(n->info.id))
+        if (bytes_equal(m->nodes[index].info.az, zone) && can_answer(&m->nodes[index]))
             return index;
     }
     return g->primary;
+}
+
+/* Draws the member of the group that answers a search after READONLY. All rounds of one search draw the
+ * same, because the later ones refer to that member's versions of the documents. */
+static uint16_t drawn_member(const struct proxy_job *j, const struct slotmap_group *g)
+{
+    const uint64_t lot[] = {j->client->conn->id, j->client->conn->commands, g->primary};
+    uint16_t index =
+        j->map
+            ->members[g->first_member + hash_bytes(bytes_view(lot, sizeof lot)) % g->members_count];
+    return can_answer(&j->map->nodes[index]) ? index : g->primary;
 }
 
 /* A TXN or a WATCH lives on its channel, so it keeps trying that for as long as the link lasts. */
@@ -511,7 +528,8 @@ static void send_fragment(struct fragment *f)
     uint16_t index =
         group != SLOTMAP_NONE ? m->groups[group].primary : slotmap_node_find(m, f->node);
     if (unlikely(f->job->flags & JOB_NEARBY) && group != SLOTMAP_NONE)
-        index = nearest_member(f->job, group);
+        index =
+            (f->job->scatter != NULL ? drawn_member : nearest_member)(f->job, &m->groups[group]);
     if (group != SLOTMAP_NONE) f->node = m->nodes[index].info.id;
     f->job->client->unsent--;
     f->reply.len = 0;

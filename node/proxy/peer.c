@@ -25,6 +25,7 @@
  *   @ASKING         ASKING without an ACL check
  *   @DBSIZE         counts the keys in this node's own slots
  *   @ASK request    sends a search request to all shards and returns their answers
+ *   @ASKONE request the same if this group has all keys of the index; otherwise an empty array
  *   @CLOCK time     the same for one round of TEMPORAL.SNAPSHOT_AT
  *   @SERIES request the same for a time-series query by labels
  *   @LINKS request  the same for the edges that a search follows
@@ -285,7 +286,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[23], scope_command;
+static struct cmd_spec commands[24], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -355,6 +356,7 @@ void peer__init(void)
         derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
         derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),
         derive("ft.search", "@ASK", 2, scatter__answer),
+        derive("ft.search", "@ASKONE", 2, scatter__answer_alone),
         derive("ft.search", "@LINKS", 2, scatter__answer),
         derive("temporal.snapshot_at", "@CLOCK", 2, scatter__answer),
         derive("ts.mget", "@SERIES", 2, scatter__answer)};

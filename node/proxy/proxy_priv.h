@@ -112,7 +112,7 @@ enum job_flag {
     JOB_ASKS = 1 << 23,      /* Its owner is a struct everywhere. */
     JOB_WAKES = 1 << 24,     /* The first answer ends the waits of the other fragments. */
     JOB_IN_SLICES = 1 << 25, /* Its client counts as blocked meanwhile, as for a graph statement. */
-    JOB_NEARBY = 1 << 26,    /* After READONLY: a replica in this node's zone may answer. */
+    JOB_NEARBY = 1 << 26,    /* After READONLY: a replica may answer. */
     JOB_LATE = 1 << 27,      /* The request's deadline has passed. */
     JOB_ONCE = 1 << 28,      /* The job is the node's own, and is never resent. */
     /* For a pipeline (across/pipeline.c): the request can join a batch, and its reply can list a
@@ -142,6 +142,7 @@ struct proxy_job {
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
     bool malformed;
+    bool asks_all;   /* It has a fragment for each group. */
     bool is_claimed; /* It has been sent in a batch. */
     uint32_t bytes;  /* Its share of the client's window. */
     uint32_t pend;   /* The job's place in the connection's reply order. */
@@ -274,6 +275,7 @@ struct proxy_worker {
     struct proxy_client *ready;
     /* The version of the last slot map seen, and the checksum of its slot assignment. */
     uint64_t map_version, layout, marks;
+    uint64_t map_seen_ms; /* When that map was first seen. */
     struct proxy_job *spare_jobs;
     uint32_t spare_jobs_count;
     uint64_t upstreams;
@@ -407,6 +409,8 @@ bool route__is_local(const struct conn *c, struct whereabouts keys, bool writes)
 bool route__is_one_group(const struct slotmap *m); /* True if one group has all keys. */
 /* Returns true if c's request may be forwarded, as in proxy mode. */
 bool route__is_proxied(const struct conn *c, const struct request *rq);
+/* After READONLY: returns true if the replica of another node may answer c. */
+bool route__may_use_replica(const struct conn *c);
 bool route__is_one_address(const struct conn *c);
 /* Sets or clears the connection's ACCESS_ONE_ADDRESS bit. */
 void route__note_address(struct conn *c);
@@ -523,7 +527,8 @@ job_merge replies__first, replies__workspace, replies__sum, replies__by_key, rep
 int64_t replies__list_names(struct proxy_job *j, struct reply *r);
 
 /* ---- Sending an engine's request to all primaries (scatter.c). */
-cmd_run_conn scatter__answer;
+cmd_run_conn scatter__answer, scatter__answer_alone;
+void scatter__note_time(const struct fragment *f); /* Call it when f has its reply. */
 
 /* ---- Hooks that client.c registers. */
 admit_step proxy_admit; /* The ADMIT_ROUTE stage of admission. */

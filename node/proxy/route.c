@@ -220,11 +220,10 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
 }
 
 /* MAXLAG, AFTER and client-side caching need state that only this node or the primary has. */
-static bool may_read_nearby(const struct conn *c)
+bool route__may_use_replica(const struct conn *c)
 {
     const struct flow_client *fc = c->part[CONN_PART(flow)];
-    const struct slotmap *m = c->worker->map;
-    return m->nodes[c->worker->map_me].info.az.len > 0 && m->level >= LEVEL_0_3 &&
+    return c->worker->map->level >= LEVEL_0_3 &&
            (fc == NULL || (fc->max_lag_ms == 0 && fc->after == NULL)) && tracking_of(c) == NULL;
 }
 
@@ -233,7 +232,8 @@ static struct proxy_job *job_for(struct conn *c, const struct request *rq, struc
     uint32_t flags = flags_of(rq, keys);
     if (flags != 0 && (rq->spec->flags & CMD_READONLY) && rq->spec->spread != SPREAD_SCRIPT)
         flags |= JOB_READS;
-    if (unlikely(c->session.readonly) && flags == (JOB_PIPELINED | JOB_READS) && may_read_nearby(c))
+    if (unlikely(c->session.readonly) && flags == (JOB_PIPELINED | JOB_READS) &&
+        c->worker->map->nodes[c->worker->map_me].info.az.len > 0 && route__may_use_replica(c))
         flags |= JOB_NEARBY;
     if (rq->spec->spread != SPREAD_CONN)
         flags |= rq->spec->spread == SPREAD_JOB ? JOB_IN_SLICES : JOB_HAS_RECEIPT;

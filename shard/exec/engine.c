@@ -10,7 +10,7 @@
 
 #include "shard/base/account.h"
 #include "shard/db/cold.h"
-#include "shard/exec/ask_deadline.h"
+#include "shard/exec/ask_hints.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/shard.h"
@@ -544,7 +544,7 @@ void engine_set_ask(engine_ask_all *ask)
     ask_all = ask;
 }
 
-_Thread_local uint64_t engine_ask_deadline_ns;
+_Thread_local struct ask_hints engine_ask_hints;
 
 void engine_ask(struct call *c, const struct engine *engine, struct bytes question,
                 engine_join *join, void *arg)

@@ -898,7 +898,7 @@ static void begin(struct call *c, struct result *s)
         ok = aggregate_read(&s->a, s->argv, s->argc, NULL, &s->arena, &s->why);
     }
     if (ok && s->profile.on)
-        profile_start(&s->profile, s->profile.begin_ns, &s->a.query, &s->arena);
+        profile_start(&s->profile, s->profile.begin_ns, &s->a.find, &s->a.query, &s->arena);
     if (!ok)
         refuse(c, s);
     else if (s->a.query.words > 0 && (s->a.add_scores || match_has_patterns(s->a.query.root)))

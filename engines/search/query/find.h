@@ -51,7 +51,8 @@ struct find {
     struct show show;
     enum text_scoring scoring;
     uint32_t dialect, timeout_ms;
-    uint64_t deadline_ns; /* On the querying thread: set by the first find_ask_shards(). */
+    uint64_t deadline_ns;    /* On the querying thread: set by the first find_ask_shards(). */
+    struct ask_times *times; /* On the querying thread: set for FT.PROFILE. */
 };
 #define HOPS_MAX 5u
 #define FIND_NO_AS_OF                                                                              \

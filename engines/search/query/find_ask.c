@@ -7,7 +7,6 @@
 #include "engines/search/query/field_map.h"
 #include "engines/search/query/hybrid.h"
 #include "shard/base/limits.h"
-#include "shard/exec/ask_deadline.h"
 
 #define LOADED_AT_ONCE 4096u /* One load request asks for the fields of at most this many hits. */
 #define FREED_HITS 32768u    /* Freeing more hits than this takes several slices. */
@@ -416,9 +415,9 @@ void find_ask_shards(struct call *c, struct find *f, struct bytes question, engi
 {
     if (f->timeout_ms > 0 && f->deadline_ns == 0)
         f->deadline_ns = clock_mono_ns(&clock_real) + f->timeout_ms * UINT64_C(1000000);
-    engine_ask_deadline_ns = f->deadline_ns;
+    engine_ask_hints = (struct ask_hints){f->deadline_ns, f->times};
     engine_ask(c, &search_engine, question, join, arg);
-    engine_ask_deadline_ns = 0;
+    engine_ask_hints = (struct ask_hints){0};
 }
 
 static void ask_load(struct call *c, struct asking *a)
@@ -660,7 +659,7 @@ void search__find(struct call *c, bool profiles)
     uint64_t begin_ns = profiles ? slice_until(0) : 0;
     struct asking *a = asking_new(c, c->argv, c->argc);
     if (a == NULL) return;
-    if (profiles) profile_start(&a->profile, begin_ns, &a->query, &a->arena);
+    if (profiles) profile_start(&a->profile, begin_ns, &a->find, &a->query, &a->arena);
     if (a->find.expand_hops > 0) {
         search__expanded_find(c, a);
         return;

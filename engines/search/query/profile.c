@@ -1,11 +1,14 @@
 /* FT.PROFILE: runs a query as FT.SEARCH or FT.AGGREGATE does, and reports on it in the format of
  * Redis 8, as that of one shard. It runs on the coordinator. The time of each query node is the sum over all
- * shards. */
+ * shards. In a cluster, "Nodes" has the time of each node that was asked. */
+#include "engines/search/query/find.h"
 #include "engines/search/question.h"
 
-void profile_start(struct profile *p, uint64_t begin_ns, struct query *q, struct arena *arena)
+void profile_start(struct profile *p, uint64_t begin_ns, struct find *f, struct query *q,
+                   struct arena *arena)
 {
-    *p = (struct profile){.on = true, .begin_ns = begin_ns, .query = q};
+    *p = (struct profile){.on = true, .begin_ns = begin_ns, .query = q, .nodes.arena = arena};
+    f->times = &p->nodes;
     p->parsed_ns = slice_until(0);
     p->stages = arena_alloc(arena, PROFILE_STAGES_MAX * sizeof *p->stages);
     p->stages[0] = (struct profile_stage){0};
@@ -119,6 +122,25 @@ static void reply_tree(const struct profile *p, struct reply *r)
     reply_node(r, p->query->root);
 }
 
+static void reply_nodes(const struct profile *p, struct reply *r)
+{
+    int64_t count = 0;
+    for (const struct ask_time *t = p->nodes.first; t != NULL; t = t->next)
+        count++;
+    reply_status(r, "Nodes");
+    reply_array(r, count);
+    for (const struct ask_time *t = p->nodes.first; t != NULL; t = t->next) {
+        reply_map(r, 5);
+        reply_status(r, "Node");
+        reply_bulk_text(r, t->node);
+        reply_status(r, "Address");
+        reply_bulk_text(r, t->address);
+        reply_status(r, "Role");
+        reply_status(r, t->is_replica ? "replica" : "master");
+        reply_figures(r, t->ns, t->rounds);
+    }
+}
+
 /* Times are milliseconds. */
 void profile_end_reply(const struct profile *p, struct reply *r)
 {
@@ -127,7 +149,7 @@ void profile_end_reply(const struct profile *p, struct reply *r)
     reply_map(r, 2);
     reply_status(r, "Shards");
     reply_array(r, 1);
-    reply_map(r, p->count + 6);
+    reply_map(r, p->count + 6 + (p->nodes.first != NULL));
     reply_note(r, "Total profile time", slice_until(0) - p->begin_ns);
     reply_note(r, "Parsing time", p->parsed_ns - p->begin_ns);
     reply_note(r, "Pipeline creation time", p->prepared_ns - p->parsed_ns);
@@ -144,6 +166,7 @@ void profile_end_reply(const struct profile *p, struct reply *r)
     }
     for (uint32_t i = 0; i < p->count; i++)
         reply_note(r, p->notes[i].name, p->notes[i].ns);
+    if (p->nodes.first != NULL) reply_nodes(p, r);
     reply_status(r, "Coordinator");
     reply_map(r, 0);
 }
