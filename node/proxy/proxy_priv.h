@@ -522,7 +522,8 @@ struct bytes fragment__next_value(struct fragment *f);
 /* Writes the job's error, or else its merged reply. */
 void job__merge(struct proxy_job *j, struct reply *r);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
-    replies__keys, replies__names, replies__sorted_keys, replies__scan, replies__least;
+    replies__keys, replies__names, replies__sorted_keys, replies__scan, replies__least,
+    replies__ranges;
 /* Replies the names in the fragments' arrays, in order and each once. Returns their number. */
 int64_t replies__list_names(struct proxy_job *j, struct reply *r);
 

@@ -161,6 +161,29 @@ void replies__any(struct proxy_job *j, struct reply *r)
     reply_null(r);
 }
 
+/* Merges the slot ranges of SFLUSH, and joins those that adjoin. */
+void replies__ranges(struct proxy_job *j, struct reply *r)
+{
+    bool has[SLOT_COUNT + 1] = {false};
+    int64_t ranges = 0;
+    EACH_ANSWER(f, j)
+    for (int64_t left = fragment__next_count(f); left > 0 && fragment__next_count(f) == 2; left--)
+        for (int64_t slot = fragment__next_number(f), last = fragment__next_number(f);
+             slot >= 0 && slot <= last && slot < SLOT_COUNT; slot++)
+            has[slot] = true;
+    struct reply_later later = reply_later(r, '*');
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        if (!has[slot]) continue;
+        reply_array(r, 2);
+        reply_i64(r, slot);
+        while (has[slot + 1])
+            slot++;
+        reply_i64(r, slot);
+        ranges++;
+    }
+    reply_later_done(r, later, ranges);
+}
+
 /* ---- Merging replies that are lists of keys. */
 
 /* Returns true if a key of `slot` that node `id` reported should be listed. During an atomic

@@ -557,6 +557,7 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     struct proxy_job *j = job__new(c, rule->flags | (flushes ? JOB_FLUSHES : 0), rule->merge);
     if (rule->merge == replies__keys && rq->spec->txn == IN_TXN_NAMES) /* GRAPH.LIST */
         j->merge = replies__sorted_keys;
+    if (rq->spec->traits & TRAIT_FLUSHES_SLOTS) j->merge = replies__ranges;
     bool counts = rule->merge == replies__sum && !workspace_is_bound(c);
     job__add_primaries(j, counts ? &BYTES_LIT("@DBSIZE") : rq->argv, rq->argc);
     job__submit(j);

@@ -118,6 +118,12 @@ def test_commands_about_all_keys(nodes):
     assert nodes[0].call("RANDOMKEY") is None
 
 
+def test_sflush_replies_the_ranges_of_all_primaries(nodes):
+    nodes[0].call("MSET", *(word for key in KEYS for word in (key, 1)))
+    assert nodes[1].call("SFLUSH", 16383, 16383, 1, 2, 5000, 12000) == [[1, 2], [5000, 12000], [16383, 16383]]
+    assert nodes[0].call("MGET", *KEYS) == [b"1", None, b"1"]
+
+
 def test_scripts_and_functions_are_loaded_everywhere(nodes):
     sha = nodes[0].call("SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1])")
     nodes[0].call("FUNCTION", "LOAD", "#!lua name=l\nredis.register_function('f', function(k) return redis.call('INCR', k[1]) end)")
