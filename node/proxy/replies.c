@@ -164,7 +164,7 @@ void replies__any(struct proxy_job *j, struct reply *r)
 /* Merges the slot ranges of SFLUSH, and joins those that adjoin. */
 void replies__ranges(struct proxy_job *j, struct reply *r)
 {
-    bool has[SLOT_COUNT + 1] = {false};
+    bool *has = mem_zalloc(MEM_REPLY, SLOT_COUNT + 1);
     int64_t ranges = 0;
     EACH_ANSWER(f, j)
     for (int64_t left = fragment__next_count(f); left > 0 && fragment__next_count(f) == 2; left--)
@@ -182,6 +182,7 @@ void replies__ranges(struct proxy_job *j, struct reply *r)
         ranges++;
     }
     reply_later_done(r, later, ranges);
+    mem_free(MEM_REPLY, has, SLOT_COUNT + 1);
 }
 
 /* ---- Merging replies that are lists of keys. */
