@@ -1,4 +1,6 @@
 """Tests the console's Browser view. An edit must change what was intended and nothing else."""
+import json
+
 import pytest
 from playwright.sync_api import expect
 
@@ -163,6 +165,55 @@ def test_the_tree_of_a_document(ui, db):
     db.execute_command("JSON.ARRINSERT", "tree", odd, 0, 0)
     ui.submit("Remove", refused="the value has changed")
     db.delete("tree")
+
+
+def test_the_tree_of_a_large_document_is_read_in_pieces(ui, db):
+    def row(path):
+        return ui.card("Tree").get_by_role("group", name=path, exact=True)
+
+    def stored(path):
+        return json.loads(db.eval("return redis.call('JSON.GET', KEYS[1], ARGV[1])", 1, "large", path))
+
+    orders = [{"id": n, "note": f"{n:0100}"} for n in range(20_000)]
+    document = {'o"rders': orders, "some": orders[:200], "blob": "x" * 600_000, "id": 12345678901234567890}
+    db.execute_command("JSON.SET", "large", "$", json.dumps(document))
+    received, array = [], r'$["o\"rders"]'
+    ui.page.on("response", lambda response: response.url.endswith("/batch") and received.append(response))
+    ui.open("browser?key=large")
+    expect(row('$["id"]')).to_contain_text("12345678901234567890")
+    expect(row('$["blob"]')).to_contain_text("string")
+    row('$["some"]').get_by_role("button", expanded=False).click()
+    expect(row('$["some"]')).to_contain_text("200 elements")
+    row('$["some"]').get_by_role("button", expanded=True).click()
+    row(array).get_by_role("button", expanded=False).click()
+    ui.click("Show more of 20,000")
+    row(f"{array}[150]").get_by_role("button", expanded=False).click()
+    ui.click("Edit", row(f'{array}[150]["note"]'))
+    ui.submit("Save", {"JSON": '"changed"'})
+    expect(row(f'{array}[150]["note"]')).to_contain_text('"changed"')
+    assert stored(f"{array}[149,150].note") == [orders[149]["note"], "changed"]
+    ui.click("Add", row("$"))
+    ui.submit("Add", {"Name": "new", "JSON": "true"})
+    expect(row('$["new"]')).to_contain_text("true")
+    ui.audit("json-large")
+    ui.click("Remove", row(f"{array}[0]"))
+    db.execute_command("JSON.ARRINSERT", "large", array, 0, 0)
+    ui.submit("Remove", refused="the value has changed")
+    assert max(len(response.body()) for response in received) < 100_000
+    db.delete("large")
+
+
+def test_the_heading_of_a_key_stays_clear_on_a_small_screen(ui, db):
+    """The buttons beside a long name take a second line, and the editor below is higher than the window."""
+    key = "shop:customers:europe:2026:document"
+    db.execute_command("JSON.SET", key, "$", json.dumps({f"member{n}": n for n in range(50)}))
+    ui.page.set_viewport_size({"width": 1280, "height": 800})
+    ui.open(f"browser?key={key}")
+    expect(ui.card("Tree")).to_contain_text("member49")
+    ui.audit("json-small-screen")
+    history, path = ui.card("Key").get_by_role("link", name="History").bounding_box(), ui.main.get_by_label("Path").bounding_box()
+    assert history["y"] + history["height"] <= path["y"]
+    db.delete(key)
 
 
 def test_a_sorted_set_in_both_orders(ui, db):

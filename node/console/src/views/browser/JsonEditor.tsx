@@ -10,25 +10,28 @@ import { Form, toast } from "../../ui/dialogs";
 import { edit } from "./edit";
 import { checkedJson, unchanged } from "./json";
 import { JsonTree } from "./JsonTree";
+import { EDITABLE_BYTES, readType } from "./readJson";
 import { readValues, ValueInput } from "./ValueInput";
 
-const EDITABLE_BYTES = 512 * 1024;
-
-/** `found` is the array of all matches, as text; it is missing if they are too large. */
+/** `found` is the array of all matches, as text; it is missing if they are too large. `large` is then the only match. */
 async function read(name: Bytes, path: string) {
   if (!path.startsWith("$")) throw new Error("A path begins with $, as in $.items[0].");
   const sizes = list(await call("JSON.DEBUG", "MEMORY", name, path)).map(num);
   const total = sizes.reduce((sum, each) => sum + each, 0);
   const found = total > EDITABLE_BYTES ? undefined : await call("JSON.GET", name, path);
-  return { path, matches: sizes.length, total, found: typeof found === "string" ? found : undefined };
+  const isOneLarge = total > EDITABLE_BYTES && sizes.length === 1;
+  const large = isOneLarge ? { path, label: path, type: await readType(name, path), bytes: total } : undefined;
+  return { path, matches: sizes.length, total, large, found: typeof found === "string" ? found : undefined };
 }
 
 export function JsonEditor({ name, onEdit }: { name: Bytes; onEdit: () => void }) {
   const [typed, setTyped] = useState("$");
+  const [edits, setEdits] = useState(0);
   const query = useQuery(() => read(name, typed), [name, typed]);
   function saved() {
     toast("Saved");
     query.reload();
+    setEdits((n) => n + 1);
     onEdit();
   }
   const save = (path: string, text: string, value: Bytes) =>
@@ -39,13 +42,18 @@ export function JsonEditor({ name, onEdit }: { name: Bytes; onEdit: () => void }
         <QueryBar label="Path" initial="$" action="Open" onSubmit={(path) => setTyped(path.trim() || "$")} />
       </div>
       <Loaded query={query}>
-        {({ path, matches, total, found }) =>
-          found === undefined ? (
-            <Empty title={`${size(total)} are too much to edit here`}>Open a path within it.</Empty>
+        {({ path, matches, total, large, found }) =>
+          large ? (
+            <>
+              <JsonTree name={name} node={large} edits={edits} onEdit={saved} />
+              <p>{size(total)} are too much to edit as text. Use the tree, or open a path within the value.</p>
+            </>
+          ) : found === undefined ? (
+            <Empty title={`${plural(matches, "value")} of ${size(total)} are too much to show`}>Open a narrower path.</Empty>
           ) : (
             <>
               {matches === 1 && /^\[[[{]/.test(found) && (
-                <JsonTree name={name} node={{ path, label: path, text: found.slice(1, -1) }} onEdit={saved} />
+                <JsonTree name={name} node={{ path, label: path, text: found.slice(1, -1) }} edits={edits} onEdit={saved} />
               )}
               <Form
                 key={path + found}

@@ -39,6 +39,12 @@ export const unchanged = ({ path, text }: Pick<JsonNode, "path" | "text">): Expe
   seen: [path, `[${text}]`],
 });
 
+export const stillOfType = (path: string, type: string): Expectation => ({
+  otherwise: changed("value"),
+  test: "redis.call('JSON.TYPE', KEYS[1], ARGV[1])[1] == ARGV[2]",
+  seen: [path, type],
+});
+
 export function checkedJson(text: Bytes): Bytes {
   if (typeof text !== "string") throw new Error("This is not JSON, because it is not UTF-8.");
   try {
