@@ -54,11 +54,13 @@ static void find_in_disk(struct bytes info, struct buf *problems, struct buf *no
 static void find_in_comparison(struct bytes info, struct buf *problems, struct buf *notes)
 {
     struct bytes slots = fields_text(info, "compare_slots");
+    const char *other =
+        is(info, "site_role", "standby") && is(info, "role", "master") ? "source" : "primary";
     if (fields_number(info, "compare_slots_left") > 0)
-        buf_addf(problems, "it differs from its primary, and will copy these slots again: %.*s\n",
+        buf_addf(problems, "it differs from its %s, and will copy these slots again: %.*s\n", other,
                  (int)slots.len, (const char *)slots.data);
     else if (fields_number(info, "compare_slots_found") > 0)
-        buf_addf(notes, "it has differed from its primary in %.0f slots: its log names them\n",
+        buf_addf(notes, "it has differed from its %s in %.0f slots: its log names them\n", other,
                  fields_number(info, "compare_slots_found"));
 }
 

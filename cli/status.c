@@ -48,7 +48,7 @@ static void find_problems(struct survey *s, struct member *m, struct bytes info,
     add_lines(&s->notes, m, &notes);
 }
 
-/* Notes the replica whose last complete comparison with its primary is the oldest. */
+/* Notes the replica or standby whose last complete comparison is the oldest. */
 static void note_comparisons(struct survey *s)
 {
     const struct member *oldest = NULL;
@@ -61,8 +61,8 @@ static void note_comparisons(struct survey *s)
     }
     if (oldest != NULL)
         buf_addf(&s->notes,
-                 "%s\tits keys were last compared with its primary's %.0f s ago, the longest of "
-                 "all replicas\n",
+                 "%s\tits keys were last compared with the original %.0f s ago, the longest of "
+                 "all copies\n",
                  oldest->address, most_s);
 }
 

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "cli/backup/store.h"
+#include "cli/copy/check.h"
 #include "cli/copy/commits.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
@@ -58,6 +59,8 @@ struct session {
     /* What the target must keep before the next full copy, and when the stream last ended. */
     enum site_aside keeps;
     double streamed_s;
+    struct check check;
+    bool must_copy;    /* The target differs, so the stream is not resumed. */
     char seen_at[300]; /* The address of the node of which f->seen is a mark. */
 };
 
@@ -184,6 +187,7 @@ static void note_gaps(struct session *s, const struct slot_set *gaps)
     }
     if (s->f->epoch == 0) return;
     site_note_gaps(s->replay.sink, &more, true);
+    check_note_copied(&s->check, s->replay.sink, &fewer);
     site_note_gaps(s->replay.sink, &fewer, false);
     if (sink_is_ok(s->replay.sink)) s->gaps = *gaps;
 }
@@ -369,9 +373,22 @@ static bool scan(struct session *s, struct bytes in)
     return true;
 }
 
+/* A target that has skipped what it refused is known to differ. */
+static bool is_compared(struct session *s)
+{
+    s->check.is_off |= s->f->refused + s->replay.sink->refused > 0;
+    return s->f->from_moon && s->f->epoch != 0;
+}
+
 static void take_landmark(struct session *s, struct bytes text)
 {
-    if (fields_skip(&text, LANDMARK_POSITION)) {
+    if (fields_skip(&text, LANDMARK_FACTS)) {
+        if (is_compared(s))
+            check_facts(&s->check, s->replay.sink,
+                        s->tracker != NULL ? &s->tracker->live : &s->f->slots, text);
+    } else if (s->tracker == NULL) {
+        return;
+    } else if (fields_skip(&text, LANDMARK_POSITION)) {
         tracker_take_position(s->tracker, text);
     } else if (fields_skip(&text, LANDMARK_OWNERS) && sink_drain(s->replay.sink)) {
         double end_s = cli_now_s() + PASS_S;
@@ -395,8 +412,7 @@ static void apply_whole(struct session *s, uint64_t limit)
          at < len && resp_parse(&parser, &limits, &s->args, in + at, len - at, &c) == RESP_DONE;
          at += c.wire_bytes) {
         if (s->tracker != NULL) tracker_reach(s->tracker, s->place.offset + at);
-        if (s->tracker != NULL && c.argc == 2 && bytes_is(c.argv[0], "PING"))
-            take_landmark(s, c.argv[1]);
+        if (c.argc == 2 && bytes_is(c.argv[0], "PING")) take_landmark(s, c.argv[1]);
         if (c.argc > 0) replay_command(&s->replay, c.argv, c.argc);
     }
     if (!sink_drain(s->replay.sink)) return;
@@ -420,6 +436,18 @@ static void report_lag(struct session *s)
     }
     /* No command of the stream is in flight, so a failure here needs no full copy. */
     s->is_exact = !sink_drain(s->replay.sink);
+}
+
+/* Has the slots that differ copied again. Returns false if that takes a full copy, because the
+ * stream of a single node cannot be resumed slot by slot. */
+static bool repair(struct session *s)
+{
+    struct slot_set slots;
+    if (!sink_is_ok(s->replay.sink) || !check_begin_repair(&s->check, s->replay.sink, &slots))
+        return true;
+    if (s->tracker != NULL) tracker_spoil(s->tracker, &slots);
+    s->must_copy = s->tracker == NULL;
+    return !s->must_copy;
 }
 
 static void stream(struct session *s)
@@ -447,8 +475,9 @@ static void stream(struct session *s)
         if (cli_now_s() - acked_s < ACK_S) continue;
         acked_s = cli_now_s();
         PEER_SEND(&s->source, BYTES_LIT("REPLCONF"), BYTES_LIT("ACK"), NUMBER(s->place.offset));
+        if (is_compared(s)) check_ask(&s->check, &s->source);
         if (sink_is_ok(s->replay.sink)) report_lag(s);
-        if (!peer_flush(&s->source) || is_redirected(s)) break;
+        if (!peer_flush(&s->source) || is_redirected(s) || !repair(s)) break;
         if (acked_s - heard_s > SILENT_S)
             (void)peer_fail(&s->source, CLI_TIMEOUT, NULL, "%s is silent", s->source.address);
     } while (goes_on(s) && peer_receive(&s->source, s->whole > 0 ? GATE_POLL_MS : POLL_MS));
@@ -568,7 +597,7 @@ static bool run_session(struct session *s)
     open_links(s);
     struct sink *sink = s->replay.sink;
     bool readable = !goes_on(s) || is_same_source(s) || may_be_joining(s);
-    s->is_exact = false;
+    s->is_exact = s->must_copy = false;
     if (goes_on(s) && s->f->from_moon) check_shape(s);
     if (goes_on(s)) judge_source(s);
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
@@ -584,7 +613,7 @@ static bool run_session(struct session *s)
             stream(s);
             s->streamed_s = cli_now_s();
         }
-        if (!sink_is_ok(sink) && !s->is_exact) s->place.id[0] = 0;
+        if (s->must_copy || (!sink_is_ok(sink) && !s->is_exact)) s->place.id[0] = 0;
     }
     const struct peer *failed = sink_is_ok(sink) ? &s->source : &sink->entry;
     bool again = sink_is_ok(sink) ? readable && failed->failure != CLI_AUTH : sink->may_pass;

@@ -115,12 +115,12 @@ void site_set_aside(struct sink *s, enum site_aside kind)
     EACH_LANE (l, s) {
         while (sink_drain(s)) {
             const struct resp_value *done =
-                kind == SITE_PRECAUTION
+                kind != SITE_KEEPS_ALL
                     ? SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"),
-                                BYTES_LIT("PRECAUTION"))
+                                bytes_of(kind == SITE_DIFFERS ? "DIFFERS" : "PRECAUTION"))
                     : SINK_CALL(s, l, l->db, BYTES_LIT("SITE"), BYTES_LIT("ASIDE"));
             struct bytes error = done->text;
-            if (kind == SITE_PRECAUTION && fields_skip(&error, "ERR wrong number")) break;
+            if (kind != SITE_KEEPS_ALL && fields_skip(&error, "ERR wrong number")) break;
             sink_expect(s, done, BYTES_LIT("this import"));
             if (done->integer == 1) break;
             if (cli_now_s() > end_s || cli_interrupted)

@@ -28,8 +28,9 @@ void site_report_missing(const struct peer *like, struct buf *said);
  * epoch 0. */
 void site_attach(struct sink *s, uint64_t epoch);
 void site_note_gaps(struct sink *s, const struct slot_set *slots, bool are_gaps);
-/* A precaution raises no alert, and later ones replace it. A target of 0.2 takes none. */
-enum site_aside { SITE_KEEPS_NOTHING, SITE_PRECAUTION, SITE_KEEPS_ALL };
+/* A precaution raises no alert, and later ones replace it. A target of 0.2 takes none.
+ * SITE_DIFFERS concerns only the primaries on which a comparison has found a difference. */
+enum site_aside { SITE_KEEPS_NOTHING, SITE_PRECAUTION, SITE_DIFFERS, SITE_KEEPS_ALL };
 /* Makes every primary set a copy of its data files aside, and waits for that. */
 void site_set_aside(struct sink *s, enum site_aside kind);
 

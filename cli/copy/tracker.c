@@ -139,6 +139,14 @@ bool tracker_take_owners(struct tracker *t, struct bytes owners, bool gives_up)
 
 /* ---- Copying some slots again. */
 
+void tracker_spoil(struct tracker *t, const struct slot_set *slots)
+{
+    for (size_t i = 0; i < COUNT_OF(slots->bits); i++) {
+        t->wanted.bits[i] |= slots->bits[i] & t->live.bits[i];
+        t->live.bits[i] &= ~slots->bits[i];
+    }
+}
+
 struct slot_set tracker_next_copy(const struct tracker *t)
 {
     struct slot_set slots = {{0}};

@@ -40,6 +40,8 @@ void tracker_end(struct tracker *t);
  * `gives_up`. */
 bool tracker_take_owners(struct tracker *t, struct bytes owners, bool gives_up);
 void tracker_take_position(struct tracker *t, struct bytes position);
+/* Marks for copying those of `slots` that are live. */
+void tracker_spoil(struct tracker *t, const struct slot_set *slots);
 /* Returns the slots that must be copied again and that no other follower holds. */
 struct slot_set tracker_next_copy(const struct tracker *t);
 /* Marks as pending those of `slots` that the group owns in a snapshot taken at `offset`. */

@@ -3,6 +3,7 @@
 #include "engines/graph/store/derived.h"
 #include "shard/base/xxh3.h"
 #include "shard/exec/job.h"
+#include "shard/types/part.h"
 
 #define LARGE_BYTES (512u << 10) /* A graph of this size takes a few milliseconds to copy. */
 
@@ -114,6 +115,17 @@ static uint64_t digest(const struct engine_value *v)
     return sum;
 }
 
+static bool digest_part(const struct engine_value *v, struct value_part *p)
+{
+    struct graph_txn *t = graph_begin(graph_of(v), false);
+    struct buf element = {.tag = MEM_EXEC};
+    for (; !value_part_is_full(p) && graph_save(t, &p->at[0], &element); element.len = 0)
+        value_part_add(p, buf_bytes(&element));
+    buf_free(&element);
+    graph_end(t);
+    return value_part_is_full(p);
+}
+
 static bool check(const struct engine_value *v)
 {
     return graph_check(graph_of(v));
@@ -138,5 +150,6 @@ const struct engine_type graph_type = {
     .bytes = bytes,
     .saved_bytes = saved_bytes,
     .digest = digest,
+    .digest_part = digest_part,
     .check = check,
 };

@@ -4,6 +4,7 @@
 #include "engines/sketch/edit.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
+#include "shard/types/part.h"
 
 struct sketch *sketch_new(const struct sketch_kind *kind)
 {
@@ -274,7 +275,8 @@ HOOKS(bloom) HOOKS(cuckoo) HOOKS(counts) HOOKS(topk) HOOKS(tdigest)
     {.name = redis_name, .dump_name = own_name, .id = number, .create = kind##_create, .free_slice = free_slice,                  \
      .apply = apply,        .save = sketch_save, .freeze = sketch_freeze, .forms = &kind##_form, .forms_count = 1,                \
      .as_commands = kind##_as_commands, .len = count_elements, .bytes = count_bytes, .saved_bytes = saved_bytes,                  \
-     .digest = sketch_digest, .check = check, .as_json = as_json, .compact = compact, .may_be_offloaded = true}
+     .digest = sketch_digest, .digest_part = value_part_of_saved, .check = check, .as_json = as_json, .compact = compact,         \
+     .may_be_offloaded = true}
 const struct engine_type sketch_types[SKETCH_TYPES] = {
     [TYPE_BLOOM] = TYPE(bloom, 16, "MBbloom--", "moon-bf--"),
     [TYPE_CUCKOO] = TYPE(cuckoo, 17, "MBbloomCF", "moon-cf--"),

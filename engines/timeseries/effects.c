@@ -369,5 +369,6 @@ const struct engine_type series_type = {
     .bytes = count_bytes,
     .saved_bytes = count_bytes,
     .digest = series_digest,
+    .digest_part = series_digest_part,
     .check = check,
 };

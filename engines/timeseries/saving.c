@@ -6,6 +6,7 @@
 #include "engines/timeseries/series.h"
 #include "shard/base/scope.h"
 #include "shard/base/xxh3.h"
+#include "shard/types/part.h"
 
 static void add_head(const struct series *s, struct buf *out)
 {
@@ -75,10 +76,8 @@ bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct bu
 
 /* The digest leaves out the open buckets, because Redis's RDB format keeps only part of their
  * state. */
-uint64_t series_digest(const struct engine_value *v)
+static uint64_t digest_head(const struct series *s)
 {
-    const struct series *s = series_of(v);
-    struct cursor c;
     uint64_t digest =
         xxh3(PAYLOAD(s->settings)) * 31 + xxh3(s->labels) * 7 + xxh3(s->source) + s->has_source;
     for (uint32_t i = 0; i < s->rules_count; i++) {
@@ -86,10 +85,31 @@ uint64_t series_digest(const struct engine_value *v)
         digest = digest * 31 + xxh3(r->destination) + xxh3(PAYLOAD(r->state.buckets)) +
                  r->state.aggregator;
     }
-    cursor_open(&c, s, NULL);
+    return digest;
+}
+
+uint64_t series_digest(const struct engine_value *v)
+{
+    struct cursor c;
+    uint64_t digest = digest_head(series_of(v));
+    cursor_open(&c, series_of(v), NULL);
     for (const struct sample *sample = cursor_from(&c, 0); sample != NULL; sample = cursor_next(&c))
         digest = digest * 31 + xxh3(PAYLOAD(*sample));
     return digest;
+}
+
+bool series_digest_part(const struct engine_value *v, struct value_part *p)
+{
+    struct cursor c;
+    value_part_add_number(p, digest_head(series_of(v)));
+    cursor_open(&c, series_of(v), NULL);
+    for (const struct sample *sample = cursor_from(&c, (int64_t)(p->at[0] & INT64_MAX));
+         sample != NULL; sample = cursor_next(&c)) {
+        p->at[0] = (uint64_t)sample->time;
+        if (value_part_is_full(p)) return true;
+        value_part_add(p, PAYLOAD(*sample));
+    }
+    return false;
 }
 
 /* ---- Translation to commands. A redis-server that runs them does its own compaction, so the

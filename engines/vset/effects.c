@@ -8,6 +8,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/xxh3.h"
+#include "shard/types/part.h"
 
 enum effect_kind { EFFECT_SHAPE = 1, EFFECT_PUT, EFFECT_ATTRIBUTES, EFFECT_REMOVE };
 static_assert(sizeof(struct vset_shape) == 16, "frozen, and without padding");
@@ -112,6 +113,19 @@ static uint64_t digest(const struct engine_value *v)
     }
     buf_free(&effect);
     return sum;
+}
+
+static bool digest_part(const struct engine_value *v, struct value_part *p)
+{
+    const struct vset *s = vset_of(v);
+    struct buf effect = {.tag = MEM_EXEC};
+    value_part_add_number(p, s->names.count);
+    for (; p->at[0] < s->names.count && !value_part_is_full(p); effect.len = 0) {
+        add_element(&effect, s, vset_by_rank(s, p->at[0]++));
+        value_part_add(p, buf_bytes(&effect));
+    }
+    buf_free(&effect);
+    return p->at[0] < s->names.count;
 }
 
 /* ---- Applying effects. */
@@ -263,6 +277,7 @@ const struct engine_type vset_type = {
     .bytes = vset_bytes,
     .saved_bytes = saved_bytes,
     .digest = digest,
+    .digest_part = digest_part,
     .check = vset_check,
 };
 

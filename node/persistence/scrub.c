@@ -33,7 +33,7 @@ static struct {
     _Atomic uint64_t rate; /* 0 is unlimited. */
     atomic_bool runs, must_end;
     struct finding wal, raft;
-    _Atomic uint64_t count, found, bytes;
+    _Atomic uint64_t count, found, bytes, cpu_ns;
     _Atomic int64_t ended_ms;
     /* Worker 0 sets these before it starts the thread. */
     struct journal_set *set;
@@ -64,10 +64,19 @@ bool scrub_wal_is_damaged(void)
 
 /* ---- The thread. */
 
+static void count_cpu(void)
+{
+    static _Thread_local uint64_t counted_ns;
+    uint64_t now_ns = clock_thread_cpu_ns();
+    scrub.cpu_ns += now_ns - counted_ns;
+    counted_ns = now_ns;
+}
+
 static bool pace(uint64_t bytes)
 {
     uint64_t rate = scrub.rate;
     scrub.bytes += bytes;
+    count_cpu();
     scrub.due_ns += rate > 0 ? bytes * 1000000000 / rate : 0;
     while (!scrub.must_end && !node.stopping && !is_asked() &&
            scrub.due_ns > clock_mono_ns(&clock_real) + NAP_US * 1000)
@@ -128,6 +137,7 @@ static void *run(void *io)
         scrub.ended_ms = mono_ms();
         scrub.count++;
     }
+    count_cpu();
     scrub.runs = false;
     return NULL;
 }
@@ -217,6 +227,7 @@ void scrub_info(struct info_writer *w, const struct info_sums *t)
     (void)t;
     info_u64(w, "scrubs", scrub.count);
     info_u64(w, "scrub_bytes", scrub.bytes);
+    info_u64(w, "scrub_cpu_milliseconds", scrub.cpu_ns / 1000000);
     info_i64(w, "scrub_age_seconds", scrub.count > 0 ? (mono_ms() - scrub.ended_ms) / 1000 : -1);
     info_u64(w, "scrub_damage_found", scrub.found);
     info_i64(w, "scrub_damage_left", scrub.wal.is_damaged || scrub.raft.is_damaged);

@@ -6,6 +6,8 @@
 #include "node/cluster/cluster.h"
 #include "node/commands.h"
 #include "node/persistence/aside.h"
+#include "node/replication/group/facts.h"
+#include "node/site/compare.h"
 #include "node/site/landmarks.h"
 #include "node/site/site.h"
 #include "shard/types/value.h"
@@ -255,22 +257,36 @@ static void run_report(struct call *c)
 }
 
 /* Makes a safety copy of the node's files in the background. The client repeats the command until
- * the reply is 1. A PRECAUTION is kept like the copy of an async failover, and raises no alert. */
+ * the reply is 1. A PRECAUTION is kept like the copy of an async failover, and raises no alert.
+ * DIFFERS makes one only on a node where a comparison has found a difference. */
 static void run_aside(struct call *c)
 {
     static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
     static struct aside_job job;
+    bool differs = c->argc == 3 && bytes_is(c->argv[2], "differs");
     if (!is_attached(c)) return;
-    if (c->argc > 3 || (c->argc == 3 && !bytes_is(c->argv[2], "precaution"))) {
+    if (c->argc > 3 || (c->argc == 3 && !differs && !bytes_is(c->argv[2], "precaution"))) {
         reply_error(c->reply, ERR_SYNTAX);
         return;
     }
+    enum aside_kind kind = differs ? ASIDE_DIFFERS : c->argc == 3 ? ASIDE_FAILOVER : ASIDE_REPLACED;
     (void)pthread_mutex_lock(&lock);
     bool done = call_conn(c)->worker->shard.journal == NULL || aside_count_keys() == 0 ||
-                aside_advance(&job, c->argc == 3 ? ASIDE_FAILOVER : ASIDE_REPLACED, NULL);
+                (differs && facts_found_ms() == 0) || aside_advance(&job, kind, NULL);
     if (job.stage == ASIDE_DONE && done) job.stage = ASIDE_IDLE;
     (void)pthread_mutex_unlock(&lock);
     reply_i64(c->reply, done);
+}
+
+static void run_copied(struct call *c)
+{
+    if (!is_attached(c)) return;
+    if (c->argv[2].len != SLOT_COUNT / 8) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
+    facts_forget(c->argv[2].data);
+    reply_ok(c->reply);
 }
 
 static void reply_lines(struct call *c, void (*write)(struct buf *out))
@@ -308,9 +324,12 @@ static void run_digest(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec subs[] = {
-    {.name = "ASIDE", .run_conn = run_aside, .arity = -2, ASKS, .summary = "Sets the files of a standby's node aside before an import replaces its keys.", .syntax = "[PRECAUTION]"},
+    {.name = "ASIDE", .run_conn = run_aside, .arity = -2, ASKS, .summary = "Sets the files of a standby's node aside before an import replaces its keys.", .syntax = "[PRECAUTION | DIFFERS]"},
     {.name = "ATTACH", .run_conn = run_attach, .arity = 3, ASKS, .summary = "Binds the connection of an import to the standby's epoch.", .syntax = "epoch"},
+    {.name = "CHECK", .run = site_run_check, .arity = 4, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_NO_VALUE, ROW, .spread = SPREAD_EVERY_CONCAT,
+     .complexity = "O(N), N the size of the keys that the facts describe", .summary = "Checks facts about the source's keys on a standby's node, and returns the slots that differ.", .syntax = "bitmap facts"},
     {.name = "CLOSE", .run_conn = run_close, .arity = 3, ASKS, .summary = "Makes the site refuse writes, because another has taken over.", .syntax = "successor"},
+    {.name = "COPIED", .run_conn = run_copied, .arity = 3, ASKS, .summary = "Tells a standby's node that some slots were copied again, and no longer differ.", .syntax = "bitmap"},
     {.name = "DIGEST", .run = run_digest, .arity = 3, .flags = CMD_ADMIN | CMD_READONLY | CMD_NOSCRIPT, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO | KEY_ACCESS, .proxy = VIA_SLOT,
      .complexity = "O(N), N the size of the value", .summary = "Returns a checksum of a key's value and expiry.", .syntax = "key"},
     {.name = "FOLLOW", .run_conn = run_follow, .arity = -4, ASKS, .summary = "Makes the site the standby of another.", .syntax = "epoch source [CLOSED]"},

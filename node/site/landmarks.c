@@ -27,11 +27,12 @@ static bool has_reader(void)
     return false;
 }
 
-static void add(const char *prefix, struct bytes body)
+void landmarks_add(const char *prefix, struct bytes head, struct bytes body)
 {
     assert(backlog_is_locked());
     struct buf ping = {.tag = MEM_CLUSTER};
-    buf_addf(&ping, "*2\r\n$4\r\nPING\r\n$%zu\r\n%s", strlen(prefix) + body.len, prefix);
+    buf_addf(&ping, "*2\r\n$4\r\nPING\r\n$%zu\r\n%s", strlen(prefix) + head.len + body.len, prefix);
+    buf_add_bytes(&ping, head);
     buf_add_bytes(&ping, body);
     buf_addf(&ping, "\r\n");
     backlog_add(buf_bytes(&ping));
@@ -76,7 +77,8 @@ static void on_map(const struct slotmap *map, uint16_t me)
         buf_add_bytes(&owners, buf_bytes(&fresh));
         /* Add the new slot owners even while no import is connected. One that has lost its link
          * must find them in the backlog when it resumes. */
-        if (backlog.has_landmarks) add(LANDMARK_OWNERS, buf_bytes(&owners));
+        if (backlog.has_landmarks)
+            landmarks_add(LANDMARK_OWNERS, buf_bytes(&owners), BYTES_LIT(""));
     }
     backlog_unlock();
     buf_free(&fresh);
@@ -102,7 +104,7 @@ static void state_position(struct timer *t)
     backlog_lock();
     bool is_read = has_reader();
     if (is_read && at.stream != 0 && memcmp(&at, &stated, sizeof at) != 0)
-        add(LANDMARK_POSITION, bytes_view(&at, sizeof at));
+        landmarks_add(LANDMARK_POSITION, bytes_view(&at, sizeof at), BYTES_LIT(""));
     stated = at;
     backlog_unlock();
     if (is_read && !node.stopping) reactor_arm(&w->shard.reactor, t, POSITION_MS);
@@ -135,7 +137,7 @@ static void on_fork(const struct flow_changes *at)
     memcpy(fork_point->slot, at->slot, sizeof fork_point->slot);
     backlog.used_ms = replication_now_ms();
     backlog.has_landmarks = true;
-    add(LANDMARK_OWNERS, buf_bytes(&owners));
+    landmarks_add(LANDMARK_OWNERS, buf_bytes(&owners), BYTES_LIT(""));
     backlog_unlock();
 }
 

@@ -7,7 +7,9 @@
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
 #include "node/persistence/lives.h"
+#include "node/replication/group/facts.h"
 #include "node/replication/role.h"
+#include "node/site/compare.h"
 #include "node/site/landmarks.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
@@ -75,6 +77,7 @@ void site_observe(const struct topology *t)
         atomic_fetch_add(&node.shared.key_holds, now & SITE_STANDBY ? 1 : UINT32_MAX);
         site.equal_ms = now_ms();
         site.has_report = false;
+        facts_forget(NULL);
     }
     set_fence();
     (void)pthread_mutex_unlock(&lock);
@@ -223,6 +226,7 @@ static void cron(struct worker *w, int64_t wall_ms)
 {
     uint64_t *released_in = part_state(w, site);
     (void)wall_ms;
+    site_compare_cron(w);
     const char *refusal = write_refusal();
     if (refusal == NULL) {
         if (w->index == 0 && (flags & SITE_CLOSED) != 0) site_propose_open();

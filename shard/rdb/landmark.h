@@ -32,6 +32,13 @@ struct landmark_position {
  * (shard/journal/part_record.h). The record is missing if it was deleted. */
 #define LANDMARK_PART "moon-part:"
 
+/* A landmark with facts about the keys of one shard at this position, which follow the struct
+ * (node/replication/group/facts.h). A single node sends it too. `rules` is the XXH3 of the tag rules. */
+#define LANDMARK_FACTS "moon-facts:"
+struct landmark_facts {
+    uint64_t flows, flow, rules, by_key;
+};
+
 /* The reply to SITE FORK: the node's offsets in the former primary's replication streams when it
  * was promoted, and the offset at which its own PSYNC stream begins. */
 struct landmark_fork {

@@ -32,10 +32,11 @@ struct snap_key {
 };
 struct snap_out {
     bool (*wants)(uint8_t db, const struct record *r); /* If this is NULL, every key is wanted. */
+    bool keeps_expired; /* Keys that had expired at the cut are saved too. */
     /* Appends the key, its expiry and its value, or as much as one step allows, and returns true if
      * more remains. It is called in slices, and also inside a command that is about to change the
      * key, so it must not wait, change anything or fail. Each key comes once, in no particular
-     * order, and keys that had expired at the cut are left out. Pieces of other keys may be written
+     * order. Pieces of other keys may be written
      * to other buffers between two pieces of one key. *db is the database that this buffer selected
      * last, and is -1 at its start. */
     bool (*piece)(struct snap_out *to, struct buf *out, int32_t *db, struct snap_key *k);

@@ -83,7 +83,8 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     struct buf large;
     stat_bump(&p->keys, 1);
     if (key_is_reserved(db, record_key(r))) return;
-    if (record_expired(r, p->now_ms) || (p->out->wants != NULL && !p->out->wants(db, r))) return;
+    if (record_expired(r, p->now_ms) && !p->out->keeps_expired) return;
+    if (p->out->wants != NULL && !p->out->wants(db, r)) return;
     if (unlikely(record_is_full(r)) && value_walk_fits(r) && rdb_form_of(r) == NULL) {
         struct snap_held *h = snap_hold(&p->walk, r);
         buf_init(&h->bytes, MEM_EXEC);

@@ -1,9 +1,12 @@
 """Helpers for tests that copy a whole database: a client for a node or a cluster, writes of every kind, and a reader of all data."""
 import contextlib
 import datetime
+import json
 import os
 import random
+import re
 import signal
+import struct
 import subprocess
 import threading
 import time
@@ -211,3 +214,34 @@ def move_slots(source, target, first, last):
     soon(lambda: not source.error("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", first, last, "NODE", target.id))
     soon(lambda: any(a <= first <= b and owner[2].decode() == target.id for a, b, owner, *_ in source.call("CLUSTER", "SLOTS")))
     soon(lambda: all(source.call("CLUSTER", "COUNTKEYSINSLOT", slot) == 0 for slot in (first, last)))
+
+
+def large_values():
+    """Returns commands that make a value of each type, `large:TYPE`, which copies compare in several parts, and a crowded slot."""
+    words, key = [f"{i:020}" for i in range(6000)], "large:{}".format
+    pairs = [word for word in words for _ in range(2)]
+    return [("SET", key("string"), "".join(words)), ("RPUSH", key("list"), *words), ("SADD", key("set"), *words), ("HSET", key("hash"), *pairs),
+            ("ZADD", key("zset"), *pairs), *(("XADD", key("stream"), f"{i + 1}-1", "f", "x" * 400) for i in range(300)),
+            ("XGROUP", "CREATE", key("stream"), "g", 0), ("JSON.SET", key("json"), "$", json.dumps({"a": [{"b": words}, words]})),
+            ("ARSET", key("array"), 0, *words), *(("VADD", key("vectors"), "VALUES", 2, 1, i, f"{i:0400}") for i in range(300)),
+            ("GRAPH.QUERY", key("graph"), "UNWIND range(1, 3000) AS i CREATE (:A {i: i})"), ("BF.RESERVE", key("bloom"), 0.001, 100000),
+            ("TS.CREATE", key("series"), "ENCODING", "UNCOMPRESSED"), ("TS.MADD", *(word for i in range(6000) for word in (key("series"), 2 * i, i))),
+            ("MSET", *(word for i in range(5000) for word in (f"{{crowd}}{i}", i)))]
+
+
+def large_changes(word):
+    """Returns commands that put a word of five bytes into each of large_values(), far from its start."""
+    key, number = "large:{}".format, struct.unpack("d", word.encode() + b"\0\xf0?")[0]
+    return [("SETRANGE", key("string"), 100000, word), ("LSET", key("list"), 5000, word), ("SADD", key("set"), word), ("HSET", key("hash"), "f", word),
+            ("ZADD", key("zset"), 5000, word), ("XGROUP", "CREATECONSUMER", key("stream"), "g", word),
+            ("JSON.SET", key("json"), "$.a[1][5000]", f'"{word}"'), ("ARSET", key("array"), 5000, word), ("VADD", key("vectors"), "VALUES", 2, 1, 1, word),
+            ("GRAPH.QUERY", key("graph"), f"CREATE (:A {{i: '{word}'}})"), ("BF.ADD", key("bloom"), word),
+            ("TS.ADD", key("series"), 10001, repr(number), "ON_DUPLICATE", "LAST"), ("SET", "{crowd}4000", word)]
+
+
+def meddle(standby, *commands):
+    """Writes to a standby, as only its import may."""
+    with standby.client() as client:
+        client.call("SITE", "ATTACH", re.search(rb"site_epoch:(\d+)", client.call("SITE", "INFO"))[1])
+        for words in commands:
+            client.call(*words)

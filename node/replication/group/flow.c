@@ -368,6 +368,13 @@ static void on_gathered(struct timer *t)
     flow__want_output(container_of(t, struct flow_worker, gather));
 }
 
+static void on_compare(struct timer *t)
+{
+    struct flow_worker *fw = container_of(t, struct flow_worker, compare);
+    fw->compare_is_due = true;
+    flow__want_output(fw);
+}
+
 static void on_tick(struct timer *t)
 {
     flow__clients_tick(container_of(t, struct flow_worker, tick)->worker);
@@ -394,6 +401,7 @@ static void enter_cluster(struct worker *w)
     fw->output = (struct task){.run = output, .name = "flow"};
     fw->tick.fire = on_tick;
     fw->retry.fire = on_retry;
+    fw->compare.fire = on_compare;
     fw->gather.fire = on_gathered;
     fw->woken = true;
     w->shard.on_replay = flow__on_replay;

@@ -54,7 +54,8 @@ struct flow_worker {
     struct log_listener listener;
     bool tapped, applying, stopped;
     struct task output; /* Sends data after the event-loop iteration has written the WAL. */
-    struct timer tick, retry;
+    struct timer tick, retry, compare;
+    bool compare_is_due; /* The `compare` timer has fired since the last output. */
     /* While this timer is armed, the flow gathers its output for one send (send.c). `records`
      * counts what it has logged since `counted_ms`. */
     struct timer gather;
@@ -227,8 +228,6 @@ void flow__compare_review(uint64_t now_ms);
 bool flow__compare_amend(struct flow_have *have);
 /* Forgets the differences in slots that are being copied, or with NULL all. Call it in a pause. */
 void flow__compare_forget(const struct flow_slots *slots);
-struct info_writer;
-void flow__compare_info(struct info_writer *w);
 
 /* ---- Reports for the control thread, ROLE, WAIT and INFO (report.c). */
 void flow__report_open(void);

@@ -4,17 +4,11 @@
 #ifndef MOON_NODE_REPLICATION_GROUP_PRIMARY_H
 #define MOON_NODE_REPLICATION_GROUP_PRIMARY_H
 
+#include "node/replication/group/facts.h"
 #include "node/replication/group/flow_priv.h"
 #include "node/replication/group/wire.h"
 
 enum lane_stage { LANE_NEW, LANE_OFFERED, LANE_ASKED, LANE_STREAMS };
-/* How far the comparison of a shard's keys with one replica has come (compare.c). */
-struct flow_round {
-    uint64_t began_ns, rest_ns; /* When it began, and when its next slice may run. */
-    uint32_t db, next_slot;     /* A `db` of DATABASES_MAX means that it has ended. */
-    bool is_in_slot;            /* `cursor` walks the slot before next_slot. */
-    uint64_t cursor;
-};
 struct flow_lane {
     _Alignas(64) struct flow_link *link; /* NULL while disconnected. */
     enum lane_stage stage;
@@ -31,7 +25,7 @@ struct flow_lane {
     bool planned, snapshot_due;
     struct byte_window snapshot;
     uint64_t snapshot_sent;
-    struct flow_round round;
+    struct facts_round round;
     /* Other threads read the fields below. */
     _Atomic uint64_t applied, durable, heard_ms;
     atomic_bool linked, online, lacks_log;

@@ -191,6 +191,7 @@ static uint64_t uncommitted_bytes(void)
 void flow_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
+    facts_info(w);
     if (!config.cluster_enabled) return;
     info_u64(w, "failover_lost_bytes", cluster_group_lost_bytes);
     info_u64(w, "flows", flows.count);
@@ -200,5 +201,4 @@ void flow_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "flow_partial_syncs", flows.resyncs[FLOW_CONTINUE]);
     info_u64(w, "flow_repairs", flows.resyncs[FLOW_REPAIR]);
     info_u64(w, "flow_repaired_slots", flows.slots_repaired);
-    flow__compare_info(w);
 }

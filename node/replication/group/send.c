@@ -198,9 +198,7 @@ static void put_stream(uint32_t flow, struct flow_lane *lane)
               lane->snapshot_due ? lane->cut : source->backlog.end);
 }
 
-/* The replica's heartbeats also pace the comparison, so it adds nothing to the path of a write. */
-static COLD void answer_ping(struct flow_worker *fw, const struct flow_feed *feed,
-                             struct flow_lane *lane)
+static COLD void answer_ping(struct flow_worker *fw, struct flow_lane *lane)
 {
     /* Without a lease this primary may have been replaced, so it must not confirm that the
      * replica is up to date. */
@@ -208,9 +206,6 @@ static COLD void answer_ping(struct flow_worker *fw, const struct flow_feed *fee
                                    .offset = source_of(fw)->backlog.end};
     flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
     lane->ping = 0;
-    if (!flow__lane_streams(feed, lane) || !lane->online) return;
-    put_stream(fw->worker->index, lane);
-    if (lane->sent == pong.offset) flow__compare_send(fw, lane);
 }
 
 static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
@@ -222,8 +217,12 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
         flow__lane_drop(fw, feed,
                         "the replica is further behind than client-output-buffer-limit allows");
     if (lane->link == NULL || flow_link_busy(lane->link)) return;
-    if (lane->ping != 0) answer_ping(fw, feed, lane);
+    /* The replica's heartbeats begin a round of comparison, and a timer paces the rest of it. */
+    bool compares = lane->ping != 0 || fw->compare_is_due;
+    if (lane->ping != 0) answer_ping(fw, lane);
     if (flow__lane_streams(feed, lane)) put_stream(fw->worker->index, lane);
+    if (compares && flow__lane_streams(feed, lane) && lane->online && lane->sent == backlog->end)
+        flow__compare_send(fw, lane);
     flow_link_flush(lane->link);
 }
 
@@ -305,6 +304,7 @@ bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
     if (may_walk(source)) walk(source, slice_us(source, budget_us));
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
         send_lane(fw, flow_primary.feeds[i]);
+    fw->compare_is_due = false;
     if (flows.leads) trim_backlog(fw);
     if (flows.leads) gather_if_dense(fw);
     return may_walk(source);

@@ -63,8 +63,8 @@ bool flow_fact_take(struct bytes *in, struct flow_fact *out, struct bytes *key_o
 {
     if (in->len < sizeof *out) return false;
     memcpy(out, in->data, sizeof *out);
-    size_t bytes = sizeof *out + (size_t)out->key_bytes;
-    if (bytes > in->len || out->kind > FACT_DIGEST ||
+    size_t bytes = sizeof *out + (size_t)out->key_bytes + out->part_bytes;
+    if (bytes > in->len || out->kind > FACT_SUM ||
         out->slot >= SLOT_COUNT + (out->kind == FACT_COUNT))
         return false;
     *key_out = bytes_view(in->data + sizeof *out, out->key_bytes);

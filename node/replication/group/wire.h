@@ -88,13 +88,15 @@ enum flow_fact_kind {
     FACT_COUNT,
     /* The key that follows exists, and `outline` is a hash of its type and expiry. */
     FACT_KEY,
-    FACT_LENGTH, /* Moreover `value` is the length of its value, */
-    FACT_DIGEST, /* or the digest. */
+    /* Moreover `value` is the digest of a part of its value. The part's position follows the key. */
+    FACT_PART,
+    FACT_DIGEST, /* Moreover `value` is the digest of its whole value. */
+    FACT_SUM,    /* `outline` and `value` are sums over all keys of the slot. */
 };
 struct flow_fact {
     uint8_t kind, db;
     uint16_t slot;
-    uint32_t key_bytes, outline, zero;
+    uint32_t key_bytes, outline, part_bytes;
     uint64_t value;
 };
 /* Takes a fact and its key off *in. Returns false if no valid one begins there. */

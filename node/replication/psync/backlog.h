@@ -17,6 +17,8 @@ enum replica_state {
     REPLICA_ONLINE,
     REPLICA_DROPPED, /* The replica's worker will close the connection. */
 };
+/* The facts for comparing that `moonctl import` wants in the stream (node/site/compare.c). */
+enum replica_facts { REPLICA_NO_FACTS, REPLICA_SLOT_FACTS, REPLICA_KEY_FACTS };
 struct replica {
     struct replica *next;
     struct conn *conn; /* Only the replica's own worker may dereference this. */
@@ -28,6 +30,7 @@ struct replica {
     bool takes_eof, takes_psync2, is_moon, takes_words, rdb_only,
         no_keys; /* Options set by REPLCONF. */
     bool takes_landmarks;
+    enum replica_facts facts;
     /* A bitmap of the slots that the replica wants in its snapshot, or NULL for all. */
     uint8_t *only_slots;
     bool old_sync; /* The replica used SYNC, so it never acknowledges. */

@@ -95,6 +95,15 @@ static void take_ack(const struct call *c, struct replica *r)
     role_acknowledged();
 }
 
+static void take_facts(struct bytes kind, struct replica *r)
+{
+    backlog_lock();
+    r->facts = bytes_is(kind, "slots")  ? REPLICA_SLOT_FACTS
+               : bytes_is(kind, "keys") ? REPLICA_KEY_FACTS
+                                        : REPLICA_NO_FACTS;
+    backlog_unlock();
+}
+
 /* Applies one REPLCONF option. Returns false after replying with an error. */
 static bool take_option(struct call *c, struct replica *r, struct bytes name, struct bytes value)
 {
@@ -139,6 +148,8 @@ void replicas_run_replconf(struct call *c)
     }
     if (replicas_has(conn)) {
         if (c->argc > 1 && bytes_is(c->argv[1], "ack")) take_ack(c, replica_of(conn));
+        if (c->argc > 1 && bytes_is(c->argv[1], "moon-facts"))
+            take_facts(c->argv[2], replica_of(conn));
         return;
     }
     for (uint32_t i = 1; i < c->argc; i += 2)

@@ -143,6 +143,8 @@ static bool on_begin(struct buf *about, struct snap_dump *formats)
     for (uint32_t i = 0; i < node.shards; i++) {
         formats[i].out.wants = wants;
         formats[i].out.piece = save_piece;
+        /* A second site must equal its source, which deletes those keys later. */
+        formats[i].out.keeps_expired = with_landmarks && (followed || snapshot.form == FORM_SLOTS);
     }
     return with_words;
 }

@@ -14,7 +14,7 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
-from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, move_slots, redis_writes
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, meddle, move_slots, redis_writes
 from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, free_port, start_moon, start_oracle
@@ -30,13 +30,6 @@ def await_following(run, target):
     soon(lambda: "changes follow" in run.said() or run.process.poll() is not None)
     soon(lambda: run.process.poll() is not None or ctl("import", "status", "-p", target.port)[0] == 0)
     assert run.process.poll() is None
-
-
-def meddle(target, *words):
-    """Writes to a standby, as only its import may."""
-    with target.client() as client:
-        client.call("SITE", "ATTACH", re.search(rb"site_epoch:(\d+)", client.call("SITE", "INFO"))[1])
-        client.call(*words)
 
 
 def cut_over(run, target, *more):
@@ -172,7 +165,7 @@ def test_a_difference_stops_the_cutover_and_a_lost_source_does_not(tmp_path):
         with follow(tmp_path, source, target, "--replace-live", "--yes") as run:
             await_following(run, target)
             assert contents(there) == contents(c)
-            meddle(target, "SET", "k", "meddled")
+            meddle(target, ("SET", "k", "meddled"))
             code, _, err = ctl("import", "cutover", "-p", target.port)
             assert code == 10 and "such as k" in err
             c.pipeline([("SET", "k", 2), ("SET", "timed", 1, "PX", 2000)])
@@ -283,9 +276,9 @@ def test_suggestions_of_redis_pass_the_comparison_of_a_cutover(tmp_path):
         with redis_with_search(oracle, ["FT.SUGADD sug hero 9"], b"REDIS0012\xff" + bytes(8), replies) as source, follow(tmp_path, source, target) as run:
             await_following(run, target)
             soon(lambda: there.call("EXISTS", "sug"))
-            meddle(target, "FT.SUGADD", "sug", "more", 1)
+            meddle(target, ("FT.SUGADD", "sug", "more", 1))
             assert "such as sug" in ctl("import", "cutover", "-p", target.port, "--compare-all")[2]
-            meddle(target, "FT.SUGDEL", "sug", "more")
+            meddle(target, ("FT.SUGDEL", "sug", "more"))
             cut_over(run, target, "--compare-all")
 
 
