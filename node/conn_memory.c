@@ -14,6 +14,7 @@
 
 #include "node/worker.h"
 #include "shard/base/limits.h"
+#include "shard/base/log.h"
 
 #define CONNS_SHARE 4u
 #define LOOK_MS 1000
@@ -78,6 +79,60 @@ static uint64_t read_memory_bytes(void)
     rlimit(&most, RLIMIT_DATA);
     return most;
 }
+
+/* ---- The number of shards that a limit on memory allows */
+
+#define MIB (UINT64_C(1) << 20)
+#define SHARD_BYTES (8 * MIB) /* Its buffers for input and for the WAL, once they are in use. */
+#define SHARD_MAPPED_BYTES (14 * MIB) /* The same with its stack. */
+#define BASE_MAPPED_BYTES (128 * MIB) /* The program, other threads, and the least room for work. */
+
+static uint64_t address_space_bytes(void)
+{
+    uint64_t most = UINT64_MAX;
+    rlimit(&most, RLIMIT_AS);
+    rlimit(&most, RLIMIT_DATA);
+    return most;
+}
+
+/* Each shard has two mailboxes for every other one. They are hardly ever resident. */
+static uint64_t mapped_by(uint64_t shards)
+{
+    return shards * (SHARD_MAPPED_BYTES + (shards - 1) * 2 * MAILBOX_BYTES);
+}
+
+uint32_t shards_for_memory(uint32_t cpus)
+{
+    uint64_t memory = read_memory_bytes(), space = address_space_bytes();
+    uint32_t shards = cpus;
+    while (shards > 1 && (shards * SHARD_BYTES > memory / 4 || mapped_by(shards) > space / 4))
+        shards--;
+    return shards;
+}
+
+bool shards_fit_memory(uint32_t shards)
+{
+    uint64_t space = address_space_bytes(), memory = read_memory_bytes(),
+             needed = BASE_MAPPED_BYTES + mapped_by(shards) + shards * SHARD_BYTES;
+    if (shards > 1 && needed > space) {
+        log_warning("start",
+                    "%u{shards} shards need %llu{needed_mib} MiB of address space, and the process "
+                    "is limited to "
+                    "%llu{limit_mib} MiB. Set `shards %u`, or raise the limit (ulimit -v and -d)",
+                    shards, (unsigned long long)(needed / MIB), (unsigned long long)(space / MIB),
+                    shards_for_memory(shards));
+        return false;
+    }
+    if (shards > 1 && shards * SHARD_BYTES > memory / 2)
+        log_warning("start",
+                    "the buffers of %u{shards} shards can take over half of the process's "
+                    "%llu{limit_mib} MiB. "
+                    "Set `shards %u`, or raise the limit",
+                    shards, (unsigned long long)(memory / MIB), shards_for_memory(shards));
+    return true;
+}
+
+/* ---- The memory of connections */
 
 /* The limits are reread because they can change while the process runs. */
 uint64_t process_memory_bytes(int64_t now_ms)

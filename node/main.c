@@ -13,6 +13,7 @@
 #include "node/background.h"
 #include "node/commands.h"
 #include "node/config/config.h"
+#include "node/conn_memory.h"
 #include "node/dispatch/dispatch.h"
 #include "node/worker_priv.h"
 #include "shard/base/cpu.h"
@@ -272,7 +273,10 @@ static void init_node(cpu_set_t *usable)
     if (config.cluster_enabled) conn_choose_cluster_ids();
     atomic_store(&node.shared.active_expire, true);
     node.cpus = cpu_usable(usable);
-    node.shards = config.shards == 0 ? node.cpus : config.shards;
+    node.shards = config.shards == 0 ? shards_for_memory(node.cpus) : config.shards;
+    if (config.shards == 0 && node.shards < node.cpus)
+        log_notice("start", "the limit on memory leaves room for shards on %u of %u{cpus} CPUs",
+                   node.shards, node.cpus);
     if (node.shards > SHARDS_MAX) node.shards = SHARDS_MAX;
     node.role_limits |= ROLE_STARTING; /* The settings may have set limits already. */
     script_set_host(&script_host);
@@ -374,7 +378,8 @@ int main(int argc, char **argv)
     FOR_PARTS (p, choose_shards)
         p->choose_shards(io);
     raise_file_limit();
-    if (!parts_init() || !bind_ports() || !start_shards(&usable)) return 1;
+    if (!shards_fit_memory(node.shards) || !parts_init() || !bind_ports() || !start_shards(&usable))
+        return 1;
     write_pid_file();
     bool failed = !serve(io, &signals);
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);

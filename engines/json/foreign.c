@@ -3,6 +3,7 @@
 #include "engines/json/path.h"
 #include "engines/json/text.h"
 #include "shard/base/num.h"
+#include "shard/base/veto.h"
 
 #define VERSION_WITH_INDEX 2u
 #define VERSION_TEXT 3u
@@ -54,8 +55,9 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
 {
     struct buf text = {.tag = MEM_EXEC};
     (void)key;
-    print(&text, json_root(v));
-    rdb_module_add_text(out, buf_bytes(&text));
+    /* A DUMP that is refused memory fails as a whole. */
+    if (!json_print(&text, json_root(v), NULL, 0) && veto_error() == NULL) mem_die(text.len);
+    if (veto_error() == NULL) rdb_module_add_text(out, buf_bytes(&text));
     buf_free(&text);
 }
 

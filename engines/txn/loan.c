@@ -5,6 +5,7 @@
  * Each loan repeats all earlier effects, so a key gets a whole copy once its loans have cost as much. */
 #include "shard/db/loan.h"
 #include "engines/txn/draft_priv.h"
+#include "shard/base/veto.h"
 #include "shard/types/str.h"
 
 #define STRING_BYTES_MIN 1024u /* A shorter string may have an encoding that a change would lose. */
@@ -75,10 +76,11 @@ void loan__end(struct txn_key *k)
     struct record *value = NULL;
     int64_t bytes_after = sandbox__mounted_bytes(k);
     inverse_stop(&loan->inverse);
+    veto_begin_undo();
     bool is_whole = inverse_apply(&loan->inverse, sandbox__apply, k->overlay);
     (void)sandbox__exchange(k, &value); /* Only inserts can fail. */
     if (loan->string_len > 0) is_whole &= str_try_resize(&value, loan->string_len);
-    /* Only the allocator can fail. Going on would serve a damaged value that no WAL or replica has. */
+    veto_end_undo();
     assert(is_whole);
     memcpy(value->lru, loan->head.lru, sizeof value->lru);
     (void)db_stand_in(ks, &k->key, value);

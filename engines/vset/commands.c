@@ -4,6 +4,7 @@
 #include "engines/engines.h"
 #include "engines/vset/vset.h"
 #include "shard/base/xxh3.h"
+#include "shard/exec/meter.h"
 
 /* VRANDMEMBER with a negative count needs a limit, since the set does not bound its reply. */
 #define REPEATS_MAX 1000000
@@ -230,7 +231,7 @@ static void run_vrandmember(struct exec *x)
         reply_errorf(x->reply, "ERR COUNT must not be below -%d", REPEATS_MAX);
     } else {
         if (counted) reply_array(x->reply, -count);
-        for (; count < 0; count++)
+        for (; exec_draws_on(x, (uint64_t)-count); count++)
             reply_rank(x, s, rng_below(x->rng, s->names.count));
     }
 }

@@ -15,6 +15,7 @@
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"
+#include "shard/base/veto.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/inverse.h"
 #include "shard/exec/replay.h"
@@ -60,9 +61,9 @@ static void restore(struct saved_value *v)
     struct shard *s = store__shard(v->key.slot);
     uint32_t events = s->events;
     s->events = 0;
-    if (v->record != NULL ? !shard_put_admitted(s, &v->key, v->record)
-                          : !store__apply(&v->key, OP_DEL, &v->key.name, 1))
-        log_warning("script", "a script was undone in part: the allocator refused a value");
+    bool is_whole = v->record != NULL ? shard_put_admitted(s, &v->key, v->record)
+                                      : store__apply(&v->key, OP_DEL, &v->key.name, 1);
+    assert(is_whole);
     s->events = events;
     v->record = NULL;
 }
@@ -88,8 +89,8 @@ static void drop_list(bool undoes)
     struct slab *own = slab_use(NULL);
     stop_inverses();
     for (struct inverted *i = undo.latest; unlikely(i != NULL); i = i->earlier) {
-        if (undoes && !inverse_apply(&i->inverse, apply, NULL))
-            log_warning("script", "a script was undone in part: the allocator refused an element");
+        bool is_whole = !undoes || inverse_apply(&i->inverse, apply, NULL);
+        assert(is_whole);
         buf_free(&i->inverse.notes);
     }
     undo.latest = undo.stopped = NULL;
@@ -149,7 +150,9 @@ static bool undo_all(bool is_late)
     if (wrote || is_late) scripts__note(undo.call.argv[1], true);
     drop_draft();
     buf_free(&undo.messages);
+    veto_begin_undo();
     drop_list(true);
+    veto_end_undo();
     across__conn(c)->has_left = true;
     worker_self()->script.again = true;
     conn_postpone(c, WAIT_TURN);

@@ -11,9 +11,11 @@
 /* A value that is larger than this on disk is not read ahead. It is loaded only when its request is
  * next to run. */
 #define READ_AHEAD_BYTES_MAX (32u << 10)
-/* A quota counts a value's size on disk, which may be a ninetieth of that in memory. So a workspace's
- * request loads this much from disk at a time, and goes on only if there is memory for more. */
-#define WAVE_DISK_BYTES (256u << 10)
+/* A value's size on disk may be a 255th of that in memory. So a request loads its values in waves,
+ * and goes on only if there is memory for more. */
+#define EXPANSION 255u
+#define WAVE_DISK_BYTES_MIN (16u << 10)
+#define TENANT_WAVE_DISK_BYTES_MAX (256u << 10)
 #define FREE_BYTES (1u << 20)
 
 struct claimed_key {
@@ -62,8 +64,7 @@ static void on_ready(struct tier_pin *pin)
 {
     const struct claimed_key *k = container_of(pin, struct claimed_key, pin);
     struct claim *claim = k->claim;
-    const struct record *r =
-        claim->is_bound ? db_peek(node.workers[claim->shard]->shard.ks, &k->key) : NULL;
+    const struct record *r = db_peek(node.workers[claim->shard]->shard.ks, &k->key);
     if (r != NULL) claim->loaded_bytes += value_bytes(r);
     if (--claim->unready > 0) return;
     if (claim->asked < claim->keys.len)
@@ -88,26 +89,36 @@ static bool has_room_for_wave(const struct claim *claim, uint64_t tenant)
             headroom_has(claim->loaded_bytes));
 }
 
+/* One wave on each shard takes at most half of what the process has left. */
+static bool is_wave_full(uint64_t disk_bytes, uint64_t tenant)
+{
+    return disk_bytes >= WAVE_DISK_BYTES_MIN &&
+           ((tenant != 0 && disk_bytes >= TENANT_WAVE_DISK_BYTES_MAX) ||
+            disk_bytes * 2 * EXPANSION * node.shards >= headroom_left());
+}
+
 static void pin_all(struct claim *claim)
 {
     struct offload *o = offload_of(node.workers[claim->shard]);
     if (claim->asked == 0) name_keys(claim);
     uint64_t tenant = claim->is_bound ? work_memory_for(key_at(claim, 0)->key.name).tenant : 0;
     uint64_t disk_bytes = 0;
-    claim->is_too_large = tenant != 0 && !has_room_for_wave(claim, tenant);
-    while (!claim->is_too_large && claim->asked < claim->keys.len &&
-           (tenant == 0 || disk_bytes < WAVE_DISK_BYTES)) {
+    claim->is_too_large = !has_room_for_wave(claim, tenant);
+    for (bool is_full = false; !claim->is_too_large && claim->asked < claim->keys.len;) {
         struct claimed_key *k = key_at(claim, claim->asked);
+        bool is_ahead = k->request != claim->first;
+        if (is_full && !is_ahead) break;
         claim->asked += sizeof *k;
         const struct record *cold = tier_find_cold(o->tier, &k->key);
         stat_bump(&o->memory_hits, cold == NULL);
         if (cold == NULL) continue;
-        if (k->request != claim->first && cold_disk_bytes(cold) > READ_AHEAD_BYTES_MAX) {
+        if (is_ahead && (is_full || cold_disk_bytes(cold) > READ_AHEAD_BYTES_MAX)) {
             claim->put_off = k->request;
             claim->asked = claim->keys.len;
             break;
         }
         disk_bytes += cold_disk_bytes(cold);
+        is_full = is_wave_full(disk_bytes, tenant);
         k->pin.ready = on_ready;
         tier_pin(o->tier, &k->key, &k->pin);
         claim->unready++;

@@ -24,7 +24,7 @@ struct claim {
     struct buf keys, names;
     size_t
         asked; /* The offset in `keys` of the next wave. A workspace's keys are pinned in waves. */
-    uint64_t loaded_bytes; /* What a workspace's request has loaded, with its earlier claims. */
+    uint64_t loaded_bytes; /* What the request has loaded, with its earlier claims. */
     bool is_bound;         /* The connection is in a workspace. */
     bool is_too_large; /* The values do not fit into memory together, so the request must fail. */
 };

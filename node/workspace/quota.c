@@ -4,9 +4,11 @@
 
 #include "node/commands.h"
 #include "node/workspace/workspace_priv.h"
+#include "shard/base/veto.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
+#include "shard/exec/meter.h"
 #include "shard/resp/fields.h"
 #include "shard/types/cold.h"
 
@@ -226,10 +228,11 @@ void workspace__run_within_quota(struct exec *x)
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
     const struct workspace *debtor = NULL;
+    (void)veto_lift(); /* Keys may be evicted. */
     if (!is_under_way && !fits(x, &debtor)) return;
     struct shard *s = x->shard;
     shard_note_tenant_write(s, true);
-    x->spec->run(x);
+    exec_run_under_veto(x, x->spec->run);
     shard_note_tenant_write(s, false);
     while (debtor != NULL && is_over_quota(debtor) && evict_own_key(x, debtor))
         continue;

@@ -15,13 +15,15 @@
 #define OVERRUN_LIMITS 6
 #define FLOODED_LIMITS 8
 #define FREE_BYTES (2 << 20) /* A workspace gets this however little the process has left. */
+#define MODEST_PARTS 64
 #define STEP_BYTES (256 << 10)
 
 static struct account {
     _Atomic uint64_t tenant, quota;
     _Atomic int64_t bytes;
-    /* The workspace's use when it was last compared with the process's headroom, and their sum. */
-    _Atomic int64_t used_then, room;
+    /* The workspace's use when it was last compared with the process's headroom, their sum, and
+     * the working memory of all others. */
+    _Atomic int64_t used_then, room, others;
 } accounts[ACCOUNTS];
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
@@ -77,15 +79,38 @@ uint64_t account_limit(uint64_t tenant)
     return quota == 0 || quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES;
 }
 
-/* Returns true if `wanted` bytes are at most this part of what the workspace could take before the
- * process is full. Reading the headroom is costly, so a yes holds until the use has moved. */
-static bool is_within_room(struct account *a, int64_t used, double wanted, double part)
+/* Workspaces leave a reserve, and stop short of the ceiling at which writes are refused. */
+static double free_bytes(void)
 {
-    if (llabs(used - a->used_then) < STEP_BYTES && wanted <= part * (double)a->room) return true;
-    double room = (double)used + (double)headroom_left() - (double)headroom_reserve();
+    uint64_t reserve = headroom_reserve(), above = memory_budget.process_bytes / 16 + reserve / 2;
+    return (double)headroom_left() - (double)(reserve > above ? reserve : above);
+}
+
+/* A workspace finds the room smaller by the working memory of all others, so any number of them
+ * leave half of it. That half is for modest needs. A workspace gets less of it the more the others
+ * have, down to a fixed part of the process's memory. */
+static bool fits_room(const struct account *a, double wanted, double limits)
+{
+    double room = (double)a->room, others = (double)a->others;
+    double part = ((limits < 1 ? limits : 1) + 4) / 24;
+    if (wanted <= (limits + 4) / 24 * (room - others)) return true;
+    return wanted <= part * room && (wanted <= (double)memory_budget.process_bytes / MODEST_PARTS ||
+                                     wanted * (room + others) <= part * room * room);
+}
+
+/* The room is what the workspace could take before the process is full. Reading the headroom is
+ * costly, so a yes holds until the use has moved. */
+static bool is_within_room(struct account *a, int64_t used, double wanted, double limits)
+{
+    if (llabs(used - a->used_then) < STEP_BYTES && wanted < (double)(used + STEP_BYTES) &&
+        fits_room(a, wanted, limits))
+        return true;
+    double room = (double)used + free_bytes();
+    int64_t others = (int64_t)budget_use().work - a->bytes;
     a->room = room < 0x1p62 ? (int64_t)room : INT64_MAX;
+    a->others = others > 0 ? others : 0;
     a->used_then = used;
-    return wanted <= part * room;
+    return fits_room(a, wanted, limits);
 }
 
 /* Returns true if the workspace stays within so many times its limit with `more` bytes. Its part of
@@ -98,7 +123,7 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     double wanted = (double)used + (double)more;
     if (wanted <= FREE_BYTES) return true;
     return wanted <= limits * (double)account_limit(tenant) &&
-           is_within_room(a, used, wanted, (limits + 4) / 24);
+           is_within_room(a, used, wanted, limits);
 }
 
 bool account_has_room(uint64_t tenant, int64_t more)

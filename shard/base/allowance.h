@@ -33,4 +33,10 @@ bool allowance_takes_effects(uint64_t tenant);
  * toward the size of that command's reply. */
 extern _Thread_local size_t budget_earlier_replies;
 
+/* The reply of the write that runs under the allocator's veto (veto.h), or NULL. It cannot be refused,
+ * but it is lost if budget_takes_reply_of_write() says that it may not grow to `bytes`. */
+struct reply;
+extern _Thread_local const struct reply *budget_reply_of_write;
+bool budget_takes_reply_of_write(size_t bytes);
+
 #endif

@@ -7,6 +7,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
 #include "shard/base/planted.h"
 #include "shard/base/scope.h"
@@ -14,6 +15,7 @@
 #define TENANTS 16384u
 #define LIMIT_MIN_BYTES (8u << 20)
 #define OWN_BYTES (1u << 20)
+#define WRITE_REPLY_LIMITS 4
 #define RESTING_BYTES_MAX (1u << 20)
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
@@ -113,6 +115,7 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 
 _Thread_local uint64_t budget_reply_tenant;
 _Thread_local size_t budget_earlier_replies;
+_Thread_local const struct reply *budget_reply_of_write;
 
 /* A reply may be copied once before it is sent, so its size counts twice. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
@@ -128,6 +131,14 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
                  (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15);
     memory_budget.refusals += !takes;
     return takes || planted(REPLIES_FREE);
+}
+
+bool budget_takes_reply_of_write(size_t bytes)
+{
+    uint64_t limit = account_limit(budget_reply_tenant);
+    bool takes = (limit == 0 || bytes / WRITE_REPLY_LIMITS <= limit) && headroom_has(2 * bytes);
+    memory_budget.refusals += !takes;
+    return takes;
 }
 
 /* ---- The memory of one piece of work */
@@ -178,7 +189,9 @@ bool work_memory_change(struct work_memory *m, size_t bytes)
     /* Memory that earlier work has freed is still resident, and another thread's heap cannot reuse
      * it. */
     if ((uint64_t)memory_budget.held + bytes - m->held > limit / 8) mem_release_soon();
-    return grow(m, bytes, bytes <= OWN_BYTES ? UINT64_MAX : limit, limit);
+    if (bytes <= OWN_BYTES) return grow(m, bytes, UINT64_MAX, limit);
+    /* Connections and the WAL may have taken what the budget has left. */
+    return grow(m, bytes, bytes <= limit && headroom_has(bytes - m->held) ? limit : 0, limit);
 }
 
 void work_memory_release(struct work_memory *m)

@@ -30,6 +30,7 @@
 #include "shard/base/log.h"
 #include "shard/base/mem_priv.h"
 #include "shard/base/thread.h"
+#include "shard/base/veto.h"
 
 _Thread_local struct mem__thread mem__self;
 
@@ -441,7 +442,7 @@ bool mem_fault_disarm(void)
 
 bool mem__fault(void)
 {
-    if (fault_nth == 0) return false;
+    if (fault_nth == 0 || veto__is_undoing()) return false;
     fault_nth--;
     if (fault_nth != 0) return false;
     fault_fired = true;
@@ -599,16 +600,18 @@ void *mem_zalloc(enum mem_tag tag, size_t bytes)
     return likely(p != NULL) ? p : memset(resize_or_die(tag, NULL, 0, bytes), 0, bytes);
 }
 
-void *mem_try_alloc(enum mem_tag tag, size_t bytes)
+USES_THREAD_COUNTERS void *mem_try_alloc(enum mem_tag tag, size_t bytes)
 {
-    if (unlikely(mem__fault())) return NULL;
-    return mem__alloc(tag, bytes);
+    if (unlikely(mem__fault()) || veto__refuses(tag, bytes)) return NULL;
+    void *p = mem__alloc(tag, bytes);
+    return likely(p != NULL) || !veto__is_undoing() ? p : resize_or_die(tag, NULL, 0, bytes);
 }
 
-void *mem_try_zalloc(enum mem_tag tag, size_t bytes)
+USES_THREAD_COUNTERS void *mem_try_zalloc(enum mem_tag tag, size_t bytes)
 {
-    if (unlikely(mem__fault())) return NULL;
-    return zalloc_raw(tag, bytes);
+    if (unlikely(mem__fault()) || veto__refuses(tag, bytes)) return NULL;
+    void *p = zalloc_raw(tag, bytes);
+    return likely(p != NULL) || !veto__is_undoing() ? p : mem_zalloc(tag, bytes);
 }
 
 USES_THREAD_COUNTERS void *mem_alloc_aligned(enum mem_tag tag, size_t align, size_t bytes)
@@ -649,10 +652,16 @@ void *mem_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)
     return likely(moved != NULL) ? moved : resize_or_die(tag, p, old_bytes, new_bytes);
 }
 
-void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)
+USES_THREAD_COUNTERS void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes,
+                                          size_t new_bytes)
 {
-    if (unlikely(mem__fault())) return NULL;
-    return resize_raw(tag, p, old_bytes, new_bytes);
+    if (unlikely(mem__fault()) ||
+        (new_bytes > old_bytes && veto__refuses(tag, new_bytes - old_bytes)))
+        return NULL;
+    void *moved = resize_raw(tag, p, old_bytes, new_bytes);
+    return likely(moved != NULL) || !veto__is_undoing()
+               ? moved
+               : resize_or_die(tag, p, old_bytes, new_bytes);
 }
 
 static USES_THREAD_COUNTERS void free_raw(enum mem_tag tag, void *p, size_t bytes)

@@ -41,6 +41,7 @@
 #include "shard/base/compact.h"
 #include "shard/base/mem.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/veto.h"
 
 #define STEP_BYTES 8u
 #define CLASS_COUNT (SLAB_BYTES_MAX / STEP_BYTES + 1) /* Class 0 is not used. */
@@ -183,8 +184,9 @@ static_assert(sizeof(struct block_head) == 16, "blocks keep the alignment of the
 
 /* The sanitizer version: the block is counted as a slab block, but allocated with exactly the
  * requested size, so that overruns are detected. */
-static void *block_take(struct slab *s, size_t bytes)
+static void *block_take(struct slab *s, size_t bytes, bool may_refuse)
 {
+    if (may_refuse && veto__refuses(MEM_DATA, bytes)) return NULL;
     struct block_head *head = mem__alloc(MEM_DATA, sizeof *head + bytes);
     if (head == NULL) return NULL;
     *head = (struct block_head){.owner = s, .bytes = bytes};
@@ -766,7 +768,16 @@ static bool is_leaving(const void *p)
 
 /* The slow path, for when the class's first run is full: drops full runs from the list, then finds
  * or creates a run with a free block. */
-static COLD void *block_take_slow(struct slab *s, uint32_t class)
+static struct run *run_insist(struct slab *s, uint32_t class)
+{
+    mem__release();
+    struct run *r = run_acquire(s, class);
+    if (r == NULL) mem_die(RUN_BYTES);
+    return r;
+}
+
+/* Only a new run makes the process grow, so the veto is asked about nothing smaller. */
+static COLD void *block_take_slow(struct slab *s, uint32_t class, bool may_refuse)
 {
     struct run *r = s->heads[class];
     while (r != &nothing && r->free == NULL && r->fresh == r->end) {
@@ -774,7 +785,9 @@ static COLD void *block_take_slow(struct slab *s, uint32_t class)
         r = s->heads[class];
     }
     if (r == &nothing) {
+        if (may_refuse && veto__refuses(MEM_DATA, RUN_BYTES)) return NULL;
         r = run_acquire(s, class);
+        if (r == NULL && veto__is_undoing()) r = run_insist(s, class);
         if (r == NULL) return NULL;
         list_link(s, r);
     }
@@ -790,7 +803,7 @@ static COLD void *block_take_slow(struct slab *s, uint32_t class)
     return p;
 }
 
-HOT_INLINE void *block_take(struct slab *s, size_t bytes)
+HOT_INLINE void *block_take(struct slab *s, size_t bytes, bool may_refuse)
 {
     uint32_t class = class_of(bytes);
     struct run *r = s->heads[class];
@@ -801,7 +814,7 @@ HOT_INLINE void *block_take(struct slab *s, size_t bytes)
         p = r->fresh;
         r->fresh += class * STEP_BYTES;
     } else {
-        return block_take_slow(s, class);
+        return block_take_slow(s, class, may_refuse);
     }
     r->used++;
     mem__count(MEM__SLAB, (int64_t) class * STEP_BYTES);
@@ -835,15 +848,15 @@ static struct slab *self_get(void)
 
 void *slab_try_alloc(size_t bytes)
 {
+    if (unlikely(bytes > SLAB_BYTES_MAX)) return mem_try_alloc(MEM_DATA, bytes);
     if (unlikely(mem__fault())) return NULL;
-    if (unlikely(bytes > SLAB_BYTES_MAX)) return mem__alloc(MEM_DATA, bytes);
-    return block_take(self_get(), bytes);
+    return block_take(self_get(), bytes, true);
 }
 
 void *slab_alloc(size_t bytes)
 {
     if (unlikely(bytes > SLAB_BYTES_MAX)) return mem_alloc(MEM_DATA, bytes);
-    void *p = block_take(self_get(), bytes);
+    void *p = block_take(self_get(), bytes, false);
     if (unlikely(p == NULL)) mem_die(bytes);
     return p;
 }
@@ -860,7 +873,7 @@ void slab_free(void *p, size_t bytes)
 void *slab_move(void *p, size_t bytes)
 {
     if (bytes > SLAB_BYTES_MAX) return mem_move(p, bytes);
-    void *to = is_leaving(p) ? block_take(self_get(), bytes) : NULL;
+    void *to = is_leaving(p) ? block_take(self_get(), bytes, false) : NULL;
     mem_moved.left_alone += to == NULL;
     if (to == NULL) return p;
     memcpy(to, p, bytes);

@@ -7,6 +7,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 
 /* Opens the hash at argv[1], or creates an empty one in c->e.record. Returns false after an error
  * reply. */
@@ -345,7 +346,7 @@ static void draw_repeating(const struct draws *d)
 {
     struct bytes field, value;
     char tmp_f[NUM_I64_TEXT_MAX], tmp_v[NUM_I64_TEXT_MAX];
-    for (uint64_t i = 0; i < d->count; i++) {
+    for (uint64_t left = d->count; exec_draws_on(d->x, left); left--) {
         hash_random(d->record, d->x->rng, tmp_f, tmp_v, &field, &value);
         reply_drawn(d, field, value);
     }

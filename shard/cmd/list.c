@@ -8,6 +8,8 @@
 #include "shard/exec/exec.h"
 #include "shard/exec/foreign.h"
 
+#define POPS_NEVER_REFUSED 4096u
+
 static const char *push_event(enum list_end end)
 {
     return end == LIST_HEAD ? "lpush" : "rpush";
@@ -100,6 +102,22 @@ static void reply_end(struct exec *x, const struct record *r, enum list_end end)
     reply_bulk(x->reply, element);
 }
 
+/* Replies with the elements that are about to be popped. Short ones take far more memory in a reply than
+ * in the list, so it may be refused. Then this puts the key back and returns false. */
+static bool reply_popped(struct exec *x, struct change *c, enum list_end end, uint64_t count)
+{
+    x->reply->may_refuse = count > POPS_NEVER_REFUSED;
+    reply_array(x->reply, (int64_t)count);
+    reply_elements(x, c->e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, count);
+    bool is_refused = x->reply->too_large;
+    if (is_refused) {
+        reply_refuse_large(x->reply);
+        exec_put_back(x, c);
+    }
+    x->reply->may_refuse = false;
+    return !is_refused;
+}
+
 static void pop(struct exec *x, enum list_end end)
 {
     bool counted = x->argc > 2;
@@ -121,10 +139,11 @@ static void pop(struct exec *x, enum list_end end)
     uint64_t len = list_len(c.e.record), n = (uint64_t)count < len ? (uint64_t)count : len;
     if (!counted) {
         reply_end(x, c.e.record, end);
-    } else {
-        reply_array(x->reply, (int64_t)n);
-        if (n == 0) return;
-        reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
+    } else if (n == 0) {
+        reply_array(x->reply, 0);
+        return;
+    } else if (!reply_popped(x, &c, end, n)) {
+        return;
     }
     list_drop(&c.e.record, end, n);
     exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
@@ -151,8 +170,7 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     enum list_end end = args->other_end ? LIST_TAIL : LIST_HEAD;
     reply_array(x->reply, 2);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
-    reply_array(x->reply, (int64_t)n);
-    reply_elements(x, c.e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, n);
+    if (!reply_popped(x, &c, end, n)) return;
     list_drop(&c.e.record, end, n);
     exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
     changes_were(x, n);

@@ -167,9 +167,7 @@ static void move(struct exec *x, struct move *m)
         return;
     }
     if (m->count > list_len(source)) m->count = list_len(source);
-    if (!exec_afford_scratch(x, m->count * (sizeof *m->elements + 2 * ELEMENT_LOG_BYTES)) ||
-        !exec_reserve(x, copy_elements(x, source, m)))
-        return;
+    if (!exec_reserve(x, copy_elements(x, source, m))) return;
     if (source == target ? !move_round(x, m, list_len(source)) : !move_between(x, m)) return;
     reply_array(x->reply, (int64_t)m->count);
     for (uint64_t i = 0; i < m->count; i++)
@@ -183,7 +181,7 @@ static bool lacks_elements(struct exec *x, const struct move *m)
     return r == NULL || (m->exactly && record_type(r) == VALUE_LIST && list_len(r) < m->count);
 }
 
-static void run_lmovem(struct exec *x)
+static void lmovem(struct exec *x)
 {
     struct move m;
     if (!parse(x, 5, &m)) return;
@@ -193,7 +191,7 @@ static void run_lmovem(struct exec *x)
         move(x, &m);
 }
 
-static void run_blmovem(struct exec *x)
+static void blmovem(struct exec *x)
 {
     struct move m;
     if (!parse(x, 6, &m) || !exec_arg_timeout(x, 5)) return;
@@ -202,6 +200,12 @@ static void run_blmovem(struct exec *x)
     } else if (!exec_wait(x, VALUE_LIST, 1, 1)) {
         reply_null_array(x->reply);
     }
+}
+
+/* The copies of short elements take many times their memory, so every client is under the veto. */
+static void run_move(struct exec *x)
+{
+    exec_run_under_veto(x, x->spec->flags & CMD_BLOCKING ? blmovem : lmovem);
 }
 
 static const struct cmd_key_spec move_keys[] = {
@@ -213,10 +217,10 @@ static const struct cmd_key_spec move_keys[] = {
 #define MOVES .keys = {1, 2, 1}, .group = "list", .key_specs = move_keys, .key_specs_count = COUNT_OF(move_keys), .since = "8.10.0", \
     .complexity = "O(M), M the elements moved", .preset = PRESET_DATA
 static const struct cmd_spec rows[] = {
-    {.name = "BLMOVEM", .run = run_blmovem, .arity = -6, .flags = CMD_WRITE | CMD_DENYOOM | CMD_BLOCKING, .acl = ACL_LIST | ACL_BLOCKING,
+    {.name = "BLMOVEM", .run = run_move, .arity = -6, .flags = CMD_WRITE | CMD_DENYOOM | CMD_BLOCKING, .acl = ACL_LIST | ACL_BLOCKING,
      .spread = SPREAD_WAIT_MOVE, MOVES, .txn = IN_TXN_REFUSED, .summary = "As LMOVEM, but waits until the source has enough elements.",
      .syntax = "source destination <LEFT | RIGHT> <LEFT | RIGHT> timeout [<COUNT count | EXACTLY exactly> <OBO | BULK>]"},
-    {.name = "LMOVEM", .run = run_lmovem, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, .acl = ACL_LIST, .spread = SPREAD_KEY, MOVES,
+    {.name = "LMOVEM", .run = run_move, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, .acl = ACL_LIST, .spread = SPREAD_KEY, MOVES,
      .summary = "Moves elements from an end of a list to an end of another (or the same) list and returns them.",
      .syntax = "source destination <LEFT | RIGHT> <LEFT | RIGHT> [<COUNT count | EXACTLY exactly> <OBO | BULK>]"},
 };

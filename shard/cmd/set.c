@@ -5,6 +5,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 
 /* ---- adding and removing */
 
@@ -389,7 +390,7 @@ static void run_srandmember(struct exec *x)
         return;
     }
     reply_array(x->reply, -count);
-    for (; count < 0; count++)
+    for (; exec_draws_on(x, (uint64_t)-count); count++)
         reply_bulk(x->reply, set_random(r, x->rng, tmp));
 }
 

@@ -6,6 +6,8 @@
 #include <math.h>
 #include <stdlib.h>
 
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
@@ -32,10 +34,10 @@ struct sort {
     struct sort_ahead *ahead;
 };
 
+#define LOOK_BYTES 256u
 #define FREE_GETS 32u
 #define FREE_PATTERN_BYTES 4096u
 #define GET_STEPS 24u
-#define NUMBER_BYTES 16u /* The copy of an element that is stored as an integer. */
 
 struct item {
     struct bytes element;
@@ -501,34 +503,10 @@ static uint64_t pattern_steps(const struct sort *s, const struct record *r)
                        (GET_STEPS * window(s, len, &first) + COPY_STEPS(value_bytes(r)) / 16);
 }
 
-/* Each key that a pattern misses may raise an event, which keeps the key's name twice. */
-static uint64_t miss_bytes(const struct sort *s, struct bytes pattern, const struct record *r,
-                           uint64_t lookups)
-{
-    if (likely(!(s->x->shard->events & NOTIFY_KEY_MISS)) || !sort_is_pattern(pattern)) return 0;
-    return lookups == 0
-               ? 0
-               : lookups * (sizeof(struct exec_event) +
-                            2 * (pattern.len + NUMBER_BYTES + value_bytes(r) / value_len(r)));
-}
-
-static uint64_t scratch_bytes(const struct sort *s, const struct record *r)
-{
-    uint64_t first, len = r != NULL ? value_len(r) : 0, kept = window(s, len, &first);
-    uint64_t bytes = (s->as_they_come ? kept : len) * (sizeof(struct item) + 2 * NUMBER_BYTES);
-    if (s->store_arg != 0)
-        bytes += kept * (s->gets > 0 ? s->gets : 1) * (sizeof(struct bytes) + NUMBER_BYTES);
-    for (uint32_t n = 0, i = s->first_get; n < s->gets; n++, i++) {
-        i = next_get(s->x, i);
-        bytes += miss_bytes(s, s->x->argv[i], r, kept);
-    }
-    return bytes + miss_bytes(s, s->by, r, s->as_they_come ? 0 : len);
-}
-
-static void sort(struct exec *x, bool stores)
+static void sort(struct exec *x)
 {
     struct sort s = {.x = x, .count = -1};
-    if (!parse(&s, stores)) return;
+    if (!parse(&s, !(x->spec->flags & CMD_READONLY))) return;
     const struct record *r = exec_read(x, x->argv[1]);
     if (!is_sortable(r)) {
         reply_error(x->reply, ERR_WRONGTYPE);
@@ -540,7 +518,6 @@ static void sort(struct exec *x, bool stores)
     }
     struct items items = {.x = x};
     give_set_an_order(&s, r);
-    if (!exec_afford_scratch(x, scratch_bytes(&s, r))) return;
     take(&s, &items, r);
     if (!s.as_they_come) {
         if (!weigh(&s, &items)) return;
@@ -561,11 +538,21 @@ bool sort_has_patterns(const struct cmd_spec *spec, const struct bytes *argv, ui
     return false;
 }
 
+/* The caller keeps each name that it is shown. This runs before the command, and so outside the veto. */
+static bool has_room_to_look(const struct sort *s, const struct record *r)
+{
+    if (r == NULL) return true;
+    uint64_t bytes = (value_len(r) * LOOK_BYTES + 3 * value_bytes(r)) * (s->gets + 1);
+    return bytes < WORK_STEP_BYTES ||
+           (!account_would_exhaust(work_memory_for(s->x->argv[1]).tenant, bytes) &&
+            headroom_has(2 * bytes));
+}
+
 static void look_ahead(struct sort *s, const struct record *r)
 {
     struct items items = {.x = s->x};
     uint64_t first;
-    if (pattern_steps(s, r) > EXEC_STEPS) return;
+    if (pattern_steps(s, r) > EXEC_STEPS || !has_room_to_look(s, r)) return;
     give_set_an_order(s, r);
     take(s, &items, r);
     if (!s->as_they_come && !weigh(s, &items)) return;
@@ -643,14 +630,10 @@ bool sort_by_values(struct exec *x, struct bytes *elements, const struct bytes *
     return true;
 }
 
+/* Short elements take fifty times their memory here, so it is under the veto for every client. */
 static void run_sort(struct exec *x)
 {
-    sort(x, true);
-}
-
-static void run_sort_ro(struct exec *x)
-{
-    sort(x, false);
+    exec_run_under_veto(x, sort);
 }
 
 /* ---- Command specs. */
@@ -671,7 +654,7 @@ static const struct cmd_spec rows[] = {
      .complexity = "O(N+M*log(M)), N the number of elements, M of those returned",
      .summary = "Sorts the elements of a list, a set or a sorted set, by themselves or by other keys.",
      .syntax = "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC | DESC] [ALPHA] [STORE destination]"},
-    {.name = "SORT_RO", .run = run_sort_ro, .arity = -2, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, SORTS, .find_keys = find_one_key,
+    {.name = "SORT_RO", .run = run_sort, .arity = -2, .flags = CMD_READONLY | CMD_MOVABLE_KEYS, SORTS, .find_keys = find_one_key,
      .key_specs = sort_specs, .key_specs_count = 2, .since = "7.0.0", .preset = PRESET_DATA, .workspace = IN_WS_SORT, .rights = NEEDS_SORT,
      .complexity = "O(N+M*log(M)), N the number of elements, M of those returned",
      .summary = "Sorts like SORT, without the option STORE.",

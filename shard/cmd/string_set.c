@@ -3,6 +3,7 @@
 
 #include "shard/base/xxh3.h"
 #include "shard/cmd/string_run.h"
+#include "shard/exec/meter.h"
 #include "shard/types/str.h"
 
 /* ---- options */
@@ -215,7 +216,7 @@ __attribute__((flatten)) static void set_plain(struct exec *x, struct bytes key,
                                                int64_t expire_ms)
 {
     struct change c;
-    exec_open(x, key, &c);
+    exec_open_unvetoed(x, key, &c);
     if (!store(x, &c, value, expire_ms)) return;
     log_set(x, &c, value, expire_ms);
     if (unlikely(expire_ms >= 0)) exec_notify(x, &c.key, NOTIFY_GENERIC, "expire");
@@ -247,7 +248,7 @@ static void set_general(struct exec *x, struct bytes key, struct bytes value, st
 {
     struct change c;
     bool holds;
-    exec_open(x, key, &c);
+    exec_open_unvetoed(x, key, &c);
     const struct record *old = c.e.record;
     if (!judge(x, o, old, &holds)) return;
     if (o->flags & SET_GET) reply_open(x, &c);

@@ -12,6 +12,7 @@
 #include "shard/cmd/zset_add.h"
 #include "shard/cmd/zset_reply.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/meter.h"
 
 static bool read_zset(struct exec *x, struct record **record_out)
 {
@@ -538,7 +539,7 @@ static void reply_drawn(struct exec *x, const struct record *r, int64_t count, b
         return;
     }
     zset_reply_head(x->reply, (uint64_t)-count, with_scores); /* A negative count allows repeats. */
-    for (; count < 0; count++) {
+    for (; exec_draws_on(x, (uint64_t)-count); count++) {
         struct bytes member = zset_random(r, x->rng, tmp, &score);
         zset_reply_member(x->reply, member, score, with_scores);
     }

@@ -11,8 +11,6 @@
 #include "shard/exec/meter.h"
 #include "shard/types/set_algebra.h"
 
-#define UNION_MEMBER_BYTES 96u
-
 enum op { UNION, INTER, DIFF };
 enum ends { REPLIED, COUNTED, STORED };
 
@@ -202,21 +200,10 @@ static void reply_count(struct exec *x, const struct query *q)
     reply_i64(x->reply, (int64_t)c.count);
 }
 
-/* A member of an integer set takes a few bytes, and far more in a union. Members that repeat count
- * each time, so only workspaces are asked to afford that. */
-static bool affords_union(struct exec *x, const struct query *q)
-{
-    uint64_t members = 0;
-    if (q->form->op != UNION || !(x->access & ACCESS_SCOPED)) return true;
-    for (uint32_t i = 0; i < q->count; i++)
-        if (q->sources[i].record != NULL) members += value_len(q->sources[i].record);
-    return exec_afford_scratch(x, members * UNION_MEMBER_BYTES);
-}
-
 static void run_form(struct exec *x, const struct form *form)
 {
     struct query q = {.form = form};
-    if (!parse(x, form->ends == STORED ? 2 : 1, &q) || !affords_union(x, &q)) return;
+    if (!parse(x, form->ends == STORED ? 2 : 1, &q)) return;
     switch (form->ends) {
     case REPLIED:
         reply_result(x, &q);

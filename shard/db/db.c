@@ -2,6 +2,7 @@
  * bytes. */
 #include "shard/db/db.h"
 
+#include "shard/base/veto.h"
 #include "shard/db/db_priv.h"
 #include "shard/db/loan.h"
 #include "shard/types/cold.h"
@@ -138,10 +139,17 @@ struct record *db_peek(const struct keyspace *ks, const struct db_key *key)
     return likely(t != NULL) ? table_find(t, key->hash, key->name, db__key_of, NULL) : NULL;
 }
 
+COLD static void load_value(const struct keyspace *ks, const struct db_key *key, struct record *r)
+{
+    uint32_t veto = veto_lift();
+    ks->tier->load(ks->tier, key, r);
+    veto_resume(veto);
+}
+
 static struct record *with_value(const struct keyspace *ks, const struct db_key *key,
                                  struct record *r)
 {
-    if (unlikely(r != NULL && record_is_cold(r))) ks->tier->load(ks->tier, key, r);
+    if (unlikely(r != NULL && record_is_cold(r))) load_value(ks, key, r);
     return r;
 }
 

@@ -153,8 +153,11 @@ static bool is_at_ceiling(struct shard *s)
     if (s->reactor.mono_ns >= e->ceiling_ns) {
         uint64_t ceiling = memory_budget.ceiling;
         e->ceiling_ns = s->reactor.mono_ns + CEILING_LOOK_NS;
-        e->at_ceiling =
-            ceiling != 0 && (int64_t)mem_live_bytes_all() - s->shared->freeing > (int64_t)ceiling;
+        int64_t over = (int64_t)mem_live_bytes_all() - s->shared->freeing - (int64_t)ceiling;
+        /* Working memory refuses no write while half of the margin above the ceiling is left. */
+        e->at_ceiling = ceiling != 0 && over > 0 &&
+                        ((uint64_t)over > memory_budget.process_bytes / 16 ||
+                         (uint64_t)over > budget_use().work);
     }
     return e->at_ceiling;
 }

@@ -5,11 +5,14 @@
 #include <limits.h>
 #include <math.h>
 
+#include "shard/base/headroom.h"
 #include "shard/base/scope.h"
+#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
@@ -23,6 +26,7 @@
 /* When this many bytes already wait to be freed in the background, exec_free_copy() frees its
  * record immediately instead. */
 #define FREEING_BYTES_MAX (8 << 20)
+#define UNASKED_LOG_BYTES (2u << 20)
 
 /* True if `name` is the key by which the request was routed, so that its hash is known. */
 static inline bool is_routed(const struct exec *x, struct bytes name)
@@ -130,6 +134,7 @@ static inline bool is_on_shard(const struct exec *x, uint16_t slot)
 void exec_build_for(struct exec *x, struct bytes key)
 {
     if (x->cross != NULL) exec__switch_shard(x, slot_of_key(key));
+    veto_cover_value();
 }
 
 bool exec_same_shard(const struct exec *x, const struct db_key *a, const struct db_key *b)
@@ -204,8 +209,10 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
     if (must_stay(x, key->hash) || !exec_try_reserve(x, key->name.len + 64))
         return expired ? NULL : r;
     struct change c = {.key = *key};
+    uint32_t veto = veto_lift();
     db_open_key(x->ks, key, &c.e);
     see_to_due(x, &c);
+    veto_resume(veto);
     return expired ? NULL : db_peek(x->ks, key);
 }
 
@@ -444,17 +451,24 @@ HOT_INLINE void open_key(struct exec *x, struct change *c)
 
 void exec_open_at(struct exec *x, struct db_key key, struct change *c)
 {
+    (void)veto_lift();
     c->key = key;
     open_key(x, c);
 }
 
-void exec_open(struct exec *x, struct bytes name, struct change *c)
+void exec_open_unvetoed(struct exec *x, struct bytes name, struct change *c)
 {
     if (likely(is_routed(x, name)))
         c->key = x->key;
     else
         c->key = db_key(x->key.db, name);
     open_key(x, c);
+}
+
+void exec_open(struct exec *x, struct bytes name, struct change *c)
+{
+    (void)veto_lift();
+    exec_open_unvetoed(x, name, c);
 }
 
 bool exec_open_as(struct exec *x, struct bytes name, enum value_type type, struct change *c)
@@ -753,8 +767,16 @@ bool exec_owns_slot(const struct exec *x, uint16_t slot)
     return !x->replay || exec__is_meant(x, slot);
 }
 
+/* The WAL's buffers may stay half empty, or its records be copied for replicas. */
+static bool lacks_room_to_log(const struct exec *x, size_t bytes)
+{
+    return unlikely(bytes > UNASKED_LOG_BYTES) && !x->replay && shard_has_effects(x->shard) &&
+           !headroom_has(2 * bytes);
+}
+
 static enum rc reserve(struct exec *x, size_t bytes)
 {
+    if (lacks_room_to_log(x, bytes)) return RC_NOMEM;
     if (unlikely(x->cross != NULL)) return exec__reserve_cross(x, bytes);
     return x->replay & REPLAY_UNLOGGED ? RC_OK : shard__reserve(x->shard, x->shard, bytes);
 }
@@ -792,7 +814,9 @@ __attribute__((noinline)) void exec__reply_refused(struct reply *reply, enum rc 
 void exec_reply_nomem(struct exec *x)
 {
     drop_reply(x);
-    reply_error(x->reply, "OOM out of memory: the allocator refused this value");
+    const char *why = veto_error();
+    reply_error(x->reply,
+                why != NULL ? why : "OOM out of memory: the allocator refused this value");
 }
 
 /* ---- Parsing arguments */

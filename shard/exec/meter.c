@@ -2,12 +2,14 @@
  * because a command may switch shards and its struct exec may be copied. */
 #include "shard/exec/meter.h"
 
+#include <setjmp.h>
 #include <stdlib.h>
 
 #include "shard/base/account.h"
+#include "shard/base/allowance.h"
 #include "shard/base/glob.h"
-#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
+#include "shard/base/veto.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/running.h"
 #include "shard/exec/shard.h"
@@ -55,16 +57,6 @@ bool exec_take_memory(struct exec *x, size_t bytes)
     if (bytes > PTRDIFF_MAX || !work_memory_resize(&m->memory, m->taken + bytes)) return false;
     m->taken += bytes;
     return true;
-}
-
-bool exec_afford_scratch(struct exec *x, uint64_t bytes)
-{
-    if (likely(bytes < WORK_STEP_BYTES)) return true;
-    const struct exec_meter *m = exec_meter(x);
-    if (m->is_unlimited || (headroom_has(bytes) && !account_would_exhaust(m->memory.tenant, bytes)))
-        return true;
-    reply_error(x->reply, ERR_BUDGET);
-    return false;
 }
 
 bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,
@@ -170,6 +162,70 @@ bool exec_afford_key_of(struct exec *x, const struct record *r, struct bytes key
         return true;
     reply_error(x->reply, ERR_LONG_NAMES);
     return false;
+}
+
+/* ---- The allocator's veto */
+
+#define COLLECTIONS (ACL_LIST | ACL_SET | ACL_SORTEDSET | ACL_HASH | ACL_GEO)
+
+struct scratch_limit {
+    struct arena_meter meter;
+    jmp_buf exit;
+};
+
+static void judge_scratch(struct arena_meter *meter, size_t more)
+{
+    if (veto_refuses_scratch(more))
+        _longjmp(container_of(meter, struct scratch_limit, meter)->exit, 1);
+}
+
+static void run_or_abandon(struct exec *x, cmd_run *run)
+{
+    struct scratch_limit limit UNINITIALIZED;
+    struct arena *scratch = x->scratch;
+    struct arena_meter *outer = scratch->meter;
+    limit.meter = (struct arena_meter){.grows = judge_scratch};
+    scratch->meter = &limit.meter;
+    if (_setjmp(limit.exit) == 0)
+        run(x);
+    else
+        exec_reply_nomem(x);
+    scratch->meter = outer;
+}
+
+/* A read that was refused memory fails, even if it has overlooked that. One that waits has no reply. */
+static void fail_read(struct exec *x)
+{
+    const struct reply *r = x->reply;
+    if (!r->muted && r->out != NULL && r->out->len > r->start) exec_reply_nomem(x);
+}
+
+/* A script's commands come one by one. A command without keys may change things without opening one. */
+static bool may_be_vetoed(const struct cmd_spec *spec)
+{
+    return (spec_key_specs(spec) > 0 || spec->find_keys != NULL) && spec->spread != SPREAD_SCRIPT &&
+           !((spec->acl & ACL_STRING) && (spec->flags & CMD_WRITE));
+}
+
+void exec_run_under_veto(struct exec *x, cmd_run *run)
+{
+    const struct exec_meter *m = exec_meter(x);
+    const struct cmd_spec *spec = x->spec;
+    if (m->is_unlimited || !may_be_vetoed(spec)) {
+        run(x);
+        return;
+    }
+    const struct reply *outer = budget_reply_of_write;
+    if (spec->flags & CMD_WRITE) budget_reply_of_write = x->reply;
+    veto_begin(m->memory.tenant);
+    if (spec->acl & COLLECTIONS)
+        run_or_abandon(x, run);
+    else
+        run(x);
+    if (unlikely(veto_error() != NULL) && (spec->flags & CMD_READONLY)) fail_read(x);
+    veto_end();
+    if (unlikely(x->reply->too_large) && !x->reply->may_refuse) reply_refuse_large(x->reply);
+    budget_reply_of_write = outer;
 }
 
 void exec__meter_close(void)

@@ -31,10 +31,13 @@ struct exec_meter *exec_meter(const struct exec *x);
  * ends. */
 MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
 MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
-/* For scratch memory that grows with a value's elements, and so can be far larger than a compact
- * value. It need not fit the work budget, only the process and the workspace's memory for
- * connections. Returns false after replying ERR_BUDGET. */
-MUST_CHECK bool exec_afford_scratch(struct exec *x, uint64_t bytes);
+/* Runs a command under the allocator's veto (veto.h), as is done for all commands of workspaces. If
+ * x->scratch outgrows the limit, a command on collections is abandoned with ERR_BUDGET. So until such
+ * a command opens a key, it may own no memory from mem_alloc(). */
+void exec_run_under_veto(struct exec *x, cmd_run *run);
+/* Like exec_open(), for a command that writes strings. Those are never under the veto, since they
+ * store only their arguments, and so SET need not lift it. */
+void exec_open_unvetoed(struct exec *x, struct bytes name, struct change *c);
 /* Matches a glob pattern, for a command that only reads. Once the steps are used up it returns
  * false, and `reply`, which is the command's own, is replaced by ERR_STEPS at its end. */
 bool exec_matches(const struct exec *x, struct reply *reply, struct bytes pattern,
@@ -49,6 +52,14 @@ void reply_later_within(struct reply *r, struct reply_later later, int64_t count
  * and its reply is replaced by the reason. */
 #define EXEC_POLL_STEPS (1 << 20)
 MUST_CHECK bool exec_must_stop(const struct exec *x);
+/* Returns true if a command that draws random elements should go on, with `left` of them to come.
+ * It stops once its reply is refused, or its workspace's time has run out. */
+static inline bool exec_draws_on(const struct exec *x, uint64_t left)
+{
+    return left > 0 && !x->reply->too_large &&
+           (left % (EXEC_POLL_STEPS / 16) != 0 || !(x->access & ACCESS_SCOPED) ||
+            !exec_must_stop(x));
+}
 
 /* Limits commands that process a whole value each time its name appears in the arguments.
  * exec_afford_repeats() charges steps for names that are repeated often; `cost` gives the steps for

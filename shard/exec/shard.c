@@ -169,9 +169,10 @@ HOT_INLINE void run_request(struct shard *s, const struct request *rq, struct re
     /* Reload the setting: the previous command may have changed it within this iteration. */
     x->string_bytes_max = atomic_load_explicit(&s->shared->string_bytes_max, memory_order_relaxed);
     reply->may_refuse = spec->flags & CMD_READONLY;
-    /* Open the meter, so that the reply's memory is charged to the workspace too. */
-    if (unlikely(rq->access & ACCESS_SCOPED)) (void)exec_meter(x);
-    spec->run(x);
+    if (unlikely(rq->access & ACCESS_SCOPED))
+        exec_run_under_veto(x, spec->run);
+    else
+        spec->run(x);
     exec_meter_end();
     reply->may_refuse = false;
     if (unlikely(reply->errored)) note_failure(s, spec, reply, part);

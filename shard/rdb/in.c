@@ -3,9 +3,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "shard/base/account.h"
 #include "shard/base/crc.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/num.h"
 
@@ -210,9 +208,7 @@ static bool take_packed(struct rdb_in *in, enum rdb_place place, struct bytes *o
     if (len > packed_len * RDB_PACKED_RATIO_MAX || len > STRING_BYTES_MAX)
         return rdb_fail_at(in, from, RC_CORRUPT, "%llu packed bytes cannot hold %llu",
                            (unsigned long long)packed_len, (unsigned long long)len);
-    /* A workspace's quota has seen only the packed size. The string is unpacked and then stored. */
-    bool fits = account_payer() == 0 || headroom_has(2 * (size_t)len + headroom_reserve());
-    if (!fits || !buf_try_room(text, (size_t)len + 1))
+    if (!buf_try_room(text, (size_t)len + 1))
         return rdb_fail_at(in, from, RC_NOMEM, "no memory for a string");
     if (!rdb_unpack(packed, text->data, (size_t)len))
         return rdb_fail_at(in, from, RC_CORRUPT, "a packed string is damaged");

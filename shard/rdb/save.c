@@ -15,6 +15,7 @@
 #include "shard/types/value_walk.h"
 #include "shard/types/zset.h"
 
+#define DUMP_PIECE_BYTES (1u << 20)
 #define LENGTH_BYTES_MAX 9u
 #define INT32_TEXT_MAX 11u
 #define PLAIN_VERSION 8u /* Redis 4 reads this version. */
@@ -304,13 +305,31 @@ void rdb_seal(struct buf *out, size_t from)
     seal(out, from, PLAIN_VERSION, 0);
 }
 
+/* For many short elements, rdb_value_bytes_max() is far too high to allocate. */
+static bool try_save_elements(struct buf *out, const struct record *r)
+{
+    struct rdb_pieces p;
+    p.begun = false;
+    do {
+        if (!buf_try_room(out, 2 * (size_t)DUMP_PIECE_BYTES)) return false;
+    } while (rdb_save_piece(out, r, &p, DUMP_PIECE_BYTES));
+    return true;
+}
+
 bool rdb_try_dump(struct buf *out, const struct record *r)
 {
     uint16_t version = version_of(rdb_type_of(r));
-    if (!buf_try_room(out, 1 + rdb_value_bytes_max(r) + RDB_SEAL_BYTES)) return false;
-    size_t from = out->len;
+    size_t from = out->len, most = rdb_value_bytes_max(r),
+           likely_bytes = value_bytes(r) + 2 * (size_t)DUMP_PIECE_BYTES;
+    bool is_in_pieces = !record_is_engine(r) && most > likely_bytes;
+    if (!buf_try_room(out, 1 + (is_in_pieces ? likely_bytes : most) + RDB_SEAL_BYTES)) return false;
     buf_add_byte(out, rdb_type_of(r));
-    rdb_save_value(out, r);
+    if (!is_in_pieces) {
+        rdb_save_value(out, r);
+    } else if (!try_save_elements(out, r)) {
+        out->len = from;
+        return false;
+    }
     seal(out, from, version, 0);
     return true;
 }

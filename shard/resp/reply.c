@@ -15,6 +15,8 @@
 
 /* A reply buffer below this size grows without asking the work budget. */
 #define ASKS_FROM_BYTES (4u << 20)
+#define ERR_REPLY_LOST                                                                             \
+    "IOERR the command has run, but there is no memory for so large a reply. Ask for less at once"
 
 #define TENS(t) t "0" t "1" t "2" t "3" t "4" t "5" t "6" t "7" t "8" t "9"
 static const char digit_pairs[] = TENS("0") TENS("1") TENS("2") TENS("3") TENS("4") TENS("5")
@@ -31,14 +33,16 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
 {
     struct buf *out = r->out;
     size_t need = out->len + more;
-    if (!r->may_refuse || need < ASKS_FROM_BYTES) {
+    bool is_of_write = !r->may_refuse && r == budget_reply_of_write;
+    if (is_of_write ? need - r->start < ASKS_FROM_BYTES
+                    : !r->may_refuse || need < ASKS_FROM_BYTES) {
         (void)buf_grow(out, more);
         return true;
     }
-    if (budget_takes_reply(budget_earlier_replies + need - r->start,
-                           need > 2 * out->cap ? 2 * need : 2 * out->cap) &&
-        buf_try_room(out, more))
-        return true;
+    bool takes = is_of_write ? budget_takes_reply_of_write(need - r->start)
+                             : budget_takes_reply(budget_earlier_replies + need - r->start,
+                                                  need > 2 * out->cap ? 2 * need : 2 * out->cap);
+    if (takes && buf_try_room(out, more)) return true;
     r->too_large = r->muted = r->errored = true;
     return false;
 }
@@ -52,9 +56,10 @@ HOT_INLINE bool has_room(struct reply *r, size_t more)
 void reply_refuse_large(struct reply *r)
 {
     assert(r->too_large);
+    bool has_run = !r->may_refuse && r == budget_reply_of_write;
     r->too_large = r->muted = r->may_refuse = false;
     r->out->len = r->start;
-    reply_error(r, ERR_BUDGET);
+    reply_error(r, has_run ? ERR_REPLY_LOST : ERR_BUDGET);
 }
 
 HOT_INLINE uint8_t *put_crlf(uint8_t *at)

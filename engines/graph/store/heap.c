@@ -1,4 +1,5 @@
 #include "engines/graph/store/heap.h"
+#include "shard/base/veto.h"
 
 /* The initial capacity for block references, enough for a small statement. */
 #define FIRST_REFS 32u
@@ -23,6 +24,7 @@ static void append(struct buf *refs, struct gblock_ref ref)
 
 void *gheap_try_alloc(struct gheap *h, size_t bytes)
 {
+    veto_end(); /* A graph has budgets of its own, and gheap_alloc() must not fail. */
     bytes = gblock_bytes(bytes);
     struct gblock_ref ref = {.block = mem_try_alloc(MEM_ENGINE, bytes), .bytes = (uint32_t)bytes};
     if (ref.block == NULL) return NULL;

@@ -7,6 +7,7 @@
 
 #include "shard/base/account.h"
 #include "shard/base/mem.h"
+#include "shard/base/veto.h"
 
 #ifdef MOON_SANITIZE
 #define BLOCK_BYTES 0
@@ -52,6 +53,7 @@ void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
     size_t used = sizeof(struct gpool_block) + ((bytes + 7) & ~(size_t)7);
     size_t size = used > BLOCK_BYTES ? used : BLOCK_BYTES;
     if (!gctx_fits(c, size, "ask for less at once")) return NULL;
+    veto_end(); /* The budget has admitted the block, and an index cannot bear a failure. */
     bool reuse = size == BLOCK_BYTES && c->spare != NULL;
     struct gpool_block *b = reuse                          ? c->spare
                             : bytes < ALLOCATION_BYTES_MAX ? mem_try_alloc(MEM_EXEC, size)

@@ -1,0 +1,119 @@
+/* A command is judged once for each WORK_STEP_BYTES that it asks for, so a small one only adds up
+ * sizes. Replies have a limit of their own (budget_takes_reply()). */
+#include "shard/base/veto.h"
+
+#include "shard/base/account.h"
+#include "shard/base/assert.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
+#include "shard/base/mem_priv.h"
+
+#define VALUE_TAGS (1u << MEM_DATA | 1u << MEM_TABLE | 1u << MEM_ENGINE)
+#define FREE_BYTES (1u << 20) /* A command gets this much however full the node is. */
+#define VALUE_LIMITS 2        /* A value may take more while it is built than when it is done. */
+#define ERR_VALUE                                                                                  \
+    "ERR workspace quota exceeded by this command alone. Ask for less at once, or have it raised " \
+    "with WS QUOTA id BYTES n"
+
+_Thread_local uint32_t veto__tags;
+
+static _Thread_local struct veto {
+    uint64_t tenant;
+    size_t granted; /* What the command may still ask for before it is judged again. */
+    int64_t data_before;
+    const char *error;
+    bool owns_blocks;
+} veto;
+static _Thread_local uint32_t undos;
+
+void veto_begin(uint64_t tenant)
+{
+    veto = (struct veto){.tenant = tenant, .granted = FREE_BYTES};
+    veto__tags = undos == 0 ? 1u << MEM_EXEC : 0;
+}
+
+static int64_t thread_value_bytes(void)
+{
+    return mem_thread_data_bytes() +
+           atomic_load_explicit(&mem__self.live[MEM_ENGINE], memory_order_relaxed);
+}
+
+void veto_cover_value(void)
+{
+    if (veto__tags == 0 || (veto__tags & VALUE_TAGS)) return;
+    veto__tags |= VALUE_TAGS;
+    veto.data_before = thread_value_bytes();
+    veto.owns_blocks = true;
+}
+
+/* It is not inlined, because a graph query calls it, and may resume on another thread. */
+__attribute__((noinline)) void veto_end(void)
+{
+    veto__tags = 0;
+    veto.error = NULL;
+}
+
+const char *veto_error(void)
+{
+    return veto.error;
+}
+
+static const char *judge_value(size_t more)
+{
+    double bytes = (double)(thread_value_bytes() - veto.data_before) + (double)more;
+    uint64_t limit = account_limit(veto.tenant);
+    if (limit != 0 && bytes > VALUE_LIMITS * (double)limit) return ERR_VALUE;
+    return headroom_has(more + headroom_reserve() / 2) ? NULL : ERR_BUDGET;
+}
+
+static const char *judge_work(size_t more)
+{
+    return !account_would_exhaust(veto.tenant, more) && headroom_has(more + headroom_reserve() / 4)
+               ? NULL
+               : ERR_BUDGET;
+}
+
+/* A refusal is final, because a table that cannot grow would ask again for each element. */
+static bool refuses(enum mem_tag tag, size_t more)
+{
+    if (veto.error != NULL) return true;
+    if (likely(more <= veto.granted)) {
+        veto.granted -= more;
+        return false;
+    }
+    if (more > PTRDIFF_MAX / 2) more = PTRDIFF_MAX / 2;
+    veto.granted = WORK_STEP_BYTES;
+    veto.error = tag == MEM_EXEC ? judge_work(more) : judge_value(more);
+    memory_budget.refusals += veto.error != NULL;
+    return veto.error != NULL;
+}
+
+bool veto__judge(enum mem_tag tag, size_t more)
+{
+    veto.owns_blocks = true;
+    return refuses(tag, more);
+}
+
+bool veto_refuses_scratch(size_t more)
+{
+    return veto__tags != 0 && !veto.owns_blocks && refuses(MEM_EXEC, more);
+}
+
+/* ---- Taking changes back */
+
+void veto_begin_undo(void)
+{
+    veto_end();
+    undos++;
+}
+
+void veto_end_undo(void)
+{
+    assert(undos > 0);
+    undos--;
+}
+
+bool veto__is_undoing(void)
+{
+    return undos > 0;
+}

@@ -1,0 +1,113 @@
+"""A tenant fills most of its quota with one value that is as compact as its type allows, and then names the whole value in small requests.
+Scratch memory, replies and WAL records are many times as large as such a value. No node may end, and the neighbour may not notice."""
+import json
+import os
+import struct
+
+import pytest
+
+from moonlib.resp import encode
+from moonlib.server import start_process
+from moonlib.workspaces import Workspace
+
+SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
+QUOTA, ADDRESS_SPACE, ALL = 20 << 20, 260 << 20, 2 ** 30
+WIDE = 20_000  # The elements that one request adds.
+NAME = "f" * 2000
+
+
+def numbers(i):
+    return range(i * WIDE, (i + 1) * WIDE)
+
+
+def flat(items):
+    return [word for item in items for word in item]
+
+
+def script(body):
+    return lambda i: ("EVAL", f"for i = ARGV[1] * 2000 + 1, ARGV[1] * 2000 + 2000 do {body} end", 1, "k", i)
+
+
+SMALL_SETS = [f"s{i}" for i in range(6900)]
+FIFTY_SETS = "for s = ARGV[1] * 50, ARGV[1] * 50 + 49 do local t = {} for i = 1, 400 do t[i] = s * 400 + i end redis.call('SADD', 's' .. s, unpack(t)) end"
+COMMON = [("DUMP", "k"), ("COPY", "k", "to"), ("MEMORY", "USAGE", "k", "SAMPLES", 0), ("RENAME", "k", "to"), ("RENAME", "to", "k")]
+SORTS = [("SORT", "k", "ALPHA"), ("SORT", "k", "BY", "w*", "GET", "g*", "GET", "#"), ("SORT", "k", "BY", "nosort", "STORE", "to")]
+# For each kind, the i-th command that builds it, and the requests. Those that shrink the value come last.
+KINDS = {
+    "list": (lambda i: ("EVAL", "local t = {} for i = 1, 5000 do t[i] = '1' end for i = 1, 20 do redis.call('RPUSH', KEYS[1], unpack(t)) end", 1, "k"),
+             [*SORTS, ("LRANGE", "k", 0, -1), ("LPOS", "k", 1, "COUNT", 0), ("LMOVEM", "k", "k", "LEFT", "RIGHT", "COUNT", ALL, "BULK"),
+              ("LINSERT", "k", "BEFORE", 2, 3), ("LMPOP", 1, "k", "LEFT", "COUNT", ALL), ("RPOP", "k", ALL), ("LREM", "k", 0, 1)]),
+    "integer sets": (lambda i: ("EVAL", FIFTY_SETS, 0, i),
+                     [("SUNION", *SMALL_SETS), ("SUNIONCARD", len(SMALL_SETS), *SMALL_SETS), ("SUNIONSTORE", "to", *SMALL_SETS),
+                      ("ZUNION", len(SMALL_SETS), *SMALL_SETS), ("ZUNIONSTORE", "to", len(SMALL_SETS), *SMALL_SETS), ("SDIFF", *SMALL_SETS)]),
+    "set": (lambda i: ("SADD", "k", *numbers(i)),
+            [*SORTS, ("SMEMBERS", "k"), ("SSCAN", "k", 0, "COUNT", ALL), ("SRANDMEMBER", "k", ALL), ("SRANDMEMBER", "k", -10 ** 7), ("ZINTER", 2, "k", "k"),
+             ("ZDIFFSTORE", "to", 1, "k"), ("SPOP", "k", 10 ** 6)]),
+    "hash": (lambda i: ("HSET", "k", *flat((n, 1) for n in numbers(i))),
+             [("HGETALL", "k"), ("HSCAN", "k", 0, "COUNT", ALL), ("HRANDFIELD", "k", ALL, "WITHVALUES"), ("HRANDFIELD", "k", -10 ** 7, "WITHVALUES")]),
+    "places": (lambda i: ("ZADD", "k", *flat((3479099956230698 + n, n) for n in numbers(i))),
+               [("GEOSEARCH", "k", "FROMMEMBER", 1, "BYRADIUS", 9000, "km", "ASC", "WITHCOORD", "WITHDIST", "WITHHASH"),
+                ("GEOSEARCHSTORE", "to", "k", "FROMMEMBER", 1, "BYRADIUS", 9000, "km"), ("ZRANGESTORE", "to", "k", 0, -1), ("ZSCAN", "k", 0, "COUNT", ALL),
+                ("ZRANDMEMBER", "k", ALL, "WITHSCORES"), ("ZPOPMIN", "k", ALL)]),
+    "stream": (script(f"redis.call('XADD', KEYS[1], i .. '-0', '{NAME[:200]}', 1)"),
+               [("XRANGE", "k", "-", "+"), ("XINFO", "STREAM", "k", "FULL", "COUNT", 0), ("XGROUP", "CREATE", "k", "g", 0),
+                ("XREADGROUP", "GROUP", "g", "a", "NOACK", "STREAMS", "k", ">"), ("XGROUP", "SETID", "k", "g", 0),
+                ("XREADGROUP", "GROUP", "g", "a", "STREAMS", "k", ">"), ("XAUTOCLAIM", "k", "g", "b", 0, 0, "COUNT", 10 ** 7), ("XTRIM", "k", "MAXLEN", 1, "ACKED")]),
+    "series": (lambda i: ("TS.MADD", *flat(("k", n + 1, 1) for n in numbers(i))) if i else ("TS.CREATE", "k", "LABELS", "a", 1),
+               [("TS.RANGE", "k", "-", "+"), ("TS.REVRANGE", "k", "-", "+", "AGGREGATION", "avg", 1), ("TS.MRANGE", "-", "+", "FILTER", "a=1"),
+                ("TS.MRANGE", "-", "+", "FILTER", "a=1", "GROUPBY", "a", "REDUCE", "sum"), ("TS.INFO", "k", "DEBUG"), ("TS.DEL", "k", 5, ALL)]),
+    "JSON": (lambda i: ("JSON.ARRAPPEND", "k", "$", json.dumps([1] * WIDE)) if i else ("JSON.SET", "k", "$", "[]"),
+             [("JSON.GET", "k"), ("JSON.GET", "k", "INDENT", " " * 40, "NEWLINE", "\n", "$"), ("JSON.RESP", "k"), ("JSON.TYPE", "k", "$..*"),
+              ("JSON.NUMINCRBY", "k", "$[*][*]", 0.1), ("JSON.ARRAPPEND", "k", "$[*]", json.dumps(NAME * 100)), ("JSON.DEL", "k", "$[*][*]")]),
+    "array": (lambda i: ("ARSET", "k", i * WIDE, *[b"1"] * WIDE),
+              [("ARGETRANGE", "k", 0, 999_999), ("ARSCAN", "k", 0, ALL), ("ARGREP", "k", "-", "+", "EXACT", 1, "WITHVALUES"), ("ARLASTITEMS", "k", ALL),
+               ("ARRING", "k", ALL // 1000, 1), ("ARDELRANGE", "k", 0, ALL)]),
+    "queue": (lambda i: script("redis.call('MQ', 'PUSH', KEYS[1], 'f', 1)")(i) if i else ("MQ", "CREATE", "k"), [("MQ", "POP", "k", "COUNT", 10 ** 6)]),
+    "vectors": (lambda i: ("VADD", "k", "FP32", struct.pack("<30000f", *[i % 7 - 3.5] * 30000), i, "BIN", "EF", 1, "M", 4),
+                [("VRANDMEMBER", "k", -10 ** 7), ("VRANGE", "k", "-", "+"), ("VSIM", "k", "ELE", 1, "COUNT", 10 ** 6, "TRUTH")]),
+    "bitmap": (lambda i: ("SETBIT", "k", (i + 1) * 2 ** 23, 1),
+               [("BITOP", "NOT", "to", "k"), ("LCS", "k", "k", "LEN"), ("GETEX", "k"), ("SET", "k", 1, "GET")]),
+}
+STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300}
+WAYS = {
+    "plain": lambda words: [words],
+    "in MULTI": lambda words: [("MULTI",), words, words, ("EXEC",)],
+    "in a script": lambda words: [("EVAL", "return redis.call(unpack(ARGV))", 0, *words)],
+    "in a TXN": lambda words: [("TXN", "BEGIN"), words, ("TXN", "ABORT")],
+}
+
+
+def fill(tenant, client, kind):
+    for i in range(STEPS_MAX.get(kind, 10 ** 4)):
+        assert not (reply := client.call_raw(*KINDS[kind][0](i))).startswith(b"-"), reply
+        if (i < 100 or i % 10 == 0) and tenant.info()["bytes"] > QUOTA * 0.7:
+            return
+
+
+def send_and_drop(client, commands):
+    """Reads the replies without parsing them, which would take far longer than the commands."""
+    client.send(b"".join(map(encode, commands)) + encode(["PING", "the end"]))
+    first = tail = client.socket.recv(80)
+    while not tail.endswith(b"the end\r\n"):
+        more = client.socket.recv(1 << 20)
+        assert more, "the connection was closed"
+        tail = tail[-10:] + more[-10:]
+    return first
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+@pytest.mark.parametrize("kind", KINDS)
+def test_no_request_on_a_dense_value_harms_a_node(kind):
+    with start_process(shards=2, appendonly="yes", args=["--save", "", "--busy-reply-threshold", 500], prefix=["prlimit", f"--as={ADDRESS_SPACE}", "--core=0"]) as node:
+        tenant, neighbour = Workspace(node, "BYTES", QUOTA), Workspace(node, "BYTES", "1mb").client()
+        c = tenant.client()
+        fill(tenant, c, kind)
+        for turn, words in enumerate([*COMMON, *KINDS[kind][1]], SEED):
+            for way in [list(WAYS)[1 + turn % 3], "plain"][words[0] == "RENAME":]:
+                print(words[:3], way, end=" ", flush=True)
+                print(send_and_drop(c, WAYS[way](words)))
+                assert neighbour.call("SET", "k", 1) == b"OK"
+                if words[0] != "RENAME":
+                    assert c.call("DEL", "to") in (0, 1)
+        assert "outside the work budget" not in node.log_tail()

@@ -1,0 +1,131 @@
+"""The allocator refuses what a command cannot afford before it has changed anything, and a node that is short of memory keeps room for neighbours."""
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from moonlib.resp import ReplyError, encode
+from moonlib.server import start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+pytestmark = pytest.mark.heavy
+NO_MEMORY = "OOM the request needs more working memory"
+
+
+def capped(megabytes):
+    return ["prlimit", f"--as={megabytes << 20}", "--core=0"]
+
+
+def peak_bytes(node):
+    return int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text("ascii"))[1]) << 10
+
+
+def test_a_restore_stops_long_before_its_value_is_built():
+    with start_process() as source, source.client() as c:
+        c.call("SETRANGE", "string", 150 << 20, "x")
+        c.call("EVAL", "local s = string.rep('0', 2^20) for i = 1, 150 do redis.call('HSET', KEYS[1], i, s) end", 1, "hash")
+        string, fields = c.call("DUMP", "string"), c.call("DUMP", "hash")
+    with start_process() as node:
+        c, before = Workspace(node, "BYTES", "4mb").client(), peak_bytes(node)
+        c.call("SET", "k", "kept")
+        for payload, error in (string, NO_MEMORY), (fields, "exceeded by this command alone"):
+            with pytest.raises(ReplyError, match=error):
+                c.call("RESTORE", "k", 0, payload, "REPLACE")
+        assert peak_bytes(node) - before < 100 << 20  # The value may take 32 MiB, and working memory 64 MiB.
+        assert c.call("GET", "k") == b"kept"
+
+
+def test_a_dump_takes_the_memory_of_its_payload():
+    with start_process() as node:
+        c = Workspace(node, "BYTES", "16mb").client()
+        c.call("EVAL", "local t = {} for i = 1, 5000 do t[i] = 100 + i % 20 end for i = 1, 300 do redis.call('RPUSH', KEYS[1], unpack(t)) end", 1, "list")
+        assert c.call("RESTORE", "copy", 0, c.call("DUMP", "list")) == b"OK"
+        assert c.pipeline([("LLEN", "copy"), ("LRANGE", "copy", -2, -1), ("DEL", "list", "copy")]) == [1_500_000, [b"119", b"100"], 2]
+        c.call("JSON.SET", "json", "$", "[]")
+        for _ in range(130):  # Each byte of the document takes six in its text.
+            c.call("JSON.ARRAPPEND", "json", "$", '"' + "\\u0001" * 100_000 + '"')
+        with pytest.raises(ReplyError, match=NO_MEMORY):
+            c.call("DUMP", "json")
+
+
+def test_a_union_of_sets_is_refused_and_changes_nothing():
+    with start_process() as node:
+        c, keys = Workspace(node, "BYTES", "8mb").client(), range(2200)
+        c.pipeline([("SADD", k, *range(k * 500, k * 500 + 500)) for k in keys])
+        with pytest.raises(ReplyError, match=NO_MEMORY):
+            c.call("SUNIONCARD", len(keys), *keys)
+        with pytest.raises(ReplyError, match=NO_MEMORY):
+            c.call("ZUNIONSTORE", 0, len(keys), *keys)
+        assert c.pipeline([("SCARD", 0), ("SUNIONCARD", 100, *keys[:100])]) == [500, 50_000]
+
+
+def test_a_list_stays_whole_if_its_elements_do_not_fit_into_the_reply():
+    with start_process() as node:
+        c, count = Workspace(node, "BYTES", "8mb").client(), 3_000_000
+        for _ in range(count // 100_000):  # An element takes 2 bytes in the list, and 9 in a reply.
+            c.send(b"*100002\r\n$5\r\nRPUSH\r\n$1\r\nk\r\n" + b"$3\r\n100\r\n" * 100_000)
+            assert c.read_raw().startswith(b":")
+        for request in ("LPOP", "k", count), ("LMPOP", 1, "k", "RIGHT", "COUNT", count), ("BLMPOP", 0, 1, "k", "LEFT", "COUNT", count):
+            with pytest.raises(ReplyError, match=NO_MEMORY):
+                c.call(*request)
+        assert c.pipeline([("LLEN", "k"), ("LPOP", "k", 5000)]) == [count, [b"100"] * 5000]
+
+
+def test_a_write_whose_reply_is_far_too_large_says_that_it_has_run():
+    with start_process(args=["--stream-node-max-bytes", 0, "--stream-node-max-entries", 0]) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        c.pipeline([("XADD", "s", f"{i}-0", "f" * 100_000, 1) for i in range(1, 1501)] + [("XGROUP", "CREATE", "s", "g", 0)])
+        with pytest.raises(ReplyError, match="IOERR the command has run"):
+            c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+        assert c.call("XPENDING", "s", "g")[0] == 1500
+
+
+def test_the_working_memory_of_many_workspaces_refuses_no_write_on_a_nearly_full_node():
+    with start_process(shards=1, args=["--client-write-timeout-ms", 0], prefix=capped(500)) as node, node.client() as admin:
+        neighbour, tenants, deaf = Workspace(node, "BYTES", "1mb").client(), [Workspace(node, "BYTES", "1mb") for _ in range(12)], []
+        for tenant in tenants:
+            deaf += [tenant.client() for _ in range(40)]
+        full = next(key for key in range(500) if admin.call_raw("SETRANGE", key, 1_000_000, "x").startswith(b"-OOM"))
+        admin.call("DEL", *range(full - 18, full))
+        until(lambda: neighbour.call_raw("SET", "k", 1) == b"+OK\r\n")
+        for client in deaf:  # Each workspace is granted 2 MiB, and together they have more than was just freed.
+            assert client.call_raw("WATCH", "w" * 60_000)[:4] in (b"+OK\r", b"-OOM")
+        assert [neighbour.call_raw("SET", "k", i) for i in range(200)] == [b"+OK\r\n"] * 200
+
+
+@pytest.mark.full
+def test_the_excess_of_many_workspaces_refuses_no_neighbour():
+    with start_process(shards=2, args=["--client-write-timeout-ms", 0], prefix=capped(500)) as node:
+        neighbour, deaf = Workspace(node, "BYTES", "16mb").client(), []
+        for tenant in [Workspace(node, "BYTES", "100mb") for _ in range(12)]:
+            tenant.client().call("SET", "page", "x" * 800_000)
+            deaf.append([tenant.client() for _ in range(60)])
+        for clients in deaf:
+            for client in clients:
+                client.send(encode(["GET", "page"]) * 30)
+            clients[0].socket.recv(1)
+            assert neighbour.call("SET", "k", "x" * 100_000) == b"OK"
+        assert all(client.socket.recv(1) for clients in deaf for client in clients)
+        assert neighbour.call("SET", "k", "x" * 3_000_000) == b"OK"  # That is less than a sixty-fourth of the process's memory.
+
+
+def test_an_operator_loads_no_more_offloaded_values_than_fit():
+    offload = ["--maxmemory", "64mb", "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
+    with start_process(shards=1, args=offload, prefix=capped(300)) as node, node.client() as c:
+        keys = range(100)
+        for key in keys:
+            c.call("SETRANGE", key, 3 << 20, "x")
+            until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
+        with pytest.raises(ReplyError, match=NO_MEMORY):
+            c.call("MGET", *keys)
+        assert c.pipeline([("GETRANGE", key, -1, -1) for key in keys]) == [b"x"] * len(keys)
+
+
+def test_too_many_shards_for_the_limit_on_memory_do_not_start(tmp_path):
+    with start_process(shards=0, prefix=capped(100)) as node:
+        assert b"\nshards:1\r" in node.client().call("INFO", "server")
+        program = Path(f"/proc/{node.pid}/exe").resolve()
+    ended = subprocess.run([*capped(800), program, "--shards", "16", "--dir", tmp_path], capture_output=True, text=True, timeout=60, check=False)
+    assert ended.returncode == 1 and "Set `shards 7`, or raise the limit" in ended.stdout + ended.stderr

@@ -1,0 +1,89 @@
+#include "shard/base/veto.h"
+
+#include <setjmp.h>
+#include <stdarg.h>
+
+#include <cmocka.h>
+
+#include "shard/base/account.h"
+
+#define TENANT 7u
+#define TOO_MUCH ((size_t)5 * ACCOUNT_LIMIT_MIN_BYTES)
+
+static bool is_granted(enum mem_tag tag, size_t bytes)
+{
+    void *p = mem_try_alloc(tag, bytes);
+    mem_free(tag, p, bytes);
+    return p != NULL;
+}
+
+static void test_only_working_memory_is_refused_and_only_until_the_veto_is_lifted(void **state)
+{
+    (void)state;
+    veto_begin(TENANT);
+    assert_true(is_granted(MEM_EXEC, ACCOUNT_LIMIT_MIN_BYTES));
+    assert_true(is_granted(MEM_DATA, TOO_MUCH));
+    assert_null(veto_error());
+    assert_false(is_granted(MEM_EXEC, TOO_MUCH));
+    assert_non_null(veto_error());
+    uint32_t tags = veto_lift();
+    assert_true(is_granted(MEM_EXEC, TOO_MUCH));
+    veto_resume(tags);
+    assert_false(is_granted(MEM_EXEC, 1));
+    veto_end();
+    assert_true(is_granted(MEM_EXEC, TOO_MUCH));
+}
+
+static void test_a_value_of_small_blocks_stops_at_twice_the_limit(void **state)
+{
+    (void)state;
+    void **last = NULL, **block;
+    size_t bytes = 0;
+    veto_begin(TENANT);
+    veto_cover_value();
+    for (; bytes < TOO_MUCH && (block = slab_try_alloc(512)) != NULL; bytes += 512) {
+        *block = last;
+        last = block;
+    }
+    assert_in_range(bytes, 2 * ACCOUNT_LIMIT_MIN_BYTES - (1u << 20),
+                    2 * ACCOUNT_LIMIT_MIN_BYTES + (1u << 20));
+    veto_end();
+    while ((block = last) != NULL) {
+        last = *block;
+        slab_free(block, 512);
+    }
+}
+
+static void test_a_command_that_owns_a_block_is_not_abandoned(void **state)
+{
+    (void)state;
+    veto_begin(TENANT);
+    assert_true(veto_refuses_scratch(TOO_MUCH));
+    veto_begin(TENANT);
+    assert_true(is_granted(MEM_EXEC, 1));
+    assert_false(veto_refuses_scratch(TOO_MUCH));
+    veto_end();
+}
+
+static void test_an_undo_is_never_refused(void **state)
+{
+    (void)state;
+    veto_begin(TENANT);
+    mem_fault_arm(1);
+    veto_begin_undo();
+    assert_true(is_granted(MEM_EXEC, TOO_MUCH));
+    veto_end_undo();
+    assert_false(mem_fault_disarm());
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_only_working_memory_is_refused_and_only_until_the_veto_is_lifted),
+        cmocka_unit_test(test_a_value_of_small_blocks_stops_at_twice_the_limit),
+        cmocka_unit_test(test_a_command_that_owns_a_block_is_not_abandoned),
+        cmocka_unit_test(test_an_undo_is_never_refused),
+    };
+    account_set_quota(TENANT, 1);
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
