@@ -1,14 +1,15 @@
 /* Longest common subsequence of two strings, by dynamic programming.
  *
- * L(i, j) is the length for the first i bytes of a and j of b. Only one row of lengths is kept at a
- * time. Backtracking needs only one bit per cell, called a step: whether to go to i - 1 or to j - 1
- * where the bytes differ. The steps are kept for only one block of rows. The row before each block
- * is saved, so that the block's steps can be recomputed:
+ * L(i, j) is the length for the first i bytes of a and j of b. Along a row it rises by 0 or 1, so a row
+ * is one bit per cell, and one addition computes 64 cells of the next row (Hyyrö, "Bit-parallel
+ * LCS-length computation revisited", 2004). Backtracking needs another bit per cell, called a step:
+ * whether to go to i - 1 or to j - 1 where the bytes differ. The steps are kept for only one block of
+ * rows. The row before each block is saved, so that the block's steps can be recomputed:
  *
  *        b (the shorter text is across)
- *   +----------------+ saved[0]: zeros
+ *   +----------------+ saved[0]: no rise
  *   |  block 0       |
- *   +----------------+ saved[1]                  texts of 64 KiB: 24 MB, where all lengths would take 16 GB
+ *   +----------------+ saved[1]                  texts of 64 KiB: 6 MB, where all lengths would take 16 GB
  *   |  block 1       |
  *   +----------------+ row, and steps of the last block */
 #include "shard/cmd/string_run.h"
@@ -25,11 +26,12 @@ struct lcs {
 
     struct bytes down, across;
     bool a_down;
-    size_t words;      /* The number of words of `steps` for each row. */
+    size_t words;      /* The number of words in a row of bits. */
     size_t block_rows; /* The number of rows in a block, a power of two. */
     size_t block;      /* The block whose backtracking bits are in `steps`. */
-    uint32_t *row;     /* The current row. Like each saved row, it has across.len + 1 lengths. */
-    uint32_t *saved;   /* The row before each block. */
+    uint64_t *places;  /* For each of the 256 bytes, a row that says where `across` has it. */
+    uint64_t *row;     /* The current row. A bit is clear where the length rises. */
+    uint64_t *saved;   /* The row before each block. */
     uint64_t *steps;   /* One backtracking bit per cell. A set bit means going to i - 1. */
 };
 
@@ -62,16 +64,16 @@ static size_t lcs_blocks(const struct lcs *l)
 
 static size_t lcs_row_bytes(const struct lcs *l)
 {
-    return (l->across.len + 1) * sizeof *l->row;
+    return l->words * sizeof *l->row;
 }
 
 static size_t lcs_bytes(const struct lcs *l)
 {
-    return l->block_rows * l->words * sizeof *l->steps + (lcs_blocks(l) + 1) * lcs_row_bytes(l);
+    return (l->block_rows + 256 + 1 + lcs_blocks(l)) * lcs_row_bytes(l);
 }
 
 /* Chooses the block size. The saved rows and one block's backtracking bits take about the same
- * memory if a block has √(32 × rows) rows. */
+ * memory if a block has √rows rows. */
 static void lcs_plan(struct lcs *l)
 {
     l->a_down = l->a.len >= l->b.len;
@@ -80,26 +82,23 @@ static void lcs_plan(struct lcs *l)
     l->words = l->across.len / 64 + 1;
     l->block_rows = 1;
     while (l->block_rows <= l->down.len &&
-           (l->block_rows * l->block_rows < 32 * l->down.len ||
+           (l->block_rows * l->block_rows < l->down.len ||
             l->block_rows * l->words * sizeof *l->steps < LCS_STEPS_BYTES))
         l->block_rows *= 2;
 }
 
-/* Computes the row for byte `at` of the longer text from the previous row, which is in l->row. */
+/* Computes the row for byte `at` of the longer text from the previous row, which is in l->row. The
+ * addition carries in the cells that are greater than the cell above. */
 static void lcs_fill_row(const struct lcs *l, size_t at, uint64_t *steps)
 {
-    const uint8_t *across = l->across.data, byte = l->down.data[at];
-    uint32_t *row = l->row, left = 0, corner = 0;
-    for (size_t word = 0, k = 1; k <= l->across.len; word++) {
-        uint64_t bits = 0;
-        for (size_t end = (word + 1) * 64; k < end && k <= l->across.len; k++) {
-            uint32_t above = row[k], more = above > left ? above : left;
-            bits |= (uint64_t)(l->a_down ? above > left : left > above) << (k & 63);
-            left = across[k - 1] == byte ? corner + 1 : more;
-            corner = above;
-            row[k] = left;
-        }
-        steps[word] = bits;
+    const uint64_t *places = l->places + l->down.data[at] * l->words;
+    uint64_t carry = 0;
+    for (size_t word = 0; word < l->words; word++) {
+        uint64_t flat = l->row[word], matched = flat & places[word];
+        uint64_t sum = flat + matched + carry, carries = matched | (flat & ~sum);
+        l->row[word] = sum | (flat & ~matched);
+        steps[word] = l->a_down ? ~l->row[word] : carries;
+        carry = carries >> 63;
     }
 }
 
@@ -113,10 +112,12 @@ static void lcs_fill_block(struct lcs *l, size_t block)
 
 static void lcs_fill(struct lcs *l)
 {
-    size_t width = l->across.len + 1;
-    memset(l->row, 0, lcs_row_bytes(l));
+    memset(l->places, 0, 256 * lcs_row_bytes(l));
+    for (size_t k = 0; k < l->across.len; k++)
+        l->places[l->across.data[k] * l->words + k / 64] |= UINT64_C(1) << k % 64;
+    memset(l->row, 0xff, lcs_row_bytes(l));
     for (size_t block = 0; block < lcs_blocks(l); block++) {
-        memcpy(l->saved + block * width, l->row, lcs_row_bytes(l));
+        memcpy(l->saved + block * l->words, l->row, lcs_row_bytes(l));
         lcs_fill_block(l, block);
     }
 }
@@ -125,10 +126,10 @@ static void lcs_fill(struct lcs *l)
  * twice. */
 static bool lcs_leads_up(struct lcs *l, size_t i, size_t j)
 {
-    size_t at = (l->a_down ? i : j) - 1, k = l->a_down ? j : i;
+    size_t at = (l->a_down ? i : j) - 1, k = (l->a_down ? j : i) - 1;
     size_t block = at / l->block_rows;
     if (block != l->block) {
-        memcpy(l->row, l->saved + block * (l->across.len + 1), lcs_row_bytes(l));
+        memcpy(l->row, l->saved + block * l->words, lcs_row_bytes(l));
         lcs_fill_block(l, block);
     }
     return l->steps[at % l->block_rows * l->words + k / 64] >> (k & 63) & 1;
@@ -178,7 +179,9 @@ static int64_t lcs_walk(struct exec *x, struct lcs *l, uint8_t *result, size_t a
 
 static void lcs_reply(struct exec *x, struct lcs *l)
 {
-    uint32_t length = l->row[l->across.len];
+    uint32_t length = 0;
+    for (size_t word = 0; word < l->words; word++)
+        length += (uint32_t)__builtin_popcountll(~l->row[word]);
     if (l->want_len) {
         reply_i64(x->reply, length);
     } else if (l->want_idx) {
@@ -227,8 +230,9 @@ void string_run_lcs(struct exec *x)
         return;
     }
     l.steps = (void *)room;
-    l.row = (void *)(l.steps + l.block_rows * l.words);
-    l.saved = l.row + l.across.len + 1;
+    l.places = l.steps + l.block_rows * l.words;
+    l.row = l.places + 256 * l.words;
+    l.saved = l.row + l.words;
     lcs_fill(&l);
     lcs_reply(x, &l);
     mem_free(MEM_EXEC, room, lcs_bytes(&l));
