@@ -1,13 +1,11 @@
 #include "cli/tag_rules.h"
 
-#include <pthread.h>
 #include <stdio.h>
 
 #include "cli/doctor.h"
 #include "cli/output.h"
 
-static pthread_rwlock_t lock = PTHREAD_RWLOCK_INITIALIZER;
-static struct tag_rules of_source;
+#define PROGRESS_MS 250
 
 static const struct resp_value *ask_list(struct peer *node)
 {
@@ -26,24 +24,7 @@ struct tag_rules tag_rules_of(struct peer *node)
 void tag_rules_use_for_target(struct peer *node)
 {
     struct tag_rules rules = tag_rules_of(node);
-    (void)pthread_rwlock_wrlock(&lock);
     if (node->failure == CLI_OK) slot_set_rules(&rules);
-    (void)pthread_rwlock_unlock(&lock);
-}
-
-void tag_rules_use_for_source(const struct tag_rules *rules)
-{
-    (void)pthread_rwlock_wrlock(&lock);
-    of_source = *rules;
-    (void)pthread_rwlock_unlock(&lock);
-}
-
-uint16_t source_slot(struct bytes key)
-{
-    (void)pthread_rwlock_rdlock(&lock);
-    uint16_t slot = slot_by_rules(&of_source, key);
-    (void)pthread_rwlock_unlock(&lock);
-    return slot;
 }
 
 void tag_rules_bring(struct peer *target, const struct tag_rules *rules)
@@ -71,8 +52,7 @@ void tag_rules_examine(struct members *members)
             if (s->count != 2 || !tag_rules_change(&told, s->items[0].text, true) ||
                 told.len == len)
                 continue;
-            snprintf(advice, sizeof advice,
-                     "While no such key exists: moonctl cluster tag-rules add '%.*s'",
+            snprintf(advice, sizeof advice, "moonctl cluster tag-rules add '%.*s'",
                      BYTES_ARG(s->items[0].text));
             doctor_report(
                 "tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
@@ -88,9 +68,9 @@ static enum cli_exit show(struct peer *node)
 {
     const struct resp_value *list = peer_expect(node, ask_list(node)),
                             *wanted = fields_get(list, "wanted");
-    struct tag_rules active = tag_rules_of(node), shown = active;
+    static struct tag_rules active, shown, next;
+    shown = active = tag_rules_of(node);
     if (node->failure != CLI_OK) return peer_check(node);
-    struct tag_rules next = {0};
     for (uint32_t i = 0; i < wanted->count; i++) {
         (void)tag_rules_change(&next, wanted->items[i].text, true);
         (void)tag_rules_change(&shown, wanted->items[i].text, true);
@@ -108,16 +88,63 @@ static enum cli_exit show(struct peer *node)
     return CLI_OK;
 }
 
+static void show_progress(struct members *members, struct peer *node)
+{
+    uint64_t done = 0;
+    EACH_MEMBER (m, members) {
+        if (m->slots == 0 || m->failed) continue;
+        peer_forget(member_peer(m));
+        done += (uint64_t)fields_get(ask_list(member_peer(m)), "done-here")->integer;
+    }
+    peer_forget(node);
+    const struct resp_value *list = ask_list(node);
+    struct bytes phase = fields_get(list, "phase")->text;
+    uint64_t keys = (uint64_t)fields_get(list, "keys")->integer;
+    if (bytes_is(phase, "sending") || bytes_is(phase, "moving"))
+        cli_progress("%.*s: %llu of %llu keys", BYTES_ARG(phase),
+                     (unsigned long long)(done < keys ? done : keys), (unsigned long long)keys);
+    else if (bytes_is(phase, "waiting"))
+        cli_progress("waiting until all primaries are up and no slot moves");
+    else if (bytes_is(phase, "noting"))
+        cli_progress("the nodes look for such keys");
+}
+
+/* The command has a connection of its own, so that `node` can ask for its progress. */
+static enum cli_exit change(struct peer *node, const char *verb, const char *rule, bool forces)
+{
+    struct peer order = {.verb = node->verb, .target = node->target, .link.fd = -1};
+    struct members members = members_read(node, false);
+    const struct bytes words[] = {BYTES_LIT("CLUSTER"), BYTES_LIT("TAGRULES"), bytes_of(verb),
+                                  bytes_of(rule), BYTES_LIT("FORCE")};
+    order.target.timeout_s = 0;
+    if (peer_connect(&order)) link_add(&order.link, words, 4u + forces);
+    while (peer_flush(&order) && peer_receive(&order, PROGRESS_MS) &&
+           order.link.in.len == order.link.used)
+        show_progress(&members, node);
+    (void)peer_expect(&order, peer_read(&order));
+    cli_progress_end();
+    enum cli_exit code = peer_check(&order);
+    peer_close(&order);
+    members_free(&members);
+    return code;
+}
+
 enum cli_exit cli_cluster_tag_rules(int argc, char **argv)
 {
     struct peer node = PEER("cluster tag-rules");
-    const struct args_option options[] = {PEER_OPTIONS(&node), OUTPUT_OPTIONS};
+    bool forces = false;
+    const struct args_option options[] = {
+        {.name = "force",
+         .kind = ARGS_FLAG,
+         .target = &forces,
+         .help = "move more than 100,000 keys or 64 MB, whose clients wait meanwhile"},
+        PEER_OPTIONS(&node),
+        OUTPUT_OPTIONS};
     struct args args = ARGS(
         "moonctl cluster tag-rules list|add|remove [RULE] [OPTION…]", options,
         "A tag rule keeps all keys that begin alike on one node, as a common {hash tag} would.\n"
         "A * in it stands for any text up to the character after it.\n"
-        "A rule can be added or removed while no key matches it. Every node then rewrites its "
-        "WAL.\n"
+        "The keys that exist move when a rule is added or removed, and wait for about a second.\n"
         "\nexamples:\n"
         "  moonctl cluster tag-rules add 'bull:*:'\n"
         "  moonctl cluster tag-rules add rq:\n"
@@ -131,14 +158,9 @@ enum cli_exit cli_cluster_tag_rules(int argc, char **argv)
         return cli_fail(CLI_USAGE, NULL,
                         "cluster tag-rules: add and remove take one rule, list none");
     code = peer_open(&node);
-    if (code == CLI_OK && action > 0) {
-        /* Disable the timeout, because the command takes long on a large WAL. */
-        node.target.timeout_s = 0;
-        cli_progress("the nodes look for such keys, and rewrite their WALs");
-        (void)PEER_CALL(&node, "CLUSTER", "TAGRULES", action == 1 ? "ADD" : "DEL", words[1]);
-        cli_progress_end();
-    }
-    if (code == CLI_OK) code = node.failure == CLI_OK ? show(&node) : peer_check(&node);
+    if (code == CLI_OK && action > 0)
+        code = change(&node, action == 1 ? "ADD" : "DEL", words[1], forces);
+    if (code == CLI_OK) code = show(&node);
     peer_close(&node);
     return code;
 }

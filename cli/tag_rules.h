@@ -1,6 +1,6 @@
 /* cli/tag_rules.h: a cluster's hash tag rules, which decide the slots of its keys. slot_of_key()
- * uses the rules of the cluster that moonctl writes to, and source_slot() those of the one that it
- * reads from. Any thread may call these functions. */
+ * uses the rules of the cluster that moonctl writes to.
+ * Any thread may call these functions. */
 #ifndef MOON_CLI_TAG_RULES_H
 #define MOON_CLI_TAG_RULES_H
 
@@ -10,10 +10,7 @@
 /* Returns no rules if the server does not support them. */
 struct tag_rules tag_rules_of(struct peer *node);
 void tag_rules_use_for_target(struct peer *node);
-void tag_rules_use_for_source(const struct tag_rules *rules);
-uint16_t source_slot(struct bytes key);
-/* Copies the rules to the target cluster, as far as its existing keys allow, so that keys that
- * shared a slot still do. */
+/* Copies the rules to the target cluster, so that keys that shared a slot still do. */
 void tag_rules_bring(struct peer *target, const struct tag_rules *rules);
 void tag_rules_examine(struct members *members); /* `moonctl doctor` runs this check. */
 

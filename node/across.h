@@ -44,7 +44,7 @@ cmd_run_conn across_run_outcome; /* Answers @OUTCOME. */
 /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
 admit_step across_peer_command;
 
-/* ---- Any thread may call the next five functions. */
+/* ---- Any thread may call the next six functions. */
 
 /* Returns true if a reply could show a commit that may yet abort, and so must wait for the replicas. */
 bool across_may_leak(bool names_no_key);
@@ -57,7 +57,10 @@ bool across_is_settled(void);
 bool across_hold(uint64_t token);
 /* Returns true if the commits were held from the token's first across_hold() until now. */
 bool across_release(uint64_t token);
+bool across_is_held(void);
 
+/* Returns true if a part that began by that time still exists. All shards must be paused. */
+bool across_has_part_of(uint64_t mono_ms);
 /* Claims the keys of the stored parts. Worker 0 calls it once the data is loaded. */
 void across_loaded(struct worker *w);
 

@@ -70,7 +70,9 @@ static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms
     const struct snapshot *s = &p->snapshot;
     if (!begins_with(s->file.key, l->prefix) || !selection_has(l->selection, s->file.key)) return;
     uint16_t slot = slot_of_key(s->file.key);
-    if (!slot_set_has(p->slots, p->has_same_rules ? slot : source_slot(s->file.key))) return;
+    if (!slot_set_has(p->slots,
+                      p->has_same_rules ? slot : slot_by_rules(&s->tag_rules, s->file.key)))
+        return;
     selection_note_key(l->selection, s->file.db, s->file.key, l->is_dry);
     if (l->is_dry) {
         l->sent++;

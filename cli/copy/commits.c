@@ -5,7 +5,7 @@
 
 #include "cli/backup/store.h"
 #include "cli/copy/site.h"
-#include "cli/tag_rules.h"
+#include "cli/copy/source_rules.h"
 #include "shard/journal/part_record.h"
 
 #define BUCKETS 4096u

@@ -126,7 +126,7 @@ static void add_key_now_or_later(struct export *e, struct snapshot *s)
     buf_add_bytes(&e->later, s->value);
 }
 
-static void add_later_keys(struct export *e, bool wanted)
+__attribute__((noinline)) static void add_later_keys(struct export *e, bool wanted)
 {
     struct later_key head;
     for (size_t at = 0; wanted && at < e->later.len; at += head.key_bytes + head.value_bytes) {
@@ -161,16 +161,21 @@ static void add_record(struct export *e, struct bytes field, const struct slot_s
 
 static void add_snapshot(struct export *e, struct peer *p, const struct slot_set *slots, bool first)
 {
-    struct snapshot s;
+    static struct tag_rules first_rules;
+    static struct snapshot s;
     enum rdb_what what = snapshot_open(&s, p, NULL) ? RDB_ABOUT : RDB_BAD;
     while (what != RDB_BAD && !ferror(e->file) && (what = snapshot_next(&s)) != RDB_END) {
-        if (what == RDB_KEY && slot_set_has(slots, source_slot(s.file.key)))
+        if (what == RDB_KEY && slot_set_has(slots, slot_by_rules(&s.tag_rules, s.file.key)))
             add_key_now_or_later(e, &s);
         if (what == RDB_ABOUT && bytes_is(s.file.key, RECORD_FIELD))
             add_record(e, s.file.value, slots, first);
         if (what == RDB_FUNCTIONS && first) rdb_save_library(&e->out, s.file.value);
         if (e->out.len >= WRITE_BYTES) write_out(e);
     }
+    if (first) first_rules = s.tag_rules;
+    if (what == RDB_END && !tag_rules_equal(&first_rules, &s.tag_rules))
+        (void)peer_fail(p, CLI_REFUSED, "Try again.",
+                        "the tag rules have changed, and keys with them");
     snapshot_close(&s);
 }
 

@@ -10,6 +10,7 @@
 #include "cli/copy/indexes.h"
 #include "cli/copy/replay.h"
 #include "cli/copy/site.h"
+#include "cli/copy/source_rules.h"
 #include "shard/base/thread.h"
 #include "shard/base/xxh3.h"
 #include "shard/resp/parse.h"
@@ -20,6 +21,7 @@
 #define ACK_S 0.1
 /* How long to wait for another follower to hand over a slot that has moved. */
 #define PASS_S 5.0
+#define RULES_S 20.0 /* The same for a change of the tag rules. */
 /* The source counts as lost after this long without data. A primary pings every ten seconds. */
 #define SILENT_S 70.0
 
@@ -269,8 +271,12 @@ static bool copy(struct session *s)
     s->copying = s->tracker != NULL ? (struct slot_set){{0}} : s->f->slots;
     if (s->tracker != NULL) tracker_begin(s->tracker, BYTES_LIT(""));
     note_gaps(s, &s->copying);
-    while (goes_on(s) && (what = snapshot_next(&s->snapshot)) != RDB_END)
-        take(s, what, &args);
+    for (bool has_rules = false; goes_on(s) && what != RDB_END; take(s, what, &args)) {
+        what = snapshot_next(&s->snapshot);
+        if (has_rules || !s->snapshot.is_past_head) continue;
+        source_rules_take_copy(&s->snapshot.tag_rules, &s->copying, true);
+        has_rules = true;
+    }
     buf_free(&args);
     bool is_whole = end_copy(s, what == RDB_END, true);
     gate_note_copy(&s->gate);
@@ -282,7 +288,7 @@ static bool copy(struct session *s)
 static void copy_slots(struct session *s, const struct slot_set *slots)
 {
     struct peer p = {.verb = "import", .target = s->source.target, .link.fd = -1};
-    struct snapshot part = {.peer = &p};
+    static _Thread_local struct snapshot part; /* It is too large for the stack. */
     enum rdb_what what = RDB_BAD;
     s->copying = (struct slot_set){{0}};
     s->f->overwrites = true;
@@ -296,6 +302,7 @@ static void copy_slots(struct session *s, const struct slot_set *slots)
         tracker_begin_copy(s->tracker, slots, part.file.value, part.place.offset);
         s->copying = s->tracker->pending;
     }
+    if (part.is_past_head) source_rules_take_copy(&part.tag_rules, slots, false);
     if (!end_copy(s, what == RDB_END, false)) {
         tracker_undo_copy(s->tracker);
         (void)peer_fail(&s->source, CLI_FAILED, NULL, "some slots could not be copied: %s", p.why);
@@ -311,8 +318,15 @@ static void catch_up_slots(struct session *s)
     struct tracker *t = s->tracker;
     struct slot_set gaps = t->owned;
     tracker_reach(t, s->place.offset);
-    for (size_t i = 0; i < COUNT_OF(gaps.bits); i++)
+    enum source_rules_verdict verdict = source_rules_judge(&t->owned);
+    for (size_t i = 0; i < COUNT_OF(gaps.bits) && verdict == SOURCE_RULES_HOLD; i++)
         gaps.bits[i] &= ~t->live.bits[i];
+    if (verdict == SOURCE_RULES_COPY && !s->must_copy)
+        fprintf(
+            stderr,
+            "%s is copied again, because its tag rules have changed during a copy or a failure\n",
+            s->source.address);
+    s->must_copy |= verdict == SOURCE_RULES_COPY;
     bool has_gaps = slot_set_count(&gaps) > 0;
     (void)pthread_mutex_lock(&s->f->lock);
     s->f->slots = t->owned;
@@ -321,7 +335,7 @@ static void catch_up_slots(struct session *s)
     if (s->f->state == FOLLOWER_COPIES) gate_note_copy(&s->gate);
     note_gaps(s, &gaps);
     if (!has_gaps) s->f->state = FOLLOWER_STREAMS;
-    if (!has_gaps || t->resume_at != 0) return;
+    if (!has_gaps || t->resume_at != 0 || verdict != SOURCE_RULES_HOLD) return;
     gaps = tracker_next_copy(t);
     if (slot_set_count(&gaps) > 0) copy_slots(s, &gaps);
 }
@@ -395,6 +409,14 @@ static void take_landmark(struct session *s, struct bytes text)
         if (tracker_take_owners(s->tracker, text, false)) return;
         gates_give_way(true);
         while (!tracker_take_owners(s->tracker, text, cli_now_s() > end_s || s->f->stops))
+            cli_sleep(0.002);
+        gates_give_way(false);
+    } else if (fields_skip(&text, LANDMARK_RULES) && sink_drain(s->replay.sink)) {
+        double end_s = cli_now_s() + RULES_S;
+        s->tracker->wide_flows = UINT64_MAX;
+        if (source_rules_take_step(text, &s->tracker->live, false)) return;
+        gates_give_way(true);
+        while (!source_rules_take_step(text, &s->tracker->live, cli_now_s() > end_s || s->f->stops))
             cli_sleep(0.002);
         gates_give_way(false);
     }
@@ -477,7 +499,7 @@ static void stream(struct session *s)
         PEER_SEND(&s->source, BYTES_LIT("REPLCONF"), BYTES_LIT("ACK"), NUMBER(s->place.offset));
         if (is_compared(s)) check_ask(&s->check, &s->source);
         if (sink_is_ok(s->replay.sink)) report_lag(s);
-        if (!peer_flush(&s->source) || is_redirected(s) || !repair(s)) break;
+        if (!peer_flush(&s->source) || s->must_copy || is_redirected(s) || !repair(s)) break;
         if (acked_s - heard_s > SILENT_S)
             (void)peer_fail(&s->source, CLI_TIMEOUT, NULL, "%s is silent", s->source.address);
     } while (goes_on(s) && peer_receive(&s->source, s->whole > 0 ? GATE_POLL_MS : POLL_MS));
@@ -602,6 +624,7 @@ static bool run_session(struct session *s)
     if (goes_on(s)) judge_source(s);
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
     if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
+    if (s->place.id[0] == 0) source_rules_will_copy();
     if (goes_on(s) && snapshot_open(&s->snapshot, &s->source, &s->place)) {
         report(s->f, CLI_OK, "");
         if (s->snapshot.is_full) s->forked_at = UINT64_MAX;
@@ -638,12 +661,14 @@ static void *follow(void *follower)
                                 .from_moon = f->from_moon,
                                 .tracker = s->tracker};
     replay_init(&s->replay);
+    source_rules_begin();
     arena_init(&s->args);
     while (!f->stops && run_session(s) && !f->stops)
         cli_sleep(RETRY_S);
     arena_free(&s->args);
     buf_free(&s->part_landmarks);
     replay_free(&s->replay);
+    source_rules_end();
     if (s->tracker != NULL) {
         tracker_end(s->tracker);
         mem_free(MEM_CONN, s->tracker, sizeof *s->tracker);

@@ -6,6 +6,7 @@
 #include "cli/backup/store.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
+#include "cli/copy/source_rules.h"
 #include "shard/base/num.h"
 #include "shard/base/scope.h"
 #include "shard/base/xxh3.h"
@@ -50,6 +51,7 @@ void replay_free(struct replay *r)
 static bool is_wanted(const struct replay *r, struct bytes key)
 {
     if (r->tracker == NULL) return !r->from_cluster || slot_set_has(&r->slots, source_slot(key));
+    if (source_moves(key)) return false;
     uint16_t slot = source_slot(key);
     slot_set_add(&r->tracker->touched, slot);
     return slot_set_has(&r->tracker->live, slot);
@@ -428,6 +430,7 @@ void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc)
     } else if (bytes_is(argv[0], "FLUSHALL") || bytes_is(argv[0], "FLUSHDB")) {
         flush(r, argv, argc);
     } else if (r->from_cluster && bytes_is(argv[0], "SWAPDB")) {
+        if (bytes_equal(second, argv[argc - 1])) return;
         /* The target cannot swap the slots of one group. After a failure they are copied again. */
         r->sink->may_pass |= sink_is_ok(r->sink);
         (void)peer_fail(&r->sink->entry, CLI_FAILED, NULL, "the source has swapped two databases");

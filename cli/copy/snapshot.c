@@ -216,7 +216,6 @@ enum rdb_what snapshot_next(struct snapshot *s)
     if (what == RDB_ABOUT && bytes_is(s->file.key, RDB_TAG_RULES))
         (void)tag_rules_parse(s->file.value, &s->tag_rules);
     bool is_data = what != RDB_ABOUT && what != RDB_BAD;
-    if (is_data && !s->is_past_head) tag_rules_use_for_source(&s->tag_rules);
     s->is_past_head |= is_data;
     if (what != RDB_BAD && (what != RDB_KEY || take_value(s)) && (what != RDB_END || take_end(s)))
         return what;

@@ -30,9 +30,7 @@ struct snapshot {
     struct rdb_in in;
     char mark[SNAPSHOT_ID_BYTES];
     bool follows, is_past_head;
-    /* The hash tag rules read from the snapshot. They are installed as the source's
-     * (cli/tag_rules.h) when the first data arrives. */
-    struct tag_rules tag_rules;
+    struct tag_rules tag_rules; /* The source's. They are known before the first key. */
     double spoke_s;
 };
 /* If `from` is NULL, asks for only the RDB file. Otherwise the command stream follows the file, or

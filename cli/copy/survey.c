@@ -334,7 +334,6 @@ void import_take_shape(struct import *im, bool is_cluster)
     im->from_cluster = is_cluster;
     im->is_tracked = is_cluster && im->from.is_kept;
     im->tag_rules = is_cluster ? tag_rules_of(&im->source) : (struct tag_rules){0};
-    tag_rules_use_for_source(&im->tag_rules);
 }
 
 enum cli_exit import_survey(struct import *im)

@@ -152,9 +152,17 @@ static void fill_migrations(struct filler *f, uint8_t **at)
     }
 }
 
+static uint64_t rules_version(const struct topology *t)
+{
+    const struct topo_item *item =
+        topology_item_find(t, TOPO_CATALOG, TOPO_CATALOG_DEFINITION, BYTES_LIT(SLOTMAP_RULES_ITEM));
+    return item != NULL ? item->version : 0;
+}
+
 uint64_t slotmap_changed(const struct topology *t)
 {
     uint64_t last = topology_map_version(t);
+    if (rules_version(t) > last) last = rules_version(t);
     for (uint32_t i = 0; i < topology_migrations(t); i++) {
         uint64_t changed = topology_migration_at(t, i)->changed;
         if (changed > last) last = changed;
@@ -188,6 +196,7 @@ enum rc slotmap_build(const struct topology *t, struct slotmap **out)
     f.m->bytes = bytes;
     f.m->version = topology_version(t);
     f.m->map_version = topology_map_version(t);
+    f.m->rules_version = rules_version(t);
     f.m->cluster_id = topology_cluster_id(t);
     f.m->level = topology_level(t);
     f.m->nodes_count = (uint32_t)s.nodes;

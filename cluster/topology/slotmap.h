@@ -13,6 +13,9 @@
 
 #define SLOTMAP_NONE 0xffffu /* An index that refers to no node or group. */
 
+/* The name of the definition whose version is slotmap.rules_version. */
+#define SLOTMAP_RULES_ITEM "t"
+
 struct slotmap_node {
     struct topo_node_info info; /* Its strings are inside the map's allocation. */
     bool down;
@@ -34,6 +37,8 @@ struct slotmap {
     _Atomic uint32_t references;
     size_t bytes;
     uint64_t version, map_version;
+    /* The Raft index at which a change of the tag rules last gave keys other slots, or 0. */
+    uint64_t rules_version;
     struct topo_cluster_id cluster_id;
     uint32_t level; /* The cluster's feature level. */
     /* The index of the group that owns each slot, or SLOTMAP_NONE. */

@@ -54,7 +54,8 @@ static struct chain *chain_new(struct history *h, const struct db_key *key)
 {
     int64_t data_before = mem_thread_data_bytes();
     struct chain *c = mem_alloc(MEM_ENGINE, sizeof *c + key->name.len);
-    *c = (struct chain){.next = h->chains, .key_len = (uint32_t)key->name.len, .db = key->db};
+    *c = (struct chain){
+        .next = h->chains, .key_len = (uint32_t)key->name.len, .slot = key->slot, .db = key->db};
     if (key->name.len > 0) memcpy(c->key, key->name.data, key->name.len);
     if (!table_insert(&h->by_key[key->db], key->hash, c, hash_of, NULL)) mem_die(sizeof *c);
     if (h->sweep == &h->chains) h->sweep = &c->next;

@@ -22,6 +22,8 @@ struct chain {
     uint64_t opened_ticks;
     /* The entry serial at which the chain was dropped from the table, or 0 if it is live. */
     uint64_t forgotten;
+    /* A snapshot may save a dropped chain after the tag rules have given its key another slot. */
+    uint16_t slot;
     uint8_t db;
     uint8_t key[];
 };
@@ -93,7 +95,8 @@ static inline struct history *history_from(struct engine_state *e)
 }
 static inline struct db_key chain_key(const struct chain *c)
 {
-    return db_key(c->db, bytes_view(c->key, c->key_len));
+    struct bytes name = bytes_view(c->key, c->key_len);
+    return (struct db_key){.name = name, .hash = hash_bytes(name), .slot = c->slot, .db = c->db};
 }
 static inline const struct entry *chain_last(const struct chain *c)
 {

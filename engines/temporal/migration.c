@@ -140,6 +140,50 @@ enum rc temporal_import(struct shard *s, const struct engine_record *u)
     return rc;
 }
 
+/* ---- One key that changes its slot. */
+
+static int64_t key_horizon(const struct history *h, const struct db_key *key)
+{
+    int64_t of_rule = rules_horizon(h, key), of_slot = slot_horizon(h, key->slot);
+    return of_rule > of_slot ? of_rule : of_slot;
+}
+
+void temporal_export_key(const struct shard *s, const struct db_key *key, engine_put *put, void *to)
+{
+    const struct history *h = history_of(s);
+    char text[NUM_I64_TEXT_MAX];
+    if (h == NULL || !h->on) return;
+    const struct chain *c = chain_find(h, key);
+    const struct bytes args[] = {key->name,
+                                 bytes_view(text, num_format_i64(text, key_horizon(h, key)))};
+    struct engine_record u = {.kind = TEMPORAL_SLOT, .db = key->db, .args = args, .argc = 2};
+    if (key_horizon(h, key) != NEVER) put(to, &u);
+    if (c == NULL) return;
+    u.kind = TEMPORAL_FORGET;
+    u.argc = 1;
+    put(to, &u);
+    for (uint32_t i = c->first; i < c->end; i++)
+        history_put_entry(key, c->entries[i], put, to);
+}
+
+/* The key's past is known only from its old horizon on, and a horizon belongs to a whole slot. */
+bool temporal_adopt_key(struct shard *s, const struct engine_record *u)
+{
+    struct db_key key = db_key(u->db, u->args[0]);
+    int64_t ms;
+    if (u->kind != TEMPORAL_SLOT) return temporal_import(s, u) == RC_OK;
+    if (u->argc != 2 || !num_parse_i64(u->args[1], &ms) || ms == NEVER) return false;
+    rules_advance(history_of(s));
+    if (ms > key_horizon(history_of(s), &key)) temporal_raise_slot_horizon(s, key.slot, ms);
+    return true;
+}
+
+void temporal_forget_key(struct shard *s, const struct db_key *key)
+{
+    struct history *h = history_of(s);
+    if (h != NULL && chain_find(h, key) != NULL) history_forget(h, key);
+}
+
 /* ---- Restoring history from a backup. */
 
 bool temporal_set_horizon(struct exec *x, struct bytes prefix, struct bytes index,

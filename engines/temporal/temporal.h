@@ -61,6 +61,14 @@ MUST_CHECK enum rc temporal_import(struct shard *s, const struct engine_record *
 /* Drops some history of these slots. Returns true to be called again. */
 bool temporal_purge_step(struct shard *s, const bool *slots);
 
+/* ---- for a key that a change of the tag rules gives another slot, on a primary */
+
+/* Emits the records from which temporal_adopt_key() builds the key's history in its new slot. */
+void temporal_export_key(const struct shard *s, const struct db_key *key, engine_put *put,
+                         void *to);
+MUST_CHECK bool temporal_adopt_key(struct shard *s, const struct engine_record *u);
+void temporal_forget_key(struct shard *s, const struct db_key *key);
+
 /* ---- for a restore */
 
 /* Sets a rule's horizon, so that history is readable from that time on. index.data is NULL for a

@@ -261,7 +261,6 @@ struct attempt {
 extern struct across_stats {
     _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos, pipeline_trips;
 } across_stats;
-bool hold__is_on(void); /* Returns true between across_hold() and its end (hold.c). */
 extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. */
 
 /* Returns NULL if memory runs out. `run` starts in the next loop iteration. */

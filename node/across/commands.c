@@ -7,6 +7,7 @@
 #include "node/admin/info.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/claims.h"
+#include "node/placement/placement.h"
 #include "shard/db/reserved.h"
 
 static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)
@@ -64,6 +65,7 @@ static void run_finish(struct call *c)
         return;
     }
     bool ok = store__finish(c->argv[1], &decided, &prepared);
+    placement_finish(c->argv[1]);
     barrier_end();
     if (ok) {
         reply_array(c->reply, 2);

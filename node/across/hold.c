@@ -13,7 +13,7 @@ static uint64_t now_ms(void)
     return clock_mono_ns(&clock_real) / 1000000;
 }
 
-bool hold__is_on(void)
+bool across_is_held(void)
 {
     uint64_t end_ms = until_ms;
     return unlikely(end_ms != 0) && now_ms() < end_ms;
@@ -22,10 +22,10 @@ bool hold__is_on(void)
 bool across_hold(uint64_t token)
 {
     (void)pthread_mutex_lock(&lock);
-    bool is_free = holder != token && !hold__is_on();
+    bool is_free = holder != token && !across_is_held();
     if (is_free) holder = token;
     if (is_free) until_ms = now_ms() + HOLD_MS;
-    bool holds = holder == token && hold__is_on();
+    bool holds = holder == token && across_is_held();
     (void)pthread_mutex_unlock(&lock);
     return holds;
 }
@@ -33,7 +33,7 @@ bool across_hold(uint64_t token)
 bool across_release(uint64_t token)
 {
     (void)pthread_mutex_lock(&lock);
-    bool has_held = holder == token && hold__is_on();
+    bool has_held = holder == token && across_is_held();
     if (holder == token) until_ms = 0;
     (void)pthread_mutex_unlock(&lock);
     return has_held;

@@ -377,14 +377,14 @@ static void prefetch(const struct db_key *keys, uint32_t count)
 
 static enum status admit_items(struct message *m, const struct worker *w)
 {
-    if (!is_serving(w) || cluster_fence.is_up) return STATUS_LATER;
+    if (!is_serving(w) || (fence_is_up() && m->layout != 0)) return STATUS_LATER;
     if (m->layout != 0 && (m->layout != peer__layout(w->map) || !migration_is_adopted(w)))
         return STATUS_LATER;
     enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
     if (status != STATUS_YES) return status;
     prefetch((const void *)m->keys.data, (uint32_t)COUNT_IN(struct db_key, &m->keys));
     EACH_KEY (key, m) {
-        if (!migration_is_stable(w, key->slot)) return STATUS_LATER;
+        if (!migration_is_stable(w, key->slot) || fence_holds_key(key->name)) return STATUS_LATER;
         if (store__is_locked(m->part, key)) return STATUS_BUSY;
         if (m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN)) &&
             claims_must_drain(w, key->slot))
@@ -469,8 +469,7 @@ static enum status admit_verb(struct message *m, const struct worker *w)
     bool is_open = m->part != NULL && m->part->commit.stage == COMMIT_OPEN;
     bool begins_writing = is_open && m->part->commit.writes && verb <= COMMIT_DECIDE;
     if (is_open && !commit_has_answer(verb)) return STATUS_YES;
-    if (!is_serving(w) || (begins_writing && (pause_on() || cluster_fence.is_up || hold__is_on())))
-        return STATUS_LATER;
+    if (!is_serving(w) || (begins_writing && (pause_on() || across_is_held()))) return STATUS_LATER;
     if (m->part == NULL && w->map->group_of[m->head.slot] != w->map->nodes[w->map_me].group)
         return STATUS_LATER;
     bool only_confirms =

@@ -185,6 +185,11 @@ const struct part *store__oldest(void)
     return oldest;
 }
 
+bool across_has_part_of(uint64_t mono_ms)
+{
+    return store__oldest() != NULL && store__oldest()->since_ms <= mono_ms;
+}
+
 bool across_threatens(const struct draft *d)
 {
     if (claims.parts == 0 || !draft_has_predicates(d)) return false;

@@ -61,6 +61,7 @@ bool agent_keeps_slots(struct loop *l);
 /* ---- Cluster events (events.c). agent_events() appends the stored events, oldest first. Each
  * line has the Unix time in milliseconds, a tab and a sentence. */
 void agent_events(struct loop *l, struct buf *out);
+void agent_note_event(struct bytes sentence); /* Every node calls it, as it learns of the event. */
 
 /* ---- Reports (reports.c). Each function appends a tab-separated table whose first line has the
  * column names. The name of an integer column begins with '#'. */

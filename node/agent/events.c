@@ -71,6 +71,11 @@ PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
 #define NOTE(grave, ...)                                                                           \
     (log_write((grave) ? LOG_WARNING : LOG_NOTICE, "cluster", __VA_ARGS__), keep(__VA_ARGS__))
 
+void agent_note_event(struct bytes sentence)
+{
+    NOTE(false, "%.*s{event}", (int)sentence.len, (const char *)sentence.data);
+}
+
 /* ---- Comparing the cluster with what this node saw last. */
 
 static struct seen look(struct loop *l)

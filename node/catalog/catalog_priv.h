@@ -184,23 +184,14 @@ void users__put_edited(struct plan *p, const struct def *user, const struct byte
                        uint32_t count);
 bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash);
 
-/* ---- The cluster's tag rules (tags.c), and their adoption by this node (adopt.c). */
+/* ---- The cluster's tag rules (tags.c, tags_cmd.c). */
 
 bool tags__init(void); /* Called on the main thread. On false it has logged the reason. */
 bool tags__go_on(struct worker *w); /* Returns true if the node's rules are the cluster's. */
+bool tags__are_moving(void);        /* Returns true while a change has keys in parcels. */
+/* Records the event that the newer list tells of, on the control thread. */
+void tags__note_news(const struct defs *before, const struct defs *now);
 cmd_run_conn tags__run;
-/* Advances the switch to the tag rules `target`, and returns true once they are active and in the
- * WAL. Keys that the rules `rival` put in a different slot stay blocked. Without `may_begin` it
- * only blocks the affected keys. */
-bool adopt__go_on(struct worker *w, const struct tag_rules *target, const struct tag_rules *rival,
-                  bool may_begin);
-bool adopt__aims_at(const struct tag_rules *rules);
-/* Returns a key that prevents the switch because its slot would change, or NULL. */
-const char *adopt__obstacle(void);
-bool adopt__slots_are_moving(const struct slotmap *m);
-/* Every worker calls adopt__is_due() and adopt__take_part(). */
-bool adopt__is_due(const struct worker *w);
-void adopt__take_part(struct worker *w);
 
 /* ---- Merging definitions that this node has and the Raft log lacks (merge.c). */
 

@@ -166,6 +166,9 @@ static void plan(struct pending *c)
     c->unsent = c->edit->count;
     c->planned_at = catalog__wanted->generation;
     const char *fault = has_failed(c) ? NULL : size_fault(c);
+    /* The deletion would miss the keys that are between two slots. */
+    if (c->destroys && tags__are_moving())
+        fault = "TRYAGAIN Keys are moving for a change of the tag rules";
     if (fault != NULL) set_error(c, fault);
 }
 

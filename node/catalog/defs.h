@@ -27,7 +27,7 @@ enum def_kind {
     DEF_PASSWORD = 'p',
     DEF_RULE = 'r',     /* A key prefix and its retention in milliseconds. */
     DEF_SYNONYMS = 's', /* The index, then the sorted "group\0word" entries of one bucket. */
-    /* "", the tag rules, the wanted ones, the ids of the awaited members, and the last obstacle. */
+    /* "", the tag rules, the wanted ones, and the state of their change (tags.c). */
     DEF_TAGS = 't',
     DEF_USER = 'u',      /* The words that acl_each_user() gives. */
     DEF_WORKSPACE = 'w', /* The workspace's prefix and the arguments of WS CREATE. */

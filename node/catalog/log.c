@@ -72,6 +72,7 @@ static void publish(struct loop *l)
     list->level = topology_level(t);
     list->confirmed = confirmed;
     copy_items(t, same_cluster ? newest : NULL, list);
+    if (same_cluster) tags__note_news(newest, list);
     set_newest(list);
     catalog__wake();
 }

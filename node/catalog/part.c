@@ -129,7 +129,6 @@ static bool has_work(const struct worker *w)
 static void go_on(struct worker *w)
 {
     if (unlikely(review_due(w))) review(w);
-    if (unlikely(adopt__is_due(w))) adopt__take_part(w);
     if (likely(!has_work(w))) return;
     has_news = false;
     take_newest();
@@ -142,7 +141,7 @@ static void go_on(struct worker *w)
 
 static bool pending(const struct worker *w)
 {
-    return review_due(w) || adopt__is_due(w) || has_work(w);
+    return review_due(w) || has_work(w);
 }
 
 /* Wakes the catalog once a second, to retry failures and because the keys of the bus also depend

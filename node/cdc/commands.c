@@ -3,6 +3,7 @@
 #include "node/commands.h"
 
 #include "engines/cdc/group.h"
+#include "engines/rules/rules.h"
 #include "node/across.h"
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
@@ -274,7 +275,7 @@ static void hold_commits(struct call *c, uint64_t token)
     }
     reply_array(c->reply, 4);
     reply_bulk(c->reply, c->argv[2]);
-    reply_i64(c->reply, !across_is_settled());
+    reply_i64(c->reply, !across_is_settled() || rules_state.stage != RULES_SETTLED);
     reply_i64(c->reply, 0);
     reply_bulk_text(c->reply, "");
 }

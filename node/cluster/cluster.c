@@ -182,7 +182,7 @@ bool cluster_has_other_groups(const struct worker *w)
  * may. */
 static const char *refused(struct worker *w, const struct request *rq)
 {
-    if (unlikely(cluster_fence.is_up) && fence_holds(w, rq)) return FENCE_ERROR;
+    if (fence_is_closed() && fence_holds(w, rq)) return FENCE_ERROR;
     if (unlikely(rq->spec->any_key != NULL) && rq->spec->any_key(rq->argv, rq->argc) &&
         (cluster_has_other_groups(w) || !cluster_crosses_slots()))
         return "ERR BY option of SORT denied in cluster mode when keys formed by the pattern may "
@@ -293,6 +293,7 @@ const char *cluster_refuses_script(const struct request *rq, uint16_t *slot)
     if (likely(w->map == NULL)) return NULL;
     uint16_t own = SLOTMAP_NONE;
     const char *why = migration_moving[w->index] ? migration_refuses_script(w, rq) : NULL;
+    if (fence_is_closed() && fence_holds(w, rq)) return "-" FENCE_ERROR;
     if (why == NULL && unlikely(claims.parts > 0) &&
         (w->running == NULL || !(w->running->flags & CONN_TXN)))
         why = claims_refuse_call(w, rq);
@@ -329,7 +330,7 @@ bool cluster_admits_next(const struct conn *c, const struct request *rq, uint16_
     uint16_t own = *slot;
     /* The command may have been queued before CLUSTER ENABLE. */
     const char *refusal = refused(w, rq);
-    if (unlikely(cluster_fence.was_ever_up) && request_has_key(rq) &&
+    if (unlikely(cluster_fence.since_ms != 0) && request_has_key(rq) &&
         rq->key.slot != slot_of_key(rq->argv[rq->spec->keys.first]))
         refusal = "TRYAGAIN The tag rules have changed since this transaction was queued";
     if (refusal != NULL) {

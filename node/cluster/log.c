@@ -16,6 +16,7 @@
 #include "cluster/membership/membership.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster/fence.h"
 #include "node/cluster/group.h"
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
@@ -396,6 +397,9 @@ static const char *admit_call(struct worker *w, const struct request *rq, bool w
         return "ERR A script cannot change indexes or dictionaries in a cluster, where they belong "
                "to all nodes. Send this command by itself";
     const char *error = rq->access & ACCESS_ONE_ADDRESS ? proxy_refuses_call(w, rq) : NULL;
+    /* cluster_refuses_script() refuses a fenced key later, when the script can start again. */
+    if (error == NULL && fence_is_closed() && rq->spec->run != NULL && fence_holds(w, rq))
+        return NULL;
     return error != NULL ? error : cluster_refuses(rq);
 }
 

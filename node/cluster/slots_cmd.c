@@ -56,10 +56,11 @@ static char tags[SLOT_COUNT][TAG_LEN];
 static void find_tags(void)
 {
     static const char letters[] = "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+    static struct tag_rules no_rules;
     const uint32_t n = sizeof letters - 1;
     for (uint32_t i = 0, left = SLOT_COUNT; left > 0 && i < n * n * n; i++) {
         const char tag[TAG_LEN] = {letters[i / n / n], letters[i / n % n], letters[i % n]};
-        char *to = tags[slot_by_rules(&(struct tag_rules){0}, bytes_view(tag, TAG_LEN))];
+        char *to = tags[slot_by_rules(&no_rules, bytes_view(tag, TAG_LEN))];
         if (to[0] != 0) continue;
         memcpy(to, tag, TAG_LEN);
         left--;

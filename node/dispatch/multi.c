@@ -300,6 +300,21 @@ void multi_each_of_exec(struct conn *c, const struct request *rq, multi_visit *e
     }
 }
 
+void multi_readdress(struct conn *c)
+{
+    struct worker *w = c->worker;
+    struct multi *m = multi_of(c);
+    if (!(c->flags & CONN_MULTI) || m->aborted) return;
+    for (size_t at = sizeof(struct body); at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
+        struct arena_mark mark = arena_mark(&w->args);
+        struct request rq = request_of(w, entry_at(&m->queue, at));
+        if (request_has_key(&rq))
+            entry_at(&m->queue, at)->slot = rq.key.slot = slot_of_key(rq.key.name);
+        m->keys |= shards_of(w, &rq);
+        arena_rewind(&w->args, mark);
+    }
+}
+
 /* ---- Running the data commands on held shards */
 
 /* True if the transaction is admitted as a write. A script's spec does not say whether it writes.

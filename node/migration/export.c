@@ -6,6 +6,7 @@
 #include "engines/engines.h"
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
+#include "node/cluster/fence.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/planted.h"
@@ -214,7 +215,7 @@ static void iteration_end(struct worker *w)
     if (slot_export.stage != EXPORT_IDLE)
         supervise(w);
     else if ((s->exports || s->imports) && s->primary && !s->map->unconfirmed && !node_loading() &&
-             flow_may_write(w) && !node.stopping)
+             flow_may_write(w) && !node.stopping && !fence_is_up())
         start(s);
 }
 

@@ -7,6 +7,7 @@
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
 #include "node/cluster/durability.h"
+#include "node/cluster/fence.h"
 #include "node/migration/export.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/lives.h"
@@ -228,7 +229,7 @@ void migration__run_import(struct call *c)
         reply_error(c->reply, ERR_SYNTAX);
     } else if (asks) {
         if (has_room(c, number)) reply_ok(c->reply);
-    } else if (!migration__ready(number) ||
+    } else if (!migration__ready(number) || (d.sync && fence_is_up()) ||
                (d.sync && (cluster_definitions.pending || !flow_may_write(call_conn(c)->worker)))) {
         reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
     } else if (d.sync || has_room(c, c->argv[4].len)) {

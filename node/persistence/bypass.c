@@ -18,6 +18,7 @@
 #include "shard/exec/replay.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/rdb/rdb.h"
+#include "shard/rdb/rules_step.h"
 #include "shard/rdb/types.h"
 
 #define WAL_BYTES_PER_COUNTER 2u
@@ -114,6 +115,7 @@ static void count_name(struct bypass *b, uint32_t slot, uint64_t hash)
 /* Returns true if a record that applies to all slots is known to change no key. */
 static bool spares_keys(const struct bypass *b, const struct journal_record *u)
 {
+    struct rules_view step;
     if (u->engine == 0) return u->opcode == OP_TX;
     if (u->engine == ENGINE_ID(workspace))
         return u->opcode == WORKSPACE_RECORD_DEFINE || u->opcode == WORKSPACE_RECORD_COUNT;
@@ -121,6 +123,9 @@ static bool spares_keys(const struct bypass *b, const struct journal_record *u)
      * its keys, so take_record() knows them in time. */
     if (u->engine == ENGINE_ID(temporal))
         return journal_replay_done_bytes(b->first_pass) < b->checkpoint_bytes;
+    if (u->engine == ENGINE_ID(rules))
+        return u->argc == 0 ||
+               (rules_view_of(u->args[0], &step) && step.head.stage == RULES_SETTLED);
     return u->engine == ENGINE_ID(search) || u->engine == ENGINE_ID(cdc);
 }
 
@@ -135,8 +140,11 @@ static bool count_record(void *bypass, const struct journal_record *u)
     bool names_more =
         u->engine != 0 || u->opcode == OP_DEL || u->opcode == OP_RENAME || u->opcode == OP_RENAMED;
     if (u->argc > 0) count_name(b, u->slot, b->hash);
-    for (uint32_t i = 1; names_more && i < u->argc; i++)
+    for (uint32_t i = 1; names_more && i < u->argc; i++) {
+        /* In a cluster all keys have the record's slot, by tag rules that this pass does not know. */
+        count_name(b, u->slot, hash_bytes(u->args[i]));
         count_name(b, slot_of_key(u->args[i]), hash_bytes(u->args[i]));
+    }
     return true;
 }
 

@@ -16,6 +16,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "engines/rules/rules.h"
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/admin/pause.h"
@@ -295,12 +296,15 @@ static bool is_data(uint8_t db, const struct record *r)
 
 static enum rc begin_walks(struct worker *leader)
 {
+    if (rules_are_torn()) return RC_AGAIN;
     run.tail = &run.head;
     run.key = NULL;
     run.left = node.shards;
     run.begin_dirty = dirty();
     atomic_store(&run.stops, false);
     buf_init(&run.libraries, MEM_EXEC);
+    if (slot_rules()->len > 0)
+        rdb_save_about(&run.libraries, RDB_TAG_RULES, tag_rules_text(slot_rules()));
     script_save_libraries(&run.libraries);
     /* This state is the same on all shards, so one shard's copy suffices. */
     engines_restate(&leader->shard, dump_record_write, &run.libraries);
@@ -342,7 +346,7 @@ static void cannot_send(enum rc rc)
 
 bool dump_send(struct worker *w, const struct dump_sink *sink)
 {
-    if (!saving_begin(w, &sending)) return false;
+    if (rules_are_torn() || !saving_begin(w, &sending)) return false;
     run.sink = sink;
     return true;
 }
@@ -354,7 +358,8 @@ static void arm(struct worker *w)
 
 enum dump_begin dump_begin(struct worker *w)
 {
-    if (saving_begin(w, &dump)) {
+    /* A dump would lack the keys that are between two slots. */
+    if (!rules_are_torn() && saving_begin(w, &dump)) {
         run.sink = NULL;
         run.tried_ms = (int64_t)reactor_mono_ms(&w->shard.reactor);
         return DUMP_BEGINS;

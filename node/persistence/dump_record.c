@@ -2,6 +2,7 @@
  * on any thread. dump_record.h shows the format. */
 #include "node/persistence/dump_record.h"
 
+#include "engines/engines.h"
 #include "shard/rdb/rdb.h"
 
 #define HEAD_BYTES 10u
@@ -14,6 +15,7 @@ static void add_u32(struct buf *out, uint32_t v)
 void dump_record_write(void *out, uint8_t engine, const struct engine_record *u)
 {
     struct buf field;
+    if (engine == ENGINE_ID(rules)) return; /* Whoever loads a dump places its keys anew. */
     buf_init(&field, MEM_NODE);
     buf_add_byte(&field, engine);
     buf_add_byte(&field, u->db);

@@ -216,7 +216,7 @@ static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
 {
     if (!open_logs(io, signals, failed_out)) return false;
     struct tag_rules tags = journal_tag_rules(node.journal_set);
-    slot_set_rules(&tags);
+    slot_set_base_rules(&tags);
     enter_phase(NODE_REPLAYS);
     *failed_out = !wait_workers(signals, "replaying") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
@@ -394,6 +394,7 @@ static bool make_ready(struct worker *w)
      * expired. */
     shard_start_upkeep(&w->shard);
     if (w->index == 0) across_loaded(w);
+    if (w->index == 0) cluster_rules_loaded(w);
     return true;
 }
 

@@ -4,11 +4,13 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "engines/engines.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/exec.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/journal/part_record.h"
 #include "shard/journal/ship.h"
+#include "shard/rdb/rules_step.h"
 
 int64_t log_commits_since_us;
 
@@ -46,6 +48,7 @@ static void add_record(struct listing *l, const struct part_record *r, uint16_t 
     }
 }
 
+/* `name` ends with the id. */
 static void forget_record(struct listing *l, struct bytes name, uint16_t slot)
 {
     struct early_step *all = (void *)l->early.data;
@@ -58,16 +61,43 @@ static void forget_record(struct listing *l, struct bytes name, uint16_t slot)
     }
 }
 
+/* Lists a change of the tag rules like a transaction. Its end is never forgotten, because it tells
+ * that a group which is only prepared must finish too. */
+static void add_rules_step(struct listing *l, struct bytes encoded, int64_t stamp_us)
+{
+    static const enum part_stage stages[] = {[RULES_SETTLED] = PART_APPLIED,
+                                             [RULES_PREPARED] = PART_PREPARED,
+                                             [RULES_LEAVING] = PART_DECIDED,
+                                             [RULES_ARRIVING] = PART_DECIDED};
+    struct rules_view s;
+    if (!rules_view_of(encoded, &s) || s.head.slots_count == 0) return;
+    struct part_record r = {.stage = stages[s.head.stage], .peers = s.slots};
+    uint16_t slot;
+    memcpy(&slot, s.slots.data, sizeof slot);
+    rules_step_id(&s.head, r.id);
+    if (s.head.stage == RULES_SETTLED && stamp_us < log_commits_since_us) {
+        forget_record(l, bytes_view(r.id, sizeof r.id), slot);
+        r.peers.len = 0;
+    }
+    if (!bytes_equal(s.from, s.to)) add_record(l, &r, slot, stamp_us);
+}
+
+static int64_t stamp_of_record(const struct listing *l)
+{
+    bool is_in_checkpoint = journal_replay_done_bytes(l->replay) < l->checkpoint_bytes;
+    return is_in_checkpoint ? 0 : journal_replay_stamp_us(l->replay);
+}
+
 static bool take_record(void *listing, const struct journal_record *u)
 {
     struct listing *l = listing;
     struct part_record r;
+    if (u->engine == ENGINE_ID(rules) && u->log == 0 && u->argc == 1)
+        add_rules_step(l, u->args[0], stamp_of_record(l));
     if (u->engine != 0 || u->argc == 0 || !key_is_reserved(u->db, u->args[0]) ||
         u->args[0].len < PART_ID_BYTES)
         return true;
-    int64_t stamp_us = journal_replay_done_bytes(l->replay) < l->checkpoint_bytes
-                           ? 0
-                           : journal_replay_stamp_us(l->replay);
+    int64_t stamp_us = stamp_of_record(l);
     if (u->opcode == OP_SET && u->argc >= 2 && part_record_of(u->args[0], u->args[1], &r))
         add_record(l, &r, u->slot, stamp_us);
     if (u->opcode == OP_DEL && stamp_us < log_commits_since_us)

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "node/across.h"
+#include "node/cluster/fence.h"
 #include "node/cluster/silence.h"
 #include "node/commands.h"
 #include "node/proxy/proxy_priv.h"
@@ -428,6 +429,8 @@ void fragment__answered(struct fragment *f)
     if (unlikely(f->job->flags & JOB_IN_TXN) &&
         proxy__begins(buf_bytes(&f->reply), "-" RESEND_ERROR))
         set_error(f, "LOADING", "is needed for this transaction, and is loading its data");
+    if (fence_was_up(f->job->client->worker) && f->slot != NO_SLOT)
+        fence_follow_redirect(buf_bytes(&f->reply), &f->slot, &f->several);
     if (!has_not_run(f)) {
         if (was_parted(f)) {
             set_error(f, "TRYAGAIN", "cannot run this command while its slots are moving");

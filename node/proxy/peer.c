@@ -66,7 +66,7 @@ uint64_t peer__layout(const struct slotmap *m)
         sum = crc64(sum, &m->nodes[g->primary].info.id, sizeof(struct topo_id));
         sum = crc64(sum, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
     }
-    return sum >> 1 | 1;
+    return (sum >> 1 | 1) ^ m->rules_version << 1;
 }
 
 bool peer__layout_held(struct call *c)

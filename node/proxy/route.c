@@ -769,7 +769,7 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
                   !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
                   !(c->flags & (CONN_ADMIN_PORT | CONN_TXN | CONN_SENTINEL_PORT)) &&
                   !c->session.wants_proxy && !has_ruled_key(c->worker, rq);
-    if (unlikely(cluster_fence.is_up) && fence_holds(c->worker, rq)) return meet_fence(c, rq);
+    if (fence_is_up() && fence_stops(c, rq)) return meet_fence(c, rq);
     if (direct) {
         c->session.access &= (uint8_t)~ACCESS_ONE_ADDRESS;
         c->flags |= CONN_WROTE;

@@ -16,7 +16,7 @@ struct place {
 /* Returns a tag of all that a place depends on. It is never 0. */
 static uint64_t tag_of(const struct slotmap *m, struct place p)
 {
-    uint64_t sum = m->groups_count;
+    uint64_t sum = m->groups_count + (m->rules_version << 16);
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
         const struct topo_node_info *primary = &m->nodes[g->primary].info;
         const uint64_t life[] = {0, primary->incarnation};

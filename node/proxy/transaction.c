@@ -4,6 +4,7 @@
  * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
 #include "node/catalog/catalog.h"
+#include "node/cluster/fence.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/forward.h"
 #include "node/proxy/proxy_priv.h"
@@ -204,7 +205,8 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
 enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq)
 {
     struct survey s = {.keys = NOWHERE};
-    if (likely(!proxy__of(c)->peer.has_foreign_keys)) return PROXY_LOCAL;
+    if (likely(!proxy__of(c)->peer.has_foreign_keys) && !fence_was_up(c->worker))
+        return PROXY_LOCAL;
     multi_each_of_exec(c, rq, survey_one, &s);
     /* With a WATCH, the transaction across nodes replies that a watched key has changed. */
     enum proxy_verdict verdict =

@@ -3,6 +3,7 @@
  * the stream up to there, and has the standby's primaries check them with SITE CHECK. */
 #include "node/site/compare.h"
 
+#include "engines/rules/rules.h"
 #include "node/admin/pause.h"
 #include "node/replication/group/facts.h"
 #include "node/replication/options.h"
@@ -52,7 +53,9 @@ static void describe(struct timer *t)
     struct shard *s = &d->worker->shard;
     if (dispatch_feed == NULL || node.stopping || role_is_replica() || pause_on()) return;
     enum replica_facts wanted = wanted_facts();
-    if (wanted == REPLICA_NO_FACTS) return;
+    /* The second site has the keys that are between two slots here. */
+    if (rules_are_torn()) d->round.began_ns = 0;
+    if (wanted == REPLICA_NO_FACTS || rules_are_torn()) return;
     if (d->by_key != (wanted == REPLICA_KEY_FACTS)) d->round.began_ns = 0;
     d->by_key = wanted == REPLICA_KEY_FACTS;
     const struct facts_style style = {REST_FACTOR * node.shards, BYTE_REST_NS * node.shards,

@@ -3,6 +3,7 @@
  * its hash tag in the same way. */
 #include "shard/base/slot.h"
 
+#include <pthread.h>
 #include <stdatomic.h>
 #ifdef __SSE2__
 #include <emmintrin.h>
@@ -54,8 +55,11 @@ __attribute__((noinline)) static struct bytes hashed_part(struct bytes key)
 /* The last few sets of tag rules are kept, because other threads may still be reading an earlier
  * one. */
 static struct tag_rules recent[4];
-/* The current tag rules, or NULL if there are none. */
+static pthread_mutex_t recent_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct tag_rules no_rules, base_rules;
+/* The current tag rules. It is NULL until any thread has had some, which keeps slot_of_key() short. */
 static const struct tag_rules *_Atomic in_force;
+static _Thread_local struct tag_rules *own_rules;
 
 struct bytes tag_rules_next(struct bytes *text)
 {
@@ -89,6 +93,7 @@ static bool append(struct tag_rules *r, struct bytes rule)
     if (r->len > 0) r->text[r->len++] = ' ';
     memcpy(r->text + r->len, rule.data, rule.len);
     r->len = (uint16_t)(r->len + rule.len);
+    r->initials[rule.data[0] / 8] |= (uint8_t)(1u << rule.data[0] % 8);
     return true;
 }
 
@@ -108,6 +113,7 @@ bool tag_rules_change(struct tag_rules *r, struct bytes rule, bool adds)
 bool tag_rules_parse(struct bytes text, struct tag_rules *out)
 {
     out->len = 0;
+    memset(out->initials, 0, sizeof out->initials);
     while (text.len > 0) {
         struct bytes rule = tag_rules_next(&text);
         if (rule.len > 0 && !tag_rules_change(out, rule, true)) return false;
@@ -136,6 +142,7 @@ static size_t match(struct bytes rule, struct bytes key)
 static size_t ruled_length(const struct tag_rules *r, struct bytes key)
 {
     size_t len = 0;
+    if (key.len == 0 || !(r->initials[key.data[0] / 8] >> key.data[0] % 8 & 1)) return 0;
     for (struct bytes rest = tag_rules_text(r); rest.len > 0 && len == 0;)
         len = match(tag_rules_next(&rest), key);
     return len > 0 && !slot_has_tag(key) ? len : 0;
@@ -143,18 +150,39 @@ static size_t ruled_length(const struct tag_rules *r, struct bytes key)
 
 const struct tag_rules *slot_rules(void)
 {
-    static const struct tag_rules none;
     const struct tag_rules *r = atomic_load_explicit(&in_force, memory_order_acquire);
-    return r != NULL ? r : &none;
+    return r == NULL ? &no_rules : own_rules != NULL ? own_rules : r;
 }
 
 void slot_set_rules(const struct tag_rules *r)
 {
     static uint32_t changes;
-    if (tag_rules_equal(r, slot_rules())) return;
-    struct tag_rules *copy = &recent[changes++ % COUNT_OF(recent)];
-    *copy = *r;
-    atomic_store_explicit(&in_force, r->len > 0 ? copy : NULL, memory_order_release);
+    (void)pthread_mutex_lock(&recent_lock);
+    if (own_rules != NULL) {
+        *own_rules = *r;
+        if (in_force == NULL && r->len > 0) in_force = &no_rules;
+    } else if (!tag_rules_equal(r, slot_rules())) {
+        struct tag_rules *copy = &recent[changes++ % COUNT_OF(recent)];
+        *copy = *r;
+        in_force = copy;
+    }
+    (void)pthread_mutex_unlock(&recent_lock);
+}
+
+const struct tag_rules *slot_base_rules(void)
+{
+    return &base_rules;
+}
+
+void slot_set_base_rules(const struct tag_rules *r)
+{
+    base_rules = *r;
+    slot_set_rules(r);
+}
+
+void slot_use_own_rules(struct tag_rules *own)
+{
+    own_rules = own;
 }
 
 bool slot_is_ruled(struct bytes key)
@@ -176,10 +204,15 @@ __attribute__((noinline)) uint16_t slot_by_rules(const struct tag_rules *r, stru
     return len > 0 ? crc16(key.data, len) & (SLOT_COUNT - 1) : plain_slot(key);
 }
 
+__attribute__((noinline)) static uint16_t slot_by_current_rules(struct bytes key)
+{
+    return slot_by_rules(slot_rules(), key);
+}
+
 uint16_t slot_of_key(struct bytes key)
 {
-    const struct tag_rules *r = atomic_load_explicit(&in_force, memory_order_acquire);
-    return unlikely(r != NULL) ? slot_by_rules(r, key) : plain_slot(key);
+    bool has_rules = atomic_load_explicit(&in_force, memory_order_relaxed) != NULL;
+    return unlikely(has_rules) ? slot_by_current_rules(key) : plain_slot(key);
 }
 
 bool slot_has_tag(struct bytes prefix)

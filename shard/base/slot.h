@@ -26,9 +26,10 @@ static inline uint32_t slot_shard(uint16_t slot, uint32_t shards)
  * the key its hash tag. A star matches up to the first occurrence of the character after it. The
  * first matching rule applies. */
 
-#define TAG_RULES_BYTES_MAX 255u
+#define TAG_RULES_BYTES_MAX 8000u
 struct tag_rules { /* A zeroed struct has no rules. */
     uint16_t len;
+    uint8_t initials[32];           /* A bit for the first byte of each rule. */
     char text[TAG_RULES_BYTES_MAX]; /* The rules, separated by spaces. */
 };
 static inline struct bytes tag_rules_text(const struct tag_rules *r)
@@ -49,9 +50,15 @@ bool tag_rules_parse(struct bytes text, struct tag_rules *out);
 
 uint16_t slot_by_rules(const struct tag_rules *r, struct bytes key);
 const struct tag_rules *slot_rules(void); /* Returns the current rules, never NULL. */
-/* Replaces the current tag rules. Only one thread at a time may call this, and only while no stored
- * key would change its slot. */
+/* Replaces the current tag rules, while no stored key would change its slot. */
 void slot_set_rules(const struct tag_rules *r);
+/* The base rules are those that a WAL's manifest names. They hold until a record of the WAL
+ * replaces them. Setting them also makes them the current rules. */
+const struct tag_rules *slot_base_rules(void);
+void slot_set_base_rules(const struct tag_rules *r);
+/* Gives this thread its own current rules, which slot_set_rules() then changes. Shards replay a WAL
+ * at different speeds. NULL returns the thread to the rules of the process. */
+void slot_use_own_rules(struct tag_rules *own);
 bool slot_is_ruled(struct bytes key); /* True if a rule in force decides the key's slot. */
 
 #endif

@@ -18,4 +18,12 @@ static inline bool key_is_reserved(uint8_t db, struct bytes name)
            memcmp(name.data, RESERVED_PREFIX, sizeof RESERVED_PREFIX - 1) == 0;
 }
 
+/* A parcel holds keys that a change of the tag rules brings to this group (node/placement). */
+#define PARCEL_PREFIX RESERVED_PREFIX "of rules "
+static inline bool key_is_parcel(uint8_t db, struct bytes name)
+{
+    return key_is_reserved(db, name) && name.len >= sizeof PARCEL_PREFIX &&
+           memcmp(name.data, PARCEL_PREFIX, sizeof PARCEL_PREFIX - 1) == 0;
+}
+
 #endif

@@ -397,6 +397,7 @@ struct shard_replay {
     uint64_t records;
     bool (*takes)(void *ctx, const struct journal_record *u);
     void *takes_ctx;
+    struct tag_rules rules; /* The tag rules at the place that the replay has reached. */
 };
 
 static bool replay_record(void *ctx, const struct journal_record *record)
@@ -442,6 +443,7 @@ enum rc shard_replay_begin(struct shard *s, struct journal_set *set, struct shar
         return rc;
     }
     p->shard = s;
+    p->rules = *slot_base_rules();
     p->reply = (struct reply){.out = &p->sink, .proto = 2, .muted = true};
     buf_init(&p->sink, MEM_EXEC);
     begin(s, &p->run, &p->reply, REPLAY_AT_START);
@@ -459,6 +461,7 @@ void shard_replay_divert(struct shard_replay *p,
 enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us, bool *more_out,
                           struct buf *why)
 {
+    slot_use_own_rules(&p->rules);
     enum rc rc = journal_replay_step(p->log, budget_us, more_out, why);
     if (rc == RC_CORRUPT && p->bad != NULL)
         buf_addf(why, " (%s: opcode %u)", p->bad, p->bad_opcode);
@@ -479,6 +482,8 @@ void shard_replay_end(struct shard_replay *p)
 {
     stat_set(&p->shard->stats.dirty, 0);
     journal_replay_close(p->log);
+    slot_use_own_rules(NULL);
+    slot_set_rules(&p->rules);
     mem_free(MEM_EXEC, p->argv, p->argv_cap * sizeof *p->argv);
     buf_free(&p->sink);
     mem_free(MEM_EXEC, p, sizeof *p);

@@ -39,7 +39,7 @@ enum rc journal_checkpoint_begin(struct journal_set *set, struct journal_checkpo
     struct journal__manifest *m = &cp->kept;
     memcpy(m->cluster_id, set->manifest.cluster_id, sizeof m->cluster_id);
     memcpy(m->node_id, set->manifest.node_id, sizeof m->node_id);
-    m->tags = *slot_rules();
+    m->tags = *slot_base_rules();
     bool there = journal__manifest_add(m, ++set->newest, now->logs) != NULL &&
                  journal__manifest_add(m, now->number, now->logs) != NULL;
     if (!there) {
@@ -158,7 +158,7 @@ enum rc journal_switch_off(struct journal *j)
 
 enum rc journal_set_drop(struct journal_set *set, struct io *io, struct buf *why)
 {
-    struct journal__manifest empty = {.tags = *slot_rules()};
+    struct journal__manifest empty = {.tags = *slot_base_rules()};
     bool swapped;
     memcpy(empty.cluster_id, set->manifest.cluster_id, sizeof empty.cluster_id);
     memcpy(empty.node_id, set->manifest.node_id, sizeof empty.node_id);

@@ -16,6 +16,9 @@
 #define JOURNAL_FORMAT_CHECKPOINT 2u /* Format of a manifest that lists a checkpoint. */
 #define JOURNAL_FORMAT_ENCRYPTED 3u  /* Format of a manifest with encrypted generations. */
 #define JOURNAL_FORMAT_TAGS 4u       /* Format of a manifest with tag rules. */
+/* The engine whose transactions divide a replay: what any log has before one is applied before what
+ * any log has after it. A key may go from one log to another there. */
+#define JOURNAL_DIVIDING_ENGINE 15u
 #define FRAME_BODY_MAX (FRAME_BYTES_MAX - FRAME_HEAD_BYTES)
 /* The number of leading frame header bytes, up to and including the epoch, that encryption
  * authenticates along with the body. */

@@ -65,7 +65,7 @@ static enum rc agree_on_ids(struct journal_set *set, struct buf *why)
     bool cluster_given = !is_zero(o->cluster_id, sizeof o->cluster_id);
     bool node_given = !is_zero(o->node_id, sizeof o->node_id);
     if (set->fresh) {
-        m->tags = *slot_rules();
+        m->tags = *slot_base_rules();
         rng_secret(m->cluster_id, sizeof m->cluster_id);
         rng_secret(m->node_id, sizeof m->node_id);
         if (cluster_given) memcpy(m->cluster_id, o->cluster_id, sizeof m->cluster_id);

@@ -397,7 +397,6 @@ void rdb_save_head(struct buf *out, const char *redis_version, int64_t now_s)
     rdb_save_about(out, "redis-bits", BYTES_LIT("64"));
     rdb_save_about(out, "ctime", bytes_view(now, num_format_i64(now, now_s)));
     rdb_save_about(out, RDB_OURS, BYTES_LIT("1"));
-    if (slot_rules()->len > 0) rdb_save_about(out, RDB_TAG_RULES, tag_rules_text(slot_rules()));
 }
 
 void rdb_save_key(struct buf *out, int32_t *last_db, uint8_t db, const struct record *r,

@@ -2,6 +2,7 @@
  * them in the backlog (see feed.h). */
 #include "node/replication/psync/feed.h"
 
+#include "engines/engines.h"
 #include "node/config/config.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/backlog.h"
@@ -11,6 +12,7 @@
 #include "shard/journal/part_record.h"
 #include "shard/rdb/form.h"
 #include "shard/rdb/landmark.h"
+#include "shard/rdb/rules_step.h"
 
 #define MULTI BYTES_LIT("*1\r\n$5\r\nMULTI\r\n")
 #define EXEC BYTES_LIT("*1\r\n$4\r\nEXEC\r\n")
@@ -108,7 +110,9 @@ COLD static void add_part_landmark(const struct journal_head *head, const struct
     backlog_lock();
     bool is_read = backlog.has_landmarks;
     backlog_unlock();
-    if (!is_read || head->engine != 0 || args[0].len < PART_ID_BYTES) return;
+    if (!is_read || head->engine != 0 || args[0].len < PART_ID_BYTES ||
+        key_is_parcel(head->db, args[0]))
+        return;
     struct buf *out = collect(mine.db);
     buf_addf(out, "*2\r\n$4\r\nPING\r\n$%zu\r\n" LANDMARK_PART,
              sizeof LANDMARK_PART - 1 + sizeof head->slot + PART_ID_BYTES + value.len);
@@ -118,12 +122,34 @@ COLD static void add_part_landmark(const struct journal_head *head, const struct
     buf_addf(out, "\r\n");
 }
 
+/* A moonctl of 0.2.0 knows no such landmark, and would lose the keys that move. SWAPDB makes it copy
+ * everything again, and changes nothing for any other reader. */
+COLD static void add_rules_landmark(struct bytes step)
+{
+    struct rules_view s;
+    backlog_lock();
+    bool is_read = backlog.has_landmarks;
+    backlog_unlock();
+    if (!is_read || !rules_view_of(step, &s)) return;
+    struct buf *out = collect(mine.db);
+    if (s.head.stage == RULES_LEAVING)
+        buf_addf(out, "*3\r\n$6\r\nSWAPDB\r\n$1\r\n0\r\n$1\r\n0\r\n");
+    buf_addf(out, "*2\r\n$4\r\nPING\r\n$%zu\r\n" LANDMARK_RULES,
+             sizeof LANDMARK_RULES - 1 + step.len);
+    buf_add_bytes(out, step);
+    buf_addf(out, "\r\n");
+}
+
 static void on_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc)
 {
     assert_slow(dispatch_feed != NULL && worker_is_held(node.workers[t - taps]));
     (void)joined;
     if (is_muted() || is_restored(head, args)) return;
+    if (unlikely(head->engine == ENGINE_ID(rules))) {
+        if (t == taps && argc == 1) add_rules_landmark(args[0]);
+        return;
+    }
     if (argc > 0 && key_is_reserved(head->db, args[0])) {
         add_part_landmark(head, args, argc);
         return;

@@ -171,9 +171,9 @@ def test_a_change_of_tag_rules_waits_for_prepared_parts(bare):
         until(lambda: front.call("CLUSTER", "TAGRULES", "LIST")[3] == [b"ruled:"])
         let_pass(0.3, "the primaries would adopt the rule now if they did not wait")
         front.call("DEBUG", "HOLD-COMMITS", "NONE")
-        assert b"would change its slot" in operator.read_raw() and client.read_raw() == b"*3\r\n:1\r\n:1\r\n:1\r\n"
+        assert operator.read_raw() == b"+OK\r\n" and client.read_raw() == b"*3\r\n:1\r\n:1\r\n:1\r\n"
     soon(lambda: not front.error("EXISTS", *keys))
-    assert front.call("DEL", *keys) == 2
+    assert front.call("DEL", *keys) == 2 and front.call("CLUSTER", "TAGRULES", "DEL", "ruled:") == b"OK"
 
 
 def test_a_node_that_once_followed_a_primary_keeps_its_records(bare):

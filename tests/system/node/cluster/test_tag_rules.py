@@ -33,14 +33,13 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
         client, waiter = plain(first), plain(second)
         client.pipeline([*(("SET", key, 1) for key in KEYS), ("SET", "bull:{own}:1", 1)])
         assert client.call("BITOP", "OR", *KEYS) == 1 and f"tag-rules add '{RULE}'" in ctl("doctor", "-o", "json", "-p", second.port)[1]
-        assert "would change its slot" in replica.error("CLUSTER", "TAGRULES", "ADD", RULE)
         for bad in ("*:", "a*", "a b", "{a}", "a**b", "", "a" * 65):
             assert "A tag rule is" in first.error("CLUSTER", "TAGRULES", "ADD", bad)
-        assert client.call("DEL", *KEYS) == len(KEYS) and rules_of(first) == []
         waiter.send(encode(["BLPOP", "bull:mail:wait", 0]))
         soon(lambda: any("\nblocked_clients:1\r" in node.text("INFO", "clients") for node in (first, second)))
         assert "in force" in done("cluster", "tag-rules", "add", RULE, "-p", second.port)
-        assert waiter.read_raw().startswith(b"-TRYAGAIN")
+        assert client.call("EXISTS", *KEYS) == len(KEYS) and client.call("LPUSH", "bull:mail:wait", "job") == 1
+        assert waiter.read_raw().endswith(b"job\r\n")
         slot = first.call("CLUSTER", "KEYSLOT", "{bull:mail:}")
         assert {node.call("CLUSTER", "KEYSLOT", key) for node in cluster.nodes for key in KEYS[:3]} == {slot}
         for node in cluster.nodes:  # A cluster client may send these keys to any node.
@@ -48,7 +47,7 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
             assert node.client().pipeline([*queued, *[("EVAL", TAKE, 1, "bull:mail:wait")] * len(KEYS)])[4:] == [1] * len(KEYS)
         client.pipeline([("RENAME", KEYS[0], "bull:mail:first"), ("DEL", KEYS[1], KEYS[2]), ("MQ", "CREATE", "bull:mail:queue", "MAXDELIVERY", 1)])
         held = contents(client)
-        assert len(held) == len(KEYS) and "would change its slot" in first.error("CLUSTER", "TAGRULES", "DEL", RULE)
+        assert len(held) == len(KEYS) and "would change its slot" in replica.error("CLUSTER", "TAGRULES", "DEL", RULE)
         owner, other = (first, second) if slot < 8192 else (second, first)
         move_slots(owner, other, slot, slot)
         caught_up(first, replica)
@@ -93,8 +92,7 @@ def test_writes_that_race_with_a_new_rule_are_kept():
             keys = [f"q{attempt}:{n}" for n in range(20)]
             admin.send(encode(["CLUSTER", "TAGRULES", "ADD", f"q{attempt}:"]))
             replies = client.pipeline_raw([*[("INCR", "other")] * (attempt * 10), *(("SET", key, 1) for key in keys)])[-len(keys):]
-            assert admin.read_raw().startswith((b"+OK", b"-ERR The key"))
-            assert [client.call("EXISTS", key) for key in keys] == [reply == b"+OK\r\n" for reply in replies]
+            assert [admin.read_raw(), *replies] == [b"+OK\r\n"] * 21 and client.call("EXISTS", *keys) == len(keys)
         held = contents(client)
         for node in cluster.nodes:
             node.stop()
