@@ -57,7 +57,8 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
     (void)key;
     /* A DUMP that is refused memory fails as a whole. */
     if (!json_print(&text, json_root(v), NULL, 0) && veto_error() == NULL) mem_die(text.len);
-    if (veto_error() == NULL) rdb_module_add_text(out, buf_bytes(&text));
+    if (buf_try_room(out, text.len) || veto_error() == NULL)
+        rdb_module_add_text(out, buf_bytes(&text));
     buf_free(&text);
 }
 

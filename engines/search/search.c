@@ -232,7 +232,10 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
             spares = load_values(s, &at, &e->was, ix);
         }
         if (covered && spares) values_read_touched(&e->now, &e->was, ix->def, c->record);
-        if (covered && !spares) values_read(&e->now, ix->def, c->record);
+        if (covered && !spares && !room_to_read(ix, c->record)) {
+            room_blame(ix, c->key, c->record);
+            continue;
+        }
         is_edit |= spares;
         ix->changing = c->record != NULL ? c->record : c->was;
         ix->loads = c->now_ms == 0;
@@ -389,11 +392,10 @@ static void index_scanned(void *ctx, struct record *r)
     const struct definition *def = s->ix->def;
     if (room_is_suspended(s->ix) || !index_wants(s->ix, def->db, r)) return;
     struct db_key key = db_key(def->db, record_key(r));
-    if (!room_for_document(s->ix)) {
+    if (!room_for_document(s->ix) || !room_to_read(s->ix, r)) {
         room_blame(s->ix, &key, r);
         return;
     }
-    values_read(&s->e->now, def, r);
     s->ix->loads = true;
     s->ix->built_docs++;
     s->ix->hides_failures = docs_find(&s->ix->failed, &key) != NULL;

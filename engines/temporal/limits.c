@@ -2,13 +2,16 @@
 #include "engines/temporal/history_priv.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
+#include "shard/exec/log_value.h"
 #include "shard/exec/long_names.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
+#define ELEMENT_BYTES 8u /* What an element takes in an image beyond its bytes in a value. */
 #define LARGE_BYTES (1u << 20)
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
@@ -79,40 +82,51 @@ static bool copies_from_disk(const struct history *h, const struct request *rq)
 
 bool history_has_room(const struct history *h, const struct record *value, bool may_grow)
 {
-    uint64_t bytes = value_bytes(value), limit = h->shard->shared->maxmemory,
-             process = memory_budget.process_bytes;
+    uint64_t bytes = value_bytes(value), limit = h->shard->shared->maxmemory;
     /* An image is logged in pieces, and each repeats the key. */
     bytes += record_key(value).len * (bytes / PIECE_BYTES);
     if (bytes < LARGE_BYTES) return true;
     struct memory_use use = budget_use();
-    /* Like any write, a small copy may exceed maxmemory a little. The second check counts the copy
-     * twice, because the WAL's buffers hold it too. */
+    /* Like any write, a small copy may exceed maxmemory a little. */
     if (may_grow && limit != 0 && bytes > limit / 8 && use.lasting + bytes > limit) return false;
-    return process == 0 || use.lasting + use.work + 2 * bytes <= process / 8 * 7;
+    /* Short elements take far more in an image than in the value. The WAL's buffers hold it too, and
+     * so do those of another tap, which double. */
+    size_t copies = h->tap.next != NULL || h->shard->taps.first != &h->tap ? 5 : 2;
+    if (record_is_engine(value))
+        bytes = exec_value_log_bytes(value);
+    else if (record_type(value) != VALUE_STRING)
+        bytes += ELEMENT_BYTES * value_len(value);
+    return headroom_has(copies * bytes + headroom_reserve() / 2);
 }
 
-/* Returns true if there is no memory to copy a key's value into its history. Checks only the
- * command's first and last key, and only if they are on this shard. */
+static bool lacks_room_for(const struct history *h, const struct request *rq, struct bytes name)
+{
+    struct db_key key = db_key(rq->key.db, name);
+    if (slot_shard(key.slot, h->shard->count) != h->shard->index) return false;
+    const struct record *value = db_peek(h->shard->ks, &key);
+    return value != NULL && !record_is_cold(value) &&
+           !history_has_room(h, value, rq->spec->flags & CMD_DENYOOM) &&
+           !undo_is_certain(rq->spec, rq->argc, value) && history_lacks_image(h, &key);
+}
+
+/* Returns true if there is no memory to copy a key's value into its history. Checks the keys on this
+ * shard: all those of a command that removes, and otherwise the first and the last. A transaction
+ * meets this only in a workspace, and not with keys that another shard may have changed already. */
 static bool lacks_room_for_image(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    const int32_t ends[] = {spec->keys.first, spec->keys.last < 0
-                                                  ? (int32_t)rq->argc + spec->keys.last
-                                                  : spec->keys.last};
-    if (spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || h->shard->runs_to_end)
-        return false;
-    for (uint32_t i = 0;
-         i < 1u + (ends[1] > ends[0] && spec->keys.step == 1) && (uint32_t)ends[i] < rq->argc;
-         i++) {
-        struct db_key key = db_key(rq->key.db, rq->argv[ends[i]]);
-        if (slot_shard(key.slot, h->shard->count) != h->shard->index) continue;
-        const struct record *value = db_peek(h->shard->ks, &key);
-        if (value == NULL || record_is_cold(value) ||
-            history_has_room(h, value, spec->flags & CMD_DENYOOM))
-            continue;
-        if (!undo_is_certain(spec, rq->argc, value) && history_lacks_image(h, &key)) return true;
-    }
-    return false;
+    if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT) return false;
+    struct arena *scratch = &h->shard->scratch;
+    struct arena_mark mark = arena_mark(scratch);
+    uint32_t *at = arena_alloc(scratch, rq->argc * sizeof *at);
+    uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at);
+    bool lacks = false,
+         may_refuse = !h->shard->runs_to_end || (count == 1 && (rq->access & ACCESS_SCOPED));
+    for (uint32_t i = 0; may_refuse && !lacks && i < count; i++)
+        if (i == 0 || i == count - 1 || !(spec->flags & CMD_DENYOOM))
+            lacks = lacks_room_for(h, rq, rq->argv[at[i]]);
+    arena_rewind(scratch, mark);
+    return lacks;
 }
 
 /* Returns true if the command changes a long key on this shard that a checkpoint already repeats too

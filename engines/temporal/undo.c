@@ -59,8 +59,8 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
     if (is_sketch(value))
         return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec) &&
                sketch_may_be_noted(engine_value_of(value), argc);
-    return spec->temporal >= HISTORY_FIELDS && !(value->flags & RECORD_TIMED) &&
-           !is_key_too_long(value, argc);
+    return spec->temporal >= HISTORY_FIELDS && (spec->temporal < HISTORY_POP_HEAD || argc == 2) &&
+           !(value->flags & RECORD_TIMED) && !is_key_too_long(value, argc);
 }
 
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)

@@ -26,7 +26,7 @@
 /* When this many bytes already wait to be freed in the background, exec_free_copy() frees its
  * record immediately instead. */
 #define FREEING_BYTES_MAX (8 << 20)
-#define UNASKED_LOG_BYTES (2u << 20)
+#define UNASKED_LOG_BYTES (1u << 20)
 
 /* True if `name` is the key by which the request was routed, so that its hash is known. */
 static inline bool is_routed(const struct exec *x, struct bytes name)
@@ -767,11 +767,19 @@ bool exec_owns_slot(const struct exec *x, uint16_t slot)
     return !x->replay || exec__is_meant(x, slot);
 }
 
-/* The WAL's buffers may stay half empty, or its records be copied for replicas. */
+/* The WAL's buffers may stay half empty. A tap, such as that of the replicas, collects the records in
+ * a buffer that doubles, and then copies them. One that precedes them logs as much again.
+ * `bytes` may be several times too high, so only workspaces must have room for all that. */
 static bool lacks_room_to_log(const struct exec *x, size_t bytes)
 {
-    return unlikely(bytes > UNASKED_LOG_BYTES) && !x->replay && shard_has_effects(x->shard) &&
-           !headroom_has(2 * bytes);
+    if (likely(bytes <= UNASKED_LOG_BYTES) || x->replay || !shard_has_effects(x->shard))
+        return false;
+    const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard;
+    size_t copies = 2;
+    for (const struct shard_tap *t = s->taps.first; t != NULL && (x->access & ACCESS_SCOPED);
+         t = t->next)
+        copies += t->precede != NULL ? 6 : 3;
+    return !headroom_has(copies * bytes);
 }
 
 static enum rc reserve(struct exec *x, size_t bytes)

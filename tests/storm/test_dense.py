@@ -1,13 +1,15 @@
 """A tenant fills most of its quota with one value that is as compact as its type allows, and then names the whole value in small requests.
 Scratch memory, replies and WAL records are many times as large as such a value. No node may end, and the neighbour may not notice."""
+import contextlib
 import json
 import os
 import struct
 
 import pytest
 
-from moonlib.resp import encode
+from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
+from moonlib.together import together, until
 from moonlib.workspaces import Workspace
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
@@ -65,16 +67,35 @@ KINDS = {
     "queue": (lambda i: script("redis.call('MQ', 'PUSH', KEYS[1], 'f', 1)")(i) if i else ("MQ", "CREATE", "k"), [("MQ", "POP", "k", "COUNT", 10 ** 6)]),
     "vectors": (lambda i: ("VADD", "k", "FP32", struct.pack("<30000f", *[i % 7 - 3.5] * 30000), i, "BIN", "EF", 1, "M", 4),
                 [("VRANDMEMBER", "k", -10 ** 7), ("VRANGE", "k", "-", "+"), ("VSIM", "k", "ELE", 1, "COUNT", 10 ** 6, "TRUTH")]),
+    "graph": (lambda i: ("GRAPH.QUERY", "k", "UNWIND range(1, 20000) AS i CREATE (:N {i: 1})-[:R]->(:N)"),
+              [("GRAPH.COPY", "k", "to"), ("GRAPH.RO_QUERY", "k", "MATCH (a)-[r]->(b) RETURN a, r, b"), ("GRAPH.QUERY", "k", "CREATE INDEX FOR (a:N) ON (a.i)"),
+               ("GRAPH.QUERY", "k", "CALL algo.pageRank(null, null) YIELD node RETURN count(node)"), ("GRAPH.QUERY", "k", "MATCH (a) DETACH DELETE a")]),
+    "suggestions": (script("redis.call('FT.SUGADD', KEYS[1], 'a' .. i, 1)"), [("FT.SUGGET", "k", "a", "FUZZY", "MAX", ALL, "WITHSCORES")]),
+    "digest": (lambda i: ("TDIGEST.ADD", "k", *numbers(i)) if i else ("TDIGEST.CREATE", "k", "COMPRESSION", 100_000),
+               [("TDIGEST.MERGE", "to", 3, "k", "k", "k"), ("TDIGEST.QUANTILE", "k", 0.5)]),
+    "filter": (lambda i: ("BF.RESERVE", "k", 0.01, 11_000_000), [("BF.SCANDUMP", "k", 1), ("BF.MADD", "k", 1, 2)]),
+    "keys": (script("redis.call('SET', i, 1)"),
+             [("KEYS", "*"), ("SCAN", 0, "COUNT", ALL), ("FT.CREATE", "i", "SCHEMA", "a", "TAG"), ("TEMPORAL.RETAIN", "", 10 ** 9), ("FLUSHALL",)]),
     "bitmap": (lambda i: ("SETBIT", "k", (i + 1) * 2 ** 23, 1),
                [("BITOP", "NOT", "to", "k"), ("LCS", "k", "k", "LEN"), ("GETEX", "k"), ("SET", "k", 1, "GET")]),
 }
-STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300}
+STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300, "digest": 30, "filter": 1}
 WAYS = {
     "plain": lambda words: [words],
     "in MULTI": lambda words: [("MULTI",), words, words, ("EXEC",)],
     "in a script": lambda words: [("EVAL", "return redis.call(unpack(ARGV))", 0, *words)],
     "in a TXN": lambda words: [("TXN", "BEGIN"), words, ("TXN", "ABORT")],
 }
+
+
+def restore(client, payload):
+    with contextlib.suppress(Disconnected):  # A workspace whose input is far too large loses its connection.
+        client.call_raw("RESTORE", "k", 0, payload)
+
+
+def start_capped(*more, shards):
+    args = ["--save", "", "--busy-reply-threshold", 500, *more]
+    return start_process(shards=shards, appendonly="yes", args=args, prefix=["prlimit", f"--as={ADDRESS_SPACE}", "--core=0"])
 
 
 def fill(tenant, client, kind):
@@ -99,7 +120,7 @@ def send_and_drop(client, commands):
 @pytest.mark.full
 @pytest.mark.parametrize("kind", KINDS)
 def test_no_request_on_a_dense_value_harms_a_node(kind):
-    with start_process(shards=2, appendonly="yes", args=["--save", "", "--busy-reply-threshold", 500], prefix=["prlimit", f"--as={ADDRESS_SPACE}", "--core=0"]) as node:
+    with start_capped(shards=2) as node:
         tenant, neighbour = Workspace(node, "BYTES", QUOTA), Workspace(node, "BYTES", "1mb").client()
         c = tenant.client()
         fill(tenant, c, kind)
@@ -111,3 +132,37 @@ def test_no_request_on_a_dense_value_harms_a_node(kind):
                 if words[0] != "RENAME":
                     assert c.call("DEL", "to") in (0, 1)
         assert "outside the work budget" not in node.log_tail()
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+@pytest.mark.parametrize("kind", KINDS)
+def test_nor_with_history_indexes_events_and_a_replica(kind):
+    with start_capped("--notify-keyspace-events", "KEAm", shards=2) as node, start_capped("--replicaof", "127.0.0.1", node.port, shards=1) as replica:
+        tenant, neighbour = Workspace(node, "SPREAD", "BYTES", QUOTA), Workspace(node, "BYTES", "1mb").client()
+        c, other, way = tenant.client(), tenant.client(), list(WAYS)[1 + SEED % 3]
+        fill(tenant, c, kind)
+        c.pipeline([("TEMPORAL.RETAIN", "", 10 ** 9), ("FT.CREATE", "h", "SCHEMA", 1, "TAG"), ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$..*", "AS", "n", "NUMERIC")])
+        then = c.call("TEMPORAL.SNAPSHOT_AT")
+        for words in [*COMMON, *KINDS[kind][1], ("FT.SEARCH", "h", "*"), ("FT.SEARCH", "j", "*"), ("DEL", "k"), ("TEMPORAL.HISTORY", "k"), ("TEMPORAL.GET", "k", "AS_OF", then)]:
+            print(words[:3], flush=True)
+            together(lambda words=words: send_and_drop(c, [words]), lambda words=words: send_and_drop(other, WAYS[way](words)))
+            assert neighbour.call("SET", "k", 1) == b"OK"
+        neighbour.call("SET", "last", 1)
+        until(lambda: replica.client().call_raw("DBSIZE") == tenant.admin.call_raw("DBSIZE"), pause=0.05)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in ("integer sets", "keys")])
+def test_no_restore_of_a_dense_value_harms_a_node(kind):
+    """The value comes from a node with more memory. Tenants with a small and a large quota restore it at once."""
+    with start_process() as source:
+        tenant = Workspace(source, "BYTES", "1gb")
+        fill(tenant, tenant.client(), kind)
+        payload = tenant.client().call("DUMP", "k")
+    with start_capped(shards=3) as node:
+        neighbour = Workspace(node, "BYTES", "1mb").client()
+        clients = [Workspace(node, "BYTES", quota).client() for quota in ("1mb", "1mb", "1mb", "1mb", QUOTA, QUOTA)]
+        together(*[lambda c=c: restore(c, payload) for c in clients])
+        assert neighbour.call("SET", "k", 1) == b"OK"

@@ -9,6 +9,7 @@
 #include "engines/json/json.h"
 #include "engines/json/text.h"
 #include "engines/search/vector/blob.h"
+#include "shard/base/allowance.h"
 #include "shard/types/hash.h"
 
 #define JOINT 0xff
@@ -82,6 +83,8 @@ static bool is_too_much(size_t bytes, size_t fields, json_ref root, size_t *know
 
 /* ---- Reading fields for indexing */
 
+#define LARGE_FIELD_BYTES (1u << 20)
+
 struct gathering {
     const struct field *f;
     json_ref root;
@@ -153,6 +156,9 @@ static bool gather(void *ctx, json_ref v, const struct json_trail *trail)
             g->misfits = g->misfits || !add_one(g, it.value);
     }
     g->misfits |= is_too_much(g->all.len, 1, g->root, &g->content_bytes);
+    /* A spent allowance suspends the index, so it does not matter that this depends on memory. */
+    g->misfits |=
+        g->all.len > LARGE_FIELD_BYTES && g->all.len > json_memory(g->root) && allowance_is_spent();
     return !g->misfits && g->count <= g->only;
 }
 

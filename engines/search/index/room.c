@@ -125,6 +125,25 @@ bool room_end(struct index *ix)
     return false;
 }
 
+/* The text is collected in a buffer that doubles, and is then copied. */
+static bool may_read_on(void *index, int64_t grown)
+{
+    struct index *ix = index;
+    if (may_grow(ix, grown) && !headroom_has(2 * (size_t)grown)) ix->suspension.cause = OVER_MEMORY;
+    return !room_is_suspended(ix);
+}
+
+bool room_to_read(struct index *ix, const struct record *r)
+{
+    if (ix->def->on_json) allowance_begin(may_read_on, ix);
+    values_read(&ix->engine->now, ix->def, r);
+    if (!ix->def->on_json) return true;
+    (void)allowance_end();
+    if (likely(!room_is_suspended(ix))) return true;
+    suspend(ix);
+    return false;
+}
+
 bool room_for_document(struct index *ix)
 {
     if (likely(fits_workspace(ix, 0))) return true;
@@ -146,16 +165,27 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
 /* ---- A costly document. Copies reach the limit in different indexes, because they index in another
  * order. So all that read much of the document are suspended, and they resume together. */
 
+static bool cut_short(void *is_cut, int64_t grown)
+{
+    (void)grown;
+    *(bool *)is_cut = true;
+    return false;
+}
+
+/* A field is read no further than the size of its document, and then counts as that much. */
 static size_t bytes_read(struct index *ix, const struct index *failed, const struct record *r)
 {
     struct values *v = &ix->engine->now;
     size_t bytes = 0;
     if (!bytes_equal(ix->def->scope, failed->def->scope) || !index_wants(ix, ix->def->db, r))
         return 0;
+    bool is_cut = false;
+    allowance_begin(cut_short, &is_cut);
     values_read(v, ix->def, r);
+    (void)allowance_end();
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         bytes += v->v[i].len;
-    return bytes;
+    return is_cut ? bytes + value_bytes(r) : bytes;
 }
 
 void room_blame(const struct index *failed, const struct db_key *key, const struct record *r)
