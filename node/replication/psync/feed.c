@@ -7,12 +7,15 @@
 #include "node/replication/part.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/translate.h"
+#include "shard/base/headroom.h"
+#include "shard/base/log.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/tap.h"
 #include "shard/journal/part_record.h"
 #include "shard/rdb/form.h"
 #include "shard/rdb/landmark.h"
 #include "shard/rdb/rules_step.h"
+#include "shard/types/value.h"
 
 #define MULTI BYTES_LIT("*1\r\n$5\r\nMULTI\r\n")
 #define EXEC BYTES_LIT("*1\r\n$4\r\nEXEC\r\n")
@@ -20,6 +23,8 @@
 #define SELECT_0 BYTES_LIT("*2\r\n$6\r\nSELECT\r\n$1\r\n0\r\n")
 #define GETACK BYTES_LIT("*3\r\n$8\r\nREPLCONF\r\n$6\r\nGETACK\r\n$1\r\n*\r\n")
 #define KEEP_BYTES (1u << 20)
+#define UNASKED_BYTES (4u << 20)
+#define ARGUMENT_BYTES 16u /* Its length and line ends. */
 
 static struct shard_tap taps[SHARDS_MAX];
 
@@ -94,6 +99,25 @@ COLD static void give_up_replicas(void)
     backlog_unlock();
 }
 
+/* Makes room for an effect of about `bytes`. If the process cannot hold the collected commands and their
+ * copy in the backlog, they are dropped with the replicas, and this returns false. */
+static bool make_room(size_t bytes)
+{
+    size_t need = mine.out.len + bytes + KEEP_BYTES;
+    if (likely(need < UNASKED_BYTES || need <= mine.out.cap)) return true;
+    if (headroom_has(3 * need) && buf_try_room(&mine.out, bytes + KEEP_BYTES)) return true;
+    log_warning("replication",
+                "there is no memory to send %zu{bytes} bytes of writes at once, so all replicas "
+                "need a full sync",
+                need);
+    give_up_replicas();
+    buf_free(&mine.out);
+    mine.db = 0;
+    mine.group_at = 0;
+    if (mine.depth > 0) buf_add_bytes(&mine.out, MULTI);
+    return false;
+}
+
 /* Returns true if the RESTORE of a whole stream already covers this effect. It covers everything
  * except the state of idempotent producers. */
 static bool is_restored(const struct journal_head *head, const struct bytes *args)
@@ -154,6 +178,10 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
         add_part_landmark(head, args, argc);
         return;
     }
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += args[i].len + ARGUMENT_BYTES;
+    if (!make_room(bytes)) return;
     struct effect e = {&node.workers[t - taps]->shard, head, args, argc, mine.in_engine};
     if (!translate_effect(collect(head->db), &e)) give_up_replicas();
 }
@@ -181,7 +209,8 @@ static void on_value(const struct db_key *key, const struct record *r, bool begi
     bool is_stream = record_type(r) == VALUE_STREAM;
     if (!is_stream && rdb_form_of(r) == NULL) return;
     assert_slow((mine.in_stream || mine.in_engine) != begins);
-    if (begins && !is_muted() && !translate_value(collect(key->db), key->name, r))
+    if (begins && !is_muted() && make_room(value_bytes(r)) &&
+        !translate_value(collect(key->db), key->name, r))
         give_up_replicas();
     mine.in_stream = begins && is_stream;
     mine.in_engine = begins && !is_stream;
