@@ -44,6 +44,10 @@ cmd_run_conn across_run_outcome; /* Answers @OUTCOME. */
 /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
 admit_step across_peer_command;
 
+/* A read that names no key meets no claim. So it waits for the writes that are on their way to this
+ * node, and that a client may know of. Returns true if it has been postponed or refused. */
+bool across_stops_read(struct conn *c);
+
 /* ---- Any thread may call the next six functions. */
 
 /* Returns true if a reply could show a commit that may yet abort, and so must wait for the replicas. */

@@ -37,6 +37,8 @@ bool proxy_shows_blocked(const struct conn *c);
 bool proxy_watches(const struct conn *c); /* Returns true if c watches keys, here or elsewhere. */
 /* Returns true if no reply that c awaits rests on what this node has done as a primary. */
 bool proxy_has_all_pends(const struct conn *c);
+/* Returns true for a PUBLISH that need not wait, because the earlier requests only await their counts. */
+bool proxy_may_publish(const struct conn *c, const struct request *rq);
 /* Returns true if this node's replicas cannot vouch for the client's writes. c is NULL in a script. */
 bool proxy_wrote_elsewhere(const struct conn *c);
 /* If c's TXN was forwarded to another node, aborts it there. */

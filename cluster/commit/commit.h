@@ -108,6 +108,7 @@ struct commit_table { /* All but `host` starts as zero. */
     const struct commit_host *host;
     struct commit_part *bucket[COMMIT_BUCKETS];
     uint32_t lapse_ms; /* The host sets this field, to about a lease. */
+    struct buf denied; /* The last struct commit_id of each origin to which COMMIT_ASK said no. */
     /* Any thread may read the remaining fields. */
     _Atomic uint32_t unconfirmed, inherited; /* The homes that have decided and are not released. */
     _Atomic uint32_t count[COMMIT_APPLIED + 1]; /* The number of parts in each stage. */
@@ -118,6 +119,13 @@ struct commit_part *commit_find(const struct commit_table *t, struct commit_id i
 /* Returns true if a command of the transaction may create its part. Only the first may: a later one
  * would go on without the claims and writes that were lost. */
 bool commit_may_open(bool is_first);
+/* Returns true if the home of a transaction whose other parts vote early may be created. One of them
+ * may have asked for it already: here, or at another owner if the host's map is newer than the
+ * coordinator's was. */
+bool commit_may_open_home(const struct commit_table *t, struct commit_id id, bool has_newer_map);
+/* Returns true if a part may vote before the others have their claims. Its record keeps only the keys
+ * that it has written through a failover. */
+bool commit_may_vote_early(bool has_written_all_claims);
 /* Adds a part, whose id and slot the caller has set. */
 void commit_open(struct commit_table *t, struct commit_part *p, uint64_t now_ms);
 /* Claims a key for an open part. The caller has seen that nobody has claimed it. */
@@ -132,6 +140,8 @@ struct commit_reply {
     enum commit_answer answer;
     bool awaits_replicas; /* The answer may leave only when the replicas have all writes so far. */
 };
+/* Returns true if the message makes its part one that writes, even without effects. */
+bool commit_names_writer(const struct commit_message *m);
 /* The caller is the primary, and has the message's part or owns its slot. */
 struct commit_reply commit_take(struct commit_table *t, const struct commit_message *m,
                                 uint64_t now_ms);
@@ -155,12 +165,16 @@ bool commit_is_settled(const struct commit_table *t);
  * is the highest rank in which the transaction has a part, or -1. */
 bool commit_may_wait(int32_t highest, int32_t rank);
 
+/* The parts that are asked at once do not wait. Returns true if one that was refused may then do so.
+ * `highest` is the highest rank that was not refused, or -1. */
+bool commit_may_wait_after_all(int32_t highest, int32_t rank);
+
 /* Returns true if the request is one group's, and so only as durable as any request there. */
 bool commit_is_alone(uint32_t parts, bool names_several_groups);
 
 struct commit_member {
     uint16_t slot;
-    bool writes;
+    bool writes, has_voted;
     enum commit_verb verb;     /* What to send in this step. */
     enum commit_answer answer; /* The caller stores the answer here. */
 };
@@ -176,8 +190,9 @@ struct commit_round {
     struct buf peers;
 };
 void commit_round_begin(struct commit_round *r, struct commit_id id);
-/* Adds a part whose commands have all been answered. */
-void commit_round_add(struct commit_round *r, uint16_t slot, bool writes);
+/* Adds a part whose commands have all been answered. If any part has voted early, exactly those write
+ * that its peers have named. */
+void commit_round_add(struct commit_round *r, uint16_t slot, bool writes, bool has_voted);
 void commit_round_recover(struct commit_round *r, const struct commit_part *p);
 /* Takes the answers of the last step, and sets each member's next verb. The caller sends those,
  * waits for their answers and calls again. Returns false when the round is over. */
@@ -208,7 +223,11 @@ void commit_round_free(struct commit_round *r);
     X(LEAK, "a reply that no claim guards waits for the replicas while they may lack DECIDED") \
     X(WATCH, "a watched key counts as read") \
     X(NAMES, "a request that names several groups waits for replicas, wherever its effects fall") \
-    X(LAPSE, "a silent part gives way to those who wait for it")
+    X(LAPSE, "a silent part gives way to those who wait for it") \
+    X(EARLY, "a part votes early only if it has written every key that it has claimed") \
+    X(DENIED, "a home that has answered 'aborted' is never opened afterwards") \
+    X(RETURN, "a home is not opened if another owner may have answered for it") \
+    X(REFUSED, "a part that was refused waits only if it outranks all that were not")
 // clang-format on
 enum commit_rule {
 #define COMMIT_RULE(name, text) RULE_##name,

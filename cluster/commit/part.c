@@ -2,6 +2,7 @@
  * message does to them. */
 #include "cluster/commit/commit.h"
 #include "shard/base/assert.h"
+#include "shard/base/buf_array.h"
 #include "shard/base/planted.h"
 
 #ifdef MOON_TEST
@@ -37,6 +38,36 @@ static void insert(struct commit_table *t, struct commit_part *p)
 bool commit_may_open(bool is_first)
 {
     return is_first || !commit_keeps(ONCE);
+}
+
+static struct commit_id *last_denied(const struct commit_table *t, uint64_t origin)
+{
+    EACH_IN (struct commit_id, id, &t->denied)
+        if (id->origin == origin) return id;
+    return NULL;
+}
+
+static bool is_denied(const struct commit_table *t, struct commit_id id)
+{
+    const struct commit_id *last = last_denied(t, id.origin);
+    return last != NULL && (int64_t)(id.serial - last->serial) <= 0;
+}
+
+static void deny(struct commit_table *t, struct commit_id id)
+{
+    t->denied.tag = MEM_CLUSTER;
+    if (last_denied(t, id.origin) == NULL) buf_add(&t->denied, &id, sizeof id);
+    if (!is_denied(t, id)) *last_denied(t, id.origin) = id;
+}
+
+bool commit_may_open_home(const struct commit_table *t, struct commit_id id, bool has_newer_map)
+{
+    return !(is_denied(t, id) && commit_keeps(DENIED)) && !(has_newer_map && commit_keeps(RETURN));
+}
+
+bool commit_may_vote_early(bool has_written_all_claims)
+{
+    return has_written_all_claims || !commit_keeps(EARLY);
 }
 
 void commit_open(struct commit_table *t, struct commit_part *p, uint64_t now_ms)
@@ -110,6 +141,7 @@ void commit_clear(struct commit_table *t)
     for (uint32_t i = 0; i < COMMIT_BUCKETS; i++)
         while (t->bucket[i] != NULL)
             drop(t, t->bucket[i]);
+    buf_free(&t->denied);
 }
 
 /* Logs the part's next stage. */
@@ -188,11 +220,13 @@ static struct commit_reply by_absence(struct commit_table *t, uint16_t slot,
     return reply(answer, commit_keeps(ABSENCE));
 }
 
-static struct commit_reply ask(struct commit_table *t, struct commit_part *p, uint16_t slot)
+static struct commit_reply ask(struct commit_table *t, struct commit_part *p,
+                               const struct commit_message *m)
 {
     if (p != NULL && p->stage == COMMIT_DECIDED) return reply(COMMIT_YES, commit_keeps(DECIDE));
     if (p != NULL && p->stage == COMMIT_OPEN && commit_keeps(KILL)) drop(t, p);
-    return by_absence(t, slot, COMMIT_NO);
+    deny(t, m->id);
+    return by_absence(t, m->slot, COMMIT_NO);
 }
 
 static struct commit_reply apply(struct commit_table *t, struct commit_part *p, uint16_t slot)
@@ -218,6 +252,13 @@ static void finish(struct commit_table *t, struct commit_part *p, enum commit_ve
     drop(t, p);
 }
 
+bool commit_names_writer(const struct commit_message *m)
+{
+    for (size_t at = 0; m->verb == COMMIT_VOTE && at + 1 < m->peers.len; at += sizeof m->slot)
+        if (memcmp(m->peers.data + at, &m->slot, sizeof m->slot) == 0) return true;
+    return m->verb == COMMIT_DECIDE;
+}
+
 struct commit_reply commit_take(struct commit_table *t, const struct commit_message *m,
                                 uint64_t now_ms)
 {
@@ -226,9 +267,10 @@ struct commit_reply commit_take(struct commit_table *t, const struct commit_mess
     /* After a slot has moved here, its id can name another part of the same transaction. */
     if (p != NULL && p->slot != m->slot) p = NULL;
     if (p != NULL && p->stage == COMMIT_OPEN) p->due_ms = now_ms + COMMIT_SILENCE_MS;
+    if (p != NULL && commit_names_writer(m)) p->writes = true;
     if (m->verb == COMMIT_VOTE) return vote(t, p, m->peers);
     if (m->verb == COMMIT_DECIDE) return decide(t, p, m->peers);
-    if (m->verb == COMMIT_ASK) return ask(t, p, m->slot);
+    if (m->verb == COMMIT_ASK) return ask(t, p, m);
     if (m->verb == COMMIT_APPLY) return apply(t, p, m->slot);
     if (p != NULL) finish(t, p, m->verb);
     return reply(COMMIT_LOST, false);

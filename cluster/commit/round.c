@@ -12,6 +12,11 @@ bool commit_may_wait(int32_t highest, int32_t rank)
     return rank > highest || !commit_keeps(ORDER);
 }
 
+bool commit_may_wait_after_all(int32_t highest, int32_t rank)
+{
+    return rank > highest || !commit_keeps(REFUSED);
+}
+
 bool commit_is_alone(uint32_t parts, bool names_several_groups)
 {
     return parts == 1 && !(names_several_groups && commit_keeps(NAMES) && !planted(POP_ALONE));
@@ -22,12 +27,13 @@ void commit_round_begin(struct commit_round *r, struct commit_id id)
     *r = (struct commit_round){.id = id, .knows_all = true, .peers.tag = MEM_CLUSTER};
 }
 
-void commit_round_add(struct commit_round *r, uint16_t slot, bool writes)
+void commit_round_add(struct commit_round *r, uint16_t slot, bool writes, bool has_voted)
 {
-    assert(r->stage == ROUND_NEW);
+    assert(r->stage == ROUND_NEW && (!has_voted || (writes && r->home < r->count)));
     r->members = mem_resize(MEM_CLUSTER, r->members, r->count * sizeof *r->members,
                             (r->count + 1) * sizeof *r->members);
-    r->members[r->count] = (struct commit_member){.slot = slot, .writes = writes};
+    r->members[r->count] =
+        (struct commit_member){.slot = slot, .writes = writes, .has_voted = has_voted};
     r->home += r->home == r->count && !writes;
     r->count++;
 }
@@ -39,10 +45,10 @@ void commit_round_recover(struct commit_round *r, const struct commit_part *p)
     commit_round_begin(r, p->id);
     r->is_recovery = true;
     r->knows_all = p->stage == COMMIT_DECIDED;
-    if (p->stage == COMMIT_PREPARED) commit_round_add(r, peers[0], true);
-    commit_round_add(r, p->slot, true);
+    if (p->stage == COMMIT_PREPARED) commit_round_add(r, peers[0], true, false);
+    commit_round_add(r, p->slot, true, false);
     for (size_t i = 0; p->stage == COMMIT_DECIDED && i < p->peers.len / sizeof *peers; i++)
-        commit_round_add(r, peers[i], true);
+        commit_round_add(r, peers[i], true, false);
     /* The outcome of an applied part is known, and only its replicas have to confirm it. */
     if (p->stage == COMMIT_APPLIED) r->home = r->count;
 }
@@ -83,7 +89,7 @@ static void begin_vote(struct commit_round *r)
     EACH_MEMBER (m, r)
         if (m->writes && !is_home(r, m)) buf_add(&r->peers, &m->slot, sizeof m->slot);
     EACH_MEMBER (m, r)
-        m->verb = is_home(r, m)                        ? COMMIT_NOTHING
+        m->verb = is_home(r, m) || m->has_voted        ? COMMIT_NOTHING
                   : m->writes || commit_keeps(CONFIRM) ? COMMIT_VOTE
                                                        : COMMIT_ABORT;
 }

@@ -52,6 +52,9 @@ enum item_kind {
      * on the key's own node, and has the key and that result as its arguments. */
     ITEM_EVENTS,
     ITEM_NOTIFY,
+    /* From LEVEL_0_3 on: no item follows, so a part other than the home may vote early. Its arguments
+     * are the peers of a COMMIT_VOTE and the version of the coordinator's map. */
+    ITEM_VOTE,
     ITEM_KINDS
 };
 /* How a call is to run. On the wire these bits share a byte with the protocol. */
@@ -77,14 +80,15 @@ struct watch_proof {
     struct watch_ticket ticket; /* The watch of a client on the same node, if `keys` is 0. */
     uint64_t keys;              /* How many keys the peer itself must be watching. */
 };
-/* The reply is one string: a status, a byte that is 1 if the part writes, and then chunks. A node that
- * keeps history adds its time as a chunk after the results. */
+/* The reply is one string: a status, a byte of enum part_flag bits, and then chunks. A node that keeps
+ * history adds its time as a chunk after the results. */
+enum part_flag { PART_WRITES = 1 << 0, PART_HAS_VOTED = 1 << 1 };
 enum status {
     STATUS_LOST = COMMIT_LOST,
     STATUS_YES = COMMIT_YES,     /* The chunks are the results. */
     STATUS_NO = COMMIT_NO,       /* Another attempt may succeed. */
     STATUS_LATER = COMMIT_LATER, /* The node does not serve those keys now. */
-    STATUS_BUSY,                 /* A key is claimed. */
+    STATUS_BUSY,                 /* A key is claimed. If it is hot, the one chunk is its name. */
     STATUS_FINAL,                /* No attempt will succeed. The one chunk is the client's reply. */
     STATUS_COLD, /* Nothing has run, because values are being loaded. Send the items again. */
 };
@@ -95,10 +99,11 @@ MUST_CHECK bool wire__take_chunk(struct bytes *in, struct bytes *out);
 MUST_CHECK bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out);
 void wire__add_item(struct buf *out, const struct item *item);
 void wire__add_request(void *buf, const struct request *rq); /* Adds its arguments as an item. */
+enum status wire__status(const struct buf *reply); /* STATUS_LOST for an error or no reply. */
 /* Returns the command of an ITEM_CALL, or NULL. */
 const struct cmd_spec *wire__command(const struct bytes *argv, uint32_t argc);
 
-/* ---- This node's parts (store.c). Their table belongs to the thread that holds shard 0. */
+/* ---- This node's parts (store.c). A part belongs to the thread that holds the shard of its slot. */
 
 struct part {
     struct commit_part commit;
@@ -110,27 +115,46 @@ struct part {
     int64_t time_ms; /* The time of its writes in history, or 0 for the time of the node. */
     uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
     bool peeks, claims_all;
-    bool writes_in_place; /* It is a pipeline's, and some of its requests may write. */
-    atomic_bool has_run;  /* One of those requests has run. */
-    bool is_in_doubt;     /* Requests for its keys are refused instead of waiting. */
-    struct buf doubted;   /* The claims that are marked as in doubt. */
+    atomic_bool has_run; /* It is a pipeline's, and one of its requests has run. */
+    bool is_in_doubt;    /* Requests for its keys are refused instead of waiting. */
+    struct buf doubted;  /* The claims that are marked as in doubt. */
+    /* While others may know of writes that it has yet to apply: its number among such parts, and its
+     * neighbours on its shard. The number is otherwise 0. */
+    uint64_t pending;
+    struct part *older, *newer;
+};
+struct store_shard {
+    struct commit_table table;
+    struct timer sweep_timer;
+    struct part *oldest, *newest;   /* The pending parts. */
+    _Atomic uint64_t first_pending; /* The number of the oldest, or 0. */
 };
 extern struct across_store {
-    struct commit_table table;
+    struct store_shard shard[SHARDS_MAX];
     bool is_primary;
-    bool awaits_gap;        /* A claim of all keys waits, so no other part may take the next gap. */
+    atomic_bool awaits_gap; /* A claim of all keys waits, so no other part may take the next gap. */
     atomic_bool claims_all; /* A part has claimed all keys. */
-    struct buf refusal;     /* The error for which a part has just been found invalid, or empty. */
+    /* The numbers of the last part that has become pending, and of the last that a read awaits. */
+    _Atomic uint64_t last_pending, last_awaited;
 } store;
+/* The error for which this thread has just found a part invalid, or empty. */
+extern _Thread_local struct buf store__refusal;
 
-#define EACH_PART(p)                                                                               \
+#define EACH_STORE(s) for (struct store_shard *s = store.shard; s < store.shard + node.shards; s++)
+#define EACH_PART_OF(p, s)                                                                         \
     for (uint32_t bucket = 0; bucket < COMMIT_BUCKETS; bucket++)                                   \
-        for (struct commit_part *p = store.table.bucket[bucket]; p != NULL; p = p->next)
+        for (struct commit_part *p = (s)->table.bucket[bucket]; p != NULL; p = p->next)
+#define EACH_PART(p) EACH_STORE(each_store) EACH_PART_OF(p, each_store) /* All shards are held. */
 
+static inline struct store_shard *store__of(uint16_t slot)
+{
+    return &store.shard[slot_shard(slot, node.shards)];
+}
 static inline struct shard *store__shard(uint16_t slot)
 {
     return &node.workers[slot_shard(slot, node.shards)]->shard;
 }
+void store__init(void);
 struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
 /* Returns true if the key has a lock that is not a claim of p, which may be NULL. */
 bool store__is_locked(const struct part *p, const struct db_key *key);
@@ -142,6 +166,8 @@ MUST_CHECK bool store__apply(const struct db_key *key, uint32_t opcode, const st
                              uint32_t argc);
 /* Claims the keys that the draft has used without a claim. Returns false if one is locked. */
 bool store__claim_draft(struct part *p);
+bool store__has_written_claims(const struct part *p);
+void store__set_pending(struct part *p, bool on);
 /* Drops all parts, and on a primary rebuilds them from their records. All shards are held. */
 void store__reset(bool is_primary);
 /* For a node outside a cluster that has replayed a primary's WAL. Applies the PREPARED records whose
@@ -156,11 +182,16 @@ struct across_conn { /* The state of a connection. */
     struct attempt *attempt;
     bool has_left;    /* Its script was undone, and runs again across nodes. */
     struct buf query; /* The last query of its TXN, as across_describe_query() returns it. */
-    /* For a peer: its last message for a part, and that part's shards, or 0 if it has ended. */
-    struct head served;
-    uint64_t shards;
-    /* That part, if it is a pipeline's. It may have been freed (pipeline.c). */
+    struct served {   /* For a peer: a part that it has left behind. One may still be applied. */
+        struct head head;
+        uint64_t shards; /* The part's shards, or 0 if the entry is free. */
+    } served[2];
+    struct contender *waiter; /* Its place among those that wait for a claimed key, or NULL. */
+    /* The last pending part that its request number `awaits_for` has to wait for. */
+    uint64_t awaits, awaits_for;
+    /* For a peer: the part of a pipeline's batch. It may have been freed (pipeline.c). */
     struct part *batch;
+    struct commit_id batch_id;
     uint64_t claimed_ms; /* When a pipeline last asked for claims. */
 };
 struct across_conn *across__conn(struct conn *c);
@@ -173,11 +204,19 @@ struct conn *serve__find_conn(const struct worker *w, struct for_conn of);
 bool pipeline__may_claim(struct conn *c, struct bytes items);
 void pipeline__open(struct conn *c, struct part *p);
 
+/* ---- The order of those that wait (order.c), on their connection's worker. */
+void order__init(void);
+/* Returns the first of the keys for which somebody has waited longer than c, or NULL. */
+const struct db_key *order__first_awaited(struct conn *c, const struct buf *keys);
+bool order__postpones(struct conn *c, const struct buf *keys); /* Makes c wait for such a key. */
+void order__leave(struct across_conn *own);
+void order__tidy(struct worker *w); /* Call it at the end of each iteration. */
+
 /* ---- Recovery (recover.c), on worker 0. */
-void recover__note_part(void); /* Starts the sweeps. The caller holds shard 0. */
+void recover__note_part(uint16_t slot); /* Starts the sweeps. The caller holds the slot's shard. */
 /* Reports that a part's coordinator is gone. Any worker may call it. */
 void recover__leave(struct worker *w, const struct head *part);
-void recover__close(void);
+void recover__close(struct worker *w);
 
 /* ---- The coordinator (attempt.c). A request runs on a fiber, as a series of attempts. */
 
@@ -186,7 +225,9 @@ struct member { /* One group of an attempt. */
     uint16_t group, slot;
     int32_t rank;
     struct topo_id node;
-    bool has_part, writes;
+    bool has_part, writes, has_voted;
+    bool may_write;   /* One of the items that are yet to be sent may write. */
+    bool is_named;    /* ITEM_VOTE has named it as a part that writes. */
     bool is_due;      /* It gets the next message. One without items keeps its part from lapsing. */
     struct buf items; /* The items that are yet to be sent. */
     struct buf targets; /* For each of their results, the struct buf * that takes it. */
@@ -218,18 +259,23 @@ struct attempt {
     bool has_receipt;       /* Another node has forwarded the request with a ticket. */
     bool commits_txn;       /* The request is TXN COMMIT, whose client handles a conflict. */
     bool is_in_txn;         /* The request is one command of an open TXN. */
-    bool wants_all;         /* The next attempt claims all keys before it begins. */
+    bool is_orderly;        /* It has met others, and so asks the groups one after the other. */
+    bool may_go_to_owner;   /* The owner of a hot key could run the request instead. */
+    bool replies_early;     /* It may end at the decision, and leave the rest to a job. */
+    bool has_socket;
+    bool wants_all; /* The next attempt claims all keys before it begins. */
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
     struct line *line;
     struct attempt *next_in_batch;
-    bool is_in_batch;    /* A batch is running its commands. */
-    bool was_batched;    /* A batch has written its reply. */
+    /* A batch is running its commands, has written its reply, or has failed. */
+    enum { BATCH_NONE, BATCH_RUNS, BATCH_DONE, BATCH_FAILED } batch;
     struct draft *draft; /* For a TXN: its share on this node, until a part has adopted that. */
     uint32_t job_flags;
     uint8_t item_flags;        /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes, item_bytes;
     struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
+    struct buf turns;    /* The ids of the nodes that have woken it, while it has their turns. */
     uint64_t resumed_ms; /* When its fiber last began to run. */
     uint64_t script_since_ms; /* When its script began, plus the time that others made it wait. */
     struct buf reply;
@@ -244,6 +290,7 @@ struct attempt {
     int64_t time_ms;              /* The latest time that a part has reported, or 0. */
     bool names_several;           /* A command names keys of several groups. */
     bool peeks;
+    bool is_complete;    /* All its items are queued. */
     bool has_met_others; /* It has failed because of another transaction. */
     bool meets_cut;      /* It needs a node whose link is cut, and so claims nothing more. */
     bool is_unknown;     /* Its commit may or may not have happened. */
@@ -259,9 +306,12 @@ struct attempt {
 #define ACROSS_PATIENCE_MS 10000u /* A request is retried for this long. */
 
 extern struct across_stats {
-    _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos, pipeline_trips;
+    _Atomic uint64_t commits, retries, waits, refusals, recoveries, batched, undos, trips,
+        pipeline_trips;
 } across_stats;
 extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. */
+#define HOLD_BATCH                                                                                 \
+    COMMIT_VERBS /* That value holds the batches of pipelines once they have their claims. */
 
 /* Returns NULL if memory runs out. `run` starts in the next loop iteration. */
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a));
@@ -287,13 +337,18 @@ struct attempt *attempt__of_script(const struct shard *s);
 struct attempt *request__take(struct conn *c, const struct request *rq,
                               void (*run_fiber)(struct attempt *a));
 /* Runs the requests of a batch in one transaction. Returns true if it is committed. */
-bool request__try_batch(struct attempt *a, struct attempt *batch);
+bool request__try_batch(struct attempt *a, struct attempt *batch, bool is_retry);
 
 /* ---- Batches on hot keys (batch.c). */
 /* Returns true if a batch has run the request. Otherwise the caller makes an attempt of its own, and
  * then calls batch__hand_over(), which starts the requests that have joined it. */
 bool batch__join(struct attempt *a);
 void batch__hand_over(struct attempt *a);
+/* Returns true if the owner of one of its hot keys has run the request. */
+bool batch__ask_owner(struct attempt *a);
+/* Any thread may call these two. The first counts a refusal, and returns true if the key is hot. */
+bool batch__count_refusal(const struct db_key *key, uint64_t now_ms);
+void batch__note_hot(struct bytes name, uint64_t now_ms);
 void batch__close(void);
 
 /* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
@@ -386,11 +441,10 @@ void wake__init(void);
 const struct cmd_spec *wake__find(struct bytes name); /* Finds a peer's command that waits. */
 /* For a read of streams: writes each stream's last ID to `ends`, and puts it in place of a "$". */
 void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
-/* Waits for at most `ms` until one of the request's keys may have something, and adds the ids of the
- * nodes that have given it a turn to `turns`. Returns false if CLIENT UNBLOCK has ended the wait; an
+/* Waits for at most `ms` until one of the request's keys may have something, and notes the
+ * turns that it gets. Returns false if CLIENT UNBLOCK has ended the wait; an
  * error of that is then in a->reply. */
-bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms,
-                 struct buf *turns);
-void wake__pass(struct attempt *a, struct buf *turns); /* Ends those turns. */
+bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms);
+void wake__pass(struct attempt *a); /* Ends its turns. */
 
 #endif

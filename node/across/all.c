@@ -40,6 +40,7 @@ void all__claim(struct attempt *a)
 {
     uint64_t layout = peer__layout(a->map);
     const struct bytes argument = bytes_view(&layout, sizeof layout);
+    a->replies_early = false;
     for (uint32_t g = 0; g < a->map->groups_count; g++)
         if (a->map->groups[g].slots_count > 0)
             steps__queue(a, first_slot(a->map, g),

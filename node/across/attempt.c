@@ -132,7 +132,7 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     const struct buf empty = {.tag = MEM_CONN};
     *a = (struct attempt){
         .worker = c->worker, .conn = c, .runner = runner, .run = run, .timer.fire = on_timer};
-    a->calls = a->wanted = a->reply = a->messages = a->error = empty;
+    a->calls = a->wanted = a->turns = a->reply = a->messages = a->error = empty;
     arena_init(&a->arena);
     a->memory.tenant = c->unread.tenant;
     (void)proxy__client(c);
@@ -197,6 +197,7 @@ void attempt__await(struct attempt *a, struct proxy_job *j)
 {
     uint64_t excused_from_ms = attempt__now_ms(a) + TRIP_MS_MAX;
     a->job = j;
+    across_stats.trips += j->count > 0;
     for (uint32_t i = 0; i < j->count; i++)
         j->fragments[i].taker->len = 0;
     j->flags |= JOB_ONCE;
@@ -247,7 +248,9 @@ void attempt__forget(struct conn *c)
     struct across_conn *own = c->part[CONN_PART(across)];
     if (own == NULL) return;
     struct attempt *a = own->attempt;
-    if (own->shards != 0) recover__leave(c->worker, &own->served);
+    for (const struct served *s = own->served; s < own->served + COUNT_OF(own->served); s++)
+        if (s->shards != 0) recover__leave(c->worker, &s->head);
+    order__leave(own);
     if (a != NULL) {
         bool is_suspended = a->job != NULL || timer_armed(&a->timer);
         if (a->job != NULL) a->job->owner = NULL;
@@ -263,7 +266,7 @@ void attempt__forget(struct conn *c)
 
 static bool conn_may_move(struct conn *c)
 {
-    return across__conn(c)->attempt == NULL;
+    return across__conn(c)->attempt == NULL && across__conn(c)->waiter == NULL;
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)
@@ -276,7 +279,8 @@ static void describe(const struct conn *c, struct conn_traits *t)
 static void close_part(struct worker *w)
 {
     struct across_worker *aw = part_state(w, across);
-    if (w->index == 0) recover__close();
+    recover__close(w);
+    order__tidy(w);
     batch__close();
     undo__close();
     go_on(w);
@@ -291,6 +295,8 @@ static void follow_role(bool is_primary)
 
 static bool init(void)
 {
+    store__init();
+    order__init();
     serve__init();
     command__init();
     wake__init();
@@ -305,6 +311,7 @@ const struct worker_part across_part = {.state_bytes = sizeof(struct across_work
                                         .on_demand = true,
                                         .init = init,
                                         .go_on = go_on,
+                                        .iteration_end = order__tidy,
                                         .pending = pending,
                                         .conn_closed = attempt__forget,
                                         .conn_may_move = conn_may_move,

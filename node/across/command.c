@@ -235,10 +235,12 @@ static struct buf *queue_one(struct command *c, uint32_t k, const struct bytes *
                           first + 1 + count);
 }
 
-/* Trying a key takes a round trip. So a pop that has many asks first which of them exist. */
+/* Trying a key takes a round trip. So a pop that has many asks first which of them exist, and so
+ * does one that has been woken. */
 static void run_pop(struct command *c)
 {
-    uint32_t end = c->at[c->keys - 1] + 1, asked = c->keys > POP_KEYS_MAX ? c->keys - 1 : 0;
+    uint32_t end = c->at[c->keys - 1] + 1,
+             asked = c->keys > (c->attempt->turns.len > 0 ? 2 : POP_KEYS_MAX) ? c->keys - 1 : 0;
     struct buf **exists = arena_alloc(&c->attempt->arena, (asked + 1) * sizeof(struct buf *));
     for (uint32_t k = 0; k < asked; k++)
         exists[k] = COMMAND_QUEUE(c->attempt, c->rq, 0, BYTES_LIT("EXISTS"), key_of(c, k));

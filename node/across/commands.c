@@ -81,9 +81,9 @@ _Atomic enum commit_verb across_held_verb;
 
 static void run_hold_commits(struct call *c)
 {
-    static const char *const verbs[COMMIT_VERBS] = {"none",  "vote",  "decide", "ask",
-                                                    "apply", "abort", "end",    "leave"};
-    for (enum commit_verb verb = 0; verb < COMMIT_VERBS; verb++) {
+    static const char *const verbs[] = {"none",  "vote", "decide", "ask",  "apply",
+                                        "abort", "end",  "leave",  "batch"};
+    for (enum commit_verb verb = 0; verb <= HOLD_BATCH; verb++) {
         if (!bytes_is(c->argv[2], verbs[verb])) continue;
         across_held_verb = verb;
         reply_ok(c->reply);
@@ -97,7 +97,7 @@ static const struct cmd_spec cluster_subs[] = {
     {.name = "TRANSACTIONS", .run_conn = run_transactions, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_MULTI, .group = "cluster", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the parts", .summary = "Lists this node's parts of transactions across nodes.", .syntax = "", .tips = "nondeterministic_output"},
 };
 static const struct cmd_spec debug_subs[] = {
-    {.name = "HOLD-COMMITS", .run_conn = run_hold_commits, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Makes the commits that this node coordinates wait before a step.", .syntax = "<NONE | VOTE | DECIDE | ASK | APPLY | END>"},
+    {.name = "HOLD-COMMITS", .run_conn = run_hold_commits, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Makes the commits that this node coordinates wait before a step.", .syntax = "<NONE | VOTE | DECIDE | ASK | APPLY | END | BATCH>"},
 };
 static const struct cmd_spec rows[] = {
     {.name = "BACKUP.FINISH", .run_conn = run_finish, .arity = 2, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI, .spread = SPREAD_CONN, .rights = NEEDS_CAPTURE, .group = "server", .preset = PRESET_ADMIN, .since = "1.0.0", .complexity = "O(N), N the parts", .summary = "Finishes the transactions across nodes that a restore has cut.", .syntax = "ids"},
@@ -110,7 +110,9 @@ const struct cmd_table across_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 void across_info(struct info_writer *w, const struct info_sums *t)
 {
+    uint64_t undecided = 0;
     (void)t;
+    EACH_STORE(s) undecided += s->table.count[COMMIT_PREPARED];
     info_u64(w, "txn_across_commits", across_stats.commits);
     info_u64(w, "txn_across_retries", across_stats.retries);
     info_u64(w, "txn_across_refusals", across_stats.refusals);
@@ -118,8 +120,9 @@ void across_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "txn_across_recoveries", across_stats.recoveries);
     info_u64(w, "txn_across_batched", across_stats.batched);
     info_u64(w, "txn_across_undos", across_stats.undos);
+    info_u64(w, "txn_across_trips", across_stats.trips);
     info_u64(w, "txn_across_pipeline_trips", across_stats.pipeline_trips);
     info_u64(w, "txn_across_parts", claims.parts);
-    info_u64(w, "txn_across_undecided", store.table.count[COMMIT_PREPARED]);
+    info_u64(w, "txn_across_undecided", undecided);
     info_u64(w, "txn_across_in_doubt", claims.in_doubt);
 }

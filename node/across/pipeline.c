@@ -26,7 +26,8 @@ bool pipeline__takes(const struct conn *c, const struct request *rq)
     return config.strict_order && m->level >= LEVEL_0_3 && m->marks_count == 0 &&
            (spec_is_simple(rq->spec, rq->argc) ||
             (rq->argc == 2 && split__merge_of(rq->spec) != NULL)) &&
-           rq->spec->keys.first == 1 && !c->session.readonly && across_is_on(c);
+           rq->spec->keys.first == 1 && !(rq->spec->flags & CMD_LINKED) && !c->session.readonly &&
+           across_is_on(c);
 }
 
 /* Returns the first job after those that are to run as a batch, or the oldest job if none are. A large
@@ -96,8 +97,8 @@ static void claim_keys(struct proxy_client *p, const struct proxy_job *end)
 static bool is_granted(const struct fragment *f)
 {
     const struct upstream *u = upstream__find(f->job->client, f->node);
-    struct bytes status = f->state == FRAGMENT_DONE ? command__text(&f->reply) : BYTES_LIT("");
-    return status.len > 0 && status.data[0] == STATUS_YES && u != NULL && !u->lost;
+    return f->state == FRAGMENT_DONE && wire__status(&f->reply) == STATUS_YES && u != NULL &&
+           !u->lost;
 }
 
 void pipeline__release(struct proxy_client *p)
@@ -121,7 +122,16 @@ static void give_up(struct proxy_client *p)
 static void take_claims(struct proxy_client *p)
 {
     const struct proxy_job *claim = p->batch.claim;
-    bool is_valid = timer_armed(&claim->deadline) && claim->map == p->worker->map;
+    struct reactor *r = &p->worker->shard.reactor;
+    if (unlikely(across_held_verb == HOLD_BATCH)) {
+        if (!timer_armed(&p->retry)) reactor_arm(r, &p->retry, 2);
+        return;
+    }
+    bool is_valid =
+        (claim->map == p->worker->map ||
+         peer__layout(claim->map) == peer__layout(p->worker->map)) &&
+        (claim->done < claim->count ? timer_armed(&claim->deadline)
+                                    : reactor_mono_ms(r) + PIPELINE_MS / 2 < p->batch.until_ms);
     for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
         is_valid &= f->state == FRAGMENT_SENT || is_granted(f);
     if (!is_valid) give_up(p);
@@ -165,7 +175,7 @@ bool pipeline__may_claim(struct conn *c, struct bytes items)
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor), bytes = 0;
     uint64_t since_ms = own->claimed_ms + HOT_MS > now_ms ? own->claimed_ms : now_ms - HOT_MS;
     own->claimed_ms = now_ms;
-    /* A slot move would wait for the claims, while their requests wait for the move. */
+    /* A slot move needs moments without any claim. */
     if (migration_moving[c->worker->index]) return false;
     for (struct item item; wire__take_item(&items, &c->worker->args, &item);) {
         if (item.kind != ITEM_CLAIM) return false;
@@ -193,9 +203,10 @@ void pipeline__open(struct conn *c, struct part *p)
     for (size_t i = COUNT_IN(struct commit_claim, &p->commit.claims); i-- > 0;) {
         struct commit_claim claim = ((const struct commit_claim *)(void *)p->commit.claims.data)[i];
         claim.hash = proof_of(p->commit.id, claim.hash);
-        commit_claim(&store.table, &p->commit, claim);
+        commit_claim(&store__of(p->commit.slot)->table, &p->commit, claim);
     }
     across__conn(c)->batch = p;
+    across__conn(c)->batch_id = p->commit.id;
 }
 
 struct claimed_call {
@@ -204,34 +215,52 @@ struct claimed_call {
     const struct request *rq;
 };
 
-/* Without its claim the request is refused, and then sent again in its turn. */
+static bool each_unclaimed_key(struct step *step, bool (*each)(void *ctx, const struct db_key *key),
+                               void *ctx)
+{
+    const struct claimed_call *call = (struct claimed_call *)step;
+    return across__conn(call->conn)->batch != NULL || each(ctx, &call->rq->key);
+}
+
+/* Without its claim the request is refused, and then sent again. It may then run only for as long as
+ * the claims on the other nodes hide the later requests. */
 static void run_claimed(struct step *step, struct worker *w, struct reply *reply)
 {
     const struct claimed_call *call = (struct claimed_call *)step;
     struct across_conn *own = across__conn(call->conn);
     const struct shard *s = store__shard(call->rq->key.slot);
-    if (!key_locks_has(&s->locks, proof_of(own->served.id, call->rq->key.hash))) {
+    if (own->batch != NULL ? !key_locks_has(&s->locks, proof_of(own->batch_id, call->rq->key.hash))
+                           : clock_mono_ns(w->shard.reactor.clock) / 1000000 >
+                                 proxy__of(call->conn)->peer.until_ms) {
         own->batch = NULL;
         proxy__of(call->conn)->peer.fenced = true;
         reply_error(reply, RESEND_ERROR);
         return;
     }
-    own->batch->has_run = true;
+    if (own->batch != NULL) own->batch->has_run = true;
     cross_run_on(&w->cross, s->index, call->rq, reply, false);
     receipt_issue(receipt_ticket(call->conn, call->rq->spec->flags), step->shards, reply->out, 0);
 }
 
-enum admission pipeline__admit(struct conn *c, struct request *rq)
+bool pipeline__has_claim(const struct conn *c, const struct request *rq)
 {
     const struct across_conn *own = c->part[CONN_PART(across)];
-    if (likely(own == NULL || own->batch == NULL) || rq->spec->run == NULL || !request_has_key(rq))
-        return ADMISSION_RUN;
+    return unlikely(own != NULL && own->batch != NULL) && rq->spec->run != NULL &&
+           request_has_key(rq);
+}
+
+enum admission pipeline__admit(struct conn *c, struct request *rq)
+{
+    bool is_resent =
+        unlikely(proxy__of(c)->peer.until_ms != 0) && rq->spec->run != NULL && request_has_key(rq);
+    if (!is_resent && !pipeline__has_claim(c, rq)) return ADMISSION_RUN;
     if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
     struct claimed_call call = {.conn = c,
                                 .rq = rq,
                                 .step = {.shards = shard_bit(store__shard(rq->key.slot)->index),
                                          .writes = rq->spec->flags & MAY_WRITE,
-                                         .run = run_claimed}};
+                                         .run = run_claimed,
+                                         .each_key = each_unclaimed_key}};
     rq->key.db = c->session.db;
     rq->access = c->session.access;
     (void)dispatch_step(c, &(struct request){.spec = serve__keyless}, &call.step);

@@ -1,5 +1,5 @@
-/* node/across/recover.c: finishes the parts whose coordinator is gone, on worker 0. A sweep finds
- * them, and each gets a round on a fiber. Such a round talks to all primaries, including this one,
+/* node/across/recover.c: finishes the parts whose coordinator is gone, on worker 0. Each shard
+ * watches its own. A sweep takes them, and each gets a round on a fiber. Such a round talks to all primaries, including this one,
  * as a client without a socket. */
 #include "node/across/across_priv.h"
 #include "node/cluster/group.h"
@@ -10,7 +10,6 @@
 #define SWEEP_MS 25u
 #define RECOVERIES_MAX 32u /* The most rounds that run at a time. */
 
-static struct timer sweep_timer;
 static struct recovery {
     uint16_t slot;
     int64_t time_ms; /* The part's time in history. */
@@ -75,9 +74,9 @@ static void recover(void *worker, struct commit_part *p)
 
 /* ---- The sweep */
 
-static bool is_any_due(uint64_t now_ms)
+static bool is_any_due(struct store_shard *s, uint64_t now_ms)
 {
-    EACH_PART(p) if (commit_is_due(&store.table, p, now_ms)) return true;
+    EACH_PART_OF(p, s) if (commit_is_due(&s->table, p, now_ms)) return true;
     return false;
 }
 
@@ -85,32 +84,40 @@ static void sweep(struct worker *w)
 {
     if (node.stopping || node_loading() || node_is_busy() || w->map == NULL || !barrier_begin(w))
         return;
-    commit_sweep(&store.table, reactor_mono_ms(&w->shard.reactor), recover, w);
+    EACH_STORE(s) commit_sweep(&s->table, reactor_mono_ms(&w->shard.reactor), recover, w);
     barrier_end();
+}
+
+static void hear_of_due(struct worker *w, struct bytes unused)
+{
+    (void)unused;
+    worker_later(w, sweep);
 }
 
 static void on_sweep_timer(struct timer *t)
 {
-    struct worker *w = node.workers[0];
-    store.table.lapse_ms = cluster_group_settings.lease_ms;
-    if (is_any_due(reactor_mono_ms(&w->shard.reactor))) worker_later(w, sweep);
+    struct store_shard *s = container_of(t, struct store_shard, sweep_timer);
+    struct worker *w = node.workers[s - store.shard];
+    s->table.lapse_ms = cluster_group_settings.lease_ms;
+    if (!node.stopping && is_any_due(s, reactor_mono_ms(&w->shard.reactor)))
+        worker_notify(w, 0, hear_of_due, BYTES_LIT(""));
     if (claims.parts > 0) reactor_arm(&w->shard.reactor, t, SWEEP_MS);
 }
 
-void recover__note_part(void)
+void recover__note_part(uint16_t slot)
 {
-    struct reactor *r = &node.workers[0]->shard.reactor;
-    if (timer_armed(&sweep_timer)) return;
-    sweep_timer.fire = on_sweep_timer;
-    reactor_arm(r, &sweep_timer, SWEEP_MS);
-    reactor_wake(r);
+    struct timer *t = &store__of(slot)->sweep_timer;
+    if (timer_armed(t)) return;
+    t->fire = on_sweep_timer;
+    reactor_arm(&store__shard(slot)->reactor, t, SWEEP_MS);
+    reactor_wake(&store__shard(slot)->reactor);
 }
 
 static void hear_of_leave(struct worker *w, struct bytes body)
 {
     struct head left;
     memcpy(&left, body.data, sizeof left);
-    struct commit_part *p = commit_find(&store.table, left.id);
+    struct commit_part *p = commit_find(&store__of(left.slot)->table, left.id);
     uint64_t soon_ms = reactor_mono_ms(&w->shard.reactor) + SWEEP_MS;
     if (p != NULL && p->slot == left.slot &&
         p->due_ms + p->grace_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS)
@@ -119,12 +126,14 @@ static void hear_of_leave(struct worker *w, struct bytes body)
 
 void recover__leave(struct worker *w, const struct head *part)
 {
-    if (!node.stopping) worker_notify(w, 0, hear_of_leave, bytes_view(part, sizeof *part));
+    if (!node.stopping)
+        worker_notify(w, store__shard(part->slot)->index, hear_of_leave,
+                      bytes_view(part, sizeof *part));
 }
 
-void recover__close(void)
+void recover__close(struct worker *w)
 {
-    timer_cancel(node.workers[0]->shard.reactor.timers, &sweep_timer);
-    for (struct recovery *r = running; r < running + RECOVERIES_MAX; r++)
+    timer_cancel(w->shard.reactor.timers, &store.shard[w->index].sweep_timer);
+    for (struct recovery *r = running; w->index == 0 && r < running + RECOVERIES_MAX; r++)
         if (r->attempt != NULL) attempt__forget(&r->conn);
 }

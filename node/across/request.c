@@ -95,6 +95,7 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
     if (a->is_blocking) wake__note_ends(a, &calls_of(a)->rq, ends);
     EACH_REQUEST(of, batch)
     run_calls(a, of);
+    a->is_complete = true;
     EACH_REQUEST(of, command__finish(a) ? batch : NULL)
     if (of->is_exec) join_replies(of);
     digest_rights(a, rights_now);
@@ -102,6 +103,7 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
         steps__fail(a, FAILED_RETRY,
                     "TRYAGAIN The command did not run, because its user was changed meanwhile");
     bool is_committed = steps__commit(a);
+    a->is_orderly |= a->has_met_others;
     steps__end(a);
     arena_rewind(&a->arena, mark);
     return is_committed;
@@ -117,14 +119,13 @@ static bool only_reads(const struct attempt *batch)
     return true;
 }
 
-bool request__try_batch(struct attempt *a, struct attempt *batch)
+bool request__try_batch(struct attempt *a, struct attempt *batch, bool is_retry)
 {
-    a->wanted.len = 0;
-    a->peeks = only_reads(batch);
-    if (try_once(a, batch, NULL)) return true;
-    a->peeks = false;
-    across_stats.retries++;
-    return a->has_met_others && a->failure == FAILED_RETRY && try_once(a, batch, NULL);
+    if (!is_retry) a->wanted.len = 0;
+    a->is_orderly = is_retry;
+    a->peeks = !is_retry && only_reads(batch);
+    across_stats.retries += is_retry;
+    return try_once(a, batch, NULL);
 }
 
 static void give_up(struct attempt *a)
@@ -145,10 +146,13 @@ static void try_until_done(struct attempt *a, struct buf *ends)
 {
     uint64_t began_ms = attempt__now_ms(a);
     if (batch__join(a)) return;
+    a->is_orderly = false;
     a->next_in_batch = NULL;
     a->peeks = only_reads(a) && a->conn != NULL && proxy__of(a->conn)->watch.list.len == 0;
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
+    if (!is_committed && a->failure == FAILED_RETRY && batch__ask_owner(a)) return;
+    a->may_go_to_owner = false;
     for (uint32_t tries = 0; !is_committed; tries++) {
         uint32_t patience_ms = a->meets_cut ? CUT_PATIENCE_MS : ACROSS_PATIENCE_MS;
         if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= began_ms + patience_ms) {
@@ -181,7 +185,7 @@ static bool may_go_on(struct attempt *a, const struct request *rq)
 static void try_until_served(struct attempt *a)
 {
     struct request *rq = &calls_of(a)->rq;
-    struct buf ends = {.tag = MEM_CONN}, turns = {.tag = MEM_CONN};
+    struct buf ends = {.tag = MEM_CONN};
     int64_t timeout_ms = 0;
     const char *error =
         block_timeout_of(rq, reactor_now_ms(&a->worker->shard.reactor), &timeout_ms);
@@ -189,20 +193,20 @@ static void try_until_served(struct attempt *a)
     if (error != NULL) reply_error(&(struct reply){.out = &a->reply, .proto = 2}, error);
     for (uint32_t futile = 0; error == NULL && may_go_on(a, rq);) {
         try_until_done(a, &ends);
-        wake__pass(a, &turns);
+        wake__pass(a);
         uint64_t now_ms = attempt__now_ms(a);
         if (a->conn == NULL || !command__is_null(&a->reply)) break;
         /* Without the wait, a move replies as it does inside MULTI. */
         a->reply.len = 0;
         reply_null_array(&(struct reply){.out = &a->reply, .proto = calls_of(a)->proto});
         if (now_ms >= until_ms) break;
-        if (!wake__await(a, rq, buf_bytes(&ends), until_ms - now_ms, &turns)) break;
+        if (!wake__await(a, rq, buf_bytes(&ends), until_ms - now_ms)) break;
         if (attempt__now_ms(a) >= until_ms) break;
         futile = attempt__now_ms(a) <= now_ms + 1 ? futile + 1 : 0;
         if (futile > 3)
             attempt__sleep(a, futile < RETRY_PAUSE_MS_MAX ? futile : RETRY_PAUSE_MS_MAX);
     }
-    wake__pass(a, &turns);
+    wake__pass(a);
     buf_free(&ends);
 }
 
@@ -288,6 +292,8 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
         a->is_blocking = route__may_block(rq);
         a->pend = conn_pend(c);
     }
+    a->has_socket = true;
+    a->replies_early = !a->is_blocking && conn_pend_at(c, a->pend)->join == NULL;
     conn_wait(c, WAIT_ORDER);
     return a;
 }

@@ -34,6 +34,8 @@ struct message {
     struct draft *draft; /* The part's draft, or that of a TXN. */
     struct conn *txn;    /* With HEAD_IN_TXN: the connection that has the TXN, or NULL. */
     uint64_t layout;     /* The argument of ITEM_ALL, or 0 if there is no such item. */
+    struct bytes peers;  /* The arguments of ITEM_VOTE. The peers are empty if there is none. */
+    uint64_t map_version;
     bool follows_links;
     uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
@@ -61,9 +63,19 @@ static uint64_t shard_bit_of(uint16_t slot)
     return shard_bit(slot_shard(slot, node.shards));
 }
 
+static struct commit_table *table_of(const struct message *m)
+{
+    return &store__of(m->head.slot)->table;
+}
+
+static bool is_early_home(const struct message *m)
+{
+    return m->peers.len > 0 && memcmp(m->peers.data, &m->head.slot, sizeof m->head.slot) == 0;
+}
+
 static struct part *find_part(const struct message *m)
 {
-    struct commit_part *p = commit_find(&store.table, m->head.id);
+    struct commit_part *p = commit_find(table_of(m), m->head.id);
     return p != NULL && p->slot == m->head.slot ? container_of(p, struct part, commit) : NULL;
 }
 
@@ -318,8 +330,8 @@ static void adopt(struct message *m, const struct item *item)
 static void run_item(struct message *m, const struct item *item)
 {
     m->item_flags = item->flags;
-    if ((m->head.flags & HEAD_PIPELINE) && m->part != NULL)
-        m->part->writes_in_place |= (item->flags & ITEM_WRITES) != 0;
+    if ((m->head.flags & HEAD_PIPELINE) && m->part != NULL && (item->flags & ITEM_WRITES))
+        store__set_pending(m->part, true);
     m->draft->is_in_script = item->flags & ITEM_IN_SCRIPT;
     m->draft->allows_oom = item->flags & ITEM_ALLOWS_OOM;
     m->draft->is_helper = item->flags & ITEM_IS_HELPER;
@@ -346,7 +358,9 @@ static enum status admit_part(const struct message *m, const struct worker *w)
     if (m->part != NULL) {
         if (m->part->commit.stage != COMMIT_OPEN) return STATUS_NO;
     } else if (!commit_may_open(m->head.flags & HEAD_FIRST) ||
-               commit_find(&store.table, m->head.id) != NULL) {
+               commit_find(table_of(m), m->head.id) != NULL ||
+               (is_early_home(m) && !commit_may_open_home(table_of(m), m->head.id,
+                                                          w->map->map_version > m->map_version))) {
         return STATUS_NO;
     } else if (!migration_is_stable(w, m->head.slot)) {
         return STATUS_LATER;
@@ -375,6 +389,14 @@ static void prefetch(const struct db_key *keys, uint32_t count)
     db_prefetch_records(buckets, hashes, count);
 }
 
+static enum status refuse_busy(struct message *m, const struct db_key *key)
+{
+    if (!(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN | HEAD_PIPELINE)) &&
+        batch__count_refusal(key, reactor_mono_ms(&m->conn->worker->shard.reactor)))
+        wire__add_chunk(&m->results, key->name);
+    return STATUS_BUSY;
+}
+
 static enum status admit_items(struct message *m, const struct worker *w)
 {
     if (!is_serving(w) || (fence_is_up() && m->layout != 0)) return STATUS_LATER;
@@ -383,13 +405,16 @@ static enum status admit_items(struct message *m, const struct worker *w)
     enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
     if (status != STATUS_YES) return status;
     prefetch((const void *)m->keys.data, (uint32_t)COUNT_IN(struct db_key, &m->keys));
+    bool is_first_claim = m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN));
     EACH_KEY (key, m) {
         if (!migration_is_stable(w, key->slot) || fence_holds_key(key->name)) return STATUS_LATER;
-        if (store__is_locked(m->part, key)) return STATUS_BUSY;
-        if (m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN)) &&
-            claims_must_drain(w, key->slot))
-            return STATUS_BUSY;
+        if (store__is_locked(m->part, key)) return refuse_busy(m, key);
+        if (is_first_claim && claims_must_drain(w, key->slot)) return STATUS_BUSY;
     }
+    const struct db_key *awaited = is_first_claim && !(m->head.flags & HEAD_MAY_WAIT)
+                                       ? order__first_awaited(m->conn, &m->keys)
+                                       : NULL;
+    if (awaited != NULL) return refuse_busy(m, awaited);
     if ((m->head.flags & HEAD_PIPELINE) && !pipeline__may_claim(m->conn, m->body))
         return STATUS_BUSY;
     bool is_warm = true;
@@ -433,11 +458,12 @@ static void run_items(struct message *m, struct worker *w)
     if (claims_all(m)) store__claim_all(m->part);
     EACH_KEY (key, m)
         store__claim(m->part, key);
+    order__leave(across__conn(m->conn));
     if (m->head.flags & HEAD_PIPELINE) pipeline__open(m->conn, m->part);
     run_each_item(m, w);
     /* A command may have followed a link to another key of its slot. */
     if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
-        m->status = STATUS_BUSY;
+        m->status = STATUS_NO;
     assert(m->part->commit.stage == COMMIT_OPEN && (m->draft->shards & ~m->part->shards) == 0);
     m->part->commit.writes = m->draft->written != 0;
     int64_t time_ms = m->part->time_ms = history_time(m);
@@ -463,11 +489,12 @@ static void run_in_txn(struct message *m, struct worker *w)
 /* ---- Passing a verb to the state machine */
 
 /* A pause stops new commits, and lets those that are under way finish. */
-static enum status admit_verb(struct message *m, const struct worker *w)
+static enum status admit_verb(struct message *m, const struct worker *w,
+                              const struct commit_message *said)
 {
-    enum commit_verb verb = m->head.verb;
+    enum commit_verb verb = said->verb;
     bool is_open = m->part != NULL && m->part->commit.stage == COMMIT_OPEN;
-    bool begins_writing = is_open && m->part->commit.writes && verb <= COMMIT_DECIDE;
+    bool begins_writing = is_open && commit_names_writer(said);
     if (is_open && !commit_has_answer(verb)) return STATUS_YES;
     if (!is_serving(w) || (begins_writing && (pause_on() || across_is_held()))) return STATUS_LATER;
     if (m->part == NULL && w->map->group_of[m->head.slot] != w->map->nodes[w->map_me].group)
@@ -497,15 +524,15 @@ static void agree_on_time(struct message *m, const struct worker *w)
         wire__add_chunk(&m->results, bytes_view(&p->time_ms, sizeof p->time_ms));
 }
 
-static void run_verb(struct message *m, struct worker *w)
+static void run_verb(struct message *m, struct worker *w, enum commit_verb verb, struct bytes peers)
 {
-    if ((m->status = admit_verb(m, w)) != STATUS_YES) return;
+    const struct commit_message message = {verb, m->head.id, m->head.slot, peers};
+    if ((m->status = admit_verb(m, w, &message)) != STATUS_YES) return;
     if (m->part != NULL) agree_on_time(m, w);
-    const struct commit_message message = {m->head.verb, m->head.id, m->head.slot, m->body};
-    struct commit_reply r = commit_take(&store.table, &message, reactor_mono_ms(&w->shard.reactor));
+    struct commit_reply r = commit_take(table_of(m), &message, reactor_mono_ms(&w->shard.reactor));
     m->status = (enum status)r.answer;
-    if (store.refusal.len > 0) refuse(m, buf_bytes(&store.refusal));
-    buf_free(&store.refusal);
+    if (store__refusal.len > 0) refuse(m, buf_bytes(&store__refusal));
+    buf_free(&store__refusal);
     if (!r.awaits_replicas || !flows.leads) return;
     struct flow_client *fc = flow__client(m->conn);
     flow_commit_wait_output(m->conn);
@@ -515,31 +542,63 @@ static void run_verb(struct message *m, struct worker *w)
 
 /* ---- The step */
 
-static void run_in_part(struct message *m, struct worker *w)
+/* A part that keeps history needs the time of all parts for its vote. */
+static bool may_vote_early(const struct message *m)
+{
+    return m->status == STATUS_YES && m->peers.len > 0 && !is_early_home(m) &&
+           m->part->time_ms == 0 && commit_may_vote_early(store__has_written_claims(m->part));
+}
+
+static struct served *find_served(const struct message *m)
 {
     struct across_conn *own = across__conn(m->conn);
-    own->batch = NULL;
+    for (struct served *s = own->served; s < own->served + COUNT_OF(own->served); s++)
+        if (s->shards != 0 && memcmp(&s->head.id, &m->head.id, sizeof m->head.id) == 0) return s;
+    return NULL;
+}
+
+static void note_served(const struct message *m)
+{
+    struct served *known = find_served(m), *all = across__conn(m->conn)->served;
+    if (known == NULL && m->part == NULL) return;
+    if (known == NULL && all[0].shards != 0) all[1] = all[0];
+    *(known != NULL ? known : all) =
+        (struct served){m->head, m->part != NULL ? m->part->shards : 0};
+}
+
+static void run_in_part(struct message *m, struct worker *w)
+{
+    across__conn(m->conn)->batch = NULL;
     m->part = find_part(m);
     if (m->part != NULL && (m->part->shards & ~m->step.shards) != 0)
         m->status = STATUS_LATER; /* The part was rebuilt with other shards meanwhile. */
+    else if (m->head.verb != COMMIT_NOTHING)
+        run_verb(m, w, m->head.verb, m->body);
     else
-        (m->head.verb == COMMIT_NOTHING ? run_items : run_verb)(m, w);
+        run_items(m, w);
+    if (may_vote_early(m)) run_verb(m, w, COMMIT_VOTE, m->peers);
+    /* The attempt has failed, so those who wait need not wait for its coordinator to say so. */
+    if (m->status == STATUS_FINAL && m->head.verb == COMMIT_NOTHING)
+        (void)commit_take(
+            table_of(m),
+            &(struct commit_message){.verb = COMMIT_ABORT, .id = m->head.id, .slot = m->head.slot},
+            0);
     m->part = find_part(m);
-    own->served = m->head;
-    own->shards = m->part != NULL ? m->part->shards : 0;
+    note_served(m);
 }
 
 static void run_step(struct step *s, struct worker *w, struct reply *reply)
 {
     struct message *m = (struct message *)s;
     const struct part *decided = m->head.verb == COMMIT_DECIDE ? find_part(m) : NULL;
-    assert(worker_holds(w) & shard_bit(0));
+    assert(worker_holds(w) & shard_bit_of(m->head.slot));
     uint64_t logs = decided != NULL ? decided->draft.written | decided->draft.shards : 0;
     (m->head.flags & HEAD_IN_TXN ? run_in_txn : run_in_part)(m, w);
     uint8_t *out = reply_bulk_space(reply, 2 + m->results.len);
     if (out == NULL) return;
     out[0] = (uint8_t)m->status;
-    out[1] = m->part != NULL && m->part->commit.writes;
+    out[1] = m->part != NULL && m->part->commit.writes ? PART_WRITES : 0;
+    if (m->part != NULL && m->part->commit.stage == COMMIT_PREPARED) out[1] |= PART_HAS_VOTED;
     if (m->results.len > 0) memcpy(out + 2, m->results.data, m->results.len);
     if (logs != 0 && m->status == STATUS_YES)
         receipt_issue(receipt_ticket(m->conn, CMD_WRITE), logs, reply->out, 0);
@@ -552,7 +611,7 @@ static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struc
     const struct message *m = (struct message *)s;
     const struct worker *w = m->conn->worker;
     if (!(m->head.flags & HEAD_IN_TXN) &&
-        (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(&store.table, m->head.id) != NULL))
+        (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(table_of(m), m->head.id) != NULL))
         return true;
     const struct part *other = claims_all(m) ? store__oldest() : NULL;
     if (other != NULL) {
@@ -581,6 +640,13 @@ static bool add_drafted_key(void *message, const struct db_key *key)
     return true;
 }
 
+static bool are_slots(struct bytes peers)
+{
+    for (size_t at = 0; at + 1 < peers.len; at += 2)
+        if (peers.data[at + 1] >= SLOT_COUNT >> 8) return false;
+    return peers.len % 2 == 0;
+}
+
 /* Adds the keys and shards of an item. Returns false if it is malformed. */
 static bool survey_item(struct message *m, const struct item *item, struct key_locks *guests)
 {
@@ -592,6 +658,10 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
         if (item->argv[0].len != sizeof m->layout) return false;
         memcpy(&m->layout, item->argv[0].data, sizeof m->layout);
         m->step.shards = shards_all();
+    } else if (item->kind == ITEM_VOTE) {
+        if (item->argc != 2 || item->argv[1].len != sizeof m->map_version) return false;
+        memcpy(&m->map_version, item->argv[1].data, sizeof m->map_version);
+        return are_slots(m->peers = item->argv[0]);
     } else if (item->kind == ITEM_WATCH) {
         m->step.shards |= ticket_of(m, item).shards;
     } else if (item->kind == ITEM_ADOPT) {
@@ -622,33 +692,25 @@ static bool survey(struct message *m)
     return ok && rest.len == 0;
 }
 
-static bool are_slots(struct bytes peers)
-{
-    for (size_t at = 0; at + 1 < peers.len; at += 2)
-        if (peers.data[at + 1] >= SLOT_COUNT >> 8) return false;
-    return peers.len % 2 == 0;
-}
-
 static void serve(struct conn *c, const struct request *rq, struct message *m)
 {
-    const struct across_conn *own = across__conn(c);
+    const struct served *known = find_served(m);
     enum commit_verb verb = m->head.verb;
     uint8_t reply_mode = c->session.reply_mode;
-    bool is_known =
-        own->shards != 0 && memcmp(&own->served.id, &m->head.id, sizeof m->head.id) == 0;
     bool is_new = verb == COMMIT_NOTHING && (m->head.flags & HEAD_FIRST);
     struct request as = *rq;
     as.spec = c->last_spec = serve__keyless;
-    m->step.shards |= shard_bit(0) | shard_bit_of(m->head.slot);
+    if ((m->head.flags & HEAD_IN_TXN) && m->layout != 0 && across_stops_read(c)) return;
+    if (is_new && (m->head.flags & HEAD_MAY_WAIT) && order__postpones(c, &m->keys)) return;
+    m->step.shards |= shard_bit_of(m->head.slot);
     if (!(m->head.flags & HEAD_IN_TXN))
-        m->step.shards |= is_known ? own->shards : is_new ? 0 : shards_all();
+        m->step.shards |= known != NULL ? known->shards : is_new ? 0 : shards_all();
     else if (txn_of(m) != NULL && txn_draft(txn_of(m)) != NULL)
         m->step.shards |= txn_draft(txn_of(m))->shards;
-    m->step.writes = commit_has_answer(verb);
+    m->step.writes = commit_has_answer(verb) || m->peers.len > 0;
     if (verb != COMMIT_NOTHING && !commit_has_answer(verb)) c->session.reply_mode = REPLY_OFF;
     (void)dispatch_step(c, &as, &m->step);
     c->session.reply_mode = reply_mode;
-    if (c->waits & WAIT_KEY_LOCK) across_stats.waits++;
 }
 
 enum admission across_peer_command(struct conn *c, struct request *rq)
@@ -676,6 +738,7 @@ enum admission across_peer_command(struct conn *c, struct request *rq)
     else
         dispatch__reply_error(
             c, "ERR Another node cannot read this transaction. Set `databases` alike on all nodes");
+    if (c->waits & WAIT_KEY_LOCK) across_stats.waits++;
     buf_free(&m.keys);
     buf_free(&m.results);
     return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;

@@ -1,8 +1,9 @@
 /* node/across/steps.c: the steps of one attempt, on its fiber. It collects items for each group,
- * sends them in the order that rules out deadlocks, and drives the commit (cluster/commit). */
+ * sends them at once or in the order that rules out deadlocks, and drives the commit (cluster/commit). */
 #include "node/across/across_priv.h"
 #include "node/cluster/group.h"
 #include "node/cluster/silence.h"
+#include "node/pubsub/tracking.h"
 #include "shard/base/crc.h"
 
 #define UNKNOWN_ERROR                                                                              \
@@ -32,7 +33,7 @@ void steps__begin(struct attempt *a)
     a->map = slotmap_hold(a->worker->map);
     a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
     a->error.len = a->messages.len = a->result_bytes = a->item_bytes = 0;
-    a->has_met_others = a->meets_cut = a->is_unknown = a->names_several = false;
+    a->has_met_others = a->meets_cut = a->is_unknown = a->names_several = a->is_complete = false;
     a->touched_ms = attempt__now_ms(a);
     assert(a->gatherings == NULL);
     a->time_ms = 0;
@@ -88,6 +89,13 @@ struct member *steps__member(struct attempt *a, uint16_t slot)
     return *at = m;
 }
 
+static bool may_write(const struct item *item)
+{
+    const struct cmd_spec *spec =
+        item->kind == ITEM_CALL ? wire__command(item->argv, item->argc) : NULL;
+    return spec != NULL && route__may_change(spec);
+}
+
 void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
                   struct buf *second)
 {
@@ -95,6 +103,7 @@ void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, str
     if (a->failure != FAILED_NOT) return;
     struct item flagged = *item;
     flagged.flags |= a->item_flags;
+    m->may_write = m->may_write || may_write(item);
     size_t before = m->items.len;
     wire__add_item(&m->items, &flagged);
     a->item_bytes += m->items.len - before;
@@ -158,7 +167,8 @@ static enum status take_status(struct attempt *a, struct member *m, struct bytes
     if (len < 2) return take_error(a, wire);
     enum status status = wire.data[head];
     a->has_met_others |= status == STATUS_BUSY || status == STATUS_NO;
-    m->writes |= wire.data[head + 1] != 0;
+    m->writes |= wire.data[head + 1] & PART_WRITES;
+    m->has_voted = wire.data[head + 1] & PART_HAS_VOTED;
     *chunks_out = bytes_view(wire.data + head + 2, (size_t)len - 2);
     bool is_final = status == STATUS_FINAL || (status == STATUS_NO && a->commits_txn);
     if (is_final && wire__take_chunk(chunks_out, &chunk))
@@ -210,20 +220,42 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
     }
     if (a->failure == FAILED_NOT) take_time(a, chunks);
     m->items.len = m->targets.len = 0;
-    m->is_due = false;
-    m->has_part = true;
+    m->is_due = m->may_write = false;
+    m->has_part |= status != STATUS_BUSY || a->map->level < LEVEL_0_3;
 }
 
-static bool is_cold(const struct member *m)
+/* Returns true if the member has been refused, and is to get its items again and wait. */
+static bool waits_after_all(struct attempt *a, const struct member *m, int32_t highest)
 {
-    return m->reply.len > 4 && proxy__begins(buf_bytes(&m->reply), "$2\r\n") &&
-           m->reply.data[4] == STATUS_COLD;
+    if (wire__status(&m->reply) != STATUS_BUSY || a->peeks || a->is_in_txn) return false;
+    struct bytes text = command__text(&m->reply), chunks = bytes_view(text.data + 2, text.len - 2),
+                 hot;
+    if (wire__take_chunk(&chunks, &hot)) {
+        batch__note_hot(hot, attempt__now_ms(a));
+        if (a->may_go_to_owner &&
+            !topo_id_equal(m->node, a->worker->map->nodes[a->worker->map_me].info.id))
+            return false;
+    }
+    return commit_may_wait_after_all(highest, m->rank);
+}
+
+static void take_all_results(struct attempt *a, bool may_wait)
+{
+    int32_t highest = -1;
+    EACH_MEMBER (m, a)
+        if (m->has_part || (m->is_due && wire__status(&m->reply) != STATUS_BUSY)) highest = m->rank;
+    EACH_MEMBER (m, a) {
+        if (m->is_due && !may_wait && waits_after_all(a, m, highest)) m->is_due = false;
+        if (m->is_due && wire__status(&m->reply) != STATUS_COLD) take_results(a, m, may_wait);
+    }
 }
 
 static void address_share(struct attempt *a, const struct member *m, struct head *head)
 {
     head->flags |= HEAD_IN_TXN;
-    if (away__join(a->conn, m->node, m->slot)) return;
+    struct txn_place *place = away__join(a->conn, m->node, m->slot);
+    if (place != NULL) place->may_write |= m->may_write;
+    if (place != NULL) return;
     head->flags |= HEAD_OF_CLIENT;
     head->id = (struct commit_id){a->conn->id, a->conn->index};
 }
@@ -251,8 +283,7 @@ static void send_items(struct attempt *a, bool may_wait)
             add_message(j, m, &head, buf_bytes(&m->items));
         }
         attempt__await(a, j);
-        EACH_MEMBER (m, a)
-            if (m->is_due && !is_cold(m)) take_results(a, m, may_wait);
+        take_all_results(a, may_wait);
         if (is_any_due(a)) attempt__sleep(a, 1);
     }
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
@@ -266,24 +297,55 @@ bool steps__touch(struct attempt *a)
     if (a->is_in_txn || now_ms < a->touched_ms + lapse_ms / 4) return false;
     a->touched_ms = now_ms;
     EACH_MEMBER (m, a)
-        m->is_due = m->has_part;
+        m->is_due = m->has_part && !m->has_voted;
     return true;
 }
 
-/* The groups that may not wait get their items at once. The others follow in the order of rank. */
+/* Names the parts that write or may, so that they can vote with their last items. A home that is asked
+ * first need not know. */
+static void queue_votes(struct attempt *a)
+{
+    struct buf peers = {.tag = MEM_CONN};
+    EACH_MEMBER (m, a)
+        if (m->writes || m->may_write) buf_add(&peers, &m->slot, sizeof m->slot);
+    const struct bytes argv[] = {buf_bytes(&peers),
+                                 bytes_view(&a->map->map_version, sizeof a->map->map_version)};
+    EACH_MEMBER (m, a) {
+        m->is_named = (m->writes || m->may_write) && peers.len > sizeof m->slot;
+        if (m->is_named && (!a->is_orderly || m != a->members))
+            steps__queue(a, m->slot, &(struct item){.kind = ITEM_VOTE, .argc = 2, .argv = argv},
+                         NULL, NULL);
+    }
+    buf_free(&peers);
+}
+
+static uint32_t count_with_items(const struct attempt *a)
+{
+    uint32_t count = 0;
+    EACH_MEMBER (m, a)
+        count += m->items.len > 0;
+    return count;
+}
+
+/* The groups get their items at once, and do not wait. After a conflict, those that may wait follow in
+ * the order of rank instead. */
 bool steps__flush(struct attempt *a)
 {
     int32_t highest = -1;
+    bool is_old = a->map->level < LEVEL_0_3, is_orderly = a->is_orderly || is_old;
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
     (void)steps__touch(a);
+    if (a->is_complete && !is_old && across_held_verb != COMMIT_VOTE &&
+        (is_orderly ? a->commits_txn && count_with_items(a) == 2 : count_with_items(a) > 0))
+        queue_votes(a);
+    bool at_once = a->peeks || a->is_in_txn || (!is_orderly && count_with_items(a) > 1);
     EACH_MEMBER (m, a) {
         if (m->has_part) highest = m->rank;
         a->meets_cut |= cluster_cut_ms(m->node) > 0;
     }
     if (a->meets_cut) steps__fail(a, FAILED_RETRY, LOST_ERROR);
     EACH_MEMBER (m, a)
-        m->is_due |=
-            m->items.len > 0 && (a->peeks || a->is_in_txn || !commit_may_wait(highest, m->rank));
+        m->is_due |= m->items.len > 0 && (at_once || !commit_may_wait(highest, m->rank));
     send_items(a, false);
     EACH_MEMBER (m, a) {
         if (m->items.len == 0) continue;
@@ -295,6 +357,52 @@ bool steps__flush(struct attempt *a)
 }
 
 /* ---- The commit */
+
+static enum commit_answer answer_of(enum status status)
+{
+    return status <= STATUS_LATER ? (enum commit_answer)status : COMMIT_LATER;
+}
+
+/* Ends a round whose attempt is over. Each member that writes has a fragment. */
+static void take_applied(struct proxy_job *j)
+{
+    struct commit_round *r = j->owner;
+    const struct fragment *f = j->fragments;
+    struct conn *c = j->client->conn;
+    for (uint32_t i = 0; c != NULL && i < r->count; i++)
+        if (r->members[i].writes) r->members[i].answer = answer_of(wire__status(&f++->reply));
+    f = j->fragments;
+    for (uint32_t i = 0; c != NULL && i < r->count; i++) {
+        if (i == 0) (void)commit_round_step(r);
+        const struct head head = {r->id, r->members[i].slot, (uint8_t)r->members[i].verb, 0, 0};
+        if (r->members[i].writes) steps__tell(j->client, f++->node, head);
+    }
+    if (c != NULL) conn_answer(c, j->pend, BYTES_LIT(""));
+    commit_round_free(r);
+    mem_free(MEM_CONN, r, sizeof *r);
+}
+
+/* The job gets the round, and a place without a reply that keeps the connection open. */
+static void apply_afterwards(struct attempt *a, struct commit_round *r, struct proxy_job *j)
+{
+    struct conn *c = a->conn;
+    j->owner = memcpy(mem_alloc(MEM_CONN, sizeof *r), r, sizeof *r);
+    *r = (struct commit_round){.stage = ROUND_OVER, .outcome = COMMIT_COMMITTED};
+    j->flags |= JOB_ONCE;
+    j->only_applies = true;
+    j->deliver = take_applied;
+    if (a->has_socket) j->pend = conn_pend(c);
+    if (a->has_socket) conn_resume(c, WAIT_ORDER);
+    job__submit(j);
+}
+
+/* A flush, the client's cache and its messages would show that the other parts are yet to apply. */
+static bool may_reply(const struct attempt *a, const struct commit_round *r)
+{
+    return r->outcome == COMMIT_COMMITTED && a->replies_early && a->messages.len == 0 &&
+           a->map->level >= LEVEL_0_3 && tracking_of(a->conn) == NULL &&
+           across_held_verb == COMMIT_NOTHING;
+}
 
 static void run_step(struct attempt *a, struct commit_round *r, struct member **of)
 {
@@ -312,13 +420,17 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
                     m.peers);
     }
     if (j == NULL) return;
+    if (may_reply(a, r)) {
+        apply_afterwards(a, r, j);
+        return;
+    }
     attempt__await(a, j);
     for (uint32_t i = 0; i < r->count; i++) {
         if (!commit_has_answer(r->members[i].verb)) continue;
         struct bytes chunks;
         enum status status = take_status(a, of[i], &chunks);
         if (status == STATUS_YES) take_time(a, chunks);
-        r->members[i].answer = status <= STATUS_LATER ? (enum commit_answer)status : COMMIT_LATER;
+        r->members[i].answer = answer_of(status);
     }
 }
 
@@ -338,12 +450,27 @@ void steps__run_round(struct attempt *a, struct commit_round *r, struct member *
     }
 }
 
+/* The record of an early vote says which parts write. Returns false if another has written too. */
+static bool take_early_votes(struct attempt *a)
+{
+    bool has_any = false;
+    EACH_MEMBER (m, a)
+        has_any |= m->has_voted;
+    EACH_MEMBER (m, a) {
+        if (has_any && m->writes && !m->is_named) steps__fail(a, FAILED_RETRY, BUSY_ERROR);
+        m->writes |= has_any && m->is_named;
+    }
+    a->is_orderly |= a->failure != FAILED_NOT;
+    return a->failure == FAILED_NOT;
+}
+
 bool steps__commit(struct attempt *a)
 {
     struct commit_round r;
     struct member **of =
         arena_alloc(&a->arena, (a->map->groups_count + 1) * sizeof(struct member *));
-    if (!steps__flush(a)) {
+    a->is_complete = true;
+    if (!steps__flush(a) || !take_early_votes(a)) {
         EACH_MEMBER (m, a)
             if (m->has_part && a->conn != NULL) tell(a, m, COMMIT_ABORT);
         return false;
@@ -353,10 +480,11 @@ bool steps__commit(struct attempt *a)
         assert(m->items.len == 0 && (m->has_part || !m->writes) && !(a->peeks && m->writes));
         if (!m->has_part) continue;
         of[r.count] = m;
-        commit_round_add(&r, m->slot, m->writes);
+        commit_round_add(&r, m->slot, m->writes, m->has_voted);
     }
+    if (r.count == 0) r.outcome = COMMIT_COMMITTED;
     if (r.count > 0) steps__run_round(a, &r, of);
-    enum commit_outcome outcome = r.count > 0 ? r.outcome : COMMIT_COMMITTED;
+    enum commit_outcome outcome = r.outcome;
     for (uint32_t i = r.home + 1; outcome == COMMIT_UNKNOWN && i < r.count; i++) {
         if (!of[i]->writes) continue;
         outcome = outcome__find(a, of[i]);

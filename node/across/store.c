@@ -1,6 +1,6 @@
 /* node/across/store.c: this node's parts of transactions: their claims, drafts and records. It is
- * the host of the state machine in cluster/commit. The calling thread holds shard 0, which guards
- * the table, and the shards of the part. */
+ * the host of the state machine in cluster/commit. Each shard has a table of the parts that are
+ * named by its slots. The calling thread holds all shards of the part. */
 #include "engines/temporal/temporal.h"
 #include "node/across/across_priv.h"
 #include "node/dispatch/ask.h"
@@ -30,6 +30,11 @@ struct record_name {
 static struct part *part_of(struct commit_part *p)
 {
     return container_of(p, struct part, commit);
+}
+
+static struct commit_table *table_of(const struct part *p)
+{
+    return &store__of(p->commit.slot)->table;
 }
 
 /* ---- Records */
@@ -165,7 +170,7 @@ void store__claim(struct part *p, const struct db_key *key)
            !(key_locks_kinds(&store__shard(key->slot)->locks, key->hash) >> LOCK_CLAIM & 1));
     p->claimed |= shard_bit(store__shard(key->slot)->index);
     key_locks_add(&p->own, key->hash, LOCK_CLAIM);
-    commit_claim(&store.table, &p->commit, (struct commit_claim){key->hash, key->slot});
+    commit_claim(table_of(p), &p->commit, (struct commit_claim){key->hash, key->slot});
 }
 
 void store__claim_all(struct part *p)
@@ -174,7 +179,7 @@ void store__claim_all(struct part *p)
     p->claims_all = true;
     claims.yield_until_ms = 0;
     store.awaits_gap = false;
-    commit_claim(&store.table, &p->commit, (struct commit_claim){CLAIM_OF_ALL, p->commit.slot});
+    commit_claim(table_of(p), &p->commit, (struct commit_claim){CLAIM_OF_ALL, p->commit.slot});
 }
 
 const struct part *store__oldest(void)
@@ -213,6 +218,35 @@ static bool claim_unless_locked(void *part, const struct db_key *key)
 bool store__claim_draft(struct part *p)
 {
     return draft_each_key(&p->draft, claim_unless_locked, p);
+}
+
+static void note_written(void *hashes, const struct db_key *key, uint32_t opcode,
+                         const struct bytes *args, uint32_t argc)
+{
+    (void)opcode, (void)args, (void)argc;
+    key_locks_add(hashes, key->hash, LOCK_CLAIM);
+}
+
+bool store__has_written_claims(const struct part *p)
+{
+    struct key_locks written = {.cap_min = p->own.cap};
+    if (!p->commit.writes || p->layout != 0 || draft_has_predicates(&p->draft)) return false;
+    draft_each_effect(&p->draft, note_written, &written);
+    bool has = written.count == p->own.count;
+    key_locks_free(&written);
+    return has;
+}
+
+void store__set_pending(struct part *p, bool on)
+{
+    struct store_shard *s = store__of(p->commit.slot);
+    if (on == (p->pending != 0)) return;
+    if (on) p->older = s->newest;
+    *(p->older != NULL ? &p->older->newer : &s->oldest) = on ? p : p->newer;
+    *(p->newer != NULL ? &p->newer->older : &s->newest) = on ? p : p->older;
+    p->pending = on ? ++store.last_pending : 0;
+    s->first_pending = s->oldest != NULL ? s->oldest->pending : 0;
+    if (!on) claims_wake();
 }
 
 static void set_lock(uint16_t slot, uint64_t hash, bool on)
@@ -281,6 +315,7 @@ void store__note_doubt(struct part *p)
                 "a transaction across nodes has been unfinished for ten seconds, because "
                 "another primary does not answer. CLUSTER TRANSACTIONS lists it");
     set_doubt(p, true);
+    claims_wake();
 }
 
 /* ---- The host of the state machine */
@@ -289,14 +324,14 @@ void store__note_doubt(struct part *p)
 static bool meets_pipeline(const struct part *p)
 {
     if (!p->peeks || !draft_has_predicates(&p->draft)) return false;
-    EACH_PART(other) if (part_of(other)->writes_in_place) return true;
+    EACH_PART(other) if (other->stage == COMMIT_OPEN && part_of(other)->pending != 0) return true;
     return false;
 }
 
 static bool host_is_valid(struct commit_table *t, struct commit_part *commit)
 {
     struct part *p = part_of(commit);
-    struct reply reply = {.out = &store.refusal, .proto = 2};
+    struct reply reply = {.out = &store__refusal, .proto = 2};
     (void)t;
     if (across_threatens(&p->draft) || meets_pipeline(p) ||
         (p->layout != 0 && p->layout != peer__layout(worker_self()->map)))
@@ -334,6 +369,7 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     if (what & COMMIT_ERASE) put_record(commit->id, commit->slot, BYTES_LIT(""));
     temporal_fix_time(0);
     cross_tx_end(&logs);
+    store__set_pending(p, commit->stage == COMMIT_PREPARED);
     if ((what & COMMIT_EFFECTS) && (p->draft.documents > 1 || p->commit.is_inherited))
         ask_note_commit();
     (void)slab_use(own);
@@ -357,7 +393,7 @@ static bool host_is_awaited(struct commit_table *t, struct commit_part *commit)
         return false; /* Its claims hide writes that others have yet to catch up with. */
     EACH_IN (const struct commit_claim, claim, &commit->claims)
         if (claims.met_ms[claim->slot % COUNT_OF(claims.met_ms)] >= p->since_ms) return true;
-    return p->claims_all;
+    return p->claims_all || (p->pending != 0 && p->pending <= store.last_awaited);
 }
 
 static void host_mark(struct commit_table *t, uint16_t slot)
@@ -380,6 +416,7 @@ static void host_free(struct commit_table *t, struct commit_part *commit)
     EACH_SHARD (i, p->shards)
         draft_collect(&node.workers[i]->shard);
     set_presence(p, false);
+    store__set_pending(p, false);
     key_locks_free(&p->own);
     mem_free(MEM_CLUSTER, p, sizeof *p);
     if (migration_moving[worker_self()->index]) migration_wake();
@@ -387,7 +424,13 @@ static void host_free(struct commit_table *t, struct commit_part *commit)
 
 static const struct commit_host host = {host_is_valid, host_write,      host_mark, host_lock,
                                         host_announce, host_is_awaited, host_free};
-struct across_store store = {.table.host = &host, .refusal.tag = MEM_CLUSTER};
+struct across_store store;
+_Thread_local struct buf store__refusal = {.tag = MEM_CLUSTER};
+
+void store__init(void)
+{
+    EACH_STORE(s) s->table.host = &host;
+}
 
 /* ---- Creating parts */
 
@@ -403,7 +446,7 @@ static struct part *part_new(struct worker *w, struct commit_id id, uint16_t slo
         .since_ms = reactor_mono_ms(&w->shard.reactor)};
     p->draft.is_part = true;
     set_presence(p, true);
-    recover__note_part();
+    recover__note_part(slot);
     return p;
 }
 
@@ -413,7 +456,7 @@ struct part *store__open(struct worker *w, const struct head *h, struct bytes sc
     p->peeks = h->flags & HEAD_PEEKS;
     p->draft.is_alone = !p->peeks;
     p->draft.now_ms = w->shard.run.now_ms;
-    commit_open(&store.table, &p->commit, p->since_ms);
+    commit_open(table_of(p), &p->commit, p->since_ms);
     return p;
 }
 
@@ -446,7 +489,8 @@ static void rebuild(const struct record_name *name)
         buf_add_bytes(&p->commit.peers, s.peers);
         for (struct item e; wire__take_item(&s.effects, &w->args, &e); arena_rewind(&w->args, mark))
             add_claims(p, &e);
-        commit_rebuild(&store.table, &p->commit);
+        commit_rebuild(table_of(p), &p->commit);
+        store__set_pending(p, s.stage == COMMIT_PREPARED);
     }
     buf_free(&s.value);
 }
@@ -473,7 +517,7 @@ void store__reset(bool is_primary)
     assert(workers_are_paused());
     struct slab *own = slab_use(worker_self()->shard.slab);
     struct buf names = {.tag = MEM_CLUSTER};
-    commit_clear(&store.table);
+    EACH_STORE(s) commit_clear(&s->table);
     store.is_primary = is_primary;
     if (is_primary) list_records(&names);
     EACH_IN (const struct record_name, name, &names)
@@ -532,15 +576,18 @@ void across_loaded(struct worker *w)
 
 bool across_holds_slot(uint16_t slot)
 {
-    return store.claims_all || commit_holds_slot(&store.table, slot);
+    EACH_STORE(s) if (commit_holds_slot(&s->table, slot)) return true;
+    return store.claims_all;
 }
 
 bool across_may_leak(bool names_no_key)
 {
-    return commit_may_leak(&store.table, names_no_key);
+    EACH_STORE(s) if (commit_may_leak(&s->table, names_no_key)) return true;
+    return false;
 }
 
 bool across_is_settled(void)
 {
-    return commit_is_settled(&store.table);
+    EACH_STORE(s) if (!commit_is_settled(&s->table)) return false;
+    return true;
 }

@@ -123,6 +123,7 @@ enum admission across_ask_in_txn(struct conn *c, struct request *rq)
     struct search s = {.step = {.run = run_search, .shards = shards_all()}, .peer = c, .asked = rq};
     struct asker asker;
     if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
+    if (across_stops_read(c)) return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
     if (!read_search(&s, rq->argv[--rq->argc], &asker))
         return refuse(c, "ERR Another node cannot read this query");
     if (!barrier_begin(w)) return refuse(c, STOPS_ERROR);
@@ -154,7 +155,8 @@ static bool take_slot(void *slot_out, const struct db_key *key)
 
 static void queue_share(struct attempt *a, struct txn_place place, struct bytes holder)
 {
-    const struct member *m = steps__member(a, place.slot);
+    struct member *m = steps__member(a, place.slot);
+    m->may_write = place.may_write;
     if (!topo_id_equal(m->node, place.node) || m->items.len > 0)
         steps__fail_with(a, FAILED_RETRY, BYTES_LIT(""));
     steps__queue(a, place.slot, &(struct item){.kind = ITEM_ADOPT, .argc = 1, .argv = &holder},
@@ -167,7 +169,8 @@ static void queue_shares(struct attempt *a)
     EACH_IN (const struct txn_place, place, &proxy__of(a->conn)->txn_places)
         queue_share(a, *place, BYTES_LIT(""));
     struct txn_place here = {.node = w->map->nodes[w->map_me].info.id,
-                             .slot = route__home(w, BYTES_LIT("")).slot};
+                             .slot = route__home(w, BYTES_LIT("")).slot,
+                             .may_write = a->draft->written != 0};
     const struct for_conn client = {.id = a->conn->id, .index = a->conn->index};
     (void)draft_each_key(a->draft, take_slot, &here.slot);
     if (a->draft->shards != 0)
@@ -204,7 +207,8 @@ void across_commit_txn(struct conn *c, const struct request *rq)
     /* The other shares must outlive the end of the transaction here. */
     size_t places = p->txn_places.len;
     p->txn_places.len = 0;
-    a->commits_txn = true;
+    a->is_orderly = true; /* A refusal would be a conflict, where a wait may find none. */
+    a->commits_txn = a->has_socket = a->replies_early = true;
     a->draft = arena_alloc(&a->arena, sizeof *a->draft);
     bool is_handed_over = txn_hand_over(c, a->draft, error);
     assert(is_handed_over); /* TXN COMMIT has just made the same checks. */

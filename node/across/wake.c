@@ -171,8 +171,7 @@ static void recheck(struct timer *t)
     reactor_arm(&a->worker->shard.reactor, t, RECHECK_MS);
 }
 
-bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms,
-                 struct buf *turns)
+bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms)
 {
     struct recheck r = {.timer.fire = recheck, .attempt = a, .rq = rq};
     struct arena_mark mark = arena_mark(&a->arena);
@@ -189,7 +188,7 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
     attempt__await(a, j);
     timer_cancel(a->worker->shard.reactor.timers, &r.timer);
     EACH_MEMBER (m, a) {
-        if (proxy__begins(buf_bytes(&m->reply), "+")) buf_add(turns, &m->node, sizeof m->node);
+        if (proxy__begins(buf_bytes(&m->reply), "+")) buf_add(&a->turns, &m->node, sizeof m->node);
         if (!proxy__begins(buf_bytes(&m->reply), "-UNBLOCKED")) continue;
         a->reply.len = 0;
         buf_add_bytes(&a->reply, buf_bytes(&m->reply));
@@ -200,10 +199,10 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
 }
 
 /* A channel that closes passes its turn on by itself. */
-void wake__pass(struct attempt *a, struct buf *turns)
+void wake__pass(struct attempt *a)
 {
-    EACH_IN (const struct topo_id, id, turns)
+    EACH_IN (const struct topo_id, id, &a->turns)
         if (a->conn != NULL && a->worker->map->level >= LEVEL_0_3)
             upstream__tell(upstream__find(proxy__of(a->conn), *id), &BYTES_LIT("@PASS"), 1);
-    buf_free(turns);
+    buf_free(&a->turns);
 }

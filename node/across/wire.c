@@ -64,6 +64,12 @@ bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out)
     return true;
 }
 
+enum status wire__status(const struct buf *reply)
+{
+    struct bytes text = reply->len > 0 ? command__text(reply) : BYTES_LIT("");
+    return text.len >= 2 ? text.data[0] : STATUS_LOST;
+}
+
 /* A coordinator's own commands have their original names, even after rename-command. */
 const struct cmd_spec *wire__command(const struct bytes *argv, uint32_t argc)
 {

@@ -257,7 +257,9 @@ static void keep_returned(struct conn *c, const struct msg_answer *a)
     c->returned_count++;
     c->worker->returned++;
     conn_wait(c, WAIT_OUTPUT);
-    if (a->kind == ANSWER_LOCKED) backpressure__wait(c, WAIT_KEY_LOCK, a->unlocks);
+    if (a->kind != ANSWER_LOCKED) return;
+    backpressure__wait(c, WAIT_KEY_LOCK, a->unlocks);
+    if (c->worker->map != NULL) claims.on_wait(c, conn_pend_at(c, a->pend)->returned->m.hash);
 }
 
 static void take_reply(struct conn *c, uint32_t from, const struct msg_answer *a)

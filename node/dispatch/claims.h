@@ -37,7 +37,14 @@ extern struct claims {
     _Atomic uint64_t met_ms[1024];
     /* Since when a request has been waiting for all claims in a slot to end, or 0. */
     _Atomic uint64_t awaited_ms[SLOT_COUNT];
+    _Atomic uint64_t listeners;                     /* The workers that claims_wake() wakes. */
+    void (*on_wait)(struct conn *c, uint64_t hash); /* Hears that c begins or goes on to wait. */
 } claims;
+/* These three make a request wait for something else than a lock, without holding a shard. Call the
+ * first, check the condition, and pass its result to the second. Any thread may call the third. */
+uint64_t claims_listen(const struct worker *w);
+void claims_postpone(struct conn *c, uint64_t unlocks);
+void claims_wake(void);
 /* Makes new parts wait for a moment, so that the node is soon without any. */
 void claims_ask_for_gap(const struct worker *w);
 /* Returns true if no new part may claim keys of the slot, because a request has long waited for all

@@ -10,6 +10,7 @@
 struct claims claims;
 /* The last lock that this thread has met belongs to a transaction that is in doubt. */
 static _Thread_local bool is_in_doubt;
+static _Thread_local uint64_t met_hash; /* Its hash. */
 
 static struct shard *of_hash(uint16_t slot, uint64_t hash)
 {
@@ -17,6 +18,7 @@ static struct shard *of_hash(uint16_t slot, uint64_t hash)
     assert_slow(worker_is_held(owner));
     if (likely(!key_locks_has(&owner->shard.locks, hash))) return NULL;
     claims.met_ms[slot % COUNT_OF(claims.met_ms)] = reactor_mono_ms(&worker_self()->shard.reactor);
+    met_hash = hash;
     is_in_doubt = claims.in_doubt > 0 && key_locks_has(&owner->shard.locks, claim_in_doubt(hash));
     return &owner->shard;
 }
@@ -64,6 +66,7 @@ static struct shard *met_everywhere(const struct worker *w, const struct request
     if (claims.parts > 0 && (rq->spec->flags & CMD_READONLY)) return NULL;
     claims_ask_for_gap(w);
     is_in_doubt = claims.in_doubt > 0;
+    met_hash = claim_of_slot(SLOT_COUNT);
     return locks__any(shards_all());
 }
 
@@ -94,7 +97,29 @@ bool locks__postpone(struct conn *c, struct shard *met)
         (void)dispatch_refuse(c, &(struct request){.spec = c->last_spec}, CLAIM_IN_DOUBT_ERROR);
     else if (met != NULL)
         backpressure__postpone(c, WAIT_KEY_LOCK, shard_await_unlock(met, c->worker->index));
+    if (met != NULL && !is_in_doubt && c->worker->map != NULL) claims.on_wait(c, met_hash);
     return met != NULL;
+}
+
+uint64_t claims_listen(const struct worker *w)
+{
+    uint64_t unlocks = node.shared.unlocks;
+    claims.listeners |= shard_bit(w->index);
+    return unlocks;
+}
+
+void claims_postpone(struct conn *c, uint64_t unlocks)
+{
+    backpressure__postpone(c, WAIT_KEY_LOCK, unlocks);
+}
+
+void claims_wake(void)
+{
+    if (likely(claims.listeners == 0)) return;
+    uint64_t listeners = atomic_exchange(&claims.listeners, 0);
+    node.shared.unlocks++;
+    EACH_SHARD (i, listeners)
+        reactor_wake(&node.workers[i]->shard.reactor);
 }
 
 bool locks__met_doubt(void)

@@ -59,6 +59,7 @@ static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint
         if (count_places(p) == 0 && txn_is_empty(c)) txn_send_away(c, add_message, f);
         buf_add(&p->txn_places, &place, sizeof place);
     }
+    away__find(p, to)->may_write |= route__may_change(rq->spec);
     f->node = to;
     fragment__add_request(f, rq);
     job__submit(j);
@@ -66,17 +67,17 @@ static enum proxy_verdict forward(struct conn *c, const struct request *rq, uint
     return PROXY_TAKEN;
 }
 
-bool away__join(struct conn *c, struct topo_id id, uint16_t slot)
+struct txn_place *away__join(struct conn *c, struct topo_id id, uint16_t slot)
 {
     struct proxy_client *p = proxy__client(c);
-    if (topo_id_equal(id, c->worker->map->nodes[c->worker->map_me].info.id)) return false;
-    if (away__find(p, id) != NULL) return true;
+    if (topo_id_equal(id, c->worker->map->nodes[c->worker->map_me].info.id)) return NULL;
+    if (away__find(p, id) != NULL) return away__find(p, id);
     struct upstream *u = upstream__keep_reported(p, id);
     const struct txn_place place = {.node = id, .tag = u->tag, .slot = slot, .has_joined = true};
     upstream__tell(u, (struct bytes[]){BYTES_LIT("@JOIN"), BYTES_LIT("READCOMMITTED")},
                    1 + txn_reads_committed(c));
     buf_add(&p->txn_places, &place, sizeof place);
-    return true;
+    return away__find(p, id);
 }
 
 /* Returns true if this node cannot begin a transaction on that slot, and another can. */

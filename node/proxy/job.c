@@ -308,6 +308,7 @@ static void retry(struct fragment *f)
         return;
     }
     f->state = FRAGMENT_UNSENT;
+    f->job->is_resent = true;
     p->unsent++;
     if (timer_armed(&p->retry)) return;
     uint32_t pause_ms = p->waited_ms < RETRY_PAUSE_MS_MAX ? p->waited_ms : RETRY_PAUSE_MS_MAX;
@@ -573,6 +574,7 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
 {
     const struct slotmap *m = before->map;
     const struct fragment *sent = before->fragments, *next = j->fragments;
+    if (before->only_applies) return !(j->flags & JOB_NEARBY);
     if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m || j->client->inquiries > 0)
         return false;
     if (((before->flags ^ j->flags) & JOB_NEARBY) || before->is_claimed != j->is_claimed)

@@ -144,8 +144,12 @@ struct proxy_job {
     bool malformed;
     bool asks_all;   /* It has a fragment for each group. */
     bool is_claimed; /* It has been sent in a batch. */
-    uint32_t bytes;  /* Its share of the client's window. */
-    uint32_t pend;   /* The job's place in the connection's reply order. */
+    bool is_resent;
+    bool only_counts; /* It counts the subscribers of a message that has been sent. */
+    bool
+        only_applies; /* It ends a commit whose client has its reply, so later jobs need not wait. */
+    uint32_t bytes;   /* Its share of the client's window. */
+    uint32_t pend;    /* The job's place in the connection's reply order. */
     struct timer deadline;
     /* If set, this function takes the result for `owner`, and `pend` is not used. */
     void (*deliver)(struct proxy_job *j);
@@ -183,8 +187,9 @@ struct upstream {
     struct buf push;   /* The start of a push message. */
     struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */
     struct resp_scan scan;
-    bool is_error; /* That value is an error. */
-    uint64_t name; /* The hash of the client name that the other node has, or 0. */
+    bool is_error;     /* That value is an error. */
+    uint64_t until_ms; /* The end of the time that @WITHIN has given the other node, or 0. */
+    uint64_t name;     /* The hash of the client name that the other node has, or 0. */
     /* The session that the last @SESSION command sent to the other node. */
     struct peer_session session;
     /* The version of the client's CLIENT TRACKING options that the other node has, or 0. */
@@ -195,8 +200,9 @@ struct upstream {
 
 struct txn_place { /* A node that has a share of a client's TXN. */
     struct topo_id node;
-    uint64_t tag;    /* The tag of the channel that holds the share, or 0 if that is lost. */
-    uint16_t slot;   /* The slot of the first key that went there. */
+    uint64_t tag;  /* The tag of the channel that holds the share, or 0 if that is lost. */
+    uint16_t slot; /* The slot of the first key that went there. */
+    bool may_write;
     bool has_joined; /* The share began with @JOIN, so the client's node has kept its messages. */
 };
 
@@ -267,6 +273,7 @@ struct proxy_client {
         /* The checksum of the slot assignment (peer__layout()) that requests require, or 0 for
          * any. */
         uint64_t layout;
+        uint64_t until_ms;    /* After @WITHIN: when requests may no longer run. Otherwise 0. */
         struct ticket ticket; /* Adding conn.commands to its serial gives the request's ticket. */
     } peer;
 };
@@ -347,6 +354,8 @@ bool pipeline__takes(const struct conn *c, const struct request *rq);
 /* Begins or continues a batch. Returns true if the oldest jobs are now to be sent in turn instead. */
 bool pipeline__advance(struct proxy_client *p);
 void pipeline__release(struct proxy_client *p);
+bool pipeline__has_claim(const struct conn *c,
+                         const struct request *rq); /* For a peer's request. */
 admit_step pipeline__admit; /* Runs a peer's admitted request, if that belongs to a batch. */
 
 /* ---- A client's channels to other nodes (upstream.c). */
@@ -425,6 +434,12 @@ uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
 bool route__loads_script(const struct cmd_spec *spec);
 bool route__may_block(const struct request *rq);
 bool route__writes(const struct request *rq);
+static inline bool route__may_change(const struct cmd_spec *spec) /* False only if it cannot. */
+{
+    return (spec->flags & (CMD_READONLY | CMD_WRITE | CMD_MAY_REPLICATE)) != CMD_READONLY;
+}
+/* Returns true if all the client's requests are answered, and only a commit is yet to be applied. */
+bool route__only_applies(const struct conn *c);
 /* The next functions implement struct cluster_proxy. */
 bool route__takes_request(struct conn *c, const struct request *rq);
 bool route__takes_blocked(struct conn *c);
@@ -458,8 +473,8 @@ void transaction__unwatch(struct conn *c);
 enum proxy_verdict away__route(struct conn *c, const struct request *rq);
 struct txn_place *away__find(const struct proxy_client *p, struct topo_id id); /* May be NULL. */
 
-/* Gives c's TXN a share on that node, unless it has one. Returns false for this node. */
-bool away__join(struct conn *c, struct topo_id id, uint16_t slot);
+/* Gives c's TXN a share on that node, unless it has one. Returns NULL for this node. */
+struct txn_place *away__join(struct conn *c, struct topo_id id, uint16_t slot);
 
 /* ---- Subscribers and tracking clients, which need messages from other nodes (listeners.c). */
 /* Returns true if the other nodes must be updated on c's subscriptions. */

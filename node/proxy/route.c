@@ -6,7 +6,9 @@
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
 #include "node/dispatch/admit.h"
+#include "node/dispatch/ask_held.h"
 #include "node/dispatch/block.h"
+#include "node/dispatch/claims.h"
 #include "node/dispatch/forward.h"
 #include "node/migration/migration.h"
 #include "node/proxy/proxy_priv.h"
@@ -161,6 +163,12 @@ enum proxy_verdict route__refuse(struct conn *c, const struct request *rq, const
 
 /* ---- Keeping the requests of a pipeline in order. */
 
+bool route__only_applies(const struct conn *c)
+{
+    return proxy__of(c) != NULL && proxy__of(c)->jobs != NULL &&
+           proxy__of(c)->last_job->only_applies;
+}
+
 /* Returns true if a request may be admitted before the client's earlier forwarded requests have
  * ended. Under strict order the job queue holds the request back until its turn (job.c), so it is
  * parsed only once. */
@@ -169,6 +177,7 @@ bool route__may_overlap(const struct conn *c)
     const struct proxy_client *p = proxy__of(c);
     const struct slotmap *m = c->worker->map;
     if (p == NULL || p->jobs == NULL) return false;
+    if (p->last_job->only_applies) return true;
     return (p->last_job->flags & JOB_PIPELINED) && p->jobs->map == m && p->last_job->map == m &&
            (config.strict_order || p->unsent + p->inquiries == 0) && p->jobs_bytes < WINDOW_BYTES;
 }
@@ -199,8 +208,8 @@ bool route__may_start(struct conn *c, const struct request *rq, bool overlaps)
 
 enum proxy_verdict route__after_jobs(struct conn *c, const struct request *rq)
 {
-    (void)rq;
-    if (proxy__of(c) == NULL || proxy__of(c)->jobs == NULL) return PROXY_LOCAL;
+    if (proxy__of(c) == NULL || proxy__of(c)->jobs == NULL || proxy_may_publish(c, rq))
+        return PROXY_LOCAL;
     await_earlier(c);
     return PROXY_TAKEN;
 }
@@ -299,7 +308,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     }
     if (unlikely(keys.apart || rq->spec->spread == SPREAD_SCRIPT || rq->spec->any_key != NULL) &&
         goes_across(c, rq, keys)) {
-        if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+        if (!route__may_start(c, rq, route__only_applies(c))) return PROXY_TAKEN;
         /* A cache's MGET is no reason to put all its keys on one node. */
         if (keys.apart && split__merge_of(rq->spec) == NULL) catalog_note_apart(c, rq);
         across_start(c, rq);
@@ -714,10 +723,22 @@ static enum proxy_verdict proxy__route(struct conn *c, const struct request *rq)
     return rule->route != NULL ? rule->route(c, rq) : to_primaries(c, rq, rule);
 }
 
-/* Admits a request that is to run on this node. Returns false if it was answered or postponed. */
+static bool reads_all_nodes(const struct conn *c, const struct request *rq)
+{
+    return !(c->flags & CONN_MULTI) &&
+           (ask_is_query(rq->spec) ||
+            ((rq->spec->flags & CMD_READONLY) && route__covers_all_keys(rq->spec) &&
+             (c->session.access & ACCESS_ONE_ADDRESS)));
+}
+
+/* Admits a request that is to run on this node. A slot move waits for claims, so a request that has
+ * one must not wait for the move. */
 static enum admission admit_to_slots(struct conn *c, const struct request *rq)
 {
-    if (unlikely(migration_moving[c->worker->index])) {
+    if (unlikely(rq->spec->keys.first == 0) && claims.parts > 0 && reads_all_nodes(c, rq) &&
+        across_stops_read(c))
+        return admit_stopped(c);
+    if (unlikely(migration_moving[c->worker->index]) && !pipeline__has_claim(c, rq)) {
         enum migration_verdict verdict = migration_admit(c, rq);
         if (verdict != MIGRATION_ROUTE)
             return verdict == MIGRATION_ASKED ? flow_admit(c->worker, c, rq) : admit_stopped(c);
@@ -769,7 +790,8 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
                   !workspace_is_bound(c) && rq->spec->keys.first > 0 &&
                   !(c->flags & (CONN_ADMIN_PORT | CONN_TXN | CONN_SENTINEL_PORT)) &&
                   !c->session.wants_proxy && !has_ruled_key(c->worker, rq);
-    if (fence_is_up() && fence_stops(c, rq)) return meet_fence(c, rq);
+    if (fence_is_up() && !pipeline__has_claim(c, rq) && fence_stops(c, rq))
+        return meet_fence(c, rq);
     if (direct) {
         c->session.access &= (uint8_t)~ACCESS_ONE_ADDRESS;
         c->flags |= CONN_WROTE;

@@ -172,7 +172,16 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
         f->is_optional = true;
         buf_add_bytes(&f->request, question);
     }
+    j->only_counts = call_conn(c)->last_spec->script == IN_SCRIPT_PUBLISH;
     worker_ask(c, w->index, job__submit_ask, join, j);
+    if (j->only_counts) conn_resume(j->client->conn, WAIT_ORDER);
+}
+
+bool proxy_may_publish(const struct conn *c, const struct request *rq)
+{
+    const struct proxy_client *p = proxy__of(c);
+    return rq->spec->script == IN_SCRIPT_PUBLISH && p != NULL && p->jobs != NULL &&
+           p->last_job->only_counts && p->jobs_bytes < WINDOW_BYTES;
 }
 
 void proxy_merge_with_nodes(struct call *c, size_t start, enum proxy_merge how,

@@ -193,7 +193,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
     if (s->has_query) {
         route__refuse(c, rq, NO_SEARCHES);
         transaction__unwatch(c);
-    } else if (route__may_start(c, rq, false)) {
+    } else if (route__may_start(c, rq, route__only_applies(c))) {
         if (!proxy_watches(c)) transaction__unwatch(c);
         proxy__of(c)->writes = s->writes;
         if (s->keys.apart) catalog_note_apart(c, rq);

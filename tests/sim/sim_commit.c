@@ -15,7 +15,7 @@
 #include "shard/base/rng.h"
 
 enum { GROUPS = 3, SLOTS = 6, CLIENTS = 4, OPS = 40, RECORDS = 12, PRIMARIES = 8, ACTORS = 64 };
-enum { LAPSE_MS = 1000 };
+enum { LAPSE_MS = 1000, STALL_MS = 20000 };
 enum { TAIL = 256, PACKETS = 1024, PATIENCE_MS = 3000, STEPS = 400000, SEEDS = 100, SEARCH = 5000 };
 #define EACH_SLOT(s, mask)                                                                         \
     for (uint16_t rest = (mask) & ((1 << SLOTS) - 1), s;                                           \
@@ -43,6 +43,7 @@ struct primary {
     uint8_t group, owns, locks[SLOTS];
     uint64_t met_ms[SLOTS]; /* When a request last met the claim of a slot. */
     bool is_replaced, is_dead;
+    uint32_t version; /* That of the last map that has given it slots. It need know no later one. */
     struct content now[SLOTS];
     struct entry tail[TAIL];
     uint32_t tail_count, logged;
@@ -56,7 +57,10 @@ struct part {
 struct op {
     uint8_t slots[SLOTS], count, written, read;
     uint8_t watched; /* These slots are claimed and checked, and no command reads them. */
-    bool is_search;  /* A local read that names no key, and so meets no claim. */
+    /* The commands from this one on are sent at once, and the parts may vote early. */
+    uint8_t at_once;
+    uint8_t idle;   /* The commands on these slots look like writes, and only read. */
+    bool is_search; /* A local read that names no key, and so meets no claim. */
     /* It has written in one group only, and left no record: to a successor it is a local write. */
     bool is_plain;
     bool is_local, is_over, is_announced;
@@ -66,7 +70,12 @@ struct op {
 };
 struct actor { /* A coordinator. */
     bool is_alive, commits;
-    uint8_t op, done, asked; /* `done` counts its answered commands. */
+    uint8_t op, done;       /* `done` counts the commands that it has sent. */
+    uint8_t unsent[GROUPS]; /* For each group, the slots of the commands that are yet to run. */
+    uint8_t opened, named, voted, refused; /* Sets of groups. `named` are those in `peers`. */
+    uint8_t peers_count;
+    uint16_t peers[GROUPS]; /* For the early votes. */
+    uint32_t version;       /* That of the map by which it has begun. */
     uint32_t step, awaited;
     uint64_t sent_ms;
     struct primary *at[GROUPS], *recovers;
@@ -75,21 +84,26 @@ struct actor { /* A coordinator. */
     struct commit_round round;
 };
 struct packet {
-    bool is_answer, is_first, may_wait, is_alone;
+    bool is_answer, is_first, may_wait, is_alone, has_voted;
+    uint8_t
+        slots; /* For commands: their keys. They are refused with COMMIT_LATER if one is claimed. */
+    uint32_t version;
+    uint64_t stalled_until_ms;
     struct primary *primary;
     uint32_t actor, step, member, needs; /* An answer waits until `needs` entries are replicated. */
     struct commit_message message;       /* COMMIT_NOTHING stands for a command. */
     uint16_t peers[GROUPS];
     enum commit_answer answer;
-    struct value seen;
+    struct value seen[SLOTS];
 };
 
 static struct {
     struct rng rng;
     uint64_t now_ms;
-    uint32_t clock, steps, ops, primaries, packets, faults, moves;
+    uint32_t clock, steps, ops, primaries, packets, faults, moves, version;
     uint32_t rarity; /* Faults are this many times rarer than in the worst seeds. */
     bool is_sync, is_paused, is_calm;
+    bool stalls; /* Some packets take very long, and the coordinators wait for them. */
     int frozen;
     uint8_t owner[SLOTS], backed_up, slow_slot;
     int client_op[CLIENTS];
@@ -102,7 +116,7 @@ static struct {
 } w;
 static struct primary primaries[PRIMARIES];
 static struct packet net[PACKETS];
-static uint64_t outcomes[3], recoveries, backups, moves;
+static uint64_t outcomes[3], recoveries, backups, moves, early_votes;
 
 static uint32_t draw(uint32_t bound)
 {
@@ -238,6 +252,7 @@ static void promote(uint8_t group)
     n->logged = n->inherited = inherits ? old->logged : 0;
     if (inherits) memcpy(n->tail, old->tail, n->tail_count * sizeof *n->tail);
     w.primary[group] = n;
+    n->version = ++w.version;
     for (uint32_t op = 0; inherits && op < w.ops; op++) {
         const struct commit_part *p = commit_find(&old->table, (struct commit_id){.serial = op});
         w.op[op].is_plain |= p != NULL && p->stage == COMMIT_APPLIED && p->peers.len == 0;
@@ -252,35 +267,14 @@ static void promote(uint8_t group)
     }
 }
 
-/* ---- A primary takes a packet */
-
-/* Returns false if the command waits for a claim. */
-static bool run_command(struct primary *n, struct packet *k)
+static void fail_over(uint8_t group)
 {
-    uint16_t slot = k->message.slot;
-    struct commit_part *found = commit_find(&n->table, k->message.id);
-    k->answer = COMMIT_NO;
-    if (!(n->owns >> slot & 1) || w.frozen == slot) return true;
-    if (found == NULL ? !commit_may_open(k->is_first) : found->stage != COMMIT_OPEN) return true;
-    if (n->locks[slot] > 0) n->met_ms[slot] = w.now_ms;
-    if (n->locks[slot] > 0) return !k->may_wait;
-    struct part *p = found != NULL ? container_of(found, struct part, part) : calloc(1, sizeof *p);
-    assert(p != NULL);
-    if (found == NULL) {
-        p->part = (struct commit_part){.id = k->message.id, .slot = k->peers[0]};
-        p->since_ms = w.now_ms;
-        commit_open(&n->table, &p->part, w.now_ms);
-    }
-    p->heard_ms = w.now_ms;
-    p->part.due_ms = w.now_ms + COMMIT_SILENCE_MS;
-    commit_claim(&n->table, &p->part, (struct commit_claim){.slot = slot});
-    p->read |= (uint8_t)(1 << slot);
-    p->written = p->read & w.op[k->message.id.serial].written;
-    p->part.writes = p->written != 0;
-    k->seen = n->now[slot].value;
-    k->answer = COMMIT_YES;
-    return true;
+    if (w.faults == 0 || w.is_paused) return;
+    w.faults--;
+    promote(group);
 }
+
+/* ---- A primary takes a packet */
 
 static void run_message(struct primary *n, struct packet *k)
 {
@@ -296,6 +290,59 @@ static void run_message(struct primary *n, struct packet *k)
     struct commit_reply r = commit_take(&n->table, &k->message, w.now_ms);
     k->answer = r.answer;
     k->needs = r.awaits_replicas && (w.is_sync || !k->is_alone) ? n->logged : 0;
+}
+
+static bool may_run(struct primary *n, const struct packet *k, const struct commit_part *found)
+{
+    bool is_home = k->message.peers.len > 0 && k->peers[0] == k->message.slot;
+    if ((k->slots & ~n->owns) != 0 || (w.frozen >= 0 && (k->slots >> w.frozen & 1))) return false;
+    if (found != NULL) return found->stage == COMMIT_OPEN && found->slot == k->message.slot;
+    return commit_may_open(k->is_first) &&
+           (!is_home || commit_may_open_home(&n->table, k->message.id, n->version > k->version));
+}
+
+static void vote_early(struct primary *n, struct packet *k, const struct part *p)
+{
+    if (k->message.peers.len == 0 || k->peers[0] == k->message.slot || w.is_paused ||
+        !commit_may_vote_early(p->read == p->written))
+        return;
+    k->message.verb = COMMIT_VOTE;
+    run_message(n, k);
+    if (k->answer != COMMIT_YES) k->answer = COMMIT_NO;
+    k->has_voted = true;
+    early_votes++;
+}
+
+/* Returns false if the commands wait for a claim. */
+static bool run_commands(struct primary *n, struct packet *k)
+{
+    struct commit_part *found = commit_find(&n->table, k->message.id);
+    k->answer = COMMIT_NO;
+    if (!may_run(n, k, found)) return true;
+    k->answer = COMMIT_LATER;
+    EACH_SLOT (s, k->slots) {
+        if (n->locks[s] > 0) n->met_ms[s] = w.now_ms;
+        if (n->locks[s] > 0) return !k->may_wait;
+    }
+    struct part *p = found != NULL ? container_of(found, struct part, part) : calloc(1, sizeof *p);
+    assert(p != NULL);
+    if (found == NULL) {
+        p->part = (struct commit_part){.id = k->message.id, .slot = k->message.slot};
+        p->since_ms = w.now_ms;
+        commit_open(&n->table, &p->part, w.now_ms);
+    }
+    p->heard_ms = w.now_ms;
+    p->part.due_ms = w.now_ms + COMMIT_SILENCE_MS;
+    EACH_SLOT (s, k->slots) {
+        commit_claim(&n->table, &p->part, (struct commit_claim){.slot = s});
+        k->seen[s] = n->now[s].value;
+    }
+    p->read |= k->slots;
+    p->written = p->read & w.op[k->message.id.serial].written;
+    p->part.writes = p->written != 0;
+    k->answer = COMMIT_YES;
+    vote_early(n, k, p);
+    return true;
 }
 
 /* ---- Coordinators */
@@ -315,6 +362,9 @@ static struct packet *post(struct actor *a, struct primary *to, struct commit_me
     struct packet *k = &net[w.packets++];
     *k = (struct packet){
         .primary = to, .actor = (uint32_t)(a - w.actor), .step = a->step, .message = m};
+    if (w.stalls &&
+        (m.verb == COMMIT_NOTHING ? draw(4) == 0 : m.verb == COMMIT_ASK && draw(4) != 0))
+        k->stalled_until_ms = w.now_ms + draw(STALL_MS);
     if (m.peers.len > 0) memcpy(k->peers, m.peers.data, m.peers.len);
     a->awaited += m.verb == COMMIT_NOTHING || commit_has_answer(m.verb);
     return k;
@@ -343,45 +393,51 @@ static struct primary *address_of(const struct actor *a, uint16_t slot)
     return primary_of(slot);
 }
 
-static void send_command(struct actor *a)
+static int32_t highest_of(uint8_t groups)
 {
-    uint16_t slot = w.op[a->op].slots[a->done];
-    uint8_t g = a->asked = w.owner[slot];
-    int32_t highest = -1;
-    for (int32_t i = 0; i < GROUPS; i++)
-        if (a->at[i] != NULL) highest = i;
-    bool is_first = a->at[g] == NULL;
-    if (is_first) a->first_slot[g] = (int8_t)slot;
-    if (is_first || a->at[g]->is_replaced) a->at[g] = primary_of(slot);
-    struct packet *k = post(a, a->at[g], (struct commit_message){.id = a->round.id, .slot = slot});
-    k->is_first = is_first;
-    k->may_wait = commit_may_wait(highest, g);
-    k->peers[0] = (uint16_t)a->first_slot[g];
+    return groups != 0 ? 31 - __builtin_clz(groups) : -1;
 }
 
-static void go_on(struct actor *a)
+static void send_commands(struct actor *a, uint32_t g, bool may_wait)
 {
-    a->step = ++w.steps;
-    a->awaited = 0;
-    a->sent_ms = w.now_ms;
-    if (!a->commits && a->done < w.op[a->op].count) {
-        send_command(a);
-        return;
+    uint16_t slot = (uint16_t)a->first_slot[g];
+    if (a->at[g] == NULL || a->at[g]->is_replaced) {
+        struct primary *n = primary_of(slot);
+        if (a->at[g] == NULL || n->group == g) a->at[g] = n;
     }
-    for (uint32_t g = 0; !a->commits && g < GROUPS; g++)
-        if (a->at[g] != NULL)
-            commit_round_add(&a->round, (uint16_t)a->first_slot[g], a->writes >> g & 1);
-    a->commits = true;
-    while (a->awaited == 0 && commit_round_step(&a->round))
-        for (uint32_t i = 0; i < a->round.count; i++) {
-            struct commit_message m = commit_round_message(&a->round, i);
-            if (m.verb == COMMIT_NOTHING) continue;
-            struct packet *k = post(a, address_of(a, m.slot), m);
-            k->member = i;
-            /* A request that ends up in one group has named others too, as a pop does. */
-            k->is_alone = a->recovers == NULL && commit_is_alone(a->round.count, true);
-        }
-    if (a->awaited == 0) retire(a);
+    struct bytes peers = bytes_view(a->peers, a->named >> g & 1 ? 2u * a->peers_count : 0);
+    struct packet *k =
+        post(a, a->at[g], (struct commit_message){.id = a->round.id, .slot = slot, .peers = peers});
+    k->is_first = !(a->opened >> g & 1);
+    k->may_wait = may_wait;
+    k->slots = a->unsent[g];
+    k->member = g;
+    k->version = a->version;
+}
+
+static uint32_t queue_command(struct actor *a)
+{
+    uint16_t slot = w.op[a->op].slots[a->done++];
+    uint8_t g = w.owner[slot];
+    if (a->at[g] == NULL && a->unsent[g] == 0) a->first_slot[g] = (int8_t)slot;
+    a->unsent[g] |= (uint8_t)(1 << slot);
+    a->version = w.version;
+    return g;
+}
+
+static void send_at_once(struct actor *a)
+{
+    const struct op *o = &w.op[a->op];
+    while (a->done < o->count)
+        (void)queue_command(a);
+    for (uint32_t g = 0; g < GROUPS; g++) {
+        if (!(a->writes >> g & 1) && !(a->unsent[g] & (o->written | o->idle))) continue;
+        a->named |= (uint8_t)(1 << g);
+        a->peers[a->peers_count++] = (uint16_t)a->first_slot[g];
+    }
+    if (a->peers_count < 2) a->named = 0;
+    for (uint32_t g = 0; g < GROUPS; g++)
+        if (a->unsent[g] != 0 || (a->named >> g & 1)) send_commands(a, g, false);
 }
 
 static void abort_commands(struct actor *a)
@@ -396,21 +452,103 @@ static void abort_commands(struct actor *a)
     retire(a);
 }
 
+/* Returns false if all commands have been answered. */
+static bool send_next(struct actor *a)
+{
+    const struct op *o = &w.op[a->op];
+    if (a->refused != 0) {
+        int32_t g = __builtin_ctz(a->refused);
+        a->refused &= (uint8_t)(a->refused - 1);
+        if (commit_may_wait_after_all(highest_of(a->opened), g) && !(a->opened >> g & 1))
+            send_commands(a, (uint32_t)g, true);
+        else
+            abort_commands(a);
+    } else if (a->done == o->count) {
+        return false;
+    } else if (a->done == o->at_once) {
+        send_at_once(a);
+    } else {
+        uint32_t g = queue_command(a);
+        send_commands(a, g, commit_may_wait(highest_of(a->opened), (int32_t)g));
+    }
+    return true;
+}
+
+static void go_on(struct actor *a)
+{
+    a->step = ++w.steps;
+    a->awaited = 0;
+    a->sent_ms = w.now_ms;
+    if (!a->commits && send_next(a)) return;
+    for (uint32_t g = 0; !a->commits && g < GROUPS; g++)
+        if (a->at[g] != NULL)
+            commit_round_add(&a->round, (uint16_t)a->first_slot[g],
+                             (a->voted != 0 ? a->named : a->writes) >> g & 1, a->voted >> g & 1);
+    a->commits = true;
+    while (a->awaited == 0 && commit_round_step(&a->round)) {
+        /* The client hears of a commit at its decision. */
+        if (a->recovers == NULL && a->round.outcome == COMMIT_COMMITTED)
+            end_op(&w.op[a->op], COMMIT_COMMITTED);
+        for (uint32_t i = 0; i < a->round.count; i++) {
+            struct commit_message m = commit_round_message(&a->round, i);
+            if (m.verb == COMMIT_NOTHING) continue;
+            struct packet *k = post(a, address_of(a, m.slot), m);
+            k->member = i;
+            /* A request that ends up in one group has named others too, as a pop does. */
+            k->is_alone = a->recovers == NULL && commit_is_alone(a->round.count, true);
+        }
+    }
+    if (a->awaited == 0) retire(a);
+}
+
+static void run_local(struct op *o, uint8_t id);
+
+static void write_locally(uint8_t slots)
+{
+    EACH_SLOT (s, slots) {
+        if (w.ops == OPS) return;
+        uint8_t id = (uint8_t)w.ops++;
+        w.op[id] = (struct op){.slots = {(uint8_t)s},
+                               .count = 1,
+                               .written = (uint8_t)(1 << s),
+                               .is_local = true,
+                               .is_plain = true,
+                               .began = ++w.clock};
+        run_local(&w.op[id], id);
+    }
+}
+
+/* A part that has voted early is lost, and a client writes its keys before those that are yet to be claimed. */
+static void overtake(const struct actor *a, const struct packet *vote)
+{
+    fail_over((uint8_t)vote->member);
+    write_locally(vote->slots & ~w.op[a->op].written);
+    for (uint32_t g = 0; g < GROUPS; g++)
+        write_locally(a->unsent[g]);
+}
+
 static void hear(const struct packet *k)
 {
     struct actor *a = &w.actor[k->actor];
+    uint8_t group = (uint8_t)(1 << k->member);
     if (!a->is_alive || a->step != k->step) return;
     if (a->commits) {
         a->round.members[k->member].answer = k->answer;
+    } else if (k->answer == COMMIT_LATER && a->done > w.op[a->op].at_once) {
+        a->refused |= group;
     } else if (k->answer != COMMIT_YES) {
         abort_commands(a);
         return;
     } else {
         struct op *o = &w.op[a->op];
-        o->seen[k->message.slot] = k->seen;
-        o->read |= (uint8_t)(1 << k->message.slot);
-        a->writes |= (uint8_t)((o->written >> k->message.slot & 1) << a->asked);
-        a->done++;
+        EACH_SLOT (s, k->slots)
+            o->seen[s] = k->seen[s];
+        o->read |= k->slots;
+        a->unsent[k->member] = 0;
+        a->opened |= group;
+        if (o->written & k->slots) a->writes |= group;
+        if (k->has_voted) a->voted |= group;
+        if (k->has_voted && w.stalls && !w.is_calm && draw(2)) overtake(a, k);
     }
     if (--a->awaited == 0) go_on(a);
 }
@@ -491,6 +629,8 @@ static void begin_op(uint32_t client)
     }
     o->written = used & (uint8_t)(draw(64) | draw(64));
     o->watched = used & ~o->written & (uint8_t)draw(64);
+    o->idle = used & ~o->written & ~o->watched & (uint8_t)draw(64);
+    o->at_once = (uint8_t)(draw(2) ? 0 : draw(SLOTS));
     a->is_alive = !o->is_local;
     a->op = id;
     if (o->is_local) {
@@ -510,12 +650,13 @@ static void deliver(void)
     struct packet k = net[at];
     struct primary *n = k.primary;
     bool is_lost = n->is_dead || (!w.is_calm && draw(40 * w.rarity) == 0);
+    if (w.now_ms < k.stalled_until_ms) return;
     /* A fifth of the packets is slow. */
     if (!is_lost && !w.is_calm && (k.step + k.member) % 5 == 0 && draw(20) != 0) return;
     if (!is_lost && k.is_answer && n->tail_count > 0 && n->tail[0].number <= k.needs) return;
     if (!is_lost && !k.is_answer && k.message.verb != COMMIT_NOTHING)
         run_message(n, &k);
-    else if (!is_lost && !k.is_answer && !run_command(n, &k))
+    else if (!is_lost && !k.is_answer && !run_commands(n, &k))
         return;
     bool has_answer = k.message.verb == COMMIT_NOTHING || commit_has_answer(k.message.verb);
     net[at] = k;
@@ -538,7 +679,8 @@ static void pass_time(void)
 {
     w.now_ms += !w.is_calm && draw(100 * w.rarity) == 0 ? COMMIT_SILENCE_MS : 100;
     for (struct actor *a = w.actor; a < w.actor + ACTORS; a++) {
-        if (!a->is_alive || w.now_ms < a->sent_ms + PATIENCE_MS) continue;
+        if (!a->is_alive || w.now_ms < a->sent_ms + PATIENCE_MS + (w.stalls ? STALL_MS : 0))
+            continue;
         (a->commits ? go_on : abort_commands)(a);
     }
     for (struct primary *n = primaries; n < primaries + w.primaries; n++) {
@@ -552,7 +694,8 @@ static void pass_time(void)
  * slots move begins again, so none moves during its pause here. */
 static void move_slot(void)
 {
-    if (w.frozen < 0 && w.moves > 0 && !w.is_paused && draw(8) == 0) w.frozen = (int)draw(SLOTS);
+    if (w.frozen < 0 && w.moves > 0 && !w.is_paused && draw(8) == 0)
+        w.frozen = (int)draw(w.stalls ? 1 : SLOTS);
     if (w.frozen < 0) return;
     uint16_t slot = (uint16_t)w.frozen;
     struct primary *from = w.primary[w.owner[slot]];
@@ -567,6 +710,7 @@ static void move_slot(void)
     from->owns &= (uint8_t) ~(1 << slot);
     to->owns |= (uint8_t)(1 << slot);
     w.owner[slot] = to->group;
+    to->version = ++w.version;
     w.frozen = -1;
     w.moves--;
     moves++;
@@ -576,9 +720,7 @@ static void cause_fault(void)
 {
     struct actor *a = &w.actor[draw(8)];
     if (a->is_alive && draw(3 * w.rarity) == 0) retire(a);
-    if (w.faults == 0 || w.is_paused || draw(12) != 0) return;
-    w.faults--;
-    promote((uint8_t)draw(GROUPS));
+    if (draw(w.stalls ? 60 : 12) == 0) fail_over((uint8_t)draw(GROUPS));
 }
 
 /* ---- The checks */
@@ -626,7 +768,8 @@ static bool must_have_place(const struct value *data, uint32_t op)
     require(!is_present || o->outcome != COMMIT_ABORTED, "an aborted transaction has an effect");
     require(is_present || o->written == 0 || !is_acknowledged || !is_safe,
             "an acknowledged write is lost");
-    require(is_present || !o->is_announced, "an aborted transaction was announced");
+    require(is_present || o->written == 0 || !o->is_announced,
+            "an aborted transaction was announced");
     EACH_SLOT (s, is_acknowledged ? o->read : 0)
         for (uint32_t i = 0; i < o->seen[s].count; i++)
             require(w.op[o->seen[s].by[i]].is_plain || check_whole(data, o->seen[s].by[i]),
@@ -676,8 +819,8 @@ static void check_deadlock(void)
         for (uint32_t op = 0; op < w.ops; op++) {
             const struct commit_part *p =
                 commit_find(&k->primary->table, (struct commit_id){.serial = op});
-            if (p != NULL && p->stage == COMMIT_OPEN && op != a->op &&
-                (((const struct part *)p)->read >> k->message.slot & 1))
+            if (p != NULL && p->stage <= COMMIT_PREPARED && op != a->op &&
+                (((const struct part *)p)->read & k->slots))
                 awaits[a->op] |= UINT64_C(1) << op;
         }
         stuck |= UINT64_C(1) << a->op;
@@ -727,9 +870,10 @@ static const char *run_seed(uint64_t seed)
     rng_seed(&w.rng, seed);
     w.frozen = -1;
     w.is_sync = draw(2);
+    w.stalls = draw(4) == 0;
     w.rarity = 1u << draw(5);
     w.faults = PRIMARIES - GROUPS;
-    w.moves = draw(8);
+    w.moves = draw(w.stalls ? 200 : 8);
     w.slow_slot = (uint8_t)draw(SLOTS + 2);
     memset(w.client_op, -1, sizeof w.client_op);
     EACH_SLOT (s, 0xff)
@@ -756,8 +900,9 @@ static const char *run_seed(uint64_t seed)
 #define RULE_TEXT(name, text) text,
 static const char *const rule_text[] = {COMMIT_RULES(RULE_TEXT)};
 /* For each rule, a seed that fails without it. If it no longer does, the search goes on from there. */
-static const uint64_t missed_at[COMMIT_RULE_COUNT] = {
-    4, 687, 9367, 2, 8, 104, 354, 1421, 20, 123, 155, 6, 9, 25, 87, 11, 320, 464, 28, 0};
+static const uint64_t missed_at[COMMIT_RULE_COUNT] = {8,   847, 9621, 2,  8,   104, 442, 1681,
+                                                      27,  162, 218,  64, 37,  43,  88,  23,
+                                                      433, 537, 30,   0,  222, 16,  73,  158};
 
 static bool is_needed(uint32_t rule)
 {
@@ -791,11 +936,12 @@ int main(int argc, char **argv)
         tally[violation == NULL]++;
     }
     printf("%" PRIu64 " transactions committed, %" PRIu64 " aborted, %" PRIu64 " unknown; %" PRIu64
-           " recoveries, %" PRIu64 " slot moves, %" PRIu64 " backups\n",
+           " recoveries, %" PRIu64 " slot moves, %" PRIu64 " backups, %" PRIu64 " early votes\n",
            outcomes[COMMIT_COMMITTED], outcomes[COMMIT_ABORTED], outcomes[COMMIT_UNKNOWN],
-           recoveries, moves, backups);
+           recoveries, moves, backups, early_votes);
     if (argc == 1)
-        tally[outcomes[COMMIT_COMMITTED] > count && recoveries > 0 && moves > 0 && backups > 0]++;
+        tally[outcomes[COMMIT_COMMITTED] > count && recoveries > 0 && moves > 0 && backups > 0 &&
+              early_votes > 0]++;
     for (uint32_t rule = 0; argc == 1 && rule < COMMIT_RULE_COUNT; rule++)
         tally[is_needed(rule)]++;
     printf("sim: %u passed, %u failed\n", tally[1], tally[0]);

@@ -167,7 +167,9 @@ def test_requests_wait_for_a_commit_and_never_see_its_record(nodes):
     with front.client() as writer, front.client() as reader, front.client() as flusher:
         writer.send(encode(["MSET", A, 1, B, 1, C, 1]))
         until(lambda: sum(counter(node, "undecided") for node in nodes) == 2)
-        assert [front.call("SCAN", 0)[1], front.call("RANDOMKEY")] == [[], None]
+        for node in nodes:
+            with node.client() as own:
+                assert own.pipeline([("CLIENT", "CAPA", "node"), ("SCAN", 0), ("RANDOMKEY",)])[1:] == [[b"0", []], None]
         assert b"claimed-keys" in part.call("CLUSTER", "TRANSACTIONS")[0]
         reader.send(encode(["GET", C]))
         front.call("DEBUG", "HOLD-COMMITS", "END")
