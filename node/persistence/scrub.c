@@ -229,7 +229,7 @@ void scrub_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "scrub_bytes", scrub.bytes);
     info_u64(w, "scrub_cpu_milliseconds", scrub.cpu_ns / 1000000);
     info_i64(w, "scrub_age_seconds", scrub.count > 0 ? (mono_ms() - scrub.ended_ms) / 1000 : -1);
-    info_u64(w, "scrub_damage_found", scrub.found);
+    info_u64(w, "scrub_damage_found", scrub.found + tier_scrubs.mended_blocks);
     info_i64(w, "scrub_damage_left", scrub.wal.is_damaged || scrub.raft.is_damaged);
     info_u64(w, "scrub_offload_blocks_damaged", tier_scrubs.damaged_blocks);
 }

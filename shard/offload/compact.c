@@ -27,7 +27,7 @@ static struct block *next_block(struct store *s)
 static bool has_room_for(struct store *s, const struct block *b)
 {
     return store_has_free(s, 1) ||
-           (s->open != NULL && s->open->used + b->live <= STORE_BLOCK_BYTES);
+           (s->open != NULL && s->open->used + b->live <= STORE_ENTRIES_BYTES);
 }
 
 bool compact__is_due(struct tier *t)

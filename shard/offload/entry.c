@@ -88,11 +88,12 @@ static bool check_frame(struct extent *at, const uint8_t *from, uint32_t left)
            checksum(*at, from + sizeof frame) == frame.crc;
 }
 
-bool entry_all_intact(struct block *b, const uint8_t *data)
+uint32_t entry_first_damaged(struct block *b, const uint8_t *data)
 {
-    for (struct extent at = {.block = b}; at.offset < b->used; at.offset += at.bytes)
-        if (!check_frame(&at, data + at.offset, b->used - at.offset)) return false;
-    return true;
+    struct extent at = {.block = b};
+    while (at.offset < b->used && check_frame(&at, data + at.offset, b->used - at.offset))
+        at.offset += at.bytes;
+    return at.offset;
 }
 
 struct extent entry_parse(const struct store_read *r, uint32_t offset, struct entry *out)
@@ -101,7 +102,9 @@ struct extent entry_parse(const struct store_read *r, uint32_t offset, struct en
     const uint8_t *from = r->data + (offset - r->at.offset), *body = from + sizeof(struct frame);
     struct head head;
     struct extent at = {.block = r->at.block, .offset = offset};
-    if (!check_frame(&at, from, r->at.offset + r->at.bytes - offset))
+    uint32_t left = r->at.offset + r->at.bytes - offset;
+    if (!check_frame(&at, from, left) &&
+        !(store_mend(r->at, r->buffer + (r->data - r->buffer)) && check_frame(&at, from, left)))
         store_lost(at, "wrong checksum");
     size_t len = at.bytes - overhead(s);
     if (s->encrypts != NULL) body = decrypt(at, body, len);

@@ -27,10 +27,11 @@ struct entry {
 void entry_pack(struct store *s, struct entry *e, struct bytes chunk);
 struct extent entry_append(struct store *s, const struct entry *e);
 /* Parses the entry at `offset` of the block, which the completed read `r` must cover. If the entry
- * is damaged, the process exits. */
+ * is damaged and cannot be repaired, the process exits. */
 struct extent entry_parse(const struct store_read *r, uint32_t offset, struct entry *out);
 struct bytes entry_chunk(const struct store_read *r, uint32_t offset);
-/* Returns true if all entries of a block, which was read into `data`, have the right checksums. */
-bool entry_all_intact(struct block *b, const uint8_t *data);
+/* Returns the offset of the first entry with a wrong checksum in a block that was read into `data`,
+ * or b->used if there is none. */
+uint32_t entry_first_damaged(struct block *b, const uint8_t *data);
 
 #endif

@@ -14,7 +14,6 @@
 #include "shard/base/stat.h"
 #include "shard/rt/io_hole.h"
 
-#define PAGE_BYTES 4096u
 #define WRITES_MAX 8u
 /* This many free blocks keep their disk space; further ones become holes in the file. */
 #define SPARE_BLOCKS 12u
@@ -130,7 +129,7 @@ static uint32_t alignment_of(int fd)
         return 512;
 #endif
     (void)fd;
-    return PAGE_BYTES;
+    return STORE_PAGE_BYTES;
 }
 
 int store_open_file(const char *dir)
@@ -253,7 +252,7 @@ static void on_written(struct io_op *op, int32_t result)
     }
     s->failed_count -= failed_before;
     stat_bump(&s->stats->written_bytes, w->iov.iov_len);
-    mem_free_aligned(BUFFER_TAG, w->iov.iov_base, PAGE_BYTES, STORE_BLOCK_BYTES);
+    mem_free_aligned(BUFFER_TAG, w->iov.iov_base, STORE_PAGE_BYTES, STORE_BLOCK_BYTES);
     mem_free(BUFFER_TAG, w, sizeof *w);
     b->write = NULL;
     list_by_use(b);
@@ -276,8 +275,7 @@ void store_flush(struct store *s)
     struct block *b = s->open;
     if (b == NULL) return;
     struct iovec *iov = &b->write->iov;
-    iov->iov_len = round_up(b->used, PAGE_BYTES);
-    memset((uint8_t *)iov->iov_base + b->used, 0, iov->iov_len - b->used);
+    iov->iov_len = store_add_parity(b, iov->iov_base);
     s->open = NULL;
     start_write(s, b);
 }
@@ -292,13 +290,13 @@ static void open_block(struct store *s)
     b->serial = ++s->serials;
     b->write = mem_alloc(BUFFER_TAG, sizeof *b->write);
     *b->write = (struct block_write){.op.done = on_written, .block = b};
-    b->write->iov.iov_base = mem_alloc_aligned(BUFFER_TAG, PAGE_BYTES, STORE_BLOCK_BYTES);
+    b->write->iov.iov_base = mem_alloc_aligned(BUFFER_TAG, STORE_PAGE_BYTES, STORE_BLOCK_BYTES);
 }
 
 uint8_t *store_append(struct store *s, uint32_t bytes, struct extent *at_out)
 {
-    assert(bytes <= STORE_BLOCK_BYTES);
-    if (s->open != NULL && s->open->used + bytes > STORE_BLOCK_BYTES) store_flush(s);
+    assert(bytes <= STORE_ENTRIES_BYTES);
+    if (s->open != NULL && s->open->used + bytes > STORE_ENTRIES_BYTES) store_flush(s);
     if (s->open == NULL) open_block(s);
     struct block *b = s->open;
     *at_out = (struct extent){.block = b, .offset = b->used, .bytes = bytes};
@@ -365,7 +363,7 @@ static void read_blocking(struct store_read *r)
 {
     const struct store *s = r->at.block->store;
     int64_t n = s->io->ops->file_pread(s->io, s->fd, r->buffer, r->buffer_bytes, start_of(r));
-    if (n != r->buffer_bytes)
+    if (n != r->buffer_bytes && !store_mend(r->at, r->buffer + lead_of(r)))
         store_lost(r->at, n < 0 ? strerror((int)-n) : "the file is too short");
     r->data = r->buffer + lead_of(r);
 }

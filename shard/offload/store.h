@@ -14,6 +14,9 @@
 #include "shard/types/cold.h"
 
 #define STORE_BLOCK_BYTES (256u << 10)
+#define STORE_PAGE_BYTES 4096u
+/* A block's entries are followed by a page of parity, the XOR of their pages (scrub.c). */
+#define STORE_ENTRIES_BYTES (STORE_BLOCK_BYTES - STORE_PAGE_BYTES)
 /* Written blocks are kept in lists by their share of live data, in eighths. */
 #define STORE_GRADES 8u
 
@@ -77,6 +80,11 @@ bool store_has_file(struct store *s);
  * back to the file system. */
 void store_tend(struct store *s);
 void store_scrub(struct store *s); /* Verifies the next block, if a scrub is in progress. */
+/* Pads the block's entries in `data` and adds their parity. Returns the number of bytes to write. */
+uint32_t store_add_parity(const struct block *b, uint8_t *data);
+/* Repairs a damaged page of the extent's block on the disk, and copies the extent's bytes to `out`.
+ * Returns false if the damage is more than the parity can undo. It blocks. */
+COLD bool store_mend(struct extent at, uint8_t *out);
 
 /* True if at least `blocks` blocks are free. Grows the file for that if the limits allow. */
 bool store_has_free(struct store *s, uint32_t blocks);
@@ -106,7 +114,7 @@ struct block *store_emptiest(const struct store *s, uint32_t eighths);
 void store_set_aside(struct block *b);
 
 /* A read from the offload file. It keeps its block from being reused until store_read_end(). If the
- * read fails, the process exits. */
+ * read fails and the block cannot be repaired, the process exits. */
 struct store_read {
     struct io_op op;
     struct extent at;

@@ -602,8 +602,10 @@ def test_the_file_is_encrypted_as_the_log_is_and_damage_is_noticed(tmp_path, cip
         assert c.call("GET", "secret-name") == value(1)
         until_cold(c, "secret-name")
         with path.open("r+b") as file:
-            file.seek(500 - 4096, os.SEEK_END)
-            file.write(b"rotten")
+            # The block's parity follows its one page, and would undo damage to that alone.
+            for at in (500 - 2 * 4096, 600 - 4096):
+                file.seek(at, os.SEEK_END)
+                file.write(b"rotten")
         with pytest.raises(Disconnected):
             c.call("GET", "secret-name")
         assert node.process.wait(60) == 1
