@@ -96,7 +96,7 @@ static bool all_equal(const struct cdc_place *a, const struct cdc_place *b, uint
 {
     for (uint32_t l = 0; l < count; l++)
         if (a[l].lsn != b[l].lsn || a[l].skip != b[l].skip || a[l].chain != b[l].chain ||
-            a[l].seen_crc != b[l].seen_crc)
+            a[l].seen_crc != b[l].seen_crc || a[l].seen_lsn != b[l].seen_lsn)
             return false;
     return true;
 }

@@ -12,7 +12,8 @@ struct cdc_place {
     uint32_t chain; /* Checksum of the preceding frame. */
     uint32_t skip;  /* Number of changes in that frame that were already read. */
     /* The last frame read from, unless seen_crc is 0. It detects that a power loss or restore
-     * has put different frames at these LSNs. */
+     * has put different frames at these LSNs. At the start of a generation, the first log's
+     * seen_lsn has an era of the WAL's ancestry instead, without its lowest bit. */
     uint64_t seen_lsn;
     uint32_t seen_crc;
 };

@@ -7,6 +7,7 @@
  * returned as one, together with everything between their records. */
 #include "node/cdc/feed.h"
 
+#include "node/persistence/lives.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 #include "shard/journal/record.h"
@@ -70,6 +71,27 @@ static void enter(struct cdc_cursor *c, const struct log_generation *g)
     memset(c->log, 0, sizeof c->log);
 }
 
+static bool is_at_start(const struct cdc_cursor *c)
+{
+    for (uint32_t l = 0; l < c->logs; l++)
+        if (c->log[l].lsn != 0 || c->log[l].skip != 0) return false;
+    return true;
+}
+
+/* No frame proves a cursor at the start of a generation, and a rolled-back node can reach the same
+ * number. So such a cursor names the era of the WAL's ancestry in which it was made. Returns false
+ * if this WAL lacks that era, and otherwise names the present one. */
+static bool renew_era(struct cdc_cursor *c)
+{
+    uint64_t era = lives_mark(0).era, *half = &c->log[0].seen_lsn;
+    if (era == 0 || c->checkpoint != 0 || !is_at_start(c)) return true;
+    if (*half != 0 &&
+        lives_contained((struct ancestry_mark){.era = *half << 1 | 1}) != ANCESTRY_YES)
+        return false;
+    *half = era >> 1;
+    return true;
+}
+
 /* Returns true if the cursor's generation was empty, so that the cursor may move on to `next`. A
  * restart drops a generation in which nothing was logged since its start or since the
  * checkpoint. */
@@ -77,8 +99,7 @@ static bool was_empty(const struct cdc_log *log, const struct cdc_cursor *c,
                       const struct log_generation *next)
 {
     struct log_generation checkpoint, first;
-    for (uint32_t l = 0; l < c->logs; l++)
-        if (c->log[l].lsn != 0 || c->log[l].skip != 0) return false;
+    if (!is_at_start(c)) return false;
     journal_origin(log->set, &checkpoint, &first);
     return !next->follows_gap || (c->generation == 1 && checkpoint.number == 0);
 }
@@ -86,8 +107,11 @@ static bool was_empty(const struct cdc_log *log, const struct cdc_cursor *c,
 static bool locate(const struct cdc_log *log, struct cdc_cursor *c, struct log_generation *g)
 {
     journal_generation_from(log->set, c->generation, g);
-    if (c->identity != journal_identity(log->set) || g->number == 0) return false;
-    if (g->number != c->generation && was_empty(log, c, g)) enter(c, g);
+    if (c->identity != journal_identity(log->set) || g->number == 0 || !renew_era(c)) return false;
+    if (g->number != c->generation && was_empty(log, c, g)) {
+        enter(c, g);
+        (void)renew_era(c);
+    }
     if (g->number != c->generation || g->logs != c->logs) return false;
     for (uint32_t l = 0; l < c->logs; l++)
         if (c->log[l].lsn + (c->log[l].skip > 0) > end_of(log, g, l)) return false;

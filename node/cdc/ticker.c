@@ -183,10 +183,13 @@ static void tap_replica(struct worker *w)
     barrier_end();
 }
 
+/* A recovery may have lost ticks that consumers have seen, with their changes. No quiet stretch may
+ * span those, or their cursors would be taken for valid. */
 static bool is_quiet(void)
 {
-    bool quiet = ticker.tapped && !is_written() && ticker.after_time == 0 &&
-                 (ticker.term != 0 || cdc_group.last.time > ticker.copied_tick);
+    bool quiet =
+        ticker.tapped && !is_written() && ticker.after_time == 0 &&
+        (ticker.term != 0 || (cdc_group.last.time > ticker.copied_tick && !flow_was_recovered()));
 
     for (uint32_t i = 0; i < node.shards; i++)
         quiet &= watchers[i].has_tick;

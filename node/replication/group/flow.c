@@ -26,6 +26,7 @@ static atomic_bool pause_wanted = true;
 static bool pause_asked; /* Only worker 0 uses this. */
 static atomic_bool diverged, damaged, following;
 static _Atomic uint64_t office;
+static atomic_bool has_led_recovery;
 /* Bit mask of the workers that can be woken. The control thread may start before a worker and
  * outlive it. */
 static _Atomic uint64_t open_workers;
@@ -213,6 +214,7 @@ static void take_orders(struct worker *w)
     assert(!flows.leads || o->role != GROUP_REPLICA);
     bool primary = o->role == GROUP_PRIMARY;
     if (!primary || before.role != GROUP_PRIMARY) office = primary ? o->serial : 0;
+    if (primary && o->source.recovered) has_led_recovery = true;
     role_set_replica(!primary && !topo_id_is_none(o->primary.node) &&
                      !topo_id_equal(o->primary.node, o->me.node));
     if (flow_on_role != NULL) flow_on_role(primary);
@@ -247,6 +249,16 @@ static void while_paused(struct worker *w)
 uint64_t flow_office(void)
 {
     return office;
+}
+
+bool flow_was_recovered(void)
+{
+    return flows.orders.source.recovered;
+}
+
+bool flow_has_led_recovery(void)
+{
+    return has_led_recovery;
 }
 
 bool flow_is_following(void)

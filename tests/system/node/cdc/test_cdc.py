@@ -268,6 +268,23 @@ def test_a_cursor_into_lost_writes_is_refused_though_others_took_their_place(tmp
             write(c, 2)
 
 
+def test_a_cursor_at_the_start_of_a_generation_is_refused_after_a_rollback(tmp_path):
+    """The copy lacks a write, and its next start begins a generation with the same number."""
+    (tmp_path / "a").mkdir()
+    with start(tmp_path / "a", 1) as node, connect(node) as c:
+        c.call("SET", "k", "kept")
+    shutil.copytree(tmp_path / "a", tmp_path / "b")
+    with start(tmp_path / "a", 1) as node, connect(node) as c:
+        c.call("SET", "k", "lost")
+    with start(tmp_path / "a", 2) as node, connect(node) as c:
+        cursor = end(c)
+    with start(tmp_path / "b", 2) as node, connect(node) as c:
+        assert c.call_raw("CDC.READ", "*", cursor).startswith(b"-CURSORTOOOLD")
+    with start(tmp_path / "a", 3) as node, connect(node) as c:
+        c.call("SET", "k", "next")
+        assert commands(map(json.loads, c.call("CDC.READ", "*", cursor, "BLOCK", 0)[1:])) == ["SET k next"]
+
+
 @pytest.mark.full
 def test_a_restart_does_not_hide_that_the_log_was_off(tmp_path):
     with start(tmp_path, 1, "--save", "") as node, connect(node) as c:

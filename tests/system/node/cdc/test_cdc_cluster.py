@@ -1,6 +1,7 @@
 """Tests the change stream of a whole cluster. A consumer's copy must stay equal whatever happens to the groups."""
 import collections
 import concurrent.futures
+import contextlib
 import json
 import random
 import resource
@@ -12,8 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from moonlib.cluster import Node, soon, start_cluster
+from moonlib.cluster import Cluster, Node, soon, start_cluster
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, done, everything, make_engines, move_slots
+from moonlib.group_replication import BusProxy, add_proxied_primary, add_replica, caught_up
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
 from moonlib.resp import ReplyError, encode, parse, to_python
@@ -388,3 +390,31 @@ def test_databases_are_carried_by_the_stream_and_the_archive(tmp_path):
         assert event[3] == [b"SET", b"b", b"three"] and event[4][4] == 3
         done("restore", tmp_path / "b", "-p", target.port)
         assert there.pipeline([("DBSIZE",), ("SELECT", 3), ("GET", "b")]) == [0, b"OK", b"three"]
+
+
+@pytest.mark.full
+def test_a_cursor_into_writes_that_a_takeover_has_lost_is_refused():
+    """The promoted replica has seen no write since its last tick, so nothing seems to have changed."""
+    with contextlib.closing(BusProxy()) as proxy, Cluster(**OPTIONS) as cluster:
+        primary = add_proxied_primary(cluster, proxy)
+        replica = add_replica(cluster, primary, proxy)
+        cluster.nodes.append(cluster.start_node())
+        cluster.nodes[-1].meet(replica)
+        soon(lambda: len(cluster.with_role("leader", "follower")) == 3)
+        in_sync([primary, replica])
+        primary.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        kept = "@copy"
+        for value in range(3):
+            primary.call("SET", "k", value)
+            kept = primary.call("CDC.READ", "*", kept, "BLOCK", 0)[0]
+            caught_up(primary, replica)
+        with proxy.cut():
+            soon(lambda: not primary.error("SET", "k", "lost"))
+            lost = soon(lambda: (reply := primary.call("CDC.READ", "*", kept, "BLOCK", 1000))[1:] and reply[0])
+            primary.kill()
+        soon(lambda: not replica.error("CLUSTER", "FAILOVER", "TAKEOVER") or not replica.error("GET", "k"))
+        soon(lambda: not replica.error("CDC.READ", "*", kept))
+        assert replica.call("GET", "k") == b"2"
+        primary.start()  # The stream would wait for it, because it might have the changes after that cursor.
+        in_sync([primary, replica])
+        assert replica.error("CDC.READ", "*", lost).startswith("CURSORTOOOLD")
