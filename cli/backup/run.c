@@ -1,7 +1,7 @@
 /* moonctl backup run: makes backups on a schedule, archives the WAL between them (archive.h), and
  * runs trial restores (proof.h). Scheduled backups and pruning run in a child process (chore.h),
- * while the archive goes on. When a group gets another primary, the archive cannot go on, and a new
- * backup is made at once. Every member keeps its WAL from before the last archive piece, so that
+ * while the archive goes on. When a group gets another primary, its archive cannot go on, and a new
+ * backup is made at once, while the other groups are archived. Every member keeps its WAL from before the last archive piece, so that
  * backup reaches back to where the archive ends. A failure is printed and retried. */
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,6 +50,7 @@ struct runner {
     struct proof proof;
     /* The child that makes a scheduled backup, and the one that prunes. At most one runs. */
     pid_t creator, pruner;
+    bool replaces;   /* The creator makes the backup that some group needs to go on at all. */
     double create_s; /* After a scheduled backup has failed, the next is not begun before this. */
     bool is_disproven, must_prune;
     /* A scheduled backup is made. The old archive gets one more piece, which ends after that
@@ -189,7 +190,7 @@ static bool is_backup_due(const struct runner *r)
     return (r->is_disproven || age_us >= r->schedule->every_s * 1e6) && cli_now_s() >= r->create_s;
 }
 
-static enum round archive(struct runner *r, bool is_last)
+static enum round archive(struct runner *r, bool is_last, bool *others_go_on_out)
 {
     struct archive *a = &r->archive;
     bool has_stepped = time_has_stepped(r);
@@ -202,6 +203,9 @@ static enum round archive(struct runner *r, bool is_last)
     enum round result = archive_round(a, &r->sources, &r->held[!r->good],
                                       is_last || ends || proves || r->has_successor);
     say_wait(r, result);
+    *others_go_on_out = result == ROUND_ENDS && !ends && r->held[r->good].parts.len > 0;
+    /* The child relies on the leases of the last whole round, so those must stay. */
+    if (r->replaces && result == ROUND_WHOLE) return ROUND_ENDS;
     if (result != ROUND_WHOLE) return result;
     r->good = !r->good;
     sources_note(&r->sources, a->backup_us, a->tips.until_us);
@@ -225,28 +229,38 @@ static enum cli_exit follow_new_backup(struct runner *r)
     return code;
 }
 
-static enum cli_exit begin_backup(struct runner *r)
+/* The backup that replaces an ended archive reaches back to the last whole round. */
+static struct create_options replacing_options(const struct runner *r)
 {
-    const struct schedule *s = r->schedule;
-    struct repository *repository = r->archive.repository;
-    struct create_options options = s->create;
+    struct create_options options = r->schedule->create;
     options.from_primaries = true;
     options.token = r->token + 1 + r->good;
     options.held = &r->held[r->good];
     options.epoch_us = r->next_epoch_us;
+    return options;
+}
+
+static enum cli_exit take_replacement(struct runner *r, enum cli_exit code)
+{
+    /* The WAL that the leases described is gone, so forget them. */
+    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
+    return code == CLI_OK ? follow_new_backup(r) : code;
+}
+
+static enum cli_exit begin_backup(struct runner *r)
+{
+    struct repository *repository = r->archive.repository;
+    const struct create_options options = replacing_options(r);
     enum cli_exit code = repository_read(repository);
     if (code == CLI_OK) code = backup_create(repository, r->node, &options);
     (void)fflush(stdout);
-    /* The WAL that the leases described is gone, so forget them. */
-    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
-    if (code != CLI_OK) return code;
-    r->epoch_us = r->next_epoch_us;
-    return follow_new_backup(r);
+    if (code == CLI_OK) r->epoch_us = r->next_epoch_us;
+    return take_replacement(r, code);
 }
 
 /* ---- The work of the child processes */
 
-/* The archive goes on past this backup's moment, so the backup need not reach back. Its leases keep
+/* The archive goes on past a scheduled backup's moment, so that need not reach back. Its leases keep
  * the WAL after it until the archive has taken that over. */
 static enum cli_exit create_in_child(void *runner)
 {
@@ -257,6 +271,7 @@ static enum cli_exit create_in_child(void *runner)
     options.from_primaries = options.may_stop = true;
     options.token = r->token + CHORE_TOKEN;
     options.epoch_us = r->epoch_us;
+    if (r->replaces) options = replacing_options(r);
     enum cli_exit code = repository_open(&repository, r->archive.repository->verb,
                                          r->archive.repository->store.root);
     if (code != CLI_OK) return code;
@@ -272,15 +287,23 @@ static enum cli_exit prune_in_child(void *runner)
     return code == CLI_OK ? repository_prune(&repository, &r->schedule->keep) : code;
 }
 
-/* A child prints its own errors. What a prune has left is removed by the next. */
-static void collect_chores(struct runner *r)
+/* A child prints its own errors. What a prune has left is removed by the next. The last round needs
+ * the backup that replaces the archive, and waits for it. */
+static enum cli_exit collect_chores(struct runner *r, bool is_last)
 {
     enum cli_exit code;
     double retry_s = r->schedule->every_s < RETRY_S_MAX ? r->schedule->every_s : RETRY_S_MAX;
     (void)chore_has_ended(&r->pruner, &code);
-    if (!chore_has_ended(&r->creator, &code)) return;
+    while (is_last && r->replaces && !chore_is_over(r->creator))
+        cli_sleep(WATCH_S);
+    if (!chore_has_ended(&r->creator, &code)) return CLI_OK;
+    if (r->replaces) {
+        r->replaces = false;
+        return take_replacement(r, code);
+    }
     r->has_successor = code == CLI_OK;
     if (code != CLI_OK) r->create_s = cli_now_s() + retry_s;
+    return CLI_OK;
 }
 
 static void end_chore_leases(struct runner *r)
@@ -318,11 +341,23 @@ static double version_of(struct peer *node)
     return fields_number(PEER_TRY(node, "CLUSTER", "INFO")->text, "cluster_meta_version");
 }
 
+static enum cli_exit replace_archive(struct runner *r, bool others_go_on)
+{
+    chore_stop(&r->creator);
+    if (!peer_connect(r->node)) return peer_check(r->node);
+    if (!others_go_on) return begin_backup(r);
+    r->replaces = true;
+    r->creator = chore_start("the backup", create_in_child, r);
+    r->replaces = r->creator != 0;
+    return r->replaces ? CLI_OK : begin_backup(r);
+}
+
 static enum cli_exit turn(struct runner *r, bool is_last)
 {
-    collect_chores(r);
+    bool others_go_on = false;
+    enum cli_exit code = collect_chores(r, is_last);
     r->must_catch_up = false;
-    enum cli_exit code = r->must_resume ? archive_resume(&r->archive) : CLI_OK;
+    if (code == CLI_OK && r->must_resume) code = archive_resume(&r->archive);
     r->version = version_of(r->node);
     if (code != CLI_OK) return code;
     sources_open(&r->sources, r->node, r->token, r->epoch_us);
@@ -332,7 +367,7 @@ static enum cli_exit turn(struct runner *r, bool is_last)
     code = peer_check(r->node);
     if (code == CLI_OK) seeds_remember(&r->seeds, &r->sources.members);
     enum round result = code != CLI_OK            ? ROUND_WAITS
-                        : r->archive.name[0] != 0 ? archive(r, is_last)
+                        : r->archive.name[0] != 0 ? archive(r, is_last, &others_go_on)
                                                   : ROUND_ENDS;
     if (result == ROUND_ENDS && r->held[r->good].parts.len == 0) (void)hold_members(r, r->good);
     if (code == CLI_OK && r->formers.len > 0) close_gaps(r, is_last);
@@ -345,9 +380,7 @@ static enum cli_exit turn(struct runner *r, bool is_last)
     if (is_last)
         return cli_fail(CLI_FAILED, "The next run makes a new backup.",
                         "backup: stopped while the WAL could not be archived");
-    chore_stop(&r->creator);
-    code = peer_connect(r->node) ? begin_backup(r) : peer_check(r->node);
-    return code;
+    return r->replaces ? CLI_OK : replace_archive(r, others_go_on);
 }
 
 /* Sleeps between rounds, but wakes early when the cluster changes. The WAL must then be read soon:

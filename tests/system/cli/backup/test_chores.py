@@ -4,9 +4,11 @@ import threading
 import pytest
 
 from moonlib.bucket import WAYS, Bucket
-from moonlib.cluster import soon
-from moonlib.copies import OPTIONS, Running, call, done, now
+from moonlib.cluster import soon, start_cluster
+from moonlib.copies import OPTIONS, Anywhere, Running, call, done, now
+from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.server import start_moon
+from moonlib.together import let_pass
 
 URL = "s3://b/moon"
 
@@ -63,6 +65,51 @@ def test_the_archive_goes_on_while_a_backup_is_made(tmp_path):
             archive(bucket, node, b"in the next archive")
             assert run.stop() == 0 and "GAP" not in run.said()
         assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
+
+
+def test_the_other_groups_are_archived_while_a_failover_needs_a_new_backup(tmp_path):
+    """The key `k` is in the first group."""
+    with Bucket() as bucket, start_cluster(2, 1, **OPTIONS) as cluster:
+        first, second = map(in_sync, groups_of(cluster))
+        with run_backups(tmp_path, bucket, first[0], "--every", "1d") as run:
+            soon(lambda: backups(bucket))
+            archive(bucket, first[0], b"before the failover")
+            archive(bucket, first[0], b"in a later round")
+            gate = Gate(bucket, lambda method, key: method == "PUT" and key.endswith("/BACKUP"))
+            hand_over(second[1])
+            soon(gate.reached.is_set)
+            archive(bucket, first[0], b"during the backup")
+            moment = now()
+            gate.opened.set()
+            soon(lambda: len(backups(bucket)) > 1)
+            archive(bucket, first[0], b"in the next archive")
+            assert run.stop() == 0 and "GAP" not in run.said()
+        assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
+
+
+@pytest.mark.full
+def test_a_scaled_week_on_a_slow_store(tmp_path):
+    """A day is three seconds, with a backup, a trial restore and a prune, and each request takes 50 ms. The fourth day has a failover."""
+    with Bucket() as bucket, start_cluster(2, 1, **OPTIONS) as cluster, Anywhere(cluster.nodes) as client:
+        groups, made, moments = groups_of(cluster), set(), []
+        bucket.before = lambda *_: let_pass(0.05, "the store is slow")
+        with run_backups(tmp_path, bucket, cluster.nodes[0], "--every", "3s", "--prove-every", "3s", "--work-dir", tmp_path, "--keep-last", 3) as run:
+            for day in range(1, 9):
+                while len(made) < day:
+                    assert run.process.poll() is None
+                    client.call("SET", "k", len(moments))
+                    moments.append(now())
+                    made.update(backups(bucket))
+                    let_pass(0.05, "paces the load")
+                if day == 4:
+                    hand_over(in_sync(groups[0])[1])
+            soon(lambda: "removed" in run.said())
+            assert run.stop() == 0 and not any(word in run.said() for word in ("GAP", "FAILED", "UNPROVEN")), run.said()
+        bucket.before = lambda *_: None
+        kept = [value for value, moment in enumerate(moments) if moment.replace("-", "").replace(":", "") > backups(bucket)[0]]
+        assert len(backups(bucket)) < len(made) and kept
+        for value in kept[1::len(kept) // 8 + 1]:
+            assert restored(bucket, "--at", moments[value]) == b"%d" % value
 
 
 def test_the_archive_goes_on_while_backups_are_pruned(tmp_path):
