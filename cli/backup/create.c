@@ -230,6 +230,21 @@ static void reach_back(struct creating *c, size_t index)
     buf_free(&log);
 }
 
+/* After a rollback, any member may be the one that leads. */
+static void mark_members(struct creating *c)
+{
+    EACH_MEMBER (m, &c->sources.members) {
+        if (!c->sources.members.cluster || m->failed || member_peer(m)->failure != CLI_OK) continue;
+        const struct resp_value *state = PEER_TRY(m->peer, "BACKUP.STATE", SINCE_NOW);
+        struct bytes wal = wal_identity(fields_get(state, "manifest")->text),
+                     ancestry = fields_get(state, "ancestry")->text;
+        if (m->primary_id[0] != 0) manifest_add_mark(&c->manifest, wal, ancestry, true);
+        if (fields_get(state, "recovered")->integer != 0)
+            buf_addf(&c->manifest.recoverers, "%s %.*s %.*s\n", m->address, BYTES_ARG(wal),
+                     BYTES_ARG(ancestry));
+    }
+}
+
 static void describe_moment(struct creating *c)
 {
     const struct source *first = c->sources.all;
@@ -243,6 +258,7 @@ static void describe_moment(struct creating *c)
         if (c->sources.all[i].step_us == 0) m->step_us = 0;
     }
     m->step_by_us = m->step_us != 0 ? first->step_by_us : 0;
+    mark_members(c);
 }
 
 static bool mark_moment(struct creating *c)

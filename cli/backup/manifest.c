@@ -16,6 +16,7 @@ void manifest_init(struct manifest *m)
 {
     *m = (struct manifest){.parts.tag = MEM_CONN,
                            .marks.tag = MEM_CONN,
+                           .recoverers.tag = MEM_CONN,
                            .users.tag = MEM_CONN,
                            .settings.tag = MEM_CONN,
                            .topology.tag = MEM_CONN};
@@ -32,6 +33,7 @@ void manifest_free(struct manifest *m)
     }
     buf_free(&m->parts);
     buf_free(&m->marks);
+    buf_free(&m->recoverers);
     buf_free(&m->users);
     buf_free(&m->settings);
     buf_free(&m->topology);
@@ -276,42 +278,55 @@ struct bytes wal_identity(struct bytes log)
     return BYTES_LIT("");
 }
 
-void manifest_take_marks(struct manifest *m)
+void manifest_add_mark(struct manifest *m, struct bytes wal, struct bytes ancestry, bool of_replica)
 {
     struct ancestry a;
+    ancestry_parse(ancestry, &a);
+    if (a.count == 0) return;
+    buf_addf(&m->marks, " %s%.*s=", of_replica ? "~" : "", BYTES_ARG(wal));
+    ancestry_format_mark(ancestry_head(&a), &m->marks);
+}
+
+void manifest_take_marks(struct manifest *m)
+{
     EACH_IN (const struct part, p, &m->parts) {
         struct bytes text = buf_bytes(&p->ancestry), wal = fields_cut(&text, ' ');
         (void)fields_cut(&text, ' ');
-        ancestry_parse(text, &a);
-        if (a.count == 0) continue;
-        buf_addf(&m->marks, " %.*s=", BYTES_ARG(wal));
-        ancestry_format_mark(ancestry_head(&a), &m->marks);
+        manifest_add_mark(m, wal, text, false);
     }
 }
 
-static struct ancestry_mark mark_of(const struct manifest *m, struct bytes wal)
+static struct ancestry_mark mark_of(const struct manifest *m, struct bytes wal, bool takes_replicas)
 {
     for (struct bytes rest = buf_bytes(&m->marks); rest.len > 0;) {
         struct bytes word = fields_cut(&rest, ' ');
+        if (takes_replicas) (void)fields_skip(&word, "~");
         if (bytes_equal(fields_cut(&word, '='), wal)) return ancestry_parse_mark(word);
     }
     return (struct ancestry_mark){0};
 }
 
-const struct part *manifest_parted_from(const struct manifest *m, const struct manifest *earlier)
+struct bytes manifest_parted_from(const struct manifest *m, const struct manifest *earlier)
 {
     struct ancestry a;
     EACH_IN (const struct part, p, &m->parts) {
         struct bytes text = buf_bytes(&p->ancestry);
-        struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '));
+        struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '), false);
         uint64_t copied_us;
         /* A node that has copied from another since then may have got back what it had lost. */
         if (!num_parse_u64(fields_cut(&text, ' '), &copied_us) || copied_us > seen.position)
             continue;
         ancestry_parse(text, &a);
-        if (ancestry_contains(&a, seen) == ANCESTRY_NO) return p;
+        if (ancestry_contains(&a, seen) == ANCESTRY_NO) return bytes_of(p->address);
     }
-    return NULL;
+    /* A replica that was rolled back catches up again, unless a recovery makes it the primary. */
+    for (struct bytes rest = buf_bytes(&m->recoverers); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), address = fields_cut(&line, ' ');
+        struct ancestry_mark seen = mark_of(earlier, fields_cut(&line, ' '), true);
+        ancestry_parse(line, &a);
+        if (ancestry_contains(&a, seen) == ANCESTRY_NO) return address;
+    }
+    return BYTES_LIT("");
 }
 
 int64_t manifest_from_us(const struct manifest *m)

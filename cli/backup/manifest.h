@@ -52,8 +52,11 @@ struct manifest {
     char origin[48]; /* the id of the cluster, or empty */
     /* When the clock was last stepped permanently, or 0, and by how much. */
     int64_t step_us, step_by_us;
-    struct buf marks; /* How far each primary's WAL had come, as words " WAL=mark". */
-    struct buf parts; /* Array of struct part. */
+    /* How far each WAL had come, as words " WAL=mark" for primaries and " ~WAL=mark" for replicas. */
+    struct buf marks;
+    /* A line "address WAL ancestry" for each member that has led a recovery. It is not stored. */
+    struct buf recoverers;
+    struct buf parts;                     /* Array of struct part. */
     struct buf users, settings, topology; /* Each of these is text with one entry per line. */
 };
 
@@ -87,9 +90,11 @@ struct bytes wal_identity(struct bytes log);
 
 /* Sets the marks of a new backup from the ancestries of its parts. */
 void manifest_take_marks(struct manifest *m);
-/* Returns a part of the new backup `m` whose primary lacks writes that it had at the earlier
- * backup, or NULL. */
-const struct part *manifest_parted_from(const struct manifest *m, const struct manifest *earlier);
+void manifest_add_mark(struct manifest *m, struct bytes wal, struct bytes ancestry,
+                       bool of_replica);
+/* Returns the address of a member in the new backup `m` that has led its group without writes that it
+ * had at the earlier backup, or an empty text. */
+struct bytes manifest_parted_from(const struct manifest *m, const struct manifest *earlier);
 
 int64_t manifest_from_us(const struct manifest *m);
 uint64_t manifest_keys(const struct manifest *m);

@@ -212,17 +212,17 @@ enum cli_exit repository_admit(struct repository *r, const struct manifest *m, c
                                            : has_wal(m, buf_bytes(&log));
     buf_free(&log);
     if (code != CLI_OK) return store_fail(&r->store, code, r->verb);
-    const struct part *parted = manifest_parted_from(m, &last->manifest);
-    if (same && parted == NULL) return CLI_OK;
+    struct bytes parted = manifest_parted_from(m, &last->manifest);
+    if (same && parted.len == 0) return CLI_OK;
     struct store_path next_step =
         store_path("Restore them if they are needed, or choose another URL. To go on here, which "
                    "lets prune remove them, add --adopt %s",
                    last->name);
     if (same)
         return cli_fail(CLI_REFUSED, next_step.text,
-                        "backup: not made: the backups in %s have writes that the group of %s "
+                        "backup: not made: the backups in %s have writes that the group of %.*s "
                         "lacks. It is a clone, or was rolled back",
-                        r->store.root, parted->address);
+                        r->store.root, BYTES_ARG(parted));
     return cli_fail(CLI_REFUSED, next_step.text,
                     "backup: not made: %s holds the backups of another cluster or node",
                     r->store.root);

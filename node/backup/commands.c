@@ -12,6 +12,7 @@
 #include "node/persistence/lives.h"
 #include "node/persistence/notes.h"
 #include "node/persistence/scrub.h"
+#include "node/replication/group/flow.h"
 #include "shard/base/budget.h"
 #include "shard/base/steady.h"
 #include "shard/db/reserved.h"
@@ -107,7 +108,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     journal_outline(set, &manifest, &history);
     for (size_t i = 0; w->map != NULL && i < sizeof w->map->cluster_id.bytes; i++)
         buf_addf(&origin, "%02x", w->map->cluster_id.bytes[i]);
-    reply_map(r, 19);
+    reply_map(r, 20);
     reply_bulk_text(r, "ends");
     reply_array(r, count);
     for (uint32_t i = 0; i < count; i++) {
@@ -126,6 +127,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     reply_text(r, "origin", &origin);
     lives_describe(newest_us, &ancestry);
     reply_text(r, "ancestry", &ancestry);
+    reply_number(r, "recovered", flow_has_led_recovery());
     reply_text(r, "manifest", &manifest);
     reply_text(r, "history", &history);
     reply_bulk_text(r, "slots");

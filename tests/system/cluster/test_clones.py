@@ -127,6 +127,26 @@ def test_the_backup_job_of_a_clone_is_refused(tmp_path):
             create(store, clone)
 
 
+@pytest.mark.full
+def test_the_backup_job_is_refused_when_a_rolled_back_replica_leads(tmp_path):
+    store = tmp_path / "b"
+    with start_cluster(primaries=1, replicas=2, appendonly="yes", args=["--cluster-lease-time", "3000"]) as cluster:
+        primary, *replicas = in_sync(cluster.nodes)
+        disks = {node: snapshot(node.server, tmp_path / str(node.port)) for node in replicas}
+        fill(cluster.nodes, "late")
+        soon(lambda: len({node.call("CLIENT", "TOKEN") for node in cluster.nodes}) == 1)
+        good = create(store, primary)
+        for node in cluster.nodes:
+            node.kill()
+        for node, disk in disks.items():
+            put_back(node.folder, disk)
+            node.start()
+        soon(lambda: (replicas[0].error("CLUSTER", "FAILOVER", "TAKEOVER"), [node for node in replicas if not node.error("SET", "k", 1)])[1])
+        code, _, err = ctl("backup", "create", store, "--keep-last", 1, "-p", replicas[0].port)
+        assert code == 5 and "was rolled back" in err, err
+        assert glob.glob(f"{store}/*") == [good]
+
+
 @pytest.mark.parametrize("is_emptied", [False, True])
 def test_a_node_is_no_clone_after_a_checkpoint_and_a_crash(is_emptied, tmp_path):
     os.mkdir(tmp_path / "n")
