@@ -3,8 +3,9 @@ import os
 
 import pytest
 
-from moonlib.cluster import Cluster, soon
-from moonlib.copies import OPTIONS, Anywhere, Running, Writer, ctl, done, everything, redis_writes
+from moonlib.cluster import Cluster, soon, start_cluster
+from moonlib.copies import OPTIONS, Anywhere, Running, Writer, ctl, done, everything, move_slots, redis_writes
+from moonlib.groups import serving
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
 
@@ -66,6 +67,24 @@ def test_a_second_site_follows_a_node_into_a_cluster_and_back(tmp_path):
                 with follow(tmp_path, last, site, "--replace", "--yes") as again:
                     assert " 0 differ" in done("import", "cutover", "--compare-all", "-p", site.port)
                     assert again.process.wait(60) == 0
+
+
+def test_a_second_site_waits_for_a_node_that_is_still_joining(tmp_path):
+    """The source lists such a node while that has its own name still. Here another installation answers at its address for a while."""
+    with start_cluster(1, appendonly="yes", args=["--cluster-node-timeout", "600000"]) as source, start_moon(**OPTIONS) as site, site.client() as there:
+        first, joining = source.nodes[0], source.add()
+        source.settle()
+        joining.kill()
+        stranger = source.start_node(port=joining.port)
+        with follow(tmp_path, first, site) as run:
+            soon(lambda: "no longer has the data" in run.said())
+            stranger.kill()
+            joining.start()
+            serving([joining])
+            move_slots(first, joining, 0, 8000)
+            write(first, b"joined")
+            soon(lambda: run.process.poll() is not None or set(there.call("MGET", *KEYS)) == {b"joined"})
+            assert run.process.poll() is None
 
 
 def test_a_second_site_may_become_a_cluster_itself(tmp_path):
