@@ -4,6 +4,7 @@
 #include "cli/aside.h"
 
 #include <errno.h>
+#include <math.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -39,6 +40,12 @@ static const char *about_of(const char *dir, const char *name)
     return is_plain ? cli_read_file(path_in(dir, name, "/ABOUT").text) : NULL;
 }
 
+/* The keys of a damaged WAL were never counted. */
+static double keys_of(struct bytes about)
+{
+    return fields_text(about, "keys").len > 0 ? fields_number(about, "keys") : (double)NAN;
+}
+
 enum cli_exit aside_list(const char *dir)
 {
     struct store s;
@@ -57,7 +64,7 @@ enum cli_exit aside_list(const char *dir)
         if (text == NULL) continue;
         struct bytes about = bytes_of(text);
         OUTPUT_ROW(AS_WORDS(n->text, STYLE_PLAIN), AS_TEXT(fields_text(about, "reason")),
-                   AS_NUMBER(fields_number(about, "keys")), AS_TEXT(fields_text(about, "position")),
+                   AS_NUMBER(keys_of(about)), AS_TEXT(fields_text(about, "position")),
                    AS_BYTES(bytes_of_copy(&s, n->text)));
     }
     output_end();
@@ -78,8 +85,11 @@ enum cli_exit aside_remove(const char *dir, const char *name, bool yes, bool dry
     struct store s;
     const char *about = about_of(dir, name);
     if (about == NULL) return no_such_copy(dir, name);
-    printf("%s has %.0f keys, which may exist nowhere else\n", name,
-           fields_number(bytes_of(about), "keys"));
+    double keys = keys_of(bytes_of(about));
+    if (isnan(keys))
+        printf("%s has keys that may exist nowhere else\n", name);
+    else
+        printf("%s has %.0f keys, which may exist nowhere else\n", name, keys);
     (void)fflush(stdout);
     if (dry_run) return CLI_OK;
     if (!yes && !cli_confirm("Delete it?")) return CLI_REFUSED;

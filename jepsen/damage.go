@@ -57,7 +57,10 @@ func (s scene) editSegment(edit func(text []byte, at int) []byte) {
 			break
 		}
 	}
-	// Run the repair that an operator would run when a node refuses to start. It does not change a WAL that merely ends early.
+	// Left alone, the node sets a damaged WAL aside. An operator may cut it instead. Neither changes a WAL that merely ends early.
+	if s.rng.Intn(2) == 0 {
+		return
+	}
 	out, err := child(s.moonctl, "data", "repair", s.victim.data(), "--yes").CombinedOutput()
 	s.note("moonctl data repair: %q", out)
 	if err != nil {

@@ -13,6 +13,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "cluster/control/member_file.h"
 #include "cluster/membership/membership.h"
 #include "node/cluster/bus.h"
 #include "node/cluster/cluster_priv.h"
@@ -21,8 +22,11 @@
 #include "node/cluster/handover.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
+#include "raftlog/raftlog.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
+
+#define VOTING_NODES_MIN 3u /* A smaller cluster has only one voter. */
 
 static char dir[sizeof node.dir + 8];
 static struct ctl *solo; /* The Raft log of a node without cluster mode; worker 0 owns it. */
@@ -120,6 +124,27 @@ static enum rc open_solo(struct worker *w, char *why, size_t why_bytes)
     return ctl_open_solo(&opts, &solo, why, why_bytes);
 }
 
+/* Cuts a damaged Raft log at its damage, if the cluster has other voters that have the rest. */
+static bool cut_damaged_log(struct io *io, const char *damage)
+{
+    struct member_file file;
+    struct member me;
+    char why[RL_WHY_BYTES];
+    member_file_init(&file, io, dir);
+    if (member_file_read(&file, &me, why, sizeof why) != RC_OK) return false;
+    bool has_voters = me.topology != NULL && topology_nodes(me.topology) >= VOTING_NODES_MIN;
+    topology_free(me.topology);
+    /* An entry under a key that is missing is not damaged. */
+    if (strstr(damage, "encryption-key-file") != NULL) return false;
+    if (!has_voters || rl_check(io, dir, false, why, sizeof why) != RC_CORRUPT ||
+        rl_repair(io, dir, why, sizeof why) != RC_OK)
+        return false;
+    log_warning("start",
+                "%s{error}. The Raft log is cut there, and this node gets the rest from the others",
+                damage);
+    return true;
+}
+
 /* Opens the Raft log. It blocks, and runs before any client is served. */
 static bool open_part(struct worker *w)
 {
@@ -131,6 +156,8 @@ static bool open_part(struct worker *w)
     (void)chmod(dir, 0700);
     enum rc rc =
         config.cluster_enabled ? open_thread(why, sizeof why) : open_solo(w, why, sizeof why);
+    if (rc == RC_CORRUPT && config.cluster_enabled && cut_damaged_log(w->shard.io, why))
+        rc = open_thread(why, sizeof why);
     if (rc == RC_OK) return true;
     log_warning("start", "%s: %s{error}",
                 config.cluster_enabled ? "cannot begin cluster mode" : "cannot open the Raft log",

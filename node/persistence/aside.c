@@ -27,11 +27,9 @@
 #define RETRY_MS 5000u
 #define UNFINISHED ".part"
 
-static const char *const kind_names[] = {[ASIDE_AHEAD] = "ahead",
-                                         [ASIDE_FOREIGN] = "foreign",
-                                         [ASIDE_FAILOVER] = "failover",
-                                         [ASIDE_REPLACED] = "replaced",
-                                         [ASIDE_DIFFERS] = "differs"};
+static const char *const kind_names[] = {
+    [ASIDE_AHEAD] = "ahead",       [ASIDE_FOREIGN] = "foreign", [ASIDE_FAILOVER] = "failover",
+    [ASIDE_REPLACED] = "replaced", [ASIDE_DIFFERS] = "differs", [ASIDE_DAMAGED] = "damaged"};
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER; /* One copy is made at a time. */
 static _Atomic uint32_t copies;
 static atomic_bool fails;
@@ -151,11 +149,12 @@ uint64_t aside_count_keys(void)
     return keys;
 }
 
-static bool write_about(const char *name, enum aside_kind kind, const struct lineage *l)
+static bool write_about(struct path path, enum aside_kind kind, const struct lineage *l)
 {
-    FILE *f = fopen(path_of(name, UNFINISHED "/ABOUT").text, "we");
+    FILE *f = fopen(path.text, "we");
     if (f == NULL) return false;
-    (void)fprintf(f, "reason:%s\nkeys:%" PRIu64 "\n", kind_names[kind], aside_count_keys());
+    (void)fprintf(f, "reason:%s\n", kind_names[kind]);
+    if (kind != ASIDE_DAMAGED) (void)fprintf(f, "keys:%" PRIu64 "\n", aside_count_keys());
     if (l != NULL)
         (void)fprintf(f, "group:%s\nposition:%" PRIu64 "-%" PRIu64 "\n", topo_id_hex(l->group).text,
                       l->history, lineage_offset(l));
@@ -174,7 +173,7 @@ static bool build(const char *name, enum aside_kind kind, const struct lineage *
     bool ok =
         (mkdir(all.text, 0750) == 0 || errno == EEXIST) &&
         (rc = journal_copy_run(&copy, &opts, node.workers[0]->shard.io, &copied, why)) == RC_OK &&
-        write_about(name, kind, l) && sync_folder(part.text) &&
+        write_about(path_of(name, UNFINISHED "/ABOUT"), kind, l) && sync_folder(part.text) &&
         rename(part.text, path_of(name, "").text) == 0 && sync_folder(all.text) &&
         sync_folder(node.dir);
     if (!ok && why->len == 0) buf_addf(why, "%s", rc != RC_OK ? rc_text(rc) : strerror(errno));
@@ -197,6 +196,25 @@ bool aside_make(enum aside_kind kind, const struct lineage *lineage,
                     (const char *)why.data);
     buf_free(&why);
     return ok;
+}
+
+/* The copy has its final name before it gets the WAL, because an unfinished one is deleted. */
+bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES])
+{
+    struct stat wal;
+    choose_name(ASIDE_DAMAGED, name_out);
+    struct path all = path_of("", ""), copy = path_of(name_out, "");
+    if (lstat("log", &wal) != 0 || !S_ISDIR(wal.st_mode)) return false;
+    bool ok = (mkdir(all.text, 0750) == 0 || errno == EEXIST) && mkdir(copy.text, 0750) == 0 &&
+              write_about(path_of(name_out, "/ABOUT"), ASIDE_DAMAGED, NULL) &&
+              sync_folder(all.text) && sync_folder(node.dir) &&
+              rename("log", path_of(name_out, "/log").text) == 0;
+    if (!ok) {
+        log_warning("aside", "the damaged WAL cannot be set aside: %s{error}", strerror(errno));
+        remove_copy(name_out);
+    }
+    visit_copies(NULL);
+    return ok && sync_folder(copy.text) && sync_folder(node.dir);
 }
 
 void aside_announce(const char *name)

@@ -17,6 +17,7 @@ enum aside_kind {
     ASIDE_FAILOVER,
     ASIDE_REPLACED, /* The data is replaced by that of a REPLICAOF primary, or by an import. */
     ASIDE_DIFFERS,  /* A comparison has found slots that differ from the primary's. */
+    ASIDE_DAMAGED,  /* A member could not open its WAL, and copies its group's data. */
 };
 #define ASIDE_NAME_BYTES 64u
 
@@ -24,6 +25,8 @@ enum aside_kind {
  * the reason is in the server log. The WAL should be idle. */
 MUST_CHECK bool aside_make(enum aside_kind kind, const struct lineage *lineage,
                            char name_out[static ASIDE_NAME_BYTES]);
+/* Moves the WAL, which must not be open, into a safety copy of kind ASIDE_DAMAGED. It blocks. */
+MUST_CHECK bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES]);
 /* Writes to the server log that a safety copy was made, and what the operator can do with it. */
 void aside_announce(const char *name);
 uint64_t aside_count_keys(void);     /* Returns the number of keys in all databases. */

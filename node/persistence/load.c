@@ -18,12 +18,14 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "cluster/control/member_file.h"
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
 #include "node/config/config.h"
+#include "node/persistence/aside.h"
 #include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump_file.h"
@@ -145,6 +147,40 @@ static void log_failure(const char *what, enum rc rc, const struct buf *why)
                 why->len > 0 ? (const char *)why->data : "");
 }
 
+/* True if another member of this node's group was in sync, as far as the node last knew. */
+static bool group_has_copy(struct io *io)
+{
+    struct member_file file;
+    struct member me;
+    char why[256];
+    bool has_copy = false;
+    member_file_init(&file, io, "raft");
+    if (!config.cluster_enabled || member_file_read(&file, &me, why, sizeof why) != RC_OK)
+        return false;
+    const struct topo_group *g =
+        me.topology != NULL ? topology_group_of(me.topology, me.node) : NULL;
+    for (uint32_t i = 0; g != NULL && i < g->members_count; i++)
+        has_copy |=
+            !topo_id_equal(g->members[i].node, me.node) && g->members[i].standing != TOPO_OUTSIDE;
+    topology_free(me.topology);
+    return has_copy;
+}
+
+/* A member with a damaged WAL starts without one, and so can never lead before it has copied its
+ * group's data. A WAL that was merely cut might, and would pass its loss on. */
+static bool leave_damaged_wal(struct io *io, const struct buf *why)
+{
+    char name[ASIDE_NAME_BYTES];
+    if (load_until_us != 0 || !group_has_copy(io) || !aside_move_wal(name)) return false;
+    const uint8_t *advice = why->len > 0 ? memmem(why->data, why->len, ". Restore", 9) : NULL;
+    log_warning("recovery",
+                "%.*s{reason}. The WAL is SET ASIDE in %s{dir}/aside/%s{name}, and this node "
+                "copies its data from its group",
+                (int)(advice != NULL ? (size_t)(advice - why->data) : why->len),
+                why->len > 0 ? (const char *)why->data : "", node.dir, name);
+    return true;
+}
+
 static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
 {
     struct load_watch w = {.signals = signals, .reported_ns = clock_mono_ns(&clock_real)};
@@ -157,12 +193,17 @@ static bool open_logs(struct io *io, const sigset_t *signals, bool *failed_out)
     opts.watch_ctx = &w;
     buf_init(&why, MEM_NODE);
     enum rc rc = journal_set_open(&opts, io, &node.journal_set, &why);
+    bool was_damaged = rc == RC_CORRUPT && leave_damaged_wal(io, &why);
+    if (was_damaged) {
+        why.len = 0;
+        rc = journal_set_open(&opts, io, &node.journal_set, &why);
+    }
     (void)snprintf(what, sizeof what, "cannot open the WAL in %s", node.dir);
     bool stopped = rc == RC_CLOSED && atomic_load(&node.stopping);
     *failed_out = rc != RC_OK && !stopped;
     if (*failed_out) log_failure(what, rc, &why);
     buf_free(&why);
-    if (rc == RC_OK) import_drop_part(io);
+    if (rc == RC_OK) import_drop_part(io, was_damaged);
     if (rc == RC_OK)
         atomic_store_explicit(&node.load.replay_bytes, journal_set_bytes(node.journal_set),
                               memory_order_relaxed);

@@ -13,7 +13,7 @@
 
 /* Discards the WAL if it holds an interrupted import. The main thread calls it after validation
  * and before replay. */
-void import_drop_part(struct io *io);
+void import_drop_part(struct io *io, bool had_wal);
 /* Runs the import, if there is one, on the main thread once the logs are open. Returns false
  * after logging an error, or on shutdown. */
 MUST_CHECK bool import_run(struct io *io, const sigset_t *signals);

@@ -23,13 +23,13 @@ static void say(const char *what, enum rc rc, struct buf *why)
 
 /* ---- Driving the import, on the main thread. */
 
-/* True if the WAL has a checkpoint. The node has then had data of its own, even if it is empty
+/* True if the WAL has a checkpoint, or an earlier one was set aside. The node has then had data of its own, even if it is empty
  * now. */
 static bool had_data;
 
-void import_drop_part(struct io *io)
+void import_drop_part(struct io *io, bool had_wal)
 {
-    had_data = journal_has_checkpoint(node.journal_set);
+    had_data = had_wal || journal_has_checkpoint(node.journal_set);
     if (import__state(io) != IMPORT_CUT) return;
     log_notice("import", "the import of redis-server's data was interrupted: starting it again");
     journal_set_forget(node.journal_set);

@@ -257,25 +257,97 @@ def test_a_backup_turns_to_an_intact_member(tmp_path):
         soon(lambda: (now := facts(replica.server))["scrub_damage_found"] == "1" and now["scrub_damage_left"] == "0")
 
 
-def test_damaged_offloaded_values_are_reported(tmp_path):
-    with start(tmp_path, *ALL_COLD, "--scrub-interval", "1") as moon:
-        values = [secrets.token_bytes(20000) for _ in range(3)]
-        for i, value in enumerate(values):
-            call(moon, "SET", i, value)
+def offloaded(moon, folder):
+    """Writes a value of five pages. Returns it, and the offload file and offset at which it is stored."""
+    value = secrets.token_bytes(20000)
+    call(moon, "SET", "k", value)
 
-        def on_disk():
-            for path in glob.glob(f"/proc/{moon.pid}/fd/*"):
-                with contextlib.suppress(OSError):
-                    if os.readlink(path).endswith("(deleted)") and os.readlink(path).startswith(str(tmp_path)):
-                        text = Path(path).read_bytes()
-                        for value in values:
-                            if value[:64] in text:
-                                return path, text.index(value[:64])
-            return None
-        flip(*soon(on_disk))
+    def on_disk():
+        for path in glob.glob(f"/proc/{moon.pid}/fd/*"):
+            with contextlib.suppress(OSError):
+                if os.readlink(path).endswith("(deleted)") and os.readlink(path).startswith(str(folder)):
+                    text = Path(path).read_bytes()
+                    if value in text and len(text) > text.index(value) + len(value) + 4096:
+                        return path, text.index(value)
+        return None
+    return value, *soon(on_disk)
+
+
+def overwrite(path, at, text):
+    with open(path, "r+b") as file:
+        os.pwrite(file.fileno(), text, at)
+        os.fsync(file.fileno())
+
+
+# Each gets the offset of the block, which begins with the value's header.
+OFFLOAD_HARMS = {"bit": lambda path, at: flip(path, at + 9000), "header": lambda path, at: flip(path, at + 5),
+                 "page": lambda path, at: overwrite(path, at + 8192, bytes(4096)), "parity": lambda path, at: flip(path, at + 5 * 4096 + 7)}
+
+
+@pytest.mark.parametrize("harm, finder", [("bit", "scrub"), ("page", "read"), *(
+    pytest.param(*case, marks=pytest.mark.full) for case in (("bit", "read"), ("header", "read"), ("page", "scrub"), ("parity", "scrub")))])
+def test_a_damaged_page_of_offloaded_values_is_rebuilt(tmp_path, harm, finder):
+    with start(tmp_path, *ALL_COLD) as moon:
+        value, path, at = offloaded(moon, tmp_path)
+        # The node drops its own copy of a block when it has heard that the write is done.
+        soon(lambda: b"offload_written_bytes:0" not in call(moon, "INFO", "memory"))
+        intact = Path(path).read_bytes()
+        OFFLOAD_HARMS[harm](path, at // 4096 * 4096)
+        if finder == "scrub":
+            heals(moon)
+        assert call(moon, "GET", "k") == value and Path(path).read_bytes()[:len(intact)] == intact
+        assert (facts(moon)["scrub_damage_found"], facts(moon)["scrub_offload_blocks_damaged"]) == ("1", "0")
+
+
+def test_offloaded_values_that_cannot_be_rebuilt_are_reported(tmp_path):
+    with start(tmp_path, *ALL_COLD) as moon:
+        value, path, at = offloaded(moon, tmp_path)
+        overwrite(path, at, bytes(10000))
+        call(moon, "CONFIG", "SET", "scrub-interval", 1)
         soon(lambda: facts(moon)["scrub_offload_blocks_damaged"] == "1")
         code, out, _ = ctl("health", "-p", moon.port)
         assert code == 10 and "offloaded values are damaged" in out
         moon.kill()
     with start(tmp_path, *ALL_COLD) as moon:
-        assert [call(moon, "GET", i) for i in range(3)] == values
+        assert call(moon, "GET", "k") == value
+
+
+@pytest.mark.parametrize("kind, harm, role", [("checkpoint", "flipped", "primary"), *(
+    pytest.param(*case, marks=pytest.mark.full) for case in (("wal", "flipped", "replica"), ("wal", "missing", "primary"), ("manifest", "flipped", "replica"),
+                                                             ("manifest", "missing", "replica"), ("raft", "header", "replica")))])
+def test_a_member_that_starts_on_damaged_files_copies_from_the_others(kind, harm, role):
+    with start_cluster(1, 2, shards=2, appendonly="yes", args=["--scrub-interval", "0"]) as cluster:
+        members = in_sync(cluster.nodes)
+        node = members[role == "replica"]
+        for name in ("old", "new"):
+            for i in range(0, KEYS, 100):
+                ask(members, "MSET", *(word for k in range(i, i + 100) for word in (f"{{{i}}}{name}{k}", f"{name}-value" * 20)))
+            soon(lambda: len({member.call("CLIENT", "TOKEN") for member in members}) == 1)
+            if name == "old":
+                checkpoint(node.server)
+                node.call("SAVE")  # This dump is out of date, and must not be taken for the data of a new node.
+        in_sync(members)
+        node.stop()
+        HARMS[harm](*(find(f"{node.folder}/{FILES[kind][0]}", FILES[kind][1]) if kind != "raft" else (min(glob.glob(f"{node.folder}/raft/seg-*")), 0)))
+        files = sorted(os.listdir(f"{node.folder}/log"))
+        node.start()
+        in_sync(members)
+        soon(lambda: [member.call("DBSIZE") for member in members] == [2 * KEYS] * 3)
+        if kind == "raft":
+            assert glob.glob(f"{node.folder}/raft/dropped-*")
+            return
+        copy, = glob.glob(f"{node.folder}/aside/*")
+        assert copy.endswith("-damaged") and sorted(os.listdir(f"{copy}/log")) == files and "damaged" in done("data", "list", node.folder)
+        assert "set aside 1 copies" in done("health", "-p", node.port, "--wait", "60s")
+
+
+@pytest.mark.full
+def test_a_member_with_the_only_copy_keeps_its_damaged_wal():
+    with start_cluster(3, appendonly="yes") as cluster:
+        node = cluster.primaries[0]
+        node.call("SET", "b", "the only copy")
+        node.stop()
+        flip(*find(f"{node.folder}/log/log-*", b"the only copy"))
+        with pytest.raises(StartFailed, match="moonctl data repair"):
+            node.start()
+        assert not glob.glob(f"{node.folder}/aside/*")
