@@ -260,6 +260,7 @@ struct attempt {
     bool commits_txn;       /* The request is TXN COMMIT, whose client handles a conflict. */
     bool is_in_txn;         /* The request is one command of an open TXN. */
     bool is_orderly;        /* It has met others, and so asks the groups one after the other. */
+    bool has_guessed_badly; /* Its script has made other calls in a replay. */
     bool may_go_to_owner;   /* The owner of a hot key could run the request instead. */
     bool replies_early;     /* It may end at the decision, and leave the rest to a job. */
     bool has_socket;
@@ -285,6 +286,7 @@ struct attempt {
     struct member *members; /* In the order of their ranks. */
     struct buf messages;    /* What the scripts have published, as items. */
     struct scratch *scratch;
+    struct guesses *guesses;      /* While a script runs. */
     struct gathering *gatherings; /* The commands whose replies are yet to be merged. */
     uint64_t touched_ms;          /* When all its parts last got a message. */
     int64_t time_ms;              /* The latest time that a part has reported, or 0. */
@@ -431,6 +433,28 @@ void scripts__note(struct bytes script, bool roams);
 void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, struct buf *out);
 /* Sends the messages that were kept as items. */
 void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena);
+
+/* ---- Running ahead of a script's calls (guess.c). */
+struct guesses {
+    uint64_t script;
+    struct buf
+        log; /* For each call whose real reply is known: its hash, and that reply as a chunk. */
+    size_t replayed; /* The bytes of the log that this run has passed. */
+    struct buf open; /* The calls that have only had `guess` as their reply. */
+    struct buf guess;
+    const struct scratch *scratch;
+    uint32_t command, ahead, replays;
+    bool has_guess, is_off;
+    bool is_wrong; /* The run must end, and be replayed. */
+};
+void guess__begin(struct attempt *a, struct guesses *g, struct bytes script);
+/* These two return true if the call needs nothing more. Otherwise the caller runs it, and notes that. */
+bool guess__replays(struct attempt *a, const struct request *rq, struct reply *reply);
+bool guess__answers(struct attempt *a, const struct request *rq, struct reply *reply);
+void guess__note(struct attempt *a, const struct request *rq, uint8_t proto, struct bytes wire);
+/* Call it before anything that a replay must not repeat. Returns false if the run must end. */
+bool guess__stop(struct attempt *a);
+bool guess__end_run(struct attempt *a); /* Returns true if the script must run once more. */
 
 /* ---- WATCH (watch.c). */
 /* Queues the claims and checks of the watched keys. Returns false if the client watches none. */

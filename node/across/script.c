@@ -77,7 +77,7 @@ static bool goes_on(struct shard *s, const char *killed)
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "
                     "Give its keys one hash tag, so that it runs on one node");
     if (steps__touch(a)) (void)steps__flush(a);
-    return a->failure == FAILED_NOT && a->conn != NULL;
+    return a->failure == FAILED_NOT && a->conn != NULL && !a->guesses->is_wrong;
 }
 
 static const char *refuse(const struct request *rq)
@@ -90,10 +90,12 @@ static const char *refuse(const struct request *rq)
 static bool call(struct shard *s, const struct request *rq, struct reply *reply)
 {
     struct attempt *a = attempt__of_script(s);
-    const char *error = goes_on(s, NULL) ? refuse(rq) : "ERR the transaction has ended";
+    if (!goes_on(s, NULL) || guess__replays(a, rq, reply)) return true;
+    if (rq->spec->run == NULL && !guess__stop(a)) return true;
+    const char *error = refuse(rq);
     if (error == NULL && a->is_in_txn) error = txn_admit_call(a->conn, rq);
     if (error != NULL) {
-        reply_error(reply, error);
+        if (guess__stop(a)) reply_error(reply, error);
     } else if (rq->spec->script == IN_SCRIPT_PUBLISH) {
         wire__add_request(&a->messages, rq);
         if ((int64_t)a->messages.len > txn_settings.bytes_max)
@@ -103,8 +105,8 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
         reply_i64(reply, (int64_t)channel_count_in_script(rq));
     } else if (rq->spec->run == NULL) {
         return false;
-    } else {
-        size_t result_bytes = a->result_bytes;
+    } else if (!guess__answers(a, rq, reply)) {
+        size_t result_bytes = a->result_bytes, start = reply->out->len;
         const struct scratch *scratch = a->scratch;
         struct arena_mark mark = arena_mark(&a->arena);
         command__run(a, rq, reply->proto, reply->out);
@@ -112,6 +114,8 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
         command__free_scratch(a, scratch);
         arena_rewind(&a->arena, mark);
         a->result_bytes = result_bytes; /* The script counts what it keeps of the reply. */
+        guess__note(a, rq, reply->proto,
+                    bytes_view(reply->out->data + start, reply->out->len - start));
     }
     return true;
 }
@@ -150,7 +154,14 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     x.scratch = &x.shard->scratch;
     a->item_flags = ITEM_IN_SCRIPT | (script_allows_oom(rq) ? ITEM_ALLOWS_OOM : 0) |
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
-    commands_by_id(rq->spec->id)->run(&x);
+    struct guesses guesses;
+    size_t start = out->len;
+    guess__begin(a, &guesses, rq->argv[1]);
+    do {
+        out->len = start;
+        reply.errored = false;
+        commands_by_id(rq->spec->id)->run(&x);
+    } while (guess__end_run(a));
     a->item_flags = 0;
     if (a->failure == FAILED_NOT && a->members != NULL)
         scripts__note(rq->argv[1], a->members->next != NULL);

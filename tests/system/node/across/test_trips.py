@@ -157,6 +157,40 @@ def test_a_woken_client_looks_at_its_keys_at_once(cluster, front):
     soon(lambda: trips_after_the_push() == 4)
 
 
+@pytest.mark.parametrize("script, calls, most_trips", [
+    ("for i = 1, 10 do redis.call('INCR', KEYS[1 + i % 3]) end", 10, 4),
+    ("local sum = 0 for i = 1, 99 do sum = sum + redis.call('INCR', KEYS[1 + i % 3]) end return sum", 99, 9),
+    ("local gone = 0 for i = 1, 20000 do gone = gone + redis.call('DEL', KEYS[1] .. i) end return gone", 0, 40)])
+def test_the_calls_of_a_loop_share_their_round_trips(front, script, calls, most_trips):
+    def trips():
+        keys = new_keys()
+        count = trips_of(front, [("EVAL", script, 3, *keys)])
+        assert sum(int(value or 0) for value in front.call("MGET", *keys)) == calls
+        return count
+
+    soon(lambda: trips() <= most_trips)
+
+
+@pytest.mark.parametrize("script", [
+    "local seen = {} for i = 1, 300 do seen[i] = redis.call('INCRBY', KEYS[1 + i % 3], i) end return seen",
+    "while redis.call('INCR', KEYS[1]) < 10 do redis.call('INCR', KEYS[2]) end",
+    "local n = 1 for i = 1, 20 do n = redis.call('INCRBY', KEYS[1 + i % 3], n) end return n",
+    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then redis.call('INCR', KEYS[2]) end",
+    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 2 then redis.call('INCR', KEYS[2]) end",
+    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then error('wrong') end",
+    "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.call('INCR', KEYS[i]) end",
+    "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.pcall('INCR', KEYS[i]) end",
+    "for i = 1, 40 do redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[1]) redis.call('SET', KEYS[2], redis.call('GET', KEYS[1])) end",
+    "for i = 1, 5 do redis.call('INCR', KEYS[1]) end redis.call('TIME') return redis.call('INCR', KEYS[1])"])
+def test_a_wrong_guess_changes_no_result(front, script):
+    """The control has keys of one slot."""
+    def outcome(keys):
+        return front.connection.call_raw("EVAL", script, 3, *keys), front.call("MGET", *keys)
+
+    tag = new_keys()[0]
+    assert outcome(new_keys()) == outcome([f"{{{tag}}}{i}" for i in range(3)])
+
+
 def held_batch(cluster, front):
     """Returns a client whose pipeline has its claims on two nodes and has not run, and its keys. A node may refuse claims, so this tries again."""
     while True:
