@@ -442,6 +442,7 @@ struct guesses {
     size_t replayed; /* The bytes of the log that this run has passed. */
     struct buf open; /* The calls that have only had `guess` as their reply. */
     struct buf guess;
+    size_t noted_bytes;
     const struct scratch *scratch;
     uint32_t command, ahead, replays;
     bool has_guess, is_off;

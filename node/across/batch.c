@@ -143,10 +143,12 @@ static void run_line(struct attempt *a)
 {
     struct line *l = a->line;
     if (a->conn != NULL) proxy__of(a->conn)->writes = true;
-    a->replies_early = true;
     while (l->first != NULL && a->conn != NULL && hot_slot(l->first) == NO_SLOT) {
         struct attempt *batch = take_batch(l);
         a->may_go_to_owner = batch->may_go_to_owner;
+        a->replies_early = true;
+        for (const struct attempt *member = batch; member != NULL; member = member->next_in_batch)
+            a->replies_early &= member->replies_early;
         bool is_committed = request__try_batch(a, batch, false);
         if (!is_committed && a->has_met_others && a->failure == FAILED_RETRY &&
             hot_slot(batch) == NO_SLOT)

@@ -10,7 +10,8 @@
 #define AHEAD_MIN 16u /* The calls of one round trip. The limit doubles with each. */
 #define AHEAD_MAX 4096u
 #define REPLAYS_MAX 16u
-#define REPLY_BYTES_MAX 4096u /* After a longer reply nothing more is kept or guessed. */
+/* Nothing more is guessed once the calls that have waited for their replies fill this much of the log. */
+#define NOTED_BYTES_MAX (256u << 10)
 #define LOG_BYTES_MAX (32u << 20)
 
 struct open_call {
@@ -114,8 +115,9 @@ bool guess__answers(struct attempt *a, const struct request *rq, struct reply *r
 void guess__note(struct attempt *a, const struct request *rq, uint8_t proto, struct bytes wire)
 {
     struct guesses *g = a->guesses;
+    g->noted_bytes += wire.len + sizeof(struct open_call);
     g->is_off |=
-        wire.len > REPLY_BYTES_MAX || g->log.len > LOG_BYTES_MAX || a->failure != FAILED_NOT;
+        g->noted_bytes > NOTED_BYTES_MAX || g->log.len > LOG_BYTES_MAX || a->failure != FAILED_NOT;
     if (g->is_off) return;
     add_to_log(g, hash_of(rq, proto), wire);
     g->has_guess = proxy__begins(wire, ":") || proxy__begins(wire, "+");

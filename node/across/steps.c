@@ -391,8 +391,11 @@ static void apply_afterwards(struct attempt *a, struct commit_round *r, struct p
     j->flags |= JOB_ONCE;
     j->only_applies = true;
     j->deliver = take_applied;
-    if (a->has_socket) j->pend = conn_pend(c);
-    if (a->has_socket) conn_resume(c, WAIT_ORDER);
+    if (a->has_socket) {
+        j->pend = conn_pend(c);
+        conn_pend_at(c, j->pend)->muted = true;
+        conn_resume(c, WAIT_ORDER);
+    }
     job__submit(j);
 }
 

@@ -158,7 +158,11 @@ static bool apply_record(struct commit_id id, uint16_t slot)
 
 bool store__is_locked(const struct part *p, const struct db_key *key)
 {
-    return key_locks_has(&store__shard(key->slot)->locks, key->hash) &&
+    const struct key_locks *locks = &store__shard(key->slot)->locks;
+    /* Parts that only read leave one lock, and looking each key up would miss the cache. */
+    if (locks->count == 1 && key_locks_has(locks, claim_of_slot(SLOT_COUNT)) && !locks->claims_all)
+        return false;
+    return key_locks_has(locks, key->hash) &&
            (p == NULL || !(p->claims_all || key_locks_has(&p->own, key->hash)));
 }
 
