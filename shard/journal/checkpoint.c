@@ -167,13 +167,12 @@ enum rc journal_set_drop(struct journal_set *set, struct io *io, struct buf *why
     g->log[0].start_crc = journal_seed(empty.cluster_id, empty.node_id, g->number, 0);
     enum rc rc = journal__manifest_write(io, set->dir, "MANIFEST", &empty, &swapped, why);
     if (rc == RC_OK) {
-        struct journal__manifest old = set->manifest;
+        journal__manifest_free(&set->manifest);
         set->manifest = empty;
-        empty = old;
         set->opts.keep_s = 0;
         journal_hold(set, NULL, 0);
         (void)journal__files_remove(set, io, 0);
-        rc = journal__history_store(set, io, why);
+        return journal__history_store(set, io, why);
     }
     journal__manifest_free(&empty);
     return rc;

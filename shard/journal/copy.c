@@ -170,20 +170,21 @@ static enum rc read_manifests(struct copying *k)
     if (rc == RC_NOTFOUND) buf_addf(k->why, "there is no WAL in %s", k->c->source);
     if (rc != RC_OK || k->c->base == NULL) return rc;
     /* Extend the manifest of the base (the earlier copy) with the source's HISTORY file. */
-    struct journal__manifest base = {0}, past = {0};
-    rc = journal__manifest_read(k->io, k->source, "HISTORY", &past, k->why);
+    struct journal__manifest base = {0}, *past = mem_zalloc(MEM_JOURNAL, sizeof *past);
+    rc = journal__manifest_read(k->io, k->source, "HISTORY", past, k->why);
     if (rc == RC_NOTFOUND) rc = RC_OK;
-    if (rc == RC_OK) rc = journal__manifest_extend(&past, &k->m);
+    if (rc == RC_OK) rc = journal__manifest_extend(past, &k->m);
     if (rc == RC_OK) rc = journal__manifest_read(k->io, k->base, "SOURCE", &base, k->why);
     if (rc == RC_NOTFOUND) buf_addf(k->why, "%s is not a backup", k->c->base);
     bool other = rc == RC_OK && memcmp(base.node_id, k->m.node_id, sizeof base.node_id) != 0;
     if (other) buf_addf(k->why, "%s is a backup of another node", k->c->base);
     if (rc == RC_OK && !tag_rules_equal(&base.tags, &k->m.tags)) rc = RC_INVALID;
-    if (rc == RC_OK) rc = other ? RC_INVALID : journal__manifest_extend(&base, &past);
+    if (rc == RC_OK) rc = other ? RC_INVALID : journal__manifest_extend(&base, past);
     if (rc == RC_INVALID && !other)
         buf_addf(k->why, "%s has not kept its WAL since that backup: use a later backup",
                  k->c->source);
-    journal__manifest_free(&past);
+    journal__manifest_free(past);
+    mem_free(MEM_JOURNAL, past, sizeof *past);
     journal__manifest_free(&k->m);
     k->m = base;
     return rc;

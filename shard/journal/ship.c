@@ -165,13 +165,13 @@ bool journal_ranges(struct bytes manifest, struct buf *ranges_out, struct log_fa
 
 bool journal_extend(struct buf *manifest, struct bytes history)
 {
-    struct journal__manifest ours = {.count = 0}, theirs = {.count = 0};
+    struct journal__manifest ours = {.count = 0}, *theirs = mem_zalloc(MEM_JOURNAL, sizeof *theirs);
     bool ok = journal__manifest_parse(buf_bytes(manifest), &ours) == RC_OK &&
-              journal__manifest_parse(history, &theirs) == RC_OK &&
-              memcmp(ours.node_id, theirs.node_id, sizeof ours.node_id) == 0 &&
-              tag_rules_equal(&ours.tags, &theirs.tags);
+              journal__manifest_parse(history, theirs) == RC_OK &&
+              memcmp(ours.node_id, theirs->node_id, sizeof ours.node_id) == 0 &&
+              tag_rules_equal(&ours.tags, &theirs->tags);
     uint32_t known = ours.count;
-    ok = ok && journal__manifest_extend(&ours, &theirs) == RC_OK &&
+    ok = ok && journal__manifest_extend(&ours, theirs) == RC_OK &&
          !ours.generations[ours.count - 1].ended;
     for (uint32_t i = known; ok && i < ours.count; i++)
         for (uint32_t l = 0; l < ours.generations[i].logs; l++)
@@ -181,7 +181,8 @@ bool journal_extend(struct buf *manifest, struct bytes history)
         journal__manifest_format(&ours, manifest);
     }
     journal__manifest_free(&ours);
-    journal__manifest_free(&theirs);
+    journal__manifest_free(theirs);
+    mem_free(MEM_JOURNAL, theirs, sizeof *theirs);
     return ok;
 }
 
