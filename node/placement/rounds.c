@@ -114,7 +114,9 @@ static void raise_fence(const struct tag_rules *active, const struct tag_rules *
 static void lower_fence(void)
 {
     cluster_fence.lowered_ms = clock_mono_ns(&clock_real) / 1000000;
-    cluster_fence.is_up = cluster_fence.is_closed = rules_state.is_fenced = false;
+    rules_state.is_fenced = false;
+    cluster_fence.is_closed = false;
+    cluster_fence.is_up = false;
     step = FENCE_RESTS;
 }
 
