@@ -82,7 +82,10 @@ static bool has_lost_its_right(const struct conn *c, const struct acl_user *u)
     bool waits = t.subscriber || t.monitor || t.tracks || t.change_feed || t.blocks_elsewhere ||
                  block_request(c) != NULL;
     if (!waits) return false;
-    if (!scope_holds(scope_bytes(&u->workspace), workspace_scope(c))) return true;
+    /* A blocked client of another node is closed by that node. If its stand-in were closed first, the
+     * client would get IOERR and stay connected. */
+    if (!scope_holds(scope_bytes(&u->workspace), workspace_scope(c)))
+        return !conn_is_peer(c) || block_request(c) == NULL;
     return (t.monitor && !may_command(u, "MONITOR")) ||
            (t.channels > 0 && !may_command(u, "SUBSCRIBE")) ||
            (t.patterns > 0 && !may_command(u, "PSUBSCRIBE")) ||
