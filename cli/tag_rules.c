@@ -6,6 +6,7 @@
 #include "cli/output.h"
 
 #define PROGRESS_MS 250
+#define CROWDED_KEYS 100000
 
 static const struct resp_value *ask_list(struct peer *node)
 {
@@ -41,24 +42,71 @@ void tag_rules_bring(struct peer *target, const struct tag_rules *rules)
 
 /* ---- The check of moonctl doctor. */
 
+/* Adds up what a node has seen of the families that a rule would cover. Returns what became of the
+ * busiest. */
+static struct bytes fate_of(const struct resp_value *families, struct bytes rule, int64_t *spent_us)
+{
+    static struct tag_rules alone;
+    const struct resp_value *busiest = NULL;
+    if (!tag_rules_parse(rule, &alone)) return BYTES_LIT("");
+    for (const struct resp_value *f = families->items; f < families->items + families->count; f++) {
+        if (f->count < 4 || tag_rules_match(&alone, f->items[0].text) == 0) continue;
+        *spent_us += f->items[2].integer;
+        if (busiest == NULL || f->items[1].integer > busiest->items[1].integer) busiest = f;
+    }
+    return busiest != NULL ? busiest->items[3].text : BYTES_LIT("the agent is off");
+}
+
+static void report_suggested(struct member *m, struct tag_rules *told)
+{
+    const struct resp_value *list = ask_list(member_peer(m)), *all = fields_get(list, "suggested");
+    for (const struct resp_value *s = all->items; s < all->items + all->count; s++) {
+        uint16_t len = told->len;
+        int64_t spent_us = 0;
+        char advice[200];
+        if (s->count != 2 || !tag_rules_change(told, s->items[0].text, true) || told->len == len)
+            continue;
+        struct bytes rule = s->items[0].text,
+                     fate = fate_of(fields_get(list, "families"), rule, &spent_us);
+        snprintf(advice, sizeof advice, "moonctl cluster tag-rules add '%.*s'", BYTES_ARG(rule));
+        doctor_report("tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
+                      "%s has had %lld requests whose keys %.*s… are on several nodes, which took "
+                      "%.1f ms in all; %.*s",
+                      m->address, (long long)s->items[1].integer, BYTES_ARG(rule),
+                      (double)spent_us / 1000, BYTES_ARG(fate));
+    }
+}
+
+/* A rule without a star puts all its keys into one slot, which no rebalancing can divide. */
+static void report_crowded(struct members *members, struct member *m)
+{
+    static struct tag_rules rules;
+    uint32_t primaries = 0;
+    EACH_MEMBER (other, members)
+        primaries += other->slots > 0;
+    rules = tag_rules_of(member_peer(m));
+    for (struct bytes rest = tag_rules_text(&rules); rest.len > 0 && primaries > 1;) {
+        struct bytes rule = tag_rules_next(&rest);
+        char slot[8], advice[200];
+        if (memchr(rule.data, '*', rule.len) != NULL) continue;
+        snprintf(slot, sizeof slot, "%u", slot_by_rules(&rules, rule));
+        int64_t keys = PEER_TRY(member_peer(m), "CLUSTER", "COUNTKEYSINSLOT", slot)->integer;
+        if (keys <= CROWDED_KEYS) continue;
+        snprintf(advice, sizeof advice,
+                 "If that node is short of memory: moonctl cluster tag-rules remove --force '%.*s'",
+                 BYTES_ARG(rule));
+        doctor_report("tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
+                      "the rule %.*s keeps %lld keys in one slot, on %s", BYTES_ARG(rule),
+                      (long long)keys, m->address);
+    }
+}
+
 void tag_rules_examine(struct members *members)
 {
-    struct tag_rules told = {0};
+    static struct tag_rules told;
     EACH_MEMBER (m, members) {
-        const struct resp_value *all = fields_get(ask_list(member_peer(m)), "suggested");
-        for (const struct resp_value *s = all->items; s < all->items + all->count; s++) {
-            uint16_t len = told.len;
-            char advice[200];
-            if (s->count != 2 || !tag_rules_change(&told, s->items[0].text, true) ||
-                told.len == len)
-                continue;
-            snprintf(advice, sizeof advice, "moonctl cluster tag-rules add '%.*s'",
-                     BYTES_ARG(s->items[0].text));
-            doctor_report(
-                "tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
-                "%s has had requests whose keys %.*s… are on several nodes, which is slower",
-                m->address, BYTES_ARG(s->items[0].text));
-        }
+        report_suggested(m, &told);
+        if (m->slots > 0) report_crowded(members, m);
     }
 }
 

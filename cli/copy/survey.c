@@ -8,6 +8,7 @@
 #include "cli/copy/definitions.h"
 #include "cli/copy/import.h"
 #include "cli/copy/indexes.h"
+#include "cli/copy/proposals.h"
 #include "cli/output.h"
 
 #define PROBE_KEY "{moonctl-import}:probe"
@@ -290,6 +291,7 @@ static enum cli_exit judge(struct survey *s, size_t primaries)
            s->target->count == 1 ? "y" : "ies");
     if (live > 0 && im->replaces) printf("REPLACES %s of the target\n", keys_text(live).text);
     uint64_t unloadable = print_left_behind(s);
+    if (s->target->count > 1 && !im->from_cluster) proposals_print(&im->source);
     (void)fflush(stdout);
     if (!sink_is_ok(s->target)) return peer_check(&s->target->entry);
     if (live > 0) im->copied = slot_set_all();

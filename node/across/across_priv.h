@@ -7,6 +7,7 @@
 #include "node/across.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
+#include "node/placement/families.h"
 #include "node/proxy/proxy_priv.h"
 #include "shard/resp/value.h"
 
@@ -268,6 +269,7 @@ struct attempt {
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
     struct line *line;
     struct attempt *next_in_batch;
+    struct family_use use; /* The keys that the request has used in the last attempt. */
     /* A batch is running its commands, has written its reply, or has failed. */
     enum { BATCH_NONE, BATCH_RUNS, BATCH_DONE, BATCH_FAILED } batch;
     struct draft *draft; /* For a TXN: its share on this node, until a part has adopted that. */

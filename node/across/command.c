@@ -567,6 +567,7 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
             steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
     }
     a->names_several |= is_apart;
+    families_add_command(&a->use, rq, at, c.keys);
     if (a->failure != FAILED_NOT) {
         /* Nothing more runs in this attempt. */
     } else if (rq->spec->spread == SPREAD_SCRIPT) {

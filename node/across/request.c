@@ -52,6 +52,7 @@ static void claim_known_keys(struct attempt *a, const struct attempt *of)
 static void run_calls(struct attempt *a, struct attempt *of)
 {
     of->reply.len = 0;
+    a->use = (struct family_use){.is_apart = false};
     EACH_IN (struct queued_call, call, &of->calls) {
         struct buf *out = call->reply = of->is_exec ? command__scratch(a) : &of->reply;
         if (call->denied != NULL)
@@ -59,6 +60,7 @@ static void run_calls(struct attempt *a, struct attempt *of)
         else
             command__run(a, &call->rq, call->proto, out);
     }
+    of->use = a->use;
 }
 
 static void join_replies(struct attempt *of)
@@ -84,6 +86,7 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
     struct arena_mark mark = arena_mark(&a->arena);
     struct bytes wanted = buf_bytes(&a->wanted);
     char rights[SHA256_TEXT], rights_now[SHA256_TEXT];
+    uint64_t began = clock_ticks();
     digest_rights(a, rights);
     steps__begin(a);
     if (a->wants_all) all__claim(a);
@@ -104,6 +107,8 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
                     "TRYAGAIN The command did not run, because its user was changed meanwhile");
     bool is_committed = steps__commit(a);
     a->is_orderly |= a->has_met_others;
+    EACH_REQUEST(of, is_committed ? batch : NULL)
+    families_note(&of->use, clock_ticks_to_ns(clock_ticks() - began) / 1000);
     steps__end(a);
     arena_rewind(&a->arena, mark);
     return is_committed;

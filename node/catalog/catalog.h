@@ -40,11 +40,6 @@ enum catalog_followers catalog_followers_of(const struct request *rq);
  * definition. Returns NULL or the error. */
 const char *catalog_refuses_follower(enum catalog_followers allowed, const struct request *rq);
 
-/* Notes that the keys of a request, which may be an EXEC, are on several nodes. */
-void catalog_note_apart(struct conn *c, const struct request *rq);
-/* Replies with tag rules, each paired with the number of such requests that it would have kept on one. */
-void catalog_suggest_rules(struct reply *r);
-
 /* The ADMIT_UNKNOWN hook. If rq is an "@APPLY command ..." from the catalog's own connection, it
  * turns rq into that command and returns true. */
 bool catalog_own_command(struct conn *c, struct request *rq);

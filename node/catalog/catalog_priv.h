@@ -184,7 +184,7 @@ void users__put_edited(struct plan *p, const struct def *user, const struct byte
                        uint32_t count);
 bool users__was_password(const struct plan *p, struct bytes name, struct bytes hash);
 
-/* ---- The cluster's tag rules (tags.c, tags_cmd.c). */
+/* ---- The cluster's tag rules (tags.c, tags_cmd.c, tags_agent.c). */
 
 bool tags__init(void); /* Called on the main thread. On false it has logged the reason. */
 bool tags__go_on(struct worker *w); /* Returns true if the node's rules are the cluster's. */
@@ -192,6 +192,7 @@ bool tags__are_moving(void);        /* Returns true while a change has keys in p
 /* Records the event that the newer list tells of, on the control thread. */
 void tags__note_news(const struct defs *before, const struct defs *now);
 cmd_run_conn tags__run;
+planner tags__mark_new_cluster; /* Goes with the first change that a cluster ever makes. */
 
 /* ---- Merging definitions that this node has and the Raft log lacks (merge.c). */
 

@@ -28,7 +28,9 @@ static void put_secret(struct plan *p, const struct def *old)
 
 void secret__draw(struct plan *p)
 {
-    if (plan__find(p, DEF_SECRET, BYTES_LIT("")) == NULL) put_secret(p, NULL);
+    if (plan__find(p, DEF_SECRET, BYTES_LIT("")) != NULL) return;
+    put_secret(p, NULL);
+    tags__mark_new_cluster(p);
 }
 
 void secret__rotate(struct plan *p)

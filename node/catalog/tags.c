@@ -22,7 +22,7 @@
     "upgrade finish"
 
 /* The words of the definition, after its empty name. Version 0.2.0 has those before CHANGE. */
-enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, SPENT, NEWS, WORDS };
+enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, LIFTED, NEWS, TRIED, WORDS };
 
 static const struct def_key version_key = {sizeof SLOTMAP_RULES_ITEM - 1, SLOTMAP_RULES_ITEM};
 static char initial_text[TAG_RULES_BYTES_MAX + 1];
@@ -44,7 +44,8 @@ void tags__read(const struct defs *list, struct tags *s)
     }
     (void)tag_rules_parse(def_word(d, ACTIVE), &s->active);
     (void)tag_rules_parse(def_word(d, WANTED), &s->wanted);
-    (void)tag_rules_parse(def_word(d, SPENT), &s->spent);
+    (void)tag_rules_parse(def_word(d, LIFTED), &s->lifted);
+    (void)tag_rules_parse(def_word(d, TRIED), &s->tried);
     if (def_word(d, CHANGE).len == sizeof s->change) {
         memcpy(&s->change, d->words[CHANGE].data, sizeof s->change);
         s->awaited = def_word(d, AWAITED);
@@ -134,8 +135,9 @@ static void put(struct plan *p, struct edit *e)
                                        e->obstacle.len > 0 ? buf_bytes(&e->obstacle) : s->obstacle,
                                        bytes_view(&s->change, sizeof s->change),
                                        s->ticks,
-                                       tag_rules_text(&s->spent),
-                                       e->news.len > 0 ? buf_bytes(&e->news) : s->news};
+                                       tag_rules_text(&s->lifted),
+                                       e->news.len > 0 ? buf_bytes(&e->news) : s->news,
+                                       tag_rules_text(&s->tried)};
     plan__put(p, DEF_TAGS, words, p->base->level >= LEVEL_0_3 ? WORDS : CHANGE);
     buf_free(&e->awaited);
     buf_free(&e->ticks);
@@ -162,17 +164,18 @@ static void begin_attempt(struct edit *e)
     c->attempt++;
     c->layout = layout_of(m);
     c->map_version = m->version;
-    c->keys = c->bytes = 0;
+    c->keys = c->bytes = c->uses = c->direct_uses = 0;
     enter(e, hindrance_of(m) == NULL ? PLACEMENT_NOTE : PLACEMENT_WAITS);
 }
 
-static void begin_change(struct edit *e, const struct tag_rules *wanted, uint64_t keys_max,
-                         uint64_t bytes_max)
+static void begin_change(struct edit *e, const struct tag_rules *wanted, const struct tags_order *o)
 {
     e->s.wanted = *wanted;
     e->s.obstacle = BYTES_LIT("");
-    e->s.change.keys_max = keys_max;
-    e->s.change.bytes_max = bytes_max;
+    e->s.change.keys_max = o != NULL ? o->keys_max : UINT64_MAX;
+    e->s.change.bytes_max = o != NULL ? o->bytes_max : UINT64_MAX;
+    e->s.change.watch_ms = o != NULL ? o->watch_ms : 0;
+    e->s.change.crossings = o != NULL ? o->crossings : 0;
     e->s.change.tries = 0;
     begin_attempt(e);
 }
@@ -204,7 +207,9 @@ static void call_off(struct edit *e)
 static void end_phase(struct plan *p, struct edit *e)
 {
     struct tags_change *c = &e->s.change;
-    if (c->phase == PLACEMENT_NOTE && (c->keys > c->keys_max || c->bytes > c->bytes_max)) {
+    if (c->phase == PLACEMENT_NOTE && c->watch_ms > 0 && tags__agent_objects(c, &e->obstacle)) {
+        call_off(e);
+    } else if (c->phase == PLACEMENT_NOTE && (c->keys > c->keys_max || c->bytes > c->bytes_max)) {
         buf_addf(&e->obstacle,
                  "ERR %" PRIu64 " keys of %.1f MB would move, and their clients would wait "
                  "meanwhile. To allow that, give FORCE (moonctl: --force)",
@@ -241,6 +246,8 @@ static void take_report(struct edit *e)
         s->awaited = buf_bytes(&e->awaited);
         s->change.keys += report.keys;
         s->change.bytes += report.bytes;
+        s->change.uses += report.uses;
+        s->change.direct_uses += report.direct_uses;
         buf_add_bytes(&e->ticks, s->ticks);
         if (report.tick.time != 0) buf_add(&e->ticks, &report.tick, sizeof report.tick);
         s->ticks = buf_bytes(&e->ticks);
@@ -289,7 +296,7 @@ static bool define_first(struct edit *e)
     struct tag_rules initial;
     (void)tag_rules_parse(bytes_of(initial_text), &initial);
     if (initial.len > 0 && !tag_rules_equal(&initial, &e->s.active))
-        begin_change(e, &initial, UINT64_MAX, UINT64_MAX);
+        begin_change(e, &initial, NULL);
     return e->s.wanted.len > 0;
 }
 
@@ -322,7 +329,7 @@ static const char *refusal_of_order(const struct plan *p, const struct tags *s,
     if (!tag_rules_change(next, tag_rules_text(&order->rule), order->adds)) return BAD_RULE;
     if (p->base->level < LEVEL_0_3) return NEEDS_UPGRADE;
     if (s->change.phase == PLACEMENT_IDLE) return hindrance_of(worker_self()->map);
-    return order->is_agents || s->change.phase == PLACEMENT_MOVE || !is_carried_out(&s->active)
+    return order->watch_ms > 0 || s->change.phase == PLACEMENT_MOVE || !is_carried_out(&s->active)
                ? "TRYAGAIN Another change of the tag rules is in progress"
                : NULL;
 }
@@ -334,19 +341,20 @@ static void plan_order(struct plan *p)
     if (order == NULL || is_carried_out(&e->s.wanted)) return;
     struct bytes rule = tag_rules_text(&order->rule);
     const char *error = refusal_of_order(p, &e->s, &next);
-    if (error == NULL && order->is_agents &&
-        (tag_rules_has(&e->s.spent, rule) || !tag_rules_change(&e->s.spent, rule, true)))
+    if (error == NULL && order->watch_ms > 0 &&
+        (tag_rules_has(&e->s.tried, rule) || tag_rules_match(&e->s.lifted, rule) > 0 ||
+         !tag_rules_change(&e->s.tried, rule, true)))
         error = "ERR The agent leaves this rule alone";
     if (error != NULL) {
         (void)snprintf(order->error, sizeof order->error, "%s", error);
         return;
     }
-    if (!order->adds) (void)tag_rules_change(&e->s.spent, rule, true);
-    if (order->is_agents)
-        buf_addf(&e->news, "the agent adds the tag rule %.*s: %s", (int)rule.len,
+    if (!order->adds) (void)tag_rules_change(&e->s.lifted, rule, true);
+    if (order->watch_ms > 0)
+        buf_addf(&e->news, "the agent wants the tag rule %.*s: %s", (int)rule.len,
                  (const char *)rule.data, order->reason);
     if (e->s.change.phase == PLACEMENT_IDLE) {
-        begin_change(e, &next, order->keys_max, order->bytes_max);
+        begin_change(e, &next, order);
     } else {
         buf_addf(&e->obstacle, "ERR Another client has called the change off");
         call_off(e);
@@ -410,6 +418,7 @@ static uint32_t move_keys(struct worker *w, const struct tags *s)
                                       .active = &s->active,
                                       .wanted = &s->wanted,
                                       .ticks = s->ticks,
+                                      .watch_ms = s->change.watch_ms,
                                       .is_awaited = awaits_me(s)};
     /* Searches and scans notice by the slot map that keys have moved. */
     if (version != NULL && w->map->rules_version < version->version) return 1;
@@ -423,6 +432,7 @@ bool tags__go_on(struct worker *w)
     static const struct change_kind of_order = {.plan = plan_order}, of_step = {.plan = plan_step};
     if (node.stopping && order != NULL) finish_order(BYTES_LIT(STOPS_ERROR));
     const struct tags *s = tags__now();
+    tags__run_agent(s);
     /* An older list or map may lack a change, or a group that is awaited. */
     if (node.stopping || node_loading() || !catalog__wanted->confirmed || w->map->unconfirmed ||
         !topo_cluster_equal(w->map->cluster_id, catalog__wanted->cluster)) {

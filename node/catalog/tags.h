@@ -1,4 +1,4 @@
-/* node/catalog/tags.h: the definition of the cluster's tag rules, as tags.c and tags_cmd.c share it. */
+/* node/catalog/tags.h: the definition of the cluster's tag rules, for the files tags*.c. */
 #ifndef MOON_NODE_CATALOG_TAGS_H
 #define MOON_NODE_CATALOG_TAGS_H
 
@@ -12,15 +12,17 @@
 struct tags {
     bool is_defined;
     struct tag_rules active, wanted;
-    /* The agent has tried these rules, or an operator has lifted them. It adds none like them. */
-    struct tag_rules spent;
-    struct tags_change { /* This struct is also the format in the Raft log. */
+    struct tag_rules lifted, tried; /* By an operator, and by the agent. */
+    struct tags_change {            /* This struct is also the format in the Raft log. */
         uint64_t attempt, committed;
         uint64_t layout, map_version; /* The primaries and slots with which the attempt began. */
         uint64_t keys, bytes;         /* What moves, as far as the groups have reported it. */
         uint64_t keys_max, bytes_max;
         uint32_t phase; /* An enum placement_phase. */
         uint32_t tries; /* The attempts that a group has given up. */
+        /* The rest is 0 unless the agent has ordered the change (struct tags_order). */
+        uint32_t watch_ms, crossings;
+        uint64_t uses, direct_uses; /* The sums of the groups' reports. */
     } change;
     struct bytes awaited;  /* The ids of the groups that have yet to finish the phase. */
     struct bytes ticks;    /* Each is a struct placement_tick. */
@@ -36,14 +38,25 @@ const struct slotmap_group *tags__next_awaited(struct bytes *ids);
 /* A request to add or lift one rule. */
 struct tags_order {
     struct tag_rules rule;
-    bool adds, is_agents;
+    bool adds;
     uint64_t keys_max, bytes_max;
-    char reason[200]; /* The agent's. */
+    /* Only the agent gives these three. The primaries count the other requests for the keys for
+     * watch_ms. `crossings` is the number of requests across nodes per second. */
+    uint32_t watch_ms, crossings;
+    char reason[200];
     bool is_proposed;
     char error[400];
     void (*done)(struct tags_order *o); /* It may free the order. */
 };
 /* Returns false if this node is carrying out another order. */
 MUST_CHECK bool tags__take_order(struct tags_order *o);
+
+/* ---- The agent (tags_agent.c) */
+
+void tags__run_agent(const struct tags *s);
+/* Returns true, with an error in `why`, if the primaries' reports speak against the agent's rule. */
+bool tags__agent_objects(const struct tags_change *c, struct buf *why);
+/* Replies three fields of CLUSTER TAGRULES LIST. Any thread may call it. */
+void tags__reply_families(struct reply *r, const struct defs *list, const struct tags *s);
 
 #endif

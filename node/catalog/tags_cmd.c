@@ -49,12 +49,11 @@ static void list(struct reply *r)
     struct defs *all = log__newest();
     struct tags *s = mem_alloc(MEM_CLUSTER, sizeof *s);
     tags__read(all, s);
-    reply_map(r, 9);
+    reply_map(r, 11);
     reply_rules(r, "rules", &s->active);
     reply_rules(r, "wanted", &s->wanted);
     reply_awaited(r, s->awaited);
-    reply_bulk_text(r, "suggested");
-    catalog_suggest_rules(r);
+    tags__reply_families(r, all, s);
     reply_bulk_text(r, "phase");
     reply_bulk_text(r, phases[s->change.phase]);
     reply_number(r, "keys", s->change.keys);

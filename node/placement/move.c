@@ -289,6 +289,8 @@ static enum placement_outcome take_part(struct worker *w, const struct placement
     if (o->phase == PLACEMENT_SEND) return send_keys(w) ? PLACEMENT_DONE : PLACEMENT_WORKS;
     out->keys = moving.keys;
     out->bytes = moving.bytes;
+    out->uses = o->watch_ms > 0 ? cluster_watch.uses : 0;
+    out->direct_uses = o->watch_ms > 0 ? cluster_watch.direct_uses : 0;
     return is_paused() ? PLACEMENT_WORKS : PLACEMENT_DONE;
 }
 
@@ -496,12 +498,31 @@ static bool has_stalled(const struct placement_order *o)
            now_ms() > since_ms + STALL_MS;
 }
 
+/* Returns true while this node counts the requests for the agent's family. */
+static bool is_watching(const struct placement_order *o)
+{
+    static uint64_t attempt, until_ms;
+    bool watches = o->phase == PLACEMENT_NOTE && o->is_awaited && o->watch_ms > 0;
+    if (watches && attempt != o->attempt) {
+        struct bytes rule = BYTES_LIT("");
+        for (struct bytes rest = tag_rules_text(o->wanted); rest.len > 0;)
+            rule = tag_rules_next(&rest);
+        attempt = o->attempt;
+        until_ms = now_ms() + o->watch_ms;
+        watch_begin(rule);
+    }
+    if (watches && now_ms() < until_ms) return true;
+    cluster_watch.prefix = 0;
+    return false;
+}
+
 uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
                          struct placement_report *out)
 {
     static uint64_t slice_ms;
     *out = (struct placement_report){.outcome = PLACEMENT_WORKS};
     rules_state.may_log = w->map->level >= LEVEL_0_3;
+    bool watches = is_watching(o);
     if (has_stalled(o)) {
         out->outcome = again(out, "a node made no progress");
         return POLL_MS;
@@ -511,6 +532,7 @@ uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
         return SOON_MS;
     if (task_for(w, o) == TASK_NONE)
         return fence_is_up() || lacks_checkpoint(w) ? POLL_MS : UINT32_MAX;
+    if (watches && task_for(w, o) == TASK_PHASE) return POLL_MS;
     /* The other workers need time between two slices. */
     if (slice_ms == now_ms() || !barrier_begin(w)) return SOON_MS;
     run_task(w, o, out);

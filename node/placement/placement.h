@@ -36,6 +36,7 @@ struct placement_order {
     uint64_t committed; /* The number of the last one that has reached MOVE. */
     const struct tag_rules *active, *wanted;
     struct bytes ticks; /* In MOVE, each is a struct placement_tick. */
+    uint32_t watch_ms;  /* In NOTE, for how long to count the requests for the last wanted rule. */
     bool is_awaited;    /* This node is the primary of a group that has yet to finish the phase. */
 };
 struct placement_report {
@@ -46,6 +47,7 @@ struct placement_report {
         PLACEMENT_REFUSED, /* The change cannot be made. */
     } outcome;
     uint64_t keys, bytes;       /* After NOTE, what this group will move. */
+    uint64_t uses, direct_uses; /* After NOTE, the counts of struct cluster_watch. */
     struct placement_tick tick; /* After PREPARE. Its time is 0 without change capture. */
     const char *why;            /* For the last two outcomes, the error. */
 };

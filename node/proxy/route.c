@@ -11,6 +11,7 @@
 #include "node/dispatch/claims.h"
 #include "node/dispatch/forward.h"
 #include "node/migration/migration.h"
+#include "node/placement/families.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/tracking.h"
 #include "node/replication/group/client.h"
@@ -262,7 +263,7 @@ static struct whereabouts keys_of(struct conn *c, const struct request *rq)
 
 static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
 {
-    catalog_note_apart(c, rq);
+    families_note_refused(c, rq);
     return route__refuse(c, rq, CROSS_SLOT_ERROR);
 }
 
@@ -309,8 +310,6 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     if (unlikely(keys.apart || rq->spec->spread == SPREAD_SCRIPT || rq->spec->any_key != NULL) &&
         goes_across(c, rq, keys)) {
         if (!route__may_start(c, rq, route__only_applies(c))) return PROXY_TAKEN;
-        /* A cache's MGET is no reason to put all its keys on one node. */
-        if (keys.apart && split__merge_of(rq->spec) == NULL) catalog_note_apart(c, rq);
         across_start(c, rq);
         return PROXY_TAKEN;
     }

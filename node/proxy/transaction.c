@@ -3,10 +3,10 @@
  * such as PUBLISH, then run here, as they run after the data commands on one node. WATCH is forwarded
  * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
-#include "node/catalog/catalog.h"
 #include "node/cluster/fence.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/forward.h"
+#include "node/placement/families.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/script/script.h"
@@ -183,7 +183,7 @@ static void reply_changed(struct conn *c)
 
 static void refuse_apart(struct conn *c, const struct request *rq)
 {
-    catalog_note_apart(c, rq);
+    families_note_refused(c, rq);
     dispatch__reply_error(c, CROSS_SLOT_ERROR);
 }
 
@@ -196,7 +196,6 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
     } else if (route__may_start(c, rq, route__only_applies(c))) {
         if (!proxy_watches(c)) transaction__unwatch(c);
         proxy__of(c)->writes = s->writes;
-        if (s->keys.apart) catalog_note_apart(c, rq);
         across_start(c, rq);
     }
     return PROXY_TAKEN;

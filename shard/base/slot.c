@@ -138,8 +138,7 @@ static size_t match(struct bytes rule, struct bytes key)
     return at;
 }
 
-/* Returns the length of the hash tag that the tag rules give to a key without a {tag}, or 0. */
-static size_t ruled_length(const struct tag_rules *r, struct bytes key)
+size_t tag_rules_match(const struct tag_rules *r, struct bytes key)
 {
     size_t len = 0;
     if (key.len == 0 || !(r->initials[key.data[0] / 8] >> key.data[0] % 8 & 1)) return 0;
@@ -187,7 +186,7 @@ void slot_use_own_rules(struct tag_rules *own)
 
 bool slot_is_ruled(struct bytes key)
 {
-    return ruled_length(slot_rules(), key) > 0;
+    return tag_rules_match(slot_rules(), key) > 0;
 }
 
 /* ---- Slots. */
@@ -200,7 +199,7 @@ static inline uint16_t plain_slot(struct bytes key)
 
 __attribute__((noinline)) uint16_t slot_by_rules(const struct tag_rules *r, struct bytes key)
 {
-    size_t len = ruled_length(r, key);
+    size_t len = tag_rules_match(r, key);
     return len > 0 ? crc16(key.data, len) & (SLOT_COUNT - 1) : plain_slot(key);
 }
 

@@ -48,6 +48,8 @@ bool tag_rules_has(const struct tag_rules *r, struct bytes rule);
 bool tag_rules_change(struct tag_rules *r, struct bytes rule, bool adds);
 bool tag_rules_parse(struct bytes text, struct tag_rules *out);
 
+/* Returns the length of the hash tag that the rules give to a key without a {tag}, or 0. */
+size_t tag_rules_match(const struct tag_rules *r, struct bytes key);
 uint16_t slot_by_rules(const struct tag_rules *r, struct bytes key);
 const struct tag_rules *slot_rules(void); /* Returns the current rules, never NULL. */
 /* Replaces the current tag rules, while no stored key would change its slot. */

@@ -201,5 +201,7 @@ def test_transactions_across_nodes(ui):
             for node in cluster.nodes:
                 node.call("DEBUG", "HOLD-COMMITS", "NONE")
             client.read_raw()
+            client.call("SUNIONSTORE", *(f"jobs:{n}" for n in range(10)))
         ui.sees("No part is waiting")
+        ui.sees("jobs:", card="Keys that cross nodes")
         ui.page.close()

@@ -8,6 +8,7 @@ import { Card, Facts, Loaded, Page, Tile } from "../../ui/basics";
 import { NodeChoice, useChosenNode } from "../../ui/nodes";
 import { Clients } from "../activity/Clients";
 import { Across } from "./Across";
+import { Families } from "./Families";
 
 const EXAMPLE = "TXN BEGIN\nINCRBY example:stock 3\nGET example:stock\nTXN ABORT";
 
@@ -29,6 +30,7 @@ export default function Transactions() {
       <Loaded query={info}>{(from) => <Counters info={sumInfo(from)} />}</Loaded>
       <Clients title="Open transactions" flag="X" empty="No transaction is open" />
       {inCluster && <Across />}
+      {inCluster && <Families />}
       <Card title="Limits" span={6} actions={<a href={href("settings", { filter: "txn-" })}>Change</a>}>
         <Loaded query={limits}>
           {(all) => (

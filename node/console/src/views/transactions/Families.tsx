@@ -1,0 +1,45 @@
+// The prefixes of keys whose requests cross nodes, and what the agent has done about each.
+import { type Member, useNodes } from "../../lib/cluster";
+import { count } from "../../lib/format";
+import { list, num, record, text } from "../../lib/reply";
+import { Card, Loaded } from "../../ui/basics";
+import { useChosenNode } from "../../ui/nodes";
+import { type Column, Table } from "../../ui/Table";
+
+interface Family {
+  node: Member;
+  prefix: string;
+  requests: number;
+  micros: number;
+  state: string;
+}
+
+const SHOWN = 20;
+
+const COLUMNS: Column<Family>[] = [
+  ["Prefix", (family) => family.prefix, "mono"],
+  ["Seen by", (family) => family.node.address],
+  ["Requests", (family) => count(family.requests), "right"],
+  ["Each took", (family) => `${count(Math.round(family.micros / family.requests))} µs`, "right"],
+  ["State", (family) => family.state, "wide"],
+];
+
+export function Families() {
+  const lists = useNodes([["CLUSTER", "TAGRULES", "LIST"]], 2000, useChosenNode());
+  return (
+    <Card title="Keys that cross nodes" span={12} hint="moonctl cluster tag-rules add PREFIX keeps them on one node">
+      <Loaded query={lists}>
+        {({ answers }) => {
+          const rows = answers.flatMap(({ node, value }) =>
+            list(record(value[0]).families).map((reply): Family => {
+              const [prefix, requests, micros, state] = list(reply);
+              return { node, prefix: text(prefix), requests: num(requests), micros: num(micros), state: text(state) };
+            }),
+          );
+          rows.sort((a, b) => b.micros - a.micros);
+          return <Table rows={rows.slice(0, SHOWN)} columns={COLUMNS} empty="No keys with a common prefix have crossed nodes" />;
+        }}
+      </Loaded>
+    </Card>
+  );
+}
