@@ -1,11 +1,10 @@
 /* node/acl/login_cmd.c: AUTH and HELLO, which run on the connection's worker. */
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/node.h"
-#include "node/one_address.h"
-#include "node/sentinel_port.h"
 #include "node/text.h"
 
 static void run_auth(struct call *c)
@@ -27,7 +26,7 @@ static void run_auth(struct call *c)
 static void reply_hello(struct call *c)
 {
     struct conn *conn = call_conn(c);
-    bool is_alone = proxy_is_standalone(conn);
+    bool is_alone = one_address.is_standalone(conn);
     /* moonctl asks for the mode with a bare HELLO after HELLO 3, and takes the first field of that
      * name in any case. It must learn of the cluster, or it would back up one node only. */
     bool may_be_moonctl =
@@ -50,7 +49,7 @@ static void reply_hello(struct call *c)
     reply_bulk_text(c->reply, "id");
     reply_i64(c->reply, (int64_t)conn->id);
     reply_bulk_text(c->reply, "mode");
-    reply_bulk_text(c->reply, sentinel_mode_for(conn));
+    reply_bulk_text(c->reply, sentinel_port.mode_for(conn));
     reply_bulk_text(c->reply, "role");
     reply_bulk_text(c->reply, role_is_replica() && !is_alone ? "replica" : "master");
     reply_bulk_text(c->reply, "modules");

@@ -4,7 +4,7 @@
 
 #include "cluster/commit/commit.h"
 #include "engines/txn/draft.h"
-#include "node/across.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "node/placement/families.h"
@@ -473,5 +473,32 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
  * error of that is then in a->reply. */
 bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms);
 void wake__pass(struct attempt *a); /* Ends its turns. */
+
+/* ---- The hooks of `across` (node/cluster_hooks.h), and their like. */
+bool across_is_on(const struct conn *c);
+bool across_wants_script(struct conn *c, const struct request *rq);
+bool across_wants_sort(const struct conn *c, const struct request *rq);
+bool across_covers(const struct conn *c, const struct request *rq);
+void across_start(struct conn *c, const struct request *rq);
+bool across_takes_parted(struct conn *c, const struct proxy_job *j);
+void across_run_in_txn(struct conn *c, const struct request *rq);
+struct bytes across_describe_query(struct conn *c);
+void across_note_query(struct conn *c, const struct request *rq);
+admit_step across_ask_in_txn;
+bool across_threatens(const struct draft *d);
+void across_commit_txn(struct conn *c, const struct request *rq);
+void across_note_watch(struct conn *c, const struct request *rq, bool is_here);
+void across_watch(struct conn *c, const struct request *rq);
+cmd_run_conn across_run_outcome;
+admit_step across_peer_command;
+bool across_stops_read(struct conn *c);
+bool across_may_leak(bool names_no_key);
+bool across_holds_slot(uint16_t slot);
+bool across_is_settled(void);
+bool across_hold(uint64_t token);
+bool across_release(uint64_t token);
+bool across_is_held(void);
+bool across_has_part_of(uint64_t mono_ms);
+void across_loaded(struct worker *w);
 
 #endif

@@ -126,3 +126,29 @@ void across_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "txn_across_undecided", undecided);
     info_u64(w, "txn_across_in_doubt", claims.in_doubt);
 }
+
+const struct across_hooks across = {.is_on = across_is_on,
+                                    .wants_script = across_wants_script,
+                                    .wants_sort = across_wants_sort,
+                                    .covers = across_covers,
+                                    .start = across_start,
+                                    .takes_parted = across_takes_parted,
+                                    .run_in_txn = across_run_in_txn,
+                                    .describe_query = across_describe_query,
+                                    .note_query = across_note_query,
+                                    .ask_in_txn = across_ask_in_txn,
+                                    .threatens = across_threatens,
+                                    .commit_txn = across_commit_txn,
+                                    .note_watch = across_note_watch,
+                                    .watch = across_watch,
+                                    .run_outcome = across_run_outcome,
+                                    .peer_command = across_peer_command,
+                                    .stops_read = across_stops_read,
+                                    .may_leak = across_may_leak,
+                                    .holds_slot = across_holds_slot,
+                                    .is_settled = across_is_settled,
+                                    .hold = across_hold,
+                                    .release = across_release,
+                                    .is_held = across_is_held,
+                                    .has_part_of = across_has_part_of,
+                                    .loaded = across_loaded};

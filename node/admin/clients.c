@@ -2,17 +2,17 @@
  * and the caller's worker merges the results. */
 #include "node/admin/client.h"
 #include "node/admin/client_filter.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 
 /* ---- one line of CLIENT LIST */
 
 void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
 {
     struct conn_traits t = conn_traits(c);
-    bool is_blocked_elsewhere = t.blocks_elsewhere || proxy_shows_blocked(c);
+    bool is_blocked_elsewhere = t.blocks_elsewhere || one_address.shows_blocked(c);
     const struct {
         bool on;
         char flag;
@@ -89,7 +89,7 @@ static struct survey *survey_new(const struct call *c, struct client_filter *fil
                          .question.tag = MEM_EXEC,
                          .id = conn->id,
                          .hides_peers = conn_is_peer(conn) || proxy_is_one_address(conn)};
-    if (proxy_needs_shares(c)) proxy_write_command(&s->question, c->argv, c->argc);
+    if (one_address.needs_shares(c)) one_address.write_command(&s->question, c->argv, c->argc);
     return s;
 }
 
@@ -97,7 +97,7 @@ static struct survey *survey_new(const struct call *c, struct client_filter *fil
  * node's reply. */
 static void survey_end(struct call *c, struct survey *s, enum proxy_merge how)
 {
-    if (s->question.len > 0) proxy_add_shares(c, 0, how, buf_bytes(&s->question));
+    if (s->question.len > 0) one_address.add_shares(c, 0, how, buf_bytes(&s->question));
     if (s->filter != NULL) client_filter_free(s->filter);
     buf_free(&s->question);
     mem_free(MEM_EXEC, s, sizeof *s);

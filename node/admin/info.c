@@ -4,9 +4,8 @@
 
 #include <stdio.h>
 
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
-#include "node/one_address.h"
-#include "node/sentinel_port.h"
 #include "shard/resp/fields.h"
 
 /* ---- sums over the shards */
@@ -78,7 +77,7 @@ static const struct part {
 
 bool info_is_standalone(void)
 {
-    return worker_self() != NULL && proxy_is_standalone(worker_self()->running);
+    return worker_self() != NULL && one_address.is_standalone(worker_self()->running);
 }
 
 static bool wanted(const struct call *c, const struct part *p)
@@ -132,14 +131,14 @@ static void run_info(struct call *c)
     if (c->argc > 1) write_named_engines(c, &w, &t);
     if (c->conn != NULL && (call_conn(c)->flags & CONN_SENTINEL_PORT) &&
         wanted(c, &(struct part){.section = "Sentinel", .by_default = true}))
-        sentinel_info(call_conn(c), &w);
+        sentinel_port.info(call_conn(c), &w);
     size_t start = c->reply->out->len;
     reply_verbatim(c->reply, "txt", buf_bytes(&text));
     buf_free(&text);
-    if (proxy_needs_shares(c) && proxy_searches_other_nodes(call_conn(c)->worker) &&
+    if (one_address.needs_shares(c) && one_address.searches_other_nodes(call_conn(c)->worker) &&
         wanted(c, &(struct part){.section = "Keyspace", .by_default = true}))
-        proxy_add_shares(c, start, MERGE_KEYSPACE,
-                         BYTES_LIT("*2\r\n$4\r\ninfo\r\n$8\r\nkeyspace\r\n"));
+        one_address.add_shares(c, start, MERGE_KEYSPACE,
+                               BYTES_LIT("*2\r\n$4\r\ninfo\r\n$8\r\nkeyspace\r\n"));
 }
 
 // clang-format off

@@ -6,9 +6,9 @@
 #include <unistd.h>
 
 #include "node/admin/info.h"
+#include "node/cluster_hooks.h"
 #include "node/config/config.h"
 #include "node/secure.h"
-#include "node/sentinel_port.h"
 #include "node/text.h"
 #include "shard/exec/engines.h"
 #include "version.h"
@@ -38,7 +38,7 @@ void server_info(struct info_writer *w, const struct info_sums *t)
 #endif
     info_str(w, "redis_git_dirty", "0");
     info_str(w, "redis_mode",
-             sentinel_mode_for(worker_self() != NULL ? worker_self()->running : NULL));
+             sentinel_port.mode_for(worker_self() != NULL ? worker_self()->running : NULL));
     info_fmt(w, "os", "%s %s %s", os.sysname, os.release, os.machine);
     info_i64(w, "arch_bits", 64);
     info_str(w, "multiplexing_api", node.io_name);

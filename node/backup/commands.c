@@ -5,9 +5,9 @@
 
 #include "cluster/topology/slotmap.h"
 #include "engines/rules/rules.h"
-#include "node/across.h"
 #include "node/admin/info.h"
 #include "node/backup/backup.h"
+#include "node/cluster_hooks.h"
 #include "node/config/config.h"
 #include "node/persistence/lives.h"
 #include "node/persistence/notes.h"
@@ -122,7 +122,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     reply_number(r, "woke", state.woke_us);
     reply_number(r, "keys", keys);
     reply_number(r, "paused", node.shared.paused);
-    reply_number(r, "undecided", !across_is_settled() || rules_state.stage != RULES_SETTLED);
+    reply_number(r, "undecided", !across.is_settled() || rules_state.stage != RULES_SETTLED);
     reply_number(r, "backups", (int64_t)backups_noted);
     reply_text(r, "origin", &origin);
     lives_describe(newest_us, &ancestry);

@@ -4,12 +4,11 @@
 
 #include "engines/cdc/group.h"
 #include "engines/rules/rules.h"
-#include "node/across.h"
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
 #include "node/cdc/member.h"
 #include "node/cluster/cluster.h"
-#include "node/one_address.h"
+#include "node/cluster_hooks.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/log_stream.h"
@@ -120,7 +119,7 @@ static const char *parse_stream(const struct call *c, struct cdc_request *rq)
         return "ERR no such shard: give * for all, or a number below CONFIG GET shards";
     const char *error = parse_start(c->argv[2], rq);
     if (error == NULL && (rq->start == CDC_FROM_ORIGIN || rq->start == CDC_FROM_END) &&
-        proxy_is_standalone(call_conn(c)) && cluster_has_other_groups(worker_self()))
+        one_address.is_standalone(call_conn(c)) && cluster_has_other_groups(worker_self()))
         return "ERR this address has several primaries, and 0 and $ would show the changes of one "
                "node only: create a slot with CDC.SLOT CREATE, and read from @name";
     for (uint32_t i = 3; error == NULL && i < c->argc; i += 2)
@@ -219,7 +218,7 @@ static void run_slot(struct call *c, enum cdc_verb verb)
     }
     if (error == NULL && argc > 3) error = argc == 4 ? parse_start(c->argv[3], &rq) : ERR_SYNTAX;
     /* A client that takes the cluster for one node cannot know that it must ask for all of it. */
-    of_cluster |= rq.start != CDC_FROM_CURSOR && proxy_is_standalone(call_conn(c));
+    of_cluster |= rq.start != CDC_FROM_CURSOR && one_address.is_standalone(call_conn(c));
     if (error == NULL && verb == CDC_SLOT_CREATE) error = route_new_slot(&rq, of_cluster);
     if (verb == CDC_SLOT_DROP) route_to_slot(&rq);
     ask_unless(error, c, &rq);
@@ -268,14 +267,14 @@ static bool parse_part_view(const struct call *c, struct cdc_request *rq)
  * other verbs', and says that there is more while a part is undecided. */
 static void hold_commits(struct call *c, uint64_t token)
 {
-    if (!(bytes_is(c->argv[1], "HOLD") ? across_hold(token) : across_release(token))) {
+    if (!(bytes_is(c->argv[1], "HOLD") ? across.hold(token) : across.release(token))) {
         reply_error(c->reply,
                     "TRYAGAIN another CDC slot is being created, or this one took too long");
         return;
     }
     reply_array(c->reply, 4);
     reply_bulk(c->reply, c->argv[2]);
-    reply_i64(c->reply, !across_is_settled() || rules_state.stage != RULES_SETTLED);
+    reply_i64(c->reply, !across.is_settled() || rules_state.stage != RULES_SETTLED);
     reply_i64(c->reply, 0);
     reply_bulk_text(c->reply, "");
 }

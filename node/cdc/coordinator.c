@@ -14,7 +14,7 @@
 #include "node/cdc/member.h"
 #include "node/cdc/ticker.h"
 #include "node/cluster/cluster.h"
-#include "node/one_address.h"
+#include "node/cluster_hooks.h"
 #include "node/push.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
@@ -133,8 +133,8 @@ static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t numbe
     words[COUNT_OF(words) - 1] = bytes_view(rq->view.prefix, rq->view.prefix_len);
     (void)snprintf(r->error, sizeof r->error, ERR_UNREACHED);
     if (node.stopping) return false;
-    proxy_call(k->caller, r->map->nodes[member].info.id, words,
-               strcmp(verb, "READ") == 0 ? COUNT_OF(words) : 4, REPLY_MS, hear, k);
+    one_address.call(k->caller, r->map->nodes[member].info.id, words,
+                     strcmp(verb, "READ") == 0 ? COUNT_OF(words) : 4, REPLY_MS, hear, k);
     fiber_suspend(k->fiber);
     return k->has_succeeded;
 }
@@ -470,7 +470,7 @@ static struct coordinator *coordinator_new(struct worker *w)
         mem_free(MEM_CLUSTER, k, sizeof *k);
         return NULL;
     }
-    k->caller = proxy_caller_new(w);
+    k->caller = one_address.caller_new(w);
     return k;
 }
 
@@ -494,7 +494,7 @@ void cdc_free_idle_coordinators(struct worker *w)
 {
     for (struct coordinator *k; (k = idle[w->index]) != NULL;) {
         idle[w->index] = k->next_idle;
-        proxy_caller_free(k->caller);
+        one_address.caller_free(k->caller);
         fiber_free(k->fiber);
         mem_free(MEM_CLUSTER, k, sizeof *k);
     }

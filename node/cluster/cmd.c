@@ -9,11 +9,11 @@
 #include "node/admin/info.h"
 #include "node/cluster/change.h"
 #include "node/cluster/cluster_priv.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration.h"
-#include "node/one_address.h"
 #include "node/text.h"
 #include "shard/rt/sock.h"
 
@@ -68,7 +68,7 @@ bool cluster_is_on(struct call *c)
  * Moon's own, such as TAGRULES, work there too. */
 static bool is_on(struct call *c)
 {
-    return proxy_is_standalone(call_conn(c)) ? is_off(c) : cluster_is_on(c);
+    return one_address.is_standalone(call_conn(c)) ? is_off(c) : cluster_is_on(c);
 }
 
 /* ---- read-only subcommands */

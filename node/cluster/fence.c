@@ -2,10 +2,9 @@
  * rules would alter (fence.h). It runs on the request's worker. */
 #include "node/cluster/fence.h"
 
-#include "node/across.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 #include "shard/base/crc.h"
 #include "shard/base/num.h"
 #include "shard/resp/fields.h"
@@ -51,7 +50,7 @@ bool fence_holds(struct worker *w, const struct request *rq)
 static void note_stop(struct conn *c, const struct request *rq, void *stops)
 {
     *(bool *)stops |=
-        fence_holds(c->worker, rq) || (rq->spec->spread == SPREAD_SCRIPT && !across_is_on(c));
+        fence_holds(c->worker, rq) || (rq->spec->spread == SPREAD_SCRIPT && !across.is_on(c));
 }
 
 /* A transaction across nodes may have claimed the keys of a forwarded request, and the fence closes

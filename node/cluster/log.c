@@ -6,7 +6,7 @@
  * are signalled through the same counter as new slot maps, so the request path checks only that
  * one. */
 #include "node/cluster/cluster.h"
-#include "node/one_address.h"
+#include "node/cluster_hooks.h"
 
 #include <semaphore.h>
 #include <stdio.h>
@@ -423,7 +423,7 @@ static const char *admit_call(struct worker *w, const struct request *rq, bool w
     if (unlikely(rq->spec->proxy == VIA_CATALOG) && w->map != NULL)
         return "ERR A script cannot change indexes or dictionaries in a cluster, where they belong "
                "to all nodes. Send this command by itself";
-    const char *error = rq->access & ACCESS_ONE_ADDRESS ? proxy_refuses_call(w, rq) : NULL;
+    const char *error = rq->access & ACCESS_ONE_ADDRESS ? one_address.refuses_call(w, rq) : NULL;
     /* cluster_refuses_script() refuses a fenced key later, when the script can start again. */
     if (error == NULL && fence_is_closed() && rq->spec->run != NULL && fence_holds(w, rq))
         return NULL;

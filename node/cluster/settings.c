@@ -4,8 +4,8 @@
 
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
+#include "node/cluster_hooks.h"
 #include "node/config/rows.h"
-#include "node/one_address.h"
 
 struct cluster_opts cluster_opts;
 uint32_t proxy_identity;

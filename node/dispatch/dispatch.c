@@ -4,13 +4,13 @@
 
 #include <stdio.h>
 
+#include "node/cluster_hooks.h"
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/one_address.h"
 #include "shard/base/account.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
@@ -235,7 +235,7 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
 static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(c->pends_count == 0 || (rq->spec->traits & TRAIT_BEGINS_MULTI) ||
-                proxy_may_publish(c, rq));
+                one_address.may_publish(c, rq));
     bool exec = rq->spec->run_conn == multi__exec;
     uint32_t full = backpressure__any_full(w);
     if (unlikely(full != SHARDS_MAX)) {
@@ -311,7 +311,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq)
     rq->access = c->session.access;
     /* A connection command, such as SELECT, or a blocking one runs after all earlier replies. */
     if (c->pends_count > 0 && (spread == SPREAD_CONN || blocks) && !may_begin_multi(c, rq) &&
-        !proxy_may_publish(c, rq))
+        !one_address.may_publish(c, rq))
         conn_postpone(c, WAIT_ORDER);
     else if (spread == SPREAD_CONN)
         run_conn(w, c, rq);

@@ -9,13 +9,13 @@
  * while waiting for the right. */
 #include "node/dispatch/script.h"
 
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/one_address.h"
 #include "node/push.h"
 #include "node/text.h"
 
@@ -216,7 +216,7 @@ static void run_in_place(struct worker *w, struct conn *c, struct request *rq, s
 static bool may_be_heard(const struct conn *c, const struct request *rq)
 {
     return unlikely(atomic_load_explicit(&push_channels, memory_order_relaxed) != 0 ||
-                    ((c->flags & CONN_RETURNS_MESSAGES) && proxy_has_listeners())) &&
+                    ((c->flags & CONN_RETURNS_MESSAGES) && one_address.has_listeners())) &&
            (rq->spec->flags & MAY_WRITE);
 }
 

@@ -1,11 +1,11 @@
 /* node/migration/admit.c: decides, on the client's worker, what happens to a request while its
  * slot moves: it runs, waits, or gets ASK, TRYAGAIN or MOVED. */
 #include "node/acl/acl.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration_priv.h"
-#include "node/one_address.h"
 #include "node/pubsub/subscribers.h"
 #include "shard/journal/record.h"
 

@@ -7,10 +7,10 @@
 
 #include "cluster/topology/slotmap.h"
 #include "node/acl/acl.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/conn.h"
-#include "node/one_address.h"
 #include "node/worker.h"
 #include "shard/base/thread.h"
 #include "shard/rt/inbox.h"

@@ -4,7 +4,7 @@
 #include "node/migration/migration.h"
 
 #include "engines/temporal/temporal.h"
-#include "node/across.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "node/migration/migration_priv.h"
@@ -217,7 +217,7 @@ static bool awaits_transactions(const struct worker *w)
     const struct migration_worker *s = migration__of(w);
     for (uint32_t slot = 0; migration_moving[w->index] && slot < SLOT_COUNT; slot++)
         if ((s->state[slot] == SLOT_FROZEN || s->state[slot] == SLOT_MIGRATING) &&
-            across_holds_slot((uint16_t)slot))
+            across.holds_slot((uint16_t)slot))
             return true;
     return false;
 }

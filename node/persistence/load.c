@@ -21,9 +21,9 @@
 #include "cluster/control/member_file.h"
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
-#include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
+#include "node/cluster_hooks.h"
 #include "node/config/config.h"
 #include "node/persistence/aside.h"
 #include "node/persistence/bypass.h"
@@ -434,7 +434,7 @@ static bool make_ready(struct worker *w)
     /* Start expiry only now: until the load ends, later commands may still need keys that have
      * expired. */
     shard_start_upkeep(&w->shard);
-    if (w->index == 0) across_loaded(w);
+    if (w->index == 0) across.loaded(w);
     if (w->index == 0) cluster_rules_loaded(w);
     return true;
 }

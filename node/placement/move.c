@@ -1,10 +1,10 @@
 /* node/placement/move.c: a primary's share of each phase (placement.h), on worker 0. What it has
  * done is either in the WAL (enum rules_stage) or can be done again. */
 #include "engines/engines.h"
-#include "node/across.h"
 #include "node/admin/pause.h"
 #include "node/cdc/cursor.h"
 #include "node/cdc/ticker.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/dispatch/barrier.h"
 #include "node/persistence/checkpoint.h"
@@ -262,7 +262,7 @@ static enum placement_outcome again(struct placement_report *out, const char *wh
 /* A backup or a new CDC slot needs a moment at which no group has switched. */
 static bool is_paused(void)
 {
-    return pause_on() || across_is_held();
+    return pause_on() || across.is_held();
 }
 
 static enum placement_outcome prepare(struct worker *w, struct placement_report *out)

@@ -8,9 +8,9 @@
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/acl/acl.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 #include "node/placement/placement_priv.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/buf_array.h"
@@ -258,11 +258,11 @@ bool parcels__send(struct worker *w)
     }
     const struct bytes argv[] = {BYTES_LIT("CLUSTER"), BYTES_LIT("TAGRULES"), BYTES_LIT("PARCELS"),
                                  bytes_view(&label, sizeof label), records};
-    if (out.caller == NULL) out.caller = proxy_caller_new(w);
+    if (out.caller == NULL) out.caller = one_address.caller_new(w);
     out.is_calling = true;
     out.is_stale = false;
-    proxy_call(out.caller, w->map->nodes[w->map->groups[out.called].primary].info.id, argv,
-               COUNT_OF(argv), CALL_MS, hear, NULL);
+    one_address.call(out.caller, w->map->nodes[w->map->groups[out.called].primary].info.id, argv,
+                     COUNT_OF(argv), CALL_MS, hear, NULL);
     return false;
 }
 
@@ -273,7 +273,7 @@ bool parcels__are_in_flight(void)
 
 void parcels__close(void)
 {
-    if (out.caller != NULL) proxy_caller_free(out.caller);
+    if (out.caller != NULL) one_address.caller_free(out.caller);
     out.caller = NULL;
     parcels__reset();
 }

@@ -1,6 +1,6 @@
 /* node/placement/rounds.c: the rounds, and the steps of the fence (node/cluster/fence.h), which
  * every node takes whether it has keys or not. Worker 0 begins them. */
-#include "node/across.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
@@ -149,7 +149,7 @@ static void take_step(const struct tag_rules *active, const struct tag_rules *wa
         raise_fence(active, wanted);
     } else if (step == FENCE_AWAITS_PARTS) {
         /* A transaction across nodes that began earlier may yet write a fenced key. */
-        if (across_has_part_of(raised_ms)) return;
+        if (across.has_part_of(raised_ms)) return;
         step = FENCE_CLOSES;
         rounds__begin(drain);
     } else if (step == FENCE_CLOSES) {

@@ -94,7 +94,7 @@ static bool is_elsewhere(const struct conn *c, const struct request *rq, uint16_
 static bool may_span(const struct conn *c)
 {
     const struct worker *w = c->worker;
-    return !conn_is_peer(c) && across_is_on(c) && !w->map->unconfirmed &&
+    return !conn_is_peer(c) && across.is_on(c) && !w->map->unconfirmed &&
            (txn_is_empty(c) || cluster_is_primary(w));
 }
 
@@ -124,7 +124,7 @@ static enum proxy_verdict commit(struct conn *c, const struct request *rq)
 {
     if (count_places(proxy__of(c)) == 0) return PROXY_LOCAL;
     if (!has_several_shares(c)) return forward(c, rq, NO_SLOT);
-    if (route__may_start(c, rq, false)) across_commit_txn(c, rq);
+    if (route__may_start(c, rq, false)) across.commit_txn(c, rq);
     return PROXY_TAKEN;
 }
 
@@ -143,16 +143,16 @@ enum proxy_verdict away__route(struct conn *c, const struct request *rq)
 {
     struct worker *w = c->worker;
     struct whereabouts keys = NOWHERE;
-    across_note_query(c, rq);
+    across.note_query(c, rq);
     if (!txn_is_empty(c)) c->flags |= CONN_WROTE;
     if (txn_is_commit(rq->spec)) return commit(c, rq);
     if (rq->spec->txn == IN_TXN_PLAIN) return PROXY_LOCAL;
     if (!(rq->spec->flags & CMD_PUBSUB)) route__add_keys(w, &keys, rq);
-    if (across_describe_query(c).len > 0) return PROXY_LOCAL;
-    bool lists_all = !(rq->spec->flags & CMD_WRITE) && across_covers(c, rq) &&
+    if (across.describe_query(c).len > 0) return PROXY_LOCAL;
+    bool lists_all = !(rq->spec->flags & CMD_WRITE) && across.covers(c, rq) &&
                      route__slot_of_listing(workspace_scope(c), rq) == NO_SLOT;
     if ((keys.apart || lists_all) && may_span(c)) {
-        if (route__may_start(c, rq, false)) across_run_in_txn(c, rq);
+        if (route__may_start(c, rq, false)) across.run_in_txn(c, rq);
         return PROXY_TAKEN;
     }
     if (proxy_is_one_address(c) && route__covers_all_keys(rq->spec) &&

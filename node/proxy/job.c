@@ -4,9 +4,9 @@
  * sent one job at a time, so a redirect never reorders requests. */
 #include <stdio.h>
 
-#include "node/across.h"
 #include "node/cluster/fence.h"
 #include "node/cluster/silence.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/proxy/proxy_priv.h"
 #include "node/pubsub/tracking.h"
@@ -400,7 +400,7 @@ static bool was_parted(const struct fragment *f)
     const struct conn *c = f->job->client->conn;
     return unlikely(f->reply.data[0] == '-') && f->several && !(f->job->flags & JOB_IN_TXN) &&
            proxy__begins(buf_bytes(&f->reply), "-" CROSS_SLOT_ERROR) && c != NULL &&
-           across_is_on(c);
+           across.is_on(c);
 }
 
 /* Handles a successor's answer. Returns true if that was the reply of the request itself. */
@@ -702,7 +702,7 @@ static void answer(struct conn *c, struct proxy_job *j)
 {
     assert(j->deliver == NULL && j->done == j->count);
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
-        across_takes_parted(c, j))
+        across.takes_parted(c, j))
         return;
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;

@@ -361,7 +361,7 @@ void peer__init(void)
         derive("hello", "@TICKET", 2, inquiry__run_ticket),
         derive("hello", "@RECEIPT", -1, inquiry__run_receipt),
         derive("hello", "@NOP", 1, commands_by_own_name("ping")->run_conn),
-        derive("hello", "@OUTCOME", 2, across_run_outcome),
+        derive("hello", "@OUTCOME", 2, across.run_outcome),
         derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
         derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),
         derive("ft.search", "@ASK", 2, scatter__answer),
@@ -389,8 +389,8 @@ enum admission proxy_peer_command(struct conn *c, struct request *rq)
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];
-    if (rq->spec == NULL) return across_peer_command(c, rq);
+    if (rq->spec == NULL) return across.peer_command(c, rq);
     if (rq->argc != 3 || !ask_is_query(rq->spec)) return ADMISSION_RUN;
     if (proxy__of(c)->peer.lacks_user && !peer__admits(c, rq)) return ADMISSION_TAKEN;
-    return across_ask_in_txn(c, rq);
+    return across.ask_in_txn(c, rq);
 }

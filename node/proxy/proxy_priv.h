@@ -7,11 +7,10 @@
 
 #include "cluster/commit/commit.h"
 #include "cluster/topology/slotmap.h"
-#include "node/across.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/receipt.h"
 #include "node/mux/mux.h"
-#include "node/one_address.h"
 #include "shard/base/buf_array.h"
 #include "shard/engine.h"
 #include "shard/resp/scan.h"
@@ -560,5 +559,30 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
 /* Returns a flag for each slot that is true if another group answers for it. The caller frees
  * SLOT_COUNT bytes of MEM_REPLY. */
 bool *proxy_foreign_slots(const struct worker *w);
+
+/* ---- The hooks of `one_address` (node/cluster_hooks.h), and their like. */
+bool proxy_searches_other_nodes(const struct worker *w);
+bool proxy_is_asked_for(const struct conn *c);
+bool proxy_is_standalone(const struct conn *c);
+const char *proxy_refuses_call(const struct worker *w, const struct request *rq);
+bool proxy_asks_shares(const struct conn *c, const struct cmd_spec *spec);
+uint64_t proxy_client_id(uint64_t conn_id);
+bool proxy_shows_blocked(const struct conn *c);
+bool proxy_watches(const struct conn *c);
+bool proxy_has_all_pends(const struct conn *c);
+bool proxy_may_publish(const struct conn *c, const struct request *rq);
+bool proxy_wrote_elsewhere(const struct conn *c);
+void proxy_abort_txn(struct conn *c);
+bool proxy_needs_shares(const struct call *c);
+void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question);
+void proxy_merge_with_nodes(struct call *c, size_t start, enum proxy_merge how,
+                            const struct bytes *argv, uint32_t argc);
+void proxy_write_command(struct buf *out, const struct bytes *argv, uint32_t argc);
+void proxy_announce(struct call *c, size_t start);
+bool proxy_has_listeners(void);
+struct proxy_caller *proxy_caller_new(struct worker *w);
+void proxy_caller_free(struct proxy_caller *k);
+void proxy_call(struct proxy_caller *k, struct topo_id member, const struct bytes *argv,
+                uint32_t argc, uint32_t wait_ms, proxy_hear *hear, void *arg);
 
 #endif

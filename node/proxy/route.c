@@ -5,6 +5,7 @@
 #include "node/catalog/catalog.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/block.h"
@@ -16,7 +17,6 @@
 #include "node/pubsub/tracking.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/flow.h"
-#include "node/sentinel_port.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/scope.h"
@@ -270,8 +270,8 @@ static enum proxy_verdict refuse_apart(struct conn *c, const struct request *rq)
 /* Returns true if the request is to run as a transaction across nodes. */
 static bool goes_across(struct conn *c, const struct request *rq, struct whereabouts keys)
 {
-    if (!keys.apart) return across_wants_script(c, rq) || across_wants_sort(c, rq);
-    return across_is_on(c) && rq->spec->run != NULL &&
+    if (!keys.apart) return across.wants_script(c, rq) || across.wants_sort(c, rq);
+    return across.is_on(c) && rq->spec->run != NULL &&
            !(cluster_opts.proxy_splits_keys && split__merge_of(rq->spec) != NULL);
 }
 
@@ -303,14 +303,14 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     /* Do not forward MIGRATE: resharding tools send it to the node that must run it. */
     if (keys.marked && (rq->spec->traits & TRAIT_SENDS_KEYS)) return route__after_jobs(c, rq);
     if (c->flags & CONN_MULTI) {
-        if (keys.apart && !across_is_on(c)) return refuse_apart(c, rq);
-        const char *error = across_wants_sort(c, rq) ? NULL : cluster_refuses(rq);
+        if (keys.apart && !across.is_on(c)) return refuse_apart(c, rq);
+        const char *error = across.wants_sort(c, rq) ? NULL : cluster_refuses(rq);
         return error != NULL ? route__refuse(c, rq, error) : PROXY_QUEUE;
     }
     if (unlikely(keys.apart || rq->spec->spread == SPREAD_SCRIPT || rq->spec->any_key != NULL) &&
         goes_across(c, rq, keys)) {
         if (!route__may_start(c, rq, route__only_applies(c))) return PROXY_TAKEN;
-        across_start(c, rq);
+        across.start(c, rq);
         return PROXY_TAKEN;
     }
     if (keys.several && (keys.apart || keys.marked) && split__merge_of(rq->spec) != NULL &&
@@ -320,7 +320,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
         return PROXY_TAKEN;
     }
     /* MIGRATE fetches and deletes such keys as a client of the one address. */
-    if (keys.apart && (rq->spec->traits & TRAIT_SENDS_KEYS) && across_is_on(c) &&
+    if (keys.apart && (rq->spec->traits & TRAIT_SENDS_KEYS) && across.is_on(c) &&
         c->worker->map->marks_count == 0)
         return route__may_start(c, rq, false) ? PROXY_QUEUE : PROXY_TAKEN;
     if (keys.apart) return refuse_apart(c, rq);
@@ -552,14 +552,14 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
     if (flushes && (c->flags & CONN_MULTI)) return route__refuse(c, rq, FLUSH_ALONE);
     if (cluster_is_primary(w) && !cluster_has_other_groups(w) && !flushes && !is_for_replicas)
         return route__after_jobs(c, rq);
-    bool is_atomic = across_is_on(c) && across_covers(c, rq);
+    bool is_atomic = across.is_on(c) && across.covers(c, rq);
     if (c->flags & CONN_MULTI)
         return is_atomic || route__is_one_group(w->map) || route__loads_script(rq->spec)
                    ? PROXY_QUEUE
                    : route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
     if (is_atomic) {
-        across_start(c, rq);
+        across.start(c, rq);
         return PROXY_TAKEN;
     }
     struct proxy_job *j = job__new(c, rule->flags | (flushes ? JOB_FLUSHES : 0), rule->merge);
@@ -671,7 +671,7 @@ static enum proxy_verdict queue_for_peer(struct conn *c, const struct request *r
     route__add_keys(c->worker, &keys, rq);
     if (keys.slot == NO_SLOT ||
         (!keys.apart && w->map->group_of[keys.slot] == w->map->nodes[w->map_me].group) ||
-        !across_is_on(c))
+        !across.is_on(c))
         return PROXY_LOCAL;
     proxy__of(c)->peer.has_foreign_keys = true;
     return PROXY_QUEUE;
@@ -701,8 +701,8 @@ static enum proxy_verdict for_peer(struct conn *c, const struct request *rq)
         return PROXY_LOCAL;
     if (c->worker->map->marks_count == 0 && !route__may_block(rq))
         route__add_keys(c->worker, &keys, rq);
-    if (!(keys.apart || across_wants_script(c, rq)) || !across_is_on(c)) return PROXY_LOCAL;
-    if (route__may_start(c, rq, false)) across_start(c, rq);
+    if (!(keys.apart || across.wants_script(c, rq)) || !across.is_on(c)) return PROXY_LOCAL;
+    if (route__may_start(c, rq, false)) across.start(c, rq);
     return PROXY_TAKEN;
 }
 
@@ -735,7 +735,7 @@ static bool reads_all_nodes(const struct conn *c, const struct request *rq)
 static enum admission admit_to_slots(struct conn *c, const struct request *rq)
 {
     if (unlikely(rq->spec->keys.first == 0) && claims.parts > 0 && reads_all_nodes(c, rq) &&
-        across_stops_read(c))
+        across.stops_read(c))
         return admit_stopped(c);
     if (unlikely(migration_moving[c->worker->index]) && !pipeline__has_claim(c, rq)) {
         enum migration_verdict verdict = migration_admit(c, rq);
@@ -796,7 +796,7 @@ enum admission proxy_admit(struct conn *c, struct request *rq)
         c->flags |= CONN_WROTE;
     } else {
         route__note_address(c);
-        if (unlikely(c->flags & CONN_SENTINEL_PORT) && !sentinel_admits(c, rq))
+        if (unlikely(c->flags & CONN_SENTINEL_PORT) && !sentinel_port.admits(c, rq))
             return ADMISSION_REFUSED;
         if (catalog_takes(c, rq)) return admit_definition(c, rq);
         if (!may_follow_definitions(c, rq)) return admit_stopped(c);

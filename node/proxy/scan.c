@@ -80,7 +80,7 @@ enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
 {
     struct scan_step step;
     if (c->flags & CONN_MULTI)
-        return across_is_on(c) && across_covers(c, rq) ? PROXY_QUEUE
+        return across.is_on(c) && across.covers(c, rq) ? PROXY_QUEUE
                                                        : route__refuse(c, rq, NOT_IN_MULTI);
     const char *error = cluster_scan__step(c->worker->map, rq, &c->worker->args, &step);
     if (error != NULL) return route__refuse(c, rq, error);

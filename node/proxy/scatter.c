@@ -310,7 +310,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
         dispatch_ask_engines(c, engine, question, join, arg, foreign_for(conn));
         return;
     }
-    bool is_in_txn = across_describe_query(conn).len > 0;
+    bool is_in_txn = across.describe_query(conn).len > 0;
     struct ask_reach reach = conn->flags & CONN_TXN || w->map->level < LEVEL_0_3
                                  ? (struct ask_reach){0}
                                  : reach_of(w, engine, question);
@@ -322,7 +322,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
                           .spreads = reach.spares_primaries && conn->session.readonly &&
                                      route__may_use_replica(conn)};
     const struct bytes argv[] = {bytes_of(s->slot != NO_SLOT ? ASK_ONE : scattered[which].command),
-                                 question, across_describe_query(conn)};
+                                 question, across.describe_query(conn)};
     if (is_in_txn && !txn_reads_committed(conn)) join_all(conn);
     ask_nodes(c, s, argv, 2u + is_in_txn);
 }

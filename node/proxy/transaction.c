@@ -75,14 +75,14 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
     bool is_first = !watches_there(c);
     if (!proxy_watches(c)) transaction__unwatch(c);
     route__add_keys(c->worker, &keys, rq);
-    if (watches_widely(c) || (keys.apart && across_is_on(c))) {
-        if (route__may_start(c, rq, false)) across_watch(c, rq);
+    if (watches_widely(c) || (keys.apart && across.is_on(c))) {
+        if (route__may_start(c, rq, false)) across.watch(c, rq);
         return PROXY_TAKEN;
     }
     if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
     bool is_here = is_first && route__is_local(c, keys, true);
     if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
-    across_note_watch(c, rq, is_here);
+    across.note_watch(c, rq, is_here);
     if (is_here) return PROXY_LOCAL;
     struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
     fragment__add_command(job__add(j, keys), rq->argv, rq->argc);
@@ -121,12 +121,12 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
         route__add_keys(c->worker, &s->keys, rq);
     if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
     s->has_query |= ask_is_query(rq->spec) && !is_one_group;
-    s->may_roam |= across_wants_script(c, rq) || across_wants_sort(c, rq);
+    s->may_roam |= across.wants_script(c, rq) || across.wants_sort(c, rq);
     s->has_keyless |=
         rq->spec->run == NULL || !request_has_key(rq) || (rq->spec->flags & CMD_PUBSUB);
     s->writes |= route__writes(rq);
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
-    s->is_partial |= route__covers_all_keys(rq->spec) && !(across_is_on(c) && across_covers(c, rq));
+    s->is_partial |= route__covers_all_keys(rq->spec) && !(across.is_on(c) && across.covers(c, rq));
     s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || s->covers_all_keys ||
                      (ask_is_query(rq->spec) && is_one_group);
 }
@@ -196,7 +196,7 @@ static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
     } else if (route__may_start(c, rq, route__only_applies(c))) {
         if (!proxy_watches(c)) transaction__unwatch(c);
         proxy__of(c)->writes = s->writes;
-        across_start(c, rq);
+        across.start(c, rq);
     }
     return PROXY_TAKEN;
 }
@@ -209,7 +209,7 @@ enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request
     multi_each_of_exec(c, rq, survey_one, &s);
     /* With a WATCH, the transaction across nodes replies that a watched key has changed. */
     enum proxy_verdict verdict =
-        s.keys.apart && !s.is_partial && across_is_on(c) ? exec_across(c, rq, &s) : PROXY_LOCAL;
+        s.keys.apart && !s.is_partial && across.is_on(c) ? exec_across(c, rq, &s) : PROXY_LOCAL;
     proxy__of(c)->peer.has_foreign_keys = conn_is_postponed(c);
     return verdict;
 }
@@ -226,7 +226,7 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
     bool spans = s.keys.apart || s.may_roam || s.covers_all_keys;
-    if (!aborted && !is_partial && (watches_widely(c) || (spans && across_is_on(c))))
+    if (!aborted && !is_partial && (watches_widely(c) || (spans && across.is_on(c))))
         return exec_across(c, rq, &s);
     if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)
         return route__after_jobs(c, rq);

@@ -5,7 +5,7 @@
  * publishes them. As in Redis, a disconnected node misses messages. */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/cluster.h"
-#include "node/one_address.h"
+#include "node/cluster_hooks.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 
@@ -31,7 +31,7 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
 {
     const struct slotmap *m = w->map;
     uint16_t group = m->nodes[w->map_me].group;
-    bool stays = kind == BROADCAST_SHARD && !proxy_has_listeners() &&
+    bool stays = kind == BROADCAST_SHARD && !one_address.has_listeners() &&
                  m->group_of[slot_of_key(channel)] == group;
     if (m->nodes_count == 1 ||
         (stays && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))

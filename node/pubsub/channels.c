@@ -3,9 +3,9 @@
  * byte. */
 #include "node/pubsub/channels.h"
 
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/push.h"
 #include "node/workspace/workspace.h"

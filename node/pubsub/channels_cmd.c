@@ -1,7 +1,7 @@
 /* The commands SUBSCRIBE, UNSUBSCRIBE and their variants, PUBLISH and PUBSUB. They run on the
  * connection's worker, and use the subscription tables in subscribers.c. */
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
-#include "node/one_address.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/workspace/workspace.h"
@@ -47,7 +47,7 @@ static void subscribe(struct call *c, enum channel_kind kind)
         }
         confirm(c, kind, "subscribe", &c->argv[i]);
     }
-    if (!call_conn(c)->in_exec) proxy_announce(c, start);
+    if (!call_conn(c)->in_exec) one_address.announce(c, start);
 }
 
 struct leaving {
@@ -112,10 +112,10 @@ static void publish(struct call *c, enum channel_kind kind)
 {
     size_t start = c->reply->out->len;
     channel__publish_for_client(call_conn(c)->worker, kind, c->argv, c->reply);
-    if (likely(!proxy_has_listeners())) return;
+    if (likely(!one_address.has_listeners())) return;
     const struct bytes question[] = {
         BYTES_LIT("@AUDIENCE"), bytes_of(kind == CHANNEL_SHARD ? "shard" : "plain"), c->argv[1]};
-    proxy_merge_with_nodes(c, start, MERGE_SUM, question, COUNT_OF(question));
+    one_address.merge_with_nodes(c, start, MERGE_SUM, question, COUNT_OF(question));
 }
 
 void channel__publish(struct call *c)
@@ -165,7 +165,7 @@ static void list(struct call *c, enum channel_kind kind)
     channels_each(kind, list_one, &l);
     reply_later_within(c->reply, later, l.count, l.steps_left);
     if (kind != CHANNEL_PATTERN && l.steps_left >= 0)
-        proxy_merge_with_nodes(c, start, MERGE_NAMES, c->argv, c->argc);
+        one_address.merge_with_nodes(c, start, MERGE_NAMES, c->argv, c->argc);
 }
 
 static void count_each(struct call *c, enum channel_kind kind)
@@ -176,7 +176,7 @@ static void count_each(struct call *c, enum channel_kind kind)
         reply_bulk(c->reply, scope_remove(workspace_scope(call_conn(c)), c->argv[i]));
         reply_i64(c->reply, (int64_t)channel_subscribers(kind, c->argv[i]));
     }
-    proxy_merge_with_nodes(c, start, MERGE_COUNTS, c->argv, c->argc);
+    one_address.merge_with_nodes(c, start, MERGE_COUNTS, c->argv, c->argc);
 }
 
 static void run_channels(struct call *c)
@@ -206,10 +206,10 @@ void channel_run_patterns(struct call *c)
 
 static void run_numpat(struct call *c)
 {
-    if (proxy_needs_shares(c)) {
+    if (one_address.needs_shares(c)) {
         size_t start = c->reply->out->len;
         channel_run_patterns(c);
-        proxy_merge_with_nodes(c, start, MERGE_DISTINCT, &BYTES_LIT("@PATTERNS"), 1);
+        one_address.merge_with_nodes(c, start, MERGE_DISTINCT, &BYTES_LIT("@PATTERNS"), 1);
         return;
     }
     struct listing l = {.reply = &(struct reply){.muted = true},

@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "node/cluster/cluster.h"
-#include "node/one_address.h"
+#include "node/cluster_hooks.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "shard/base/scope.h"
@@ -27,7 +27,7 @@ static void publish(const struct exec_event *e, struct bytes scope, const char *
     struct bytes name = scope_add(scope, bytes_view(channel, len + of.len), arena);
     bool is_copy = w->map != NULL && !cluster_is_primary(w);
     channel__publish_event(w, is_copy ? HEARD_AT_THIS_NODE : HEARD_BY_ALL, name, message);
-    if (!is_copy && proxy_has_listeners()) cluster_publish(w, BROADCAST_EVENT, name, message);
+    if (!is_copy && one_address.has_listeners()) cluster_publish(w, BROADCAST_EVENT, name, message);
     arena_rewind(arena, mark);
 }
 
@@ -102,7 +102,7 @@ static void on_event(void *ctx, const struct exec_event *e)
 {
     (void)ctx;
     if (channels_total(CHANNEL_PLAIN) == 0 && channels_total(CHANNEL_PATTERN) == 0 &&
-        !proxy_has_listeners())
+        !one_address.has_listeners())
         return;
     if (key_is_reserved(e->key.db, e->key.name)) return;
     report(e, BYTES_LIT(""));

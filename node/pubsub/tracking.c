@@ -8,9 +8,9 @@
 #include <stdlib.h>
 
 #include "node/cluster/cluster.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
-#include "node/one_address.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracked.h"
 #include "node/push.h"

@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "node/admin/client.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
-#include "node/one_address.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/workspace/workspace.h"
@@ -218,9 +218,10 @@ static void turn_on_for_client(struct call *c, const struct asked *a, const stru
 {
     const char *error = check_modes(tracking_of(call_conn(c)), a);
     if (a->redirect != 0 && to->id == 0)
-        error = proxy_needs_shares(c) ? "ERR The client ID you want redirect to does not exist on "
-                                        "this node. Use RESP3, or connect both to one node"
-                                      : "ERR The client ID you want redirect to does not exist";
+        error = one_address.needs_shares(c)
+                    ? "ERR The client ID you want redirect to does not exist on "
+                      "this node. Use RESP3, or connect both to one node"
+                    : "ERR The client ID you want redirect to does not exist";
     if (error == NULL && a->prefixes > 0 && !account_has_room(call_conn(c)->unread.tenant, 0))
         error = ERR_ACCOUNT;
     if (error != NULL) {
@@ -228,7 +229,7 @@ static void turn_on_for_client(struct call *c, const struct asked *a, const stru
     } else if (check_prefixes(c, a)) {
         turn_on(call_conn(c), a, to);
         reply_ok(c->reply);
-        proxy_announce(c, 0);
+        one_address.announce(c, 0);
     }
 }
 

@@ -1,15 +1,14 @@
 /* node/replication/cmd.c: the command specs of replication, and the handlers of ROLE and CLIENT
  * IMPORT-SOURCE. They run on the client's worker. */
 #include "node/admin/client.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
-#include "node/one_address.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/follow.h"
 #include "node/replication/psync/replicas.h"
 #include "node/replication/role.h"
 #include "node/replication/wait.h"
-#include "node/sentinel_port.h"
 
 /* ---- ROLE */
 
@@ -34,10 +33,10 @@ static void run_role(struct call *c)
 {
     static const char *const links[] = {"connect", "connecting", "sync", "connected"};
     if (call_conn(c)->flags & CONN_SENTINEL_PORT) {
-        sentinel_reply_role(c->reply);
+        sentinel_port.reply_role(c->reply);
         return;
     }
-    bool is_alone = proxy_is_standalone(call_conn(c));
+    bool is_alone = one_address.is_standalone(call_conn(c));
     if (role_is_replica() && !is_alone) {
         struct role_primary p;
         (void)role_primary(&p);

@@ -3,8 +3,8 @@
  * so a write need not record its position in the connection. */
 #include "node/replication/wait.h"
 
+#include "node/cluster_hooks.h"
 #include "node/config/config.h"
-#include "node/one_address.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/role.h"
@@ -117,7 +117,7 @@ static void on_timer(struct timer *t)
 static bool confirms_nothing(const struct call *call)
 {
     const struct conn *c = call_conn(call);
-    return (c == NULL || c->in_exec) && proxy_wrote_elsewhere(c);
+    return (c == NULL || c->in_exec) && one_address.wrote_elsewhere(c);
 }
 
 /* Starts the wait. Inside a script or MULTI it does not block, and replies with the current

@@ -1,15 +1,14 @@
 /* node/sentinel/sentinel.c: lets clients that find their primary through Redis Sentinel use a
  * cluster in which one group has all slots. Every node acts as a sentinel, and answers on the
  * client's worker from its slot map. The last section runs on the control thread. */
-#include "node/sentinel_port.h"
 
 #include <stdio.h>
 
 #include "cluster/control/meta.h"
 #include "node/cluster/cluster.h"
+#include "node/cluster_hooks.h"
 #include "node/config/rows.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 #include "node/pubsub/channels.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
@@ -279,13 +278,13 @@ static void conn_opened(struct conn *c)
         c->flags |= CONN_SENTINEL_PORT;
 }
 
-const char *sentinel_mode_for(const struct conn *c)
+static const char *sentinel_mode_for(const struct conn *c)
 {
     if (c != NULL && (c->flags & CONN_SENTINEL_PORT)) return "sentinel";
-    return config.cluster_enabled && !proxy_is_standalone(c) ? "cluster" : "standalone";
+    return config.cluster_enabled && !one_address.is_standalone(c) ? "cluster" : "standalone";
 }
 
-bool sentinel_admits(struct conn *c, const struct request *rq)
+static bool sentinel_admits(struct conn *c, const struct request *rq)
 {
     if (!(rq->spec->flags & (CMD_WRITE | CMD_READONLY)) && spec_key_specs(rq->spec) == 0)
         return true;
@@ -295,7 +294,7 @@ bool sentinel_admits(struct conn *c, const struct request *rq)
     return false;
 }
 
-void sentinel_reply_role(struct reply *reply)
+static void sentinel_reply_role(struct reply *reply)
 {
     reply_array(reply, 2);
     reply_bulk_text(reply, "sentinel");
@@ -303,7 +302,7 @@ void sentinel_reply_role(struct reply *reply)
     reply_bulk_text(reply, master_name);
 }
 
-void sentinel_info(const struct conn *c, struct info_writer *w)
+static void sentinel_info(const struct conn *c, struct info_writer *w)
 {
     const struct slotmap *m = c->worker->map;
     const struct slotmap_group *g = m != NULL ? only_group(m) : NULL;
@@ -344,7 +343,7 @@ static bool may_stay(const struct conn *c)
 {
     const uint32_t others = CONN_PEER | CONN_ADMIN_PORT | CONN_SENTINEL_PORT | CONN_ASKS_SENTINEL;
     bool stays = (c->flags & others) || c->session.user == ACL_NODE || c->session.wants_node ||
-                 proxy_is_asked_for(c);
+                 one_address.is_asked_for(c);
     channel_each_of(c, CHANNEL_PLAIN, note_switch_channel, &stays);
     return stays;
 }
@@ -424,3 +423,8 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
 }
 
 const struct loop_part sentinel_loop_part = {.tick = tick, .on_message = on_message};
+
+const struct sentinel_port_hooks sentinel_port = {.mode_for = sentinel_mode_for,
+                                                  .admits = sentinel_admits,
+                                                  .reply_role = sentinel_reply_role,
+                                                  .info = sentinel_info};

@@ -8,10 +8,10 @@
 
 #include "engines/queue/edit.h"
 #include "engines/txn/draft.h"
-#include "node/across.h"
 #include "node/admin/info.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/fence.h"
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask.h"
@@ -19,7 +19,6 @@
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
 #include "node/migration/migration.h"
-#include "node/one_address.h"
 #include "node/pubsub/channels.h"
 #include "node/txn/rights.h"
 #include "node/workspace/workspace.h"
@@ -98,7 +97,7 @@ static void end(struct transaction *t)
     struct transactions *all = all_of(t->worker);
     if (timer_armed(&t->hold)) timer_cancel(t->worker->shard.reactor.timers, &t->hold);
     if (t->conn != NULL) {
-        proxy_abort_txn(t->conn);
+        one_address.abort_txn(t->conn);
         t->conn->flags &= ~(uint32_t)CONN_TXN;
         t->conn->part[CONN_PART(txn)] = NULL;
         t->conn = NULL;
@@ -250,7 +249,7 @@ static void commit_step(struct step *s, struct worker *w, struct reply *reply)
     struct transaction *t = (struct transaction *)s;
     struct draft *d = &t->draft;
     uint64_t began = clock_ticks();
-    if (across_threatens(d))
+    if (across.threatens(d))
         reply_error(reply, "TXNCONFLICT a transaction across nodes is changing what this one has "
                            "listed. Nothing was committed: retry the transaction");
     if (!reply->errored && txn_fits_quota(d, reply) && draft_commit(d, node_txid(w), reply)) {
@@ -398,7 +397,7 @@ static bool watch(struct transaction *t, const struct request *rq)
 {
     struct predicate p = predicate_of(&t->draft, rq);
     if (t->read_committed || draft_watches(&t->draft, &p)) return true;
-    if (p.kind != PREDICATE_NAMES && proxy_searches_other_nodes(t->worker)) {
+    if (p.kind != PREDICATE_NAMES && one_address.searches_other_nodes(t->worker)) {
         refuse(t->conn, rq,
                "CROSSSLOT a search reads other nodes, which a transaction cannot validate. Use "
                "TXN BEGIN READCOMMITTED, or send CLIENT CAPA proxy");
@@ -442,7 +441,7 @@ static bool searches_draft(struct transaction *t, const struct request *rq)
     }
     if (rq->spec->preset != PRESET_SEARCH || !draft_changes_search(&t->draft, &w->shard, rq))
         return false;
-    if (proxy_searches_other_nodes(w))
+    if (one_address.searches_other_nodes(w))
         dispatch__reply_error(
             t->conn, "CROSSSLOT a search reads other nodes, so it cannot see the documents "
                      "that this transaction has written. Search before writing them, or "
@@ -470,7 +469,7 @@ static bool run_admitted(struct transaction *t, struct request *rq, enum cmd_txn
         if (rq->spec->spread == SPREAD_SCRIPT)
             step.shards |= links_of_keys(rq->spec, rq->argv, rq->argc, &t->worker->args);
     } else if (rule != IN_TXN_MESSAGE) {
-        if (proxy_asks_shares(t->conn, rq->spec)) return true;
+        if (one_address.asks_shares(t->conn, rq->spec)) return true;
         if (!watch(t, rq) || searches_draft(t, rq)) return false;
         if (rule != IN_TXN_LISTING || t->draft.written == 0) return true;
         step = (struct step){.run = listing_step, .shards = UINT64_MAX >> (64 - node.shards)};
@@ -621,7 +620,7 @@ void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply
 {
     struct transaction *t = txn_of(c);
     /* A TXN that may span nodes gets here only if the slot has just moved. */
-    if (!across_is_on(c) && !txn_is_empty(c) &&
+    if (!across.is_on(c) && !txn_is_empty(c) &&
         !is_of_own_group(c->worker, &(struct db_key){.slot = slot}) &&
         draft_each_key(&t->draft, is_of_own_group, c->worker)) {
         reply_error(reply, "CROSSSLOT outside proxy mode the keys of a transaction must be on one "

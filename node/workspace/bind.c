@@ -3,11 +3,11 @@
  * up in the catalog of the connection's own shard. */
 #include <stdio.h>
 
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 #include "node/workspace/workspace_priv.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
@@ -39,7 +39,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
     struct conn_traits t = conn_traits(c);
     /* A peer follows its client, and is told only later to drop what that has left behind. */
-    if (!conn_is_peer(c) && ((c->flags & (CONN_MULTI | CONN_TXN)) || proxy_watches(c) ||
+    if (!conn_is_peer(c) && ((c->flags & (CONN_MULTI | CONN_TXN)) || one_address.watches(c) ||
                              t.subscriber || t.tracks || t.monitor || t.change_feed))
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";

@@ -1,8 +1,8 @@
 /* QUERY LIST and QUERY KILL. They run on the connection's thread and ask no shard, so they work
  * while a query occupies one. A connection in a workspace sees only that workspace's queries.
  * At the one address they cover all nodes. */
+#include "node/cluster_hooks.h"
 #include "node/commands.h"
-#include "node/one_address.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/running.h"
 
@@ -21,7 +21,7 @@ static void reply_query(void *ctx, const struct running_query *q)
     l->count++;
     reply_map(r, 6);
     reply_bulk_text(r, "client");
-    reply_i64(r, (int64_t)proxy_client_id(f->client));
+    reply_i64(r, (int64_t)one_address.client_id(f->client));
     reply_bulk_text(r, "command");
     reply_bulk_text(r, commands_full_name(f->spec));
     reply_bulk_text(r, "name");
@@ -41,7 +41,7 @@ static void run_list(struct call *c)
     struct reply_later later = reply_later(c->reply, '*');
     running_each(workspace_scope(call_conn(c)), reply_query, &l);
     reply_later_done(c->reply, later, l.count);
-    proxy_merge_with_nodes(c, start, MERGE_QUERIES, c->argv, c->argc);
+    one_address.merge_with_nodes(c, start, MERGE_QUERIES, c->argv, c->argc);
 }
 
 static void add_conn(void *conns, const struct running_query *q)
@@ -56,7 +56,7 @@ static bool kill_queries(struct bytes scope, uint64_t client)
     running_each(scope, add_conn, &conns);
     const uint64_t *ids = (const void *)conns.data;
     for (size_t i = 0; i < conns.len / sizeof *ids; i++)
-        if (proxy_client_id(ids[i]) == client) any |= running_kill(scope, ids[i]);
+        if (one_address.client_id(ids[i]) == client) any |= running_kill(scope, ids[i]);
     buf_free(&conns);
     return any;
 }
@@ -69,7 +69,7 @@ static void run_kill(struct call *c)
         reply_i64(c->reply, kill_queries(workspace_scope(call_conn(c)), client));
     else
         reply_error(c->reply, "ERR QUERY KILL takes the id of a client, as QUERY LIST shows it");
-    proxy_merge_with_nodes(c, start, MERGE_ANY, c->argv, c->argc);
+    one_address.merge_with_nodes(c, start, MERGE_ANY, c->argv, c->argc);
 }
 
 // clang-format off

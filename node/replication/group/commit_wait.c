@@ -5,10 +5,9 @@
  *
  * The offsets that replies need are read when they reach the commit wait, which is after their commands
  * have run on whichever shard. */
-#include "node/across.h"
+#include "node/cluster_hooks.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/claims.h"
-#include "node/one_address.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/primary.h"
 #include "shard/base/log.h"
@@ -146,7 +145,7 @@ static void take_replies(struct flow_client *fc, uint64_t end)
     struct conn *c = fc->conn;
     fc->wait_end = end;
     fc->wait_ms = reactor_mono_ms(&c->worker->shard.reactor);
-    if (unlikely(claims.parts > 0) && across_may_leak(fc->names_no_key)) {
+    if (unlikely(claims.parts > 0) && across.may_leak(fc->names_no_key)) {
         if (fc->level == TOPO_ASYNC) fc->level = TOPO_SYNC;
         fc->slots_count = UINT32_MAX;
     }
@@ -185,7 +184,7 @@ size_t flow_commit_wait(struct conn *c, size_t ready)
         }
         fc->open_end = fc->wait_end;
     }
-    if (ready == c->out.len && (c->pends_count == 0 || proxy_has_all_pends(c)))
+    if (ready == c->out.len && (c->pends_count == 0 || one_address.has_all_pends(c)))
         c->flags &= ~(uint32_t)CONN_COMMITS;
     return ready;
 }
@@ -241,7 +240,7 @@ static void end_term(struct conn *c, void *unused)
     if (!(c->flags & CONN_COMMITS) || fc->term == term) return;
     assert_slow(fc->open_end <= c->out_begin + c->out.len);
     bool answered = fc->open_end == c->out_begin + c->out.len;
-    if (answered && (c->pends_count == 0 || proxy_has_all_pends(c) ||
+    if (answered && (c->pends_count == 0 || one_address.has_all_pends(c) ||
                      (c->pends_count == 1 && flow__redirect_blocked(c))))
         c->flags &= ~(uint32_t)CONN_COMMITS;
     else

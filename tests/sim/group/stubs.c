@@ -2,16 +2,15 @@
  * shards call. None of them needs per-node state. */
 #include <stdlib.h>
 
-#include "node/across.h"
 #include "node/cluster/cluster.h"
 #include "node/cluster/group.h"
 #include "node/cluster/handover.h"
+#include "node/cluster_hooks.h"
 #include "node/config/config.h"
 #include "node/dispatch/ask.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
-#include "node/one_address.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/notes.h"
 #include "node/replication/options.h"
@@ -28,7 +27,7 @@ _Atomic uint64_t cluster_group_lost_bytes;
 struct replication_opts replication_opts = {.compare_s = 0};
 struct claims claims; /* No transaction spans groups here. */
 
-bool across_may_leak(bool names_no_key)
+static bool may_leak(bool names_no_key)
 {
     abort();
 }
@@ -67,7 +66,7 @@ enum admission dispatch_refuse(struct conn *c, const struct request *rq, const c
 void conn_reply_end(struct conn *c, const struct reply *r, size_t start) { r->out->len = start; }
 struct cluster_client cluster_client_of(const struct conn *c) { return (struct cluster_client){0}; }
 static bool forwards_nothing(struct conn *c, const struct request *rq) { return false; }
-bool proxy_has_all_pends(const struct conn *c) { return false; }
+static bool has_all_pends(const struct conn *c) { return false; }
 struct cluster_proxy cluster_proxy = {.takes_request = forwards_nothing};
 void cluster_reply_route(const struct conn *c, enum route r, uint16_t slot, struct reply *reply) { route_reply(r, c->worker->map, slot, cluster_client_of(c), reply); }
 
@@ -117,3 +116,6 @@ bool note_unlogged(bool has_data)
     (void)has_data; /* A simulated node never changes `appendonly`. */
     return false;
 }
+
+const struct across_hooks across = {.may_leak = may_leak};
+const struct one_address_hooks one_address = {.has_all_pends = has_all_pends};
