@@ -45,8 +45,8 @@ ifeq ($(ROOMS),)
 $(error no rooms in $(FLOORS))
 endif
 
-# The sources of a module: its folder and two levels below, except those of another module nested inside it.
-room_all = $(filter-out $(foreach r,$(filter $1/%,$(ROOMS)),$r/%),$(sort $(wildcard $1/*.c $1/*/*.c $1/*/*/*.c)))
+# The sources of a module: its folder and three levels below, except those of another module nested inside it.
+room_all = $(filter-out $(foreach r,$(filter $1/%,$(ROOMS)),$r/%),$(sort $(wildcard $1/*.c $1/*/*.c $1/*/*/*.c $1/*/*/*/*.c)))
 $(foreach r,$(ROOMS),$(eval SRCS_$r := $(filter-out node/main.c cli/main.c,$(call room_all,$r))))
 room_srcs = $(SRCS_$1)
 room_of = $(lastword $(sort $(foreach r,$(ROOMS),$(if $(filter $r $r/%,$1),$r))))
@@ -195,10 +195,10 @@ help:
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
     $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/%,conn% worker.c part.c commands.c) \
-    $(patsubst %,node/proxy/%.c,route job upstream peer) node/mux/link.c node/mux/carried.c \
-    node/cluster/cluster.c cluster/topology/route.c
+    $(patsubst %,node/cluster/proxy/%.c,route job upstream peer) node/cluster/mux/link.c node/cluster/mux/carried.c \
+    node/cluster/member/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
-COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup catalog config http sentinel)
+COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup cluster/catalog config http cluster/sentinel)
 # A restore runs these files of moonctl for every key.
 PER_KEY := cli/copy/snapshot.c cli/copy/sink.c cli/backup/load.c
 tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$(filter-out $(PER_KEY),$1)),cold,warm))

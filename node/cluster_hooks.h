@@ -8,7 +8,7 @@
 
 struct info_writer;
 
-/* ---- The one address, at which a whole cluster looks like one server (node/proxy). */
+/* ---- The one address, at which a whole cluster looks like one server (node/cluster/proxy). */
 
 /* A bit of request.access during admission: the request will run on other nodes. */
 #define ACCESS_FORWARDED 8u
@@ -92,7 +92,7 @@ extern const struct one_address_hooks {
                  uint32_t argc, uint32_t wait_ms, proxy_hear *hear, void *arg);
 } one_address;
 
-/* ---- Transactions across nodes (node/across). */
+/* ---- Transactions across nodes (node/cluster/across). */
 
 struct draft;
 struct proxy_job;
@@ -128,7 +128,7 @@ extern const struct across_hooks {
     /* Sends a WATCH to the primaries of its keys. */
     void (*watch)(struct conn *c, const struct request *rq);
     cmd_run_conn *run_outcome; /* Answers @OUTCOME. */
-    /* Takes a peer's request if it is one of the commands of node/across, and otherwise does nothing. */
+    /* Takes a peer's request if it is one of the commands of node/cluster/across, and otherwise does nothing. */
     admit_step *peer_command;
     /* A read that names no key meets no claim. So it waits for the writes that are on their way to this
      * node, and that a client may know of. Returns true if it has been postponed or refused. */
@@ -151,7 +151,7 @@ extern const struct across_hooks {
     void (*loaded)(struct worker *w);
 } across;
 
-/* ---- How the node presents itself to a client of cluster-sentinel-port (node/sentinel). */
+/* ---- How the node presents itself to a client of cluster-sentinel-port (node/cluster/sentinel). */
 
 extern const struct sentinel_port_hooks {
     /* Returns "sentinel", "cluster" or "standalone", for INFO and HELLO. c may be NULL. */

@@ -22,10 +22,10 @@ enum meta_message_type {
     META_RETIRE = 12, /* Asks the leader to take a node's vote away. The body is a Name message. */
     META_BROADCAST = 13, /* Part of a batch of published messages. The body is a Piece message. */
     META_ASK_ADDRESSES =
-        14,              /* No body. This and the next type belong to node/cluster/addresses.c. */
+        14, /* No body. This and the next type belong to node/cluster/member/addresses.c. */
     META_ADDRESSES = 15, /* Lines of a node id, a space and that node's bus address. */
     META_RELAYED = 16,
-    META_ASK_APPLIED = 40, /* This and the next type belong to node/catalog/log.c. */
+    META_ASK_APPLIED = 40, /* This and the next type belong to node/cluster/catalog/log.c. */
     META_HAS_APPLIED = 41,
     /* Clients are using the sender as a sentinel. The body is its Sentinel port (u16), or empty. */
     META_SENTINEL = 42,

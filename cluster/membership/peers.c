@@ -143,7 +143,7 @@ static void dial(struct loop *l, struct peer *p)
     const struct topo_node *node = topology_node_find(loop__topology(l), p->id);
     p->dial_at_ms = 0;
     if (node == NULL) return;
-    /* The bus refuses a host name. node/cluster/discover.c resolves it and gives the bus the
+    /* The bus refuses a host name. node/cluster/member/discover.c resolves it and gives the bus the
      * address. */
     enum rc rc =
         bus_peer_add(l->bus, p->id, bus_address_of(node->info.ip, node->info.bus_port).text);

@@ -87,7 +87,7 @@ enum topo_catalog {
     TOPO_CATALOG_CDC = 4,
     /* The following kinds need feature level 2. */
     TOPO_CATALOG_AGENT = 5,
-    TOPO_CATALOG_DEFINITION = 6, /* Owned by node/catalog; changed by DEFINE entries. */
+    TOPO_CATALOG_DEFINITION = 6, /* Owned by node/cluster/catalog; changed by DEFINE entries. */
     TOPO_CATALOG_KINDS
 };
 /* Returns the feature level that introduced this kind of catalog item. */

@@ -1,6 +1,6 @@
 /* engines/rules/rules.h: the tag rules as a part of the data. Each step in a change of them is a
  * record on all shards, so the WAL, checkpoints and replicas have the rules that their keys were
- * placed by. The engine also notes the keys that a change will move. node/placement drives it. */
+ * placed by. The engine also notes the keys that a change will move. node/cluster/placement drives it. */
 #ifndef MOON_ENGINES_RULES_H
 #define MOON_ENGINES_RULES_H
 

@@ -1,4 +1,4 @@
-/* What the node needs to know to drop TEMPORARY indexes (node/catalog/temporary.c). */
+/* What the node needs to know to drop TEMPORARY indexes (node/cluster/catalog/temporary.c). */
 #ifndef MOON_SEARCH_TEMPORARY_H
 #define MOON_SEARCH_TEMPORARY_H
 

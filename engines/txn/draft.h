@@ -123,7 +123,7 @@ void draft_catch_up(struct draft *d);
 /* Returns false after an error reply. */
 MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply);
 
-/* ---- The parts of a transaction across nodes (node/across). */
+/* ---- The parts of a transaction across nodes (node/cluster/across). */
 
 /* Like draft_run(), but a command's own error is a reply like any other. */
 MUST_CHECK bool draft_try(struct draft *d, uint64_t shards, const struct request *rq,

@@ -1,4 +1,4 @@
-/* node/acl/share.c: converts users to and from the lists of words that node/catalog stores: the
+/* node/acl/share.c: converts users to and from the lists of words that node/cluster/catalog stores: the
  * name, the user's own rules joined by blanks, and then one word for each selector. Runs on
  * worker 0, or before the workers start. */
 #include "cluster/bus/vault.h"

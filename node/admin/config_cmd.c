@@ -367,7 +367,7 @@ static void set_pairs(struct call *c)
         reply_ok(c->reply);
 }
 
-/* Handles CONFIG SET for this node. Cluster-wide changes go to node/catalog instead. */
+/* Handles CONFIG SET for this node. Cluster-wide changes go to node/cluster/catalog instead. */
 static void run_set(struct call *c)
 {
     struct call pairs = *c;

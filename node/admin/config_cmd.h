@@ -1,4 +1,4 @@
-/* node/admin/config_cmd.h: the checks of CONFIG SET that node/catalog also uses for cluster-wide
+/* node/admin/config_cmd.h: the checks of CONFIG SET that node/cluster/catalog also uses for cluster-wide
  * settings. They run on the connection's worker. */
 #ifndef MOON_NODE_ADMIN_CONFIG_CMD_H
 #define MOON_NODE_ADMIN_CONFIG_CMD_H

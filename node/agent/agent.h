@@ -6,7 +6,7 @@
 
 #include "cluster/agent/plan.h"
 #include "cluster/membership/membership.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 
 static inline const struct topology *agent_topology(struct loop *l)
 {

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include "node/agent/agent.h"
-#include "node/cluster/group.h"
+#include "node/cluster/member/group.h"
 #include "shard/base/log.h"
 
 #define IDLE_MS 250u /* The pause between two plans while there is nothing to do. */

@@ -2,7 +2,7 @@
  * thread. Only the source knows the real sizes of its slots, so it picks them and proposes the
  * migration. */
 #include "node/agent/agent.h"
-#include "node/cluster/sizes.h"
+#include "node/cluster/member/sizes.h"
 #include "shard/base/log.h"
 
 #define RETRY_MS 200u

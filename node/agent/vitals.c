@@ -7,8 +7,8 @@
 #include "node/admin/latency_timeline.h"
 #include "node/agent/agent.h"
 #include "node/agent/flags.h"
-#include "node/cluster/group.h"
-#include "node/cluster/watchdog.h"
+#include "node/cluster/member/group.h"
+#include "node/cluster/member/watchdog.h"
 
 #define SAMPLE_MS 250u
 #define NOTABLE_WAIT_MS 1000u

@@ -4,8 +4,8 @@
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
 #include "node/backup/backup.h"
-#include "node/migration/export.h"
-#include "node/migration/migration.h"
+#include "node/cluster/migration/export.h"
+#include "node/cluster/migration/migration.h"
 #include "shard/exec/replay.h"
 
 #define CLOCK_SKEW_MS_MAX (INT64_C(86400) * 1000)

@@ -2,8 +2,8 @@
  * thread. It notices that its own lacks an import, and sets its files aside when its history has
  * parted from the cluster's (cluster/membership/parting.c). */
 #include "cluster/membership/parting.h"
-#include "node/cluster/cluster.h"
-#include "node/cluster/group.h"
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/member/group.h"
 #include "node/persistence/aside.h"
 #include "node/persistence/lives.h"
 #include "node/replication/group/flow.h"

@@ -5,8 +5,8 @@
  * The first worker to adopt a new slot map records it, before any worker acts on it. The timeline
  * is kept only in memory, so it goes back at most to the start of the process. */
 #include "node/backup/backup.h"
-#include "node/cluster/cluster.h"
-#include "node/cluster/group.h"
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/member/group.h"
 #include "node/persistence/notes.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/steady.h"

@@ -8,7 +8,7 @@
 #include "node/cdc/cdc.h"
 #include "node/cdc/coordinator.h"
 #include "node/cdc/ticker.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/persistence/renames.h"
 #include "node/push.h"
 #include "node/replication/group/flow.h"

@@ -7,7 +7,7 @@
 #include "node/cdc/cdc.h"
 #include "node/cdc/client.h"
 #include "node/cdc/member.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/cluster_hooks.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"

@@ -13,7 +13,7 @@
 #include "node/cdc/cdc.h"
 #include "node/cdc/member.h"
 #include "node/cdc/ticker.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/cluster_hooks.h"
 #include "node/push.h"
 #include "shard/link/link.h"

@@ -6,7 +6,7 @@
 
 #include "engines/engines.h"
 #include "node/cdc/cursor.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"

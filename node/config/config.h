@@ -54,7 +54,7 @@ struct config {
     uint32_t shutdown_timeout_s;
     enum { DEBUG_NO, DEBUG_LOCAL, DEBUG_YES } enable_debug_command, enable_protected_configs;
     bool daemonize;
-    bool cluster_enabled; /* The other cluster settings are in node/cluster/cluster.h. */
+    bool cluster_enabled; /* The other cluster settings are in node/cluster/member/cluster.h. */
     /* Settings of the WAL. */
     bool appendonly;
     bool log_repair; /* Truncate a damaged WAL and report the loss, instead of refusing to start. */

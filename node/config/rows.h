@@ -64,10 +64,11 @@ struct directive {
     /* The target is a uint32_t, although larger numbers are accepted. They count as UINT32_MAX
      * and are shown as they were given. */
     bool wide;
-    bool shared;    /* In a cluster, CONFIG SET changes the setting on all nodes (node/catalog). */
-    bool sensitive; /* The value is hidden from logs and messages. */
-    bool hidden;    /* CONFIG GET shows the setting only when asked for its exact name. */
-    bool listens;   /* A change reopens the listeners. */
+    bool
+        shared; /* In a cluster, CONFIG SET changes the setting on all nodes (node/cluster/catalog). */
+    bool sensitive;      /* The value is hidden from logs and messages. */
+    bool hidden;         /* CONFIG GET shows the setting only when asked for its exact name. */
+    bool listens;        /* A change reopens the listeners. */
     bool denied_loading; /* CONFIG SET answers LOADING while the data is being loaded. */
     bool repeats;        /* Several lines add up instead of replacing each other. */
     bool several;        /* The directive takes several words, as with CONFIG_LIST or `repeats`. */

@@ -1,4 +1,4 @@
-/* node/dispatch/claims.h: how the claims of transactions across nodes (node/across) appear in a
+/* node/dispatch/claims.h: how the claims of transactions across nodes (node/cluster/across) appear in a
  * shard's key locks, where locks.c finds them. */
 #ifndef MOON_NODE_DISPATCH_CLAIMS_H
 #define MOON_NODE_DISPATCH_CLAIMS_H

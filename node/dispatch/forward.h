@@ -1,4 +1,4 @@
-/* node/dispatch/forward.h: the helpers of dispatch that node/proxy also uses, to forward
+/* node/dispatch/forward.h: the helpers of dispatch that node/cluster/proxy also uses, to forward
  * requests to other nodes. They run on the connection's worker. */
 #ifndef MOON_NODE_DISPATCH_FORWARD_H
 #define MOON_NODE_DISPATCH_FORWARD_H

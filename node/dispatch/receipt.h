@@ -11,7 +11,7 @@ struct ticket {       /* Identifies one forwarded request in the whole cluster. 
     uint64_t serial;  /* Rises with every request on the channel. */
 };
 
-extern struct receipt_hooks { /* node/proxy sets these functions. */
+extern struct receipt_hooks { /* node/cluster/proxy sets these functions. */
     struct ticket (*ticket_of)(const struct conn *c);
     void (*issue)(struct ticket ticket, uint64_t shards, struct bytes reply);
 } receipt_hooks;

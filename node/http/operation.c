@@ -12,7 +12,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "node/cluster/bus.h"
+#include "node/cluster/member/bus.h"
 #include "node/config/tls.h"
 #include "node/http/child.h"
 #include "node/node.h"

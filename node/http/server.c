@@ -8,7 +8,7 @@
 
 #include "node/admin/info.h"
 #include "node/certificates.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/config/tls.h"
 #include "shard/base/hash.h"
 #include "shard/base/log.h"

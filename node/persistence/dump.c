@@ -20,7 +20,7 @@
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
 #include "node/admin/pause.h"
-#include "node/cluster/handover.h"
+#include "node/cluster/member/handover.h"
 #include "node/config/config.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"

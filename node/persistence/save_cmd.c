@@ -1,6 +1,6 @@
 /* node/persistence/save_cmd.c: SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SHUTDOWN. Worker 0
  * starts all snapshots, so the client's worker forwards the request to it. */
-#include "node/cluster/handover.h"
+#include "node/cluster/member/handover.h"
 #include "node/commands.h"
 #include "node/config/config.h"
 #include "node/persistence/checkpoint.h"

@@ -7,7 +7,7 @@
 
 #include "cluster/control/member_file.h"
 #include "node/admin/info.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/late_log.h"

@@ -4,7 +4,7 @@
  * its contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0
  * publishes them. As in Redis, a disconnected node misses messages. */
 #include "cluster/control/broadcast.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/cluster_hooks.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"

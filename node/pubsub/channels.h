@@ -20,7 +20,7 @@ uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, st
 /* Publishes a message that a forwarded request has sent back. Returns false for any other push. */
 bool channel_take_back(struct worker *w, struct bytes wire);
 /* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
- * (node/proxy/peer.c). */
+ * (node/cluster/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;
 /* Runs PUBLISH or SPUBLISH for a script on that shard. Returns false for any other command. */
 bool channel_run_in_script(struct shard *s, const struct request *rq, struct reply *reply);

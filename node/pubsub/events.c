@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/cluster_hooks.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"

@@ -7,7 +7,7 @@
 #include <pthread.h>
 #include <stdlib.h>
 
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/cluster_hooks.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"

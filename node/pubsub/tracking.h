@@ -38,7 +38,7 @@ void tracking_leave(struct conn *c);
 void tracking_report(struct conn *c, struct bytes keys);
 
 /* ---- Tracking in proxy mode. A client's connections on other nodes (peers) track keys for it
- * (node/proxy/listeners.c). They push each invalidation back as the array of its keys, or as an
+ * (node/cluster/proxy/listeners.c). They push each invalidation back as the array of its keys, or as an
  * empty push. */
 /* Writes the @TRACK command, which makes another node track with the options in `t`, or stop if `t`
  * is NULL. With `is_late` that node first invalidates all keys. */

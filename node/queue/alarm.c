@@ -3,7 +3,7 @@
  * POP and ACK never has to rearm it. A task handles the queues whose timers have fired, in
  * slices. */
 #include "engines/queue/dead_letters.h"
-#include "node/migration/migration.h"
+#include "node/cluster/migration/migration.h"
 #include "node/queue/trigger.h"
 #include "shard/db/cold.h"
 

@@ -3,7 +3,7 @@
  * no other change came first. */
 #include <stdio.h>
 
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/commands.h"
 #include "node/persistence/aside.h"
 #include "node/replication/group/facts.h"

@@ -3,7 +3,7 @@
  * replication. The backlog lock guards the state. */
 #include "node/site/landmarks.h"
 
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/replication/group/flow.h"
 #include "node/replication/group/plan.h"
 #include "node/replication/psync/backlog.h"

@@ -5,7 +5,7 @@
 #include <inttypes.h>
 
 #include "node/admin/info.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/persistence/lives.h"
 #include "node/replication/group/facts.h"
 #include "node/replication/role.h"

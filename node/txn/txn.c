@@ -9,8 +9,9 @@
 #include "engines/queue/edit.h"
 #include "engines/txn/draft.h"
 #include "node/admin/info.h"
-#include "node/cluster/cluster.h"
-#include "node/cluster/fence.h"
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/member/fence.h"
+#include "node/cluster/migration/migration.h"
 #include "node/cluster_hooks.h"
 #include "node/commands.h"
 #include "node/dispatch/admit.h"
@@ -18,7 +19,6 @@
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/forward.h"
-#include "node/migration/migration.h"
 #include "node/pubsub/channels.h"
 #include "node/txn/rights.h"
 #include "node/workspace/workspace.h"
@@ -48,7 +48,7 @@ struct transaction {
     struct conn *conn;
     struct request rq; /* The request that is running. */
     bool read_committed, stepping, step_ok;
-    /* The transaction runs on another node, which counts its outcome (node/proxy/away.c). */
+    /* The transaction runs on another node, which counts its outcome (node/cluster/proxy/away.c). */
     bool is_away;
     struct timer hold;    /* Armed while the commit waits for a repeated search. */
     uint64_t held_at;     /* The value of ask_releases() when the commit began to wait. */

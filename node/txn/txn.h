@@ -17,7 +17,7 @@ void txn_send_away(struct conn *c, void (*each)(void *ctx, const struct request 
  * a redirect on another connection, outside the transaction. */
 void txn_reply_not_here(const struct conn *c, uint16_t slot, struct reply *reply);
 /* Rolls the transaction back if it has used a key whose slot a change of the tag rules alters
- * (node/cluster/fence.h). */
+ * (node/cluster/member/fence.h). */
 void txn_fence(struct conn *c);
 void txn_abort(struct conn *c); /* Aborts c's TXN. Does nothing outside a transaction. */
 

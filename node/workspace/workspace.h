@@ -35,7 +35,7 @@ const char *workspace_refuse_definition(const struct shard *s, const struct byte
 /* This many fields at the end of WS INFO are summed over a cluster. */
 #define WORKSPACE_INFO_SUMS 3
 
-/* Returns true if the cluster has this workspace, whether or not this node has. node/catalog sets
+/* Returns true if the cluster has this workspace, whether or not this node has. node/cluster/catalog sets
  * it, and any worker may call it. */
 extern bool (*workspace_is_defined)(struct bytes scope);
 

@@ -1,5 +1,5 @@
 /* shard/db/reserved.h: the keys in which a primary stores its parts of transactions over several
- * groups (node/across). The WAL, checkpoints and a group's replicas carry them like any key. Nothing
+ * groups (node/cluster/across). The WAL, checkpoints and a group's replicas carry them like any key. Nothing
  * that leaves the group may show them. */
 #ifndef MOON_DB_RESERVED_H
 #define MOON_DB_RESERVED_H
@@ -18,7 +18,7 @@ static inline bool key_is_reserved(uint8_t db, struct bytes name)
            memcmp(name.data, RESERVED_PREFIX, sizeof RESERVED_PREFIX - 1) == 0;
 }
 
-/* A parcel holds keys that a change of the tag rules brings to this group (node/placement). */
+/* A parcel holds keys that a change of the tag rules brings to this group (node/cluster/placement). */
 #define PARCEL_PREFIX RESERVED_PREFIX "of rules "
 static inline bool key_is_parcel(uint8_t db, struct bytes name)
 {

@@ -1,5 +1,5 @@
 /* shard/journal/part_record.h: the record that a primary stores for its part of a transaction across
- * nodes, as readers of the WAL see it. node/across writes it as a reserved key
+ * nodes, as readers of the WAL see it. node/cluster/across writes it as a reserved key
  * (shard/db/reserved.h), and docs/internals/formats/README.md has its bytes. Any thread may call
  * these functions. */
 #ifndef MOON_JOURNAL_PART_RECORD_H

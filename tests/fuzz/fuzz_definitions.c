@@ -1,7 +1,7 @@
 /* Fuzzes cluster definitions as the Raft log may hold them. The input is a list of { list and kind
  * u8, key u8, length u8, value }. A definition that decodes must encode to the same bytes, and the
  * commands that turn one list into another must be well-formed RESP. */
-#include "node/catalog/catalog_priv.h" /* lint: allow private-headers, tests look inside */
+#include "node/cluster/catalog/catalog_priv.h" /* lint: allow private-headers, tests look inside */
 #include "shard/base/assert.h"
 #include "shard/resp/value.h"
 

@@ -2,8 +2,8 @@
  * then as text. There each line, "opcode key argument …", becomes a WAL record with valid lengths
  * and slot, so that it reaches its command. There must be no invalid memory access, and all values
  * must be consistent and in the slots being imported. */
+#include "node/cluster/migration/export.h"
 #include "node/commands.h"
-#include "node/migration/export.h"
 #include "shard/resp/fields.h"
 #include "tests/fuzz/without_main.h"
 

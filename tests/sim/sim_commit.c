@@ -701,7 +701,7 @@ static void move_slot(void)
     struct primary *from = w.primary[w.owner[slot]];
     struct primary *to = w.primary[(w.owner[slot] + 1 + draw(GROUPS - 1)) % GROUPS];
     if (commit_holds_slot(&from->table, slot)) return;
-    /* node/migration/replicas.c waits for all of the stream. The protocol needs only this much. */
+    /* node/cluster/migration/replicas.c waits for all of the stream. The protocol needs only this much. */
     if (from->tail_count > 0 && from->tail[0].number <= from->inherited) return;
     to->now[slot].value = from->now[slot].value;
     log_slots(to, (uint8_t)(1 << slot));

@@ -7,7 +7,7 @@
  * The imported data goes into the WAL as if clients had written it. A mark (mark.c) records that
  * the import has begun and that it is done. A startup that finds it begun but not done discards
  * the WAL and starts again. */
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/config/config.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import_priv.h"

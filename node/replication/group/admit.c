@@ -1,8 +1,8 @@
 /* node/replication/group/admit.c: decides, on the client's worker, which data requests a group
  * member accepts. A primary follows the control thread's instructions ("orders")
  * (cluster/failover/orders.h). A replica accepts what the client has allowed with READONLY. */
-#include "node/cluster/cluster.h"
-#include "node/cluster/group.h"
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/member/group.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/replication/group/client.h"

@@ -8,7 +8,7 @@
  * contain meanwhile. So many replicated transactions share one hold and one transaction in the
  * local WALs. */
 #include "engines/search/loading.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/dispatch/ask.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/hold.h"

@@ -5,8 +5,8 @@
  * iteration. */
 #include "node/replication/group/flow.h"
 
-#include "node/cluster/cluster.h"
-#include "node/cluster/handover.h"
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/member/handover.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/replication/group/primary.h"

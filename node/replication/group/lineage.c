@@ -2,7 +2,7 @@
  * cluster/failover/lineage.h) in the position markers of its WAL, whatever the number of shards
  * was. It also keeps a replica from replacing that data with a copy that has less. Each shard
  * replays on its own thread; the rest runs on worker 0. */
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/persistence/aside.h"
 #include "node/replication/group/flow_priv.h"
 

@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "node/admin/info.h"
-#include "node/cluster/group.h"
+#include "node/cluster/member/group.h"
 #include "node/persistence/notes.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"

@@ -108,5 +108,5 @@ def check_dump(pair, command, oracle_raw, moon_raw):
 ALONE = {"DUMP": check_dump}
 NOT_NESTED = {"DUMP"}
 NOT_REPLACED = {"RESTORE", "RESTORE-ASKING"}  # In Redis 7.0 a TTL that overflows counts as past, so the key is gone.
-TESTED_ELSEWHERE = {"MIGRATE": "tests/system/node/migration/test_migrate.py: it needs a second node"}
+TESTED_ELSEWHERE = {"MIGRATE": "tests/system/node/cluster/migration/test_migrate.py: it needs a second node"}
 INFO_DIFFERENCES = {("migrate", "flags"): "others are served meanwhile, so it cannot stand in a transaction or a script"}

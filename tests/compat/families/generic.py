@@ -106,5 +106,5 @@ TESTED_ELSEWHERE = {
     "WATCH": "test_multi_exec.py: it says nothing alone",
 }
 
-# tests/system/node/cluster/test_cluster.py compares these with their documented replies.
+# tests/system/node/cluster/member/test_cluster.py compares these with their documented replies.
 NOT_IN_REFERENCE = {"CLUSTERSCAN": "Valkey 9.1", "OBJECT|TIER": "Moon"}

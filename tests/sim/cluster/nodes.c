@@ -22,7 +22,7 @@ void require(bool holds, const char *what)
     _exit(1);
 }
 
-/* ---- The group, connected as in node/cluster/group.c to a model data plane that obeys at once and
+/* ---- The group, connected as in node/cluster/member/group.c to a model data plane that obeys at once and
  * never lags */
 
 static void send_heartbeat(void *node, struct topo_id to, const struct group_heartbeat *heartbeat)

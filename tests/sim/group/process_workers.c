@@ -4,7 +4,7 @@
  * real thread. */
 #include "cluster/topology/slotmap.h"
 #include "engines/search/loading.h"
-#include "node/cluster/cluster.h"
+#include "node/cluster/member/cluster.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"

@@ -2,9 +2,9 @@
  * shards call. None of them needs per-node state. */
 #include <stdlib.h>
 
-#include "node/cluster/cluster.h"
-#include "node/cluster/group.h"
-#include "node/cluster/handover.h"
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/member/group.h"
+#include "node/cluster/member/handover.h"
 #include "node/cluster_hooks.h"
 #include "node/config/config.h"
 #include "node/dispatch/ask.h"

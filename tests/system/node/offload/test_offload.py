@@ -17,7 +17,7 @@ from moonlib.together import client_of, together, until
 from moonlib.workspaces import Workspace
 from system.engines.test_queue import Queue
 from system.node.cdc.test_cdc import checkpoint, end, read_all
-from system.node.migration.test_migration import TAGS, begin, outcome, sides
+from system.node.cluster.migration.test_migration import TAGS, begin, outcome, sides
 from system.node.persistence.test_disk_faults import fixture_small_disk, free_bytes  # noqa: F401 (fixture)
 
 MB = 1 << 20

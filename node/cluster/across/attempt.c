@@ -1,0 +1,319 @@
+/* node/cluster/across/attempt.c: the fibers on which requests and recoveries run, and the worker hooks that
+ * drive them. A fiber is resumed only in go_on(), on its worker's own thread, so its code reads as
+ * if it could wait for other nodes. */
+#include "engines/paced/fiber.h"
+#include "node/cluster/across/across_priv.h"
+#include "node/replication/group/flow.h"
+
+#define TRIP_MS_MAX 20u /* A longer wait for an answer is not the fault of the script that asks. */
+#define SPARE_RUNNERS_MAX 64u
+/* The most fibers of a node. Each takes two of the process's memory mappings. */
+#define RUNNERS_MAX 20000u
+
+struct runner {
+    struct runner *next;
+    struct fiber *fiber;
+    struct attempt *attempt;
+    struct script_shard *scripts;
+};
+struct script_shard { /* A shard without keys, which owns the Lua state of one fiber. */
+    struct shard shard;
+    struct runner *runner;
+};
+struct across_worker {
+    struct attempt *ready, **ready_tail;
+    struct runner *spare;
+    uint32_t spare_count;
+};
+
+struct across_stats across_stats;
+static _Atomic uint32_t runners;
+
+struct across_conn *across__conn(struct conn *c)
+{
+    struct across_conn *own = c->part[CONN_PART(across)];
+    if (own != NULL) return own;
+    own = c->part[CONN_PART(across)] = mem_zalloc(MEM_CONN, sizeof *own);
+    own->query.tag = MEM_CONN;
+    return own;
+}
+
+uint64_t attempt__now_ms(const struct attempt *a)
+{
+    return clock_mono_ns(a->worker->shard.reactor.clock) / 1000000;
+}
+
+/* ---- Fibers */
+
+static void runner_main(void *runner)
+{
+    for (struct runner *r = runner;; fiber_suspend(r->fiber)) {
+        r->attempt->run(r->attempt);
+        r->attempt->is_done = true;
+    }
+}
+
+static struct runner *take_runner(struct across_worker *aw)
+{
+    struct runner *r = aw->spare;
+    if (r != NULL) {
+        aw->spare = r->next;
+        aw->spare_count--;
+        return r;
+    }
+    r = mem_zalloc(MEM_CONN, sizeof *r);
+    if (++runners <= RUNNERS_MAX && (r->fiber = fiber_new(runner_main, r)) != NULL) return r;
+    runners--;
+    mem_free(MEM_CONN, r, sizeof *r);
+    return NULL;
+}
+
+static void free_runner(struct runner *r)
+{
+    if (r->scripts != NULL) {
+        script_close(&r->scripts->shard);
+        arena_free(&r->scripts->shard.scratch);
+        mem_free_aligned(MEM_CONN, r->scripts, 64, sizeof *r->scripts);
+    }
+    fiber_free(r->fiber);
+    runners--;
+    mem_free(MEM_CONN, r, sizeof *r);
+}
+
+struct shard *attempt__script_shard(struct attempt *a)
+{
+    const struct shard *own = &a->worker->shard;
+    struct script_shard *s = a->runner->scripts;
+    if (s == NULL) {
+        s = a->runner->scripts = mem_alloc_aligned(MEM_CONN, 64, sizeof *s);
+        *s = (struct script_shard){.runner = a->runner,
+                                   .shard = {.shared = own->shared,
+                                             .index = own->index,
+                                             .count = own->count,
+                                             .databases = own->databases,
+                                             .engines = own->engines,
+                                             .cmd_stats = own->cmd_stats}};
+        arena_init(&s->shard.scratch);
+        rng_seed_random(&s->shard.rng);
+    }
+    s->shard.reactor.wall_us = own->reactor.wall_us;
+    s->shard.reactor.mono_ns = own->reactor.mono_ns;
+    return &s->shard;
+}
+
+struct attempt *attempt__of_script(const struct shard *s)
+{
+    return ((const struct script_shard *)(const void *)s)->runner->attempt;
+}
+
+/* ---- Starting, suspending and resuming */
+
+void attempt__wake(struct attempt *a)
+{
+    struct across_worker *aw = part_state(a->worker, across);
+    if (timer_armed(&a->timer)) timer_cancel(a->worker->shard.reactor.timers, &a->timer);
+    if (a->is_ready) return;
+    a->is_ready = true;
+    a->next_ready = NULL;
+    *(aw->ready == NULL ? &aw->ready : aw->ready_tail) = a;
+    aw->ready_tail = &a->next_ready;
+}
+
+static void on_timer(struct timer *t)
+{
+    attempt__wake(container_of(t, struct attempt, timer));
+}
+
+struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
+{
+    struct runner *runner = take_runner(part_state(c->worker, across));
+    if (runner == NULL) return NULL;
+    struct attempt *a = runner->attempt = mem_alloc(MEM_CONN, sizeof *a);
+    const struct buf empty = {.tag = MEM_CONN};
+    *a = (struct attempt){
+        .worker = c->worker, .conn = c, .runner = runner, .run = run, .timer.fire = on_timer};
+    a->calls = a->wanted = a->turns = a->reply = a->messages = a->error = empty;
+    arena_init(&a->arena);
+    a->memory.tenant = c->unread.tenant;
+    (void)proxy__client(c);
+    part_use(PART_across);
+    attempt__wake(across__conn(c)->attempt = a);
+    return a;
+}
+
+static void end(struct attempt *a)
+{
+    struct across_worker *aw = part_state(a->worker, across);
+    if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
+    if (aw->spare_count < SPARE_RUNNERS_MAX && fiber_may_idle()) {
+        a->runner->next = aw->spare;
+        aw->spare = a->runner;
+        aw->spare_count++;
+    } else {
+        free_runner(a->runner);
+    }
+    struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->messages, &a->error};
+    for (size_t i = 0; i < COUNT_OF(bufs); i++)
+        buf_free(bufs[i]);
+    arena_free(&a->arena);
+    work_memory_release(&a->memory);
+    mem_free(MEM_CONN, a, sizeof *a);
+}
+
+/* Each byte is copied about three times on its way. */
+bool attempt__fits(struct attempt *a)
+{
+    return work_memory_resize(&a->memory,
+                              3 * (a->request_bytes + a->result_bytes + a->messages.len));
+}
+
+void attempt__sleep(struct attempt *a, uint32_t ms)
+{
+    if (a->conn == NULL) return;
+    reactor_arm(&a->worker->shard.reactor, &a->timer, ms);
+    fiber_suspend(a->runner->fiber);
+}
+
+void attempt__suspend(struct attempt *a)
+{
+    fiber_suspend(a->runner->fiber);
+}
+
+static void take_replies(struct proxy_job *j)
+{
+    struct attempt *a = j->owner;
+    if (a == NULL) return;
+    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
+        struct buf taken = f->reply;
+        f->reply = *f->taker;
+        *f->taker = taken;
+    }
+    a->was_unblocked = (j->flags & JOB_WAKES) && (j->flags & JOB_UNBLOCKED);
+    a->job = NULL;
+    attempt__wake(a);
+}
+
+void attempt__await(struct attempt *a, struct proxy_job *j)
+{
+    uint64_t excused_from_ms = attempt__now_ms(a) + TRIP_MS_MAX;
+    a->job = j;
+    across_stats.trips += j->count > 0;
+    for (uint32_t i = 0; i < j->count; i++)
+        j->fragments[i].taker->len = 0;
+    j->flags |= JOB_ONCE;
+    j->owner = a;
+    j->deliver = take_replies;
+    job__submit(j);
+    fiber_suspend(a->runner->fiber);
+    uint64_t now_ms = attempt__now_ms(a);
+    if (now_ms > excused_from_ms) a->script_since_ms += now_ms - excused_from_ms;
+}
+
+void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, uint32_t argc,
+                  struct buf *out)
+{
+    struct proxy_job *j = job__new(a->conn, 0, NULL);
+    struct fragment *f = job__add(j, (struct whereabouts){.slot = slot});
+    if (slot == NO_SLOT) f->node = j->map->nodes[a->worker->map_me].info.id;
+    fragment__add_command(f, argv, argc);
+    f->taker = out;
+    attempt__await(a, j);
+}
+
+/* ---- Hooks that the worker calls (node/part.h) */
+
+static void go_on(struct worker *w)
+{
+    struct across_worker *aw = part_state(w, across);
+    for (struct attempt *a; (a = aw->ready) != NULL;) {
+        aw->ready = a->next_ready;
+        a->is_ready = false;
+        worker_runs_for_nobody(w);
+        w->running = a->conn;
+        a->resumed_ms = reactor_mono_ms(&w->shard.reactor);
+        fiber_resume(a->runner->fiber);
+        w->running = NULL;
+        if (a->is_done) end(a);
+    }
+}
+
+static bool pending(const struct worker *w)
+{
+    return ((const struct across_worker *)part_state(w, across))->ready != NULL;
+}
+
+/* The other nodes see their channels close, and recover what the attempt has left there. */
+void attempt__forget(struct conn *c)
+{
+    struct across_conn *own = c->part[CONN_PART(across)];
+    if (own == NULL) return;
+    struct attempt *a = own->attempt;
+    for (const struct served *s = own->served; s < own->served + COUNT_OF(own->served); s++)
+        if (s->shards != 0) recover__leave(c->worker, &s->head);
+    order__leave(own);
+    if (a != NULL) {
+        bool is_suspended = a->job != NULL || timer_armed(&a->timer);
+        if (a->job != NULL) a->job->owner = NULL;
+        timer_cancel(a->worker->shard.reactor.timers, &a->timer);
+        a->conn = NULL;
+        a->job = NULL;
+        if (is_suspended) attempt__wake(a);
+    }
+    buf_free(&own->query);
+    mem_free(MEM_CONN, own, sizeof *own);
+    c->part[CONN_PART(across)] = NULL;
+}
+
+static bool conn_may_move(struct conn *c)
+{
+    return across__conn(c)->attempt == NULL && across__conn(c)->waiter == NULL;
+}
+
+static void describe(const struct conn *c, struct conn_traits *t)
+{
+    const struct across_conn *own = c->part[CONN_PART(across)];
+    t->runs_elsewhere |= own != NULL && own->attempt != NULL;
+    t->blocks_elsewhere |= own != NULL && own->attempt != NULL && own->attempt->is_blocking;
+}
+
+static void close_part(struct worker *w)
+{
+    struct across_worker *aw = part_state(w, across);
+    recover__close(w);
+    order__tidy(w);
+    batch__close();
+    undo__close();
+    go_on(w);
+    for (struct runner *r; (r = aw->spare) != NULL; free_runner(r))
+        aw->spare = r->next;
+}
+
+static void follow_role(bool is_primary)
+{
+    if (is_primary != store.is_primary) store__reset(is_primary);
+}
+
+static bool init(void)
+{
+    store__init();
+    order__init();
+    serve__init();
+    command__init();
+    wake__init();
+    scripts__init();
+    undo__init();
+    flow_on_role = follow_role;
+    return true;
+}
+
+const struct worker_part across_part = {.state_bytes = sizeof(struct across_worker),
+                                        .cluster_only = true,
+                                        .on_demand = true,
+                                        .init = init,
+                                        .go_on = go_on,
+                                        .iteration_end = order__tidy,
+                                        .pending = pending,
+                                        .conn_closed = attempt__forget,
+                                        .conn_may_move = conn_may_move,
+                                        .conn_describe = describe,
+                                        .close = close_part};

@@ -1,0 +1,308 @@
+/* node/cluster/across/batch.c: commits the requests on a hot key in batches, on their clients' worker. A
+ * request that shares a key with one that is under way would only wait for its claim. It joins that
+ * request's line instead, and all that have joined run one after the other in one transaction.
+ *
+ * A line talks to the primaries as a client without a socket, so it does not depend on any member's
+ * connection. The members of a batch that fails go on alone.
+ *
+ * A key whose claims are often refused is hot. Its owner says so, and the other nodes then send it
+ * their requests whole, so that the clients of all nodes meet in its lines. */
+#include "node/cluster/across/across_priv.h"
+#include "node/pubsub/tracking.h"
+#include "node/replication/group/client.h"
+
+#define LINE_KEYS 8u /* Only the first keys of a request are compared. */
+#define REQUEST_BYTES_MAX (16u << 10)
+#define BATCH_BYTES_MAX (256u << 10)
+/* A line that is slower than before by this much may be waiting for an unrelated key. Its members then
+ * form a new one, which has twice the patience. */
+#define WAIT_MS_MAX 100u
+#define HOT_REFUSALS 2u /* A key is hot after so many refusals, and stays so for HOT_MS. */
+#define HOT_MS 1000u
+
+struct line {
+    uint64_t hash[LINE_KEYS];
+    uint32_t keys;
+    struct attempt *first, **tail; /* The requests that wait for the next batch. */
+    struct conn *conn;             /* NULL until the line runs its first batch. */
+    struct line *next_running;
+    uint64_t began_ms;
+    uint32_t wait_ms; /* How long a request waits for the next batch. */
+};
+
+static _Thread_local struct line_entry { /* The keys of the worker's requests that are under way. */
+    uint64_t hash;
+    struct line *line;
+} entries[1024];
+static _Thread_local struct line *running; /* The lines that have a connection. */
+
+/* All workers share these entries. They are only a hint, so one may displace another. */
+static struct heat {
+    _Atomic uint64_t hash, refused_ms;
+    _Atomic uint32_t refusals;
+    _Atomic uint16_t slot;
+} heats[256];
+
+/* A batch runs with default options, which its members must have too. */
+static bool may_join(const struct attempt *a)
+{
+    const struct conn *c = a->conn;
+    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    EACH_IN (struct queued_call, call, &a->calls)
+        if (call->rq.spec->spread == SPREAD_SCRIPT || route__covers_all_keys(call->rq.spec) ||
+            (a->is_blocking && call->rq.spec->spread == SPREAD_WAIT_READ))
+            return false;
+    return a->request_bytes <= REQUEST_BYTES_MAX && c->session.access == ACCESS_ONE_ADDRESS &&
+           tracking_of(c) == NULL && (fc == NULL || fc->durability == 0) &&
+           !(a->is_exec && proxy_watches(c));
+}
+
+static struct line_entry *entry_of(uint64_t hash)
+{
+    return &entries[hash % COUNT_OF(entries)];
+}
+
+static void find_keys(struct attempt *a, struct line *l)
+{
+    struct arena_mark mark = arena_mark(&a->arena);
+    EACH_IN (struct queued_call, call, &a->calls) {
+        uint32_t *at, keys = l->keys < LINE_KEYS ? route__keys(&a->arena, &call->rq, &at) : 0;
+        for (uint32_t k = 0; k < keys && l->keys < LINE_KEYS; k++)
+            l->hash[l->keys++] = hash_bytes(call->rq.argv[at[k]]);
+    }
+    arena_rewind(&a->arena, mark);
+}
+
+static void note_commit(struct line *l, uint64_t now_ms)
+{
+    l->wait_ms =
+        WAIT_MS_MAX + (now_ms - l->began_ms < HOT_MS ? (uint32_t)(now_ms - l->began_ms) : HOT_MS);
+    l->began_ms = now_ms;
+}
+
+/* Sends the requests that wait away, and lets no others join. */
+static void disband(struct line *l)
+{
+    for (uint32_t k = 0; k < l->keys; k++)
+        if (entry_of(l->hash[k])->line == l) entry_of(l->hash[k])->line = NULL;
+    for (; l->first != NULL; l->first = l->first->next_in_batch) {
+        l->first->line = NULL;
+        attempt__wake(l->first);
+    }
+}
+
+static void close_line(struct line *l)
+{
+    disband(l);
+    if (l->conn != NULL) {
+        struct line **link = &running;
+        while (*link != l)
+            link = &(*link)->next_running;
+        *link = l->next_running;
+        attempt__forget(l->conn);
+        proxy__forget(l->conn);
+        mem_free(MEM_CONN, l->conn, sizeof *l->conn);
+    }
+    mem_free(MEM_CONN, l, sizeof *l);
+}
+
+/* Returns the slot of the request's first hot key, if the request is to go there, or else NO_SLOT. */
+static uint16_t hot_slot(struct attempt *a)
+{
+    struct line own = {.keys = 0};
+    if (!a->may_go_to_owner || a->conn == NULL) return NO_SLOT;
+    find_keys(a, &own);
+    for (uint32_t k = 0; k < own.keys; k++) {
+        const struct heat *h = &heats[own.hash[k] % COUNT_OF(heats)];
+        struct whereabouts key = {.slot = h->slot};
+        if (h->hash == own.hash[k] && h->refusals >= HOT_REFUSALS &&
+            h->refused_ms + HOT_MS > attempt__now_ms(a))
+            return route__is_local(a->conn, key, true) ? NO_SLOT : key.slot;
+    }
+    return NO_SLOT;
+}
+
+/* ---- The line's own fiber */
+
+static struct attempt *take_batch(struct line *l)
+{
+    struct attempt *batch = l->first, **end = &l->first;
+    for (size_t bytes = 0; *end != NULL && bytes < BATCH_BYTES_MAX; end = &(*end)->next_in_batch) {
+        bytes += (*end)->request_bytes + 64;
+        (*end)->line = NULL;
+        (*end)->batch = BATCH_RUNS;
+        timer_cancel((*end)->worker->shard.reactor.timers, &(*end)->timer);
+    }
+    l->first = *end;
+    if (l->first == NULL) l->tail = &l->first;
+    if (end != &l->first) *end = NULL;
+    return batch;
+}
+
+static void run_line(struct attempt *a)
+{
+    struct line *l = a->line;
+    if (a->conn != NULL) proxy__of(a->conn)->writes = true;
+    while (l->first != NULL && a->conn != NULL && hot_slot(l->first) == NO_SLOT) {
+        struct attempt *batch = take_batch(l);
+        a->may_go_to_owner = batch->may_go_to_owner;
+        a->replies_early = true;
+        for (const struct attempt *member = batch; member != NULL; member = member->next_in_batch)
+            a->replies_early &= member->replies_early;
+        bool is_committed = request__try_batch(a, batch, false);
+        if (!is_committed && a->has_met_others && a->failure == FAILED_RETRY &&
+            hot_slot(batch) == NO_SLOT)
+            is_committed = request__try_batch(a, batch, true);
+        note_commit(l, attempt__now_ms(a));
+        for (struct attempt *member = batch; member != NULL; member = member->next_in_batch) {
+            member->batch = is_committed || a->is_unknown ? BATCH_DONE : BATCH_FAILED;
+            if (!is_committed) member->reply.len = 0;
+            if (a->is_unknown) buf_add_bytes(&member->reply, buf_bytes(&a->error));
+            if (a->conn != NULL && member->conn != NULL)
+                EACH_IN (const struct topo_id, group, &proxy__of(a->conn)->written)
+                    proxy__note_write(proxy__of(member->conn), *group);
+            across_stats.commits += is_committed;
+            across_stats.batched += is_committed;
+            attempt__wake(member);
+        }
+        /* Jobs end in order, so an empty one outlasts the rest of the commit. */
+        if (a->conn != NULL && (l->first == NULL || hot_slot(l->first) != NO_SLOT))
+            attempt__await(a, job__new(a->conn, 0, NULL));
+    }
+    close_line(l);
+}
+
+/* ---- A request's fiber */
+
+static void wait_in_line(struct attempt *a, struct line *l)
+{
+    a->line = l;
+    a->next_in_batch = NULL;
+    *l->tail = a;
+    l->tail = &a->next_in_batch;
+    attempt__sleep(a, l->wait_ms);
+    /* The line may have taken the request between the end of its wait and its turn to run. */
+    while (a->batch == BATCH_RUNS)
+        attempt__suspend(a);
+    if (a->line == NULL) return;
+    struct attempt **link = &l->first;
+    while (*link != a)
+        link = &(*link)->next_in_batch;
+    if ((*link = a->next_in_batch) == NULL) l->tail = link;
+    a->line = NULL;
+    if (a->conn != NULL) disband(l);
+}
+
+static struct line *find_line(const struct line *own)
+{
+    for (uint32_t k = 0; k < own->keys; k++) {
+        const struct line_entry *e = entry_of(own->hash[k]);
+        if (e->line != NULL && e->hash == own->hash[k]) return e->line;
+    }
+    return NULL;
+}
+
+bool batch__join(struct attempt *a)
+{
+    struct line own = {.wait_ms = WAIT_MS_MAX}, *l;
+    if (a->conn == NULL || !may_join(a)) return false;
+    find_keys(a, &own);
+    for (a->batch = BATCH_NONE;;) {
+        if (batch__ask_owner(a)) return true;
+        if (a->conn == NULL || a->batch == BATCH_FAILED) return false;
+        if ((l = find_line(&own)) == NULL) break;
+        own.wait_ms = l->wait_ms < HOT_MS ? 2 * l->wait_ms : l->wait_ms;
+        wait_in_line(a, l);
+        if (a->batch == BATCH_DONE) return true;
+    }
+    l = a->line = memcpy(mem_alloc(MEM_CONN, sizeof own), &own, sizeof own);
+    l->tail = &l->first;
+    l->began_ms = attempt__now_ms(a);
+    for (uint32_t k = 0; k < l->keys; k++)
+        if (entry_of(l->hash[k])->line == NULL)
+            *entry_of(l->hash[k]) = (struct line_entry){l->hash[k], l};
+    return false;
+}
+
+void batch__hand_over(struct attempt *a)
+{
+    struct line *l = a->line;
+    struct attempt *runner = NULL;
+    if (l == NULL) return;
+    a->line = NULL;
+    if (l->first != NULL && !node.stopping) {
+        note_commit(l, attempt__now_ms(a));
+        l->conn = mem_alloc(MEM_CONN, sizeof *l->conn);
+        *l->conn =
+            (struct conn){.worker = a->worker,
+                          .session = {.proto = 2, .user = ACL_NODE, .access = ACCESS_ONE_ADDRESS}};
+        l->next_running = running;
+        running = l;
+        runner = attempt__new(l->conn, run_line);
+    }
+    if (runner != NULL)
+        runner->line = l;
+    else
+        close_line(l);
+}
+
+/* ---- Sending a request to the owner of its hot key */
+
+bool batch__count_refusal(const struct db_key *key, uint64_t now_ms)
+{
+    struct heat *h = &heats[key->hash % COUNT_OF(heats)];
+    /* While all nodes know that it is hot, each is refused only once in HOT_MS. */
+    if (h->hash != key->hash || h->refused_ms + UINT64_C(2) * HOT_MS < now_ms) h->refusals = 0;
+    h->hash = key->hash;
+    h->slot = key->slot;
+    h->refused_ms = now_ms;
+    return ++h->refusals >= HOT_REFUSALS;
+}
+
+void batch__note_hot(struct bytes name, uint64_t now_ms)
+{
+    const struct db_key key = db_key(0, name);
+    if (!batch__count_refusal(&key, now_ms))
+        heats[key.hash % COUNT_OF(heats)].refusals = HOT_REFUSALS;
+}
+
+/* A read is better off here, where the loss of a node leaves no doubt. */
+static bool may_go_to_owner(const struct attempt *a)
+{
+    const struct conn *c = a->conn;
+    bool writes = false;
+    if (c == NULL || conn_is_peer(c) || a->is_blocking || !may_join(a) ||
+        c->worker->map->level < LEVEL_0_3 || across_held_verb != COMMIT_NOTHING)
+        return false;
+    EACH_IN (const struct queued_call, call, &a->calls) {
+        if (call->denied != NULL || call->proto != c->session.proto ||
+            call->rq.key.db != c->session.db || !command__fits_draft(&call->rq))
+            return false;
+        writes |= route__writes(&call->rq);
+    }
+    return writes;
+}
+
+bool batch__ask_owner(struct attempt *a)
+{
+    a->may_go_to_owner = may_go_to_owner(a);
+    struct whereabouts hot = {.slot = hot_slot(a), .several = true};
+    if (hot.slot == NO_SLOT) return false;
+    a->may_go_to_owner = false;
+    struct proxy_job *j = job__new(a->conn, JOB_UNWATCH, NULL);
+    struct fragment *f = job__add(j, hot);
+    if (a->is_exec) fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
+    EACH_IN (const struct queued_call, call, &a->calls)
+        fragment__add_request(f, &call->rq);
+    if (a->is_exec) fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
+    f->taker = &a->reply;
+    attempt__await(a, j);
+    return !proxy__begins(buf_bytes(&a->reply), "-TRYAGAIN") &&
+           !proxy__begins(buf_bytes(&a->reply), "-CLUSTERDOWN");
+}
+
+void batch__close(void)
+{
+    for (const struct line *l = running; l != NULL; l = l->next_running)
+        attempt__forget(l->conn);
+}

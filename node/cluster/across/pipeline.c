@@ -1,0 +1,268 @@
+/* node/cluster/across/pipeline.c: runs a pipeline over several nodes in two round trips, and in strict order.
+ * The client's worker claims the keys of its queued jobs on all their nodes at once, without waiting.
+ * With all claims it sends the jobs as usual, but all at once, and it ends the claims after the last
+ * reply. Nobody else can use the keys meanwhile, so nobody can tell in which order the nodes have
+ * worked. Without all claims the jobs are sent in turn. */
+#include "node/admin/pause.h"
+#include "node/cluster/across/across_priv.h"
+#include "node/cluster/migration/migration.h"
+#include "node/dispatch/claims.h"
+#include "shard/exec/block.h"
+#include "shard/exec/cross.h"
+
+#define JOBS_MAX 1024u
+#define TURNS_MIN 4u  /* A pipeline that changes its node less often is sent in turn. */
+#define CLAIM_MS 250u /* A slow node keeps the keys of the others claimed for this long. */
+#define PAUSE_JOBS_MIN 16u
+#define HOT_MS 500u
+
+static_assert(PIPELINE_MS < COMMIT_SILENCE_MS, "the claims outlast the retries of their jobs");
+
+/* ---- On the client's node */
+
+bool pipeline__takes(const struct conn *c, const struct request *rq)
+{
+    const struct slotmap *m = c->worker->map;
+    return config.strict_order && m->level >= LEVEL_0_3 && m->marks_count == 0 &&
+           (spec_is_simple(rq->spec, rq->argc) ||
+            (rq->argc == 2 && split__merge_of(rq->spec) != NULL)) &&
+           rq->spec->keys.first == 1 && !(rq->spec->flags & CMD_LINKED) && !c->session.readonly &&
+           across_is_on(c);
+}
+
+/* Returns the first job after those that are to run as a batch, or the oldest job if none are. A large
+ * request could travel for longer than the claims last. */
+static struct proxy_job *end_of_batch(const struct proxy_client *p)
+{
+    const struct slotmap *m = p->worker->map;
+    struct proxy_job *j = p->jobs;
+    uint32_t turns = 0, last = UINT32_MAX;
+    for (uint32_t count = 0; j != NULL && count < JOBS_MAX; j = j->next, count++) {
+        const struct fragment *f = j->fragments;
+        if (!(j->flags & JOB_BATCHES) || j->map != m || f->state != FRAGMENT_UNSENT ||
+            j->bytes >= WINDOW_BYTES || f->reply.len > 0 || m->group_of[f->slot] == SLOTMAP_NONE)
+            break;
+        turns += m->group_of[f->slot] != last;
+        last = m->group_of[f->slot];
+    }
+    return turns >= TURNS_MIN ? j : p->jobs;
+}
+
+/* Adds the job's key to the items of its group, which collect in the reply of that group's fragment. */
+static void add_claim(struct proxy_job *claim, const struct proxy_job *j, struct arena *arena)
+{
+    const uint16_t *group_of = j->map->group_of, slot = j->fragments->slot;
+    struct fragment *f = claim->fragments;
+    while (f < claim->fragments + claim->count && group_of[f->slot] != group_of[slot])
+        f++;
+    if (f == claim->fragments + claim->count)
+        f = job__add(claim, (struct whereabouts){.slot = slot});
+    struct arena_mark mark = arena_mark(arena);
+    uint8_t flags = j->flags & JOB_LISTS ? ITEM_LISTS : j->flags & JOB_READS ? 0 : ITEM_WRITES;
+    wire__add_item(&f->reply,
+                   &(struct item){.kind = ITEM_CLAIM,
+                                  .db = j->client->conn->session.db,
+                                  .flags = flags,
+                                  .argc = 1,
+                                  .argv = fragment__parse(j->fragments, arena).argv + 1});
+    arena_rewind(arena, mark);
+}
+
+static void on_late(struct timer *t)
+{
+    proxy__wake(container_of(t, struct proxy_job, deadline)->client);
+}
+
+static void claim_keys(struct proxy_client *p, const struct proxy_job *end)
+{
+    struct proxy_job *claim = p->batch.claim = job__new(p->conn, JOB_ONCE, NULL);
+    claim->flags &= ~(uint32_t)JOB_WRITES;
+    p->batch.id = steps__new_id();
+    for (const struct proxy_job *j = p->jobs; j != end; j = j->next, p->batch.jobs++)
+        add_claim(claim, j, &p->worker->args);
+    for (struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++) {
+        const struct head head = {p->batch.id, f->slot, COMMIT_NOTHING, HEAD_FIRST | HEAD_PIPELINE,
+                                  0};
+        const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head),
+                                     buf_bytes(&f->reply)};
+        fragment__add_command(f, argv, COUNT_OF(argv));
+    }
+    p->batch.until_ms = reactor_mono_ms(&p->worker->shard.reactor) + PIPELINE_MS;
+    claim->deadline.fire = on_late;
+    reactor_arm(&p->worker->shard.reactor, &claim->deadline, CLAIM_MS);
+    job__send(claim);
+}
+
+/* A claim lives on the channel that has carried it. */
+static bool is_granted(const struct fragment *f)
+{
+    const struct upstream *u = upstream__find(f->job->client, f->node);
+    return f->state == FRAGMENT_DONE && wire__status(&f->reply) == STATUS_YES && u != NULL &&
+           !u->lost;
+}
+
+void pipeline__release(struct proxy_client *p)
+{
+    const struct proxy_job *claim = p->batch.claim;
+    p->batch.jobs = 0;
+    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+        if (f->state == FRAGMENT_SENT || is_granted(f))
+            steps__tell(p, f->node, (struct head){p->batch.id, f->slot, COMMIT_ABORT, 0, 0});
+}
+
+/* Each refusal in a row sends more jobs in turn, so that clients do not keep fighting for hot keys. */
+static void give_up(struct proxy_client *p)
+{
+    pipeline__release(p);
+    if (p->batch.pause < JOBS_MAX) p->batch.pause = 2 * p->batch.pause + PAUSE_JOBS_MIN;
+    p->batch.skips = p->batch.pause;
+}
+
+/* Sends the batch if it has all its claims, and gives up if it cannot get them. */
+static void take_claims(struct proxy_client *p)
+{
+    const struct proxy_job *claim = p->batch.claim;
+    struct reactor *r = &p->worker->shard.reactor;
+    if (unlikely(across_held_verb == HOLD_BATCH)) {
+        if (!timer_armed(&p->retry)) reactor_arm(r, &p->retry, 2);
+        return;
+    }
+    bool is_valid =
+        (claim->map == p->worker->map ||
+         peer__layout(claim->map) == peer__layout(p->worker->map)) &&
+        (claim->done < claim->count ? timer_armed(&claim->deadline)
+                                    : reactor_mono_ms(r) + PIPELINE_MS / 2 < p->batch.until_ms);
+    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+        is_valid &= f->state == FRAGMENT_SENT || is_granted(f);
+    if (!is_valid) give_up(p);
+    if (!is_valid || claim->done < claim->count) return;
+    p->batch.pause = 0;
+    across_stats.pipeline_trips++;
+    struct proxy_job *j = p->jobs;
+    for (uint32_t i = 0; i < p->batch.jobs; i++, j = j->next) {
+        j->is_claimed = true;
+        job__send(j);
+    }
+}
+
+bool pipeline__advance(struct proxy_client *p)
+{
+    struct proxy_job *claim = p->batch.claim;
+    if (p->conn == NULL) p->batch.jobs = 0;
+    if (p->batch.jobs > 0 && !p->jobs->is_claimed) take_claims(p);
+    if (p->batch.jobs > 0 && !p->jobs->is_claimed) return false;
+    if (claim != NULL && p->batch.jobs == 0 && claim->done == claim->count) {
+        job__free(claim);
+        claim = p->batch.claim = NULL;
+    }
+    /* The answers to claims that were given up hold nothing back. */
+    if (p->conn == NULL || p->jobs == NULL ||
+        p->in_flight > (claim != NULL ? claim->count - claim->done : 0) || timer_armed(&p->retry))
+        return false;
+    const struct proxy_job *end = claim == NULL && p->batch.skips == 0 ? end_of_batch(p) : p->jobs;
+    across_stats.pipeline_trips++;
+    if (end != p->jobs) claim_keys(p, end);
+    return end == p->jobs;
+}
+
+/* ---- On the owner of the keys */
+
+/* A batch ends only when the client's node has all replies, so they must fit into the credit. Clients
+ * that wait for a key, or have lately had to, get it first. */
+bool pipeline__may_claim(struct conn *c, struct bytes items)
+{
+    struct across_conn *own = across__conn(c);
+    uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor), bytes = 0;
+    uint64_t since_ms = own->claimed_ms + HOT_MS > now_ms ? own->claimed_ms : now_ms - HOT_MS;
+    own->claimed_ms = now_ms;
+    /* A slot move needs moments without any claim. */
+    if (migration_moving[c->worker->index]) return false;
+    for (struct item item; wire__take_item(&items, &c->worker->args, &item);) {
+        if (item.kind != ITEM_CLAIM) return false;
+        struct db_key key = db_key(item.db, item.argv[0]);
+        struct shard *s = store__shard(key.slot);
+        const struct record *r = db_peek(s->ks, &key);
+        uint64_t elements = r == NULL || (item.flags & ITEM_LISTS) ? 1 : value_free_cost(r);
+        if (r != NULL) bytes += value_bytes(r) / (elements > 0 ? elements : 1);
+        waiters_ready(&s->waiters, &key); /* They find nothing, and go on waiting. */
+        if (shard_has_ready(s) || claims.met_ms[key.slot % COUNT_OF(claims.met_ms)] >= since_ms)
+            return false;
+    }
+    return bytes <= MUX_CREDIT_BYTES / 2 && !pause_on();
+}
+
+/* Each key has a second claim under this hash. So a request needs only its key's shard to learn that
+ * the part still exists. */
+static uint64_t proof_of(struct commit_id id, uint64_t hash)
+{
+    return hash + id.origin + id.serial;
+}
+
+void pipeline__open(struct conn *c, struct part *p)
+{
+    for (size_t i = COUNT_IN(struct commit_claim, &p->commit.claims); i-- > 0;) {
+        struct commit_claim claim = ((const struct commit_claim *)(void *)p->commit.claims.data)[i];
+        claim.hash = proof_of(p->commit.id, claim.hash);
+        commit_claim(&store__of(p->commit.slot)->table, &p->commit, claim);
+    }
+    across__conn(c)->batch = p;
+    across__conn(c)->batch_id = p->commit.id;
+}
+
+struct claimed_call {
+    struct step step; /* Must be first: the step is cast back to its call. */
+    struct conn *conn;
+    const struct request *rq;
+};
+
+static bool each_unclaimed_key(struct step *step, bool (*each)(void *ctx, const struct db_key *key),
+                               void *ctx)
+{
+    const struct claimed_call *call = (struct claimed_call *)step;
+    return across__conn(call->conn)->batch != NULL || each(ctx, &call->rq->key);
+}
+
+/* Without its claim the request is refused, and then sent again. It may then run only for as long as
+ * the claims on the other nodes hide the later requests. */
+static void run_claimed(struct step *step, struct worker *w, struct reply *reply)
+{
+    const struct claimed_call *call = (struct claimed_call *)step;
+    struct across_conn *own = across__conn(call->conn);
+    const struct shard *s = store__shard(call->rq->key.slot);
+    if (own->batch != NULL ? !key_locks_has(&s->locks, proof_of(own->batch_id, call->rq->key.hash))
+                           : clock_mono_ns(w->shard.reactor.clock) / 1000000 >
+                                 proxy__of(call->conn)->peer.until_ms) {
+        own->batch = NULL;
+        proxy__of(call->conn)->peer.fenced = true;
+        reply_error(reply, RESEND_ERROR);
+        return;
+    }
+    if (own->batch != NULL) own->batch->has_run = true;
+    cross_run_on(&w->cross, s->index, call->rq, reply, false);
+    receipt_issue(receipt_ticket(call->conn, call->rq->spec->flags), step->shards, reply->out, 0);
+}
+
+bool pipeline__has_claim(const struct conn *c, const struct request *rq)
+{
+    const struct across_conn *own = c->part[CONN_PART(across)];
+    return unlikely(own != NULL && own->batch != NULL) && rq->spec->run != NULL &&
+           request_has_key(rq);
+}
+
+enum admission pipeline__admit(struct conn *c, struct request *rq)
+{
+    bool is_resent =
+        unlikely(proxy__of(c)->peer.until_ms != 0) && rq->spec->run != NULL && request_has_key(rq);
+    if (!is_resent && !pipeline__has_claim(c, rq)) return ADMISSION_RUN;
+    if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
+    struct claimed_call call = {.conn = c,
+                                .rq = rq,
+                                .step = {.shards = shard_bit(store__shard(rq->key.slot)->index),
+                                         .writes = rq->spec->flags & MAY_WRITE,
+                                         .run = run_claimed,
+                                         .each_key = each_unclaimed_key}};
+    rq->key.db = c->session.db;
+    rq->access = c->session.access;
+    (void)dispatch_step(c, &(struct request){.spec = serve__keyless}, &call.step);
+    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
+}

@@ -1,0 +1,502 @@
+/* node/cluster/across/steps.c: the steps of one attempt, on its fiber. It collects items for each group,
+ * sends them at once or in the order that rules out deadlocks, and drives the commit (cluster/commit). */
+#include "node/cluster/across/across_priv.h"
+#include "node/cluster/member/group.h"
+#include "node/cluster/member/silence.h"
+#include "node/pubsub/tracking.h"
+#include "shard/base/crc.h"
+
+#define UNKNOWN_ERROR                                                                              \
+    "IOERR A node was lost during the commit: the outcome of this command is unknown"
+#define LOST_ERROR "CLUSTERDOWN A node that this command needs was lost. The command did not run"
+#define MOVING_ERROR                                                                               \
+    "TRYAGAIN The command did not run: its slots are moving, or their node is paused or changes "  \
+    "its role"
+#define BUSY_ERROR "TRYAGAIN The command did not run, because other transactions kept its keys"
+
+#define GRACE_MS_PER_MIB 500u /* A part hears nothing while another takes in and logs its values. */
+#define WANTED_BYTES_MAX (1u << 20)
+#define COLD_TRIES_MAX                                                                             \
+    200u /* About a millisecond each. After that a part waits for the disk itself. */
+
+struct commit_id steps__new_id(void)
+{
+    static _Thread_local struct commit_id last;
+    if (last.origin == 0) rng_secret(&last, sizeof last);
+    last.serial++;
+    return last;
+}
+
+void steps__begin(struct attempt *a)
+{
+    a->id = steps__new_id();
+    a->map = slotmap_hold(a->worker->map);
+    a->failure = a->conn != NULL ? FAILED_NOT : FAILED_FINAL;
+    a->error.len = a->messages.len = a->result_bytes = a->item_bytes = 0;
+    a->has_met_others = a->meets_cut = a->is_unknown = a->names_several = a->is_complete = false;
+    a->touched_ms = attempt__now_ms(a);
+    assert(a->gatherings == NULL);
+    a->time_ms = 0;
+}
+
+void steps__end(struct attempt *a)
+{
+    for (struct member *m; (m = a->members) != NULL; mem_free(MEM_CONN, m, sizeof *m)) {
+        a->members = m->next;
+        buf_free(&m->items);
+        buf_free(&m->targets);
+        buf_free(&m->reply);
+    }
+    command__free_scratch(a, NULL);
+    slotmap_release(a->map);
+}
+
+void steps__fail_with(struct attempt *a, enum failure failure, struct bytes wire)
+{
+    if (failure <= a->failure) return;
+    a->failure = failure;
+    a->error.len = 0;
+    if (wire.len > 0) buf_add_bytes(&a->error, wire);
+}
+
+void steps__fail(struct attempt *a, enum failure failure, const char *error)
+{
+    if (failure <= a->failure) return;
+    steps__fail_with(a, failure, BYTES_LIT(""));
+    reply_error(&(struct reply){.out = &a->error, .proto = 2}, error);
+}
+
+/* A rank comes from the group's id, so that coordinators with different maps agree on the order. */
+struct member *steps__member(struct attempt *a, uint16_t slot)
+{
+    uint16_t group = a->map->group_of[slot];
+    EACH_MEMBER (m, a)
+        if (m->group == group) return m;
+    struct member *m = mem_alloc(MEM_CONN, sizeof *m), **at = &a->members;
+    *m = (struct member){.group = group,
+                         .slot = slot,
+                         .node = route__primary_of(a->map, slot),
+                         .items.tag = MEM_CONN,
+                         .targets.tag = MEM_CONN,
+                         .reply.tag = MEM_REPLY};
+    if (group == SLOTMAP_NONE)
+        steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
+    else
+        m->rank = (int32_t)(crc32c(0, &a->map->groups[group].id, sizeof(struct topo_id)) >> 1);
+    while (*at != NULL && (*at)->rank <= m->rank)
+        at = &(*at)->next;
+    m->next = *at;
+    return *at = m;
+}
+
+static bool may_write(const struct item *item)
+{
+    const struct cmd_spec *spec =
+        item->kind == ITEM_CALL ? wire__command(item->argv, item->argc) : NULL;
+    return spec != NULL && route__may_change(spec);
+}
+
+void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, struct buf *first,
+                  struct buf *second)
+{
+    struct member *m = steps__member(a, slot);
+    if (a->failure != FAILED_NOT) return;
+    struct item flagged = *item;
+    flagged.flags |= a->item_flags;
+    m->may_write = m->may_write || may_write(item);
+    size_t before = m->items.len;
+    wire__add_item(&m->items, &flagged);
+    a->item_bytes += m->items.len - before;
+    if (first != NULL) buf_add(&m->targets, &first, sizeof(struct buf *));
+    if (second != NULL) buf_add(&m->targets, &second, sizeof(struct buf *));
+    if ((int64_t)m->items.len > txn_settings.bytes_max)
+        steps__fail(a, FAILED_FINAL, ACROSS_TOO_LARGE);
+}
+
+bool steps__have_written(const struct attempt *a)
+{
+    EACH_MEMBER (m, a)
+        if (m->writes) return true;
+    return false;
+}
+
+/* ---- Sending */
+
+static void add_message(struct proxy_job *j, struct member *m, const struct head *head,
+                        struct bytes body)
+{
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(head, sizeof *head), body};
+    job__add_at(j, m->node, argv, COUNT_OF(argv))->taker = &m->reply;
+}
+
+void steps__tell(const struct proxy_client *p, struct topo_id to, struct head head)
+{
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head), BYTES_LIT("")};
+    upstream__tell(upstream__find(p, to), argv, COUNT_OF(argv));
+}
+
+static void tell(struct attempt *a, const struct member *m, enum commit_verb verb)
+{
+    steps__tell(proxy__of(a->conn), m->node, (struct head){a->id, m->slot, (uint8_t)verb, 0, 0});
+}
+
+/* Returns the status for a reply that is an error of the proxy or of the other node's dispatch. */
+static enum status take_error(struct attempt *a, struct bytes wire)
+{
+    if (proxy__begins(wire, "-CLUSTERDOWN") || proxy__begins(wire, "-BUSY")) {
+        steps__fail_with(a, FAILED_RETRY, wire);
+        return STATUS_LATER;
+    }
+    if (proxy__begins(wire, "-IOERR"))
+        steps__fail(a, FAILED_RETRY, LOST_ERROR);
+    else
+        steps__fail_with(a, FAILED_FINAL, wire);
+    return STATUS_LOST;
+}
+
+/* Reads a member's reply. Unless the status is STATUS_YES, it also notes why the attempt fails. */
+static enum status take_status(struct attempt *a, struct member *m, struct bytes *chunks_out)
+{
+    struct bytes wire = buf_bytes(&m->reply), chunk;
+    int64_t len = 0;
+    if (a->conn == NULL || wire.len == 0) {
+        steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+        return STATUS_LOST;
+    }
+    size_t head = wire.data[0] == '$' ? dispatch_wire_head(wire, &len) : 0;
+    if (len < 2) return take_error(a, wire);
+    enum status status = wire.data[head];
+    a->has_met_others |= status == STATUS_BUSY || status == STATUS_NO;
+    m->writes |= wire.data[head + 1] & PART_WRITES;
+    m->has_voted = wire.data[head + 1] & PART_HAS_VOTED;
+    *chunks_out = bytes_view(wire.data + head + 2, (size_t)len - 2);
+    bool is_final = status == STATUS_FINAL || (status == STATUS_NO && a->commits_txn);
+    if (is_final && wire__take_chunk(chunks_out, &chunk))
+        steps__fail_with(a, FAILED_FINAL, chunk);
+    else if (status != STATUS_YES)
+        steps__fail(a, FAILED_RETRY, status == STATUS_LATER ? MOVING_ERROR : BUSY_ERROR);
+    return status;
+}
+
+/* The next attempt claims the keys of these items in advance, and so may wait for them. */
+static void want_keys(struct attempt *a, const struct member *m)
+{
+    struct arena_mark mark = arena_mark(&a->arena);
+    struct bytes rest = buf_bytes(&m->items);
+    for (struct item item; wire__take_item(&rest, &a->arena, &item);
+         arena_rewind(&a->arena, mark)) {
+        struct request rq = {.argv = item.argv, .argc = item.argc};
+        a->wants_all |= item.kind == ITEM_ALL;
+        if (item.kind == ITEM_FETCH) wire__add_chunk(&a->wanted, item.argv[0]);
+        if (item.kind != ITEM_CALL || (rq.spec = wire__command(item.argv, item.argc)) == NULL)
+            continue;
+        for (uint32_t *at, i = route__keys(&a->arena, &rq, &at); i-- > 0;)
+            wire__add_chunk(&a->wanted, rq.argv[at[i]]);
+    }
+}
+
+static void take_time(struct attempt *a, struct bytes chunks)
+{
+    struct bytes chunk;
+    int64_t time_ms = 0;
+    if (wire__take_chunk(&chunks, &chunk) && chunk.len == sizeof time_ms)
+        memcpy(&time_ms, chunk.data, sizeof time_ms);
+    if (time_ms > a->time_ms) a->time_ms = time_ms;
+}
+
+static void take_results(struct attempt *a, struct member *m, bool may_wait)
+{
+    struct bytes chunks, chunk;
+    enum status status = take_status(a, m, &chunks);
+    if (status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
+        want_keys(a, m);
+    a->result_bytes += m->reply.len;
+    if (!attempt__fits(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
+    EACH_IN (struct buf *, target, &m->targets) {
+        if (a->failure == FAILED_NOT && !wire__take_chunk(&chunks, &chunk))
+            steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
+        if (a->failure != FAILED_NOT) break;
+        buf_add_bytes(*target, chunk);
+    }
+    if (a->failure == FAILED_NOT) take_time(a, chunks);
+    m->items.len = m->targets.len = 0;
+    m->is_due = m->may_write = false;
+    m->has_part |= status != STATUS_BUSY || a->map->level < LEVEL_0_3;
+}
+
+/* Returns true if the member has been refused, and is to get its items again and wait. */
+static bool waits_after_all(struct attempt *a, const struct member *m, int32_t highest)
+{
+    if (wire__status(&m->reply) != STATUS_BUSY || a->peeks || a->is_in_txn) return false;
+    struct bytes text = command__text(&m->reply), chunks = bytes_view(text.data + 2, text.len - 2),
+                 hot;
+    if (wire__take_chunk(&chunks, &hot)) {
+        batch__note_hot(hot, attempt__now_ms(a));
+        if (a->may_go_to_owner &&
+            !topo_id_equal(m->node, a->worker->map->nodes[a->worker->map_me].info.id))
+            return false;
+    }
+    return commit_may_wait_after_all(highest, m->rank);
+}
+
+static void take_all_results(struct attempt *a, bool may_wait)
+{
+    int32_t highest = -1;
+    EACH_MEMBER (m, a)
+        if (m->has_part || (m->is_due && wire__status(&m->reply) != STATUS_BUSY)) highest = m->rank;
+    EACH_MEMBER (m, a) {
+        if (m->is_due && !may_wait && waits_after_all(a, m, highest)) m->is_due = false;
+        if (m->is_due && wire__status(&m->reply) != STATUS_COLD) take_results(a, m, may_wait);
+    }
+}
+
+static void address_share(struct attempt *a, const struct member *m, struct head *head)
+{
+    head->flags |= HEAD_IN_TXN;
+    struct txn_place *place = away__join(a->conn, m->node, m->slot);
+    if (place != NULL) place->may_write |= m->may_write;
+    if (place != NULL) return;
+    head->flags |= HEAD_OF_CLIENT;
+    head->id = (struct commit_id){a->conn->id, a->conn->index};
+}
+
+static bool is_any_due(const struct attempt *a)
+{
+    EACH_MEMBER (m, a)
+        if (m->is_due) return a->failure == FAILED_NOT;
+    return false;
+}
+
+/* Sends the members that are due their items, and takes the results. */
+static void send_items(struct attempt *a, bool may_wait)
+{
+    for (uint32_t tries = 0; a->conn != NULL && is_any_due(a); tries++) {
+        struct proxy_job *j = job__new(a->conn, a->job_flags, NULL);
+        int flags = (may_wait ? HEAD_MAY_WAIT : 0) | (a->peeks ? HEAD_PEEKS : 0) |
+                    (tries == COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
+        EACH_MEMBER (m, a) {
+            if (!m->is_due) continue;
+            struct head head = {a->id, m->slot, COMMIT_NOTHING,
+                                (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)),
+                                (uint32_t)(a->item_bytes >> 20) * GRACE_MS_PER_MIB};
+            if (a->is_in_txn) address_share(a, m, &head);
+            add_message(j, m, &head, buf_bytes(&m->items));
+        }
+        attempt__await(a, j);
+        take_all_results(a, may_wait);
+        if (is_any_due(a)) attempt__sleep(a, 1);
+    }
+    if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+}
+
+bool steps__touch(struct attempt *a)
+{
+    uint64_t now_ms = attempt__now_ms(a);
+    uint32_t lease_ms = cluster_group_settings.lease_ms;
+    uint32_t lapse_ms = lease_ms < COMMIT_SILENCE_MS ? lease_ms : COMMIT_SILENCE_MS;
+    if (a->is_in_txn || now_ms < a->touched_ms + lapse_ms / 4) return false;
+    a->touched_ms = now_ms;
+    EACH_MEMBER (m, a)
+        m->is_due = m->has_part && !m->has_voted;
+    return true;
+}
+
+/* Names the parts that write or may, so that they can vote with their last items. A home that is asked
+ * first need not know. */
+static void queue_votes(struct attempt *a)
+{
+    struct buf peers = {.tag = MEM_CONN};
+    EACH_MEMBER (m, a)
+        if (m->writes || m->may_write) buf_add(&peers, &m->slot, sizeof m->slot);
+    const struct bytes argv[] = {buf_bytes(&peers),
+                                 bytes_view(&a->map->map_version, sizeof a->map->map_version)};
+    EACH_MEMBER (m, a) {
+        m->is_named = (m->writes || m->may_write) && peers.len > sizeof m->slot;
+        if (m->is_named && (!a->is_orderly || m != a->members))
+            steps__queue(a, m->slot, &(struct item){.kind = ITEM_VOTE, .argc = 2, .argv = argv},
+                         NULL, NULL);
+    }
+    buf_free(&peers);
+}
+
+static uint32_t count_with_items(const struct attempt *a)
+{
+    uint32_t count = 0;
+    EACH_MEMBER (m, a)
+        count += m->items.len > 0;
+    return count;
+}
+
+/* The groups get their items at once, and do not wait. After a conflict, those that may wait follow in
+ * the order of rank instead. */
+bool steps__flush(struct attempt *a)
+{
+    int32_t highest = -1;
+    bool is_old = a->map->level < LEVEL_0_3, is_orderly = a->is_orderly || is_old;
+    if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+    (void)steps__touch(a);
+    if (a->is_complete && !is_old && across_held_verb != COMMIT_VOTE &&
+        (is_orderly ? a->commits_txn && count_with_items(a) == 2 : count_with_items(a) > 0))
+        queue_votes(a);
+    bool at_once = a->peeks || a->is_in_txn || (!is_orderly && count_with_items(a) > 1);
+    EACH_MEMBER (m, a) {
+        if (m->has_part) highest = m->rank;
+        a->meets_cut |= cluster_cut_ms(m->node) > 0;
+    }
+    if (a->meets_cut) steps__fail(a, FAILED_RETRY, LOST_ERROR);
+    EACH_MEMBER (m, a)
+        m->is_due |= m->items.len > 0 && (at_once || !commit_may_wait(highest, m->rank));
+    send_items(a, false);
+    EACH_MEMBER (m, a) {
+        if (m->items.len == 0) continue;
+        m->is_due = true;
+        send_items(a, commit_may_wait(highest, m->rank));
+        highest = m->rank;
+    }
+    return a->failure == FAILED_NOT;
+}
+
+/* ---- The commit */
+
+static enum commit_answer answer_of(enum status status)
+{
+    return status <= STATUS_LATER ? (enum commit_answer)status : COMMIT_LATER;
+}
+
+/* Ends a round whose attempt is over. Each member that writes has a fragment. */
+static void take_applied(struct proxy_job *j)
+{
+    struct commit_round *r = j->owner;
+    const struct fragment *f = j->fragments;
+    struct conn *c = j->client->conn;
+    for (uint32_t i = 0; c != NULL && i < r->count; i++)
+        if (r->members[i].writes) r->members[i].answer = answer_of(wire__status(&f++->reply));
+    f = j->fragments;
+    for (uint32_t i = 0; c != NULL && i < r->count; i++) {
+        if (i == 0) (void)commit_round_step(r);
+        const struct head head = {r->id, r->members[i].slot, (uint8_t)r->members[i].verb, 0, 0};
+        if (r->members[i].writes) steps__tell(j->client, f++->node, head);
+    }
+    if (c != NULL) conn_answer(c, j->pend, BYTES_LIT(""));
+    commit_round_free(r);
+    mem_free(MEM_CONN, r, sizeof *r);
+}
+
+/* The job gets the round, and a place without a reply that keeps the connection open. */
+static void apply_afterwards(struct attempt *a, struct commit_round *r, struct proxy_job *j)
+{
+    struct conn *c = a->conn;
+    j->owner = memcpy(mem_alloc(MEM_CONN, sizeof *r), r, sizeof *r);
+    *r = (struct commit_round){.stage = ROUND_OVER, .outcome = COMMIT_COMMITTED};
+    j->flags |= JOB_ONCE;
+    j->only_applies = true;
+    j->deliver = take_applied;
+    if (a->has_socket) {
+        j->pend = conn_pend(c);
+        conn_pend_at(c, j->pend)->muted = true;
+        conn_resume(c, WAIT_ORDER);
+    }
+    job__submit(j);
+}
+
+/* A flush, the client's cache and its messages would show that the other parts are yet to apply. */
+static bool may_reply(const struct attempt *a, const struct commit_round *r)
+{
+    return r->outcome == COMMIT_COMMITTED && a->replies_early && a->messages.len == 0 &&
+           a->map->level >= LEVEL_0_3 && tracking_of(a->conn) == NULL &&
+           across_held_verb == COMMIT_NOTHING;
+}
+
+static void run_step(struct attempt *a, struct commit_round *r, struct member **of)
+{
+    struct proxy_job *j = NULL;
+    uint8_t flags = commit_is_alone(r->count, a->names_several) && !r->is_recovery ? HEAD_ALONE : 0;
+    for (uint32_t i = 0; i < r->count; i++) {
+        struct commit_message m = commit_round_message(r, i);
+        if (m.verb != COMMIT_NOTHING && !commit_has_answer(m.verb)) tell(a, of[i], m.verb);
+        if (!commit_has_answer(m.verb)) continue;
+        if (j == NULL) j = job__new(a->conn, a->job_flags, NULL);
+        /* Without a prepared part to ask, only a receipt can tell how a lost decision has ended. */
+        if (m.verb == COMMIT_DECIDE && m.peers.len == 0) j->flags |= JOB_HAS_RECEIPT;
+        add_message(j, of[i],
+                    &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, (uint32_t)a->time_ms},
+                    m.peers);
+    }
+    if (j == NULL) return;
+    if (may_reply(a, r)) {
+        apply_afterwards(a, r, j);
+        return;
+    }
+    attempt__await(a, j);
+    for (uint32_t i = 0; i < r->count; i++) {
+        if (!commit_has_answer(r->members[i].verb)) continue;
+        struct bytes chunks;
+        enum status status = take_status(a, of[i], &chunks);
+        if (status == STATUS_YES) take_time(a, chunks);
+        r->members[i].answer = answer_of(status);
+    }
+}
+
+static bool is_held(const struct commit_round *r)
+{
+    for (uint32_t i = 0; unlikely(across_held_verb != COMMIT_NOTHING) && i < r->count; i++)
+        if (r->members[i].verb == across_held_verb) return true;
+    return false;
+}
+
+void steps__run_round(struct attempt *a, struct commit_round *r, struct member **of)
+{
+    while (a->conn != NULL && commit_round_step(r)) {
+        while (a->conn != NULL && is_held(r))
+            attempt__sleep(a, 2);
+        if (a->conn != NULL) run_step(a, r, of);
+    }
+}
+
+/* The record of an early vote says which parts write. Returns false if another has written too. */
+static bool take_early_votes(struct attempt *a)
+{
+    bool has_any = false;
+    EACH_MEMBER (m, a)
+        has_any |= m->has_voted;
+    EACH_MEMBER (m, a) {
+        if (has_any && m->writes && !m->is_named) steps__fail(a, FAILED_RETRY, BUSY_ERROR);
+        m->writes |= has_any && m->is_named;
+    }
+    a->is_orderly |= a->failure != FAILED_NOT;
+    return a->failure == FAILED_NOT;
+}
+
+bool steps__commit(struct attempt *a)
+{
+    struct commit_round r;
+    struct member **of =
+        arena_alloc(&a->arena, (a->map->groups_count + 1) * sizeof(struct member *));
+    a->is_complete = true;
+    if (!steps__flush(a) || !take_early_votes(a)) {
+        EACH_MEMBER (m, a)
+            if (m->has_part && a->conn != NULL) tell(a, m, COMMIT_ABORT);
+        return false;
+    }
+    commit_round_begin(&r, a->id);
+    EACH_MEMBER (m, a) {
+        assert(m->items.len == 0 && (m->has_part || !m->writes) && !(a->peeks && m->writes));
+        if (!m->has_part) continue;
+        of[r.count] = m;
+        commit_round_add(&r, m->slot, m->writes, m->has_voted);
+    }
+    if (r.count == 0) r.outcome = COMMIT_COMMITTED;
+    if (r.count > 0) steps__run_round(a, &r, of);
+    enum commit_outcome outcome = r.outcome;
+    for (uint32_t i = r.home + 1; outcome == COMMIT_UNKNOWN && i < r.count; i++) {
+        if (!of[i]->writes) continue;
+        outcome = outcome__find(a, of[i]);
+        break;
+    }
+    commit_round_free(&r);
+    if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
+    if ((a->is_unknown = outcome == COMMIT_UNKNOWN)) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
+    if (outcome == COMMIT_COMMITTED)
+        scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
+    return outcome == COMMIT_COMMITTED;
+}

@@ -1,0 +1,167 @@
+/* node/cluster/mux/carried.c: the receiving end of a link from another node, on the link's worker. Each
+ * of the link's channels (one per remote client) is an ordinary connection whose stream is the link
+ * instead of a socket. So blocking, WATCH, TXN and the waits for disk and replicas work as for any
+ * client, and no channel delays another.
+ *
+ * A stream keeps its channel number in `slot`, and its credit in `backend`. Without credit it is like a
+ * socket whose client does not read. Its input cannot be paused, and need not be: the other node limits
+ * the bytes that a client has in flight. */
+#include "node/cluster/mux/mux_priv.h"
+
+/* Backpressure: above this much unsent output on a link, the connections that have written to it
+ * cannot send more. */
+#define CONGESTED_BYTES (2u << 20)
+/* A long reply goes in pieces, and each waits until the link has less than two unsent. */
+#define PIECE_BYTES (128u << 10)
+#define SHORT_BYTES (16u << 10) /* So much output need not wait for a congested link. */
+#define NO_LIMIT INT64_MAX
+
+enum { STREAM_IDLE, STREAM_SENDS, STREAM_LACKS_CREDIT }; /* Only the second is on link.sending. */
+
+static struct conn *conn_of(struct io_stream *s)
+{
+    return container_of(s, struct conn, stream);
+}
+
+static void send_piece(struct mux_link *l, struct io_stream *s)
+{
+    size_t len = s->send_left < PIECE_BYTES ? s->send_left : PIECE_BYTES;
+    if (len > s->backend[0]) len = s->backend[0];
+    link__write(l, s->slot, bytes_view(s->send_data, len));
+    s->backend[0] -= len;
+    s->send_data += len;
+    s->send_left -= len;
+}
+
+static void enlist(struct mux_link *l, struct io_stream *s)
+{
+    s->backend_next = l->sending;
+    s->state = STREAM_SENDS;
+    l->sending = s;
+}
+
+static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data, size_t len)
+{
+    struct mux_link *l = container_of(io, struct mux_link, io);
+    s->send_data = data;
+    s->send_left = conn_of(s)->flags & CONN_GONE ? 0 : len;
+    if (len <= SHORT_BYTES || link__unsent_bytes(l) <= CONGESTED_BYTES) send_piece(l, s);
+    enlist(l, s);
+}
+
+/* A connection that a shutdown has ended in order has answered all that it ran, except for a job. A
+ * member of 0.2 would take REFUSE to mean that the channel has tracked no keys either. */
+static bool has_answered_all(const struct conn *c)
+{
+    return (c->flags & CONN_FIN) && c->worker->map->level >= LEVEL_0_3 &&
+           (c->last_spec == NULL || c->last_spec->spread != SPREAD_JOB);
+}
+
+static void stream_close(struct io *io, struct io_stream *s)
+{
+    struct mux_link *l = container_of(io, struct mux_link, io);
+    for (struct io_stream **at = &l->sending; s->state == STREAM_SENDS;
+         at = (void *)&(*at)->backend_next) {
+        if (*at != s) continue;
+        *at = s->backend_next;
+        break;
+    }
+    *link__end(l, s->slot) = NULL;
+    link__signal(l, s->slot, has_answered_all(conn_of(s)) ? FRAME_REFUSE : FRAME_CLOSE, 0);
+    s->backend_next = l->closed;
+    l->closed = s;
+    link__wake(l);
+}
+
+static void stream_ignore(struct io *io, struct io_stream *s)
+{
+    (void)io, (void)s;
+}
+
+const struct io_ops carried__ops = {.stream_send = stream_send,
+                                    .stream_close = stream_close,
+                                    .stream_pause = stream_ignore,
+                                    .stream_resume = stream_ignore};
+
+/* True if the link has too much unsent output. At shutdown any unsent output is too much, because a
+ * connection closes after its last send, which must have left the node by then. */
+static bool is_congested(const struct mux_link *l)
+{
+    return link__unsent_bytes(l) > (l->worker->stage == WORKER_RUNS ? CONGESTED_BYTES : 0);
+}
+
+static bool takes_piece(const struct mux_link *l)
+{
+    return link__unsent_bytes(l) < 2 * (size_t)PIECE_BYTES;
+}
+
+void carried__finish(struct mux_link *l)
+{
+    for (struct io_stream **at = &l->sending, *s; (s = *at) != NULL && !is_congested(l);) {
+        if (s->send_left > 0 && takes_piece(l)) send_piece(l, s);
+        if (s->send_left > 0 && s->backend[0] > 0) {
+            at = (void *)&s->backend_next;
+            continue;
+        }
+        *at = s->backend_next;
+        s->state = s->send_left > 0 ? STREAM_LACKS_CREDIT : STREAM_IDLE;
+        if (s->send_left == 0) s->events->on_sent(s, 0);
+    }
+    for (struct io_stream *s; (s = l->closed) != NULL; l->streams--) {
+        l->closed = s->backend_next;
+        s->events->on_gone(s);
+    }
+}
+
+bool carried__is_due(const struct mux_link *l)
+{
+    if (l->sending == NULL || is_congested(l)) return false;
+    for (struct io_stream *s = l->sending; s != NULL; s = s->backend_next) {
+        const struct conn *c = conn_of(s);
+        if (s->send_left > 0 ? takes_piece(l)
+                             : conn_output_bytes(c) > c->sending.len || c->waits != 0 ||
+                                   c->returned_count > 0 || (c->flags & CONN_CLOSE_AFTER_REPLY))
+            return true;
+    }
+    return false;
+}
+
+void carried__hear(struct conn *c, struct bytes data)
+{
+    mux_hooks.gets_input(c);
+    c->stream.events->on_data(&c->stream, data.data, data.len);
+}
+
+static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
+{
+    if (l->worker->stage != WORKER_RUNS) {
+        link__signal(l, channel, FRAME_REFUSE, 0);
+        return;
+    }
+    struct conn *c = conn__open_carried(l->worker, &l->io, l->address);
+    c->stream.slot = channel;
+    c->stream.backend[0] = credit > 0 ? credit : NO_LIMIT;
+    *link__end(l, channel) = c;
+    l->streams++;
+    mux_hooks.opened(c);
+}
+
+bool carried__take_signal(struct mux_link *l, uint32_t channel, enum frame_type type,
+                          uint32_t credit)
+{
+    struct conn *c = *link__end(l, channel);
+    if (type == FRAME_OPEN ? c != NULL : type == FRAME_REFUSE || type > FRAME_CREDIT) return false;
+    if (type == FRAME_OPEN) open_channel(l, channel, credit);
+    if (c == NULL || (c->flags & CONN_CLOSING)) return true;
+    if (type == FRAME_CREDIT || type == FRAME_CLOSE) {
+        c->stream.backend[0] += credit;
+        if (c->stream.state == STREAM_LACKS_CREDIT) enlist(l, &c->stream);
+        if (type == FRAME_CREDIT) return true;
+        c->stream.send_left = 0;
+        c->flags |= CONN_GONE;
+        conn__hear_end(c);
+        return true;
+    }
+    mux_hooks.unblock(c, type == FRAME_UNBLOCK_ERROR);
+    return true;
+}

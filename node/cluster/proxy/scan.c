@@ -1,0 +1,94 @@
+/* node/cluster/proxy/scan.c: SCAN over all primaries, one group after another, on the client's worker.
+ * The client's cursor encodes the group, that node's own cursor and a tag of the slot layout. If
+ * slots move, or the primary of a half-scanned group changes, the tag no longer matches and the scan starts over: SCAN may
+ * repeat keys but must not miss any. */
+#include "node/cluster/proxy/proxy_priv.h"
+#include "shard/base/crc.h"
+#include "shard/db/cursor.h"
+
+#define TAGS 16381u
+
+struct place {
+    uint32_t group;
+    uint64_t at; /* The position within the node: slot << 32 | position (shard/db/cursor.h). */
+};
+
+/* Returns a tag of all that a place depends on. It is never 0. */
+static uint64_t tag_of(const struct slotmap *m, struct place p)
+{
+    uint64_t sum = m->groups_count + (m->rules_version << 16);
+    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
+        const struct topo_node_info *primary = &m->nodes[g->primary].info;
+        const uint64_t life[] = {0, primary->incarnation};
+        bool is_begun = p.at != 0 && g == m->groups + p.group;
+        if (is_begun) sum = crc64(sum, life, sizeof life);
+        sum = crc64(sum, is_begun ? &primary->id : &g->id, sizeof g->id);
+        sum = crc64(sum, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
+    }
+    return sum % (TAGS - 1) + 1;
+}
+
+static uint64_t encode(const struct slotmap *m, struct place p)
+{
+    uint64_t upper = cursor_mirror(p.at) * m->groups_count + p.group;
+    return (upper * SLOT_COUNT + db_scan_slot(p.at)) * TAGS + tag_of(m, p);
+}
+
+static struct place decode(const struct slotmap *m, uint64_t cursor)
+{
+    uint64_t upper = cursor / TAGS / SLOT_COUNT;
+    struct place p = {.group = (uint32_t)(upper % m->groups_count),
+                      .at = db_scan_from_slot((uint16_t)(cursor / TAGS % SLOT_COUNT)) |
+                            cursor_mirror(upper / m->groups_count)};
+    return cursor % TAGS == tag_of(m, p) ? p : (struct place){.group = 0};
+}
+
+static uint32_t group_with_slots(const struct slotmap *m, uint32_t from)
+{
+    while (from < m->groups_count && m->groups[from].slots_count == 0)
+        from++;
+    return from;
+}
+
+uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint64_t node_cursor)
+{
+    struct place p = {.group = m->group_of[step.slot], .at = cursor_place(node_cursor)};
+    if (encode(m, decode(m, step.cursor)) != step.cursor)
+        return encode(m, (struct place){.group = 0});
+    if (p.at == 0) p.group = group_with_slots(m, p.group + 1);
+    return p.group == m->groups_count ? 0 : encode(m, p);
+}
+
+const char *cluster_scan__step(const struct slotmap *m, const struct request *rq,
+                               struct arena *arena, struct scan_step *out)
+{
+    uint64_t cursor;
+    if (m->slots_count == 0) return "CLUSTERDOWN Hash slot not served";
+    bool is_number = num_parse_u64(rq->argv[1], &cursor);
+    struct place p = decode(m, is_number ? cursor : 0);
+    p.group = group_with_slots(m, p.group);
+    if (!is_number || p.group == m->groups_count) return "ERR invalid cursor";
+    char *text = arena_alloc(arena, NUM_I64_TEXT_MAX);
+    *out = (struct scan_step){encode(m, p), m->ranges[m->groups[p.group].first_range].first,
+                              arena_alloc(arena, rq->argc * sizeof *rq->argv)};
+    memcpy(out->argv, rq->argv, rq->argc * sizeof *rq->argv);
+    out->argv[1] = bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));
+    return NULL;
+}
+
+enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
+{
+    struct scan_step step;
+    if (c->flags & CONN_MULTI)
+        return across.is_on(c) && across.covers(c, rq) ? PROXY_QUEUE
+                                                       : route__refuse(c, rq, NOT_IN_MULTI);
+    const char *error = cluster_scan__step(c->worker->map, rq, &c->worker->args, &step);
+    if (error != NULL) return route__refuse(c, rq, error);
+    if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
+    struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
+    j->cursor = step.cursor;
+    fragment__add_command(job__add(j, (struct whereabouts){.slot = step.slot}), step.argv,
+                          rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}

@@ -1,0 +1,249 @@
+/* node/cluster/proxy/transaction.c: forwards transactions, on the client's worker. MULTI queues commands
+ * on the client's node, and EXEC sends the data commands to the primary of their keys. The others,
+ * such as PUBLISH, then run here, as they run after the data commands on one node. WATCH is forwarded
+ * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
+ * changed. */
+#include "node/cluster/member/fence.h"
+#include "node/cluster/placement/families.h"
+#include "node/cluster/proxy/proxy_priv.h"
+#include "node/dispatch/ask_held.h"
+#include "node/dispatch/forward.h"
+#include "node/workspace/workspace.h"
+#include "shard/script/script.h"
+
+/* A tag that matches no channel, so that EXEC finds the WATCH lost. */
+#define WATCH_LOST UINT64_MAX
+#define NO_SEARCHES "its keys are on other nodes, so it cannot hold searches"
+
+void transaction__unwatch(struct conn *c)
+{
+    struct proxy_client *p = proxy__of(c);
+    if (p == NULL) return;
+    p->watch.keys = NOWHERE;
+    p->watch.is_wide = false;
+    if (p->watch.list.cap > 0) buf_free(&p->watch.list);
+}
+
+static bool watches_widely(const struct conn *c)
+{
+    return proxy__of(c) != NULL && proxy__of(c)->watch.is_wide;
+}
+
+static bool watches_there(const struct conn *c)
+{
+    return proxy__of(c) != NULL && proxy__of(c)->watch.keys.slot != NO_SLOT;
+}
+
+bool proxy_watches(const struct conn *c)
+{
+    return multi_watched(c) > 0 || watches_widely(c) || watches_there(c);
+}
+
+/* Returns where c's watched keys are in the current slot map, judging only by their first slot. */
+static struct whereabouts watched_by(const struct conn *c)
+{
+    struct whereabouts keys = NOWHERE,
+                       there = proxy__of(c) != NULL ? proxy__of(c)->watch.keys : NOWHERE;
+    if (multi_watched(c) > 0) there.slot = multi_watched_slot(c, &there.several);
+    if (there.slot != NO_SLOT) route__add_slot(c->worker->map, &keys, there.slot);
+    keys.several = there.several;
+    return keys;
+}
+
+static void note_watch(struct proxy_job *j, struct reply *r)
+{
+    struct proxy_client *p = j->client;
+    const struct fragment *f = j->fragments;
+    const struct upstream *u = upstream__find(p, f->node);
+    bool holds = u != NULL && multi_watched(p->conn) == 0 &&
+                 (p->watch.keys.slot == NO_SLOT || p->watch.tag == u->tag);
+    p->watch.tag = holds ? u->tag : WATCH_LOST;
+    p->watch.keys = (struct whereabouts){.slot = f->slot, .several = f->several};
+    p->watch.asking = f->asking;
+    reply_ok(r);
+}
+
+enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
+{
+    /* WATCH's own handler refuses to run inside MULTI. */
+    if (c->flags & CONN_MULTI) return PROXY_QUEUE;
+    if (c->pends_count > 0) {
+        conn_postpone(c, WAIT_ORDER);
+        return PROXY_TAKEN;
+    }
+    struct whereabouts keys = watched_by(c);
+    bool is_first = !watches_there(c);
+    if (!proxy_watches(c)) transaction__unwatch(c);
+    route__add_keys(c->worker, &keys, rq);
+    if (watches_widely(c) || (keys.apart && across.is_on(c))) {
+        if (route__may_start(c, rq, false)) across.watch(c, rq);
+        return PROXY_TAKEN;
+    }
+    if (keys.apart) return route__refuse(c, rq, CROSS_SLOT_ERROR);
+    bool is_here = is_first && route__is_local(c, keys, true);
+    if (!is_here && !route__may_start(c, rq, false)) return PROXY_TAKEN;
+    across.note_watch(c, rq, is_here);
+    if (is_here) return PROXY_LOCAL;
+    struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
+    fragment__add_command(job__add(j, keys), rq->argv, rq->argc);
+    job__submit(j);
+    return PROXY_TAKEN;
+}
+
+/* ---- EXEC */
+
+struct survey { /* A summary of the queued commands. */
+    struct whereabouts keys;
+    bool writes;
+    bool needs_data; /* A command without keys reads or writes data. */
+    bool covers_all_keys, has_query;
+    bool is_partial;  /* A command about all keys cannot be part of a transaction across nodes. */
+    bool may_roam;    /* A script or SORT may name keys of any node. */
+    bool has_keyless; /* A command may run on this node, or change the connection. */
+};
+
+/* SCRIPT LOAD runs where its transaction does, and the other members get the text from here. */
+static void spread_script(struct conn *c, struct bytes text)
+{
+    const struct slotmap *m = c->worker->map;
+    const struct bytes argv[] = {BYTES_LIT("@LEARN"), text};
+    script_learn(&c->worker->shard, text, workspace_scope(c));
+    for (uint32_t i = 0; i < m->nodes_count; i++)
+        if (i != c->worker->map_me && !m->nodes[i].down)
+            upstream__tell(upstream__keep_reported(proxy__client(c), m->nodes[i].info.id), argv, 2);
+}
+
+static void survey_one(struct conn *c, const struct request *rq, void *ctx)
+{
+    struct survey *s = ctx;
+    bool is_one_group = route__is_one_group(c->worker->map);
+    if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c))
+        route__add_keys(c->worker, &s->keys, rq);
+    if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
+    s->has_query |= ask_is_query(rq->spec) && !is_one_group;
+    s->may_roam |= across.wants_script(c, rq) || across.wants_sort(c, rq);
+    s->has_keyless |=
+        rq->spec->run == NULL || !request_has_key(rq) || (rq->spec->flags & CMD_PUBSUB);
+    s->writes |= route__writes(rq);
+    s->covers_all_keys |= route__covers_all_keys(rq->spec);
+    s->is_partial |= route__covers_all_keys(rq->spec) && !(across.is_on(c) && across.covers(c, rq));
+    s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || s->covers_all_keys ||
+                     (ask_is_query(rq->spec) && is_one_group);
+}
+
+static void add_queued(void *fragment, const struct request *rq, uint8_t proto, const char *denied)
+{
+    (void)proto, (void)denied; /* The owner finds out both for itself. */
+    fragment__add_request(fragment, rq);
+}
+
+void transaction__explain(struct buf *reply)
+{
+    static const char *const codes[] = {"-OOM ", "-NOREPLICAS ", "-MISCONF ", "-READONLY "};
+    struct buf whole = {.tag = reply->tag};
+    for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
+        if (proxy__begins(buf_bytes(reply), codes[i]))
+            buf_addf(&whole, "-EXECABORT Transaction discarded because of: %.*s",
+                     (int)reply->len - 1, (const char *)reply->data + 1);
+    if (whole.len == 0) return;
+    buf_free(reply);
+    *reply = whole;
+}
+
+/* Returns true if the EXEC can be part of a pipeline, like a command on its keys. */
+static bool is_plain(const struct conn *c, const struct survey *s)
+{
+    return config.strict_order && !s->has_keyless && !s->keys.marked && !proxy_watches(c);
+}
+
+static void forward_exec(struct conn *c, const struct survey *s)
+{
+    uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
+    if (is_plain(c, s)) flags |= JOB_PIPELINED;
+    proxy__of(c)->writes = s->writes;
+    struct proxy_job *j = job__new(c, flags | JOB_EXEC | JOB_HAS_RECEIPT, replies__first);
+    struct fragment *f = job__add(j, s->keys);
+    f->asking = flags == JOB_WATCHED && j->client->watch.asking;
+    fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
+    multi_aim_at_one_node(c);
+    j->pend = multi_send_away(c, add_queued, f);
+    fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
+    /* A queued SELECT or AUTH decides how later requests are admitted. */
+    if (!(flags & JOB_PIPELINED)) conn_wait(c, WAIT_ORDER);
+    job__submit(j);
+}
+
+static void reply_changed(struct conn *c)
+{
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    reply_null_array(&reply);
+    conn_reply_end(c, &reply, start);
+}
+
+static void refuse_apart(struct conn *c, const struct request *rq)
+{
+    families_note_refused(c, rq);
+    dispatch__reply_error(c, CROSS_SLOT_ERROR);
+}
+
+static enum proxy_verdict exec_across(struct conn *c, const struct request *rq,
+                                      const struct survey *s)
+{
+    if (s->has_query) {
+        route__refuse(c, rq, NO_SEARCHES);
+        transaction__unwatch(c);
+    } else if (route__may_start(c, rq, route__only_applies(c))) {
+        if (!proxy_watches(c)) transaction__unwatch(c);
+        proxy__of(c)->writes = s->writes;
+        across.start(c, rq);
+    }
+    return PROXY_TAKEN;
+}
+
+enum proxy_verdict transaction__exec_parted(struct conn *c, const struct request *rq)
+{
+    struct survey s = {.keys = NOWHERE};
+    if (likely(!proxy__of(c)->peer.has_foreign_keys) && !fence_was_up(c->worker))
+        return PROXY_LOCAL;
+    multi_each_of_exec(c, rq, survey_one, &s);
+    /* With a WATCH, the transaction across nodes replies that a watched key has changed. */
+    enum proxy_verdict verdict =
+        s.keys.apart && !s.is_partial && across.is_on(c) ? exec_across(c, rq, &s) : PROXY_LOCAL;
+    proxy__of(c)->peer.has_foreign_keys = conn_is_postponed(c);
+    return verdict;
+}
+
+enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, bool may_stay)
+{
+    if (!(c->flags & CONN_MULTI)) return PROXY_LOCAL;
+    struct survey s = {.keys = watched_by(c)};
+    bool watches_here = multi_watched(c) > 0;
+    bool has_lost_watch = watches_here && (watches_there(c) || !route__is_local(c, s.keys, true));
+    multi_each_of_exec(c, rq, survey_one, &s);
+    if (s.keys.slot == NO_SLOT && s.needs_data) s.keys = route__home(c->worker, workspace_scope(c));
+    bool aborted = multi__is_aborted(c);
+    bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
+    bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
+    bool spans = s.keys.apart || s.may_roam || s.covers_all_keys;
+    if (!aborted && !is_partial && (watches_widely(c) || (spans && across.is_on(c))))
+        return exec_across(c, rq, &s);
+    if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)
+        return route__after_jobs(c, rq);
+    if (!route__may_start(c, rq, is_plain(c, &s) && route__may_overlap(c))) return PROXY_TAKEN;
+    if (aborted)
+        dispatch__reply_error(c, "EXECABORT Transaction discarded because of previous errors.");
+    else if (is_partial)
+        dispatch_refuse(c, rq, NOT_IN_MULTI);
+    else if (s.keys.apart && !has_lost_watch)
+        refuse_apart(c, rq);
+    else if (watches_here)
+        reply_changed(c);
+    else if (s.has_query)
+        dispatch_refuse(c, rq, NO_SEARCHES);
+    else
+        forward_exec(c, &s);
+    multi_reset(c);
+    transaction__unwatch(c);
+    return PROXY_TAKEN;
+}

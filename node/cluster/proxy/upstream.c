@@ -1,0 +1,461 @@
+/* node/cluster/proxy/upstream.c: one client's channel to one node, on the client's worker. Replies
+ * come back in the order in which the fragments were sent. */
+#include "node/cluster/member/cluster.h"
+#include "node/cluster/proxy/proxy_priv.h"
+#include "node/dispatch/forward.h"
+#include "node/pubsub/channels.h"
+#include "node/pubsub/tracking.h"
+#include "shard/base/account.h"
+#include "shard/base/sha.h"
+#include "shard/resp/value.h"
+#include "shard/script/script.h"
+
+/* A timeout of last resort for a silent node. Without a majority of voters, the cluster never
+ * declares a node failed. */
+#define SILENT_S_MAX 300u
+#define OPTIONAL_SILENT_S_MAX 1u
+#define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
+
+struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
+{
+    struct upstream *u = p->upstreams;
+    while (u != NULL && !topo_id_equal(u->node, id))
+        u = u->next;
+    return u;
+}
+
+static bool is_open(const struct upstream *u)
+{
+    return u->channel.link != NULL;
+}
+
+/* Returns the channel to that node, and opens one if there is none. */
+static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
+{
+    struct proxy_worker *pw = part_state(p->worker, proxy);
+    struct upstream *u = upstream__find(p, id);
+    if (u != NULL) return u;
+    u = mem_alloc(MEM_CONN, sizeof *u);
+    *u = (struct upstream){.next = p->upstreams,
+                           .client = p,
+                           .node = id,
+                           .tag = ++pw->upstreams,
+                           .in.tag = MEM_CONN,
+                           .push.tag = MEM_CONN,
+                           .scripts.tag = MEM_CONN,
+                           .sent_tail = &u->sent};
+    p->upstreams = u;
+    mux_open(p->worker, &u->channel, id);
+    return u;
+}
+
+void upstream__lose(struct mux_channel *ch, struct mux_loss loss)
+{
+    struct upstream *u = container_of(ch, struct upstream, channel);
+    uint32_t silent_ms = loss.silent_ms == 0 && !loss.was_up ? u->silent_s * 1000 : loss.silent_ms;
+    if (u->sent != NULL && u->client->waited_ms < silent_ms) u->client->waited_ms = silent_ms;
+    for (struct fragment *f = u->sent; f != NULL; f = f->next_sent)
+        f->met_silence |= loss.silent_ms != 0;
+    u->lost = true;
+    u->was_delivered = loss.was_delivered;
+    proxy__wake(u->client);
+}
+
+static struct fragment *take_oldest(struct upstream *u)
+{
+    struct fragment *f = u->sent;
+    assert(f->state == FRAGMENT_SENT && u->client->in_flight > 0);
+    u->sent = f->next_sent;
+    if (u->sent == NULL) u->sent_tail = &u->sent;
+    u->client->in_flight--;
+    return f;
+}
+
+static void upstream_close(struct upstream *u)
+{
+    /* Requests that wait for their link to connect will still be sent, so they count as delivered. */
+    bool was_delivered = is_open(u) || u->was_delivered;
+    while (u->sent != NULL)
+        (was_delivered && u->sent->was_written ? fragment__outcome_unknown
+                                               : fragment__not_delivered)(take_oldest(u));
+    struct conn *c = u->client->conn;
+    if ((was_delivered || u->has_heard) && u->tracking != 0 && c != NULL && tracking_of(c) != NULL)
+        tracking_report(c, bytes_view(NULL, 0));
+    mux_close(&u->channel);
+    buf_free(&u->scripts);
+    buf_free(&u->in);
+    buf_free(&u->push);
+    mem_free(MEM_CONN, u, sizeof *u);
+}
+
+/* ---- Sending fragments. */
+
+/* Makes the other node track keys with the client's CLIENT TRACKING options. `is_late` means that
+ * changes may already have gone unnoticed. That matters only for BCAST, since a read brings the
+ * options along. */
+static void write_tracking(struct upstream *u, const struct proxy_job *j, bool is_late,
+                           struct buf *out)
+{
+    const struct conn *c = u->client->conn;
+    const struct tracking *t = proxy_is_one_address(c) ? tracking_of(c) : NULL;
+    /* A channel to this same node needs no BCAST tracking, because this node notifies the client
+     * directly. */
+    if (t != NULL && (t->how & TRACKING_BCAST) &&
+        topo_id_equal(u->node, c->worker->map->nodes[c->worker->map_me].info.id))
+        t = NULL;
+    if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
+    u->tracking = t != NULL ? t->version : 0;
+    if (t != NULL) peer__write_session(j, u, out); /* A member of 0.2 binds no workspace later. */
+    u->session.is_set = false;
+    tracking_write_for_peer(c, t, is_late && t != NULL && (t->how & TRACKING_BCAST), out);
+}
+
+static bool has_script(const struct upstream *u, const uint8_t *sha)
+{
+    for (size_t at = 0; at < u->scripts.len; at += SHA1_TEXT)
+        if (memcmp(u->scripts.data + at, sha, SHA1_TEXT) == 0) return true;
+    return false;
+}
+
+/* Sends the other node the text of the scripts that a forwarded request calls by hash, if this node
+ * has them. */
+static void write_scripts(struct upstream *u, const struct proxy_job *j, struct buf *out)
+{
+    for (size_t at = 0; at < j->scripts.len; at += SHA1_TEXT) {
+        struct bytes sha = bytes_view(j->scripts.data + at, SHA1_TEXT);
+        struct buf text = {.tag = MEM_CONN};
+        if (has_script(u, sha.data) || !script_text_of(sha, &text)) continue;
+        proxy_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
+        buf_free(&text);
+        if (u->scripts.len == SCRIPTS_MAX * SHA1_TEXT) u->scripts.len = 0;
+        buf_add_bytes(&u->scripts, sha);
+    }
+}
+
+/* A batch's request that is sent again has no claim, and must not run after the others have ended. */
+static void write_time_left(struct upstream *u, const struct proxy_job *j, struct buf *out)
+{
+    uint64_t until_ms = j->is_claimed && j->is_resent ? u->client->batch.until_ms : 0;
+    if (likely(u->until_ms == until_ms)) return;
+    uint64_t now_ms = reactor_mono_ms(&u->client->worker->shard.reactor);
+    char left[NUM_I64_TEXT_MAX];
+    size_t len = num_format_u64(left, until_ms > now_ms ? until_ms - now_ms : until_ms != 0);
+    proxy_write_command(out, (struct bytes[]){BYTES_LIT("@WITHIN"), bytes_view(left, len)}, 2);
+    u->until_ms = until_ms;
+}
+
+/* Writes the commands without a reply that must precede a fragment, and @ASKING. */
+static void write_preamble(struct upstream *u, const struct fragment *f, struct buf *out)
+{
+    if (u->fenced && u->sent == NULL) {
+        buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@RESUME\r\n"));
+        u->fenced = false;
+        /* After an error, send the session and the scripts again. The other node may have lacked
+         * the user and have it now, or may have forgotten a script. */
+        u->session.is_set = false;
+        u->scripts.len = 0;
+    }
+    if (f->job->flags & JOB_UNWATCH) buf_add_bytes(out, BYTES_LIT("*1\r\n$8\r\n@UNWATCH\r\n"));
+    write_tracking(u, f->job, false, out);
+    peer__write_session(f->job, u, out);
+    write_scripts(u, f->job, out);
+    write_time_left(u, f->job, out);
+    /* The EXEC may have a SELECT or HELLO. */
+    if ((f->job->flags & JOB_EXEC) && conn_pend_at(u->client->conn, f->job->pend)->join != NULL) {
+        u->session.is_set = false;
+        u->name = 0;
+    }
+    if (f->asking) buf_add_bytes(out, BYTES_LIT("*1\r\n$7\r\n@ASKING\r\n"));
+}
+
+static struct buf *empty_scratch(const struct upstream *u)
+{
+    struct buf *scratch = &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
+    scratch->tag = MEM_CONN;
+    scratch->len = 0;
+    return scratch;
+}
+
+static void write_unnumbered(struct upstream *u, struct bytes command)
+{
+    if (command.len == 0) return;
+    mux_write(&u->channel, command);
+    /* The number of commands is unknown here, and cannot exceed that of their bytes. */
+    u->is_numbered = false;
+    u->serial += command.len;
+    if (u->serial > *u->channel.serial) *u->channel.serial = u->serial;
+}
+
+void upstream__tell(struct upstream *u, const struct bytes *argv, uint32_t argc)
+{
+    if (u == NULL || !is_open(u)) return;
+    struct buf *command = empty_scratch(u);
+    proxy_write_command(command, argv, argc);
+    write_unnumbered(u, buf_bytes(command));
+}
+
+struct upstream *upstream__keep_reported(struct proxy_client *p, struct topo_id id)
+{
+    struct upstream *u = upstream_to(p, id);
+    if (!is_open(u) || u->sent != NULL) return u;
+    struct buf *commands = empty_scratch(u);
+    const struct proxy_job none = {.client = p, .map = p->worker->map};
+    write_tracking(u, &none, true, commands);
+    peer__write_session(&none, u, commands);
+    write_unnumbered(u, buf_bytes(commands));
+    return u;
+}
+
+static void write_fragment(struct upstream *u, struct fragment *f, bool has_successor)
+{
+    struct buf *preamble = empty_scratch(u);
+    write_preamble(u, f, preamble);
+    write_unnumbered(u, buf_bytes(preamble));
+    if (unlikely(f->inquires)) {
+        upstream__tell(
+            u,
+            (struct bytes[]){BYTES_LIT("@RECEIPT"), bytes_view(&f->question, sizeof f->question)},
+            2);
+    } else if (has_successor && (f->job->flags & JOB_HAS_RECEIPT) &&
+               f->job->map->marks_count == 0) {
+        inquiry__number(u, f);
+        mux_write(&u->channel, buf_bytes(&f->request));
+    } else {
+        write_unnumbered(u, buf_bytes(&f->request));
+    }
+}
+
+static void note_write(struct upstream *u, const struct slotmap *m)
+{
+    uint16_t group = m->nodes[slotmap_node_find(m, u->node)].group;
+    u->has_written = true;
+    if (group != SLOTMAP_NONE) proxy__note_write(u->client, m->groups[group].id);
+}
+
+void upstream__send(struct fragment *f, bool has_successor)
+{
+    assert(f->state == FRAGMENT_UNSENT);
+    struct proxy_client *p = f->job->client;
+    struct upstream *u = upstream_to(p, f->node);
+    if (u->lost && u->sent == NULL) u->was_delivered = false;
+    if (!f->inquires) f->question.ticket.channel = 0;
+    f->was_written = is_open(u);
+    if (f->was_written) write_fragment(u, f, has_successor);
+    if (f->was_written) mux_await(&u->channel, (f->job->flags & JOB_PIPELINED) && !f->inquires);
+    if (f->job->flags & JOB_BEGINS_TXN) away__find(p, f->node)->tag = u->tag;
+    f->state = FRAGMENT_SENT;
+    f->replies_due = f->inquires ? 1 : f->commands + f->asking;
+    f->reply.len = 0;
+    f->next_sent = NULL;
+    *u->sent_tail = f;
+    u->sent_tail = &f->next_sent;
+    p->in_flight++;
+    if (unlikely(!u->has_written) && (f->job->flags & JOB_WRITES)) note_write(u, f->job->map);
+    if (unlikely(f->job->flags & JOB_BLOCKS) && (p->conn->flags & CONN_EOF)) proxy__wake(p);
+}
+
+bool upstreams__unblock(struct conn *c, struct bytes error)
+{
+    bool sent = false;
+    if (!proxy_shows_blocked(c)) return false;
+    if (proxy__of(c)->jobs->flags & JOB_UNBLOCKED) return true;
+    for (struct upstream *u = proxy__of(c)->upstreams; u != NULL; u = u->next) {
+        if (u->sent == NULL || !is_open(u)) continue;
+        mux_unblock(&u->channel, error.len > 0);
+        proxy__of(c)->jobs->flags |= JOB_UNBLOCKED;
+        sent = true;
+    }
+    return sent;
+}
+
+/* ---- Receiving replies. */
+
+/* Chooses where a value goes. A fragment keeps its first error, or else its last reply. */
+static void begin_value(struct upstream *u, uint8_t type)
+{
+    struct fragment *f = u->sent;
+    u->scan = RESP_SCAN_ONE;
+    u->is_error = type == RESP_ERROR;
+    u->lost |= type != RESP_PUSH && f == NULL;
+    if (type == RESP_PUSH || f == NULL)
+        u->value = &u->push;
+    else
+        u->value = f->reply.len == 0 && (u->is_error || f->replies_due == 1) ? &f->reply : NULL;
+}
+
+/* A push is a message that the client has published, or an invalidation: the array of the changed keys, or
+ * nothing if all may have changed. Both reach the client after the replies that are under way. */
+static void end_value(struct upstream *u)
+{
+    struct conn *c = u->client->conn;
+    if (u->value != &u->push) {
+        u->fenced |= u->is_error;
+        if (--u->sent->replies_due == 0) fragment__answered(take_oldest(u));
+        return;
+    }
+    size_t head = dispatch_wire_head(buf_bytes(&u->push), &(int64_t){0});
+    if (!channel_take_back(c->worker, buf_bytes(&u->push)) && tracking_of(c) != NULL)
+        tracking_report(c, bytes_view(u->push.data + head, u->push.len - head));
+    buf_free(&u->push);
+}
+
+/* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
+ * for that. The parts of a search go soonest, because merging copies them. */
+static void limit_reply(struct upstream *u, struct conn *c)
+{
+    const struct proxy_job *j = u->sent->job;
+    if (j->scatter != NULL ? account_is_exhausted(c->unread.tenant)
+                           : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
+        buf_free(u->value);
+        buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
+        u->value = NULL;
+    } else if (account_is_flooded(c->unread.tenant)) {
+        u->lost = true;
+        conn_close_now(c);
+    }
+}
+
+/* A reply counts for the client's workspace while it arrives. One that is being passed on is bounded by
+ * credit. A request across nodes has its own budget, but that sees a reply only once it is whole. */
+static void add_to_value(struct upstream *u, struct bytes more)
+{
+    struct conn *c = u->client->conn;
+    uint64_t before = account_work_for(c->unread.tenant);
+    buf_add_bytes(u->value, more);
+    (void)account_work_for(before);
+    if (unlikely(c->unread.tenant != 0) && u->value != &u->push &&
+        u->value->len > SMALL_OUTPUT_BYTES && u->sent->merged == 0 && !u->sent->inquires &&
+        !conn_is_peer(c))
+        limit_reply(u, c);
+}
+
+/* Returns the bytes of `in` that it has used. */
+static size_t read_values(struct upstream *u, struct bytes in)
+{
+    size_t at = 0;
+    while (at < in.len) {
+        if (resp_scan_is_done(&u->scan)) begin_value(u, in.data[at]);
+        int64_t len = resp_scan(&u->scan, bytes_view(in.data + at, in.len - at));
+        if ((u->lost |= len < 0)) break;
+        if (u->value != NULL && len > 0) add_to_value(u, bytes_view(in.data + at, (size_t)len));
+        if (u->value != &u->push) u->silent_s = 0;
+        at += (size_t)len;
+        if (!resp_scan_is_done(&u->scan) || u->lost) break;
+        end_value(u);
+    }
+    return at;
+}
+
+void upstream__hear(struct mux_channel *ch, struct bytes data)
+{
+    struct upstream *u = container_of(ch, struct upstream, channel);
+    proxy__wake(u->client);
+    if (u->lost || u->client->conn == NULL) return;
+    u->has_heard = true;
+    if (u->in.len == 0) {
+        size_t taken = read_values(u, data);
+        if (taken < data.len) buf_add(&u->in, data.data + taken, data.len - taken);
+        return;
+    }
+    buf_add_bytes(&u->in, data);
+    size_t taken = read_values(u, buf_bytes(&u->in));
+    if (taken > 0) buf_consume(&u->in, taken);
+}
+
+/* ---- Credit. */
+
+static void wake_reader(const struct conn *c)
+{
+    if (proxy__of(c) != NULL) proxy__wake(proxy__of(c));
+}
+
+/* Returns true if what arrives on u would only pile up here. What this node needs for itself, and
+ * invalidations, never wait. */
+static bool must_wait(const struct upstream *u)
+{
+    const struct proxy_client *p = u->client;
+    struct conn *c = p->conn;
+    if (u->sent == NULL || u->sent->job->deliver != NULL) return false;
+    if (u->sent->job != p->jobs && p->unsent == 0) return true;
+    if (conn_takes_output(c)) return false;
+    /* The client may write its whole pipeline before it reads, so its socket is still read. */
+    conn_wait(c, WAIT_OUTPUT);
+    conn__throttle(c);
+    c->on_sent = wake_reader;
+    return true;
+}
+
+void upstreams__give_credit(struct proxy_client *p)
+{
+    for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
+        struct mux_channel *ch = &u->channel;
+        if (unlikely(ch->heard >= MUX_CREDIT_BYTES / 4) && ch->has_credit && is_open(u) &&
+            !must_wait(u))
+            mux_give_credit(ch);
+    }
+}
+
+void upstreams__poll(struct proxy_client *p)
+{
+    for (struct upstream **at = &p->upstreams; *at != NULL;) {
+        struct upstream *u = *at;
+        if (u->lost || p->conn == NULL) {
+            *at = u->next;
+            upstream_close(u);
+        } else {
+            at = &u->next;
+        }
+    }
+    if (p->conn != NULL && unlikely(p->conn->flags & CONN_EOF)) conn__recall(p->conn);
+}
+
+/* ---- Timeouts, checked once a second. */
+
+/* Returns true if the channel can move to a better way, and lose nothing. */
+static bool may_move(const struct upstream *u)
+{
+    const struct proxy_client *p = u->client;
+    return is_open(u) && mux_is_outdated(&u->channel) && u->sent == NULL && p->jobs == NULL &&
+           p->watch.tag != u->tag && p->txn_places.len == 0 && !p->listens && u->tracking == 0 &&
+           !conn_is_peer(p->conn);
+}
+
+void upstreams__move(struct proxy_client *p)
+{
+    for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
+        if (likely(!may_move(u))) continue;
+        u->lost = true;
+        proxy__wake(p);
+    }
+}
+
+static bool is_hopeless(const struct upstream *u)
+{
+    if (u->sent != NULL && u->sent->is_optional && u->silent_s > OPTIONAL_SILENT_S_MAX) return true;
+    return u->silent_s > SILENT_S_MAX && !proxy_blocks(u->client->conn);
+}
+
+void upstreams__cron(struct proxy_client *p)
+{
+    /* As on a single node, cancel a search one second after its client has closed its sending
+     * side. A recalled request gets as long for its answer. */
+    bool cancelled = p->saw_eof && p->jobs != NULL && (p->jobs->flags & (JOB_ASKS | JOB_UNBLOCKED));
+    p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
+    upstreams__move(p);
+    jobs__limit_bad_way(p);
+    for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
+        bool lacks_credit = u->channel.has_credit && u->channel.heard >= MUX_CREDIT_BYTES;
+        u->silent_s += u->sent != NULL && !lacks_credit;
+        if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
+        if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);
+        /* A graph statement, too, outlasts its client by only a second. */
+        if (p->saw_eof && u->silent_s > 1 && u->sent != NULL && u->sent->job == p->jobs)
+            (void)upstreams__unblock(p->conn, BYTES_LIT("-"));
+        if (cancelled || is_hopeless(u)) {
+            u->lost = true;
+            proxy__wake(p);
+        } else if (u->in.len == 0) {
+            buf_free(&u->in);
+        }
+    }
+}

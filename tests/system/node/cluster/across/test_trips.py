@@ -1,0 +1,243 @@
+"""Requests across nodes take few round trips, and wait in order (docs/operating/proxy.md)."""
+import itertools
+import time
+
+import pytest
+
+from moonlib.across import PROXY, apart, counter, is_idle, slot_of
+from moonlib.cluster import soon, start_cluster
+from moonlib.resp import encode, value_of
+from moonlib.together import until
+from system.node.cluster.across.test_faults import hold_at
+
+NUMBERS = itertools.count()
+
+
+@pytest.fixture(scope="module", name="cluster")
+def fixture_cluster():
+    with start_cluster(primaries=3, shards=2, args=PROXY) as cluster:
+        cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        yield cluster
+
+
+@pytest.fixture(name="front")
+def fixture_front(cluster):
+    """The node without keys."""
+    yield cluster.nodes[3]
+    cluster.nodes[3].call("DEBUG", "HOLD-COMMITS", "NONE")
+    soon(lambda: is_idle(cluster.nodes))
+
+
+def new_keys():
+    return apart(f"key{next(NUMBERS)}:")
+
+
+def multi(*commands):
+    return [("MULTI",), *commands, ("EXEC",)]
+
+
+def trips_of(front, commands):
+    """Returns the round trips before the last reply. Those of a TXN's own commands do not count."""
+    before = counter(front, "trips")
+    with front.client() as client:
+        assert not any(reply.startswith(b"-") for reply in client.pipeline_raw(commands))
+    return counter(front, "trips") - before
+
+
+@pytest.mark.parametrize("request_of, trips", [
+    (lambda a, b, c: [("MSET", a, 1, b, 1, c, 1)], 2),
+    (lambda a, b, c: [("MGET", a, b, c)], 2),
+    (lambda a, b, c: [("DEL", a, b, c)], 2),
+    (lambda a, b, c: multi(("INCR", a), ("INCR", b), ("INCR", c)), 2),
+    (lambda a, b, c: [("WATCH", a, b), *multi(("INCR", a), ("INCR", b))], 2),
+    (lambda a, b, c: multi(("INCR", a), ("INCR", b), ("GET", c)), 3),
+    (lambda a, b, c: [("TXN", "BEGIN"), ("SET", a, 1), ("SET", b, 1), ("TXN", "COMMIT")], 3)],
+    ids=["mset", "mget", "del", "multi", "watch", "multi that reads", "txn"])
+def test_round_trips(front, request_of, trips):
+    """A busy machine can add a message that keeps a part alive."""
+    soon(lambda: trips_of(front, request_of(*new_keys())) == trips)
+
+
+@pytest.mark.parametrize("idle", range(3))
+def test_a_part_that_was_expected_to_write_need_not(front, idle):
+    keys = new_keys()
+    front.call("MSET", *(word for i, key in enumerate(keys) if i != idle for word in (key, 1)))
+    assert [front.call("DEL", *keys), front.call("EXISTS", *keys)] == [2, 0]
+
+
+def test_a_client_that_leaves_after_its_reply_needs_no_recovery(cluster, front):
+    def recoveries_of_a_write():
+        before = sum(counter(node, "recoveries") for node in cluster.nodes)
+        with front.client() as client:
+            client.call("MSET", *(word for key in new_keys() for word in (key, 1)))
+        until(lambda: is_idle(cluster.nodes))
+        return sum(counter(node, "recoveries") for node in cluster.nodes) - before
+
+    soon(lambda: recoveries_of_a_write() == 0)
+
+
+def test_an_error_after_early_votes_leaves_nothing(cluster, front):
+    keys = new_keys()
+    for full in cluster.primaries:
+        full.call("CONFIG", "SET", "maxmemory", 1)
+        try:
+            assert "OOM" in front.error("MSET", *(word for key in keys for word in (key, 1)))
+        finally:
+            full.call("CONFIG", "SET", "maxmemory", 0)
+        assert front.call("EXISTS", *keys) == 0
+
+
+@pytest.mark.parametrize("read", ["search", "scan"])
+def test_a_read_without_keys_sees_a_commit_from_its_decision_on(cluster, front, read):
+    """The parts apply it once the hold ends, or by themselves because the read waits for them."""
+    keys = apart(read)
+    front.call("FT.CREATE", read, "PREFIX", 1, read, "SCHEMA", "t", "TAG")
+    hold_at("APPLY", front, cluster.primaries, [("HSET", key, "t", "x") for key in keys])
+    with cluster.primaries[0].client() as reader:
+        found, cursor = [], None
+        while read == "scan" and cursor != b"0":
+            cursor, more = reader.call("SCAN", cursor or 0, "MATCH", "scan*", "COUNT", 10_000)
+            found += more
+        found = found if read == "scan" else reader.call("FT.SEARCH", read, "*", "NOCONTENT")[1:]
+    assert sorted(found) == sorted(key.encode() for key in keys)
+
+
+def test_claims_are_granted_in_the_order_of_arrival(cluster, front):
+    """A client with an option of its own joins no batch."""
+    owner, (key, other, _) = cluster.primaries[0], new_keys()
+    front.call("RPUSH", key, *range(12))
+    clients = [cluster.nodes[i % 4].client() for i in range(12)]
+    owner.call("DEBUG", "LOCK-KEY", key, 1)
+    try:
+        for client in clients:
+            waits = counter(owner, "waits")
+            client.call("CLIENT", "NO-TOUCH", "ON")
+            client.send(encode(["LMPOP", 2, key, other, "LEFT"]))
+            until(lambda waits=waits: counter(owner, "waits") > waits)
+    finally:
+        owner.call("DEBUG", "LOCK-KEY", key, 0)
+    assert [int(value_of(client.read_raw())[1][0]) for client in clients] == list(range(12))
+
+
+def test_requests_for_a_hot_key_go_to_its_owner(cluster, front):
+    owner = cluster.primaries[0]
+
+    def commits_at_the_owner():
+        hot, commits, keys = new_keys()[0], counter(owner, "commits"), [new_keys()[1] for _ in range(6)]
+        clients = [cluster.nodes[1 + i % 3].client() for i in range(6)]
+        waits = counter(owner, "waits")
+        owner.call("DEBUG", "LOCK-KEY", hot, 1)
+        try:
+            for client, own in zip(clients, keys, strict=True):
+                client.pipeline([("MULTI",), ("INCR", hot), ("SET", own, "mine")])
+                client.send(encode(["EXEC"]))
+            until(lambda: counter(owner, "waits") >= waits + 2)
+        finally:
+            owner.call("DEBUG", "LOCK-KEY", hot, 0)
+        assert sorted(value_of(client.read_raw()) for client in clients) == [[n, b"OK"] for n in range(1, 7)]
+        assert front.call("MGET", *keys) == [b"mine"] * 6
+        return counter(owner, "commits") > commits
+
+    soon(commits_at_the_owner)
+
+
+def test_a_woken_client_looks_at_its_keys_at_once(cluster, front):
+    def trips_after_the_push():
+        keys = new_keys()
+        with front.client() as waiter:
+            waiter.send(encode(["BRPOP", *keys, 0]))
+            until(lambda: all("\nblocked_clients:1\r" in node.text("INFO", "clients") for node in cluster.primaries))
+            before = counter(front, "trips")
+            cluster.primaries[2].call("LPUSH", keys[2], "job")
+            assert waiter.read_raw() == encode([keys[2], "job"])
+        return counter(front, "trips") - before
+
+    soon(lambda: trips_after_the_push() == 4)
+
+
+@pytest.mark.parametrize("script, calls, most_trips", [
+    ("for i = 1, 10 do redis.call('INCR', KEYS[1 + i % 3]) end", 10, 4),
+    ("local sum = 0 for i = 1, 99 do sum = sum + redis.call('INCR', KEYS[1 + i % 3]) end return sum", 99, 9),
+    ("local gone = 0 for i = 1, 20000 do gone = gone + redis.call('DEL', KEYS[1] .. i) end return gone", 0, 40)])
+def test_the_calls_of_a_loop_share_their_round_trips(front, script, calls, most_trips):
+    def trips():
+        keys = new_keys()
+        count = trips_of(front, [("EVAL", script, 3, *keys)])
+        assert sum(int(value or 0) for value in front.call("MGET", *keys)) == calls
+        return count
+
+    soon(lambda: trips() <= most_trips)
+
+
+@pytest.mark.parametrize("script", [
+    "local seen = {} for i = 1, 300 do seen[i] = redis.call('INCRBY', KEYS[1 + i % 3], i) end return seen",
+    "while redis.call('INCR', KEYS[1]) < 10 do redis.call('INCR', KEYS[2]) end",
+    "local n = 1 for i = 1, 20 do n = redis.call('INCRBY', KEYS[1 + i % 3], n) end return n",
+    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then redis.call('INCR', KEYS[2]) end",
+    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 2 then redis.call('INCR', KEYS[2]) end",
+    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then error('wrong') end",
+    "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.call('INCR', KEYS[i]) end",
+    "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.pcall('INCR', KEYS[i]) end",
+    "for i = 1, 40 do redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[1]) redis.call('SET', KEYS[2], redis.call('GET', KEYS[1])) end",
+    "for i = 1, 5 do redis.call('INCR', KEYS[1]) end redis.call('TIME') return redis.call('INCR', KEYS[1])"])
+def test_a_wrong_guess_changes_no_result(front, script):
+    """The control has keys of one slot."""
+    def outcome(keys):
+        return front.connection.call_raw("EVAL", script, 3, *keys), front.call("MGET", *keys)
+
+    tag = new_keys()[0]
+    assert outcome(new_keys()) == outcome([f"{{{tag}}}{i}" for i in range(3)])
+
+
+def held_batch(cluster, front):
+    """Returns a client whose pipeline has its claims on two nodes and has not run, and its keys. A node may refuse claims, so this tries again."""
+    while True:
+        client, keys, end = front.client(), [key for _ in range(3) for key in new_keys()[:2]], time.monotonic() + 1
+        front.call("DEBUG", "HOLD-COMMITS", "BATCH")
+        client.send(b"".join(encode(["INCR", key]) for key in keys))
+        while time.monotonic() < end:
+            if all(counter(node, "parts") == 1 for node in cluster.primaries[:2]):
+                return client, keys
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        assert all(client.read_raw() for _ in keys)
+        until(lambda: is_idle(cluster.nodes))
+
+
+def test_a_scan_does_not_see_a_batch_in_part(cluster, front):
+    """It waits for the batch, or ends claims that have not been used."""
+    client, keys = held_batch(cluster, front)
+    cluster.primaries[0].call("SCAN", 0, "MATCH", "none")
+    assert not all(counter(node, "parts") for node in cluster.primaries[:2])
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    assert all(client.read_raw() == b":1\r\n" for _ in keys)
+
+
+def test_a_slot_move_that_begins_inside_a_batch_waits_for_it(cluster, front):
+    (client, keys), (_, source, target) = held_batch(cluster, front), cluster.primaries
+    slot = slot_of(keys[1])
+    source.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", target.id)
+    until(lambda: b"switching" in source.connection.call_raw("CLUSTER", "MIGRATION", "STATUS", "ALL") or counter(source, "parts") == 0)
+    front.call("DEBUG", "HOLD-COMMITS", "NONE")
+    assert [client.read_raw() for _ in keys] == [b":1\r\n"] * len(keys)
+    soon(lambda: target.call("CLUSTER", "COUNTKEYSINSLOT", slot) >= 1 and front.info()["migrations_active"] == "0")
+    assert front.call("MGET", *keys) == [b"1"] * len(keys)
+    target.call("CLUSTER", "MIGRATESLOTS", "SLOTSRANGE", slot, slot, "NODE", source.id)
+    soon(lambda: source.call("CLUSTER", "COUNTKEYSINSLOT", slot) >= 1 and front.info()["migrations_active"] == "0")
+    cluster.settle()
+
+
+@pytest.mark.full
+def test_a_request_that_has_lost_its_claim_does_not_run_after_the_later_ones_show(cluster, front):
+    (client, keys), (first, second, _) = held_batch(cluster, front), cluster.primaries
+    assert first.call("GET", keys[0]) is None  # It waits until the claims on that node lapse.
+    first.call("DEBUG", "LOCK-KEY", keys[0], 1)
+    try:
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        until(lambda: counter(second, "parts") == 0)
+        is_shown = second.call("GET", keys[1]) is not None
+    finally:
+        first.call("DEBUG", "LOCK-KEY", keys[0], 0)
+    has_run = client.read_raw() == b":1\r\n"
+    assert not (is_shown and has_run) and first.call("EXISTS", keys[0]) == has_run
