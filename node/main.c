@@ -10,12 +10,12 @@
 #include <unistd.h>
 
 #include "engines/child.h"
-#include "node/background.h"
-#include "node/commands.h"
 #include "node/config/config.h"
-#include "node/conn_memory.h"
+#include "node/core/background.h"
+#include "node/core/commands.h"
+#include "node/core/conn_memory.h"
+#include "node/core/worker_priv.h"
 #include "node/dispatch/dispatch.h"
-#include "node/worker_priv.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"

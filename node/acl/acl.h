@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_ACL_ACL_H
 #define MOON_NODE_ACL_ACL_H
 
-#include "node/session.h"
+#include "node/core/session.h"
 #include "shard/base/buf.h"
 #include "shard/exec/spec.h"
 

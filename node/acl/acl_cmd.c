@@ -2,14 +2,14 @@
  * users pauses the other workers. Afterwards every worker reviews its connections, and closes or
  * unblocks those that have lost a right that they are using. */
 #include "node/acl/acl_priv.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
+#include "node/core/text.h"
+#include "node/core/worker.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/subscribers.h"
-#include "node/text.h"
-#include "node/worker.h"
 #include "node/workspace/workspace.h"
 
 #define GENPASS_BITS_MAX 4096

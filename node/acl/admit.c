@@ -3,9 +3,9 @@
 #include "engines/search/rights.h"
 #include "engines/timeseries/commands.h"
 #include "node/acl/acl_priv.h"
+#include "node/core/oversized.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/erasures.h"
-#include "node/oversized.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/links.h"
 

@@ -7,9 +7,9 @@
 #include <unistd.h>
 
 #include "node/acl/acl_priv.h"
-#include "node/commands.h"
 #include "node/config/rows.h"
-#include "node/node.h"
+#include "node/core/commands.h"
+#include "node/core/node.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 

@@ -7,8 +7,8 @@
 #include "node/acl/acl_priv.h"
 #include "node/admin/client.h"
 #include "node/admin/info.h"
-#include "node/commands.h"
-#include "node/push.h"
+#include "node/core/commands.h"
+#include "node/core/push.h"
 #include "shard/base/log.h"
 
 #define SAME_MS 60000     /* Identical denials within this time share one entry. */

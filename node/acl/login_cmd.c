@@ -1,11 +1,11 @@
 /* node/acl/login_cmd.c: AUTH and HELLO, which run on the connection's worker. */
 #include "node/acl/acl.h"
 #include "node/admin/client.h"
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
 #include "node/config/config.h"
-#include "node/node.h"
-#include "node/text.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
+#include "node/core/node.h"
+#include "node/core/text.h"
 
 static void run_auth(struct call *c)
 {

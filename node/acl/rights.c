@@ -4,7 +4,7 @@
 #include <ctype.h>
 
 #include "node/acl/acl_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/base/arena.h"
 #include "shard/base/glob.h"
 #include "shard/exec/shard.h"

@@ -2,13 +2,13 @@
  * permission checks. Any worker reads them; they change only while the other workers are paused. */
 #include "engines/search/rights.h"
 #include "node/acl/acl_priv.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 #include "node/dispatch/dispatch.h"
-#include "node/worker.h"
 #include "node/workspace/workspace.h"
 
-/* Three ids are reserved and belong to no user; see node/session.h. */
+/* Three ids are reserved and belong to no user; see node/core/session.h. */
 #define USERS_COUNT_MAX (ACL_USERS_MAX - 3)
 
 static struct acl_user *by_id[ACL_USERS_MAX];

@@ -1,7 +1,7 @@
 /* node/admin/admin_cmd.c: TIME and LOLWUT, which run on the connection's worker. */
-#include "node/commands.h"
-#include "node/text.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/text.h"
+#include "node/core/worker.h"
 #include "version.h"
 
 static void run_time(struct call *c)

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_ADMIN_CLIENT_H
 #define MOON_NODE_ADMIN_CLIENT_H
 
-#include "node/conn.h"
+#include "node/core/conn.h"
 #include "shard/exec/exec.h"
 
 /* client_flags() writes the letters of the `flags` field of CLIENT LIST, or "N" if none apply. */

@@ -6,8 +6,8 @@
 #include "cluster/topology/route.h"
 #include "node/admin/client.h"
 #include "node/admin/pause.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "version.h"
 

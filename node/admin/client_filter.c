@@ -6,9 +6,9 @@
 #include <stdlib.h>
 
 #include "node/admin/client.h"
-#include "node/commands.h"
 #include "node/config/config.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 
 enum { IS, IS_NOT, SIDES };
 enum text {

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_ADMIN_CLIENT_FILTER_H
 #define MOON_NODE_ADMIN_CLIENT_FILTER_H
 
-#include "node/conn.h"
+#include "node/core/conn.h"
 
 struct client_filter;
 /* Parses the conditions from argv[from] on, all of which must hold. With `kills` it follows the

@@ -2,8 +2,8 @@
  * and the caller's worker merges the results. */
 #include "node/admin/client.h"
 #include "node/admin/client_filter.h"
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"
 

@@ -6,7 +6,7 @@
 
 #include "engines/json/text.h"
 #include "node/admin/spans.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/base/num.h"
 #include "shard/base/text_file.h"
 #include "shard/link/curl.h"

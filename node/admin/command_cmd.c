@@ -3,7 +3,7 @@
  * from key positions, so that a spec states each fact once. COMMAND DOCS is in command_docs.c. */
 #include "node/admin/categories.h"
 #include "node/admin/command_docs.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "shard/base/glob.h"
 #include "shard/exec/meter.h"

@@ -4,7 +4,7 @@
 #include "node/admin/command_docs.h"
 
 #include "node/admin/command_syntax.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 
 struct writer {

@@ -4,7 +4,7 @@
 
 #include "node/admin/info.h"
 #include "node/admin/slowlog.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 void commandstats_info(struct info_writer *w, const struct info_sums *t)
 {

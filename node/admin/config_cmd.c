@@ -5,13 +5,13 @@
 #include <stdio.h>
 
 #include "node/admin/slowlog.h"
-#include "node/commands.h"
 #include "node/config/config_priv.h"
 #include "node/config/tls.h"
+#include "node/core/commands.h"
+#include "node/core/secure.h"
+#include "node/core/worker.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
-#include "node/secure.h"
-#include "node/worker.h"
 #include "shard/base/glob.h"
 #include "shard/base/log.h"
 #include "shard/exec/meter.h"

@@ -2,11 +2,11 @@
  * connection's worker. Those about one shard or key are in shard/cmd/debug.c. */
 #include <stdio.h>
 
-#include "node/commands.h"
+#include "node/core/commands.h"
+#include "node/core/text.h"
+#include "node/core/worker.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
-#include "node/text.h"
-#include "node/worker.h"
 #include "shard/base/crc.h"
 #include "shard/db/cold.h"
 #include "shard/types/value.h"

@@ -4,8 +4,8 @@
  * runs: on another shard or node, or at EXEC. */
 #include <stdlib.h>
 
-#include "node/commands.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 #include "shard/exec/exec.h"
 #include "shard/types/hash.h"
 

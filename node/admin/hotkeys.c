@@ -11,8 +11,8 @@
 #include <sys/resource.h>
 
 #include "node/admin/slowlog.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
 
 #define KEYS_MAX 64
 #define KEYS_DEFAULT 10

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_ADMIN_HOTKEYS_H
 #define MOON_NODE_ADMIN_HOTKEYS_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Returns true while a session is collecting; every command is then reported to hotkeys_note().
  * Any thread may call it. */

@@ -4,8 +4,8 @@
 
 #include <stdio.h>
 
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "shard/resp/fields.h"
 
 /* ---- sums over the shards */

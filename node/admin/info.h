@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_ADMIN_INFO_H
 #define MOON_NODE_ADMIN_INFO_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/base/info.h"
 
 /* The counters of all shards, summed once per INFO by reading them in place. */

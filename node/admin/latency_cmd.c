@@ -7,8 +7,8 @@
 
 #include "node/admin/info.h"
 #include "node/admin/latency_timeline.h"
-#include "node/commands.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 
 struct latency_opts latency_opts;
 

@@ -7,9 +7,9 @@
 
 #include "node/admin/latency.h"
 #include "node/admin/latency_timeline.h"
-#include "node/commands.h"
-#include "node/text.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/text.h"
+#include "node/core/worker.h"
 
 enum event { EVENT_COMMAND, EVENT_FAST_COMMAND, EVENT_LOOP, EVENTS };
 static const char *const names[EVENTS] = {"command", "fast-command", "event-loop"};

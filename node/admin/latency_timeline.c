@@ -5,9 +5,9 @@
  * up. */
 #include "node/admin/latency_timeline.h"
 
-#include "node/commands.h"
 #include "node/config/config.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 
 #define INTERVAL_MS 5000
 #define SAMPLES (6u * 3600 * 1000 / INTERVAL_MS)

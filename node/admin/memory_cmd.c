@@ -3,9 +3,9 @@
 #include <stdio.h>
 
 #include "node/admin/memory.h"
-#include "node/commands.h"
 #include "node/config/config.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 #include "shard/types/engine_value.h"
 
 #define MIB (UINT64_C(1) << 20)

@@ -5,8 +5,8 @@
 
 #include "engines/search/settings.h"
 #include "node/admin/info.h"
-#include "node/commands.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 
 /* The built-in engines that are modules in Redis, where clients look for them in MODULE LIST.
  * Each is listed with the version whose commands Moon implements. */

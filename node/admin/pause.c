@@ -3,8 +3,8 @@
  * module's slot of conn.part. */
 #include "node/admin/pause.h"
 
+#include "node/core/push.h"
 #include "node/dispatch/dispatch.h"
-#include "node/push.h"
 #include "shard/script/script.h"
 
 /* Serialises changes of until_ms and `all`. */
@@ -177,7 +177,7 @@ void pause_end(struct call *c)
     worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool open_part(struct worker *w)
 {

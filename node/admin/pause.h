@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_ADMIN_PAUSE_H
 #define MOON_NODE_ADMIN_PAUSE_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 bool pause_on(void); /* Returns true during any pause. Any thread may call it. */
 /* The admission step of a pause. If it returns false, the connection waits and its request is

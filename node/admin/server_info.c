@@ -6,10 +6,10 @@
 #include <unistd.h>
 
 #include "node/admin/info.h"
-#include "node/cluster_hooks.h"
 #include "node/config/config.h"
-#include "node/secure.h"
-#include "node/text.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/secure.h"
+#include "node/core/text.h"
 #include "shard/exec/engines.h"
 #include "version.h"
 

@@ -13,8 +13,8 @@
 #include "node/admin/hotkeys.h"
 #include "node/admin/latency.h"
 #include "node/admin/spans.h"
-#include "node/commands.h"
-#include "node/text.h"
+#include "node/core/commands.h"
+#include "node/core/text.h"
 
 struct entry {
     struct entry *newer, *older;

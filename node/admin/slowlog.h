@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_ADMIN_SLOWLOG_H
 #define MOON_NODE_ADMIN_SLOWLOG_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 enum slowlog_kind { SLOWLOG_SLOW, SLOWLOG_LARGE_REQUEST, SLOWLOG_LARGE_REPLY, SLOWLOG_KINDS };
 

@@ -1,7 +1,7 @@
 /* node/admin/slowlog_cmd.c: SLOWLOG, and COMMANDLOG, which covers all three kinds of log. Every
  * worker answers with its entries, and the connection's worker merges them. */
 #include "node/admin/slowlog.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 #define GET_DEFAULT 10
 

@@ -2,7 +2,7 @@
  * connection's worker and travels through worker 0 to the control thread, which answers with OK,
  * an error or a table. */
 #include "node/agent/agent.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/resp/fields.h"
 
 #define COLUMNS_MAX 24u

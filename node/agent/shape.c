@@ -1,8 +1,8 @@
 /* node/agent/shape.c: parses a shape as CLUSTER AGENT SHAPE and the setting cluster-shape give
  * it. The control thread applies the setting at most once per process. */
 #include "node/agent/agent.h"
-#include "node/commands.h"
 #include "node/config/rows.h"
+#include "node/core/commands.h"
 #include "shard/base/log.h"
 #include "shard/resp/fields.h"
 

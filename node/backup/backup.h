@@ -4,7 +4,7 @@
 #define MOON_NODE_BACKUP_BACKUP_H
 
 #include "node/agent/flags.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/journal/ship.h"
 
 /* ---- The record of which slots this node owned when (timeline.c). Any worker may call these. */

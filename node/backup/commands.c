@@ -1,14 +1,14 @@
 /* node/backup/commands.c: the command specs with which moonctl backs up and restores a node;
  * BACKUP.STATE, BACKUP.HOLD, BACKUP.SEAL and BACKUP.NOTE; and the backup fields of INFO. They run on the
  * connection's worker. */
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 #include "cluster/topology/slotmap.h"
 #include "engines/rules/rules.h"
 #include "node/admin/info.h"
 #include "node/backup/backup.h"
-#include "node/cluster_hooks.h"
 #include "node/config/config.h"
+#include "node/core/cluster_hooks.h"
 #include "node/persistence/lives.h"
 #include "node/persistence/notes.h"
 #include "node/persistence/scrub.h"

@@ -8,7 +8,7 @@
 
 #include "engines/cdc/group.h"
 #include "engines/cdc/images.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/crc.h"
 #include "shard/base/steady.h"

@@ -1,6 +1,6 @@
 /* node/cdc/commands.c: the command specs and argument parsing of the CDC commands, on the
  * client's worker. It also implements CDC.APPLY, which runs on the key's shard. */
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 #include "engines/cdc/group.h"
 #include "engines/rules/rules.h"
@@ -8,7 +8,7 @@
 #include "node/cdc/client.h"
 #include "node/cdc/member.h"
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/log_stream.h"

@@ -14,8 +14,8 @@
 #include "node/cdc/member.h"
 #include "node/cdc/ticker.h"
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
-#include "node/push.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/push.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
 

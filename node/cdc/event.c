@@ -3,7 +3,7 @@
 #include "node/cdc/event.h"
 
 #include "engines/cdc/json.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/types/engine_value.h"
 #include "version.h"
 

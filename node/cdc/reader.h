@@ -6,7 +6,7 @@
 
 #include "node/cdc/event.h"
 #include "node/cdc/slots.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 enum cdc_verb {
     CDC_READ,

@@ -9,7 +9,7 @@
 
 #include "engines/cdc/group.h"
 #include "node/agent/flags.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Worker 0 calls this at the end of each event-loop iteration, in cluster mode. */
 void ticker_pass(struct worker *w);

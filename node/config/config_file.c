@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "node/config/config_priv.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/base/sandbox.h"
 
 static void add_quoted(struct buf *out, struct bytes text)

@@ -1,6 +1,6 @@
 /* node/config/hll.c: the settings of HyperLogLogs. They are parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
-#include "node/node.h"
+#include "node/core/node.h"
 
 static uint64_t sparse_max;
 

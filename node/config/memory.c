@@ -1,7 +1,7 @@
 /* node/config/memory.c: the settings of memory: its limit, eviction, and how freed memory
  * returns to the system. They are parsed at startup and by CONFIG SET. */
 #include "node/config/rows.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/base/budget.h"
 #include "shard/exec/compaction.h"
 #include "shard/offload/stats.h"

@@ -4,9 +4,9 @@
 #include <stdio.h>
 #include <sys/resource.h>
 
-#include "node/client_evict.h"
 #include "node/config/config_priv.h"
-#include "node/node.h"
+#include "node/core/client_evict.h"
+#include "node/core/node.h"
 #include "shard/base/num.h"
 
 /* ---- Parsing and printing lists of addresses */

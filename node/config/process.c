@@ -3,8 +3,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "node/background.h"
 #include "node/config/config_priv.h"
+#include "node/core/background.h"
 #include "shard/base/cpu.h"
 
 NAMES(permit_names, {"no", DEBUG_NO}, {"local", DEBUG_LOCAL}, {"yes", DEBUG_YES});

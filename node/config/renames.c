@@ -3,8 +3,8 @@
  * settings are known. */
 #include <stdio.h>
 
-#include "node/commands.h"
 #include "node/config/config_priv.h"
+#include "node/core/commands.h"
 
 static struct rename {
     struct buf from, to;

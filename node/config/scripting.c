@@ -1,7 +1,7 @@
 /* node/config/scripting.c: the settings of scripts and functions. They are parsed at startup and
  * by CONFIG SET. */
 #include "node/config/rows.h"
-#include "node/node.h"
+#include "node/core/node.h"
 
 static int64_t busy_ms; /* 0 means no limit. */
 

@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "node/config/config_priv.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/base/text_file.h"
 #include "version.h"
 

@@ -1,4 +1,4 @@
-/* node/config/tls.c: the TLS settings for clients (node/secure.h) and for the cluster bus. They
+/* node/config/tls.c: the TLS settings for clients (node/core/secure.h) and for the cluster bus. They
  * are parsed at startup and by CONFIG SET. */
 #include "node/config/tls.h"
 

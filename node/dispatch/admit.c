@@ -3,8 +3,8 @@
  * few tests. */
 #include "node/dispatch/admit.h"
 
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch_priv.h"
 #include "node/dispatch/erasures.h"
 #include "shard/base/log.h"

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_ADMIT_H
 #define MOON_NODE_DISPATCH_ADMIT_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Admits a request of c. With ADMISSION_RUN it is then run, or queued in MULTI. */
 enum admission admit__request(struct worker *w, struct conn *c, struct request *rq);

@@ -5,7 +5,7 @@
 #ifndef MOON_NODE_DISPATCH_ASK_HELD_H
 #define MOON_NODE_DISPATCH_ASK_HELD_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/engine.h"
 
 static inline bool ask_is_query(const struct cmd_spec *spec)

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_BACKPRESSURE_H
 #define MOON_NODE_DISPATCH_BACKPRESSURE_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* A larger request travels as a heap block, and the ring carries only its address. */
 #define REQUEST_INLINE_MAX (16u << 10)

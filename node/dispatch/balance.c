@@ -330,7 +330,7 @@ COLD static void send_off(struct worker *w)
     }
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static void begin_iteration(struct worker *w)
 {

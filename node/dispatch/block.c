@@ -884,7 +884,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool open_part(struct worker *w)
 {

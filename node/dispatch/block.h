@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_BLOCK_H
 #define MOON_NODE_DISPATCH_BLOCK_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 struct blocked;
 struct block_note;

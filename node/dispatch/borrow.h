@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_BORROW_H
 #define MOON_NODE_DISPATCH_BORROW_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Returns true if we now have that shard's token, until borrow__give_back(). Returns false if
  * the shard is busy or cannot be borrowed now; send it a message instead. */

@@ -9,9 +9,9 @@
  * would be taken for the reply to the next one. */
 #include <unistd.h>
 
-#include "node/commands.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/worker.h"
 #include "shard/base/limits.h"
 #include "shard/exec/running.h"
 #include "shard/rt/sock.h"

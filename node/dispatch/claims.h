@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_CLAIMS_H
 #define MOON_NODE_DISPATCH_CLAIMS_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* A claim also locks this hash, for requests that may use any key of the slot. */
 static inline uint64_t claim_of_slot(uint16_t slot)

@@ -3,7 +3,7 @@
  * connection has few at a time. */
 #include "node/dispatch/commit_wait.h"
 
-#include "node/push.h"
+#include "node/core/push.h"
 #include "shard/resp/value.h"
 
 /* A connection's output from stream offset `from` on waits for these WAL positions, and for those

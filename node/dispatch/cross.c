@@ -4,10 +4,10 @@
  *
  * Its reply waits until everything that it read and wrote on those shards is before the cut, where
  * recovery would keep it (commit_wait.h). */
+#include "node/core/push.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/push.h"
 #include "shard/exec/evict.h"
 
 /* Postpones c's request until a shard whose WAL lags has caught up. It sends that shard an empty

@@ -4,8 +4,8 @@
 
 #include <stdio.h>
 
-#include "node/cluster_hooks.h"
 #include "node/config/config.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_DISPATCH_DISPATCH_H
 #define MOON_NODE_DISPATCH_DISPATCH_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/engine.h"
 #include "shard/script/script.h"
 

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_DISPATCH_ERASURES_H
 #define MOON_NODE_DISPATCH_ERASURES_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 extern const char *(*erasures_user_name)(uint16_t user); /* node/acl sets it. */
 

@@ -1,5 +1,5 @@
 /* Connection commands that ask one worker or all of them: worker_everywhere(), worker_ask() and
- * worker_ask_all() (node/worker.h). The call is one struct everywhere, which is passed by address.
+ * worker_ask_all() (node/core/worker.h). The call is one struct everywhere, which is passed by address.
  * Each worker writes to its own output buffer, and the last answer runs the join function, which
  * merges the outputs, on the connection's worker. */
 #include "node/dispatch/backpressure.h"

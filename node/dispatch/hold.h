@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_DISPATCH_HOLD_H
 #define MOON_NODE_DISPATCH_HOLD_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 enum hold_result {
     HOLD_TAKEN,

@@ -1,9 +1,9 @@
 /* Requests between workers: sending them, taking them into the batch, and publishing them at the
  * end of a loop iteration. A message carries a copy of its arguments, so the receiving thread
  * never reads the sender's buffers. */
+#include "node/core/push.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/push.h"
 
 /* Limits the large requests taken from peers per batch. A request that is taken must run, so
  * this bounds what a batch adds to the WAL. */

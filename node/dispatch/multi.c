@@ -13,8 +13,8 @@
  * for them, and runs them in their places among the data commands (ask_held.h). In a cluster
  * they may need other nodes. They then run afterwards, and EXEC is refused if that could change
  * their answers. */
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
@@ -964,7 +964,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table multi_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool open_part(struct worker *w)
 {

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_MULTI_PRIV_H
 #define MOON_NODE_DISPATCH_MULTI_PRIV_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/base/budget.h"
 
 struct multi {

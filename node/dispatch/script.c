@@ -9,15 +9,15 @@
  * while waiting for the right. */
 #include "node/dispatch/script.h"
 
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
+#include "node/core/push.h"
+#include "node/core/text.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch_priv.h"
-#include "node/push.h"
-#include "node/text.h"
 
 #define SOON_SPINS 1000u
 #define COLD_LATELY_MS 10000u

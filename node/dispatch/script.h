@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_DISPATCH_SCRIPT_H
 #define MOON_NODE_DISPATCH_SCRIPT_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Returns true if rq needs a value that is on disk. The request is then postponed with WAIT_DISK,
  * unless c is NULL. */

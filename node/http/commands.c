@@ -2,7 +2,7 @@
  * /api/v1/batch. It runs on the thread of the HTTP connection. */
 #include "node/http/http_priv.h"
 
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/base/base64.h"
 #include "shard/resp/reply.h"
 

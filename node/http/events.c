@@ -3,7 +3,7 @@
  * it opens. */
 #include "node/http/http_priv.h"
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 #define HISTORY_SAMPLES 900u
 #define INTERVAL_MS 1000

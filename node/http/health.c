@@ -2,7 +2,7 @@
  * shard, because a restart helps neither a busy node nor one that is loading. */
 #include "node/http/http_priv.h"
 
-#include "node/node.h"
+#include "node/core/node.h"
 
 bool http__read_info(struct exchange *x, const char *section, struct buf *out)
 {

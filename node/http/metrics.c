@@ -6,8 +6,8 @@
 #include <math.h>
 #include <stdio.h>
 
-#include "node/commands.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 
 #define SAME ""
 /* The fields of INFO with this prefix add up to the resident size. */

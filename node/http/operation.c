@@ -14,8 +14,8 @@
 
 #include "node/cluster/member/bus.h"
 #include "node/config/tls.h"
+#include "node/core/node.h"
 #include "node/http/child.h"
-#include "node/node.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/rt/sock.h"

@@ -7,9 +7,9 @@
 #include <unistd.h>
 
 #include "node/admin/info.h"
-#include "node/certificates.h"
 #include "node/cluster/member/cluster.h"
 #include "node/config/tls.h"
+#include "node/core/certificates.h"
 #include "shard/base/hash.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"

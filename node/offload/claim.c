@@ -1,7 +1,7 @@
 /* Carries claims between workers. A claim lists the offloaded keys on one shard that a connection
  * is about to use. That shard reads and pins their values on its own thread, and then sends the
  * claim back. */
-#include "node/node.h"
+#include "node/core/node.h"
 #include "node/offload/offload_priv.h"
 #include "shard/base/account.h"
 #include "shard/base/budget.h"

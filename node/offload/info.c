@@ -1,7 +1,7 @@
 /* The disk offload fields of INFO memory. Any worker sums them from all shards' counters. */
 #include "node/admin/info.h"
 
-#include "node/node.h"
+#include "node/core/node.h"
 #include "node/offload/offload_priv.h"
 
 static struct tier_stats sum_stats(void)

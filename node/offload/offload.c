@@ -6,10 +6,10 @@
 #include <errno.h>
 
 #include "engines/queue/dead_letters.h"
+#include "node/core/node.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/script.h"
-#include "node/node.h"
 #include "node/offload/offload_priv.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/budget.h"

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 #define MOON_NODE_OFFLOAD_OFFLOAD_PRIV_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/offload/tier.h"
 #include "shard/rt/inbox.h"
 

@@ -14,9 +14,9 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "node/node.h"
+#include "node/core/node.h"
+#include "node/core/worker.h"
 #include "node/persistence/log_check.h"
-#include "node/worker.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 #include "shard/base/thread.h"

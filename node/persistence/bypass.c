@@ -10,7 +10,7 @@
 
 #include "engines/engines.h"
 #include "engines/workspace/records.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/base/hash.h"
 #include "shard/base/num.h"
 #include "shard/base/slot.h"

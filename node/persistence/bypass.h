@@ -11,7 +11,7 @@
 #ifndef MOON_NODE_PERSISTENCE_BYPASS_H
 #define MOON_NODE_PERSISTENCE_BYPASS_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 struct shard_replay;
 

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_PERSISTENCE_CHECKPOINT_H
 #define MOON_NODE_PERSISTENCE_CHECKPOINT_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 struct checkpoint_opts {
     uint32_t percentage;  /* auto-aof-rewrite-percentage; 0 turns automatic checkpoints off. */

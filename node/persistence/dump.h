@@ -5,7 +5,7 @@
 #ifndef MOON_NODE_PERSISTENCE_DUMP_H
 #define MOON_NODE_PERSISTENCE_DUMP_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* The results of dump_begin(). Call the functions below on worker 0, unless a comment says
  * otherwise. */

@@ -5,12 +5,12 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
+#include "node/core/worker_priv.h"
 #include "node/dispatch/commit_wait.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/log_check.h"
 #include "node/persistence/saving.h"
-#include "node/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/journal/checkpoint.h"

@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/node.h"
-#include "node/worker.h"
+#include "node/core/node.h"
+#include "node/core/worker.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 #include "shard/base/text_file.h"

@@ -6,7 +6,7 @@
 
 #include <signal.h>
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* ---- Helpers with which import/start.c adds load phases between NODE_OPENS and NODE_READIES. */
 

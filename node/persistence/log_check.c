@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/disk.h"
 #include "node/persistence/load.h"

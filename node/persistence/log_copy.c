@@ -9,7 +9,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "node/persistence/log_check.h"
 #include "node/persistence/notes.h"
 #include "shard/base/time_text.h"

@@ -2,13 +2,13 @@
  * restart after a kill would. Worker 0 opens the live WAL read-only and replays it while the
  * other workers are paused. The WAL is validated before any key is dropped. */
 #include "engines/temporal/temporal.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/log_check.h"
-#include "node/worker.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
 #include "shard/exec/rename.h"

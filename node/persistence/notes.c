@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "node/config/config.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/base/thread.h"

@@ -5,7 +5,7 @@
 #include "cluster/topology/slotmap.h"
 #include "engines/temporal/temporal.h"
 #include "node/config/config.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/journal/follow.h"
 
 static atomic_bool keeps_values;

@@ -1,8 +1,8 @@
 /* node/persistence/save_cmd.c: SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SHUTDOWN. Worker 0
  * starts all snapshots, so the client's worker forwards the request to it. */
 #include "node/cluster/member/handover.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump.h"
 

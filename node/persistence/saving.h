@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_PERSISTENCE_SAVING_H
 #define MOON_NODE_PERSISTENCE_SAVING_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 struct saving {
     /* Starts the snapshot on every shard and returns. It is called with all shards paused and no

@@ -1,7 +1,7 @@
 /* node/persistence/settings.c: the table of settings for the WAL and RDB files. The
  * configuration code reads it at startup and for CONFIG GET and SET. */
 #include "node/config/rows.h"
-#include "node/node.h"
+#include "node/core/node.h"
 #include "node/persistence/bypass.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/load.h"

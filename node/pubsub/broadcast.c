@@ -5,7 +5,7 @@
  * publishes them. As in Redis, a disconnected node misses messages. */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 

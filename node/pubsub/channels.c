@@ -3,11 +3,11 @@
  * byte. */
 #include "node/pubsub/channels.h"
 
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
+#include "node/core/push.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/pubsub_priv.h"
-#include "node/push.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 #include "shard/resp/value.h"
@@ -360,7 +360,7 @@ uint64_t channel_count_in_script(const struct request *rq)
     return audience_of(kind, hash_bytes(rq->argv[1]), rq->argv[1]).subscribers;
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool open_part(struct worker *w)
 {

@@ -6,7 +6,7 @@
 #include "node/pubsub/subscribers.h"
 
 /* Sends a message to the channel's subscribers on this node, and for CHANNEL_PLAIN to those of
- * matching patterns. Returns their number. node/push.h says when it arrives. Without subscribers
+ * matching patterns. Returns their number. node/core/push.h says when it arrives. Without subscribers
  * it costs only a lookup. */
 uint64_t channel_publish(struct worker *w, enum channel_kind kind, struct bytes channel,
                          struct bytes message);

@@ -1,7 +1,7 @@
 /* The commands SUBSCRIBE, UNSUBSCRIBE and their variants, PUBLISH and PUBSUB. They run on the
  * connection's worker, and use the subscription tables in subscribers.c. */
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "node/workspace/workspace.h"

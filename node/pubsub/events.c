@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/pubsub/channels.h"
 #include "node/pubsub/pubsub_priv.h"
 #include "shard/base/scope.h"

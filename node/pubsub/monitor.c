@@ -1,10 +1,10 @@
 /* MONITOR: streams every command of every shard to the monitoring connections. It costs nothing
  * while there are none. The worker that admits a command formats its line, and sends its lines
  * once per loop iteration. */
-#include "node/commands.h"
+#include "node/core/commands.h"
+#include "node/core/push.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/book.h"
-#include "node/push.h"
 
 #define KEEP_BYTES (64u << 10)
 
@@ -179,7 +179,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table monitor_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool open_part(struct worker *w)
 {

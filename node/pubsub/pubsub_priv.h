@@ -2,7 +2,7 @@
 #ifndef MOON_NODE_PUBSUB_PUBSUB_PRIV_H
 #define MOON_NODE_PUBSUB_PUBSUB_PRIV_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/exec/spec.h"
 
 /* ---- The pub/sub commands (channels_cmd.c) */

@@ -9,10 +9,10 @@
 
 #include <stdio.h>
 
-#include "node/commands.h"
+#include "node/core/commands.h"
+#include "node/core/push.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/matcher.h"
-#include "node/push.h"
 #include "shard/base/account.h"
 #include "shard/base/hash.h"
 
@@ -304,7 +304,7 @@ static void channel_leave_all(struct conn *c)
         channel_leave_kind(c, kind, NULL, NULL);
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 /* Returns the memory of c's subscriptions. The channel names are not counted, because other
  * connections may share them. */

@@ -4,9 +4,9 @@
 #ifndef MOON_NODE_PUBSUB_SUBSCRIBERS_H
 #define MOON_NODE_PUBSUB_SUBSCRIBERS_H
 
+#include "node/core/worker.h"
 #include "node/pubsub/book.h"
 #include "node/pubsub/matcher.h"
-#include "node/worker.h"
 
 enum channel_kind { CHANNEL_PLAIN, CHANNEL_PATTERN, CHANNEL_SHARD, CHANNEL_KEYS, CHANNEL_KINDS };
 

@@ -5,9 +5,9 @@
 
 #include <pthread.h>
 
+#include "node/core/push.h"
 #include "node/pubsub/book.h"
 #include "node/pubsub/tracking.h"
-#include "node/push.h"
 #include "shard/base/account.h"
 #include "shard/base/hash.h"
 

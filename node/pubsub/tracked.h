@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_PUBSUB_TRACKED_H
 #define MOON_NODE_PUBSUB_TRACKED_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 extern struct tracked_opts {
     int64_t keys_max; /* The tracking-table-max-keys setting; 0 means no limit. */

@@ -8,12 +8,12 @@
 #include <stdlib.h>
 
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/push.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracked.h"
-#include "node/push.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/db/reserved.h"
@@ -593,7 +593,7 @@ void tracking_leave(struct conn *c)
     conn_review(c);
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool free_old(struct task *t, uint32_t budget_us)
 {

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_PUBSUB_TRACKING_H
 #define MOON_NODE_PUBSUB_TRACKING_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 enum tracking_how {
     /* The client is notified of all keys with its prefixes, whatever it has read. */

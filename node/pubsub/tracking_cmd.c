@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "node/admin/client.h"
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/pubsub/subscribers.h"
 #include "node/pubsub/tracking.h"
 #include "node/workspace/workspace.h"

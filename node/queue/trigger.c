@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "node/acl/acl.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/pubsub/channels.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/log.h"

@@ -1,8 +1,8 @@
 /* node/replication/cmd.c: the command specs of replication, and the handlers of ROLE and CLIENT
  * IMPORT-SOURCE. They run on the client's worker. */
 #include "node/admin/client.h"
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/follow.h"

@@ -7,7 +7,7 @@
 #include "node/admin/memory.h"
 #include "node/admin/pause.h"
 #include "node/config/config.h"
-#include "node/conn_memory.h"
+#include "node/core/conn_memory.h"
 #include "node/dispatch/block.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/backlog.h"

@@ -5,7 +5,7 @@
 
 #include "engines/search/settings.h"
 #include "engines/temporal/temporal.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/disk.h"
 #include "node/replication/options.h"

@@ -5,7 +5,7 @@
 #ifndef MOON_NODE_REPLICATION_ROLE_H
 #define MOON_NODE_REPLICATION_ROLE_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Sets the node's role, while the workers are paused or the node is loading. A replica refuses
  * writes with READONLY, releases clients in blocking pops, and neither expires nor evicts keys:

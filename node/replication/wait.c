@@ -3,8 +3,8 @@
  * so a write need not record its position in the connection. */
 #include "node/replication/wait.h"
 
-#include "node/cluster_hooks.h"
 #include "node/config/config.h"
+#include "node/core/cluster_hooks.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/role.h"

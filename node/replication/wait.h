@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_REPLICATION_WAIT_H
 #define MOON_NODE_REPLICATION_WAIT_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 #define WAIT_DEMOTED                                                                               \
     "-UNBLOCKED force unblock from blocking operation, instance state changed (master -> "         \

@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "node/cluster/member/cluster.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/persistence/aside.h"
 #include "node/replication/group/facts.h"
 #include "node/site/compare.h"

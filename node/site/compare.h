@@ -2,7 +2,7 @@
 #ifndef MOON_NODE_SITE_COMPARE_H
 #define MOON_NODE_SITE_COMPARE_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Goes on describing the worker's shard, if an import wants that. Call it once a second. */
 void site_compare_cron(struct worker *w);

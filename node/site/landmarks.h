@@ -4,7 +4,7 @@
 #define MOON_NODE_SITE_LANDMARKS_H
 
 #include "cluster/topology/slotmap.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 void landmarks_open(void); /* Installs the hooks that add landmarks to the stream. */
 /* Adds a landmark to the stream. The caller holds the backlog lock. */

@@ -5,7 +5,7 @@
 #define MOON_NODE_SITE_SITE_H
 
 #include "cluster/topology/topology.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 #define SITE_ITEM "site"
 #define SITE_NAME_BYTES 48u

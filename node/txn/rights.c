@@ -3,8 +3,8 @@
  * depend only on keys, channels and options. */
 #include "node/txn/rights.h"
 
-#include "node/commands.h"
-#include "node/worker.h"
+#include "node/core/commands.h"
+#include "node/core/worker.h"
 
 #define WORD_BYTES_MAX 24u /* An argument longer than this cannot be an option or a key count. */
 

@@ -3,7 +3,7 @@
 #ifndef MOON_NODE_TXN_RIGHTS_H
 #define MOON_NODE_TXN_RIGHTS_H
 
-#include "node/conn.h"
+#include "node/core/conn.h"
 
 void txn_rights_note(struct buf *list, const struct conn *c, const struct request *rq);
 /* Returns NULL, or the error for the first write that is no longer allowed. */

@@ -12,8 +12,8 @@
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/migration/migration.h"
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask.h"
 #include "node/dispatch/ask_held.h"
@@ -716,7 +716,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table txn_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 void transactions_info(struct info_writer *w, const struct info_sums *t)
 {

@@ -4,7 +4,7 @@
 #define MOON_NODE_TXN_TXN_H
 
 #include "engines/txn/draft.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 bool txn_is_commit(const struct cmd_spec *spec);
 bool txn_reads_committed(const struct conn *c);

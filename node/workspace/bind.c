@@ -3,9 +3,9 @@
  * up in the catalog of the connection's own shard. */
 #include <stdio.h>
 
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
@@ -236,7 +236,7 @@ static void cron(struct worker *w, int64_t now_ms)
     task_wake(&w->shard.reactor.tasks, &p->purge);
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static bool init(void)
 {

@@ -3,7 +3,7 @@
 #include "engines/search/aggregate/cursors.h"
 #include "engines/search/records.h"
 #include "engines/temporal/temporal.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/workspace/workspace_priv.h"
 
 #define RECORDS_BYTES 512u /* WAL space for one change of the workspace catalog. */

@@ -1,8 +1,8 @@
 /* QUERY LIST and QUERY KILL. They run on the connection's thread and ask no shard, so they work
  * while a query occupies one. A connection in a workspace sees only that workspace's queries.
  * At the one address they cover all nodes. */
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/running.h"
 

@@ -2,7 +2,7 @@
  * it knows whether a key is new. OPS is checked on the connection's worker. */
 #include <stdio.h>
 
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/workspace/workspace_priv.h"
 #include "shard/base/veto.h"
 #include "shard/exec/evict.h"

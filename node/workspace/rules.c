@@ -1,8 +1,8 @@
 /* The rewrites that keep each command inside a workspace, mostly by prefixing its arguments. The
  * `workspace` field of a command's spec selects the rule. The tables are built at startup, and
  * any worker reads them. */
-#include "node/commands.h"
 #include "node/config/config.h"
+#include "node/core/commands.h"
 #include "node/workspace/workspace_priv.h"
 
 #define ADDED_ARGS_MAX 3u

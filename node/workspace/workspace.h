@@ -5,7 +5,7 @@
 #define MOON_NODE_WORKSPACE_WORKSPACE_H
 
 #include "engines/workspace/workspace.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/base/scope.h"
 
 static inline bool workspace_is_bound(const struct conn *c)

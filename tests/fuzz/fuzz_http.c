@@ -1,6 +1,6 @@
 /* Feeds each input to every parser of the admin port. A request must mean the same however it is
  * split, a command must become one whole RESP array, and a reply must become valid JSON. */
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/http/commands.h"
 #include "node/http/frame.h"
 #include "node/http/request.h"

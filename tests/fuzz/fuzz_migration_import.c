@@ -3,7 +3,7 @@
  * and slot, so that it reaches its command. There must be no invalid memory access, and all values
  * must be consistent and in the slots being imported. */
 #include "node/cluster/migration/export.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/resp/fields.h"
 #include "tests/fuzz/without_main.h"
 

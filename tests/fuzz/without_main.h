@@ -3,7 +3,7 @@
 #ifndef MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 #define MOON_TESTS_FUZZ_WITHOUT_MAIN_H
 
-#include "node/node.h"
+#include "node/core/node.h"
 
 struct node node;
 

@@ -6,7 +6,7 @@
 #include "engines/txn/draft.h"
 #include "node/cluster/placement/families.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/dispatch.h"
 #include "node/dispatch/forward.h"
 #include "shard/resp/value.h"
@@ -474,7 +474,7 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
 bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms);
 void wake__pass(struct attempt *a); /* Ends its turns. */
 
-/* ---- The hooks of `across` (node/cluster_hooks.h), and their like. */
+/* ---- The hooks of `across` (node/core/cluster_hooks.h), and their like. */
 bool across_is_on(const struct conn *c);
 bool across_wants_script(struct conn *c, const struct request *rq);
 bool across_wants_sort(const struct conn *c, const struct request *rq);

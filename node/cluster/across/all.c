@@ -3,7 +3,7 @@
  * claims, and is valid if no key that it covers has come or gone. */
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/migration/migration.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/workspace/workspace.h"
 #include "shard/cmd/db_args.h"
 #include "shard/db/hidden.h"

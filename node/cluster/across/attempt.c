@@ -220,7 +220,7 @@ void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, ui
     attempt__await(a, j);
 }
 
-/* ---- Hooks that the worker calls (node/part.h) */
+/* ---- Hooks that the worker calls (node/core/part.h) */
 
 static void go_on(struct worker *w)
 {

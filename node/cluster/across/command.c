@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "node/cluster/across/across_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/cmd/sort.h"
 #include "shard/cmd/stream_args.h"
 

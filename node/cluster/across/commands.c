@@ -1,7 +1,7 @@
 /* node/cluster/across/commands.c: what operators see of transactions across nodes: CLUSTER TRANSACTIONS and
  * the fields of INFO. DEBUG HOLD-COMMITS lets tests stop a commit between two steps.
  * `moonctl restore` sends BACKUP.FINISH to its temporary nodes. */
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 #include "node/admin/info.h"
 #include "node/cluster/across/across_priv.h"

@@ -2,7 +2,7 @@
  * fiber, and each of its calls goes to the primary of its keys. Nothing takes effect before the
  * commit, so a script that cannot finish leaves nothing behind. */
 #include "node/cluster/across/across_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/pubsub/channels.h"
 #include "node/txn/txn.h"
 #include "node/workspace/workspace.h"

@@ -8,7 +8,7 @@
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/migration/migration.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/claims.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/flow.h"

@@ -7,7 +7,7 @@
 
 #include "node/acl/acl.h"
 #include "node/cluster/across/across_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/cmd/mpop_args.h"
 #include "shard/cmd/stream_args.h"
 

@@ -3,7 +3,7 @@
 #include <stdio.h>
 
 #include "node/cluster/across/across_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 void wire__add_chunk(struct buf *out, struct bytes chunk)
 {

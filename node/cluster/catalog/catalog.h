@@ -13,7 +13,7 @@
 #ifndef MOON_NODE_CLUSTER_CATALOG_CATALOG_H
 #define MOON_NODE_CLUSTER_CATALOG_CATALOG_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Returns true if the request changes a definition and the cluster keeps its definitions in the
  * Raft log. */

@@ -4,7 +4,7 @@
  * have applied it. */
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/cluster/member/handover.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "shard/base/scope.h"
 

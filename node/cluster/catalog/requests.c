@@ -4,7 +4,7 @@
  * that `maxmemory` does not refuse, since the cluster has already decided. */
 #include "engines/search/records.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
 

@@ -8,8 +8,8 @@
 
 #include "node/cluster/catalog/tags.h"
 #include "node/cluster/placement/families.h"
-#include "node/commands.h"
 #include "node/config/rows.h"
+#include "node/core/commands.h"
 #include "node/site/site.h"
 #include "shard/base/num.h"
 

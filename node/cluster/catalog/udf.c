@@ -9,7 +9,7 @@
 #include "engines/graph/udf/udf.h"
 #include "node/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/replication/group/link.h"
 #include "shard/resp/value.h"
 #include "shard/script/library.h"

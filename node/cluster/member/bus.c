@@ -6,9 +6,9 @@
 
 #include <stdio.h>
 
-#include "node/certificates.h"
 #include "node/cluster/member/cluster.h"
 #include "node/config/tls.h"
+#include "node/core/certificates.h"
 #include "shard/rt/sock.h"
 
 /* Copies of the bind addresses, because the control thread reads them while CONFIG SET may change

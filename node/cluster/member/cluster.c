@@ -13,7 +13,7 @@
 #include "node/cluster/member/sizes.h"
 #include "node/cluster/member/watchdog.h"
 #include "node/cluster/migration/migration.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/claims.h"
 #include "node/replication/group/flow.h"
 #include "shard/base/log.h"

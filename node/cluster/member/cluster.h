@@ -11,7 +11,7 @@
 #include "cluster/topology/route.h"
 #include "cluster/topology/show.h"
 #include "node/config/config.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 #define CLUSTER_SEEDS_MAX 32u
 struct cluster_seed {

@@ -10,11 +10,11 @@
 #include "node/cluster/member/change.h"
 #include "node/cluster/member/cluster_priv.h"
 #include "node/cluster/migration/migration.h"
-#include "node/cluster_hooks.h"
-#include "node/commands.h"
+#include "node/core/cluster_hooks.h"
+#include "node/core/commands.h"
+#include "node/core/text.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
-#include "node/text.h"
 #include "shard/rt/sock.h"
 
 #define SHOWN_BYTES 128 /* An error quotes at most this much of an argument. */

@@ -2,7 +2,7 @@
  * rules would alter (fence.h). It runs on the request's worker. */
 #include "node/cluster/member/fence.h"
 
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/dispatch.h"
 #include "shard/base/crc.h"

@@ -5,7 +5,7 @@
 #define MOON_NODE_CLUSTER_MEMBER_FENCE_H
 
 #include "engines/rules/rules.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 extern struct cluster_fence {
     bool is_up;     /* New requests for fenced keys wait. */

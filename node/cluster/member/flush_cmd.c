@@ -3,7 +3,7 @@
  * keys are deleted as by UNLINK, so replicas, indexes, history and change capture need to know
  * nothing of these commands. */
 #include "node/cluster/member/cluster.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/exec/exec.h"
 
 #define ERR_SLOT "ERR Invalid or out of range slot"

@@ -6,7 +6,7 @@
 #include "node/cluster/member/cluster_priv.h"
 #include "node/cluster/member/durability.h"
 #include "node/cluster/member/group.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 static const char *const standing_names[] = {
     [TOPO_OUTSIDE] = "behind", [TOPO_IN_SYNC] = "in-sync", [TOPO_ELIGIBLE] = "eligible"};

@@ -6,7 +6,7 @@
  * are signalled through the same counter as new slot maps, so the request path checks only that
  * one. */
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 
 #include <semaphore.h>
 #include <stdio.h>

@@ -3,7 +3,7 @@
 #define MOON_NODE_CLUSTER_MEMBER_SIZES_H
 
 #include "cluster/agent/size.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Any thread may call these functions. sizes_ask() requests a measurement and returns a ticket.
  * With that ticket, sizes_read() fills in SLOT_COUNT sizes, or returns false while some shard has

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 
 #include "node/cluster/member/cluster.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "shard/base/glob.h"
 #include "shard/exec/meter.h"
 #include "shard/types/value.h"

@@ -2,7 +2,7 @@
  * slot moves: it runs, waits, or gets ASK, TRYAGAIN or MOVED. */
 #include "node/acl/acl.h"
 #include "node/cluster/migration/migration_priv.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/borrow.h"
 #include "node/dispatch/dispatch.h"

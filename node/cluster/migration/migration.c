@@ -5,7 +5,7 @@
 
 #include "engines/temporal/temporal.h"
 #include "node/cluster/migration/migration_priv.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/claims.h"
 #include "node/dispatch/dispatch.h"
 #include "shard/exec/links.h"

@@ -20,7 +20,7 @@
 #ifndef MOON_NODE_CLUSTER_MIGRATION_MIGRATION_H
 #define MOON_NODE_CLUSTER_MIGRATION_MIGRATION_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* ---- Functions for any thread. */
 /* Makes all workers run an event-loop iteration, in which they adopt the newest map. */

@@ -5,7 +5,7 @@
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/links.h"
 #include "node/cluster/mux/mux_priv.h"
-#include "node/push.h"
+#include "node/core/push.h"
 #include "node/replication/group/flow.h"
 #include "shard/rt/tls.h"
 

@@ -4,7 +4,7 @@
 #define MOON_NODE_CLUSTER_MUX_MUX_H
 
 #include "cluster/topology/slotmap.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 #define MUX_CREDIT_BYTES (1u << 20)
 

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_CLUSTER_PLACEMENT_FAMILIES_H
 #define MOON_NODE_CLUSTER_PLACEMENT_FAMILIES_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 #include "shard/base/kinship.h"
 
 #define FAMILIES_MAX 64u

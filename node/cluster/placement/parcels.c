@@ -9,7 +9,7 @@
 #include "engines/temporal/temporal.h"
 #include "node/acl/acl.h"
 #include "node/cluster/placement/placement_priv.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/dispatch.h"
 #include "node/replication/group/flow.h"

@@ -16,7 +16,7 @@
 #ifndef MOON_NODE_CLUSTER_PLACEMENT_PLACEMENT_H
 #define MOON_NODE_CLUSTER_PLACEMENT_PLACEMENT_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 enum placement_phase { /* These numbers are stored in the Raft log. */
                        PLACEMENT_IDLE,

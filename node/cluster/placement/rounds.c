@@ -1,7 +1,7 @@
 /* node/cluster/placement/rounds.c: the rounds, and the steps of the fence (node/cluster/member/fence.h), which
  * every node takes whether it has keys or not. Worker 0 begins them. */
 #include "node/cluster/placement/placement_priv.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/barrier.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"

@@ -39,7 +39,7 @@
 #include "node/admin/client.h"
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/dispatch.h"

@@ -9,7 +9,7 @@
 #include "cluster/topology/slotmap.h"
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/mux/mux.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/receipt.h"
 #include "shard/base/buf_array.h"
 #include "shard/engine.h"
@@ -560,7 +560,7 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
  * SLOT_COUNT bytes of MEM_REPLY. */
 bool *proxy_foreign_slots(const struct worker *w);
 
-/* ---- The hooks of `one_address` (node/cluster_hooks.h), and their like. */
+/* ---- The hooks of `one_address` (node/core/cluster_hooks.h), and their like. */
 bool proxy_searches_other_nodes(const struct worker *w);
 bool proxy_is_asked_for(const struct conn *c);
 bool proxy_is_standalone(const struct conn *c);

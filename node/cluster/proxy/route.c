@@ -8,7 +8,7 @@
 #include "node/cluster/migration/migration.h"
 #include "node/cluster/placement/families.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/admit.h"
 #include "node/dispatch/ask_held.h"
 #include "node/dispatch/block.h"

@@ -9,7 +9,7 @@
 
 #include "node/acl/acl.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/workspace/workspace.h"
 
 /* The commands about a node that @SCOPE can send to another member. They neither use keys nor

@@ -4,7 +4,7 @@
 #include <stdio.h>
 
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 
 static_assert(TOPOLOGY_NODES_MAX < SLOTMAP_NONE % SLOT_COUNT, "each group has an entry of its own");
 

@@ -6,8 +6,8 @@
 
 #include "cluster/control/meta.h"
 #include "node/cluster/member/cluster.h"
-#include "node/cluster_hooks.h"
 #include "node/config/rows.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/dispatch.h"
 #include "node/pubsub/channels.h"
 #include "shard/base/log.h"

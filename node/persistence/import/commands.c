@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "engines/search/records.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import.h"
 #include "node/persistence/import/import_priv.h"

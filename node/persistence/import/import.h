@@ -7,7 +7,7 @@
 
 #include <signal.h>
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* ---- The startup code in node/persistence/load.c calls these functions. */
 

@@ -2,7 +2,7 @@
  * file and builds the keys of its own slots. It skips the others, which only takes reading their
  * lengths. */
 #include "engines/temporal/temporal.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/persistence/dump_record.h"
 #include "node/persistence/import/import_priv.h"
 #include "node/persistence/load.h"

@@ -3,7 +3,7 @@
 #include <inttypes.h>
 
 #include "node/admin/client.h"
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/replication/group/client.h"
 #include "shard/base/num.h"
 

@@ -5,7 +5,7 @@
  *
  * The offsets that replies need are read when they reach the commit wait, which is after their commands
  * have run on whichever shard. */
-#include "node/cluster_hooks.h"
+#include "node/core/cluster_hooks.h"
 #include "node/dispatch/block.h"
 #include "node/dispatch/claims.h"
 #include "node/replication/group/client.h"

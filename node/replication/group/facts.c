@@ -3,9 +3,9 @@
 #include "node/replication/group/facts.h"
 
 #include "node/admin/info.h"
+#include "node/core/worker.h"
 #include "node/replication/group/wire.h"
 #include "node/replication/options.h"
-#include "node/worker.h"
 #include "shard/base/xxh3.h"
 #include "shard/db/reserved.h"
 #include "shard/ds/hll.h"

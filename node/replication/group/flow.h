@@ -20,7 +20,7 @@
 #define MOON_NODE_REPLICATION_GROUP_FLOW_H
 
 #include "cluster/failover/orders.h"
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* ---- The control thread calls these functions; cluster/failover/orders.h describes the orders. */
 void flow_obey(const struct group_orders *orders);

@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "node/commands.h"
+#include "node/core/commands.h"
 #include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import.h"
 #include "node/pubsub/channels.h"

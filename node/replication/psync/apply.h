@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_APPLY_H
 #define MOON_NODE_REPLICATION_PSYNC_APPLY_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Looks up the command and hashes its key. The result's `spec` is NULL if the command is unknown
  * or has the wrong arity. Any thread may call it. */

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_CONTROL_H
 #define MOON_NODE_REPLICATION_PSYNC_CONTROL_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 /* Sets up worker 0's PSYNC work. Returns false after logging the reason. */
 MUST_CHECK bool control_open(void);

@@ -4,7 +4,7 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_FAILOVER_CMD_H
 #define MOON_NODE_REPLICATION_PSYNC_FAILOVER_CMD_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 void failover_run(struct call *c);
 bool failover_runs(void);

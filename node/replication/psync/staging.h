@@ -5,7 +5,7 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_STAGING_H
 #define MOON_NODE_REPLICATION_PSYNC_STAGING_H
 
-#include "node/worker.h"
+#include "node/core/worker.h"
 
 struct staged_key {
     struct db_key key; /* key.name.data is not set until the key is built. */

@@ -240,7 +240,7 @@ static void run_barriers(struct worker *w)
     if (rc != RC_OK) saving->failed(rc);
 }
 
-/* This follows the order of pass() in node/worker.c. */
+/* This follows the order of pass() in node/core/worker.c. */
 static void pass(void *ctx)
 {
     struct worker *w = ctx;

@@ -6,8 +6,8 @@
 
 #include <cmocka.h>
 
-#include "node/commands.h"
-#include "node/node.h"
+#include "node/core/commands.h"
+#include "node/core/node.h"
 #include "shard/base/assert.h"
 
 /* ---- Stand-ins for main.c's symbols, which these tests do not use */

@@ -15,10 +15,10 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "node/commands.h"
 #include "node/config/config.h"
-#include "node/push.h"
-#include "node/worker_priv.h"
+#include "node/core/commands.h"
+#include "node/core/push.h"
+#include "node/core/worker_priv.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
 #include "tests/lib/draws.h"

@@ -7,8 +7,8 @@
 #include <cmocka.h>
 
 #include "node/acl/acl_priv.h"
-#include "node/commands.h"
-#include "node/node.h"
+#include "node/core/commands.h"
+#include "node/core/node.h"
 #include "shard/base/arena.h"
 #include "shard/base/assert.h"
 #include "shard/exec/shard.h"

@@ -1,0 +1,1130 @@
+/* Input and output of a connection, on its worker. Input is parsed in place in the receive
+ * buffer, and leftovers are copied once. Replies are appended to `out`, or to `held` while an
+ * earlier answer from another shard is outstanding. There is one send per connection and loop
+ * iteration, for which the buffers are swapped rather than copied. */
+#include "node/core/conn.h"
+
+#include <pthread.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "node/config/config.h"
+#include "node/core/commands.h"
+#include "node/core/oversized.h"
+#include "node/core/push.h"
+#include "node/core/secure.h"
+#include "node/dispatch/block.h"
+#include "node/dispatch/dispatch.h"
+#include "shard/base/account.h"
+#include "shard/base/log.h"
+#include "shard/offload/stats.h"
+#include "shard/rt/sock.h"
+
+/* Reading from the socket pauses when this much input is waiting to run. */
+#define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
+#define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
+/* A larger `held` buffer is compacted once most of it has been sent. */
+#define HELD_TIDY_BYTES (64u << 10)
+#define PIECE_BYTES_MIN (256u << 10)
+/* Output of this size is sent without waiting for further answers. */
+#define LINGER_BYTES_MAX (16u << 10)
+/* Longest wait for further answers before a send: a few iterations of a busy shard. */
+#define LINGER_NS_MAX 200000u
+/* A connection with this little input is not closed for the memory that its workspace takes. */
+#define SMALL_INPUT_BYTES (4u << 10)
+#define FEW_REQUESTS 4u
+#define TINY_OUTPUT_BYTES 512u
+#define ERR_CLOSES                                                                                 \
+    "-OOM the connections of this workspace take too much memory, so this one is closed. Read "    \
+    "replies and messages sooner, or have the quota raised with WS QUOTA id BYTES n\r\n"
+#define ERR_REPLY_DROPPED                                                                          \
+    "-IOERR the command has run, but the unread replies of this workspace leave no memory for "    \
+    "its reply. Read them, or have the quota raised with WS QUOTA id BYTES n\r\n"
+
+bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
+const struct authority *authority;
+
+/* ---- Opening and closing a connection */
+
+static void on_data(struct io_stream *s, const uint8_t *data, size_t len);
+static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len);
+static void on_sealed(struct io_stream *s, const uint8_t *data, size_t len);
+static void on_close(struct io_stream *s, int32_t err);
+static void on_sealed_close(struct io_stream *s, int32_t err);
+static void on_sent(struct io_stream *s, int32_t err);
+static void on_gone(struct io_stream *s);
+static const struct io_stream_events conn_events = {
+    .on_data = on_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
+static const struct io_stream_events early_events = {
+    .on_data = on_early_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
+static const struct io_stream_events tls_events = {
+    .on_data = on_sealed, .on_close = on_sealed_close, .on_sent = on_sent, .on_gone = on_gone};
+
+static uint32_t take_index(struct worker *w)
+{
+    if (w->conns_free_count == 0) {
+        uint32_t old = w->conns_cap, cap = old == 0 ? 64 : old * 2;
+        w->conns = mem_resize(MEM_CONN, w->conns, old * sizeof *w->conns, cap * sizeof *w->conns);
+        w->conns_free = mem_resize(MEM_CONN, w->conns_free, old * sizeof *w->conns_free,
+                                   cap * sizeof *w->conns_free);
+        memset(w->conns + old, 0, (cap - old) * sizeof *w->conns);
+        for (uint32_t i = cap; i > old; i--)
+            w->conns_free[w->conns_free_count++] = i - 1;
+        w->conns_cap = cap;
+    }
+    return w->conns_free[--w->conns_free_count];
+}
+
+static void enlist(struct conn *c)
+{
+    struct worker *w = c->worker;
+    c->index = take_index(w);
+    w->conns[c->index] = c;
+    stat_bump32(&w->conns_count, 1);
+}
+
+static void delist(const struct conn *c)
+{
+    struct worker *w = c->worker;
+    w->conns[c->index] = NULL;
+    w->conns_free[w->conns_free_count++] = c->index;
+    stat_bump32(&w->conns_count, UINT32_MAX);
+}
+
+bool conn_is_local(const struct conn *c)
+{
+    /* Another node forwards for a client that may be on any machine. */
+    if (c->flags & CONN_PEER) return false;
+    return (c->flags & CONN_UNIX) || strncmp(c->peer, "127.", 4) == 0 ||
+           strncmp(c->peer, "[::1]", 5) == 0;
+}
+
+struct conn_traits conn_traits(const struct conn *c)
+{
+    struct conn_traits t = {.user = ""};
+    FOR_PARTS (p, conn_describe)
+        p->conn_describe(c, &t);
+    return t;
+}
+
+void conn_review(struct conn *c)
+{
+    if (c->flags & CONN_CLOSING) return;
+    struct conn_traits t = conn_traits(c);
+    bool on = t.all_inspected || t.subscriber || t.tracks || (c->session.access & ACCESS_SCOPED);
+    c->flags = on ? c->flags | CONN_INSPECTED : c->flags & ~(uint32_t)CONN_INSPECTED;
+    c->inspected_for_now = t.all_inspected;
+}
+
+static void inspect_for_now(struct conn *c, void *unused)
+{
+    (void)unused;
+    c->flags |= CONN_INSPECTED;
+    c->inspected_for_now = true;
+}
+
+void conn_inspect_all(struct worker *w)
+{
+    worker_each_conn(w, inspect_for_now, NULL);
+}
+
+void conn_choose_cluster_ids(void)
+{
+    uint64_t bits;
+    rng_secret(&bits, sizeof bits);
+    atomic_store(&node.next_client_id, bits >> 13 | UINT64_C(1) << 51);
+}
+
+static struct conn *conn_new(struct worker *w, struct io *io, uint32_t kind)
+{
+    struct conn *c = mem_zalloc(MEM_CONN, sizeof *c);
+    c->stream.events = kind == CONN_TLS ? &tls_events
+                       : node_loading() ? &early_events
+                                        : &conn_events;
+    c->worker = w;
+    c->io = io;
+    c->flags = kind;
+    c->id = atomic_fetch_add_explicit(&node.next_client_id, 1, memory_order_relaxed);
+    c->session = (struct session){.proto = 2};
+    buf_init(&c->in, MEM_CONN);
+    buf_init(&c->out, MEM_CONN);
+    buf_init(&c->sending, MEM_CONN);
+    buf_init(&c->held, MEM_CONN);
+    c->pieces_tail = &c->pieces;
+    c->output_fits = OUT_PAUSE_BYTES;
+    c->deal = w->deal - (w->index >= atomic_load_explicit(&node.active, memory_order_relaxed));
+    c->created_ms = c->active_ms = reactor_now_ms(&w->shard.reactor);
+    return c;
+}
+
+static void begin_service(struct conn *c)
+{
+    enlist(c);
+    if (c->flags & CONN_TLS) secure_open(c);
+    FOR_PARTS (p, conn_opened)
+        p->conn_opened(c);
+    conn_review(c);
+    if (tier_settings.in_use) c->flags |= CONN_OFFLOADS;
+}
+
+struct conn *conn__open_carried(struct worker *w, struct io *io, const char *peer)
+{
+    struct conn *c = conn_new(w, io, 0);
+    c->stream.fd = -1;
+    c->pinned = true;
+    (void)snprintf(c->peer, sizeof c->peer, "%s", peer);
+    begin_service(c);
+    return c;
+}
+
+struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
+{
+    struct conn *c = conn_new(w, w->shard.io, kind);
+    sock_peer_name(fd, c->peer, sizeof c->peer);
+    sock_local_name(fd, c->local, sizeof c->local);
+    if (kind != CONN_UNIX) {
+        sock_set_nodelay(fd);
+        sock_set_keepalive(fd, config.tcp_keepalive_s);
+    }
+    enum rc rc = w->shard.io->ops->stream_open(w->shard.io, &c->stream, fd);
+    if (rc != RC_OK) {
+        log_warning("net", "cannot receive on an accepted connection: %s{error}", rc_text(rc));
+        (void)close(fd);
+        mem_free(MEM_CONN, c, sizeof *c);
+        atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
+        return NULL;
+    }
+    stat_bump(&w->shard.stats.connections_received, 1);
+    begin_service(c);
+    return c;
+}
+
+void conn__move(struct conn *c, struct worker *to)
+{
+    assert(worker_is_self(c->worker) && worker_is_held(to) && c->pends_count == 0);
+    struct worker *from = c->worker;
+    enum rc rc = io_stream_open(to->shard.io, &c->stream, c->stream.fd);
+    if (rc != RC_OK) {
+        rc = io_stream_open(from->shard.io, &c->stream, c->stream.fd);
+        /* Reopening on the old worker cannot fail: the stream reuses the I/O slot that it has just
+         * freed. */
+        assert(rc == RC_OK);
+        return;
+    }
+    delist(c);
+    c->worker = to;
+    c->io = to->shard.io;
+    enlist(c);
+    conn_review(c);
+}
+
+void conn__adopt_tls(struct conn *c, struct tls *tls)
+{
+    c->stream.events = &tls_events;
+    c->flags |= CONN_TLS;
+    secure_adopt(c, tls);
+}
+
+static void free_text(char *text)
+{
+    if (text != NULL) mem_free(MEM_CONN, text, strlen(text) + 1);
+}
+
+/* Moves the oldest queued chunk of output into c->sending. */
+static void take_piece(struct conn *c)
+{
+    struct out_piece *p = c->pieces;
+    buf_free(&c->sending);
+    c->sending = p->bytes;
+    c->pieces_bytes -= p->bytes.len;
+    c->pieces = p->next;
+    if (c->pieces == NULL) c->pieces_tail = &c->pieces;
+    mem_free(MEM_CONN, p, sizeof *p);
+}
+
+static void on_gone(struct io_stream *s)
+{
+    struct conn *c = container_of(s, struct conn, stream);
+    secure_free(c);
+    work_memory_release(&c->unread);
+    buf_free(&c->in);
+    buf_free(&c->out);
+    while (c->pieces != NULL)
+        take_piece(c);
+    buf_free(&c->sending);
+    buf_free(&c->held);
+    buf_free(&c->preface);
+    mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
+    mem_free(MEM_CONN, c->far_bytes, node.shards * sizeof *c->far_bytes);
+    free_text(c->session.name);
+    free_text(c->session.lib_name);
+    free_text(c->session.lib_ver);
+    mem_free(MEM_CONN, c, sizeof *c);
+}
+
+void conn_close_now(struct conn *c)
+{
+    if (c->flags & CONN_CLOSING) return;
+    struct worker *w = c->worker;
+    for (struct conn **link = &w->dirty; c->flags & CONN_DIRTY; link = &(*link)->dirty_next) {
+        if (*link != c) continue;
+        *link = c->dirty_next;
+        break;
+    }
+    dispatch_conn_closes(c);
+    /* The worker may be walking its ready list or its batch, so c stays in them. Both walks skip a
+     * closing connection, and settle() in worker.c unlinks it. */
+    c->flags = (c->flags & (CONN_READY | CONN_UNIX | CONN_FIN)) | CONN_CLOSING;
+    for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
+        (*closed)(c);
+    c->pends_count = c->waits = 0;
+    delist(c);
+    if (c->io == w->shard.io) atomic_fetch_sub_explicit(&node.clients, 1, memory_order_relaxed);
+    if (!(c->flags & CONN_READY)) io_stream_close(c->io, &c->stream);
+}
+
+void conn_close_after_reply(struct conn *c)
+{
+    c->flags |= CONN_CLOSE_AFTER_REPLY;
+    conn__dirty(c);
+}
+
+size_t conn_memory_bytes(const struct conn *c)
+{
+    size_t of_parts = 0;
+    FOR_PARTS (p, conn_bytes)
+        of_parts += p->conn_bytes(c);
+    return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
+           c->pends_cap * sizeof *c->pends + of_parts;
+}
+
+/* ---- Growing a connection's buffers, at the cost of its workspace */
+
+bool conn__try_room(const struct conn *c, struct buf *b, size_t more)
+{
+    uint64_t before = account_work_for(c->unread.tenant);
+    bool has_room = buf_try_room(b, more);
+    (void)account_work_for(before);
+    return has_room;
+}
+
+__attribute__((noinline)) static void grow(const struct conn *c, struct buf *b, size_t more)
+{
+    uint64_t before = account_work_for(c->unread.tenant);
+    (void)buf_grow(b, more);
+    (void)account_work_for(before);
+}
+
+static inline void add(const struct conn *c, struct buf *b, const void *data, size_t len)
+{
+    if (unlikely(b->cap - b->len < len)) grow(c, b, len);
+    buf_add(b, data, len);
+}
+
+static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest);
+
+/* Closes c after its replies so far and an error. `what` is plural. */
+static COLD void close_for_memory(struct conn *c, const char *what)
+{
+    if (c->flags & CONN_CLOSE_AFTER_REPLY) return;
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of its workspace "
+                "take too much memory",
+                (unsigned long long)c->id, c->peer, what);
+    /* A peer's client would take the error for the reply to a request that may have run. */
+    if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, BYTES_LIT(ERR_CLOSES), BYTES_LIT(""));
+    conn_close_after_reply(c);
+}
+
+/* ---- Receiving and parsing input */
+
+void conn__ready(struct conn *c)
+{
+    if ((c->flags & (CONN_READY | CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) || c->waits != 0) return;
+    c->flags |= CONN_READY;
+    c->drained = false;
+    c->ready_next = NULL;
+    *c->worker->ready_tail = c;
+    c->worker->ready_tail = &c->ready_next;
+}
+
+static bool is_blocked(const struct conn *c)
+{
+    return c->waits != 0 || (c->flags & CONN_CLOSE_AFTER_REPLY);
+}
+
+static bool blocks_elsewhere(const struct conn *c)
+{
+    return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
+}
+
+/* True if c's socket must still be read although its requests wait. A client in a blocking command
+ * may write a lot before it reads, or plan to unblock itself from another connection. A client
+ * whose replies exceed the work budget may read them only after it has written its whole
+ * pipeline. */
+static bool is_read_on(const struct conn *c)
+{
+    return unlikely((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || blocks_elsewhere(c)) &&
+           !conn__memory_is_short(c) && account_has_room(c->unread.tenant, (int64_t)c->in.cap);
+}
+
+/* Pauses reading if much input is waiting. A single larger request is read to its end, since
+ * none of it can run before that. */
+static void pause_if_long(struct conn *c)
+{
+    size_t waiting = c->in.len - c->in_done;
+    if (c->flags & CONN_RECV_PAUSED) return;
+    if (waiting < IN_PAUSE_BYTES && !(is_blocked(c) && account_is_exhausted(c->unread.tenant)))
+        return;
+    if (!is_blocked(c) && waiting < c->parser.bytes_wanted) return;
+    if (is_read_on(c)) return;
+    c->flags |= CONN_RECV_PAUSED;
+    io_stream_pause(c->io, &c->stream);
+}
+
+/* True if all earlier requests have been dispatched, and a large one is still arriving. */
+static bool awaits_large_request(const struct conn *c)
+{
+    return c->parser.bytes_wanted >= FREE_REQUEST_BYTES && c->parsed == 0 && !is_blocked(c) &&
+           c->in.len - c->in_done < c->parser.bytes_wanted;
+}
+
+void conn__throttle(struct conn *c)
+{
+    if (unlikely(awaits_large_request(c))) oversized_check(c, 0);
+    bool blocked = is_blocked(c) && !is_read_on(c);
+    if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= IN_PAUSE_BYTES / 2) {
+        pause_if_long(c);
+        return;
+    }
+    if (!(c->flags & CONN_RECV_PAUSED) || blocked) return;
+    c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
+    io_stream_resume(c->io, &c->stream);
+}
+
+static inline void copy_chunk(struct conn *c)
+{
+    if (c->chunk != NULL) add(c, &c->in, c->chunk, c->chunk_len);
+    c->chunk = NULL;
+}
+
+/* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
+__attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
+{
+    if (bytes <= SMALL_INPUT_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
+        return true;
+    close_for_memory(c, "waiting requests");
+    return false;
+}
+
+/* Gives up the input that may_keep_input() has refused. c does not wait for earlier replies, because
+ * it would keep its memory meanwhile. */
+static COLD void drop_input(struct conn *c)
+{
+    c->chunk = NULL;
+    if (c->pends_count > 0 || conn_output_bytes(c) > SMALL_OUTPUT_BYTES) conn_close_now(c);
+}
+
+static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
+{
+    struct conn *c = container_of(s, struct conn, stream);
+    if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) {
+        c->flags |= CONN_UNHEARD;
+        return;
+    }
+    struct worker *w = c->worker;
+    c->in_bytes += len;
+    stat_bump(&w->shard.stats.net_in_bytes, len);
+    c->active_ms = reactor_now_ms(&w->shard.reactor);
+    if (c->in.len == 0 && c->chunk == NULL && likely(!(c->flags & (CONN_TLS | CONN_SKIPS)))) {
+        c->chunk = data;
+        c->chunk_len = len;
+    } else {
+        if (!may_keep_input(c, conn_input(c).len + len)) {
+            drop_input(c);
+            return;
+        }
+        copy_chunk(c);
+        if (c->in.len - c->in_done + len > config.client_query_buffer_limit) {
+            log_warning("net",
+                        "closing client id=%llu{client_id} addr=%s{peer}: query buffer over "
+                        "client-query-buffer-limit (%llu{limit_bytes})",
+                        (unsigned long long)c->id, c->peer,
+                        (unsigned long long)config.client_query_buffer_limit);
+            conn_close_now(c);
+            return;
+        }
+        if (unlikely(awaits_large_request(c))) oversized_check(c, len);
+        if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !conn__try_room(c, &c->in, len)) {
+            log_warning("net", "closing client id=%llu{client_id}: no memory for its input",
+                        (unsigned long long)c->id);
+            conn_close_now(c);
+            return;
+        }
+        add(c, &c->in, data, len);
+        if (unlikely(c->flags & CONN_SKIPS)) oversized_skip(c);
+        if (unlikely(c->flags & CONN_SKIPS)) return;
+        pause_if_long(c);
+        /* A large bulk string is still arriving, so parsing would be futile. */
+        if (c->consumed == 0 && c->in.len - c->in_done < c->parser.bytes_wanted) return;
+    }
+    conn__ready(c);
+    /* conn__settle() does not run for a paused connection, so copy its input before the receive
+     * buffer is reused. */
+    if (likely(c->flags & CONN_READY)) return;
+    if (may_keep_input(c, c->chunk != NULL ? c->chunk_len : 0))
+        copy_chunk(c);
+    else
+        drop_input(c);
+}
+
+/* A worker that opens its WAL polls for I/O several times without running requests, and each
+ * poll reuses the receive buffers. So input is always copied until the node serves. */
+static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len)
+{
+    on_data(s, data, len);
+    copy_chunk(container_of(s, struct conn, stream));
+    if (!node_loading()) s->events = &conn_events;
+}
+
+static void on_sealed(struct io_stream *s, const uint8_t *data, size_t len)
+{
+    secure_hear(container_of(s, struct conn, stream), bytes_view(data, len));
+}
+
+void conn__hear(struct conn *c, struct bytes text)
+{
+    on_data(&c->stream, text.data, text.len);
+}
+
+void conn__recall(struct conn *c)
+{
+    if (!conn_traits(c).blocks_elsewhere) return;
+    FOR_PARTS (p, conn_unblock)
+        (void)p->conn_unblock(c, BYTES_LIT("-UNBLOCKED the connection closes\r\n"));
+}
+
+/* After EOF, the requests already received still run and are answered, as in Redis. Then the
+ * connection closes. A blocked client that has left must not be served an element. */
+void conn__close_if_drained(struct conn *c)
+{
+    if (block_outlasts_eof(c)) return;
+    conn__recall(c);
+    if (c->waits & (WAIT_BLOCKED | WAIT_PAUSE))
+        conn_close_now(c);
+    else if (!(c->flags & CONN_READY) && c->waits == 0)
+        conn_close_after_reply(c);
+}
+
+/* Handles a failed socket. A client that closes without reading causes that with the first reply,
+ * while its later requests may still be waiting. Returns false if c is closed. */
+static bool outlasts_socket(struct conn *c)
+{
+    struct conn_traits t = conn_traits(c);
+    if ((conn_input(c).len > 0 || t.runs_elsewhere) && !t.replica && !t.change_feed)
+        c->flags |= CONN_GONE;
+    else
+        conn_close_now(c);
+    return !(c->flags & CONN_CLOSING);
+}
+
+static void on_close(struct io_stream *s, int32_t err)
+{
+    struct conn *c = container_of(s, struct conn, stream);
+    if (err != 0 && !outlasts_socket(c)) return;
+    c->flags |= CONN_EOF;
+    conn__close_if_drained(c);
+}
+
+static void on_sealed_close(struct io_stream *s, int32_t err)
+{
+    if (err != 0 || !secure_hear_end(container_of(s, struct conn, stream))) on_close(s, err);
+}
+
+void conn__hear_end(struct conn *c)
+{
+    on_close(&c->stream, 0);
+}
+
+/* Computes a key's hash and slot without a call, which every request would pay for. */
+__attribute__((flatten)) static inline struct db_key address(uint8_t db, struct bytes name)
+{
+    return db_key(db, name);
+}
+
+/* Finds a request's command and addresses its first key. */
+HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *rq,
+                        const struct resp_request *in)
+{
+    const struct cmd_spec *spec = likely(in->argc > 0) ? commands_find(in->argv[0]) : NULL;
+    if (spec != NULL && unlikely(spec->subs != NULL) && in->argc > 1) {
+        const struct cmd_spec *sub = commands_find_sub(spec, in->argv[1]);
+        if (sub != NULL) spec = sub;
+    }
+    rq->spec = spec;
+    rq->argv = in->argv;
+    rq->argc = in->argc;
+    rq->wire_bytes = (uint32_t)(in->wire_bytes > UINT32_MAX ? UINT32_MAX : in->wire_bytes);
+    rq->access = 0;
+    if (spec == NULL || !request_has_key(rq)) {
+        rq->key.slot = 0;
+        return;
+    }
+    rq->key = address(c->session.db, in->argv[spec->keys.first]);
+    if (worker_shard_of(w, rq->key.slot) == w->index) db_prefetch_slot(w->shard.ks, &rq->key);
+}
+
+/* Copies the parser's error text, which another connection's error in this batch would
+ * overwrite. */
+__attribute__((noinline)) static const char *keep_text(struct arena *arena, const char *text)
+{
+    size_t bytes = strlen(text) + 1;
+    return memcpy(arena_alloc(arena, bytes), text, bytes);
+}
+
+/* Parses up to `most` requests into the batch, but begins none at or after offset `until` of the
+ * input. Returns true if c must not be parsed further in this batch. */
+__attribute__((flatten)) static bool parse_requests(struct worker *w, struct conn *c, uint32_t most,
+                                                    size_t until)
+{
+    const bool known = c->session.authenticated;
+    const struct resp_limits limits = {
+        .multibulk_max = known ? MULTIBULK_MAX : MULTIBULK_UNAUTH_MAX,
+        .bulk_max = known ? (int64_t)config.proto_max_bulk_len : BULK_UNAUTH_MAX,
+        .authenticated = known,
+    };
+    const struct bytes in = conn_input(c);
+    struct queued *q = w->batch + w->batch_count, *const end = q + most;
+    enum resp_result result = RESP_DONE;
+    size_t at = c->parsed;
+    bool stops = false;
+    if (until > in.len) until = in.len;
+    while (q < end && at < until && likely(!stops)) {
+        struct resp_request request UNINITIALIZED;
+        result = resp_parse(&c->parser, &limits, &w->args, in.data + at, in.len - at, &request);
+        if (unlikely(result != RESP_DONE)) break;
+        q->conn = c;
+        q->bad = NULL;
+        q->end = at += request.wire_bytes;
+        prepare(w, c, &q->rq, &request);
+        /* Parse only one request at a time for an unauthenticated client. The command may log it
+         * in, which changes the parser's limits for the next request. */
+        stops = !known;
+        q++;
+    }
+    if (unlikely(result == RESP_BAD)) /* The connection closes when the batch reaches this entry. */
+        *q++ = (struct queued){.conn = c, .end = at, .bad = keep_text(&w->args, c->parser.error)};
+    w->batch_count = (uint32_t)(q - w->batch);
+    c->parsed = at;
+    c->drained = result != RESP_DONE || at >= in.len;
+    return stops || c->drained;
+}
+
+static bool has_had_share(const struct conn *c)
+{
+    return c->iteration_bytes >= ITERATION_CONN_BYTES_MAX ||
+           c->iteration_commands >= ITERATION_CONN_COMMANDS_MAX;
+}
+
+bool conn__fill(struct worker *w, struct conn *c)
+{
+    /* The connection stalled in an earlier batch of this iteration. Its skipped requests must
+     * run first, in the next iteration. */
+    if (unlikely(c->parsed != c->consumed)) return true;
+    if ((c->flags & CONN_CLOSING) || is_blocked(c) || has_had_share(c)) return true;
+    if (w->batch_count == BATCH_MAX) return false;
+    size_t from = c->parsed;
+    uint32_t first = w->batch_count, share = ITERATION_CONN_COMMANDS_MAX - c->iteration_commands;
+    bool few = unlikely(c->flags & CONN_PARSES_FEW);
+    c->flags &= ~(uint32_t)CONN_PARSES_FEW;
+    if (few && share > FEW_REQUESTS) share = FEW_REQUESTS;
+    bool done = few | parse_requests(w, c, share < BATCH_MAX - first ? share : BATCH_MAX - first,
+                                     from + (ITERATION_CONN_BYTES_MAX - c->iteration_bytes));
+    size_t bytes = c->parsed - from;
+    c->iteration_bytes += (uint32_t)(bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : bytes);
+    c->iteration_commands += w->batch_count - first;
+    return done || has_had_share(c);
+}
+
+/* Drops consumed input. The remainder is moved only once as many bytes have been consumed, so a
+ * backlog of 100 MB is not copied in every iteration. */
+static void consume(struct conn *c)
+{
+    c->in_done += c->consumed;
+    if (c->in_done < c->in.len - c->in_done) return;
+    buf_consume(&c->in, c->in_done);
+    c->in_done = 0;
+}
+
+void conn__settle(struct conn *c)
+{
+    if (c->flags & CONN_CLOSING) return;
+    if (c->chunk != NULL) {
+        if (c->consumed < c->chunk_len && may_keep_input(c, c->chunk_len - c->consumed))
+            add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
+        c->chunk = NULL;
+    } else if (c->consumed > 0) {
+        consume(c);
+    }
+    c->parsed = c->consumed = 0;
+    c->waits &= ~(uint32_t)WAIT_TURN;
+    c->iteration_bytes = c->iteration_commands = 0;
+    if (c->in.len == 0 && c->in.cap > FREE_SLICE_BYTES) buf_shrink(&c->in, 0);
+}
+
+void conn_resume(struct conn *c, uint32_t reasons)
+{
+    c->waits &= ~reasons;
+    if (c->waits != 0 || (c->flags & CONN_CLOSING)) return;
+    if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < IN_PAUSE_BYTES) {
+        c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
+        io_stream_resume(c->io, &c->stream);
+    }
+    if (c->in.len > 0) conn__ready(c);
+    if (c->flags & CONN_EOF) conn__close_if_drained(c);
+}
+
+/* ---- Keeping replies in the order of their requests */
+
+static struct pend *push_pend(struct conn *c)
+{
+    if (c->pends_count == c->pends_cap) {
+        uint32_t cap = c->pends_cap == 0 ? 16 : c->pends_cap * 2;
+        struct pend *pends = mem_alloc(MEM_CONN, cap * sizeof *pends);
+        for (uint32_t i = 0; i < c->pends_count; i++) {
+            uint32_t number = c->pends_head + i;
+            pends[number & (cap - 1)] = c->pends[number & (c->pends_cap - 1)];
+        }
+        mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
+        c->pends = pends;
+        c->pends_cap = cap;
+    }
+    struct pend *p = &c->pends[(c->pends_head + c->pends_count++) & (c->pends_cap - 1)];
+    *p = (struct pend){.is_ready = true};
+    return p;
+}
+
+/* Queues the bytes written to `held` from `start` on, after all earlier replies. */
+__attribute__((noinline)) static void hold_back(struct conn *c, size_t start)
+{
+    struct pend *last = &c->pends[(c->pends_head + c->pends_count - 1) & (c->pends_cap - 1)];
+    size_t len = c->held.len - start;
+    c->held_bytes += len;
+    if (last->is_ready && last->off + last->len == start) {
+        last->len += len;
+        return;
+    }
+    struct pend *p = push_pend(c);
+    p->off = start;
+    p->len = len;
+}
+
+void conn_push_first(struct conn *c, struct bytes wire)
+{
+    if (c->pends_count > 0 && c->preface.len == 0) {
+        buf_add_bytes(&c->out, wire);
+        conn__dirty(c);
+        return;
+    }
+    /* The reply is being written to `out`, so the message has to wait for its end. */
+    c->preface.tag = MEM_CONN;
+    buf_add_bytes(&c->preface, wire);
+    c->session.reply_mode = REPLY_AFTER_PUSHES;
+}
+
+static void add_preface(struct conn *c, struct buf *to, size_t start)
+{
+    size_t len = to->len - start;
+    buf_add_bytes(to, buf_bytes(&c->preface));
+    memmove(to->data + start + c->preface.len, to->data + start, len);
+    memcpy(to->data + start, c->preface.data, c->preface.len);
+    buf_free(&c->preface);
+}
+
+static inline void queue_reply(struct conn *c, const struct buf *to, size_t start)
+{
+    if (to->len == start) return;
+    if (likely(to == &c->out))
+        conn__dirty(c);
+    else
+        hold_back(c, start);
+}
+
+/* It is a function of its own, so that an ordinary reply saves no registers for it. */
+__attribute__((noinline)) static void end_in_other_mode(struct conn *c, const struct reply *r,
+                                                        size_t start)
+{
+    uint8_t mode = c->session.reply_mode;
+    if (mode != REPLY_OFF)
+        c->session.reply_mode = mode == REPLY_SKIP_NEXT ? REPLY_SKIP_THIS : REPLY_ON;
+    if (mode == REPLY_AFTER_PUSHES)
+        add_preface(c, r->out, start);
+    else if (!r->pushed)
+        r->out->len = start; /* CLIENT REPLY SKIP itself has no reply either. */
+    queue_reply(c, r->out, start);
+}
+
+void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
+{
+    if (likely(c->session.reply_mode == REPLY_ON))
+        queue_reply(c, r->out, start);
+    else
+        end_in_other_mode(c, r, start);
+}
+
+static bool is_unaffordable(const struct conn *c, size_t more)
+{
+    size_t bytes = conn_output_bytes(c) + more;
+    if (bytes > SMALL_OUTPUT_BYTES) return account_would_exhaust(c->unread.tenant, more);
+    return bytes > TINY_OUTPUT_BYTES && account_is_flooded(c->unread.tenant);
+}
+
+/* Makes room for a push in b, if c's workspace can pay for it. All workers copy a message at the same
+ * moment, so for a long one they take turns, and each sees what the others have taken. */
+static bool affords_push(const struct conn *c, struct buf *b, size_t len)
+{
+    static pthread_mutex_t turn = PTHREAD_MUTEX_INITIALIZER;
+    bool is_long = len > SMALL_OUTPUT_BYTES;
+    if (is_long) (void)pthread_mutex_lock(&turn);
+    bool affords = !is_unaffordable(c, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
+    if (is_long) (void)pthread_mutex_unlock(&turn);
+    return affords;
+}
+
+static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest)
+{
+    struct buf *to = is_behind ? &c->held : &c->out;
+    size_t start = to->len, len = head.len + rest.len;
+    if (unlikely(to->cap - start < len)) grow(c, to, len);
+    buf_add_bytes(to, head);
+    buf_add_bytes(to, rest);
+    c->pushed += len;
+    if (is_behind) hold_back(c, start);
+    conn__dirty(c);
+}
+
+/* Replies in flight may be older than the push message, so the message is queued after them. A
+ * client in a blocking command gets the message at once. */
+void conn_push_parts(struct conn *c, struct bytes head, struct bytes rest)
+{
+    if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
+    bool is_behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
+    if (likely(c->unread.tenant == 0) ||
+        affords_push(c, is_behind ? &c->held : &c->out, head.len + rest.len))
+        add_push(c, is_behind, head, rest);
+    else
+        close_for_memory(c, "unread messages");
+}
+
+uint32_t conn_pend(struct conn *c)
+{
+    struct pend *p = push_pend(c);
+    c->pends_shard = PENDS_MIXED; /* The caller may overwrite this with a single shard. */
+    p->is_ready = false;
+    p->muted = c->session.reply_mode == REPLY_OFF || c->session.reply_mode == REPLY_SKIP_THIS;
+    if (c->session.reply_mode == REPLY_SKIP_THIS) c->session.reply_mode = REPLY_ON;
+    return c->pends_head + c->pends_count - 1;
+}
+
+struct pend *conn_pend_at(struct conn *c, uint32_t number)
+{
+    if (number - c->pends_head >= c->pends_count) return NULL;
+    return &c->pends[number & (c->pends_cap - 1)];
+}
+
+static void append_out(struct conn *c, const uint8_t *data, size_t len)
+{
+    if (len == 0) return;
+    add(c, &c->out, data, len);
+    conn__dirty(c);
+}
+
+/* Pops the first placeholder, whose reply is already in `out`, and moves the ready replies after it
+ * to `out`. */
+static void leave_head(struct conn *c)
+{
+    c->pends_head++;
+    c->pends_count--;
+    while (c->pends_count > 0) {
+        const struct pend *p = &c->pends[c->pends_head & (c->pends_cap - 1)];
+        if (!p->is_ready) return;
+        append_out(c, c->held.data + p->off, p->len);
+        c->held_bytes -= p->len;
+        c->pends_head++;
+        c->pends_count--;
+    }
+    c->held.len = 0;
+    /* A muted reply leaves nothing to send, so trigger the flush that closes the connection. */
+    if (unlikely(c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
+    if (c->waits & WAIT_ORDER) conn_resume(c, WAIT_ORDER);
+}
+
+void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
+{
+    struct pend *p = conn_pend_at(c, number);
+    if (p == NULL) return;
+    assert(!p->is_ready);
+    if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
+    if (unlikely(c->unread.tenant != 0) && wire.len > SMALL_OUTPUT_BYTES && !p->muted &&
+        !conn_is_peer(c) && account_is_flooded(c->unread.tenant))
+        wire = BYTES_LIT(ERR_REPLY_DROPPED);
+    p->is_ready = true;
+    if (p->muted) wire.len = 0;
+    if (number != c->pends_head) {
+        p->off = c->held.len;
+        p->len = wire.len;
+        add(c, &c->held, wire.data, wire.len);
+        c->held_bytes += wire.len;
+        return;
+    }
+    append_out(c, wire.data, wire.len);
+    leave_head(c);
+}
+
+bool conn_is_next(struct conn *c, uint32_t number)
+{
+    return number == c->pends_head && !conn_pend_at(c, number)->muted;
+}
+
+void conn_answered(struct conn *c)
+{
+    conn__dirty(c);
+    leave_head(c);
+}
+
+/* ---- Sending output */
+
+void conn__dirty(struct conn *c)
+{
+    if (c->flags & (CONN_DIRTY | CONN_CLOSING)) return;
+    c->flags |= CONN_DIRTY;
+    c->dirty_next = c->worker->dirty;
+    c->worker->dirty = c;
+}
+
+/* Closes c once the kernel has all of its output. */
+static void end(struct conn *c)
+{
+    if ((c->flags & CONN_TLS) && c->worker->stage != WORKER_STOPS && secure_say_goodbye(c)) return;
+    if (likely(c->worker->stage == WORKER_RUNS))
+        conn_close_now(c);
+    else
+        stop__farewell(c);
+}
+
+static bool is_over(const struct conn *c, enum client_class class, size_t bytes, int64_t *since_ms)
+{
+    uint64_t hard = config.output_limit[class].hard, soft = config.output_limit[class].soft;
+    if (hard != 0 && bytes > hard) return true;
+    if (soft == 0 || bytes <= soft) {
+        *since_ms = 0;
+        return false;
+    }
+    int64_t now = reactor_now_ms(&c->worker->shard.reactor);
+    if (*since_ms == 0) *since_ms = now;
+    return now - *since_ms > (int64_t)config.output_limit[class].soft_seconds * 1000;
+}
+
+/* Push messages and replies have separate limits. Replicas are exempt from the limit on replies,
+ * because replication applies its own, and so are peers, whose client's node does. */
+static bool over_output_limit(struct conn *c)
+{
+    size_t bytes = conn_output_bytes(c);
+    /* Any pushes beyond the unsent output have already been sent. */
+    if (c->pushed > bytes) c->pushed = bytes;
+    if (unlikely(c->pushed > 0) && is_over(c, CLIENT_PUBSUB, c->pushed, &c->pushed_since_ms))
+        return true;
+    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) && !conn_is_peer(c) &&
+           !conn_traits(c).replica;
+}
+
+static void send(struct conn *c)
+{
+    assert(!(c->flags & CONN_SENDING));
+    c->out_bytes += c->sending.len;
+    stat_bump(&c->worker->shard.stats.net_out_bytes, c->sending.len);
+    c->flags |= CONN_SENDING;
+    c->lingers_ns = 0;
+    if (unlikely(c->deal != c->worker->deal)) balance_offer(c);
+    if (unlikely(c->flags & CONN_TLS)) {
+        secure_send(c);
+        return;
+    }
+    io_stream_send(c->io, &c->stream, c->sending.data, c->sending.len);
+}
+
+static void send_prefix(struct conn *c, size_t len)
+{
+    c->sending.len = 0;
+    if (len == c->out.len) {
+        struct buf swap = c->sending;
+        c->sending = c->out;
+        c->out = swap;
+    } else {
+        add(c, &c->sending, c->out.data, len);
+        buf_consume(&c->out, len);
+    }
+    c->out_begin += len;
+    send(c);
+}
+
+/* Moves a large `out` buffer to the queue of output chunks. Output that waits for the WAL stays in
+ * `out`, because c->marks holds offsets into that buffer. */
+static void set_aside(struct conn *c)
+{
+    if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks != NULL) return;
+    if ((c->flags & CONN_COMMITS) && c->may_send(c, c->out.len) < c->out.len) return;
+    struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
+    size_t cap = mem_good_size(c->out.len);
+    *p = (struct out_piece){.bytes = c->out};
+    uint64_t before = account_work_for(c->unread.tenant);
+    p->bytes.data = mem_resize(MEM_CONN, c->out.data, c->out.cap, cap);
+    (void)account_work_for(before);
+    p->bytes.cap = cap;
+    *c->pieces_tail = p;
+    c->pieces_tail = &p->next;
+    c->pieces_bytes += c->out.len;
+    c->out_begin += c->out.len;
+    buf_init(&c->out, MEM_CONN);
+}
+
+/* Compacts `held`, the buffer of replies that wait for an earlier one. Under a pipeline that always
+ * has an answer in flight, the buffer would otherwise never empty. */
+static void tidy_held(struct conn *c)
+{
+    struct buf held;
+    buf_init(&held, MEM_CONN);
+    for (uint32_t i = 0; i < c->pends_count; i++) {
+        struct pend *p = conn_pend_at(c, c->pends_head + i);
+        if (!p->is_ready) continue;
+        size_t off = held.len;
+        add(c, &held, c->held.data + p->off, p->len);
+        p->off = off;
+    }
+    buf_free(&c->held);
+    c->held = held;
+}
+
+/* True if the send should wait for answers that other shards will deliver soon, so that one send
+ * carries them all. The wait is bounded, so an endless pipeline still gets replies. */
+static bool is_answered_soon(struct conn *c)
+{
+    if ((c->due == 0 && !(c->flags & CONN_LINGERS)) || c->out.len >= LINGER_BYTES_MAX ||
+        c->pushed > 0 || (c->waits & WAIT_BLOCKED) || (c->flags & CONN_CLOSE_AFTER_REPLY))
+        return false;
+    if (c->flags & CONN_LINGERS) return true;
+    uint64_t now_ns = c->worker->shard.reactor.mono_ns;
+    if (c->lingers_ns == 0) c->lingers_ns = now_ns;
+    return now_ns - c->lingers_ns < LINGER_NS_MAX;
+}
+
+void conn_flush(struct conn *c)
+{
+    if (c->flags & CONN_CLOSING) return;
+    if (unlikely(over_output_limit(c))) {
+        log_warning("net",
+                    "closing client id=%llu{client_id} addr=%s{peer}: output buffer of %zu{bytes} "
+                    "bytes over "
+                    "client-output-buffer-limit",
+                    (unsigned long long)c->id, c->peer, conn_output_bytes(c));
+        conn_close_now(c);
+        return;
+    }
+    if (unlikely(c->held.len > HELD_TIDY_BYTES) && c->held.len > 2 * c->held_bytes) tidy_held(c);
+    if (c->flags & CONN_SENDING) {
+        set_aside(c);
+        return;
+    }
+    if (is_answered_soon(c)) return;
+    size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
+    if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
+    if (unlikely(c->pieces != NULL)) {
+        /* Split off a large `out` buffer here too. A fast reader's sends finish within the loop
+         * iteration, so it never reaches the CONN_SENDING case above. */
+        set_aside(c);
+        take_piece(c);
+        send(c);
+    } else if (may > 0) {
+        send_prefix(c, may);
+    } else if ((c->flags & CONN_CLOSE_AFTER_REPLY) && c->out.len == 0 && c->pends_count == 0) {
+        end(c);
+    }
+}
+
+static void on_sent(struct io_stream *s, int32_t err)
+{
+    struct conn *c = container_of(s, struct conn, stream);
+    c->flags &= ~(uint32_t)CONN_SENDING;
+    if (unlikely(c->flags & CONN_TLS) && err == 0 && secure_go_on(c)) return;
+    c->sending.len = 0;
+    if (err != 0 && !outlasts_socket(c)) return;
+    c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
+    if (unlikely(c->on_sent != NULL)) c->on_sent(c);
+    if (c->sending.cap > OUT_RESUME_BYTES) buf_shrink(&c->sending, 0);
+    if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
+    if (unlikely(c->returned_count > 0))
+        dispatch_resend(c);
+    else if ((c->waits & WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
+        conn_resume(c, WAIT_OUTPUT);
+    /* Lower the output allowance as unsent output drains. Otherwise one loop iteration could use
+     * the whole old allowance and put it all into a single buffer. */
+    size_t left = conn_output_bytes(c),
+           fits = OUT_PAUSE_BYTES + (left > OUT_PAUSE_BYTES ? left : 0);
+    if (fits < c->output_fits) c->output_fits = fits;
+    if (left < OUT_RESUME_BYTES) c->is_over_budget = false;
+    if (unlikely(c->unread.held > 0) && left < OUT_RESUME_BYTES) work_memory_release(&c->unread);
+}
+
+/* ---- Timeouts and buffer shrinking, once a second */
+
+/* Resumes a connection that waited for memory. Other clients may have read their replies
+ * meanwhile. */
+static void try_again(struct conn *c)
+{
+    if (!conn_takes_output(c)) return;
+    if (c->returned_count > 0)
+        dispatch_resend(c);
+    else
+        conn_resume(c, WAIT_OUTPUT);
+}
+
+/* True if the client is silent because it waits for the node, so that `timeout` does not apply. */
+static bool waits_for_node(const struct conn *c)
+{
+    struct conn_traits t = conn_traits(c);
+    return c->pends_count > 0 || (c->waits & (WAIT_PAUSE | WAIT_DISK | WAITS_IN_QUEUE)) ||
+           (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
+}
+
+void conn__cron(struct conn *c, int64_t now_ms)
+{
+    int64_t idle_ms = now_ms - c->active_ms;
+    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c)) {
+        log_verbose("net", "closing idle client id=%llu{client_id}", (unsigned long long)c->id);
+        conn_close_now(c);
+        return;
+    }
+    if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) try_again(c);
+    if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
+    if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
+        idle_ms > (int64_t)config.client_write_timeout_ms &&
+        ((conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) ||
+         is_unaffordable(c, 0))) {
+        log_warning("net",
+                    "closing client id=%llu{client_id} addr=%s{peer}: its replies made no progress "
+                    "for %lld{ms} ms",
+                    (unsigned long long)c->id, c->peer, (long long)idle_ms);
+        conn_close_now(c);
+        return;
+    }
+    if (conn_output_bytes(c) > 0) conn__dirty(c); /* The flush checks the soft output limits. */
+    if (idle_ms < 1000) return;
+    if (c->in.len == 0) buf_shrink(&c->in, IDLE_KEEP_BYTES);
+    if (c->out.len == 0) buf_shrink(&c->out, IDLE_KEEP_BYTES);
+    if (c->held.len == 0) buf_shrink(&c->held, IDLE_KEEP_BYTES);
+    if (!(c->flags & CONN_SENDING)) buf_shrink(&c->sending, IDLE_KEEP_BYTES);
+    if (c->pends_count > 0) return;
+    mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
+    c->pends = NULL;
+    c->pends_cap = 0;
+}

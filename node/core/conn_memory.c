@@ -1,0 +1,197 @@
+/* Bounds the memory of all connections together, checked by each worker. Unread replies count
+ * toward the work budget, and a client whose replies exceed it is paused until it reads.
+ *
+ * Many clients write a whole pipeline before they read, and some never read the replies to their
+ * writes. So a client outside a workspace is paused only after a read, and its socket is still read
+ * meanwhile (conn.c). All connections together may take a quarter of the process's memory. Beyond
+ * that, or beyond a workspace's share of the budget, a client with much unread output is neither
+ * served nor read, and is closed after client-write-timeout-ms. */
+#include "node/core/conn_memory.h"
+
+#include <stdio.h>
+#include <sys/resource.h>
+#include <unistd.h>
+
+#include "node/core/worker.h"
+#include "shard/base/limits.h"
+#include "shard/base/log.h"
+
+#define CONNS_SHARE 4u
+#define LOOK_MS 1000
+
+static void lower(uint64_t *most, uint64_t to)
+{
+    if (to < *most) *most = to;
+}
+
+/* Applies the limit in a cgroup file. "max" or a huge number means no limit. */
+static void read_limit(uint64_t *most, const char *path)
+{
+    unsigned long long bytes;
+    FILE *f = fopen(path, "r");
+    if (f == NULL) return;
+    if (fscanf(f, "%llu", &bytes) == 1) lower(most, bytes);
+    (void)fclose(f);
+}
+
+static void rlimit(uint64_t *most, unsigned of)
+{
+    struct rlimit l;
+    if (getrlimit(of, &l) == 0 && l.rlim_cur != RLIM_INFINITY) lower(most, l.rlim_cur);
+}
+
+/* Applies the limits of the process's cgroup and of all its ancestors, since systemd's MemoryMax
+ * is not at the root. Modifies `path`. */
+static void read_cgroup(uint64_t *most, const char *mount, char *path, const char *file)
+{
+    char name[512];
+    for (char *end = path + strlen(path); end != NULL; end = strrchr(path, '/')) {
+        *end = 0;
+        if (snprintf(name, sizeof name, "%s%s/%s", mount, path, file) < (int)sizeof name)
+            read_limit(most, name);
+    }
+}
+
+static void read_cgroups(uint64_t *most)
+{
+    char line[400], *path;
+    FILE *f = fopen("/proc/self/cgroup", "re");
+    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
+        line[strcspn(line, "\n")] = 0;
+        if (strncmp(line, "0::", 3) == 0)
+            read_cgroup(most, "/sys/fs/cgroup", line + 3, "memory.max");
+        if ((path = strstr(line, ":memory:")) != NULL)
+            read_cgroup(most, "/sys/fs/cgroup/memory", path + 8, "memory.limit_in_bytes");
+    }
+    if (f != NULL) (void)fclose(f);
+}
+
+uint64_t machine_memory_bytes(void)
+{
+    return (uint64_t)sysconf(_SC_PHYS_PAGES) * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
+static uint64_t read_memory_bytes(void)
+{
+    uint64_t most = machine_memory_bytes();
+    read_cgroups(&most);
+    rlimit(&most, RLIMIT_AS);
+    rlimit(&most, RLIMIT_DATA);
+    return most;
+}
+
+/* ---- The number of shards that a limit on memory allows */
+
+#define MIB (UINT64_C(1) << 20)
+#define SHARD_BYTES (8 * MIB) /* Its buffers for input and for the WAL, once they are in use. */
+#define SHARD_MAPPED_BYTES (14 * MIB) /* The same with its stack. */
+#define BASE_MAPPED_BYTES (128 * MIB) /* The program, other threads, and the least room for work. */
+
+static uint64_t address_space_bytes(void)
+{
+    uint64_t most = UINT64_MAX;
+    rlimit(&most, RLIMIT_AS);
+    rlimit(&most, RLIMIT_DATA);
+    return most;
+}
+
+/* Each shard has two mailboxes for every other one. They are hardly ever resident. */
+static uint64_t mapped_by(uint64_t shards)
+{
+    return shards * (SHARD_MAPPED_BYTES + (shards - 1) * 2 * MAILBOX_BYTES);
+}
+
+uint32_t shards_for_memory(uint32_t cpus)
+{
+    uint64_t memory = read_memory_bytes(), space = address_space_bytes();
+    uint32_t shards = cpus;
+    while (shards > 1 && (shards * SHARD_BYTES > memory / 4 || mapped_by(shards) > space / 4))
+        shards--;
+    return shards;
+}
+
+bool shards_fit_memory(uint32_t shards)
+{
+    uint64_t space = address_space_bytes(), memory = read_memory_bytes(),
+             needed = BASE_MAPPED_BYTES + mapped_by(shards) + shards * SHARD_BYTES;
+    if (shards > 1 && needed > space) {
+        log_warning("start",
+                    "%u{shards} shards need %llu{needed_mib} MiB of address space, and the process "
+                    "is limited to "
+                    "%llu{limit_mib} MiB. Set `shards %u`, or raise the limit (ulimit -v and -d)",
+                    shards, (unsigned long long)(needed / MIB), (unsigned long long)(space / MIB),
+                    shards_for_memory(shards));
+        return false;
+    }
+    if (shards > 1 && shards * SHARD_BYTES > memory / 2)
+        log_warning("start",
+                    "the buffers of %u{shards} shards can take over half of the process's "
+                    "%llu{limit_mib} MiB. "
+                    "Set `shards %u`, or raise the limit",
+                    shards, (unsigned long long)(memory / MIB), shards_for_memory(shards));
+    return true;
+}
+
+/* ---- The memory of connections */
+
+/* The limits are reread because they can change while the process runs. */
+uint64_t process_memory_bytes(int64_t now_ms)
+{
+    static _Thread_local uint64_t most;
+    static _Thread_local int64_t looked_ms;
+    if (most == 0 || now_ms - looked_ms >= LOOK_MS) {
+        most = read_memory_bytes();
+        looked_ms = now_ms;
+    }
+    return most;
+}
+
+bool conn__memory_is_short(const struct conn *c)
+{
+    int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
+    return c->is_over_budget ||
+           mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
+}
+
+static bool has_just_read(const struct conn *c)
+{
+    return c->last_spec != NULL && (c->last_spec->flags & CMD_READONLY);
+}
+
+/* Charges c's unread output to the work budget, and returns false if it does not fit. A client
+ * outside a workspace is not closed if it never reads. So its replies may fill the budget only up
+ * to a quarter, which leaves another quarter for cursors. */
+static bool keep_unread(struct conn *c)
+{
+    uint64_t others = (uint64_t)memory_budget.held - c->unread.held;
+    uint64_t quarter = budget_limit(budget_use()) / 4;
+    uint64_t room = quarter > others ? quarter - others : 0;
+    if (c->unread.tenant != 0 || conn_output_bytes(c) <= room)
+        return work_memory_keep(&c->unread, conn_output_bytes(c));
+    /* The output may overshoot, because replies from other shards can arrive together. Charge as
+     * much of it as fits. */
+    if (room > c->unread.held && !work_memory_keep(&c->unread, room)) return false;
+    memory_budget.refusals++;
+    return false;
+}
+
+/* The client's own node keeps the replies that it has not read. So its peer here only stays a little
+ * ahead of the channel's credit. Held replies do not count, because they wait for an earlier one. */
+static bool is_ahead_of_channel(const struct conn *c)
+{
+    return conn_is_peer(c) && c->stream.fd < 0 &&
+           conn_output_bytes(c) - c->held_bytes > OUT_PAUSE_BYTES;
+}
+
+bool conn__look_at_memory(struct conn *c)
+{
+    bool counts = c->unread.tenant != 0 || has_just_read(c);
+    if (counts && conn_output_bytes(c) > c->unread.held) {
+        bool fits = keep_unread(c);
+        c->is_over_budget = !fits && c->unread.tenant != 0;
+        if (!fits) return false;
+    }
+    if (is_ahead_of_channel(c) || conn__memory_is_short(c)) return false;
+    c->output_fits = conn_output_bytes(c) + OUT_PAUSE_BYTES;
+    return true;
+}

@@ -1,0 +1,17 @@
+/* node/core/conn_memory.h: how much memory the process may use. Any thread may call these functions. */
+#ifndef MOON_NODE_CORE_CONN_MEMORY_H
+#define MOON_NODE_CORE_CONN_MEMORY_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+uint64_t machine_memory_bytes(void);
+/* Returns the smallest of physical memory, the cgroup limit and the rlimits. The value is cached
+ * for a second; now_ms is the wall clock. */
+uint64_t process_memory_bytes(int64_t now_ms);
+/* Returns how many of `cpus` shards take at most a quarter of the process's memory, or 1. */
+uint32_t shards_for_memory(uint32_t cpus);
+/* Returns false, and logs why, if so many shards would leave the process too little to work with. */
+bool shards_fit_memory(uint32_t shards);
+
+#endif

@@ -1,0 +1,110 @@
+/* Refuses and skips requests that are too large (oversized.h), on the connection's worker. */
+#include "node/core/oversized.h"
+
+#include "node/core/worker.h"
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
+
+/* A request's arguments are listed once by the parser, and once more with a workspace's prefix. */
+#define ARGUMENT_BYTES (2 * sizeof(struct bytes))
+#define SLACK_BYTES (8u << 20)
+#define TENANT_SLACK_BYTES (256u << 10)
+#define HEADER_BYTES_MAX 24u
+#define ERR_TOO_LARGE                                                                              \
+    "OOM the request is too large for the memory that the node has left. Send less at once"
+
+void (*oversized_bind)(struct conn *c);
+
+static void answer(struct conn *c, const char *error)
+{
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    reply_error(&reply, error);
+    shard_count_error(&c->worker->shard, reply.out->data + start, reply.out->len - start);
+    conn_reply_end(c, &reply, start);
+}
+
+static void refuse(struct conn *c, const char *error)
+{
+    memory_budget.refusals++;
+    c->flags |= CONN_SKIPS;
+    c->skipped_args = c->parser.args_left;
+    c->skipped_bytes = c->parser.resume_at;
+    c->parser = (struct resp_parser){.resume_at = 0};
+    FOR_PARTS (p, conn_refused)
+        p->conn_refused(c, NULL);
+    answer(c, error);
+    oversized_skip(c);
+}
+
+static bool fits_workspace(struct conn *c)
+{
+    const struct resp_parser *p = &c->parser;
+    size_t bytes = p->bytes_wanted + (p->args_seen + (size_t)p->args_left) * ARGUMENT_BYTES;
+    if (c->unread.tenant == 0 && oversized_bind != NULL) oversized_bind(c);
+    return account_has_room(c->unread.tenant, (int64_t)bytes - (int64_t)c->in.cap);
+}
+
+/* There must be room for the rest of the input, and for what the command stores. As in Redis,
+ * arguments that are only announced cost nothing. */
+static bool fits_process(struct conn *c, size_t more)
+{
+    const struct resp_parser *p = &c->parser;
+    size_t has = c->in.len - c->in_done, announced = (size_t)p->args_left * RESP_ARG_BYTES_MIN;
+    size_t bytes = p->bytes_wanted > has + announced ? p->bytes_wanted - announced : has;
+    if (!headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES)) return false;
+    /* A workspace pays for the whole argument at once, so that its next request finds the room
+     * taken. The slack is for input that arrives before the next argument is parsed. */
+    if (account_quota(c->unread.tenant) != 0)
+        return conn__try_room(c, &c->in, bytes - has + TENANT_SLACK_BYTES);
+    return conn__try_room(c, &c->in, more + (has < SLACK_BYTES ? 0 : SLACK_BYTES));
+}
+
+void oversized_check(struct conn *c, size_t more)
+{
+    /* The client's own node has admitted a peer's request. */
+    if (c->parser.args_left == 0 || conn_is_peer(c)) return;
+    if (!fits_workspace(c))
+        refuse(c, ERR_ACCOUNT);
+    else if (!fits_process(c, more))
+        refuse(c, ERR_TOO_LARGE);
+}
+
+/* Reads the header of the next argument to skip. Returns false if it is incomplete or invalid. */
+static bool skip_header(struct conn *c)
+{
+    struct bytes in = conn_input(c);
+    if (in.len == 0) return false;
+    const uint8_t *end =
+        memchr(in.data, '\n', in.len < HEADER_BYTES_MAX ? in.len : HEADER_BYTES_MAX);
+    if (end == NULL && in.len < HEADER_BYTES_MAX) return false;
+    size_t header_bytes = end != NULL ? (size_t)(end + 1 - in.data) : 0;
+    int64_t len;
+    if (header_bytes < 4 || in.data[0] != '$' ||
+        !num_parse_i64(bytes_view(in.data + 1, header_bytes - 3), &len) || len < 0) {
+        answer(c, "ERR Protocol error: invalid bulk length");
+        conn_close_after_reply(c);
+        return false;
+    }
+    c->skipped_bytes = header_bytes + (size_t)len + 2;
+    c->skipped_args--;
+    return true;
+}
+
+void oversized_skip(struct conn *c)
+{
+    do {
+        size_t has = c->in.len - c->in_done,
+               bytes = has < c->skipped_bytes ? has : c->skipped_bytes;
+        c->in_done += bytes;
+        c->skipped_bytes -= bytes;
+    } while (c->skipped_bytes == 0 && c->skipped_args > 0 && skip_header(c));
+    struct buf rest = {.tag = MEM_CONN};
+    buf_add_bytes(&rest, conn_input(c));
+    buf_free(&c->in);
+    c->in = rest;
+    c->in_done = 0;
+    if (c->skipped_bytes > 0 || c->skipped_args > 0) return;
+    c->flags &= ~(uint32_t)CONN_SKIPS;
+    c->parser = (struct resp_parser){.resume_at = 0};
+}

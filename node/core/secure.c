@@ -1,0 +1,436 @@
+/* TLS for client connections, on each connection's worker. A handshake signature costs as much
+ * as hundreds of GETs. So handshakes run in steps, a few per loop iteration, and a burst of new
+ * clients does not stall the existing ones.
+ *
+ *   in:   socket → secure_hear → [`early` → step(), during the handshake] → conn__hear
+ *   out:  c->sending → secure_send → `wire`, a piece at a time → socket → secure_go_on */
+#include "node/core/secure.h"
+
+#include "node/config/config.h"
+#include "node/config/tls.h"
+#include "node/core/certificates.h"
+#include "node/core/worker.h"
+#include "shard/base/log.h"
+#include "shard/rt/tls.h"
+
+#define PIECE_BYTES (64u << 10)   /* The most plaintext that is encrypted in one step. */
+#define STEPS_US_MAX 1000u        /* Time for handshakes in one loop iteration. */
+#define SESSION_BYTES (24u << 10) /* Approximate memory that OpenSSL uses per connection. */
+#define KEEP_BYTES 512u
+#define COMPLAIN_MS 1000 /* Minimum time between two server-log lines about TLS failures. */
+
+struct secure { /* TLS state of one connection. */
+    struct conn *conn;
+    struct tls *tls;
+    struct buf wire;  /* Ciphertext that the kernel is sending. */
+    size_t sealed;    /* Bytes of c->sending that are already encrypted. */
+    struct buf early; /* Received bytes that wait for the next handshake step. */
+    uint32_t heard;   /* Bytes received during the handshake. */
+    bool ready, over, waits;
+    bool ended;                   /* The socket reached EOF after the bytes in `early`. */
+    struct secure *next_step;     /* Links the connections that have bytes in `early`. */
+    struct secure *older, *newer; /* Links the connections that are still in the handshake. */
+};
+struct secures {                      /* TLS state of one worker. */
+    struct secure *step, **step_tail; /* Queue of connections that wait for a handshake step. */
+    struct secure *oldest, *newest;
+    int64_t complained_ms;
+    uint64_t silent; /* Failures not logged since complained_ms. */
+};
+
+static struct secure *secure_of(const struct conn *c)
+{
+    return c->part[CONN_PART(secure)];
+}
+static struct secures *secures_of(const struct conn *c)
+{
+    return part_state(c->worker, secure);
+}
+
+/* ---- Loading certificates */
+
+static bool has_port(void)
+{
+    return config.tls_port != 0 || config.proxy_tls_port != 0;
+}
+
+bool secure_load(void)
+{
+    char why[400];
+    if (!has_port() || certificates_load(CERTIFICATES_CLIENTS, why, sizeof why)) return true;
+    log_warning("tls", "%s", why);
+    return false;
+}
+
+/* Returns the context of any listener with TLS, or NULL. They all show the same certificate. */
+static const struct tls_context *context_in_use(void)
+{
+    for (enum certificates_use use = 0; use < CERTIFICATES_USES; use++)
+        if (certificates_of(use) != NULL && (use != CERTIFICATES_CLIENTS || has_port()))
+            return certificates_of(use);
+    return NULL;
+}
+
+bool secure_ca_seconds_left(int64_t *out)
+{
+    const struct tls_context *context = context_in_use();
+    return context != NULL && tls_ca_seconds_left(context, out);
+}
+
+bool secure_seconds_left(int64_t *out)
+{
+    const struct tls_context *context = context_in_use();
+    if (context != NULL) *out = tls_seconds_left(context);
+    return context != NULL;
+}
+
+/* ---- The lists of connections that are still in the handshake */
+
+static void join_waiting(struct secure *s)
+{
+    struct secures *all = secures_of(s->conn);
+    s->waits = true;
+    s->older = all->newest;
+    if (all->newest != NULL)
+        all->newest->newer = s;
+    else
+        all->oldest = s;
+    all->newest = s;
+}
+
+static void leave_waiting(struct secure *s)
+{
+    struct secures *all = secures_of(s->conn);
+    if (!s->waits) return;
+    s->waits = false;
+    *(s->older != NULL ? &s->older->newer : &all->oldest) = s->newer;
+    *(s->newer != NULL ? &s->newer->older : &all->newest) = s->older;
+}
+
+static void leave_steps(struct secure *s)
+{
+    struct secures *all = secures_of(s->conn);
+    struct secure **link = &all->step;
+    while (*link != NULL && *link != s)
+        link = &(*link)->next_step;
+    if (*link == NULL) return;
+    *link = s->next_step;
+    if (s->next_step == NULL) all->step_tail = link;
+}
+
+static struct secure *secure_new(struct conn *c, struct tls *tls)
+{
+    struct secure *s = mem_zalloc(MEM_CONN, sizeof *s);
+    s->conn = c;
+    s->tls = tls;
+    buf_init(&s->wire, MEM_CONN);
+    buf_init(&s->early, MEM_CONN);
+    c->part[CONN_PART(secure)] = s;
+    return s;
+}
+
+void secure_adopt(struct conn *c, struct tls *tls)
+{
+    secure_new(c, tls)->ready = true;
+}
+
+void secure_open(struct conn *c)
+{
+    struct secure *s = secure_new(c, tls_new(certificates_of(CERTIFICATES_CLIENTS), true));
+    join_waiting(s);
+    if (s->tls == NULL) conn_close_now(c);
+}
+
+static void on_closed(struct conn *c)
+{
+    struct secure *s = secure_of(c);
+    if (s == NULL) return;
+    leave_waiting(s);
+    if (s->early.len > 0) leave_steps(s);
+}
+
+void secure_free(struct conn *c)
+{
+    struct secure *s = secure_of(c);
+    if (s == NULL) return;
+    tls_free(s->tls);
+    buf_free(&s->wire);
+    buf_free(&s->early);
+    mem_free(MEM_CONN, s, sizeof *s);
+}
+
+/* ---- Encrypting and sending output */
+
+/* Starts sending `wire`. Returns false if it is empty. */
+static bool send_wire(struct conn *c, struct secure *s)
+{
+    struct io *io = c->worker->shard.io;
+    if (s->wire.len == 0) return false;
+    c->flags |= CONN_SENDING;
+    io->ops->stream_send(io, &c->stream, s->wire.data, s->wire.len);
+    return true;
+}
+
+/* Encrypts and sends the next piece of c->sending, along with any pending TLS protocol messages.
+ * Returns false if there was nothing to send. */
+static bool seal(struct conn *c, struct secure *s)
+{
+    const char *why = NULL;
+    size_t left = c->sending.len - s->sealed;
+    struct bytes piece =
+        bytes_view(c->sending.data + s->sealed, left < PIECE_BYTES ? left : PIECE_BYTES);
+    s->wire.len = 0;
+    if (s->over) return false;
+    if (tls_send(s->tls, piece, &s->wire, &why) != RC_OK) {
+        conn_close_now(c);
+        return true;
+    }
+    s->sealed += piece.len;
+    return send_wire(c, s);
+}
+
+void secure_send(struct conn *c)
+{
+    struct secure *s = secure_of(c);
+    s->sealed = 0;
+    (void)seal(c, s);
+}
+
+bool secure_go_on(struct conn *c)
+{
+    struct secure *s = secure_of(c);
+    c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
+    if (seal(c, s)) return true;
+    s->sealed = 0;
+    if (s->wire.cap > KEEP_BYTES && c->out.len == 0) buf_free(&s->wire);
+    return false;
+}
+
+bool secure_say_goodbye(struct conn *c)
+{
+    struct secure *s = secure_of(c);
+    if (!s->ready || s->over) return false;
+    tls_end(s->tls);
+    bool says = seal(c, s);
+    s->over = true;
+    return says;
+}
+
+/* ---- Decrypting input */
+
+/* Logs a TLS failure, at most once a second, so that many bad clients cannot flood the server
+ * log. */
+static void complain(struct conn *c, const char *why)
+{
+    struct secures *all = secures_of(c);
+    int64_t now = reactor_now_ms(&c->worker->shard.reactor);
+    if (now - all->complained_ms < COMPLAIN_MS) {
+        all->silent++;
+        return;
+    }
+    log_warning("tls", "closing client addr=%s{peer}: %s{reason}%s", c->peer, why,
+                all->silent > 0 ? " (earlier TLS failures were not logged)" : "");
+    all->complained_ms = now;
+    all->silent = 0;
+}
+
+static bool on_plain(void *ctx, struct bytes text)
+{
+    struct conn *c = ctx;
+    conn__hear(c, text);
+    return !(c->flags & CONN_CLOSING);
+}
+
+/* Logs the client in under a name from its certificate. If there is no such user, the session
+ * stays unchanged and the next name is tried. */
+static bool take_user(void *ctx, struct bytes name)
+{
+    struct conn *c = ctx;
+    return !authority->become(&c->session, name);
+}
+
+static void find_user(struct conn *c, const struct tls *tls)
+{
+    struct buf name;
+    if (tls_opts.user == TLS_USER_URI) tls_each_name(tls, TLS_URI, take_user, c);
+    if (tls_opts.user != TLS_USER_CN) return;
+    buf_init(&name, MEM_CONN);
+    if (tls_common_name(tls, &name)) (void)take_user(c, buf_bytes(&name));
+    buf_free(&name);
+}
+
+static void close_waiting(struct conn *c, struct secure *s, const char *why)
+{
+    const char *same;
+    complain(c, why);
+    if (c->flags & CONN_SENDING) {
+        conn_close_now(c);
+        return;
+    }
+    s->wire.len = 0;
+    /* Produces the TLS alert. */
+    enum rc rc = tls_send(s->tls, bytes_view(NULL, 0), &s->wire, &same);
+    s->over = true;
+    if (rc != RC_NOMEM && send_wire(c, s))
+        conn_close_after_reply(c);
+    else
+        conn_close_now(c);
+}
+
+static void receive(struct conn *c, struct secure *s, struct bytes sealed)
+{
+    const char *why = "no memory";
+    enum rc rc = tls_receive(s->tls, sealed, on_plain, c, &why);
+    if (c->flags & CONN_CLOSING) return;
+    if (rc != RC_OK && rc != RC_CLOSED) {
+        if (s->ready) complain(c, why);
+        s->ready ? conn_close_now(c) : close_waiting(c, s, why);
+        return;
+    }
+    if (!s->ready && tls_ready(s->tls)) {
+        s->ready = true;
+        leave_waiting(s);
+        /* Log the client in now, before any requests that arrived with the end of the handshake
+         * run. */
+        find_user(c, s->tls);
+    }
+    if (!(c->flags & CONN_SENDING)) (void)seal(c, s);
+    if (rc == RC_CLOSED) conn__hear_end(c);
+}
+
+/* ---- Running the handshake in steps */
+
+#define TLS_HANDSHAKE 22 /* First byte of a TLS handshake record. */
+#define SPEAK_TLS                                                                                  \
+    "-ERR This port speaks TLS. Connect with TLS (redis-cli --tls), or to the port without it\r\n"
+
+static void refuse_plain(struct conn *c, struct secure *s)
+{
+    complain(c, "it does not speak TLS, which tls-port expects");
+    s->over = true;
+    buf_add_bytes(&s->wire, BYTES_LIT(SPEAK_TLS));
+    (void)send_wire(c, s);
+    conn_close_after_reply(c);
+}
+
+static void pause_input(struct conn *c)
+{
+    if (c->flags & CONN_RECV_PAUSED) return;
+    c->flags |= CONN_RECV_PAUSED;
+    c->worker->shard.io->ops->stream_pause(c->worker->shard.io, &c->stream);
+}
+
+static void resume_input(struct conn *c)
+{
+    if (!(c->flags & CONN_RECV_PAUSED)) return;
+    c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
+    c->worker->shard.io->ops->stream_resume(c->worker->shard.io, &c->stream);
+}
+
+void secure_hear(struct conn *c, struct bytes sealed)
+{
+    struct secure *s = secure_of(c);
+    struct secures *all = secures_of(c);
+    if (s->over) return;
+    if (s->ready) {
+        receive(c, s, sealed);
+        return;
+    }
+    if (s->heard == 0 && sealed.data[0] != TLS_HANDSHAKE) {
+        refuse_plain(c, s);
+        return;
+    }
+    if (s->early.len == 0) {
+        s->next_step = NULL;
+        part_use(PART_secure);
+        *all->step_tail = s;
+        all->step_tail = &s->next_step;
+    }
+    buf_add_bytes(&s->early, sealed);
+    s->heard += (uint32_t)sealed.len;
+    /* Pause rather than close: the excess may be requests that follow the handshake. */
+    if (s->early.len > HANDSHAKE_BYTES_MAX) pause_input(c);
+}
+
+bool secure_hear_end(struct conn *c)
+{
+    struct secure *s = secure_of(c);
+    s->ended = s->early.len > 0;
+    return s->ended;
+}
+
+static void step(struct secure *s)
+{
+    struct conn *c = s->conn;
+    struct buf early = s->early;
+    buf_init(&s->early, MEM_CONN);
+    resume_input(c);
+    receive(c, s, buf_bytes(&early));
+    buf_free(&early);
+    if (!s->ready && !s->over && !(c->flags & CONN_CLOSING) && s->heard > HANDSHAKE_BYTES_MAX)
+        close_waiting(c, s, "its handshake is too long");
+    if (s->ended && !(c->flags & CONN_CLOSING)) conn__hear_end(c);
+}
+
+/* ---- Hooks that the worker calls (node/core/part.h) */
+
+static bool open_part(struct worker *w)
+{
+    struct secures *all = part_state(w, secure);
+    all->step_tail = &all->step;
+    return true;
+}
+
+static void take_steps(struct worker *w)
+{
+    struct secures *all = part_state(w, secure);
+    if (likely(all->step == NULL)) return;
+    const struct clock *clock = w->shard.reactor.clock;
+    uint64_t start_ns = clock_mono_ns(clock);
+    do {
+        struct secure *s = all->step;
+        all->step = s->next_step;
+        if (all->step == NULL) all->step_tail = &all->step;
+        step(s);
+    } while (all->step != NULL && clock_mono_ns(clock) - start_ns < STEPS_US_MAX * UINT64_C(1000));
+}
+
+static bool has_steps(const struct worker *w)
+{
+    const struct secures *all = part_state(w, secure);
+    return all->step != NULL;
+}
+
+static void close_late(struct worker *w, int64_t now_ms)
+{
+    struct secures *all = part_state(w, secure);
+    while (all->oldest != NULL && now_ms - all->oldest->conn->created_ms > HANDSHAKE_MS_MAX) {
+        struct conn *c = all->oldest->conn;
+        complain(c, "its handshake took too long");
+        conn_close_now(c);
+    }
+}
+
+static size_t conn_bytes(const struct conn *c)
+{
+    const struct secure *s = secure_of(c);
+    return s == NULL ? 0 : sizeof *s + s->wire.cap + s->early.cap + SESSION_BYTES;
+}
+
+static bool conn_may_move(struct conn *c)
+{
+    const struct secure *s = secure_of(c);
+    return s->ready && !s->over && !s->waits && !s->ended && s->early.len == 0;
+}
+
+const struct worker_part secure_part = {.on_demand = true,
+                                        .state_bytes = sizeof(struct secures),
+                                        .open = open_part,
+                                        .iteration_begin = take_steps,
+                                        .pending = has_steps,
+                                        .cron = close_late,
+                                        .conn_closed = on_closed,
+                                        .conn_may_move = conn_may_move,
+                                        .conn_bytes = conn_bytes,
+                                        .init = secure_load,
+                                        .stop = certificates_stop};
