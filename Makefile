@@ -170,7 +170,7 @@ help:
 	@echo 'make dev                 the same in build/dev/, where Python tests look: quick to build, not for measuring'
 	@echo 'make run                 what is missing, build, one node in the foreground'
 	@echo 'make test                what is missing, build, all tests, one summary'
-	@echo 'make pytest T=tests/system/node/txn   make dev, then these Python tests'
+	@echo 'make pytest T=tests/system/node/requests/txn   make dev, then these Python tests'
 	@echo 'make check [T=shard/ds/test_table]   unit tests under ASan and UBSan'
 	@echo 'make check-tsan [T=…]    the unit tests with threads under TSan'
 	@echo 'make sim [T=…]           simulations with their fixed seeds'
@@ -194,7 +194,7 @@ help:
 # The hot tier is the path of a request, which gets link-time optimisation.
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
-    $(patsubst %,node/%/%,dispatch replication/group) $(patsubst %,node/core/%,conn% worker.c part.c commands.c) \
+    $(patsubst %,node/%/%,requests/dispatch replication/group) $(patsubst %,node/core/%,conn% worker.c part.c commands.c) \
     $(patsubst %,node/cluster/proxy/%.c,route job upstream peer) node/cluster/mux/link.c node/cluster/mux/carried.c \
     node/cluster/member/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
@@ -337,7 +337,7 @@ dev:
 
 pytest: dev
 	@sh deploy/setup venv
-	build/venv/bin/pytest $(or $(T),$(error name the tests, as in T=tests/system/node/txn))
+	build/venv/bin/pytest $(or $(T),$(error name the tests, as in T=tests/system/node/requests/txn))
 
 unit-programs: $(call bins,$(UNIT_SRCS))
 tsan-programs: $(call bins,$(TSAN_SRCS))

@@ -15,7 +15,7 @@
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
 #include "node/core/worker_priv.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"

@@ -222,7 +222,7 @@ static void run_unknown(struct call *c)
 #define READS(more) .flags = CMD_READONLY | (more), .key_flags = KEY_RO | KEY_ACCESS, KEY_AT(2)
 #define WRITES(more, how) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | (how), KEY_AT(2)
 #define EACH "O(log N) for each message"
-/* Subcommands are searched in this order, so the frequent ones come first. node/queue/trigger.c
+/* Subcommands are searched in this order, so the frequent ones come first. node/requests/queue/trigger.c
  * adds TRIGGER and HELP. */
 static const struct cmd_spec subs[] = {
     {.name = "PUSH", .run = run_push, .arity = -5, WRITES(CMD_DENYOOM | CMD_FAST, KEY_INSERT), .tips = "nondeterministic_output", .preset = PRESET_DATA,

@@ -82,7 +82,7 @@ struct queue {
 extern const struct engine_type queue_type;
 extern const struct engine queue_engine;
 
-/* Timers and triggers need a thread and connections, so the node supplies them (node/queue). */
+/* Timers and triggers need a thread and connections, so the node supplies them (node/requests/queue). */
 struct queue_edit;
 struct queue_hooks {
     void (*committed)(struct queue *q, const struct exec *x, const struct db_key *key);

@@ -1,5 +1,5 @@
 /* node/acl/acl.h: users, authentication and permission checks. Users change only while all other
- * workers are paused (node/dispatch/barrier.h), so every worker reads them without a lock. */
+ * workers are paused (node/requests/dispatch/barrier.h), so every worker reads them without a lock. */
 #ifndef MOON_NODE_ACL_ACL_H
 #define MOON_NODE_ACL_ACL_H
 

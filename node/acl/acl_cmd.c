@@ -6,10 +6,10 @@
 #include "node/core/commands.h"
 #include "node/core/text.h"
 #include "node/core/worker.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/dispatch.h"
-#include "node/pubsub/subscribers.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/pubsub/subscribers.h"
 #include "node/workspace/workspace.h"
 
 #define GENPASS_BITS_MAX 4096

@@ -4,8 +4,8 @@
 #include "engines/timeseries/commands.h"
 #include "node/acl/acl_priv.h"
 #include "node/core/oversized.h"
-#include "node/dispatch/dispatch.h"
-#include "node/dispatch/erasures.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/erasures.h"
 #include "node/workspace/workspace.h"
 #include "shard/exec/links.h"
 

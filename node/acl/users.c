@@ -5,7 +5,7 @@
 #include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/worker.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
 
 /* Three ids are reserved and belong to no user; see node/core/session.h. */

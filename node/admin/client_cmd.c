@@ -8,7 +8,7 @@
 #include "node/admin/pause.h"
 #include "node/config/config.h"
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "version.h"
 
 /* ---- PING, ECHO, QUIT, SELECT, RESET */

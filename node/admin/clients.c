@@ -4,8 +4,8 @@
 #include "node/admin/client_filter.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/dispatch.h"
 
 /* ---- one line of CLIENT LIST */
 

@@ -4,7 +4,7 @@
 #include "node/admin/categories.h"
 #include "node/admin/command_docs.h"
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/glob.h"
 #include "shard/exec/meter.h"
 

@@ -5,7 +5,7 @@
 
 #include "node/admin/command_syntax.h"
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 
 struct writer {
     struct reply *reply;

@@ -4,7 +4,7 @@
 #include "node/admin/pause.h"
 
 #include "node/core/push.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/script/script.h"
 
 /* Serialises changes of until_ms and `all`. */

@@ -8,10 +8,10 @@
 #include "node/cdc/cursor.h"
 #include "node/cluster/member/cluster.h"
 #include "node/config/config.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/notes.h"
 #include "node/replication/group/flow.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/steady.h"
 #include "shard/exec/tap.h"
 

@@ -45,7 +45,7 @@ struct config {
     /* With pipeline-order strict, a pipeline's requests run in order even across shards. */
     uint32_t strict_order;
     /* A thread that has work for a sleeping shard does that work itself
-     * (node/dispatch/borrow.h). */
+     * (node/requests/dispatch/borrow.h). */
     bool lending;
     uint32_t databases, hz, io_busy_poll_us;
     char dir[256], logfile[256], pidfile[256], server_cpulist[256];

@@ -6,7 +6,7 @@
  * all answers that had arrived when it was taken in. So it never overtakes an earlier answer. */
 #include "node/core/push.h"
 
-#include "node/dispatch/commit_wait.h"
+#include "node/requests/dispatch/commit_wait.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
 

@@ -17,9 +17,9 @@
 
 #include "node/config/config.h"
 #include "node/core/worker_priv.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/commit_wait.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/commit_wait.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"

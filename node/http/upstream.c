@@ -7,7 +7,7 @@
 #include <unistd.h>
 
 #include "node/acl/acl.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/headroom.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"

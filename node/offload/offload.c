@@ -7,10 +7,10 @@
 
 #include "engines/queue/dead_letters.h"
 #include "node/core/node.h"
-#include "node/dispatch/borrow.h"
-#include "node/dispatch/dispatch.h"
-#include "node/dispatch/script.h"
 #include "node/offload/offload_priv.h"
+#include "node/requests/dispatch/borrow.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/script.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/budget.h"
 #include "shard/base/log.h"

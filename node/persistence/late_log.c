@@ -6,11 +6,11 @@
 
 #include "node/config/config.h"
 #include "node/core/worker_priv.h"
-#include "node/dispatch/commit_wait.h"
 #include "node/persistence/checkpoint.h"
 #include "node/persistence/dump.h"
 #include "node/persistence/log_check.h"
 #include "node/persistence/saving.h"
+#include "node/requests/dispatch/commit_wait.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/journal/checkpoint.h"

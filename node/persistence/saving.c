@@ -2,8 +2,8 @@
  * waits until no transaction is in flight, and begins the snapshot under the barrier. */
 #include "node/persistence/saving.h"
 
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 
 static const struct saving *_Atomic now;
 static _Atomic int64_t begin_ms;

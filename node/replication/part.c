@@ -8,7 +8,6 @@
 #include "node/admin/pause.h"
 #include "node/config/config.h"
 #include "node/core/conn_memory.h"
-#include "node/dispatch/block.h"
 #include "node/replication/options.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/control.h"
@@ -19,6 +18,7 @@
 #include "node/replication/psync/staging.h"
 #include "node/replication/role.h"
 #include "node/replication/wait.h"
+#include "node/requests/dispatch/block.h"
 
 static _Atomic uint32_t *due_of(const struct worker *w)
 {

@@ -6,11 +6,11 @@
 #include "engines/search/settings.h"
 #include "engines/temporal/temporal.h"
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/disk.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/follow.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 
 #define SOURCES_MAX 2u /* One replication source for PSYNC and one for cluster replication. */

@@ -6,8 +6,8 @@
 #include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
-#include "node/dispatch/claims.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/claims.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */

@@ -4,7 +4,7 @@
  * The first slice waits for the workspace's requests that are under way, and later ones wait until
  * the flush has replied. So they all see all keys or none. */
 #include "node/core/push.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 
 /* A flush that has to scan at most this many keys runs in one step, without slices. */

@@ -12,8 +12,8 @@
  * starve ordinary scripts and searches, so by default only long holds cause it. Waiting connections
  * queue on their worker. */
 #include "node/admin/slowlog.h"
-#include "node/dispatch/ask_held.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "node/workspace/workspace_priv.h"
 #include "shard/base/account.h"
 #include "shard/base/limits.h"

@@ -1,5 +1,5 @@
 /* shard/exec/cross.h: commands whose keys are on several shards. One thread holds the run tokens
- * of those shards (node/dispatch/hold.h) and runs the command directly on their keyspaces and
+ * of those shards (node/requests/dispatch/hold.h) and runs the command directly on their keyspaces and
  * WALs. The command's code is the same as on one shard, because exec.c finds each key's shard by
  * its slot. */
 #ifndef MOON_EXEC_CROSS_H

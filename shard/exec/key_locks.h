@@ -1,7 +1,7 @@
 /* shard/exec/key_locks.h: the locked keys of one shard. Only the thread that holds the shard may
  * use them.
  *
- * A request that names a locked key waits and holds nothing meanwhile (node/dispatch/locks.c).
+ * A request that names a locked key waits and holds nothing meanwhile (node/requests/dispatch/locks.c).
  * Expiry, eviction and compaction skip the key. A lock affects no other key, and other threads can
  * still borrow or pause the shard.
  *

@@ -1,6 +1,6 @@
 /* Proves from a script's source that it uses only its declared keys. Such a script never needs
  * another shard, so it may write without first getting the node's permission to take further shards
- * (node/dispatch/script.c). The check runs once for each script, after the compiler has accepted
+ * (node/requests/dispatch/script.c). The check runs once for each script, after the compiler has accepted
  * the source.
  *
  * The proof looks at tokens only, and fails whenever it is in doubt. It requires that:

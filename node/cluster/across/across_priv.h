@@ -7,8 +7,8 @@
 #include "node/cluster/placement/families.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/dispatch.h"
-#include "node/dispatch/forward.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/forward.h"
 #include "shard/resp/value.h"
 
 /* ---- The messages (wire.c). */

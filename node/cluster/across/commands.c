@@ -6,8 +6,8 @@
 #include "node/admin/info.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/placement/placement.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/claims.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/claims.h"
 #include "shard/db/reserved.h"
 
 static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)

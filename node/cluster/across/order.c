@@ -4,7 +4,7 @@
  * A request that meets a claim gets a ticket, and no part that begins later may claim that key before
  * it. A request waits for one key at a time and keeps its ticket, so the oldest never gives way. */
 #include "node/cluster/across/across_priv.h"
-#include "node/dispatch/claims.h"
+#include "node/requests/dispatch/claims.h"
 
 struct contender {
     struct contender *next;        /* In its bucket, by ticket. */

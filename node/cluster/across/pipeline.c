@@ -6,7 +6,7 @@
 #include "node/admin/pause.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/migration/migration.h"
-#include "node/dispatch/claims.h"
+#include "node/requests/dispatch/claims.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 

@@ -4,8 +4,8 @@
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/group.h"
 #include "node/core/push.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/claims.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/claims.h"
 
 #define SWEEP_MS 25u
 #define RECOVERIES_MAX 32u /* The most rounds that run at a time. */

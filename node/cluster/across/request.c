@@ -3,7 +3,7 @@
  * is refused, or its time is up. */
 #include "node/acl/acl.h"
 #include "node/cluster/across/across_priv.h"
-#include "node/dispatch/block.h"
+#include "node/requests/dispatch/block.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/limits.h"
 #include "shard/base/sha.h"

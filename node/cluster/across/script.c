@@ -3,8 +3,8 @@
  * commit, so a script that cannot finish leaves nothing behind. */
 #include "node/cluster/across/across_priv.h"
 #include "node/core/commands.h"
-#include "node/pubsub/channels.h"
-#include "node/txn/txn.h"
+#include "node/requests/pubsub/channels.h"
+#include "node/requests/txn/txn.h"
 #include "node/workspace/workspace.h"
 
 #define TURN_MS 3u

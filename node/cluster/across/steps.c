@@ -3,7 +3,7 @@
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/group.h"
 #include "node/cluster/member/silence.h"
-#include "node/pubsub/tracking.h"
+#include "node/requests/pubsub/tracking.h"
 #include "shard/base/crc.h"
 
 #define UNKNOWN_ERROR                                                                              \

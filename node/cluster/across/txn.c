@@ -2,11 +2,11 @@
  * and the commit, run on a fiber of the client's worker. At the commit each share becomes a part,
  * which claims its keys only then and is validated as any TXN is. There is one attempt, because only
  * the client can run the transaction again. */
-#include "node/txn/txn.h"
+#include "node/requests/txn/txn.h"
 
 #include "node/cluster/across/across_priv.h"
-#include "node/dispatch/ask_held.h"
-#include "node/dispatch/barrier.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/dispatch/barrier.h"
 
 #define CONFLICT_ERROR                                                                             \
     "-TXNCONFLICT a key of this transaction has changed, or a node of its keys cannot commit "     \

@@ -5,7 +5,7 @@
 #include "engines/search/records.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "node/workspace/workspace.h"
 
 #define DATA(planner_)                                                                             \

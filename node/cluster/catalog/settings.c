@@ -4,7 +4,7 @@
 #include "node/admin/config_cmd.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/config/config_priv.h"
-#include "node/dispatch/barrier.h"
+#include "node/requests/dispatch/barrier.h"
 #include "shard/base/log.h"
 
 static bool is_password(const struct directive *d)

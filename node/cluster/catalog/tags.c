@@ -11,7 +11,7 @@
 #include "node/agent/agent.h"
 #include "node/cluster/member/fence.h"
 #include "node/config/rows.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"
 

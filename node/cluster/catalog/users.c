@@ -3,7 +3,7 @@
  * itself, while its other workers are paused. */
 #include "node/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/dispatch/barrier.h"
+#include "node/requests/dispatch/barrier.h"
 #include "shard/base/log.h"
 #include "shard/base/sha.h"
 

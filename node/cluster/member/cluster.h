@@ -115,7 +115,7 @@ extern struct cluster_proxy {
     bool (*takes_request)(struct conn *c, const struct request *rq);
     bool (*takes_blocked)(struct conn *c); /* Forwards the request in which c is blocked. */
     /* For a connection inside a TXN. These point to txn_reply_not_here() and txn_fence() of
-     * node/txn/txn.h. */
+     * node/requests/txn/txn.h. */
     void (*reply_in_txn)(const struct conn *c, uint16_t slot, struct reply *reply);
     void (*fence_txn)(struct conn *c);
 } cluster_proxy;

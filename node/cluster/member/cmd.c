@@ -13,8 +13,8 @@
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/text.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/rt/sock.h"
 
 #define SHOWN_BYTES 128 /* An error quotes at most this much of an argument. */

@@ -14,8 +14,8 @@
 #include "node/cluster/member/bus.h"
 #include "node/cluster/member/cluster_priv.h"
 #include "node/config/rows.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 

@@ -3,8 +3,8 @@
 #include "node/cluster/member/fence.h"
 
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/ask_held.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
 #include "shard/base/num.h"
 #include "shard/resp/fields.h"

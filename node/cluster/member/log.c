@@ -21,7 +21,7 @@
 #include "node/cluster/member/group.h"
 #include "node/cluster/member/handover.h"
 #include "node/config/config.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "raftlog/raftlog.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"

@@ -2,7 +2,7 @@
  * postponed request, its turn in a marked slot, and the drain of its in-flight requests. A turn
  * is a FIFO lock on one slot, shared by all workers. */
 #include "node/cluster/migration/migration_priv.h"
-#include "node/dispatch/block.h"
+#include "node/requests/dispatch/block.h"
 #include "shard/journal/record.h"
 
 #define HOLD_MS_MAX 10000u

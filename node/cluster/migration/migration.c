@@ -6,8 +6,8 @@
 #include "engines/temporal/temporal.h"
 #include "node/cluster/migration/migration_priv.h"
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/claims.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/claims.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/exec/links.h"
 
 bool migration_moving[SHARDS_MAX];

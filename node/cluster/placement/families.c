@@ -3,7 +3,7 @@
 #include "node/cluster/placement/families.h"
 
 #include "node/cluster/member/cluster.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
 
 #define WINDOW_REQUESTS_MIN 15u

@@ -2,9 +2,9 @@
  * every node takes whether it has keys or not. Worker 0 begins them. */
 #include "node/cluster/placement/placement_priv.h"
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/dispatch.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/dispatch.h"
 
 void (*placement_wake)(void);
 

@@ -6,8 +6,8 @@
  * it is forwarded. Nothing is retried: a share exists only on the client's channel to its node, and
  * the transaction ends in a conflict if the channel is lost. */
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/dispatch/ask_held.h"
-#include "node/txn/txn.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/txn/txn.h"
 #include "node/workspace/workspace.h"
 
 #define NOT_IN_TXN                                                                                 \

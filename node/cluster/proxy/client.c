@@ -2,9 +2,9 @@
  * timer callbacks only put a client on the ready list. Forwarded requests (jobs) complete in one
  * place, go_on(), at the start of an event-loop iteration. */
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/dispatch/ask_held.h"
 #include "node/replication/group/receipts.h"
-#include "node/txn/txn.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/txn/txn.h"
 #include "shard/exec/engines.h"
 
 /* The longest that a reply waits for later replies of its pipeline, to share one send. */

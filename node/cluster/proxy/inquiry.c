@@ -1,6 +1,6 @@
 /* node/cluster/proxy/inquiry.c: finds out what became of a forwarded request whose primary was lost before it
  * answered. The request had a ticket, and the successor has the receipts
- * (node/dispatch/receipt.h). Two commands serve this:
+ * (node/requests/dispatch/receipt.h). Two commands serve this:
  *
  *   @TICKET ticket   numbers a peer's requests from here on; no reply
  *   @RECEIPT [question]   replies with the request's reply as a string, or with an enum

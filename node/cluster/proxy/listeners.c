@@ -1,15 +1,15 @@
 /* node/cluster/proxy/listeners.c: proxy-mode clients that need messages from other nodes: subscribers and
  * clients with CLIENT TRACKING. It runs on the client's worker. A subscriber keeps a channel open
  * to every node. While a node has such a channel, it broadcasts its keyspace events and sharded
- * messages (node/pubsub/broadcast.c).
+ * messages (node/requests/pubsub/broadcast.c).
  *
  * For a client with CLIENT TRACKING, its connections on other nodes (peers) track the keys, and
  * send invalidations back on the channels. Whenever one may have been lost, the client is told to
  * drop its whole cache. */
 #include "engines/search/aggregate/cursors.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/pubsub/subscribers.h"
-#include "node/pubsub/tracking.h"
+#include "node/requests/pubsub/subscribers.h"
+#include "node/requests/pubsub/tracking.h"
 #include "shard/base/crc.h"
 
 static _Atomic uint32_t listening_peers;

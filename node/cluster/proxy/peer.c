@@ -9,7 +9,7 @@
  *                   its first byte, the database in its second, and then enum session_option.
  *                   Only a member of 0.2 reads `rules`, a digest of the user.
  *   @CALLER address name id   says who the client is; no reply
- *   @TRACK …        sets the client's CLIENT TRACKING (node/pubsub/tracking.h); no reply
+ *   @TRACK …        sets the client's CLIENT TRACKING (node/requests/pubsub/tracking.h); no reply
  *   @LEARN text     makes a script known by its hash; no reply
  *   @TXN, @JOIN     TXN BEGIN, which is never refused; the second has no reply
  *   @ABORT          TXN ABORT; no reply
@@ -40,13 +40,13 @@
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/commands.h"
-#include "node/dispatch/ask_held.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/dispatch.h"
-#include "node/pubsub/channels.h"
-#include "node/pubsub/tracking.h"
 #include "node/replication/group/client.h"
-#include "node/txn/txn.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/pubsub/channels.h"
+#include "node/requests/pubsub/tracking.h"
+#include "node/requests/txn/txn.h"
 #include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"

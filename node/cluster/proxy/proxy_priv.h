@@ -10,7 +10,7 @@
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/mux/mux.h"
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/receipt.h"
+#include "node/requests/dispatch/receipt.h"
 #include "shard/base/buf_array.h"
 #include "shard/engine.h"
 #include "shard/resp/scan.h"
@@ -102,7 +102,7 @@ enum job_flag {
     JOB_UNBLOCKED = 1 << 16,
     JOB_READS = 1 << 17, /* The request changes no key, and can be sent again. */
     JOB_EXEC = 1 << 18,  /* The request is an EXEC with its queued commands. */
-    /* If the request writes, it leaves a receipt (node/dispatch/receipt.h). Each of its commands must
+    /* If the request writes, it leaves a receipt (node/requests/dispatch/receipt.h). Each of its commands must
      * have a reply. */
     JOB_HAS_RECEIPT = 1 << 19,
     JOB_PARTED = 1 << 20,    /* The request has not run, because a slot move has parted its keys. */

@@ -9,10 +9,10 @@
 
 #include "engines/engines.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/dispatch/ask_held.h"
-#include "node/dispatch/dispatch.h"
 #include "node/replication/group/flow.h"
-#include "node/txn/txn.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/txn/txn.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/ask_hints.h"
 

@@ -6,8 +6,8 @@
 #include "node/cluster/member/fence.h"
 #include "node/cluster/placement/families.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/dispatch/ask_held.h"
-#include "node/dispatch/forward.h"
+#include "node/requests/dispatch/ask_held.h"
+#include "node/requests/dispatch/forward.h"
 #include "node/workspace/workspace.h"
 #include "shard/script/script.h"
 

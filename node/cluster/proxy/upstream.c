@@ -2,9 +2,9 @@
  * come back in the order in which the fragments were sent. */
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/dispatch/forward.h"
-#include "node/pubsub/channels.h"
-#include "node/pubsub/tracking.h"
+#include "node/requests/dispatch/forward.h"
+#include "node/requests/pubsub/channels.h"
+#include "node/requests/pubsub/tracking.h"
 #include "shard/base/account.h"
 #include "shard/base/sha.h"
 #include "shard/resp/value.h"

@@ -8,8 +8,8 @@
 #include "node/cluster/member/cluster.h"
 #include "node/config/rows.h"
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/dispatch.h"
-#include "node/pubsub/channels.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 

@@ -6,9 +6,9 @@
 
 #include "engines/search/records.h"
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import.h"
 #include "node/persistence/import/import_priv.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/base/num.h"
 #include "shard/resp/parse.h"

@@ -9,9 +9,9 @@
  * the WAL and starts again. */
 #include "node/cluster/member/cluster.h"
 #include "node/config/config.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import_priv.h"
 #include "node/persistence/load.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"
 

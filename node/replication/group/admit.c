@@ -3,12 +3,12 @@
  * (cluster/failover/orders.h). A replica accepts what the client has allowed with READONLY. */
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/group.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/dispatch.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
 #include "node/replication/role.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/planted.h"
 #include "shard/script/script.h"
 

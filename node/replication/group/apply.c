@@ -9,10 +9,10 @@
  * local WALs. */
 #include "engines/search/loading.h"
 #include "node/cluster/member/cluster.h"
-#include "node/dispatch/ask.h"
-#include "node/dispatch/borrow.h"
-#include "node/dispatch/hold.h"
 #include "node/replication/group/replica.h"
+#include "node/requests/dispatch/ask.h"
+#include "node/requests/dispatch/borrow.h"
+#include "node/requests/dispatch/hold.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"

@@ -6,10 +6,10 @@
  * The offsets that replies need are read when they reach the commit wait, which is after their commands
  * have run on whichever shard. */
 #include "node/core/cluster_hooks.h"
-#include "node/dispatch/block.h"
-#include "node/dispatch/claims.h"
 #include "node/replication/group/client.h"
 #include "node/replication/group/primary.h"
+#include "node/requests/dispatch/block.h"
+#include "node/requests/dispatch/claims.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 

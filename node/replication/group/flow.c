@@ -7,11 +7,11 @@
 
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/handover.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
 #include "node/replication/role.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 
 #define STOP_WAIT_MS 2000u /* How long a primary waits for its replicas at shutdown. */

@@ -1,10 +1,10 @@
 /* node/replication/group/receipts.h: carries the receipts of forwarded writes
- * (node/dispatch/receipt.h) to the replicas, and looks them up after a promotion. */
+ * (node/requests/dispatch/receipt.h) to the replicas, and looks them up after a promotion. */
 #ifndef MOON_NODE_REPLICATION_GROUP_RECEIPTS_H
 #define MOON_NODE_REPLICATION_GROUP_RECEIPTS_H
 
 #include "cluster/topology/entry.h"
-#include "node/dispatch/receipt.h"
+#include "node/requests/dispatch/receipt.h"
 
 /* Implements receipt_issue(). An empty reply says only that the request may have run. */
 void receipts_issue(struct ticket ticket, uint64_t shards, struct bytes reply);

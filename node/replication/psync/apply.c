@@ -5,9 +5,9 @@
 #include <stdio.h>
 
 #include "node/core/commands.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/import/import.h"
-#include "node/pubsub/channels.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/links.h"

@@ -3,8 +3,6 @@
 #include "node/replication/psync/control.h"
 
 #include "node/config/config.h"
-#include "node/dispatch/ask.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/saving.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
@@ -15,6 +13,8 @@
 #include "node/replication/psync/replicas.h"
 #include "node/replication/psync/snapshot.h"
 #include "node/replication/psync/staging.h"
+#include "node/requests/dispatch/ask.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 
 #define AGAIN_MS 5u

@@ -6,13 +6,13 @@
 
 #include "node/admin/pause.h"
 #include "node/config/config.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
 #include "node/replication/options.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/backlog.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/follow.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 
 /* The longest that FAILOVER waits for in-flight requests to finish. Reads could otherwise keep the

@@ -8,8 +8,8 @@
 #ifndef MOON_NODE_REPLICATION_PSYNC_FEED_H
 #define MOON_NODE_REPLICATION_PSYNC_FEED_H
 
-#include "node/dispatch/dispatch.h"
 #include "node/replication/role.h"
+#include "node/requests/dispatch/dispatch.h"
 
 /* Turns the collection of effects for PSYNC (dispatch_feed) on or off. All shards must be paused,
  * with no transaction in flight. */

@@ -6,13 +6,13 @@
 #include <strings.h>
 
 #include "node/config/config.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/dispatch.h"
 #include "node/replication/part.h"
 #include "node/replication/psync/failover_cmd.h"
 #include "node/replication/psync/feed.h"
 #include "node/replication/psync/staging.h"
 #include "node/replication/psync/upstream.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 

@@ -3,11 +3,11 @@
  * them in slices, in the primary's order, and adds their bytes to this node's backlog. */
 #include "node/admin/pause.h"
 #include "node/config/config.h"
-#include "node/dispatch/ask.h"
 #include "node/persistence/import/import.h"
 #include "node/replication/psync/apply.h"
 #include "node/replication/psync/translate.h"
 #include "node/replication/psync/upstream.h"
+#include "node/requests/dispatch/ask.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/replay.h"

@@ -108,7 +108,7 @@ bool node_serves(uint32_t host)
     return orders->role == GROUP_PRIMARY && orders->service == GROUP_SERVE;
 }
 
-/* ---- Published messages, connected as in node/pubsub/broadcast.c */
+/* ---- Published messages, connected as in node/requests/pubsub/broadcast.c */
 
 void node_publish(uint32_t host)
 {

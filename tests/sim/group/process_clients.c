@@ -1,12 +1,12 @@
 /* tests/sim/group/process_clients.c: the clients of one node, replacing node/core/conn.c and
- * node/dispatch. A request goes through flow_admit() and runs on the shard of its key. Its reply
+ * node/requests/dispatch. A request goes through flow_admit() and runs on the shard of its key. Its reply
  * is a struct operation in conn.out, which goes through flow_commit_wait(). */
 #include <stdio.h>
 
 #include "cluster/topology/slotmap.h"
 #include "node/core/commands.h"
-#include "node/dispatch/barrier.h"
 #include "node/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
+#include "node/requests/dispatch/barrier.h"
 #include "shard/types/str.h"
 #include "tests/sim/group/process_priv.h"
 

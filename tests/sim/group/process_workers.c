@@ -5,14 +5,14 @@
 #include "cluster/topology/slotmap.h"
 #include "engines/search/loading.h"
 #include "node/cluster/member/cluster.h"
-#include "node/dispatch/barrier.h"
-#include "node/dispatch/borrow.h"
-#include "node/dispatch/dispatch.h"
 #include "node/persistence/aside.h"
 #include "node/persistence/saving.h"
 #include "node/replication/group/primary.h"
 #include "node/replication/group/replica.h"
 #include "node/replication/role.h"
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/borrow.h"
+#include "node/requests/dispatch/dispatch.h"
 #include "tests/sim/group/process_priv.h"
 
 /* The clock also advances within a step, so that slices of work come to an end. */

@@ -1,6 +1,6 @@
 /* Tests what a reply guarantees under power loss (with `always`) and under a kill of the process
  * (with every policy). It runs random commands on one WAL and transactions over several. Replies
- * are held back as a node holds them (shard/exec/commit_wait.c, node/dispatch/commit_wait.c). It
+ * are held back as a node holds them (shard/exec/commit_wait.c, node/requests/dispatch/commit_wait.c). It
  * crashes at random points, and again after the next start. Then it checks:
  *
  *   - Everything that a sent reply depended on has survived: the write, all parts of a

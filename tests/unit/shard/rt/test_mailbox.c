@@ -228,7 +228,7 @@ static void test_spare_to_the_byte(void **state)
     mailbox_free(m);
 }
 
-/* Optional messages must never take the space reserved for answers. As in node/dispatch/dispatch.c,
+/* Optional messages must never take the space reserved for answers. As in node/requests/dispatch/dispatch.c,
  * half of the ring is reserved as credit for answers of a fixed size, and the rest is spare. */
 static void test_what_is_spare_is_nobodys_room(void **state)
 {

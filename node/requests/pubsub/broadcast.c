@@ -1,0 +1,154 @@
+/* Pub/sub across a cluster. PUBLISH reaches the subscribers of all nodes, and SPUBLISH those of the
+ * publisher's group. While any proxy-mode client has subscriptions, sharded messages and keyspace
+ * events go to all nodes too. Workers append messages to an outbox, and the control thread sends
+ * its contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0
+ * publishes them. As in Redis, a disconnected node misses messages. */
+#include "cluster/control/broadcast.h"
+#include "node/cluster/member/cluster.h"
+#include "node/core/cluster_hooks.h"
+#include "node/requests/pubsub/channels.h"
+#include "node/requests/pubsub/pubsub_priv.h"
+
+struct record_head { /* The channel and the message follow this header. */
+    uint32_t kind;   /* An enum broadcast_kind. */
+    uint32_t channel_bytes, message_bytes;
+};
+
+static struct {
+    pthread_mutex_t lock;
+    struct loop *loop;   /* The control thread's event loop, or NULL while it is closed. */
+    struct buf batch[2]; /* The outgoing messages for all nodes, and those for this group only. */
+    bool posted;
+    struct loop_post post;
+} outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
+static struct broadcast broadcast;   /* Only the control thread may access this state. */
+static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to publish. */
+
+/* ---- Sending messages to other nodes */
+
+void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
+                     struct bytes message)
+{
+    const struct slotmap *m = w->map;
+    uint16_t group = m->nodes[w->map_me].group;
+    bool stays = kind == BROADCAST_SHARD && !one_address.has_listeners() &&
+                 m->group_of[slot_of_key(channel)] == group;
+    if (m->nodes_count == 1 ||
+        (stays && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))
+        return;
+    struct record_head head = {kind, (uint32_t)channel.len, (uint32_t)message.len};
+    struct buf *batch = &outbox.batch[stays];
+    (void)pthread_mutex_lock(&outbox.lock);
+    if (outbox.loop != NULL && batch->len < BROADCAST_BACKLOG_BYTES) {
+        buf_add(batch, &head, sizeof head);
+        buf_add_bytes(batch, channel);
+        buf_add_bytes(batch, message);
+        if (!outbox.posted) loop_post(outbox.loop, &outbox.post);
+        outbox.posted = true;
+    }
+    (void)pthread_mutex_unlock(&outbox.lock);
+}
+
+static void take_outbox(struct loop_post *post, struct loop *l)
+{
+    struct buf batch[2];
+    (void)post;
+    (void)pthread_mutex_lock(&outbox.lock);
+    outbox.posted = false;
+    for (uint32_t i = 0; i < 2; i++) {
+        batch[i] = outbox.batch[i];
+        buf_init(&outbox.batch[i], MEM_REPLY);
+    }
+    (void)pthread_mutex_unlock(&outbox.lock);
+    for (uint32_t i = 0; i < 2; i++)
+        if (batch[i].len > 0) broadcast_add(&broadcast, l, batch[i], i == 1);
+}
+
+/* ---- Receiving messages from other nodes */
+
+struct arrival {
+    struct cluster_answer answer;
+    struct buf batch;
+};
+
+static void publish_batch(struct cluster_answer *answer, struct worker *w)
+{
+    struct arrival *a = container_of(answer, struct arrival, answer);
+    struct record_head head;
+    for (size_t at = 0; a->batch.len - at >= sizeof head;) {
+        memcpy(&head, a->batch.data + at, sizeof head);
+        const uint8_t *channel = a->batch.data + at + sizeof head;
+        at += sizeof head + head.channel_bytes + head.message_bytes;
+        if (at > a->batch.len) break;
+        enum channel_kind kind = head.kind == BROADCAST_SHARD ? CHANNEL_SHARD : CHANNEL_PLAIN;
+        struct bytes name = bytes_view(channel, head.channel_bytes),
+                     message = bytes_view(channel + head.channel_bytes, head.message_bytes);
+        if (head.kind == BROADCAST_EVENT)
+            channel__publish_event(w, HEARD_AT_ONE_ADDRESS, name, message);
+        /* Drop messages on reserved channels. A node of an earlier release lets its clients publish
+         * on any channel. */
+        else if (!channel_is_reserved(w, kind, name))
+            (void)channel_publish(w, kind, name, message);
+    }
+    atomic_fetch_sub(&arrived_bytes, a->batch.len);
+    buf_free(&a->batch);
+    mem_free(MEM_CLUSTER, a, sizeof *a);
+}
+
+static void arrives(struct buf batch)
+{
+    /* Drop the batch if worker 0 has fallen behind, perhaps because of a script. */
+    if (atomic_load(&arrived_bytes) >= BROADCAST_BACKLOG_BYTES) {
+        buf_free(&batch);
+        return;
+    }
+    struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
+    *a = (struct arrival){.answer.run = publish_batch, .batch = batch};
+    atomic_fetch_add(&arrived_bytes, batch.len);
+    cluster_answer(&a->answer);
+}
+
+/* ---- hooks on the control thread */
+
+static void set_loop(struct loop *l)
+{
+    (void)pthread_mutex_lock(&outbox.lock);
+    outbox.loop = l;
+    outbox.post.run = take_outbox;
+    for (uint32_t i = 0; i < 2; i++) {
+        buf_free(&outbox.batch[i]);
+        buf_init(&outbox.batch[i], MEM_REPLY);
+    }
+    (void)pthread_mutex_unlock(&outbox.lock);
+}
+
+static void on_turn(struct loop *l)
+{
+    broadcast_send(&broadcast, l);
+}
+
+static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,
+                       struct bytes body)
+{
+    (void)l;
+    return broadcast_receive(&broadcast, from->id, channel, type, body, arrives);
+}
+
+static void on_link(struct loop *l, const struct bus_node *peer, bool up)
+{
+    (void)l;
+    broadcast_link(&broadcast, peer->id, up);
+}
+
+static void close_part(struct loop *l)
+{
+    (void)l;
+    set_loop(NULL);
+    broadcast_free(&broadcast);
+}
+
+const struct loop_part cluster_publish_part = {.open = set_loop,
+                                               .on_turn = on_turn,
+                                               .on_message = on_message,
+                                               .on_link = on_link,
+                                               .close = close_part};

@@ -1,0 +1,38 @@
+/* node/requests/pubsub/pubsub_priv.h: what the files of this folder share. Workers call these functions. */
+#ifndef MOON_NODE_REQUESTS_PUBSUB_PUBSUB_PRIV_H
+#define MOON_NODE_REQUESTS_PUBSUB_PUBSUB_PRIV_H
+
+#include "node/core/worker.h"
+#include "shard/exec/spec.h"
+
+/* ---- The pub/sub commands (channels_cmd.c) */
+void channel__publish(struct call *c); /* Runs PUBLISH. */
+void channel__spublish(struct call *c);
+
+/* The kinds of message between nodes. The numbers are part of the protocol. */
+enum broadcast_kind { BROADCAST_PLAIN, BROADCAST_SHARD, BROADCAST_EVENT };
+/* In cluster mode, forwards a message to all other nodes. A sharded message (SPUBLISH) stays within
+ * this group if no other group can have subscribers. */
+void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
+                     struct bytes message);
+
+/* Which subscribers get a keyspace event. A proxy-mode client gets the events of the primaries of
+ * all groups. Any other client gets those of its own node. The last two values are for
+ * channel_publish_by_transport(). */
+enum hearers {
+    HEARD_BY_ALL,
+    HEARD_AT_ONE_ADDRESS,
+    HEARD_AT_THIS_NODE,
+    HEARD_PLAIN,
+    HEARD_OVER_TLS
+};
+void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
+                            struct bytes message);
+
+/* True for a channel on which only the cluster publishes. */
+bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct bytes channel);
+/* Runs PUBLISH or SPUBLISH with these arguments. */
+void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
+                                 struct reply *reply);
+
+#endif
