@@ -157,7 +157,7 @@ static void join_list(struct call *c, void *arg, const struct bytes *parts, uint
 void graph__run_list(struct call *c)
 {
     struct scope *scope = mem_zalloc(MEM_EXEC, sizeof *scope);
-    /* node/workspace appends this argument, which names the workspace. */
+    /* node/access/workspace appends this argument, which names the workspace. */
     if (c->argc > 1) *scope = scope_copy(c->argv[1]);
     engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, scope);
 }

@@ -100,7 +100,7 @@ const char *query_parse(struct query *q, enum query_kind kind, const struct byte
     /* The defaults describe TS.MGET: a reverse range limited to one sample. */
     *q = (struct query){.kind = kind,
                         .range = {.to = INT64_MAX, .limit = 1, .reverse = true, .lists_count = 1}};
-    /* For a client in a workspace, node/workspace appends the workspace's prefix as the last
+    /* For a client in a workspace, node/access/workspace appends the workspace's prefix as the last
      * argument. Any other client that sends a prefix only narrows its own results. */
     if (count > 0 && words[count - 1].len > 0 &&
         scope_of(words[count - 1]).len == words[count - 1].len)

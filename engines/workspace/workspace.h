@@ -26,7 +26,7 @@ struct workspace_definition {
     int64_t quota[QUOTAS]; /* 0 means no quota. */
 };
 
-/* Counts round trips in windows of time (node/workspace/share.c). */
+/* Counts round trips in windows of time (node/access/workspace/share.c). */
 struct trip_meter {
     _Atomic uint64_t window;
     _Atomic uint32_t now, before;

@@ -4,7 +4,7 @@
 #include "node/cdc/client.h"
 
 #include "engines/cdc/images.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cdc/cdc.h"
 #include "node/cdc/coordinator.h"
 #include "node/cdc/ticker.h"

@@ -10,7 +10,7 @@
 #define FREE_REQUEST_BYTES (256u << 10)
 
 /* Binds c to the workspace of its user, if it has one. Admission does that too, but only when the
- * first request is complete. node/acl sets it. */
+ * first request is complete. node/access/acl sets it. */
 extern void (*oversized_bind)(struct conn *c);
 
 /* Makes room for the unfinished request that c's input begins with, before `more` bytes are added to the

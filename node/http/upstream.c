@@ -6,7 +6,7 @@
 #include <errno.h>
 #include <unistd.h>
 
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/headroom.h"
 #include "shard/rt/inbox.h"

@@ -6,12 +6,12 @@
 #include <errno.h>
 
 #include "engines/queue/dead_letters.h"
+#include "node/access/workspace/workspace.h"
 #include "node/core/node.h"
 #include "node/offload/offload_priv.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/script.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/budget.h"
 #include "shard/base/log.h"
 #include "shard/cmd/sort.h"

@@ -66,7 +66,7 @@ enum link_reach {
 };
 /* Tells whether a command on `key` may read and change the linked key `other`. */
 enum link_reach links_reach(const struct exec *x, struct bytes key, struct bytes other);
-/* Tells whether the user of the running command may read and write the key. node/acl sets it. */
+/* Tells whether the user of the running command may read and write the key. node/access/acl sets it. */
 extern bool (*links_user_may_use)(struct bytes key);
 bool links_user_has(const struct exec *x,
                     struct bytes key); /* Always true for a replayed or imported command. */

@@ -177,7 +177,7 @@ enum cmd_workspace {
      * argument, and so on. */
     IN_WS_KEYS, IN_WS_FIRST, IN_WS_SECOND, IN_WS_FROM_SECOND, IN_WS_ALL,
     IN_WS_SCOPED, /* The workspace's prefix is appended as the last argument. */
-    /* Each of the following values has its own argument rewrite in node/workspace/rules.c. */
+    /* Each of the following values has its own argument rewrite in node/access/workspace/rules.c. */
     IN_WS_SCRIPT, IN_WS_SORT, IN_WS_SCAN, IN_WS_INFO,
     /* engines/workspace runs commands of the following kinds over the workspace's keys. */
     IN_WS_LIST, IN_WS_COUNT, IN_WS_PICK, IN_WS_FLUSH,

@@ -1,10 +1,10 @@
 /* node/cluster/across/request.c: runs a client's request as a transaction across nodes. It starts on the
  * client's worker and goes on there on a fiber, which makes attempts until one commits, the request
  * is refused, or its time is up. */
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/requests/dispatch/block.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/limits.h"
 #include "shard/base/sha.h"
 #include "shard/db/reserved.h"

@@ -1,11 +1,11 @@
 /* node/cluster/across/script.c: runs a script in an attempt. The script has the Lua state of the attempt's
  * fiber, and each of its calls goes to the primary of its keys. Nothing takes effect before the
  * commit, so a script that cannot finish leaves nothing behind. */
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/txn/txn.h"
-#include "node/workspace/workspace.h"
 
 #define TURN_MS 3u
 

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "engines/temporal/temporal.h"
+#include "node/access/workspace/workspace.h"
 #include "node/admin/pause.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/fence.h"
@@ -14,7 +15,6 @@
 #include "node/replication/role.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/txn/txn.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/planted.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"

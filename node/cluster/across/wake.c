@@ -5,7 +5,7 @@
  * attempt. */
 #include <stdio.h>
 
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/core/commands.h"
 #include "shard/cmd/mpop_args.h"

@@ -7,7 +7,7 @@
  * stays, and this node's version is set aside in the log, where CLUSTER DEFINITIONS ASIDE shows
  * it. */
 #include "engines/workspace/workspace.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "shard/base/log.h"
 

@@ -2,9 +2,9 @@
  * definitions, applies it, runs the queue of changes, and reports its progress to the control
  * thread. The other workers only recheck their connections when users or settings have changed,
  * which is called a review. */
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/workspace/workspace.h"
 
 struct catalog_worker {
     uint32_t reviewed;

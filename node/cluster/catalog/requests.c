@@ -3,10 +3,10 @@
  * commands later come back on the catalog's own connection to take effect. They then get a copy
  * that `maxmemory` does not refuse, since the cluster has already decided. */
 #include "engines/search/records.h"
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/core/commands.h"
 #include "node/requests/dispatch/dispatch.h"
-#include "node/workspace/workspace.h"
 
 #define DATA(planner_)                                                                             \
     {                                                                                              \

@@ -6,7 +6,7 @@
  * the same masterauth. The hash of that password is not enough (cluster/bus/vault.h). If such a user needs no password and there is no masterauth, any node may
  * join. */
 #include "cluster/bus/vault.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/cluster/member/bus.h"
 #include "node/replication/options.h"

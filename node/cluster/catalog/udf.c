@@ -7,7 +7,7 @@
 
 #include "engines/graph/plan/query.h"
 #include "engines/graph/udf/udf.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/core/commands.h"
 #include "node/replication/group/link.h"

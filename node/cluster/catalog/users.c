@@ -1,7 +1,7 @@
 /* node/cluster/catalog/users.c: the planners of ACL SETUSER, DELUSER and LOAD, and the code that applies
  * the users of the Raft log. Runs on worker 0. Every node, including a replica, applies users by
  * itself, while its other workers are paused. */
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/requests/dispatch/barrier.h"
 #include "shard/base/log.h"

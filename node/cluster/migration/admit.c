@@ -1,6 +1,6 @@
 /* node/cluster/migration/admit.c: decides, on the client's worker, what happens to a request while its
  * slot moves: it runs, waits, or gets ASK, TRYAGAIN or MOVED. */
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/migration/migration_priv.h"
 #include "node/core/cluster_hooks.h"
 #include "node/requests/dispatch/block.h"

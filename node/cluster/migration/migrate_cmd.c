@@ -6,7 +6,7 @@
 #include <unistd.h>
 
 #include "cluster/topology/slotmap.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"

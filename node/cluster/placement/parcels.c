@@ -7,7 +7,7 @@
 
 #include "engines/engines.h"
 #include "engines/temporal/temporal.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
 #include "node/cluster/placement/placement_priv.h"
 #include "node/core/cluster_hooks.h"
 #include "node/replication/group/flow.h"

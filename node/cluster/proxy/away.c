@@ -5,10 +5,10 @@
  * The connection stays inside a transaction on this node, which checks each request as usual before
  * it is forwarded. Nothing is retried: a share exists only on the client's channel to its node, and
  * the transaction ends in a conflict if the channel is lost. */
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/txn/txn.h"
-#include "node/workspace/workspace.h"
 
 #define NOT_IN_TXN                                                                                 \
     "ERR This command involves all primaries, which a TXN cannot validate. Send it outside of "    \

@@ -4,6 +4,7 @@
  * sent one job at a time, so a redirect never reorders requests. */
 #include <stdio.h>
 
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/member/silence.h"
 #include "node/cluster/proxy/proxy_priv.h"
@@ -11,7 +12,6 @@
 #include "node/core/commands.h"
 #include "node/requests/pubsub/tracking.h"
 #include "node/requests/queue/trigger.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
 

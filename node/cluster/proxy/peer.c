@@ -35,7 +35,8 @@
 #include <pthread.h>
 #include <stdio.h>
 
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/admin/client.h"
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/proxy/proxy_priv.h"
@@ -47,7 +48,6 @@
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/tracking.h"
 #include "node/requests/txn/txn.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"
 

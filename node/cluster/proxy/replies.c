@@ -1,8 +1,8 @@
 /* node/cluster/proxy/replies.c: merges the replies of several nodes into one, on the client's worker. */
 #include <stdlib.h>
 
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/workspace/workspace.h"
 #include "shard/resp/value.h"
 
 static struct bytes unmerged(const struct fragment *f)

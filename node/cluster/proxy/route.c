@@ -1,7 +1,8 @@
 /* node/cluster/proxy/route.c: decides, on the client's worker, whether a request runs here or is
  * forwarded, to which nodes, and when it may start. */
 #include "engines/search/aggregate/cursors.h"
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/fence.h"
@@ -17,7 +18,6 @@
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/tracking.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/crc.h"
 #include "shard/base/scope.h"
 #include "shard/rt/sock.h"

@@ -7,10 +7,10 @@
  * checks the user's rights first, and the member checks them again. */
 #include <stdio.h>
 
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/commands.h"
-#include "node/workspace/workspace.h"
 
 /* The commands about a node that @SCOPE can send to another member. They neither use keys nor
  * change the state of a connection. A command's name covers all its subcommands. */

@@ -3,12 +3,12 @@
  * such as PUBLISH, then run here, as they run after the data commands on one node. WATCH is forwarded
  * at once. If its connection is lost or a slot moves, EXEC replies as if a watched key had
  * changed. */
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/placement/families.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/forward.h"
-#include "node/workspace/workspace.h"
 #include "shard/script/script.h"
 
 /* A tag that matches no channel, so that EXEC finds the WATCH lost. */

@@ -6,7 +6,7 @@
 
 #include "node/core/worker.h"
 
-extern const char *(*erasures_user_name)(uint16_t user); /* node/acl sets it. */
+extern const char *(*erasures_user_name)(uint16_t user); /* node/access/acl sets it. */
 
 /* A cheap test that is true for all those commands, and for a few others. */
 static inline bool erasures__may_be(const struct cmd_spec *spec)

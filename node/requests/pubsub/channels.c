@@ -3,12 +3,12 @@
  * byte. */
 #include "node/requests/pubsub/channels.h"
 
+#include "node/access/workspace/workspace.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/push.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/pubsub_priv.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/hash.h"
 #include "shard/resp/value.h"
 

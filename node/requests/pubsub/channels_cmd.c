@@ -1,10 +1,10 @@
 /* The commands SUBSCRIBE, UNSUBSCRIBE and their variants, PUBLISH and PUBSUB. They run on the
  * connection's worker, and use the subscription tables in subscribers.c. */
+#include "node/access/workspace/workspace.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/pubsub_priv.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/glob.h"
 #include "shard/exec/meter.h"
 

@@ -7,6 +7,7 @@
 #include <pthread.h>
 #include <stdlib.h>
 
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/member/cluster.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/push.h"
@@ -14,7 +15,6 @@
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracked.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/db/reserved.h"
 

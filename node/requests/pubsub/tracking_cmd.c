@@ -2,12 +2,12 @@
  * Turning tracking on first asks all workers, so that every shard reports its changes. */
 #include <stdlib.h>
 
+#include "node/access/workspace/workspace.h"
 #include "node/admin/client.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracking.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/account.h"
 
 #define OPT_MODES (TRACKING_OPTIN | TRACKING_OPTOUT)

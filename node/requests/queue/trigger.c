@@ -5,10 +5,10 @@
 
 #include <unistd.h>
 
-#include "node/acl/acl.h"
+#include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/channels.h"
-#include "node/workspace/workspace.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 

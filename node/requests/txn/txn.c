@@ -8,6 +8,7 @@
 
 #include "engines/queue/edit.h"
 #include "engines/txn/draft.h"
+#include "node/access/workspace/workspace.h"
 #include "node/admin/info.h"
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/fence.h"
@@ -21,7 +22,6 @@
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/txn/rights.h"
-#include "node/workspace/workspace.h"
 #include "shard/cmd/sort.h"
 #include "shard/exec/block.h"
 #include "shard/exec/links.h"

@@ -1,0 +1,310 @@
+/* Workspace quotas. KEYS and BYTES are checked on the shard that runs the command, because only
+ * it knows whether a key is new. OPS is checked on the connection's worker. */
+#include <stdio.h>
+
+#include "node/access/workspace/workspace_priv.h"
+#include "node/core/commands.h"
+#include "shard/base/veto.h"
+#include "shard/exec/evict.h"
+#include "shard/exec/job.h"
+#include "shard/exec/links.h"
+#include "shard/exec/meter.h"
+#include "shard/resp/fields.h"
+#include "shard/types/cold.h"
+
+/* Slack for the test whether a workspace is far over its quota. A value takes more memory than its
+ * arguments, so a full workspace may exceed its quota by this much. */
+#define OVER_BYTES 4096
+#define SPARED_MAX 2048u /* A command with more arguments than this never causes eviction. */
+#define SECOND_NS UINT64_C(1000000000)
+
+/* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
+ * as a timestamp: the time up to which its tokens are spent. */
+bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns)
+{
+    uint64_t cost_ns = SECOND_NS / (uint64_t)ws->def.quota[QUOTA_OPS];
+    uint64_t until_ns = ws->totals->ops_until_ns, next_ns;
+    do {
+        next_ns = (until_ns > now_ns ? until_ns : now_ns) + cost_ns;
+        if (next_ns > now_ns + SECOND_NS) {
+            ws->totals->refusals++;
+            return false;
+        }
+    } while (!atomic_compare_exchange_weak(&ws->totals->ops_until_ns, &until_ns, next_ns));
+    return true;
+}
+
+/* ---- The KEYS and BYTES quotas */
+
+/* Returns the database of the key that the command writes. COPY may name another one. */
+static uint8_t target_db(const struct exec *x)
+{
+    uint64_t db = x->key.db, named;
+    for (uint32_t i = 3; (x->spec->traits & TRAIT_DB_OPTION) && i + 1 < x->argc; i++)
+        if (bytes_is(x->argv[i], "DB") && num_parse_u64(x->argv[i + 1], &named) &&
+            named < x->databases)
+            db = named;
+    return (uint8_t)db;
+}
+
+static void look_at_key(struct exec *x, uint32_t arg, uint32_t flags,
+                        struct workspace_usage *growth)
+{
+    flags = spec_call_key_flags(x->spec, flags, x->argv, x->argc);
+    if (!(flags & (KEY_INSERT | KEY_UPDATE))) return;
+    struct db_key key = exec_key_db(x, x->argv[arg], target_db(x));
+    /* BLMOVE first waits on its source's shard, and is checked again when it holds both. */
+    if (x->cross == NULL && !exec_owns_slot(x, key.slot)) return;
+    const struct record *r = exec_peek(x, &key);
+    if (r == NULL)
+        growth->keys++;
+    else if (flags & KEY_OW)
+        growth->bytes -= (int64_t)value_stored_bytes(r);
+}
+
+/* Counts the keys that the command would create, and subtracts the values that it would replace. */
+static void look_at_keys(struct exec *x, uint32_t *at, struct workspace_usage *growth)
+{
+    const struct cmd_spec *spec = x->spec;
+    growth->keys = 0;
+    if (spec->find_keys != NULL) {
+        for (uint32_t n = spec->find_keys(x->argv, x->argc, at); n-- > 0;)
+            look_at_key(x, at[n], spec_found_key(spec, n).flags, growth);
+        return;
+    }
+    for (uint32_t i = 0; i < spec_key_specs(spec); i++) {
+        const struct cmd_key_spec k = spec_key_spec_at(spec, i);
+        const struct cmd_spec one = {.key_specs = &k, .key_specs_count = 1};
+        for (uint32_t n = spec_key_positions(&one, x->argv, x->argc, at); n-- > 0;)
+            look_at_key(x, at[n], k.flags, growth);
+    }
+}
+
+/* Counts the keys that a setting creates together with a missing first key, such as the
+ * destinations of ts-compaction-policy. */
+static int64_t companions_of(struct exec *x)
+{
+    struct bytes *names;
+    uint32_t count = links_companions != NULL && (x->spec->flags & CMD_LINKED)
+                         ? links_companions(x->spec, x->argv[1], x->scratch, &names)
+                         : 0;
+    if (count == 0) return 0;
+    struct db_key key = exec_key(x, x->argv[1]);
+    return exec_peek(x, &key) == NULL ? count : 0;
+}
+
+/* Returns the highest offset, in bits, at which a BITFIELD writes. */
+static int64_t last_bit_of(const struct exec *x)
+{
+    int64_t last = 0, offset;
+    for (uint32_t i = 2; i + 3 < x->argc; i++) {
+        struct bytes word = x->argv[i + 2];
+        if ((!bytes_is(x->argv[i], "SET") && !bytes_is(x->argv[i], "INCRBY")) ||
+            x->argv[i + 1].len < 2)
+            continue;
+        int64_t width = 1;
+        if (fields_skip(&word, "#") &&
+            !num_parse_i64(bytes_view(x->argv[i + 1].data + 1, x->argv[i + 1].len - 1), &width))
+            continue;
+        if (num_parse_i64(word, &offset) && !__builtin_mul_overflow(offset, width, &offset) &&
+            offset > last)
+            last = offset;
+    }
+    return last;
+}
+
+/* Returns the zero padding that SETRANGE, SETBIT or BITFIELD would add, which may be far larger
+ * than the arguments. */
+static int64_t padding_of(struct exec *x)
+{
+    int64_t offset = 0;
+    bool is_field = x->spec->opcode == OP_BITFIELD,
+         bits = is_field || (x->spec->traits & TRAIT_BIT_OFFSET);
+    if (is_field)
+        offset = last_bit_of(x);
+    else if (x->argc != 4 || (!bits && x->spec->opcode != OP_SETRANGE) ||
+             !num_parse_i64(x->argv[2], &offset))
+        return 0;
+    if (offset < 0 || offset > INT64_MAX / 2) return 0;
+    const struct record *r = exec_peek(x, &x->key);
+    int64_t padding =
+        (bits ? offset / 8 : offset) - (r != NULL ? (int64_t)value_stored_bytes(r) : 0);
+    return padding > 0 ? padding : 0;
+}
+
+/* Returns true if the workspace may evict one of its own keys for a write. Under an eviction policy
+ * a full workspace acts as its own cache, but may evict only about as much as the write needs. So
+ * nothing is evicted for a write that can never fit, or if the workspace is already far over its
+ * quota, as after a lowered quota or a new index. The command's own keys are spared. */
+static bool may_evict(const struct exec *x, const struct workspace *ws,
+                      struct workspace_usage growth)
+{
+    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
+    int64_t fixed = ws->totals->index_bytes + ws->totals->history_bytes;
+    if (bytes > 0 &&
+        (growth.bytes + fixed > bytes || ws->totals->bytes > bytes + bytes / 16 + OVER_BYTES))
+        return false;
+    if (keys > 0 && (growth.keys > keys || ws->totals->keys > keys + keys / 16 + x->shard->count))
+        return false;
+    return x->argc <= SPARED_MAX;
+}
+
+static bool evict_own_key(const struct exec *x, const struct workspace *ws)
+{
+    return shard_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
+}
+
+/* True if the write may run first, with keys evicted afterwards for what it really added. That
+ * suits a small write, which may store nothing, as SET XX of a missing key does. A large write
+ * evicts before it runs, because this shard may not have enough keys to evict. */
+static bool may_pay_later(const struct exec *x, const struct workspace *ws,
+                          struct workspace_usage growth)
+{
+    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
+    return (x->spec->spread != SPREAD_JOB || (x->spec->flags & CMD_SELDOM_JOB)) &&
+           (bytes == 0 || growth.bytes <= bytes / 32) &&
+           (keys == 0 || growth.keys <= 1 + keys / 32) && may_evict(x, ws, growth) &&
+           shard_can_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
+}
+
+static bool is_over_quota(const struct workspace *ws)
+{
+    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
+    return (bytes > 0 && ws->totals->bytes > bytes) || (keys > 0 && ws->totals->keys > keys);
+}
+
+/* Returns true if the write fits the quotas. Sets *debtor_out to the workspace if it has to evict
+ * keys after the write. */
+static bool fits(struct exec *x, const struct workspace **debtor_out)
+{
+    uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
+    struct workspace_usage growth = {.keys = spec_key_positions(x->spec, x->argv, x->argc, at),
+                                     .bytes = padding_of(x)};
+    const struct workspace *ws =
+        growth.keys > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
+    for (uint32_t i = 1; i < x->argc; i++)
+        growth.bytes += (int64_t)x->argv[i].len;
+    if (ws == NULL) return true;
+    int64_t companions = companions_of(x);
+    growth.keys += companions;
+    /* Most writes fit even if all their keys are new. */
+    if (workspace_exceeded(ws, growth) == QUOTAS) return true;
+    look_at_keys(x, at, &growth);
+    growth.keys += companions;
+    if (workspace_exceeded(ws, growth) != QUOTAS && may_pay_later(x, ws, growth)) {
+        *debtor_out = ws;
+        return true;
+    }
+    while (workspace_exceeded(ws, growth) != QUOTAS && may_evict(x, ws, growth) &&
+           evict_own_key(x, ws))
+        continue;
+    return workspace_admits(ws, growth, x->reply);
+}
+
+bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
+                         struct reply *reply)
+{
+    const struct workspace_usage growth = {.keys = keys, .bytes = bytes};
+    const struct workspace *ws = NULL;
+    struct slab *own = slab_use(NULL);
+    EACH_SHARD (i, shards) {
+        const struct exec x = {.shard = &node.workers[i]->shard};
+        struct cross *cross = x.shard->run.cross;
+        x.shard->run.cross = NULL; /* No command is running, so a key may go. */
+        (void)slab_use(x.shard->slab);
+        ws = workspace_find(x.shard, scope);
+        while (ws != NULL && workspace_exceeded(ws, growth) != QUOTAS &&
+               may_evict(&x, ws, growth) && evict_own_key(&x, ws))
+            continue;
+        x.shard->run.cross = cross;
+    }
+    (void)slab_use(own);
+    return ws == NULL || workspace_admits(ws, growth, reply);
+}
+
+void workspace__run_within_quota(struct exec *x)
+{
+    x->spec = commands_by_id(x->spec->id);
+    bool is_under_way =
+        x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
+    const struct workspace *debtor = NULL;
+    (void)veto_lift(); /* Keys may be evicted. */
+    if (!is_under_way && !fits(x, &debtor)) return;
+    struct shard *s = x->shard;
+    shard_note_tenant_write(s, true);
+    exec_run_under_veto(x, x->spec->run);
+    shard_note_tenant_write(s, false);
+    while (debtor != NULL && is_over_quota(debtor) && evict_own_key(x, debtor))
+        continue;
+}
+
+void workspace__run_unless_far_over(struct exec *x)
+{
+    x->spec = commands_by_id(x->spec->id);
+    uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
+    const struct workspace *ws = spec_key_positions(x->spec, x->argv, x->argc, at) > 0
+                                     ? workspace_find(x->shard, scope_of(x->argv[at[0]]))
+                                     : NULL;
+    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0, bytes = 0;
+    for (uint32_t i = 1; i < x->argc; i++)
+        bytes += (int64_t)x->argv[i].len;
+    if (quota > 0 && ws->totals->bytes + bytes - quota > quota / 4 + OVER_BYTES &&
+        !workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, x->reply))
+        return;
+    (x->spec->temporal == HISTORY_GROWS ? workspace__run_if_history_fits : x->spec->run)(x);
+}
+
+void workspace__run_if_history_fits(struct exec *x)
+{
+    x->spec = commands_by_id(x->spec->id);
+    if (workspace_has_room(x->shard, scope_of(x->argv[x->spec->keys.first]), 0, 0, x->reply))
+        x->spec->run(x);
+}
+
+/* ---- Definitions. What earlier ones take is measured, so each can exceed the quota only once. */
+
+#define DIMENSION_BYTES 16u
+#define VECTOR_FIELD_BYTES 1024u
+
+/* Returns the least that a definition asks for. Every shard keeps a copy of its arguments, and a
+ * vector field needs a rotation that grows with its dimensions. */
+static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
+{
+    uint64_t bytes = 0, dimensions;
+    for (uint32_t i = 1; i < argc; i++) {
+        bytes += 2 * (argv[i].len + sizeof *argv) * node.shards;
+        if (bytes_is(argv[i - 1], "DIM") && num_parse_u64(argv[i], &dimensions) &&
+            dimensions <= UINT16_MAX)
+            bytes += DIMENSION_BYTES * dimensions + VECTOR_FIELD_BYTES * node.shards;
+    }
+    return (int64_t)bytes;
+}
+
+const char *workspace_refuse_definition(const struct shard *s, const struct bytes *argv,
+                                        uint32_t argc)
+{
+    static _Thread_local char refusal[256];
+    const struct workspace *ws = workspace_find(s, scope_of(argv[1]));
+    if (ws == NULL || workspace_exceeded(
+                          ws, (struct workspace_usage){.bytes = asked_bytes(argv, argc)}) == QUOTAS)
+        return NULL;
+    ws->totals->refusals++;
+    (void)snprintf(refusal, sizeof refusal,
+                   "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "
+                   "have it raised with WS QUOTA id BYTES n",
+                   (long long)ws->def.quota[QUOTA_BYTES], (long long)ws->totals->index_bytes);
+    return refusal;
+}
+
+/* One thread runs a definition on all shards in their order. They must agree, so the first one
+ * decides. */
+void workspace__run_definition(struct exec *x)
+{
+    static _Thread_local const char *refusal;
+    x->spec = commands_by_id(x->spec->id);
+    if (x->shard->index == 0) refusal = workspace_refuse_definition(x->shard, x->argv, x->argc);
+    if (refusal != NULL)
+        reply_error(x->reply, refusal);
+    else
+        x->spec->run(x);
+}

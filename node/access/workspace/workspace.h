@@ -1,0 +1,47 @@
+/* node/access/workspace/workspace.h: connections that are bound to a workspace, as the rest of the node
+ * sees them. A workspace is a tenant, and its scope is the prefix that its keys and channels
+ * carry. These functions run on the connection's worker. */
+#ifndef MOON_NODE_ACCESS_WORKSPACE_WORKSPACE_H
+#define MOON_NODE_ACCESS_WORKSPACE_WORKSPACE_H
+
+#include "engines/workspace/workspace.h"
+#include "node/core/worker.h"
+#include "shard/base/scope.h"
+
+static inline bool workspace_is_bound(const struct conn *c)
+{
+    return c->part[CONN_PART(workspace)] != NULL;
+}
+/* Returns the connection's prefix, which is empty if it is not bound. */
+struct bytes workspace_scope(const struct conn *c);
+
+/* Binds c to a workspace until it closes. Returns NULL, or the error text. */
+const char *workspace_bind(struct conn *c, struct bytes scope);
+bool workspace_allows(const struct cmd_spec *spec);
+/* For work that c's requests cause outside admission. The first returns false after postponing the
+ * request, and the second the spec that observes the quotas. c need not be bound. */
+bool workspace_has_turn(struct conn *c);
+const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spec *spec);
+
+/* True for FT.CREATE, FT.DICTADD and the like, which store something on every shard. */
+static inline bool workspace_is_definition(const struct cmd_spec *spec)
+{
+    return spec->proxy == VIA_CATALOG && (spec->flags & CMD_DENYOOM);
+}
+/* Returns the error text if the BYTES quota of the workspace that it names refuses a definition. */
+const char *workspace_refuse_definition(const struct shard *s, const struct bytes *argv,
+                                        uint32_t argc);
+
+/* This many fields at the end of WS INFO are summed over a cluster. */
+#define WORKSPACE_INFO_SUMS 3
+
+/* Returns true if the cluster has this workspace, whether or not this node has. node/cluster/catalog sets
+ * it, and any worker may call it. */
+extern bool (*workspace_is_defined)(struct bytes scope);
+
+/* Returns true if the workspace may grow by this much, and otherwise replies the error. Under an
+ * eviction policy it first evicts its own keys from these shards, which the caller holds. */
+bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
+                         struct reply *reply);
+
+#endif
