@@ -147,9 +147,9 @@ TSAN_SRCS := $(filter tests/unit/shard/rt/test_mailbox% tests/unit/shard/rt/test
 SIM_SRCS := $(sort $(wildcard tests/sim/sim_*.c))
 # sim_cluster replaces the bus, so its world stays out of the archive that every test links.
 SIM_CLUSTER_SRCS := tests/sim/sim_cluster.c $(sort $(wildcard tests/sim/cluster/*.c))
-# sim_group's files stay out of that archive too, because they replace the WAL and all of node/ except node/replication/group.
+# sim_group's files stay out of that archive too, because they replace the WAL and all of node/ except node/data/replication/group.
 SIM_GROUP_SRCS := tests/sim/sim_group.c $(sort $(wildcard tests/sim/group/*.c))
-SIM_PROCESS_SRCS := $(sort $(wildcard node/replication/group/*.c tests/sim/group/process_*.c))
+SIM_PROCESS_SRCS := $(sort $(wildcard node/data/replication/group/*.c tests/sim/group/process_*.c))
 FUZZ_SRCS := $(sort $(wildcard tests/fuzz/fuzz_*.c))
 BENCH_SRCS := $(sort $(wildcard tests/bench/bench_*.c))
 # tests/proc: programs that the system tests run as processes.
@@ -194,11 +194,11 @@ help:
 # The hot tier is the path of a request, which gets link-time optimisation.
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
-    $(patsubst %,node/%/%,requests/dispatch replication/group) $(patsubst %,node/core/%,conn% worker.c part.c commands.c) \
+    $(patsubst %,node/%/%,requests/dispatch data/replication/group) $(patsubst %,node/core/%,conn% worker.c part.c commands.c) \
     $(patsubst %,node/cluster/proxy/%.c,route job upstream peer) node/cluster/mux/link.c node/cluster/mux/carried.c \
     node/cluster/member/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
-COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent backup cluster/catalog config http cluster/sentinel)
+COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent data/backup cluster/catalog config http cluster/sentinel)
 # A restore runs these files of moonctl for every key.
 PER_KEY := cli/copy/snapshot.c cli/copy/sink.c cli/backup/load.c
 tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$(filter-out $(PER_KEY),$1)),cold,warm))
@@ -312,7 +312,7 @@ $(foreach s,$(UNIT_SRCS),$(if $(call unit_room,$s),,$(error $s: its folder is no
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s $(call unit_shared,$s)),$(call \
         unit_room,$s) $(BELOW_$(call unit_room,$s)),$(HELP_LIB),,-lcmocka)))
 $(eval $(call link_rule,$(OUT)/tests/sim/sim_cluster,$(call objs_of,$(SIM_CLUSTER_SRCS)),cluster $(BELOW_cluster),$(HELP_LIB)))
-# A copy of node/replication/group, with its global variables, for each simulated node: tests/sim/group/process.h.
+# A copy of node/data/replication/group, with its global variables, for each simulated node: tests/sim/group/process.h.
 SIM_PROCESSES := $(foreach n,0 1 2 3,$(OUT)/tests/sim/group/node$n.o)
 $(SIM_PROCESSES): tests/sim/group/process.ld $(call objs_of,$(SIM_PROCESS_SRCS))
 	$(Q)$(LD) -r -o $@ -T $^

@@ -1,4 +1,4 @@
-/* cli/aside.h: the files that a node has set aside (node/persistence/aside.h), for `moonctl data`. */
+/* cli/aside.h: the files that a node has set aside (node/data/persistence/aside.h), for `moonctl data`. */
 #ifndef MOON_CLI_ASIDE_H
 #define MOON_CLI_ASIDE_H
 

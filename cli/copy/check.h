@@ -1,5 +1,5 @@
 /* cli/copy/check.h: a follower's part in comparing a second site with its source
- * (node/site/compare.c). It hands the source's facts to the target, and decides when the slots that
+ * (node/data/site/compare.c). It hands the source's facts to the target, and decides when the slots that
  * differ are copied again. Only the follower's thread uses it. */
 #ifndef MOON_CLI_COPY_CHECK_H
 #define MOON_CLI_COPY_CHECK_H

@@ -13,7 +13,7 @@
 #include "shard/rdb/form.h"
 
 /* The wrapper commands that a Moon source puts in its stream
- * (node/replication/psync/translate.h). */
+ * (node/data/replication/psync/translate.h). */
 #define TRY_SCRIPT "redis.pcall(unpack(ARGV))"
 #define NOT_MOON_SCRIPT "redis.call(unpack(ARGV))"
 #define RECORD_PREFIX "moon-unit:"

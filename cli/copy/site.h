@@ -1,4 +1,4 @@
-/* cli/copy/site.h: the roles of the two sites of an import, as node/site stores them. Redis and
+/* cli/copy/site.h: the roles of the two sites of an import, as node/data/site stores them. Redis and
  * Moon 0.1.0 have no site roles, and for them an import relies on settings alone. */
 #ifndef MOON_CLI_COPY_SITE_H
 #define MOON_CLI_COPY_SITE_H

@@ -244,7 +244,7 @@ static bool take_bytes(struct bytes *rest, size_t len, void *out)
     return true;
 }
 
-/* The encoding is defined in node/persistence/dump_record.h. */
+/* The encoding is defined in node/data/persistence/dump_record.h. */
 bool record_of_field(struct bytes field, struct buf *args, struct wal_record *out)
 {
     uint16_t slot = UINT16_MAX;

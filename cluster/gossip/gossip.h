@@ -29,7 +29,7 @@ enum vitals_flag {
     /* The node has found no slots whose move would improve the balance. */
     VITALS_KEEPS_SLOTS = 256,
     VITALS_RESTORING = 512, /* A backup is being restored into the node. */
-    /* These are about the CDC slots of the node's group (node/cdc/ticker.h). */
+    /* These are about the CDC slots of the node's group (node/data/cdc/ticker.h). */
     VITALS_HAS_FEEDS = 1024, /* The group has CDC slots. */
     VITALS_UNREAD = 2048,    /* A primary has changes that a CDC consumer has not confirmed. */
     /* The unconfirmed changes include the arrival of hash slots from another group. */

@@ -11,7 +11,7 @@ uint64_t memory_at_start(void);
 uint64_t memory_peak(uint64_t used);
 
 /* The memory of the replication streams. As in Redis, the part beyond repl-backlog-size is
- * attributed to lagging replicas. node/replication sets the callback at startup. */
+ * attributed to lagging replicas. node/data/replication sets the callback at startup. */
 struct replication_memory {
     uint64_t backlog, replicas;
 };

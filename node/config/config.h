@@ -59,10 +59,10 @@ struct config {
     bool appendonly;
     bool log_repair; /* Truncate a damaged WAL and report the loss, instead of refusing to start. */
     bool check_log;  /* Run an offline tool such as --check-log on `dir`, then exit. */
-    /* The arguments of --copy-log (node/persistence/log_copy.c). The first is NULL if it was not
+    /* The arguments of --copy-log (node/data/persistence/log_copy.c). The first is NULL if it was not
      * given. */
     const char *copy_log[5];
-    /* The two arguments of --decrypt-dump (node/persistence/dump_file.h), or NULL. */
+    /* The two arguments of --decrypt-dump (node/data/persistence/dump_file.h), or NULL. */
     const char *decrypt_dump[2];
     enum { ENCRYPT_OFF, ENCRYPT_AES_256_GCM } encrypts;
     char key_file[256]; /* The setting encryption-key-file. */

@@ -72,7 +72,7 @@ enum conn_flag {
     CONN_ADMIN_PORT = 1 << 16,
     /* Replies may have to wait for replicas or for the lease; see conn.may_send. */
     CONN_COMMITS = 1 << 17,
-    /* The connection's requests may need values that are on disk (node/offload). */
+    /* The connection's requests may need values that are on disk (node/data/offload). */
     CONN_OFFLOADS = 1 << 18,
     /* Small output waits for the replies of forwarded requests, to share one send (proxy/). */
     CONN_LINGERS = 1 << 19,

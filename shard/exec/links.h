@@ -71,7 +71,7 @@ extern bool (*links_user_may_use)(struct bytes key);
 bool links_user_has(const struct exec *x,
                     struct bytes key); /* Always true for a replayed or imported command. */
 /* Tells whether a slot is being migrated key by key, so that its keys are split between two nodes.
- * node/persistence sets it. */
+ * node/data/persistence sets it. */
 extern bool (*links_moving_slot)(uint16_t slot);
 static inline bool links_slot_is_moving(const struct exec *x, uint16_t slot)
 {

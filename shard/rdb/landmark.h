@@ -33,7 +33,7 @@ struct landmark_position {
 #define LANDMARK_PART "moon-part:"
 
 /* A landmark with facts about the keys of one shard at this position, which follow the struct
- * (node/replication/group/facts.h). A single node sends it too. `rules` is the XXH3 of the tag rules. */
+ * (node/data/replication/group/facts.h). A single node sends it too. `rules` is the XXH3 of the tag rules. */
 #define LANDMARK_FACTS "moon-facts:"
 struct landmark_facts {
     uint64_t flows, flow, rules, by_key;

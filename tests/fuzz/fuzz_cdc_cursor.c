@@ -1,6 +1,6 @@
 /* Parses the input as a cursor, after appending a correct checksum. An accepted cursor must survive
  * being written and read again. */
-#include "node/cdc/cursor.h"
+#include "node/data/cdc/cursor.h"
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
 

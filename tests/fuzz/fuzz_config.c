@@ -2,7 +2,7 @@
  * rejected file must get an error message, and an accepted one must load the same settings again
  * after CONFIG REWRITE has written it. */
 #include "node/config/config_priv.h" /* lint: allow private-headers, readers are not public */
-#include "node/persistence/log_check.h"
+#include "node/data/persistence/log_check.h"
 #include "shard/base/text_file.h"
 #include "tests/fuzz/without_main.h"
 

@@ -1,7 +1,7 @@
 /* tests/fuzz/fuzz_group_replication.c: fuzzes the messages between a primary and a replica. The
  * input is read as messages, and once more as a type and a body that get a valid checksum. An
  * accepted message must be safe to plan a sync with and to apply. */
-#include "node/replication/group/plan.h"
+#include "node/data/replication/group/plan.h"
 #include "shard/base/assert.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);

@@ -1,6 +1,6 @@
 /* A preloaded library that makes a node's main thread learn late that the shards have finished a
  * step of startup, as on a busy machine. It drops their wake-up signal (LOAD_BELL of
- * node/persistence/load.h), so the main thread notices only when it polls, once a second. */
+ * node/data/persistence/load.h), so the main thread notices only when it polls, once a second. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <pthread.h>

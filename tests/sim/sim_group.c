@@ -19,7 +19,7 @@
 #define SEEDS draws_usual_or_full(100, 4000)
 /* At most this many seeds are tried to find one that fails without the guard. */
 #define GUARD_SEEDS 5000u
-#define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* This guard belongs to node/replication/group. */
+#define GUARD_COMMIT_WAIT GROUP_GUARD_COUNT /* This guard belongs to node/data/replication/group. */
 #define GUARDS (GUARD_COMMIT_WAIT + 1)
 
 #define GUARD_RULE(name, rule) rule,

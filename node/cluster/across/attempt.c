@@ -3,7 +3,7 @@
  * if it could wait for other nodes. */
 #include "engines/paced/fiber.h"
 #include "node/cluster/across/across_priv.h"
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 
 #define TRIP_MS_MAX 20u /* A longer wait for an answer is not the fault of the script that asks. */
 #define SPARE_RUNNERS_MAX 64u

@@ -8,7 +8,7 @@
  * A key whose claims are often refused is hot. Its owner says so, and the other nodes then send it
  * their requests whole, so that the clients of all nodes meet in its lines. */
 #include "node/cluster/across/across_priv.h"
-#include "node/replication/group/client.h"
+#include "node/data/replication/group/client.h"
 #include "node/requests/pubsub/tracking.h"
 
 #define LINE_KEYS 8u /* Only the first keys of a request are compared. */

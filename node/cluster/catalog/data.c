@@ -11,9 +11,9 @@
 #include <unistd.h>
 
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/replication/group/client.h"
-#include "node/replication/group/flow.h"
-#include "node/replication/group/link.h"
+#include "node/data/replication/group/client.h"
+#include "node/data/replication/group/flow.h"
+#include "node/data/replication/group/link.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
 #include "shard/rt/sock.h"

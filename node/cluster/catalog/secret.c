@@ -9,7 +9,7 @@
 #include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/cluster/member/bus.h"
-#include "node/replication/options.h"
+#include "node/data/replication/options.h"
 #include "shard/base/rng.h"
 #include "shard/base/sha.h"
 

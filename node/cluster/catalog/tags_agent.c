@@ -10,7 +10,7 @@
 #include "node/cluster/placement/families.h"
 #include "node/config/rows.h"
 #include "node/core/commands.h"
-#include "node/site/site.h"
+#include "node/data/site/site.h"
 #include "shard/base/num.h"
 
 #define KEYS_MAX 20000u

@@ -7,7 +7,7 @@
 #include "engines/search/settings.h"
 #include "engines/search/temporary.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/replication/group/link.h"
+#include "node/data/replication/group/link.h"
 #include "shard/base/num.h"
 #include "shard/resp/value.h"
 

@@ -10,7 +10,7 @@
 #include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/core/commands.h"
-#include "node/replication/group/link.h"
+#include "node/data/replication/group/link.h"
 #include "shard/resp/value.h"
 #include "shard/script/library.h"
 

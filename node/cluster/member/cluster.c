@@ -14,7 +14,7 @@
 #include "node/cluster/member/watchdog.h"
 #include "node/cluster/migration/migration.h"
 #include "node/core/cluster_hooks.h"
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 #include "node/requests/dispatch/claims.h"
 #include "shard/base/log.h"
 #include "shard/script/script.h"

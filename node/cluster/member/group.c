@@ -5,7 +5,7 @@
 #include "cluster/membership/membership.h"
 #include "node/cluster/member/handover.h"
 #include "node/cluster/member/watchdog.h"
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 #include "shard/base/planted.h"
 
 #define LOADING_HOLD_LEASES 2u

@@ -1,6 +1,6 @@
 /* node/cluster/member/group.h: runs the failover state machine (cluster/failover/failover.h) for this
  * node's group, on the control thread. It connects that machine to the bus, the Raft log and the
- * data plane (node/replication/group). */
+ * data plane (node/data/replication/group). */
 #ifndef MOON_NODE_CLUSTER_MEMBER_GROUP_H
 #define MOON_NODE_CLUSTER_MEMBER_GROUP_H
 
@@ -22,7 +22,7 @@ extern _Atomic uint64_t cluster_group_lost_bytes; /* A copy of group_status.lost
 
 /* ---- Functions for the control thread only. */
 struct group *cluster_group(void);
-/* A hook that node/backup/rollback.c sets: the WAL lacks the keys of slots that moved here. */
+/* A hook that node/data/backup/rollback.c sets: the WAL lacks the keys of slots that moved here. */
 extern bool (*cluster_group_lacks_import)(const struct group_inputs *in);
 /* A command that waits for the group. `is_over` is called after every step, and with NULL when
  * the node stops. Once it returns true, the wait is not touched again. */

@@ -6,10 +6,10 @@
 #include <stdio.h>
 #include <time.h>
 
-#include "node/cdc/cdc.h"
 #include "node/cluster/member/links.h"
 #include "node/cluster/member/sizes.h"
 #include "node/cluster/migration/export.h"
+#include "node/data/cdc/cdc.h"
 #include "shard/base/log.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"

@@ -6,7 +6,7 @@
 #define MOON_NODE_CLUSTER_MIGRATION_EXPORT_H
 
 #include "node/cluster/migration/migration_priv.h"
-#include "node/replication/group/wire.h"
+#include "node/data/replication/group/wire.h"
 #include "shard/snapshot/effects.h"
 
 struct export_queue {

@@ -2,7 +2,7 @@
  * replicas lack. A failover could lose the rest of their transaction, or its decision, while the
  * target keeps them. Worker 0 notes where the stream ends after the drain, and polls the replicas. */
 #include "node/cluster/migration/migration_priv.h"
-#include "node/replication/group/primary.h"
+#include "node/data/replication/group/primary.h"
 
 #define POLL_MS 1u
 

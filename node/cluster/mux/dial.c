@@ -6,7 +6,7 @@
 #include "node/cluster/member/links.h"
 #include "node/cluster/mux/mux_priv.h"
 #include "node/core/push.h"
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 #include "shard/rt/tls.h"
 
 /* The bus drops handshakes beyond BUS_STRANGERS_MAX, so the workers dial only a few links at a

@@ -5,7 +5,7 @@
 
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/mux/mux.h"
-#include "node/replication/group/link.h"
+#include "node/data/replication/group/link.h"
 
 /* The kinds of frame on a link. The numbers are part of the protocol. */
 enum frame_type {

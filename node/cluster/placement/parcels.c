@@ -10,7 +10,7 @@
 #include "node/access/acl/acl.h"
 #include "node/cluster/placement/placement_priv.h"
 #include "node/core/cluster_hooks.h"
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/buf_array.h"

@@ -2,7 +2,7 @@
  * timer callbacks only put a client on the ready list. Forwarded requests (jobs) complete in one
  * place, go_on(), at the start of an event-loop iteration. */
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/replication/group/receipts.h"
+#include "node/data/replication/group/receipts.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/txn/txn.h"
 #include "shard/exec/engines.h"

@@ -6,8 +6,8 @@
  *   @RECEIPT [question]   replies with the request's reply as a string, or with an enum
  *                    receipt_finding. Without a question it only waits for the replicas. */
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/replication/group/flow.h"
-#include "node/replication/group/receipts.h"
+#include "node/data/replication/group/flow.h"
+#include "node/data/replication/group/receipts.h"
 #include "shard/base/crc.h"
 
 /* ---- On the client's node */

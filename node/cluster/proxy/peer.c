@@ -41,7 +41,7 @@
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/commands.h"
-#include "node/replication/group/client.h"
+#include "node/data/replication/group/client.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"

@@ -9,7 +9,7 @@
 
 #include "engines/engines.h"
 #include "node/cluster/proxy/proxy_priv.h"
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/txn/txn.h"

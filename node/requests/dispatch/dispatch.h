@@ -109,7 +109,7 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                           engine_join *join, void *arg, bool *foreign);
 
 /* The replication stream, which orders the effects of all shards for replicas
- * (node/replication/psync/feed.h). It is NULL while there is none, and changes only while all
+ * (node/data/replication/psync/feed.h). It is NULL while there is none, and changes only while all
  * shards are paused. */
 extern const struct effect_feed {
     void (*flush)(void);

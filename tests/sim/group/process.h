@@ -1,6 +1,6 @@
-/* tests/sim/group/process.h: the data plane of one node: node/replication/group, and the process_*.c that stand in for the rest of node/.
+/* tests/sim/group/process.h: the data plane of one node: node/data/replication/group, and the process_*.c that stand in for the rest of node/.
  *
- * node/replication/group keeps its state in global variables. So the Makefile joins all of this into one object without global symbols,
+ * node/data/replication/group keeps its state in global variables. So the Makefile joins all of this into one object without global symbols,
  * and links that once for each node. Each copy announces itself by process_register(). */
 #ifndef MOON_TESTS_SIM_GROUP_PROCESS_H
 #define MOON_TESTS_SIM_GROUP_PROCESS_H

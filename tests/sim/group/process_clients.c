@@ -5,7 +5,7 @@
 
 #include "cluster/topology/slotmap.h"
 #include "node/core/commands.h"
-#include "node/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
+#include "node/data/replication/group/flow_priv.h" /* lint: allow private-headers: the judge reads its state */
 #include "node/requests/dispatch/barrier.h"
 #include "shard/types/str.h"
 #include "tests/sim/group/process_priv.h"
@@ -113,7 +113,7 @@ static void run_request(struct client *c)
         run_write(OP_APPEND, &keys[op->key], bytes_view(&op->version, sizeof op->version));
 }
 
-/* ---- Functions that node/replication/group calls */
+/* ---- Functions that node/data/replication/group calls */
 
 static void schedule(const struct client *c, uint32_t worker)
 {

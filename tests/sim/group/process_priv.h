@@ -2,7 +2,7 @@
 #ifndef MOON_TESTS_SIM_GROUP_PROCESS_PRIV_H
 #define MOON_TESTS_SIM_GROUP_PROCESS_PRIV_H
 
-#include "node/replication/group/flow.h"
+#include "node/data/replication/group/flow.h"
 #include "tests/sim/group/process.h"
 
 extern const struct worker_part flow_part;

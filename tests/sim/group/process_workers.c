@@ -1,15 +1,15 @@
 /* tests/sim/group/process_workers.c: simulates the threads of one node, as far as
- * node/replication/group needs them. Each worker has a real shard and reactor. Workers run whole
+ * node/data/replication/group needs them. Each worker has a real shard and reactor. Workers run whole
  * event-loop iterations, in an order that the seed decides, and only when something would wake a
  * real thread. */
 #include "cluster/topology/slotmap.h"
 #include "engines/search/loading.h"
 #include "node/cluster/member/cluster.h"
-#include "node/persistence/aside.h"
-#include "node/persistence/saving.h"
-#include "node/replication/group/primary.h"
-#include "node/replication/group/replica.h"
-#include "node/replication/role.h"
+#include "node/data/persistence/aside.h"
+#include "node/data/persistence/saving.h"
+#include "node/data/replication/group/primary.h"
+#include "node/data/replication/group/replica.h"
+#include "node/data/replication/role.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -39,7 +39,7 @@ static struct slotmap_node map_nodes[WORLD_NODES_MAX];
 static struct slotmap_group map_group;
 static struct slotmap map = {.nodes = map_nodes, .groups = &map_group};
 
-/* ---- Functions that node/replication/group calls */
+/* ---- Functions that node/data/replication/group calls */
 
 uint64_t clock_boot_ms(void)
 {

@@ -1,4 +1,4 @@
-/* tests/sim/group/stubs.c: stubs for the remaining functions that node/replication/group and the
+/* tests/sim/group/stubs.c: stubs for the remaining functions that node/data/replication/group and the
  * shards call. None of them needs per-node state. */
 #include <stdlib.h>
 
@@ -7,10 +7,10 @@
 #include "node/cluster/member/handover.h"
 #include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
-#include "node/persistence/dump.h"
-#include "node/persistence/notes.h"
-#include "node/replication/options.h"
-#include "node/replication/role.h"
+#include "node/data/persistence/dump.h"
+#include "node/data/persistence/notes.h"
+#include "node/data/replication/options.h"
+#include "node/data/replication/role.h"
 #include "node/requests/dispatch/ask.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/claims.h"

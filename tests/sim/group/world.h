@@ -5,7 +5,7 @@
 #include <stdio.h>
 
 #include "cluster/failover/failover.h"
-#include "node/replication/group/wire.h"
+#include "node/data/replication/group/wire.h"
 #include "shard/base/rng.h"
 #include "tests/sim/group/history.h"
 #include "tests/sim/group/journal.h"

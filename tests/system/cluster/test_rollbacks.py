@@ -18,7 +18,7 @@ from moonlib.resp import Disconnected
 from moonlib.server import start_moon
 from moonlib.together import let_pass
 from system.cluster.test_clones import put_back, snapshot
-from system.node.persistence.test_scrub import checkpoint
+from system.node.data.persistence.test_scrub import checkpoint
 
 FIRST, LAST = map(int, os.environ.get("MOON_ROLLBACK_SEEDS", "1-6").split("-"))
 SETTINGS = {**OPTIONS, "shards": 2, "args": [*OPTIONS["args"], "--compare-interval", "1", "--repl-diskless-sync-delay", "0"]}

@@ -19,7 +19,7 @@ from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start_moon
 from moonlib.together import let_pass
 from system.cli.backup.test_restore import age, await_archive, create, define, definitions_of, fill, listed, restore
-from system.node.cdc.test_cdc_cluster import checkpoint
+from system.node.data.cdc.test_cdc_cluster import checkpoint
 
 
 def running(tmp_path, node, *more, env=None):

@@ -19,7 +19,7 @@ from moonlib.groups import hand_over
 from moonlib.server import start_moon
 from moonlib.together import let_pass
 from system.cli.backup.test_restore import await_archive, listed
-from system.node.cdc.test_cdc_cluster import Consumer, checkpoint
+from system.node.data.cdc.test_cdc_cluster import Consumer, checkpoint
 
 KEYS = [f"k{i}" for i in range(200)]
 SLACK_S = 0.005  # The precision with which a wrong clock's offset from the others can be measured on a busy machine.

@@ -26,7 +26,7 @@ from moonlib.s3 import KEY_ID, S3, SECRET, weed_binary
 from moonlib.server import ROOT, StartFailed, free_port, start_moon, start_oracle
 from moonlib.setups import usually
 from moonlib.together import let_pass
-from system.node.persistence.test_checkpoint import STARTED, wait_rewritten
+from system.node.data.persistence.test_checkpoint import STARTED, wait_rewritten
 
 EVERY_TYPE = {"string", "list", "set", "zset", "hash", "stream", "ReJSON-RL", "array", "MBbloom--", "MBbloomCF", "CMSk-TYPE", "TopK-TYPE", "TDIS-TYPE",
               "TSDB-TYPE", "graphdata", "queue", "vectorset"}

@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.contents import contents
 from moonlib.server import free_port, moonctl_binary, start_moon, start_oracle
-from system.node.persistence.test_import import LIBRARY, fill
+from system.node.data.persistence.test_import import LIBRARY, fill
 
 MOONCTL = moonctl_binary()
 # How other servers dump the hash {a: 1, b: 2, c: 3}, in which a and c have a TTL.

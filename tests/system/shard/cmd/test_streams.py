@@ -9,7 +9,7 @@ import pytest
 from moonlib.resp import ReplyError, parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL, alternating, usually
-from system.node.persistence.test_checkpoint import wait_rewritten
+from system.node.data.persistence.test_checkpoint import wait_rewritten
 from system.node.requests.dispatch.test_blocked import until_blocked, waiting
 
 SHARDS = (1, 4)

@@ -15,7 +15,7 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL, usually
 from moonlib.slots import key_on
 from moonlib.together import until, until_at_rest
-from system.node.persistence.test_disk_faults import UNKNOWN, fill, fixture_small_disk, until_prepared  # noqa: F401 (fixture)
+from system.node.data.persistence.test_disk_faults import UNKNOWN, fill, fixture_small_disk, until_prepared  # noqa: F401 (fixture)
 
 MIB = 1 << 20
 PIECES = 140 if FULL else 70  # Each piece is 1 MiB, which makes more than the three segments that a WAL preallocates.

@@ -19,8 +19,8 @@ from moonlib.server import ROOT, moon_binary, moonctl_binary, start_moon
 from moonlib.setups import FULL
 from moonlib.together import let_pass, until
 from system.cli.backup.test_restore import await_archive
-from system.node.cdc.test_cdc_cluster import checkpoint
 from system.node.cluster.across.test_faults import KEYS, Bank, check_outcome, count_of, hold_at, stages
+from system.node.data.cdc.test_cdc_cluster import checkpoint
 
 
 @pytest.fixture(scope="module", name="skewed")

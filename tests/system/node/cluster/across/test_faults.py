@@ -20,7 +20,7 @@ from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, start_moon
 from moonlib.setups import FULL
 from moonlib.together import let_pass, until, until_at_rest
-from system.node.cdc.test_cdc_cluster import checkpoint
+from system.node.data.cdc.test_cdc_cluster import checkpoint
 
 KEYS = apart()
 # The stages of the parts while the coordinator waits before each step.

@@ -10,7 +10,7 @@ from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon, start_oracle
 from moonlib.setups import IOS, crossing
 from moonlib.together import let_pass
-from system.node.persistence.test_import import fill
+from system.node.data.persistence.test_import import fill
 
 MAKE = {"redis-server": start_oracle, "Moon": lambda: start_moon(shards=2)}
 

@@ -1,7 +1,7 @@
 """Reads a WAL in which a tag rule was added while its keys existed."""
 from moonlib.cluster import soon
 from moonlib.server import start_moon
-from system.node.persistence.test_formats_0_2 import unpack
+from system.node.data.persistence.test_formats_0_2 import unpack
 
 
 def test_a_wal_with_the_steps_of_a_rule(tmp_path):

@@ -16,7 +16,7 @@ from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.together import until
 from system.cli.backup.test_restore import await_archive
-from system.node.cdc.test_cdc_cluster import Consumer, checkpoint
+from system.node.data.cdc.test_cdc_cluster import Consumer, checkpoint
 
 OPTIONS = {"shards": 2, "appendonly": "yes", "args": PROXY}
 STEPS = ["noting", "sending", "preparing", "prepared", "leaving", "arriving", "settled"]

@@ -18,7 +18,7 @@ from moonlib.setups import FULL
 from moonlib.slots import key_on
 from moonlib.together import client_of, let_pass, together, until
 from moonlib.watch import cpu_seconds
-from system.node.persistence.test_checkpoint import wait_rewritten
+from system.node.data.persistence.test_checkpoint import wait_rewritten
 
 BEGIN, COMMIT, ABORT = ("TXN", "BEGIN"), ("TXN", "COMMIT"), ("TXN", "ABORT")
 KEYS = [key_on(shard, 3) for shard in range(3)]

@@ -1,0 +1,69 @@
+/* node/data/cdc/change.h: translates WAL records into changes, on the reader thread. A change is a
+ * command that a client could send to repeat an effect. Changes are packed one after another in
+ * a buffer, each followed by its arguments ("words"). */
+#ifndef MOON_NODE_DATA_CDC_CHANGE_H
+#define MOON_NODE_DATA_CDC_CHANGE_H
+
+#include "shard/base/slot.h"
+#include "shard/journal/journal.h"
+
+struct cdc_blocks { /* A set of hash slots, with one bit per SLOT_BLOCK slots. */
+    uint64_t bits[SLOT_COUNT / SLOT_BLOCK / 64];
+};
+/* Removes from the set all hash slots that do not belong to that shard. */
+void cdc_blocks_narrow(struct cdc_blocks *b, uint32_t shard, uint32_t shards);
+
+enum change_scope {
+    CHANGE_NOTHING, /* Produces no event, but keeps the record's place in its transaction. */
+    CHANGE_KEY,
+    CHANGE_DATABASES, /* FLUSHDB, FLUSHALL or SWAPDB. */
+    CHANGE_FUNCTIONS,
+    /* Says that its transaction is a part of one across nodes. Consumers get it only on request. */
+    CHANGE_PART,
+    /* A tick (a position marker; see ticker.h). Its arguments are those of the WAL record. */
+    CHANGE_TICK,
+    /* Marks that the node was copying hash slots from its primary at this point of the WAL. */
+    CHANGE_COPYING,
+};
+struct cdc_change {
+    size_t size; /* Size including the arguments and padding. */
+    /* `parts` is a bit mask of the shards' WALs that take part in the transaction. */
+    uint64_t lsn, txid, parts;
+    int64_t ms;
+    uint32_t argc; /* Number of arguments, including the command name. */
+    uint16_t log, slot;
+    uint8_t db, opcode, scope, key_at;
+    bool joined;
+    bool is_move; /* The change only moves a key between groups, as part of a slot migration. */
+    /* The arguments, each preceded by its u32 length. An extra one comes first: the key's previous
+     * value (before-image), which may be empty, or for CHANGE_DATABASES a struct cdc_blocks. */
+    uint8_t words[];
+};
+static inline struct cdc_change *cdc_change_at(const struct buf *changes, size_t at)
+{
+    return (void *)(changes->data + at);
+}
+static inline struct bytes cdc_next_word(const uint8_t **at)
+{
+    uint32_t len;
+    memcpy(&len, *at, sizeof len);
+    *at += sizeof len + len;
+    return bytes_view(*at - len, len);
+}
+
+/* Returns the checksum that is the last argument of a CDC.APPLY for an engine's value. */
+uint32_t cdc_checksum(uint8_t type, struct bytes effect);
+
+struct cdc_changes {
+    struct buf all;
+    struct buf image; /* The key's previous value (before-image), for the next effect. */
+    uint32_t count;
+    uint64_t lsn;        /* LSN of the first change. Each later change counts up by one. */
+    int64_t spare_bytes; /* How many more bytes of long changes `all` may take. */
+    bool in_move;
+    bool after_entries; /* The previous effect held packed stream entries. */
+};
+/* Appends at least one change for the record. Fails with RC_UNSUPPORTED, RC_CORRUPT or RC_NOMEM. */
+MUST_CHECK enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u);
+
+#endif

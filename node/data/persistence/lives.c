@@ -1,0 +1,117 @@
+/* node/data/persistence/lives.c: keeps the ancestry of this node's WAL (see lives.h). */
+#include "node/data/persistence/lives.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "node/core/node.h"
+#include "node/core/worker.h"
+#include "shard/base/log.h"
+#include "shard/base/rng.h"
+#include "shard/base/text_file.h"
+#include "shard/journal/ship.h"
+
+#define FILE_NAME "ancestry"
+#define PATH_BYTES 1100u
+#define FILE_BYTES_MAX (64u * ANCESTRY_ERAS_MAX)
+#define ERAS_TOLD 64u /* Replies name only so many eras. */
+
+static struct ancestry lives; /* It does not change once has_begun is set. */
+static atomic_bool has_begun;
+static _Atomic int64_t newest_us[SHARDS_MAX];
+
+static void load(uint64_t position)
+{
+    char path[PATH_BYTES];
+    struct buf text = {.tag = MEM_NODE};
+    (void)snprintf(path, sizeof path, "%s/" FILE_NAME, node.dir);
+    if (text_file_read(path, FILE_BYTES_MAX, &text)) ancestry_parse(buf_bytes(&text), &lives);
+    text_file_free(&text);
+    if (position == 0) position = lives.position; /* See lives_save(). */
+    /* A WAL that was cut or replaced may end before eras that the file names. */
+    for (uint32_t i = 0; i < lives.count; i++)
+        if (lives.eras[i].position > position) lives.eras[i].position = position;
+    lives.position = position;
+}
+
+static bool write_and_sync(const char *path, int flags, struct bytes text)
+{
+    int fd = open(path, flags | O_CLOEXEC, 0644);
+    bool ok = fd >= 0 && (text.len == 0 || write(fd, text.data, text.len) == (ssize_t)text.len) &&
+              fsync(fd) == 0;
+    return fd >= 0 && close(fd) == 0 && ok;
+}
+
+static bool save(struct buf *text)
+{
+    char path[PATH_BYTES], fresh[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "%s/" FILE_NAME, node.dir);
+    (void)snprintf(fresh, sizeof fresh, "%s/" FILE_NAME ".tmp", node.dir);
+    bool ok = write_and_sync(fresh, O_WRONLY | O_CREAT | O_TRUNC, buf_bytes(text)) &&
+              rename(fresh, path) == 0 &&
+              write_and_sync(node.dir, O_RDONLY | O_DIRECTORY, BYTES_LIT(""));
+    if (!ok) log_warning("ancestry", "%s{path} cannot be saved: %s{error}", path, strerror(errno));
+    buf_free(text);
+    return ok;
+}
+
+void lives_begin(int64_t recovered_us)
+{
+    struct buf text = {.tag = MEM_NODE};
+    struct ancestry_mark start = {.position = 0};
+    assert(!has_begun);
+    load((uint64_t)recovered_us);
+    rng_secret(&start.era, sizeof start.era);
+    start.era |= 1;
+    ancestry_advance(&lives, start);
+    ancestry_format(&lives, ANCESTRY_ERAS_MAX, &text);
+    has_begun = save(&text);
+}
+
+struct ancestry_mark lives_mark(int64_t stamp_us)
+{
+    return (struct ancestry_mark){has_begun ? ancestry_head(&lives).era : 0, (uint64_t)stamp_us};
+}
+
+static void describe(int64_t stamp_us, uint32_t eras_max, struct buf *out)
+{
+    struct ancestry now = lives;
+    ancestry_advance(&now, lives_mark(stamp_us));
+    for (uint32_t i = 0; i < node.shards && stamp_us == 0; i++)
+        ancestry_advance(&now, lives_mark(newest_us[i]));
+    ancestry_format(&now, eras_max, out);
+}
+
+void lives_describe(int64_t stamp_us, struct buf *out)
+{
+    if (has_begun) describe(stamp_us, ERAS_TOLD, out);
+}
+
+void lives_save(void)
+{
+    struct buf text = {.tag = MEM_NODE};
+    if (!has_begun) return;
+    describe(0, ANCESTRY_ERAS_MAX, &text);
+    (void)save(&text);
+}
+
+enum ancestry_answer lives_contained(struct ancestry_mark seen)
+{
+    return has_begun ? ancestry_contains(&lives, seen) : ANCESTRY_UNKNOWN;
+}
+
+static void cron(struct worker *w, int64_t wall_ms)
+{
+    (void)wall_ms;
+    if (w->shard.journal != NULL) newest_us[w->index] = journal_newest_us(w->shard.journal);
+}
+
+static void note_checkpoint(struct worker *w, struct journal *checkpoint)
+{
+    (void)checkpoint;
+    cron(w, 0);
+}
+
+const struct worker_part lives_part = {.cron = cron, .checkpoint = note_checkpoint};

@@ -1,0 +1,72 @@
+/* node/data/persistence/notes.c: reads and writes the `notes` file, which has one "name microseconds"
+ * line per note. A missing or unreadable line means "never". Each change starts a short-lived
+ * thread that rewrites the file. */
+#include "node/data/persistence/notes.h"
+
+#include <stdio.h>
+#include <unistd.h>
+
+#include "node/config/config.h"
+#include "node/core/node.h"
+#include "shard/base/log.h"
+#include "shard/base/text_file.h"
+#include "shard/base/thread.h"
+#include "shard/resp/fields.h"
+
+#define PATH_BYTES 1100u
+
+static const char *const names[NOTES] = {
+    "copied",    "backup",      "archived", "unlogged",   "proven",     "disproven",  "gap",
+    "restoring", "copied-tick", "lead",     "lead-since", "doubt-from", "doubt-until"};
+static _Atomic int64_t notes[NOTES];
+
+void notes_load(const char *dir)
+{
+    char path[PATH_BYTES];
+    struct buf text = {.tag = MEM_NODE};
+    (void)snprintf(path, sizeof path, "%s/notes", dir);
+    if (!text_file_read(path, BLOCK_BYTES, &text)) return;
+    for (struct bytes rest = buf_bytes(&text); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), name = fields_cut(&line, ' ');
+        int64_t us;
+        for (uint32_t i = 0; i < NOTES; i++)
+            if (bytes_is(name, names[i]) && num_parse_i64(line, &us)) notes[i] = us;
+    }
+    text_file_free(&text);
+}
+
+int64_t note_get(enum note which)
+{
+    return notes[which];
+}
+
+static void *save(void *unused)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    char path[PATH_BYTES], fresh[PATH_BYTES];
+    (void)snprintf(path, sizeof path, "%s/notes", node.dir);
+    (void)snprintf(fresh, sizeof fresh, "%s/notes.tmp", node.dir);
+    (void)pthread_mutex_lock(&lock);
+    FILE *f = fopen(fresh, "we");
+    for (uint32_t i = 0; f != NULL && i < NOTES; i++)
+        (void)fprintf(f, "%s %lld\n", names[i], (long long)notes[i]);
+    bool ok = f != NULL && fflush(f) == 0 && fdatasync(fileno(f)) == 0;
+    if ((f != NULL && fclose(f) != 0) || !ok || rename(fresh, path) != 0)
+        log_verbose("notes", "%s{path} cannot be written", path);
+    (void)pthread_mutex_unlock(&lock);
+    return unused;
+}
+
+void note_set(enum note which, int64_t us)
+{
+    if (atomic_exchange(&notes[which], us) != us && thread_start("notes", save, NULL, NULL) != 0)
+        log_verbose("notes", "the notes are not written: their thread did not start");
+}
+
+bool note_unlogged(bool has_data)
+{
+    if (!config.appendonly && notes[NOTE_UNLOGGED] == 0)
+        note_set(NOTE_UNLOGGED, clock_wall_us(&clock_real));
+    if (config.appendonly && has_data) note_set(NOTE_UNLOGGED, 0);
+    return notes[NOTE_UNLOGGED] != 0;
+}

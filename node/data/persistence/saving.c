@@ -1,0 +1,50 @@
+/* node/data/persistence/saving.c: one atomic pointer names the running snapshot. Worker 0 claims it,
+ * waits until no transaction is in flight, and begins the snapshot under the barrier. */
+#include "node/data/persistence/saving.h"
+
+#include "node/requests/dispatch/barrier.h"
+#include "node/requests/dispatch/dispatch.h"
+
+static const struct saving *_Atomic now;
+static _Atomic int64_t begin_ms;
+
+static int64_t mono_ms(void)
+{
+    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
+}
+
+static void pause_and_begin(struct worker *w)
+{
+    const struct saving *s = atomic_load(&now);
+    enum rc rc = RC_CLOSED;
+    if (barrier_begin(w)) {
+        rc = s->begin(w);
+        barrier_end();
+    }
+    if (rc != RC_OK) s->failed(rc);
+}
+
+bool saving_begin(struct worker *w, const struct saving *s)
+{
+    const struct saving *none = NULL;
+    assert(w->index == 0);
+    if (!atomic_compare_exchange_strong(&now, &none, s)) return false;
+    atomic_store(&begin_ms, mono_ms());
+    worker_later(w, pause_and_begin);
+    return true;
+}
+
+void saving_over(void)
+{
+    atomic_store(&now, NULL);
+}
+
+const struct saving *saving_now(void)
+{
+    return atomic_load(&now);
+}
+
+int64_t saving_ms(const struct saving *s)
+{
+    return saving_now() == s ? mono_ms() - atomic_load(&begin_ms) : -1;
+}

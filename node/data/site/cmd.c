@@ -1,0 +1,350 @@
+/* node/data/site/cmd.c: the SITE commands. A change of the site's record (its role and epoch) goes from
+ * the connection's worker through worker 0 to the thread of the Raft log, which proposes it only if
+ * no other change came first. */
+#include <stdio.h>
+
+#include "node/cluster/member/cluster.h"
+#include "node/core/commands.h"
+#include "node/data/persistence/aside.h"
+#include "node/data/replication/group/facts.h"
+#include "node/data/site/compare.h"
+#include "node/data/site/landmarks.h"
+#include "node/data/site/site.h"
+#include "shard/types/value.h"
+
+#define ATTEMPTS 20u
+#define ERR_EPOCH "NOPERM This site was promoted, or follows another import, since this one began"
+
+enum verb { FOLLOW, PROMOTE, CLOSE, OPEN, FOLLOWED, GAPS_ADD, GAPS_REMOVE };
+struct site_change {
+    enum verb verb;
+    struct site_record given;
+    uint32_t attempts;
+    struct everywhere *ask; /* NULL if no client waits. */
+    struct loop_post post;
+    struct ctl_call call;
+    struct cluster_answer answer;
+    char error[CTL_TEXT_BYTES + 16];
+};
+
+/* ---- Changing the site's record, on the thread of the Raft log. */
+
+/* Applies a change to the site's record. Returns an error, or NULL. */
+static const char *edit(const struct site_change *c, struct site_record *r)
+{
+    const struct site_record before = *r;
+    if ((c->verb == FOLLOW || c->verb >= GAPS_ADD) && r->epoch != c->given.epoch) return ERR_EPOCH;
+    if (c->verb == FOLLOW || c->verb == CLOSE) memcpy(r->peer, c->given.peer, sizeof r->peer);
+    switch (c->verb) {
+    case FOLLOW:
+        if ((r->flags & SITE_STANDBY) == 0 || strcmp(before.peer, r->peer) != 0)
+            memset(r->gaps, 0xff, sizeof r->gaps);
+        r->flags |= SITE_STANDBY | c->given.flags;
+        break;
+    case PROMOTE:
+        if (r->flags & SITE_STANDBY) r->flags &= SITE_FOLLOWED;
+        memset(r->gaps, 0, sizeof r->gaps);
+        break;
+    case CLOSE:
+        r->flags = SITE_CLOSED;
+        break;
+    case OPEN:
+        if (r->flags & SITE_STANDBY)
+            return "ERR This site is a standby: use moonctl import cutover";
+        r->flags &= SITE_FOLLOWED;
+        break;
+    case FOLLOWED:
+        r->flags |= SITE_FOLLOWED;
+        return NULL;
+    case GAPS_ADD:
+    case GAPS_REMOVE:
+        for (size_t i = 0; i < sizeof r->gaps; i++)
+            r->gaps[i] = (uint8_t)(c->verb == GAPS_ADD ? r->gaps[i] | c->given.gaps[i]
+                                                       : r->gaps[i] & ~c->given.gaps[i]);
+        return NULL;
+    }
+    r->epoch += c->verb == FOLLOW || r->flags != before.flags;
+    return NULL;
+}
+
+static void finish(struct site_change *c, struct ctl *ctl, const char *code, const char *error)
+{
+    if (error != NULL) (void)snprintf(c->error, sizeof c->error, "%s%s", code, error);
+    site_observe(ctl_topology(ctl));
+    cluster_answer(&c->answer);
+}
+
+static void propose(struct site_change *c, struct ctl *ctl)
+{
+    struct site_record r;
+    const struct topology *t = ctl_topology(ctl);
+    struct topo_item_put put = {.kind = TOPO_CATALOG_AGENT,
+                                .name = BYTES_LIT(SITE_ITEM),
+                                .value = bytes_view(&r, sizeof r),
+                                .expect = true,
+                                .expect_version = site_read(t, &r)};
+    const char *why = edit(c, &r);
+    if (config.cluster_enabled && topology_level(t) < LEVEL_0_2) why = ROUTE_TOO_OLD;
+    if (why != NULL)
+        finish(c, ctl, "", why);
+    else if (!ctl_propose(ctl, &c->call, TOPO_CATALOG_PUT, &put, &why))
+        finish(c, ctl, "TRYAGAIN ", why);
+}
+
+static void proposed(struct ctl_call *call, const struct ctl_result *result)
+{
+    struct site_change *c = container_of(call, struct site_change, call);
+    if (result->outcome == CTL_REFUSED && ++c->attempts < ATTEMPTS)
+        propose(c, call->ctl);
+    else
+        finish(c, call->ctl, result->outcome == CTL_UNKNOWN ? "NOQUORUM " : "TRYAGAIN ",
+               result->outcome == CTL_APPLIED ? NULL : result->text);
+}
+
+static void arrives(struct loop_post *post, struct loop *l)
+{
+    propose(container_of(post, struct site_change, post), loop_ctl(l));
+}
+
+/* ---- Passing a change to the Raft log's thread and its answer back, on worker 0. */
+
+static bool is_opening;
+
+static void answered(struct cluster_answer *answer, struct worker *w)
+{
+    struct site_change *c = container_of(answer, struct site_change, answer);
+    if (c->ask != NULL) {
+        worker_answer(w, c->ask);
+        return;
+    }
+    is_opening = false;
+    mem_free(MEM_CLUSTER, c, sizeof *c);
+}
+
+static void begin(struct worker *w, struct everywhere *ask, void *arg)
+{
+    struct site_change *c = arg;
+    c->ask = ask;
+    if (cluster_solo() != NULL) {
+        propose(c, cluster_solo());
+        ctl_run(cluster_solo());
+    } else if (!cluster_post(&c->post)) {
+        (void)snprintf(c->error, sizeof c->error, "ERR the node stops");
+        answered(&c->answer, w);
+    }
+}
+
+static struct site_change *change_new(enum verb verb)
+{
+    struct site_change *c = mem_zalloc(MEM_CLUSTER, sizeof *c);
+    c->verb = verb;
+    c->post.run = arrives;
+    c->call.done = proposed;
+    c->answer.run = answered;
+    return c;
+}
+
+void site_propose_open(void)
+{
+    if (is_opening) return;
+    is_opening = true;
+    begin(worker_self(), NULL, change_new(OPEN));
+}
+
+/* ---- The commands, on the connection's worker. */
+
+static void reply(struct call *call, void *arg, const struct bytes *parts, uint32_t count)
+{
+    struct site_change *c = arg;
+    (void)parts;
+    (void)count;
+    if (c->error[0] != 0)
+        reply_error(call->reply, c->error);
+    else
+        reply_ok(call->reply);
+    mem_free(MEM_CLUSTER, c, sizeof *c);
+}
+
+static void send_change(struct call *call, enum verb verb, const struct site_record *given)
+{
+    struct site_change *c = change_new(verb);
+    if (given != NULL) c->given = *given;
+    worker_ask(call, 0, begin, reply, c);
+}
+
+static bool read_name(struct bytes text, struct site_record *out)
+{
+    for (size_t i = 0; i < text.len; i++)
+        if (text.data[i] <= ' ' || text.data[i] > '~') return false;
+    if (text.len == 0 || text.len >= SITE_NAME_BYTES) return false;
+    memcpy(out->peer, text.data, text.len);
+    return true;
+}
+
+static void run_follow(struct call *c)
+{
+    struct site_record r = {.flags = c->argc == 5 ? SITE_CLOSED : 0};
+    if (num_parse_u64(c->argv[2], &r.epoch) && read_name(c->argv[3], &r) &&
+        (c->argc == 4 || (c->argc == 5 && bytes_is(c->argv[4], "closed"))))
+        send_change(c, FOLLOW, &r);
+    else
+        reply_error(c->reply, ERR_SYNTAX);
+}
+
+static void run_close(struct call *c)
+{
+    struct site_record r = {.epoch = 0};
+    if (read_name(c->argv[2], &r))
+        send_change(c, CLOSE, &r);
+    else
+        reply_error(c->reply, ERR_SYNTAX);
+}
+
+static void run_plain_change(struct call *c)
+{
+    send_change(c,
+                bytes_is(c->argv[1], "promote") ? PROMOTE
+                : bytes_is(c->argv[1], "open")  ? OPEN
+                                                : FOLLOWED,
+                NULL);
+}
+
+static bool is_attached(struct call *c)
+{
+    if (site_attached_to(call_conn(c)) != 0) return true;
+    reply_error(c->reply, "ERR Send SITE ATTACH first");
+    return false;
+}
+
+static void run_gaps(struct call *c)
+{
+    struct site_record r = {.epoch = site_attached_to(call_conn(c))};
+    bool adds = bytes_is(c->argv[2], "add");
+    if (!is_attached(c)) return;
+    if ((!adds && !bytes_is(c->argv[2], "remove")) || c->argv[3].len != sizeof r.gaps) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
+    memcpy(r.gaps, c->argv[3].data, sizeof r.gaps);
+    send_change(c, adds ? GAPS_ADD : GAPS_REMOVE, &r);
+}
+
+static void run_attach(struct call *c)
+{
+    uint64_t epoch;
+    if (!num_parse_u64(c->argv[2], &epoch) || epoch == 0) {
+        reply_error(c->reply, ERR_SYNTAX);
+    } else if (epoch > site_epoch()) {
+        reply_error(c->reply, "TRYAGAIN This node has not heard of that epoch yet");
+    } else if (epoch < site_epoch() || (site_flags() & SITE_STANDBY) == 0) {
+        reply_error(c->reply, ERR_EPOCH);
+    } else {
+        site_attach(call_conn(c), epoch);
+        reply_ok(c->reply);
+    }
+}
+
+static void run_report(struct call *c)
+{
+    uint64_t age_ms;
+    if (!is_attached(c)) return;
+    if (!num_parse_u64(c->argv[2], &age_ms)) {
+        reply_error(c->reply, ERR_NOT_INT);
+        return;
+    }
+    site_report(age_ms);
+    reply_ok(c->reply);
+}
+
+/* Makes a safety copy of the node's files in the background. The client repeats the command until
+ * the reply is 1. A PRECAUTION is kept like the copy of an async failover, and raises no alert.
+ * DIFFERS makes one only on a node where a comparison has found a difference. */
+static void run_aside(struct call *c)
+{
+    static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+    static struct aside_job job;
+    bool differs = c->argc == 3 && bytes_is(c->argv[2], "differs");
+    if (!is_attached(c)) return;
+    if (c->argc > 3 || (c->argc == 3 && !differs && !bytes_is(c->argv[2], "precaution"))) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
+    enum aside_kind kind = differs ? ASIDE_DIFFERS : c->argc == 3 ? ASIDE_FAILOVER : ASIDE_REPLACED;
+    (void)pthread_mutex_lock(&lock);
+    bool done = call_conn(c)->worker->shard.journal == NULL || aside_count_keys() == 0 ||
+                (differs && facts_found_ms() == 0) || aside_advance(&job, kind, NULL);
+    if (job.stage == ASIDE_DONE && done) job.stage = ASIDE_IDLE;
+    (void)pthread_mutex_unlock(&lock);
+    reply_i64(c->reply, done);
+}
+
+static void run_copied(struct call *c)
+{
+    if (!is_attached(c)) return;
+    if (c->argv[2].len != SLOT_COUNT / 8) {
+        reply_error(c->reply, ERR_SYNTAX);
+        return;
+    }
+    facts_forget(c->argv[2].data);
+    reply_ok(c->reply);
+}
+
+static void reply_lines(struct call *c, void (*write)(struct buf *out))
+{
+    struct buf text = {.tag = MEM_REPLY};
+    write(&text);
+    reply_bulk(c->reply, buf_bytes(&text));
+    buf_free(&text);
+}
+
+static void run_info(struct call *c)
+{
+    reply_lines(c, site_describe);
+}
+
+static void run_fork(struct call *c)
+{
+    reply_lines(c, landmarks_write_fork);
+}
+
+static void run_digest(struct exec *x)
+{
+    struct db_key key = exec_key(x, x->argv[2]);
+    const struct record *r = exec_peek(x, &key);
+    reply_i64(x->reply,
+              r == NULL ? 0
+                        : (int64_t)((value_digest(r) + (uint64_t)record_expire_ms(r)) << 1 | 1));
+}
+
+#define ROW                                                                                        \
+    .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .preset = PRESET_ADMIN, .since = "9.0.0"
+#define ASKS                                                                                       \
+    .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_STALE | CMD_NO_MULTI, .spread = SPREAD_CONN,           \
+    .complexity = "O(1)", ROW
+
+// clang-format off
+static const struct cmd_spec subs[] = {
+    {.name = "ASIDE", .run_conn = run_aside, .arity = -2, ASKS, .summary = "Sets the files of a standby's node aside before an import replaces its keys.", .syntax = "[PRECAUTION | DIFFERS]"},
+    {.name = "ATTACH", .run_conn = run_attach, .arity = 3, ASKS, .summary = "Binds the connection of an import to the standby's epoch.", .syntax = "epoch"},
+    {.name = "CHECK", .run = site_run_check, .arity = 4, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_MULTI | CMD_NO_VALUE, ROW, .spread = SPREAD_EVERY_CONCAT,
+     .complexity = "O(N), N the size of the keys that the facts describe", .summary = "Checks facts about the source's keys on a standby's node, and returns the slots that differ.", .syntax = "bitmap facts"},
+    {.name = "CLOSE", .run_conn = run_close, .arity = 3, ASKS, .summary = "Makes the site refuse writes, because another has taken over.", .syntax = "successor"},
+    {.name = "COPIED", .run_conn = run_copied, .arity = 3, ASKS, .summary = "Tells a standby's node that some slots were copied again, and no longer differ.", .syntax = "bitmap"},
+    {.name = "DIGEST", .run = run_digest, .arity = 3, .flags = CMD_ADMIN | CMD_READONLY | CMD_NOSCRIPT, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO | KEY_ACCESS, .proxy = VIA_SLOT,
+     .complexity = "O(N), N the size of the value", .summary = "Returns a checksum of a key's value and expiry.", .syntax = "key"},
+    {.name = "FOLLOW", .run_conn = run_follow, .arity = -4, ASKS, .summary = "Makes the site the standby of another.", .syntax = "epoch source [CLOSED]"},
+    {.name = "FOLLOWED", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Notes that the site has a standby.", .syntax = ""},
+    {.name = "FORK", .run_conn = run_fork, .arity = 2, ASKS, .summary = "Returns where this primary's data stood when it was promoted.", .syntax = ""},
+    {.name = "GAPS", .run_conn = run_gaps, .arity = 4, ASKS, .summary = "Records the slots of which a standby has no complete copy.", .syntax = "<ADD | REMOVE> bitmap"},
+    {.name = "HELP", .run_conn = spec_run_help, .arity = 2, .flags = CMD_LOADING | CMD_STALE, .spread = SPREAD_CONN, .complexity = "O(1)", ROW, .summary = "Returns helpful text about the subcommands.", .syntax = ""},
+    {.name = "INFO", .run_conn = run_info, .arity = 2, ASKS, .summary = "Returns the site's name, role and epoch.", .syntax = ""},
+    {.name = "OPEN", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Makes a closed site take writes again.", .syntax = ""},
+    {.name = "PROMOTE", .run_conn = run_plain_change, .arity = 2, ASKS, .summary = "Puts a standby on its own, and ends its import for good.", .syntax = ""},
+    {.name = "REPORT", .run_conn = run_report, .arity = 3, ASKS, .summary = "Tells a standby's node how far it lags.", .syntax = "milliseconds"},
+};
+static const struct cmd_spec rows[] = {
+    {.name = "SITE", .arity = -2, .group = "server", .preset = PRESET_ADMIN, .since = "9.0.0", .complexity = "Depends on subcommand.", .summary = "A container for the commands with which moonctl keeps a second site.", .syntax = "", .subs = subs, .subs_count = COUNT_OF(subs)},
+};
+// clang-format on
+
+const struct cmd_table site_cmds = {.rows = rows, .count = COUNT_OF(rows)};

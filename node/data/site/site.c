@@ -1,0 +1,250 @@
+/* node/data/site/site.c: keeps this node's copy of the site's record (see site.h), and refuses the
+ * requests that it forbids. The thread of the Raft log writes the copy, and workers read it. */
+#include "node/data/site/site.h"
+
+#include <inttypes.h>
+
+#include "node/admin/info.h"
+#include "node/cluster/member/cluster.h"
+#include "node/data/persistence/lives.h"
+#include "node/data/replication/group/facts.h"
+#include "node/data/replication/role.h"
+#include "node/data/site/compare.h"
+#include "node/data/site/landmarks.h"
+#include "shard/base/log.h"
+#include "shard/journal/follow.h"
+
+#define ERR_STANDBY                                                                                \
+    "READONLY This site is a standby, and takes writes only from its import. Write to its "        \
+    "source, or promote it with moonctl import cutover."
+
+static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
+static struct { /* Guarded by the lock. */
+    struct site_record record;
+    uint32_t level, attached;
+    uint64_t equal_ms; /* The standby has all the data that its source had at this time. */
+    bool has_report;
+} site;
+static _Atomic uint64_t flags, epoch;
+/* The site epoch in which CONFIG SET reopened the site for writes. */
+static _Atomic uint64_t opened_in;
+
+static uint64_t now_ms(void)
+{
+    return clock_mono_ns(&clock_real) / 1000000;
+}
+
+uint64_t site_flags(void)
+{
+    return flags;
+}
+
+uint64_t site_epoch(void)
+{
+    return epoch;
+}
+
+static bool is_closed(void)
+{
+    return (flags & SITE_CLOSED) != 0 && opened_in != epoch;
+}
+
+/* ---- The site's record in the Raft log. */
+
+static void set_fence(void)
+{
+    role_set_limit(ROLE_FENCED, (flags & (SITE_CLOSED | SITE_STANDBY)) != 0 || site.attached > 0);
+}
+
+uint64_t site_read(const struct topology *t, struct site_record *out)
+{
+    const struct topo_item *item =
+        topology_item_find(t, TOPO_CATALOG, TOPO_CATALOG_AGENT, BYTES_LIT(SITE_ITEM));
+    *out = (struct site_record){.name = topology_cluster_id(t)};
+    if (item != NULL && item->value.len >= sizeof *out) memcpy(out, item->value.data, sizeof *out);
+    out->peer[SITE_NAME_BYTES - 1] = 0;
+    return item != NULL ? item->version : 0;
+}
+
+void site_observe(const struct topology *t)
+{
+    (void)pthread_mutex_lock(&lock);
+    (void)site_read(t, &site.record);
+    site.level = topology_level(t);
+    uint64_t now = site.record.flags, changed = atomic_exchange(&flags, now) ^ now;
+    bool is_new = atomic_exchange(&epoch, site.record.epoch) != site.record.epoch;
+    if (changed & SITE_STANDBY) {
+        atomic_fetch_add(&node.shared.key_holds, now & SITE_STANDBY ? 1 : UINT32_MAX);
+        site.equal_ms = now_ms();
+        site.has_report = false;
+        facts_forget(NULL);
+    }
+    set_fence();
+    (void)pthread_mutex_unlock(&lock);
+    if (is_new)
+        log_notice("site",
+                   "in epoch %" PRIu64 "{epoch} this site is %s{site_role}, and %s{door} to writes",
+                   site_epoch(), now & SITE_STANDBY ? "a standby" : "on its own",
+                   now & (SITE_CLOSED | SITE_STANDBY) ? "closed" : "open");
+}
+
+void site_open_soon(void)
+{
+    if ((flags & (SITE_CLOSED | SITE_STANDBY)) == SITE_CLOSED) opened_in = epoch;
+}
+
+/* ---- Refusing requests on a closed or standby site. */
+
+uint64_t site_attached_to(const struct conn *c)
+{
+    const uint64_t *attached = c->part[CONN_PART(site)];
+    return attached != NULL ? *attached : 0;
+}
+
+static void count_attached(uint32_t more)
+{
+    (void)pthread_mutex_lock(&lock);
+    site.attached += more;
+    set_fence();
+    (void)pthread_mutex_unlock(&lock);
+}
+
+void site_attach(struct conn *c, uint64_t to)
+{
+    assert(to != 0);
+    if (c->part[CONN_PART(site)] == NULL) {
+        c->part[CONN_PART(site)] = mem_alloc(MEM_CONN, sizeof to);
+        count_attached(1);
+    }
+    *(uint64_t *)c->part[CONN_PART(site)] = to;
+}
+
+static void detach(struct conn *c)
+{
+    if (c->part[CONN_PART(site)] == NULL) return;
+    mem_free(MEM_CONN, c->part[CONN_PART(site)], sizeof(uint64_t));
+    c->part[CONN_PART(site)] = NULL;
+    count_attached(UINT32_MAX);
+}
+
+/* Returns the error for a client's write, or NULL. */
+static const char *write_refusal(void)
+{
+    return is_closed() ? ERR_SITE_CLOSED : flags & SITE_STANDBY ? ERR_STANDBY : NULL;
+}
+
+const char *site_refuses(const struct conn *c, bool writes)
+{
+    uint64_t attached = c != NULL ? site_attached_to(c) : 0;
+    if (attached != 0 && attached != epoch)
+        return "NOPERM This site was promoted, or follows another import, since this one began";
+    /* The node's connections to itself are exempt, because they apply the definitions from the Raft
+     * log. */
+    bool is_exempt = attached != 0 || (c != NULL && c->session.user == ACL_NODE);
+    return writes && !is_exempt ? write_refusal() : NULL;
+}
+
+/* ---- INFO */
+
+void site_report(uint64_t age_ms)
+{
+    (void)pthread_mutex_lock(&lock);
+    site.equal_ms = now_ms() > age_ms ? now_ms() - age_ms : 0;
+    site.has_report = true;
+    (void)pthread_mutex_unlock(&lock);
+}
+
+static bool is_gap(uint32_t slot)
+{
+    return slot < SLOT_COUNT && (site.record.gaps[slot / 8] >> slot % 8 & 1);
+}
+
+static void add_state(struct buf *out)
+{
+    uint32_t gaps = 0;
+    bool follows = (flags & SITE_STANDBY) != 0 && !role_is_replica();
+    for (size_t i = 0; i < sizeof site.record.gaps; i++)
+        gaps += (uint32_t)__builtin_popcount(site.record.gaps[i]);
+    buf_addf(out,
+             "site_role:%s\r\nsite_closed:%d\r\nsite_epoch:%" PRIu64 "\r\n"
+             "site_slots_incomplete:%u\r\nsite_lag_seconds:%" PRIu64 "\r\n",
+             flags & SITE_STANDBY ? "standby" : "own", is_closed(), site.record.epoch, gaps,
+             follows ? (now_ms() - site.equal_ms) / 1000 : 0);
+}
+
+void site_info(struct info_writer *w, const struct info_sums *t)
+{
+    (void)t;
+    (void)pthread_mutex_lock(&lock);
+    add_state(w->out);
+    (void)pthread_mutex_unlock(&lock);
+}
+
+/* Appends the lines of SITE INFO. Outside cluster mode, the site's name ends with the identity of
+ * the node's WAL, because the WAL can be lost while the Raft log survives. */
+void site_describe(struct buf *out)
+{
+    (void)pthread_mutex_lock(&lock);
+    add_state(out);
+    buf_addf(out, "site_supported:%d\r\nsite_lag_known:%d\r\nsite_peer:%s\r\nsite_name:",
+             site.level >= LEVEL_0_2, site.has_report, site.record.peer);
+    for (size_t i = 0; i < sizeof site.record.name.bytes; i++)
+        buf_addf(out, "%02x", site.record.name.bytes[i]);
+    if (!config.cluster_enabled && node.journal_set != NULL)
+        buf_addf(out, "-%08" PRIx32, journal_identity(node.journal_set));
+    buf_addf(out, "\r\nsite_ancestry:");
+    lives_describe(0, out);
+    buf_addf(out, "\r\nsite_gaps:");
+    for (uint32_t slot = 0, ranges = 0; slot < SLOT_COUNT; slot++) {
+        if (!is_gap(slot)) continue;
+        if (!is_gap(slot - 1)) buf_addf(out, "%s%u", ranges++ > 0 ? "," : "", slot);
+        if (!is_gap(slot + 1)) buf_addf(out, "-%u", slot);
+    }
+    buf_addf(out, "\r\n");
+    (void)pthread_mutex_unlock(&lock);
+}
+
+/* ---- The hooks of the workers and of the control thread. */
+
+static bool init(void)
+{
+    role_site.refuses = site_refuses;
+    role_site.open_soon = site_open_soon;
+    landmarks_open();
+    return true;
+}
+
+static bool open_part(struct worker *w)
+{
+    if (w->index == 0 && cluster_solo() != NULL) site_observe(ctl_topology(cluster_solo()));
+    return true;
+}
+
+/* On a closed or standby site, disconnects the clients that are blocked in a pop. They would otherwise take
+ * the elements that an import pushes. */
+static void cron(struct worker *w, int64_t wall_ms)
+{
+    uint64_t *released_in = part_state(w, site);
+    (void)wall_ms;
+    site_compare_cron(w);
+    const char *refusal = write_refusal();
+    if (refusal == NULL) {
+        if (w->index == 0 && (flags & SITE_CLOSED) != 0) site_propose_open();
+    } else if (*released_in != epoch) {
+        *released_in = epoch;
+        role_release_writers(w, refusal);
+    }
+}
+
+const struct worker_part site_part = {.state_bytes = sizeof(uint64_t),
+                                      .init = init,
+                                      .open = open_part,
+                                      .cron = cron,
+                                      .conn_closed = detach};
+
+static void observe(struct loop *l)
+{
+    site_observe(ctl_topology(loop_ctl(l)));
+}
+
+const struct loop_part site_loop_part = {.open = observe, .on_topology = observe};

@@ -1,0 +1,122 @@
+"""A replica compares its keys with its primary's, and copies the slots that differ (docs/operating/group-replication.md)."""
+import contextlib
+import glob
+import itertools
+import struct
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import Cluster, soon
+from moonlib.copies import done, large_changes, large_values, make_engines, moon_writes
+from moonlib.crc import crc32c
+from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, replication, write
+from moonlib.groups import in_sync
+from moonlib.offload import ALL_COLD
+from moonlib.together import until
+
+RECORDS, COMPARE = 7, 14
+FIXTURES = Path(__file__).parents[4] / "fixtures"
+OTHER_ENCODINGS = ("hash-max-listpack-entries", "set-max-intset-entries", "set-max-listpack-entries", "zset-max-listpack-entries",
+                   "list-max-listpack-size", "list-compress-depth", "stream-node-max-entries", "hll-sparse-max-bytes")
+# In each of these commands, the replica gets "wrong" in place of "right".
+PLANTED = [("SET", "string", "right"), ("RPUSH", "list", "a", "right"), ("SADD", "set", "right"), ("HSET", "hash", "f", "right"),
+           ("ZADD", "zset", 1, "right"), ("XADD", "stream", "1-1", "f", "right"), ("JSON.SET", "json", "$", '"right"'),
+           ("ARSET", "array", 5, "right"), ("VADD", "vectors", "VALUES", 2, 1, 1, "right"), ("MQ", "PUSH", "queue:0", "f", "right"),
+           ("GRAPH.QUERY", "graph:0", "CREATE (:A {name: 'right'})"), ("PFADD", "hll", "right"), ("SET", "{renamed}right", 1), ("DEL", "{undeleted}right"),
+           ("MQ", "PUSH", "queue:1", "f", "right"), *large_changes("right")]
+
+
+def messages(data):
+    """The tests' messages are small, so each chunk holds whole ones."""
+    while data:
+        kind, length = struct.unpack_from("<BxxxI", data)
+        yield kind, data[:8], data[12:12 + length]
+        data = data[12 + length:]
+
+
+def falsify(data):
+    out = b""
+    for kind, head, body in messages(data):
+        sent = body.replace(b"right", b"wrong") if kind == RECORDS else body
+        out += head + struct.pack("<I", crc32c(head + sent)) + sent
+    return out
+
+
+@contextlib.contextmanager
+def pair(shards, replica_shards, *args):
+    with contextlib.closing(BusProxy()) as proxy, Cluster(appendonly="yes", args=[*STEADY, "--compare-interval", "0", *args]) as cluster:
+        primary = add_proxied_primary(cluster, proxy, shards=shards)
+        replica = add_replica(cluster, primary, proxy, shards=replica_shards)
+        in_sync(cluster.nodes)
+        yield primary, replica, proxy
+
+
+@pytest.mark.parametrize("shards, replica_shards", [(2, 3), pytest.param(3, 1, marks=pytest.mark.full)])
+def test_differences_are_named_and_repaired(shards, replica_shards):
+    with pair(shards, replica_shards, "--enable-debug-command", "yes") as (primary, replica, proxy):
+        make_engines(primary)
+        write(primary, [("SET", "{undeleted}right", 1), *(("SET", f"same{i}", i) for i in range(100)), *large_values(),
+                        *[("MQ", "PUSH", "queue:1", "f", "x" * 400)] * 300])
+        caught_up(primary, replica)
+        proxy.to_replica = falsify
+        for command in PLANTED:
+            primary.call(*command)
+            caught_up(primary, replica)
+        proxy.to_replica = None
+        full_syncs = copies(replica)[0]
+        assert (replication(replica)["compare_slots_found"], replication(replica)["compare_age_seconds"]) == (0, "-1")
+        primary.call("CONFIG", "SET", "compare-interval", 1)
+        soon(lambda: replication(replica)["compare_slots_found"] >= len(PLANTED) and replication(replica)["compare_slots_left"] == 0)
+        assert_equal(primary, replica)
+        lines = [line for line in replica.log().splitlines() if "differs from its primary" in line]
+        named = {int(slot) for line in lines for slot in line.rsplit(": ", 1)[1].split()}
+        assert named == {primary.call("CLUSTER", "KEYSLOT", words[2] if words[0] in ("MQ", "XGROUP") else words[1]) for words in PLANTED}
+        assert copies(replica)[0] == full_syncs
+        files = glob.glob(f"{replica.folder}/aside/*-differs/log/log-*")
+        assert any(b"wrong" in Path(path).read_bytes() for path in files)
+        soon(lambda: replication(replica)["compare_age_seconds"] != "-1")
+        in_sync([primary, replica])
+        said = done("health", "-p", primary.port, "--wait", "60s")
+        assert "last compared" in said and f"differed from its primary in {len(PLANTED)} slots" in said
+
+
+@pytest.mark.parametrize("args", [(), ALL_COLD], ids=["resident", "offloaded"])
+def test_equal_copies_never_differ(args):
+    """Comparisons run beside writes to every type, keys that expire, large values, other encodings and broken links."""
+    with pair(2, 3, "--compare-nonstop", "yes", "--compare-interval", "1", *args) as (primary, replica, proxy):
+        replica.call("CONFIG", "SET", *(word for name in OTHER_ENCODINGS for word in (name, 1)),
+                     "bf-initial-size", 7, "cf-initial-size", 64, "ts-chunk-size-bytes", 48)
+        make_engines(primary)
+        write(primary, large_values())
+        rounds = itertools.count()
+
+        def write_until_compared():
+            i = next(rounds)
+            write(primary, [*moon_writes(i), *large_changes(f"{i % 99999:05}"), ("SET", f"brief{i % 50}", i, "PX", 1 + i % 40), ("HSETEX", "brief", "PX", 9, "FIELDS", 1, i, i)])
+            if i == 50:
+                proxy.break_flows()
+            return i >= 100 and replication(replica)["compare_keys"] >= 15000
+        until(write_until_compared)
+        assert replication(replica)["compare_slots_found"] == 0
+
+
+@pytest.mark.parametrize("version, more", [(1, []), (2, large_values())], ids=["v1", "v2"])
+def test_the_facts_of_each_format_hold(version, more):
+    """Members of different releases check each other's digests, so these must never change."""
+    facts = (FIXTURES / f"compare-v{version}/facts").read_bytes()
+    head = struct.pack("<BxxxI", COMPARE, len(facts))
+    with pair(1, 1) as (primary, replica, proxy):
+        def check():
+            """Slips the facts in behind a heartbeat, and waits until the replica has checked them."""
+            caught_up(primary, replica)
+            keys, once = replication(replica)["compare_keys"], [head + struct.pack("<I", crc32c(head + facts)) + facts]
+            proxy.to_replica = lambda data: data + (once.pop() if once else b"")
+            soon(lambda: replication(replica)["compare_keys"] > keys)
+            return replication(replica)["compare_slots_found"]
+
+        write(primary, [*PLANTED[:8], ("PEXPIREAT", "string", 4102444800000), *more[:-1]])
+        assert check() == 0
+        changes = [("RPUSH", "list", "more"), *(large_changes("wrong")[:-1] if more else ())]
+        write(primary, changes)
+        assert check() == len(changes)
