@@ -198,7 +198,7 @@ HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,node/cluster/proxy/%.c,route job upstream peer) node/cluster/mux/link.c node/cluster/mux/carried.c \
     node/cluster/member/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.
-COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,admin agent data/backup cluster/catalog config http cluster/sentinel)
+COLD := cli/% cluster/% raftlog/% tests/proc/% $(patsubst %,node/%/%,operator data/backup cluster/catalog cluster/sentinel)
 # A restore runs these files of moonctl for every key.
 PER_KEY := cli/copy/snapshot.c cli/copy/sink.c cli/backup/load.c
 tier_of = $(if $(filter $(HOT),$1),hot,$(if $(filter $(COLD),$(filter-out $(PER_KEY),$1)),cold,warm))
@@ -265,11 +265,11 @@ $(OUT)/udf_runtime.h: engines/graph/udf/runtime.js
 $(OUT)/engines/graph/udf/engine.o: $(OUT)/udf_runtime.h
 
 # The console's built files. Their names change with their content, and so does index.html.
-CONSOLE_FILES := $(sort $(wildcard node/console/dist/*.* node/console/dist/assets/*)) deploy/manual/settings.txt
-$(OUT)/console_files.o: node/http/embed $(CONSOLE_FILES)
+CONSOLE_FILES := $(sort $(wildcard node/operator/console/dist/*.* node/operator/console/dist/assets/*)) deploy/manual/settings.txt
+$(OUT)/console_files.o: node/operator/http/embed $(CONSOLE_FILES)
 	$(if $(V),,@echo '  CC   $@')
 	@mkdir -p $(@D)
-	$(Q)sh $< node/console/dist $(OUT)/console $(if $(filter release,$(MODE)),11,4) $(CONSOLE_FILES) >$(@:.o=.s)
+	$(Q)sh $< node/operator/console/dist $(OUT)/console $(if $(filter release,$(MODE)),11,4) $(CONSOLE_FILES) >$(@:.o=.s)
 	$(Q)$(CC) -c -o $@ $(@:.o=.s)
 $(call lib_of,node): $(OUT)/console_files.o
 

@@ -10,11 +10,11 @@
 #include <unistd.h>
 
 #include "engines/child.h"
-#include "node/config/config.h"
 #include "node/core/background.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
 #include "node/core/worker_priv.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/cpu.h"
 #include "shard/base/log.h"

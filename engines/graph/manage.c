@@ -162,7 +162,7 @@ void graph__run_list(struct call *c)
     engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, scope);
 }
 
-/* ---- GRAPH.CONFIG: the settings of node/config/graph.c by FalkorDB's names */
+/* ---- GRAPH.CONFIG: the settings of node/operator/config/graph.c by FalkorDB's names */
 
 struct graph_settings graph_settings = {.result_rows = -1};
 

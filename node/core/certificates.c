@@ -6,8 +6,8 @@
 #include <stdatomic.h>
 #include <stdio.h>
 
-#include "node/config/config.h"
-#include "node/config/tls.h"
+#include "node/operator/config/config.h"
+#include "node/operator/config/tls.h"
 #include "shard/base/clock.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"

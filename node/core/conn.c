@@ -8,11 +8,11 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/oversized.h"
 #include "node/core/push.h"
 #include "node/core/secure.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"

@@ -7,8 +7,8 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/worker_priv.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 

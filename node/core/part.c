@@ -2,8 +2,8 @@
  * part_steps, so the event loop calls only those that exist. */
 #include "node/core/part.h"
 
-#include "node/config/config.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
 
 #define PART(name) extern const struct worker_part name##_part;
 #define PART_OF_CONN(name) PART(name)

@@ -6,10 +6,10 @@
  *   out:  c->sending → secure_send → `wire`, a piece at a time → socket → secure_go_on */
 #include "node/core/secure.h"
 
-#include "node/config/config.h"
-#include "node/config/tls.h"
 #include "node/core/certificates.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
+#include "node/operator/config/tls.h"
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
 

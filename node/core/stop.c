@@ -15,8 +15,8 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/worker_priv.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/commit_wait.h"
 #include "node/requests/dispatch/dispatch.h"

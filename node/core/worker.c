@@ -6,10 +6,10 @@
 #include <unistd.h>
 
 #include "engines/engines.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/push.h"
 #include "node/core/worker_priv.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/borrow.h"

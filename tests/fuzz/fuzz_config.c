@@ -1,8 +1,8 @@
 /* tests/fuzz/fuzz_config.c: fuzzes configuration files. The sanitizers check memory accesses. A
  * rejected file must get an error message, and an accepted one must load the same settings again
  * after CONFIG REWRITE has written it. */
-#include "node/config/config_priv.h" /* lint: allow private-headers, readers are not public */
 #include "node/data/persistence/log_check.h"
+#include "node/operator/config/config_priv.h" /* lint: allow private-headers, readers are not public */
 #include "shard/base/text_file.h"
 #include "tests/fuzz/without_main.h"
 

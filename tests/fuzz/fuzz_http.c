@@ -1,9 +1,9 @@
 /* Feeds each input to every parser of the admin port. A request must mean the same however it is
  * split, a command must become one whole RESP array, and a reply must become valid JSON. */
 #include "node/core/commands.h"
-#include "node/http/commands.h"
-#include "node/http/frame.h"
-#include "node/http/request.h"
+#include "node/operator/http/commands.h"
+#include "node/operator/http/frame.h"
+#include "node/operator/http/request.h"
 #include "shard/base/assert.h"
 #include "shard/base/base64.h"
 #include "shard/resp/fields.h"

@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-CONSOLE, PYTHON_SDK, RUST_SDK = ROOT / "node/console", ROOT / "cli/sdk/python", ROOT / "cli/sdk/rust"
+CONSOLE, PYTHON_SDK, RUST_SDK = ROOT / "node/operator/console", ROOT / "cli/sdk/python", ROOT / "cli/sdk/rust"
 
 
 def run(*argv, cwd=None, **env):

@@ -3,10 +3,10 @@
  * unblocks those that have lost a right that they are using. */
 #include "node/access/acl/acl_priv.h"
 #include "node/access/workspace/workspace.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/text.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"

@@ -4,7 +4,7 @@
 #define MOON_NODE_ACCESS_ACL_ACL_PRIV_H
 
 #include "node/access/acl/acl.h"
-#include "node/admin/categories.h"
+#include "node/operator/admin/categories.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
 #include "shard/base/sha.h"

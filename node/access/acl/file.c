@@ -7,9 +7,9 @@
 #include <unistd.h>
 
 #include "node/access/acl/acl_priv.h"
-#include "node/config/rows.h"
 #include "node/core/commands.h"
 #include "node/core/node.h"
+#include "node/operator/config/rows.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 

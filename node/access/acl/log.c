@@ -5,10 +5,10 @@
 #include <stdio.h>
 
 #include "node/access/acl/acl_priv.h"
-#include "node/admin/client.h"
-#include "node/admin/info.h"
 #include "node/core/commands.h"
 #include "node/core/push.h"
+#include "node/operator/admin/client.h"
+#include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 
 #define SAME_MS 60000     /* Identical denials within this time share one entry. */

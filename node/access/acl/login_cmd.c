@@ -1,11 +1,11 @@
 /* node/access/acl/login_cmd.c: AUTH and HELLO, which run on the connection's worker. */
 #include "node/access/acl/acl.h"
-#include "node/admin/client.h"
-#include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/node.h"
 #include "node/core/text.h"
+#include "node/operator/admin/client.h"
+#include "node/operator/config/config.h"
 
 static void run_auth(struct call *c)
 {

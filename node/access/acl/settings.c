@@ -1,6 +1,6 @@
 /* node/access/acl/settings.c: the settings about users. They are parsed at startup and by CONFIG SET. */
 #include "node/access/acl/acl.h"
-#include "node/config/rows.h"
+#include "node/operator/config/rows.h"
 
 NAMES(channel_names, {"allchannels", true}, {"resetchannels", false});
 

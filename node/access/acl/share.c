@@ -3,8 +3,8 @@
  * worker 0, or before the workers start. */
 #include "cluster/bus/vault.h"
 #include "node/access/acl/acl_priv.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
+#include "node/operator/config/config.h"
 
 static void report(const struct acl_user *u, acl_visitor *visit, void *ctx)
 {

@@ -3,9 +3,9 @@
 #include "engines/search/rights.h"
 #include "node/access/acl/acl_priv.h"
 #include "node/access/workspace/workspace.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 
 /* Three ids are reserved and belong to no user; see node/core/session.h. */

@@ -4,9 +4,9 @@
 #include <stdio.h>
 
 #include "node/access/workspace/workspace_priv.h"
-#include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
 

@@ -2,8 +2,8 @@
  * `workspace` field of a command's spec selects the rule. The tables are built at startup, and
  * any worker reads them. */
 #include "node/access/workspace/workspace_priv.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
+#include "node/operator/config/config.h"
 
 #define ADDED_ARGS_MAX 3u
 

@@ -1,7 +1,7 @@
 /* node/access/workspace/settings.c: the settings of workspaces. They are parsed at startup and by
  * CONFIG SET. */
 #include "node/access/workspace/workspace_priv.h"
-#include "node/config/rows.h"
+#include "node/operator/config/rows.h"
 
 NAMES(pause_names, {"no", PAUSE_AFTER_NONE}, {"long", PAUSE_AFTER_LONG}, {"yes", PAUSE_AFTER_ALL});
 

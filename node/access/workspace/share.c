@@ -12,7 +12,7 @@
  * starve ordinary scripts and searches, so by default only long holds cause it. Waiting connections
  * queue on their worker. */
 #include "node/access/workspace/workspace_priv.h"
-#include "node/admin/slowlog.h"
+#include "node/operator/admin/slowlog.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"

@@ -3,9 +3,9 @@
  * `moonctl restore` sends BACKUP.FINISH to its temporary nodes. */
 #include "node/core/commands.h"
 
-#include "node/admin/info.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/placement/placement.h"
+#include "node/operator/admin/info.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/claims.h"
 #include "shard/db/reserved.h"

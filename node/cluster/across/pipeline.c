@@ -3,9 +3,9 @@
  * With all claims it sends the jobs as usual, but all at once, and it ends the claims after the last
  * reply. Nobody else can use the keys meanwhile, so nobody can tell in which order the nodes have
  * worked. Without all claims the jobs are sent in turn. */
-#include "node/admin/pause.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/migration/migration.h"
+#include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/claims.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"

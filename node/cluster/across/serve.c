@@ -5,7 +5,6 @@
 
 #include "engines/temporal/temporal.h"
 #include "node/access/workspace/workspace.h"
-#include "node/admin/pause.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/migration/migration.h"
@@ -13,6 +12,7 @@
 #include "node/data/replication/group/client.h"
 #include "node/data/replication/group/flow.h"
 #include "node/data/replication/role.h"
+#include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/txn/txn.h"
 #include "shard/base/planted.h"

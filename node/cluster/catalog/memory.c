@@ -13,7 +13,7 @@
 
 #include "node/access/acl/acl.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/config/config_priv.h"
+#include "node/operator/config/config_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/sha.h"
 #include "shard/base/text_file.h"

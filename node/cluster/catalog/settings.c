@@ -1,9 +1,9 @@
 /* node/cluster/catalog/settings.c: cluster-wide settings: the planner of CONFIG SET, and the code that
  * applies settings from the Raft log on worker 0. A node applies each write of a setting only
  * once, so a later CONFIG SET ... LOCAL overrides it there. */
-#include "node/admin/config_cmd.h"
 #include "node/cluster/catalog/catalog_priv.h"
-#include "node/config/config_priv.h"
+#include "node/operator/admin/config_cmd.h"
+#include "node/operator/config/config_priv.h"
 #include "node/requests/dispatch/barrier.h"
 #include "shard/base/log.h"
 

@@ -8,9 +8,9 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#include "node/agent/agent.h"
 #include "node/cluster/member/fence.h"
-#include "node/config/rows.h"
+#include "node/operator/agent/agent.h"
+#include "node/operator/config/rows.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
 #include "shard/base/log.h"

@@ -8,9 +8,9 @@
 
 #include "node/cluster/catalog/tags.h"
 #include "node/cluster/placement/families.h"
-#include "node/config/rows.h"
 #include "node/core/commands.h"
 #include "node/data/site/site.h"
+#include "node/operator/config/rows.h"
 #include "shard/base/num.h"
 
 #define KEYS_MAX 20000u

@@ -7,8 +7,8 @@
 #include <stdio.h>
 
 #include "node/cluster/member/cluster.h"
-#include "node/config/tls.h"
 #include "node/core/certificates.h"
+#include "node/operator/config/tls.h"
 #include "shard/rt/sock.h"
 
 /* Copies of the bind addresses, because the control thread reads them while CONFIG SET may change

@@ -10,8 +10,8 @@
 #include "cluster/control/loop.h"
 #include "cluster/topology/route.h"
 #include "cluster/topology/show.h"
-#include "node/config/config.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
 
 #define CLUSTER_SEEDS_MAX 32u
 struct cluster_seed {

@@ -13,7 +13,7 @@
 #include "engines/search/settings.h"
 #include "node/cluster/member/bus.h"
 #include "node/cluster/member/cluster_priv.h"
-#include "node/config/rows.h"
+#include "node/operator/config/rows.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"

@@ -20,7 +20,7 @@
 #include "node/cluster/member/fence.h"
 #include "node/cluster/member/group.h"
 #include "node/cluster/member/handover.h"
-#include "node/config/config.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "raftlog/raftlog.h"
 #include "shard/base/log.h"

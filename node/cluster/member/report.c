@@ -5,10 +5,10 @@
 
 #include "cluster/control/large.h"
 #include "cluster/membership/membership.h"
-#include "node/admin/info.h"
 #include "node/cluster/member/cluster_priv.h"
 #include "node/cluster/member/group.h"
 #include "node/cluster/member/silence.h"
+#include "node/operator/admin/info.h"
 
 #define REPORT_MS 100u /* The report is refreshed at least this often. */
 /* A node that has failed seems reachable through others until they have noticed too. */

@@ -4,8 +4,8 @@
 
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/group.h"
-#include "node/config/rows.h"
 #include "node/core/cluster_hooks.h"
+#include "node/operator/config/rows.h"
 
 struct cluster_opts cluster_opts;
 uint32_t proxy_identity;

@@ -7,11 +7,11 @@
 
 #include "cluster/topology/slotmap.h"
 #include "node/access/acl/acl.h"
-#include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/conn.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
 #include "shard/base/thread.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"

@@ -1,7 +1,6 @@
 /* node/cluster/placement/move.c: a primary's share of each phase (placement.h), on worker 0. What it has
  * done is either in the WAL (enum rules_stage) or can be done again. */
 #include "engines/engines.h"
-#include "node/admin/pause.h"
 #include "node/cluster/placement/placement_priv.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
@@ -9,6 +8,7 @@
 #include "node/data/cdc/ticker.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/replication/group/flow.h"
+#include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/barrier.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"

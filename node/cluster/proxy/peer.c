@@ -37,11 +37,11 @@
 
 #include "node/access/acl/acl.h"
 #include "node/access/workspace/workspace.h"
-#include "node/admin/client.h"
 #include "node/cluster/catalog/catalog.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/commands.h"
 #include "node/data/replication/group/client.h"
+#include "node/operator/admin/client.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"

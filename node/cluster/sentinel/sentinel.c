@@ -6,8 +6,8 @@
 
 #include "cluster/control/meta.h"
 #include "node/cluster/member/cluster.h"
-#include "node/config/rows.h"
 #include "node/core/cluster_hooks.h"
+#include "node/operator/config/rows.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"

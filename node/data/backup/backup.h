@@ -3,8 +3,8 @@
 #ifndef MOON_NODE_DATA_BACKUP_BACKUP_H
 #define MOON_NODE_DATA_BACKUP_BACKUP_H
 
-#include "node/agent/flags.h"
 #include "node/core/worker.h"
+#include "node/operator/agent/flags.h"
 #include "shard/journal/ship.h"
 
 /* ---- The record of which slots this node owned when (timeline.c). Any worker may call these. */

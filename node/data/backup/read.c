@@ -3,11 +3,11 @@
  * small slices, one in each iteration of its event loop, so that other clients hardly wait. */
 #include <sched.h>
 
-#include "node/config/config.h"
 #include "node/data/backup/backup.h"
 #include "node/data/persistence/late_log.h"
 #include "node/data/persistence/notes.h"
 #include "node/data/persistence/scrub.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/base/steady.h"
 #include "shard/base/thread.h"

@@ -8,11 +8,11 @@
 #include <sys/file.h>
 #include <unistd.h>
 
-#include "node/config/rows.h"
 #include "node/data/backup/backup.h"
 #include "node/data/cdc/change.h"
 #include "node/data/persistence/log_check.h"
 #include "node/data/persistence/log_copy.h"
+#include "node/operator/config/rows.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/base/time_text.h"

@@ -8,9 +8,9 @@
  * asks another member. */
 #include "node/data/cdc/intervals.h"
 
-#include "node/config/config.h"
 #include "node/data/cdc/slots.h"
 #include "node/data/cdc/ticker.h"
+#include "node/operator/config/config.h"
 
 #define SCANS 16u
 #define SLICE_TRANSACTIONS 16384u

@@ -1,7 +1,7 @@
 /* node/data/cdc/settings.c: the table of change capture settings. The configuration code reads it at
  * startup and for CONFIG GET and SET. */
-#include "node/config/rows.h"
 #include "node/data/cdc/cdc.h"
+#include "node/operator/config/rows.h"
 
 // clang-format off
 static const struct directive rows[] = {

@@ -5,7 +5,7 @@
 
 #include <stdio.h>
 
-#include "node/admin/info.h"
+#include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 #include "shard/resp/fields.h"

@@ -6,10 +6,10 @@
 
 #include "engines/engines.h"
 #include "node/cluster/member/cluster.h"
-#include "node/config/config.h"
 #include "node/data/cdc/cursor.h"
 #include "node/data/persistence/notes.h"
 #include "node/data/replication/group/flow.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/steady.h"

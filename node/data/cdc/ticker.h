@@ -8,8 +8,8 @@
 #define MOON_NODE_DATA_CDC_TICKER_H
 
 #include "engines/cdc/group.h"
-#include "node/agent/flags.h"
 #include "node/core/worker.h"
+#include "node/operator/agent/flags.h"
 
 /* Worker 0 calls this at the end of each event-loop iteration, in cluster mode. */
 void ticker_pass(struct worker *w);

@@ -1,5 +1,5 @@
 /* The disk offload fields of INFO memory. Any worker sums them from all shards' counters. */
-#include "node/admin/info.h"
+#include "node/operator/admin/info.h"
 
 #include "node/core/node.h"
 #include "node/data/offload/offload_priv.h"

@@ -3,8 +3,8 @@
 #include <errno.h>
 #include <stdio.h>
 
-#include "node/config/rows.h"
 #include "node/data/offload/offload_priv.h"
+#include "node/operator/config/rows.h"
 
 static bool can_use(const char *dir, const char **error_out)
 {

@@ -13,11 +13,11 @@
 
 #include "engines/engines.h"
 #include "engines/search/loading.h"
-#include "node/config/config.h"
 #include "node/data/persistence/late_log.h"
 #include "node/data/persistence/lives.h"
 #include "node/data/persistence/saving.h"
 #include "node/data/persistence/scrub.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/exec/engines.h"

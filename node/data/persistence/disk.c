@@ -6,9 +6,9 @@
 #include <stdlib.h>
 #include <sys/statvfs.h>
 
-#include "node/admin/info.h"
 #include "node/data/persistence/aside.h"
 #include "node/data/persistence/checkpoint.h"
+#include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 
 #define SEGMENT_BYTES_MIN (64u << 10)

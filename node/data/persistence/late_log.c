@@ -4,12 +4,12 @@
 
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/worker_priv.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/dump.h"
 #include "node/data/persistence/log_check.h"
 #include "node/data/persistence/saving.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/commit_wait.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"

@@ -7,12 +7,12 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/node.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/disk.h"
 #include "node/data/persistence/load.h"
 #include "node/data/persistence/log_commits.h"
+#include "node/operator/config/config.h"
 #include "raftlog/raftlog.h"
 #include "shard/base/log.h"
 #include "shard/journal/ship.h"

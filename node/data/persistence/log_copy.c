@@ -8,10 +8,10 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/node.h"
 #include "node/data/persistence/log_check.h"
 #include "node/data/persistence/notes.h"
+#include "node/operator/config/config.h"
 #include "shard/base/time_text.h"
 
 /* Interval between progress lines. On a terminal, one line is redrawn every CHANGE_NS instead. */

@@ -2,11 +2,11 @@
  * restart after a kill would. Worker 0 opens the live WAL read-only and replays it while the
  * other workers are paused. The WAL is validated before any key is dropped. */
 #include "engines/temporal/temporal.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/worker.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/log_check.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"

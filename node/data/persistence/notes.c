@@ -6,8 +6,8 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/node.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/base/text_file.h"
 #include "shard/base/thread.h"

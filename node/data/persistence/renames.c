@@ -4,8 +4,8 @@
 
 #include "cluster/topology/slotmap.h"
 #include "engines/temporal/temporal.h"
-#include "node/config/config.h"
 #include "node/core/worker.h"
+#include "node/operator/config/config.h"
 #include "shard/journal/follow.h"
 
 static atomic_bool keeps_values;

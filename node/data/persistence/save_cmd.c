@@ -1,10 +1,10 @@
 /* node/data/persistence/save_cmd.c: SAVE, BGSAVE, LASTSAVE, BGREWRITEAOF and SHUTDOWN. Worker 0
  * starts all snapshots, so the client's worker forwards the request to it. */
 #include "node/cluster/member/handover.h"
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/dump.h"
+#include "node/operator/config/config.h"
 
 struct asked {
     struct everywhere *ask;

@@ -6,11 +6,11 @@
 #include <unistd.h>
 
 #include "cluster/control/member_file.h"
-#include "node/admin/info.h"
 #include "node/cluster/member/cluster.h"
 #include "node/data/persistence/bypass.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/late_log.h"
+#include "node/operator/admin/info.h"
 #include "raftlog/raftlog.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"

@@ -1,12 +1,12 @@
 /* node/data/persistence/settings.c: the table of settings for the WAL and RDB files. The
  * configuration code reads it at startup and for CONFIG GET and SET. */
-#include "node/config/rows.h"
 #include "node/core/node.h"
 #include "node/data/persistence/bypass.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/load.h"
 #include "node/data/persistence/log_commits.h"
 #include "node/data/persistence/scrub.h"
+#include "node/operator/config/rows.h"
 #include "shard/base/num.h"
 #include "shard/rdb/rdb.h"
 

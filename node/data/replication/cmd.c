@@ -1,6 +1,5 @@
 /* node/data/replication/cmd.c: the command specs of replication, and the handlers of ROLE and CLIENT
  * IMPORT-SOURCE. They run on the client's worker. */
-#include "node/admin/client.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/data/replication/options.h"
@@ -9,6 +8,7 @@
 #include "node/data/replication/psync/replicas.h"
 #include "node/data/replication/role.h"
 #include "node/data/replication/wait.h"
+#include "node/operator/admin/client.h"
 
 /* ---- ROLE */
 

@@ -1,6 +1,6 @@
 /* node/data/replication/info.c: the replication fields of INFO, written on the client's worker. They
  * use Redis's names, because Sentinel and operators' tools parse them. */
-#include "node/admin/info.h"
+#include "node/operator/admin/info.h"
 
 #include "node/data/replication/options.h"
 #include "node/data/replication/psync/apply.h"

@@ -4,9 +4,6 @@
 
 #include <ctype.h>
 
-#include "node/admin/memory.h"
-#include "node/admin/pause.h"
-#include "node/config/config.h"
 #include "node/core/conn_memory.h"
 #include "node/data/replication/options.h"
 #include "node/data/replication/psync/backlog.h"
@@ -18,6 +15,9 @@
 #include "node/data/replication/psync/staging.h"
 #include "node/data/replication/role.h"
 #include "node/data/replication/wait.h"
+#include "node/operator/admin/memory.h"
+#include "node/operator/admin/pause.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/block.h"
 
 static _Atomic uint32_t *due_of(const struct worker *w)

@@ -3,11 +3,11 @@
  * so a write need not record its position in the connection. */
 #include "node/data/replication/wait.h"
 
-#include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/role.h"
+#include "node/operator/config/config.h"
 
 /* WAITAOF polls, because a shard does not notify other workers when its WAL is synced. */
 #define DISK_POLL_MS 5u

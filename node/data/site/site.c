@@ -4,13 +4,13 @@
 
 #include <inttypes.h>
 
-#include "node/admin/info.h"
 #include "node/cluster/member/cluster.h"
 #include "node/data/persistence/lives.h"
 #include "node/data/replication/group/facts.h"
 #include "node/data/replication/role.h"
 #include "node/data/site/compare.h"
 #include "node/data/site/landmarks.h"
+#include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
 

@@ -3,8 +3,8 @@
  * few tests. */
 #include "node/requests/dispatch/admit.h"
 
-#include "node/config/config.h"
 #include "node/core/commands.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/erasures.h"
 #include "shard/base/log.h"

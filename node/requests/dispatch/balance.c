@@ -9,7 +9,7 @@
  * always in exactly one worker's table. */
 #include <unistd.h>
 
-#include "node/config/config.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/hold.h"

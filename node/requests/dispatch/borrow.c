@@ -17,7 +17,7 @@
  * or replies to its own connections, that thread is woken. */
 #include "node/requests/dispatch/borrow.h"
 
-#include "node/config/config.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 

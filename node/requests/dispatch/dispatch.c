@@ -4,8 +4,8 @@
 
 #include <stdio.h>
 
-#include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/admit.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/borrow.h"

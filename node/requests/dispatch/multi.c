@@ -13,8 +13,8 @@
  * for them, and runs them in their places among the data commands (ask_held.h). In a cluster
  * they may need other nodes. They then run afterwards, and EXEC is refused if that could change
  * their answers. */
-#include "node/config/config.h"
 #include "node/core/commands.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"

@@ -9,11 +9,11 @@
  * while waiting for the right. */
 #include "node/requests/dispatch/script.h"
 
-#include "node/config/config.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/push.h"
 #include "node/core/text.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/admit.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/borrow.h"

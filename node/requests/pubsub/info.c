@@ -1,6 +1,6 @@
 /* The INFO fields about pub/sub and client tracking. They come from atomic counters, so any
  * worker may write them. */
-#include "node/admin/info.h"
+#include "node/operator/admin/info.h"
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracked.h"
 #include "node/requests/pubsub/tracking.h"

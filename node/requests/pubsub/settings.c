@@ -1,6 +1,6 @@
 /* node/requests/pubsub/settings.c: the settings of keyspace notifications and client tracking. They are
  * parsed at startup and by CONFIG SET. */
-#include "node/config/rows.h"
+#include "node/operator/config/rows.h"
 #include "node/requests/pubsub/events.h"
 #include "node/requests/pubsub/tracked.h"
 

@@ -3,9 +3,9 @@
 #include <stdlib.h>
 
 #include "node/access/workspace/workspace.h"
-#include "node/admin/client.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
+#include "node/operator/admin/client.h"
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/account.h"

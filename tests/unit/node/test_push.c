@@ -15,10 +15,10 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/core/commands.h"
 #include "node/core/push.h"
 #include "node/core/worker_priv.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/resp/value.h"
 #include "tests/lib/draws.h"

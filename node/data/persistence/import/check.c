@@ -1,8 +1,8 @@
 /* node/data/persistence/import/check.c: validates the checksums, lengths and value types of all files
  * before anything is imported. It runs on the main thread. The inner structure of a value is
  * only validated later, when the value is built. */
-#include "node/config/config.h"
 #include "node/data/persistence/import/import_priv.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/rdb/types.h"
 #include "shard/resp/parse.h"

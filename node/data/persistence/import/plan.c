@@ -5,9 +5,9 @@
 #include <stdio.h>
 #include <sys/stat.h>
 
-#include "node/config/config.h"
 #include "node/data/persistence/import/import_priv.h"
 #include "node/data/persistence/load.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/resp/parse.h"
 

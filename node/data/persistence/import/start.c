@@ -8,9 +8,9 @@
  * the import has begun and that it is done. A startup that finds it begun but not done discards
  * the WAL and starts again. */
 #include "node/cluster/member/cluster.h"
-#include "node/config/config.h"
 #include "node/data/persistence/import/import_priv.h"
 #include "node/data/persistence/load.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"

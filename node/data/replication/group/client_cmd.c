@@ -2,9 +2,9 @@
  * options. They run on the client's worker and store their settings in struct flow_client. */
 #include <inttypes.h>
 
-#include "node/admin/client.h"
 #include "node/core/commands.h"
 #include "node/data/replication/group/client.h"
+#include "node/operator/admin/client.h"
 #include "shard/base/num.h"
 
 static bool needs_cluster(struct call *c)

@@ -2,10 +2,10 @@
  * is described by one sum, a larger one key by key, and a large value part by part. */
 #include "node/data/replication/group/facts.h"
 
-#include "node/admin/info.h"
 #include "node/core/worker.h"
 #include "node/data/replication/group/wire.h"
 #include "node/data/replication/options.h"
+#include "node/operator/admin/info.h"
 #include "shard/base/xxh3.h"
 #include "shard/db/reserved.h"
 #include "shard/ds/hll.h"

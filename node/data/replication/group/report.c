@@ -2,12 +2,12 @@
  * (under flows.lock), and to ROLE, WAIT and INFO (on a worker). */
 #include <stdio.h>
 
-#include "node/admin/info.h"
 #include "node/cluster/member/group.h"
 #include "node/data/persistence/notes.h"
 #include "node/data/replication/group/primary.h"
 #include "node/data/replication/group/replica.h"
 #include "node/data/replication/role.h"
+#include "node/operator/admin/info.h"
 
 static bool is_online(const struct flow_feed *feed)
 {

@@ -1,9 +1,9 @@
 /* node/data/replication/group/send.c: the primary's output. Each worker sends its shard's replication
  * stream (its flow) to all replicas from one shared backlog, produces its shard's snapshot, and
  * computes how far the flow is committed. */
-#include "node/config/config.h"
 #include "node/data/persistence/saving.h"
 #include "node/data/replication/group/primary.h"
+#include "node/operator/config/config.h"
 #include "shard/base/headroom.h"
 #include "shard/exec/engines.h"
 #include "shard/script/script.h"

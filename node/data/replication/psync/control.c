@@ -2,7 +2,6 @@
  * is any, it pauses all shards, does one slice and releases them. */
 #include "node/data/replication/psync/control.h"
 
-#include "node/config/config.h"
 #include "node/data/persistence/saving.h"
 #include "node/data/replication/options.h"
 #include "node/data/replication/part.h"
@@ -13,6 +12,7 @@
 #include "node/data/replication/psync/replicas.h"
 #include "node/data/replication/psync/snapshot.h"
 #include "node/data/replication/psync/staging.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/ask.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"

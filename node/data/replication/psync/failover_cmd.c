@@ -4,13 +4,13 @@
 
 #include <strings.h>
 
-#include "node/admin/pause.h"
-#include "node/config/config.h"
 #include "node/data/replication/options.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/follow.h"
+#include "node/operator/admin/pause.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"

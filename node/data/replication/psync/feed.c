@@ -3,10 +3,10 @@
 #include "node/data/replication/psync/feed.h"
 
 #include "engines/engines.h"
-#include "node/config/config.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/translate.h"
+#include "node/operator/config/config.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/db/reserved.h"

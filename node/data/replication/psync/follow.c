@@ -5,12 +5,12 @@
 #include <stdio.h>
 #include <strings.h>
 
-#include "node/config/config.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"
 #include "node/data/replication/psync/upstream.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"

@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include "engines/search/loading.h"
-#include "node/config/config.h"
 #include "node/data/persistence/aside.h"
 #include "node/data/persistence/dump_record.h"
 #include "node/data/persistence/notes.h"
@@ -14,6 +13,7 @@
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"
 #include "node/data/replication/psync/upstream.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"

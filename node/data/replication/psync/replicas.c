@@ -5,12 +5,12 @@
 
 #include <stdio.h>
 
-#include "node/config/config.h"
 #include "node/data/replication/options.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/snapshot.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 
 /* The most bytes copied to a replica's connection at once. A connection buffers at most two such

@@ -5,13 +5,13 @@
 #include <fcntl.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
 #include "node/data/persistence/import/import.h"
 #include "node/data/replication/options.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/apply.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"
+#include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/engines.h"

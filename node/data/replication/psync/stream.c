@@ -1,12 +1,12 @@
 /* node/data/replication/psync/stream.c: applies the primary's command stream. The link thread splits
  * the input at transaction boundaries, parses the commands and hashes their keys. Worker 0 runs
  * them in slices, in the primary's order, and adds their bytes to this node's backlog. */
-#include "node/admin/pause.h"
-#include "node/config/config.h"
 #include "node/data/persistence/import/import.h"
 #include "node/data/replication/psync/apply.h"
 #include "node/data/replication/psync/translate.h"
 #include "node/data/replication/psync/upstream.h"
+#include "node/operator/admin/pause.h"
+#include "node/operator/config/config.h"
 #include "node/requests/dispatch/ask.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"

@@ -6,12 +6,12 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/config/config.h"
-#include "node/config/tls.h"
 #include "node/data/replication/part.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"
+#include "node/operator/config/config.h"
+#include "node/operator/config/tls.h"
 #include "shard/base/log.h"
 #include "shard/resp/fields.h"
 #include "shard/rt/tls.h"

@@ -1,0 +1,245 @@
+/* node/operator/config/config_file.c: CONFIG REWRITE writes the current values back into the file that
+ * was loaded, keeping its comments and order. A mutex lets one rewrite run at a time. */
+#include <errno.h>
+#include <fcntl.h>
+#include <pthread.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "node/core/node.h"
+#include "node/operator/config/config_priv.h"
+#include "shard/base/sandbox.h"
+
+static void add_quoted(struct buf *out, struct bytes text)
+{
+    bool plain = text.len > 0;
+    for (size_t i = 0; i < text.len; i++)
+        plain &= text.data[i] > ' ' && text.data[i] != '"' && text.data[i] != '\'' &&
+                 text.data[i] != '#' && text.data[i] != '\\' && text.data[i] < 127;
+    if (plain) {
+        buf_add_bytes(out, text);
+        return;
+    }
+    buf_add_byte(out, '"');
+    for (size_t i = 0; i < text.len; i++) {
+        uint8_t ch = text.data[i];
+        if (ch == '"' || ch == '\\')
+            buf_addf(out, "\\%c", ch);
+        else if (ch < ' ' || ch >= 127)
+            buf_addf(out, "\\x%02x", ch);
+        else
+            buf_add_byte(out, ch);
+    }
+    buf_add_byte(out, '"');
+}
+
+/* ---- Keeping lines whose combined result is still the current value. */
+
+/* The value that resulted from the files at the start, indexed like the table. */
+static struct buf *followed;
+
+void config__remember(const struct directive *d, struct bytes text)
+{
+    if (followed == NULL) followed = mem_zalloc(MEM_NODE, config__count * sizeof *followed);
+    struct buf *to = &followed[d - config__table];
+    buf_free(to);
+    buf_init(to, MEM_NODE);
+    buf_add_bytes(to, text);
+}
+
+static bool still_follows(const struct directive *d)
+{
+    const struct buf *text = &followed[d - config__table];
+    return text->len > 0 && config__is_value(d, buf_bytes(text));
+}
+
+/* ---- rewriting lines. Directives get their current values, and all other lines are kept. */
+
+static void add_directive(const struct directive *d, struct buf *out)
+{
+    struct buf value;
+    buf_init(&value, MEM_NODE);
+    config__print(d, &value);
+    buf_addf(out, "%s ", d->name);
+    /* A list or a repeated directive is written as several words, a string as one. */
+    if (d->type == CONFIG_LIST || d->repeats)
+        buf_add_bytes(out, value.len > 0 ? buf_bytes(&value) : BYTES_LIT("\"\""));
+    else
+        add_quoted(out, buf_bytes(&value));
+    buf_add_byte(out, '\n');
+    buf_free(&value);
+}
+
+/* Tells whether a line already means d's current value, so that it can stay with its comment. */
+static bool says_value(const struct directive *d, const struct bytes *words, int n)
+{
+    bool flag, same = false;
+    struct buf text;
+    if (still_follows(d)) return true;
+    buf_init(&text, MEM_NODE);
+    config__join_words(words, n, &text);
+    struct bytes value = buf_bytes(&text);
+    if (d->type == CONFIG_BOOL && config__lenient_bool(value, &flag))
+        value = flag ? BYTES_LIT("yes") : BYTES_LIT("no");
+    same = n > 0 && config__is_value(d, value);
+    buf_free(&text);
+    return same;
+}
+
+/* Tells whether a subject writes this line itself, as for `user`. Such lines are dropped and
+ * written anew. */
+static bool is_subject_line(const struct config_words *words)
+{
+    return words->count > 0 && config__subject_of_line(words->at[0]) != NULL;
+}
+
+/* Appends lines whose words are separated by single spaces, quoting each word as needed.
+ * Password hashes are not quoted. */
+static void add_lines(struct bytes lines, struct buf *out)
+{
+    for (size_t at = 0, from = 0; at < lines.len; at++) {
+        if (lines.data[at] != ' ' && lines.data[at] != '\n') continue;
+        struct bytes word = bytes_view(lines.data + from, at - from);
+        if (word.len > 0 && word.data[0] == '#')
+            buf_add_bytes(out, word);
+        else
+            add_quoted(out, word);
+        buf_add_byte(out, lines.data[at]);
+        from = at + 1;
+    }
+}
+
+static void rewrite_lines(struct bytes old, struct buf *out, bool *seen)
+{
+    for (size_t at = 0; at < old.len;) {
+        const uint8_t *start = old.data + at, *end = memchr(start, '\n', old.len - at);
+        size_t len = end != NULL ? (size_t)(end - start) : old.len - at;
+        at += len + 1;
+        struct config_words words;
+        config__read_words(bytes_view(start, len), &words);
+        const struct directive *d = words.count > 0 ? config__find(words.at[0]) : NULL;
+        bool first = d != NULL && !seen[d - config__table];
+        if (first ? says_value(d, words.at + 1, words.count - 1)
+                  : d == NULL && !is_subject_line(&words)) {
+            buf_add(out, start, len);
+            buf_add_byte(out, '\n');
+        } else if (first) {
+            add_directive(d, out);
+        }
+        if (first && !still_follows(d))
+            seen[d - config__table] = true; /* Later lines of this directive are dropped. */
+        config__free_words(&words);
+    }
+}
+
+static bool write_all(int fd, struct bytes text)
+{
+    while (text.len > 0) {
+        ssize_t n = write(fd, text.data, text.len);
+        if (n < 0 && errno == EINTR) continue;
+        if (n <= 0) return false;
+        text = bytes_view(text.data + n, text.len - (size_t)n);
+    }
+    return true;
+}
+
+/* Syncs the directory of a file. Otherwise a power loss could undo the rename. */
+static bool sync_dir_of(const char *path)
+{
+    char dir[256];
+    (void)snprintf(dir, sizeof dir, "%s", path);
+    char *slash = strrchr(dir, '/'); /* The path is absolute, so it has a slash. */
+    slash[slash == dir] = 0;
+    int fd = open(dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    bool ok = fd >= 0 && fsync(fd) == 0;
+    if (fd >= 0) (void)close(fd);
+    return ok;
+}
+
+/* Gives the new file the owner of the old one, where that is allowed. */
+static void give_owner(int fd, const struct stat *was)
+{
+    struct stat is;
+    if (fstat(fd, &is) != 0 || (is.st_uid == was->st_uid && is.st_gid == was->st_gid)) return;
+    bool owned = sandbox_allows(SANDBOX_CHOWN) &&
+                 fchownat(fd, "", was->st_uid, was->st_gid, AT_EMPTY_PATH) == 0;
+    (void)owned; /* If changing the owner is not permitted, this process keeps owning the file. */
+}
+
+/* Writes and syncs the new file, with the owner and mode of the old one. */
+static bool fill_temp(int fd, struct bytes text, const struct stat *was)
+{
+    give_owner(fd, was);
+    return write_all(fd, text) && fchmod(fd, was->st_mode & 0777) == 0 && fsync(fd) == 0;
+}
+
+/* The temporary file is private until it gets the old file's mode, because it may hold a
+ * password. */
+bool config_replace_file(const char *path, struct bytes text)
+{
+    char temp[300];
+    struct stat was;
+    (void)snprintf(temp, sizeof temp, "%s.%d.tmp", path, (int)getpid());
+    if (stat(path, &was) != 0) return false;
+    (void)unlink(temp); /* An earlier process may have died and left the temporary file. */
+    int fd = open(temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
+    if (fd < 0) return false;
+    bool ok = fill_temp(fd, text, &was) && rename(temp, path) == 0;
+    int error = errno;
+    (void)close(fd);
+    if (ok) return sync_dir_of(path);
+    (void)unlink(temp);
+    errno = error;
+    return false;
+}
+
+void config__render(struct bytes old, bool all, struct buf *out)
+{
+    bool *seen = mem_zalloc(MEM_NODE, config__count * sizeof *seen);
+    bool titled = false;
+    config_lock();
+    rewrite_lines(old, out, seen);
+    for (uint32_t i = 0; i < config__count; i++) {
+        const struct directive *d = &config__table[i];
+        if (seen[i] || still_follows(d) || (!all && config__is_preset(d))) continue;
+        if (!titled) buf_addf(out, "# Generated by CONFIG REWRITE\n");
+        titled = true;
+        add_directive(d, out);
+    }
+    struct buf lines;
+    buf_init(&lines, MEM_NODE);
+    for (const struct config_subject *const *s = config__subjects; *s != NULL; s++)
+        if ((*s)->write_lines != NULL) (*s)->write_lines(&lines);
+    add_lines(buf_bytes(&lines), out);
+    buf_free(&lines);
+    config_unlock();
+    mem_free(MEM_NODE, seen, config__count * sizeof *seen);
+}
+
+_Atomic uint32_t config_rewrites;
+
+bool config__rewrite(bool all, struct buf *why)
+{
+    static pthread_mutex_t one = PTHREAD_MUTEX_INITIALIZER;
+    if (node.config_file[0] == 0) {
+        buf_addf(why, "The server is running without a config file");
+        return false;
+    }
+    struct buf old, out;
+    (void)pthread_mutex_lock(&one);
+    bool ok = config__read_file(node.config_file, &old);
+    int error = errno;
+    if (ok) {
+        buf_init(&out, MEM_NODE);
+        config__render(buf_bytes(&old), all, &out);
+        ok = config_replace_file(node.config_file, buf_bytes(&out));
+        error = errno;
+        buf_free(&out);
+    }
+    config_rewrites += ok;
+    if (!ok) buf_addf(why, "Rewriting config file: %s", strerror(error));
+    (void)pthread_mutex_unlock(&one);
+    buf_free(&old);
+    return ok;
+}

@@ -1,0 +1,254 @@
+/* node/operator/http/upstream.c: a request reaches the data as an ordinary client. Its thread makes a
+ * socket pair and hands one end to a worker. The worker opens a connection on it, logs it in,
+ * and sends an enum http_admission as an integer. */
+#include "node/operator/http/http_priv.h"
+
+#include <errno.h>
+#include <unistd.h>
+
+#include "node/access/acl/acl.h"
+#include "node/requests/dispatch/dispatch.h"
+#include "shard/base/headroom.h"
+#include "shard/rt/inbox.h"
+#include "shard/rt/sock.h"
+
+#define READ_BYTES (16u << 10)
+#define FREE_BYTES (1u << 20)
+#define ESCAPE_BYTES 6u /* JSON writes a control character as \u0000. */
+#define PEER_CHECK_MS 500
+#define PARSED_BYTES_PER_MS (64u << 10)
+
+struct handover { /* The message that hands a socket to a worker. The worker frees the message. */
+    struct inbox_link link;
+    int fd;
+    struct http_credentials who;
+    bool needs_password;
+    char peer[64], local[64];
+};
+
+/* ---- on the worker */
+
+static enum http_admission log_in(struct conn *c, const struct handover *h)
+{
+    if (h->who.kind == HTTP_NODE) {
+        c->session.user = ACL_NODE;
+        c->session.authenticated = true;
+        return HTTP_ADMITTED;
+    }
+    if (h->who.kind == HTTP_SECRET)
+        return acl_become(&c->session, BYTES_LIT("default")) ? HTTP_ADMITTED : HTTP_DENIED;
+    bool known = h->who.kind == HTTP_ANONYMOUS
+                     ? c->session.authenticated
+                     : acl_log_in_by_hash(c, bytes_of(h->who.user), h->who.password_hash);
+    if (!known) return HTTP_DENIED;
+    return h->needs_password && acl_has_no_password(c->session.user) ? HTTP_PROTECTED
+                                                                     : HTTP_ADMITTED;
+}
+
+/* Opens the connection even beyond maxclients, because metrics and the console are needed most when
+ * a node is full. */
+static void adopt(struct worker *w, const struct handover *h)
+{
+    if (w->stage != WORKER_RUNS) {
+        (void)close(h->fd);
+        return;
+    }
+    atomic_fetch_add_explicit(&node.clients, 1, memory_order_relaxed);
+    struct conn *c = conn__open(w, h->fd, CONN_UNIX);
+    if (c == NULL) return;
+    /* From here on the connection has the address of the HTTP client. */
+    c->flags &= ~(uint32_t)CONN_UNIX;
+    c->flags |= CONN_ADMIN_PORT;
+    memcpy(c->peer, h->peer, sizeof c->peer);
+    memcpy(c->local, h->local, sizeof c->local);
+    c->session.proto = 3;
+    enum http_admission admission = log_in(c, h);
+    const char greeting[] = {':', (char)('0' + admission), '\r', '\n'};
+    sock_try_send(h->fd, greeting, sizeof greeting);
+    if (admission != HTTP_ADMITTED) conn_close_now(c);
+}
+
+static void take_handovers(struct worker *w)
+{
+    for (struct inbox_link *link = inbox_take(part_state(w, http)); link != NULL;) {
+        struct handover *h = container_of(link, struct handover, link);
+        link = link->next;
+        adopt(w, h);
+        mem_free(MEM_CONN, h, sizeof *h);
+    }
+}
+
+static bool has_handovers(const struct worker *w)
+{
+    return inbox_pending(part_state(w, http));
+}
+
+const struct worker_part http_part = {.on_demand = true,
+                                      .state_bytes = sizeof(struct inbox),
+                                      .go_on = take_handovers,
+                                      .pending = has_handovers,
+                                      .cron = http__take_sample,
+                                      .bind = http_bind,
+                                      .start = http_start,
+                                      .stop = http_stop};
+
+/* ---- on the thread of the HTTP connection */
+
+static struct worker *next_worker(void)
+{
+    static _Atomic uint32_t turn;
+    uint32_t index = atomic_fetch_add(&turn, 1) % atomic_load(&node.active);
+    for (uint32_t i = 1; i < node.shards && worker_is_held_up(node.workers[index]); i++)
+        index = (index + 1) % node.shards;
+    return node.workers[index];
+}
+
+enum http_admission http__connect(struct exchange *x)
+{
+    if (!http__may_try_login(x)) return HTTP_UNAVAILABLE;
+    if (!http__enter(x->stream, x->who.kind == HTTP_ANONYMOUS ? "default" : x->who.user)) {
+        buf_addf(&x->headers, "Retry-After: 1\r\n");
+        (void)http__refuse(
+            x, 503,
+            "Too many requests, streams and WebSockets are open. Close some, or try again later.");
+        return HTTP_UNAVAILABLE;
+    }
+    int ends[2], error = -sock_pair(ends);
+    if (error != 0) {
+        (void)http__refuse(x, 503, "The node cannot open another connection: %s.", strerror(error));
+        return HTTP_UNAVAILABLE;
+    }
+    struct handover *h = mem_alloc(MEM_CONN, sizeof *h);
+    *h = (struct handover){.fd = ends[0],
+                           .who = x->who,
+                           .needs_password = x->policy.auth_required ||
+                                             (x->policy.protected_mode && !x->stream->loopback)};
+    memcpy(h->peer, x->stream->peer, sizeof h->peer);
+    memcpy(h->local, x->stream->local, sizeof h->local);
+    x->upstream.fd = ends[1];
+    struct worker *w = next_worker();
+    part_use(PART_http);
+    inbox_add(part_state(w, http), &h->link);
+    reactor_wake(&w->shard.reactor);
+    struct resp_value greeting;
+    return http__reply(x, &greeting) ? (enum http_admission)greeting.integer : HTTP_UNAVAILABLE;
+}
+
+struct pollfd http__upstream_events(const struct link *l)
+{
+    return (struct pollfd){.fd = l->fd, .events = l->out.len > 0 ? POLLIN | POLLOUT : POLLIN};
+}
+
+/* A partial reply is parsed again from its start each time. To keep the total cost linear, this
+ * reads until the input has doubled, or has paused for about as long as a parse takes. */
+bool http__upstream_pump(struct link *l)
+{
+    ssize_t n = l->out.len > 0 ? write(l->fd, l->out.data, l->out.len) : 0;
+    if (n > 0) buf_consume(&l->out, (size_t)n);
+    buf_consume(&l->in, l->used);
+    l->used = 0;
+    size_t before = l->in.len;
+    struct pollfd more = {.fd = l->fd, .events = POLLIN};
+    do {
+        if (l->in.len > HTTP_REPLIES_BYTES_MAX) return l->in.len > before;
+        uint8_t *room = buf_room(&l->in, READ_BYTES);
+        n = read(l->fd, room, l->in.cap - l->in.len);
+        if (n <= 0) return l->in.len > before || (n < 0 && errno == EAGAIN);
+        l->in.len += (size_t)n;
+    } while (l->in.len < 2 * before &&
+             http__poll(&more, 1, http__now_ms() + (int64_t)(before / PARSED_BYTES_PER_MS)) > 0);
+    return true;
+}
+
+int http__upstream_take(struct link *l, struct resp_value *out)
+{
+    size_t used;
+    do {
+        arena_rewind(&l->values, l->empty);
+        if (l->used == l->in.len) return 0;
+        int found =
+            resp_value_parse(&l->values, l->in.data + l->used, l->in.len - l->used, out, &used);
+        if (found <= 0) return found;
+        l->used += used;
+    } while (out->type == RESP_ATTRIBUTE);
+    return 1;
+}
+
+bool http__refuse_large_reply(struct exchange *x)
+{
+    return http__refuse(x, 422,
+                        "The replies are larger than %u MiB. Read the data in parts (SCAN, "
+                        "GETRANGE), or with a Redis client.",
+                        HTTP_REPLIES_BYTES_MAX >> 20);
+}
+
+/* What all connections may be about to allocate. Their threads cannot see each other's plans. */
+static _Atomic size_t promised_bytes;
+
+static size_t promise(struct exchange *x, size_t bytes)
+{
+    size_t more = bytes - x->promised_bytes; /* It wraps around for a decrease. */
+    size_t all = atomic_fetch_add(&promised_bytes, more) + more;
+    x->promised_bytes = bytes;
+    return all;
+}
+
+bool http__affords(struct exchange *x)
+{
+    struct bytes in = buf_bytes(&x->upstream.in);
+    size_t text_bytes = x->body.len;
+    for (size_t i = 0; i < in.len; i++)
+        text_bytes += in.data[i] < ' ' ? ESCAPE_BYTES : 1;
+    size_t bytes = 2 * (in.len + text_bytes); /* Buffers grow by doubling. */
+    size_t all = promise(x, bytes);
+    if (bytes < FREE_BYTES || headroom_has(all + headroom_reserve())) return true;
+    http__release(x);
+    return false;
+}
+
+void http__release(struct exchange *x)
+{
+    (void)promise(x, 0);
+}
+
+static bool wait_for_input(struct exchange *x)
+{
+    struct pollfd p = http__upstream_events(&x->upstream);
+    int ready = http__poll(&p, 1, http__now_ms() + PEER_CHECK_MS);
+    if (ready < 0) return http__refuse(x, 503, "The node is stopping.");
+    /* The client has disconnected. Closing the connection to the worker then cancels a blocked
+     * command. */
+    if (ready == 0 && http__peer_left(x->stream)) return false;
+    if (http__now_ms() > x->deadline_ms)
+        return http__refuse(x, 504,
+                            "The node did not answer in time; the commands may have run. Those "
+                            "that wait long need the WebSocket.");
+    if (http__upstream_pump(&x->upstream))
+        return http__affords(x) ||
+               http__refuse(x, 503, HTTP_NO_MEMORY " The commands may have run.");
+    if (x->upstream.in.len > HTTP_REPLIES_BYTES_MAX) return http__refuse_large_reply(x);
+    return http__refuse(x, 502,
+                        "The node closed the connection before it had answered all commands.");
+}
+
+bool http__reply(struct exchange *x, struct resp_value *out)
+{
+    do {
+        int found;
+        while ((found = http__upstream_take(&x->upstream, out)) == 0)
+            if (!wait_for_input(x)) return false;
+        if (found < 0) return http__refuse(x, 422, HTTP_UNREADABLE);
+    } while (out->type == RESP_PUSH);
+    return true;
+}
+
+bool http__good_reply(struct exchange *x, struct resp_value *out)
+{
+    if (!http__reply(x, out)) return false;
+    if (out->type != RESP_ERROR) return true;
+    struct bytes rest = out->text, code = fields_cut(&rest, ' ');
+    int status = bytes_is(code, "NOPERM")                              ? 403
+                 : bytes_is(code, "LOADING") || bytes_is(code, "BUSY") ? 503
+                                                                       : 400;
+    return http__refuse(x, status, "%.*s", (int)out->text.len, (const char *)out->text.data);
+}
