@@ -93,11 +93,6 @@ void budget_set_quota(struct bytes scope, uint64_t bytes)
     account_set_quota(tenant_of(scope), bytes);
 }
 
-uint64_t budget_held_by(struct bytes scope)
-{
-    return (uint64_t)budget__held_by(tenant_of(scope));
-}
-
 int64_t budget__held_by(uint64_t tenant)
 {
     return tenants[tenant % TENANTS].held;

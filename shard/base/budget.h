@@ -75,6 +75,5 @@ void work_memory_release(struct work_memory *m);
 
 /* Sets a workspace's BYTES quota, which also limits its work memory. 0 means no quota. */
 void budget_set_quota(struct bytes scope, uint64_t bytes);
-uint64_t budget_held_by(struct bytes scope);
 
 #endif

@@ -148,10 +148,6 @@ static inline int64_t exec_passed_ms(const struct exec *x)
     return unlikely(x->access & ACCESS_EXPIRED) ? 0 : x->now_ms;
 }
 
-static inline struct bytes exec_arg(const struct exec *x, uint32_t i)
-{
-    return x->argv[i];
-}
 /* Returns a key name as replies and errors show it: without the client's workspace prefix. */
 struct bytes exec_shown(const struct exec *x, struct bytes key);
 /* Returns the name, hash and slot of a key in the current database. The first key is already

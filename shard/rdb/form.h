@@ -64,13 +64,10 @@ MUST_CHECK bool rdb_module_skip_part(struct rdb_in *in);
 /* These read the typed parts of a module's value. A part of another kind counts as damage. A text
  * is borrowed, as with rdb_take_text(). */
 MUST_CHECK bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out);
-MUST_CHECK bool rdb_module_take_signed(struct rdb_in *in, int64_t *out);
-MUST_CHECK bool rdb_module_take_float(struct rdb_in *in, float *out);
 MUST_CHECK bool rdb_module_take_double(struct rdb_in *in, double *out);
 MUST_CHECK bool rdb_module_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out);
 void rdb_module_add_unsigned(struct buf *out, uint64_t v);
 void rdb_module_add_signed(struct buf *out, int64_t v);
-void rdb_module_add_float(struct buf *out, float v);
 void rdb_module_add_double(struct buf *out, double v);
 void rdb_module_add_text(struct buf *out, struct bytes v);
 /* Adds a string that is stored in the value itself. A long string is written in pieces, without a

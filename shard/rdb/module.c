@@ -46,12 +46,6 @@ void rdb_module_add_signed(struct buf *out, int64_t v)
     rdb_module_add_unsigned(out, (uint64_t)v);
 }
 
-void rdb_module_add_float(struct buf *out, float v)
-{
-    buf_add_byte(out, RDB_PART_FLOAT);
-    buf_add(out, &v, sizeof v);
-}
-
 void rdb_module_add_double(struct buf *out, double v)
 {
     buf_add_byte(out, RDB_PART_DOUBLE);
@@ -190,22 +184,6 @@ enum rdb_part rdb_module_peek(struct rdb_in *in)
 bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out)
 {
     return take_kind(in, RDB_PART_UNSIGNED) && rdb_take_length(in, out);
-}
-
-bool rdb_module_take_signed(struct rdb_in *in, int64_t *out)
-{
-    uint64_t bits;
-    if (!rdb_module_take_unsigned(in, &bits)) return false;
-    *out = (int64_t)bits;
-    return true;
-}
-
-bool rdb_module_take_float(struct rdb_in *in, float *out)
-{
-    uint32_t bits;
-    if (!take_kind(in, RDB_PART_FLOAT) || !rdb_take_u32(in, &bits)) return false;
-    memcpy(out, &bits, sizeof bits);
-    return true;
 }
 
 bool rdb_module_take_double(struct rdb_in *in, double *out)

@@ -135,13 +135,6 @@ static inline struct io_stream *io__todo_pop(struct io__todo *q)
     if (s != NULL) q->head = s->backend_next;
     return s;
 }
-static inline void io__todo_push_front(struct io__todo *q, struct io_stream *s)
-{
-    s->backend_next = q->head;
-    if (q->head == NULL) q->tail = s;
-    q->head = s;
-}
-
 /* ---- Listeners (io_listen.c) */
 
 struct io__listener;

@@ -44,12 +44,6 @@ void nearest_sort(struct nearest *n);
  * if it must be called again. */
 bool nearest_sort_some(struct nearest *n, uint64_t *done, uint64_t steps);
 void nearest_free(struct nearest *n);
-/* Returns true if the key would be kept. */
-HOT_INLINE bool nearest_takes(const struct nearest *n, uint64_t key)
-{
-    return n->count < n->want || key < n->items[0];
-}
-
 #define BEAM_HIDDEN 1u /* The node may be traversed, but not returned as a result. */
 #define BEAM_WALKED 2u
 struct beam {

@@ -151,13 +151,6 @@ static const char *rewrite(struct conn *c, struct request *rq)
     return NULL;
 }
 
-bool workspace_has_turn(struct conn *c)
-{
-    struct workspace *ws =
-        workspace_is_bound(c) ? workspace_active(&c->worker->shard, workspace_scope(c)) : NULL;
-    return ws == NULL || workspace__has_turn(c, ws);
-}
-
 const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spec *spec)
 {
     const struct workspace *ws =

@@ -18,9 +18,6 @@ struct bytes workspace_scope(const struct conn *c);
 /* Binds c to a workspace until it closes. Returns NULL, or the error text. */
 const char *workspace_bind(struct conn *c, struct bytes scope);
 bool workspace_allows(const struct cmd_spec *spec);
-/* For work that c's requests cause outside admission. The first returns false after postponing the
- * request, and the second the spec that observes the quotas. c need not be bound. */
-bool workspace_has_turn(struct conn *c);
 const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spec *spec);
 
 /* True for FT.CREATE, FT.DICTADD and the like, which store something on every shard. */

@@ -43,7 +43,6 @@ extern bool import_skips_refused; /* The setting import-skip-refused. */
 bool import_may_skip(enum rc rc);
 /* Reports a skipped key or command in the server log, and counts it. */
 void import_note_skipped(const char *what, struct bytes key, uint32_t db, const char *why);
-uint64_t import_skipped(void);
 /* Works like rdb_skip_value(). With import-skip-refused it also skips the values of unknown
  * modules. */
 struct rdb_in;

@@ -72,11 +72,6 @@ void import_note_skipped(const char *what, struct bytes key, uint32_t db, const 
     buf_free(&name);
 }
 
-uint64_t import_skipped(void)
-{
-    return atomic_load(&skipped);
-}
-
 bool import_skip_value(struct rdb_in *in, uint8_t type)
 {
     char module[RDB_MODULE_NAME_BYTES];
