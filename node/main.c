@@ -201,8 +201,8 @@ static void reload(void)
 
 static bool stop_is_put_off(const sigset_t *signals, const char *name)
 {
-    FOR_PARTS (p, before_stop)
-        if (!atomic_load(&node.stopping) && p->before_stop(signals, name)) return true;
+    FOR_MODULES(p, before_stop)
+    if (!atomic_load(&node.stopping) && p->before_stop(signals, name)) return true;
     return false;
 }
 
@@ -312,8 +312,8 @@ static bool load_keys(struct buf *why)
 static bool bind_ports(void)
 {
     if (!listen__bind()) return false;
-    FOR_PARTS (p, bind)
-        if (!p->bind()) return false;
+    FOR_MODULES(p, bind)
+    if (!p->bind()) return false;
     return true;
 }
 
@@ -324,17 +324,17 @@ static bool serve(struct io *io, const sigset_t *signals)
     bool loaded = true, failed = false;
     background_started();
     node.start_bytes = mem_live_bytes_all();
-    FOR_PARTS (p, start)
-        p->start();
-    FOR_PARTS (p, load)
-        loaded = loaded && p->load(io, signals, &failed);
+    FOR_MODULES(p, start)
+    p->start();
+    FOR_MODULES(p, load)
+    loaded = loaded && p->load(io, signals, &failed);
     if (loaded) {
         log_ready();
         wait_for_stop(signals);
     }
     notify_service("STOPPING=1\nSTATUS=Flushing the WAL");
-    FOR_PARTS (p, stop)
-        p->stop();
+    FOR_MODULES(p, stop)
+    p->stop();
     stop_shards();
     return !failed;
 }
@@ -371,14 +371,16 @@ int main(int argc, char **argv)
                     rc_text(rc));
         return 1;
     }
-    FOR_PARTS (p, run_tool) {
+    FOR_MODULES(p, run_tool)
+    {
         int status = p->run_tool(io);
         if (status >= 0) return status;
     }
-    FOR_PARTS (p, choose_shards)
-        p->choose_shards(io);
+    FOR_MODULES(p, choose_shards)
+    p->choose_shards(io);
     raise_file_limit();
-    if (!shards_fit_memory(node.shards) || !parts_init() || !bind_ports() || !start_shards(&usable))
+    if (!shards_fit_memory(node.shards) || !modules_init() || !bind_ports() ||
+        !start_shards(&usable))
         return 1;
     write_pid_file();
     bool failed = !serve(io, &signals);

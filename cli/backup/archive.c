@@ -34,7 +34,7 @@ void archive_free(struct archive *a)
     buf_free(&a->file);
 }
 
-static struct segment *tip_of(struct part *p, const struct log_range *r)
+static struct segment *tip_of(struct group_copy *p, const struct log_range *r)
 {
     EACH_IN (struct segment, s, &p->segments) {
         if (s->generation == r->generation && s->log == r->log) return s;
@@ -49,7 +49,7 @@ static struct segment *tip_of(struct part *p, const struct log_range *r)
 
 static void keep_tips(struct manifest *m)
 {
-    EACH_IN (struct part, p, &m->parts) {
+    EACH_IN (struct group_copy, p, &m->parts) {
         struct buf all = p->segments;
         buf_init(&p->segments, MEM_CONN);
         EACH_IN (const struct segment, s, &all) {
@@ -95,7 +95,7 @@ enum cli_exit archive_resume(struct archive *a)
 
 struct follower { /* The state of reading one group's WAL during one round of archiving. */
     struct source source;
-    struct part *known, now;
+    struct group_copy *known, now;
     /* The archived end of this group's WAL before this round, and the time up to which its node can
      * extend it. */
     int64_t had_us, until_us;
@@ -113,7 +113,7 @@ static void swap(struct buf *a, struct buf *b)
 
 /* Returns the WAL timestamp at which the node stopped being a primary, or INT64_MAX. Drops the
  * later lines of its slot history. */
-static int64_t cut_tenure(struct part *now, bool in_cluster)
+static int64_t cut_tenure(struct group_copy *now, bool in_cluster)
 {
     for (struct bytes rest = buf_bytes(&now->slots); in_cluster && rest.len > 0;) {
         struct bytes line = fields_cut(&rest, '\n');
@@ -130,7 +130,7 @@ static int64_t cut_tenure(struct part *now, bool in_cluster)
  * its time as primary ended with the last frame of its previous run. */
 static void find_reach(struct follower *f, bool in_cluster)
 {
-    struct part *known = f->known, *now = &f->now;
+    struct group_copy *known = f->known, *now = &f->now;
     struct bytes first = claims_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
     bool has_restarted = first.len == 0;
     if (has_restarted) {
@@ -169,7 +169,7 @@ static struct member *member_of(struct sources *sources, const char *id)
 static void ask(struct follower *f, struct sources *sources)
 {
     struct member *m = f->source.member = member_of(sources, f->known->node);
-    f->now = (struct part){.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .clock.tag = MEM_CONN};
+    f->now = (struct group_copy){.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .clock.tag = MEM_CONN};
     f->had_us = f->known->until_us;
     f->is_broken = f->known->from_replica;
     if (m == NULL || f->is_broken || m->peer == NULL || m->peer->failure != CLI_OK) return;
@@ -187,7 +187,7 @@ static void ask(struct follower *f, struct sources *sources)
  * is full. If the node fails, the group's archived state is unchanged. */
 static bool read_part(struct archive *a, struct sources *sources, struct follower *f)
 {
-    struct part *p = f->known;
+    struct group_copy *p = f->known;
     struct peer *node = f->source.member->peer;
     struct buf ranges = {.tag = MEM_CONN}, ordered = {.tag = MEM_CONN};
     size_t had = a->frames.len;
@@ -227,7 +227,7 @@ static bool has_one_line(const struct buf *lines)
  * changed. */
 static bool take_end(struct follower *f)
 {
-    struct part *known = f->known, *now = &f->now;
+    struct group_copy *known = f->known, *now = &f->now;
     bool has_news = !has_one_line(&now->slots) || !has_one_line(&now->clock);
     assert(f->until_us >= known->until_us);
     if (now->slots.len > 0) swap(&known->slots, &now->slots);
@@ -277,7 +277,7 @@ static const struct follower *follower_of(const struct buf *followers, const cha
 
 static bool serves(const struct member *m, const struct manifest *states)
 {
-    const struct part *p = manifest_part_of(states, m->id);
+    const struct group_copy *p = manifest_part_of(states, m->id);
     return m->slots > 0 ||
            (p != NULL && !p->from_replica && claims_serve(claims_line(&p->slots, INT64_MAX)));
 }
@@ -360,7 +360,7 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
     bool has_news = false;
     int64_t until_us;
     enum round result = ROUND_FAILED;
-    EACH_IN (struct part, p, &a->tips.parts) {
+    EACH_IN (struct group_copy, p, &a->tips.parts) {
         struct follower f = {.known = p};
         ask(&f, sources);
         buf_add(&followers, &f, sizeof f);
@@ -388,7 +388,7 @@ enum round archive_tails(struct archive *a, struct sources *sources,
 {
     struct buf followers = {.tag = MEM_CONN};
     bool has_news = false, waits = false;
-    EACH_IN (struct part, p, &a->tips.parts) {
+    EACH_IN (struct group_copy, p, &a->tips.parts) {
         struct follower f = {.known = p};
         if (manifest_part_of(successor, p->node) != NULL || member_of(sources, p->node) == NULL)
             continue;
@@ -415,7 +415,7 @@ int64_t archive_find_gap(const struct manifest *before, const struct manifest *a
     claims_add(&all, after);
     if (before->until_us < after->until_us && claims_resolve(&all, before->until_us + 1) >= 0)
         gap_us = before->until_us + 1;
-    EACH_IN (const struct part, p, &before->parts) {
+    EACH_IN (const struct group_copy, p, &before->parts) {
         int64_t us = part_time_of(p, p->until_us) + 1;
         if (us > before->until_us && us < after->until_us && (gap_us == 0 || us < gap_us) &&
             claims_resolve(&all, us) >= 0)

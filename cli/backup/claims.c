@@ -55,7 +55,7 @@ struct slot_set claims_owned(struct bytes line)
 
 void claims_add(struct buf *claimants, const struct manifest *m)
 {
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         buf_add(claimants, &(struct claimant){.part = p}, sizeof(struct claimant));
     }
 }
@@ -75,7 +75,7 @@ struct verdict {
     struct slot_set importing, imported;
 };
 
-static void read_past(struct verdict *v, const struct part *p, bool covers, int64_t stamp_us)
+static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
 {
     struct claim c;
     for (struct bytes rest = buf_bytes(&p->slots); rest.len > 0;) {
@@ -90,7 +90,7 @@ static void read_past(struct verdict *v, const struct part *p, bool covers, int6
 
 static void hear(struct verdict *v, struct claimant *who, int64_t time_us)
 {
-    const struct part *p = who->part;
+    const struct group_copy *p = who->part;
     bool covers = time_us == AT_THE_END || part_covers(p, time_us);
     int64_t stamp_us = part_stamp_of(p, time_us);
     struct claim c;

@@ -21,7 +21,7 @@ struct slot_set claims_owned(struct bytes line);
 
 /* One candidate part (a group's data), from one of the backups being restored. */
 struct claimant {
-    const struct part *part;
+    const struct group_copy *part;
     struct slot_set slots; /* The slots to restore from this part, set by claims_resolve(). */
 };
 void claims_add(struct buf *claimants, const struct manifest *m);

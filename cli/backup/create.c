@@ -143,7 +143,7 @@ static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct 
     }
     for (size_t i = 0; i < c->sources.count; i++) {
         struct stand_in *s = &stand_ins[i];
-        struct part *part = manifest_add_part(theirs), *own = manifest_part(&c->manifest, i);
+        struct group_copy *part = manifest_add_part(theirs), *own = manifest_part(&c->manifest, i);
         if (!s->has_all) continue;
         source_take_answer(&c->sources, &s->source, part);
         s->has_all =
@@ -178,7 +178,7 @@ static void take_replicas(struct creating *c, struct stand_in *stand_ins, struct
     for (size_t i = 0; i < c->sources.count; i++) {
         struct source unused = stand_ins[i].source;
         if (stand_ins[i].has_all) {
-            struct part own = *manifest_part(&c->manifest, i);
+            struct group_copy own = *manifest_part(&c->manifest, i);
             *manifest_part(&c->manifest, i) = *manifest_part(theirs, i);
             *manifest_part(theirs, i) = own;
             buf_add_bytes(&manifest_part(&c->manifest, i)->ancestry, buf_bytes(&own.ancestry));
@@ -192,7 +192,7 @@ static void take_replicas(struct creating *c, struct stand_in *stand_ins, struct
 static uint64_t sum_of_slots(const struct manifest *m)
 {
     uint64_t sum = 0;
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         sum = sum * 31 + xxh3(buf_bytes(&p->slots));
     }
     return sum;
@@ -208,7 +208,7 @@ static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct
     return ask_and_release_primaries(c) && slots == sum_of_slots(&c->manifest);
 }
 
-static const struct part *held_part(const struct creating *c, const struct member *m)
+static const struct group_copy *held_part(const struct creating *c, const struct member *m)
 {
     return c->options->held != NULL ? manifest_part_of(c->options->held, m->id) : NULL;
 }
@@ -218,8 +218,8 @@ static const struct part *held_part(const struct creating *c, const struct membe
 static void reach_back(struct creating *c, size_t index)
 {
     const struct source *s = &c->sources.all[index];
-    const struct part *held = held_part(c, s->member);
-    struct part *part = manifest_part(&c->manifest, index);
+    const struct group_copy *held = held_part(c, s->member);
+    struct group_copy *part = manifest_part(&c->manifest, index);
     struct buf log = {.tag = MEM_CONN};
     if (held == NULL || s->woke_us > held->until_us || part->from_us > held->until_us) return;
     buf_add_bytes(&log, buf_bytes(&held->log));
@@ -310,7 +310,7 @@ static bool covers_cluster(const struct creating *c)
 static bool roles_hold(const struct creating *c)
 {
     for (size_t i = 0; i < c->sources.count && c->sources.members.cluster; i++) {
-        const struct part *p = manifest_part(&c->manifest, i);
+        const struct group_copy *p = manifest_part(&c->manifest, i);
         struct bytes line = claims_line(&p->slots, INT64_MAX);
         if (!p->from_replica && fields_skip(&line, "0 ")) return false;
     }
@@ -357,16 +357,16 @@ static bool share_file(struct creating *c, const char *from_folder, const char *
 
 /* Returns the part of the previous backup that was read from the same WAL, and its index in
  * *index_out. */
-static const struct part *earlier_part(const struct creating *c, const struct part *part,
-                                       size_t *index_out)
+static const struct group_copy *earlier_part(const struct creating *c,
+                                             const struct group_copy *part, size_t *index_out)
 {
     struct buf ranges = {.tag = MEM_CONN};
     struct log_facts ours, theirs;
-    const struct part *found = NULL;
+    const struct group_copy *found = NULL;
     if (c->previous == NULL || !journal_ranges(buf_bytes(&part->log), &ranges, &ours)) return NULL;
-    for (size_t i = 0; found == NULL && i < COUNT_IN(struct part, &c->previous->manifest.parts);
-         i++) {
-        const struct part *p = manifest_part(&c->previous->manifest, *index_out = i);
+    for (size_t i = 0;
+         found == NULL && i < COUNT_IN(struct group_copy, &c->previous->manifest.parts); i++) {
+        const struct group_copy *p = manifest_part(&c->previous->manifest, *index_out = i);
         if (journal_ranges(buf_bytes(&p->log), &ranges, &theirs) &&
             theirs.identity == ours.identity)
             found = p;
@@ -378,9 +378,9 @@ static const struct part *earlier_part(const struct creating *c, const struct pa
 static void share_range(struct creating *c, size_t index, const struct log_range *r,
                         struct log_frames *seen)
 {
-    struct part *part = manifest_part(&c->manifest, index);
+    struct group_copy *part = manifest_part(&c->manifest, index);
     size_t earlier_index = 0;
-    const struct part *earlier = earlier_part(c, part, &earlier_index);
+    const struct group_copy *earlier = earlier_part(c, part, &earlier_index);
     const struct segment *first = NULL, *last = NULL;
     if (earlier == NULL) return;
     EACH_IN (const struct segment, s, &earlier->segments) {
@@ -405,7 +405,7 @@ static void share_range(struct creating *c, size_t index, const struct log_range
 
 static enum cli_exit copy_range(struct creating *c, size_t index, const struct log_range *r)
 {
-    struct part *part = manifest_part(&c->manifest, index);
+    struct group_copy *part = manifest_part(&c->manifest, index);
     struct source *source = &c->sources.all[index];
     struct log_frames seen = {.end = r->from, .chain = r->chain};
     share_range(c, index, r, &seen);
@@ -437,7 +437,7 @@ static enum cli_exit copy_range(struct creating *c, size_t index, const struct l
 /* Sets the earliest time that this part can restore. With a checkpoint that is the time of its
  * first frames, which is slightly after the checkpoint's moment. Otherwise it is the time of the
  * WAL's first frame. */
-static void find_reach(struct part *part, const struct log_range *first)
+static void find_reach(struct group_copy *part, const struct log_range *first)
 {
     int64_t us = 0;
     EACH_IN (const struct segment, s, &part->segments) {
@@ -452,7 +452,7 @@ static void find_reach(struct part *part, const struct log_range *first)
 
 static enum cli_exit copy_part(struct creating *c, size_t index)
 {
-    struct part *part = manifest_part(&c->manifest, index);
+    struct group_copy *part = manifest_part(&c->manifest, index);
     struct store *store = &c->repository->store;
     struct buf ranges = {.tag = MEM_CONN};
     enum cli_exit code = CLI_OK;
@@ -477,7 +477,7 @@ static void count_total(struct creating *c)
     struct buf ranges = {.tag = MEM_CONN};
     c->manifest.until_us = INT64_MAX;
     for (size_t i = 0; i < c->sources.count; i++) {
-        const struct part *part = manifest_part(&c->manifest, i);
+        const struct group_copy *part = manifest_part(&c->manifest, i);
         int64_t until_us = part_time_of(part, part->until_us);
         if (until_us < c->manifest.until_us) c->manifest.until_us = until_us;
         if (!source_ranges(&c->sources.all[i], part, &ranges)) break;
@@ -566,7 +566,7 @@ static enum cli_exit write_backup(struct creating *c)
 static void report(struct creating *c)
 {
     size_t replicas = 0;
-    EACH_IN (const struct part, p, &c->manifest.parts) {
+    EACH_IN (const struct group_copy, p, &c->manifest.parts) {
         replicas += p->from_replica;
     }
     if (c->manifest.of_cluster)

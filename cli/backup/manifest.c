@@ -24,7 +24,7 @@ void manifest_init(struct manifest *m)
 
 void manifest_free(struct manifest *m)
 {
-    EACH_IN (struct part, p, &m->parts) {
+    EACH_IN (struct group_copy, p, &m->parts) {
         buf_free(&p->log);
         buf_free(&p->slots);
         buf_free(&p->clock);
@@ -40,20 +40,20 @@ void manifest_free(struct manifest *m)
     manifest_init(m);
 }
 
-struct part *manifest_add_part(struct manifest *m)
+struct group_copy *manifest_add_part(struct manifest *m)
 {
-    const struct part p = {.log.tag = MEM_CONN,
-                           .slots.tag = MEM_CONN,
-                           .clock.tag = MEM_CONN,
-                           .ancestry.tag = MEM_CONN,
-                           .segments.tag = MEM_CONN};
+    const struct group_copy p = {.log.tag = MEM_CONN,
+                                 .slots.tag = MEM_CONN,
+                                 .clock.tag = MEM_CONN,
+                                 .ancestry.tag = MEM_CONN,
+                                 .segments.tag = MEM_CONN};
     buf_add(&m->parts, &p, sizeof p);
-    return manifest_part(m, COUNT_IN(struct part, &m->parts) - 1);
+    return manifest_part(m, COUNT_IN(struct group_copy, &m->parts) - 1);
 }
 
-const struct part *manifest_part_of(const struct manifest *m, const char *node)
+const struct group_copy *manifest_part_of(const struct manifest *m, const char *node)
 {
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         if (strcmp(p->node, node) == 0) return p;
     }
     return NULL;
@@ -90,7 +90,7 @@ void manifest_format(const struct manifest *m, struct buf *out)
     add_lines(out, "member", &m->topology);
     add_lines(out, "acl", &m->users);
     add_lines(out, "setting", &m->settings);
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         buf_addf(out, "part %s %s %" PRIu64 " %" PRId64 " %" PRId64 " %s\n", or_dash(p->node),
                  p->from_replica ? "replica" : "primary", p->keys, p->from_us, p->until_us,
                  p->address);
@@ -130,7 +130,7 @@ static void take_text(struct words *w, char separator, char *out, size_t size)
     if (!bytes_is(text, "-")) snprintf(out, size, "%.*s", BYTES_ARG(text));
 }
 
-static void take_part(struct words *w, struct part *p)
+static void take_part(struct words *w, struct group_copy *p)
 {
     take_text(w, ' ', p->node, sizeof p->node);
     p->from_replica = bytes_is(fields_cut(&w->rest, ' '), "replica");
@@ -140,7 +140,7 @@ static void take_part(struct words *w, struct part *p)
     take_text(w, '\n', p->address, sizeof p->address);
 }
 
-static void take_segment(struct words *w, struct part *p)
+static void take_segment(struct words *w, struct group_copy *p)
 {
     struct segment s = {.generation = (uint32_t)take_number(w, UINT32_MAX)};
     s.log = (uint32_t)take_number(w, SHARDS_MAX - 1);
@@ -156,7 +156,7 @@ static void take_segment(struct words *w, struct part *p)
     buf_add(&p->segments, &s, sizeof s);
 }
 
-static struct buf *lines_named(struct manifest *m, struct part *p, struct bytes word)
+static struct buf *lines_named(struct manifest *m, struct group_copy *p, struct bytes word)
 {
     if (bytes_is(word, "member")) return &m->topology;
     if (bytes_is(word, "acl")) return &m->users;
@@ -168,8 +168,8 @@ static struct buf *lines_named(struct manifest *m, struct part *p, struct bytes 
 
 static bool take_line(struct manifest *m, struct bytes line)
 {
-    size_t count = COUNT_IN(struct part, &m->parts);
-    struct part *p = count > 0 ? manifest_part(m, count - 1) : NULL;
+    size_t count = COUNT_IN(struct group_copy, &m->parts);
+    struct group_copy *p = count > 0 ? manifest_part(m, count - 1) : NULL;
     struct bytes word = fields_cut(&line, ' ');
     struct words w = {.rest = line, .ok = true};
     struct buf *lines = lines_named(m, p, word);
@@ -239,7 +239,7 @@ static bool next_era(struct bytes *lines, struct era *out)
            out->ahead_us > -TIME_MAX && out->ahead_us < TIME_MAX;
 }
 
-int64_t part_stamp_of(const struct part *p, int64_t time_us)
+int64_t part_stamp_of(const struct group_copy *p, int64_t time_us)
 {
     struct bytes lines = buf_bytes(&p->clock);
     struct era e;
@@ -254,7 +254,7 @@ int64_t part_stamp_of(const struct part *p, int64_t time_us)
     return stamp_us;
 }
 
-int64_t part_time_of(const struct part *p, int64_t stamp_us)
+int64_t part_time_of(const struct group_copy *p, int64_t stamp_us)
 {
     struct bytes lines = buf_bytes(&p->clock);
     struct era e, found;
@@ -264,7 +264,7 @@ int64_t part_time_of(const struct part *p, int64_t stamp_us)
     return stamp_us - found.ahead_us;
 }
 
-bool part_covers(const struct part *p, int64_t time_us)
+bool part_covers(const struct group_copy *p, int64_t time_us)
 {
     return time_us >= part_time_of(p, p->from_us) && time_us <= part_time_of(p, p->until_us);
 }
@@ -289,7 +289,7 @@ void manifest_add_mark(struct manifest *m, struct bytes wal, struct bytes ancest
 
 void manifest_take_marks(struct manifest *m)
 {
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         struct bytes text = buf_bytes(&p->ancestry), wal = fields_cut(&text, ' ');
         (void)fields_cut(&text, ' ');
         manifest_add_mark(m, wal, text, false);
@@ -309,7 +309,7 @@ static struct ancestry_mark mark_of(const struct manifest *m, struct bytes wal, 
 struct bytes manifest_parted_from(const struct manifest *m, const struct manifest *earlier)
 {
     struct ancestry a;
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         struct bytes text = buf_bytes(&p->ancestry);
         struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '), false);
         uint64_t copied_us;
@@ -332,7 +332,7 @@ struct bytes manifest_parted_from(const struct manifest *m, const struct manifes
 int64_t manifest_from_us(const struct manifest *m)
 {
     int64_t us = 0;
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         if (part_time_of(p, p->from_us) > us) us = part_time_of(p, p->from_us);
     }
     return us < m->until_us ? us : m->until_us;
@@ -341,7 +341,7 @@ int64_t manifest_from_us(const struct manifest *m)
 uint64_t manifest_keys(const struct manifest *m)
 {
     uint64_t keys = 0;
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         keys += p->keys;
     }
     return keys;
@@ -350,7 +350,7 @@ uint64_t manifest_keys(const struct manifest *m)
 uint64_t manifest_bytes(const struct manifest *m)
 {
     uint64_t bytes = 0;
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         EACH_IN (const struct segment, s, &p->segments) {
             bytes += s->bytes;
         }
@@ -363,7 +363,7 @@ bool manifest_is_encrypted(const struct manifest *m)
     struct buf ranges = {.tag = MEM_CONN};
     struct log_facts facts;
     bool any = false;
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         any |= journal_ranges(buf_bytes(&p->log), &ranges, &facts) && facts.encrypted;
     }
     buf_free(&ranges);

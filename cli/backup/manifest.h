@@ -23,7 +23,7 @@ struct segment {
     char home[BACKUP_NAME_BYTES +
               32]; /* empty, or the folder of an earlier backup that has the file */
 };
-struct part {
+struct group_copy {
     char node[48], address[300];
     bool from_replica;
     uint64_t keys;
@@ -56,20 +56,20 @@ struct manifest {
     struct buf marks;
     /* A line "address WAL ancestry" for each member that has led a recovery. It is not stored. */
     struct buf recoverers;
-    struct buf parts;                     /* Array of struct part. */
+    struct buf parts;                     /* Array of struct group_copy. */
     struct buf users, settings, topology; /* Each of these is text with one entry per line. */
 };
 
 void manifest_init(struct manifest *m);
 void manifest_free(struct manifest *m);
 /* Adds an empty part. Pointers to the earlier parts become invalid. */
-struct part *manifest_add_part(struct manifest *m);
-static inline struct part *manifest_part(const struct manifest *m, size_t i)
+struct group_copy *manifest_add_part(struct manifest *m);
+static inline struct group_copy *manifest_part(const struct manifest *m, size_t i)
 {
-    return (struct part *)(void *)m->parts.data + i;
+    return (struct group_copy *)(void *)m->parts.data + i;
 }
 /* Returns NULL if the node has no part. */
-const struct part *manifest_part_of(const struct manifest *m, const char *node);
+const struct group_copy *manifest_part_of(const struct manifest *m, const char *node);
 void manifest_format(const struct manifest *m, struct buf *out);
 /* Parses a manifest from the start of *text, and advances *text. Returns NULL, or what is wrong. */
 const char *manifest_parse(struct bytes *text, struct manifest *out);
@@ -77,14 +77,14 @@ const char *manifest_parse(struct bytes *text, struct manifest *out);
 /* Moves the users and settings of `from`, if it has any, into `to`. */
 void manifest_take_definitions(struct manifest *to, struct manifest *from);
 
-int64_t part_stamp_of(const struct part *p, int64_t time_us);
-int64_t part_time_of(const struct part *p, int64_t stamp_us);
+int64_t part_stamp_of(const struct group_copy *p, int64_t time_us);
+int64_t part_time_of(const struct group_copy *p, int64_t stamp_us);
 /* Returns the WAL timestamp at which the part's backup paused the writes. */
-static inline int64_t part_paused_us(const struct part *p)
+static inline int64_t part_paused_us(const struct group_copy *p)
 {
     return p->own_until_us != 0 ? p->own_until_us : p->until_us;
 }
-bool part_covers(const struct part *p, int64_t time_us);
+bool part_covers(const struct group_copy *p, int64_t time_us);
 /* Returns the line of a WAL's manifest that names its node, or empty text. */
 struct bytes wal_identity(struct bytes log);
 

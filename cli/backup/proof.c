@@ -100,7 +100,7 @@ static bool is_due(struct proof *p, struct peer *node)
     return cli_now_s() >= p->due_s;
 }
 
-static struct member *primary_of(struct sources *sources, const struct part *part)
+static struct member *primary_of(struct sources *sources, const struct group_copy *part)
 {
     EACH_MEMBER (m, &sources->members) {
         if (m->slots > 0 && m->primary_id[0] == 0 && strcmp(m->id, part->node) == 0) return m;
@@ -112,7 +112,7 @@ static void begin_samples(struct proof *p, struct sources *sources, const struct
 {
     snprintf(p->backup, sizeof p->backup, "%s", a->name);
     if (p->owed_s == 0) p->owed_s = cli_now_s();
-    for (size_t i = 0; i < COUNT_IN(struct part, &a->tips.parts); i++) {
+    for (size_t i = 0; i < COUNT_IN(struct group_copy, &a->tips.parts); i++) {
         struct member *m = primary_of(sources, manifest_part(&a->tips, i));
         if (m == NULL) continue;
         struct bytes info = PEER_TRY(member_peer(m), "INFO", "memory")->text;

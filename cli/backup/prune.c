@@ -94,7 +94,7 @@ static const struct backup *list_shared(const struct repository *r, struct buf *
 {
     EACH_IN (const struct backup, b, &r->backups) {
         if (b->kind == BACKUP_DAMAGED && r->store.s3 != NULL) return b;
-        EACH_IN (const struct part, p, &b->manifest.parts) {
+        EACH_IN (const struct group_copy, p, &b->manifest.parts) {
             EACH_IN (const struct segment, s, &p->segments) {
                 struct shared_file f;
                 snprintf(f.path, sizeof f.path, "%.255s", segment_path("", s).text);

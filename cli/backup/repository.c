@@ -178,7 +178,7 @@ static bool shares_member(const struct manifest *a, const struct manifest *b)
 
 static bool has_wal(const struct manifest *m, struct bytes log)
 {
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         if (bytes_equal(wal_identity(buf_bytes(&p->log)), wal_identity(log))) return true;
     }
     return false;
@@ -189,7 +189,7 @@ static bool has_wal(const struct manifest *m, struct bytes log)
 static bool is_same_installation(const struct manifest *a, const struct manifest *b)
 {
     bool same = (a->origin[0] != 0 && strcmp(a->origin, b->origin) == 0) || shares_member(a, b);
-    EACH_IN (const struct part, p, &a->parts) {
+    EACH_IN (const struct group_copy, p, &a->parts) {
         same |= has_wal(b, buf_bytes(&p->log));
     }
     return same;
@@ -268,7 +268,7 @@ enum cli_exit backup_check_files(struct store *s, const char *name, const struct
 {
     struct file_check k = FILE_CHECK;
     enum cli_exit code = CLI_OK;
-    for (size_t i = 0; i < COUNT_IN(struct part, &m->parts); i++)
+    for (size_t i = 0; i < COUNT_IN(struct group_copy, &m->parts); i++)
         EACH_IN (const struct segment, segment, &manifest_part(m, i)->segments) {
             if (code == CLI_OK)
                 code = backup_check_segment(s, &k, part_folder(name, i).text, segment);
@@ -315,7 +315,7 @@ enum cli_exit backup_list_archive(struct repository *r, struct backup *b)
 
 static const char *check_frames(const struct manifest *m, struct bytes frames)
 {
-    EACH_IN (const struct part, p, &m->parts) {
+    EACH_IN (const struct group_copy, p, &m->parts) {
         EACH_IN (const struct segment, s, &p->segments) {
             if (s->bytes > frames.len || s->bytes != s->frames.end - s->from)
                 return "it is too short";

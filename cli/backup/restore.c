@@ -64,7 +64,7 @@ struct restore {
 
 static size_t parts_of(const struct restore *r)
 {
-    return r->backup->kind == BACKUP_WHOLE ? COUNT_IN(struct part, &r->backup->manifest.parts)
+    return r->backup->kind == BACKUP_WHOLE ? COUNT_IN(struct group_copy, &r->backup->manifest.parts)
                                            : r->count;
 }
 
@@ -338,7 +338,8 @@ static enum cli_exit assign_slots(struct restore *r, struct buf *claimants)
                     time_text_of(r->at_us).text, missing);
 }
 
-static enum cli_exit check_exact(struct restore *r, const struct part *p, const struct staged *s)
+static enum cli_exit check_exact(struct restore *r, const struct group_copy *p,
+                                 const struct staged *s)
 {
     bool may_lack = false;
     enum cli_exit code =
@@ -397,7 +398,7 @@ static enum cli_exit download(struct restore *r)
     if (code == CLI_OK) code = assign_slots(r, &claimants);
     const struct claimant *all = (const void *)claimants.data;
     EACH_IN (struct backup *const, b, &r->choice.all) {
-        for (size_t i = 0; i < COUNT_IN(struct part, &(*b)->manifest.parts) && code == CLI_OK;
+        for (size_t i = 0; i < COUNT_IN(struct group_copy, &(*b)->manifest.parts) && code == CLI_OK;
              i++, folder++) {
             /* Download at least one part, even without slots, because the definitions come from
              * it. */

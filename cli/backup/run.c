@@ -141,7 +141,7 @@ static int64_t hold_members(struct runner *r, uint32_t which)
             continue;
         source_hold(&leasing, &s, 0, NULL);
         source_hold(&leasing, &s, SOURCE_LEASE_S, NULL);
-        struct part *p = manifest_add_part(&r->held[which]);
+        struct group_copy *p = manifest_add_part(&r->held[which]);
         source_ask(&leasing, &s, INT64_MAX, p);
         if (m->peer->failure != CLI_OK) snprintf(p->node, sizeof p->node, "none");
         if (s.backups > backups) backups = s.backups;

@@ -114,7 +114,7 @@ static void refuse(struct peer *p, const char *text)
 }
 
 void source_hold(const struct sources *list, struct source *s, uint32_t seconds,
-                 const struct part *part)
+                 const struct group_copy *part)
 {
     char texts[3 + SHARDS_MAX][24];
     int64_t numbers[3 + SHARDS_MAX] = {(int64_t)list->token, seconds};
@@ -155,7 +155,7 @@ bool source_is_loading(struct peer *node)
 /* Copies the node's clock offsets into the part, adjusted to the agreed time. A 0.1.0 node reports
  * none. */
 static void take_clock(const struct sources *list, struct source *s, const struct resp_value *state,
-                       int64_t asked_us, struct part *part)
+                       int64_t asked_us, struct group_copy *part)
 {
     struct bytes lines = fields_get(state, "clock")->text;
     if (lines.len == 0) lines = BYTES_LIT("0 0\n");
@@ -181,7 +181,7 @@ void source_queue_question(const struct sources *list, struct source *s, int64_t
         s->asks_anyway ? 3 : 2);
 }
 
-void source_take_answer(const struct sources *list, struct source *s, struct part *part)
+void source_take_answer(const struct sources *list, struct source *s, struct group_copy *part)
 {
     struct peer *p = s->member->peer;
     const struct resp_value *state = peer_expect(p, peer_read(p)),
@@ -217,13 +217,14 @@ void source_take_answer(const struct sources *list, struct source *s, struct par
     take_clock(list, s, state, s->asked_us, part);
 }
 
-void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part)
+void source_ask(const struct sources *list, struct source *s, int64_t since_us,
+                struct group_copy *part)
 {
     source_queue_question(list, s, since_us);
     source_take_answer(list, s, part);
 }
 
-bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out)
+bool source_ranges(struct source *s, const struct group_copy *part, struct buf *ranges_out)
 {
     struct log_facts facts;
     uint32_t open = 0;

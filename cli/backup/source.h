@@ -63,15 +63,16 @@ const struct peer *sources_failed(const struct sources *list);
 /* Takes or renews the lease on a node's WAL; 0 seconds ends it. The lease keeps the WAL after the
  * segments of `part`. If `part` is NULL, its range is unchanged. */
 void source_hold(const struct sources *list, struct source *s, uint32_t seconds,
-                 const struct part *part);
+                 const struct group_copy *part);
 /* Returns true if the node is loading, is in a full sync, or has not heard from its cluster. That
  * does not count as a failure of the connection. */
 bool source_is_loading(struct peer *node);
 /* Queries the node's backup state, and sets all of *part except its segments. */
-void source_ask(const struct sources *list, struct source *s, int64_t since_us, struct part *part);
+void source_ask(const struct sources *list, struct source *s, int64_t since_us,
+                struct group_copy *part);
 /* The two halves of source_ask(), for asking many members at once. */
 void source_queue_question(const struct sources *list, struct source *s, int64_t since_us);
-void source_take_answer(const struct sources *list, struct source *s, struct part *part);
+void source_take_answer(const struct sources *list, struct source *s, struct group_copy *part);
 /* Reads frames of a range from seen->end on and checks them, until `out` has bytes_max. Returns whether there may be more. */
 bool source_read(struct sources *list, struct source *s, const struct log_range *range,
                  int64_t until_us, struct log_frames *seen, size_t bytes_max, struct buf *out);
@@ -81,7 +82,8 @@ bool sources_await_repair(struct sources *list);
 bool source_has(struct source *s, const struct segment *segment);
 /* Lists the WAL ranges of a part's manifest, ending where the node's logs ended. Returns false if
  * they do not match the node. */
-MUST_CHECK bool source_ranges(struct source *s, const struct part *part, struct buf *ranges_out);
+MUST_CHECK bool source_ranges(struct source *s, const struct group_copy *part,
+                              struct buf *ranges_out);
 /* Sets the users and, in a cluster, the settings of *m. The WAL has neither. */
 void sources_read_definitions(struct sources *list, struct manifest *m);
 /* Reports the backup and archive times to all reachable members, for their metrics. archived_us may

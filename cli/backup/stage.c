@@ -89,7 +89,7 @@ static struct pending *pending_of(struct download *d, size_t part, const struct 
 
 /* Appends an archive piece's clock offsets. They apply only after the time that `whole` already
  * covers. */
-static void add_clock(struct part *whole, const struct part *added)
+static void add_clock(struct group_copy *whole, const struct group_copy *added)
 {
     if (whole->clock.len == 0) buf_addf(&whole->clock, "0 0\n");
     for (struct bytes rest = buf_bytes(&added->clock);
@@ -106,7 +106,7 @@ static void add_clock(struct part *whole, const struct part *added)
 static int64_t latest_of(const struct manifest *piece)
 {
     int64_t us = piece->until_us;
-    EACH_IN (const struct part, p, &piece->parts) {
+    EACH_IN (const struct group_copy, p, &piece->parts) {
         if (part_time_of(p, p->until_us) > us) us = part_time_of(p, p->until_us);
     }
     return us;
@@ -116,9 +116,9 @@ static int64_t latest_of(const struct manifest *piece)
 static enum cli_exit add_piece(struct download *d, struct manifest *piece, struct bytes frames)
 {
     enum cli_exit code = CLI_OK;
-    for (size_t i = 0; i < COUNT_IN(struct part, &piece->parts); i++) {
-        struct part *whole = manifest_part(&d->backup->manifest, i),
-                    *added = manifest_part(piece, i);
+    for (size_t i = 0; i < COUNT_IN(struct group_copy, &piece->parts); i++) {
+        struct group_copy *whole = manifest_part(&d->backup->manifest, i),
+                          *added = manifest_part(piece, i);
         whole->log.len = 0;
         buf_add_bytes(&whole->log, buf_bytes(&added->log));
         if (memmem(whole->slots.data, whole->slots.len, added->slots.data, added->slots.len) ==
@@ -171,7 +171,7 @@ static enum cli_exit add_archive(struct download *d, struct manifest *whole, int
 
 static enum cli_exit download_part(struct download *d, size_t index)
 {
-    const struct part *part = manifest_part(&d->backup->manifest, index);
+    const struct group_copy *part = manifest_part(&d->backup->manifest, index);
     enum cli_exit code = CLI_OK;
     EACH_IN (const struct segment, s, &part->segments) {
         if (code == CLI_OK)
@@ -239,7 +239,7 @@ enum cli_exit stage_part(struct repository *r, const struct backup *b, size_t pa
         &d, b->kind == BACKUP_WHOLE ? download_part(&d, part) : download_directory(&d), r->verb);
 }
 
-enum cli_exit stage_may_lack(struct store *work, const char *folder, const struct part *part,
+enum cli_exit stage_may_lack(struct store *work, const char *folder, const struct group_copy *part,
                              int64_t stamp_us, bool *out)
 {
     struct buf names = {.tag = MEM_CONN}, file = {.tag = MEM_CONN};

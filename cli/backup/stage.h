@@ -21,7 +21,7 @@ enum cli_exit stage_part(struct repository *r, const struct backup *b, size_t pa
                          struct store *to, const char *folder);
 /* Sets *out if the staged part may lack changes that its primary made before the stamp: the part was an async replica then, and logged
  * something just afterwards. */
-enum cli_exit stage_may_lack(struct store *work, const char *folder, const struct part *part,
+enum cli_exit stage_may_lack(struct store *work, const char *folder, const struct group_copy *part,
                              int64_t stamp_us, bool *out);
 /* Returns the memory that a scratch node may take on this machine. */
 uint64_t stage_free_bytes(void);

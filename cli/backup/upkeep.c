@@ -27,7 +27,7 @@ static void list_one(const struct backup *b)
                                                  : "node";
     OUTPUT_ROW(AS_WORDS(b->name, STYLE_PLAIN), AS_BYTES(b->bytes),
                AS_WORDS(kind, b->kind == BACKUP_DAMAGED ? STYLE_RED : STYLE_PLAIN),
-               AS_NUMBER(whole ? COUNT_IN(struct part, &m->parts) : 1),
+               AS_NUMBER(whole ? COUNT_IN(struct group_copy, &m->parts) : 1),
                AS_NUMBER(whole ? (double)manifest_keys(m) : __builtin_nan("")),
                AS_WORDS(whole ? from.text : "", STYLE_PLAIN), AS_WORDS(until.text, STYLE_PLAIN));
 }
@@ -72,7 +72,7 @@ static void check_whole(struct check *k, const struct backup *b)
     struct manifest piece;
     struct bytes frames;
     manifest_init(&piece);
-    for (size_t i = 0; i < COUNT_IN(struct part, &b->manifest.parts); i++)
+    for (size_t i = 0; i < COUNT_IN(struct group_copy, &b->manifest.parts); i++)
         EACH_IN (const struct segment, s, &manifest_part(&b->manifest, i)->segments) {
             if (k->failure == CLI_OK)
                 count_result(
@@ -91,7 +91,8 @@ static enum cli_exit check_key(const struct store *s, const struct backup *b)
     if (moon_key_file == NULL) return code;
     if (s->s3 != NULL) fprintf(stderr, "--key-file is not tried on a backup in S3\n");
     for (size_t i = 0;
-         i < COUNT_IN(struct part, &b->manifest.parts) && s->s3 == NULL && code == CLI_OK; i++) {
+         i < COUNT_IN(struct group_copy, &b->manifest.parts) && s->s3 == NULL && code == CLI_OK;
+         i++) {
         char path[2 * STORE_PATH_BYTES];
         snprintf(path, sizeof path, "%s/%s", s->root, part_folder(b->name, i).text);
         code = moon_run((const char *const[]){"--log-repair", "no", "--check-log", path, NULL});
@@ -121,7 +122,7 @@ static enum cli_exit verify_one(struct repository *r, struct backup *b)
     if (k.failure != CLI_OK) return store_fail(&r->store, k.failure, r->verb);
     code = k.faults > 0 ? CLI_UNHEALTHY : check_key(&r->store, b);
     if (code != CLI_OK) return code;
-    size_t parts = COUNT_IN(struct part, &b->manifest.parts);
+    size_t parts = COUNT_IN(struct group_copy, &b->manifest.parts);
     printf("%s is intact: %.1f MB in %zu part%s, archived up to %s\n", path, (double)k.bytes / 1e6,
            parts, parts == 1 ? "" : "s", time_text_of(b->archived_us).text);
     return CLI_OK;

@@ -79,7 +79,7 @@ static enum cli_exit create(struct backup_args *a, struct repository *r)
 
 static void report_part(const struct manifest *m, uint32_t part)
 {
-    size_t count = COUNT_IN(struct part, &m->parts);
+    size_t count = COUNT_IN(struct group_copy, &m->parts);
     struct buf all = {.tag = MEM_CONN};
     claims_add(&all, m);
     (void)claims_resolve(&all, AT_THE_END);
@@ -121,7 +121,7 @@ static enum cli_exit restore(const struct backup_args *a, struct repository *r)
     if (!r->named)
         return cli_fail(CLI_NOT_FOUND, "`moonctl backup list` shows the backups in a folder.",
                         "backup: %s is no backup", a->words[1]);
-    size_t count = b->kind == BACKUP_WHOLE ? COUNT_IN(struct part, &b->manifest.parts) : 1;
+    size_t count = b->kind == BACKUP_WHOLE ? COUNT_IN(struct group_copy, &b->manifest.parts) : 1;
     if (a->part >= count)
         return cli_fail(CLI_USAGE, NULL, "backup: its parts are 0 to %zu", count - 1);
     if (b->kind == BACKUP_DIRECTORY && r->store.s3 == NULL)

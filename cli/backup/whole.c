@@ -207,7 +207,7 @@ static enum standing standing_of_part(const struct cutting *c, const struct step
 static void leave_out(struct cutting *c, const struct step *s)
 {
     struct wal *w = wal_at(c, s->wal);
-    const struct part *p = w->staged->part;
+    const struct group_copy *p = w->staged->part;
     int64_t cut_us = s->is.stamp_us - 1;
     if (cut_us < w->staged->from_us || cut_us < w->since_us + 2 * SKEW_US)
         c->obstacle = "the backup does not reach back to before it";

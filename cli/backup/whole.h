@@ -10,9 +10,9 @@
 struct staged { /* A downloaded part of a backup, and what is restored from it. */
     size_t folder;
     const struct backup *backup;
-    const struct part *part; /* NULL if the backup is a plain data directory. */
-    int64_t from_us;         /* The earliest WAL timestamp that can be restored. */
-    int64_t until_us;        /* The last WAL timestamp to restore, or 0 for all. */
+    const struct group_copy *part; /* NULL if the backup is a plain data directory. */
+    int64_t from_us;               /* The earliest WAL timestamp that can be restored. */
+    int64_t until_us;              /* The last WAL timestamp to restore, or 0 for all. */
     uint64_t bytes;
     struct slot_set slots;
     bool must_finish; /* The WAL ends before it applies a transaction that is restored. */

@@ -211,7 +211,7 @@ static bool rewrite_vector_set(struct rdb_in *in, struct buf *out)
     struct bytes piece;
     uint64_t module;
     bool ok = rdb_take_length(in, &module);
-    while (ok && rdb_module_peek(in) == RDB_PART_TEXT &&
+    while (ok && rdb_module_peek(in) == RDB_FIELD_TEXT &&
            (ok = rdb_module_take_text(in, RDB_PASSING, &piece)))
         buf_add_bytes(&s.effects, piece);
     ok = ok && s.effects.len > 0 && take_effects(&s);

@@ -2,7 +2,7 @@
  * completions and messages, then posts (callbacks from other threads), then timers, and finally
  * starts the proposals that these made.
  *
- * A message is dispatched to the membership code, to a registered module (struct loop_part) or
+ * A message is dispatched to the membership code, to a registered module (struct loop_module) or
  * to the Raft log. From a node of another cluster, only the messages of CLUSTER MEET are
  * accepted. */
 #include "cluster/control/loop_priv.h"
@@ -20,8 +20,8 @@
 #define CHORE_REST_MS 500u
 
 #define EACH_PART(l, callback, ...)                                                                \
-    for (uint32_t part_ = 0; part_ < (l)->opts.parts_count; part_++)                               \
-        if ((l)->opts.parts[part_]->callback != NULL) (l)->opts.parts[part_]->callback(__VA_ARGS__)
+    for (uint32_t at_ = 0; at_ < (l)->opts.modules_count; at_++)                                   \
+        if ((l)->opts.modules[at_]->callback != NULL) (l)->opts.modules[at_]->callback(__VA_ARGS__)
 
 static bool has_membership(const struct loop *l)
 {
@@ -141,9 +141,10 @@ static bool handle(struct loop *l, const struct handling *h, struct peer *from, 
 bool loop__deliver(struct loop *l, const struct peer *p, const struct bus_node *from,
                    uint16_t channel, uint8_t type, struct bytes body)
 {
-    for (uint32_t i = 0; i < l->opts.parts_count; i++) {
-        const struct loop_part *part = l->opts.parts[i];
-        if (part->on_message != NULL && part->on_message(l, from, channel, type, body)) return true;
+    for (uint32_t i = 0; i < l->opts.modules_count; i++) {
+        const struct loop_module *module = l->opts.modules[i];
+        if (module->on_message != NULL && module->on_message(l, from, channel, type, body))
+            return true;
     }
     return p->raft_id != 0 && ctl_receive(l->ctl, l->now_ms, p->raft_id, channel, type, body);
 }

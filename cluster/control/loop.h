@@ -1,5 +1,5 @@
 /* cluster/control/loop.h: the event loop of the control thread. It owns an io instance, the Raft
- * log and the cluster bus, and runs membership and the features that register a loop_part.
+ * log and the cluster bus, and runs membership and the features that register a loop_module.
  *
  * The owner provides the thread. Only the thread that called loop_open() may use the loop,
  * except for loop_post() and loop_stop(), which any thread may call. */
@@ -15,7 +15,7 @@ struct loop;
 
 /* A part is a module that runs on the control thread. Any callback may be NULL. The callbacks
  * report only nodes of this cluster. */
-struct loop_part {
+struct loop_module {
     void (*open)(struct loop *l);
     void (*tick)(struct loop *l); /* Called every 25 ms. */
     /* Called when the topology has changed. After CLUSTER MEET or RESET it may be that of
@@ -46,8 +46,8 @@ struct loop_opts {
     /* The options of the bus, whose pointers are borrowed until loop_close(). The loop fills in
      * io, now_ms, cluster, node, incarnation and events. */
     struct bus_opts bus;
-    const struct loop_part *const *parts; /* The modules to run. Borrowed until loop_close(). */
-    uint32_t parts_count;
+    const struct loop_module *const *modules; /* The modules to run. Borrowed until loop_close(). */
+    uint32_t modules_count;
     /* Called at the end of every event-loop iteration. May be NULL. */
     void (*on_turn)(void *ctx, struct loop *l);
     void *ctx;

@@ -153,7 +153,7 @@ static void send_heartbeats(struct group *g)
     assert(g->heartbeat.history == g->orders.history && g->heartbeat.epoch == g->orders.epoch);
     const struct group_heartbeat *b = &g->heartbeat, *sent = &g->sent;
     bool news = b->history != sent->history || b->epoch != sent->epoch || b->flags != sent->flags ||
-                b->claim != sent->claim || !topo_id_equal(b->successor, sent->successor);
+                b->rating != sent->rating || !topo_id_equal(b->successor, sent->successor);
     uint64_t interval_ms = tenths(g, 1) < HEARTBEAT_MS_MAX ? tenths(g, 1) : HEARTBEAT_MS_MAX;
     bool due = news || g->in.now_ms - g->sent_ms >= interval_ms;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {

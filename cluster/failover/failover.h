@@ -39,7 +39,7 @@
 struct group_heartbeat {
     struct topo_id group;
     uint64_t history, epoch, incarnation, stamp_ms;
-    uint32_t lease_ms, flags, claim, bad_links;
+    uint32_t lease_ms, flags, rating, bad_links;
     struct group_position position;
     struct topo_id successor;
     bool has_lineage;

@@ -16,7 +16,7 @@
 
 extern const struct wire_type group_heartbeat_wire;
 
-/* The numbers of enum heartbeat_flag and enum claim are part of the protocol. */
+/* The numbers of enum heartbeat_flag and enum rating are part of the protocol. */
 enum heartbeat_flag {
     HEARTBEAT_DISK_FAILED = 1,
     HEARTBEAT_NOT_CANDIDATE = 2,
@@ -37,13 +37,13 @@ enum heartbeat_flag {
      * replica that has better ones takes over. */
     HEARTBEAT_LACKS_REPLICAS = 1024,
 };
-/* A claim rates a member's data for promotion. Higher is better. */
-enum claim {
-    CLAIM_NONE = 0,
-    CLAIM_EMPTY = 1,     /* The former primary, restarted without a WAL. */
-    CLAIM_BEHIND = 2,    /* The member has a complete copy, but commits went on without it. */
-    CLAIM_ON_DISK = 3,   /* The member was in sync or eligible, and has restarted from its WAL. */
-    CLAIM_IN_MEMORY = 4, /* The member is in sync or eligible, and has not restarted. */
+/* A rating rates a member's data for promotion. Higher is better. */
+enum rating {
+    RATING_NONE = 0,
+    RATING_EMPTY = 1,     /* The former primary, restarted without a WAL. */
+    RATING_BEHIND = 2,    /* The member has a complete copy, but commits went on without it. */
+    RATING_ON_DISK = 3,   /* The member was in sync or eligible, and has restarted from its WAL. */
+    RATING_IN_MEMORY = 4, /* The member is in sync or eligible, and has not restarted. */
 };
 
 /* Another member of the group, in the incarnation that the topology lists for it. */

@@ -15,7 +15,7 @@
 
 struct copy {
     struct topo_id node;
-    enum claim claim;
+    enum rating rating;
     const struct lineage *lineage;
     bool is_primary, may_lead;
     /* This is the former primary's copy, and it lacks some of its own writes that another member
@@ -64,7 +64,7 @@ static bool is_awaited(const struct group *g, const struct peer *p)
 {
     if (has_reported(g, p) || is_replaced(g, p)) return false;
     return group__member(g, p->who.node)->standing != TOPO_OUTSIDE ||
-           g->heartbeat.claim < CLAIM_ON_DISK ||
+           g->heartbeat.rating < RATING_ON_DISK ||
            !topology_node_find(g->in.topology, p->who.node)->down;
 }
 
@@ -77,7 +77,7 @@ static bool waits_for_members(const struct group *g)
     if (g->topo->mode == TOPO_SYNC_FSYNC) return any && guard(FSYNC_WAITS);
     /* In async mode a member with data stops waiting for the others after restart_wait_ms. A member
      * that has lost its WAL keeps waiting. */
-    bool lost_wal = g->heartbeat.claim == CLAIM_EMPTY && g->in.report->persistent;
+    bool lost_wal = g->heartbeat.rating == RATING_EMPTY && g->in.report->persistent;
     return any && (lost_wal || g->in.now_ms - g->tenure.gone_ms < g->in.settings.restart_wait_ms);
 }
 
@@ -86,17 +86,17 @@ static bool waits_for_members(const struct group *g)
 static void add_copy(struct group *g, struct copies *all, struct topo_id node,
                      const struct group_heartbeat *h)
 {
-    if (h->claim == CLAIM_NONE) return;
+    if (h->rating == RATING_NONE) return;
     assert(all->count < COUNT_OF(all->at));
     struct copy *c = &all->at[all->count++];
     *c = (struct copy){.node = node,
-                       .claim = (enum claim)h->claim,
+                       .rating = (enum rating)h->rating,
                        .lineage = &h->lineage,
                        .is_primary = topo_id_equal(node, g->topo->primary)};
     /* A member that is behind may be promoted only if the primary's process has ended. A primary
      * that is merely silent needs no lease from that member, and may still be serving. */
     c->may_lead = (h->flags & HEARTBEAT_NOT_CANDIDATE) == 0 &&
-                  (c->claim >= CLAIM_ON_DISK || group__primary(g) == NULL);
+                  (c->rating >= RATING_ON_DISK || group__primary(g) == NULL);
 }
 
 static void find_witnesses(const struct group *g, struct copies *all)
@@ -109,14 +109,14 @@ static void find_witnesses(const struct group *g, struct copies *all)
             c->lost_writes |= c->is_primary && !lineage_covers(c->lineage, other->lineage);
             /* A copy that has no more than one without an import lacks that import too. */
             c->may_lead &= (other->lineage->flags & LINEAGE_LACKS_IMPORT) == 0 ||
-                           c->claim == CLAIM_IN_MEMORY ||
+                           c->rating == RATING_IN_MEMORY ||
                            !lineage_covers(other->lineage, c->lineage);
         }
         /* Missing writes disqualify a copy only in sync mode. In sync-fsync mode a power failure
          * loses only writes that were not acknowledged. */
         bool shrunk = g->topo->mode == TOPO_SYNC && (c->lost_writes || lineage_is_torn(c->lineage));
-        c->is_witness = c->claim == CLAIM_IN_MEMORY || (c->claim == CLAIM_ON_DISK && !shrunk &&
-                                                        (c->lineage->flags & LINEAGE_CUT) == 0);
+        c->is_witness = c->rating == RATING_IN_MEMORY || (c->rating == RATING_ON_DISK && !shrunk &&
+                                                          (c->lineage->flags & LINEAGE_CUT) == 0);
         all->witnesses += c->is_witness;
     }
 }
@@ -127,7 +127,7 @@ static void compare_with_witnesses(struct copies *all)
     all->parted = all->witnesses > 0;
     EACH_COPY(c, all)
     {
-        c->covers = all->witnesses > 0 && c->claim > CLAIM_EMPTY;
+        c->covers = all->witnesses > 0 && c->rating > RATING_EMPTY;
         EACH_COPY(w, all)
         {
             if (!w->is_witness) continue;
@@ -135,7 +135,7 @@ static void compare_with_witnesses(struct copies *all)
             c->covers &= order <= LINEAGE_AHEAD;
             c->lags |= order == LINEAGE_BEHIND;
         }
-        c->covers |= c->claim == CLAIM_IN_MEMORY;
+        c->covers |= c->rating == RATING_IN_MEMORY;
         all->parted &= !(c->is_witness && c->covers);
     }
 }
@@ -155,14 +155,14 @@ static bool is_better(const struct copies *all, const struct copy *a, const stru
     uint64_t ranks[2][9];
     for (uint32_t i = 0; i < 2; i++) {
         const struct copy *c = both[i];
-        const uint64_t rank[] = {c->claim == CLAIM_IN_MEMORY,
+        const uint64_t rank[] = {c->rating == RATING_IN_MEMORY,
                                  c->covers,
                                  is_proven(all, c),
                                  !(all->parted && c->lost_writes),
-                                 c->claim > CLAIM_EMPTY,
+                                 c->rating > RATING_EMPTY,
                                  c->lineage->history,
                                  lineage_offset(c->lineage),
-                                 c->claim,
+                                 c->rating,
                                  c->is_primary};
         static_assert(sizeof rank == sizeof ranks[0], "one number for each rule");
         memcpy(ranks[i], rank, sizeof rank);
@@ -177,12 +177,12 @@ static bool is_better(const struct copies *all, const struct copy *a, const stru
 static bool may_lead(const struct group *g, const struct copies *all, const struct copy *c)
 {
     if (g->topo->mode != TOPO_ASYNC) return c->may_lead && is_proven(all, c);
-    return c->may_lead && (c->claim > CLAIM_EMPTY || all->count == 1);
+    return c->may_lead && (c->rating > RATING_EMPTY || all->count == 1);
 }
 
 enum group_recovery group__recovery(struct group *g, bool *is_best_out)
 {
-    assert(g->tenure.gone_ms != 0 && g->heartbeat.claim != CLAIM_IN_MEMORY);
+    assert(g->tenure.gone_ms != 0 && g->heartbeat.rating != RATING_IN_MEMORY);
     struct copies all;
     const struct copy *best = NULL, *leader = NULL;
     all.count = all.witnesses = 0;
@@ -203,7 +203,7 @@ enum group_recovery group__recovery(struct group *g, bool *is_best_out)
         if (!guard(LINEAGE) && c->is_primary && c->lineage->stream == 0) best = leader = c;
     }
     *is_best_out = best != NULL && topo_id_equal(best->node, g->in.me.node);
-    if (leader != NULL && leader->claim == CLAIM_IN_MEMORY) return RECOVERY_OTHER;
+    if (leader != NULL && leader->rating == RATING_IN_MEMORY) return RECOVERY_OTHER;
     if (waits_for_members(g)) return RECOVERY_WAITS;
     if (leader == NULL) return RECOVERY_UNPROVEN;
     return topo_id_equal(leader->node, g->in.me.node) ? RECOVERY_LEADS : RECOVERY_OTHER;

@@ -24,18 +24,18 @@ static bool is_primary_node(const struct group *g, struct topo_id node)
 
 /* ---- ranking the candidates */
 
-static enum claim own_claim(const struct group *g)
+static enum rating own_rating(const struct group *g)
 {
     const struct group_report *r = g->in.report;
     const struct topo_group_member *m = self(g);
-    if (!r->intact && guard(INTACT)) return CLAIM_NONE;
+    if (!r->intact && guard(INTACT)) return RATING_NONE;
     if (m->standing != TOPO_OUTSIDE && m->incarnation == g->in.me.incarnation)
-        return CLAIM_IN_MEMORY;
-    if (lineage_is_foreign(&r->lineage, g->topo->id)) return CLAIM_NONE;
+        return RATING_IN_MEMORY;
+    if (lineage_is_foreign(&r->lineage, g->topo->id)) return RATING_NONE;
     bool blank = (r->lineage.flags & LINEAGE_BLANK) != 0 && guard(LINEAGE);
-    if (m->standing != TOPO_OUTSIDE && r->persistent && !blank) return CLAIM_ON_DISK;
-    if (is_primary_node(g, m->node)) return CLAIM_EMPTY;
-    return r->lineage.history != 0 || r->lineage.stream != 0 ? CLAIM_BEHIND : CLAIM_NONE;
+    if (m->standing != TOPO_OUTSIDE && r->persistent && !blank) return RATING_ON_DISK;
+    if (is_primary_node(g, m->node)) return RATING_EMPTY;
+    return r->lineage.history != 0 || r->lineage.stream != 0 ? RATING_BEHIND : RATING_NONE;
 }
 
 /* Returns true if this node was the primary of some slots and has come back without its WAL. It is
@@ -43,7 +43,7 @@ static enum claim own_claim(const struct group *g)
  * last, a WAL without one may simply belong to an empty group. */
 static bool has_lost_wal(const struct group *g)
 {
-    return g->heartbeat.claim == CLAIM_EMPTY && g->in.report->persistent &&
+    return g->heartbeat.rating == RATING_EMPTY && g->in.report->persistent &&
            g->topo->slots_count > 0 && topology_level(g->in.topology) >= LEVEL_0_2;
 }
 
@@ -61,11 +61,11 @@ static bool is_better(const struct group *g, const struct peer *p)
  * than this member. */
 static uint32_t better_candidates(const struct group *g)
 {
-    assert(g->heartbeat.claim == CLAIM_IN_MEMORY);
+    assert(g->heartbeat.rating == RATING_IN_MEMORY);
     uint32_t count = 0;
     for (uint32_t i = 0; i < g->tenure.peers_count; i++) {
         const struct peer *p = &g->tenure.peers[i];
-        count += group__hears(g, p) && p->heartbeat.claim == CLAIM_IN_MEMORY &&
+        count += group__hears(g, p) && p->heartbeat.rating == RATING_IN_MEMORY &&
                  (p->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) == 0 && is_better(g, p);
     }
     return count;
@@ -77,7 +77,7 @@ static bool primary_is_gone(struct group *g)
 {
     const struct peer *p = group__primary(g);
     if (p == NULL || group__since(g, p->heard_ms) > tenths(g, SUSPECT_TENTHS)) return true;
-    if (g->heartbeat.claim != CLAIM_IN_MEMORY) return false;
+    if (g->heartbeat.rating != RATING_IN_MEMORY) return false;
     uint32_t flags = p->heartbeat.flags;
     bool is_fit = (g->heartbeat.flags & (HEARTBEAT_FIT | HEARTBEAT_NOT_CANDIDATE)) == HEARTBEAT_FIT;
     if ((flags & HEARTBEAT_LACKS_REPLICAS) != 0 && is_fit && !g->in.reach.lacks_replicas)
@@ -112,7 +112,7 @@ static enum topo_cause reason_for_candidacy(struct group *g)
 {
     bool gone = g->tenure.gone_ms != 0;
     bool willing = gone && (g->heartbeat.flags & HEARTBEAT_NOT_CANDIDATE) == 0;
-    if (g->heartbeat.claim == CLAIM_IN_MEMORY) {
+    if (g->heartbeat.rating == RATING_IN_MEMORY) {
         if (is_successor(g)) return TOPO_PLANNED;
         if (g->request.kind >= GROUP_FORCE) return TOPO_FAILOVER;
         if (self(g)->standing == TOPO_ELIGIBLE && !could_serve(g)) return NO_CAUSE;
@@ -125,7 +125,7 @@ static enum topo_cause reason_for_candidacy(struct group *g)
     if (g->request.kind == GROUP_TAKEOVER) return TOPO_RECOVER;
     if (!group__has_reported(g)) return NO_CAUSE;
     if (g->tenure.peers_count == 0 && willing) return TOPO_RESTART;
-    if (g->heartbeat.claim == CLAIM_BEHIND && !guard(IN_SYNC_ONLY)) return TOPO_RECOVER;
+    if (g->heartbeat.rating == RATING_BEHIND && !guard(IN_SYNC_ONLY)) return TOPO_RECOVER;
     if (!g->in.report->intact && !guard(INTACT)) return TOPO_RECOVER;
     g->recovery = group__recovery(g, &g->has_best_copy);
     return g->recovery == RECOVERY_LEADS ? TOPO_RECOVER : NO_CAUSE;
@@ -135,7 +135,7 @@ const char *group__request_obstacle(struct group *g)
 {
     assert(g->next.role != GROUP_PRIMARY && !g->tenure.bound);
     bool gone = g->tenure.gone_ms != 0;
-    if (g->heartbeat.claim == CLAIM_IN_MEMORY)
+    if (g->heartbeat.rating == RATING_IN_MEMORY)
         return gone ? "ERR Master is down or failed, please use CLUSTER FAILOVER FORCE"
                     : "ERR The primary has not handed over: this replica lags, or the primary "
                       "cannot reach a majority of the Raft voters. See CLUSTER GROUP INFO there";
@@ -185,7 +185,8 @@ static bool propose_promotion(struct group *g, enum topo_cause cause)
 
 static void stand(struct group *g, enum topo_cause cause)
 {
-    assert(cause == TOPO_RECOVER || cause == TOPO_RESTART || g->heartbeat.claim == CLAIM_IN_MEMORY);
+    assert(cause == TOPO_RECOVER || cause == TOPO_RESTART ||
+           g->heartbeat.rating == RATING_IN_MEMORY);
     assert(cause != TOPO_RESTART || g->tenure.peers_count == 0);
     struct tenure *t = &g->tenure;
     g->state = "standing";
@@ -238,7 +239,7 @@ void group__follow(struct group *g)
     assert(!same_incarnation(g->next.primary, g->in.me) && g->next.role == GROUP_FENCED);
     struct tenure *t = &g->tenure;
     const struct peer *primary = group__primary(g);
-    g->heartbeat.claim = own_claim(g);
+    g->heartbeat.rating = own_rating(g);
     g->heartbeat.lineage = g->in.report->lineage;
     note_source(g, primary);
     if (!is_primary_node(g, g->in.me.node)) {

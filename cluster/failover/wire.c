@@ -14,7 +14,7 @@ WIRE_TABLE(group__, group_heartbeat, heartbeat,
       U64(group_heartbeat, stamp_ms),
       U32(group_heartbeat, lease_ms),
       U32(group_heartbeat, flags),
-      U32(group_heartbeat, claim),
+      U32(group_heartbeat, rating),
       AT(group_heartbeat, "data_history", position.history, WIRE_U64, 8),
       AT(group_heartbeat, "data_offset", position.offset, WIRE_U64, 8),
       FIXED(group_heartbeat, successor),
@@ -41,5 +41,5 @@ bool group_heartbeat_decode(struct bytes body, struct group_heartbeat *out)
     if (out->has_lineage && !lineage_parse(out->encoded_lineage, &out->lineage)) rc = RC_INVALID;
     out->encoded_lineage = bytes_view(NULL, 0);
     wire_pool_free(&pool);
-    return rc == RC_OK && out->lease_ms <= GROUP_LEASE_MS_MAX && out->claim <= CLAIM_IN_MEMORY;
+    return rc == RC_OK && out->lease_ms <= GROUP_LEASE_MS_MAX && out->rating <= RATING_IN_MEMORY;
 }

@@ -289,7 +289,7 @@ static struct graph_value *commit(struct exec *x, struct gjob *j)
 
 static void answer(struct exec *x, struct gjob *j, struct graph_value *v)
 {
-    if (!exec_claim(x)) return;
+    if (!exec_take_reply(x)) return;
     if (j->state == GQUERY_FAILED) {
         reply_error(x->reply, gquery_context(j->query)->error);
     } else {

@@ -295,7 +295,7 @@ static bool resume(struct exec *x)
     struct transfer *t = (struct transfer *)exec_deferred(x);
     if (t->copy != NULL ? !t->deferred.needs_source : shared_job_is_running(&t->shared))
         exec_defer_on(x, &t->deferred, t->copy != NULL ? 2 : 1);
-    else if (!exec_claim(x))
+    else if (!exec_take_reply(x))
         return true;
     else if (t->failed)
         exec_reply_nomem(x);

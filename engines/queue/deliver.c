@@ -78,7 +78,7 @@ void queue_run_pop(struct exec *x)
         else if (!exec_wait_in_line(x, (enum value_type)queue_type.id, 2))
             reply_null_array(x->reply);
     } else if (exec_reserve(x, x->argv[2].len + (size_t)b.count * QUEUE_EFFECT_BYTES) &&
-               exec_claim(x)) {
+               exec_take_reply(x)) {
         b.count = lease_batch(&e, b, lease_ms);
         if (b.count > 0)
             reply_batch(x->reply, b, receipts);

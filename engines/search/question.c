@@ -92,10 +92,10 @@ uint64_t read_total(struct reader *r)
     return total;
 }
 
-struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
-                             struct arena *arena)
+struct kept_answers keep_parts(const struct bytes *parts, uint32_t count, bool copies,
+                               struct arena *arena)
 {
-    struct kept_parts kept = {.v = arena_alloc(arena, count * sizeof *kept.v), .count = count};
+    struct kept_answers kept = {.v = arena_alloc(arena, count * sizeof *kept.v), .count = count};
     size_t bytes = 0;
     for (uint32_t i = 0; i < count; i++)
         bytes += parts[i].len;
@@ -110,17 +110,17 @@ struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool cop
     return kept;
 }
 
-void kept_parts_discard(struct kept_parts *kept)
+void kept_answers_discard(struct kept_answers *kept)
 {
     for (uint32_t i = 0; kept->taken != NULL && i < kept->count; i++)
         paced_discard(kept->taken[i].data, kept->taken[i].cap);
 }
 
-void kept_parts_free(struct kept_parts *kept)
+void kept_answers_free(struct kept_answers *kept)
 {
     for (uint32_t i = 0; kept->taken != NULL && i < kept->count; i++)
         buf_free(&kept->taken[i]);
-    *kept = (struct kept_parts){0};
+    *kept = (struct kept_answers){0};
 }
 
 void reply_take(struct reply *r, struct buf *wire)

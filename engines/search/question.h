@@ -53,7 +53,7 @@ bool answers_failed(struct call *c, struct bytes *parts_out, const struct bytes 
 
 /* Shard answers that must outlive the callback that received them. Answers that take more than a
  * slice to merge are merged under paced_call(). */
-struct kept_parts {
+struct kept_answers {
     struct bytes *v;
     uint32_t count;
     bool are_long;
@@ -62,12 +62,12 @@ struct kept_parts {
 };
 /* Keeps the shards' answers. Short ones are copied into the arena only if `copies` is set;
  * otherwise they stay where they are. */
-struct kept_parts keep_parts(const struct bytes *parts, uint32_t count, bool copies,
-                             struct arena *arena);
+struct kept_answers keep_parts(const struct bytes *parts, uint32_t count, bool copies,
+                               struct arena *arena);
 /* Releases the answers' memory in steps, with paced_discard(). */
-void kept_parts_discard(struct kept_parts *kept);
+void kept_answers_discard(struct kept_answers *kept);
 /* Call this before the arena that was given to keep_parts() is freed. */
-void kept_parts_free(struct kept_parts *kept);
+void kept_answers_free(struct kept_answers *kept);
 /* Like reply_raw(), but moves the buffer instead of copying it if possible. Frees `wire`. */
 void reply_take(struct reply *r, struct buf *wire);
 #define LONG_ITEMS 1024u /* Sorting and writing more hits or rows than this takes several slices. */

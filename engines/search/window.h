@@ -57,37 +57,37 @@ static inline bool spans_want(const struct spans *s, uint32_t doc)
 
 /* The iterator of a query's leaf: a word, a tag, a numeric range and so on. Each kind's state
  * begins with this struct. */
-struct part {
+struct leaf {
     const struct part_ops *ops;
 };
 struct part_ops {
     /* Sets the bits of the window's matching documents, which are all 0 on entry, and adds their
      * scores. Windows are passed in ascending order. */
-    void (*look)(struct part *p, struct doc_window *w);
+    void (*look)(struct leaf *p, struct doc_window *w);
     /* Returns the base of the first window at or after `base` that may have matches, or NO_DOC. */
-    uint32_t (*next)(struct part *p, uint32_t base);
+    uint32_t (*next)(struct leaf *p, uint32_t base);
     /* Estimates the total number of matches. An AND evaluates the child with the fewest first. */
-    uint64_t (*estimate)(const struct part *p);
-    void (*free)(struct part *p);
+    uint64_t (*estimate)(const struct leaf *p);
+    void (*free)(struct leaf *p);
 
     /* The remaining functions may be NULL. */
 
     /* Does a short step of the work that must come before look(), next() and estimate(), and adds
      * the memory that it has taken to *bytes. Returns true if there is more. */
-    bool (*prepare)(struct part *p, uint64_t *bytes);
+    bool (*prepare)(struct leaf *p, uint64_t *bytes);
     /* Restarts the iterator at window 0, including documents added since. An iterator without this
      * function is reopened instead. */
-    void (*rewind)(struct part *p);
+    void (*rewind)(struct leaf *p);
     /* For each 64 documents of a window, adds to `most` an upper bound of what look() would add to
      * their scores. It is called before look(). An iterator without this function adds no
      * scores. */
-    void (*bound)(struct part *p, uint32_t base, double *most);
+    void (*bound)(struct leaf *p, uint32_t base, double *most);
     /* Reports the matched word positions in the window of the last look(). Every full-text iterator
      * has this function. */
-    void (*spans)(struct part *p, struct spans *out);
+    void (*spans)(struct leaf *p, struct spans *out);
 };
 
-static inline bool part_prepare(struct part *p, uint64_t *bytes)
+static inline bool part_prepare(struct leaf *p, uint64_t *bytes)
 {
     return p->ops->prepare != NULL && p->ops->prepare(p, bytes);
 }

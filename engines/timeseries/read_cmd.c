@@ -333,7 +333,7 @@ void ts_read(struct exec *x)
 {
     struct engine_value *v;
     struct reading reading;
-    if (!engine_key_read(x, x->argv[1], &series_type, &v) && exec_claim(x)) return;
+    if (!engine_key_read(x, x->argv[1], &series_type, &v) && exec_take_reply(x)) return;
     const struct series *s = series_peek(x, x->argv[1]);
     const char *error = parse_reading(x, s, &reading);
     struct first_run first = {.from = reading.from, .existed = s != NULL};
@@ -346,7 +346,7 @@ void ts_read(struct exec *x)
             exec_defer_with_alarm(x, (uint64_t)reading.wait_ms);
         return;
     }
-    if (!exec_claim(x)) return;
+    if (!exec_take_reply(x)) return;
     const struct range r = {
         .from = first.from, .to = INT64_MAX, .limit = (uint64_t)reading.at_most};
     if (error != NULL)

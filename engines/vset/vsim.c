@@ -223,7 +223,7 @@ static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
     *v = (struct vsim){.query.count = DEFAULT_COUNT, .epsilon = 1, .arena = &j->arena};
     if (s != NULL && (!parse_target(x, s, &at, vector) || !parse_options(x, at, v))) return false;
     if (s == NULL || v->traces) {
-        if (exec_claim(x)) s == NULL ? reply_array(x->reply, 0) : reply_trace(x, s, &v->query);
+        if (exec_take_reply(x)) s == NULL ? reply_array(x->reply, 0) : reply_trace(x, s, &v->query);
         return false;
     }
     vector->data = keep(&j->arena, bytes_view(vector->data, embedding_bytes(&s->shape))).data;
@@ -268,7 +268,7 @@ static bool advance(struct exec *x, struct vsim_job *j, struct vset *s)
     uint32_t count = best->count;
     while (count > 0 && score_of(best->items[count - 1]) < 1 - j->vsim.epsilon)
         count--;
-    if (exec_claim(x)) reply_elements(x, s, &j->vsim, best->items, count);
+    if (exec_take_reply(x)) reply_elements(x, s, &j->vsim, best->items, count);
     return true;
 }
 

@@ -21,12 +21,12 @@ struct client_evict { /* Per-worker state. */
 
 static struct client_evict *state_of(const struct worker *w)
 {
-    return part_state(w, client_evict);
+    return module_state(w, client_evict);
 }
 
 bool client_evict_configure(void)
 {
-    if (client_evict_opts.limit != 0) part_use(PART_client_evict);
+    if (client_evict_opts.limit != 0) module_use(MODULE_client_evict);
     return true;
 }
 
@@ -123,8 +123,8 @@ static void look_again(struct worker *w, int64_t now_ms)
     look(w);
 }
 
-const struct worker_part client_evict_part = {.on_demand = true,
-                                              .init = client_evict_configure,
-                                              .state_bytes = sizeof(struct client_evict),
-                                              .iteration_end = look,
-                                              .cron = look_again};
+const struct worker_module client_evict_module = {.on_demand = true,
+                                                  .init = client_evict_configure,
+                                                  .state_bytes = sizeof(struct client_evict),
+                                                  .iteration_end = look,
+                                                  .cron = look_again};

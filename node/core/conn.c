@@ -102,8 +102,8 @@ bool conn_is_local(const struct conn *c)
 struct conn_traits conn_traits(const struct conn *c)
 {
     struct conn_traits t = {.user = ""};
-    FOR_PARTS (p, conn_describe)
-        p->conn_describe(c, &t);
+    FOR_MODULES(p, conn_describe)
+    p->conn_describe(c, &t);
     return t;
 }
 
@@ -161,8 +161,8 @@ static void begin_service(struct conn *c)
 {
     enlist(c);
     if (c->flags & CONN_TLS) secure_open(c);
-    FOR_PARTS (p, conn_opened)
-        p->conn_opened(c);
+    FOR_MODULES(p, conn_opened)
+    p->conn_opened(c);
     conn_review(c);
     if (tier_settings.in_use) c->flags |= CONN_OFFLOADS;
 }
@@ -275,7 +275,7 @@ void conn_close_now(struct conn *c)
     /* The worker may be walking its ready list or its batch, so c stays in them. Both walks skip a
      * closing connection, and settle() in worker.c unlinks it. */
     c->flags = (c->flags & (CONN_READY | CONN_UNIX | CONN_FIN)) | CONN_CLOSING;
-    for (part_conn *const *closed = part_steps.conn_closed; *closed != NULL; closed++)
+    for (module_conn *const *closed = module_steps.conn_closed; *closed != NULL; closed++)
         (*closed)(c);
     c->pends_count = c->waits = 0;
     delist(c);
@@ -292,8 +292,8 @@ void conn_close_after_reply(struct conn *c)
 size_t conn_memory_bytes(const struct conn *c)
 {
     size_t of_parts = 0;
-    FOR_PARTS (p, conn_bytes)
-        of_parts += p->conn_bytes(c);
+    FOR_MODULES(p, conn_bytes)
+    of_parts += p->conn_bytes(c);
     return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
            c->pends_cap * sizeof *c->pends + of_parts;
 }
@@ -355,7 +355,7 @@ static bool is_blocked(const struct conn *c)
 
 static bool blocks_elsewhere(const struct conn *c)
 {
-    return c->part[CONN_PART(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
+    return c->module[CONN_MODULE(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
 }
 
 /* True if c's socket must still be read although its requests wait. A client in a blocking command
@@ -500,8 +500,8 @@ void conn__hear(struct conn *c, struct bytes text)
 void conn__recall(struct conn *c)
 {
     if (!conn_traits(c).blocks_elsewhere) return;
-    FOR_PARTS (p, conn_unblock)
-        (void)p->conn_unblock(c, BYTES_LIT("-UNBLOCKED the connection closes\r\n"));
+    FOR_MODULES(p, conn_unblock)
+    (void)p->conn_unblock(c, BYTES_LIT("-UNBLOCKED the connection closes\r\n"));
 }
 
 /* After EOF, the requests already received still run and are answered, as in Redis. Then the

@@ -10,7 +10,7 @@
 #ifndef MOON_NODE_CORE_CONN_H
 #define MOON_NODE_CORE_CONN_H
 
-#include "node/core/part.h"
+#include "node/core/module.h"
 #include "node/core/session.h"
 #include "shard/base/budget.h"
 #include "shard/base/buf.h"
@@ -182,7 +182,7 @@ struct conn {
     /* When the connection was opened and last active, for CLIENT LIST and timeouts. */
     int64_t created_ms, active_ms;
     const struct cmd_spec *last_spec;
-    void *part[CONN_PARTS_COUNT]; /* Per-connection state of the modules (part.h). */
+    void *module[CONN_MODULES_COUNT]; /* Per-connection state of the modules (module.h). */
     /* With CONN_COMMITS: returns how many of the first `ready` bytes of `out` may be sent now. */
     size_t (*may_send)(struct conn *c, size_t ready);
     void (*on_sent)(const struct conn *c); /* Called after each completed send. May be NULL. */

@@ -31,8 +31,8 @@ static void refuse(struct conn *c, const char *error)
     c->skipped_args = c->parser.args_left;
     c->skipped_bytes = c->parser.resume_at;
     c->parser = (struct resp_parser){.resume_at = 0};
-    FOR_PARTS (p, conn_refused)
-        p->conn_refused(c, NULL);
+    FOR_MODULES(p, conn_refused)
+    p->conn_refused(c, NULL);
     answer(c, error);
     oversized_skip(c);
 }

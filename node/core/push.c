@@ -54,7 +54,7 @@ static struct push *make(struct worker *w, uint32_t to, push_hear *hear, size_t 
     struct push_work *work = push_work(w);
     struct push *p = mem_alloc(MEM_REPLY, sizeof *p + len);
     *p = (struct push){.hear = hear, .from = w->index, .to = to, .len = len};
-    part_use(PART_push);
+    module_use(MODULE_push);
     *work->made_tail = p;
     work->made_tail = &p->next;
     count_in(w, sizeof *p + len);
@@ -91,7 +91,7 @@ void worker_post(uint32_t to, push_hear *hear, struct bytes body)
     *p = (struct push){.hear = hear, .from = to, .to = to, .len = body.len};
     memcpy(p->body, body.data, body.len);
     atomic_fetch_add_explicit(&push_work(w)->ahead, sizeof *p + body.len, memory_order_relaxed);
-    part_use(PART_push);
+    module_use(MODULE_push);
     inbox_add(&push_work(w)->in, &p->link);
     reactor_wake(&w->shard.reactor);
 }
@@ -203,7 +203,7 @@ static void deliver(struct worker *w)
     }
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
@@ -221,9 +221,9 @@ static bool pending(const struct worker *w)
             atomic_load_explicit(&work->ahead, memory_order_seq_cst) <= PUSH_AHEAD_BYTES);
 }
 
-const struct worker_part push_part = {.on_demand = true,
-                                      .state_bytes = sizeof(struct push_work),
-                                      .open = open_part,
-                                      .iteration_begin = take_in,
-                                      .go_on = deliver,
-                                      .pending = pending};
+const struct worker_module push_module = {.on_demand = true,
+                                          .state_bytes = sizeof(struct push_work),
+                                          .open = open_part,
+                                          .iteration_begin = take_in,
+                                          .go_on = deliver,
+                                          .pending = pending};

@@ -68,7 +68,7 @@ struct push_work {                  /* The push queues of one worker. */
 };
 static inline struct push_work *push_work(const struct worker *w)
 {
-    return part_state(w, push);
+    return module_state(w, push);
 }
 /* True if w has pushes that push_publish() has to handle. */
 static inline bool push_waits(const struct worker *w)

@@ -40,11 +40,11 @@ struct secures {                      /* TLS state of one worker. */
 
 static struct secure *secure_of(const struct conn *c)
 {
-    return c->part[CONN_PART(secure)];
+    return c->module[CONN_MODULE(secure)];
 }
 static struct secures *secures_of(const struct conn *c)
 {
-    return part_state(c->worker, secure);
+    return module_state(c->worker, secure);
 }
 
 /* ---- Loading certificates */
@@ -125,7 +125,7 @@ static struct secure *secure_new(struct conn *c, struct tls *tls)
     s->tls = tls;
     buf_init(&s->wire, MEM_CONN);
     buf_init(&s->early, MEM_CONN);
-    c->part[CONN_PART(secure)] = s;
+    c->module[CONN_MODULE(secure)] = s;
     return s;
 }
 
@@ -342,7 +342,7 @@ void secure_hear(struct conn *c, struct bytes sealed)
     }
     if (s->early.len == 0) {
         s->next_step = NULL;
-        part_use(PART_secure);
+        module_use(MODULE_secure);
         *all->step_tail = s;
         all->step_tail = &s->next_step;
     }
@@ -372,18 +372,18 @@ static void step(struct secure *s)
     if (s->ended && !(c->flags & CONN_CLOSING)) conn__hear_end(c);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
-    struct secures *all = part_state(w, secure);
+    struct secures *all = module_state(w, secure);
     all->step_tail = &all->step;
     return true;
 }
 
 static void take_steps(struct worker *w)
 {
-    struct secures *all = part_state(w, secure);
+    struct secures *all = module_state(w, secure);
     if (likely(all->step == NULL)) return;
     const struct clock *clock = w->shard.reactor.clock;
     uint64_t start_ns = clock_mono_ns(clock);
@@ -397,13 +397,13 @@ static void take_steps(struct worker *w)
 
 static bool has_steps(const struct worker *w)
 {
-    const struct secures *all = part_state(w, secure);
+    const struct secures *all = module_state(w, secure);
     return all->step != NULL;
 }
 
 static void close_late(struct worker *w, int64_t now_ms)
 {
-    struct secures *all = part_state(w, secure);
+    struct secures *all = module_state(w, secure);
     while (all->oldest != NULL && now_ms - all->oldest->conn->created_ms > HANDSHAKE_MS_MAX) {
         struct conn *c = all->oldest->conn;
         complain(c, "its handshake took too long");
@@ -423,14 +423,14 @@ static bool conn_may_move(struct conn *c)
     return s->ready && !s->over && !s->waits && !s->ended && s->early.len == 0;
 }
 
-const struct worker_part secure_part = {.on_demand = true,
-                                        .state_bytes = sizeof(struct secures),
-                                        .open = open_part,
-                                        .iteration_begin = take_steps,
-                                        .pending = has_steps,
-                                        .cron = close_late,
-                                        .conn_closed = on_closed,
-                                        .conn_may_move = conn_may_move,
-                                        .conn_bytes = conn_bytes,
-                                        .init = secure_load,
-                                        .stop = certificates_stop};
+const struct worker_module secure_module = {.on_demand = true,
+                                            .state_bytes = sizeof(struct secures),
+                                            .open = open_part,
+                                            .iteration_begin = take_steps,
+                                            .pending = has_steps,
+                                            .cron = close_late,
+                                            .conn_closed = on_closed,
+                                            .conn_may_move = conn_may_move,
+                                            .conn_bytes = conn_bytes,
+                                            .init = secure_load,
+                                            .stop = certificates_stop};

@@ -219,7 +219,7 @@ static void finish_answers(struct worker *w)
         /* No more input is parsed, so the counts of unfinished requests below stay at 0 once they
          * reach it. */
         if (w->returned > 0 && has_run_out(w, &patience)) drop_returned(w);
-        bool alone = w->outstanding == 0 && w->later.len == 0 && !parts_owe(w);
+        bool alone = w->outstanding == 0 && w->later.len == 0 && !modules_owe(w);
         if (!done && alone && w->returned == 0) {
             done = true;
             atomic_fetch_add_explicit(&node.stop_quiet, 1, memory_order_acq_rel);
@@ -262,12 +262,12 @@ static void close_log(struct worker *w)
          * disk error. */
         if (!w->shard.tail.unfinished) worker__fail_commit_waits(w);
     }
-    parts_close_files(w);
+    modules_close_files(w);
     bool last =
         atomic_fetch_add_explicit(&node.stop_logs, 1, memory_order_acq_rel) + 1 == node.shards;
     if (last && node.journal_set != NULL) {
-        FOR_PARTS (p, release_log)
-            p->release_log();
+        FOR_MODULES(p, release_log)
+        p->release_log();
         journal_set_close(node.journal_set);
         node.journal_set = NULL;
     }
@@ -324,7 +324,7 @@ static void say_farewell(struct worker *w)
     struct unanswered u = {0};
     worker_each_conn(w, give_up_on, &u);
     report(w, &u);
-    PARTS_RUN(replies_sent, w); /* Other nodes learn how their channels have ended. */
+    MODULES_RUN(replies_sent, w); /* Other nodes learn how their channels have ended. */
     for (uint32_t i = 0; i < LAST_TURNS; i++)
         (void)io_turn(w->shard.io, 0);
 }

@@ -226,7 +226,7 @@ __attribute__((noinline)) void worker_see_to_due(struct worker *w)
     if (w->borrowed != 0) borrow_give_back_in_time(w);
 }
 
-void worker_later(struct worker *w, part_step *work)
+void worker_later(struct worker *w, module_step *work)
 {
     assert(worker_is_held(w));
     buf_add(&w->later, &work, sizeof work);
@@ -236,8 +236,8 @@ COLD static void run_later(struct worker *w)
 {
     struct buf due = w->later;
     buf_init(&w->later, MEM_NODE);
-    for (size_t i = 0; i < due.len / sizeof(part_step *); i++)
-        ((part_step **)(void *)due.data)[i](w);
+    for (size_t i = 0; i < due.len / sizeof(module_step *); i++)
+        ((module_step **)(void *)due.data)[i](w);
     buf_free(&due);
 }
 
@@ -264,15 +264,15 @@ static void pass(void *ctx)
          * served earlier because the WAL was full. */
         shard_serve_waiters(&w->shard);
     if (unlikely(w->shard.has_woken_engine)) engines_run_remote_wakes(&w->shard);
-    PARTS_RUN(iteration_begin, w);
+    MODULES_RUN(iteration_begin, w);
     if (is_in_touch(w)) dispatch_take_answers(w);
     if (unlikely(w->queue.first != NULL)) dispatch_resume_queue(w);
-    PARTS_RUN(go_on, w);
+    MODULES_RUN(go_on, w);
     if (unlikely(inbox_pending(&w->sockets))) listen_take_assigned(w);
     run_batches(w, &touched);
     block_end_batches(w);
     if (unlikely(w->later.len > 0)) run_later(w);
-    PARTS_RUN(iteration_end, w);
+    MODULES_RUN(iteration_end, w);
     borrow__give_back(w);
     /* Connections still on the ready list ran out of time. Their leftover input must be saved
      * too. */
@@ -288,7 +288,7 @@ static void pass(void *ctx)
     release(w);
     if (w->in_touch != 0 || w->publish_due || block_served(w) || push_waits(w)) dispatch_publish(w);
     flush_dirty(w);
-    PARTS_RUN(replies_sent, w);
+    MODULES_RUN(replies_sent, w);
     w->shard.reactor.is_patient = w->conns_count == 0 && !w->shard.awaits_commit;
 }
 
@@ -300,7 +300,7 @@ static bool pending(void *ctx)
            hold_is_wanted(w) || inbox_pending(&w->sockets) || shard_cut_moved(&w->shard) ||
            w->later.len > 0 || w->shard.has_woken_engine ||
            (commit_wait_holds(w) && commit_wait_pending(w)) || atomic_load(&w->hold.callers) != 0 ||
-           parts_pending(w);
+           modules_pending(w);
 }
 
 static bool expecting(void *ctx)
@@ -433,8 +433,8 @@ static void cron(struct timer *t)
     worker_each_conn(w, cron_conn, &now_ms);
     buf_shrink(&w->part_reply, PART_REPLY_KEEP_BYTES);
     flush_dirty(w);
-    FOR_PARTS (p, cron)
-        p->cron(w, now_ms);
+    FOR_MODULES(p, cron)
+    p->cron(w, now_ms);
 }
 
 /* ---- Starting a worker */
@@ -452,7 +452,7 @@ struct worker *worker_new(uint32_t index)
     arena_init(&w->args);
     buf_init(&w->part_reply, MEM_REPLY);
     w->cron = (struct timer){.fire = cron};
-    parts_make(w);
+    modules_make(w);
     return w;
 }
 
@@ -505,7 +505,7 @@ static bool start(struct worker *w)
     w->shard.reactor.lendable = node.shards > 1;
     measure_iterations(&w->shard.reactor);
     w->shard.reactor.spin_us = config.io_busy_poll_us > 50 ? config.io_busy_poll_us : 50;
-    return parts_open(w);
+    return modules_open(w);
 }
 
 static struct journal_events events_for(struct worker *w)
@@ -561,12 +561,12 @@ void *worker_main(void *arg)
     (void)pthread_barrier_wait(s->checked);
     if (!*s->go) return NULL;
     reactor_arm(&w->shard.reactor, &w->cron, 1000);
-    FOR_PARTS (p, load_shard)
-        p->load_shard(w);
+    FOR_MODULES(p, load_shard)
+    p->load_shard(w);
     reactor_run(&w->shard.reactor);
     worker__stop(w);
     listen_take_assigned(w);
-    parts_close(w);
+    modules_close(w);
     script_close(&w->shard);
     return NULL;
 }

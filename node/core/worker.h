@@ -11,8 +11,8 @@
 #define MOON_NODE_CORE_WORKER_H
 
 #include "node/core/conn.h"
+#include "node/core/module.h"
 #include "node/core/node.h"
-#include "node/core/part.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/rt/mailbox.h"
@@ -155,7 +155,7 @@ struct worker {
     /* Number of requests of this worker's connections that other shards sent back without
      * running them (dispatch/answer.c). */
     uint32_t returned;
-    void *part[PARTS_COUNT];                /* Per-worker state of the modules (part.h). */
+    void *module[MODULES_COUNT];            /* Per-worker state of the modules (module.h). */
     struct conn **conns;                    /* Connections by conn.index. Free entries are NULL. */
     uint32_t conns_cap, conns_count;        /* Other threads read conns_count with stat_get32(). */
     uint32_t *conns_free, conns_free_count; /* Stack of free indexes in `conns`. */
@@ -246,7 +246,7 @@ static inline void worker_due_by(struct worker *w, uint64_t ticks)
 }
 
 /* Calls `work` at the end of one of w's next loop iterations, where it may begin a barrier. */
-void worker_later(struct worker *w, part_step *work);
+void worker_later(struct worker *w, module_step *work);
 
 /* Returns the worker that this thread runs, or NULL on other threads. */
 struct worker *worker_self(void);

@@ -201,7 +201,7 @@ static void run_blmpop(struct exec *x)
     if (!mpop_parse(x, 2, "LEFT", "RIGHT", &args) || !exec_arg_timeout(x, 1) ||
         !mpop_find_or_wait(x, &args, VALUE_LIST, &place))
         return;
-    if (exec_claim(x)) pop_counted(x, place, &args);
+    if (exec_take_reply(x)) pop_counted(x, place, &args);
 }
 
 static void block_pop(struct exec *x, enum list_end end)
@@ -211,7 +211,7 @@ static void block_pop(struct exec *x, enum list_end end)
     uint32_t place;
     if (!exec_arg_timeout(x, x->argc - 1) || !mpop_find_or_wait(x, &args, VALUE_LIST, &place))
         return;
-    if (!exec_claim(x)) return;
+    if (!exec_take_reply(x)) return;
     exec_open(x, x->argv[place], &c);
     reply_array(x->reply, 2);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
@@ -602,7 +602,7 @@ static void block_move(struct exec *x, enum list_end from, enum list_end to)
 {
     struct db_key key = exec_key(x, x->argv[1]);
     if (exec_peek(x, &key) != NULL) {
-        if (exec_claim(x)) move(x, from, to);
+        if (exec_take_reply(x)) move(x, from, to);
     } else if (!exec_wait(x, VALUE_LIST, 1, 1)) {
         reply_null(x->reply);
     }

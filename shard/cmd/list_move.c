@@ -196,7 +196,7 @@ static void blmovem(struct exec *x)
     struct move m;
     if (!parse(x, 6, &m) || !exec_arg_timeout(x, 5)) return;
     if (!lacks_elements(x, &m)) {
-        if (exec_claim(x)) move(x, &m);
+        if (exec_take_reply(x)) move(x, &m);
     } else if (!exec_wait(x, VALUE_LIST, 1, 1)) {
         reply_null_array(x->reply);
     }

@@ -486,7 +486,7 @@ static void run_xreadgroup(struct exec *x)
         return;
     bool several = a.until - a.from > 1 || a.idle >= 0 || s[a.from].consumer == NULL;
     if (several && !reserve(x, &a, s)) return;
-    if (serving > 0 && !exec_claim(x)) return;
+    if (serving > 0 && !exec_take_reply(x)) return;
     if (several) exec_log_group_begin(x);
     serve_groups(x, &a, s, serving);
     if (several) exec_log_group_end(x);

@@ -395,7 +395,7 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     struct change c;
     exec_open(x, x->argv[place], &c);
     uint64_t len = zset_len(c.e.record), n = args->count < len ? args->count : len;
-    if (!exec_reserve(x, pop_log_bytes(&c, args->other_end, n)) || !exec_claim(x)) return;
+    if (!exec_reserve(x, pop_log_bytes(&c, args->other_end, n)) || !exec_take_reply(x)) return;
     reply_array(x->reply, 2);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
     reply_array(x->reply, (int64_t)n);
@@ -433,7 +433,7 @@ static void block_pop(struct exec *x, bool highest)
     if (!exec_arg_timeout(x, x->argc - 1) || !mpop_find_or_wait(x, &args, VALUE_ZSET, &place))
         return;
     exec_open(x, x->argv[place], &c);
-    if (!exec_reserve(x, pop_log_bytes(&c, highest, 1)) || !exec_claim(x)) return;
+    if (!exec_reserve(x, pop_log_bytes(&c, highest, 1)) || !exec_take_reply(x)) return;
     reply_array(x->reply, 3);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
     pop_members(x, &c, highest, 1, false);

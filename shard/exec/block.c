@@ -76,7 +76,7 @@ void exec_wait_keys(const struct exec *x, uint32_t *first, uint32_t *count)
     *count = end - *first;
 }
 
-bool exec_claim(struct exec *x)
+bool exec_take_reply(struct exec *x)
 {
     struct block_run *run = x->wait;
     if (run == NULL) return true;
@@ -165,10 +165,10 @@ uint64_t block_move_needs(const struct request *rq)
 /* ---- Running a blocking command once, and registering its keys */
 
 /* Ends one run of a blocking command. A command that replied with an error or a null has not called
- * exec_claim(), but may answer the client only after claiming the waiter too. */
+ * exec_take_reply(), but may answer the client only after claiming the waiter too. */
 void exec__close_run(struct exec *x, struct block_run *run)
 {
-    if (!run->waits) run->lost = !exec_claim(x);
+    if (!run->waits) run->lost = !exec_take_reply(x);
     x->wait = NULL;
 }
 
@@ -206,7 +206,7 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
 
 /* Aligns the timer to a multiple of POLL_MS. All polling timers then fire in the same event-loop
  * iteration, so a key's waiters run only once per period. */
-static void poll_later(struct waiter_part *p)
+static void poll_later(struct waiter_entry *p)
 {
     struct reactor *r = &p->shard->reactor;
     reactor_arm(r, &p->timer, POLL_MS - reactor_mono_ms(r) % POLL_MS);
@@ -214,7 +214,7 @@ static void poll_later(struct waiter_part *p)
 
 static void poll_keys(struct timer *t)
 {
-    struct waiter_part *p = container_of(t, struct waiter_part, timer);
+    struct waiter_entry *p = container_of(t, struct waiter_entry, timer);
     const struct request *rq = &p->waiter->rq;
     for (uint32_t i = p->first; i < p->end; i++) {
         struct db_key key = db_key(rq->key.db, rq->argv[i]);
@@ -224,7 +224,7 @@ static void poll_keys(struct timer *t)
     io_wake(p->shard->io);
 }
 
-bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq,
+bool shard_wait(struct shard *s, struct waiter_entry *p, const struct request *rq,
                 const struct block_run *run)
 {
     p->in.type = run->type;
@@ -252,7 +252,7 @@ bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq
     return true;
 }
 
-void shard_unwait(struct shard *s, struct waiter_part *p)
+void shard_unwait(struct shard *s, struct waiter_entry *p)
 {
     struct exec_job *job = p->waiter->job;
     if (job != NULL) {

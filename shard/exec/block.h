@@ -25,7 +25,7 @@ struct waiter {
     struct exec_job *job; /* Set by exec_defer(). Released when the waiter is unregistered. */
 };
 /* A waiter's registration on one shard. */
-struct waiter_part {
+struct waiter_entry {
     struct waiting in;
     struct waiter *waiter;
     /* Only for a command that polls or has a turn. */
@@ -82,11 +82,11 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
                       struct reply *reply);
 /* Registers the keys that the blocked command waits for. If memory runs out, it registers none and
  * returns false. */
-MUST_CHECK bool shard_wait(struct shard *s, struct waiter_part *p, const struct request *rq,
+MUST_CHECK bool shard_wait(struct shard *s, struct waiter_entry *p, const struct request *rq,
                            const struct block_run *run);
-void shard_unwait(struct shard *s, struct waiter_part *p);
+void shard_unwait(struct shard *s, struct waiter_entry *p);
 /* Ends p's turn, unless it has lapsed. Its key may then be ready. */
-void shard_end_turn(struct waiter_part *p);
+void shard_end_turn(struct waiter_entry *p);
 /* Serves the waiters of keys that have become ready, and reports each through s->on_served. Call
  * it after each command, or after the last command of an EXEC.
  *

@@ -99,7 +99,7 @@ enum exec_replay {
     REPLAY_FREES = 1 << 3, /* Memory is freed at once, since no client waits and no task runs. */
     REPLAY_AT_START = REPLAY_RECORD | REPLAY_UNLOGGED | REPLAY_UNSTAMPED | REPLAY_FREES,
 };
-struct exec_part { /* The slots of WAL number `log` on a node with `logs` shards. */
+struct exec_share { /* The slots of WAL number `log` on a node with `logs` shards. */
     uint16_t log, logs;
 };
 
@@ -128,7 +128,7 @@ struct exec {
     uint16_t replay_log, replay_logs;
     /* During replay, restricts a record about all slots to the slots that also belong to every WAL
      * in this list. */
-    const struct exec_part *parts;
+    const struct exec_share *parts;
     uint32_t parts_count;
     bool in_script;         /* A script called the command through redis.call. */
     uint8_t access;         /* Bits of enum exec_access. */
@@ -274,7 +274,7 @@ void exec_free_rebuilt(struct exec *x, const struct change *c, struct record *r)
 /* ---- Blocking commands (block.h)
  *
  * A blocking command parses its arguments and reads its keys. If they have no data for it, it calls
- * exec_wait(). Otherwise it calls exec_claim() and makes the change. */
+ * exec_wait(). Otherwise it calls exec_take_reply() and makes the change. */
 
 /* Blocks until one of the `count` keys from argv[first] holds a value of this type. Returns
  * false if the command must not block, as in EXEC or a script; it then replies as after a
@@ -295,7 +295,7 @@ struct bytes exec_kept(const struct exec *x);
 /* Claims the right to answer the blocked client. Call it before a blocking command's first
  * change. If it returns false, another thread has answered the client: change nothing. Any reply
  * is then discarded. */
-MUST_CHECK bool exec_claim(struct exec *x);
+MUST_CHECK bool exec_take_reply(struct exec *x);
 /* Validates argument i as a timeout in seconds. Returns false after replying an error. */
 MUST_CHECK bool exec_arg_timeout(struct exec *x, uint32_t i);
 /* Validates `text` as a timeout in milliseconds. Returns NULL, or the error text. */

@@ -1,7 +1,7 @@
 /* shard/exec/job.h: single-key commands (SPREAD_JOB) whose work may outlast one run, such as graph
  * queries. The command creates a job, which its engine advances in slices on the shard's thread,
  * while the client waits as for BLPOP (block.h). The command runs again when the job wakes it and
- * whenever the key changes. It then defers again, or calls exec_claim() and replies. */
+ * whenever the key changes. It then defers again, or calls exec_take_reply() and replies. */
 #ifndef MOON_EXEC_JOB_H
 #define MOON_EXEC_JOB_H
 

@@ -63,7 +63,7 @@ void exec__log_some(struct exec *x, uint8_t db, enum opcode op, const struct byt
 
 struct run {
     struct exec x;
-    struct exec_part parts[PARTS_MAX];
+    struct exec_share parts[PARTS_MAX];
 };
 
 /* Unwraps the record inside an OP_SOME. Returns false if it is malformed. */

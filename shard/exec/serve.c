@@ -74,14 +74,14 @@ static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
 
 /* ---- Turns */
 
-static void end_turn(struct waiter_part *p, bool has_lapsed)
+static void end_turn(struct waiter_entry *p, bool has_lapsed)
 {
     waiters_end_turn(&p->shard->waiters, p->turn, has_lapsed);
     p->turn = NULL;
     turns--;
 }
 
-void shard_end_turn(struct waiter_part *p)
+void shard_end_turn(struct waiter_entry *p)
 {
     if (p->turn == NULL) return;
     timer_cancel(p->shard->reactor.timers, &p->timer);
@@ -90,12 +90,12 @@ void shard_end_turn(struct waiter_part *p)
 
 static void on_lapse(struct timer *t)
 {
-    struct waiter_part *p = container_of(t, struct waiter_part, timer);
+    struct waiter_entry *p = container_of(t, struct waiter_entry, timer);
     end_turn(p, true);
     io_wake(p->shard->io);
 }
 
-static void begin_turn(struct shard *s, struct waiter_part *p, struct wait_key *k)
+static void begin_turn(struct shard *s, struct waiter_entry *p, struct wait_key *k)
 {
     turns++;
     waiters_begin_turn(k);
@@ -131,7 +131,7 @@ enum outcome { ANSWERED, WAITS, ALL_WAIT };
 
 /* Runs p's command again, with only the key at argv[place] unless `on_all_keys`. Another thread may
  * have claimed the waiter meanwhile. */
-static enum outcome serve(struct shard *s, struct waiter_part *p, uint32_t place,
+static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t place,
                           struct wait_key *k, bool on_all_keys)
 {
     const struct request *rq = &p->waiter->rq;
@@ -175,7 +175,7 @@ enum served { SERVED, DRAINED, KEPT, NOT_NOW };
 
 /* Serves a blocked command that uses two keys, argv[1] and argv[2], and was waiting on
  * argv[place]. */
-static enum served serve_with_both(struct shard *s, struct wait_key *k, struct waiter_part *p,
+static enum served serve_with_both(struct shard *s, struct wait_key *k, struct waiter_entry *p,
                                    uint32_t place)
 {
     const struct request *rq = &p->waiter->rq;
@@ -198,7 +198,7 @@ static enum served serve_with_both(struct shard *s, struct wait_key *k, struct w
 }
 
 static enum served move(struct shard *s, struct wait_key *k, const struct db_key *key,
-                        struct waiter_part *p)
+                        struct waiter_entry *p)
 {
     const struct request *rq = &p->waiter->rq;
     if (block_move_needs(rq) > 1) {
@@ -241,7 +241,7 @@ static void mark_other_waiters(struct wait_key *k, enum value_type held)
     for (size_t i = 0; i < COUNT_OF(awaited); i++)
         for (struct waiting *who;
              awaited[i] != held && (who = waiters_first(k, awaited[i], &place)) != NULL;) {
-            struct waiter *waiter = container_of(who, struct waiter_part, in)->waiter;
+            struct waiter *waiter = container_of(who, struct waiter_entry, in)->waiter;
             atomic_store_explicit(&waiter->met_other_type, true, memory_order_relaxed);
             waiters_pass(k, who);
         }
@@ -292,7 +292,7 @@ static enum served admit_all_keys(struct shard *s, const struct request *rq)
     return verdict;
 }
 
-static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct waiter_part *p,
+static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct waiter_entry *p,
                                      uint32_t place, uint64_t shards)
 {
     uint64_t others = shards & ~(UINT64_C(1) << s->index);
@@ -315,7 +315,7 @@ static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct
 }
 
 static enum served serve_next(struct shard *s, struct wait_key *k, const struct db_key *key,
-                              struct waiter_part *p, uint32_t place)
+                              struct waiter_entry *p, uint32_t place)
 {
     const struct request *rq = &p->waiter->rq;
     if (waiter_is_taken(p->waiter)) {
@@ -352,7 +352,7 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
         struct waiting *who = waiters_first(k, type, &place);
         if (who == NULL && type != VALUE_NONE) mark_other_waiters(k, type);
         if (who == NULL || is_spoken_for(sh, k, &key)) return SERVED;
-        struct waiter_part *p = container_of(who, struct waiter_part, in);
+        struct waiter_entry *p = container_of(who, struct waiter_entry, in);
         enum served s = serve_next(sh, k, &key, p, place);
         if (s != SERVED) return s == DRAINED ? SERVED : s;
     }

@@ -159,7 +159,7 @@ struct garbage;
 struct engine;
 struct engines;
 struct log_listener;
-struct waiter_part;
+struct waiter_entry;
 struct script;
 struct serving;
 struct shard_tap;
@@ -212,7 +212,7 @@ struct shard {
     /* Called when a blocked client has been unregistered here. `reply` is its reply, in its
      * protocol, and must wait for commit_lsn. The buffer is borrowed. It is NULL if another thread
      * answers the client. */
-    void (*on_served)(struct shard *c, struct waiter_part *p, struct buf *reply);
+    void (*on_served)(struct shard *c, struct waiter_entry *p, struct buf *reply);
     struct shard_serving {
         /* Ready keys that are locked until their waiters can be served (serve.c). */
         struct serving *keys;
@@ -227,7 +227,7 @@ struct shard {
     struct cross *serves_cross;
     /* Runs and unregisters a blocked command that also changes a key on another shard. Both
      * shards are held. */
-    void (*on_apart)(struct shard *c, struct waiter_part *p);
+    void (*on_apart)(struct shard *c, struct waiter_entry *p);
     struct script *script; /* The shard's Lua state, created for the first script (shard/script). */
     const struct cmd_spec *const *by_opcode;
     uint32_t opcodes;

@@ -22,7 +22,7 @@ struct tx {
     bool dropped;
 };
 struct work {
-    const struct journal_part *parts;
+    const struct journal_share *parts;
     uint64_t *ends;
     struct member *members; /* Sorted by txid. */
     struct tx *txs;
@@ -60,7 +60,7 @@ static void lower(struct work *w, uint16_t log, uint64_t lsn)
 static void find_ranges(struct work *w, uint32_t logs, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++) {
-        const struct journal_part *p = &w->parts[i];
+        const struct journal_share *p = &w->parts[i];
         assert(p->log < logs);
         assert(p->lsn < w->ends[p->log]);
         bool same = i > 0 && w->parts[i - 1].log == p->log;
@@ -93,7 +93,7 @@ static void drop_incomplete(struct work *w)
         uint64_t needed = 0;
         uint64_t present = 0;
         for (uint32_t m = 0; m < w->txs[t].count; m++) {
-            const struct journal_part *p = &w->parts[w->members[w->txs[t].first + m].part];
+            const struct journal_share *p = &w->parts[w->members[w->txs[t].first + m].part];
             needed |= p->shards_mask;
             present |= 1ull << p->log;
         }
@@ -106,13 +106,13 @@ static void spread(struct work *w)
     for (uint32_t next = 0; next < w->queued; next++) {
         const struct tx *t = &w->txs[w->queue[next]];
         for (uint32_t m = 0; m < t->count; m++) {
-            const struct journal_part *p = &w->parts[w->members[t->first + m].part];
+            const struct journal_share *p = &w->parts[w->members[t->first + m].part];
             lower(w, p->log, p->lsn);
         }
     }
 }
 
-enum rc journal_cut_greatest(uint64_t *ends, uint32_t logs, const struct journal_part *parts,
+enum rc journal_cut_greatest(uint64_t *ends, uint32_t logs, const struct journal_share *parts,
                              size_t count)
 {
     assert(logs <= SHARDS_MAX);

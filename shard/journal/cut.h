@@ -11,7 +11,7 @@
 #include "shard/base/rc.h"
 
 /* A part is the share of one cross-shard transaction that is stored in one log. */
-struct journal_part {
+struct journal_share {
     uint64_t txid;
     /* Where the part begins. Cutting the log here drops it and everything after it. */
     uint64_t lsn;
@@ -23,6 +23,6 @@ struct journal_part {
  * ends, grouped by log (in any order of logs) and sorted by LSN within a log. On RC_NOMEM the
  * ends are unchanged. */
 MUST_CHECK enum rc journal_cut_greatest(uint64_t *ends, uint32_t logs,
-                                        const struct journal_part *parts, size_t count);
+                                        const struct journal_share *parts, size_t count);
 
 #endif

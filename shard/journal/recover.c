@@ -19,7 +19,7 @@ bool journal_trusts_checkpoint;
 
 /* The parts (one log's share of a cross-shard transaction) found in one generation. */
 struct tally {
-    struct journal_part *parts;
+    struct journal_share *parts;
     size_t count, cap;
     uint64_t txid; /* The largest txid seen. */
     uint16_t log;
@@ -47,7 +47,7 @@ static bool note_part(void *ctx, const struct journal_record_raw *raw,
     if ((raw->flags & RECORD_TX) == 0) return true;
     if (raw->txid > t->txid) t->txid = raw->txid;
     if (!t->keeps) return true;
-    struct journal_part *last = t->count == 0 ? NULL : &t->parts[t->count - 1];
+    struct journal_share *last = t->count == 0 ? NULL : &t->parts[t->count - 1];
     bool same =
         last != NULL && last->log == t->log && last->lsn == group_at && last->txid == raw->txid;
     if (same) {
@@ -56,7 +56,7 @@ static bool note_part(void *ctx, const struct journal_record_raw *raw,
     }
     t->no_memory = !tally_room(t);
     if (t->no_memory) return false;
-    t->parts[t->count++] = (struct journal_part){
+    t->parts[t->count++] = (struct journal_share){
         .txid = raw->txid, .lsn = group_at, .shards_mask = raw->shards_mask, .log = t->log};
     return true;
 }

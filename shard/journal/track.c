@@ -28,7 +28,7 @@ struct tx {
     uint64_t needed, present;
 };
 struct parts { /* One log's parts of cross-shard transactions, sorted by LSN. */
-    struct journal_part *part;
+    struct journal_share *part;
     uint32_t count, cap;
 };
 struct journal_track {
@@ -44,7 +44,7 @@ struct journal_track {
     /* Number of transactions that some participating log has not reported yet. */
     uint32_t incomplete;
     bool is_stale; /* A computation was deferred, so `cut` may not be the greatest. */
-    struct journal_part *all;
+    struct journal_share *all;
     uint32_t all_cap;
 };
 
@@ -67,7 +67,7 @@ void journal_track_free(struct journal_track *t)
 {
     if (t == NULL) return;
     for (uint32_t l = 0; l < t->logs; l++)
-        mem_free(MEM_JOURNAL, t->parts[l].part, t->parts[l].cap * sizeof(struct journal_part));
+        mem_free(MEM_JOURNAL, t->parts[l].part, t->parts[l].cap * sizeof(struct journal_share));
     mem_free(MEM_JOURNAL, t->tx, t->tx_cap * sizeof *t->tx);
     mem_free(MEM_JOURNAL, t->all, t->all_cap * sizeof *t->all);
     (void)pthread_mutex_destroy(&t->mutex);
@@ -161,7 +161,7 @@ static void tx_remove(struct journal_track *t, struct tx *x)
     t->tx[hole] = (struct tx){.txid = 0};
 }
 
-static void parts_room(struct journal_part **part, uint32_t *cap, uint32_t count)
+static void parts_room(struct journal_share **part, uint32_t *cap, uint32_t count)
 {
     if (count <= *cap) return;
     uint32_t grown = *cap == 0 ? 64 : *cap;
@@ -173,7 +173,7 @@ static void parts_room(struct journal_part **part, uint32_t *cap, uint32_t count
 
 /* Records one log's part of a transaction. Returns true if all parts of that transaction are now
  * present. */
-static bool add_part(struct journal_track *t, const struct journal_part *p)
+static bool add_part(struct journal_track *t, const struct journal_share *p)
 {
     assert(p->txid != 0 && p->log < t->logs);
     struct parts *to = &t->parts[p->log];
@@ -273,7 +273,7 @@ static uint64_t publish_risen(struct journal_track *t, uint32_t log, const uint6
 }
 
 static uint64_t report(struct journal_track *t, uint32_t log, uint64_t end,
-                       const struct journal_part *part, uint32_t count, bool defers)
+                       const struct journal_share *part, uint32_t count, bool defers)
 {
     uint64_t before[SHARDS_MAX];
     bool whole = false;
@@ -342,7 +342,7 @@ void journal_tail_part(struct journal_tail *t, uint64_t txid, uint64_t shards_ma
     assert((shards_mask >> (t->track->logs - 1)) >> 1 == 0);
     assert(t->newest <= end && begin <= end);
     parts_room(&t->parts, &t->cap, t->count + 1);
-    t->parts[t->count++] = (struct journal_part){
+    t->parts[t->count++] = (struct journal_share){
         .txid = txid, .lsn = begin, .shards_mask = shards_mask, .log = (uint16_t)t->log};
     t->newest = end;
     t->unfinished = t->unsettled = true;

@@ -66,7 +66,7 @@ struct journal_tail {
     uint64_t known;  /* The durable cut, to be passed to journal_cut_known(). */
     uint64_t synced; /* The synced position last reported to the track. */
     /* This log's transaction parts that are appended but not yet reported to the shared tracker. */
-    struct journal_part *parts;
+    struct journal_share *parts;
     uint32_t count, cap;
 };
 /* Starts tracking a log that begins at `lsn`. Call it before any log of the track has logged a

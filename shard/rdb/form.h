@@ -48,17 +48,17 @@ void rdb_form_register(const struct rdb_form *form);
  * written as effects. */
 const struct rdb_form *rdb_form_of(const struct record *r);
 
-enum rdb_part {
-    RDB_PART_END,
-    RDB_PART_SIGNED,
-    RDB_PART_UNSIGNED,
-    RDB_PART_FLOAT,
-    RDB_PART_DOUBLE,
-    RDB_PART_TEXT
+enum rdb_field {
+    RDB_FIELD_END,
+    RDB_FIELD_SIGNED,
+    RDB_FIELD_UNSIGNED,
+    RDB_FIELD_FLOAT,
+    RDB_FIELD_DOUBLE,
+    RDB_FIELD_TEXT
 };
-/* Returns the kind of the next part. Every integer is RDB_PART_UNSIGNED, and damaged input is
- * RDB_PART_END. */
-enum rdb_part rdb_module_peek(struct rdb_in *in);
+/* Returns the kind of the next part. Every integer is RDB_FIELD_UNSIGNED, and damaged input is
+ * RDB_FIELD_END. */
+enum rdb_field rdb_module_peek(struct rdb_in *in);
 MUST_CHECK bool rdb_module_skip_part(struct rdb_in *in);
 
 /* These read the typed parts of a module's value. A part of another kind counts as damage. A text

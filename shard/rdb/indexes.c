@@ -53,7 +53,7 @@ struct reader {
 
 /* ---- Reading the parts of module data. */
 
-static bool comes(struct reader *r, enum rdb_part part)
+static bool comes(struct reader *r, enum rdb_field part)
 {
     r->lost = r->lost || rdb_module_peek(r->in) != part;
     return !r->lost;
@@ -62,14 +62,14 @@ static bool comes(struct reader *r, enum rdb_part part)
 static uint64_t number(struct reader *r)
 {
     uint64_t v = 0;
-    r->lost = !comes(r, RDB_PART_UNSIGNED) || !rdb_module_take_unsigned(r->in, &v);
+    r->lost = !comes(r, RDB_FIELD_UNSIGNED) || !rdb_module_take_unsigned(r->in, &v);
     return v;
 }
 
 static double real(struct reader *r)
 {
     double v = 0;
-    r->lost = !comes(r, RDB_PART_DOUBLE) || !rdb_module_take_double(r->in, &v);
+    r->lost = !comes(r, RDB_FIELD_DOUBLE) || !rdb_module_take_double(r->in, &v);
     return v;
 }
 
@@ -77,7 +77,7 @@ static double real(struct reader *r)
 static struct bytes text(struct reader *r)
 {
     struct bytes v = BYTES_LIT("");
-    r->lost = !comes(r, RDB_PART_TEXT) || !rdb_module_take_text(r->in, RDB_KEPT, &v);
+    r->lost = !comes(r, RDB_FIELD_TEXT) || !rdb_module_take_text(r->in, RDB_KEPT, &v);
     if (r->lost) return BYTES_LIT("");
     v.len -= v.len > 0 && v.data[v.len - 1] == 0;
     return v;
@@ -85,8 +85,8 @@ static struct bytes text(struct reader *r)
 
 static void pass_numbers(struct reader *r)
 {
-    for (enum rdb_part part;
-         !r->lost && (part = rdb_module_peek(r->in)) != RDB_PART_TEXT && part != RDB_PART_END;)
+    for (enum rdb_field part;
+         !r->lost && (part = rdb_module_peek(r->in)) != RDB_FIELD_TEXT && part != RDB_FIELD_END;)
         r->lost = !rdb_module_skip_part(r->in);
 }
 
@@ -182,7 +182,7 @@ static void read_graph_options(struct reader *r, struct words *options)
     uint64_t n[4] = {0};
     for (uint32_t i = 0; i < 3; i++)
         n[i] = number(r);
-    bool has_capacity = rdb_module_peek(r->in) == RDB_PART_UNSIGNED;
+    bool has_capacity = rdb_module_peek(r->in) == RDB_FIELD_UNSIGNED;
     if (has_capacity) n[3] = number(r);
     add_count(options, "M", n[has_capacity]);
     add_count(options, "EF_CONSTRUCTION", n[has_capacity + 1]);
@@ -348,7 +348,7 @@ static void read_dictionary(struct reader *r)
 
 static void read_all(struct reader *r, const char *what, void (*read_one)(struct reader *r))
 {
-    uint64_t left = rdb_module_peek(r->in) != RDB_PART_END ? number(r) : 0, len = 0;
+    uint64_t left = rdb_module_peek(r->in) != RDB_FIELD_END ? number(r) : 0, len = 0;
     size_t whole = 0;
     for (; left > 0 && !r->lost; left -= !r->lost) {
         whole = r->out->len;

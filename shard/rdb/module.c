@@ -36,7 +36,7 @@ const struct rdb_form *rdb_form_of(const struct record *r)
 
 void rdb_module_add_unsigned(struct buf *out, uint64_t v)
 {
-    buf_add_byte(out, RDB_PART_UNSIGNED);
+    buf_add_byte(out, RDB_FIELD_UNSIGNED);
     rdb_add_length(out, v);
 }
 
@@ -48,7 +48,7 @@ void rdb_module_add_signed(struct buf *out, int64_t v)
 
 void rdb_module_add_double(struct buf *out, double v)
 {
-    buf_add_byte(out, RDB_PART_DOUBLE);
+    buf_add_byte(out, RDB_FIELD_DOUBLE);
     buf_add(out, &v, sizeof v);
 }
 
@@ -59,7 +59,7 @@ void rdb_module_add_text(struct buf *out, struct bytes v)
         rdb_save_module_effect(out, v);
         return;
     }
-    buf_add_byte(out, RDB_PART_TEXT);
+    buf_add_byte(out, RDB_FIELD_TEXT);
     rdb_add_text(out, v);
 }
 
@@ -80,7 +80,7 @@ void rdb_module_add_own_text(struct buf *out, struct bytes v)
         rdb_module_add_text(out, v);
         return;
     }
-    buf_add_byte(out, RDB_PART_TEXT);
+    buf_add_byte(out, RDB_FIELD_TEXT);
     rdb_add_length(out, v.len);
     if (stretch.texts == stretch.wanted) {
         stretch.to = out->len;
@@ -91,7 +91,7 @@ void rdb_module_add_own_text(struct buf *out, struct bytes v)
 
 void rdb_save_module_effect(struct buf *out, struct bytes effect)
 {
-    buf_add_byte(out, RDB_PART_TEXT);
+    buf_add_byte(out, RDB_FIELD_TEXT);
     rdb_add_length(out, effect.len);
     buf_add_bytes(out, effect);
 }
@@ -103,7 +103,7 @@ void rdb_module_add_name(struct buf *out, const char *name, uint32_t version)
 
 void rdb_module_add_c_text(struct buf *out, struct bytes text)
 {
-    buf_add_byte(out, RDB_PART_TEXT);
+    buf_add_byte(out, RDB_FIELD_TEXT);
     rdb_add_length(out, text.len + 1);
     buf_add_bytes(out, text);
     buf_add_byte(out, 0);
@@ -111,7 +111,7 @@ void rdb_module_add_c_text(struct buf *out, struct bytes text)
 
 void rdb_save_module_end(struct buf *out)
 {
-    buf_add_byte(out, RDB_PART_END);
+    buf_add_byte(out, RDB_FIELD_END);
 }
 
 static bool save_piece(void *out, struct bytes effect)
@@ -171,29 +171,29 @@ static bool take_kind(struct rdb_in *in, uint64_t wanted)
 {
     uint64_t kind, at = rdb_offset(in);
     if (!rdb_take_length(in, &kind)) return false;
-    return kind == wanted || (kind == RDB_PART_SIGNED && wanted == RDB_PART_UNSIGNED) ||
+    return kind == wanted || (kind == RDB_FIELD_SIGNED && wanted == RDB_FIELD_UNSIGNED) ||
            rdb_fail_at(in, at, RC_CORRUPT, "data of a module is damaged");
 }
 
-enum rdb_part rdb_module_peek(struct rdb_in *in)
+enum rdb_field rdb_module_peek(struct rdb_in *in)
 {
-    if (!rdb_need(in, 1) || *in->at > RDB_PART_TEXT) return RDB_PART_END;
-    return *in->at == RDB_PART_SIGNED ? RDB_PART_UNSIGNED : (enum rdb_part) * in->at;
+    if (!rdb_need(in, 1) || *in->at > RDB_FIELD_TEXT) return RDB_FIELD_END;
+    return *in->at == RDB_FIELD_SIGNED ? RDB_FIELD_UNSIGNED : (enum rdb_field) * in->at;
 }
 
 bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out)
 {
-    return take_kind(in, RDB_PART_UNSIGNED) && rdb_take_length(in, out);
+    return take_kind(in, RDB_FIELD_UNSIGNED) && rdb_take_length(in, out);
 }
 
 bool rdb_module_take_double(struct rdb_in *in, double *out)
 {
-    return take_kind(in, RDB_PART_DOUBLE) && rdb_take_double(in, out);
+    return take_kind(in, RDB_FIELD_DOUBLE) && rdb_take_double(in, out);
 }
 
 bool rdb_module_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out)
 {
-    return take_kind(in, RDB_PART_TEXT) && rdb_take_text(in, place, out);
+    return take_kind(in, RDB_FIELD_TEXT) && rdb_take_text(in, place, out);
 }
 
 static void spell(uint64_t id, char name_out[static NAME_LETTERS + 1])
@@ -265,8 +265,8 @@ static enum rc load_effects(struct rdb_in *in, struct engine_value *v)
         uint64_t kind;
         struct bytes effect;
         if (!rdb_take_length(in, &kind)) return in->rc;
-        if (kind == RDB_PART_END) return RC_OK;
-        if (kind != RDB_PART_TEXT || !rdb_take_text(in, RDB_PASSING, &effect)) return RC_CORRUPT;
+        if (kind == RDB_FIELD_END) return RC_OK;
+        if (kind != RDB_FIELD_TEXT || !rdb_take_text(in, RDB_PASSING, &effect)) return RC_CORRUPT;
         enum rc rc = engine_value_apply(v, effect);
         if (rc != RC_OK) return rc;
     }
@@ -275,7 +275,7 @@ static enum rc load_effects(struct rdb_in *in, struct engine_value *v)
 static enum rc load_form(struct rdb_in *in, const struct rdb_form *form, struct rdb_loading l)
 {
     int64_t before = mem_thread_data_bytes();
-    bool whole = form->load(in, l) && (form->module == NULL || take_kind(in, RDB_PART_END));
+    bool whole = form->load(in, l) && (form->module == NULL || take_kind(in, RDB_FIELD_END));
     engine_value_recount(l.value, before);
     return whole ? RC_OK : RC_CORRUPT;
 }
@@ -299,7 +299,7 @@ bool rdb_load_module(struct rdb_in *in, struct bytes key, int64_t expire_ms, str
     struct reader r = {.type = NULL};
     if (!take_reader(in, &r)) return false;
     if (r.type != NULL) return load_value(in, r, key, expire_ms, out);
-    return (r.form->load_record(in, key, expire_ms, out) && take_kind(in, RDB_PART_END)) ||
+    return (r.form->load_record(in, key, expire_ms, out) && take_kind(in, RDB_FIELD_END)) ||
            rdb_fail(in, RC_CORRUPT, "a value of the module type %s is damaged", r.form->module);
 }
 
@@ -317,14 +317,14 @@ static bool skip_part(struct rdb_in *in, uint64_t kind)
 {
     uint64_t unused;
     switch (kind) {
-    case RDB_PART_SIGNED:
-    case RDB_PART_UNSIGNED:
+    case RDB_FIELD_SIGNED:
+    case RDB_FIELD_UNSIGNED:
         return rdb_take_length(in, &unused);
-    case RDB_PART_FLOAT:
+    case RDB_FIELD_FLOAT:
         return rdb_skip(in, 4);
-    case RDB_PART_DOUBLE:
+    case RDB_FIELD_DOUBLE:
         return rdb_skip(in, 8);
-    case RDB_PART_TEXT:
+    case RDB_FIELD_TEXT:
         return rdb_skip_text(in);
     default:
         return rdb_fail(in, RC_CORRUPT, "data of a module is damaged");
@@ -341,7 +341,7 @@ bool rdb_module_skip_parts(struct rdb_in *in)
 {
     for (uint64_t kind;;) {
         if (!rdb_take_length(in, &kind)) return false;
-        if (kind == RDB_PART_END) return true;
+        if (kind == RDB_FIELD_END) return true;
         if (!skip_part(in, kind)) return false;
     }
 }

@@ -26,7 +26,7 @@ static bool add_score(struct gctx *c, struct gidset *set, uint32_t id, double sc
     return !c->failed;
 }
 
-static bool read_part(struct fulltext *f, const struct gderived *d, struct part *part,
+static bool read_part(struct fulltext *f, const struct gderived *d, struct leaf *part,
                       struct gidset *out)
 {
     for (uint32_t base = part->ops->next(part, 0); base != NO_DOC;
@@ -70,8 +70,8 @@ static bool find_term(struct fulltext *f, const struct gderived *d, const struct
     const struct gid *shared = gidset_find(&f->shared, d->on.key);
     count_term(f, d, &term, &counts, &scorer);
     if (shared != NULL) count_term(f, shared->item, &term, &counts, &scorer);
-    struct part *part =
-        f->c->failed ? NULL : text_part(d->text, &term, buf_bytes(&counts), &scorer);
+    struct leaf *part =
+        f->c->failed ? NULL : text_leaf(d->text, &term, buf_bytes(&counts), &scorer);
     if (part != NULL) {
         for (uint64_t bytes = 0; gctx_work(f->c, STEP_WORK) && part_prepare(part, &bytes);)
             continue;

@@ -32,7 +32,7 @@ struct result {
     struct bytes *argv; /* Copies of the arguments. */
     uint32_t argc;
     struct aggregate a;
-    struct kept_parts parts; /* The shards' answers, into which the rows' texts point. */
+    struct kept_answers parts; /* The shards' answers, into which the rows' texts point. */
     struct buf why;
     struct fused *fused; /* The hits of FT.HYBRID, or NULL for FT.AGGREGATE. */
     uint32_t page;       /* The number of rows in the reply that is being made. */
@@ -50,7 +50,7 @@ struct result {
 static void result_free(struct result *s)
 {
     buf_free(&s->why);
-    kept_parts_free(&s->parts);
+    kept_answers_free(&s->parts);
     if (s->fused != NULL) hits_free(&s->fused->hits);
     if (s->fused != NULL && s->fused->hybrid != NULL) hybrid_free(s->fused->hybrid);
     arena_free(&s->arena);
@@ -317,8 +317,8 @@ static void write_long_page(void *page)
     write_page(p, &p->reply);
     guard_empty(&p->arena);
     if (s->a.with_cursor || s->fused != NULL) return;
-    kept_parts_discard(&s->parts);
-    kept_parts_free(&s->parts);
+    kept_answers_discard(&s->parts);
+    kept_answers_free(&s->parts);
     guard_empty(&s->arena);
 }
 
@@ -780,7 +780,7 @@ static void join_rows(struct call *c, void *arg, const struct bytes *parts, uint
     guard_set_timeout(&s->guard, s->a.find.timeout_ms);
     /* The answers are freed when this function returns, so work that goes on later needs copies. */
     bool in_slices = may_take_long(&s->a);
-    kept_parts_free(&s->parts);
+    kept_answers_free(&s->parts);
     s->parts = keep_parts(part, count, in_slices || s->a.with_cursor || s->a.loads_late, &s->arena);
     paced_call(c, in_slices || s->parts.are_long, run, ran, s);
 }

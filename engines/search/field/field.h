@@ -30,7 +30,7 @@ bool tags_split(struct bytes *rest, char separator, struct bytes *tag);
 enum tags_how { TAGS_EXACT, TAGS_PREFIX, TAGS_SUFFIX, TAGS_INFIX, TAGS_WILDCARD };
 /* Returns a query node that matches a tag or a tag pattern. Tags may be added and removed while the
  * node exists. */
-struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag);
+struct leaf *tags_leaf(struct tags *t, enum tags_how how, struct bytes tag);
 /* Visits the tags from `from` on in the order of their bytes, until `each` returns false. */
 void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, struct bytes tag),
                void *ctx);
@@ -67,7 +67,7 @@ struct range {
     double min, max;
     bool above_min, below_max; /* The bound itself is excluded. */
 };
-struct part *numbers_part(struct numbers *n, const struct range *r);
+struct leaf *numbers_leaf(struct numbers *n, const struct range *r);
 /* Describes a SORTBY with a LIMIT: only the first `keep` documents, ordered by this field's value,
  * are wanted. */
 struct numbers_wanted {
@@ -93,7 +93,7 @@ void places_put(struct places *p, uint32_t doc, double longitude, double latitud
 void places_add(struct places *p, uint32_t doc, double longitude,
                 double latitude); /* Adds another position to a document. */
 void places_remove(struct places *p, uint32_t doc);
-struct part *places_part(struct places *p, double longitude, double latitude, double radius_m);
+struct leaf *places_leaf(struct places *p, double longitude, double latitude, double radius_m);
 uint64_t places_bytes(const struct places *p);
 
 /* ---- shapes: one for each document, a POINT or a POLYGON in Well-Known Text */
@@ -110,7 +110,7 @@ void shapes_remove(struct shapes *s, uint32_t doc);
 /* Returns a query node for the documents whose shape has that relation to `wkt`, or NULL with
  * *error_out set. */
 /* The node sets *too_costly if a window takes too much work. The query must then fail. */
-struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
+struct leaf *shapes_leaf(struct shapes *s, enum shape_relation relation, struct bytes wkt,
                          bool *too_costly, const char **error_out);
 uint64_t shapes_bytes(const struct shapes *s);
 

@@ -177,8 +177,8 @@ uint64_t numbers_bytes(const struct numbers *n)
 
 /* ---- Numeric range queries */
 
-struct numbers_part {
-    struct part part;
+struct numbers_leaf {
+    struct leaf part;
     const struct column *column;
     double min, max; /* The range includes both bounds. */
 };
@@ -209,9 +209,9 @@ static uint64_t in_range(const double *values, double min, double max)
     return bits[0] | bits[1];
 }
 
-static void numbers_look(struct part *part, struct doc_window *w)
+static void numbers_look(struct leaf *part, struct doc_window *w)
 {
-    const struct numbers_part *q = (const struct numbers_part *)part;
+    const struct numbers_leaf *q = (const struct numbers_leaf *)part;
     const struct page *p = page_at(q->column, w->base);
     if (!may_have(p, q->min, q->max)) return;
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
@@ -225,16 +225,16 @@ static void numbers_look(struct part *part, struct doc_window *w)
     }
 }
 
-static uint32_t numbers_next(struct part *part, uint32_t base)
+static uint32_t numbers_next(struct leaf *part, uint32_t base)
 {
-    const struct numbers_part *q = (const struct numbers_part *)part;
+    const struct numbers_leaf *q = (const struct numbers_leaf *)part;
     return next_page(q->column, base, q->min, q->max);
 }
 
 /* The estimate assumes that a page's values are spread evenly between its bounds. */
-static uint64_t numbers_estimate(const struct part *part)
+static uint64_t numbers_estimate(const struct leaf *part)
 {
-    const struct numbers_part *q = (const struct numbers_part *)part;
+    const struct numbers_leaf *q = (const struct numbers_leaf *)part;
     double sum = 0;
     for (uint32_t i = 0; i < q->column->cap; i++) {
         const struct page *p = q->column->pages[i];
@@ -246,18 +246,18 @@ static uint64_t numbers_estimate(const struct part *part)
     return (uint64_t)sum + 1;
 }
 
-static void numbers_part_free(struct part *part)
+static void numbers_leaf_free(struct leaf *part)
 {
-    mem_free(MEM_ENGINE, part, sizeof(struct numbers_part));
+    mem_free(MEM_ENGINE, part, sizeof(struct numbers_leaf));
 }
 
-struct part *numbers_part(struct numbers *n, const struct range *r)
+struct leaf *numbers_leaf(struct numbers *n, const struct range *r)
 {
     static const struct part_ops ops = {.look = numbers_look,
                                         .next = numbers_next,
                                         .estimate = numbers_estimate,
-                                        .free = numbers_part_free};
-    struct numbers_part *q = mem_alloc(MEM_ENGINE, sizeof *q);
+                                        .free = numbers_leaf_free};
+    struct numbers_leaf *q = mem_alloc(MEM_ENGINE, sizeof *q);
     q->part.ops = &ops;
     q->column = &n->column;
     q->min = r->above_min ? nextafter(r->min, INFINITY) : r->min;
@@ -364,8 +364,8 @@ uint64_t places_bytes(const struct places *p)
 
 /* A search in a circle. Its band of latitudes selects the candidates, and their distance
  * decides. */
-struct places_part {
-    struct part part;
+struct places_leaf {
+    struct leaf part;
     const struct places *places;
     struct geo_area area;
     double south, north;
@@ -375,9 +375,9 @@ struct places_part {
  * narrow. */
 #define METERS_PER_DEGREE 111000.0
 
-static void places_look(struct part *part, struct doc_window *w)
+static void places_look(struct leaf *part, struct doc_window *w)
 {
-    const struct places_part *q = (const struct places_part *)part;
+    const struct places_leaf *q = (const struct places_leaf *)part;
     const struct page *lat = page_at(&q->places->latitude, w->base);
     const struct page *lon = page_at(&q->places->longitude, w->base);
     double distance;
@@ -396,15 +396,15 @@ static void places_look(struct part *part, struct doc_window *w)
     }
 }
 
-static uint32_t places_next(struct part *part, uint32_t base)
+static uint32_t places_next(struct leaf *part, uint32_t base)
 {
-    const struct places_part *q = (const struct places_part *)part;
+    const struct places_leaf *q = (const struct places_leaf *)part;
     return next_page(&q->places->latitude, base, q->south, q->north);
 }
 
-static uint64_t places_estimate(const struct part *part)
+static uint64_t places_estimate(const struct leaf *part)
 {
-    const struct places_part *q = (const struct places_part *)part;
+    const struct places_leaf *q = (const struct places_leaf *)part;
     uint64_t sum = 1;
     for (uint32_t i = 0; i < q->places->latitude.cap; i++) {
         const struct page *p = q->places->latitude.pages[i];
@@ -413,20 +413,20 @@ static uint64_t places_estimate(const struct part *part)
     return sum;
 }
 
-static void places_part_free(struct part *part)
+static void places_leaf_free(struct leaf *part)
 {
-    mem_free(MEM_ENGINE, part, sizeof(struct places_part));
+    mem_free(MEM_ENGINE, part, sizeof(struct places_leaf));
 }
 
-struct part *places_part(struct places *p, double longitude, double latitude, double radius_m)
+struct leaf *places_leaf(struct places *p, double longitude, double latitude, double radius_m)
 {
     static const struct part_ops ops = {.look = places_look,
                                         .next = places_next,
                                         .estimate = places_estimate,
-                                        .free = places_part_free};
-    struct places_part *q = mem_alloc(MEM_ENGINE, sizeof *q);
+                                        .free = places_leaf_free};
+    struct places_leaf *q = mem_alloc(MEM_ENGINE, sizeof *q);
     double degrees = radius_m / METERS_PER_DEGREE;
-    *q = (struct places_part){
+    *q = (struct places_leaf){
         .part.ops = &ops,
         .places = p,
         .area = {.shape = GEO_CIRCLE, .center = {longitude, latitude}, .radius_m = radius_m},

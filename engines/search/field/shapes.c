@@ -96,17 +96,17 @@ uint64_t shapes_bytes(const struct shapes *s)
  * enough to test a full window of points against the largest polygon. */
 #define WINDOW_STEPS_MAX 17000000
 
-struct shapes_part {
-    struct part part;
+struct shapes_leaf {
+    struct leaf part;
     const struct shapes *shapes;
     enum shape_relation relation;
     struct shape *shape;
     bool *too_costly;
 };
 
-static void look(struct part *part, struct doc_window *w)
+static void look(struct leaf *part, struct doc_window *w)
 {
-    const struct shapes_part *q = (const struct shapes_part *)part;
+    const struct shapes_leaf *q = (const struct shapes_leaf *)part;
     const struct page *p = page_at(q->shapes, w->base);
     int64_t steps_left = WINDOW_STEPS_MAX;
     for (uint32_t i = 0; p != NULL && i < WINDOW_DOCS && !*q->too_costly; i++) {
@@ -117,31 +117,31 @@ static void look(struct part *part, struct doc_window *w)
     }
 }
 
-static uint32_t next(struct part *part, uint32_t base)
+static uint32_t next(struct leaf *part, uint32_t base)
 {
-    return next_page(((const struct shapes_part *)part)->shapes, base);
+    return next_page(((const struct shapes_leaf *)part)->shapes, base);
 }
 
 /* Reports all shapes as possible matches, so that an AND evaluates this expensive node last. */
-static uint64_t estimate(const struct part *part)
+static uint64_t estimate(const struct leaf *part)
 {
-    return ((const struct shapes_part *)part)->shapes->count;
+    return ((const struct shapes_leaf *)part)->shapes->count;
 }
 
-static void part_free(struct part *part)
+static void part_free(struct leaf *part)
 {
-    shape_free(((struct shapes_part *)part)->shape);
-    mem_free(MEM_ENGINE, part, sizeof(struct shapes_part));
+    shape_free(((struct shapes_leaf *)part)->shape);
+    mem_free(MEM_ENGINE, part, sizeof(struct shapes_leaf));
 }
 
-struct part *shapes_part(struct shapes *s, enum shape_relation relation, struct bytes wkt,
+struct leaf *shapes_leaf(struct shapes *s, enum shape_relation relation, struct bytes wkt,
                          bool *too_costly, const char **error_out)
 {
     static const struct part_ops ops = {
         .look = look, .next = next, .estimate = estimate, .free = part_free};
     struct shape *shape = shape_read(wkt, s->spherical, error_out);
     if (shape == NULL) return NULL;
-    struct shapes_part *q = mem_alloc(MEM_ENGINE, sizeof *q);
-    *q = (struct shapes_part){{&ops}, s, relation, shape, too_costly};
+    struct shapes_leaf *q = mem_alloc(MEM_ENGINE, sizeof *q);
+    *q = (struct shapes_leaf){{&ops}, s, relation, shape, too_costly};
     return &q->part;
 }

@@ -38,7 +38,7 @@ struct tags {
 };
 
 struct tags_pattern {
-    struct part part;
+    struct leaf part;
     struct tags_pattern *next;
     struct tags *tags;
     enum tags_how how;
@@ -253,15 +253,15 @@ uint64_t tags_bytes(const struct tags *t)
 
 /* ---- The query node for one tag */
 
-struct tag_part {
-    struct part part;
+struct tag_leaf {
+    struct leaf part;
     struct tags *tags;
     struct buf want;
     uint64_t changes; /* The value of tags->changes when `docs` was looked up. */
     const struct docset *docs;
 };
 
-static void find_docs(struct tag_part *p)
+static void find_docs(struct tag_leaf *p)
 {
     static const struct docset none;
     const struct tag *tag = find(p->tags, buf_bytes(&p->want));
@@ -271,41 +271,41 @@ static void find_docs(struct tag_part *p)
 
 /* Returns the tag's documents. The tag may have been added or removed between two windows, so it is
  * looked up again after any change. */
-static const struct docset *docs_of(const struct part *part)
+static const struct docset *docs_of(const struct leaf *part)
 {
-    struct tag_part *p = (struct tag_part *)(uintptr_t)part;
+    struct tag_leaf *p = (struct tag_leaf *)(uintptr_t)part;
     if (p->changes != p->tags->changes) find_docs(p);
     return p->docs;
 }
 
-static void tag_look(struct part *part, struct doc_window *w)
+static void tag_look(struct leaf *part, struct doc_window *w)
 {
     docset_look(docs_of(part), w);
 }
 
-static uint32_t tag_next(struct part *part, uint32_t base)
+static uint32_t tag_next(struct leaf *part, uint32_t base)
 {
     return docset_next(docs_of(part), base);
 }
 
-static uint64_t tag_estimate(const struct part *part)
+static uint64_t tag_estimate(const struct leaf *part)
 {
     return docs_of(part)->docs;
 }
 
-static void tag_free(struct part *part)
+static void tag_free(struct leaf *part)
 {
-    struct tag_part *p = (struct tag_part *)part;
+    struct tag_leaf *p = (struct tag_leaf *)part;
     buf_free(&p->want);
     mem_free(MEM_ENGINE, p, sizeof *p);
 }
 
-static struct part *tag_new(struct tags *t, struct bytes tag)
+static struct leaf *tag_new(struct tags *t, struct bytes tag)
 {
     static const struct part_ops ops = {
         .look = tag_look, .next = tag_next, .estimate = tag_estimate, .free = tag_free};
-    struct tag_part *p = mem_alloc(MEM_ENGINE, sizeof *p);
-    *p = (struct tag_part){.part.ops = &ops, .tags = t, .want.tag = MEM_ENGINE};
+    struct tag_leaf *p = mem_alloc(MEM_ENGINE, sizeof *p);
+    *p = (struct tag_leaf){.part.ops = &ops, .tags = t, .want.tag = MEM_ENGINE};
     buf_add_bytes(&p->want, tag);
     find_docs(p);
     return &p->part;
@@ -388,7 +388,7 @@ static bool gather_some(struct tags_pattern *p)
     return false;
 }
 
-static bool pattern_prepare(struct part *part, uint64_t *bytes)
+static bool pattern_prepare(struct leaf *part, uint64_t *bytes)
 {
     struct tags_pattern *p = (struct tags_pattern *)part;
     p->is_gathered = p->is_gathered || !gather_some(p);
@@ -397,32 +397,32 @@ static bool pattern_prepare(struct part *part, uint64_t *bytes)
     return !p->is_gathered;
 }
 
-static void pattern_look(struct part *part, struct doc_window *w)
+static void pattern_look(struct leaf *part, struct doc_window *w)
 {
     const struct tags_pattern *p = (const struct tags_pattern *)part;
     assert(p->is_gathered);
     gathered_look(&p->found, w);
 }
 
-static uint32_t pattern_next(struct part *part, uint32_t base)
+static uint32_t pattern_next(struct leaf *part, uint32_t base)
 {
     const struct tags_pattern *p = (const struct tags_pattern *)part;
     assert(p->is_gathered);
     return gathered_next(&p->found, base);
 }
 
-static uint64_t pattern_estimate(const struct part *part)
+static uint64_t pattern_estimate(const struct leaf *part)
 {
     return ((const struct tags_pattern *)part)->docs;
 }
 
 /* Rewinding needs no work: the collected set is kept up to date, and can be read at any window. */
-static void pattern_rewind(struct part *part)
+static void pattern_rewind(struct leaf *part)
 {
     (void)part;
 }
 
-static void pattern_free(struct part *part)
+static void pattern_free(struct leaf *part)
 {
     struct tags_pattern *p = (struct tags_pattern *)part, **link = &p->tags->patterns;
     while (*link != p)
@@ -434,7 +434,7 @@ static void pattern_free(struct part *part)
     mem_free(MEM_ENGINE, p, sizeof *p);
 }
 
-struct part *tags_part(struct tags *t, enum tags_how how, struct bytes tag)
+struct leaf *tags_leaf(struct tags *t, enum tags_how how, struct bytes tag)
 {
     static const struct part_ops ops = {.look = pattern_look,
                                         .next = pattern_next,

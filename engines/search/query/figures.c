@@ -63,7 +63,7 @@ void figures_watch(struct figures *f, uint32_t doc)
 void figures_write(const struct figures *f, struct buf *out)
 {
     for (const struct node_figures *one = f->v; one < f->v + f->count; one++) {
-        const struct part *part = one->node->is_prepared ? one->node->part : NULL;
+        const struct leaf *part = one->node->is_prepared ? one->node->part : NULL;
         write_u64(out, one->matches);
         write_u64(out, one->ns);
         write_u64(out, part != NULL ? part->ops->estimate(part) : 0);

@@ -232,7 +232,7 @@ struct asking {
     enum vector_metric metric; /* The metric of the distances. */
     struct order order;
     struct hits hits; /* The hits of the reply. */
-    struct kept_parts parts;
+    struct kept_answers parts;
     uint32_t loaded;      /* The number of hits whose fields have been requested. */
     struct loaded *loads; /* The shards' answers that hold those fields, newest first. */
     size_t loaded_bytes;  /* The size of those answers, which `memory` accounts for. */

@@ -13,14 +13,14 @@
 
 struct loaded {
     struct loaded *next;
-    struct kept_parts parts;
+    struct kept_answers parts;
 };
 
 static void free_loads(struct asking *a)
 {
     for (; a->loads != NULL; a->loads = a->loads->next, pace()) {
-        kept_parts_discard(&a->loads->parts);
-        kept_parts_free(&a->loads->parts);
+        kept_answers_discard(&a->loads->parts);
+        kept_answers_free(&a->loads->parts);
     }
     a->loaded = 0;
     a->loaded_bytes = 0;
@@ -32,7 +32,7 @@ void asking_free(struct asking *a)
     free_loads(a);
     if (a->hybrid != NULL) hybrid_free(a->hybrid);
     hits_free(&a->hits);
-    kept_parts_free(&a->parts);
+    kept_answers_free(&a->parts);
     arena_free(&a->arena);
     mem_free(MEM_EXEC, a, sizeof *a);
 }
@@ -262,7 +262,7 @@ static void write_long(void *long_reply)
     struct reply reply = {.out = &l->wire, .proto = l->proto};
     write_found(&(struct call){.reply = &reply}, l->asking, l->fields);
     paced_discard(l->asking->hits.v, l->asking->hits.cap * sizeof *l->asking->hits.v);
-    kept_parts_discard(&l->asking->parts);
+    kept_answers_discard(&l->asking->parts);
     free_loads(l->asking);
 }
 
@@ -552,7 +552,7 @@ static void join_find(struct call *c, void *arg, const struct bytes *parts, uint
         give_up(c, a);
         return;
     }
-    kept_parts_free(&a->parts);
+    kept_answers_free(&a->parts);
     a->parts = keep_parts(part, count, false, &a->arena);
     paced_call(c, a->parts.are_long, collect, collected, a);
 }

@@ -55,13 +55,13 @@ static void open_keys(struct match *m, struct node *n)
     }
 }
 
-/* ---- Opening the query: each leaf gets an iterator (struct part), or becomes NODE_NONE if it
+/* ---- Opening the query: each leaf gets an iterator (struct leaf), or becomes NODE_NONE if it
  * cannot match */
 
 static bool open_shape(struct match *m, struct node *n, uint32_t at, struct buf *why)
 {
     const char *error;
-    n->part = shapes_part(m->ix->stores[at].shapes, n->relation, n->text, &m->too_costly, &error);
+    n->part = shapes_leaf(m->ix->stores[at].shapes, n->relation, n->text, &m->too_costly, &error);
     if (n->part == NULL) buf_addf(why, "Error querying geoshape index: %s", error);
     return n->part != NULL;
 }
@@ -76,17 +76,17 @@ bool match__open_leaf(struct match *m, struct node *n, struct buf *why)
         if (ix->text != NULL && n->term.fields != 0) {
             struct text_scorer scorer = m->scorer;
             scorer.weight = n->weight;
-            n->part = text_part(ix->text, &n->term, m->word_counts[n->number], &scorer);
+            n->part = text_leaf(ix->text, &n->term, m->word_counts[n->number], &scorer);
         }
     } else if (n->kind == NODE_TAG) {
         const struct field *f = field_of(m, name, FIELD_TAG, &at);
-        if (f != NULL) n->part = tags_part(ix->stores[at].tags, n->how, n->text);
+        if (f != NULL) n->part = tags_leaf(ix->stores[at].tags, n->how, n->text);
     } else if (n->kind == NODE_RANGE) {
         if (field_of(m, name, FIELD_NUMERIC, &at) != NULL)
-            n->part = numbers_part(ix->stores[at].numbers, &n->range);
+            n->part = numbers_leaf(ix->stores[at].numbers, &n->range);
     } else if (n->kind == NODE_PLACE) {
         if (field_of(m, name, FIELD_GEO, &at) != NULL)
-            n->part = places_part(ix->stores[at].places, n->longitude, n->latitude, n->radius_m);
+            n->part = places_leaf(ix->stores[at].places, n->longitude, n->latitude, n->radius_m);
     } else if (n->kind == NODE_SHAPE) {
         if (field_of(m, name, FIELD_SHAPE, &at) != NULL && !open_shape(m, n, at, why)) return false;
     } else if (n->kind == NODE_NEAR) {

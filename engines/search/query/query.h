@@ -61,7 +61,7 @@ struct node {
     uint32_t yield;  /* The number of score_as among the named distances, from 1. */
     uint32_t number; /* For WORD and NEAR: its number among the nodes of its kind, from 0. */
     /* The remaining fields belong to match.c, which runs the query. */
-    struct part *part;
+    struct leaf *part;
     bool is_prepared;
     struct near *near;
     struct docset *docs;

@@ -245,7 +245,7 @@ static bool load_member(struct rdb_in *in, struct buf *member)
     buf_add(member, &weight, sizeof weight);
     buf_add(member, text.data, text.len - (text.len > 0));
     /* Encoding version 2 adds a document count, which is meaningless for suggestions. Skip it. */
-    return rdb_module_peek(in) != RDB_PART_UNSIGNED || rdb_module_skip_part(in);
+    return rdb_module_peek(in) != RDB_FIELD_UNSIGNED || rdb_module_skip_part(in);
 }
 
 static bool load_suggestions(struct rdb_in *in, struct bytes key, int64_t expire_ms,

@@ -95,7 +95,7 @@ struct source {
 
 struct merging {
     struct arena arena;
-    struct kept_parts parts;
+    struct kept_answers parts;
     struct buf wire;
     uint8_t proto;
 };
@@ -157,7 +157,7 @@ static void send_merged(struct call *c, void *merging)
 {
     struct merging *m = merging;
     reply_take(c->reply, &m->wire);
-    kept_parts_free(&m->parts);
+    kept_answers_free(&m->parts);
     arena_free(&m->arena);
     mem_free(MEM_EXEC, m, sizeof *m);
 }

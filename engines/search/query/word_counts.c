@@ -207,7 +207,7 @@ void match_give_up(struct match_counts *c, const struct query *q)
 struct joining {
     struct arena arena;
     const struct query *query;
-    struct kept_parts parts;
+    struct kept_answers parts;
     struct buf sum;
     match_counted *then;
     void *arg;
@@ -262,7 +262,7 @@ static void added_up(struct call *c, void *joining)
     struct joining *j = joining;
     j->then(c, j->arg, buf_bytes(&j->sum));
     buf_free(&j->sum);
-    kept_parts_free(&j->parts);
+    kept_answers_free(&j->parts);
     arena_free(&j->arena);
     mem_free(MEM_EXEC, j, sizeof *j);
 }

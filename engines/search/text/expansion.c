@@ -18,7 +18,7 @@
 enum stage { UNOPENED, NARROW, GATHERING, GATHERED };
 
 struct expansion {
-    struct part part;
+    struct leaf part;
     /* Links the text index's list of expansions, unless the stage is UNOPENED. */
     struct expansion *next;
     struct text *text;
@@ -165,7 +165,7 @@ static void open_expansion(struct expansion *x)
     t->expansions = x;
 }
 
-static bool prepare(struct part *p, uint64_t *bytes)
+static bool prepare(struct leaf *p, uint64_t *bytes)
 {
     struct expansion *x = container_of(p, struct expansion, part);
     if (x->stage == UNOPENED) open_expansion(x);
@@ -203,7 +203,7 @@ void text__report_expansions(struct text *t, struct term *word, const struct pos
 
 /* ---- Windows */
 
-static void look(struct part *p, struct doc_window *w)
+static void look(struct leaf *p, struct doc_window *w)
 {
     struct expansion *x = container_of(p, struct expansion, part);
     assert(x->stage == NARROW || x->stage == GATHERED);
@@ -213,7 +213,7 @@ static void look(struct part *p, struct doc_window *w)
     text__only_live(x->text, w);
 }
 
-static uint32_t next(struct part *p, uint32_t base)
+static uint32_t next(struct leaf *p, uint32_t base)
 {
     struct expansion *x = container_of(p, struct expansion, part);
     assert(x->stage == NARROW || x->stage == GATHERED);
@@ -223,7 +223,7 @@ static uint32_t next(struct part *p, uint32_t base)
 
 /* A wide pattern has no upper bound: its documents are already scored, so pruning would save
  * nothing. */
-static void bound(struct part *p, uint32_t base, double *most)
+static void bound(struct leaf *p, uint32_t base, double *most)
 {
     struct expansion *x = container_of(p, struct expansion, part);
     for (uint32_t i = 0; x->stage == GATHERED && i < WINDOW_WORDS; i++)
@@ -232,7 +232,7 @@ static void bound(struct part *p, uint32_t base, double *most)
         text__bound(x->text, &x->legs[i], &x->worth, base, most);
 }
 
-static void spans(struct part *p, struct spans *out)
+static void spans(struct leaf *p, struct spans *out)
 {
     const struct expansion *x = container_of(p, struct expansion, part);
     assert(x->term.keeps_places);
@@ -248,7 +248,7 @@ static void spans(struct part *p, struct spans *out)
     }
 }
 
-static void rewind_legs(struct part *p)
+static void rewind_legs(struct leaf *p)
 {
     struct expansion *x = container_of(p, struct expansion, part);
     text__close(x->text);
@@ -256,12 +256,12 @@ static void rewind_legs(struct part *p)
         x->legs[i].block = x->legs[i].next = 0;
 }
 
-static uint64_t estimate(const struct part *p)
+static uint64_t estimate(const struct leaf *p)
 {
     return ((const struct expansion *)p)->postings;
 }
 
-static void free_expansion(struct part *p)
+static void free_expansion(struct leaf *p)
 {
     struct expansion *x = container_of(p, struct expansion, part), **link = &x->text->expansions;
     while (*link != NULL && *link != x)
@@ -278,7 +278,7 @@ static void free_expansion(struct part *p)
     mem_free(MEM_EXEC, x, sizeof *x);
 }
 
-struct part *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
+struct leaf *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
                              const struct worth *worth)
 {
     static const struct part_ops ops = {.look = look,

@@ -30,7 +30,7 @@ struct slot {
     uint32_t places_count, places_cap, next;
 };
 struct phrase {
-    struct part part;
+    struct leaf part;
     struct text *text;
     struct worth worth;
     int32_t slop;
@@ -250,7 +250,7 @@ static COLD void resume(struct phrase *p, struct doc_window *w, struct verdicts 
     }
 }
 
-static void phrase_look(struct part *part, struct doc_window *w)
+static void phrase_look(struct leaf *part, struct doc_window *w)
 {
     struct phrase *p = container_of(part, struct phrase, part);
     for (uint32_t k = 0; k < p->count; k++) {
@@ -270,7 +270,7 @@ static void phrase_look(struct part *part, struct doc_window *w)
         judge(p, w, w->scores != NULL);
 }
 
-static void phrase_spans(struct part *part, struct spans *out)
+static void phrase_spans(struct leaf *part, struct spans *out)
 {
     struct phrase *p = container_of(part, struct phrase, part);
     const struct slot *first = &p->slots[0];
@@ -281,7 +281,7 @@ static void phrase_spans(struct part *part, struct spans *out)
             out->add(out, doc, first->places[first->next - 1], p->count);
 }
 
-static void phrase_bound(struct part *part, uint32_t base, double *most)
+static void phrase_bound(struct leaf *part, uint32_t base, double *most)
 {
     struct phrase *p = container_of(part, struct phrase, part);
     for (struct slot *s = p->slots; s < p->slots + p->count; s++)
@@ -299,7 +299,7 @@ static uint32_t slot_next(struct slot *s, uint32_t base)
     return least;
 }
 
-static uint32_t phrase_next(struct part *part, uint32_t base)
+static uint32_t phrase_next(struct leaf *part, uint32_t base)
 {
     struct phrase *p = container_of(part, struct phrase, part);
     for (uint32_t agreed = 0, k = 0; agreed < p->count; k = (k + 1) % p->count) {
@@ -312,7 +312,7 @@ static uint32_t phrase_next(struct part *part, uint32_t base)
     return base;
 }
 
-static uint64_t phrase_estimate(const struct part *part)
+static uint64_t phrase_estimate(const struct leaf *part)
 {
     const struct phrase *p = (const void *)part; /* The part is the struct's first member. */
     uint64_t least = UINT64_MAX;
@@ -333,7 +333,7 @@ static void slot_free(struct slot *s)
     mem_free(MEM_ENGINE, s->places, s->places_cap * sizeof *s->places);
 }
 
-static void phrase_free(struct part *part)
+static void phrase_free(struct leaf *part)
 {
     struct phrase *p = container_of(part, struct phrase, part);
     for (uint32_t k = 0; k < p->count; k++)
@@ -390,7 +390,7 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
                             s->count * sizeof *s->readers);
 }
 
-struct part *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
+struct leaf *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
                           struct counts *counts, const struct worth *worth)
 {
     static const struct part_ops ops = {.look = phrase_look,

@@ -140,7 +140,7 @@ struct text_scorer {
     uint64_t words; /* The total number of words in those documents. */
     double weight;  /* The weight of this part of the query. */
 };
-/* Call this before counting a term. For a pattern it writes a marker, by which text_part() also
+/* Call this before counting a term. For a pattern it writes a marker, by which text_leaf() also
  * finds matching words that were added after the count. */
 void text_mark_counts(struct text *t, const struct text_term *term, struct buf *out);
 /* Gives the number of documents that have text, and their total number of words, weighted by
@@ -149,7 +149,7 @@ void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out);
 /* Returns the query iterator for a term. Free it soon, since the posting lists that it reads cannot
  * be cleaned meanwhile. Documents may be added and removed between two windows. The term's text and
  * the counts must outlive it. Without counts, all words of a pattern get the same IDF. */
-struct part *text_part(struct text *t, const struct text_term *term, struct bytes counts,
+struct leaf *text_leaf(struct text *t, const struct text_term *term, struct bytes counts,
                        const struct text_scorer *scorer);
 
 #endif

@@ -244,7 +244,7 @@ struct leg text__leg(struct counts *counts, struct term *term);
 
 /* ---- expansion.c */
 
-struct part *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
+struct leaf *text__expansion(struct text *t, const struct text_term *q, const struct counts *counts,
                              const struct worth *worth);
 /* Notifies the patterns of running queries of a new posting, which has already been added to the
  * word and counted. */
@@ -252,7 +252,7 @@ void text__report_expansions(struct text *t, struct term *word, const struct pos
 
 /* ---- phrase.c */
 
-struct part *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
+struct leaf *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
                           struct counts *counts, const struct worth *worth);
 
 /* ---- saved.c */

@@ -133,9 +133,9 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->user = acl_user_name(c->session.user);
 }
 
-const struct worker_part acl_part = {.init = init,
-                                     .admit[ADMIT_RIGHTS] = is_allowed,
-                                     .admit_call[CALL_RIGHTS] = forbids_call,
-                                     .conn_opened = begin_session,
-                                     .conn_reset = begin_session,
-                                     .conn_describe = describe};
+const struct worker_module acl_module = {.init = init,
+                                         .admit[ADMIT_RIGHTS] = is_allowed,
+                                         .admit_call[CALL_RIGHTS] = forbids_call,
+                                         .conn_opened = begin_session,
+                                         .conn_reset = begin_session,
+                                         .conn_describe = describe};

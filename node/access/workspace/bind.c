@@ -21,7 +21,7 @@ static _Thread_local char refusal[256];
 
 struct bytes workspace_scope(const struct conn *c)
 {
-    const struct binding *b = c != NULL ? c->part[CONN_PART(workspace)] : NULL;
+    const struct binding *b = c != NULL ? c->module[CONN_MODULE(workspace)] : NULL;
     return b != NULL ? scope_bytes(&b->scope) : BYTES_LIT("");
 }
 
@@ -48,7 +48,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
         c->flags & (CONN_PEER | CONN_UNIX) ? NULL : workspace_find(&c->worker->shard, scope);
     if (ws != NULL && has_too_many(ws))
         return "ERR max number of clients reached: this workspace has half of maxclients";
-    struct binding *b = c->part[CONN_PART(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
+    struct binding *b = c->module[CONN_MODULE(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
     b->is_counted = ws != NULL;
     if (ws != NULL) ws->totals->connections++;
     b->scope = scope_copy(scope);
@@ -221,7 +221,7 @@ static void close_if_orphaned(struct conn *c, void *shard)
 
 static void cron(struct worker *w, int64_t now_ms)
 {
-    struct workspace_worker *p = part_state(w, workspace);
+    struct workspace_worker *p = module_state(w, workspace);
     (void)now_ms;
     if (!workspaces_sweep(&w->shard)) return;
     worker_each_conn(w, close_if_orphaned, &w->shard);
@@ -229,7 +229,7 @@ static void cron(struct worker *w, int64_t now_ms)
     task_wake(&w->shard.reactor.tasks, &p->purge);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool init(void)
 {
@@ -241,7 +241,7 @@ static bool init(void)
 
 static bool open_part(struct worker *w)
 {
-    struct workspace_worker *p = part_state(w, workspace);
+    struct workspace_worker *p = module_state(w, workspace);
     *p = (struct workspace_worker){
         .purge = {.run = purge_slice, .name = "dropped workspaces"},
         .shard = &w->shard,
@@ -259,21 +259,21 @@ static void conn_closed(struct conn *c)
     if (ws != NULL && workspace__binding(c)->is_counted) ws->totals->connections--;
     workspace__stop_waiting(c);
     workspace__flush_closed(c);
-    mem_free(MEM_CONN, c->part[CONN_PART(workspace)], sizeof(struct binding));
-    c->part[CONN_PART(workspace)] = NULL;
+    mem_free(MEM_CONN, c->module[CONN_MODULE(workspace)], sizeof(struct binding));
+    c->module[CONN_MODULE(workspace)] = NULL;
 }
 
 static void close_part(struct worker *w)
 {
-    buf_free(&((struct workspace_worker *)part_state(w, workspace))->waiting);
+    buf_free(&((struct workspace_worker *)module_state(w, workspace))->waiting);
 }
 
-const struct worker_part workspace_part = {.close = close_part,
-                                           .state_bytes = sizeof(struct workspace_worker),
-                                           .open = open_part,
-                                           .cron = cron,
-                                           .conn_closed = conn_closed,
-                                           .init = init,
-                                           .admit[ADMIT_ADD_ID] = workspace__add_id,
-                                           .admit[ADMIT_WORKSPACE] = admit,
-                                           .admit[ADMIT_SLICES] = workspace__flush_in_slices};
+const struct worker_module workspace_module = {.close = close_part,
+                                               .state_bytes = sizeof(struct workspace_worker),
+                                               .open = open_part,
+                                               .cron = cron,
+                                               .conn_closed = conn_closed,
+                                               .init = init,
+                                               .admit[ADMIT_ADD_ID] = workspace__add_id,
+                                               .admit[ADMIT_WORKSPACE] = admit,
+                                               .admit[ADMIT_SLICES] = workspace__flush_in_slices};

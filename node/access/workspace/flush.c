@@ -25,7 +25,7 @@ void workspace__flush_closed(struct conn *c)
 
 static void poll_soon(struct worker *w)
 {
-    struct workspace_worker *own = part_state(w, workspace);
+    struct workspace_worker *own = module_state(w, workspace);
     if (!timer_armed(&own->poll)) reactor_arm(&w->shard.reactor, &own->poll, POLL_MS);
 }
 

@@ -262,7 +262,7 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
         b->pass = r->turns;
         return true;
     }
-    struct workspace_worker *own = part_state(w, workspace);
+    struct workspace_worker *own = module_state(w, workspace);
     conn_postpone(c, WAIT_ORDER);
     if (!b->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
     b->waits_for_turn = true;
@@ -318,7 +318,7 @@ void workspace__on_turn_timer(struct timer *t)
 void workspace__stop_waiting(struct conn *c)
 {
     size_t count;
-    struct conn **waiting = waiting_of(part_state(c->worker, workspace), &count);
+    struct conn **waiting = waiting_of(module_state(c->worker, workspace), &count);
     for (size_t i = 0; i < count && workspace__binding(c)->waits_for_turn; i++)
         if (waiting[i] == c) waiting[i] = NULL;
 }

@@ -10,7 +10,7 @@
 
 static inline bool workspace_is_bound(const struct conn *c)
 {
-    return c->part[CONN_PART(workspace)] != NULL;
+    return c->module[CONN_MODULE(workspace)] != NULL;
 }
 /* Returns the connection's prefix, which is empty if it is not bound. */
 struct bytes workspace_scope(const struct conn *c);

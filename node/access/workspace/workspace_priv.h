@@ -21,7 +21,7 @@ struct binding { /* The state of a connection that is bound to a workspace. */
 };
 static inline struct binding *workspace__binding(const struct conn *c)
 {
-    return c->part[CONN_PART(workspace)];
+    return c->module[CONN_MODULE(workspace)];
 }
 
 static inline uint64_t workspace__traffic(const struct conn *c)

@@ -31,9 +31,9 @@ static _Atomic uint32_t runners;
 
 struct across_conn *across__conn(struct conn *c)
 {
-    struct across_conn *own = c->part[CONN_PART(across)];
+    struct across_conn *own = c->module[CONN_MODULE(across)];
     if (own != NULL) return own;
-    own = c->part[CONN_PART(across)] = mem_zalloc(MEM_CONN, sizeof *own);
+    own = c->module[CONN_MODULE(across)] = mem_zalloc(MEM_CONN, sizeof *own);
     own->query.tag = MEM_CONN;
     return own;
 }
@@ -110,7 +110,7 @@ struct attempt *attempt__of_script(const struct shard *s)
 
 void attempt__wake(struct attempt *a)
 {
-    struct across_worker *aw = part_state(a->worker, across);
+    struct across_worker *aw = module_state(a->worker, across);
     if (timer_armed(&a->timer)) timer_cancel(a->worker->shard.reactor.timers, &a->timer);
     if (a->is_ready) return;
     a->is_ready = true;
@@ -126,7 +126,7 @@ static void on_timer(struct timer *t)
 
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
 {
-    struct runner *runner = take_runner(part_state(c->worker, across));
+    struct runner *runner = take_runner(module_state(c->worker, across));
     if (runner == NULL) return NULL;
     struct attempt *a = runner->attempt = mem_alloc(MEM_CONN, sizeof *a);
     const struct buf empty = {.tag = MEM_CONN};
@@ -136,14 +136,14 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     arena_init(&a->arena);
     a->memory.tenant = c->unread.tenant;
     (void)proxy__client(c);
-    part_use(PART_across);
+    module_use(MODULE_across);
     attempt__wake(across__conn(c)->attempt = a);
     return a;
 }
 
 static void end(struct attempt *a)
 {
-    struct across_worker *aw = part_state(a->worker, across);
+    struct across_worker *aw = module_state(a->worker, across);
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
     if (aw->spare_count < SPARE_RUNNERS_MAX && fiber_may_idle()) {
         a->runner->next = aw->spare;
@@ -220,11 +220,11 @@ void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, ui
     attempt__await(a, j);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static void go_on(struct worker *w)
 {
-    struct across_worker *aw = part_state(w, across);
+    struct across_worker *aw = module_state(w, across);
     for (struct attempt *a; (a = aw->ready) != NULL;) {
         aw->ready = a->next_ready;
         a->is_ready = false;
@@ -239,13 +239,13 @@ static void go_on(struct worker *w)
 
 static bool pending(const struct worker *w)
 {
-    return ((const struct across_worker *)part_state(w, across))->ready != NULL;
+    return ((const struct across_worker *)module_state(w, across))->ready != NULL;
 }
 
 /* The other nodes see their channels close, and recover what the attempt has left there. */
 void attempt__forget(struct conn *c)
 {
-    struct across_conn *own = c->part[CONN_PART(across)];
+    struct across_conn *own = c->module[CONN_MODULE(across)];
     if (own == NULL) return;
     struct attempt *a = own->attempt;
     for (const struct served *s = own->served; s < own->served + COUNT_OF(own->served); s++)
@@ -261,7 +261,7 @@ void attempt__forget(struct conn *c)
     }
     buf_free(&own->query);
     mem_free(MEM_CONN, own, sizeof *own);
-    c->part[CONN_PART(across)] = NULL;
+    c->module[CONN_MODULE(across)] = NULL;
 }
 
 static bool conn_may_move(struct conn *c)
@@ -271,14 +271,14 @@ static bool conn_may_move(struct conn *c)
 
 static void describe(const struct conn *c, struct conn_traits *t)
 {
-    const struct across_conn *own = c->part[CONN_PART(across)];
+    const struct across_conn *own = c->module[CONN_MODULE(across)];
     t->runs_elsewhere |= own != NULL && own->attempt != NULL;
     t->blocks_elsewhere |= own != NULL && own->attempt != NULL && own->attempt->is_blocking;
 }
 
 static void close_part(struct worker *w)
 {
-    struct across_worker *aw = part_state(w, across);
+    struct across_worker *aw = module_state(w, across);
     recover__close(w);
     order__tidy(w);
     batch__close();
@@ -306,14 +306,14 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part across_part = {.state_bytes = sizeof(struct across_worker),
-                                        .cluster_only = true,
-                                        .on_demand = true,
-                                        .init = init,
-                                        .go_on = go_on,
-                                        .iteration_end = order__tidy,
-                                        .pending = pending,
-                                        .conn_closed = attempt__forget,
-                                        .conn_may_move = conn_may_move,
-                                        .conn_describe = describe,
-                                        .close = close_part};
+const struct worker_module across_module = {.state_bytes = sizeof(struct across_worker),
+                                            .cluster_only = true,
+                                            .on_demand = true,
+                                            .init = init,
+                                            .go_on = go_on,
+                                            .iteration_end = order__tidy,
+                                            .pending = pending,
+                                            .conn_closed = attempt__forget,
+                                            .conn_may_move = conn_may_move,
+                                            .conn_describe = describe,
+                                            .close = close_part};

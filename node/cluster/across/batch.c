@@ -47,7 +47,7 @@ static struct heat {
 static bool may_join(const struct attempt *a)
 {
     const struct conn *c = a->conn;
-    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    const struct flow_client *fc = c->module[CONN_MODULE(flow)];
     EACH_IN (struct queued_call, call, &a->calls)
         if (call->rq.spec->spread == SPREAD_SCRIPT || route__covers_all_keys(call->rq.spec) ||
             (a->is_blocking && call->rq.spec->spread == SPREAD_WAIT_READ))

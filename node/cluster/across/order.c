@@ -47,7 +47,7 @@ static void note_wait(struct conn *c, uint64_t hash)
         *w = (struct contender){
             .next_nearby = nearby, .conn = c, .ticket = ++tickets, .pend = c->pends_head};
         nearby = w;
-        part_use(PART_across);
+        module_use(MODULE_across);
     }
     w->hash = hash;
     set_queued(w, true);

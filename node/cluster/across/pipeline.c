@@ -244,7 +244,7 @@ static void run_claimed(struct step *step, struct worker *w, struct reply *reply
 
 bool pipeline__has_claim(const struct conn *c, const struct request *rq)
 {
-    const struct across_conn *own = c->part[CONN_PART(across)];
+    const struct across_conn *own = c->module[CONN_MODULE(across)];
     return unlikely(own != NULL && own->batch != NULL) && rq->spec->run != NULL &&
            request_has_key(rq);
 }

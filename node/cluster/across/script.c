@@ -37,7 +37,7 @@ void scripts__note(struct bytes script, bool roams)
 /* A member of 0.2 would let a script without a tag occupy it for any time. */
 static bool begins_in_place(struct conn *c, const struct request *rq)
 {
-    const struct across_conn *own = c->part[CONN_PART(across)];
+    const struct across_conn *own = c->module[CONN_MODULE(across)];
     if (own != NULL && own->has_left) return false;
     if (scripts__have_one_tag(c->worker, rq)) return true;
     uint64_t hash = hash_bytes(rq->argv[1]);
@@ -82,8 +82,8 @@ static bool goes_on(struct shard *s, const char *killed)
 
 static const char *refuse(const struct request *rq)
 {
-    const char *error = part_steps.admit_call[CALL_RIGHTS](worker_self(), rq, false);
-    return error != NULL ? error : part_steps.admit_call[CALL_MONITOR](worker_self(), rq, false);
+    const char *error = module_steps.admit_call[CALL_RIGHTS](worker_self(), rq, false);
+    return error != NULL ? error : module_steps.admit_call[CALL_MONITOR](worker_self(), rq, false);
 }
 
 /* Returns false if the command needs no keys, so that the script runs it itself. */

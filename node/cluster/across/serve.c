@@ -180,12 +180,12 @@ static void call(struct message *m, const struct item *item)
             : "ERR A command of this transaction is unknown to the node of its keys";
     if (error == NULL && (item->flags & ITEM_DECLARES_WRITES))
         error = role_script_refusal(true, false);
-    if (error == NULL) error = part_steps.admit_call[CALL_ROLE](w, &rq, false);
+    if (error == NULL) error = module_steps.admit_call[CALL_ROLE](w, &rq, false);
     if (error != NULL) {
         refuse_with(m, error);
         return;
     }
-    if (!m->draft->is_helper) (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
+    if (!m->draft->is_helper) (void)module_steps.admit_call[CALL_TRACKING](w, &rq, false);
     if (m->draft->is_helper && rq.spec->id == carry.id) rq.spec = &carry;
     m->follows_links |= (rq.spec->flags & CMD_LINKED) != 0;
     run(m, &rq, item->proto, true);
@@ -212,7 +212,7 @@ static void fetch(struct message *m, const struct item *item)
         const struct request read = {.spec = dump, .argv = argv, .argc = COUNT_OF(argv)};
         /* The client of a command that only reads may cache what this key has gone into. */
         if (item->kind == ITEM_FETCH && !(item->flags & ITEM_IS_HELPER))
-            (void)part_steps.admit_call[CALL_TRACKING](m->conn->worker, &read, false);
+            (void)module_steps.admit_call[CALL_TRACKING](m->conn->worker, &read, false);
         run_own(m, dump, item->db, argv, COUNT_OF(argv));
         run_own(m, expire_time, item->db, (struct bytes[]){BYTES_LIT("PEXPIRETIME"), key.name}, 2);
     }

@@ -66,7 +66,7 @@ void across_note_query(struct conn *c, const struct request *rq)
 
 struct bytes across_describe_query(struct conn *c)
 {
-    const struct across_conn *own = c->part[CONN_PART(across)];
+    const struct across_conn *own = c->module[CONN_MODULE(across)];
     return own != NULL && (c->flags & CONN_TXN) ? buf_bytes(&own->query) : BYTES_LIT("");
 }
 

@@ -354,12 +354,12 @@ static void reads(struct worker *w, struct everywhere *ask, void *arg)
  * the connection. */
 static void count_changes(struct conn *c, intptr_t more)
 {
-    c->part[CONN_PART(catalog)] = (void *)((intptr_t)c->part[CONN_PART(catalog)] + more);
+    c->module[CONN_MODULE(catalog)] = (void *)((intptr_t)c->module[CONN_MODULE(catalog)] + more);
 }
 
 bool change__is_awaited(const struct conn *c)
 {
-    return c->part[CONN_PART(catalog)] != NULL;
+    return c->module[CONN_MODULE(catalog)] != NULL;
 }
 
 static void reply(struct call *call, void *arg, const struct bytes *parts, uint32_t count)

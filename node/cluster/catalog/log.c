@@ -484,9 +484,9 @@ static void close_part(struct loop *l)
     set_newest(NULL);
 }
 
-const struct loop_part catalog_loop_part = {.open = open_part,
-                                            .tick = publish,
-                                            .on_topology = publish,
-                                            .on_turn = on_turn,
-                                            .on_message = on_message,
-                                            .close = close_part};
+const struct loop_module catalog_loop_module = {.open = open_part,
+                                                .tick = publish,
+                                                .on_topology = publish,
+                                                .on_turn = on_turn,
+                                                .on_message = on_message,
+                                                .close = close_part};

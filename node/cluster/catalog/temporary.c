@@ -4,8 +4,8 @@
  * A write reaches only one shard, so shard 0 can only suspect that an index is idle. FT.INFO then
  * asks all shards of all primaries, and FT.DROPINDEX follows if they agree. Both are sent on a
  * connection to the node itself. In a cluster, only the primary of slot 0 does this. */
-#include "engines/search/settings.h"
 #include "engines/search/temporary.h"
+#include "engines/search/settings.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/data/replication/group/link.h"
 #include "shard/base/num.h"
@@ -55,7 +55,7 @@ static void send_command(const char *name, struct bytes argument, const char *op
 static void on_link(void *unused)
 {
     (void)unused;
-    part_use(PART_temporary);
+    module_use(MODULE_temporary);
     sweep.has_news = true;
 }
 
@@ -148,9 +148,9 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part temporary_part = {.on_demand = true,
-                                           .init = init,
-                                           .go_on = go_on,
-                                           .pending = pending,
-                                           .cron = cron,
-                                           .close_files = close_files};
+const struct worker_module temporary_module = {.on_demand = true,
+                                               .init = init,
+                                               .go_on = go_on,
+                                               .pending = pending,
+                                               .cron = cron,
+                                               .close_files = close_files};

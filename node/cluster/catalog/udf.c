@@ -253,7 +253,7 @@ static void arrives(struct worker *w, struct everywhere *ask, void *change)
     c->ask = ask;
     *changes.tail = c;
     changes.tail = &c->next;
-    part_use(PART_udf);
+    module_use(MODULE_udf);
     changes.has_news = true;
 }
 
@@ -271,7 +271,7 @@ static void close_part(struct worker *w)
     if (changes.cache != NULL) gquery_cache_free(changes.cache);
 }
 
-const struct worker_part udf_part = {
+const struct worker_module udf_module = {
     .on_demand = true, .init = init, .go_on = go_on, .pending = pending, .close = close_part};
 
 /* ---- the commands, on the connection's worker */

@@ -73,4 +73,4 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
     return true;
 }
 
-const struct loop_part cluster_addresses_part = {.tick = tick, .on_message = on_message};
+const struct loop_module cluster_addresses_module = {.tick = tick, .on_message = on_message};

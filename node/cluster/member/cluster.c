@@ -34,7 +34,7 @@ static struct {
 
 void cluster__raise_version(void)
 {
-    part_use(PART_cluster);
+    module_use(MODULE_cluster);
     atomic_fetch_add_explicit(&cluster_map_version, 1, memory_order_release);
 }
 

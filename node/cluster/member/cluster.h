@@ -71,7 +71,7 @@ void cluster_answer(struct cluster_answer *answer);
 /* Takes ownership of the slots that have keys but no owner, as Redis does. Call it after the
  * data is loaded and before it is served; it runs the worker's event loop while it waits. On
  * false it has logged the reason. */
-bool cluster_claim_slots(struct worker *w);
+bool cluster_take_slots(struct worker *w);
 
 /* ---- Startup. The main thread calls this function to validate the cluster settings; on false it
  * has logged the reason. */

@@ -156,4 +156,4 @@ static void tick(struct loop *l)
         begin_round(l);
 }
 
-const struct loop_part cluster_discover_part = {.tick = tick};
+const struct loop_module cluster_discover_module = {.tick = tick};

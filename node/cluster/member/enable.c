@@ -113,7 +113,7 @@ static const char *enable(struct worker *w, char *why, size_t why_bytes)
         (void)io->ops->file_unlink(io, mark_path().text);
         return why;
     }
-    parts_enter_cluster();
+    modules_enter_cluster();
     log_notice("cluster", "cluster mode is on: this node owns all slots");
     return NULL;
 }

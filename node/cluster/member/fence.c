@@ -14,7 +14,7 @@
 struct cluster_fence cluster_fence;
 struct cluster_watch cluster_watch;
 void (*cluster_take_tag_rules)(void);
-part_step *cluster_rules_loaded;
+module_step *cluster_rules_loaded;
 
 bool fence__moves(struct bytes key)
 {

@@ -65,6 +65,6 @@ void watch_count(const struct conn *c, const struct request *rq);
  * starting and has no keys yet. */
 extern void (*cluster_take_tag_rules)(void);
 /* node/cluster/placement sets this function. Worker 0 calls it once the data is loaded. */
-extern part_step *cluster_rules_loaded;
+extern module_step *cluster_rules_loaded;
 
 #endif

@@ -173,5 +173,5 @@ static void close_part(struct loop *l)
     group = NULL;
 }
 
-const struct loop_part cluster_group_part = {
+const struct loop_module cluster_group_module = {
     .open = open_part, .on_turn = turn, .on_message = on_message, .close = close_part};

@@ -56,13 +56,13 @@ static struct membership_settings membership_settings(void)
                                         .initial_replicas = cluster_opts.initial_replicas};
 }
 
-#define LOOP_PART(name) extern const struct loop_part name;
-#include "node/cluster/member/loop_parts.def"
-#undef LOOP_PART
-static const struct loop_part *const loop_parts[] = {
-#define LOOP_PART(name) &(name),
-#include "node/cluster/member/loop_parts.def"
-#undef LOOP_PART
+#define LOOP_MODULE(name) extern const struct loop_module name;
+#include "node/cluster/member/loop_modules.def"
+#undef LOOP_MODULE
+static const struct loop_module *const loop_modules[] = {
+#define LOOP_MODULE(name) &(name),
+#include "node/cluster/member/loop_modules.def"
+#undef LOOP_MODULE
 };
 
 static struct ctl_opts log_opts(void)
@@ -83,8 +83,8 @@ static void *ctl_main(void *arg)
                              .bus = *(const struct bus_opts *)arg,
                              .has_keys = has_keys,
                              .offset = cluster_offset,
-                             .parts = loop_parts,
-                             .parts_count = COUNT_OF(loop_parts)};
+                             .modules = loop_modules,
+                             .modules_count = COUNT_OF(loop_modules)};
     struct loop *l = NULL;
     control.rc = loop_open(&opts, &l, control.why, sizeof control.why);
     struct membership_settings settings = membership_settings();
@@ -390,7 +390,7 @@ static bool may_serve_restored_log(const struct worker *w)
     return false;
 }
 
-bool cluster_claim_slots(struct worker *w)
+bool cluster_take_slots(struct worker *w)
 {
     if (config.cluster_enabled) cluster__begin_iteration(w);
     if (!may_serve_restored_log(w)) return false;
@@ -444,13 +444,13 @@ static bool hand_over(const sigset_t *signals, const char *signal_name)
 }
 
 /* This part is not cluster_only, because a single node takes the control thread's answers too. */
-const struct worker_part cluster_part = {.on_demand = true,
-                                         .open = open_part,
-                                         .iteration_begin = cluster__begin_iteration,
-                                         .cron = cron,
-                                         .close_files = close_files,
-                                         .choose_shards = cluster__follow_mark,
-                                         .init = init,
-                                         .before_stop = hand_over,
-                                         .admit_call[CALL_DATABASE] = admit_call,
-                                         .admit_exec = cluster_admits_next};
+const struct worker_module cluster_module = {.on_demand = true,
+                                             .open = open_part,
+                                             .iteration_begin = cluster__begin_iteration,
+                                             .cron = cron,
+                                             .close_files = close_files,
+                                             .choose_shards = cluster__follow_mark,
+                                             .init = init,
+                                             .before_stop = hand_over,
+                                             .admit_call[CALL_DATABASE] = admit_call,
+                                             .admit_exec = cluster_admits_next};

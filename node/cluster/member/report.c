@@ -153,11 +153,11 @@ static void close_part(struct loop *l)
     replace((struct report){.control = newest.control, .messages = newest.messages});
 }
 
-const struct loop_part cluster_report_part = {.open = report,
-                                              .tick = tick,
-                                              .on_topology = on_change,
-                                              .on_link = on_link,
-                                              .close = close_part};
+const struct loop_module cluster_report_module = {.open = report,
+                                                  .tick = tick,
+                                                  .on_topology = on_change,
+                                                  .on_link = on_link,
+                                                  .close = close_part};
 
 /* ---- Reading the report, on any worker. */
 

@@ -197,4 +197,4 @@ static void tick(struct loop *l)
     }
 }
 
-const struct loop_part cluster_watchdog_part = {.tick = tick};
+const struct loop_module cluster_watchdog_module = {.tick = tick};

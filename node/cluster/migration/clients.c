@@ -35,8 +35,8 @@ static pthread_mutex_t queue_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct migration_client *enlist(struct conn *c)
 {
     assert(worker_is_self(c->worker));
-    struct migration_client *sc = c->part[CONN_PART(migration)];
-    if (sc == NULL) sc = c->part[CONN_PART(migration)] = mem_zalloc(MEM_CONN, sizeof *sc);
+    struct migration_client *sc = c->module[CONN_MODULE(migration)];
+    if (sc == NULL) sc = c->module[CONN_MODULE(migration)] = mem_zalloc(MEM_CONN, sizeof *sc);
     if (sc->listed) return sc;
     sc->conn = c;
     sc->listed = true;
@@ -51,7 +51,7 @@ void migration_asking(struct conn *c)
 
 bool migration__is_asking(const struct conn *c)
 {
-    const struct migration_client *sc = c->part[CONN_PART(migration)];
+    const struct migration_client *sc = c->module[CONN_MODULE(migration)];
     return sc != NULL && c->commands <= sc->asking_for;
 }
 
@@ -208,7 +208,7 @@ void migration__begin_drain(struct conn *c)
  * slot's lock. Returns true if its request should be parsed again. */
 static bool visit(struct migration_client *sc, bool news)
 {
-    assert(sc->listed && sc->conn->part[CONN_PART(migration)] == sc);
+    assert(sc->listed && sc->conn->module[CONN_MODULE(migration)] == sc);
     struct conn *c = sc->conn;
     if (sc->drains) sc->drains = conn_pend_at(c, sc->drain_pend) != NULL && has_work_under_way(c);
     if (sc->turn == TURN_USED) {
@@ -245,7 +245,7 @@ bool migration__visit_clients(struct worker *w, bool news)
 
 void migration__client_closed(struct conn *c)
 {
-    struct migration_client *sc = c->part[CONN_PART(migration)],
+    struct migration_client *sc = c->module[CONN_MODULE(migration)],
                             **at = &migration__of(c->worker)->clients;
     if (sc == NULL) return;
     assert(worker_is_held(c->worker));
@@ -256,5 +256,5 @@ void migration__client_closed(struct conn *c)
         at = &(*at)->next;
     if (sc->listed) *at = sc->next;
     mem_free(MEM_CONN, sc, sizeof *sc);
-    c->part[CONN_PART(migration)] = NULL;
+    c->module[CONN_MODULE(migration)] = NULL;
 }

@@ -123,7 +123,7 @@ static const struct saving snapshot = {.begin = begin_snapshot, .failed = no_sna
 
 static bool lane_has_work(const struct worker *w)
 {
-    const struct export_lane *lane = part_state(w, migration_export);
+    const struct export_lane *lane = module_state(w, migration_export);
     return unlikely(lane->tapped) &&
            (slot_export.stage == EXPORT_OVER ||
             (lane->walks && lane->snapshot.unsent < SNAPSHOT_AHEAD_BYTES));
@@ -138,7 +138,7 @@ static void clear(struct export_queue *q)
 
 static void step_lane(struct worker *w)
 {
-    struct export_lane *lane = part_state(w, migration_export);
+    struct export_lane *lane = module_state(w, migration_export);
     assert(worker_is_self(w) && lane->tapped && (!lane->walks || walks_left > 0));
     if (lane->walks) {
         if (slot_export.stage == EXPORT_OVER) snap_effects_give_up(&lane->walk);
@@ -221,7 +221,7 @@ static void iteration_end(struct worker *w)
 
 static bool open_part(struct worker *w)
 {
-    struct export_lane *lane = part_state(w, migration_export);
+    struct export_lane *lane = module_state(w, migration_export);
     return pthread_mutex_init(&lane->lock, NULL) == 0;
 }
 
@@ -231,9 +231,9 @@ static bool has_pending_work(const struct worker *w)
     return slot_export.stage != EXPORT_IDLE;
 }
 
-const struct worker_part migration_export_part = {.state_bytes = sizeof(struct export_lane),
-                                                  .cluster_only = true,
-                                                  .open = open_part,
-                                                  .iteration_end = iteration_end,
-                                                  .pending = lane_has_work,
-                                                  .has_pending_work = has_pending_work};
+const struct worker_module migration_export_module = {.state_bytes = sizeof(struct export_lane),
+                                                      .cluster_only = true,
+                                                      .open = open_part,
+                                                      .iteration_end = iteration_end,
+                                                      .pending = lane_has_work,
+                                                      .has_pending_work = has_pending_work};

@@ -24,7 +24,7 @@ struct export_lane {
 };
 static inline struct export_lane *export__lane(uint32_t worker)
 {
-    return part_state(node.workers[worker], migration_export);
+    return module_state(node.workers[worker], migration_export);
 }
 
 enum export_stage {

@@ -46,15 +46,15 @@ static void *run(void *arg)
     migrate_keys(m);
     link_close(&m->here);
     link_close(&m->there);
-    part_use(PART_migrate);
-    inbox_add(&((struct migrate_work *)part_state(j->worker, migrate))->done, &j->done);
+    module_use(MODULE_migrate);
+    inbox_add(&((struct migrate_work *)module_state(j->worker, migrate))->done, &j->done);
     reactor_wake(&j->worker->shard.reactor);
     return NULL;
 }
 
 static void take_done(struct worker *w)
 {
-    struct migrate_work *work = part_state(w, migrate);
+    struct migrate_work *work = module_state(w, migrate);
     for (struct inbox_link *link = inbox_take(&work->done); link != NULL;) {
         struct job *j = container_of(link, struct job, done);
         assert(j->worker == w && work->count > 0);
@@ -67,13 +67,13 @@ static void take_done(struct worker *w)
 
 static bool has_done(const struct worker *w)
 {
-    return inbox_pending(&((struct migrate_work *)part_state(w, migrate))->done);
+    return inbox_pending(&((struct migrate_work *)module_state(w, migrate))->done);
 }
 
-const struct worker_part migrate_part = {.on_demand = true,
-                                         .state_bytes = sizeof(struct migrate_work),
-                                         .go_on = take_done,
-                                         .pending = has_done};
+const struct worker_module migrate_module = {.on_demand = true,
+                                             .state_bytes = sizeof(struct migrate_work),
+                                             .go_on = take_done,
+                                             .pending = has_done};
 
 /* ---- Starting and tracking MIGRATE jobs, on the connection's worker. */
 
@@ -96,7 +96,7 @@ static bool connect_here(struct worker *w, struct job *j)
 static void begin(struct worker *w, struct everywhere *ask, void *arg)
 {
     struct job *j = arg;
-    struct migrate_work *work = part_state(w, migrate);
+    struct migrate_work *work = module_state(w, migrate);
     assert(work->count <= AT_ONCE_MAX && j->ask == NULL);
     j->worker = w;
     j->ask = ask;

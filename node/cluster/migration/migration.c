@@ -299,16 +299,16 @@ static void close_part(struct worker *w)
     slotmap_release(migration__of(w)->map);
 }
 
-const struct worker_part migration_part = {.state_bytes = sizeof(struct migration_worker),
-                                           .cluster_only = true,
-                                           .init = init,
-                                           .open = open_part,
-                                           .enter_cluster = enter_cluster,
-                                           .iteration_begin = iteration_begin,
-                                           .go_on = go_on,
-                                           .iteration_end = iteration_end,
-                                           .pending = pending,
-                                           .cron = cron,
-                                           .conn_closed = migration__client_closed,
-                                           .close_files = stop,
-                                           .close = close_part};
+const struct worker_module migration_module = {.state_bytes = sizeof(struct migration_worker),
+                                               .cluster_only = true,
+                                               .init = init,
+                                               .open = open_part,
+                                               .enter_cluster = enter_cluster,
+                                               .iteration_begin = iteration_begin,
+                                               .go_on = go_on,
+                                               .iteration_end = iteration_end,
+                                               .pending = pending,
+                                               .cron = cron,
+                                               .conn_closed = migration__client_closed,
+                                               .close_files = stop,
+                                               .close = close_part};

@@ -47,7 +47,7 @@ struct migration_worker {
 };
 static inline struct migration_worker *migration__of(const struct worker *w)
 {
-    return part_state(w, migration);
+    return module_state(w, migration);
 }
 
 #define EACH_MIGRATION(m, map)                                                                     \

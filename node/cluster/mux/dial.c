@@ -96,7 +96,7 @@ static void take_bulk(struct loop *l)
     bus_take_bulk(loop_bus(l), on_bulk);
 }
 
-const struct loop_part mux_loop_part = {.open = take_bulk, .on_turn = dial_some};
+const struct loop_module mux_loop_module = {.open = take_bulk, .on_turn = dial_some};
 
 static void queue_dial(struct loop_post *post, struct loop *l)
 {
@@ -124,7 +124,7 @@ void dial__listen(struct worker *w, bool on)
 void dial__start(struct mux_link *l)
 {
     struct worker *w = l->worker;
-    struct mux_worker *mw = part_state(w, mux);
+    struct mux_worker *mw = module_state(w, mux);
     if (l->tag == 0) l->tag = (uint64_t)(mw->dials++ % INT32_MAX + 1) << 32 | w->index;
     struct dial *d = mem_alloc(MEM_CLUSTER, sizeof *d);
     *d = (struct dial){.post.run = queue_dial, .node = l->node, .tag = l->tag};
@@ -135,7 +135,7 @@ void dial__start(struct mux_link *l)
 
 static struct mux_link *who_dialled(const struct worker *w, const struct bus_bulk *bulk)
 {
-    struct mux_link *l = ((const struct mux_worker *)part_state(w, mux))->links;
+    struct mux_link *l = ((const struct mux_worker *)module_state(w, mux))->links;
     while (l != NULL && (l->tag != bulk->tag || !topo_id_equal(l->node, bulk->node.id)))
         l = l->next;
     return l != NULL && !l->was_up && !l->is_lost ? l : NULL;

@@ -34,7 +34,7 @@ struct mux_hooks mux_hooks;
 
 static struct mux_worker *work_of(const struct mux_link *l)
 {
-    return part_state(l->worker, mux);
+    return module_state(l->worker, mux);
 }
 
 static struct buf *input_of(struct mux_link *l)
@@ -77,7 +77,7 @@ static void on_socket(void *link)
 
 struct mux_link *link__new(struct worker *w, struct topo_id id, enum link_kind kind)
 {
-    struct mux_worker *mw = part_state(w, mux);
+    struct mux_worker *mw = module_state(w, mux);
     struct mux_link *l = mem_alloc(MEM_CONN, sizeof *l);
     *l = (struct mux_link){.io.ops = &carried__ops,
                            .next = mw->links,
@@ -122,7 +122,7 @@ struct mux_link *link__accept(struct worker *w, struct topo_id from)
 
 static struct mux_link *find_link(const struct worker *w, struct topo_id id, bool is_detour)
 {
-    const struct mux_worker *mw = part_state(w, mux);
+    const struct mux_worker *mw = module_state(w, mux);
     for (struct mux_link *l = mw->links; l != NULL; l = l->next)
         if (l->kind == LINK_SHARED && !l->is_lost && l->is_detour == is_detour &&
             topo_id_equal(l->node, id))
@@ -432,7 +432,7 @@ static void link_free(struct mux_link *l)
 
 static void close_part(struct worker *w)
 {
-    struct mux_worker *mw = part_state(w, mux);
+    struct mux_worker *mw = module_state(w, mux);
     dial__listen(w, false);
     mux_poll(w);
     mw->busy_links = NULL;
@@ -451,12 +451,12 @@ static void close_part(struct worker *w)
 
 bool mux_is_due(const struct worker *w)
 {
-    return ((const struct mux_worker *)part_state(w, mux))->links_are_due;
+    return ((const struct mux_worker *)module_state(w, mux))->links_are_due;
 }
 
 void mux_poll(struct worker *w)
 {
-    const struct mux_worker *mw = part_state(w, mux);
+    const struct mux_worker *mw = module_state(w, mux);
     for (struct mux_link *l = mw->busy_links; l != NULL; l = l->next_busy) {
         l->has_news = false;
         carried__finish(l);
@@ -495,7 +495,7 @@ static bool flush(struct mux_link *l, bool gathers)
 
 static void flush_links(struct worker *w)
 {
-    struct mux_worker *mw = part_state(w, mux);
+    struct mux_worker *mw = module_state(w, mux);
     struct mux_link *next = mw->busy_links;
     mw->busy_links = NULL;
     mw->links_are_due = false;
@@ -525,7 +525,7 @@ static void flush_links(struct worker *w)
 
 static void cron(struct worker *w, int64_t now_ms)
 {
-    const struct mux_worker *mw = part_state(w, mux);
+    const struct mux_worker *mw = module_state(w, mux);
     (void)now_ms;
     watch__links(w);
     for (struct mux_link *l = mw->links; l != NULL; l = l->next) {
@@ -545,9 +545,9 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-const struct worker_part mux_part = {.state_bytes = sizeof(struct mux_worker),
-                                     .cluster_only = true,
-                                     .open = open_part,
-                                     .replies_sent = flush_links,
-                                     .cron = cron,
-                                     .close = close_part};
+const struct worker_module mux_module = {.state_bytes = sizeof(struct mux_worker),
+                                         .cluster_only = true,
+                                         .open = open_part,
+                                         .replies_sent = flush_links,
+                                         .cron = cron,
+                                         .close = close_part};

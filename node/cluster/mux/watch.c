@@ -22,7 +22,7 @@ static void on_timer(struct timer *t)
 
 static void watch_soon(struct worker *w)
 {
-    struct mux_worker *mw = part_state(w, mux);
+    struct mux_worker *mw = module_state(w, mux);
     if (timer_armed(&mw->watch)) return;
     mw->watch.fire = on_timer;
     reactor_arm(&w->shard.reactor, &mw->watch, WATCH_MS);
@@ -111,7 +111,7 @@ static void watch(struct mux_link *l, uint64_t now_ms)
 
 void watch__links(struct worker *w)
 {
-    const struct mux_worker *mw = part_state(w, mux);
+    const struct mux_worker *mw = module_state(w, mux);
     for (struct mux_link *l = mw->links; l != NULL && w->map != NULL; l = l->next)
         if (l->twin == NULL && !l->is_lost) watch(l, reactor_mono_ms(&w->shard.reactor));
 }

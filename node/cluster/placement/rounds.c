@@ -24,7 +24,7 @@ void rounds__begin(round_step *step)
     rounds.workers_left = node.shards;
     /* Keep connections from moving to a worker that has already done this round. */
     atomic_fetch_add(&node.asking, 1);
-    part_use(PART_placement);
+    module_use(MODULE_placement);
     rounds.number++;
     for (uint32_t i = 0; i < node.shards; i++)
         reactor_wake(&node.workers[i]->shard.reactor);
@@ -207,9 +207,9 @@ static bool has_pending_work(const struct worker *w)
     return w->index == 0 && parcels__are_in_flight();
 }
 
-const struct worker_part placement_part = {.on_demand = true,
-                                           .has_pending_work = has_pending_work,
-                                           .init = init,
-                                           .go_on = take_part,
-                                           .pending = is_due,
-                                           .close_files = close_files};
+const struct worker_module placement_module = {.on_demand = true,
+                                               .has_pending_work = has_pending_work,
+                                               .init = init,
+                                               .go_on = take_part,
+                                               .pending = is_due,
+                                               .close_files = close_files};

@@ -13,7 +13,7 @@
 void proxy__wake(struct proxy_client *p)
 {
     assert(worker_is_held(p->worker));
-    struct proxy_worker *pw = part_state(p->worker, proxy);
+    struct proxy_worker *pw = module_state(p->worker, proxy);
     if (p->ready) return;
     p->ready = true;
     p->next_ready = pw->ready;
@@ -62,7 +62,7 @@ struct proxy_client *proxy__client(struct conn *c)
                                .txn_places.tag = MEM_CONN,
                                .written.tag = MEM_CONN,
                                .watch = {.keys = NOWHERE, .list.tag = MEM_CONN}};
-    c->part[CONN_PART(proxy)] = p;
+    c->module[CONN_MODULE(proxy)] = p;
     return p;
 }
 
@@ -78,14 +78,14 @@ void proxy__forget(struct conn *c)
     struct proxy_client *p = proxy__of(c);
     if (p == NULL) return;
     listeners__set_peer(p, false);
-    c->part[CONN_PART(proxy)] = NULL;
+    c->module[CONN_MODULE(proxy)] = NULL;
     p->conn = NULL;
     proxy__wake(p);
 }
 
 static void go_on(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_worker *pw = module_state(w, proxy);
     mux_poll(w);
     listeners__follow_map(w);
     while (pw->ready != NULL) {
@@ -112,7 +112,7 @@ static void go_on(struct worker *w)
 
 static bool pending(const struct worker *w)
 {
-    const struct proxy_worker *pw = part_state(w, proxy);
+    const struct proxy_worker *pw = module_state(w, proxy);
     return pw->ready != NULL || mux_is_due(w);
 }
 
@@ -144,7 +144,7 @@ static bool init(void)
 
 static void close_part(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_worker *pw = module_state(w, proxy);
     go_on(w);
     jobs__free_spares(w);
     buf_free(&pw->scratch);
@@ -166,19 +166,19 @@ bool proxy_has_all_pends(const struct conn *c)
            (c->pends_count == 1 || config.strict_order);
 }
 
-const struct worker_part proxy_part = {.state_bytes = sizeof(struct proxy_worker),
-                                       .cluster_only = true,
-                                       .go_on = go_on,
-                                       .conn_unblock = upstreams__unblock,
-                                       .pending = pending,
-                                       .cron = cron,
-                                       .conn_closed = proxy__forget,
-                                       .close = close_part,
-                                       .init = init,
-                                       .admit[ADMIT_UNKNOWN] = proxy_peer_command,
-                                       .admit[ADMIT_ROUTE] = proxy_admit,
-                                       .conn_opened = proxy_accepted,
-                                       .conn_describe = describe};
+const struct worker_module proxy_module = {.state_bytes = sizeof(struct proxy_worker),
+                                           .cluster_only = true,
+                                           .go_on = go_on,
+                                           .conn_unblock = upstreams__unblock,
+                                           .pending = pending,
+                                           .cron = cron,
+                                           .conn_closed = proxy__forget,
+                                           .close = close_part,
+                                           .init = init,
+                                           .admit[ADMIT_UNKNOWN] = proxy_peer_command,
+                                           .admit[ADMIT_ROUTE] = proxy_admit,
+                                           .conn_opened = proxy_accepted,
+                                           .conn_describe = describe};
 
 const struct one_address_hooks one_address = {.searches_other_nodes = proxy_searches_other_nodes,
                                               .is_asked_for = proxy_is_asked_for,

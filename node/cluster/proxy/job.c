@@ -34,7 +34,7 @@
 
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
 {
-    struct proxy_worker *pw = part_state(c->worker, proxy);
+    struct proxy_worker *pw = module_state(c->worker, proxy);
     struct proxy_job *j = pw->spare_jobs;
     struct fragment *spare = j != NULL ? j->fragments : NULL;
     if (j != NULL) {
@@ -78,7 +78,7 @@ static void free_memory(struct proxy_job *j)
 
 void job__free(struct proxy_job *j)
 {
-    struct proxy_worker *pw = part_state(j->client->worker, proxy);
+    struct proxy_worker *pw = module_state(j->client->worker, proxy);
     drop_fragments(j);
     if (timer_armed(&j->deadline))
         timer_cancel(j->client->worker->shard.reactor.timers, &j->deadline);
@@ -98,7 +98,7 @@ void job__free(struct proxy_job *j)
 
 void jobs__free_spares(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_worker *pw = module_state(w, proxy);
     for (struct proxy_job *j; (j = pw->spare_jobs) != NULL; pw->spare_jobs_count--) {
         pw->spare_jobs = j->next;
         free_memory(j);

@@ -87,7 +87,7 @@ static uint64_t own_marks(const struct worker *w)
  * the keys that were absent, which are then created on the other node. */
 void listeners__follow_map(struct worker *w)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_worker *pw = module_state(w, proxy);
     if (likely(pw->map_version == w->map_version) || w->map == NULL) return;
     uint64_t layout = peer__layout(w->map), marks = own_marks(w);
     bool has_new_marks = marks != pw->marks;

@@ -150,7 +150,7 @@ static void write_caller(const struct conn *c, struct upstream *u, struct buf *o
 void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out)
 {
     const struct conn *c = j->client->conn;
-    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    const struct flow_client *fc = c->module[CONN_MODULE(flow)];
     const struct peer_session s = {.is_set = true,
                                    .user = j->flags & JOB_AS_NODE ? ACL_NODE : c->session.user,
                                    .is_scoped = workspace_is_bound(c),

@@ -292,7 +292,7 @@ struct proxy_worker {
 /* Returns the connection's proxy state, or NULL if it has none yet. */
 static inline struct proxy_client *proxy__of(const struct conn *c)
 {
-    return c->part[CONN_PART(proxy)];
+    return c->module[CONN_MODULE(proxy)];
 }
 static inline bool proxy__begins(struct bytes text, const char *start)
 {

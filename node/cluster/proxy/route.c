@@ -232,7 +232,7 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
 /* MAXLAG, AFTER and client-side caching need state that only this node or the primary has. */
 bool route__may_use_replica(const struct conn *c)
 {
-    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    const struct flow_client *fc = c->module[CONN_MODULE(flow)];
     return c->worker->map->level >= LEVEL_0_3 &&
            (fc == NULL || (fc->max_lag_ms == 0 && fc->after == NULL)) && tracking_of(c) == NULL;
 }

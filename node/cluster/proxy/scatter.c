@@ -71,7 +71,7 @@ static uint16_t sole_slot(const struct slotmap *m, const struct ask_reach *reach
  * the keys of a slot that has just arrived, however old they are. */
 static bool is_fit_replica(struct worker *w)
 {
-    const struct proxy_worker *pw = part_state(w, proxy);
+    const struct proxy_worker *pw = module_state(w, proxy);
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
     return pw->map_version == w->map_version && flow_has_all_until(pw->map_seen_ms) &&
            flow_has_all_until(now_ms > REPLICA_LAG_MS_MAX ? now_ms - REPLICA_LAG_MS_MAX : 0);

@@ -43,7 +43,7 @@ static uint32_t piece_for(struct pieces *all, uint16_t *table, uint16_t slot, ui
 struct pieces split__deal(struct worker *w, const struct slotmap *by_group,
                           const struct request *rq, struct arena *arena)
 {
-    struct proxy_worker *pw = part_state(w, proxy);
+    struct proxy_worker *pw = module_state(w, proxy);
     uint32_t step = (uint32_t)rq->spec->keys.step, trailing = (uint32_t)(-rq->spec->keys.last - 1);
     uint32_t keys = (rq->argc - 1 - trailing) / step;
     size_t most = by_group != NULL ? by_group->groups_count + 1u : SLOT_COUNT;

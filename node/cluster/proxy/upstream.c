@@ -32,7 +32,7 @@ static bool is_open(const struct upstream *u)
 /* Returns the channel to that node, and opens one if there is none. */
 static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
 {
-    struct proxy_worker *pw = part_state(p->worker, proxy);
+    struct proxy_worker *pw = module_state(p->worker, proxy);
     struct upstream *u = upstream__find(p, id);
     if (u != NULL) return u;
     u = mem_alloc(MEM_CONN, sizeof *u);
@@ -170,7 +170,7 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
 
 static struct buf *empty_scratch(const struct upstream *u)
 {
-    struct buf *scratch = &((struct proxy_worker *)part_state(u->client->worker, proxy))->scratch;
+    struct buf *scratch = &((struct proxy_worker *)module_state(u->client->worker, proxy))->scratch;
     scratch->tag = MEM_CONN;
     scratch->len = 0;
     return scratch;

@@ -367,7 +367,7 @@ static void announce(struct worker *w, bool tls, const struct address *from,
 
 static void go_on(struct worker *w)
 {
-    struct sentinel *s = part_state(w, sentinel), before;
+    struct sentinel *s = module_state(w, sentinel), before;
     if (likely(s->map_version == w->map_version) || w->map == NULL) return;
     const struct slotmap_group *g = only_group(w->map);
     before = *s;
@@ -385,11 +385,11 @@ static void go_on(struct worker *w)
         worker_each_conn(w, disconnect, NULL);
 }
 
-const struct worker_part sentinel_part = {.state_bytes = sizeof(struct sentinel),
-                                          .cluster_only = true,
-                                          .init = init,
-                                          .conn_opened = conn_opened,
-                                          .go_on = go_on};
+const struct worker_module sentinel_module = {.state_bytes = sizeof(struct sentinel),
+                                              .cluster_only = true,
+                                              .init = init,
+                                              .conn_opened = conn_opened,
+                                              .go_on = go_on};
 
 /* ---- On the control thread. A client may query one node and use another, so this node tells
  * the group's members that Sentinel clients exist, and which Sentinel port it has. */
@@ -422,7 +422,7 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
     return true;
 }
 
-const struct loop_part sentinel_loop_part = {.tick = tick, .on_message = on_message};
+const struct loop_module sentinel_loop_module = {.tick = tick, .on_message = on_message};
 
 const struct sentinel_port_hooks sentinel_port = {.mode_for = sentinel_mode_for,
                                                   .admits = sentinel_admits,

@@ -33,7 +33,7 @@ void backup_leave_log(void);
 
 /* ---- BACKUP.DIGEST (digest.c). */
 void backup_run_digest(struct call *c);
-part_asks backup_digest_runs;
+module_asks backup_digest_runs;
 
 /* Returns VITALS_RESTORING while moonctl restores into this node. Any thread may call it (commands.c). */
 agent_flags_of backup_vitals_flags;

@@ -103,7 +103,7 @@ static void read_frames(struct job *j)
     else if (rc != RC_OK)
         j->error = "IOERR the WAL cannot be read at that position";
     if (rc == RC_IO || rc == RC_CORRUPT) scrub_now();
-    inbox_add(&((struct backup_work *)part_state(w, backup))->done, &j->done);
+    inbox_add(&((struct backup_work *)module_state(w, backup))->done, &j->done);
     reactor_wake(&w->shard.reactor);
     /* Must come last: a shutdown waits for this call before it frees the worker. */
     backup_leave_log();
@@ -178,7 +178,7 @@ static void send_slice(struct job *j, struct conn *c)
 
 static void go_on(struct worker *w)
 {
-    struct backup_work *work = part_state(w, backup);
+    struct backup_work *work = module_state(w, backup);
     if (likely(work->count == 0)) return;
     for (struct inbox_link *link = inbox_take(&work->done); link != NULL;) {
         struct job *j = container_of(link, struct job, done);
@@ -203,10 +203,10 @@ static void go_on(struct worker *w)
 static void begin(struct worker *w, struct everywhere *ask, void *job)
 {
     struct job *j = job;
-    struct backup_work *work = part_state(w, backup);
+    struct backup_work *work = module_state(w, backup);
     j->worker = w;
     j->ask = ask;
-    part_use(PART_backup);
+    module_use(MODULE_backup);
     j->set = backup_enter_log(w);
     if (j->set != NULL && work->count < AT_ONCE_MAX && give_to_reader(j)) {
         work->count++;
@@ -249,7 +249,7 @@ void backup_read(struct call *c, const struct log_range *range, int64_t until_us
 
 static bool has_work(const struct worker *w)
 {
-    struct backup_work *work = part_state(w, backup);
+    struct backup_work *work = module_state(w, backup);
     if (likely(work->count == 0)) return false;
     for (const struct job *j = work->sending; j != NULL; j = j->next) {
         const struct conn *c = takes_slices(j);
@@ -280,12 +280,13 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part backup_part = {.on_demand = true,
-                                        .state_bytes = sizeof(struct backup_work),
-                                        .run_tool = recovery_run,
-                                        .init = init,
-                                        .go_on = go_on,
-                                        .pending = has_work,
-                                        .has_pending_work = backup_digest_runs,
-                                        .release_log = release_log};
-const struct worker_part timeline_part = {.cluster_only = true, .iteration_begin = timeline_follow};
+const struct worker_module backup_module = {.on_demand = true,
+                                            .state_bytes = sizeof(struct backup_work),
+                                            .run_tool = recovery_run,
+                                            .init = init,
+                                            .go_on = go_on,
+                                            .pending = has_work,
+                                            .has_pending_work = backup_digest_runs,
+                                            .release_log = release_log};
+const struct worker_module timeline_module = {.cluster_only = true,
+                                              .iteration_begin = timeline_follow};

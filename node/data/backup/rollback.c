@@ -65,4 +65,4 @@ static void tick(struct loop *l)
         membership_is_set_aside(l);
 }
 
-const struct loop_part rollback_loop_part = {.open = open_part, .tick = tick};
+const struct loop_module rollback_loop_module = {.open = open_part, .tick = tick};

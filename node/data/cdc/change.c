@@ -291,7 +291,7 @@ static void add_of_databases(struct adding *a)
     if (a->u.opcode == OP_SOME) {
         struct bytes slots = *a->u.args++;
         uint16_t opcode;
-        struct exec_part part;
+        struct exec_share part;
         memcpy(&opcode, slots.data, sizeof opcode);
         for (size_t at = sizeof opcode; at < slots.len; at += sizeof part) {
             memcpy(&part, slots.data + at, sizeof part);

@@ -45,12 +45,12 @@ struct client {
 
 static struct client *client_of(const struct conn *c)
 {
-    return c->part[CONN_PART(cdc)];
+    return c->module[CONN_MODULE(cdc)];
 }
 
 static uint32_t *jobs_of(const struct worker *w)
 {
-    return part_state(w, cdc);
+    return module_state(w, cdc);
 }
 
 /* ---- Submitting jobs and replying with their results. */
@@ -239,7 +239,7 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
     }
     struct client *k = client_of(c);
     if (k == NULL) {
-        k = c->part[CONN_PART(cdc)] = mem_alloc(MEM_CONN, sizeof *k);
+        k = c->module[CONN_MODULE(cdc)] = mem_alloc(MEM_CONN, sizeof *k);
         *k = (struct client){.conn = c, .linger.fire = on_linger, .batches.tag = MEM_CONN};
     }
     if (rq->verb == CDC_SUBSCRIBE) k->subscribed = call->spec;
@@ -332,7 +332,7 @@ static void conn_closed(struct conn *c)
     stop_waiting(k);
     buf_free(&k->batches);
     mem_free(MEM_CONN, k, sizeof *k);
-    c->part[CONN_PART(cdc)] = NULL;
+    c->module[CONN_MODULE(cdc)] = NULL;
 }
 
 static bool open_part(struct worker *w)
@@ -377,16 +377,16 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part cdc_part = {.init = init,
-                                     .state_bytes = sizeof(uint32_t),
-                                     .open = open_part,
-                                     .cron = cron,
-                                     .conn_closed = conn_closed,
-                                     .has_pending_work = has_pending_work,
-                                     .close = cdc_free_idle_coordinators,
-                                     .conn_reset = cdc_unsubscribe,
-                                     .conn_describe = describe,
-                                     .conn_unblock = cdc_unblock,
-                                     .release_log = cdc_release_log};
-const struct worker_part cdc_ticker_part = {
+const struct worker_module cdc_module = {.init = init,
+                                         .state_bytes = sizeof(uint32_t),
+                                         .open = open_part,
+                                         .cron = cron,
+                                         .conn_closed = conn_closed,
+                                         .has_pending_work = has_pending_work,
+                                         .close = cdc_free_idle_coordinators,
+                                         .conn_reset = cdc_unsubscribe,
+                                         .conn_describe = describe,
+                                         .conn_unblock = cdc_unblock,
+                                         .release_log = cdc_release_log};
+const struct worker_module cdc_ticker_module = {
     .cluster_only = true, .iteration_end = ticker_pass, .pending = ticker_has_news};

@@ -8,6 +8,6 @@
 
 /* Starts the job on its worker. Its result returns as with cdc_reader_submit(). */
 void cdc_coordinate(struct cdc_job *job);
-part_step cdc_free_idle_coordinators;
+module_step cdc_free_idle_coordinators;
 
 #endif

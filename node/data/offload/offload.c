@@ -1,6 +1,6 @@
 /* Loads cold values before requests run, on the connection's worker. Before a connection's first
  * request in a batch, the keys of all its requests in that batch are looked up. The cold ones are
- * loaded and pinned ("claimed") together, so a pipeline's disk reads overlap. No request has begun
+ * loaded and pinned together, so a pipeline's disk reads overlap. No request has begun
  * while the connection waits, so ordering, transactions and scripts are unaffected. This is only an
  * optimization: if a value is cold after all, the lookup reads it and blocks the shard. */
 #include <errno.h>
@@ -22,7 +22,7 @@
 #define RECHECK_MS 1u
 /* A connection's pinned values are unpinned after this long if it waits for something else, such as
  * BLPOP or a pause. */
-#define CLAIM_MS_MAX 2000u
+#define FETCH_MS_MAX 2000u
 
 /* A script that needs an undeclared key whose value is on disk is restarted at most this many
  * times. */
@@ -30,10 +30,10 @@
 
 struct client {
     /* NULL once the connection has closed. This struct is freed when the shards have answered all
-     * its load requests (claims). */
+     * its fetches. */
     struct conn *conn;
     struct client *next;
-    struct claim *granted;
+    struct fetch *granted;
     uint32_t asking;
     uint64_t batch;      /* The last batch that was checked for cold keys. */
     uint64_t seen_until; /* The number of the last request that was checked for cold keys. */
@@ -52,9 +52,9 @@ struct client {
 
 static struct client *client_of(struct conn *c)
 {
-    struct client *client = c->part[CONN_PART(offload)];
+    struct client *client = c->module[CONN_MODULE(offload)];
     if (client != NULL) return client;
-    client = c->part[CONN_PART(offload)] = mem_zalloc(MEM_CONN, sizeof *client);
+    client = c->module[CONN_MODULE(offload)] = mem_zalloc(MEM_CONN, sizeof *client);
     client->conn = c;
     return client;
 }
@@ -73,7 +73,7 @@ static void stall(struct worker *w, struct client *client)
 
 struct survey {
     struct client *client;
-    struct claim *claims; /* The load requests being built, at most one per shard. */
+    struct fetch *fetches; /* The fetches being built, at most one per shard. */
     uint64_t request;
 };
 
@@ -84,28 +84,28 @@ static bool may_be_cold(struct worker *w, uint32_t shard, const struct db_key *k
     return !tier_seems_resident(tier, key);
 }
 
-static void add_to_claim(struct survey *s, uint32_t shard, const struct db_key *key)
+static void add_to_fetch(struct survey *s, uint32_t shard, const struct db_key *key)
 {
     const struct conn *c = s->client->conn;
-    struct claim **link = &s->claims;
+    struct fetch **link = &s->fetches;
     while (*link != NULL && (*link)->shard != shard)
         link = &(*link)->next;
     if (*link == NULL) {
-        const struct claim *before = s->client->granted;
-        *link = claim__new(s->client, c->worker->index, shard, c->commands);
+        const struct fetch *before = s->client->granted;
+        *link = fetch__new(s->client, c->worker->index, shard, c->commands);
         (*link)->is_bound = workspace_is_bound(c);
         if (before != NULL && before->first == c->commands)
             (*link)->loaded_bytes = before->loaded_bytes;
     }
-    claim__add(*link, key, s->request);
+    fetch__add(*link, key, s->request);
 }
 
-static void send_claims(const struct survey *s)
+static void send_fetches(const struct survey *s)
 {
-    for (struct claim *claim = s->claims, *next; claim != NULL; claim = next) {
-        next = claim->next;
+    for (struct fetch *fetch = s->fetches, *next; fetch != NULL; fetch = next) {
+        next = fetch->next;
         s->client->asking++;
-        claim__ask(claim);
+        fetch__ask(fetch);
     }
 }
 
@@ -119,7 +119,7 @@ static void survey_key(struct conn *c, struct survey *s, const struct db_key *ke
         stat_bump(&offload_of(w)->memory_hits, 1);
         return;
     }
-    add_to_claim(s, shard, key);
+    add_to_fetch(s, shard, key);
 }
 
 /* Arranges for the request to be checked for cold keys again when it is next to run. */
@@ -257,7 +257,7 @@ static const struct request *next_of(const struct conn *c, const struct request 
     return is_plain(rq) && is_plain(&w->batch[at].rq) ? &w->batch[at].rq : NULL;
 }
 
-static void claim_cold_keys(struct client *client, const struct request *rq)
+static void fetch_cold_keys(struct client *client, const struct request *rq)
 {
     struct conn *c = client->conn;
     struct survey s = {.client = client, .request = c->commands};
@@ -267,7 +267,7 @@ static void claim_cold_keys(struct client *client, const struct request *rq)
         if (rq->spec->spread == SPREAD_CONN) multi_each_of_exec(c, rq, survey_queued, &s);
         survey_request(c, rq, c->session.db, &s);
     }
-    send_claims(&s);
+    send_fetches(&s);
 }
 
 /* ---- Keys that a script has not declared */
@@ -279,7 +279,7 @@ static bool may_restart(struct client *client)
     return ++client->script_waits <= SCRIPT_WAITS_MAX;
 }
 
-static bool claim_for_script(struct conn *c, struct shard *sh, const struct request *rq)
+static bool fetch_for_script(struct conn *c, struct shard *sh, const struct request *rq)
 {
     struct survey s = {.client = NULL};
     bool reads = spec_reads_values(rq->spec, rq->argv, rq->argc);
@@ -295,10 +295,10 @@ static bool claim_for_script(struct conn *c, struct shard *sh, const struct requ
             s = (struct survey){.client = client_of(c), .request = c->commands};
             if (!may_restart(s.client)) return false;
         }
-        add_to_claim(&s, shard, &key);
+        add_to_fetch(&s, shard, &key);
     }
     if (s.client == NULL) return false;
-    send_claims(&s);
+    send_fetches(&s);
     stall(c->worker, s.client);
     return true;
 }
@@ -361,45 +361,45 @@ static enum admission admit(struct conn *c, struct request *rq)
     }
     if (client->batch == w->batch_id && c->commands <= client->seen_until) return ADMISSION_RUN;
     client->batch = w->batch_id;
-    claim_cold_keys(client, rq);
+    fetch_cold_keys(client, rq);
     if (client->asking == 0) return ADMISSION_RUN;
     stall(w, client);
     return ADMISSION_WAIT;
 }
 
-void offload__granted(struct claim *claim)
+void offload__granted(struct fetch *fetch)
 {
-    struct client *client = claim->client;
-    if (claim->put_off != 0) {
-        claim->last = claim->put_off - 1;
-        if (client->put_off == 0 || claim->put_off < client->put_off)
-            client->put_off = claim->put_off;
+    struct client *client = fetch->client;
+    if (fetch->put_off != 0) {
+        fetch->last = fetch->put_off - 1;
+        if (client->put_off == 0 || fetch->put_off < client->put_off)
+            client->put_off = fetch->put_off;
     }
-    if (claim->is_too_large) client->refused = claim->first + 1;
-    claim->next = client->granted;
-    client->granted = claim;
+    if (fetch->is_too_large) client->refused = fetch->first + 1;
+    fetch->next = client->granted;
+    client->granted = fetch;
     if (--client->asking > 0 || client->conn == NULL) return;
     client->granted_ms = reactor_mono_ms(&client->conn->worker->shard.reactor);
     conn_resume(client->conn, WAIT_DISK);
 }
 
-/* ---- Ending claims, which unpins their values */
+/* ---- Ending fetches, which unpins their values */
 
-static void end_claims(struct client *client, uint64_t now_ms)
+static void end_fetches(struct client *client, uint64_t now_ms)
 {
     const struct conn *c = client->conn;
-    bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + CLAIM_MS_MAX);
+    bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + FETCH_MS_MAX);
     if (all && client->granted != NULL) client->seen_until = 0;
-    for (struct claim **link = &client->granted, *claim; (claim = *link) != NULL;) {
+    for (struct fetch **link = &client->granted, *fetch; (fetch = *link) != NULL;) {
         /* Unpin the values once all requests that need them have run. Requests still in flight on
          * other shards are the latest ones. Replies queued after them share placeholders, so allow
          * for BATCH_MAX more. */
         if (all ||
-            c->commands >= claim->last + (c->pends_count == 0 ? 0 : c->pends_count + BATCH_MAX)) {
-            *link = claim->next;
-            claim__end(claim);
+            c->commands >= fetch->last + (c->pends_count == 0 ? 0 : c->pends_count + BATCH_MAX)) {
+            *link = fetch->next;
+            fetch__end(fetch);
         } else {
-            link = &claim->next;
+            link = &fetch->next;
         }
     }
 }
@@ -409,7 +409,7 @@ static void iteration_end(struct worker *w)
     struct offload *o = offload_of(w);
     struct reactor *r = &w->shard.reactor;
     for (struct client **link = &o->active, *client; (client = *link) != NULL;) {
-        end_claims(client, reactor_mono_ms(r));
+        end_fetches(client, reactor_mono_ms(r));
         if (client->waits_for_memory && !timer_armed(&o->recheck))
             reactor_arm(r, &o->recheck, RECHECK_MS);
         if (client->waits_for_memory || client->asking > 0 || client->granted != NULL) {
@@ -426,7 +426,7 @@ static void go_on(struct worker *w)
 {
     struct offload *o = offload_of(w);
     tier_poll(o->tier);
-    claim__take_all(w);
+    fetch__take_all(w);
     if (tier_is_behind(o->tier)) return;
     for (struct client *client = o->active; client != NULL; client = client->next) {
         if (!client->waits_for_memory) continue;
@@ -437,21 +437,21 @@ static void go_on(struct worker *w)
 
 static bool pending(const struct worker *w)
 {
-    return inbox_pending(&offload_of(w)->claims) || tier_pending(offload_of(w)->tier);
+    return inbox_pending(&offload_of(w)->fetches) || tier_pending(offload_of(w)->tier);
 }
 
 static void conn_closed(struct conn *c)
 {
-    struct client *client = c->part[CONN_PART(offload)];
+    struct client *client = c->module[CONN_MODULE(offload)];
     if (client == NULL) return;
-    c->part[CONN_PART(offload)] = NULL;
+    c->module[CONN_MODULE(offload)] = NULL;
     client->conn = NULL;
     if (!client->is_active) mem_free(MEM_CONN, client, sizeof *client);
 }
 
 static bool conn_may_move(struct conn *c)
 {
-    const struct client *client = c->part[CONN_PART(offload)];
+    const struct client *client = c->module[CONN_MODULE(offload)];
     if (client->is_active) return false;
     conn_closed(c);
     return true;
@@ -494,7 +494,7 @@ static void mark_conn(struct conn *c, void *unused)
 void offload__apply_switch(void)
 {
     if (!tier_settings.enabled || tier_settings.in_use) return;
-    script_claim_values(claim_for_script);
+    script_fetch_values(fetch_for_script);
     tier_settings.in_use = true;
     if (worker_is_self(NULL)) return; /* At startup, each worker opens its own tier. */
     assert(workers_are_paused());
@@ -502,16 +502,16 @@ void offload__apply_switch(void)
         (void)open_tier(node.workers[i]);
         worker_each_conn(node.workers[i], mark_conn, NULL);
     }
-    parts_list_steps();
+    modules_list_steps();
 }
 
-const struct worker_part offload_part = {.state_bytes = sizeof(struct offload),
-                                         .only_if = &tier_settings.in_use,
-                                         .init = init,
-                                         .open = open_tier,
-                                         .go_on = go_on,
-                                         .iteration_end = iteration_end,
-                                         .pending = pending,
-                                         .conn_closed = conn_closed,
-                                         .conn_may_move = conn_may_move,
-                                         .admit[ADMIT_OFFLOAD] = admit};
+const struct worker_module offload_module = {.state_bytes = sizeof(struct offload),
+                                             .only_if = &tier_settings.in_use,
+                                             .init = init,
+                                             .open = open_tier,
+                                             .go_on = go_on,
+                                             .iteration_end = iteration_end,
+                                             .pending = pending,
+                                             .conn_closed = conn_closed,
+                                             .conn_may_move = conn_may_move,
+                                             .admit[ADMIT_OFFLOAD] = admit};

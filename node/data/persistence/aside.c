@@ -268,4 +268,4 @@ static bool has_pending_work(const struct worker *w)
     return w->index == 0 && jobs > 0;
 }
 
-const struct worker_part aside_part = {.has_pending_work = has_pending_work};
+const struct worker_module aside_module = {.has_pending_work = has_pending_work};

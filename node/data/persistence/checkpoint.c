@@ -143,7 +143,7 @@ static void on_over(struct snap_checkpoint *c, enum rc rc)
 
 static struct snap_checkpoint *part_of(const struct worker *w)
 {
-    return part_state(w, checkpoint);
+    return module_state(w, checkpoint);
 }
 
 /* Writes a function library into shard 0's checkpoint log, as FUNCTION LOAD would. */
@@ -178,8 +178,8 @@ static enum rc cut_logs(struct worker *leader)
             log_verbose("checkpoint", "log %u{wal} stays in its files", i);
         snap_checkpoint_begin(part_of(w), run.cp);
         search_note_checkpoint(&w->shard);
-        FOR_PARTS (p, checkpoint)
-            p->checkpoint(w, part_of(w)->log);
+        FOR_MODULES(p, checkpoint)
+        p->checkpoint(w, part_of(w)->log);
         engines_restate(&w->shard, save_record, part_of(w)->log);
     }
     script_each_library(save_library, part_of(node.workers[0])->log);
@@ -280,10 +280,10 @@ static bool has_pending_work(const struct worker *w)
            (w->index == 0 && (saving_now() == &checkpoint || atomic_load(&run.prunes)));
 }
 
-const struct worker_part checkpoint_part = {.state_bytes = sizeof(struct snap_checkpoint),
-                                            .open = open_part,
-                                            .cron = cron,
-                                            .has_pending_work = has_pending_work};
+const struct worker_module checkpoint_module = {.state_bytes = sizeof(struct snap_checkpoint),
+                                                .open = open_part,
+                                                .cron = cron,
+                                                .has_pending_work = has_pending_work};
 
 /* ---- Statistics for INFO. */
 

@@ -140,7 +140,7 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-const struct worker_part disk_part = {.open = open_part, .cron = cron};
+const struct worker_module disk_module = {.open = open_part, .cron = cron};
 
 void disk_info(struct info_writer *w, const struct info_sums *t)
 {

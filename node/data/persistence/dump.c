@@ -94,7 +94,7 @@ static struct {
 
 static struct snap_pieces *part_of(const struct worker *w)
 {
-    return part_state(w, dump);
+    return module_state(w, dump);
 }
 
 static uint64_t dirty(void)
@@ -546,11 +546,11 @@ static bool has_pending_work(const struct worker *w)
     return part_of(w)->out != NULL || (w->index == 0 && (runs || run.waiters != NULL));
 }
 
-const struct worker_part dump_part = {.state_bytes = sizeof(struct snap_pieces),
-                                      .open = open_part,
-                                      .cron = cron,
-                                      .has_pending_work = has_pending_work,
-                                      .before_stop = save_before_stop};
+const struct worker_module dump_module = {.state_bytes = sizeof(struct snap_pieces),
+                                          .open = open_part,
+                                          .cron = cron,
+                                          .has_pending_work = has_pending_work,
+                                          .before_stop = save_before_stop};
 
 /* ---- Statistics for INFO. */
 

@@ -1,11 +1,11 @@
 /* node/data/persistence/info.c: the persistence fields of INFO (loading, RDB and WAL), written on the
  * client's worker from atomic counters. */
+#include "node/operator/admin/info.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/dump.h"
 #include "node/data/persistence/import/import.h"
 #include "node/data/persistence/load.h"
 #include "node/data/persistence/saving.h"
-#include "node/operator/admin/info.h"
 #include "node/operator/config/config.h"
 
 static void loading_fields(struct info_writer *w)

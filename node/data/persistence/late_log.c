@@ -178,8 +178,8 @@ static void *close_set(void *io)
     struct buf why;
     assert(late.stage == LATE_CLOSES && node.journal_set == NULL);
     buf_init(&why, MEM_NODE);
-    FOR_PARTS (p, release_log)
-        p->release_log();
+    FOR_MODULES(p, release_log)
+    p->release_log();
     enum rc rc = RC_OK;
     if (late.saved) {
         (void)unlink("log/IMPORT");

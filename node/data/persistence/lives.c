@@ -114,4 +114,4 @@ static void note_checkpoint(struct worker *w, struct journal *checkpoint)
     cron(w, 0);
 }
 
-const struct worker_part lives_part = {.cron = cron, .checkpoint = note_checkpoint};
+const struct worker_module lives_module = {.cron = cron, .checkpoint = note_checkpoint};

@@ -451,7 +451,7 @@ static void follow(struct worker *w, struct loading *l)
     bool ok = worker__open_log(w);
     if (ok && w->index == 0 && w->shard.journal != NULL && !bypass_is_on)
         lives_begin(journal_recovered_us(w->shard.journal));
-    if (ok && w->index == 0) ok = cluster_claim_slots(w);
+    if (ok && w->index == 0) ok = cluster_take_slots(w);
     report(ok);
     if (!import_follow(w) || !load_take(w, NODE_READIES, make_ready)) return;
     if (!await(w, NODE_SERVES)) return;
@@ -499,8 +499,8 @@ static void choose_shards(struct io *io)
     node.shards = logs;
 }
 
-const struct worker_part load_part = {.choose_shards = choose_shards,
-                                      .init = init,
-                                      .run_tool = run_tool,
-                                      .load = load_node,
-                                      .load_shard = load_shard};
+const struct worker_module load_module = {.choose_shards = choose_shards,
+                                          .init = init,
+                                          .run_tool = run_tool,
+                                          .load = load_node,
+                                          .load_shard = load_shard};

@@ -219,7 +219,7 @@ static void release_log(void)
     }
 }
 
-const struct worker_part scrub_part = {
+const struct worker_module scrub_module = {
     .cron = cron, .has_pending_work = is_running, .release_log = release_log};
 
 void scrub_info(struct info_writer *w, const struct info_sums *t)

@@ -28,7 +28,7 @@ extern struct role_site {
     const char *(*refuses)(const struct conn *c, bool writes);
     void (*open_soon)(void);
     void (*describe_snapshot)(struct buf *about);
-    part_step *begin_positions;
+    module_step *begin_positions;
 } role_site;
 
 /* ---- The state that each kind of replication reports through its role_source. */
@@ -76,7 +76,7 @@ struct role_source {
     /* Returns how many replicas have everything before the mark; with `durable`, on their disks. */
     uint32_t (*count)(const struct role_mark *mark, bool durable);
 };
-/* Registers a source. Call it once, from a worker_part's `open` hook. */
+/* Registers a source. Call it once, from a worker_module's `open` hook. */
 void role_add_source(const struct role_source *source);
 /* Wakes the clients in WAIT after a replica has acknowledged more. It costs one atomic load if
  * no client waits. */

@@ -1,8 +1,8 @@
 /* node/data/replication/settings.c: the table of replication settings. The configuration code reads
  * it at startup and for CONFIG GET and SET. */
 #include "node/data/persistence/import/import.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "node/data/replication/role.h"
 #include "node/operator/config/rows.h"
 

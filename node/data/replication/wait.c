@@ -4,7 +4,7 @@
 #include "node/data/replication/wait.h"
 
 #include "node/core/cluster_hooks.h"
-#include "node/data/replication/part.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/role.h"
 #include "node/operator/config/config.h"
@@ -28,7 +28,7 @@ static _Atomic uint64_t waiting_workers; /* Bit mask of the workers that have wa
 
 static struct wait **waits_of(const struct worker *w)
 {
-    return part_state(w, wait);
+    return module_state(w, wait);
 }
 
 void role_acknowledged(void)
@@ -54,7 +54,7 @@ static void reply_counts(struct reply *reply, const struct wait *x)
 
 static void forget(struct conn *c)
 {
-    struct wait *x = c->part[CONN_PART(wait)];
+    struct wait *x = c->module[CONN_MODULE(wait)];
     struct worker *w = c->worker;
     if (x == NULL) return;
     assert(worker_is_held(w) && x->conn == c && *x->link == x);
@@ -64,13 +64,13 @@ static void forget(struct conn *c)
     timer_cancel(w->shard.reactor.timers, &x->timer);
     assert(atomic_load_explicit(&node.blocked, memory_order_relaxed) > 0);
     node_count_blocked(-1, x->until_ms != UINT64_MAX);
-    c->part[CONN_PART(wait)] = NULL;
+    c->module[CONN_MODULE(wait)] = NULL;
     mem_free(MEM_EXEC, x, sizeof *x);
 }
 
 bool wait_release(struct conn *c, struct bytes error)
 {
-    const struct wait *x = c->part[CONN_PART(wait)];
+    const struct wait *x = c->module[CONN_MODULE(wait)];
     if (x == NULL) return false;
     uint32_t pend = x->pend;
     struct buf counts;
@@ -85,7 +85,7 @@ bool wait_release(struct conn *c, struct bytes error)
 
 static void check(struct wait *x)
 {
-    assert(x->conn->part[CONN_PART(wait)] == x);
+    assert(x->conn->module[CONN_MODULE(wait)] == x);
     struct reactor *r = &x->conn->worker->shard.reactor;
     uint64_t now_ms = reactor_mono_ms(r), next_ms = now_ms + (x->logs > 0 ? DISK_POLL_MS : POLL_MS);
     if (role_is_replica())
@@ -136,7 +136,7 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
         return;
     }
     struct worker *w = c->worker;
-    assert(worker_is_self(w) && c->part[CONN_PART(wait)] == NULL && timeout_ms >= 0);
+    assert(worker_is_self(w) && c->module[CONN_MODULE(wait)] == NULL && timeout_ms >= 0);
     struct wait *x = mem_alloc(MEM_EXEC, sizeof *x);
     *x = *wanted;
     x->conn = c;
@@ -148,7 +148,7 @@ static void begin(struct call *call, struct wait *wanted, int64_t timeout_ms)
     if (x->next != NULL) x->next->link = &x->next;
     *x->link = x;
     x->pend = conn_pend(c);
-    c->part[CONN_PART(wait)] = x;
+    c->module[CONN_MODULE(wait)] = x;
     /* These flags show the client as blocked, and let a disconnect be noticed. */
     conn_wait(c, WAIT_ORDER | WAIT_PAUSE);
     node_count_blocked(1, x->until_ms != UINT64_MAX);
@@ -203,7 +203,7 @@ static bool has_pending_work(const struct worker *w)
     return *waits_of(w) != NULL;
 }
 
-const struct worker_part wait_part = {.state_bytes = sizeof(struct wait *),
-                                      .conn_closed = forget,
-                                      .has_pending_work = has_pending_work,
-                                      .conn_unblock = wait_release};
+const struct worker_module wait_module = {.state_bytes = sizeof(struct wait *),
+                                          .conn_closed = forget,
+                                          .has_pending_work = has_pending_work,
+                                          .conn_unblock = wait_release};

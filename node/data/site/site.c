@@ -97,7 +97,7 @@ void site_open_soon(void)
 
 uint64_t site_attached_to(const struct conn *c)
 {
-    const uint64_t *attached = c->part[CONN_PART(site)];
+    const uint64_t *attached = c->module[CONN_MODULE(site)];
     return attached != NULL ? *attached : 0;
 }
 
@@ -112,18 +112,18 @@ static void count_attached(uint32_t more)
 void site_attach(struct conn *c, uint64_t to)
 {
     assert(to != 0);
-    if (c->part[CONN_PART(site)] == NULL) {
-        c->part[CONN_PART(site)] = mem_alloc(MEM_CONN, sizeof to);
+    if (c->module[CONN_MODULE(site)] == NULL) {
+        c->module[CONN_MODULE(site)] = mem_alloc(MEM_CONN, sizeof to);
         count_attached(1);
     }
-    *(uint64_t *)c->part[CONN_PART(site)] = to;
+    *(uint64_t *)c->module[CONN_MODULE(site)] = to;
 }
 
 static void detach(struct conn *c)
 {
-    if (c->part[CONN_PART(site)] == NULL) return;
-    mem_free(MEM_CONN, c->part[CONN_PART(site)], sizeof(uint64_t));
-    c->part[CONN_PART(site)] = NULL;
+    if (c->module[CONN_MODULE(site)] == NULL) return;
+    mem_free(MEM_CONN, c->module[CONN_MODULE(site)], sizeof(uint64_t));
+    c->module[CONN_MODULE(site)] = NULL;
     count_attached(UINT32_MAX);
 }
 
@@ -224,7 +224,7 @@ static bool open_part(struct worker *w)
  * the elements that an import pushes. */
 static void cron(struct worker *w, int64_t wall_ms)
 {
-    uint64_t *released_in = part_state(w, site);
+    uint64_t *released_in = module_state(w, site);
     (void)wall_ms;
     site_compare_cron(w);
     const char *refusal = write_refusal();
@@ -236,15 +236,15 @@ static void cron(struct worker *w, int64_t wall_ms)
     }
 }
 
-const struct worker_part site_part = {.state_bytes = sizeof(uint64_t),
-                                      .init = init,
-                                      .open = open_part,
-                                      .cron = cron,
-                                      .conn_closed = detach};
+const struct worker_module site_module = {.state_bytes = sizeof(uint64_t),
+                                          .init = init,
+                                          .open = open_part,
+                                          .cron = cron,
+                                          .conn_closed = detach};
 
 static void observe(struct loop *l)
 {
     site_observe(ctl_topology(loop_ctl(l)));
 }
 
-const struct loop_part site_loop_part = {.open = observe, .on_topology = observe};
+const struct loop_module site_loop_module = {.open = observe, .on_topology = observe};

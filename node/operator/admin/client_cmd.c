@@ -80,8 +80,8 @@ static void run_reset(struct call *c)
 {
     struct session *s = &call_conn(c)->session;
     multi_reset(call_conn(c));
-    FOR_PARTS (p, conn_reset)
-        p->conn_reset(call_conn(c));
+    FOR_MODULES(p, conn_reset)
+    p->conn_reset(call_conn(c));
     set_text(&s->name, bytes_view("", 0));
     s->db = 0;
     s->proto = 2;

@@ -182,8 +182,8 @@ void client_run_kill(struct call *c)
     if (c->argc == 4 && bytes_is(c->argv[2], "type") &&
         (bytes_is(c->argv[3], "master") || bytes_is(c->argv[3], "primary"))) {
         int64_t killed = 0; /* The link to the primary is not a client connection in Moon. */
-        FOR_PARTS (p, kill_primary_link)
-            killed += p->kill_primary_link();
+        FOR_MODULES(p, kill_primary_link)
+        killed += p->kill_primary_link();
         reply_i64(c->reply, killed);
         return;
     }
@@ -211,8 +211,8 @@ bool client_unblock(struct conn *c, bool by_error)
     else
         reply_null_array(&reply);
     bool done = block_let_go(c, buf_bytes(&text));
-    FOR_PARTS (p, conn_unblock)
-        done = done || p->conn_unblock(c, bytes_view(text.data, by_error ? text.len : 0));
+    FOR_MODULES(p, conn_unblock)
+    done = done || p->conn_unblock(c, bytes_view(text.data, by_error ? text.len : 0));
     if (done && by_error) shard_count_error(&c->worker->shard, text.data, text.len);
     buf_free(&text);
     return done;

@@ -44,7 +44,7 @@ struct fieldsets {
 
 static struct fieldsets *fieldsets_of(const struct conn *c)
 {
-    return c->part[CONN_PART(himport)];
+    return c->module[CONN_MODULE(himport)];
 }
 
 static bool find_list(const struct conn *c, struct bytes name, struct bytes *out)
@@ -74,7 +74,7 @@ static void discard_all(struct conn *c)
     if (fieldsets_of(c) == NULL) return;
     buf_free(&fieldsets_of(c)->row);
     mem_free(MEM_CONN, fieldsets_of(c), sizeof(struct fieldsets));
-    c->part[CONN_PART(himport)] = NULL;
+    c->module[CONN_MODULE(himport)] = NULL;
 }
 
 static int compare_fields(const void *a, const void *b)
@@ -101,7 +101,7 @@ static void run_prepare(struct call *call)
     for (uint32_t i = 3; i < call->argc; i++)
         len += sizeof(uint32_t) + call->argv[i].len;
     if (fieldsets_of(c) == NULL) {
-        c->part[CONN_PART(himport)] = mem_zalloc(MEM_CONN, sizeof(struct fieldsets));
+        c->module[CONN_MODULE(himport)] = mem_zalloc(MEM_CONN, sizeof(struct fieldsets));
         buf_init(&fieldsets_of(c)->row, MEM_CONN);
     }
     struct fieldsets *all = fieldsets_of(c);
@@ -203,10 +203,10 @@ static size_t conn_bytes(const struct conn *c)
     return fieldsets_of(c) != NULL ? fieldsets_of(c)->row.cap : 0;
 }
 
-const struct worker_part himport_part = {.admit[ADMIT_ADD_FIELDS] = add_fields,
-                                         .conn_reset = discard_all,
-                                         .conn_closed = discard_all,
-                                         .conn_bytes = conn_bytes};
+const struct worker_module himport_module = {.admit[ADMIT_ADD_FIELDS] = add_fields,
+                                             .conn_reset = discard_all,
+                                             .conn_closed = discard_all,
+                                             .conn_bytes = conn_bytes};
 
 // clang-format off
 #define OF_HASH .acl = ACL_HASH, .group = "hash", .since = "8.10.0"

@@ -64,7 +64,7 @@ bool hotkeys_on(void)
 
 static struct hotkeys *hotkeys_of(const struct worker *w)
 {
-    return part_state(w, hotkeys);
+    return module_state(w, hotkeys);
 }
 
 /* ---- Recording the cost of commands by key */
@@ -142,7 +142,8 @@ static void forget(struct worker *w)
     h->runs = false;
 }
 
-const struct worker_part hotkeys_part = {.state_bytes = sizeof(struct hotkeys), .close = forget};
+const struct worker_module hotkeys_module = {.state_bytes = sizeof(struct hotkeys),
+                                             .close = forget};
 
 /* ---- START */
 

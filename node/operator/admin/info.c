@@ -64,7 +64,7 @@ static void sum_up(struct info_sums *t)
 
 /* ---- Selecting and writing the sections */
 
-static const struct part {
+static const struct section {
     const char *section;
     bool by_default;
     info_part *write;
@@ -80,7 +80,7 @@ bool info_is_standalone(void)
     return worker_self() != NULL && one_address.is_standalone(worker_self()->running);
 }
 
-static bool wanted(const struct call *c, const struct part *p)
+static bool wanted(const struct call *c, const struct section *p)
 {
     if (c->argc == 1) return p->by_default;
     for (uint32_t i = 1; i < c->argc; i++) {
@@ -96,7 +96,7 @@ static bool wanted(const struct call *c, const struct part *p)
 static void write_named_engines(const struct call *c, struct info_writer *w,
                                 const struct info_sums *t)
 {
-    if (wanted(c, &(struct part){.section = "Modules", .by_default = true})) return;
+    if (wanted(c, &(struct section){.section = "Modules", .by_default = true})) return;
     struct buf all = {.tag = MEM_REPLY};
     engines_info(&(struct info_writer){.out = &all, .first = true}, t);
     bool is_wanted = false;
@@ -105,7 +105,7 @@ static void write_named_engines(const struct call *c, struct info_writer *w,
         if (fields_skip(&name, "# ")) {
             char section[64];
             (void)snprintf(section, sizeof section, "%.*s", (int)name.len, (const char *)name.data);
-            is_wanted = wanted(c, &(struct part){.section = section});
+            is_wanted = wanted(c, &(struct section){.section = section});
             if (is_wanted) info_section(w, section);
         } else if (is_wanted && line.len > 0) {
             buf_addf(w->out, "%.*s\r\n", (int)line.len, (const char *)line.data);
@@ -130,13 +130,13 @@ static void run_info(struct call *c)
     }
     if (c->argc > 1) write_named_engines(c, &w, &t);
     if (c->conn != NULL && (call_conn(c)->flags & CONN_SENTINEL_PORT) &&
-        wanted(c, &(struct part){.section = "Sentinel", .by_default = true}))
+        wanted(c, &(struct section){.section = "Sentinel", .by_default = true}))
         sentinel_port.info(call_conn(c), &w);
     size_t start = c->reply->out->len;
     reply_verbatim(c->reply, "txt", buf_bytes(&text));
     buf_free(&text);
     if (one_address.needs_shares(c) && one_address.searches_other_nodes(call_conn(c)->worker) &&
-        wanted(c, &(struct part){.section = "Keyspace", .by_default = true}))
+        wanted(c, &(struct section){.section = "Keyspace", .by_default = true}))
         one_address.add_shares(c, start, MERGE_KEYSPACE,
                                BYTES_LIT("*2\r\n$4\r\ninfo\r\n$8\r\nkeyspace\r\n"));
 }

@@ -30,7 +30,7 @@ struct latency_events { /* The state of one worker. */
 
 static struct series *series_of(const struct worker *w, enum event e)
 {
-    struct latency_events *events = part_state(w, latency);
+    struct latency_events *events = module_state(w, latency);
     return &events->of[e];
 }
 
@@ -82,7 +82,7 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-const struct worker_part latency_part = {
+const struct worker_module latency_module = {
     .state_bytes = sizeof(struct latency_events), .open = open_part, .cron = latency_timeline_tick};
 
 /* ---- merging. Each worker answers with a copy of its series of all events. */
@@ -96,7 +96,7 @@ struct joined {
 static void copy_part(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
-    buf_add(out, part_state(w, latency), sizeof(struct latency_events));
+    buf_add(out, module_state(w, latency), sizeof(struct latency_events));
 }
 
 static int by_time(const void *a, const void *b)

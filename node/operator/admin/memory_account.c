@@ -93,4 +93,4 @@ static void cron(struct worker *w, int64_t now_ms)
     search_sweep_cursors();
 }
 
-const struct worker_part memory_part = {.init = init, .cron = cron};
+const struct worker_module memory_module = {.init = init, .cron = cron};

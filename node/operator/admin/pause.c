@@ -20,7 +20,7 @@ struct pausing { /* The state of one worker. */
 
 static struct pausing *pausing_of(const struct worker *w)
 {
-    return part_state(w, pause);
+    return module_state(w, pause);
 }
 
 bool pause_on(void)
@@ -53,21 +53,21 @@ enum admission pause_admits(struct conn *c, struct request *rq)
     if (!atomic_load_explicit(&all, memory_order_relaxed) && !may_write(c, rq))
         return ADMISSION_RUN;
     if (conn_traits(c).replica) return ADMISSION_RUN;
-    if (c->part[CONN_PART(pause)] == NULL) node_count_blocked(1, false);
-    c->part[CONN_PART(pause)] = c;
+    if (c->module[CONN_MODULE(pause)] == NULL) node_count_blocked(1, false);
+    c->module[CONN_MODULE(pause)] = c;
     return conn_postpone(c, WAIT_PAUSE);
 }
 
 static void forget(struct conn *c)
 {
-    if (c->part[CONN_PART(pause)] != NULL) node_count_blocked(-1, false);
-    c->part[CONN_PART(pause)] = NULL;
+    if (c->module[CONN_MODULE(pause)] != NULL) node_count_blocked(-1, false);
+    c->module[CONN_MODULE(pause)] = NULL;
 }
 
 static void let_go(struct conn *c, void *unused)
 {
     (void)unused;
-    if (c->part[CONN_PART(pause)] == NULL) return;
+    if (c->module[CONN_MODULE(pause)] == NULL) return;
     forget(c);
     conn_resume(c, WAIT_PAUSE);
 }
@@ -177,7 +177,7 @@ void pause_end(struct call *c)
     worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
@@ -192,8 +192,8 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->all_inspected |= pause_on();
 }
 
-const struct worker_part pause_part = {.state_bytes = sizeof(struct pausing),
-                                       .open = open_part,
-                                       .conn_closed = forget,
-                                       .admit[ADMIT_PAUSE] = pause_admits,
-                                       .conn_describe = describe};
+const struct worker_module pause_module = {.state_bytes = sizeof(struct pausing),
+                                           .open = open_part,
+                                           .conn_closed = forget,
+                                           .admit[ADMIT_PAUSE] = pause_admits,
+                                           .conn_describe = describe};

@@ -35,7 +35,7 @@ static _Atomic uint64_t next_id[SLOWLOG_KINDS];
 
 static struct slowlog *log_of(const struct worker *w)
 {
-    return part_state(w, slowlog);
+    return module_state(w, slowlog);
 }
 
 /* ---- The totals of slow commands, by command id */
@@ -241,7 +241,7 @@ static void keep(struct worker *w, const struct request *rq, enum slowlog_kind k
                  uint64_t amount)
 {
     struct slow_note *n = note_new(rq, kind, amount);
-    part_use(PART_slowlog);
+    module_use(MODULE_slowlog);
     n->of = w->running_for;
     if (kind == SLOWLOG_SLOW) add_to_totals(rq->spec->id, amount);
     if (kind == SLOWLOG_SLOW && spans_opts.endpoint[0] != 0) n->span = span_new(w, rq, amount);
@@ -315,13 +315,13 @@ static void close_part(struct worker *w)
         slowlog_clear(w, kind);
 }
 
-const struct worker_part slowlog_part = {.on_demand = true,
-                                         .state_bytes = sizeof(struct slowlog),
-                                         .start = spans_start,
-                                         .stop = spans_stop,
-                                         .open = open_part,
-                                         .iteration_begin = take_notes,
-                                         .close = close_part};
+const struct worker_module slowlog_module = {.on_demand = true,
+                                             .state_bytes = sizeof(struct slowlog),
+                                             .start = spans_start,
+                                             .stop = spans_stop,
+                                             .open = open_part,
+                                             .iteration_begin = take_notes,
+                                             .close = close_part};
 
 /* ---- Reading and resetting the logs, for SLOWLOG and COMMANDLOG */
 

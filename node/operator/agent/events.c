@@ -287,4 +287,4 @@ static void close_part(struct loop *l)
     buf_free(&pending);
 }
 
-const struct loop_part agent_events_part = {.tick = tick, .close = close_part};
+const struct loop_module agent_events_module = {.tick = tick, .close = close_part};

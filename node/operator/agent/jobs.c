@@ -301,4 +301,4 @@ static void on_topology(struct loop *l)
     wire_pool_free(&pool);
 }
 
-const struct loop_part agent_jobs_part = {.tick = tick, .on_topology = on_topology};
+const struct loop_module agent_jobs_module = {.tick = tick, .on_topology = on_topology};

@@ -97,4 +97,4 @@ static void tick(struct loop *l)
     wire_pool_free(&pool);
 }
 
-const struct loop_part agent_moves_part = {.tick = tick};
+const struct loop_module agent_moves_module = {.tick = tick};

@@ -166,7 +166,7 @@ static void open_part(struct loop *l)
     began_alone = topology_nodes(agent_topology(l)) == 1;
 }
 
-const struct loop_part agent_shape_part = {.open = open_part, .tick = tick};
+const struct loop_module agent_shape_module = {.open = open_part, .tick = tick};
 
 // clang-format off
 static const struct directive rows[] = {

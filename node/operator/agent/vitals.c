@@ -177,4 +177,4 @@ static void tick(struct loop *l)
     on_topology(l);
 }
 
-const struct loop_part agent_vitals_part = {.tick = tick, .on_topology = on_topology};
+const struct loop_module agent_vitals_module = {.tick = tick, .on_topology = on_topology};

@@ -70,7 +70,7 @@ static void adopt(struct worker *w, const struct handover *h)
 
 static void take_handovers(struct worker *w)
 {
-    for (struct inbox_link *link = inbox_take(part_state(w, http)); link != NULL;) {
+    for (struct inbox_link *link = inbox_take(module_state(w, http)); link != NULL;) {
         struct handover *h = container_of(link, struct handover, link);
         link = link->next;
         adopt(w, h);
@@ -80,17 +80,17 @@ static void take_handovers(struct worker *w)
 
 static bool has_handovers(const struct worker *w)
 {
-    return inbox_pending(part_state(w, http));
+    return inbox_pending(module_state(w, http));
 }
 
-const struct worker_part http_part = {.on_demand = true,
-                                      .state_bytes = sizeof(struct inbox),
-                                      .go_on = take_handovers,
-                                      .pending = has_handovers,
-                                      .cron = http__take_sample,
-                                      .bind = http_bind,
-                                      .start = http_start,
-                                      .stop = http_stop};
+const struct worker_module http_module = {.on_demand = true,
+                                          .state_bytes = sizeof(struct inbox),
+                                          .go_on = take_handovers,
+                                          .pending = has_handovers,
+                                          .cron = http__take_sample,
+                                          .bind = http_bind,
+                                          .start = http_start,
+                                          .stop = http_stop};
 
 /* ---- on the thread of the HTTP connection */
 
@@ -127,8 +127,8 @@ enum http_admission http__connect(struct exchange *x)
     memcpy(h->local, x->stream->local, sizeof h->local);
     x->upstream.fd = ends[1];
     struct worker *w = next_worker();
-    part_use(PART_http);
-    inbox_add(part_state(w, http), &h->link);
+    module_use(MODULE_http);
+    inbox_add(module_state(w, http), &h->link);
     reactor_wake(&w->shard.reactor);
     struct resp_value greeting;
     return http__reply(x, &greeting) ? (enum http_admission)greeting.integer : HTTP_UNAVAILABLE;

@@ -101,7 +101,7 @@ const char *admit_call(const struct request *rq, bool wrote)
     const char *error = NULL;
     struct worker *w = worker_self();
     for (enum call_stage stage = 0; stage < CALL_STAGES && error == NULL; stage++)
-        error = part_steps.admit_call[stage](w, rq, wrote);
+        error = module_steps.admit_call[stage](w, rq, wrote);
     if (unlikely(erasures__may_be(rq->spec)) && error == NULL) erasures__note_call(w, rq);
     return error;
 }

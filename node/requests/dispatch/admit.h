@@ -22,7 +22,7 @@ admit_step admit_locally, admit_inspect;
 
 static inline enum admission admit_at(enum admit_stage stage, struct conn *c, struct request *rq)
 {
-    return part_steps.admit[stage](c, rq);
+    return module_steps.admit[stage](c, rq);
 }
 
 /* Returns the outcome for a request that a check has either postponed or refused. */

@@ -38,7 +38,7 @@ struct question {
     bool saw_eof, repeated;
     _Atomic bool overtaken, too_large;
     struct running_query running; /* running.killed is also set when the client has disconnected. */
-    struct asked_part {
+    struct asked_shard {
         struct question *question;
         struct everywhere *ask;
         /* The next slice runs inside the command's own call, whose time is already measured. */
@@ -137,13 +137,13 @@ bool ask__runs_in_slices(struct conn *c, struct request *rq)
 
 static size_t question_bytes(void)
 {
-    return sizeof(struct question) + node.shards * sizeof(struct asked_part);
+    return sizeof(struct question) + node.shards * sizeof(struct asked_shard);
 }
 
 static void cancel_closed(struct conn *c)
 {
     assert(worker_is_held(c->worker));
-    const struct questions *all = part_state(c->worker, questions);
+    const struct questions *all = module_state(c->worker, questions);
     for (struct question *q = all->first; q != NULL; q = q->next) {
         if (q->conn != c) continue;
         q->conn = NULL;
@@ -155,7 +155,7 @@ static void cancel_closed(struct conn *c)
  * half-closed one whose client still reads, so it is not killed at once. */
 static void cancel_after_eof(struct worker *w, int64_t now_ms)
 {
-    const struct questions *all = part_state(w, questions);
+    const struct questions *all = module_state(w, questions);
     (void)now_ms;
     for (struct question *q = all->first; q != NULL; q = q->next) {
         if (q->saw_eof) atomic_store_explicit(&q->running.killed, true, memory_order_relaxed);
@@ -178,15 +178,15 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part questions_part = {.init = init,
-                                           .state_bytes = sizeof(struct questions),
-                                           .cron = cancel_after_eof,
-                                           .conn_closed = cancel_closed};
+const struct worker_module questions_module = {.init = init,
+                                               .state_bytes = sizeof(struct questions),
+                                               .cron = cancel_after_eof,
+                                               .conn_closed = cancel_closed};
 
 static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
 {
     assert(worker_is_held(node.workers[s->index]));
-    struct asked_part *p = ctx;
+    struct asked_shard *p = ctx;
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
     size_t bytes = worker_answer_out(container_of(s, struct worker, shard), p->ask)->len;
@@ -205,10 +205,10 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
     struct question *q = arg;
     bool hides = q->foreign != NULL && db_has_keys_in(w->shard.ks, q->foreign);
     q->part[w->index] =
-        (struct asked_part){.question = q,
-                            .ask = ask,
-                            .in_call = w->running != NULL,
-                            .memory = work_memory_for(scope_bytes(&q->running.facts.scope))};
+        (struct asked_shard){.question = q,
+                             .ask = ask,
+                             .in_call = w->running != NULL,
+                             .memory = work_memory_for(scope_bytes(&q->running.facts.scope))};
     const struct engine_answer answer = {.question = buf_bytes(&q->text),
                                          .hidden_slots = hides ? q->foreign : NULL,
                                          .out = worker_answer_out(w, ask),
@@ -225,7 +225,7 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
 static void plan_slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
 {
     assert(worker_is_held(node.workers[s->index]));
-    struct asked_part *p = ctx;
+    struct asked_shard *p = ctx;
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
     if (last) everywhere__led(container_of(s, struct worker, shard), p->ask);
@@ -237,7 +237,7 @@ static void begin_plan(struct worker *w, struct everywhere *ask, void *arg)
     struct question *q = arg;
     const struct engine_answer answer = {
         .question = buf_bytes(&q->text), .plan = q->plan, .plans = true};
-    q->part[w->index] = (struct asked_part){.ask = ask, .in_call = w->running != NULL};
+    q->part[w->index] = (struct asked_shard){.ask = ask, .in_call = w->running != NULL};
     engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, plan_slice_done,
                         &q->part[w->index]);
 }
@@ -270,7 +270,7 @@ static bool must_repeat(const struct question *q, const struct call *c)
 static void run_join(struct question *q, struct call *c, const struct bytes *parts, uint32_t count,
                      const char *error)
 {
-    struct questions *all = part_state(worker_self(), questions);
+    struct questions *all = module_state(worker_self(), questions);
     const struct question *outer = all->joining;
     struct bytes refusals[SHARDS_MAX];
     for (uint32_t i = 0; error != NULL && i < count; i++)
@@ -328,7 +328,7 @@ static void describe_for_peer(struct question *q, const struct cmd_spec *spec)
 
 static void list_query(struct question *q, const struct call *c)
 {
-    const struct questions *all = part_state(worker_self(), questions);
+    const struct questions *all = module_state(worker_self(), questions);
     const struct conn *conn = call_conn(c);
     if (all->joining != NULL && all->joining->running.facts.client == conn->id) {
         q->running.facts = all->joining->running.facts;
@@ -350,7 +350,7 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
     assert(worker_is_held(call_conn(c)->worker));
     struct question *q = mem_alloc(MEM_REPLY, question_bytes());
     const struct conn *conn = call_conn(c);
-    struct questions *all = part_state(conn->worker, questions);
+    struct questions *all = module_state(conn->worker, questions);
     bool closed = (conn->flags & CONN_CLOSING) != 0;
     *q = (struct question){.engine = engine,
                            .foreign = foreign,

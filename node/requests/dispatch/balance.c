@@ -214,8 +214,8 @@ struct leaving { /* The per-connection state of a connection that may move to an
 void balance_offer(struct conn *c)
 {
     assert_slow(!(c->flags & CONN_CLOSING));
-    if (c->part[CONN_PART(balance)] != NULL) return;
-    struct leaving *l = c->part[CONN_PART(balance)] = mem_alloc(MEM_CONN, sizeof *l);
+    if (c->module[CONN_MODULE(balance)] != NULL) return;
+    struct leaving *l = c->module[CONN_MODULE(balance)] = mem_alloc(MEM_CONN, sizeof *l);
     *l = (struct leaving){.next = c->worker->leaving, .conn = c};
     c->worker->leaving = l;
 }
@@ -226,14 +226,14 @@ static struct conn *unlink_leaving(struct leaving **link)
     struct leaving *l = *link;
     struct conn *c = l->conn;
     *link = l->next;
-    c->part[CONN_PART(balance)] = NULL;
+    c->module[CONN_MODULE(balance)] = NULL;
     mem_free(MEM_CONN, l, sizeof *l);
     return c;
 }
 
 static void conn_closed(struct conn *c)
 {
-    if (c->part[CONN_PART(balance)] == NULL) return;
+    if (c->module[CONN_MODULE(balance)] == NULL) return;
     struct leaving **link = &c->worker->leaving;
     while ((*link)->conn != c)
         link = &(*link)->next;
@@ -257,7 +257,7 @@ static bool may_move(struct conn *c)
         return false;
     struct conn_traits t = conn_traits(c);
     if (t.monitor || t.replica || t.change_feed || t.tracks || t.subscriber) return false;
-    return !is_at_rest(c) || parts_let_move(c);
+    return !is_at_rest(c) || modules_let_move(c);
 }
 
 /* Picks the connection's new worker. Returns false if it stays. */
@@ -330,7 +330,7 @@ COLD static void send_off(struct worker *w)
     }
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static void begin_iteration(struct worker *w)
 {
@@ -382,11 +382,11 @@ static bool init(void)
     return true;
 }
 
-const struct worker_part balance_part = {.only_if = &has_several_shards,
-                                         .init = init,
-                                         .open = open_part,
-                                         .iteration_begin = begin_iteration,
-                                         .pending = pending,
-                                         .cron = cron,
-                                         .conn_closed = conn_closed,
-                                         .conn_may_move = lets_move};
+const struct worker_module balance_module = {.only_if = &has_several_shards,
+                                             .init = init,
+                                             .open = open_part,
+                                             .iteration_begin = begin_iteration,
+                                             .pending = pending,
+                                             .cron = cron,
+                                             .conn_closed = conn_closed,
+                                             .conn_may_move = lets_move};

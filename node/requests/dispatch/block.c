@@ -42,8 +42,8 @@ struct block_note {
     atomic_bool posted;
 };
 /* The command's registration on one shard. All fields but the note belong to that shard. */
-struct block_part {
-    struct waiter_part wp;
+struct block_entry {
+    struct waiter_entry wp;
     struct block_note note;
     uint32_t shard;
     bool registered;
@@ -75,16 +75,16 @@ struct blocked {
     struct commit_wait *commit_wait; /* The WAL positions that the reply waits for, or NULL. */
     struct block_note home_note, turn_note;
     /* The part that was answered with a turn, or NULL. The connection then keeps its reference. */
-    struct block_part *turn;
+    struct block_entry *turn;
     size_t bytes; /* Size of the whole allocation. */
     uint32_t parts;
-    struct block_part part[]; /* Followed by argv and the arguments' bytes. */
+    struct block_entry part[]; /* Followed by argv and the arguments' bytes. */
 };
 
 /* Returns the command in which c is blocked, or NULL unless c has WAIT_BLOCKED. */
 static struct blocked *blocked_of(const struct conn *c)
 {
-    struct blocked *b = c->part[CONN_PART(block)];
+    struct blocked *b = c->module[CONN_MODULE(block)];
     return b != NULL && b->conn != NULL ? b : NULL;
 }
 
@@ -111,7 +111,7 @@ static void add_part(struct blocked *b, uint32_t shard)
 {
     for (uint32_t i = 0; i < b->parts; i++)
         if (b->part[i].shard == shard) return;
-    struct block_part *p = &b->part[b->parts++];
+    struct block_entry *p = &b->part[b->parts++];
     p->shard = shard;
     p->note.of = b;
     p->wp.waiter = &b->waiter;
@@ -123,10 +123,10 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
                                        uint32_t end)
 {
     assert(first <= end && end <= rq->argc);
-    part_use(PART_block);
+    module_use(MODULE_block);
     uint32_t keys = end - first, most = keys < node.shards ? keys : node.shards;
-    size_t bytes =
-        sizeof(struct blocked) + most * sizeof(struct block_part) + rq->argc * sizeof(struct bytes);
+    size_t bytes = sizeof(struct blocked) + most * sizeof(struct block_entry) +
+                   rq->argc * sizeof(struct bytes);
     for (uint32_t i = 0; i < rq->argc; i++)
         bytes += rq->argv[i].len;
     struct blocked *b = mem_try_zalloc(MEM_CONN, bytes);
@@ -196,9 +196,9 @@ const struct request *block_request(const struct conn *c)
     return blocked_of(c) != NULL ? &blocked_of(c)->waiter.rq : NULL;
 }
 
-static struct block_part *part_of(struct blocked *b, uint32_t shard)
+static struct block_entry *part_of(struct blocked *b, uint32_t shard)
 {
-    struct block_part *p = b->part;
+    struct block_entry *p = b->part;
     while (p->shard != shard)
         p++;
     assert(p < b->part + b->parts);
@@ -233,7 +233,7 @@ static void post(uint32_t to, struct block_note *n)
 
 /* Unregisters a blocked command from one shard: directly if that is this shard, or else by a
  * message to it. */
-static void forget(struct worker *w, struct block_part *p)
+static void forget(struct worker *w, struct block_entry *p)
 {
     assert(worker_is_held(w));
     if (p->shard != w->index) {
@@ -286,7 +286,7 @@ static void detach(struct conn *c)
     assert(worker_is_held(w) && b->conn == c && block_work(w)->count > 0);
     if (timer_armed(&b->timer)) timer_cancel(w->shard.reactor.timers, &b->timer);
     b->conn = NULL;
-    c->part[CONN_PART(block)] = NULL;
+    c->module[CONN_MODULE(block)] = NULL;
     block_work(w)->count--;
 }
 
@@ -318,9 +318,9 @@ static void release_with_turn(struct blocked *b)
 
 void block_pass_turn(struct conn *c)
 {
-    struct blocked *b = c->part[CONN_PART(block)];
+    struct blocked *b = c->module[CONN_MODULE(block)];
     if (b == NULL || b->conn != NULL) return;
-    c->part[CONN_PART(block)] = NULL;
+    c->module[CONN_MODULE(block)] = NULL;
     release_with_turn(b);
 }
 
@@ -378,7 +378,7 @@ static void arrive(struct blocked *b)
     if (c != NULL && b->commit_wait != NULL) commit_wait_begin_all(c, c->out.len, b->commit_wait);
     if (c != NULL) finish(c, buf_bytes(&b->reply));
     if (c != NULL && b->turn != NULL && !(c->flags & CONN_CLOSING))
-        c->part[CONN_PART(block)] = b;
+        c->module[CONN_MODULE(block)] = b;
     else
         release_with_turn(b);
 }
@@ -392,7 +392,7 @@ static void start(struct conn *c, struct blocked *b)
     block_pass_turn(c);
     b->conn = c;
     b->pend = conn_pend(c);
-    c->part[CONN_PART(block)] = b;
+    c->module[CONN_MODULE(block)] = b;
     conn_wait(c, WAIT_BLOCKED);
     block_work(w)->count++;
     b->timer.fire = on_timeout;
@@ -458,10 +458,10 @@ void block__publish(struct worker *w)
     }
 }
 
-static void on_served(struct shard *shard, struct waiter_part *wp, struct buf *reply)
+static void on_served(struct shard *shard, struct waiter_entry *wp, struct buf *reply)
 {
     struct worker *w = container_of(shard, struct worker, shard);
-    struct block_part *p = container_of(wp, struct block_part, wp);
+    struct block_entry *p = container_of(wp, struct block_entry, wp);
     struct blocked *b = p->note.of;
     assert(worker_is_held(w) && p->shard == shard->index);
     p->registered = false;
@@ -492,10 +492,10 @@ static void run_apart(struct worker *w, uint64_t shards, const struct request *r
     w->shard.pressure = pressure;
 }
 
-static void on_apart(struct shard *shard, struct waiter_part *wp)
+static void on_apart(struct shard *shard, struct waiter_entry *wp)
 {
     struct worker *w = worker_self(), *owner = container_of(shard, struct worker, shard);
-    struct block_part *p = container_of(wp, struct block_part, wp);
+    struct block_entry *p = container_of(wp, struct block_entry, wp);
     struct blocked *b = p->note.of;
     assert(w->hold.on && p->shard == shard->index);
     struct request rq = b->waiter.rq;
@@ -571,7 +571,7 @@ static void answer_nothing(struct worker *w, struct blocked *b, const char *erro
 static bool try_here(struct worker *w, struct blocked *b, uint32_t until)
 {
     assert(b->from < until && until <= b->end);
-    struct block_part *p = part_of(b, w->index);
+    struct block_entry *p = part_of(b, w->index);
     struct request rq = b->waiter.rq;
     struct block_run run = {.waiter = &b->waiter, .from = b->from, .until = until};
     struct buf *out = &w->shard.served;
@@ -637,7 +637,7 @@ static void walk(struct worker *w, struct blocked *b)
     if (atomic_load_explicit(&b->overdue, memory_order_seq_cst)) answer_nothing(w, b, NULL);
 }
 
-static void look(struct worker *w, struct block_part *p)
+static void look(struct worker *w, struct block_entry *p)
 {
     assert(p->shard == w->index);
     struct blocked *b = p->note.of;
@@ -666,7 +666,7 @@ void block_take(struct worker *w)
         else if (n == &b->turn_note)
             shard_end_turn(&b->turn->wp);
         else
-            look(w, container_of(n, struct block_part, note));
+            look(w, container_of(n, struct block_entry, note));
         if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
         release(b);
     }
@@ -786,7 +786,7 @@ static struct blocked *wait_there(struct conn *c, const struct request *rq,
     assert(c->worker->hold.on && run->waits);
     struct blocked *b = blocked_try_new(c, rq, 1, 2);
     if (b == NULL) return NULL;
-    struct block_part *p = &b->part[0];
+    struct block_entry *p = &b->part[0];
     b->from = b->end;
     if (!shard_wait(&node.workers[p->shard]->shard, &p->wp, &b->waiter.rq, run)) {
         release(b);
@@ -808,7 +808,7 @@ static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
     if (b == NULL) return NULL;
     b->from = b->end;
     for (uint32_t i = run->first; i < run->first + run->count; i++) {
-        struct block_part *p = part_of(b, shard_of_arg(rq, i));
+        struct block_entry *p = part_of(b, shard_of_arg(rq, i));
         struct block_run one = *run;
         one.first = i;
         one.count = 1;
@@ -819,7 +819,7 @@ static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
     return b;
 out:
     for (uint32_t i = 0; i < b->parts; i++) {
-        struct block_part *p = &b->part[i];
+        struct block_entry *p = &b->part[i];
         if (p->registered) {
             shard_unwait(&node.workers[p->shard]->shard, &p->wp);
             release(b);
@@ -884,7 +884,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
@@ -926,10 +926,10 @@ static bool has_pending_work(const struct worker *w)
     return block_work(w)->count > 0;
 }
 
-const struct worker_part block_part = {.on_demand = true,
-                                       .state_bytes = sizeof(struct block_work),
-                                       .open = open_part,
-                                       .iteration_end = end_iteration,
-                                       .pending = pending,
-                                       .conn_closed = conn_closed,
-                                       .has_pending_work = has_pending_work};
+const struct worker_module block_module = {.on_demand = true,
+                                           .state_bytes = sizeof(struct block_work),
+                                           .open = open_part,
+                                           .iteration_end = end_iteration,
+                                           .pending = pending,
+                                           .conn_closed = conn_closed,
+                                           .has_pending_work = has_pending_work};

@@ -24,7 +24,7 @@ struct block_work {
 };
 static inline struct block_work *block_work(const struct worker *w)
 {
-    return part_state(w, block);
+    return module_state(w, block);
 }
 
 /* For a SPREAD_WAIT_READ or SPREAD_JOB command: false if this call cannot block, and so can run

@@ -94,8 +94,8 @@ static void run(struct conn *c, const struct request *rq, struct reply *reply)
 static void refuse(struct conn *c, const struct cmd_spec *spec, struct reply *reply)
 {
     bool ends = (c->flags & CONN_MULTI) && spec != NULL && (spec->traits & TRAIT_RUNS_MULTI);
-    FOR_PARTS (p, conn_refused)
-        p->conn_refused(c, spec);
+    FOR_MODULES(p, conn_refused)
+    p->conn_refused(c, spec);
     if (ends) {
         reply_errorf(reply, "EXECABORT Transaction discarded because of: %s", busy_text());
         multi_reset(c);

@@ -38,13 +38,13 @@ struct open_call {
 
 void everywhere__call_begins(struct worker *w)
 {
-    struct again *a = part_state(w, again);
+    struct again *a = module_state(w, again);
     a->open = NULL;
 }
 
 bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks)
 {
-    struct again *a = part_state(w, again);
+    struct again *a = module_state(w, again);
     struct everywhere *e = a->open;
     a->open = NULL;
     if (e == NULL || e->begin == NULL || (rq->spec->flags & CMD_SKIP_SLOWLOG)) return false;
@@ -104,7 +104,7 @@ static struct everywhere *everywhere_new(const struct call *call, everywhere_joi
     e->conn_id = c->id;
     e->conn_index = c->index;
     e->left = answers;
-    struct again *a = part_state(c->worker, again);
+    struct again *a = module_state(c->worker, again);
     if (a->joins != NULL) {
         a->follows = e;
         if (a->open == a->joins) a->open = e;
@@ -214,7 +214,7 @@ static uint64_t visit_sleeping(struct worker *w, struct everywhere *e, uint64_t 
 static void begin_everywhere(struct worker *w, struct everywhere *e)
 {
     assert(e->left == w->shard.count && e->count == e->left);
-    struct again *a = part_state(w, again);
+    struct again *a = module_state(w, again);
     ask_begin *lead = e->lead;
     if (lead != NULL) {
         e->lead = NULL;
@@ -234,8 +234,8 @@ void everywhere__led(struct worker *w, struct everywhere *e)
 {
     assert(worker_is_held(w) && e->asker == w->index);
     assert(e->left == e->count);
-    struct again *a = part_state(w, again);
-    part_use(PART_again);
+    struct again *a = module_state(w, again);
+    module_use(MODULE_again);
     if (a->waits == NULL) a->tail = &a->waits;
     e->next = NULL;
     *a->tail = e;
@@ -253,7 +253,7 @@ void everywhere__ask_all(struct call *call, ask_begin *lead, ask_begin *begin, b
     e->borrows = borrows && w->shard.count > 1 && !e->in_exec;
     conn_wait(c, WAIT_ORDER);
     w->outstanding += w->shard.count;
-    const struct again *a = part_state(w, again);
+    const struct again *a = module_state(w, again);
     if (a->joins == NULL && (lead != NULL || !e->borrows))
         begin_everywhere(w, e);
     else
@@ -267,7 +267,7 @@ void worker_ask_all(struct call *call, ask_begin *begin, everywhere_join *join, 
 
 static bool may_go_on(const struct worker *w)
 {
-    const struct again *a = part_state(w, again);
+    const struct again *a = module_state(w, again);
     return unlikely(a->waits != NULL) && backpressure__any_full(w) == SHARDS_MAX;
 }
 
@@ -275,7 +275,7 @@ static bool may_go_on(const struct worker *w)
  * shards can be given back at once. */
 static void begin_waiting(struct worker *w, bool may_borrow)
 {
-    struct again *a = part_state(w, again);
+    struct again *a = module_state(w, again);
     while (!a->borrowing && may_go_on(w) && (may_borrow || !a->waits->borrows)) {
         struct everywhere *e = a->waits;
         a->waits = e->next;
@@ -289,7 +289,7 @@ static void go_on(struct worker *w)
     begin_waiting(w, true);
 }
 
-const struct worker_part again_part = {
+const struct worker_module again_module = {
     .on_demand = true, .state_bytes = sizeof(struct again), .go_on = go_on, .pending = may_go_on};
 
 /* ---- Running the call, on each worker that is asked */
@@ -345,7 +345,7 @@ void worker_answer_on_commit(struct worker *w, struct everywhere *e, uint64_t ls
  * follow-up call. */
 static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
 {
-    struct again *a = part_state(w, again);
+    struct again *a = module_state(w, again);
     struct bytes parts[SHARDS_MAX];
     for (uint32_t i = 0; i < e->count; i++)
         parts[i] = buf_bytes(&e->out[i]);

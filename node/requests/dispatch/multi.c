@@ -90,11 +90,11 @@ static struct entry *entry_at(const struct buf *queue, size_t at)
 struct multi *multi__state(struct conn *c)
 {
     if (multi_of(c) != NULL) return multi_of(c);
-    part_use(PART_multi);
+    module_use(MODULE_multi);
     struct multi *m = mem_zalloc(MEM_CONN, sizeof *m);
     /* The buffer may become a message's block, so it uses the memory tag of those blocks. */
     buf_init(&m->queue, MEM_REPLY);
-    return c->part[CONN_PART(multi)] = m;
+    return c->module[CONN_MODULE(multi)] = m;
 }
 
 /* ---- Ending a transaction */
@@ -133,7 +133,7 @@ static void conn_closed(struct conn *c)
     buf_free(&m->queue);
     work_memory_release(&m->memory);
     mem_free(MEM_CONN, m, sizeof *m);
-    c->part[CONN_PART(multi)] = NULL;
+    c->module[CONN_MODULE(multi)] = NULL;
 }
 
 int64_t multi_queued(const struct conn *c)
@@ -393,7 +393,7 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
         ask_run_held(c, &rq, &reply);
     } else {
-        (void)part_steps.admit_call[CALL_TRACKING](w, &rq, false);
+        (void)module_steps.admit_call[CALL_TRACKING](w, &rq, false);
         dispatch_run_held(&w->cross, &rq, &reply);
     }
     if (unlikely(reply.errored)) shard_count_error(&w->shard, out->data + start, out->len - start);
@@ -711,7 +711,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
 
 /* In cluster mode, checks that this node still serves all keys. Returns
  * false after replying an error. */
-static bool is_served_here(const struct worker_part *by, struct conn *c, struct multi *m,
+static bool is_served_here(const struct worker_module *by, struct conn *c, struct multi *m,
                            struct reply *reply)
 {
     struct worker *w = c->worker;
@@ -864,8 +864,8 @@ static bool may_exec(struct conn *c, struct multi *m, struct reply *reply)
     }
     bool served = true;
     if (unlikely(c->worker->map != NULL)) {
-        FOR_PARTS (p, admit_exec)
-            served = served && is_served_here(p, c, m, reply);
+        FOR_MODULES(p, admit_exec)
+        served = served && is_served_here(p, c, m, reply);
     }
     if (!served) {
         give_up(c);
@@ -964,7 +964,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table multi_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
@@ -983,13 +983,13 @@ static bool pending(const struct worker *w)
     return next_to_go_on(w) != NULL;
 }
 
-const struct worker_part multi_part = {.on_demand = true,
-                                       .state_bytes = sizeof(struct multi_work),
-                                       .open = open_part,
-                                       .go_on = go_on,
-                                       .iteration_end = watch__end_iteration,
-                                       .pending = pending,
-                                       .conn_closed = conn_closed,
-                                       .conn_refused = conn_refused,
-                                       .conn_may_move = conn_may_move,
-                                       .conn_bytes = multi_bytes};
+const struct worker_module multi_module = {.on_demand = true,
+                                           .state_bytes = sizeof(struct multi_work),
+                                           .open = open_part,
+                                           .go_on = go_on,
+                                           .iteration_end = watch__end_iteration,
+                                           .pending = pending,
+                                           .conn_closed = conn_closed,
+                                           .conn_refused = conn_refused,
+                                           .conn_may_move = conn_may_move,
+                                           .conn_bytes = multi_bytes};

@@ -38,13 +38,13 @@ struct multi_work { /* Per-worker state. */
 
 static inline struct multi_work *work_of(const struct worker *w)
 {
-    return part_state(w, multi);
+    return module_state(w, multi);
 }
 
 /* Returns NULL if c has used neither MULTI nor WATCH. */
 static inline struct multi *multi_of(const struct conn *c)
 {
-    return c->part[CONN_PART(multi)];
+    return c->module[CONN_MODULE(multi)];
 }
 
 struct multi *multi__state(struct conn *c); /* Returns c's state, creating it if needed. */

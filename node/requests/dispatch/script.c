@@ -147,7 +147,7 @@ static bool script_waits_for_disk(struct shard *s, const struct request *rq)
     return w->script.again;
 }
 
-void script_claim_values(script_claim *claim)
+void script_fetch_values(script_claim *claim)
 {
     claim_values = claim;
     script_host.waits_for_disk = script_waits_for_disk;

@@ -9,7 +9,7 @@
  * unless c is NULL. */
 typedef bool script_claim(struct conn *c, struct shard *s, const struct request *rq);
 /* Call it at startup, or while the workers are paused. */
-void script_claim_values(script_claim *claim);
+void script_fetch_values(script_claim *claim);
 /* Returns true if c's script may have to run again across nodes, and so must run on c's worker. */
 extern bool (*script_may_leave)(struct conn *c, const struct request *rq);
 

@@ -147,8 +147,8 @@ static void close_part(struct loop *l)
     broadcast_free(&broadcast);
 }
 
-const struct loop_part cluster_publish_part = {.open = set_loop,
-                                               .on_turn = on_turn,
-                                               .on_message = on_message,
-                                               .on_link = on_link,
-                                               .close = close_part};
+const struct loop_module cluster_publish_module = {.open = set_loop,
+                                                   .on_turn = on_turn,
+                                                   .on_message = on_message,
+                                                   .on_link = on_link,
+                                                   .close = close_part};

@@ -30,7 +30,7 @@ struct pubsub { /* Per-worker state. */
 
 static struct pubsub *pubsub_of(const struct worker *w)
 {
-    return part_state(w, pubsub);
+    return module_state(w, pubsub);
 }
 
 struct message {
@@ -360,7 +360,7 @@ uint64_t channel_count_in_script(const struct request *rq)
     return audience_of(kind, hash_bytes(rq->argv[1]), rq->argv[1]).subscribers;
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
@@ -397,8 +397,8 @@ static enum admission admit_after_pushes(struct conn *c, struct request *rq)
     return conn_postpone(c, WAIT_TURN);
 }
 
-const struct worker_part pubsub_part = {.state_bytes = sizeof(struct pubsub),
-                                        .open = open_part,
-                                        .close = close_part,
-                                        .init = init,
-                                        .admit[ADMIT_PUSHES] = admit_after_pushes};
+const struct worker_module pubsub_module = {.state_bytes = sizeof(struct pubsub),
+                                            .open = open_part,
+                                            .close = close_part,
+                                            .init = init,
+                                            .admit[ADMIT_PUSHES] = admit_after_pushes};

@@ -135,4 +135,4 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-const struct worker_part events_part = {.open = open_part};
+const struct worker_module events_module = {.open = open_part};

@@ -16,7 +16,7 @@ struct monitors {     /* Per-worker state. */
 
 static struct monitors *monitors_of(const struct worker *w)
 {
-    return part_state(w, monitor);
+    return module_state(w, monitor);
 }
 
 static bool monitor_on(void)
@@ -77,7 +77,7 @@ static void add_queued(struct conn *c, const struct request *rq, void *ctx)
  * waits is admitted again, and must not be reported twice. */
 static uint64_t *last_reported(struct conn *c)
 {
-    void **state = &c->part[CONN_PART(monitor)];
+    void **state = &c->module[CONN_MODULE(monitor)];
     if (*state == NULL) *state = mem_zalloc(MEM_CONN, sizeof(uint64_t));
     return *state;
 }
@@ -165,7 +165,7 @@ static void run_monitor(struct call *c)
         return;
     }
     (void)idset_add(&monitors_of(conn->worker)->who, conn->id, conn->index);
-    part_use(PART_monitor);
+    module_use(MODULE_monitor);
     atomic_fetch_or_explicit(&node.monitors, UINT64_C(1) << conn->worker->index,
                              memory_order_relaxed);
     worker_everywhere(c, begin_part, everywhere_reply_ok, NULL);
@@ -179,7 +179,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table monitor_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool open_part(struct worker *w)
 {
@@ -212,9 +212,9 @@ static const char *admit_call(struct worker *w, const struct request *rq, bool w
 
 static bool forget_reported(struct conn *c)
 {
-    if (c->part[CONN_PART(monitor)] != NULL)
-        mem_free(MEM_CONN, c->part[CONN_PART(monitor)], sizeof(uint64_t));
-    c->part[CONN_PART(monitor)] = NULL;
+    if (c->module[CONN_MODULE(monitor)] != NULL)
+        mem_free(MEM_CONN, c->module[CONN_MODULE(monitor)], sizeof(uint64_t));
+    c->module[CONN_MODULE(monitor)] = NULL;
     return true;
 }
 
@@ -230,14 +230,14 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->all_inspected |= monitor_on();
 }
 
-const struct worker_part monitor_part = {.on_demand = true,
-                                         .state_bytes = sizeof(struct monitors),
-                                         .open = open_part,
-                                         .iteration_end = end_iteration,
-                                         .conn_closed = conn_closed,
-                                         .conn_may_move = forget_reported,
-                                         .close = close_part,
-                                         .admit[ADMIT_MONITOR] = admit,
-                                         .admit_call[CALL_MONITOR] = admit_call,
-                                         .conn_reset = monitor_leave,
-                                         .conn_describe = describe};
+const struct worker_module monitor_module = {.on_demand = true,
+                                             .state_bytes = sizeof(struct monitors),
+                                             .open = open_part,
+                                             .iteration_end = end_iteration,
+                                             .conn_closed = conn_closed,
+                                             .conn_may_move = forget_reported,
+                                             .close = close_part,
+                                             .admit[ADMIT_MONITOR] = admit,
+                                             .admit_call[CALL_MONITOR] = admit_call,
+                                             .conn_reset = monitor_leave,
+                                             .conn_describe = describe};

@@ -172,7 +172,7 @@ struct subscriptions {
 
 static struct names *names_of(const struct worker *w, enum channel_kind kind)
 {
-    struct subscribers *s = part_state(w, subscribers);
+    struct subscribers *s = module_state(w, subscribers);
     return &s->names[kind];
 }
 
@@ -191,7 +191,7 @@ void subscribers_matching(const struct worker *w, enum channel_kind kind, struct
 /* Returns NULL if c has no subscriptions. */
 static struct subscriptions *subscriptions_of(const struct conn *c)
 {
-    return c->part[CONN_PART(subscribers)];
+    return c->module[CONN_MODULE(subscribers)];
 }
 
 uint32_t channel_count(const struct conn *c, enum channel_kind kind)
@@ -234,7 +234,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
         return CHANNEL_NOMEM;
     }
     if (subscriptions_of(c) == NULL)
-        c->part[CONN_PART(subscribers)] = mem_zalloc(MEM_CONN, sizeof(struct subscriptions));
+        c->module[CONN_MODULE(subscribers)] = mem_zalloc(MEM_CONN, sizeof(struct subscriptions));
     (void)idset_add(&p->who, c->id, c->index);
     (void)idset_add(&subscriptions_of(c)->of[kind], (uintptr_t)p, 0);
     conn_review(c);
@@ -255,7 +255,7 @@ static void forget_if_none(struct conn *c)
     for (uint32_t kind = 0; kind < CHANNEL_KINDS; kind++)
         if (s->of[kind].count > 0) return;
     mem_free(MEM_CONN, s, sizeof *s);
-    c->part[CONN_PART(subscribers)] = NULL;
+    c->module[CONN_MODULE(subscribers)] = NULL;
     conn_review(c);
 }
 
@@ -304,7 +304,7 @@ static void channel_leave_all(struct conn *c)
         channel_leave_kind(c, kind, NULL, NULL);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 /* Returns the memory of c's subscriptions. The channel names are not counted, because other
  * connections may share them. */
@@ -339,9 +339,9 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->shard_channels = channel_count(c, CHANNEL_SHARD);
 }
 
-const struct worker_part subscribers_part = {.state_bytes = sizeof(struct subscribers),
-                                             .conn_closed = channel_leave_all,
-                                             .conn_bytes = conn_bytes,
-                                             .admit[ADMIT_SUBSCRIBED] = admit,
-                                             .conn_reset = channel_leave_all,
-                                             .conn_describe = describe};
+const struct worker_module subscribers_module = {.state_bytes = sizeof(struct subscribers),
+                                                 .conn_closed = channel_leave_all,
+                                                 .conn_bytes = conn_bytes,
+                                                 .admit[ADMIT_SUBSCRIBED] = admit,
+                                                 .conn_reset = channel_leave_all,
+                                                 .conn_describe = describe};

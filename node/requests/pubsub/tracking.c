@@ -46,7 +46,7 @@ _Atomic uint64_t tracking_clients;
 
 static struct trackings *trackings_of(const struct worker *w)
 {
-    return part_state(w, tracking);
+    return module_state(w, tracking);
 }
 
 /* ---- when a key changes, on the thread that holds its shard */
@@ -78,7 +78,7 @@ static void hear_changed(struct worker *w, struct bytes body)
     struct buf *news = &trackings_of(w)->news;
     struct bytes key =
         bytes_view(body.data + sizeof(struct changed), body.len - sizeof(struct changed));
-    part_use(PART_tracking);
+    module_use(MODULE_tracking);
     if (unlikely(is_too_long(key))) {
         subscribers_matching(w, CHANNEL_KEYS, key, invalidate_all, NULL, w);
         return;
@@ -132,7 +132,7 @@ static void report_prefixes(struct worker *w, struct bytes key, uint64_t by)
 static void hear_flushed(struct worker *w, struct bytes body)
 {
     (void)body;
-    part_use(PART_tracking);
+    module_use(MODULE_tracking);
     trackings_of(w)->flushed = true;
 }
 
@@ -458,7 +458,7 @@ static void report_all_flushed(struct conn *c, void *ctx)
 }
 
 /* Sends the BCAST invalidations. It runs after push.c has delivered this iteration's changes (see
- * the order in parts.def). */
+ * the order in modules.def). */
 static void go_on(struct worker *w)
 {
     struct trackings *t = trackings_of(w);
@@ -587,13 +587,13 @@ void tracking_leave(struct conn *c)
     set_reader(c, false);
     channel_leave_kind(c, CHANNEL_KEYS, NULL, NULL);
     mem_free(MEM_CONN, t, sizeof *t);
-    c->part[CONN_PART(tracking)] = NULL;
+    c->module[CONN_MODULE(tracking)] = NULL;
     if (atomic_fetch_sub_explicit(&tracking_clients, 1, memory_order_relaxed) == 1)
         forget_keys(c->worker); /* The last tracking client is gone, so empty the table. */
     conn_review(c);
 }
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 static bool free_old(struct task *t, uint32_t budget_us)
 {
@@ -655,15 +655,15 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->tracking_target = own->to.id;
 }
 
-const struct worker_part tracking_part = {.on_demand = true,
-                                          .state_bytes = sizeof(struct trackings),
-                                          .open = open_part,
-                                          .go_on = go_on,
-                                          .cron = cron,
-                                          .conn_closed = tracking_leave,
-                                          .conn_bytes = conn_bytes,
-                                          .close = close_part,
-                                          .admit[ADMIT_TRACKING] = admit,
-                                          .admit_call[CALL_TRACKING] = admit_call,
-                                          .conn_reset = tracking_leave,
-                                          .conn_describe = describe};
+const struct worker_module tracking_module = {.on_demand = true,
+                                              .state_bytes = sizeof(struct trackings),
+                                              .open = open_part,
+                                              .go_on = go_on,
+                                              .cron = cron,
+                                              .conn_closed = tracking_leave,
+                                              .conn_bytes = conn_bytes,
+                                              .close = close_part,
+                                              .admit[ADMIT_TRACKING] = admit,
+                                              .admit_call[CALL_TRACKING] = admit_call,
+                                              .conn_reset = tracking_leave,
+                                              .conn_describe = describe};

@@ -28,7 +28,7 @@ struct tracking { /* Per-connection state, which exists only while tracking is o
 };
 static inline struct tracking *tracking_of(const struct conn *c)
 {
-    return c->part[CONN_PART(tracking)];
+    return c->module[CONN_MODULE(tracking)];
 }
 
 /* Turns tracking off, for CLIENT TRACKING OFF, RESET and closing. */

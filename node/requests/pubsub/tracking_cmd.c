@@ -204,7 +204,7 @@ static void turn_on(struct conn *c, const struct asked *a, const struct for_conn
 {
     struct tracking *t = tracking_of(c);
     if (t == NULL) {
-        t = c->part[CONN_PART(tracking)] = mem_zalloc(MEM_CONN, sizeof *t);
+        t = c->module[CONN_MODULE(tracking)] = mem_zalloc(MEM_CONN, sizeof *t);
         atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_relaxed);
     }
     t->how = a->how;

@@ -236,4 +236,4 @@ static bool set_hooks(struct worker *w)
     return true;
 }
 
-const struct worker_part queue_part = {.open = set_hooks};
+const struct worker_module queue_module = {.open = set_hooks};

@@ -68,12 +68,12 @@ struct transactions { /* Per-worker state. */
 
 static struct transactions *all_of(const struct worker *w)
 {
-    return part_state(w, txn);
+    return module_state(w, txn);
 }
 
 static struct transaction *txn_of(const struct conn *c)
 {
-    return c->part[CONN_PART(txn)];
+    return c->module[CONN_MODULE(txn)];
 }
 
 /* ---- ending a transaction */
@@ -99,7 +99,7 @@ static void end(struct transaction *t)
     if (t->conn != NULL) {
         one_address.abort_txn(t->conn);
         t->conn->flags &= ~(uint32_t)CONN_TXN;
-        t->conn->part[CONN_PART(txn)] = NULL;
+        t->conn->module[CONN_MODULE(txn)] = NULL;
         t->conn = NULL;
     }
     /* One of the transaction's requests is running. start() calls this function again when it is
@@ -676,7 +676,7 @@ static void run_begin(struct call *call)
                                   .writes.tag = MEM_CONN,
                                   .conflict.tag = MEM_CONN,
                                   .read_committed = options == 1};
-        c->part[CONN_PART(txn)] = t;
+        c->module[CONN_MODULE(txn)] = t;
         c->flags |= CONN_TXN;
         note_use(t);
         stat_bump(&all_of(c->worker)->open, 1);
@@ -716,7 +716,7 @@ static const struct cmd_spec rows[] = {
 
 const struct cmd_table txn_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* ---- Hooks that the worker calls (node/core/part.h) */
+/* ---- Hooks that the worker calls (node/core/module.h) */
 
 void transactions_info(struct info_writer *w, const struct info_sums *t)
 {
@@ -780,13 +780,13 @@ static size_t conn_bytes(const struct conn *c)
     return t == NULL ? 0 : sizeof *t + t->bytes + t->writes.cap;
 }
 
-const struct worker_part txn_part = {.state_bytes = sizeof(struct transactions),
-                                     .open = open_part,
-                                     .cron = cron,
-                                     .conn_closed = txn_abort,
-                                     .conn_bytes = conn_bytes,
-                                     .close = close_part,
-                                     .admit[ADMIT_TXN] = txn_request,
-                                     .admit_call[CALL_TXN] = txn_refuses_call,
-                                     .conn_reset = txn_abort,
-                                     .conn_refused = txn_refused};
+const struct worker_module txn_module = {.state_bytes = sizeof(struct transactions),
+                                         .open = open_part,
+                                         .cron = cron,
+                                         .conn_closed = txn_abort,
+                                         .conn_bytes = conn_bytes,
+                                         .close = close_part,
+                                         .admit[ADMIT_TXN] = txn_request,
+                                         .admit_call[CALL_TXN] = txn_refuses_call,
+                                         .conn_reset = txn_abort,
+                                         .conn_refused = txn_refused};

@@ -193,18 +193,18 @@ static void offer_vitals(struct loop *l)
 void node_start(uint32_t host)
 {
     static const struct clock clock = {.wall_us = wall_us, .mono_ns = mono_ns};
-    static const struct loop_part part = {
+    static const struct loop_module part = {
         .tick = offer_vitals, .on_turn = step_group, .on_message = take_heartbeat};
-    static const struct loop_part publishing = {
+    static const struct loop_module publishing = {
         .on_turn = send_pieces, .on_message = take_piece, .on_link = note_link};
-    static const struct loop_part *const parts[] = {&part, &publishing};
+    static const struct loop_module *const parts[] = {&part, &publishing};
     struct sim_node *n = &nodes.at[host];
     char why[LOOP_WHY_BYTES] = "";
     struct loop_opts o = {.has_keys = has_keys,
                           .offset = offset,
                           .bus.announce = n->address.text,
-                          .parts = parts,
-                          .parts_count = COUNT_OF(parts),
+                          .modules = parts,
+                          .modules_count = COUNT_OF(parts),
                           .ctx = n};
     o.ctl = (struct ctl_opts){
         .io = io_sim_open(n->machine),

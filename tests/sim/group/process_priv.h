@@ -5,7 +5,7 @@
 #include "node/data/replication/group/flow.h"
 #include "tests/sim/group/process.h"
 
-extern const struct worker_part flow_part;
+extern const struct worker_module flow_module;
 
 /* ---- process_workers.c */
 extern struct world_node *this_node;

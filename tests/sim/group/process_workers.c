@@ -31,7 +31,7 @@ static struct thread {
 } threads[WORLD_SHARDS_MAX];
 static struct worker *self;
 static uint64_t step_ms, within_step_ns;
-static part_step *pause_work;
+static module_step *pause_work;
 static const struct saving *saving_due;
 static bool saves;
 static struct inbox posts;
@@ -105,7 +105,7 @@ void borrow__give_back_all(struct worker *w)
     w->borrowed = 0;
 }
 
-void worker_later(struct worker *w, part_step *work)
+void worker_later(struct worker *w, module_step *work)
 {
     pause_work = work;
     workers_wake(w->index);
@@ -224,7 +224,7 @@ void workers_write_log(struct shard *s)
  * is where a real barrier stops them. */
 static void run_barriers(struct worker *w)
 {
-    part_step *work = pause_work;
+    module_step *work = pause_work;
     const struct saving *saving = saving_due;
     bool was_loading =
         flows.loading && !(flow_replica.stage >= REPLICA_STREAMS && flow__apply_loaded());
@@ -315,8 +315,8 @@ static void open_worker(uint32_t index)
     w->index = index;
     w->map = &map;
     w->map_me = (uint16_t)this_node->index;
-    part_state(w, flow) = mem_alloc_aligned(MEM_TEST, 64, flow_part.state_bytes);
-    memset(part_state(w, flow), 0, flow_part.state_bytes);
+    module_state(w, flow) = mem_alloc_aligned(MEM_TEST, 64, flow_part.state_bytes);
+    memset(module_state(w, flow), 0, flow_part.state_bytes);
     sockets_init(&threads[index].io, this_node);
     shard_init(&w->shard, &opts, &threads[index].io.io, &clock,
                (struct reactor_handler){.ctx = w, .pass = pass});
@@ -392,7 +392,7 @@ static void free_worker(struct worker *w)
     struct flow_source *source = &flow_primary.sources[w->index];
     if (source->walks) snap_effects_give_up(&source->walk);
     shard_fini(&w->shard);
-    mem_free_aligned(MEM_TEST, part_state(w, flow), 64, flow_part.state_bytes);
+    mem_free_aligned(MEM_TEST, module_state(w, flow), 64, flow_part.state_bytes);
     mem_free_aligned(MEM_TEST, w, 64, sizeof *w);
 }
 

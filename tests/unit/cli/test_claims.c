@@ -11,7 +11,7 @@
 
 static void add(struct manifest *m, int64_t from_us, int64_t until_us, const char *slots)
 {
-    struct part *p = manifest_add_part(m);
+    struct group_copy *p = manifest_add_part(m);
     p->from_us = from_us;
     p->until_us = until_us;
     buf_add_bytes(&p->slots, bytes_of(slots));
@@ -78,7 +78,7 @@ static void test_times_become_stamps_across_a_leap(void **state)
     struct manifest m;
     manifest_init(&m);
     add(&m, 10, 2000, "");
-    struct part *p = manifest_part(&m, 0);
+    struct group_copy *p = manifest_part(&m, 0);
     buf_add_bytes(&p->clock, BYTES_LIT("10 0\n1050 1000\n"));
     assert_int_equal(part_stamp_of(p, 49), 49);
     assert_int_equal(part_stamp_of(p, 51), 1051);

@@ -75,7 +75,7 @@ static void end_iteration(struct worker *w)
     if (ahead > atomic_load(&most_ahead)) atomic_store(&most_ahead, ahead);
 }
 
-static const struct worker_part test_part = {.iteration_end = end_iteration};
+static const struct worker_module test_module = {.iteration_end = end_iteration};
 
 /* ---- the node */
 
@@ -140,8 +140,8 @@ static int start_node(void **state)
     atomic_store(&node.shared.string_bytes_max, config.proto_max_bulk_len);
     node.shared.notable = NOTABLE_NOTHING;
     commands_init();
-    assert_true(parts_init());
-    part_join(&test_part);
+    assert_true(modules_init());
+    module_join(&test_module);
     assert_true(listen__bind());
     start_workers();
     struct io *io;
@@ -149,8 +149,8 @@ static int start_node(void **state)
     struct io_opts opts = {.kind = IO_EPOLL, .entries = 8, .buffers = 8, .buffer_bytes = 4096};
     assert_int_equal(io_open(&opts, &io, &unused), RC_OK);
     bool failed;
-    FOR_PARTS (p, load)
-        assert_true(p->load(io, &signals, &failed));
+    FOR_MODULES(p, load)
+    assert_true(p->load(io, &signals, &failed));
     return 0;
 }
 

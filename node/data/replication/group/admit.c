@@ -180,7 +180,7 @@ bool flow_has_all_until(uint64_t mono_ms)
 static enum admission admit_on_replica(struct conn *c, const struct request *rq,
                                        const struct access *a)
 {
-    struct flow_client *fc = c->part[CONN_PART(flow)];
+    struct flow_client *fc = c->module[CONN_MODULE(flow)];
     uint64_t now_ms = reactor_mono_ms(&c->worker->shard.reactor);
     /* As in Redis, a script without flags may run after READONLY, and fails at its first write. */
     bool writes = a->writes && (rq->spec->spread != SPREAD_SCRIPT || script_says_writes(rq));

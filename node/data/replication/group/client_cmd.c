@@ -133,7 +133,7 @@ static void run_readonly(struct call *c)
 
 void flow_reset_client(struct conn *c)
 {
-    struct flow_client *fc = c->part[CONN_PART(flow)];
+    struct flow_client *fc = c->module[CONN_MODULE(flow)];
     if (fc == NULL) return;
     set_bounds(fc, 0, NULL);
     fc->durability = TOPO_ASYNC;

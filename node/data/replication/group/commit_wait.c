@@ -48,12 +48,12 @@ static size_t client_bytes(void)
 struct flow_client *flow__client(struct conn *c)
 {
     assert_slow(worker_is_held(c->worker));
-    struct flow_client *fc = c->part[CONN_PART(flow)];
+    struct flow_client *fc = c->module[CONN_MODULE(flow)];
     if (likely(fc != NULL)) return fc;
     fc = mem_zalloc(MEM_CONN, client_bytes());
     fc->conn = c;
     fc->durability = TOPO_ASYNC;
-    return c->part[CONN_PART(flow)] = fc;
+    return c->module[CONN_MODULE(flow)] = fc;
 }
 
 static void begin_wait(struct flow_client *fc)
@@ -80,13 +80,13 @@ static void end_wait(struct flow_client *fc)
 
 void flow__client_closed(struct conn *c)
 {
-    struct flow_client *fc = c->part[CONN_PART(flow)];
+    struct flow_client *fc = c->module[CONN_MODULE(flow)];
     if (fc == NULL) return;
     assert(worker_is_held(c->worker) && fc->conn == c);
     end_wait(fc);
     mem_free(MEM_CONN, fc->after, sizeof *fc->after);
     mem_free(MEM_CONN, fc, client_bytes());
-    c->part[CONN_PART(flow)] = NULL;
+    c->module[CONN_MODULE(flow)] = NULL;
 }
 
 void flow__hold_request(struct conn *c)
@@ -173,7 +173,7 @@ static bool may_leave(const struct flow_client *fc)
 size_t flow_commit_wait(struct conn *c, size_t ready)
 {
     assert_slow((c->flags & CONN_COMMITS) && ready <= c->out.len);
-    struct flow_client *fc = c->part[CONN_PART(flow)];
+    struct flow_client *fc = c->module[CONN_MODULE(flow)];
     uint64_t end = c->out_begin + ready;
     assert_slow(fc->open_end >= c->out_begin);
     while (fc->open_end < end) {
@@ -235,7 +235,7 @@ static void give_up(struct conn *c)
 
 static void end_term(struct conn *c, void *unused)
 {
-    const struct flow_client *fc = c->part[CONN_PART(flow)];
+    const struct flow_client *fc = c->module[CONN_MODULE(flow)];
     (void)unused;
     if (!(c->flags & CONN_COMMITS) || fc->term == term) return;
     assert_slow(fc->open_end <= c->out_begin + c->out.len);

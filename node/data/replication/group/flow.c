@@ -340,7 +340,7 @@ static void iteration_begin(struct worker *w)
 
 static void iteration_end(struct worker *w)
 {
-    struct flow_worker *fw = part_state(w, flow);
+    struct flow_worker *fw = module_state(w, flow);
     assert_slow(worker_is_self(w) && !fw->applying);
     bool woken = fw->woken && atomic_exchange(&fw->woken, false);
     if (fw->stopped || (flow_alone[w->index] && !woken && flows.started)) return;
@@ -399,13 +399,13 @@ static void on_retry(struct timer *t)
 
 static bool pending(const struct worker *w)
 {
-    const struct flow_worker *fw = part_state(w, flow);
+    const struct flow_worker *fw = module_state(w, flow);
     return fw->woken;
 }
 
 static void enter_cluster(struct worker *w)
 {
-    struct flow_worker *fw = part_state(w, flow);
+    struct flow_worker *fw = module_state(w, flow);
     assert(!(open_workers >> w->index & 1));
     fw->worker = w;
     fw->tap.record = on_record;
@@ -429,7 +429,7 @@ static bool open_part(struct worker *w)
 
 static bool has_pending_work(const struct worker *w)
 {
-    const struct flow_worker *fw = part_state(w, flow);
+    const struct flow_worker *fw = module_state(w, flow);
     return flows.leads && (fw->stop_ms == 0 || flow__now_ms(fw) < fw->stop_ms) &&
            (flow__primary_has_unsent(fw) || flow__clients_wait(w));
 }
@@ -437,7 +437,7 @@ static bool has_pending_work(const struct worker *w)
 static void stop(struct worker *w)
 {
     assert(worker_is_self(w));
-    struct flow_worker *fw = part_state(w, flow);
+    struct flow_worker *fw = module_state(w, flow);
     if (fw->worker == NULL) return;
     fw->stopped = true;
     open_workers &= ~(UINT64_C(1) << w->index);
@@ -451,16 +451,16 @@ static void close_part(struct worker *w)
     flow__receipts_free(w->index);
 }
 
-const struct worker_part flow_part = {.state_bytes = sizeof(struct flow_worker),
-                                      .cluster_only = true,
-                                      .open = open_part,
-                                      .enter_cluster = enter_cluster,
-                                      .iteration_begin = iteration_begin,
-                                      .iteration_end = iteration_end,
-                                      .pending = pending,
-                                      .conn_closed = flow__client_closed,
-                                      .has_pending_work = has_pending_work,
-                                      .close_files = stop,
-                                      .close = close_part,
-                                      .conn_reset = flow_reset_client,
-                                      .checkpoint = flow_restate};
+const struct worker_module flow_module = {.state_bytes = sizeof(struct flow_worker),
+                                          .cluster_only = true,
+                                          .open = open_part,
+                                          .enter_cluster = enter_cluster,
+                                          .iteration_begin = iteration_begin,
+                                          .iteration_end = iteration_end,
+                                          .pending = pending,
+                                          .conn_closed = flow__client_closed,
+                                          .has_pending_work = has_pending_work,
+                                          .close_files = stop,
+                                          .close = close_part,
+                                          .conn_reset = flow_reset_client,
+                                          .checkpoint = flow_restate};

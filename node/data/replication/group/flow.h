@@ -40,8 +40,9 @@ enum admission flow_admit_in_group(struct conn *c, const struct request *rq);
 static inline enum admission flow_admit(const struct worker *w, struct conn *c,
                                         const struct request *rq)
 {
-    return flow_alone[w->index] && c->part[CONN_PART(flow)] == NULL ? ADMISSION_RUN
-                                                                    : flow_admit_in_group(c, rq);
+    return flow_alone[w->index] && c->module[CONN_MODULE(flow)] == NULL
+               ? ADMISSION_RUN
+               : flow_admit_in_group(c, rq);
 }
 /* Postpones the request being admitted. It is parsed again within about a millisecond. */
 void flow_postpone(struct conn *c);

@@ -92,7 +92,7 @@ struct flow_worker {
 };
 static inline struct flow_worker *flow__worker(uint32_t shard)
 {
-    return part_state(node.workers[shard], flow);
+    return module_state(node.workers[shard], flow);
 }
 static inline uint64_t flow__now_ms(const struct flow_worker *fw)
 {

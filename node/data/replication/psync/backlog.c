@@ -2,8 +2,8 @@
  * (see backlog.h). Any thread may use them under the backlog lock. */
 #include "node/data/replication/psync/backlog.h"
 
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 

@@ -3,8 +3,8 @@
 #include "node/data/replication/psync/control.h"
 
 #include "node/data/persistence/saving.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"

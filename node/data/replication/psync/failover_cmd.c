@@ -4,8 +4,8 @@
 
 #include <strings.h>
 
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/follow.h"

@@ -3,7 +3,7 @@
 #include "node/data/replication/psync/feed.h"
 
 #include "engines/engines.h"
-#include "node/data/replication/part.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/translate.h"
 #include "node/operator/config/config.h"

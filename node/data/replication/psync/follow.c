@@ -5,7 +5,7 @@
 #include <stdio.h>
 #include <strings.h>
 
-#include "node/data/replication/part.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"

@@ -8,7 +8,7 @@
 #include "node/data/persistence/aside.h"
 #include "node/data/persistence/dump_record.h"
 #include "node/data/persistence/notes.h"
-#include "node/data/replication/part.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/psync/apply.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"

@@ -5,8 +5,8 @@
 
 #include <stdio.h>
 
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/snapshot.h"
@@ -20,7 +20,7 @@
 
 static struct replica *replica_of(const struct conn *c)
 {
-    return c->part[CONN_PART(replication)];
+    return c->module[CONN_MODULE(replication)];
 }
 
 /* Wakes the worker to send more once the connection's output has been written. */
@@ -38,7 +38,7 @@ static struct replica *make_replica(struct conn *c)
     const char *colon = strrchr(c->peer, ':');
     int bracket = c->peer[0] == '[', len = colon != NULL ? (int)(colon - c->peer) - 2 * bracket : 0;
     (void)snprintf(r->host, sizeof r->host, "%.*s", len, c->peer + bracket);
-    c->part[CONN_PART(replication)] = r;
+    c->module[CONN_MODULE(replication)] = r;
     c->on_sent = replicas_sent;
     return r;
 }
@@ -64,7 +64,7 @@ void replicas_forget(struct conn *c)
         log_notice("replication", "replica %s{host}:%u{port} is gone", r->host, r->port);
         role_count_replicas();
     }
-    c->part[CONN_PART(replication)] = NULL;
+    c->module[CONN_MODULE(replication)] = NULL;
     c->on_sent = NULL;
     if (r->only_slots != NULL) mem_free(MEM_CONN, r->only_slots, SLOT_COUNT / 8);
     mem_free(MEM_CONN, r, sizeof *r);

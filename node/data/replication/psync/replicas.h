@@ -9,7 +9,7 @@ void replicas_run_replconf(struct call *c);
 void replicas_run_sync(struct call *c); /* Handles SYNC and PSYNC. */
 bool replicas_has(const struct conn *c);
 
-/* ---- Called from the worker's hooks (node/data/replication/part.c). */
+/* ---- Called from the worker's hooks (node/data/replication/hooks.c). */
 void replicas_send(struct worker *w);
 void replicas_cron(struct worker *w);
 void replicas_forget(struct conn *c);

@@ -6,8 +6,8 @@
 #include <unistd.h>
 
 #include "node/data/persistence/dump.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"
 #include "shard/base/log.h"

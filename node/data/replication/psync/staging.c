@@ -6,8 +6,8 @@
 #include <unistd.h>
 
 #include "node/data/persistence/import/import.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "node/data/replication/part.h"
 #include "node/data/replication/psync/apply.h"
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"

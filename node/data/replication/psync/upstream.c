@@ -6,7 +6,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
-#include "node/data/replication/part.h"
+#include "node/data/replication/hooks.h"
 #include "node/data/replication/psync/failover_cmd.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"

@@ -14,14 +14,14 @@
 #define ARGS_MAX 8
 
 struct client { /* This is a blocked client. */
-    struct waiter_part part;
+    struct waiter_entry part;
     struct waiter waiter;
     struct bytes argv[ARGS_MAX];
     struct buf got;
     bool dropped;
 };
 
-static void on_served(struct shard *s, struct waiter_part *p, struct buf *reply)
+static void on_served(struct shard *s, struct waiter_entry *p, struct buf *reply)
 {
     struct client *k = container_of(p, struct client, part);
     assert_null(p->in.entries);

@@ -17,7 +17,7 @@
 
 struct world {
     uint64_t ends[LOGS];
-    struct journal_part part[PARTS_MAX];
+    struct journal_share part[PARTS_MAX];
     uint32_t count;
 };
 
@@ -30,7 +30,7 @@ static bool is_cut(const struct world *w, const uint64_t *at)
         uint64_t needed = 0;
         uint64_t inside = 0;
         for (uint32_t k = 0; k < w->count; k++) {
-            const struct journal_part *p = &w->part[k];
+            const struct journal_share *p = &w->part[k];
             if (p->txid != w->part[i].txid) continue;
             needed |= p->shards_mask;
             if (p->lsn < at[p->log])
@@ -87,7 +87,7 @@ static void draw(struct world *w, struct rng *rng)
             if (again) continue;
             /* Derive the transaction's shards from its id, so that all its parts agree on them. */
             uint64_t mask = (txid * 0x9e3779b97f4a7c15ull >> 60 | 1ull << l) & 15;
-            w->part[w->count++] = (struct journal_part){
+            w->part[w->count++] = (struct journal_share){
                 .txid = txid, .lsn = lsn[l], .shards_mask = mask, .log = (uint16_t)l};
             lsn[l] += 1 + rng_below(rng, 3);
         }
@@ -123,11 +123,11 @@ static void test_long_cascade(void **state)
 {
     (void)state;
     const uint32_t n = 200000;
-    struct journal_part *part = mem_alloc(MEM_TEST, 2 * n * sizeof *part);
+    struct journal_share *part = mem_alloc(MEM_TEST, 2 * n * sizeof *part);
     uint64_t ends[2] = {n, n};
     for (uint32_t i = 0; i < n; i++) {
-        part[i] = (struct journal_part){.txid = i + 1, .lsn = i, .shards_mask = 3, .log = 0};
-        part[n + i] = (struct journal_part){.txid = i + 2, .lsn = i, .shards_mask = 3, .log = 1};
+        part[i] = (struct journal_share){.txid = i + 1, .lsn = i, .shards_mask = 3, .log = 0};
+        part[n + i] = (struct journal_share){.txid = i + 2, .lsn = i, .shards_mask = 3, .log = 1};
     }
     assert_int_equal(journal_cut_greatest(ends, 2, part, 2 * n), RC_OK);
     assert_int_equal(ends[0], 0);
@@ -141,7 +141,7 @@ static void test_nothing_to_cut(void **state)
     uint64_t ends[1] = {77};
     assert_int_equal(journal_cut_greatest(ends, 1, NULL, 0), RC_OK);
     assert_int_equal(ends[0], 77);
-    struct journal_part alone = {.txid = 5, .lsn = 3, .shards_mask = 1, .log = 0};
+    struct journal_share alone = {.txid = 5, .lsn = 3, .shards_mask = 1, .log = 0};
     assert_int_equal(journal_cut_greatest(ends, 1, &alone, 1), RC_OK);
     assert_int_equal(ends[0], 77);
     alone.shards_mask = 1ull << 63; /* This generation has no such shard. */
@@ -153,7 +153,7 @@ static void test_no_memory(void **state)
 {
     (void)state;
     uint64_t ends[1] = {77};
-    struct journal_part alone = {.txid = 5, .lsn = 3, .shards_mask = 3, .log = 0};
+    struct journal_share alone = {.txid = 5, .lsn = 3, .shards_mask = 3, .log = 0};
     mem_fault_arm(1);
     assert_int_equal(journal_cut_greatest(ends, 1, &alone, 1), RC_NOMEM);
     assert_true(mem_fault_disarm());

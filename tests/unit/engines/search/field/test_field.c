@@ -21,7 +21,7 @@ enum { DOCS = 3 * WINDOW_DOCS + 100, ROUNDS = 30, CHANGES = 2000 };
 
 /* Marks in `found` all documents that match a query part. It reads them one window of documents at
  * a time, as a query does. */
-static void take(struct part *p, bool *found)
+static void take(struct leaf *p, bool *found)
 {
     memset(found, 0, DOCS * sizeof *found);
     for (uint64_t bytes = 0; part_prepare(p, &bytes);)
@@ -108,7 +108,7 @@ static void test_numbers(void **state)
                           .below_max = rng_below(&rng, 2) == 0};
         if (round % 5 == 0) r.max = INFINITY;
         if (round % 7 == 0) r.min = -INFINITY;
-        take(numbers_part(n, &r), found);
+        take(numbers_leaf(n, &r), found);
         for (uint32_t i = 0; i < DOCS; i++) {
             bool in = (r.above_min ? value[i] > r.min : value[i] >= r.min) &&
                       (r.below_max ? value[i] < r.max : value[i] <= r.max);
@@ -137,7 +137,7 @@ static void test_places(void **state)
     for (uint32_t round = 0; round < ROUNDS; round++) {
         struct geo_point center = at[rng_below(&rng, DOCS)];
         double radius = (double)(rng_below(&rng, 5000) * 1000 + 1);
-        take(places_part(p, center.lon, center.lat, radius), found);
+        take(places_leaf(p, center.lon, center.lat, radius), found);
         for (uint32_t i = 0; i < DOCS; i++)
             assert_int_equal(found[i], geo_distance_m(center, at[i]) <= radius);
     }
@@ -194,7 +194,7 @@ static void test_tags(void **state)
         }
         enum tags_how how = (enum tags_how)(round % 4);
         const char *want = wanted[rng_below(&rng, 7)];
-        take(tags_part(t, how, bytes_of(want)), found);
+        take(tags_leaf(t, how, bytes_of(want)), found);
         for (uint32_t i = 0; i < DOCS; i++) {
             bool in = false;
             for (uint32_t n = 0; n < 2 && has[i][0] > 0; n++)
@@ -214,7 +214,7 @@ static void test_tags_that_change_under_a_query(void **state)
     struct tags *t = tags_new(&opts);
     tags_put(t, 1, BYTES_LIT("aa"));
     tags_put(t, WINDOW_DOCS, BYTES_LIT("ab"));
-    struct part *p = tags_part(t, TAGS_PREFIX, BYTES_LIT("a"));
+    struct leaf *p = tags_leaf(t, TAGS_PREFIX, BYTES_LIT("a"));
     struct doc_window w = {0};
     uint64_t bytes = 0;
     assert_false(part_prepare(p, &bytes));

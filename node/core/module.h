@@ -1,18 +1,18 @@
-/* node/core/part.h: how the core of the node calls features without including their headers.
+/* node/core/module.h: how the core of the node calls features without including their headers.
  *
- * A part is a module: a table of hooks, plus private state on each worker and connection. One
- * line in parts.def registers it:
+ * A module is a table of hooks, plus private state on each worker and connection. One
+ * line in modules.def registers it:
  *
  *   struct pubsub { … };
- *   const struct worker_part pubsub_part = {.state_bytes = sizeof(struct pubsub),
+ *   const struct worker_module pubsub_module = {.state_bytes = sizeof(struct pubsub),
  *                                           .conn_closed = leave_channels};
- *   … struct pubsub *p = part_state(w, pubsub); …
+ *   … struct pubsub *p = module_state(w, pubsub); …
  *
  * Each per-iteration hook costs an indirect call, so a module that most nodes never use is
  * `on_demand`. A hook that must run at some other point is a callback that the feature sets only
  * while it needs it (conn.may_send, dispatch_feed). */
-#ifndef MOON_NODE_CORE_PART_H
-#define MOON_NODE_CORE_PART_H
+#ifndef MOON_NODE_CORE_MODULE_H
+#define MOON_NODE_CORE_MODULE_H
 
 #include <signal.h>
 #include <stdatomic.h>
@@ -30,9 +30,9 @@ struct reply;
 struct request;
 struct worker;
 
-typedef void part_step(struct worker *w);
-typedef bool part_asks(const struct worker *w);
-typedef void part_conn(struct conn *c);
+typedef void module_step(struct worker *w);
+typedef bool module_asks(const struct worker *w);
+typedef void module_conn(struct conn *c);
 
 /* The outcome of admission, or of one of its steps. */
 enum admission {
@@ -83,16 +83,16 @@ typedef const char *call_step(struct worker *w, const struct request *rq, bool s
 
 /* The hooks of a module. They run on the worker's thread unless their comment says otherwise.
  * Any hook may be NULL. */
-struct worker_part {
+struct worker_module {
     /* Size of the module's state on each worker. The state is zeroed, has its own cache lines,
      * and lives as long as the worker. */
     size_t state_bytes;
     /* If set, the per-iteration hooks and conn_closed are never called outside cluster mode. */
     bool cluster_only;
     /* While *only_if is false, the per-iteration hooks and conn_closed are not called. A change
-     * takes effect with parts_list_steps(). */
+     * takes effect with modules_list_steps(). */
     const bool *only_if;
-    /* If set, the per-iteration hooks are not called until part_use() switches them on. */
+    /* If set, the per-iteration hooks are not called until module_use() switches them on. */
     bool on_demand;
 
     /* The hooks from `run_tool` to `stop` run on the main thread, in this order. If `init` or
@@ -107,7 +107,7 @@ struct worker_part {
     /* Loads the data while each worker runs load_shard(). Returns false if a shutdown was
      * requested or if it has set *failed_out. */
     bool (*load)(struct io *io, const sigset_t *signals, bool *failed_out);
-    part_step *load_shard;
+    module_step *load_shard;
     /* Called on SIGTERM or SIGINT. Returning true keeps the node running until the module calls
      * node_stop(). */
     bool (*before_stop)(const sigset_t *signals, const char *signal_name);
@@ -119,16 +119,16 @@ struct worker_part {
 
     /* Called for each worker, with all shards paused, when cluster mode is switched on at run
      * time. */
-    part_step *enter_cluster;
+    module_step *enter_cluster;
 
     /* The hooks of one loop iteration. iteration_begin runs before any message is read. go_on runs
      * after answers are read and before new requests, to resume work that waited for answers or
      * mailbox space. iteration_end runs after all requests, before the WAL is written and messages
      * and replies are sent. replies_sent comes last. */
-    part_step *iteration_begin, *go_on, *iteration_end, *replies_sent;
+    module_step *iteration_begin, *go_on, *iteration_end, *replies_sent;
     /* True if the module has work for another iteration. If no module has, the thread may sleep,
      * so code that hands it work must wake it. */
-    part_asks *pending;
+    module_asks *pending;
     void (*cron)(struct worker *w, int64_t now_ms); /* Called once a second. */
 
     admit_step *admit[ADMIT_STAGES];
@@ -138,7 +138,7 @@ struct worker_part {
     bool (*admit_exec)(const struct conn *c, const struct request *rq, uint16_t *slot,
                        struct reply *reply);
 
-    part_conn *conn_opened, *conn_reset; /* conn_reset is called for the RESET command. */
+    module_conn *conn_opened, *conn_reset; /* conn_reset is called for the RESET command. */
     /* Fills in the module's own fields of *t. */
     void (*conn_describe)(const struct conn *c, struct conn_traits *t);
     /* Called when a request was answered BUSY without going through admission. spec is NULL for
@@ -151,8 +151,8 @@ struct worker_part {
     bool (*kill_primary_link)(void);
     /* Called when a connection closes. The connection accepts no more replies, but its memory is
      * still valid. */
-    part_conn *conn_closed;
-    /* Called before an idle connection moves, if the module has state in c->part. Returns true
+    module_conn *conn_closed;
+    /* Called before an idle connection moves, if the module has state in c->module. Returns true
      * if that state is valid on any worker or has been freed. Without this hook, such a
      * connection never moves. */
     bool (*conn_may_move)(struct conn *c);
@@ -168,76 +168,77 @@ struct worker_part {
      * that must finish before the WALs close. `close_files` runs after the WAL has closed and
      * before clients are disconnected, since a client may then start a new node on this
      * directory. `close` runs when no connection is left. */
-    part_asks *has_pending_work;
-    part_step *close_files, *close;
+    module_asks *has_pending_work;
+    module_step *close_files, *close;
 };
 
-enum part_id {
-#define PART(name) PART_##name,
-#define PART_OF_CONN(name) PART(name)
-#include "node/core/parts.def"
-#undef PART
-    PARTS_COUNT
+enum module_id {
+#define MODULE(name) MODULE_##name,
+#define MODULE_OF_CONN(name) MODULE(name)
+#include "node/core/modules.def"
+#undef MODULE
+    MODULES_COUNT
 };
-enum conn_part_id {
-#define PART(name)
-#undef PART_OF_CONN
-#define PART_OF_CONN(name) CONN_PART_##name,
-#include "node/core/parts.def"
-#undef PART
-#undef PART_OF_CONN
-    CONN_PARTS_COUNT
+enum conn_module_id {
+#define MODULE(name)
+#undef MODULE_OF_CONN
+#define MODULE_OF_CONN(name) CONN_MODULE_##name,
+#include "node/core/modules.def"
+#undef MODULE
+#undef MODULE_OF_CONN
+    CONN_MODULES_COUNT
 };
 /* Returns a module's state on worker w as a `void *`. */
-#define part_state(w, name) ((w)->part[PART_##name])
-#define CONN_PART(name) CONN_PART_##name
+#define module_state(w, name) ((w)->module[MODULE_##name])
+#define CONN_MODULE(name) CONN_MODULE_##name
 
-/* Registers a module that is not in parts.def, for test programs. Call part_join() before the
+/* Registers a module that is not in modules.def, for test programs. Call module_join() before the
  * first worker is created. */
-#define PARTS_BESIDE_MAX 2u
-void part_join(const struct worker_part *part);
+#define MODULES_BESIDE_MAX 2u
+void module_join(const struct worker_module *module);
 
 /* ---- Declarations for the code that calls the hooks */
-#define PART_STEPS_MAX (PARTS_COUNT + PARTS_BESIDE_MAX + 1u)
-extern const struct worker_part *all_parts[PART_STEPS_MAX]; /* NULL-terminated. */
+#define MODULE_STEPS_MAX (MODULES_COUNT + MODULES_BESIDE_MAX + 1u)
+extern const struct worker_module *all_modules[MODULE_STEPS_MAX]; /* NULL-terminated. */
 /* Runs the next statement for each module p that has the hook. It scans all modules, so frequent
- * hooks use part_steps instead. */
-#define FOR_PARTS(p, hook)                                                                         \
-    for (const struct worker_part *const *at_ = all_parts, *p; (p = *at_) != NULL; at_++)          \
+ * hooks use module_steps instead. */
+#define FOR_MODULES(p, hook)                                                                       \
+    for (const struct worker_module *const *at_ = all_modules, *p; (p = *at_) != NULL; at_++)      \
         if (p->hook != NULL)
 /* The frequent hooks, collected from all modules. Each per-iteration hook has a bit mask of the
  * modules that define it. conn_closed is NULL-terminated. */
-extern struct part_steps {
+extern struct module_steps {
     uint64_t iteration_begin, go_on, iteration_end, replies_sent, pending;
-    part_conn *conn_closed[PART_STEPS_MAX];
+    module_conn *conn_closed[MODULE_STEPS_MAX];
     admit_step *admit[ADMIT_STAGES];
     call_step *admit_call[CALL_STAGES];
-} part_steps;
-extern _Atomic uint64_t parts_in_use; /* Mask of the modules whose per-iteration hooks run. */
+} module_steps;
+extern _Atomic uint64_t modules_in_use; /* Mask of the modules whose per-iteration hooks run. */
 /* Switches a module's per-iteration hooks on permanently, on all workers. Any thread may call it,
  * and must do so before it gives those hooks work. */
-static inline void part_use(enum part_id id)
+static inline void module_use(enum module_id id)
 {
-    if (!(atomic_load(&parts_in_use) >> id & 1)) atomic_fetch_or(&parts_in_use, UINT64_C(1) << id);
+    if (!(atomic_load(&modules_in_use) >> id & 1))
+        atomic_fetch_or(&modules_in_use, UINT64_C(1) << id);
 }
-#define PARTS_RUN(hook, w)                                                                         \
-    for (uint64_t due_ = part_steps.hook & parts_in_use; due_ != 0; due_ &= due_ - 1)              \
-    all_parts[__builtin_ctzll(due_)]->hook(w)
-static inline bool parts_pending(const struct worker *w)
+#define MODULES_RUN(hook, w)                                                                       \
+    for (uint64_t due_ = module_steps.hook & modules_in_use; due_ != 0; due_ &= due_ - 1)          \
+    all_modules[__builtin_ctzll(due_)]->hook(w)
+static inline bool modules_pending(const struct worker *w)
 {
-    for (uint64_t due = part_steps.pending & parts_in_use; due != 0; due &= due - 1)
-        if (all_parts[__builtin_ctzll(due)]->pending(w)) return true;
+    for (uint64_t due = module_steps.pending & modules_in_use; due != 0; due &= due - 1)
+        if (all_modules[__builtin_ctzll(due)]->pending(w)) return true;
     return false;
 }
-bool parts_init(void); /* Runs the `init` hooks. On failure it logs why and returns false. */
-void parts_make(struct worker *w); /* Allocates the modules' states. Main thread only. */
+bool modules_init(void); /* Runs the `init` hooks. On failure it logs why and returns false. */
+void modules_make(struct worker *w); /* Allocates the modules' states. Main thread only. */
 /* Runs the `open` hooks. On failure it logs why and returns false. */
-bool parts_open(struct worker *w);
-bool parts_let_move(struct conn *c);
-void parts_list_steps(void); /* Fills part_steps. Once workers run, they must be paused. */
-void parts_enter_cluster(void);
-bool parts_owe(const struct worker *w);
-void parts_close_files(struct worker *w);
-void parts_close(struct worker *w); /* Runs the `close` hooks in reverse order. */
+bool modules_open(struct worker *w);
+bool modules_let_move(struct conn *c);
+void modules_list_steps(void); /* Fills module_steps. Once workers run, they must be paused. */
+void modules_enter_cluster(void);
+bool modules_owe(const struct worker *w);
+void modules_close_files(struct worker *w);
+void modules_close(struct worker *w); /* Runs the `close` hooks in reverse order. */
 
 #endif

@@ -1,6 +1,6 @@
-/* node/data/replication/part.c: connects replication to the workers' event loops. Each worker has one
- * atomic word of wake-up reasons (part.h), which it handles at the end of an iteration. */
-#include "node/data/replication/part.h"
+/* node/data/replication/hooks.c: connects replication to the workers' event loops. Each worker has one
+ * atomic word of wake-up reasons (hooks.h), which it handles at the end of an iteration. */
+#include "node/data/replication/hooks.h"
 
 #include <ctype.h>
 
@@ -22,14 +22,14 @@
 
 static _Atomic uint32_t *due_of(const struct worker *w)
 {
-    return part_state(w, replication);
+    return module_state(w, replication);
 }
 
 void replication_wake(uint64_t workers, enum replication_wake why)
 {
     for (workers &= UINT64_MAX >> (64 - node.shards); workers != 0; workers &= workers - 1) {
         struct worker *w = node.workers[__builtin_ctzll(workers)];
-        part_use(PART_replication);
+        module_use(MODULE_replication);
         if (atomic_fetch_or(due_of(w), why) == 0) reactor_wake(&w->shard.reactor);
     }
 }
@@ -140,20 +140,20 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->replica = replicas_has(c);
 }
 
-const struct worker_part replication_part = {.on_demand = true,
-                                             .state_bytes = sizeof(uint32_t),
-                                             .open = open_part,
-                                             .iteration_end = end_iteration,
-                                             .pending = pending,
-                                             .cron = cron,
-                                             .conn_closed = replicas_forget,
-                                             .has_pending_work = has_pending_work,
-                                             .close = close_part,
-                                             .init = init,
-                                             .admit[ADMIT_ROLE] = admit,
-                                             .admit_call[CALL_ROLE] = role_refuses_call,
-                                             .conn_describe = describe,
-                                             .kill_primary_link = follow_reconnect};
+const struct worker_module replication_module = {.on_demand = true,
+                                                 .state_bytes = sizeof(uint32_t),
+                                                 .open = open_part,
+                                                 .iteration_end = end_iteration,
+                                                 .pending = pending,
+                                                 .cron = cron,
+                                                 .conn_closed = replicas_forget,
+                                                 .has_pending_work = has_pending_work,
+                                                 .close = close_part,
+                                                 .init = init,
+                                                 .admit[ADMIT_ROLE] = admit,
+                                                 .admit_call[CALL_ROLE] = role_refuses_call,
+                                                 .conn_describe = describe,
+                                                 .kill_primary_link = follow_reconnect};
 
 /* ---- shared helpers */
 

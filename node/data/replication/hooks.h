@@ -1,8 +1,8 @@
-/* node/data/replication/part.h: lets any thread ask a worker to do replication work, by setting a
+/* node/data/replication/hooks.h: lets any thread ask a worker to do replication work, by setting a
  * wake-up reason that the worker handles at the end of its event-loop iteration. It also
  * declares a few helpers shared by this folder. */
-#ifndef MOON_NODE_DATA_REPLICATION_PART_H
-#define MOON_NODE_DATA_REPLICATION_PART_H
+#ifndef MOON_NODE_DATA_REPLICATION_HOOKS_H
+#define MOON_NODE_DATA_REPLICATION_HOOKS_H
 
 #include "node/data/replication/role.h"
 

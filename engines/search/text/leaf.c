@@ -283,7 +283,7 @@ void text__bound(const struct text *t, struct leg *leg, const struct worth *wort
 /* ---- The iterator for one query word: the union of its terms */
 
 struct any {
-    struct part part;
+    struct leaf part;
     struct text *text;
     field_bits fields; /* 0 means any field. */
     struct worth worth;
@@ -291,7 +291,7 @@ struct any {
     struct leg legs[];
 };
 
-static void any_look(struct part *p, struct doc_window *w)
+static void any_look(struct leaf *p, struct doc_window *w)
 {
     struct any *a = container_of(p, struct any, part);
     for (uint32_t i = 0; i < a->count; i++)
@@ -299,26 +299,26 @@ static void any_look(struct part *p, struct doc_window *w)
     text__only_live(a->text, w);
 }
 
-static uint32_t any_next(struct part *p, uint32_t base)
+static uint32_t any_next(struct leaf *p, uint32_t base)
 {
     struct any *a = container_of(p, struct any, part);
     return text__next_window(a->legs, a->count, base);
 }
 
-static void any_bound(struct part *p, uint32_t base, double *most)
+static void any_bound(struct leaf *p, uint32_t base, double *most)
 {
     struct any *a = container_of(p, struct any, part);
     for (uint32_t i = 0; i < a->count; i++)
         text__bound(a->text, &a->legs[i], &a->worth, base, most);
 }
 
-static void any_spans(struct part *p, struct spans *out)
+static void any_spans(struct leaf *p, struct spans *out)
 {
     const struct any *a = container_of(p, struct any, part);
     text__spans_of_legs(a->text, a->legs, a->count, a->fields, out);
 }
 
-static uint64_t any_estimate(const struct part *p)
+static uint64_t any_estimate(const struct leaf *p)
 {
     const struct any *a = (const void *)p; /* The part is the struct's first member. */
     uint64_t sum = 0;
@@ -327,7 +327,7 @@ static uint64_t any_estimate(const struct part *p)
     return sum;
 }
 
-static void any_free(struct part *p)
+static void any_free(struct leaf *p)
 {
     struct any *a = container_of(p, struct any, part);
     for (uint32_t i = 0; i < a->count; i++)
@@ -335,7 +335,7 @@ static void any_free(struct part *p)
     mem_free(MEM_ENGINE, a, sizeof *a + a->count * sizeof a->legs[0]);
 }
 
-static struct part *any_new(struct text *t, const struct picks *picks, field_bits fields,
+static struct leaf *any_new(struct text *t, const struct picks *picks, field_bits fields,
                             struct counts *counts, const struct worth *worth)
 {
     static const struct part_ops ops = {.look = any_look,
@@ -393,7 +393,7 @@ static struct worth worth_by(const struct text *t, const struct text_scorer *sco
                           .average = average};
 }
 
-struct part *text_part(struct text *t, const struct text_term *term, struct bytes counts,
+struct leaf *text_leaf(struct text *t, const struct text_term *term, struct bytes counts,
                        const struct text_scorer *scorer)
 {
     text__close(t);
@@ -407,7 +407,7 @@ struct part *text_part(struct text *t, const struct text_term *term, struct byte
     bool has_fields = (term->fields & all) != 0;
     if (has_fields && text__is_pattern(q.how)) return text__expansion(t, &q, &rare, &worth);
     if (has_fields) text__ask(t, &q, &asked);
-    struct part *p;
+    struct leaf *p;
     if (asked.count > 1) {
         p = text__phrase(t, &q, &asked, &rare, &worth);
     } else {

@@ -1,4 +1,4 @@
-/* node/cluster/catalog/part.c: hooks the catalog into the workers. Worker 0 takes each new list of
+/* node/cluster/catalog/hooks.c: hooks the catalog into the workers. Worker 0 takes each new list of
  * definitions, applies it, runs the queue of changes, and reports its progress to the control
  * thread. The other workers only recheck their connections when users or settings have changed,
  * which is called a review. */
@@ -60,13 +60,13 @@ void catalog__begin_review(void)
 
 static bool review_due(const struct worker *w)
 {
-    const struct catalog_worker *cw = part_state(w, catalog);
+    const struct catalog_worker *cw = module_state(w, catalog);
     return cw->reviewed != atomic_load(&reviews);
 }
 
 static void review(struct worker *w)
 {
-    struct catalog_worker *cw = part_state(w, catalog);
+    struct catalog_worker *cw = module_state(w, catalog);
     cw->reviewed = reviews;
     acl_review(w, change__is_awaited);
     if (w->shard.journal != NULL) worker_policy_changed(w);
@@ -194,12 +194,12 @@ static bool init(void)
     return tags__init();
 }
 
-const struct worker_part catalog_part = {.state_bytes = sizeof(struct catalog_worker),
-                                         .cluster_only = true,
-                                         .init = init,
-                                         .open = open_part,
-                                         .go_on = go_on,
-                                         .pending = pending,
-                                         .cron = cron,
-                                         .close_files = close_files,
-                                         .close = close_part};
+const struct worker_module catalog_module = {.state_bytes = sizeof(struct catalog_worker),
+                                             .cluster_only = true,
+                                             .init = init,
+                                             .open = open_part,
+                                             .go_on = go_on,
+                                             .pending = pending,
+                                             .cron = cron,
+                                             .close_files = close_files,
+                                             .close = close_part};
