@@ -77,7 +77,7 @@ func (n *node) commandLine() []string {
 	}
 	return append(words, r.moon, "--bind", n.ip(), "--dir", n.data(), "--io", io, "--shards", fmt.Sprint(1+(r.seed+int64(n.host))%3),
 		"--appendonly", "yes", "--save", "", "--admin-port", "0", "--protected-mode", "no", "--enable-debug-command", "yes",
-		"--cluster-enabled", "yes", "--tls-cluster", "no", "--cluster-voter-timeout", "10000")
+		"--cluster-enabled", "yes", "--tls-cluster", "no", "--cluster-voter-timeout", "10000", "--cluster-tag-rules-agent", "no")
 }
 
 // start launches the node's process. It does nothing if the node is running or is a spare.

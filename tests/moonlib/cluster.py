@@ -16,6 +16,7 @@ from moonlib.server import start_moon
 from moonlib.together import until
 
 SLOTS = 16384
+KEYS_STAY = ["--cluster-tag-rules-agent", "no"]
 
 
 def soon(happens):
@@ -44,10 +45,12 @@ class Node:
         return f"<node {self.id} at port {self.port}>"
 
     def start(self, **options):
-        """Starts the node. `options` override those of start_moon() from now on, and `login` holds the arguments of AUTH."""
+        """Starts the node. `options` override those of start_moon() from now on, and `login` holds the arguments of AUTH. Keys stay
+        where the test puts them, unless `places_keys` leaves the agent its default. Released programs have no such agent."""
         self.options.update(options)
-        args = ["--cluster-enabled", "yes", "--save", "", *self.options.get("args", ())]
-        options = {name: value for name, value in self.options.items() if name != "login"}
+        leaves_default = self.options.get("places_keys") or self.options.get("binary")
+        args = ["--cluster-enabled", "yes", "--save", "", *([] if leaves_default else KEYS_STAY), *self.options.get("args", ())]
+        options = {name: value for name, value in self.options.items() if name not in ("login", "places_keys")}
         self.server = start_moon(**{**options, "args": args}, folder=self.folder, port=self.port)
         self.port = self.server.port
         self.connection = self.client()

@@ -15,7 +15,7 @@ import threading
 
 import pytest
 
-from moonlib.cluster import SLOTS
+from moonlib.cluster import KEYS_STAY, SLOTS
 from moonlib.resp import HANG_SECONDS, Client, Disconnected, value_of
 from moonlib.server import Server, start_process
 from moonlib.slots import shards_of
@@ -24,7 +24,7 @@ from moonlib.together import BEHIND, until
 OWNERS = 3
 # No member ever fails by itself here, so the long times keep a busy machine from looking like a failure.
 MEMBER = ["--cluster-enabled", "yes", "--cluster-mode", "proxy", "--cluster-proxy-identity", "standalone", "--tls-cluster", "no",
-          "--cluster-lease-time", "30000", "--cluster-node-timeout", "120000"]
+          "--cluster-lease-time", "30000", "--cluster-node-timeout", "120000", *KEYS_STAY]
 FRONT_ONLY = {"--admin-port", "--tls-port", "--unixsocket", "--logfile", "--pidfile"}
 REPEATED = {("CONFIG", "SET"), ("CONFIG", "RESETSTAT"), ("FT.CONFIG", "SET"), ("GRAPH.CONFIG", "SET"), ("MEMORY", "PURGE"), ("SAVE",), ("BGSAVE",),
             ("BGREWRITEAOF",), *(("DEBUG", word) for word in ("CHECK", "RELOAD", "LOADAOF", "SET-ACTIVE-EXPIRE"))}

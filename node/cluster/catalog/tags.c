@@ -46,8 +46,9 @@ void tags__read(const struct defs *list, struct tags *s)
     (void)tag_rules_parse(def_word(d, WANTED), &s->wanted);
     (void)tag_rules_parse(def_word(d, LIFTED), &s->lifted);
     (void)tag_rules_parse(def_word(d, TRIED), &s->tried);
-    if (def_word(d, CHANGE).len == sizeof s->change) {
-        memcpy(&s->change, d->words[CHANGE].data, sizeof s->change);
+    size_t len = def_word(d, CHANGE).len;
+    if (len >= offsetof(struct tags_change, watch_ms)) { /* The agent's fields may be missing. */
+        memcpy(&s->change, d->words[CHANGE].data, len < sizeof s->change ? len : sizeof s->change);
         s->awaited = def_word(d, AWAITED);
     }
     s->obstacle = def_word(d, OBSTACLE);

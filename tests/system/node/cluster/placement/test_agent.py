@@ -5,8 +5,9 @@ import threading
 
 import pytest
 
-from moonlib.cluster import start_cluster
+from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl
+from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 from system.node.cluster.placement.test_moving import await_rules, change, listed
@@ -48,7 +49,7 @@ def drive(node, requests, is_done):
 
 @pytest.fixture(scope="module")
 def cluster():
-    with start_cluster(primaries=2, shards=2, args=["--cluster-mode", "redirect", "--enable-debug-command", "yes"]) as started:
+    with start_cluster(primaries=2, shards=2, places_keys=True, args=["--cluster-mode", "redirect", "--enable-debug-command", "yes"]) as started:
         assert listed(started.nodes[0])["agent"] == b"on"
         started.nodes[0].call("DEBUG", "FAMILY-WINDOW", 60)
         yield started
@@ -97,6 +98,29 @@ def test_the_agent_leaves_alone(cluster, prefix, reason):
     assert f"the tag rule {prefix} is not added: {reason}" in events(front)
     await_rules(cluster, [])
     assert "has tried it" in states(front)[prefix]
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)  # The test may have to build the release.
+def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
+    with start_cluster(primaries=3, binary=released_binary(PREVIOUS), places_keys=True, appendonly="yes",
+                       args=["--enable-debug-command", "yes"]) as old:
+        for node in old.nodes:
+            node.stop()
+            node.start(binary=None)
+            old.wait_ok()
+        front = old.nodes[0]
+        soon(lambda: not front.error("CLUSTER", "UPGRADE", "FINISH"))
+        old.add(binary=None)
+        soon(lambda: all(node.info()["feature_level"] == "4" for node in old.nodes))
+        old.wait_ok()
+        front.call("DEBUG", "FAMILY-WINDOW", 60)
+        drive(front, lambda: job("mail:") * 5, lambda: listed(front)["families"][0][1] > 2000)
+        assert [listed(node)["agent"] for node in old.nodes] == [b"off"] * 4
+        assert states(front) == {"mail:": "the agent is off"} and listed(front)["wanted"] == []
+        old.nodes[1].call("CONFIG", "SET", "cluster-tag-rules-agent", "yes")
+        drive(front, lambda: job("mail:") * 5, lambda: listed(front)["rules"])
+        await_rules(old, [b"mail:"])
 
 
 def test_an_import_proposes_rules(cluster):
