@@ -194,7 +194,7 @@ help:
 # The hot tier is the path of a request, which gets link-time optimisation.
 HOT := $(patsubst %,shard/%/%,base db ds exec journal resp rt types) \
     $(patsubst %,shard/cmd/%.c,string string_set hash list set zset keys) \
-    $(patsubst %,node/%/%,requests/dispatch data/replication/group) $(patsubst %,node/core/%,conn% worker.c part.c commands.c) \
+    $(patsubst %,node/%/%,requests/dispatch data/replication/group) $(patsubst %,node/core/%,conn% worker.c module.c commands.c) \
     $(patsubst %,node/cluster/proxy/%.c,route job upstream peer) node/cluster/mux/link.c node/cluster/mux/carried.c \
     node/cluster/member/cluster.c cluster/topology/route.c
 # The cold tier is the code that operators and the control plane run. Everything else is warm.

@@ -141,7 +141,7 @@ void conn_resume(struct conn *c, uint32_t reasons)
 /* A request that is on its way to another shard still runs there. */
 void conn_close_now(struct conn *c)
 {
-    flow_part.conn_closed(c);
+    flow_module.conn_closed(c);
     buf_free(&c->out);
     c->flags = CONN_CLOSING;
     c->waits = 0;

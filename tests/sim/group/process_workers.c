@@ -245,10 +245,10 @@ static void pass(void *ctx)
 {
     struct worker *w = ctx;
     (void)shard_look_at_cut(&w->shard);
-    flow_part.iteration_begin(w);
+    flow_module.iteration_begin(w);
     if (w->index == 0 && (pause_work != NULL || saving_due != NULL)) run_barriers(w);
     clients_run(w);
-    flow_part.iteration_end(w);
+    flow_module.iteration_end(w);
     workers_write_log(&w->shard);
     clients_flush(w);
 }
@@ -260,7 +260,7 @@ static bool run_worker(uint32_t index)
     struct reactor *r = &node.workers[index]->shard.reactor;
     if (this_node->world->now_ms < this_node->shard_paused_ms[index]) return false;
     if (!t->woken && r->tasks.count == 0 && step_ms < t->timer_ms &&
-        !flow_part.pending(node.workers[index]) && !sockets_have_events(&t->io))
+        !flow_module.pending(node.workers[index]) && !sockets_have_events(&t->io))
         return false;
     t->woken = false;
     (void)enter(index);
@@ -315,14 +315,14 @@ static void open_worker(uint32_t index)
     w->index = index;
     w->map = &map;
     w->map_me = (uint16_t)this_node->index;
-    module_state(w, flow) = mem_alloc_aligned(MEM_TEST, 64, flow_part.state_bytes);
-    memset(module_state(w, flow), 0, flow_part.state_bytes);
+    module_state(w, flow) = mem_alloc_aligned(MEM_TEST, 64, flow_module.state_bytes);
+    memset(module_state(w, flow), 0, flow_module.state_bytes);
     sockets_init(&threads[index].io, this_node);
     shard_init(&w->shard, &opts, &threads[index].io.io, &clock,
                (struct reactor_handler){.ctx = w, .pass = pass});
     rng_seed(&w->shard.rng, index);
     shard_begin_iteration(&w->shard);
-    (void)flow_part.open(w);
+    (void)flow_module.open(w);
 }
 
 static void open_log(struct shard *s)
@@ -392,7 +392,7 @@ static void free_worker(struct worker *w)
     struct flow_source *source = &flow_primary.sources[w->index];
     if (source->walks) snap_effects_give_up(&source->walk);
     shard_fini(&w->shard);
-    mem_free_aligned(MEM_TEST, module_state(w, flow), 64, flow_part.state_bytes);
+    mem_free_aligned(MEM_TEST, module_state(w, flow), 64, flow_module.state_bytes);
     mem_free_aligned(MEM_TEST, w, 64, sizeof *w);
 }
 
@@ -405,8 +405,8 @@ static void free_process(void)
     for (uint32_t i = 0; i < node.shards; i++) {
         struct worker *w = enter(i);
         w->stage = WORKER_STOPS;
-        flow_part.iteration_end(w); /* This hook adopts the connections that have just arrived. */
-        flow_part.close_files(w);
+        flow_module.iteration_end(w); /* This hook adopts the connections that have just arrived. */
+        flow_module.close_files(w);
         (void)io_turn(w->shard.io, 0);
     }
     self = NULL;
