@@ -142,7 +142,10 @@ struct commit_reply {
 };
 /* Returns true if the message makes its part one that writes, even without effects. */
 bool commit_names_writer(const struct commit_message *m);
-/* The caller is the primary, and has the message's part or owns its slot. */
+/* Returns true if a primary may answer for a part that it does not have. Once it has let a slot go, the
+ * next owner may get the part before this one learns of the move. */
+bool commit_may_answer_absent(bool owns_slot, bool slot_may_have_left);
+/* The caller is the primary, and has the message's part or may answer without it. */
 struct commit_reply commit_take(struct commit_table *t, const struct commit_message *m,
                                 uint64_t now_ms);
 bool commit_is_due(struct commit_table *t, struct commit_part *p, uint64_t now_ms);
@@ -227,7 +230,8 @@ void commit_round_free(struct commit_round *r);
     X(EARLY, "a part votes early only if it has written every key that it has claimed") \
     X(DENIED, "a home that has answered 'aborted' is never opened afterwards") \
     X(RETURN, "a home is not opened if another owner may have answered for it") \
-    X(REFUSED, "a part that was refused waits only if it outranks all that were not")
+    X(REFUSED, "a part that was refused waits only if it outranks all that were not") \
+    X(LEFT, "a primary that has let a slot go answers for no missing part of it")
 // clang-format on
 enum commit_rule {
 #define COMMIT_RULE(name, text) RULE_##name,

@@ -65,6 +65,11 @@ bool commit_may_open_home(const struct commit_table *t, struct commit_id id, boo
     return !(is_denied(t, id) && commit_keeps(DENIED)) && !(has_newer_map && commit_keeps(RETURN));
 }
 
+bool commit_may_answer_absent(bool owns_slot, bool slot_may_have_left)
+{
+    return owns_slot && !(slot_may_have_left && commit_keeps(LEFT));
+}
+
 bool commit_may_vote_early(bool has_written_all_claims)
 {
     return has_written_all_claims || !commit_keeps(EARLY);

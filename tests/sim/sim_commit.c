@@ -41,6 +41,7 @@ struct entry { /* An atomic group that the replicas lack. Slots replicate indepe
 struct primary {
     struct commit_table table;
     uint8_t group, owns, locks[SLOTS];
+    uint8_t let_go;         /* These slots have left, and its map still has them as frozen. */
     uint64_t met_ms[SLOTS]; /* When a request last met the claim of a slot. */
     bool is_replaced, is_dead;
     uint32_t version; /* That of the last map that has given it slots. It need know no later one. */
@@ -107,7 +108,7 @@ static struct {
     int frozen;
     uint8_t owner[SLOTS], backed_up, slow_slot;
     int client_op[CLIENTS];
-    struct primary *primary[GROUPS];
+    struct primary *primary[GROUPS], *former_owner[SLOTS];
     struct content safe[GROUPS][SLOTS];
     struct value backup[SLOTS];
     struct op op[OPS];
@@ -280,7 +281,9 @@ static void run_message(struct primary *n, struct packet *k)
 {
     enum commit_verb verb = k->message.verb;
     struct commit_part *p = commit_find(&n->table, k->message.id);
-    bool is_ours = (p != NULL && p->slot == k->message.slot) || (n->owns >> k->message.slot & 1);
+    bool is_ours = (p != NULL && p->slot == k->message.slot) ||
+                   commit_may_answer_absent((n->owns | n->let_go) >> k->message.slot & 1,
+                                            n->let_go >> k->message.slot & 1);
     k->answer = COMMIT_LATER;
     if (!is_ours || (w.is_paused && (verb == COMMIT_VOTE || verb == COMMIT_DECIDE))) return;
     /* A replaced primary has no lease, and only the lease keeps its reads from counting. */
@@ -390,7 +393,9 @@ static struct primary *address_of(const struct actor *a, uint16_t slot)
 {
     for (uint32_t g = 0; g < GROUPS; g++)
         if (a->at[g] != NULL && a->first_slot[g] == slot) return a->at[g];
-    return primary_of(slot);
+    struct primary *former = w.former_owner[slot];
+    return former != NULL && !former->is_dead && !w.is_calm && draw(3) == 0 ? former
+                                                                            : primary_of(slot);
 }
 
 static int32_t highest_of(uint8_t groups)
@@ -708,7 +713,10 @@ static void move_slot(void)
     while (to->tail_count > 0)
         replicate(to);
     from->owns &= (uint8_t) ~(1 << slot);
+    from->let_go |= (uint8_t)(1 << slot);
+    to->let_go &= (uint8_t) ~(1 << slot);
     to->owns |= (uint8_t)(1 << slot);
+    w.former_owner[slot] = from;
     w.owner[slot] = to->group;
     to->version = ++w.version;
     w.frozen = -1;
@@ -900,9 +908,9 @@ static const char *run_seed(uint64_t seed)
 #define RULE_TEXT(name, text) text,
 static const char *const rule_text[] = {COMMIT_RULES(RULE_TEXT)};
 /* For each rule, a seed that fails without it. If it no longer does, the search goes on from there. */
-static const uint64_t missed_at[COMMIT_RULE_COUNT] = {8,   847, 9621, 2,  8,   104, 442, 1681,
-                                                      27,  162, 218,  64, 37,  43,  88,  23,
-                                                      433, 537, 30,   0,  222, 16,  73,  158};
+static const uint64_t missed_at[COMMIT_RULE_COUNT] = {8,   847, 9621, 2,  8,    104, 442, 1681, 29,
+                                                      162, 304, 75,   37, 43,   88,  23,  433,  537,
+                                                      30,  0,   222,  16, 4899, 302, 90};
 
 static bool is_needed(uint32_t rule)
 {

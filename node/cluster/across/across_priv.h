@@ -357,6 +357,8 @@ void batch__close(void);
 
 /* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
 struct commit_id steps__new_id(void);
+struct fragment *steps__add_message(struct proxy_job *j, struct topo_id to, struct head head,
+                                    struct bytes body);
 /* Sends a verb that has no answer. If the channel is gone, the part recovers by itself. */
 void steps__tell(const struct proxy_client *p, struct topo_id to, struct head head);
 void steps__begin(struct attempt *a);

@@ -2,7 +2,10 @@
  * The client's worker claims the keys of its queued jobs on all their nodes at once, without waiting.
  * With all claims it sends the jobs as usual, but all at once, and it ends the claims after the last
  * reply. Nobody else can use the keys meanwhile, so nobody can tell in which order the nodes have
- * worked. Without all claims the jobs are sent in turn. */
+ * worked. Without all claims the jobs are sent in turn.
+ *
+ * A job runs only under its claim. One that has lost it is *renewed*: it claims its key again, and
+ * runs if the claims that hide the later jobs have lasted until then. */
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/migration/migration.h"
 #include "node/operator/admin/pause.h"
@@ -15,8 +18,6 @@
 #define CLAIM_MS 250u /* A slow node keeps the keys of the others claimed for this long. */
 #define PAUSE_JOBS_MIN 16u
 #define HOT_MS 500u
-
-static_assert(PIPELINE_MS < COMMIT_SILENCE_MS, "the claims outlast the retries of their jobs");
 
 /* ---- On the client's node */
 
@@ -73,21 +74,29 @@ static void on_late(struct timer *t)
     proxy__wake(container_of(t, struct proxy_job, deadline)->client);
 }
 
-static void claim_keys(struct proxy_client *p, const struct proxy_job *end)
+/* Returns a job that claims the keys of the oldest jobs, up to `end`. */
+static struct proxy_job *claim_of(struct proxy_client *p, const struct proxy_job *end,
+                                  struct commit_id id, uint8_t flags)
 {
-    struct proxy_job *claim = p->batch.claim = job__new(p->conn, JOB_ONCE, NULL);
+    struct proxy_job *claim = job__new(p->conn, JOB_ONCE, NULL);
     claim->flags &= ~(uint32_t)JOB_WRITES;
-    p->batch.id = steps__new_id();
-    for (const struct proxy_job *j = p->jobs; j != end; j = j->next, p->batch.jobs++)
+    for (const struct proxy_job *j = p->jobs; j != end; j = j->next)
         add_claim(claim, j, &p->worker->args);
     for (struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++) {
-        const struct head head = {p->batch.id, f->slot, COMMIT_NOTHING, HEAD_FIRST | HEAD_PIPELINE,
+        const struct head head = {id, f->slot, COMMIT_NOTHING, HEAD_FIRST | HEAD_PIPELINE | flags,
                                   0};
         const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head),
                                      buf_bytes(&f->reply)};
         fragment__add_command(f, argv, COUNT_OF(argv));
     }
-    p->batch.until_ms = reactor_mono_ms(&p->worker->shard.reactor) + PIPELINE_MS;
+    return claim;
+}
+
+static void claim_keys(struct proxy_client *p, const struct proxy_job *end)
+{
+    struct proxy_job *claim = p->batch.claim = claim_of(p, end, p->batch.id = steps__new_id(), 0);
+    for (const struct proxy_job *j = p->jobs; j != end; j = j->next)
+        p->batch.jobs++;
     claim->deadline.fire = on_late;
     reactor_arm(&p->worker->shard.reactor, &claim->deadline, CLAIM_MS);
     job__send(claim);
@@ -98,7 +107,13 @@ static bool is_granted(const struct fragment *f)
 {
     const struct upstream *u = upstream__find(f->job->client, f->node);
     return f->state == FRAGMENT_DONE && wire__status(&f->reply) == STATUS_YES && u != NULL &&
-           !u->lost;
+           !u->lost && u->has_heard;
+}
+
+static void end_claim(const struct fragment *f, struct commit_id id)
+{
+    if (f->state == FRAGMENT_SENT || is_granted(f))
+        steps__tell(f->job->client, f->node, (struct head){id, f->slot, COMMIT_ABORT, 0, 0});
 }
 
 void pipeline__release(struct proxy_client *p)
@@ -106,8 +121,7 @@ void pipeline__release(struct proxy_client *p)
     const struct proxy_job *claim = p->batch.claim;
     p->batch.jobs = 0;
     for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
-        if (f->state == FRAGMENT_SENT || is_granted(f))
-            steps__tell(p, f->node, (struct head){p->batch.id, f->slot, COMMIT_ABORT, 0, 0});
+        end_claim(f, p->batch.id);
 }
 
 /* Each refusal in a row sends more jobs in turn, so that clients do not keep fighting for hot keys. */
@@ -127,11 +141,9 @@ static void take_claims(struct proxy_client *p)
         if (!timer_armed(&p->retry)) reactor_arm(r, &p->retry, 2);
         return;
     }
-    bool is_valid =
-        (claim->map == p->worker->map ||
-         peer__layout(claim->map) == peer__layout(p->worker->map)) &&
-        (claim->done < claim->count ? timer_armed(&claim->deadline)
-                                    : reactor_mono_ms(r) + PIPELINE_MS / 2 < p->batch.until_ms);
+    bool is_valid = (claim->map == p->worker->map ||
+                     peer__layout(claim->map) == peer__layout(p->worker->map)) &&
+                    (claim->done == claim->count || timer_armed(&claim->deadline));
     for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
         is_valid &= f->state == FRAGMENT_SENT || is_granted(f);
     if (!is_valid) give_up(p);
@@ -145,9 +157,86 @@ static void take_claims(struct proxy_client *p)
     }
 }
 
+/* Returns true if the fragment of the batch's claim is the one for that job's key. */
+static bool covers(const struct fragment *f, const struct proxy_job *j)
+{
+    return f->job->map->group_of[f->slot] == f->job->map->group_of[j->fragments->slot];
+}
+
+/* No later job has run where the oldest was first sent, so what is left of those claims can end. */
+static void begin_renewal(struct proxy_client *p)
+{
+    const struct proxy_job *claim = p->batch.claim;
+    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+        if (covers(f, p->jobs)) end_claim(f, p->batch.id);
+    p->batch.waited_ms = p->waited_ms;
+    p->batch.renewal = claim_of(p, p->jobs->next, p->batch.renewal_id = steps__new_id(),
+                                HEAD_MAY_WAIT | HEAD_MAY_BLOCK);
+    job__send(p->batch.renewal);
+}
+
+static bool hides_later_job(const struct fragment *f)
+{
+    const struct proxy_job *oldest = f->job->client->jobs;
+    for (const struct proxy_job *j = oldest->next; j != NULL && j->is_claimed; j = j->next)
+        if (covers(f, j) && (j->fragments->state != FRAGMENT_UNSENT || j->fragments->inquires))
+            return !covers(f, oldest);
+    return false;
+}
+
+/* Asks the nodes on which later jobs may have run whether they still have their parts. Returns false
+ * if there is no such node. */
+static bool check_claims(struct proxy_client *p)
+{
+    const struct proxy_job *claim = p->batch.claim;
+    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+        if (hides_later_job(f))
+            steps__add_message(p->batch.renewal, f->node,
+                               (struct head){p->batch.id, f->slot, COMMIT_NOTHING, 0, 0},
+                               BYTES_LIT(""));
+    if (p->batch.renewal->count > 1) job__send(p->batch.renewal);
+    return p->batch.renewal->count > 1;
+}
+
+/* The renewal's first fragment is the new claim, and the others are the checks. A job that is sent
+ * while it is still `is_resent` gets an error. */
+static void renew(struct proxy_client *p)
+{
+    const struct proxy_job *renewal = p->batch.renewal;
+    struct fragment *oldest = p->jobs->fragments;
+    bool has_claim =
+        is_granted(renewal->fragments) &&
+        topo_id_equal(renewal->fragments->node, route__primary_of(p->worker->map, oldest->slot));
+    if (has_claim && renewal->count == 1 && check_claims(p)) return;
+    if (has_claim) {
+        p->jobs->is_resent = false;
+        for (uint32_t i = 1; i < renewal->count; i++)
+            p->jobs->is_resent |= wire__status(&renewal->fragments[i].reply) != STATUS_YES;
+        job__send(p->jobs);
+    } else {
+        if (p->waited_ms < p->batch.waited_ms) p->waited_ms = p->batch.waited_ms;
+        oldest->node = renewal->fragments->node;
+        p->unsent--;
+        fragment__not_delivered(oldest);
+        proxy__wake(p);
+    }
+    end_claim(renewal->fragments, p->batch.renewal_id);
+    job__free(p->batch.renewal);
+    p->batch.renewal = NULL;
+}
+
 bool pipeline__advance(struct proxy_client *p)
 {
-    struct proxy_job *claim = p->batch.claim;
+    struct proxy_job *claim = p->batch.claim, *renewal = p->batch.renewal;
+    if (unlikely(renewal != NULL)) {
+        if (renewal->done < renewal->count) return false;
+        if (p->conn != NULL) {
+            renew(p);
+            return false;
+        }
+        job__free(renewal);
+        p->batch.renewal = NULL;
+    }
     if (p->conn == NULL) p->batch.jobs = 0;
     if (p->batch.jobs > 0 && !p->jobs->is_claimed) take_claims(p);
     if (p->batch.jobs > 0 && !p->jobs->is_claimed) return false;
@@ -159,6 +248,10 @@ bool pipeline__advance(struct proxy_client *p)
     if (p->conn == NULL || p->jobs == NULL ||
         p->in_flight > (claim != NULL ? claim->count - claim->done : 0) || timer_armed(&p->retry))
         return false;
+    if (unlikely(p->jobs->is_claimed) && !p->jobs->fragments->inquires) {
+        begin_renewal(p);
+        return false;
+    }
     const struct proxy_job *end = claim == NULL && p->batch.skips == 0 ? end_of_batch(p) : p->jobs;
     across_stats.pipeline_trips++;
     if (end != p->jobs) claim_keys(p, end);
@@ -215,29 +308,19 @@ struct claimed_call {
     const struct request *rq;
 };
 
-static bool each_unclaimed_key(struct step *step, bool (*each)(void *ctx, const struct db_key *key),
-                               void *ctx)
-{
-    const struct claimed_call *call = (struct claimed_call *)step;
-    return across__conn(call->conn)->batch != NULL || each(ctx, &call->rq->key);
-}
-
-/* Without its claim the request is refused, and then sent again. It may then run only for as long as
- * the claims on the other nodes hide the later requests. */
+/* Without its claim the request is refused, and then renewed. */
 static void run_claimed(struct step *step, struct worker *w, struct reply *reply)
 {
     const struct claimed_call *call = (struct claimed_call *)step;
     struct across_conn *own = across__conn(call->conn);
     const struct shard *s = store__shard(call->rq->key.slot);
-    if (own->batch != NULL ? !key_locks_has(&s->locks, proof_of(own->batch_id, call->rq->key.hash))
-                           : clock_mono_ns(w->shard.reactor.clock) / 1000000 >
-                                 proxy__of(call->conn)->peer.until_ms) {
+    if (!key_locks_has(&s->locks, proof_of(own->batch_id, call->rq->key.hash))) {
         own->batch = NULL;
         proxy__of(call->conn)->peer.fenced = true;
         reply_error(reply, RESEND_ERROR);
         return;
     }
-    if (own->batch != NULL) own->batch->has_run = true;
+    own->batch->has_run = true;
     cross_run_on(&w->cross, s->index, call->rq, reply, false);
     receipt_issue(receipt_ticket(call->conn, call->rq->spec->flags), step->shards, reply->out, 0);
 }
@@ -251,16 +334,13 @@ bool pipeline__has_claim(const struct conn *c, const struct request *rq)
 
 enum admission pipeline__admit(struct conn *c, struct request *rq)
 {
-    bool is_resent =
-        unlikely(proxy__of(c)->peer.until_ms != 0) && rq->spec->run != NULL && request_has_key(rq);
-    if (!is_resent && !pipeline__has_claim(c, rq)) return ADMISSION_RUN;
+    if (!pipeline__has_claim(c, rq)) return ADMISSION_RUN;
     if (c->pends_count > 0) return conn_postpone(c, WAIT_ORDER);
     struct claimed_call call = {.conn = c,
                                 .rq = rq,
                                 .step = {.shards = shard_bit(store__shard(rq->key.slot)->index),
                                          .writes = rq->spec->flags & MAY_WRITE,
-                                         .run = run_claimed,
-                                         .each_key = each_unclaimed_key}};
+                                         .run = run_claimed}};
     rq->key.db = c->session.db;
     rq->access = c->session.access;
     (void)dispatch_step(c, &(struct request){.spec = serve__keyless}, &call.step);

@@ -415,7 +415,8 @@ static enum status admit_items(struct message *m, const struct worker *w)
                                        ? order__first_awaited(m->conn, &m->keys)
                                        : NULL;
     if (awaited != NULL) return refuse_busy(m, awaited);
-    if ((m->head.flags & HEAD_PIPELINE) && !pipeline__may_claim(m->conn, m->body))
+    if ((m->head.flags & (HEAD_PIPELINE | HEAD_MAY_WAIT)) == HEAD_PIPELINE &&
+        !pipeline__may_claim(m->conn, m->body))
         return STATUS_BUSY;
     bool is_warm = true;
     EACH_KEY (key, m)
@@ -497,7 +498,9 @@ static enum status admit_verb(struct message *m, const struct worker *w,
     bool begins_writing = is_open && commit_names_writer(said);
     if (is_open && !commit_has_answer(verb)) return STATUS_YES;
     if (!is_serving(w) || (begins_writing && (pause_on() || across_is_held()))) return STATUS_LATER;
-    if (m->part == NULL && w->map->group_of[m->head.slot] != w->map->nodes[w->map_me].group)
+    if (m->part == NULL &&
+        !commit_may_answer_absent(w->map->group_of[m->head.slot] == w->map->nodes[w->map_me].group,
+                                  migration_may_have_left(w, m->head.slot)))
         return STATUS_LATER;
     bool only_confirms =
         m->part != NULL && m->part->commit.stage >= COMMIT_DECIDED && commit_has_answer(verb);
@@ -568,7 +571,7 @@ static void note_served(const struct message *m)
 
 static void run_in_part(struct message *m, struct worker *w)
 {
-    across__conn(m->conn)->batch = NULL;
+    if (m->head.verb != COMMIT_NOTHING || m->body.len > 0) across__conn(m->conn)->batch = NULL;
     m->part = find_part(m);
     if (m->part != NULL && (m->part->shards & ~m->step.shards) != 0)
         m->status = STATUS_LATER; /* The part was rebuilt with other shards meanwhile. */

@@ -122,11 +122,11 @@ bool steps__have_written(const struct attempt *a)
 
 /* ---- Sending */
 
-static void add_message(struct proxy_job *j, struct member *m, const struct head *head,
-                        struct bytes body)
+struct fragment *steps__add_message(struct proxy_job *j, struct topo_id to, struct head head,
+                                    struct bytes body)
 {
-    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(head, sizeof *head), body};
-    job__add_at(j, m->node, argv, COUNT_OF(argv))->taker = &m->reply;
+    const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head), body};
+    return job__add_at(j, to, argv, COUNT_OF(argv));
 }
 
 void steps__tell(const struct proxy_client *p, struct topo_id to, struct head head)
@@ -280,7 +280,7 @@ static void send_items(struct attempt *a, bool may_wait)
                                 (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)),
                                 (uint32_t)(a->item_bytes >> 20) * GRACE_MS_PER_MIB};
             if (a->is_in_txn) address_share(a, m, &head);
-            add_message(j, m, &head, buf_bytes(&m->items));
+            steps__add_message(j, m->node, head, buf_bytes(&m->items))->taker = &m->reply;
         }
         attempt__await(a, j);
         take_all_results(a, may_wait);
@@ -418,9 +418,8 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
         if (j == NULL) j = job__new(a->conn, a->job_flags, NULL);
         /* Without a prepared part to ask, only a receipt can tell how a lost decision has ended. */
         if (m.verb == COMMIT_DECIDE && m.peers.len == 0) j->flags |= JOB_HAS_RECEIPT;
-        add_message(j, of[i],
-                    &(struct head){m.id, m.slot, (uint8_t)m.verb, flags, (uint32_t)a->time_ms},
-                    m.peers);
+        const struct head head = {m.id, m.slot, (uint8_t)m.verb, flags, (uint32_t)a->time_ms};
+        steps__add_message(j, of[i]->node, head, m.peers)->taker = &of[i]->reply;
     }
     if (j == NULL) return;
     if (may_reply(a, r)) {

@@ -211,15 +211,22 @@ static void iteration_begin(struct worker *w)
 
 /* ---- The hooks that each worker calls. */
 
+static bool is_leaving(const struct worker *w, uint16_t slot)
+{
+    return migration__of(w)->state[slot] == SLOT_FROZEN || migration_is_migrating(w, slot);
+}
+
 /* A slot that is about to leave gets no new claims, and is drained once the old ones have ended. */
 static bool awaits_transactions(const struct worker *w)
 {
-    const struct migration_worker *s = migration__of(w);
-    for (uint32_t slot = 0; migration_moving[w->index] && slot < SLOT_COUNT; slot++)
-        if ((s->state[slot] == SLOT_FROZEN || s->state[slot] == SLOT_MIGRATING) &&
-            across.holds_slot((uint16_t)slot))
-            return true;
+    for (uint16_t slot = 0; migration_moving[w->index] && slot < SLOT_COUNT; slot++)
+        if (is_leaving(w, slot) && across.holds_slot(slot)) return true;
     return false;
+}
+
+bool migration_may_have_left(const struct worker *w, uint16_t slot)
+{
+    return is_leaving(w, slot) && !awaits_transactions(w);
 }
 
 static void go_on(struct worker *w)

@@ -41,6 +41,8 @@ void migration_asking(struct conn *c); /* Records that the client has sent ASKIN
 /* Returns true if this group owns the slot and is not handing it over, so background work may
  * change its keys. */
 bool migration_is_stable(const struct worker *w, uint16_t slot);
+/* Returns true if nothing here keeps the slot any more, so that a newer map may name another owner. */
+bool migration_may_have_left(const struct worker *w, uint16_t slot);
 /* Returns true if all workers have adopted w's map, and so hide the same slots. */
 bool migration_is_adopted(const struct worker *w);
 /* migration_is_importing() and migration_is_migrating() return true if CLUSTER SETSLOT has marked

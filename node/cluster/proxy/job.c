@@ -547,10 +547,9 @@ static void send_fragment(struct fragment *f)
         finish(f);
     } else if (has_lost_txn(f)) {
         lose_txn(f);
-    } else if (f->job->is_claimed && !f->inquires &&
-               reactor_mono_ms(&f->job->client->worker->shard.reactor) >
-                   f->job->client->batch.until_ms) {
-        set_error(f, "TRYAGAIN", "did not run this command in time to keep the pipeline's order");
+    } else if (f->job->is_claimed && f->job->is_resent && !f->inquires) {
+        set_error(f, "TRYAGAIN",
+                  "did not run this command, because later ones of its pipeline may already show");
         finish(f);
     } else if (is_unreachable(f, index)) {
         fragment__not_delivered(f);
@@ -577,8 +576,7 @@ static bool may_follow(const struct proxy_job *before, const struct proxy_job *j
     if (before->only_applies) return !(j->flags & JOB_NEARBY);
     if (!(before->flags & j->flags & JOB_PIPELINED) || j->map != m || j->client->inquiries > 0)
         return false;
-    if (((before->flags ^ j->flags) & JOB_NEARBY) || before->is_claimed != j->is_claimed)
-        return false;
+    if (((before->flags ^ j->flags) & JOB_NEARBY) || before->is_claimed) return false;
     return sent->state != FRAGMENT_UNSENT && !sent->asking && !next->asking &&
            (!config.strict_order || m->group_of[sent->slot] == m->group_of[next->slot]);
 }

@@ -19,7 +19,6 @@
  *   @TICKET, @RECEIPT   see inquiry.c
  *   @OUTCOME id     see node/cluster/across/outcome.c
  *   @PASS           ends the turn that a wake-up has brought (node/cluster/across/wake.c); no reply
- *   @WITHIN ms      refuses the following requests after that time, or with 0 never; no reply
  *   @NOP            replies as PING does
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
@@ -287,7 +286,7 @@ bool peer__admits(struct conn *c, const struct request *rq)
 
 /* ---- Internal commands, which only other nodes may send. */
 
-static struct cmd_spec commands[25], scope_command;
+static struct cmd_spec commands[24], scope_command;
 
 static void run_unwatch(struct call *call)
 {
@@ -315,13 +314,6 @@ static void run_abort(struct call *call)
 static void run_pass(struct call *call)
 {
     block_pass_turn(call_conn(call));
-}
-
-static void run_within(struct call *call)
-{
-    const struct conn *c = call_conn(call);
-    uint64_t ms = number_at(call, 1);
-    proxy__of(c)->peer.until_ms = ms > 0 ? reactor_mono_ms(&c->worker->shard.reactor) + ms : 0;
 }
 
 /* Builds the command spec of an internal command, which is admitted and counted like the public
@@ -354,7 +346,6 @@ void peer__init(void)
         derive("hello", "@JOIN", -1, run_join),
         derive("hello", "@ABORT", 1, run_abort),
         derive("hello", "@PASS", 1, run_pass),
-        derive("hello", "@WITHIN", 2, run_within),
         derive("hello", "@FLUSHED", 2, catalog_run_flushed),
         derive("hello", "@AUDIENCE", 3, channel_run_audience),
         derive("hello", "@PATTERNS", 1, channel_run_patterns),

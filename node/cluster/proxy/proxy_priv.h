@@ -120,7 +120,6 @@ enum job_flag {
     JOB_LISTS = 1 << 30,
 };
 
-#define PIPELINE_MS 5000u /* The jobs of a batch may be sent for this long after their claims. */
 #define WINDOW_BYTES (256u << 10) /* The bytes of a client's requests that may be unanswered. */
 
 /* One forwarded request of a client. */
@@ -141,9 +140,9 @@ struct proxy_job {
     /* A reply did not have the shape that its command promises. The client gets MALFORMED_ERROR
      * instead of the merged reply. */
     bool malformed;
-    bool asks_all;   /* It has a fragment for each group. */
-    bool is_claimed; /* It has been sent in a batch. */
-    bool is_resent;
+    bool asks_all;    /* It has a fragment for each group. */
+    bool is_claimed;  /* It has been sent in a batch. */
+    bool is_resent;   /* If it was claimed, it now needs a new claim. */
     bool only_counts; /* It counts the subscribers of a message that has been sent. */
     bool
         only_applies; /* It ends a commit whose client has its reply, so later jobs need not wait. */
@@ -186,9 +185,8 @@ struct upstream {
     struct buf push;   /* The start of a push message. */
     struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */
     struct resp_scan scan;
-    bool is_error;     /* That value is an error. */
-    uint64_t until_ms; /* The end of the time that @WITHIN has given the other node, or 0. */
-    uint64_t name;     /* The hash of the client name that the other node has, or 0. */
+    bool is_error; /* That value is an error. */
+    uint64_t name; /* The hash of the client name that the other node has, or 0. */
     /* The session that the last @SESSION command sent to the other node. */
     struct peer_session session;
     /* The version of the client's CLIENT TRACKING options that the other node has, or 0. */
@@ -243,9 +241,10 @@ struct proxy_client {
     } oldest;
     struct { /* The first jobs of the queue, if they run as a batch (across/pipeline.c). */
         uint32_t jobs;
-        struct proxy_job *claim; /* It claims their keys, and is not in the queue. */
-        struct commit_id id;
-        uint64_t until_ms;
+        struct proxy_job *claim;   /* It claims their keys, and is not in the queue. */
+        struct proxy_job *renewal; /* The same for a job that has lost its claim, or NULL. */
+        struct commit_id id, renewal_id;
+        uint32_t waited_ms; /* The client's `waited_ms` when the renewal began. */
         /* The jobs that are yet to be sent in turn after a refusal, and how many those were. */
         uint32_t skips, pause;
         uint32_t locals; /* How many of the last requests were for this node's own keys. */
@@ -272,7 +271,6 @@ struct proxy_client {
         /* The checksum of the slot assignment (peer__layout()) that requests require, or 0 for
          * any. */
         uint64_t layout;
-        uint64_t until_ms;    /* After @WITHIN: when requests may no longer run. Otherwise 0. */
         struct ticket ticket; /* Adding conn.commands to its serial gives the request's ticket. */
     } peer;
 };

@@ -132,18 +132,6 @@ static void write_scripts(struct upstream *u, const struct proxy_job *j, struct 
     }
 }
 
-/* A batch's request that is sent again has no claim, and must not run after the others have ended. */
-static void write_time_left(struct upstream *u, const struct proxy_job *j, struct buf *out)
-{
-    uint64_t until_ms = j->is_claimed && j->is_resent ? u->client->batch.until_ms : 0;
-    if (likely(u->until_ms == until_ms)) return;
-    uint64_t now_ms = reactor_mono_ms(&u->client->worker->shard.reactor);
-    char left[NUM_I64_TEXT_MAX];
-    size_t len = num_format_u64(left, until_ms > now_ms ? until_ms - now_ms : until_ms != 0);
-    proxy_write_command(out, (struct bytes[]){BYTES_LIT("@WITHIN"), bytes_view(left, len)}, 2);
-    u->until_ms = until_ms;
-}
-
 /* Writes the commands without a reply that must precede a fragment, and @ASKING. */
 static void write_preamble(struct upstream *u, const struct fragment *f, struct buf *out)
 {
@@ -159,7 +147,6 @@ static void write_preamble(struct upstream *u, const struct fragment *f, struct 
     write_tracking(u, f->job, false, out);
     peer__write_session(f->job, u, out);
     write_scripts(u, f->job, out);
-    write_time_left(u, f->job, out);
     /* The EXEC may have a SELECT or HELLO. */
     if ((f->job->flags & JOB_EXEC) && conn_pend_at(u->client->conn, f->job->pend)->join != NULL) {
         u->session.is_set = false;

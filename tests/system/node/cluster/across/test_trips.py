@@ -6,9 +6,11 @@ import pytest
 
 from moonlib.across import PROXY, apart, counter, is_idle, slot_of
 from moonlib.cluster import soon, start_cluster
+from moonlib.groups import group_info, groups_of, hand_over, in_sync
 from moonlib.resp import encode, value_of
 from moonlib.together import until
 from system.node.cluster.across.test_faults import hold_at
+from system.node.cluster.proxy.test_pipelines import calls_of
 
 NUMBERS = itertools.count()
 
@@ -241,3 +243,25 @@ def test_a_request_that_has_lost_its_claim_does_not_run_after_the_later_ones_sho
         first.call("DEBUG", "LOCK-KEY", keys[0], 0)
     has_run = client.read_raw() == b":1\r\n"
     assert not (is_shown and has_run) and first.call("EXISTS", keys[0]) == has_run
+
+
+def test_a_request_that_meets_a_failover_does_not_run_after_another_has_shown_the_later_ones():
+    """The first group is kept from running its requests. The second has run its own when it fails over."""
+    with start_cluster(primaries=3, replicas=1, args=PROXY) as cluster:
+        cluster.wait_ok()
+        first, second, front = cluster.primaries
+        successors = [in_sync(group)[1] for group in groups_of(cluster)[:2]]
+        client, keys = held_batch(cluster, front)
+        first.call("CLIENT", "PAUSE", 60_000, "WRITE")
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        until(lambda: calls_of(second, "incr") >= 3 or counter(second, "parts") == 0)
+        hand_over(successors[1])
+        soon(lambda: group_info(successors[1])["state"] == "serving")
+        is_shown = successors[1].call("GET", keys[1]) is not None
+        hand_over(successors[0])
+        soon(lambda: group_info(successors[0])["state"] == "serving")
+        first.call("CLIENT", "UNPAUSE")
+        replies = [client.read_raw() for _ in keys]
+        assert not (is_shown and replies[0] == b":1\r\n")
+        assert all(reply == b":1\r\n" or reply.startswith(b"-TRYAGAIN") for reply in replies)
+        assert front.call("MGET", *keys) == [b"1" if reply == b":1\r\n" else None for reply in replies]
