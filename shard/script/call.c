@@ -3,7 +3,9 @@
 #include <math.h>
 #include <stdio.h>
 
+#include "shard/base/account.h"
 #include "shard/base/allowance.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/slot.h"
 #include "shard/db/cold.h"
@@ -263,9 +265,16 @@ static const char *run_across(struct script *s, const struct request *rq, struct
     return NULL;
 }
 
+/* A call can name one long string any number of times, and each is copied for its prefix and for
+ * the WAL. */
 static const char *confine(struct script *s, struct request *rq)
 {
-    return s->run->scope.len == 0 ? NULL : script__host()->confine(s->shard, s->run->scope, rq);
+    if (s->run->scope.len == 0) return NULL;
+    size_t bytes = 2 * (size_t)rq->wire_bytes;
+    if (unlikely(bytes >= WORK_STEP_BYTES) && (account_would_exhaust(s->memory.tenant, bytes) ||
+                                               !headroom_has(bytes + headroom_reserve() / 2)))
+        return ERR_BUDGET;
+    return script__host()->confine(s->shard, s->run->scope, rq);
 }
 
 /* A command of the connection needs no shard, unless it queries the whole database. */
@@ -410,7 +419,7 @@ int script__acl_check_cmd(lua_State *l)
         why = "Invalid command passed to redis.acl_check_cmd()";
     else if (!spec_fits_arity(rq.spec, rq.argc))
         why = "Wrong number of args for redis.acl_check_cmd()";
-    else
+    else if ((why = measure(&rq)) == NULL)
         may = confine(s, &rq) == NULL && script__host()->allows(&rq);
     arena_rewind(arena, mark);
     if (why == NULL) {

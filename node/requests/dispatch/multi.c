@@ -67,6 +67,7 @@ struct join {
     uint32_t count, left;
     uint32_t next; /* The connection commands before this index have run. */
     size_t from;   /* Offset in `body` of the entry at `next`. */
+    size_t bytes;  /* The size of the replies so far. */
     bool busy, dropped;
     /* The last connection command that was started must reply before the next one starts. */
     bool awaits_last;
@@ -365,13 +366,13 @@ static struct request request_of(struct worker *w, const struct entry *e)
 /* Returns false if the replies of the running EXEC have used up the work budget, so that `e` must
  * not run. A write always runs outside a workspace. Inside, it fails at twice that size, as it would
  * at a quota. */
-static bool has_room_for_reply(const struct conn *c, const struct entry *e, const struct buf *out)
+static bool has_room_for_reply(const struct conn *c, const struct entry *e, size_t bytes,
+                               size_t buffer_bytes)
 {
-    size_t bytes = budget_earlier_replies;
     bool reads = e->spec->flags & CMD_READONLY;
     if (likely(bytes < FREE_REPLY_BYTES) || (!reads && c->unread.tenant == 0)) return true;
     budget_reply_tenant = c->unread.tenant;
-    bool has_room = budget_takes_reply(reads ? bytes : bytes / 2, out->cap);
+    bool has_room = budget_takes_reply(reads ? bytes : bytes / 2, buffer_bytes);
     budget_reply_tenant = 0;
     return has_room;
 }
@@ -385,7 +386,7 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     struct reply reply = {.out = out, .proto = e->proto};
     if (unlikely(e->denied != NULL)) {
         reply_error(&reply, e->denied);
-    } else if (!has_room_for_reply(c, e, out)) {
+    } else if (!has_room_for_reply(c, e, budget_earlier_replies, out->cap)) {
         reply_error(&reply, ERR_BUDGET);
     } else if (unlikely(c->unread.tenant != 0) && (e->spec->flags & MAY_WRITE) &&
                !allowance_takes_effects(c->unread.tenant)) {
@@ -502,6 +503,7 @@ void multi__element(struct conn *c, uint32_t number, uint32_t element, struct by
     struct join *j = conn_pend_at(c, number)->join;
     assert(element < j->count);
     buf_add_bytes(&j->element[element], wire);
+    j->bytes += wire.len;
     if (j->waits && j->left == 2) {
         j->waits = false;
         rest(c);
@@ -542,10 +544,13 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
     multi_of(c)->element = i;
     c->in_exec = true;
     w->running = c;
-    if (likely(e->denied == NULL))
-        dispatch__call(w, c, &rq, &reply);
-    else
+    if (unlikely(e->denied != NULL))
         reply_error(&reply, e->denied);
+    else if (e->spec->follow == NULL && !has_room_for_reply(c, e, j->bytes, 4 * j->bytes))
+        reply_error(&reply, ERR_BUDGET); /* The data commands have already followed a SELECT. */
+    else
+        dispatch__call(w, c, &rq, &reply);
+    j->bytes += j->element[i].len;
     w->running = NULL;
     c->in_exec = false;
     if (reply.errored && !j->dropped)
@@ -559,11 +564,13 @@ static bool may_run_conns(const struct conn *c, const struct join *j)
            backpressure__any_full(c->worker) == SHARDS_MAX;
 }
 
-/* True for a query, such as a search, and for a definition that a quota must see before the next. */
+/* True for a query, such as a search. A quota must also see each definition and each reply before
+ * the next command starts. Messages are limited where they are delivered. */
 static bool runs_alone(const struct conn *c, const struct cmd_spec *spec)
 {
-    return ask_is_query(spec) ||
-           (account_quota(c->unread.tenant) != 0 && commands_by_id(spec->id)->proxy == VIA_CATALOG);
+    const struct cmd_spec *own = commands_by_id(spec->id);
+    return ask_is_query(spec) || (account_quota(c->unread.tenant) != 0 &&
+                                  (own->proxy == VIA_CATALOG || !(own->flags & MAY_WRITE)));
 }
 
 /* Runs the connection commands. Any of them may call worker_everywhere() or worker_ask(), which
@@ -630,6 +637,7 @@ static void join_replies(struct conn *c, uint32_t number, struct join *j, struct
     }
     assert_slow(at == wire.len);
     j->left = 1;
+    j->bytes = wire.len;
     run_conns(c, number, j);
     /* Later requests may depend on a queued SELECT that has not run yet. */
     if (c->pends_count > 0) conn_wait(c, WAIT_ORDER);

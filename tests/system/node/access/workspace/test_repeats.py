@@ -25,6 +25,7 @@ REQUESTS = {
     "properties": ["GRAPH.QUERY", "g", f"WITH '{LONG}' AS s CREATE ({{{', '.join(f'p{i}: s' for i in range(1300))}}})"],
     "the reply of a script that wrote": [
         "EVAL", "redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[1], 1) local t = {} for i = 1, 5000 do t[i] = ARGV[1] end return t", 1, "k", LONG],
+    "the keys of a script's call": ["EVAL", "local t = {} for i = 1, 2000 do t[i] = ARGV[1] end return redis.call('EXISTS', unpack(t))", 0, LONG],
     "facts of a command": ["COMMAND", "INFO", *["cluster"] * 50_000],
     "documents of a command": ["COMMAND", "DOCS", *["cluster"] * 50_000],
 }
@@ -46,6 +47,21 @@ def test_a_request_that_repeats_a_long_text_fails(node, name):
     with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
         c.call(*REQUESTS[name])
     assert c.call("EXISTS", "g") == 0
+
+
+def test_a_script_may_not_ask_for_its_rights_to_a_call_that_is_too_large(node):
+    script = "local t = {} for i = 1, 2000 do t[i] = ARGV[1] end return redis.acl_check_cmd('EXISTS', unpack(t))"
+    assert Workspace(node, "BYTES", "4mb").client().call("EVAL", script, 0, LONG) is None
+
+
+@pytest.mark.parametrize("command", [("PUBSUB", "CHANNELS"), ("CLIENT", "TRACKINGINFO")])
+def test_the_replies_of_connection_commands_in_a_multi_count_together(node, command):
+    tenant = Workspace(node, "BYTES", "4mb")
+    c, listener = tenant.client(resp=3), tenant.client()
+    listener.call("SUBSCRIBE", LONG)
+    c.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", LONG)
+    replies = c.pipeline([("MULTI",), *[command] * 2000, ("SELECT", 1), ("EXEC",)])[-1]
+    assert LONG in str(replies[0]) and "OOM the request needs more working memory" in str(replies[-2]) and replies[-1] == b"OK"
 
 
 def test_dead_letters_under_a_long_key_move_a_few_at_a_time(node):
