@@ -195,13 +195,13 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
 void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
 
 /* ---- limits.c */
-/* Returns true if there is memory for an image of the value. With `may_grow`, maxmemory counts
- * too. */
-bool history_has_room(const struct history *h, const struct record *value, bool may_grow);
+/* Returns true if the process has the memory for an image of the value. */
+bool history_has_room(const struct history *h, const struct record *value);
 /* Returns true if the key's history is retained and its next change must first record a full copy
  * (image) or undo entries. */
 bool history_lacks_image(const struct history *h, const struct db_key *key);
 const char *history_refusal(struct engine_state *e, const struct request *rq);
+extern const struct image_judge history_image_judge;
 
 /* ---- rebuild.c */
 void history_free_sandbox(struct history *h);

@@ -5,16 +5,27 @@
 #include "shard/base/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
+#include "shard/exec/cross.h"
+#include "shard/exec/images.h"
 #include "shard/exec/log_value.h"
 #include "shard/exec/long_names.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
-#define ELEMENT_BYTES 8u /* What an element takes in an image beyond its bytes in a value. */
+#define ELEMENT_BYTES 8u        /* What an element takes in an image beyond its bytes in a value. */
+#define DENSE_ELEMENT_BYTES 24u /* A value whose elements take more is no larger as an image. */
+#define CHAIN_BYTES 144u        /* A chain, and the entries around an image. */
 #define LARGE_BYTES (1u << 20)
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
+
+#define ERR_FAR_OVER                                                                               \
+    "ERR workspace quota exceeded by far, and this would add to the history of keys. Shorten "     \
+    "TEMPORAL.RETAIN, or have the quota raised with WS QUOTA id BYTES n"
+#define ERR_NO_ROOM                                                                                \
+    "OOM there is no room for the copy of this value that its history needs: raise maxmemory, or " \
+    "end its retention with TEMPORAL.RETAIN prefix 0"
 
 bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
                         uint32_t count)
@@ -80,53 +91,121 @@ static bool copies_from_disk(const struct history *h, const struct request *rq)
     return false;
 }
 
-bool history_has_room(const struct history *h, const struct record *value, bool may_grow)
+/* ---- The images that one command adds to history */
+
+static void add_image(struct images *to, const struct record *value, bool is_deleted)
 {
-    uint64_t bytes = value_bytes(value), limit = h->shard->shared->maxmemory;
-    /* An image is logged in pieces, and each repeats the key. */
-    bytes += record_key(value).len * (bytes / PIECE_BYTES);
-    if (bytes < LARGE_BYTES) return true;
-    struct memory_use use = budget_use();
-    /* Like any write, a small copy may exceed maxmemory a little. */
-    if (may_grow && limit != 0 && bytes > limit / 8 && use.lasting + bytes > limit) return false;
-    /* Short elements take far more in an image than in the value. The WAL's buffers hold it too, and
-     * so do those of another tap, which double. */
-    size_t copies = h->tap.next != NULL || h->shard->taps.first != &h->tap ? 5 : 2;
+    uint64_t own = value_bytes(value), bytes = own;
     if (record_is_engine(value))
         bytes = exec_value_log_bytes(value);
-    else if (record_type(value) != VALUE_STRING)
+    else if (record_type(value) != VALUE_STRING && own < DENSE_ELEMENT_BYTES * value_len(value))
         bytes += ELEMENT_BYTES * value_len(value);
-    return headroom_has(copies * bytes + headroom_reserve() / 2);
+    bytes += CHAIN_BYTES;
+    /* An image is logged in pieces, and each repeats the key. */
+    to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES);
+    /* What takes little more as history than it did as data can always be deleted. Most changes of
+     * streams and of engines' values turn out to need no image. */
+    if (is_deleted)
+        to->growth += bytes > own + own / 8 ? bytes - own : 0;
+    else if (!record_is_engine(value) && record_type(value) != VALUE_STREAM)
+        to->growth += bytes;
 }
 
-static bool lacks_room_for(const struct history *h, const struct request *rq, struct bytes name)
+static bool fits_node(const struct history *h, struct images all)
 {
-    struct db_key key = db_key(rq->key.db, name);
-    if (slot_shard(key.slot, h->shard->count) != h->shard->index) return false;
-    const struct record *value = db_peek(h->shard->ks, &key);
-    return value != NULL && !record_is_cold(value) &&
-           !history_has_room(h, value, rq->spec->flags & CMD_DENYOOM) &&
-           !undo_is_certain(rq->spec, rq->argc, value) && history_lacks_image(h, &key);
+    uint64_t limit = h->shard->shared->maxmemory;
+    if (all.bytes < LARGE_BYTES) return true;
+    /* Like any write, a small copy may exceed maxmemory a little. */
+    if (all.may_grow && limit != 0 && all.bytes > limit / 8 &&
+        budget_use().lasting + all.bytes > limit)
+        return false;
+    /* The WAL's buffers hold the images too, and so do those of another tap, which double. */
+    size_t copies = h->tap.next != NULL || h->shard->taps.first != &h->tap ? 5 : 2;
+    return headroom_has(copies * all.bytes + headroom_reserve() / 2);
 }
 
-/* Returns true if there is no memory to copy a key's value into its history. Checks the keys on this
- * shard: all those of a command that removes, and otherwise the first and the last. A transaction
- * meets this only in a workspace, and not with keys that another shard may have changed already. */
-static bool lacks_room_for_image(const struct history *h, const struct request *rq)
+bool history_has_room(const struct history *h, const struct record *value)
+{
+    struct images one = {.bytes = 0};
+    add_image(&one, value, false);
+    return fits_node(h, one);
+}
+
+static const char *refuse_images(const struct shard *s, struct bytes scope, struct images all)
+{
+    if (all.growth > 0 && !workspace_has_index_room(s, scope, (int64_t)all.growth))
+        return ERR_FAR_OVER;
+    return all.bytes == 0 || fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
+}
+
+/* Returns the history of the slot's shard, or NULL if the command does not hold that shard. */
+static const struct history *history_at(const struct history *h, uint16_t slot)
+{
+    const struct cross *cross = h->shard->run.cross;
+    uint32_t index = slot_shard(slot, h->shard->count);
+    if (index == h->shard->index) return h;
+    return cross != NULL && (cross->held >> index & 1) ? history_of(cross->shard[index]) : NULL;
+}
+
+/* Returns the key's value if it has at least that size, and its next change needs an image of it. */
+static const struct record *value_without_image(const struct history *h, const struct db_key *key,
+                                                uint64_t least_bytes)
+{
+    h = history_at(h, key->slot);
+    const struct record *value = h != NULL ? db_peek(h->shard->ks, key) : NULL;
+    return value != NULL && !record_is_cold(value) && value_bytes(value) >= least_bytes &&
+                   history_lacks_image(h, key)
+               ? value
+               : NULL;
+}
+
+/* Judges the images of a command's keys together. If the keys have different roles, it takes the
+ * first and the last. A transaction meets this only in a workspace. */
+static const char *refuse_images_of(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT) return false;
+    bool is_bound = rq->access & ACCESS_SCOPED;
+    if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT ||
+        (h->shard->runs_to_end && !is_bound))
+        return NULL;
     struct arena *scratch = &h->shard->scratch;
     struct arena_mark mark = arena_mark(scratch);
     uint32_t *at = arena_alloc(scratch, rq->argc * sizeof *at);
-    uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at);
-    bool lacks = false,
-         may_refuse = !h->shard->runs_to_end || (count == 1 && (rq->access & ACCESS_SCOPED));
-    for (uint32_t i = 0; may_refuse && !lacks && i < count; i++)
-        if (i == 0 || i == count - 1 || !(spec->flags & CMD_DENYOOM))
-            lacks = lacks_room_for(h, rq, rq->argv[at[i]]);
+    uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at), roles = spec_key_specs(spec);
+    struct bytes scope = is_bound && count > 0 ? scope_of(rq->argv[at[0]]) : BYTES_LIT("");
+    struct images all = {.may_grow = spec->flags & CMD_DENYOOM};
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t flags = spec_key_spec_at(spec, i == 0 ? 0 : roles - 1).flags;
+        if ((flags & KEY_RO) || (roles > 1 && i > 0 && i < count - 1)) continue;
+        flags = spec_call_key_flags(spec, flags, rq->argv, rq->argc);
+        struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
+        const struct record *value =
+            value_without_image(h, &key, is_bound || count > 1 ? 0 : LARGE_BYTES / 8);
+        if (value != NULL && !undo_is_certain(spec, rq->argc, value))
+            add_image(&all, value, flags & (KEY_RM | KEY_OW));
+    }
     arena_rewind(scratch, mark);
-    return lacks;
+    return all.bytes == 0 ? NULL : refuse_images(h->shard, scope, all);
+}
+
+static void add_image_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
+                                uint32_t argc, struct images *to)
+{
+    if (s->engines == NULL || !temporal_is_on(s) || !history_may_log(history_of(s))) return;
+    const struct cmd_spec *spec = opcode < s->opcodes ? s->by_opcode[opcode] : NULL;
+    const struct record *value = value_without_image(history_of(s), key, 0);
+    if (value != NULL && (spec == NULL || !undo_is_certain(spec, argc + 1, value)))
+        add_image(to, value, opcode == OP_DEL || opcode == OP_SET);
+}
+
+const struct image_judge history_image_judge = {add_image_of_effect, refuse_images};
+
+/* ---- Other refusals */
+
+static const struct chain *chain_at(const struct history *h, const struct db_key *key)
+{
+    h = history_at(h, key->slot);
+    return h != NULL ? chain_find(h, key) : NULL;
 }
 
 /* Returns true if the command changes a long key on this shard that a checkpoint already repeats too
@@ -143,7 +222,7 @@ static bool repeats_key_too_often(const struct history *h, const struct request 
     for (int32_t i = spec->keys.first; i <= last && (uint32_t)i < rq->argc; i += spec->keys.step) {
         if (likely(rq->argv[i].len <= USUAL_NAME_BYTES)) continue;
         struct db_key key = db_key(rq->key.db, rq->argv[i]);
-        const struct chain *c = chain_find(h, &key);
+        const struct chain *c = chain_at(h, &key);
         if (c != NULL && (c->end - c->first) * name_excess(c->key_len) > KEY_EXCESS_BYTES_MAX)
             return true;
     }
@@ -163,7 +242,7 @@ static bool outgrows_workspace(const struct history *h, const struct request *rq
     /* Deleting a key only moves its bytes into its history, unless they were compressed on disk. */
     bool grows = db_tier(h->shard->ks) != NULL
                      ? writes_retained_key(h, rq)
-                     : !(spec->key_flags & KEY_RM) && chain_find(h, &rq->key) != NULL;
+                     : !(spec->key_flags & KEY_RM) && chain_at(h, &rq->key) != NULL;
     return grows && !workspace_has_index_room(h->shard, scope_of(rq->key.name), 0);
 }
 
@@ -178,14 +257,8 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
     if (repeats_key_too_often(h, rq))
         return "ERR the key is too long for its history: the log would repeat it for each change. "
                "Use a shorter key, or shorten TEMPORAL.RETAIN";
-    if (outgrows_workspace(h, rq))
-        return "ERR workspace quota exceeded by far, and this would add to the key's history. "
-               "Shorten "
-               "TEMPORAL.RETAIN, or have the quota raised with WS QUOTA id BYTES n";
-    if (lacks_room_for_image(h, rq))
-        return "OOM there is no room for the copy of this value that its history needs: raise "
-               "maxmemory, or end its "
-               "retention with TEMPORAL.RETAIN prefix 0";
+    const char *error = outgrows_workspace(h, rq) ? ERR_FAR_OVER : refuse_images_of(h, rq);
+    if (error != NULL) return error;
     if (h->shard->pressure != PRESSURE_NONE && rq->spec->temporal == HISTORY_GROWS &&
         writes_retained_key(h, rq) && !shard_make_room(h->shard))
         return ERR_OOM

@@ -5,6 +5,7 @@
 #include "engines/temporal/history_priv.h"
 #include "shard/base/steady.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/images.h"
 #include "shard/exec/log_value.h"
 
 /* A new image (full copy) is taken when the changes since the last one are larger than the value.
@@ -122,7 +123,7 @@ static bool is_image_due(const struct recording *r, const struct record *value)
 {
     return r->chain != NULL &&
            r->chain->change_bytes > IMAGE_AFTER_BYTES + IMAGE_AFTER_SIZES * value_bytes(value) &&
-           history_has_room(r->history, value, false);
+           history_has_room(r->history, value);
 }
 
 bool history_lacks_image(const struct history *h, const struct db_key *key)
@@ -279,6 +280,7 @@ void history_switch(struct history *h, bool on)
     if (h->on == on) return;
     h->on = on;
     h->tap.precede = on_effect;
+    image_judge = &history_image_judge;
     (on ? shard_tap_add : shard_tap_remove)(h->shard, &h->tap);
     engine_listen(h->host, on);
 }

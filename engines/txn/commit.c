@@ -5,6 +5,7 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/exec/cross.h"
+#include "shard/exec/images.h"
 #include "shard/exec/replay.h"
 
 void draft__reply_conflict(const struct overlay *o, struct reply *reply, const char *what,
@@ -150,6 +151,28 @@ static bool apply_overlay(const struct overlay *o, bool announces)
     return ok;
 }
 
+/* Returns false after an error reply if the copies that history needs of the keys do not fit. */
+static bool fits_history(const struct draft *d, struct reply *reply)
+{
+    const struct image_judge *judge = image_judge;
+    struct images all = {.bytes = 0};
+    if (judge == NULL || d->written == 0) return true;
+    EACH_SHARD (i, d->written) {
+        for (struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
+            k->needs_image = false;
+        for (const struct saved_args *e = d->overlay[i]->effects.first; e != NULL; e = e->next) {
+            uint64_t before = all.bytes;
+            if (!e->key->needs_image)
+                judge->add(d->shard[i], &e->key->key, e->opcode, e->argc, &all);
+            e->key->needs_image |= all.bytes > before;
+        }
+    }
+    const char *error =
+        judge->refusal(d->shard[__builtin_ctzll(d->written)], scope_bytes(&d->scope), all);
+    if (error != NULL) reply_error(reply, error);
+    return error == NULL;
+}
+
 /* Runs admission before the conflict check, because admission may evict keys. */
 static bool may_commit(struct draft *d, struct reply *reply)
 {
@@ -164,7 +187,7 @@ static bool may_commit(struct draft *d, struct reply *reply)
     EACH_SHARD (i, d->written)
         for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
             if (!sandbox__may_push(d, p, reply)) return false;
-    return true;
+    return d->scope.len == 0 || fits_history(d, reply);
 }
 
 bool draft_may_commit(struct draft *d, struct reply *reply)

@@ -51,9 +51,10 @@ struct txn_key {
     bool watched;
     uint8_t type_before; /* The key's enum value_type when it was first read. */
     bool was_absent, written, mounted;
-    bool is_guest; /* The key belongs to another node. */
-    bool changed;  /* Another client has changed the key since it was first read. */
-    bool stale;    /* Another client has changed the key since the partial copy was made. */
+    bool is_guest;    /* The key belongs to another node. */
+    bool changed;     /* Another client has changed the key since it was first read. */
+    bool stale;       /* Another client has changed the key since the partial copy was made. */
+    bool needs_image; /* The commit makes history copy the value. */
     uint32_t pushes;
     struct partial {
         struct record *fetched; /* A set of the names of the elements that were copied. */

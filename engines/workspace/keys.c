@@ -3,6 +3,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/images.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
@@ -143,9 +144,23 @@ static bool parse_flush(struct exec *x, uint32_t *from_out, uint32_t *until_out)
     return false;
 }
 
+static const char *refuse_history(const struct walk *w)
+{
+    const struct image_judge *judge = image_judge;
+    const struct db_key *keys = (const void *)w->doomed.data;
+    struct images all = {.bytes = 0};
+    if (judge == NULL) return NULL;
+    for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++)
+        judge->add(w->x->shard, &keys[i], OP_DEL, 1, &all);
+    return judge->refusal(w->x->shard, w->scope, all);
+}
+
 static void delete_and_reply(struct walk *w)
 {
-    if (exec_reserve(w->x, w->log_bytes)) {
+    const char *error = refuse_history(w);
+    if (error != NULL) {
+        reply_error(w->x->reply, error);
+    } else if (exec_reserve(w->x, w->log_bytes)) {
         exec_log_group_begin(w->x);
         delete_doomed(w);
         exec_log_group_end(w->x);

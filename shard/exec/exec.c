@@ -1,6 +1,7 @@
 /* The API of data commands (exec.h): key lookup with lazy expiry, commits, keyspace events, WAL
  * records and argument parsing. It runs on the thread that holds the shard. */
 #include "shard/exec/exec.h"
+#include "shard/exec/images.h"
 
 #include <limits.h>
 #include <math.h>
@@ -206,7 +207,8 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
 {
     if (x->access & ACCESS_EXPIRED) return r;
     bool expired = record_expired(r, x->now_ms);
-    if (must_stay(x, key->hash) || !exec_try_reserve(x, key->name.len + 64))
+    if (must_stay(x, key->hash) || images_delay_expiry(x->shard, key, expired) ||
+        !exec_try_reserve(x, key->name.len + 64))
         return expired ? NULL : r;
     struct change c = {.key = *key};
     uint32_t veto = veto_lift();

@@ -1,7 +1,9 @@
 /* A shard's background work: active expiry, and freeing large values in slices. Both are tasks
  * with a time budget on the shard's thread, and change keys through the same API as commands. */
 #include "shard/db/upkeep.h"
+#include "shard/base/scope.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/images.h"
 #include "shard/exec/shard.h"
 
 #define EXPIRE_PERIOD_MS 100
@@ -31,7 +33,19 @@ struct expire_step {
     struct reply reply;
     bool stop; /* The WAL has no space. */
     bool left; /* A hash still has expired fields to delete. */
+    bool has_expired, has_delayed;
 };
+
+const struct image_judge *_Atomic image_judge;
+
+bool images_delay_expiry(const struct shard *s, const struct db_key *key, bool is_whole)
+{
+    const struct image_judge *judge = image_judge;
+    struct images one = {.bytes = 0};
+    if (likely(judge == NULL)) return false;
+    judge->add(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, 1, &one);
+    return judge->refusal(s, scope_of(key->name), one) != NULL;
+}
 
 static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
 {
@@ -47,6 +61,11 @@ static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
     }
     struct change change = {
         .key = {.name = name, .hash = hash_bytes(name), .slot = slot, .db = db}};
+    if (images_delay_expiry(sh, &change.key, record_expired(r, s->x.now_ms))) {
+        s->has_delayed = true;
+        return;
+    }
+    s->has_expired = true;
     db_open_key(sh->ks, &change.key, &change.e);
     if (record_expired(change.e.record, s->x.now_ms)) {
         exec__expire_open(&s->x, &change);
@@ -78,7 +97,8 @@ static bool expire_run(struct task *t, uint32_t budget_us)
     }
     arena_rewind(&sh->scratch, mark);
     stat_bump(&sh->stats.expire_cycle_us, (clock_mono_ns(sh->reactor.clock) - start) / 1000);
-    return more && !s.stop;
+    /* Keys that are delayed stay due, so they get one slice for each tick. */
+    return more && !s.stop && (s.has_expired || !s.has_delayed);
 }
 
 static void expire_tick(struct timer *t)

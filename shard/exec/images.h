@@ -1,0 +1,27 @@
+/* shard/exec/images.h: history copies a retained value before its first change (engines/temporal), and
+ * cannot fail then. So whatever changes keys outside a command's own admission adds up those images
+ * first, and asks whether they fit. The thread must hold the keys' shards. */
+#ifndef MOON_EXEC_IMAGES_H
+#define MOON_EXEC_IMAGES_H
+
+#include "shard/exec/shard.h"
+
+struct images {
+    uint64_t bytes;
+    uint64_t growth; /* What they add to a workspace, less the values that are deleted. */
+    bool may_grow;   /* The change is one that maxmemory refuses. */
+};
+
+/* It is NULL until a node first retains a key. */
+extern const struct image_judge {
+    /* Adds the image that an effect with `argc` arguments needs, if any. */
+    void (*add)(const struct shard *s, const struct db_key *key, uint32_t opcode, uint32_t argc,
+                struct images *to);
+    /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
+    const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
+} * _Atomic image_judge;
+
+/* Returns true if a key that is due must stay for now, because its image does not fit. */
+bool images_delay_expiry(const struct shard *s, const struct db_key *key, bool is_whole);
+
+#endif

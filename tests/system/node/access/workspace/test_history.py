@@ -1,0 +1,56 @@
+"""History copies a value before its first change, and the copy of short elements is several times as large. A workspace's quota bounds that."""
+import pytest
+
+from moonlib.resp import ReplyError
+from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.workspaces import MODES, Workspace
+
+QUOTA, KEYS = 8 << 20, [f"{{a}}{i}" for i in range(72)]
+MOST = QUOTA * 5 // 4 + (8 << 20)
+FAR_OVER = "quota exceeded by far"
+
+
+@pytest.fixture(name="tenant", scope="module", params=MODES)
+def fixture_tenant(request):
+    with start_moon(shards=2, args=["--enable-debug-command", "yes"]) as node:
+        yield Workspace(node, request.param, "BYTES", QUOTA)
+
+
+@pytest.fixture(name="c")
+def fixture_c(tenant):
+    """The lists take 7.7 MB, and 22 MB as history."""
+    with tenant.client() as c:
+        c.pipeline([("TEMPORAL.RETAIN", "", 0), ("FLUSHALL",)])
+        until(lambda: tenant.info()["bytes"] < 100_000)
+        c.call("RPUSH", KEYS[0], *[-4000] * 33_000)
+        assert c.pipeline([("COPY", KEYS[0], key) for key in KEYS[1:]]) == [1] * 71
+        yield c
+
+
+@pytest.mark.parametrize("requests", [
+    [("DEL", *KEYS)], [("MULTI",), ("UNLINK", *KEYS), ("EXEC",)], [("EVAL", "return redis.call('DEL', unpack(KEYS))", len(KEYS), *KEYS)],
+    [("TXN", "BEGIN"), *[("DEL", key) for key in KEYS], ("TXN", "COMMIT")], [("FLUSHALL",)],
+], ids=["DEL", "MULTI", "script", "TXN", "FLUSHALL"])
+def test_the_copies_of_many_keys_count_together(c, requests):
+    c.call("TEMPORAL.RETAIN", "", 10**9)
+    assert FAR_OVER in str(c.pipeline(requests)[-1])
+    assert c.pipeline([("EXISTS", *KEYS), ("DEL", KEYS[0])]) == [len(KEYS), 1]
+
+
+def test_keys_are_deleted_one_by_one_only_up_to_the_limit(tenant, c):
+    c.call("TEMPORAL.RETAIN", "", 10**9)
+    with pytest.raises(ReplyError, match=FAR_OVER):
+        for key in KEYS:
+            c.call("DEL", key)
+    assert tenant.info()["bytes"] < MOST + 100_000
+
+
+def test_expired_keys_stay_hidden_until_their_history_fits(tenant, c):
+    tenant.admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    c.pipeline([*[("PEXPIRE", key, 1) for key in KEYS], ("TEMPORAL.RETAIN", "", 10**9)])
+    tenant.admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+    until(lambda: c.call("EXISTS", *KEYS) == 0)
+    assert tenant.info()["bytes"] < MOST + 100_000
+    c.call("TEMPORAL.RETAIN", "", 0)
+    until(lambda: tenant.info()["keys"] == 0)
