@@ -166,10 +166,13 @@ static struct member *member_of(struct sources *sources, const char *id)
     return NULL;
 }
 
-static void ask(struct follower *f, struct sources *sources)
+static void ask(const struct archive *a, struct follower *f, struct sources *sources)
 {
     struct member *m = f->source.member = member_of(sources, f->known->node);
-    f->now = (struct group_copy){.log.tag = MEM_CONN, .slots.tag = MEM_CONN, .clock.tag = MEM_CONN};
+    f->now = (struct group_copy){.log.tag = MEM_CONN,
+                                 .slots.tag = MEM_CONN,
+                                 .clock.tag = MEM_CONN,
+                                 .ancestry.tag = MEM_CONN};
     f->had_us = f->known->until_us;
     f->is_broken = f->known->from_replica;
     if (m == NULL || f->is_broken || m->peer == NULL || m->peer->failure != CLI_OK) return;
@@ -177,7 +180,8 @@ static void ask(struct follower *f, struct sources *sources)
     source_hold(sources, &f->source, SOURCE_LEASE_S, f->known);
     source_ask(sources, &f->source, f->known->until_us, &f->now);
     if (m->peer->failure != CLI_OK) return;
-    find_reach(f, sources->members.cluster);
+    f->is_broken = part_has_parted(&f->now, &a->tips);
+    if (!f->is_broken) find_reach(f, sources->members.cluster);
     if (f->is_broken && !f->reads) source_hold(sources, &f->source, 0, NULL);
 }
 
@@ -317,6 +321,18 @@ static enum round judge(struct sources *sources, const struct manifest *states,
     return ROUND_WHOLE;
 }
 
+/* Notes how far the members of a group have come whose primary is archived up to now. */
+static void mark_group(struct archive *a, struct sources *sources, const struct manifest *states,
+                       const struct follower *f)
+{
+    manifest_mark_part(&a->tips, &f->now, false);
+    EACH_MEMBER (m, &sources->members) {
+        const struct group_copy *p = manifest_part_of(states, m->id);
+        if (p != NULL && m->primary_id[0] != 0 && strcmp(m->primary_id, f->known->node) == 0)
+            manifest_mark_part(&a->tips, p, true);
+    }
+}
+
 static bool is_idle_piece_due(uint64_t rounds)
 {
     return rounds <= IDLE_ROUNDS_WRITTEN || (rounds & (rounds - 1)) == 0 ||
@@ -349,6 +365,7 @@ static void free_followers(struct buf *followers)
         buf_free(&f->now.log);
         buf_free(&f->now.slots);
         buf_free(&f->now.clock);
+        buf_free(&f->now.ancestry);
     }
     buf_free(followers);
 }
@@ -362,12 +379,13 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
     enum round result = ROUND_FAILED;
     EACH_IN (struct group_copy, p, &a->tips.parts) {
         struct follower f = {.known = p};
-        ask(&f, sources);
+        ask(a, &f, sources);
         buf_add(&followers, &f, sizeof f);
     }
     if (read_frames(a, sources, &followers, &has_news)) {
         EACH_IN (const struct follower, f, &followers) {
             has_news |= !f->is_current && f->known->until_us > f->had_us;
+            if (f->is_current) mark_group(a, sources, states, f);
         }
         has_news |= read_definitions(a, sources);
         result = judge(sources, states, &followers, &until_us);
@@ -392,7 +410,7 @@ enum round archive_tails(struct archive *a, struct sources *sources,
         struct follower f = {.known = p};
         if (manifest_part_of(successor, p->node) != NULL || member_of(sources, p->node) == NULL)
             continue;
-        ask(&f, sources);
+        ask(a, &f, sources);
         /* Skip a node that is a primary again; its WAL belongs to a later archive. */
         f.reads &= f.is_broken;
         buf_add(&followers, &f, sizeof f);

@@ -181,6 +181,7 @@ static void take_replicas(struct creating *c, struct stand_in *stand_ins, struct
             struct group_copy own = *manifest_part(&c->manifest, i);
             *manifest_part(&c->manifest, i) = *manifest_part(theirs, i);
             *manifest_part(theirs, i) = own;
+            manifest_part(&c->manifest, i)->ancestry.len = 0;
             buf_add_bytes(&manifest_part(&c->manifest, i)->ancestry, buf_bytes(&own.ancestry));
             unused = c->sources.all[i];
             c->sources.all[i] = stand_ins[i].source;
@@ -238,7 +239,7 @@ static void mark_members(struct creating *c)
         const struct resp_value *state = PEER_TRY(m->peer, "BACKUP.STATE", SINCE_NOW);
         struct bytes wal = wal_identity(fields_get(state, "manifest")->text),
                      ancestry = fields_get(state, "ancestry")->text;
-        if (m->primary_id[0] != 0) manifest_add_mark(&c->manifest, wal, ancestry, true);
+        if (m->primary_id[0] != 0) manifest_set_mark(&c->manifest, wal, ancestry, true);
         if (fields_get(state, "recovered")->integer != 0)
             buf_addf(&c->manifest.recoverers, "%s %.*s %.*s\n", m->address, BYTES_ARG(wal),
                      BYTES_ARG(ancestry));
@@ -251,8 +252,9 @@ static void describe_moment(struct creating *c)
     struct manifest *m = &c->manifest;
     snprintf(m->origin, sizeof m->origin, "%.*s", BYTES_ARG(first->origin));
     m->step_us = first->step_us;
-    manifest_take_marks(m);
     for (size_t i = 0; i < c->sources.count; i++) {
+        if (c->sources.all[i].stands_in) manifest_part(m, i)->ancestry.len = 0;
+        manifest_mark_part(m, manifest_part(m, i), false);
         reach_back(c, i);
         /* This node's clock was never stepped, so record no step for the backup. */
         if (c->sources.all[i].step_us == 0) m->step_us = 0;

@@ -278,22 +278,29 @@ struct bytes wal_identity(struct bytes log)
     return BYTES_LIT("");
 }
 
-void manifest_add_mark(struct manifest *m, struct bytes wal, struct bytes ancestry, bool of_replica)
+void manifest_set_mark(struct manifest *m, struct bytes wal, struct bytes ancestry, bool of_replica)
 {
     struct ancestry a;
+    struct buf marks = {.tag = MEM_CONN};
     ancestry_parse(ancestry, &a);
     if (a.count == 0) return;
-    buf_addf(&m->marks, " %s%.*s=", of_replica ? "~" : "", BYTES_ARG(wal));
-    ancestry_format_mark(ancestry_head(&a), &m->marks);
+    for (struct bytes rest = buf_bytes(&m->marks); rest.len > 0;) {
+        struct bytes word = fields_cut(&rest, ' '), name = word;
+        (void)fields_skip(&name, "~");
+        if (word.len > 0 && !bytes_equal(fields_cut(&name, '='), wal))
+            buf_addf(&marks, " %.*s", BYTES_ARG(word));
+    }
+    buf_addf(&marks, " %s%.*s=", of_replica ? "~" : "", BYTES_ARG(wal));
+    ancestry_format_mark(ancestry_head(&a), &marks);
+    buf_free(&m->marks);
+    m->marks = marks;
 }
 
-void manifest_take_marks(struct manifest *m)
+void manifest_mark_part(struct manifest *m, const struct group_copy *p, bool of_replica)
 {
-    EACH_IN (const struct group_copy, p, &m->parts) {
-        struct bytes text = buf_bytes(&p->ancestry), wal = fields_cut(&text, ' ');
-        (void)fields_cut(&text, ' ');
-        manifest_add_mark(m, wal, text, false);
-    }
+    struct bytes text = buf_bytes(&p->ancestry), wal = fields_cut(&text, ' ');
+    (void)fields_cut(&text, ' ');
+    manifest_set_mark(m, wal, text, of_replica);
 }
 
 static struct ancestry_mark mark_of(const struct manifest *m, struct bytes wal, bool takes_replicas)
@@ -306,18 +313,24 @@ static struct ancestry_mark mark_of(const struct manifest *m, struct bytes wal, 
     return (struct ancestry_mark){0};
 }
 
+bool part_has_parted(const struct group_copy *p, const struct manifest *earlier)
+{
+    struct ancestry a;
+    struct bytes text = buf_bytes(&p->ancestry);
+    struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '), false);
+    uint64_t copied_us;
+    /* A node that has copied from another since then may have got back what it had lost. */
+    if (!num_parse_u64(fields_cut(&text, ' '), &copied_us) || copied_us > seen.position)
+        return false;
+    ancestry_parse(text, &a);
+    return ancestry_contains(&a, seen) == ANCESTRY_NO;
+}
+
 struct bytes manifest_parted_from(const struct manifest *m, const struct manifest *earlier)
 {
     struct ancestry a;
     EACH_IN (const struct group_copy, p, &m->parts) {
-        struct bytes text = buf_bytes(&p->ancestry);
-        struct ancestry_mark seen = mark_of(earlier, fields_cut(&text, ' '), false);
-        uint64_t copied_us;
-        /* A node that has copied from another since then may have got back what it had lost. */
-        if (!num_parse_u64(fields_cut(&text, ' '), &copied_us) || copied_us > seen.position)
-            continue;
-        ancestry_parse(text, &a);
-        if (ancestry_contains(&a, seen) == ANCESTRY_NO) return bytes_of(p->address);
+        if (part_has_parted(p, earlier)) return bytes_of(p->address);
     }
     /* A replica that was rolled back catches up again, unless a recovery makes it the primary. */
     for (struct bytes rest = buf_bytes(&m->recoverers); rest.len > 0;) {

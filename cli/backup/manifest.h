@@ -37,8 +37,8 @@ struct group_copy {
     struct buf clock;
     struct buf log;   /* the text of the WAL's manifest */
     struct buf slots; /* The slot history, as lines "stamp version owned staged importing". */
-    /* The text "WAL copied ancestry", which is not stored: the WAL of the group's primary, when that
-     * node last copied from another, and its ancestry (shard/base/ancestry.h). */
+    /* The text "WAL copied ancestry", which is not stored: the node's WAL, when the node last copied
+     * from another, and its ancestry (shard/base/ancestry.h). A backup has those of the primaries. */
     struct buf ancestry;
     struct buf segments; /* Array of struct segment. */
 };
@@ -88,10 +88,12 @@ bool part_covers(const struct group_copy *p, int64_t time_us);
 /* Returns the line of a WAL's manifest that names its node, or empty text. */
 struct bytes wal_identity(struct bytes log);
 
-/* Sets the marks of a new backup from the ancestries of its parts. */
-void manifest_take_marks(struct manifest *m);
-void manifest_add_mark(struct manifest *m, struct bytes wal, struct bytes ancestry,
+/* Both functions replace any earlier mark of that WAL. The second takes a part's `ancestry`. */
+void manifest_set_mark(struct manifest *m, struct bytes wal, struct bytes ancestry,
                        bool of_replica);
+void manifest_mark_part(struct manifest *m, const struct group_copy *p, bool of_replica);
+/* Returns true if the part's node lacks writes that it had as a primary when `earlier` was made. */
+bool part_has_parted(const struct group_copy *p, const struct manifest *earlier);
 /* Returns the address of a member in the new backup `m` that has led its group without writes that it
  * had at the earlier backup, or an empty text. */
 struct bytes manifest_parted_from(const struct manifest *m, const struct manifest *earlier);

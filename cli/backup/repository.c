@@ -195,6 +195,25 @@ static bool is_same_installation(const struct manifest *a, const struct manifest
     return same;
 }
 
+/* Sets *address_out to a member that lacks writes of the backup or of its archive, if there is one. */
+static enum cli_exit find_parted(struct repository *r, const struct backup *b,
+                                 const struct manifest *m, struct bytes *address_out)
+{
+    struct buf file = {.tag = MEM_CONN};
+    struct manifest piece;
+    struct bytes frames;
+    size_t count = COUNT_IN(struct store_name, &b->pieces);
+    manifest_init(&piece);
+    enum cli_exit code = count > 0
+                             ? backup_get_piece(&r->store, b, count - 1, &file, &piece, &frames)
+                             : CLI_UNHEALTHY;
+    *address_out =
+        manifest_parted_from(m, code == CLI_OK && piece.marks.len > 0 ? &piece : &b->manifest);
+    manifest_free(&piece);
+    buf_free(&file);
+    return code == CLI_UNHEALTHY ? CLI_OK : code;
+}
+
 enum cli_exit repository_admit(struct repository *r, const struct manifest *m, const char *adopted)
 {
     const struct backup *last = NULL;
@@ -211,8 +230,14 @@ enum cli_exit repository_admit(struct repository *r, const struct manifest *m, c
     bool same = last->kind == BACKUP_WHOLE ? is_same_installation(&last->manifest, m)
                                            : has_wal(m, buf_bytes(&log));
     buf_free(&log);
+    struct bytes parted = BYTES_LIT("");
+    if (code == CLI_OK) code = find_parted(r, last, m, &parted);
+    /* A partial backup has no marks of the groups that it lacks. */
+    const struct backup *whole = repository_newest(r);
+    if (code == CLI_OK && parted.len == 0 && whole != NULL && whole != last &&
+        whole->manifest.era == last->manifest.era)
+        code = find_parted(r, whole, m, &parted);
     if (code != CLI_OK) return store_fail(&r->store, code, r->verb);
-    struct bytes parted = manifest_parted_from(m, &last->manifest);
     if (same && parted.len == 0) return CLI_OK;
     struct store_path next_step =
         store_path("Restore them if they are needed, or choose another URL. To go on here, which "

@@ -50,8 +50,10 @@ struct runner {
     struct proof proof;
     /* The child that makes a scheduled backup, and the one that prunes. At most one runs. */
     pid_t creator, pruner;
-    bool replaces;   /* The creator makes the backup that some group needs to go on at all. */
-    double create_s; /* After a scheduled backup has failed, the next is not begun before this. */
+    bool replaces; /* The creator makes the backup that some group needs to go on at all. */
+    /* After a child has failed to make a backup, the next does not begin before create_s. A backup
+     * that replaces the archive is tried again after a pause that doubles. */
+    double create_s, replace_pause_s;
     bool is_disproven, must_prune;
     /* A scheduled backup is made. The old archive gets one more piece, which ends after that
      * backup's moment. Then the new archive catches up at once. */
@@ -224,6 +226,7 @@ static enum cli_exit follow_new_backup(struct runner *r)
     enum cli_exit code = archive_resume(&r->archive);
     r->must_resume = code != CLI_OK;
     r->is_disproven = r->has_successor = false;
+    r->create_s = r->replace_pause_s = 0;
     r->must_prune = r->schedule->keep.seconds > 0 || r->schedule->keep.count > 0;
     note_succession(r, &before);
     return code;
@@ -299,6 +302,9 @@ static enum cli_exit collect_chores(struct runner *r, bool is_last)
     if (!chore_has_ended(&r->creator, &code)) return CLI_OK;
     if (r->replaces) {
         r->replaces = false;
+        r->create_s = cli_now_s() + r->replace_pause_s;
+        r->replace_pause_s = 2 * r->replace_pause_s + WATCH_S;
+        if (r->replace_pause_s > RETRY_S_MAX) r->replace_pause_s = RETRY_S_MAX;
         return take_replacement(r, code);
     }
     r->has_successor = code == CLI_OK;
@@ -346,6 +352,7 @@ static enum cli_exit replace_archive(struct runner *r, bool others_go_on)
     chore_stop(&r->creator);
     if (!peer_connect(r->node)) return peer_check(r->node);
     if (!others_go_on) return begin_backup(r);
+    if (r->replace_pause_s > 0 && cli_now_s() < r->create_s) return CLI_FAILED;
     r->replaces = true;
     r->creator = chore_start("the backup", create_in_child, r);
     r->replaces = r->creator != 0;
@@ -419,7 +426,8 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
         /* After a failure, retry with a short and growing delay, because a further node failure
          * could lose the WAL that is not yet read. */
         bool is_calm = code == CLI_OK && r.formers.len == 0;
-        double longest_s = r.has_said_wait || code == CLI_OK ? s->interval_s : RETRY_S_MAX;
+        bool archives = r.has_said_wait || code == CLI_OK || r.replace_pause_s > 0;
+        double longest_s = archives ? s->interval_s : RETRY_S_MAX;
         retry_s = is_calm ? WATCH_S : retry_s * 1.25 < longest_s ? retry_s * 1.25 : longest_s;
         if (!r.must_catch_up) wait_for(&r, is_calm ? s->interval_s : retry_s);
         /* After an interrupt, one last round still writes a piece. */

@@ -211,9 +211,8 @@ void source_take_answer(const struct sources *list, struct source *s, struct gro
     replace(&part->log, fields_get(state, "manifest")->text);
     replace(&part->slots, fields_get(state, "slots")->text);
     part->ancestry.len = 0;
-    if (!part->from_replica)
-        buf_addf(&part->ancestry, "%.*s %lld %.*s", BYTES_ARG(wal_identity(buf_bytes(&part->log))),
-                 (long long)s->copied_us, BYTES_ARG(fields_get(state, "ancestry")->text));
+    buf_addf(&part->ancestry, "%.*s %lld %.*s", BYTES_ARG(wal_identity(buf_bytes(&part->log))),
+             (long long)s->copied_us, BYTES_ARG(fields_get(state, "ancestry")->text));
     take_clock(list, s, state, s->asked_us, part);
 }
 

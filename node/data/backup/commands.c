@@ -59,6 +59,8 @@ static void report_state(struct worker *w, struct everywhere *ask, void *questio
         state.woke_us = journal_recovered_us(s->journal);
         state.newest_us = journal_newest_us(s->journal);
         state.is_ahead = state.newest_us > steady_stamp_now();
+        /* A power failure that took frames which a backup has seen would count as a rollback. */
+        if (journal_durable_lsn(s->journal) < state.lsn) journal_sync_now(s->journal);
     }
     for (uint32_t db = 0; db < (config.databases > RESERVED_DB ? DATABASES_MAX : RESERVED_DB); db++)
         state.keys += db_count(s->ks, (uint8_t)db);

@@ -1,4 +1,5 @@
 """A clone or a disk snapshot has the name of the original. Tests that members, backups and a second site tell them apart."""
+import contextlib
 import glob
 import os
 import shutil
@@ -7,8 +8,8 @@ import signal
 import pytest
 
 from moonlib.cluster import Node, soon, start_cluster
-from moonlib.copies import OPTIONS, call, ctl, done, move_slots
-from moonlib.groups import in_sync
+from moonlib.copies import OPTIONS, Running, call, ctl, done, move_slots
+from moonlib.groups import groups_of, in_sync
 from moonlib.server import ROOT, StartFailed, start_moon
 from system.cli.backup.test_restore import create
 from system.cluster.test_stale_copies import fill, follow
@@ -145,6 +146,66 @@ def test_the_backup_job_is_refused_when_a_rolled_back_replica_leads(tmp_path):
         code, _, err = ctl("backup", "create", store, "--keep-last", 1, "-p", replicas[0].port)
         assert code == 5 and "was rolled back" in err, err
         assert glob.glob(f"{store}/*") == [good]
+
+
+def archive(tmp_path, node):
+    return Running(tmp_path / "backup.log", "backup", "run", tmp_path / "b", "--interval", "20ms", "--keep-last", 1, "--prove-every", 0, "-p", node.port)
+
+
+def is_archived(tmp_path, value):
+    with contextlib.suppress(FileNotFoundError):  # A prune may be running.
+        return any(value in path.read_bytes() for path in tmp_path.glob("b/*/archive/*[0-9]"))
+    return False
+
+
+def test_writes_that_only_the_archive_has_are_not_pruned(tmp_path):
+    os.mkdir(tmp_path / "n")
+    with start_moon(**OPTIONS, folder=str(tmp_path / "n")) as node, start_moon(**OPTIONS) as target:
+        good = create(tmp_path / "b", node)
+        disk = snapshot(node, tmp_path / "disk")
+        with archive(tmp_path, node) as run:
+            call(node, "SET", "k", "only in the archive")
+            soon(lambda: is_archived(tmp_path, b"only in the archive"))
+            node.kill()
+            put_back(node.folder, disk)
+            with start_moon(**OPTIONS, folder=node.folder, port=node.port) as old:
+                soon(lambda: "was rolled back" in run.said())
+                code, _, err = ctl("backup", "create", tmp_path / "b", "--keep-last", 1, "-p", old.port)
+                assert code == 5 and "was rolled back" in err, err
+                assert glob.glob(f"{tmp_path}/b/*") == [good]
+                done("restore", tmp_path / "b", "-p", target.port)
+                assert call(target, "GET", "k") == b"only in the archive"
+                create(tmp_path / "b", old, "--adopt", os.path.basename(good))
+                soon(lambda: call(old, "SET", "k", "after the adoption") and is_archived(tmp_path, b"after the adoption"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("leader", [0, 1], ids=["primary", "replica"])
+def test_a_group_that_lacks_archived_writes_is_refused_while_the_others_are_archived(leader, tmp_path):
+    """The key `k` is in the first group, and `a` in the second."""
+    with start_cluster(primaries=3, replicas=1, appendonly="yes", args=["--cluster-lease-time", "3000"]) as cluster:
+        groups = [in_sync(group) for group in groups_of(cluster)]
+        first, second = (next(group for group in groups if not group[0].error("GET", key)) for key in "ka")
+        with archive(tmp_path, second[0]) as run:
+            soon(lambda: second[0].call("SET", "a", "before the snapshots") and is_archived(tmp_path, b"before the snapshots"))
+            disk = snapshot(first[leader].server, tmp_path / "disk")
+            # The round that archives the third write has asked the replica after it had the first.
+            for value in (b"late", b"later", b"latest"):
+                first[0].call("SET", "k", value * 3)
+                soon(lambda: len({node.call("CLIENT", "TOKEN") for node in first}) == 1)
+                soon(lambda value=value: is_archived(tmp_path, value * 3))
+            kept = glob.glob(f"{tmp_path}/b/*")
+            for node in first:
+                node.signal(signal.SIGSTOP)
+            for node in first:
+                node.kill()
+            put_back(first[leader].folder, disk)
+            first[leader].start()
+            soon(lambda: (first[leader].error("CLUSTER", "FAILOVER", "TAKEOVER"), not first[leader].error("SET", "k", 1))[1])
+            soon(lambda: "was rolled back" in run.said())
+            second[0].call("SET", "a", "after the refusal")
+            soon(lambda: is_archived(tmp_path, b"after the refusal"))
+            assert glob.glob(f"{tmp_path}/b/*") == kept
 
 
 @pytest.mark.parametrize("is_emptied", [False, True])
