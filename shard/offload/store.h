@@ -100,11 +100,8 @@ void extent_release(struct extent e);
 /* Returns the extent of a cold record whose value is one entry. The record owns a reference. */
 static inline struct extent extent_of(const struct record_out *place)
 {
-    return (struct extent){.block = place->ptr, .offset = place->len, .bytes = place->cap};
-}
-static inline struct record_out extent_place(struct extent e)
-{
-    return (struct record_out){.ptr = e.block, .len = e.offset, .cap = e.bytes};
+    struct cold_place p = cold_unpack(place);
+    return (struct extent){.block = place->ptr, .offset = p.offset, .bytes = p.bytes};
 }
 
 /* Returns the emptiest written block whose live data is below `eighths` eighths of its size, or

@@ -1,6 +1,9 @@
 #include "shard/offload/stub.h"
 
 #include "shard/base/stat.h"
+#include "shard/types/part.h"
+
+static_assert(STORE_BLOCK_BYTES <= 1u << COLD_OFFSET_BITS, "a record has room for an offset");
 
 struct chunk_list {
     struct cold_owner owner; /* It must be the first field. */
@@ -34,6 +37,12 @@ static struct chunk_list *list_of(const struct record *stub)
     return owner->release == release_list ? record_out(stub)->ptr : NULL;
 }
 
+static struct record_out place_of(struct extent e, uint32_t digest)
+{
+    assert(e.bytes > 0 && e.bytes < 1u << COLD_BYTES_BITS);
+    return cold_pack(&e.block->owner, (struct cold_place){e.bytes, e.offset, digest});
+}
+
 static struct record *stub_at(const struct record *like, struct record_out place)
 {
     struct record *r = record_try_new(record_key(like), record_type(like), ENC_COLD, 0, true,
@@ -57,7 +66,8 @@ static struct engine_value *stand_in_for(const struct record *r)
 struct record *stub_new(const struct record *like, const struct extent *chunks, uint32_t count)
 {
     struct engine_value *stand_in = stand_in_for(like);
-    if (count == 1 && stand_in == NULL) return stub_at(like, extent_place(chunks[0]));
+    uint32_t digest = value_is_large(like) ? 0 : value_shorten(value_whole_digest(like));
+    if (count == 1 && stand_in == NULL) return stub_at(like, place_of(chunks[0], digest));
     struct chunk_list *list = mem_alloc(MEM_EXEC, list_bytes(count));
     uint64_t bytes = 0;
     *list = (struct chunk_list){.owner = {release_list, stand_in}, .stubs = 1, .count = count};
@@ -65,8 +75,8 @@ struct record *stub_new(const struct record *like, const struct extent *chunks, 
         list->chunk[i] = chunks[i];
         bytes += chunks[i].bytes;
     }
-    if (bytes > UINT32_MAX) bytes = UINT32_MAX;
-    return stub_at(like, (struct record_out){.ptr = list, .cap = (uint32_t)bytes});
+    list->owner.disk_bytes = bytes < UINT32_MAX ? (uint32_t)bytes : UINT32_MAX;
+    return stub_at(like, cold_pack(&list->owner, (struct cold_place){.digest = digest}));
 }
 
 struct record *stub_clone_in_place(const struct record *stub)
@@ -74,7 +84,7 @@ struct record *stub_clone_in_place(const struct record *stub)
     assert(stub_chunks(stub) == 1);
     struct extent at = stub_chunk(stub, 0);
     extent_retain(at);
-    return stub_at(stub, extent_place(at));
+    return stub_at(stub, place_of(at, cold_digest(stub)));
 }
 
 struct record *stub_clone(const struct record *stub)
@@ -112,13 +122,13 @@ void stub_move_chunk(struct record *stub, uint32_t number, struct extent to)
     if (list != NULL)
         list->chunk[number] = to;
     else
-        *record_out(stub) = extent_place(to);
+        *record_out(stub) = place_of(to, cold_digest(stub));
 }
 
 bool stub_is_same(const struct record *stub, const struct record *r)
 {
     return r != NULL && record_is_cold(r) && record_out(r)->ptr == record_out(stub)->ptr &&
-           record_out(r)->len == record_out(stub)->len;
+           cold_unpack(record_out(r)).offset == cold_unpack(record_out(stub)).offset;
 }
 
 /* ---- Reading the value */

@@ -69,6 +69,12 @@ struct saving {
     struct record *shown;
 };
 
+struct glances {
+    struct glance *first; /* The oldest comes first. */
+    struct timer timer;
+    size_t waiting_bytes;
+};
+
 struct tier {
     struct db_tier plug; /* It must be the first field. */
     struct shard *shard;
@@ -93,6 +99,7 @@ struct tier {
     struct spill spill;
     struct compaction compaction;
     struct saving saving;
+    struct glances glances;
     struct tier_stats stats;
 };
 

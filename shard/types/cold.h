@@ -15,7 +15,39 @@ struct cold_owner {
     /* The placeholder that represents the cold value in an index (the type's `stand_in` hook in
      * engine_value.h), or NULL. */
     struct engine_value *stand_in;
+    /* The value's size on disk, or 0 if the owner has several values and each record has its size. */
+    uint32_t disk_bytes;
 };
+
+/* Together, record_out's `len` and `cap` have three fields. From the lowest bit on, these are the
+ * value's size and its offset in the owner, and its short digest (part.h) or 0. */
+#define COLD_BYTES_BITS 16u
+#define COLD_OFFSET_BITS 18u
+struct cold_place {
+    uint32_t bytes, offset, digest;
+};
+
+static inline struct cold_place cold_unpack(const struct record_out *out)
+{
+    uint64_t word = (uint64_t)out->len << 32 | out->cap;
+    return (struct cold_place){.bytes = (uint32_t)word & ((1u << COLD_BYTES_BITS) - 1),
+                               .offset = (uint32_t)(word >> COLD_BYTES_BITS) &
+                                         ((1u << COLD_OFFSET_BITS) - 1),
+                               .digest = (uint32_t)(word >> (COLD_BYTES_BITS + COLD_OFFSET_BITS))};
+}
+
+static inline struct record_out cold_pack(struct cold_owner *owner, struct cold_place p)
+{
+    uint64_t word =
+        ((uint64_t)p.digest << COLD_OFFSET_BITS | p.offset) << COLD_BYTES_BITS | p.bytes;
+    return (struct record_out){.ptr = owner, .len = (uint32_t)(word >> 32), .cap = (uint32_t)word};
+}
+
+/* Returns the short digest that the value had when it was offloaded, or 0 if it was large. */
+static inline uint32_t cold_digest(const struct record *r)
+{
+    return cold_unpack(record_out(r)).digest;
+}
 
 static inline struct engine_value *cold_stand_in(const struct record *r)
 {
@@ -31,7 +63,8 @@ static inline void cold_release(const struct record *r)
 /* Returns the value's size on disk. */
 static inline uint32_t cold_disk_bytes(const struct record *r)
 {
-    return record_out(r)->cap;
+    uint32_t bytes = cold_unpack(record_out(r)).bytes;
+    return bytes != 0 ? bytes : ((const struct cold_owner *)record_out(r)->ptr)->disk_bytes;
 }
 
 /* Returns the size of any record, in memory and on disk together. */

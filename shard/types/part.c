@@ -1,8 +1,9 @@
-/* shard/types/part.c: digests of the parts of large values (see part.h). Other nodes compare them, so
+/* shard/types/part.c: digests of values and of their parts (see part.h). Other nodes compare them, so
  * a change of what a part covers is a change of format. */
 #include "shard/types/part.h"
 
 #include "shard/base/xxh3.h"
+#include "shard/ds/hll.h"
 #include "shard/types/engine_value.h"
 #include "shard/types/hash.h"
 #include "shard/types/list.h"
@@ -12,8 +13,39 @@
 #include "shard/types/value.h"
 #include "shard/types/zset.h"
 
+#define WHOLE_BYTES_MAX (64u << 10)
 #define PART_WEIGHT (32u << 10)
 #define ELEMENT_WEIGHT 32u /* Each element weighs this much, plus its bytes. */
+
+bool value_is_large(const struct record *r)
+{
+    return value_bytes(r) > WHOLE_BYTES_MAX &&
+           (record_is_full(r) || record_type(r) == VALUE_STRING);
+}
+
+static bool is_hll(const struct record *r)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    return record_type(r) == VALUE_STRING && hll_is_one(str_view(r, tmp));
+}
+
+size_t value_digest_bytes(const struct record *r)
+{
+    return value_bytes(r) + (is_hll(r) ? HLL_REGISTERS : 0);
+}
+
+/* The bytes of a HyperLogLog depend on each node's hll-sparse-max-bytes, but its registers do not. */
+uint64_t value_whole_digest(const struct record *r)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    if (!is_hll(r)) return value_digest(r);
+    uint8_t *registers = mem_zalloc(MEM_JOURNAL, HLL_REGISTERS);
+    uint64_t digest = hll_merge(str_view(r, tmp), registers)
+                          ? xxh3(bytes_view(registers, HLL_REGISTERS))
+                          : value_digest(r);
+    mem_free(MEM_JOURNAL, registers, HLL_REGISTERS);
+    return digest;
+}
 
 void value_part_add(struct value_part *p, struct bytes content)
 {

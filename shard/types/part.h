@@ -1,12 +1,21 @@
-/* shard/types/part.h: digests of the parts of a value that is too large for one value_digest(). Two
- * nodes with equal values get the same digest for a part, whatever their encodings. Each call stands
- * alone, so the value may change between two parts. A part may come from another node, so any
- * position is safe. */
+/* shard/types/part.h: the digests by which copies compare a value, whole or in parts. Two nodes with
+ * equal values get the same digests, whatever their encodings. Each call stands alone, so the value
+ * may change between two parts. A part may come from another node, so any position is safe. */
 #ifndef MOON_TYPES_PART_H
 #define MOON_TYPES_PART_H
 
 #include "shard/base/buf.h"
 #include "shard/types/record.h"
+
+/* Returns true if a value in memory is too large for one digest, and is compared in parts. */
+bool value_is_large(const struct record *r);
+uint64_t value_whole_digest(const struct record *r);
+size_t value_digest_bytes(const struct record *r); /* Returns how many bytes that reads. */
+/* Returns the bits of a digest that a cold record has room for. They are never 0. */
+static inline uint32_t value_shorten(uint64_t digest)
+{
+    return ((uint32_t)digest & ((1u << 30) - 1)) | 1;
+}
 
 #define VALUE_PART_PLACES 128u /* A position in a JSON document has an index for each level. */
 #define VALUE_PART_NAMES_BYTES_MAX (64u << 10)

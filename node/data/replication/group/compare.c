@@ -44,10 +44,23 @@ void flow__compare_check(struct flow_worker *fw, uint32_t flow, struct bytes fac
 
 static struct {
     bool is_wanted;
-    uint32_t count;
+    uint32_t count, logged_slots;
     uint64_t not_before_ms;
     struct aside_job aside;
 } repair;
+
+static void log_new_differences(void)
+{
+    struct buf slots = {.tag = MEM_CLUSTER};
+    uint32_t count = facts_name_differing(&slots);
+    if (count > repair.logged_slots)
+        log_warning("flow",
+                    "this replica differs from its primary in %u{count} slots, which are copied "
+                    "again: %.*s{slots}",
+                    count, (int)slots.len, (const char *)slots.data);
+    repair.logged_slots = count;
+    buf_free(&slots);
+}
 
 void flow__compare_review(uint64_t now_ms)
 {
@@ -55,13 +68,8 @@ void flow__compare_review(uint64_t now_ms)
     if (likely(found_ms == 0) || now_ms < found_ms + GATHER_MS || now_ms < repair.not_before_ms ||
         repair.is_wanted)
         return;
-    struct buf slots = {.tag = MEM_CLUSTER};
-    uint32_t count = facts_name_differing(&slots);
-    log_warning("flow",
-                "this replica differs from its primary in %u{count} slots, which are copied again: "
-                "%.*s{slots}",
-                count, (int)slots.len, (const char *)slots.data);
-    buf_free(&slots);
+    repair.logged_slots = 0;
+    log_new_differences();
     repair.is_wanted = true;
     if (repair.aside.stage == ASIDE_DONE) repair.aside.stage = ASIDE_IDLE;
     repair.not_before_ms = now_ms + ((uint64_t)REPAIR_REST_MS << repair.count);
@@ -81,6 +89,7 @@ bool flow__compare_amend(struct flow_have *have)
         return !repair.is_wanted;
     }
     facts_add_differing(have->differ.bits);
+    log_new_differences(); /* More may have been found while the files were set aside. */
     return true;
 }
 

@@ -20,6 +20,7 @@ struct facts_round {
     /* The large values at the cursor are described in parts, in the order of their keys' hashes. */
     bool is_in_large;
     uint64_t large_hash, parts_left;
+    uint32_t loads; /* How often the present one has been read from the disk. */
     struct value_part part;
 };
 struct facts_style {

@@ -90,8 +90,9 @@ enum flow_fact_kind {
     FACT_KEY,
     /* Moreover `value` is the digest of a part of its value. The part's position follows the key. */
     FACT_PART,
-    FACT_DIGEST, /* Moreover `value` is the digest of its whole value. */
-    FACT_SUM,    /* `outline` and `value` are sums over all keys of the slot. */
+    FACT_DIGEST,   /* Moreover `value` is the digest of its whole value. */
+    FACT_LONG_SUM, /* Like FACT_SUM, but of whole digests. It is only read. */
+    FACT_SUM,      /* `outline` and `value` are sums over all keys of the slot. */
 };
 struct flow_fact {
     uint8_t kind, db;

@@ -23,6 +23,7 @@ from moonlib.copies import (
     move_slots,
 )
 from moonlib.groups import groups_of, hand_over, in_sync
+from moonlib.offload import ALL_COLD, until_cold
 from moonlib.server import start_moon
 
 NONSTOP = {**OPTIONS, "args": [*OPTIONS["args"], "--compare-nonstop", "yes", "--compare-interval", "1", "--repl-diskless-sync-delay", "0"]}
@@ -79,6 +80,22 @@ def test_a_site_that_differs_says_where_and_is_repaired(tmp_path, primaries):
             assert any(b"wrong" in Path(path).read_bytes() for path in glob.glob(f"{site.folder}/aside/*-differs/log/log-*"))
             said = done("health", "-p", site.port, "--wait", "60s")
             assert "last compared" in said and f"differed from its source in {len(planted)} slots" in said
+
+
+@pytest.mark.full
+def test_wrong_values_are_found_on_the_disk_of_a_site(tmp_path):
+    """The last one is small at the source, and large at the site."""
+    for_site = {**OPTIONS, "args": [*OPTIONS["args"], *ALL_COLD]}
+    with source_of(1) as (source,), start_moon(shards=3, **for_site) as site, site.client() as client:
+        write([source], [("SET", "small", "right"), ("SET", "large", "right" * 50000), ("SET", "grown", "right")])
+        call(source, "CONFIG", "SET", "compare-interval", 0)
+        with following(tmp_path, source, site):
+            soon(lambda: ctl("import", "status", "-p", site.port)[0] == 0)
+            meddle(site, ("SET", "small", "wrong"), ("SETRANGE", "large", 200000, "wrong"), ("SET", "grown", "wrong" * 50000))
+            until_cold(client, "small", "large", "grown")
+            call(source, "CONFIG", "SET", "compare-interval", 1)
+            soon(lambda: info(site)["compare_slots_found"] == 3 and info(site)["compare_slots_left"] == 0)
+            soon(lambda: everything([site]) == everything([source]))
 
 
 def await_rounds(site_nodes, keys):

@@ -12,7 +12,7 @@ from moonlib.copies import done, large_changes, large_values, make_engines, moon
 from moonlib.crc import crc32c
 from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, replication, write
 from moonlib.groups import in_sync
-from moonlib.offload import ALL_COLD
+from moonlib.offload import ALL_COLD, ON, chill, count
 from moonlib.together import until
 
 RECORDS, COMPARE = 7, 14
@@ -81,6 +81,32 @@ def test_differences_are_named_and_repaired(shards, replica_shards):
         assert "last compared" in said and f"differed from its primary in {len(PLANTED)} slots" in said
 
 
+@pytest.mark.parametrize("cold", ["both", *(pytest.param(side, marks=pytest.mark.full) for side in ("primary", "replica"))])
+def test_wrong_values_are_found_on_disk(cold):
+    """Neither side loads a value into its keyspace for that, or waits for its disk."""
+    planted = [*PLANTED[:7], PLANTED[11], *large_changes("right")[:7], *large_changes("right")[-3:]]
+    keys = [words[2] if words[0] == "XGROUP" else words[1] for words in planted]
+    with pair(2, 3, *ON, "--disk-offload-min-value-size", "0") as (primary, replica, proxy):
+        write(primary, [*large_values(), ("SET", "same", "x" * 1000000), ("SET", "{string}same", "x")])
+        caught_up(primary, replica)
+        proxy.to_replica = falsify
+        for command in planted:
+            primary.call(*command)
+            caught_up(primary, replica)
+        proxy.to_replica = None
+        for node in {"both": (primary, replica), "primary": (primary,), "replica": (replica,)}[cold]:
+            with node.server.client() as client:
+                client.call("READONLY")
+                chill(client, *keys, "same")
+        loads = count(primary, "loads")
+        primary.call("CONFIG", "SET", "compare-interval", 1)
+        soon(lambda: replication(replica)["compare_slots_found"] >= len(planted) and replication(replica)["compare_slots_left"] == 0)
+        assert count(primary, "loads") == loads and count(primary, "blocking_loads") == count(replica, "blocking_loads") == 0
+        lines = [line for line in replica.log().splitlines() if "differs from its primary" in line]
+        assert {int(slot) for line in lines for slot in line.rsplit(": ", 1)[1].split()} == {primary.call("CLUSTER", "KEYSLOT", key) for key in keys}
+        assert_equal(primary, replica)
+
+
 @pytest.mark.parametrize("args", [(), ALL_COLD], ids=["resident", "offloaded"])
 def test_equal_copies_never_differ(args):
     """Comparisons run beside writes to every type, keys that expire, large values, other encodings and broken links."""
@@ -101,7 +127,7 @@ def test_equal_copies_never_differ(args):
         assert replication(replica)["compare_slots_found"] == 0
 
 
-@pytest.mark.parametrize("version, more", [(1, []), (2, large_values())], ids=["v1", "v2"])
+@pytest.mark.parametrize("version, more", [(1, []), (2, large_values()), (3, [])], ids=["v1", "v2", "v3"])
 def test_the_facts_of_each_format_hold(version, more):
     """Members of different releases check each other's digests, so these must never change."""
     facts = (FIXTURES / f"compare-v{version}/facts").read_bytes()
