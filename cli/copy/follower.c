@@ -394,6 +394,19 @@ static bool is_compared(struct session *s)
     return s->f->from_moon && s->f->epoch != 0;
 }
 
+static void take_rules_step(struct session *s, struct bytes step)
+{
+    double end_s = cli_now_s() + RULES_S;
+    s->tracker->wide_flows = UINT64_MAX;
+    if (!source_rules_take_step(step, &s->tracker->live, false)) {
+        gates_give_way(true);
+        while (!source_rules_take_step(step, &s->tracker->live, cli_now_s() > end_s || s->f->stops))
+            cli_sleep(0.002);
+        gates_give_way(false);
+    }
+    source_rules_bring(s->replay.sink); /* The next command may rely on a new rule. */
+}
+
 static void take_landmark(struct session *s, struct bytes text)
 {
     if (fields_skip(&text, LANDMARK_FACTS)) {
@@ -412,13 +425,7 @@ static void take_landmark(struct session *s, struct bytes text)
             cli_sleep(0.002);
         gates_give_way(false);
     } else if (fields_skip(&text, LANDMARK_RULES) && sink_drain(s->replay.sink)) {
-        double end_s = cli_now_s() + RULES_S;
-        s->tracker->wide_flows = UINT64_MAX;
-        if (source_rules_take_step(text, &s->tracker->live, false)) return;
-        gates_give_way(true);
-        while (!source_rules_take_step(text, &s->tracker->live, cli_now_s() > end_s || s->f->stops))
-            cli_sleep(0.002);
-        gates_give_way(false);
+        take_rules_step(s, text);
     }
 }
 
@@ -491,6 +498,7 @@ static void stream(struct session *s)
          * slots. */
         if (s->tracker != NULL && s->place.offset != s->forked_at && sink_is_ok(s->replay.sink))
             catch_up_slots(s);
+        source_rules_bring(s->replay.sink);
         s->f->applied = s->place.offset;
         s->f->refused += s->replay.sink->refused;
         s->replay.sink->refused = 0;

@@ -9,6 +9,7 @@
 #include <stdlib.h>
 
 #include "cli/copy/commits.h"
+#include "cli/copy/source_rules.h"
 #include "cli/output.h"
 #include "shard/base/num.h"
 #include "shard/base/rng.h"
@@ -236,6 +237,7 @@ static enum cli_exit prepare_sites(struct import *im)
     if (code != CLI_OK) return code;
     struct members target = members_read(&im->target, false);
     if (target.cluster) tag_rules_bring(&im->target, &im->tag_rules);
+    source_rules_were_brought(&im->tag_rules);
     members_free(&target);
     if (im->is_tracked) (void)PEER_TRY(&im->source, "SITE", "FOLLOWED");
     return CLI_OK;

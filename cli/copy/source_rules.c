@@ -2,11 +2,18 @@
 #include "cli/copy/source_rules.h"
 
 #include <pthread.h>
+#include <stdio.h>
+
+#include "cli/tag_rules.h"
+
+#define GATHER_S 2.0 /* How long a follower waits for the others to rest. */
+#define AGAIN_S 10.0
+#define REPLY_S 600.0
 
 struct place { /* Only its own thread changes a follower's place. */
     struct place *next;
     struct rules_step step;
-    bool has_slots;
+    bool has_slots, rests;
     uint64_t copies; /* shared.copies when its last full copy began. */
 };
 static _Thread_local struct place *own;
@@ -18,7 +25,10 @@ static struct {
     /* The last attempt at a change before which the target has all writes of each slot. */
     uint64_t passed[SLOT_COUNT];
     bool is_spoilt;
-    uint64_t copies; /* How often all followers have been told to copy again. */
+    uint64_t copies;          /* How often all followers have been told to copy again. */
+    struct tag_rules brought; /* The source's rules when the target last took them. */
+    bool is_bringing;
+    double bring_s; /* The earliest time for the next try. */
 } shared = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 void source_rules_begin(void)
@@ -113,6 +123,98 @@ void source_rules_will_copy(void)
     own->copies = shared.copies;
     (void)pthread_mutex_unlock(&shared.lock);
 }
+
+/* ---- Changing the target's rules too. No follower writes meanwhile, as it routes keys by them. */
+
+void source_rules_were_brought(const struct tag_rules *rules)
+{
+    (void)pthread_mutex_lock(&shared.lock);
+    shared.brought = *rules;
+    (void)pthread_mutex_unlock(&shared.lock);
+}
+
+static void wait_unlocked(void)
+{
+    (void)pthread_mutex_unlock(&shared.lock);
+    cli_sleep(0.002);
+    (void)pthread_mutex_lock(&shared.lock);
+}
+
+static bool is_due(void)
+{
+    if (!own->has_slots || own->step.head.stage != RULES_SETTLED ||
+        tag_rules_equal(&own->step.to, &shared.brought) || cli_now_s() < shared.bring_s)
+        return false;
+    for (const struct place *p = shared.all; p != NULL; p = p->next)
+        if (p->has_slots && !tag_rules_equal(&p->step.to, &own->step.to)) return false;
+    return true;
+}
+
+static bool all_come_to_rest(void)
+{
+    for (double end_s = cli_now_s() + GATHER_S; cli_now_s() < end_s; wait_unlocked()) {
+        const struct place *p = shared.all;
+        while (p != NULL && p->rests)
+            p = p->next;
+        if (p == NULL) return true;
+    }
+    return false;
+}
+
+/* Adds or lifts each of `rules` that `others` lacks. */
+static bool change_each(struct peer *target, struct bytes verb, const struct tag_rules *rules,
+                        const struct tag_rules *others)
+{
+    bool ok = true;
+    for (struct bytes rest = tag_rules_text(rules); rest.len > 0;) {
+        struct bytes rule = tag_rules_next(&rest);
+        if (tag_rules_has(others, rule)) continue;
+        PEER_SEND(target, BYTES_LIT("CLUSTER"), BYTES_LIT("TAGRULES"), verb, rule,
+                  BYTES_LIT("FORCE"));
+        const struct resp_value *reply = peer_read(target);
+        if (reply->type == RESP_ERROR)
+            fprintf(stderr,
+                    "the target does not yet follow the change of the tag rule %.*s: %.*s\n",
+                    BYTES_ARG(rule), BYTES_ARG(reply->text));
+        ok &= reply->type != RESP_ERROR;
+    }
+    return ok && target->failure == CLI_OK;
+}
+
+static bool change_target(const struct peer *like, const struct tag_rules *to)
+{
+    struct peer target = {.verb = like->verb, .target = like->target, .link.fd = -1};
+    bool ok = peer_connect(&target);
+    target.target.timeout_s = REPLY_S;
+    ok &= change_each(&target, BYTES_LIT("DEL"), &shared.brought, to);
+    ok &= change_each(&target, BYTES_LIT("ADD"), to, &shared.brought);
+    tag_rules_use_for_target(&target);
+    peer_close(&target);
+    return ok;
+}
+
+void source_rules_bring(struct sink *sink)
+{
+    if (!sink->members.cluster || !sink_is_ok(sink)) return;
+    (void)pthread_mutex_lock(&shared.lock);
+    own->rests = true;
+    while (shared.is_bringing)
+        wait_unlocked();
+    if (is_due()) {
+        shared.is_bringing = true;
+        bool ok = all_come_to_rest();
+        (void)pthread_mutex_unlock(&shared.lock);
+        ok = ok && change_target(&sink->entry, &own->step.to);
+        (void)pthread_mutex_lock(&shared.lock);
+        if (ok) shared.brought = own->step.to;
+        shared.bring_s = ok ? 0 : cli_now_s() + AGAIN_S;
+        shared.is_bringing = false;
+    }
+    own->rests = false;
+    (void)pthread_mutex_unlock(&shared.lock);
+}
+
+/* ---- Routing */
 
 bool source_moves(struct bytes key)
 {

@@ -2,11 +2,12 @@
  * Each follower has the rules of its place in the stream, from the steps there
  * (shard/rdb/rules_step.h). The target already has the keys that move, so their moves are left out.
  * But a follower writes such a key only after the one that had it before has sent its last write.
- * If that cannot be shown, all followers copy again. */
+ * If that cannot be shown, all followers copy again. A target that is a cluster then makes the same
+ * change, and keeps the rules that only it has. */
 #ifndef MOON_CLI_COPY_SOURCE_RULES_H
 #define MOON_CLI_COPY_SOURCE_RULES_H
 
-#include "cli/slot_set.h"
+#include "cli/copy/sink.h"
 #include "shard/rdb/rules_step.h"
 
 /* ---- On a follower's thread. */
@@ -27,11 +28,15 @@ enum source_rules_verdict {
 };
 enum source_rules_verdict source_rules_judge(const struct slot_set *owned);
 void source_rules_will_copy(void); /* Call it before asking for a full copy. */
+/* Changes the target's rules if that is due, or waits while another follower does. Call it often, when
+ * all commands have been answered. */
+void source_rules_bring(struct sink *sink);
 /* Returns true if the stream's commands on this key only move it. */
 bool source_moves(struct bytes key);
 
 /* ---- On any thread. Other threads use the rules that a follower has taken last. */
 
 uint16_t source_slot(struct bytes key);
+void source_rules_were_brought(const struct tag_rules *rules); /* No follower may be running. */
 
 #endif
