@@ -4,6 +4,7 @@
 
 #include "cli/doctor.h"
 #include "cli/output.h"
+#include "shard/base/kinship.h"
 
 #define PROGRESS_MS 250
 #define CROWDED_KEYS 100000
@@ -50,7 +51,9 @@ static struct bytes fate_of(const struct resp_value *families, struct bytes rule
     const struct resp_value *busiest = NULL;
     if (!tag_rules_parse(rule, &alone)) return BYTES_LIT("");
     for (const struct resp_value *f = families->items; f < families->items + families->count; f++) {
-        if (f->count < 4 || tag_rules_match(&alone, f->items[0].text) == 0) continue;
+        if (f->count < 4) continue;
+        struct rule_text prefix = rule_prefix(f->items[0].text);
+        if (tag_rules_match(&alone, rule_bytes(&prefix)) == 0) continue;
         *spent_us += f->items[2].integer;
         if (busiest == NULL || f->items[1].integer > busiest->items[1].integer) busiest = f;
     }

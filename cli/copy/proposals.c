@@ -3,6 +3,7 @@
 #include "cli/copy/proposals.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "cli/copy/sink.h"
 #include "cli/output.h"
@@ -14,6 +15,7 @@
 
 #define SAMPLE_NS 1000000000u
 #define SILENCE_MS 250
+#define WORD_BYTES_MAX 256u
 #define LINES_MAX 20000u
 #define NAMES_MAX 10000u /* In each database. */
 #define FAMILIES_MAX 256u
@@ -23,7 +25,8 @@
 
 enum { IS_QUEUE = 1, IS_SET = 2 };
 struct proposal {
-    struct kinship kinship;
+    struct rule_text name;
+    struct kinship kinship; /* Of the names. */
     uint64_t word; /* For a family that is known by its names, the hash of their first word. */
     uint32_t requests, kinds;
     double keys;
@@ -33,7 +36,7 @@ static uint32_t count;
 
 static struct bytes name_of(const struct proposal *p)
 {
-    return kinship_family(&p->kinship);
+    return rule_bytes(&p->name);
 }
 
 /* ---- The traffic */
@@ -54,25 +57,41 @@ static void add_key(struct together *t, struct bytes key)
 
 static void end_request(struct together *t)
 {
-    struct bytes name = kinship_family(&t->kinship);
+    struct rule_text name = kinship_family(&t->kinship);
     struct proposal *p = all;
-    while (p < all + count && !bytes_equal(name_of(p), name))
+    while (p < all + count && !bytes_equal(name_of(p), rule_bytes(&name)))
         p++;
     if (t->are_several && name.len > 0 && p < all + FAMILIES_MAX) {
         count += p == all + count;
-        p->kinship = t->kinship;
+        p->name = name;
         p->requests++;
     }
     *t = (struct together){.first = 0};
 }
 
-/* Takes the next quoted word of MONITOR. A family has no escapes, so a blank stands for the first. */
-static struct bytes take_word(struct bytes *line, uint8_t text[FAMILY_BYTES_MAX + 1])
+/* Takes the escape that follows a backslash. */
+static uint8_t take_escape(struct bytes line, size_t *at)
+{
+    static const char letters[] = "nrtab", codes[] = "\n\r\t\a\b";
+    uint8_t ch = line.data[(*at)++];
+    const char *letter = memchr(letters, ch, sizeof letters - 1);
+    if (ch != 'x' || *at + 2 > line.len)
+        return letter != NULL ? (uint8_t)codes[letter - letters] : ch;
+    const char digits[] = {(char)line.data[*at], (char)line.data[*at + 1], 0};
+    *at += 2;
+    return (uint8_t)strtoul(digits, NULL, 16);
+}
+
+/* Takes the next quoted word of MONITOR, and returns its start. */
+static struct bytes take_word(struct bytes *line, uint8_t text[WORD_BYTES_MAX])
 {
     size_t len = 0, at = 0;
     (void)fields_cut(line, '"');
-    for (; at < line->len && line->data[at] != '"'; at += line->data[at] == '\\' ? 2 : 1)
-        if (len <= FAMILY_BYTES_MAX) text[len++] = line->data[at] == '\\' ? ' ' : line->data[at];
+    while (at < line->len && line->data[at] != '"') {
+        uint8_t ch = line->data[at++];
+        if (ch == '\\' && at < line->len) ch = take_escape(*line, &at);
+        if (len < WORD_BYTES_MAX) text[len++] = ch;
+    }
     *line = at < line->len ? bytes_view(line->data + at + 1, line->len - at - 1) : BYTES_LIT("");
     return bytes_view(text, len);
 }
@@ -95,7 +114,7 @@ static void sample_traffic(struct peer *p)
 {
     struct together script = {.first = 0}, transaction = script, command = script;
     uint64_t last_client = 0, until_ns = clock_mono_ns(&clock_real) + SAMPLE_NS;
-    uint8_t text[FAMILY_BYTES_MAX + 1];
+    uint8_t text[WORD_BYTES_MAX];
     if (PEER_TRY(p, "MONITOR")->type == RESP_ERROR) return;
     for (uint32_t n = 0; n < LINES_MAX && clock_mono_ns(&clock_real) < until_ns; n++) {
         if (p->link.in.len == p->link.used &&
@@ -127,7 +146,7 @@ static void sample_traffic(struct peer *p)
 /* ---- The names */
 
 struct name {
-    uint8_t text[FAMILY_BYTES_MAX];
+    uint8_t text[RULE_BYTES_MAX];
     uint32_t len;
     double weight; /* The number of keys that it stands for. */
 };
@@ -147,6 +166,7 @@ static void note_structure(struct bytes key, struct bytes type)
     p->word = word;
     p->kinds |= kind;
     kinship_add(&p->kinship, key);
+    p->name = kinship_family(&p->kinship);
 }
 
 static void sample_names(struct peer *p, struct buf *names)
@@ -164,8 +184,8 @@ static void sample_names(struct peer *p, struct buf *names)
             PEER_SEND(p, BYTES_LIT("TYPE"), found->items[i].text);
         for (uint32_t i = 0; i < found->count; i++, seen++) {
             struct bytes key = found->items[i].text;
-            struct name name = {.len = key.len < FAMILY_BYTES_MAX ? (uint32_t)key.len
-                                                                  : FAMILY_BYTES_MAX};
+            struct name name = {.len =
+                                    key.len < RULE_BYTES_MAX ? (uint32_t)key.len : RULE_BYTES_MAX};
             if (key.len > 0) memcpy(name.text, key.data, name.len);
             buf_add(names, &name, sizeof name);
             note_structure(key, peer_read(p)->text);
@@ -187,10 +207,10 @@ static bool is_candidate(const struct proposal *p)
 static bool gives_way(const struct proposal *p)
 {
     for (const struct proposal *other = all; other < all + count; other++) {
-        bool is_wider = family_has(name_of(other), name_of(p));
+        bool is_wider = rule_includes(name_of(other), name_of(p));
         if (other == p || !is_candidate(other)) continue;
         if (other->requests > 0
-                ? is_wider || (p->requests == 0 && family_has(name_of(p), name_of(other)))
+                ? is_wider || (p->requests == 0 && rule_includes(name_of(p), name_of(other)))
                 : is_wider && p->requests == 0)
             return true;
     }
@@ -231,7 +251,8 @@ void proposals_print(const struct peer *source)
     }
     for (struct proposal *f = all; f < all + count; f++)
         EACH_IN (const struct name, name, &names)
-            f->keys += family_has(name_of(f), bytes_view(name->text, name->len)) ? name->weight : 0;
+            f->keys +=
+                rule_has_key(name_of(f), bytes_view(name->text, name->len)) ? name->weight : 0;
     for (const struct proposal *f = all; f < all + count && p.failure == CLI_OK; f++) {
         if (!is_candidate(f) || gives_way(f)) continue;
         if (printed++ == 0) puts("These rules would keep keys that are used together on one node:");

@@ -19,6 +19,7 @@ enum { /* The kinds of WAL records besides CDC_IMAGE; see docs/internals/formats
        CDC_STATE = 3,
        CDC_MOVE_BEGINS = 4,
        CDC_MOVE_ENDS = 5,
+       CDC_SHIFT_BEGINS = 6, /* A key changes its slot within the group, up to CDC_MOVE_ENDS. */
 };
 #define CDC_GROUP_SLOTS_MAX 256u
 #define CDC_TERMS_MAX 1024u

@@ -1,25 +1,40 @@
-/* shard/base/kinship.h: finds the family of the keys that one request uses. A family is a common
- * prefix that ends with a word, and that can be a tag rule. */
+/* shard/base/kinship.h: finds the family of the keys that one request uses. A family is named by the
+ * narrowest tag rule that keeps them together: a common prefix that ends with a word, or a name in
+ * braces with the character that follows it in all other keys. */
 #ifndef MOON_BASE_KINSHIP_H
 #define MOON_BASE_KINSHIP_H
 
 #include "shard/base/bytes.h"
 
-#define FAMILY_BYTES_MAX 64u
+#define RULE_BYTES_MAX 64u
 
 struct kinship { /* A zeroed struct has no keys. */
-    uint8_t common[FAMILY_BYTES_MAX];
+    uint8_t common[RULE_BYTES_MAX - (sizeof "{}\\x00" - 1)];
     uint32_t len, keys;
-    bool ends_word; /* In some key, no letter or digit follows the common prefix. */
+    uint8_t next;       /* What follows the common prefix in the last key that is longer. */
+    uint8_t next_kinds; /* How many different bytes follow it: 0, 1, or 2 for more. */
+    bool ends_word;     /* In some key, no letter or digit follows it. */
 };
 void kinship_add(struct kinship *k, struct bytes key);
-/* Returns the family, which borrows from `k`. It is empty if there is none, or if some key has a
- * hash tag or a rule already. */
-struct bytes kinship_family(const struct kinship *k);
 
-static inline bool family_has(struct bytes family, struct bytes name)
+struct rule_text {
+    uint8_t data[RULE_BYTES_MAX];
+    uint32_t len;
+};
+static inline struct bytes rule_bytes(const struct rule_text *r)
 {
-    return name.len >= family.len && bytes_equal(family, bytes_view(name.data, family.len));
+    return bytes_view(r->data, r->len);
 }
+/* The result is empty if there is no family, or if some key has a hash tag or a rule already. */
+struct rule_text kinship_family(const struct kinship *k);
+
+/* For a rule such as {name}: or {name}\x06, returns its last byte, and the name in *tag. Returns -1
+ * for any other text. */
+int rule_split(struct bytes rule, struct bytes *tag);
+/* Returns the text with which the rule's keys begin. Stars remain. */
+struct rule_text rule_prefix(struct bytes rule);
+/* Returns true if the rule `wide` keeps together all keys that `narrow` would. Neither has a star. */
+bool rule_includes(struct bytes wide, struct bytes narrow);
+bool rule_has_key(struct bytes rule, struct bytes key); /* The rule has no star. */
 
 #endif

@@ -11,6 +11,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
+#include "shard/base/kinship.h"
 
 static_assert((SLOT_COUNT & (SLOT_COUNT - 1)) == 0, "slots are taken by mask");
 
@@ -50,8 +51,6 @@ __attribute__((noinline)) static struct bytes hashed_part(struct bytes key)
 
 /* ---- Tag rules. */
 
-#define RULE_BYTES_MAX 64u
-
 /* The last few sets of tag rules are kept, because other threads may still be reading an earlier
  * one. */
 static struct tag_rules recent[4];
@@ -79,6 +78,7 @@ bool tag_rules_has(const struct tag_rules *r, struct bytes rule)
 
 static bool is_rule(struct bytes rule)
 {
+    if (rule_split(rule, &(struct bytes){0}) >= 0) return true;
     for (size_t i = 0; i < rule.len; i++) {
         uint8_t ch = rule.data[i];
         if (ch <= ' ' || ch == 127 || ch == '{' || ch == '}') return false;
@@ -93,7 +93,8 @@ static bool append(struct tag_rules *r, struct bytes rule)
     if (r->len > 0) r->text[r->len++] = ' ';
     memcpy(r->text + r->len, rule.data, rule.len);
     r->len = (uint16_t)(r->len + rule.len);
-    r->initials[rule.data[0] / 8] |= (uint8_t)(1u << rule.data[0] % 8);
+    uint8_t initial = rule.data[rule.data[0] == '{'];
+    r->initials[initial / 8] |= (uint8_t)(1u << initial % 8);
     return true;
 }
 
@@ -121,10 +122,22 @@ bool tag_rules_parse(struct bytes text, struct tag_rules *out)
     return true;
 }
 
-/* Returns the length of the key's prefix that the rule matches, or 0. */
+/* A rule such as {name}: matches name:, and makes only the name the hash tag. */
+static size_t match_braces(struct bytes rule, struct bytes key)
+{
+    struct bytes tag = {0};
+    if (rule.data[1] != key.data[0]) return 0;
+    int last = rule_split(rule, &tag);
+    bool matches = key.len > tag.len && key.data[tag.len] == last &&
+                   bytes_equal(tag, bytes_view(key.data, tag.len));
+    return matches ? tag.len : 0;
+}
+
+/* Returns the length of the hash tag that the rule gives to the key, or 0. */
 static size_t match(struct bytes rule, struct bytes key)
 {
     size_t at = 0;
+    if (rule.data[0] == '{') return match_braces(rule, key);
     for (size_t i = 0; i < rule.len; i++, at++) {
         if (at == key.len) return 0;
         if (rule.data[i] != '*') {

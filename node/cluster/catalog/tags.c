@@ -165,7 +165,7 @@ static void begin_attempt(struct edit *e)
     c->attempt++;
     c->layout = layout_of(m);
     c->map_version = m->version;
-    c->keys = c->bytes = c->uses = c->direct_uses = 0;
+    c->keys = c->bytes = c->uses = c->direct_uses = c->reads = 0;
     enter(e, hindrance_of(m) == NULL ? PLACEMENT_NOTE : PLACEMENT_WAITS);
 }
 
@@ -249,6 +249,7 @@ static void take_report(struct edit *e)
         s->change.bytes += report.bytes;
         s->change.uses += report.uses;
         s->change.direct_uses += report.direct_uses;
+        s->change.reads += report.reads;
         buf_add_bytes(&e->ticks, s->ticks);
         if (report.tick.time != 0) buf_add(&e->ticks, &report.tick, sizeof report.tick);
         s->ticks = buf_bytes(&e->ticks);
@@ -343,8 +344,7 @@ static void plan_order(struct plan *p)
     struct bytes rule = tag_rules_text(&order->rule);
     const char *error = refusal_of_order(p, &e->s, &next);
     if (error == NULL && order->watch_ms > 0 &&
-        (tag_rules_has(&e->s.tried, rule) || tag_rules_match(&e->s.lifted, rule) > 0 ||
-         !tag_rules_change(&e->s.tried, rule, true)))
+        (!tags__agent_may_try(&e->s, rule) || !tag_rules_change(&e->s.tried, rule, true)))
         error = "ERR The agent leaves this rule alone";
     if (error != NULL) {
         (void)snprintf(order->error, sizeof order->error, "%s", error);

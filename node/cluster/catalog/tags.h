@@ -6,8 +6,9 @@
 #include "node/cluster/placement/placement.h"
 
 #define BAD_RULE                                                                                   \
-    "ERR A tag rule is a prefix such as bull:*: of up to 64 characters. It has no blank or "       \
-    "brace, and * stands between other characters. A cluster has up to 8,000 characters of rules"
+    "ERR A tag rule is a prefix such as bull:*: of up to 64 characters. It has no blank, and * "   \
+    "stands between other characters. Braces only go around all but its last character, as in "    \
+    "{jobs}: . A cluster has up to 8,000 characters of rules"
 
 struct tags {
     bool is_defined;
@@ -22,7 +23,7 @@ struct tags {
         uint32_t tries; /* The attempts that a group has given up. */
         /* The rest is 0 unless the agent has ordered the change (struct tags_order). */
         uint32_t watch_ms, crossings;
-        uint64_t uses, direct_uses; /* The sums of the groups' reports. */
+        uint64_t uses, direct_uses, reads; /* The sums of the groups' reports. */
     } change;
     struct bytes awaited;  /* The ids of the groups that have yet to finish the phase. */
     struct bytes ticks;    /* Each is a struct placement_tick. */
@@ -54,6 +55,7 @@ MUST_CHECK bool tags__take_order(struct tags_order *o);
 /* ---- The agent (tags_agent.c) */
 
 void tags__run_agent(const struct tags *s);
+bool tags__agent_may_try(const struct tags *s, struct bytes rule);
 /* Returns true, with an error in `why`, if the primaries' reports speak against the agent's rule. */
 bool tags__agent_objects(const struct tags_change *c, struct buf *why);
 /* Replies three fields of CLUSTER TAGRULES LIST. Any thread may call it. */

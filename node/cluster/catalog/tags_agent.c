@@ -10,6 +10,7 @@
 #include "node/cluster/placement/families.h"
 #include "node/core/commands.h"
 #include "node/data/site/site.h"
+#include "node/operator/agent/agent.h"
 #include "node/operator/config/rows.h"
 #include "shard/base/num.h"
 
@@ -19,13 +20,15 @@
 #define TRIES_MAX 64u
 #define USES_PER_SECOND_MAX 20000u
 #define USES_PER_CROSSING_MAX 100u
-#define DIRECT_USES_MIN 3u /* Fewer requests of cluster clients may be somebody's look at a key. */
+#define DIRECT_USES_MIN 2u /* One request of a cluster client may be somebody's look at a key. */
+#define READS_PER_WRITE_MAX 3u
 #define BORN_NEW BYTES_LIT("new")
 
 enum { AGENT_AUTO, AGENT_YES, AGENT_NO };
 NAMES(mode_names, {"auto", AGENT_AUTO}, {"yes", AGENT_YES}, {"no", AGENT_NO});
 static uint32_t mode;
 static _Atomic uint32_t window_ms = 3000;
+static atomic_bool is_stepped; /* Only DEBUG FAMILY-WINDOW ends windows. */
 static struct tags_order order;
 static bool is_ordering, has_seen_older_level;
 
@@ -45,13 +48,16 @@ static bool is_on(const struct defs *list)
 
 static bool covers(const struct tag_rules *rules, struct bytes family)
 {
-    return tag_rules_match(rules, family) > 0;
+    struct rule_text prefix = rule_prefix(family);
+    return tag_rules_match(rules, rule_bytes(&prefix)) > 0;
 }
 
 static bool overlaps(const struct tag_rules *rules, struct bytes family)
 {
-    for (struct bytes rest = tag_rules_text(rules); rest.len > 0;)
-        if (family_has(family, tag_rules_next(&rest))) return true;
+    for (struct bytes rest = tag_rules_text(rules); rest.len > 0;) {
+        struct rule_text prefix = rule_prefix(tag_rules_next(&rest));
+        if (rule_has_key(family, rule_bytes(&prefix))) return true;
+    }
     return covers(rules, family);
 }
 
@@ -79,7 +85,7 @@ static const struct family *choose(const struct tags *s, const struct family *al
             best = f;
     widest = best;
     for (const struct family *f = all; best != NULL && f < all + count; f++)
-        if (family_has(family_name(f), family_name(widest)) && f->streak > 0 &&
+        if (rule_includes(family_name(f), family_name(widest)) && f->streak > 0 &&
             f->last.requests >= best->last.requests / 10 && bar_to(s, family_name(f)) == NULL)
             widest = f;
     return widest;
@@ -99,7 +105,7 @@ static void place(const struct family *f)
     memset(&order, 0, sizeof order);
     order.adds = true;
     order.crossings = rate > 0 ? rate : 1;
-    order.watch_ms = window_ms * 2 / 3;
+    order.watch_ms = window_ms;
     order.keys_max = KEYS_MAX;
     order.bytes_max = share > 0 && share < BYTES_MAX ? share : BYTES_MAX;
     order.done = order_done;
@@ -116,22 +122,27 @@ void tags__run_agent(const struct tags *s)
     static struct family all[FAMILIES_MAX];
     uint64_t now_ms = catalog__now_ms();
     has_seen_older_level |= catalog__wanted->level < LEVEL_0_3 && catalog__wanted->confirmed;
-    if (now_ms >= window_end_ms || window_end_ms > now_ms + window_ms) {
+    if (!is_stepped && now_ms >= window_end_ms) {
         families_end_window();
         window_end_ms = now_ms + window_ms;
     }
     uint32_t count = families_list(all);
-    if (count > 0) catalog__wake_in((uint32_t)(window_end_ms - now_ms));
-    if (is_ordering || node.stopping || s->change.phase != PLACEMENT_IDLE ||
+    if (count > 0 && !is_stepped) catalog__wake_in((uint32_t)(window_end_ms - now_ms));
+    if (is_ordering || node.stopping || s->change.phase != PLACEMENT_IDLE || agent_is_paused ||
         !is_on(catalog__wanted))
         return;
     const struct family *f = choose(s, all, count);
     if (f != NULL) place(f);
 }
 
+bool tags__agent_may_try(const struct tags *s, struct bytes rule)
+{
+    return bar_to(s, rule) == NULL;
+}
+
 bool tags__agent_objects(const struct tags_change *c, struct buf *why)
 {
-    uint64_t rate = c->uses * 1000 / c->watch_ms;
+    uint64_t rate = c->uses * 1000 / c->watch_ms, read_rate = c->reads * 1000 / c->watch_ms;
     if (c->keys > c->keys_max || c->bytes > c->bytes_max)
         buf_addf(why, "ERR the family is large, with %" PRIu64 " keys of %.1f MB", c->keys,
                  (double)c->bytes / 1e6);
@@ -142,6 +153,8 @@ bool tags__agent_objects(const struct tags_change *c, struct buf *why)
                  "ERR its keys also get %" PRIu64 " requests a second that need only one node, "
                  "and the nodes share these now",
                  rate);
+    else if (read_rate * (1 + READS_PER_WRITE_MAX) > (rate + c->crossings) * READS_PER_WRITE_MAX)
+        buf_addf(why, "ERR its keys are mostly read, %" PRIu64 " times a second", read_rate);
     return why->len > 0;
 }
 
@@ -154,19 +167,29 @@ static const char *verdict_on(const struct defs *list, const struct tags *s, con
         return covers(&s->active, family_name(f)) ? "it has a rule" : "a rule is being added";
     if (bar != NULL) return bar;
     if (!is_on(list)) return "the agent is off";
+    if (agent_is_paused) return "the agent is paused";
     return family_lacks(f) != NULL ? family_lacks(f) : "the agent is watching it";
 }
 
 /* For a family such as bull:mail:, the advice is a rule for all its siblings too. */
-static struct bytes advice_for(const struct family *f, char text[FAMILY_BYTES_MAX])
+static struct rule_text advice_for(const struct family *f)
 {
-    const uint8_t *colon = memchr(f->name, ':', f->len);
-    size_t len = colon != NULL ? (size_t)(colon + 1 - f->name) : f->len;
-    if (len + 2 > f->len || memchr(f->name + len, ':', f->len - len) == NULL) return family_name(f);
-    memcpy(text, f->name, len);
-    text[len] = '*';
-    text[len + 1] = ':';
-    return bytes_view(text, len + 2);
+    struct rule_text rule = f->name;
+    const uint8_t *colon = memchr(rule.data, ':', rule.len);
+    uint32_t len = colon != NULL ? (uint32_t)(colon + 1 - rule.data) : rule.len;
+    if (rule.data[0] == '{' || len + 2 > rule.len ||
+        memchr(rule.data + len, ':', rule.len - len) == NULL)
+        return rule;
+    rule.data[len] = '*';
+    rule.data[len + 1] = ':';
+    rule.len = len + 2;
+    return rule;
+}
+
+/* A cache's MGET is no reason to put all its keys on one node. */
+static bool needs_advice(const struct family *f)
+{
+    return f->has_structure && !covers(slot_rules(), family_name(f));
 }
 
 static void reply_suggested(struct reply *r, const struct family *all, uint32_t count)
@@ -174,20 +197,20 @@ static void reply_suggested(struct reply *r, const struct family *all, uint32_t 
     struct reply_later later = reply_later(r, '*');
     int64_t rules = 0;
     for (const struct family *f = all; f < all + count; f++) {
-        char text[FAMILY_BYTES_MAX], other[FAMILY_BYTES_MAX];
-        struct bytes rule = advice_for(f, text);
+        struct rule_text rule = advice_for(f);
         uint64_t requests = 0;
-        bool is_told = slot_is_ruled(family_name(f));
+        bool is_told = !needs_advice(f);
         for (const struct family *g = all; g < all + count; g++) {
-            bool is_same = bytes_equal(advice_for(g, other), rule);
-            bool is_wider = !is_same && family_has(family_name(g), family_name(f));
-            is_told |= (is_same && g < f && !slot_is_ruled(family_name(g))) ||
-                       (is_wider && g->requests >= f->requests / 10);
+            if (!needs_advice(g)) continue;
+            struct rule_text other = advice_for(g);
+            bool is_same = bytes_equal(rule_bytes(&other), rule_bytes(&rule));
+            bool is_wider = !is_same && rule_includes(family_name(g), family_name(f));
+            is_told |= (is_same && g < f) || (is_wider && g->requests >= f->requests / 10);
             requests += is_same ? g->requests : 0;
         }
         if (is_told) continue;
         reply_array(r, 2);
-        reply_bulk(r, rule);
+        reply_bulk(r, rule_bytes(&rule));
         reply_i64(r, (int64_t)requests);
         rules++;
     }
@@ -221,14 +244,16 @@ static void run_window(struct call *c)
         reply_error(c->reply, ERR_SYNTAX);
         return;
     }
+    is_stepped = true;
     window_ms = (uint32_t)ms;
+    families_end_window();
     catalog__wake();
     reply_ok(c->reply);
 }
 
 // clang-format off
 static const struct cmd_spec debug_subs[] = {
-    {.name = "FAMILY-WINDOW", .run_conn = run_window, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Sets the time over which this node counts requests before it adds a tag rule.", .syntax = "milliseconds"},
+    {.name = "FAMILY-WINDOW", .run_conn = run_window, .arity = 3, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_PROTECTED, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .preset = PRESET_ADMIN, .complexity = "O(1)", .summary = "Ends the window in which this node counts requests across nodes, as if it had lasted that long. The clock then ends no more windows.", .syntax = "milliseconds"},
 };
 static const struct cmd_spec commands[] = {{.name = "DEBUG", .subs = debug_subs, .subs_count = COUNT_OF(debug_subs)}};
 

@@ -60,7 +60,7 @@ static void list(struct reply *r)
     reply_number(r, "bytes", s->change.bytes);
     reply_bulk_text(r, "stage-here");
     reply_bulk_text(r, stages[rules_state.stage]);
-    reply_number(r, "done-here", s->change.phase >= PLACEMENT_SEND ? placement_progress() : 0);
+    reply_number(r, "done-here", placement_progress(s->change.phase));
     mem_free(MEM_CLUSTER, s, sizeof *s);
     defs_release(all);
 }

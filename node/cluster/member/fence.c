@@ -90,7 +90,7 @@ static uint64_t prefix_of(struct bytes key, size_t len)
 
 void watch_begin(struct bytes family)
 {
-    cluster_watch.uses = cluster_watch.direct_uses = 0;
+    cluster_watch.uses = cluster_watch.reads = cluster_watch.direct_uses = 0;
     cluster_watch.prefix = prefix_of(family, family.len);
 }
 
@@ -100,7 +100,8 @@ void watch_count(const struct conn *c, const struct request *rq)
     if (!request_has_key(rq) || prefix_of(rq->key.name, prefix & 0xff) != prefix ||
         slot_has_tag(rq->key.name))
         return;
-    cluster_watch.uses++;
+    cluster_watch.reads += (rq->spec->flags & CMD_READONLY) != 0;
     if (!conn_is_peer(c) && !proxy_is_one_address(c) && !(c->flags & CONN_ADMIN_PORT))
         cluster_watch.direct_uses++;
+    cluster_watch.uses++;
 }

@@ -55,7 +55,7 @@ void fence_follow_redirect(struct bytes reply, uint16_t *slot, bool *are_several
 /* Before the agent moves a family of keys, each primary counts the requests that it serves for them. */
 extern struct cluster_watch {
     _Atomic uint64_t prefix; /* The family's length and hash, or 0. */
-    _Atomic uint64_t uses;
+    _Atomic uint64_t uses, reads;
     _Atomic uint64_t direct_uses; /* Those of cluster clients, which compute slots themselves. */
 } cluster_watch;
 void watch_begin(struct bytes family);

@@ -11,6 +11,16 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct family families[FAMILIES_MAX];
 
+static bool takes_element(const struct cmd_spec *spec)
+{
+    static const char *const verbs[] = {"pop", "move", "rem", "xack", "xdel"};
+    if (!(spec->flags & CMD_WRITE) || !(spec->acl & (ACL_LIST | ACL_SORTEDSET | ACL_STREAM)))
+        return false;
+    for (size_t i = 0; i < COUNT_OF(verbs); i++)
+        if (strcasestr(spec->name, verbs[i]) != NULL) return true;
+    return false;
+}
+
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
                           uint32_t keys)
 {
@@ -18,6 +28,7 @@ void families_add_command(struct family_use *use, const struct request *rq, cons
     if (keys > 0 && rq->spec->spread != SPREAD_SCRIPT) {
         use->writes |= (rq->spec->flags & CMD_WRITE) != 0;
         use->has_structure |= !(rq->spec->acl & (ACL_STRING | ACL_KEYSPACE));
+        use->takes = use->takes || takes_element(rq->spec);
     }
     for (uint32_t i = 0; i < keys && (use->kinship.keys == 0 || use->kinship.len > 0); i++) {
         struct bytes key = rq->argv[key_at[i]];
@@ -32,39 +43,58 @@ void families_add_command(struct family_use *use, const struct request *rq, cons
 
 static uint64_t activity_of(const struct family *f)
 {
-    return f->len == 0 ? 0 : 1u + (uint64_t)f->now.requests + f->last.requests;
+    return f->name.len == 0 ? 0 : 1u + (uint64_t)f->now.requests + f->last.requests;
 }
 
-static struct family *find_or_add(struct bytes name)
+static struct family *find_or_add(const struct rule_text *name)
 {
     struct family *least = families;
     for (struct family *f = families; f < families + FAMILIES_MAX; f++) {
-        if (bytes_equal(family_name(f), name)) return f;
+        if (bytes_equal(family_name(f), rule_bytes(name))) return f;
         if (activity_of(f) < activity_of(least)) least = f;
     }
-    *least = (struct family){.len = (uint32_t)name.len};
-    memcpy(least->name, name.data, name.len);
+    *least = (struct family){.name = *name};
     return least;
+}
+
+/* Returns how many of the keys are recent ones, and makes the others so. */
+static uint32_t count_recent(struct family *f, const uint32_t *hashes, uint32_t count)
+{
+    uint32_t known = 0, before = f->newest;
+    for (uint32_t i = 0; i < count; i++) {
+        uint32_t age = 0;
+        while (age < COUNT_OF(f->recent) &&
+               f->recent[(f->newest - age) % COUNT_OF(f->recent)] != hashes[i])
+            age++;
+        if (age == COUNT_OF(f->recent))
+            f->recent[++f->newest % COUNT_OF(f->recent)] = hashes[i];
+        else /* A key that this request names twice is no more recent for that. */
+            known += age >= f->newest - before;
+    }
+    return known;
 }
 
 void families_note(const struct family_use *use, uint64_t spent_us)
 {
-    struct bytes name = kinship_family(&use->kinship);
+    if (!use->is_apart) return;
+    struct rule_text name = kinship_family(&use->kinship);
     uint32_t count =
         use->kinship.keys < COUNT_OF(use->hashes) ? use->kinship.keys : COUNT_OF(use->hashes);
-    bool repeats = false;
-    if (name.len == 0 || !use->is_apart || !use->has_structure) return;
+    if (name.len == 0) return;
     (void)pthread_mutex_lock(&lock);
-    struct family *f = find_or_add(name);
-    for (uint32_t i = 0; i < count; i++)
-        repeats |= f->recent[use->hashes[i] % COUNT_OF(f->recent)] == use->hashes[i];
-    for (uint32_t i = 0; i < count; i++)
-        f->recent[use->hashes[i] % COUNT_OF(f->recent)] = use->hashes[i];
+    struct family *f = find_or_add(&name);
     f->requests++;
     f->spent_us += spent_us;
     f->now.requests++;
-    f->now.writes += use->writes;
-    f->now.repeats += repeats;
+    if (use->has_structure) {
+        uint32_t known = count_recent(f, use->hashes, count);
+        f->has_structure = true;
+        f->now.structures++;
+        f->now.writes += use->writes;
+        f->now.takes += use->takes;
+        f->now.repeats += known > 0;
+        f->now.whole_repeats += known == count;
+    }
     (void)pthread_mutex_unlock(&lock);
 }
 
@@ -88,10 +118,15 @@ void families_note_refused(struct conn *c, const struct request *rq)
 
 const char *family_lacks(const struct family *f)
 {
-    if (f->last.requests < WINDOW_REQUESTS_MIN) return "it has few such requests now";
-    if (f->last.writes < f->last.requests / 2) return "most of these requests write nothing";
-    /* Such a family is a data set, which grows, rather than a structure such as a queue. */
-    return f->last.repeats < f->last.requests / 2 ? "its requests have no keys in common" : NULL;
+    const struct family_window *w = &f->last;
+    if (w->requests < WINDOW_REQUESTS_MIN) return "it has few such requests now";
+    if (w->structures < w->requests / 2)
+        return "most of these requests use only strings, like a cache";
+    if (w->writes < w->requests / 2) return "most of these requests write nothing";
+    /* A queue has keys that most requests use. If it also has one for each job, somebody takes jobs. */
+    bool is_fixed = w->whole_repeats >= w->requests - w->requests / 5;
+    bool is_queue = w->repeats >= w->requests / 2 && w->takes > w->requests / 20;
+    return is_fixed || is_queue ? NULL : "it has ever new keys, like a data set that grows";
 }
 
 void families_end_window(void)
@@ -110,7 +145,7 @@ uint32_t families_list(struct family out[FAMILIES_MAX])
     uint32_t count = 0;
     (void)pthread_mutex_lock(&lock);
     for (const struct family *f = families; f < families + FAMILIES_MAX; f++)
-        if (f->len > 0) out[count++] = *f;
+        if (f->name.len > 0) out[count++] = *f;
     (void)pthread_mutex_unlock(&lock);
     return count;
 }
@@ -119,6 +154,6 @@ void families_start_over(struct bytes name)
 {
     (void)pthread_mutex_lock(&lock);
     for (struct family *f = families; f < families + FAMILIES_MAX; f++)
-        if (family_has(name, family_name(f))) f->streak = 0;
+        if (rule_includes(name, family_name(f))) f->streak = 0;
     (void)pthread_mutex_unlock(&lock);
 }

@@ -8,8 +8,8 @@
 #include "shard/base/kinship.h"
 
 #define FAMILIES_MAX 64u
-#define FAMILY_WINDOWS                                                                             \
-    5u /* A family is ripe after it has qualified in this many windows in a row. */
+/* A family is ripe after it has qualified in this many windows in a row. */
+#define FAMILY_WINDOWS 5u
 
 struct family_use { /* The keys of one request. A zeroed struct has none. */
     struct kinship kinship;
@@ -17,6 +17,7 @@ struct family_use { /* The keys of one request. A zeroed struct has none. */
     uint16_t group;
     bool is_apart, writes;
     bool has_structure; /* Some command is not one that a cache of strings would send. */
+    bool takes;         /* Some command takes an element as the consumer of a queue does. */
 };
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
                           uint32_t keys);
@@ -25,19 +26,20 @@ void families_note(const struct family_use *use, uint64_t spent_us);
 void families_note_refused(struct conn *c, const struct request *rq);
 
 struct family {
-    uint8_t name[FAMILY_BYTES_MAX];
-    uint32_t len;
+    struct rule_text name;
     uint64_t requests, spent_us;
+    bool has_structure;
     struct family_window {
-        uint32_t requests, writes;
-        uint32_t repeats; /* The requests that share a key with a recent one. */
+        uint32_t requests, structures, writes, takes;
+        /* The requests of which some key, or every key, is a recent one. */
+        uint32_t repeats, whole_repeats;
     } now, last;
     uint32_t streak; /* The windows in a row in which it has qualified. */
-    uint32_t recent[32];
+    uint32_t recent[64], newest;
 };
 static inline struct bytes family_name(const struct family *f)
 {
-    return bytes_view(f->name, f->len);
+    return rule_bytes(&f->name);
 }
 /* Returns why the last window did not qualify the family for a rule, or NULL. */
 const char *family_lacks(const struct family *f);

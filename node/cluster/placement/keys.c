@@ -5,6 +5,7 @@
 
 #include "engines/cdc/group.h"
 #include "engines/engines.h"
+#include "engines/queue/dead_letters.h"
 #include "engines/temporal/temporal.h"
 #include "node/cluster/placement/placement_priv.h"
 #include "shard/base/scope.h"
@@ -25,6 +26,7 @@ static struct scan {
     uint32_t db; /* From DATABASES_MAX on, the scan is in the history of each database. */
     uint32_t slot;
     uint64_t cursor;
+    struct key_text stranded; /* A queue that keeps its slot, but would lose its dead letters. */
 } scans[SHARDS_MAX];
 
 struct place { /* A position in the noted keys of all shards. */
@@ -64,10 +66,40 @@ void keys__reset(bool notes)
     parcels__reset();
 }
 
+static bool is_queue(const struct record *r)
+{
+    return record_is_engine(r) && engine_value_of(r)->type == &queue_type;
+}
+
+/* The name of a queue's dead letters depends on whether the queue has a rule. */
+static bool loses_dead_letters(struct shard *s, const struct db_key *key)
+{
+    struct arena_mark mark = arena_mark(&s->scratch);
+    struct exec x = {.key = *key, .scratch = &s->scratch};
+    struct db_key dead;
+    bool loses = queue_dead_key(&x, key->name, &dead) && db_peek(s->ks, &dead) != NULL &&
+                 (slot_is_ruled(key->name) != (tag_rules_match(&moving.to, key->name) > 0) ||
+                  slot_by_rules(&moving.to, dead.name) != slot_by_rules(&moving.to, key->name));
+    arena_rewind(&s->scratch, mark);
+    return loses;
+}
+
+static void refuse_queue(struct key_text queue)
+{
+    keys__refuse("ERR The queue '%s' would lose its dead letters, whose key is named by the rules. "
+                 "Replay or read them, and delete that key first",
+                 queue.text);
+}
+
 static void note_record(void *scan, struct record *r)
 {
-    const struct scan *s = scan;
-    if (slot_by_rules(&moving.to, record_key(r)) == s->slot) return;
+    struct scan *s = scan;
+    if (slot_by_rules(&moving.to, record_key(r)) == s->slot) {
+        if (!is_queue(r)) return;
+        struct db_key key = db_key((uint8_t)s->db, record_key(r));
+        if (loses_dead_letters(s->shard, &key)) s->stranded = keys__text(key.name);
+        return;
+    }
     rules_note(s->shard, (uint8_t)s->db, record_key(r));
     moving.keys++;
     moving.bytes += value_stored_bytes(r);
@@ -155,9 +187,10 @@ static void check_neighbours(struct shard *s, const struct db_key *key, const st
     if (!record_is_engine(r)) return;
     const struct engine_value *v = engine_value_of(r);
     struct bytes other;
-    if (strcmp(value_type_name(record_type(r)), "queue") == 0)
-        keys__refuse("ERR The queue '%s' would change its slot, and lose its dead letters. Drain "
-                     "and delete it first",
+    if (is_queue(r) && loses_dead_letters(s, key))
+        refuse_queue(keys__text(key->name));
+    else if (is_queue(r) && moving.keeps_queues)
+        keys__refuse("ERR the key for the dead letters of the queue '%s' would get another name",
                      keys__text(key->name).text);
     for (uint32_t i = 0; v->type->link != NULL && v->type->link(v, i, &other); i++) {
         other = scope_add(scope_of(key->name), other, &s->scratch);
@@ -218,6 +251,8 @@ bool keys__pack(const struct slotmap *map, uint16_t own_group, uint64_t until_ns
     struct slab *own = slab_use(NULL);
     struct db_key key;
     bool is_left = true;
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (scans[i].stranded.text[0] != 0) refuse_queue(scans[i].stranded);
     for (struct place p = packed; moving.refusal[0] == 0 && (is_left = next_key(&p, &key));) {
         (void)slab_use(shard_of_key(&key)->slab);
         if (!db_prefetch_value(shard_of_key(&key)->ks, &key)) {
@@ -272,13 +307,25 @@ void keys__end_writing(void)
     worker_self()->running = writing.running;
 }
 
+/* Returns true if the key that is leaving or arriving has both its slots in this group. */
+static bool stays_in_group(struct bytes key)
+{
+    const struct slotmap *m = worker_self()->map;
+    return m != NULL && m->group_of[slot_by_rules(&rules_state.last.from, key)] ==
+                            m->group_of[slot_by_rules(&rules_state.last.to, key)];
+}
+
 bool keys__apply(uint8_t db, uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
     struct db_key key = {.slot = slot_of_key(args[0])};
     struct shard *s = shard_of_key(&key);
-    bool marks = cdc_marks_moves() && !key_is_reserved(db, args[0]);
+    bool is_seen = !key_is_reserved(db, args[0]), stays = is_seen && stays_in_group(args[0]);
+    bool marks = stays || (is_seen && cdc_marks_moves());
     (void)slab_use(s->slab);
-    if (marks) cdc_mark_move(s, key.slot, true);
+    if (marks)
+        cdc_log_record(s,
+                       &(struct engine_record){.kind = stays ? CDC_SHIFT_BEGINS : CDC_MOVE_BEGINS,
+                                               .slot = key.slot});
     bool ok = shard_apply_admitted(s, (struct journal_record){.args = args,
                                                               .argc = argc,
                                                               .opcode = opcode,

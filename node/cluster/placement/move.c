@@ -10,6 +10,7 @@
 #include "node/data/replication/group/flow.h"
 #include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/barrier.h"
+#include "shard/base/kinship.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/journal/checkpoint.h"
@@ -41,9 +42,10 @@ static struct job {
     uint64_t tick;
 } job;
 
-uint64_t placement_progress(void)
+uint64_t placement_progress(enum placement_phase phase)
 {
-    return moving.handled;
+    if (phase == PLACEMENT_NOTE && cluster_watch.prefix != 0) return cluster_watch.uses;
+    return phase >= PLACEMENT_SEND ? moving.handled : 0;
 }
 
 static uint64_t now_ms(void)
@@ -77,7 +79,7 @@ static void aim(uint64_t attempt, const struct tag_rules *to)
     job = (struct job){.office = flow_office(), .is_aimed = true};
     moving.attempt = attempt;
     moving.to = *to;
-    moving.is_receiving = moving.has_parcels = false;
+    moving.is_receiving = moving.has_parcels = moving.keeps_queues = false;
     keys__reset(attempt != NO_ATTEMPT && !tag_rules_equal(to, slot_rules()));
     hold_keys(false);
 }
@@ -284,12 +286,14 @@ static enum placement_outcome take_part(struct worker *w, const struct placement
 {
     if (!note(o->attempt, o->wanted)) return PLACEMENT_WORKS;
     moving.sends_nothing = false;
+    moving.keeps_queues = o->watch_ms > 0;
     moving.is_receiving = rules_state.stage == RULES_SETTLED;
     if (o->phase == PLACEMENT_PREPARE) return prepare(w, out);
     if (o->phase == PLACEMENT_SEND) return send_keys(w) ? PLACEMENT_DONE : PLACEMENT_WORKS;
     out->keys = moving.keys;
     out->bytes = moving.bytes;
     out->uses = o->watch_ms > 0 ? cluster_watch.uses : 0;
+    out->reads = o->watch_ms > 0 ? cluster_watch.reads : 0;
     out->direct_uses = o->watch_ms > 0 ? cluster_watch.direct_uses : 0;
     return is_paused() ? PLACEMENT_WORKS : PLACEMENT_DONE;
 }
@@ -509,9 +513,10 @@ static bool is_watching(const struct placement_order *o)
             rule = tag_rules_next(&rest);
         attempt = o->attempt;
         until_ms = now_ms() + o->watch_ms;
-        watch_begin(rule);
+        struct rule_text prefix = rule_prefix(rule);
+        watch_begin(rule_bytes(&prefix));
     }
-    if (watches && now_ms() < until_ms) return true;
+    if (watches && (now_ms() < until_ms || is_held(TASK_PHASE, o))) return true;
     cluster_watch.prefix = 0;
     return false;
 }

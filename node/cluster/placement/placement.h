@@ -46,18 +46,19 @@ struct placement_report {
         PLACEMENT_AGAIN,   /* The change needs a new attempt. */
         PLACEMENT_REFUSED, /* The change cannot be made. */
     } outcome;
-    uint64_t keys, bytes;       /* After NOTE, what this group will move. */
-    uint64_t uses, direct_uses; /* After NOTE, the counts of struct cluster_watch. */
-    struct placement_tick tick; /* After PREPARE. Its time is 0 without change capture. */
-    const char *why;            /* For the last two outcomes, the error. */
+    uint64_t keys, bytes;              /* After NOTE, what this group will move. */
+    uint64_t uses, direct_uses, reads; /* After NOTE, the counts of struct cluster_watch. */
+    struct placement_tick tick;        /* After PREPARE. Its time is 0 without change capture. */
+    const char *why;                   /* For the last two outcomes, the error. */
 };
 /* Takes the next step. Returns after how many milliseconds to call again, or UINT32_MAX once this
  * node serves all keys by the active rules. */
 uint32_t placement_go_on(struct worker *w, const struct placement_order *order,
                          struct placement_report *out);
 extern void (*placement_wake)(void); /* Any thread calls this when a step is due. */
-/* Returns how many keys this node has sent or deleted in the current phase. Any thread may call it. */
-uint64_t placement_progress(void);
+/* Returns how many keys this node has sent or deleted in the phase, or in NOTE how many requests it
+ * has counted for the agent. Any thread may call it. */
+uint64_t placement_progress(enum placement_phase phase);
 /* Stores what another primary sends with CLUSTER TAGRULES PARCELS. Any worker may call it. */
 cmd_run_conn placement_run_parcels;
 /* Outside a cluster, finishes a prepared change if `committed` has its id. All shards are paused. */

@@ -27,6 +27,8 @@ extern struct moving {
     bool skips_foreign; /* The keys that leave were sent before. */
     bool is_receiving;  /* Other primaries may send parcels of this attempt. */
     bool has_parcels;
+    bool
+        keeps_queues; /* The change is the agent's, which must not rename a queue's dead letters. */
     char refusal[400]; /* Why the keys cannot move, or empty. */
 } moving;
 

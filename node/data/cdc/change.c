@@ -78,7 +78,7 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
                              .slot = u->slot,
                              .db = u->db,
                              .opcode = (uint8_t)u->opcode,
-                             .scope = (uint8_t)a->scope,
+                             .scope = a->to->in_shift ? CHANGE_NOTHING : (uint8_t)a->scope,
                              .key_at = key_at,
                              .joined = u->joined,
                              .is_move = a->to->in_move};
@@ -328,8 +328,10 @@ static void add_effect(struct adding *a, const struct journal_record *u)
 static void add_own_record(struct adding *a, const struct journal_record *u)
 {
     if (u->opcode == CDC_IMAGE) buf_add_bytes(&a->to->image, u->args[0]);
-    if (u->opcode == CDC_MOVE_BEGINS || u->opcode == CDC_MOVE_ENDS)
+    if (u->opcode >= CDC_MOVE_BEGINS && u->opcode <= CDC_SHIFT_BEGINS) {
         a->to->in_move = u->opcode == CDC_MOVE_BEGINS;
+        a->to->in_shift = u->opcode == CDC_SHIFT_BEGINS;
+    }
     a->scope = CHANGE_TICK;
     if (u->opcode == CDC_TICK && u->argc == 3 && u->args[0].len == sizeof(struct cdc_tick))
         add(a, 0, u->args, 2, NULL, 0);

@@ -60,7 +60,7 @@ struct cdc_changes {
     uint32_t count;
     uint64_t lsn;        /* LSN of the first change. Each later change counts up by one. */
     int64_t spare_bytes; /* How many more bytes of long changes `all` may take. */
-    bool in_move;
+    bool in_move, in_shift;
     bool after_entries; /* The previous effect held packed stream entries. */
 };
 /* Appends at least one change for the record. Fails with RC_UNSUPPORTED, RC_CORRUPT or RC_NOMEM. */

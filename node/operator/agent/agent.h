@@ -17,6 +17,8 @@ static inline bool agent_leads(struct loop *l)
     return topo_id_equal(loop_leader(l), ctl_me(loop_ctl(l)));
 }
 
+extern atomic_bool agent_is_paused; /* Any thread may read it. */
+
 /* ---- Observing the cluster (vitals.c). */
 /* Builds the planner's view of the cluster as this node sees it. If `shape` is not NULL, it
  * replaces the declared shape. */

@@ -16,6 +16,8 @@
 /* The time within which a node completes or abandons a job that is assigned to it. */
 #define NODE_JOB_MS 8000u
 
+atomic_bool agent_is_paused;
+
 static struct {
     struct ctl_call call;
     bool proposing, forgetting, leaving;
@@ -292,6 +294,8 @@ static void on_topology(struct loop *l)
     const struct ctl *ctl = loop_ctl(l);
     struct wire_pool pool;
     struct agent_job job;
+    struct agent_shape shape;
+    agent_is_paused = agent_shape_of(t, &shape) && shape.paused;
     wire_pool_init(&pool);
     if (agent_job_of(t, agent_last_job(t), &pool, &job) && job.version != agent.obeyed_version &&
         topo_id_equal(job.node, ctl_me(ctl)) && job.incarnation == ctl_listed_incarnation(ctl)) {

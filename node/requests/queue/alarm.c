@@ -3,6 +3,7 @@
  * POP and ACK never has to rearm it. A task handles the queues whose timers have fired, in
  * slices. */
 #include "engines/queue/dead_letters.h"
+#include "node/cluster/member/fence.h"
 #include "node/cluster/migration/migration.h"
 #include "node/requests/queue/trigger.h"
 #include "shard/db/cold.h"
@@ -82,7 +83,7 @@ static bool locate(struct queue_alarm *a, struct db_key *key)
     return false;
 }
 
-/* True if the queue may be changed now: not on a replica, during a pause or a slot migration, or
+/* True if the queue may be changed now: not on a replica, during a pause or while its key moves, or
  * while a transaction has locked its key or its dead-letter key. */
 static bool may_change(struct exec *x)
 {
@@ -90,7 +91,7 @@ static bool may_change(struct exec *x)
     const struct worker *w = worker_self();
     struct db_key dead;
     if (w->stage != WORKER_RUNS || shard_keeps_keys(s->shared) || s->shared->refusing != 0 ||
-        (w->map != NULL && !migration_is_stable(w, x->key.slot)))
+        fence_holds_key(x->key.name) || (w->map != NULL && !migration_is_stable(w, x->key.slot)))
         return false;
     if (!key_locks_any(&s->locks)) return true;
     return !key_locks_has(&s->locks, x->key.hash) &&

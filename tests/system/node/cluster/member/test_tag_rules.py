@@ -4,7 +4,7 @@ import pytest
 from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
 from moonlib.copies import Running, ctl, done, move_slots
-from moonlib.group_replication import STEADY, caught_up, reader
+from moonlib.group_replication import STEADY, caught_up
 from moonlib.groups import hand_over, in_sync
 from moonlib.resp import encode
 from moonlib.server import start_moon
@@ -45,9 +45,10 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
         for node in cluster.nodes:  # A cluster client may send these keys to any node.
             queued = [("MULTI",), ("LPUSH", "bull:mail:wait", *KEYS), ("DEL", *KEYS), ("EXEC",)]
             assert node.client().pipeline([*queued, *[("EVAL", TAKE, 1, "bull:mail:wait")] * len(KEYS)])[4:] == [1] * len(KEYS)
-        client.pipeline([("RENAME", KEYS[0], "bull:mail:first"), ("DEL", KEYS[1], KEYS[2]), ("MQ", "CREATE", "bull:mail:queue", "MAXDELIVERY", 1)])
+        client.pipeline([("RENAME", KEYS[0], "bull:mail:first"), ("DEL", KEYS[1], KEYS[2]), ("MQ", "CREATE", "bull:mail:queue", "MAXDELIVERY", 1),
+                         ("XADD", "bull:mail:queue::mq:dlq", "*", "f", "dead")])
         held = contents(client)
-        assert len(held) == len(KEYS) and "would change its slot" in replica.error("CLUSTER", "TAGRULES", "DEL", RULE)
+        assert len(held) == len(KEYS) + 1 and "would lose its dead letters" in replica.error("CLUSTER", "TAGRULES", "DEL", RULE)
         owner, other = (first, second) if slot < 8192 else (second, first)
         move_slots(owner, other, slot, slot)
         caught_up(first, replica)
@@ -113,5 +114,4 @@ def test_an_import_follows_the_rules_of_its_source(tmp_path):
             client.pipeline([("DEL", *KEYS[:9]), ("CLUSTER", "TAGRULES", "ADD", "rq:"), *(("SET", f"rq:{n}", 1) for n in range(40))])
             copy = plain(target.nodes[0])
             soon(lambda: contents(copy) == contents(client))
-        with reader(target.nodes[1]) as own:
-            assert own.call("CLUSTER", "TAGRULES", "LIST")[1] == [RULE.encode()]
+            soon(lambda: rules_of(target.nodes[1]) == [RULE.encode(), b"rq:"])

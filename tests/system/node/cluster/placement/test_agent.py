@@ -1,5 +1,4 @@
 """The agent gives tag rules to families of keys, and an import proposes them (docs/operating/tag-rules.md)."""
-import contextlib
 import itertools
 import threading
 
@@ -8,20 +7,26 @@ import pytest
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl
 from moonlib.released import PREVIOUS, released_binary
-from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 from system.node.cluster.placement.test_moving import await_rules, change, listed
 
+DEBUG = ["--enable-debug-command", "yes"]
 NUMBERS = itertools.count()
+WINDOWS, WINDOW_MS, REQUESTS = 5, 100, 16
 
 
 def transaction(*commands):
     return [("MULTI",), *commands, ("EXEC",)]
 
 
-def job(prefix):
+def sets(prefix, verb="SADD"):
     """Writes to enough keys that some are on each node."""
-    return transaction(*(("SADD", f"{prefix}{name}", 1) for name in "abcdef"))
+    return transaction(*((verb, f"{prefix}{name}", 1) for name in "abcdef"))
+
+
+def entity(prefix):
+    """Makes a new key, and adds it to some indexes."""
+    return transaction(("HSET", f"{prefix}{next(NUMBERS)}", "a", 1), *sets(prefix)[1:-1])
 
 
 def one_address(node):
@@ -31,80 +36,120 @@ def one_address(node):
 
 
 def events(node):
-    return repr(node.call("CLUSTER", "EVENTS"))
+    return "\n".join(word.decode() for row in node.call("CLUSTER", "EVENTS") for word in row if isinstance(word, bytes))
 
 
 def states(node):
     return {family[0].decode(): family[3].decode() for family in listed(node)["families"]}
 
 
-def drive(node, requests, is_done):
+def drive(node, requests, windows=WINDOWS):
+    """Fills windows, which only the test ends. A request is counted after its reply, but before the next begins."""
     with one_address(node) as client:
-        for _ in range(20000):
-            client.pipeline(requests())
-            if is_done():
-                return
-    pytest.fail(f"{listed(node)} {events(node)}")
+        for _ in range(windows):
+            client.pipeline([*(words for _ in range(REQUESTS) for words in requests()), ("PING",)])
+            node.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
 
 
-@pytest.fixture(scope="module")
-def cluster():
-    with start_cluster(primaries=2, shards=2, places_keys=True, args=["--cluster-mode", "redirect", "--enable-debug-command", "yes"]) as started:
-        assert listed(started.nodes[0])["agent"] == b"on"
-        started.nodes[0].call("DEBUG", "FAMILY-WINDOW", 60)
+@pytest.fixture(scope="module", name="shared")
+def fixture_shared():
+    with start_cluster(primaries=2, shards=2, places_keys=True, args=DEBUG) as started:
+        soon(lambda: listed(started.nodes[0])["agent"] == b"on")
         yield started
+
+
+@pytest.fixture(name="cluster")
+def fixture_cluster(shared):
+    front = shared.nodes[0]
+    front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
+    yield shared
+    front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
+    for node in shared.nodes:
+        node.call("DEBUG", "HOLD-RULES", "none")
+    soon(lambda: listed(front)["phase"] == b"none")
+    for rule in listed(front)["rules"]:
+        change(front, "DEL", rule)
+    await_rules(shared, [])
 
 
 def test_a_queue_gets_a_rule_once_and_a_cache_or_a_data_set_none(cluster):
     front, other = cluster.nodes
 
     def requests():
-        return [*(words for _ in range(5) for words in (
-            *job("mail:"), *job(f"fresh:{next(NUMBERS)}"), *transaction(*(("SET", f"cache:{n}", 1) for n in range(6))),
-            ("SUNION", *(f"read:{n}" for n in range(6))))), *job("late:") * 5 * is_lifted]
+        return [*transaction(*entity("mail:")[1:-1], ("RPOP", "mail:wait")), *entity("user:"), *sets("cache:", "SET"),
+                ("SUNION", *(f"read:{name}" for name in "abcdef"))]
 
-    is_lifted = False
-    drive(front, requests, lambda: listed(front)["rules"])
+    drive(front, requests, WINDOWS - 1)
+    assert states(front).items() >= {"mail:": "the agent is watching it", "user:": "it has ever new keys, like a data set that grows",
+                                     "cache:": "most of these requests use only strings, like a cache",
+                                     "read:": "most of these requests write nothing"}.items()
+    drive(front, requests, 1)
     await_rules(cluster, [b"mail:"])
     assert other.call("SMEMBERS", "mail:a") == [b"1"] and states(front)["mail:"] == "it has a rule"
-    assert "the agent wants the tag rule mail:: " in events(other) and "mail: is added, and 6 keys have moved" in events(other)
+    soon(lambda: "the agent wants the tag rule mail:: 160 requests a second" in events(other) and "mail: is added, and" in events(other))
     change(other, "DEL", "mail:")
-    is_lifted = True
-    drive(front, requests, lambda: listed(front)["rules"])
+    await_rules(cluster, [])
+    drive(front, lambda: [*requests(), *sets("late:")])
     await_rules(cluster, [b"late:"])
-    assert states(front)["mail:"] == "an operator has lifted such a rule" and "cache:" not in states(front)
-    assert "are on several nodes, which took" in ctl("doctor", "-o", "json", "-p", front.port)[1]
-    change(other, "DEL", "late:")
+    assert states(front)["mail:"] == "an operator has lifted such a rule"
+    said = ctl("doctor", "-o", "json", "-p", front.port)[1]
+    assert "are on several nodes, which took" in said and "add 'cache:" not in said
 
 
-@pytest.mark.parametrize("prefix, reason", [("large:", "the family is large"), ("direct:", "cluster clients use its keys"),
-                                            ("hot:", "its keys also get")])
-def test_the_agent_leaves_alone(cluster, prefix, reason):
+def test_a_rule_leaves_out_the_keys_that_only_begin_alike(cluster):
     front = cluster.nodes[0]
-    with one_address(front) as client:
-        if prefix == "large:":
-            client.pipeline([("SETRANGE", f"large:{n}", 9 << 20, "x") for n in range(4)])
+    lists, results = ["tasks", *(f"tasks\x06{n}" for n in range(6))], [f"tasks-result-{n}" for n in range(9)]
+    slots = [front.call("CLUSTER", "KEYSLOT", key) for key in (lists[0], *results)]
+    drive(front, lambda: [("LPUSH", lists[-1], 1), ("BRPOP", *lists, 0)])
+    await_rules(cluster, [rb"{tasks}\x06"])
+    assert [front.call("CLUSTER", "KEYSLOT", key) for key in (*lists[1:], *results)] == slots[:1] * 6 + slots[1:]
 
-        def requests():
-            if prefix == "direct:":
-                for node in cluster.nodes:  # One of them answers MOVED.
-                    with contextlib.suppress(ReplyError):
-                        node.call("EXISTS", "direct:a")
-            if prefix == "hot:" and listed(front)["phase"] == b"noting":
-                return [("EXISTS", "hot:a")] * 5000
-            return job(prefix) * 5
 
-        drive(front, requests, lambda: f"rule {prefix} is" in events(front))
+@pytest.mark.parametrize("prefix, others, reason", [
+    pytest.param("large:", [("SETRANGE", f"large:{n}", 9 << 20, "x") for n in range(4)], "the family is large", marks=pytest.mark.full),
+    ("direct:", [("SADD", "direct:a", 1)] * 2, "cluster clients use its keys"),
+    ("hot:", [("SADD", "hot:a", 1)] * 2000, "its keys also get"),
+    ("shown:", [("SCARD", "shown:a")] * 500, "its keys are mostly read"),
+    ("mq:", [("MQ", "CREATE", "mq:jobs")], "the key for the dead letters")], ids=lambda value: value if isinstance(value, str) else "")
+def test_the_agent_leaves_alone(cluster, prefix, others, reason):
+    front = cluster.nodes[0]
+    for node in cluster.nodes:
+        node.call("DEBUG", "HOLD-RULES", "noting")
+    drive(front, lambda: sets(prefix))
+    owner = cluster.nodes[front.call("CLUSTER", "KEYSLOT", f"{prefix}a") >= 8192]
+    with one_address(owner) as client:
+        soon(lambda: client.call("SADD", f"{prefix}a", 1) == 0 and listed(owner)["phase"] == b"noting" and listed(owner)["done-here"] > 0)
+        (owner.connection if prefix == "direct:" else client).pipeline(others)
+    for node in cluster.nodes:
+        node.call("DEBUG", "HOLD-RULES", "none")
+    soon(lambda: f"the tag rule {prefix} is" in events(front))
     assert f"the tag rule {prefix} is not added: {reason}" in events(front)
     await_rules(cluster, [])
     assert "has tried it" in states(front)[prefix]
 
 
+def test_a_paused_agent_places_nothing(cluster):
+    front = cluster.nodes[0]
+    front.call("CLUSTER", "AGENT", "SHAPE", "REPLICAS", 0)
+    front.call("CLUSTER", "AGENT", "PAUSE")
+    drive(front, lambda: sets("paused:"), 1)
+    soon(lambda: states(front)["paused:"] == "the agent is paused")
+    drive(front, lambda: sets("paused:"))
+    assert states(front)["paused:"] == "the agent is paused"
+    front.call("CLUSTER", "AGENT", "RESUME")
+    await_rules(cluster, [b"paused:"])
+
+
+@pytest.mark.full
+def test_the_clock_ends_windows_by_default():
+    with start_cluster(primaries=2, places_keys=True) as fresh, one_address(fresh.nodes[0]) as client:
+        soon(lambda: client.pipeline(sets("mail:") * REQUESTS) and listed(fresh.nodes[0])["rules"] == [b"mail:"])
+
+
 @pytest.mark.full
 @pytest.mark.timeout(1800)  # The test may have to build the release.
 def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
-    with start_cluster(primaries=3, binary=released_binary(PREVIOUS), places_keys=True, appendonly="yes",
-                       args=["--enable-debug-command", "yes"]) as old:
+    with start_cluster(primaries=3, binary=released_binary(PREVIOUS), places_keys=True, appendonly="yes", args=DEBUG) as old:
         for node in old.nodes:
             node.stop()
             node.start(binary=None)
@@ -114,12 +159,11 @@ def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
         old.add(binary=None)
         soon(lambda: all(node.info()["feature_level"] == "4" for node in old.nodes))
         old.wait_ok()
-        front.call("DEBUG", "FAMILY-WINDOW", 60)
-        drive(front, lambda: job("mail:") * 5, lambda: listed(front)["families"][0][1] > 2000)
+        front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
+        drive(front, lambda: sets("mail:"), 2 * WINDOWS)
         assert [listed(node)["agent"] for node in old.nodes] == [b"off"] * 4
         assert states(front) == {"mail:": "the agent is off"} and listed(front)["wanted"] == []
         old.nodes[1].call("CONFIG", "SET", "cluster-tag-rules-agent", "yes")
-        drive(front, lambda: job("mail:") * 5, lambda: listed(front)["rules"])
         await_rules(old, [b"mail:"])
 
 
@@ -142,4 +186,4 @@ def test_an_import_proposes_rules(cluster):
         finally:
             ends.set()
             worker.join()
-    assert sorted(line.split("'")[1] for line in said.splitlines() if "tag-rules add" in line) == ["app:", "cel", "idle:q:", "queue"], said
+    assert sorted(line.split("'")[1] for line in said.splitlines() if "tag-rules add" in line) == ["app:", "idle:q:", "queue", r"{cel}\x06"], said

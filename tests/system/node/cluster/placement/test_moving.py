@@ -210,14 +210,73 @@ def test_other_keys_are_served_and_a_scan_misses_nothing(cluster):
     soon(lambda: "the tag rule job: is added, and 60 keys have moved" in str(second.call("CLUSTER", "EVENTS")))
 
 
+def test_queues_keep_their_messages_timers_triggers_and_consumers(cluster):
+    first, second = cluster.primaries
+    queues = [f"job:{n}" for n in range(8)]
+    for queue in queues:
+        first.connection.pipeline([("MQ", "CREATE", queue, "MAXDELIVERY", 1, "LEASE", 600000), ("MQ", "TRIGGER", queue, "CMD", 2, "INCR", f"fired:{queue}", "DEBOUNCE", 1)])
+    for turn, verb in enumerate(("ADD", "DEL")):
+        leases = []
+        for queue in queues:
+            first.call("MQ", "PUSH", queue, "f", "leased")
+            leases.append(first.call("MQ", "POP", queue)[0][0])
+            soon(lambda queue=queue, turn=turn: first.call("GET", f"fired:{queue}") == b"%d" % (2 * turn + 1))
+        consumers = [second.client() for _ in queues]
+        for queue, consumer in zip(queues, consumers):
+            consumer.send(encode(["MQ", "POP", queue, "BLOCK", 0, "LEASE", 1]))
+        change(first, verb)
+        for queue, consumer, lease in zip(queues, consumers, leases):
+            assert first.call("MQ", "ACK", queue, lease) == 1 and first.call("MQ", "PUSH", queue, "f", "late")
+            assert b"late" in consumer.read_raw()
+            consumer.close()
+            soon(lambda queue=queue, turn=turn: first.call("MQ", "DLQLEN", queue) == 1 and first.call("GET", f"fired:{queue}") == b"%d" % (2 * turn + 2))
+            assert first.call("DEL", f"{queue}::mq:dlq", f"{{{queue}}}::mq:dlq") == 1
+
+
+def test_change_capture_of_a_group_or_node_sees_only_the_keys_that_come_or_go(cluster):
+    def keys_of(node, keys):
+        return {key.encode() for key in keys if (node.call("CLUSTER", "KEYSLOT", key) >= 8192) == (node is cluster.primaries[1])}
+
+    def events_until(end):
+        """Writes a key on each shard of each group, and returns what the readers get before all of those."""
+        first.call("MSET", *(word for n in range(40) for word in (f"end:{n}", end)))
+        for node, name in readers:
+            events, ends = [], keys_of(node, [f"end:{n}" for n in range(40)])
+            while not ends <= {words[1] for words in events if words[2:3] == [end]}:
+                cursor, *more = node.call("CDC.READ", "*", f"@{name}", "BLOCK", 100, "FORMAT", "RESP")
+                node.call("CDC.SLOT", "ADVANCE", name, cursor)
+                events += [event[3] for event in more]
+            yield [words for words in events if words[2:3] != [end]]
+
+    first, second = cluster.primaries
+    readers = [(first, "group"), (second, "group"), (cluster.replica, "node")]
+    for node, name in readers:
+        node.call("CDC.SLOT", "CREATE", name, "$")
+    fill(first)
+    assert all(list(events_until(b"filled")))
+    for verb in ("ADD", "DEL"):
+        held = [keys_of(node, KEYS) for node, _ in readers]
+        change(first, verb)
+        await_rules(cluster, [b"job:"] * (verb == "ADD"))
+        for events, (node, _), before in zip(list(events_until(verb.encode())), readers, held):
+            after = keys_of(node, KEYS)
+            assert {words[1] for words in events} == before ^ after
+            assert {words[1] for words in events if words[0] == b"RPUSH"} == after - before
+    for node, name in readers:
+        node.call("CDC.SLOT", "DROP", name)
+
+
 def test_what_cannot_move_is_refused_and_stays(cluster):
     first, second = cluster.primaries
     change(first, "ADD", "ts:")
     first.connection.pipeline([("TS.CREATE", "ts:a"), ("TS.CREATE", "ts:b"), ("TS.CREATERULE", "ts:a", "ts:b", "AGGREGATION", "sum", 10),
-                               ("MQ", "CREATE", "mq:a"), ("SETRANGE", "big:a", 70 << 20, "x") if FULL else ("PING",)])
+                               ("MQ", "CREATE", "mq:a", "MAXDELIVERY", 1), ("MQ", "PUSH", "mq:a", "f", "dead"),
+                               ("SETRANGE", "big:a", 70 << 20, "x") if FULL else ("PING",)])
+    assert first.call("MQ", "NACK", "mq:a", first.call("MQ", "POP", "mq:a")[0][0]) == 1 == first.call("MQ", "DLQLEN", "mq:a")
     held = fill(first) if not FULL else None
     assert "compaction rule" in second.error("CLUSTER", "TAGRULES", "DEL", "ts:")
-    assert "dead letters" in second.error("CLUSTER", "TAGRULES", "ADD", "mq:")
+    for rule in ("mq:", "mq:a"):  # The second leaves the queue in its slot.
+        assert "'mq:a' would lose its dead letters" in second.error("CLUSTER", "TAGRULES", "ADD", rule)
     assert "for the nodes" in second.error("CLUSTER", "TAGRULES", "PARCELS", "x" * 32, "x")
     if FULL:
         assert "--force" in ctl("cluster", "tag-rules", "add", "big:", "-p", second.port)[2]
@@ -304,6 +363,28 @@ def test_restores_change_capture_and_the_second_site_pass_through(tmp_path):
             with start_moon() as target:
                 done("restore", tmp_path / "store", "--at", moment, "-p", target.port, "--yes")
                 assert contents(target.client(), databases=1) == held
+
+
+def test_a_second_site_makes_the_same_changes_and_keeps_its_own_rules(tmp_path):
+    series = [("TS.CREATE", "job:ts"), ("TS.CREATE", "job:sums"), ("TS.CREATERULE", "job:ts", "job:sums", "AGGREGATION", "sum", 10),
+              ("TS.ADD", "job:ts", 1, 1), ("TS.ADD", "job:ts", 11, 1)]
+    with start_cluster(2, 0, **OPTIONS) as cluster, start_cluster(3 if FULL else 2, 0, **OPTIONS) as site:
+        first = cluster.nodes[0]
+        change(site.nodes[0], "ADD", "own:")
+        fill(first)
+        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{first.port}", "-p", site.nodes[0].port) as run:
+            soon(lambda: "changes follow" in run.said())
+            syncs = [node.text("INFO", "stats").split("sync_full:")[1].split()[0] for node in cluster.nodes]
+            for verb in ("ADD", "DEL") * (10 if FULL else 1):
+                with Counters(cluster.nodes):
+                    change(first, verb)
+                    await_rules(site, [b"own:", b"job:"][:1 + (verb == "ADD")])
+                if verb == "ADD":  # Only the rule lets a cluster take these.
+                    assert not any(isinstance(reply, ReplyError) for reply in first.connection.pipeline(series))
+                held = held_by(first)
+                soon(lambda held=held: held_by(site.nodes[0]) == held)
+                first.call("DEL", "job:ts", "job:sums")
+            assert syncs == [node.text("INFO", "stats").split("sync_full:")[1].split()[0] for node in cluster.nodes], run.said()
 
 
 def tries_to_move(source, target):
