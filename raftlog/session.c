@@ -199,19 +199,11 @@ void sessions_save(const struct sessions *ss, struct buf *out)
     }
 }
 
-static bool pick(struct bytes *in, void *out, size_t n)
-{
-    if (in->len < n) return false;
-    memcpy(out, in->data, n);
-    *in = bytes_view(in->data + n, in->len - n);
-    return true;
-}
-
 static bool session_load(struct sessions *ss, struct bytes *in)
 {
     struct session head = {0};
-    bool good = pick(in, &head.node, 8) && pick(in, &head.incarnation, 8) &&
-                pick(in, &head.done_below, 8) && pick(in, &head.count, 4) &&
+    bool good = bytes_take_into(in, &head.node, 8) && bytes_take_into(in, &head.incarnation, 8) &&
+                bytes_take_into(in, &head.done_below, 8) && bytes_take_into(in, &head.count, 4) &&
                 head.count <= RAFT_SESSION_WINDOW;
     if (!good) return false;
     struct session *s = session_of(ss, head.node);
@@ -221,7 +213,7 @@ static bool session_load(struct sessions *ss, struct bytes *in)
     for (uint32_t j = 0; j < s->count; j++) {
         struct session_entry *e = &s->entry[j];
         *e = (struct session_entry){0};
-        if (!pick(in, &e->counter, 8) || !pick(in, &e->index, 8) || !pick(in, &e->code, 4))
+        if (!bytes_take_into(in, &e->counter, 8) || !bytes_take_into(in, &e->index, 8) || !bytes_take_into(in, &e->code, 4))
             return false;
         if (j > 0 && e->counter <= s->entry[j - 1].counter) return false;
     }
@@ -232,8 +224,8 @@ bool sessions_load(struct sessions *ss, struct bytes *in)
 {
     uint32_t version, count;
     sessions_clear(ss);
-    if (!pick(in, &version, 4) || version != SAVED_VERSION) return false;
-    if (!pick(in, &count, 4) || count > RAFT_SESSIONS_MAX) return false;
+    if (!bytes_take_into(in, &version, 4) || version != SAVED_VERSION) return false;
+    if (!bytes_take_into(in, &count, 4) || count > RAFT_SESSIONS_MAX) return false;
     for (uint32_t i = 0; i < count; i++)
         if (!session_load(ss, in)) return false;
     return true;

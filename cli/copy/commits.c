@@ -256,26 +256,18 @@ void gates_give_way(bool on)
 
 /* ---- The cutover */
 
-static bool take(struct bytes *in, size_t len, struct bytes *out)
-{
-    if (in->len < len) return false;
-    *out = bytes_view(in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
-}
-
 /* Reads an effect of a prepared record (docs/internals/formats/README.md). */
 static bool take_effect(struct bytes *in, struct buf *args, struct wal_record *out)
 {
     struct bytes head, arg;
-    if (!take(in, 3 + sizeof out->argc, &head)) return false;
+    if (!bytes_take(in, 3 + sizeof out->argc, &head)) return false;
     *out = (struct wal_record){.kind = head.data[0], .db = head.data[1]};
     memcpy(&out->argc, head.data + 3, sizeof out->argc);
     args->len = 0;
     for (uint32_t i = 0, len; i < out->argc; i++) {
-        if (!take(in, sizeof len, &arg)) return false;
+        if (!bytes_take(in, sizeof len, &arg)) return false;
         memcpy(&len, arg.data, sizeof len);
-        if (!take(in, len, &arg)) return false;
+        if (!bytes_take(in, len, &arg)) return false;
         buf_add(args, &arg, sizeof arg);
     }
     out->args = (const void *)args->data;

@@ -236,28 +236,20 @@ void snapshot_payload(const struct snapshot *s, struct buf *out)
 
 /* ---- WAL records */
 
-static bool take_bytes(struct bytes *rest, size_t len, void *out)
-{
-    if (rest->len < len) return false;
-    memcpy(out, rest->data, len);
-    *rest = bytes_view(rest->data + len, rest->len - len);
-    return true;
-}
-
 /* The encoding is defined in node/data/persistence/dump_record.h. */
 bool record_of_field(struct bytes field, struct buf *args, struct wal_record *out)
 {
     uint16_t slot = UINT16_MAX;
     args->len = 0;
-    if (!take_bytes(&field, 1, &out->engine) || !take_bytes(&field, 1, &out->db) ||
-        !take_bytes(&field, 4, &out->kind) || !take_bytes(&field, 4, &out->argc))
+    if (!bytes_take_into(&field, &out->engine, 1) || !bytes_take_into(&field, &out->db, 1) ||
+        !bytes_take_into(&field, &out->kind, 4) || !bytes_take_into(&field, &out->argc, 4))
         return false;
     for (uint32_t i = 0, len; i < out->argc; i++) {
-        if (!take_bytes(&field, sizeof len, &len) || field.len < len) return false;
+        if (!bytes_take_into(&field, &len, sizeof len) || field.len < len) return false;
         buf_add(args, &(struct bytes){field.data, len}, sizeof field);
         field = bytes_view(field.data + len, field.len - len);
     }
-    (void)take_bytes(&field, sizeof slot, &slot);
+    (void)bytes_take_into(&field, &slot, sizeof slot);
     out->slot = slot;
     out->args = (const void *)args->data;
     return field.len == 0 && (slot < SLOT_COUNT || slot == UINT16_MAX);

@@ -234,12 +234,6 @@ struct bytes cluster_host_for(struct cluster_client client, const struct topo_no
     return bytes_view(NULL, 0);
 }
 
-static void reply_pair(struct reply *r, const char *name, struct bytes value)
-{
-    reply_bulk_text(r, name);
-    reply_bulk(r, value);
-}
-
 static const char *health_of(const struct cluster_view *v, uint16_t node)
 {
     if (v->map->nodes[node].down) return "fail";

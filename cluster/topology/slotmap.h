@@ -80,5 +80,23 @@ static inline const struct slotmap_group *slotmap_owner(const struct slotmap *m,
     uint16_t group = m->group_of[slot];
     return group == SLOTMAP_NONE ? NULL : &m->groups[group];
 }
+/* Returns the lowest slot of a group that has slots. */
+static inline uint16_t slotmap_first_slot(const struct slotmap *m, const struct slotmap_group *g)
+{
+    return m->ranges[g->first_range].first;
+}
+/* Returns true if that node is a member of a group, but not its primary. Accepts SLOTMAP_NONE. */
+static inline bool slotmap_is_replica(const struct slotmap *m, uint16_t index)
+{
+    uint16_t group = index != SLOTMAP_NONE ? m->nodes[index].group : SLOTMAP_NONE;
+    return group != SLOTMAP_NONE && m->groups[group].primary != index;
+}
+/* Returns how CLUSTER SETSLOT has marked the slot to move key by key, or NULL if it has not. */
+static inline const struct topo_slot_marks *slotmap_marks(const struct slotmap *m, uint16_t slot)
+{
+    for (uint32_t i = 0; i < m->marks_count; i++)
+        if (m->marks[i].slot == slot) return &m->marks[i];
+    return NULL;
+}
 
 #endif

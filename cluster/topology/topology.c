@@ -20,20 +20,13 @@ struct topo_hex topo_id_hex(struct topo_id id)
     return hex;
 }
 
-static int hex_digit(uint8_t c)
-{
-    if (c >= '0' && c <= '9') return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
 bool topo_id_parse(struct bytes text, struct topo_id *out)
 {
     struct topo_id id;
     if (text.len != 2 * sizeof id.bytes) return false;
     for (uint32_t i = 0; i < TOPO_ID_BYTES; i++) {
-        int high = hex_digit(text.data[2 * i]);
-        int low = hex_digit(text.data[2 * i + 1]);
+        int high = byte_hex_value(text.data[2 * i]);
+        int low = byte_hex_value(text.data[2 * i + 1]);
         if (high < 0 || low < 0) return false;
         id.bytes[i] = (uint8_t)(high << 4 | low);
     }

@@ -4,21 +4,15 @@
 #include "engines/engines.h"
 #include "shard/base/num.h"
 
-bool array__refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 bool array__arg_index(struct exec *x, uint32_t i, uint64_t *out)
 {
     return (num_parse_u64(x->argv[i], out) && *out <= ARRAY_INDEX_MAX) ||
-           array__refuse(x, "ERR invalid array index");
+           exec_refuse(x, "ERR invalid array index");
 }
 
 bool array__arg_limit(struct exec *x, uint32_t i, int64_t *out)
 {
-    return exec_arg_i64(x, i, out) && (*out > 0 || array__refuse(x, "ERR LIMIT must be positive"));
+    return exec_arg_i64(x, i, out) && (*out > 0 || exec_refuse(x, "ERR LIMIT must be positive"));
 }
 
 bool array__read(struct exec *x, struct array **out)

@@ -6,7 +6,6 @@
 #include "shard/exec/engine_key.h"
 
 /* The following helpers return false after they have sent an error reply. */
-bool array__refuse(struct exec *x, const char *error);
 MUST_CHECK bool array__arg_index(struct exec *x, uint32_t i, uint64_t *out);
 MUST_CHECK bool array__arg_limit(struct exec *x, uint32_t i, int64_t *out);
 /* *out is NULL if the key is missing. */

@@ -60,9 +60,9 @@ static bool parse_condition(struct exec *x, uint32_t i, struct grep *g)
     static const char *const names[] = {"EXACT", "MATCH", "GLOB", "RE"};
     struct condition c = {.kind = EXACT, .text = x->argv[i + 1]};
     for (; !bytes_is(x->argv[i], names[c.kind]); c.kind++)
-        if (c.kind == RE) return array__refuse(x, ERR_SYNTAX);
+        if (c.kind == RE) return exec_refuse(x, ERR_SYNTAX);
     if (g->count == CONDITIONS_MAX)
-        return array__refuse(x, "ERR too many predicates, maximum is 250");
+        return exec_refuse(x, "ERR too many predicates, maximum is 250");
     g->conditions[g->count++] = c;
     return true;
 }
@@ -78,12 +78,12 @@ static bool parse_options(struct exec *x, struct grep *g)
         else if (bytes_is(word, "NOCASE"))
             g->nocase = true;
         else if (++i == x->argc)
-            return array__refuse(x, ERR_SYNTAX);
+            return exec_refuse(x, ERR_SYNTAX);
         else if (bytes_is(word, "LIMIT") ? !array__arg_limit(x, i, &g->limit)
                                          : !parse_condition(x, i - 1, g))
             return false;
     }
-    return g->count > 0 || array__refuse(x, ERR_SYNTAX);
+    return g->count > 0 || exec_refuse(x, ERR_SYNTAX);
 }
 
 /* ---- regular expressions */
@@ -101,9 +101,9 @@ static int count_step(pcre2_callout_block *at, void *arg)
 
 static bool compile(struct exec *x, struct grep *g, struct condition *c)
 {
-    if (c->text.len == 0) return array__refuse(x, "ERR regular expression is empty");
+    if (c->text.len == 0) return exec_refuse(x, "ERR regular expression is empty");
     if (c->text.len > PATTERN_BYTES_MAX)
-        return array__refuse(x, "ERR regular expression is too long, maximum is 2048 bytes");
+        return exec_refuse(x, "ERR regular expression is too long, maximum is 2048 bytes");
     pcre2_compile_context *compiling = pcre2_compile_context_create(NULL);
     if (g->matching == NULL) g->matching = pcre2_match_context_create(NULL);
     if (g->data == NULL) g->data = pcre2_match_data_create(1, NULL);
@@ -125,7 +125,7 @@ static bool compile(struct exec *x, struct grep *g, struct condition *c)
     }
     pcre2_pattern_info(c->code, PCRE2_INFO_BACKREFMAX, &references);
     return references == 0 ||
-           array__refuse(x, "ERR regular expression backreferences are not supported");
+           exec_refuse(x, "ERR regular expression backreferences are not supported");
 }
 
 static bool compile_all(struct exec *x, struct grep *g)
@@ -134,7 +134,7 @@ static bool compile_all(struct exec *x, struct grep *g)
         if (c->kind != RE) continue;
         if (!compile(x, g, c)) return false;
         g->unpolled += COMPILING_STEPS * (int64_t)c->text.len;
-        if (!spend(g, 0)) return array__refuse(x, ERR_STEPS);
+        if (!spend(g, 0)) return exec_refuse(x, ERR_STEPS);
     }
     return true;
 }

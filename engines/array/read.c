@@ -72,7 +72,7 @@ static bool parse_scan(struct exec *x, int64_t *limit)
         return false;
     }
     return bytes_is(x->argv[4], "LIMIT") ? array__arg_limit(x, 5, limit)
-                                         : array__refuse(x, ERR_SYNTAX);
+                                         : exec_refuse(x, ERR_SYNTAX);
 }
 
 void array__run_scan(struct exec *x)
@@ -240,9 +240,9 @@ static bool parse_operation(struct exec *x, enum operation *out)
 {
     static const char *const names[] = {"SUM", "MIN", "MAX", "AND", "OR", "XOR", "MATCH", "USED"};
     for (*out = SUM; !bytes_is(x->argv[4], names[*out]); ++*out)
-        if (*out == USED) return array__refuse(x, "ERR unknown operation");
+        if (*out == USED) return exec_refuse(x, "ERR unknown operation");
     if (*out == MATCH)
-        return x->argc == 6 || array__refuse(x, "ERR MATCH requires a value argument");
+        return x->argc == 6 || exec_refuse(x, "ERR MATCH requires a value argument");
     if (x->argc != 5) exec_reply_arity(x);
     return x->argc == 5;
 }

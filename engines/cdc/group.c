@@ -140,14 +140,6 @@ void cdc_group_encode(struct buf *out)
     }
 }
 
-static bool take(struct bytes *rest, void *out, size_t bytes)
-{
-    if (rest->len < bytes) return false;
-    memcpy(out, rest->data, bytes);
-    *rest = bytes_view(rest->data + bytes, rest->len - bytes);
-    return true;
-}
-
 /* Separates the marks from the real terms. Version 0.1.0 drops old terms from the front of the
  * list, so a MARK_QUIET_TO may lack its MARK_QUIET_FROM. */
 static void take_marks(uint32_t terms)
@@ -169,14 +161,14 @@ static bool decode(struct bytes rest)
     const size_t head = offsetof(struct group_slot, owned);
     uint32_t terms;
     cdc_group.terms_count = cdc_group.slots_count = 0;
-    if (!take(&rest, &terms, sizeof terms) || terms > CDC_TERMS_MAX ||
-        !take(&rest, cdc_group.terms, terms * sizeof *cdc_group.terms))
+    if (!bytes_take_into(&rest, &terms, sizeof terms) || terms > CDC_TERMS_MAX ||
+        !bytes_take_into(&rest, cdc_group.terms, terms * sizeof *cdc_group.terms))
         return false;
     take_marks(terms);
     while (rest.len > 0) {
         struct group_slot *s = cdc_group_add("");
         bool whole =
-            s != NULL && take(&rest, s, head) && take(&rest, s->owned, logged_bytes(s) - head);
+            s != NULL && bytes_take_into(&rest, s, head) && bytes_take_into(&rest, s->owned, logged_bytes(s) - head);
         if (s != NULL) s->name[64] = 0;
         if (!whole) return false;
     }

@@ -23,11 +23,6 @@ struct linked {
     struct buf *out;
 };
 
-static int by_bytes(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static bool document_of(struct gctx *c, uint32_t node, uint32_t key, struct bytes *out)
 {
     struct gvalue v = gv_null();
@@ -44,7 +39,7 @@ static bool add_starts(struct gctx *c, const struct linked *l, uint32_t key, con
     struct bytes name;
     for (uint32_t i = 0; i < count && !c->failed; i++)
         if (document_of(c, nodes[i], key, &name) &&
-            bsearch(&name, l->keys, l->key_count, sizeof name, by_bytes) != NULL)
+            bsearch(&name, l->keys, l->key_count, sizeof name, bytes_order) != NULL)
             any = gidset_add(c, seen, nodes[i]) != NULL;
     return any;
 }
@@ -169,7 +164,7 @@ static struct linked *linked_new(struct engine_state *e, struct bytes question)
     l->keys = arena_alloc(&l->arena, l->key_count * sizeof *l->keys + 1);
     for (uint32_t i = 0; i < l->key_count; i++)
         l->keys[i] = read_bytes(&r);
-    qsort(l->keys, l->key_count, sizeof *l->keys, by_bytes);
+    qsort(l->keys, l->key_count, sizeof *l->keys, bytes_order);
     struct gquery_options options = {.no_statement = true,
                                      .finish = walk_graphs,
                                      .arg = l,

@@ -52,12 +52,6 @@ void graph__run_copy(struct exec *x)
         reply_ok(x->reply);
 }
 
-static void reply_number(struct reply *r, const char *name, uint64_t n)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, (int64_t)n);
-}
-
 void graph__run_info(struct exec *x)
 {
     const struct graph_value *v = graph__require(x);
@@ -66,13 +60,13 @@ void graph__run_info(struct exec *x)
     reply_map(x->reply, 8);
     reply_bulk_text(x->reply, "name");
     reply_bulk(x->reply, exec_shown(x, x->argv[1]));
-    reply_number(x->reply, "node_count", s.nodes);
-    reply_number(x->reply, "edge_count", s.edges);
-    reply_number(x->reply, "label_count", s.labels);
-    reply_number(x->reply, "relationship_type_count", s.types);
-    reply_number(x->reply, "property_key_count", s.keys);
-    reply_number(x->reply, "index_count", s.indexes);
-    reply_number(x->reply, "memory_bytes", s.bytes + graph_derived_bytes(v->graph));
+    reply_pair_u64(x->reply, "node_count", s.nodes);
+    reply_pair_u64(x->reply, "edge_count", s.edges);
+    reply_pair_u64(x->reply, "label_count", s.labels);
+    reply_pair_u64(x->reply, "relationship_type_count", s.types);
+    reply_pair_u64(x->reply, "property_key_count", s.keys);
+    reply_pair_u64(x->reply, "index_count", s.indexes);
+    reply_pair_u64(x->reply, "memory_bytes", s.bytes + graph_derived_bytes(v->graph));
 }
 
 void graph__run_memory(struct exec *x)
@@ -87,10 +81,10 @@ void graph__run_memory(struct exec *x)
     struct graph_summary s = graph_summary(v->graph);
     size_t derived = graph_derived_bytes(v->graph);
     reply_map(x->reply, 4);
-    reply_number(x->reply, "total_graph_sz_mb", (s.bytes + derived) >> 20);
-    reply_number(x->reply, "indices_sz_mb", (s.index_bytes + derived) >> 20);
-    reply_number(x->reply, "total_bytes", s.bytes + derived);
-    reply_number(x->reply, "index_bytes", s.index_bytes + derived);
+    reply_pair_u64(x->reply, "total_graph_sz_mb", (s.bytes + derived) >> 20);
+    reply_pair_u64(x->reply, "indices_sz_mb", (s.index_bytes + derived) >> 20);
+    reply_pair_u64(x->reply, "total_bytes", s.bytes + derived);
+    reply_pair_u64(x->reply, "index_bytes", s.index_bytes + derived);
 }
 
 /* ---- GRAPH.LIST. Each shard scans its keys in slices, and returns names that are each preceded by
@@ -126,11 +120,6 @@ bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_
     return false;
 }
 
-static int by_name(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static void join_list(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct buf found;
@@ -144,7 +133,7 @@ static void join_list(struct call *c, void *arg, const struct bytes *parts, uint
         }
     struct bytes *names = (void *)found.data;
     size_t total = found.len / sizeof name, distinct = 0;
-    if (total > 0) qsort(names, total, sizeof name, by_name);
+    if (total > 0) qsort(names, total, sizeof name, bytes_order);
     for (size_t i = 0; i < total; i++) /* A scan may return a key twice. */
         if (i == 0 || !bytes_equal(names[i], names[distinct - 1])) names[distinct++] = names[i];
     reply_array(c->reply, (int64_t)distinct);

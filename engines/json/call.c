@@ -16,12 +16,6 @@
 
 /* ---- arguments */
 
-bool json__refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 bool json__refuse_path(const struct json_call *c, const char *ending)
 {
     struct bytes text = c->path_text;
@@ -90,7 +84,7 @@ bool json__read(struct json_call *c, struct bytes key)
 bool json__open(struct json_call *c, struct bytes key)
 {
     if (c->path.projection != NULL)
-        return json__refuse(c->x, "ERR this path computes a value, so it names no place to change");
+        return exec_refuse(c->x, "ERR this path computes a value, so it names no place to change");
     json__opening = &c->path;
     bool is_open = engine_key_open(c->x, key, &json_type, &c->key);
     json__opening = NULL;
@@ -154,7 +148,7 @@ static size_t copies_bytes(const struct json_call *c)
 
 bool json__check_copies(struct exec *x, size_t bytes)
 {
-    return bytes <= COPIES_BYTES_MAX || json__refuse(x, ERR_TOO_MANY_COPIES);
+    return bytes <= COPIES_BYTES_MAX || exec_refuse(x, ERR_TOO_MANY_COPIES);
 }
 
 static bool must_stop(const void *x)
@@ -183,19 +177,19 @@ bool json__follow(const struct json_call *c, json_found *found, void *ctx)
 
 bool json__select(struct json_call *c)
 {
-    if (!json__follow(c, note_match, c)) return json__refuse(c->x, JSON_PATH_TOO_COSTLY);
-    if (c->failed) return json__refuse(c->x, ERR_BUDGET);
+    if (!json__follow(c, note_match, c)) return exec_refuse(c->x, JSON_PATH_TOO_COSTLY);
+    if (c->failed) return exec_refuse(c->x, ERR_BUDGET);
     if (c->count <= 1 || !c->writes) return true;
     c->copies_bytes = copies_bytes(c);
     /* Charge the copies twice: they are held in the effect and again in the WAL's buffers. */
     return json__check_copies(c->x, c->copies_bytes) &&
-           (exec_take_memory(c->x, 2 * c->copies_bytes) || json__refuse(c->x, ERR_BUDGET));
+           (exec_take_memory(c->x, 2 * c->copies_bytes) || exec_refuse(c->x, ERR_BUDGET));
 }
 
 bool json__check_depth(const struct json_call *c, uint32_t depth)
 {
     return depth <= JSON_DEPTH_MAX ||
-           json__refuse(c->x, "ERR recursion limit exceeded: a document has at most 128 levels");
+           exec_refuse(c->x, "ERR recursion limit exceeded: a document has at most 128 levels");
 }
 
 static int by_place(const void *left, const void *right)

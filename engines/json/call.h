@@ -37,7 +37,6 @@ struct json_call {
     struct buf effect; /* json__commit() or json__give_up() frees it. */
 };
 
-bool json__refuse(struct exec *x, const char *error);
 /* Replies with "ERR Path '$.a' does not exist", followed by the ending. */
 bool json__refuse_path(const struct json_call *c, const char *ending);
 MUST_CHECK bool json__parse(struct exec *x, struct bytes text, struct json_parsed *out);

@@ -18,14 +18,6 @@ struct head {
     uint64_t number;
 };
 
-static bool take(struct bytes *in, uint64_t len, struct bytes *out)
-{
-    if (len > in->len) return false;
-    *out = bytes_view(in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
-}
-
 static uint64_t number_of(struct bytes b, bool little_endian)
 {
     uint64_t v = 0;
@@ -37,11 +29,11 @@ static uint64_t number_of(struct bytes b, bool little_endian)
 static bool take_head(struct bytes *in, struct head *h)
 {
     struct bytes b;
-    if (!take(in, 1, &b)) return false;
+    if (!bytes_take(in, 1, &b)) return false;
     *h = (struct head){(enum major)(b.data[0] >> 5), b.data[0] & 31, b.data[0] & 31};
     if (h->form < ONE_BYTE) return true;
     if (h->form > DOUBLE) return h->form == INDEFINITE && (h->major == ARRAY || h->major == MAP);
-    if (!take(in, UINT64_C(1) << (h->form - ONE_BYTE), &b)) return false;
+    if (!bytes_take(in, UINT64_C(1) << (h->form - ONE_BYTE), &b)) return false;
     h->number = number_of(b, false);
     return true;
 }
@@ -93,10 +85,10 @@ static bool add_typed(struct bytes *in, uint64_t tag, struct buf *out)
     struct bytes all, element;
     if (tag != TYPED_BFLOAT16 && (tag < TYPED_FIRST || tag > TYPED_LAST)) return false;
     size_t width = tag == TYPED_BFLOAT16 ? 2 : (size_t)(tag & 16 ? 2 : 1) << (tag & 3);
-    if (width > 8 || !take_head(in, &h) || h.major != BYTE_STRING || !take(in, h.number, &all))
+    if (width > 8 || !take_head(in, &h) || h.major != BYTE_STRING || !bytes_take(in, h.number, &all))
         return false;
     buf_add_byte(out, '[');
-    while (take(&all, width, &element)) {
+    while (bytes_take(&all, width, &element)) {
         if (!buf_try_room(out, JSON_NUMBER_TEXT_MAX) || !add_typed_element(out, tag, element))
             return false;
         if (all.len > 0) buf_add_byte(out, ',');
@@ -121,7 +113,7 @@ static bool add_container(struct bytes *in, const struct head *h, struct buf *ou
         if (!add_value(in, out, depth + 1)) return false;
     }
     buf_add_byte(out, h->major == MAP ? '}' : ']');
-    return !is_open || take(in, 1, &end);
+    return !is_open || bytes_take(in, 1, &end);
 }
 
 static bool add_value(struct bytes *in, struct buf *out, uint32_t depth)
@@ -138,7 +130,7 @@ static bool add_value(struct bytes *in, struct buf *out, uint32_t depth)
         buf_addf(out, "-%llu", (unsigned long long)h.number + 1);
         return h.number < UINT64_MAX;
     case TEXT:
-        return take(in, h.number, &text) && json_print_string(out, text);
+        return bytes_take(in, h.number, &text) && json_print_string(out, text);
     case ARRAY:
     case MAP:
         return add_container(in, &h, out, depth);

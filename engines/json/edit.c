@@ -101,24 +101,16 @@ static bool take_number(struct bytes *in, uint32_t *out)
     return true;
 }
 
-static bool take_bytes(struct bytes *in, size_t len, struct bytes *out)
-{
-    if (len > in->len) return false;
-    *out = bytes_view(in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
-}
-
 /* Validates an encoded path. Returns its number of steps, or more than JSON_DEPTH_MAX if it is
  * malformed. */
 static uint32_t check_place(struct bytes place)
 {
     uint32_t steps = 0;
-    for (struct bytes kind, content; take_bytes(&place, 1, &kind); steps++) {
+    for (struct bytes kind, content; bytes_take(&place, 1, &kind); steps++) {
         uint32_t len = sizeof(uint32_t);
         bool is_name = kind.data[0] == STEP_NAME;
         if (kind.data[0] > STEP_NAME || (is_name && !take_number(&place, &len)) ||
-            !take_bytes(&place, len, &content) || (is_name && !utf8_is_valid(content)))
+            !bytes_take(&place, len, &content) || (is_name && !utf8_is_valid(content)))
             return UINT32_MAX;
     }
     return steps;
@@ -128,10 +120,10 @@ bool json_take_checked_edit(struct bytes *effect, struct json_edit *out)
 {
     struct bytes verb;
     uint32_t len;
-    if (!take_bytes(effect, 1, &verb) || verb.data[0] < EDIT_SET || verb.data[0] > EDIT_TRIM)
+    if (!bytes_take(effect, 1, &verb) || verb.data[0] < EDIT_SET || verb.data[0] > EDIT_TRIM)
         return false;
     *out = (struct json_edit){.verb = (enum json_verb)verb.data[0]};
-    if (!take_number(effect, &len) || !take_bytes(effect, len, &out->place)) return false;
+    if (!take_number(effect, &len) || !bytes_take(effect, len, &out->place)) return false;
     uint32_t steps = check_place(out->place);
     if (steps > JSON_DEPTH_MAX || (out->verb >= EDIT_INSERT && !take_number(effect, &out->from)) ||
         (out->verb == EDIT_TRIM && !take_number(effect, &out->count)))

@@ -69,7 +69,7 @@ static const char *print_matches(const struct json_call *c, struct printing *p)
 static bool print_path(const struct json_call *c, struct printing *p)
 {
     const char *error = print_matches(c, p);
-    if (error != NULL) return json__refuse(c->x, error);
+    if (error != NULL) return exec_refuse(c->x, error);
     return p->is_list || p->count > 0 || json__refuse_path(c, "");
 }
 
@@ -92,7 +92,7 @@ static bool is_format_option(const struct exec *x, const struct get *g, uint32_t
 
 static bool read_get_options(struct exec *x, struct get *g)
 {
-    if (x->argc > GET_PATHS_MAX) return json__refuse(x, "ERR JSON.GET takes at most 4,096 words");
+    if (x->argc > GET_PATHS_MAX) return exec_refuse(x, "ERR JSON.GET takes at most 4,096 words");
     g->paths = arena_alloc(x->scratch, x->argc * sizeof *g->paths);
     for (uint32_t i = 2; i < x->argc; i++) {
         struct bytes word = x->argv[i], *option = NULL;
@@ -115,8 +115,8 @@ static bool read_get_options(struct exec *x, struct get *g)
     }
     enum json_format format = g->format.len > 0 ? json__format_of(g->format) : FORMAT_STRING;
     if (format == FORMAT_STRING) return true;
-    if (format < FORMAT_EXPAND1) return json__refuse(x, JSON_WRONG_FORMAT);
-    return x->reply->proto == 3 || json__refuse(x, JSON_NEEDS_RESP3);
+    if (format < FORMAT_EXPAND1) return exec_refuse(x, JSON_WRONG_FORMAT);
+    return x->reply->proto == 3 || exec_refuse(x, JSON_NEEDS_RESP3);
 }
 
 static bool reply_fits(const struct json_call *c);
@@ -168,7 +168,7 @@ static bool print_paths(struct json_call *c, const struct get *g, struct printin
         if (!json_print_break(&p->text, p->layout, 1) ||
             !json_print_string(&p->text, c->path_text) ||
             !may_grow(p, p->text.len + g->layout.space.len))
-            return json__refuse(x, why_failed(p));
+            return exec_refuse(x, why_failed(p));
         buf_add_byte(&p->text, ':');
         buf_add_bytes(&p->text, g->layout.space);
         if (!print_path(c, p)) return false;
@@ -364,9 +364,9 @@ static bool reply_fits(const struct json_call *c)
         bytes += json_memory(c->matches[i].value);
     size_t own = c->root != NULL ? json_memory(c->root) : 0;
     if (bytes > own && !exec_take_memory(c->x, 4 * (bytes - own)))
-        return json__refuse(c->x, ERR_BUDGET);
+        return exec_refuse(c->x, ERR_BUDGET);
     return (bytes <= JSON_BYTES_MAX && json_can_allocate(4 * bytes)) ||
-           json__refuse(c->x, ERR_TOO_LONG);
+           exec_refuse(c->x, ERR_TOO_LONG);
 }
 
 void json__run_resp(struct exec *x)

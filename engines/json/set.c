@@ -89,8 +89,8 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
     /* In commands imported from Redis, a missing key may be a document that JSON.DEL emptied: Moon
      * deleted it, but the source kept it. So create the parents. */
     makes_parents |= c->root == NULL && exec_is_foreign(c->x);
-    if (c->root == NULL && s != NULL && !makes_parents) return json__refuse(c->x, ERR_NOT_AT_ROOT);
-    if (!c->path.is_static) return json__refuse(c->x, "ERR wrong static path");
+    if (c->root == NULL && s != NULL && !makes_parents) return exec_refuse(c->x, ERR_NOT_AT_ROOT);
+    if (!c->path.is_static) return exec_refuse(c->x, "ERR wrong static path");
     for (json_ref v = c->root; v != NULL && fits; s = s->next, depth++) {
         fits = json_segment_step(s, v, &step);
         ends_with_index = s->kind == SEGMENT_INDEX;
@@ -102,7 +102,7 @@ static bool add_new_place(struct json_call *c, const struct json_parsed *parsed,
         only_names &= !ends_with_index;
     }
     if (ends_with_index) {
-        ok = json__refuse(c->x, "ERR array index out of range");
+        ok = exec_refuse(c->x, "ERR array index out of range");
     } else if (fits && (s == NULL || (makes_parents && only_names))) {
         ok = json__check_depth(c, depth);
         if (ok && s != NULL) add_nested(&nested, s, parsed->value);
@@ -133,7 +133,7 @@ static bool read_time(struct exec *x, uint32_t i, struct set_options *o)
         return number > 0 &&
                exec_arg_expire(x, i + 1, k % 2 == 0 ? 1000 : 1, k >= 2, &o->expire_ms);
     }
-    return json__refuse(x, ERR_SYNTAX);
+    return exec_refuse(x, ERR_SYNTAX);
 }
 
 static bool read_set_options(struct exec *x, struct set_options *o)
@@ -146,18 +146,18 @@ static bool read_set_options(struct exec *x, struct set_options *o)
         } else if (bytes_is(x->argv[i], "MKPATH")) {
             o->makes_parents = true;
         } else if (i + 1 == x->argc) {
-            return json__refuse(x, ERR_SYNTAX);
+            return exec_refuse(x, ERR_SYNTAX);
         } else if (bytes_is(x->argv[i], "FORMAT")) {
             if (bytes_is(x->argv[++i], "BSON"))
-                return json__refuse(x, "ERR FORMAT BSON is not supported: send JSON text");
+                return exec_refuse(x, "ERR FORMAT BSON is not supported: send JSON text");
             if (!bytes_is(x->argv[i], "JSON") && !bytes_is(x->argv[i], "STRING"))
-                return json__refuse(x, "ERR wrong format: FORMAT takes JSON or STRING");
+                return exec_refuse(x, "ERR wrong format: FORMAT takes JSON or STRING");
         } else if (bytes_is(x->argv[i++], "FPHA")) {
             o->precision = NULL;
             for (size_t k = 0; k < COUNT_OF(precisions); k++)
                 if (bytes_is(x->argv[i], precisions[k].name)) o->precision = &precisions[k];
             if (o->precision == NULL)
-                return json__refuse(x, "ERR FPHA takes FP16, BF16, FP32 or FP64");
+                return exec_refuse(x, "ERR FPHA takes FP16, BF16, FP32 or FP64");
         } else if (!read_time(x, i - 1, o)) {
             return false;
         }

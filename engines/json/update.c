@@ -23,7 +23,7 @@ static bool plan_insert(struct json_call *c, struct json_match *m, const struct 
 static bool refill(struct json_call *c, const struct update *u, const struct json_match **last_out)
 {
     if (u->plan != plan_insert || c->path.first != NULL || !exec_is_foreign(c->x))
-        return json__refuse(c->x, JSON_NO_KEY);
+        return exec_refuse(c->x, JSON_NO_KEY);
     struct json_match *m = arena_alloc(c->x->scratch, sizeof *m);
     *m = (struct json_match){.edit = {.verb = EDIT_SET, .place = BYTES_LIT(""), .value = u->value},
                              .answer = json__integer(c->x, json_count(u->value))};
@@ -97,7 +97,7 @@ void json__run_clear(struct exec *x)
                          object[] = {TAG_OBJECT, 1, 0};
     struct json_call c;
     if (!begin(&c, x, 3) || !json__open(&c, x->argv[1]) ||
-        !(c.root != NULL ? json__select(&c) : json__refuse(x, JSON_NO_KEY)))
+        !(c.root != NULL ? json__select(&c) : exec_refuse(x, JSON_NO_KEY)))
         return;
     for (uint32_t i = 0; i < c.count; i++) {
         struct json_match *m = &c.matches[i];
@@ -159,7 +159,7 @@ static bool plan_wide(struct json_call *c, struct json_match *m, __int128 a, __i
     bool overflows =
         adds ? __builtin_add_overflow(a, b, &whole) : __builtin_mul_overflow(a, b, &whole);
     if (overflows || whole < INT64_MIN || whole > UINT64_MAX)
-        return json__refuse(c->x, "ERR numeric overflow");
+        return exec_refuse(c->x, "ERR numeric overflow");
     if (whole <= INT64_MAX) return set_to(m, json__integer(c->x, (int64_t)whole));
     uint8_t *value = arena_alloc(c->x->scratch, JSON_HEAD_MAX);
     *value = TAG_UNSIGNED;
@@ -171,13 +171,13 @@ static bool plan_number(struct json_call *c, struct json_match *m, const struct 
 {
     int64_t a, b, whole;
     if (!json_is_number(m->value)) return true;
-    if (!json_is_number(u->value)) return json__refuse(c->x, "ERR bad input number");
+    if (!json_is_number(u->value)) return exec_refuse(c->x, "ERR bad input number");
     if (json_integer_of(m->value, &a) && json_integer_of(u->value, &b) &&
         (u->first != RAISE || b >= 0)) {
         bool overflows = u->first == ADD        ? __builtin_add_overflow(a, b, &whole)
                          : u->first == MULTIPLY ? __builtin_mul_overflow(a, b, &whole)
                                                 : power_overflows(a, b, &whole);
-        return overflows ? json__refuse(c->x, "ERR numeric overflow")
+        return overflows ? exec_refuse(c->x, "ERR numeric overflow")
                          : set_to(m, json__integer(c->x, whole));
     }
     __int128 wide_a, wide_b;
@@ -186,7 +186,7 @@ static bool plan_number(struct json_call *c, struct json_match *m, const struct 
         return plan_wide(c, m, wide_a, wide_b, u->first == ADD);
     double x = json_number(m->value), y = json_number(u->value);
     double result = u->first == ADD ? x + y : u->first == MULTIPLY ? x * y : pow(x, y);
-    if (!isfinite(result)) return json__refuse(c->x, "ERR result is not a number");
+    if (!isfinite(result)) return exec_refuse(c->x, "ERR result is not a number");
     uint8_t *value = arena_alloc(c->x->scratch, JSON_HEAD_MAX);
     (void)json_put_double(value, result);
     return set_to(m, value);
@@ -297,7 +297,7 @@ static bool plan_insert(struct json_call *c, struct json_match *m, const struct 
     if (json_kind(m->value) != KIND_ARRAY) return true;
     int64_t count = json_count(m->value);
     int64_t index = u->first == AT_THE_END ? count : u->first < 0 ? u->first + count : u->first;
-    if (index < 0 || index > count) return json__refuse(c->x, "ERR index out of bounds");
+    if (index < 0 || index > count) return exec_refuse(c->x, "ERR index out of bounds");
     m->edit.verb = index == count ? EDIT_APPEND : EDIT_INSERT;
     m->edit.from = (uint32_t)index;
     m->edit.value = u->value;
@@ -344,7 +344,7 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
      * document. */
     if ((m != c->matches && !exec_take_memory(c->x, 3 * json_memory(element))) ||
         !json_can_allocate(3 * json_memory(element)))
-        return json__refuse(c->x, ERR_BUDGET);
+        return exec_refuse(c->x, ERR_BUDGET);
     json_flatten(&flat, element);
     m->answer = json__keep(c->x, &flat);
     return true;

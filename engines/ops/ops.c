@@ -33,18 +33,10 @@ void payload_add_text(struct buf *out, struct bytes text)
     buf_add_bytes(out, text);
 }
 
-bool payload_take(struct bytes *in, void *out, size_t len)
-{
-    if (in->len < len) return false;
-    memcpy(out, in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
-}
-
 bool payload_take_text(struct bytes *in, struct bytes *out)
 {
     uint32_t len;
-    if (!payload_take(in, &len, sizeof len) || len > in->len) return false;
+    if (!bytes_take_into(in, &len, sizeof len) || len > in->len) return false;
     *out = bytes_view(in->data, len);
     *in = bytes_view(in->data + len, in->len - len);
     return true;
@@ -52,12 +44,12 @@ bool payload_take_text(struct bytes *in, struct bytes *out)
 
 bool payload_is(struct bytes in, void *out, size_t len)
 {
-    return in.len == len && payload_take(&in, out, len);
+    return in.len == len && bytes_take_into(&in, out, len);
 }
 
 bool op_take(struct bytes *in, uint8_t *kind_out, struct bytes *payload_out)
 {
-    return payload_take(in, kind_out, 1) && payload_take_text(in, payload_out);
+    return bytes_take_into(in, kind_out, 1) && payload_take_text(in, payload_out);
 }
 
 enum rc ops_apply(struct engine_value *v, struct ops_resume *resume, struct bytes effect,

@@ -23,7 +23,6 @@ void payload_add_text(struct buf *out, struct bytes text);
 /* ---- Reading. Each function advances `in`, or returns false if `in` is too short. */
 
 MUST_CHECK bool op_take(struct bytes *in, uint8_t *kind_out, struct bytes *payload_out);
-MUST_CHECK bool payload_take(struct bytes *in, void *out, size_t len);
 MUST_CHECK bool payload_take_text(struct bytes *in, struct bytes *out);
 /* Copies the payload to `out` if it is exactly `len` bytes long. Returns false otherwise. */
 MUST_CHECK bool payload_is(struct bytes in, void *out, size_t len);

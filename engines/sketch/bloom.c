@@ -150,11 +150,11 @@ static enum rc build(struct sketch *s, struct exec *x, uint8_t op, struct bytes 
     struct bloom_chain chain;
     struct bloom_layer layer;
     if (op == SKETCH_CREATE) return create(bloom_of(s), x, in);
-    if (!payload_take(&in, &chain, sizeof chain) || in.len != chain.layers * sizeof layer ||
+    if (!bytes_take_into(&in, &chain, sizeof chain) || in.len != chain.layers * sizeof layer ||
         !begin_chain(bloom_of(s), chain))
         return RC_CORRUPT;
     enum rc rc = RC_OK;
-    while (rc == RC_OK && payload_take(&in, &layer, sizeof layer))
+    while (rc == RC_OK && bytes_take_into(&in, &layer, sizeof layer))
         rc = add_layer(bloom_of(s), x, &layer);
     return rc;
 }

@@ -90,7 +90,7 @@ static void add_head(const struct sketch *s, struct buf *out)
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     uint64_t by;
-    if (op != SKETCH_ADD || !payload_take(&in, &by, sizeof by)) return RC_CORRUPT;
+    if (op != SKETCH_ADD || !bytes_take_into(&in, &by, sizeof by)) return RC_CORRUPT;
     (void)increase(counts_of(s), in, by);
     return RC_OK;
 }
@@ -99,7 +99,7 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
 {
     struct counts_head head;
     uint64_t by;
-    if (op == SKETCH_ADD && payload_take(&in, &by, sizeof by)) {
+    if (op == SKETCH_ADD && bytes_take_into(&in, &by, sizeof by)) {
         wording_add(w, in);
         wording_add_u64(w, by);
         return "CMS.INCRBY";
@@ -183,7 +183,7 @@ void cms_incrby(struct exec *x)
     for (uint32_t i = 0; i < count; i++)
         if (!exec_arg_range(x, 3 + 2 * i, INT64_MIN, INT64_MAX, "CMS: Cannot parse number",
                             &numbers[i]) ||
-            (numbers[i] < 0 && !sketch_refuse(x, "CMS: Number cannot be negative")))
+            (numbers[i] < 0 && !exec_refuse(x, "CMS: Number cannot be negative")))
             return;
     for (uint32_t i = 0; i < count; i++) {
         edit_note(&e, SKETCH_ADD, PAYLOAD(numbers[i]), x->argv[2 + 2 * i]);

@@ -14,12 +14,6 @@
 #define HASHED_PER_STEP 4u
 #define SMALL_BYTES (64u << 10)
 
-bool sketch_refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 const char *sketch_error(enum rc rc)
 {
     if (rc == RC_AGAIN) return ERR_STEPS;
@@ -41,7 +35,7 @@ void sketch_reply_field(struct exec *x, const char *name, uint64_t value)
 bool sketch_afford(struct exec *x, uint64_t items, uint64_t steps_each)
 {
     return steps_each <= ITEM_STEPS || exec_spend(x, items * (steps_each - ITEM_STEPS)) ||
-           sketch_refuse(x, ERR_STEPS);
+           exec_refuse(x, ERR_STEPS);
 }
 
 bool sketch_afford_hashes(struct exec *x, uint64_t rows)
@@ -51,7 +45,7 @@ bool sketch_afford_hashes(struct exec *x, uint64_t rows)
     for (uint32_t i = 2; i < x->argc; i++)
         bytes += x->argv[i].len > FREE_BYTES ? x->argv[i].len : 0;
     return exec_spend(x, (rows - FREE_ROWS) * bytes / HASHED_PER_STEP) ||
-           sketch_refuse(x, ERR_STEPS);
+           exec_refuse(x, ERR_STEPS);
 }
 
 /* ---- Reading. A sketch that has no header yet is still being loaded. */
@@ -117,7 +111,7 @@ bool edit_open(struct edit *e, struct exec *x, enum sketch_type type)
 
 bool edit_open_existing(struct edit *e, struct exec *x, enum sketch_type type, const char *missing)
 {
-    return edit_open(e, x, type) && (e->s != NULL || sketch_refuse(x, missing));
+    return edit_open(e, x, type) && (e->s != NULL || exec_refuse(x, missing));
 }
 
 void edit_note(struct edit *e, uint8_t op, struct bytes fixed, struct bytes item)
@@ -132,7 +126,7 @@ bool edit_build(struct edit *e, uint8_t op, struct bytes payload)
     enum rc rc = sketch_build(sketch_of(e->key.value), e->x, op, payload);
     if (rc != RC_OK) {
         engine_key_put_back(e->x, &e->key);
-        return sketch_refuse(e->x, sketch_error(rc));
+        return exec_refuse(e->x, sketch_error(rc));
     }
     e->s = sketch_of(e->key.value);
     edit_note(e, op, payload, NO_BYTES);
@@ -165,7 +159,7 @@ void edit_replace(struct edit *e, struct sketch *fresh, const char *event)
     struct engine_cursor cursor = {.frozen = false};
     size_t bytes = e->key.type->saved_bytes(&fresh->value);
     fresh->has_head = true;
-    bool ok = buf_try_room(&effect, bytes) || sketch_refuse(x, sketch_error(RC_NOMEM));
+    bool ok = buf_try_room(&effect, bytes) || exec_refuse(x, sketch_error(RC_NOMEM));
     while (ok && sketch_save(&fresh->value, &cursor, &effect))
         continue;
     if (ok && exec_reserve(x, x->argv[1].len + effect.len) && engine_key_create(x, &e->key)) {

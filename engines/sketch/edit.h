@@ -14,7 +14,6 @@ struct edit {
 
 /* The functions below have sent an error reply when they return false or NULL. */
 
-bool sketch_refuse(struct exec *x, const char *error);
 const char *sketch_error(enum rc rc); /* Returns the error for RC_NOMEM or RC_TOOBIG. */
 /* *out is NULL if there is no such key. */
 MUST_CHECK bool sketch_read(struct exec *x, struct bytes key, enum sketch_type type,

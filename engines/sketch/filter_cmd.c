@@ -46,7 +46,7 @@ static bool take_error_rate(struct exec *x, uint32_t i, struct bloom_shape *shap
     bool ok = i < x->argc && num_parse_double(x->argv[i], &rate) && rate > 0 && rate < 1;
     shape->error = rate;
     return ok ||
-           sketch_refuse(x, "ERR bad error rate: give a number between 0 and 1, such as 0.01");
+           exec_refuse(x, "ERR bad error rate: give a number between 0 and 1, such as 0.01");
 }
 
 static bool refuse_option(struct exec *x)
@@ -492,9 +492,9 @@ static void scan_dump(struct exec *x, enum sketch_type type)
 static bool load_piece(struct edit *e, uint64_t position, struct bytes chunk)
 {
     uint64_t offset = position - 1 - chunk.len;
-    if (e->s == NULL) return sketch_refuse(e->x, ERR_NOT_FOUND);
+    if (e->s == NULL) return exec_refuse(e->x, ERR_NOT_FOUND);
     if (position <= chunk.len || sketch_put_piece(e->s, offset, chunk) != RC_OK)
-        return sketch_refuse(e->x, "ERR the chunk does not fit the filter: send positions and "
+        return exec_refuse(e->x, "ERR the chunk does not fit the filter: send positions and "
                                    "chunks as SCANDUMP gave them");
     edit_note(e, SKETCH_PIECE, PAYLOAD(offset), chunk);
     return true;
@@ -506,7 +506,7 @@ static void load_chunk(struct exec *x, enum sketch_type type, const char *event)
     int64_t position;
     if (!take_number(x, 2, 1, INT64_MAX, "position", &position) || !edit_open(&e, x, type)) return;
     bool ok = position > 1  ? load_piece(&e, (uint64_t)position, x->argv[3])
-              : e.s != NULL ? sketch_refuse(x, ERR_EXISTS)
+              : e.s != NULL ? exec_refuse(x, ERR_EXISTS)
                             : edit_build(&e, SKETCH_HEAD, x->argv[3]);
     if (ok && edit_close(&e, event)) reply_ok(x->reply);
 }

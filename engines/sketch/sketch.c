@@ -138,7 +138,7 @@ static enum rc perform(struct engine_value *v, uint8_t op, struct bytes in)
     if (op == SKETCH_HEAD || op == SKETCH_CREATE) return sketch_build(s, NULL, op, in);
     if (!s->has_head) return RC_CORRUPT;
     if (op != SKETCH_PIECE) return s->kind->perform(s, op, in);
-    return payload_take(&in, &offset, sizeof offset) ? sketch_put_piece(s, offset, in) : RC_CORRUPT;
+    return bytes_take_into(&in, &offset, sizeof offset) ? sketch_put_piece(s, offset, in) : RC_CORRUPT;
 }
 
 static enum rc apply(struct engine_value *v, struct bytes effect)
@@ -153,7 +153,7 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
 bool wording_add_chunk(struct wording *w, uint8_t op, struct bytes in)
 {
     uint64_t offset = 0;
-    if (op != SKETCH_HEAD && (op != SKETCH_PIECE || !payload_take(&in, &offset, sizeof offset)))
+    if (op != SKETCH_HEAD && (op != SKETCH_PIECE || !bytes_take_into(&in, &offset, sizeof offset)))
         return false;
     wording_add_u64(w, op == SKETCH_HEAD ? 1 : 1 + offset + in.len);
     wording_add(w, in);
@@ -242,7 +242,7 @@ static bool as_json(struct bytes effect, struct buf *out)
     uint8_t op;
     while (effect.len > 0) {
         if (!op_take(&effect, &op, &in)) return false;
-        if (op == SKETCH_PIECE && payload_take(&in, &offset, sizeof offset))
+        if (op == SKETCH_PIECE && bytes_take_into(&in, &offset, sizeof offset))
             buf_addf(out, "{\"op\":\"fill\",\"offset\":%llu,\"bytes\":%zu},",
                      (unsigned long long)offset, in.len);
         else if (op == SKETCH_HEAD || op == SKETCH_CREATE)

@@ -287,7 +287,7 @@ static enum rc build(struct sketch *s, struct exec *x, uint8_t op, struct bytes 
         return payload_is(in, &head.compression, sizeof head.compression)
                    ? begin(t, head.compression)
                    : RC_CORRUPT;
-    enum rc rc = payload_take(&in, &head, sizeof head) ? begin(t, head.compression) : RC_CORRUPT;
+    enum rc rc = bytes_take_into(&in, &head, sizeof head) ? begin(t, head.compression) : RC_CORRUPT;
     if (rc != RC_OK) return rc;
     size_t count = in.len / sizeof *t->centroids;
     if (in.len % sizeof *t->centroids != 0 || count >= tdigest_capacity(t)) return RC_CORRUPT;

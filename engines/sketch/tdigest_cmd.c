@@ -19,7 +19,7 @@ static const struct tdigest *read_digest(struct exec *x, struct bytes key)
 static bool succeeded(struct exec *x, enum rc rc)
 {
     return rc == RC_OK ||
-           sketch_refuse(x, rc == RC_TOOBIG ? ERR_TD
+           exec_refuse(x, rc == RC_TOOBIG ? ERR_TD
                                 "overflow detected: a digest counts up to 2^53 values"
                                             : sketch_error(rc));
 }
@@ -29,7 +29,7 @@ static double *take_numbers(struct exec *x, const char *error)
 {
     double *numbers = arena_alloc(x->scratch, (x->argc - 2) * sizeof *numbers);
     for (uint32_t i = 2; i < x->argc; i++)
-        if (!num_parse_double(x->argv[i], &numbers[i - 2]) && !sketch_refuse(x, error)) return NULL;
+        if (!num_parse_double(x->argv[i], &numbers[i - 2]) && !exec_refuse(x, error)) return NULL;
     return numbers;
 }
 
@@ -37,7 +37,7 @@ static bool take_compression(struct exec *x, uint32_t i, uint64_t *out)
 {
     int64_t compression;
     if (!bytes_is(x->argv[i], "COMPRESSION") || i + 1 == x->argc)
-        return sketch_refuse(x, ERR_TD "wrong keyword");
+        return exec_refuse(x, ERR_TD "wrong keyword");
     if (!exec_arg_range(x, i + 1, 1, TDIGEST_COMPRESSION_MAX,
                         ERR_TD "compression parameter needs to be a positive integer, up to 100000",
                         &compression))
@@ -76,7 +76,7 @@ void td_add(struct exec *x)
     if (values == NULL) return;
     for (uint32_t i = 0; i < count; i++)
         if (!isfinite(values[i]) &&
-            !sketch_refuse(x, ERR_TD "val parameter needs to be a finite number"))
+            !exec_refuse(x, ERR_TD "val parameter needs to be a finite number"))
             return;
     if (!succeeded(x, tdigest_prepare((struct tdigest *)e.s, count))) return;
     for (uint32_t i = 0; i < count; i++) {
@@ -197,7 +197,7 @@ void td_quantile(struct exec *x)
     if (shares == NULL) return;
     for (uint32_t i = 0; i < x->argc - 2; i++)
         if ((shares[i] < 0 || shares[i] > 1) &&
-            !sketch_refuse(x, ERR_TD "quantile should be in [0,1]"))
+            !exec_refuse(x, ERR_TD "quantile should be in [0,1]"))
             return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 0; i < x->argc - 2; i++)
@@ -260,7 +260,7 @@ static void reply_values(struct exec *x, bool reversed)
     int64_t *ranks = arena_alloc(x->scratch, x->argc * sizeof *ranks);
     for (uint32_t i = 2; i < x->argc; i++)
         if (!exec_arg_range(x, i, INT64_MIN, INT64_MAX, ERR_TD "error parsing rank", &ranks[i]) ||
-            (ranks[i] < 0 && !sketch_refuse(x, ERR_TD "rank needs to be non negative")))
+            (ranks[i] < 0 && !exec_refuse(x, ERR_TD "rank needs to be non negative")))
             return;
     reply_array(x->reply, x->argc - 2);
     for (uint32_t i = 2; i < x->argc; i++)

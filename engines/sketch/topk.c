@@ -194,7 +194,7 @@ static enum rc make_heap(struct topk *t, struct exec *x)
 static enum rc take_leader(struct topk *t, struct topk_leader *l, struct bytes *in)
 {
     struct bytes name;
-    if (!payload_take(in, &l->count, sizeof l->count) || !payload_take_text(in, &name))
+    if (!bytes_take_into(in, &l->count, sizeof l->count) || !payload_take_text(in, &name))
         return RC_CORRUPT;
     enum rc rc = copy_name(t, l, name);
     l->print = murmur32(name, PRINT_SEED);
@@ -205,7 +205,7 @@ static enum rc build(struct sketch *s, struct exec *x, uint8_t op, struct bytes 
 {
     struct topk *t = topk_of(s);
     enum rc rc =
-        payload_take(&in, &t->shape, sizeof t->shape) ? check_shape(&t->shape) : RC_CORRUPT;
+        bytes_take_into(&in, &t->shape, sizeof t->shape) ? check_shape(&t->shape) : RC_CORRUPT;
     if (rc == RC_OK) rc = sketch_add_plane(s, x, plane_bytes(&t->shape));
     if (rc == RC_OK) rc = make_heap(t, x);
     for (uint32_t i = 0; rc == RC_OK && op == SKETCH_HEAD && i < t->shape.k; i++)
@@ -226,7 +226,7 @@ static void add_head(const struct sketch *s, struct buf *out)
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     struct topk_increment inc;
-    if (op != SKETCH_ADD || !payload_take(&in, &inc, sizeof inc) || inc.by > TOPK_INCREMENT_MAX)
+    if (op != SKETCH_ADD || !bytes_take_into(&in, &inc, sizeof inc) || inc.by > TOPK_INCREMENT_MAX)
         return RC_CORRUPT;
     return topk_increase(topk_of(s), in, inc, NULL, NULL);
 }
@@ -258,7 +258,7 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
 {
     struct topk_shape shape;
     struct topk_increment inc;
-    if (op == SKETCH_ADD && payload_take(&in, &inc, sizeof inc)) {
+    if (op == SKETCH_ADD && bytes_take_into(&in, &inc, sizeof inc)) {
         wording_add(w, in);
         wording_add_u64(w, inc.by);
         if (!w->to->exact) return "TOPK.INCRBY";
@@ -297,7 +297,7 @@ static bool load_leaders(struct rdb_in *in, struct topk *t)
     if (!rdb_module_take_text(in, RDB_PASSING, &text) || text.len != t->shape.k * sizeof stored ||
         !sketch_loaded(in, make_heap(t, NULL)))
         return false;
-    for (uint32_t i = 0; payload_take(&text, &stored, sizeof stored); i++)
+    for (uint32_t i = 0; bytes_take_into(&text, &stored, sizeof stored); i++)
         t->heap[i].count = stored.count;
     for (uint32_t i = 0; i < t->shape.k; i++) {
         if (!rdb_module_take_text(in, RDB_PASSING, &text) || text.len-- == 0 ||

@@ -21,7 +21,7 @@ static bool take_dimensions(struct exec *x, int64_t *width, int64_t *depth, doub
     return x->argc == 6 && exec_arg_range(x, 3, 1, UINT32_MAX, "TopK: invalid width", width) &&
            exec_arg_range(x, 4, 1, TOPK_DEPTH_MAX, "TopK: invalid depth", depth) &&
            ((num_parse_double(x->argv[5], decay) && *decay > 0 && *decay <= 1) ||
-            sketch_refuse(x, "TopK: invalid decay value. must be '<= 1' & '> 0'"));
+            exec_refuse(x, "TopK: invalid decay value. must be '<= 1' & '> 0'"));
 }
 
 void topk_reserve(struct exec *x)

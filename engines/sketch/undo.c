@@ -114,7 +114,7 @@ bool sketch_restore_words(struct engine_value *v, struct bytes words)
     struct tdigest *t = as_tdigest(v);
     struct old_word w;
     for (double value; t != NULL && words.len > 0;)
-        if (!payload_take(&words, &value, sizeof value) || !tdigest_take_back(t, value))
+        if (!bytes_take_into(&words, &value, sizeof value) || !tdigest_take_back(t, value))
             return false;
     for (; words.len >= sizeof w; words.len -= sizeof w) {
         memcpy(&w, words.data + words.len - sizeof w, sizeof w);

@@ -18,7 +18,7 @@ static bool say_settings(struct buf *out, bool is_new, struct bytes in)
 {
     struct series_settings s;
     struct bytes text;
-    if (!payload_take(&in, &s, sizeof s) || s.policy < KEEP_BLOCK || s.policy > KEEP_SUM)
+    if (!bytes_take_into(&in, &s, sizeof s) || s.policy < KEEP_BLOCK || s.policy > KEEP_SUM)
         return false;
     begin(out, is_new ? "create" : "alter");
     cdc_json_field(out, "retention", s.retention);
@@ -68,7 +68,7 @@ static bool say_data(struct buf *out, uint8_t op, struct bytes in)
 static bool say_rule(struct buf *out, struct bytes in)
 {
     struct rule_state r;
-    if (!payload_take(&in, &r, sizeof r) || r.aggregator < AGG_MIN ||
+    if (!bytes_take_into(&in, &r, sizeof r) || r.aggregator < AGG_MIN ||
         r.aggregator >= AGG_PERCENTILE)
         return false;
     begin(out, "rule");

@@ -57,7 +57,7 @@ static enum rc set_labels(struct series *s, struct bytes labels, uint32_t count)
 static enum rc configure(struct series *s, struct bytes in)
 {
     struct series_settings settings;
-    if (!payload_take(&in, &settings, sizeof settings) || !are_sound(&settings)) return RC_CORRUPT;
+    if (!bytes_take_into(&in, &settings, sizeof settings) || !are_sound(&settings)) return RC_CORRUPT;
     uint32_t count = labels_count(in);
     if (count > SERIES_LABELS_MAX) return RC_CORRUPT;
     if (remove_hidden(s) != RC_OK || set_labels(s, in, count) != RC_OK) return RC_NOMEM;
@@ -140,7 +140,7 @@ static enum rc keep_rule(struct series *s, struct rule_state state, struct bytes
 static enum rc put_rule(struct series *s, struct bytes in)
 {
     struct rule_state state;
-    bool is_sound = payload_take(&in, &state, sizeof state) && is_sound_rule(&state);
+    bool is_sound = bytes_take_into(&in, &state, sizeof state) && is_sound_rule(&state);
     return is_sound ? keep_rule(s, state, in) : RC_CORRUPT;
 }
 

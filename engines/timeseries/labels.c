@@ -111,11 +111,6 @@ bool labels_find(struct bytes labels, struct bytes name, struct bytes *value_out
 
 /* ---- filters */
 
-int bytes_order(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static void split_values(struct matcher *m, struct bytes list, struct arena *arena)
 {
     uint32_t commas = 0;

@@ -51,8 +51,6 @@ struct filter {
 const char *filter_parse(const struct bytes *words, uint32_t count, struct arena *arena,
                          struct filter *out);
 bool filter_matches(const struct filter *f, struct bytes labels);
-int bytes_order(const void *a,
-                const void *b); /* Compares structs that begin with a struct bytes, for qsort(). */
 
 /* Iterates over the candidates of a filter, while series may be created and deleted. A series whose
  * labels change during the scan may be returned twice. */

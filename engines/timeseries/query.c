@@ -43,7 +43,7 @@ static void gather_part(struct gathered *g, const struct query *q, struct bytes 
 {
     struct bytes payload;
     uint8_t op;
-    if (!payload_take(&part, &op, 1) || op != 0)
+    if (!bytes_take_into(&part, &op, 1) || op != 0)
         g->error = part.len > 0 ? part : BYTES_LIT(ERR_MALFORMED);
     while (g->error.len == 0 && part.len > 0) {
         if (op_take(&part, &op, &payload))

@@ -77,7 +77,7 @@ static void read_latest(struct job *j)
                                            sizeof *j->latest);
     while (op_take(&left, &op, &payload)) {
         struct latest *l = &j->latest[j->latest_count];
-        if (op != QUERY_LATEST || !payload_take(&payload, &l->sample, sizeof l->sample)) continue;
+        if (op != QUERY_LATEST || !bytes_take_into(&payload, &l->sample, sizeof l->sample)) continue;
         l->key = payload;
         j->latest_count++;
     }
@@ -201,7 +201,7 @@ static struct job *begin(struct engine_state *e, const struct engine_answer *a)
     j->unread = a->question;
     arena_init(&j->arena);
     j->error = query_of_question(&j->query, a->question, &j->arena);
-    if (j->error == NULL && !payload_take(&j->unread, &j->head, sizeof j->head))
+    if (j->error == NULL && !bytes_take_into(&j->unread, &j->head, sizeof j->head))
         j->error = ERR_SYNTAX;
     j->out = rows_new(j->query.scope);
     buf_add_byte(&j->out.cells, 0);

@@ -115,7 +115,7 @@ const char *query_of_question(struct query *q, struct bytes question, struct are
     struct bytes payload;
     uint32_t count = 0;
     uint8_t op;
-    if (!payload_take(&question, &head, sizeof head) || head.kind >= QUERY_KINDS)
+    if (!bytes_take_into(&question, &head, sizeof head) || head.kind >= QUERY_KINDS)
         return ERR_TSDB "another node asked a question that this version does not know";
     for (struct bytes left = question; op_take(&left, &op, &payload) && op == QUERY_WORD;)
         count++;

@@ -101,7 +101,7 @@ struct head {
 static bool advance(struct head *h, bool reverse)
 {
     struct sample s;
-    if (!payload_take(&h->rest, &s, sizeof s)) return false;
+    if (!bytes_take_into(&h->rest, &s, sizeof s)) return false;
     h->rank = reverse ? ~s.time : s.time;
     h->value = s.value;
     return true;

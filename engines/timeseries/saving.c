@@ -27,7 +27,7 @@ static void add_chunk(const struct chunk *c, struct buf *out)
 uint32_t chunk_take(struct bytes in, struct sample out[static CHUNK_SAMPLES_MAX])
 {
     struct chunk_head head;
-    if (!payload_take(&in, &head, sizeof head) || head.count > CHUNK_SAMPLES_MAX) return 0;
+    if (!bytes_take_into(&in, &head, sizeof head) || head.count > CHUNK_SAMPLES_MAX) return 0;
     struct decoder d = decoder_new(head.first, head.raw, in);
     return decoder_take(&d, out, head.count) ? head.count : 0;
 }
@@ -126,7 +126,7 @@ static bool word_settings(struct wording *w, bool is_new, struct bytes in)
 {
     struct series_settings s;
     struct bytes text;
-    if (!payload_take(&in, &s, sizeof s) || s.policy < KEEP_BLOCK || s.policy > KEEP_SUM ||
+    if (!bytes_take_into(&in, &s, sizeof s) || s.policy < KEEP_BLOCK || s.policy > KEEP_SUM ||
         labels_count(in) > SERIES_LABELS_MAX)
         return false;
     if (is_new) add_pair(w, "ENCODING", s.raw ? "UNCOMPRESSED" : "COMPRESSED");
@@ -154,7 +154,7 @@ static void add_other_key(struct wording *w, struct bytes name)
 static bool word_rule(struct wording *w, struct bytes in)
 {
     struct rule_state r;
-    if (!payload_take(&in, &r, sizeof r) || r.aggregator < AGG_MIN ||
+    if (!bytes_take_into(&in, &r, sizeof r) || r.aggregator < AGG_MIN ||
         r.aggregator >= AGG_PERCENTILE)
         return false;
     add_other_key(w, in);

@@ -12,12 +12,6 @@
 static const char *const quant_names[] = {
     [QUANT_F32] = "f32", [QUANT_INT8] = "int8", [QUANT_BIN] = "bin"};
 
-bool vset__refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 bool vset__read(struct exec *x, struct vset **out)
 {
     struct engine_value *v;
@@ -256,9 +250,9 @@ static bool parse_range(struct exec *x, int64_t *limit_out)
 {
     if (!check_argc(x, 5)) return false;
     if (!is_bound(x->argv[2], "-"))
-        return vset__refuse(x, "ERR invalid start range format: use [name, (name or -");
+        return exec_refuse(x, "ERR invalid start range format: use [name, (name or -");
     if (!is_bound(x->argv[3], "+"))
-        return vset__refuse(x, "ERR invalid end range format: use [name, (name or +");
+        return exec_refuse(x, "ERR invalid end range format: use [name, (name or +");
     return x->argc == 4 ||
            exec_arg_range(x, 4, INT64_MIN, INT64_MAX, "ERR invalid COUNT value", limit_out);
 }

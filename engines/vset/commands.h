@@ -11,7 +11,6 @@ struct vset_numbers { /* A vector as parsed from a request, in scratch memory. *
     uint32_t count;
 };
 
-bool vset__refuse(struct exec *x, const char *error);
 /* Reads the set of the command's key. *out is NULL if the key is missing. */
 MUST_CHECK bool vset__read(struct exec *x, struct vset **out);
 /* Applies the effect, frees it, and replies `answer`. */

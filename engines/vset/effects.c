@@ -130,18 +130,10 @@ static bool digest_part(const struct engine_value *v, struct value_part *p)
 
 /* ---- Applying effects. */
 
-static bool take(struct bytes *in, size_t len, struct bytes *out)
-{
-    if (in->len < len) return false;
-    *out = bytes_view(in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
-}
-
 static bool take_copy(struct bytes *in, void *out, size_t len)
 {
     struct bytes taken;
-    if (!take(in, len, &taken)) return false;
+    if (!bytes_take(in, len, &taken)) return false;
     memcpy(out, taken.data, len);
     return true;
 }
@@ -149,14 +141,14 @@ static bool take_copy(struct bytes *in, void *out, size_t len)
 static bool take_text(struct bytes *in, struct bytes *out)
 {
     uint32_t len;
-    return take_copy(in, &len, sizeof len) && take(in, len, out);
+    return take_copy(in, &len, sizeof len) && bytes_take(in, len, out);
 }
 
 static bool take_vector(struct bytes *in, const struct vset_shape *shape, struct embedding *out)
 {
     struct bytes data;
     if (!take_copy(in, &out->norm, sizeof out->norm) ||
-        !take_copy(in, &out->range, sizeof out->range) || !take(in, embedding_bytes(shape), &data))
+        !take_copy(in, &out->range, sizeof out->range) || !bytes_take(in, embedding_bytes(shape), &data))
         return false;
     out->data = data.data;
     return embedding_is_valid(shape, out);

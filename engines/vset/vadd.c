@@ -24,7 +24,7 @@ static bool refuse_dim(struct exec *x, uint32_t got, const struct vset_shape *sh
 
 bool vset__arg_vector(struct exec *x, uint32_t *at, struct vset_numbers *out)
 {
-    if (*at + 2 > x->argc) return vset__refuse(x, ERR_VECTOR);
+    if (*at + 2 > x->argc) return exec_refuse(x, ERR_VECTOR);
     struct bytes form = x->argv[*at], arg = x->argv[*at + 1];
     bool is_blob = bytes_is(form, "FP32");
     int64_t count = (int64_t)(arg.len / sizeof(float));
@@ -32,13 +32,13 @@ bool vset__arg_vector(struct exec *x, uint32_t *at, struct vset_numbers *out)
     bool valid =
         is_blob ? arg.len % sizeof(float) == 0
                 : bytes_is(form, "VALUES") && num_parse_i64(arg, &count) && count <= x->argc - *at;
-    if (!valid || count < 1) return vset__refuse(x, ERR_VECTOR);
+    if (!valid || count < 1) return exec_refuse(x, ERR_VECTOR);
     if (!check_dim(x, count)) return false;
     float *numbers = arena_alloc(x->scratch, (size_t)count * sizeof *numbers);
     if (is_blob) memcpy(numbers, arg.data, arg.len);
     for (int64_t i = 0; !is_blob && i < count; i++) {
         double number;
-        if (!num_parse_double(x->argv[(*at)++], &number)) return vset__refuse(x, ERR_VECTOR);
+        if (!num_parse_double(x->argv[(*at)++], &number)) return exec_refuse(x, ERR_VECTOR);
         numbers[i] = fabs(number) <= (double)FLT_MAX ? (float)number : INFINITY;
     }
     *out = (struct vset_numbers){.at = numbers, .count = (uint32_t)count};
@@ -57,7 +57,7 @@ bool vset__embed(struct exec *x, const struct vset_shape *shape, struct vset_num
         return false;
     }
     return embedding_make(shape, numbers.at, project, x->scratch, out) ||
-           vset__refuse(x, ERR_VECTOR ": its numbers and its length must be finite 32-bit floats");
+           exec_refuse(x, ERR_VECTOR ": its numbers and its length must be finite 32-bit floats");
 }
 
 struct vadd {
@@ -88,7 +88,7 @@ static bool parse_options(struct exec *x, uint32_t first, struct vadd *a)
             ok = exec_arg_range(x, ++i, VSET_M_MIN, VSET_M_MAX, "ERR invalid M", &m);
         /* CAS is ignored, since links are made in the background anyway. */
         else if (!bytes_is(word, "CAS"))
-            ok = vset__refuse(x, "ERR invalid option after element");
+            ok = exec_refuse(x, "ERR invalid option after element");
     }
     a->shape.m = (uint16_t)m;
     a->shape.ef = (uint32_t)ef;
@@ -119,9 +119,9 @@ static bool parse(struct exec *x, struct vadd *a)
 static bool check_shape(struct exec *x, const struct vadd *a, const struct vset_shape *has)
 {
     if (a->shape.quant != has->quant)
-        return vset__refuse(x, "ERR asked quantization mismatch with existing vector set");
+        return exec_refuse(x, "ERR asked quantization mismatch with existing vector set");
     if (a->shape.m != has->m)
-        return vset__refuse(x, "ERR asked M value mismatch with existing vector set");
+        return exec_refuse(x, "ERR asked M value mismatch with existing vector set");
     if (a->shape.dim != has->dim || (a->shape.input_dim == 0) != (has->input_dim == 0))
         return refuse_dim(x, a->numbers.count, has);
     return true;

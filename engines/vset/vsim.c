@@ -71,7 +71,7 @@ static bool parse_target(struct exec *x, const struct vset *s, uint32_t *at, str
     struct vset_numbers numbers;
     if (bytes_is(x->argv[*at], "ELE")) {
         const struct vset_element *e = vset_find(s, x->argv[*at + 1]);
-        if (e == NULL) return vset__refuse(x, "ERR element not found in set");
+        if (e == NULL) return exec_refuse(x, "ERR element not found in set");
         *out = e->vector;
         *at += 2;
         return true;
@@ -124,10 +124,10 @@ static bool parse_options(struct exec *x, uint32_t first, struct vsim *v)
             ok = parse_filter(x, x->argv[++i], v);
         else if (more && bytes_is(word, "EPSILON"))
             ok = (num_parse_double(x->argv[++i], &v->epsilon) && v->epsilon > 0) ||
-                 vset__refuse(x, "ERR invalid EPSILON");
+                 exec_refuse(x, "ERR invalid EPSILON");
         /* NOTHREAD is accepted and ignored, because it cannot change the reply. */
         else if (!bytes_is(word, "NOTHREAD"))
-            ok = vset__refuse(x, "ERR syntax error in VSIM command");
+            ok = exec_refuse(x, "ERR syntax error in VSIM command");
     }
     return ok;
 }

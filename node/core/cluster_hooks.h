@@ -78,8 +78,6 @@ extern const struct one_address_hooks {
     /* Does the same with a question that is given as its arguments. */
     void (*merge_with_nodes)(struct call *c, size_t start, enum proxy_merge how,
                              const struct bytes *argv, uint32_t argc);
-    /* Appends a command in RESP. */
-    void (*write_command)(struct buf *out, const struct bytes *argv, uint32_t argc);
     /* Call it after a client has subscribed, or has begun to track prefixes. The reply that begins at
      * `start` then waits until the other nodes have been notified. */
     void (*announce)(struct call *c, size_t start);

@@ -27,3 +27,8 @@ int bytes_compare(struct bytes a, struct bytes b)
     if (order != 0) return order;
     return a.len == b.len ? 0 : a.len < b.len ? -1 : 1;
 }
+
+int bytes_order(const void *a, const void *b)
+{
+    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
+}

@@ -21,6 +21,10 @@ static inline uint64_t clock_mono_ns(const struct clock *c)
 {
     return c->mono_ns(c->ctx);
 }
+static inline uint64_t clock_now_ms(void) /* The real clock's monotonic time. */
+{
+    return clock_mono_ns(&clock_real) / 1000000;
+}
 /* Raw cycle counter scaled to ns, for statistics only (a few ns to read; calibrated at start). */
 uint64_t clock_ticks(void);
 uint64_t clock_ticks_to_ns(uint64_t ticks);

@@ -41,7 +41,7 @@ struct scope scope_copy(struct bytes name)
 
 bool scope_holds(struct bytes scope, struct bytes name)
 {
-    return name.len >= scope.len && bytes_equal(scope, bytes_view(name.data, scope.len));
+    return bytes_has_prefix(name, scope);
 }
 
 struct bytes scope_add(struct bytes scope, struct bytes name, struct arena *arena)

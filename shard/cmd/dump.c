@@ -44,12 +44,6 @@ struct restore {
     int64_t expire_ms;         /* It is -1 if the key does not expire. */
 };
 
-static bool refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 static bool parse_options(struct exec *x, struct restore *o)
 {
     for (uint32_t i = 4; i < x->argc; i++) {
@@ -60,13 +54,13 @@ static bool parse_options(struct exec *x, struct restore *o)
             o->absolute = true;
         } else if (bytes_is(x->argv[i], "IDLETIME") && more && o->frequency == -1) {
             if (!exec_arg_i64(x, ++i, &o->idle_s)) return false;
-            if (o->idle_s < 0) return refuse(x, "ERR Invalid IDLETIME value, must be >= 0");
+            if (o->idle_s < 0) return exec_refuse(x, "ERR Invalid IDLETIME value, must be >= 0");
         } else if (bytes_is(x->argv[i], "FREQ") && more && o->idle_s == -1) {
             if (!exec_arg_i64(x, ++i, &o->frequency)) return false;
             if (o->frequency < 0 || o->frequency > UINT8_MAX)
-                return refuse(x, "ERR Invalid FREQ value, must be >= 0 and <= 255");
+                return exec_refuse(x, "ERR Invalid FREQ value, must be >= 0 and <= 255");
         } else {
-            return refuse(x, ERR_SYNTAX);
+            return exec_refuse(x, ERR_SYNTAX);
         }
     }
     return true;
@@ -76,11 +70,11 @@ static bool parse_ttl(struct exec *x, struct restore *o)
 {
     int64_t ttl_ms;
     if (!exec_arg_i64(x, 2, &ttl_ms)) return false;
-    if (ttl_ms < 0) return refuse(x, "ERR Invalid TTL value, must be >= 0");
+    if (ttl_ms < 0) return exec_refuse(x, "ERR Invalid TTL value, must be >= 0");
     o->expire_ms = ttl_ms == 0 ? -1 : ttl_ms;
     if (ttl_ms == 0 || o->absolute || !__builtin_add_overflow(ttl_ms, x->now_ms, &o->expire_ms))
         return true;
-    return refuse(x, "ERR invalid expire time in 'restore' command");
+    return exec_refuse(x, "ERR invalid expire time in 'restore' command");
 }
 
 /* Returns true if a restored engine value is far larger than its payload and must be refused.

@@ -34,22 +34,16 @@ struct form {
 
 /* ---- arguments */
 
-static bool refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 static bool parse_length(struct exec *x, uint32_t i, const char *not_one, double *out)
 {
-    return num_parse_double(x->argv[i], out) && !isnan(*out) ? true : refuse(x, not_one);
+    return num_parse_double(x->argv[i], out) && !isnan(*out) ? true : exec_refuse(x, not_one);
 }
 
 static bool parse_radius(struct exec *x, uint32_t i, struct search *s)
 {
     s->area.shape = GEO_CIRCLE;
     if (!parse_length(x, i, "ERR need numeric radius", &s->area.radius_m)) return false;
-    if (s->area.radius_m < 0) return refuse(x, "ERR radius cannot be negative");
+    if (s->area.radius_m < 0) return exec_refuse(x, "ERR radius cannot be negative");
     if (!geo_arg_unit(x, i + 1, &s->unit_m)) return false;
     s->area.radius_m *= s->unit_m;
     return true;
@@ -62,7 +56,7 @@ static bool parse_box(struct exec *x, uint32_t i, struct search *s)
         !parse_length(x, i + 1, "ERR need numeric height", &s->area.height_m))
         return false;
     if (s->area.width_m < 0 || s->area.height_m < 0)
-        return refuse(x, "ERR height or width cannot be negative");
+        return exec_refuse(x, "ERR height or width cannot be negative");
     if (!geo_arg_unit(x, i + 2, &s->unit_m)) return false;
     s->area.width_m *= s->unit_m;
     s->area.height_m *= s->unit_m;
@@ -74,9 +68,9 @@ static bool parse_box(struct exec *x, uint32_t i, struct search *s)
 static bool parse_polygon(struct exec *x, uint32_t i, struct search *s, uint32_t *i_out)
 {
     int64_t count;
-    if (!num_parse_i64(x->argv[i], &count)) return refuse(x, "ERR invalid number of vertices");
-    if (count < 3) return refuse(x, "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
-    if (count > (int64_t)(x->argc - i - 1) / 2) return refuse(x, ERR_SYNTAX);
+    if (!num_parse_i64(x->argv[i], &count)) return exec_refuse(x, "ERR invalid number of vertices");
+    if (count < 3) return exec_refuse(x, "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
+    if (count > (int64_t)(x->argc - i - 1) / 2) return exec_refuse(x, ERR_SYNTAX);
     struct geo_point *corners = arena_alloc(x->scratch, (size_t)count * sizeof *corners);
     for (uint32_t k = 0; k < count; k++)
         if (!geo_arg_point(x, i + 1 + 2 * k, &corners[k])) return false;
@@ -94,7 +88,7 @@ static bool parse_member(struct exec *x, uint32_t i, struct search *s)
     double score;
     if (s->places == NULL) return true;
     if (!zset_score(s->places, x->argv[i], &score))
-        return refuse(x, "ERR could not decode requested zset member");
+        return exec_refuse(x, "ERR could not decode requested zset member");
     s->area.center = geo_place(score);
     return true;
 }
@@ -130,7 +124,7 @@ static bool parse_count(struct exec *x, uint32_t i, struct search *s)
 {
     int64_t count;
     if (!exec_arg_i64(x, i, &count)) return false;
-    if (count <= 0) return refuse(x, "ERR COUNT must be > 0");
+    if (count <= 0) return exec_refuse(x, "ERR COUNT must be > 0");
     s->limit = (uint64_t)count;
     return true;
 }
@@ -175,7 +169,7 @@ static bool parse_options(struct exec *x, const struct form *form, struct search
         } else {
             int took = form->takes_area ? parse_area(x, i, s) : 0;
             if (took < 0) return false;
-            if (took == 0) return refuse(x, ERR_SYNTAX);
+            if (took == 0) return exec_refuse(x, ERR_SYNTAX);
             i += (uint32_t)took - 1;
         }
     }
@@ -413,10 +407,10 @@ static bool check(struct exec *x, const struct search *s)
     bool polygon = s->shape_by != NULL && s->area.shape == GEO_POLYGON;
     /* A polygon's center is computed from its corners, so FROMMEMBER and FROMLONLAT are not allowed
      * with it. */
-    if (polygon && s->center_by != NULL) return refuse(x, ERR_SYNTAX);
+    if (polygon && s->center_by != NULL) return exec_refuse(x, ERR_SYNTAX);
     if (!polygon && s->center_by == NULL) return refuse_parts(x, "FROMMEMBER or FROMLONLAT");
     if (s->shape_by == NULL) return refuse_parts(x, "BYRADIUS and BYBOX");
-    return !s->any || s->limit > 0 || refuse(x, "ERR the ANY argument requires COUNT argument");
+    return !s->any || s->limit > 0 || exec_refuse(x, "ERR the ANY argument requires COUNT argument");
 }
 
 static void run_on(struct exec *x, const struct form *form, struct search *s, const char *event)

@@ -45,12 +45,6 @@ struct form {
     const char *bad_count, *too_few, *both;
 };
 
-static bool refuse(struct exec *x, const char *error)
-{
-    reply_error(x->reply, error);
-    return false;
-}
-
 /* ---- arguments */
 
 static const struct {
@@ -72,7 +66,7 @@ static uint32_t flag_of(struct bytes word, uint32_t among)
 static bool parse_time(struct exec *x, uint32_t i, int64_t unit_ms, bool absolute, int64_t *out)
 {
     if (!exec_arg_i64(x, i, out)) return false;
-    if (*out < 0) return refuse(x, "ERR invalid expire time, must be >= 0");
+    if (*out < 0) return exec_refuse(x, "ERR invalid expire time, must be >= 0");
     if (!__builtin_mul_overflow(*out, unit_ms, out) &&
         !__builtin_add_overflow(*out, absolute ? 0 : x->now_ms, out) && *out <= TIME_MS_MAX)
         return true;
@@ -85,7 +79,7 @@ static bool parse_flag(struct exec *x, const struct form *form, uint32_t *i, uin
 {
     uint32_t kind = flag & ANY_IF ? ANY_IF : flag & ANY_TO ? ANY_TO : ANY_ALL;
     if ((f->flags & kind) && !(kind == ANY_IF && f->flags == flag))
-        return refuse(x, kind == ANY_IF    ? "ERR Multiple condition flags specified"
+        return exec_refuse(x, kind == ANY_IF    ? "ERR Multiple condition flags specified"
                          : kind == ANY_ALL ? "ERR Only one of FXX or FNX arguments can be specified"
                                            : form->both);
     f->flags |= flag;
@@ -102,12 +96,12 @@ static bool parse_flag(struct exec *x, const struct form *form, uint32_t *i, uin
 static bool parse_fields(struct exec *x, const struct form *form, uint32_t i, struct fields *f)
 {
     int64_t count;
-    if (f->count > 0) return refuse(x, "ERR FIELDS keyword specified multiple times");
+    if (f->count > 0) return exec_refuse(x, "ERR FIELDS keyword specified multiple times");
     if (i + 1 >= x->argc)
-        return refuse(x, "ERR FIELDS requires at least numfields and one field argument");
+        return exec_refuse(x, "ERR FIELDS requires at least numfields and one field argument");
     if (!num_parse_i64(x->argv[i], &count) || count < 1 || count > INT32_MAX)
-        return refuse(x, form->bad_count);
-    if (count * form->step > (int64_t)x->argc - i - 1) return refuse(x, form->too_few);
+        return exec_refuse(x, form->bad_count);
+    if (count * form->step > (int64_t)x->argc - i - 1) return exec_refuse(x, form->too_few);
     f->first = i + 1;
     f->count = (uint32_t)count;
     f->step = form->step;
@@ -131,7 +125,7 @@ static bool parse(struct exec *x, const struct form *form, struct fields *f)
             return false;
         }
     }
-    return f->count > 0 || refuse(x, "ERR missing FIELDS argument");
+    return f->count > 0 || exec_refuse(x, "ERR missing FIELDS argument");
 }
 
 /* Parses "FIELDS n field …" at argv[2], and allows nothing after it. */
@@ -139,10 +133,10 @@ static bool parse_plain(struct exec *x, struct fields *f)
 {
     int64_t count;
     if (!bytes_is(x->argv[2], "FIELDS"))
-        return refuse(x, "ERR Mandatory argument FIELDS is missing or not at the right position");
+        return exec_refuse(x, "ERR Mandatory argument FIELDS is missing or not at the right position");
     if (!num_parse_i64(x->argv[3], &count) || count < 1)
-        return refuse(x, "ERR Number of fields must be a positive integer");
-    if (count != (int64_t)x->argc - 4) return refuse(x, MUST_MATCH);
+        return exec_refuse(x, "ERR Number of fields must be a positive integer");
+    if (count != (int64_t)x->argc - 4) return exec_refuse(x, MUST_MATCH);
     *f = (struct fields){.first = 4, .count = (uint32_t)count, .step = 1, .time_ms = -1};
     return true;
 }

@@ -4,12 +4,6 @@
 
 /* ---- Helpers for the replies. */
 
-static void put_count(struct reply *r, const char *name, uint64_t n)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, (int64_t)n);
-}
-
 static void put_id(struct reply *r, const char *name, struct stream_id id)
 {
     reply_bulk_text(r, name);
@@ -51,27 +45,27 @@ static void put_tracked(struct reply *r, const struct stream_idmp *m, int64_t no
             iids--;
         producers += i != NULL;
     }
-    put_count(r, "pids-tracked", producers);
-    put_count(r, "iids-tracked", iids);
+    reply_pair_u64(r, "pids-tracked", producers);
+    reply_pair_u64(r, "iids-tracked", iids);
 }
 
 static void put_head(struct reply *r, const struct stream *s, int64_t now_ms)
 {
     static const struct stream_idmp preset = {.duration_s = STREAM_IDMP_DURATION_S,
                                               .max_size = STREAM_IDMP_SIZE};
-    put_count(r, "length", s->count);
-    put_count(r, "radix-tree-keys", s->blocks.count);
-    put_count(r, "radix-tree-nodes", idtree_nodes(&s->blocks));
+    reply_pair_u64(r, "length", s->count);
+    reply_pair_u64(r, "radix-tree-keys", s->blocks.count);
+    reply_pair_u64(r, "radix-tree-nodes", idtree_nodes(&s->blocks));
     put_id(r, "last-generated-id", s->last);
     put_id(r, "max-deleted-entry-id", s->max_deleted);
-    put_count(r, "entries-added", s->added);
+    reply_pair_u64(r, "entries-added", s->added);
     put_id(r, "recorded-first-entry-id", s->first);
     const struct stream_idmp *m = s->idmp != NULL ? s->idmp : &preset;
-    put_count(r, "idmp-duration", m->duration_s);
-    put_count(r, "idmp-maxsize", m->max_size);
+    reply_pair_u64(r, "idmp-duration", m->duration_s);
+    reply_pair_u64(r, "idmp-maxsize", m->max_size);
     put_tracked(r, m, now_ms);
-    put_count(r, "iids-added", m->added);
-    put_count(r, "iids-duplicates", m->duplicates);
+    reply_pair_u64(r, "iids-added", m->added);
+    reply_pair_u64(r, "iids-duplicates", m->duplicates);
 }
 
 static void put_end(struct reply *r, const char *name, const struct stream *s, bool last)
@@ -89,7 +83,7 @@ static void reply_stream(struct reply *r, const struct stream *s, int64_t now_ms
 {
     reply_map(r, HEAD_FACTS + 3);
     put_head(r, s, now_ms);
-    put_count(r, "groups", s->groups.count);
+    reply_pair_u64(r, "groups", s->groups.count);
     put_end(r, "first-entry", s, false);
     put_end(r, "last-entry", s, true);
 }
@@ -128,7 +122,7 @@ static void reply_full_consumer(struct reply *r, const struct stream_consumer *k
     reply_i64(r, k->seen_ms);
     reply_bulk_text(r, "active-time");
     reply_i64(r, k->active_ms);
-    put_count(r, "pel-count", k->pending.count);
+    reply_pair_u64(r, "pel-count", k->pending.count);
     put_pending(r, "pending", &k->pending, max, false);
 }
 
@@ -140,8 +134,8 @@ static void reply_full_group(struct reply *r, const struct stream *s, const stru
     reply_bulk_text(r, "name");
     reply_bulk(r, stream_group_name(g));
     put_progress(r, s, g);
-    put_count(r, "pel-count", g->pending.count);
-    put_count(r, "nacked-count", nobody != NULL ? nobody->pending.count : 0);
+    reply_pair_u64(r, "pel-count", g->pending.count);
+    reply_pair_u64(r, "nacked-count", nobody != NULL ? nobody->pending.count : 0);
     put_pending(r, "pending", &g->pending, max, true);
     reply_bulk_text(r, "consumers");
     reply_array(r, (int64_t)(g->consumers.count - (nobody != NULL)));
@@ -216,8 +210,8 @@ static void run_groups(struct exec *x)
         reply_map(r, 6);
         reply_bulk_text(r, "name");
         reply_bulk(r, stream_group_name(g));
-        put_count(r, "consumers", g->consumers.count - (stream_nobody(g) != NULL));
-        put_count(r, "pending", g->pending.count);
+        reply_pair_u64(r, "consumers", g->consumers.count - (stream_nobody(g) != NULL));
+        reply_pair_u64(r, "pending", g->pending.count);
         put_progress(r, s, g);
     }
 }
@@ -246,8 +240,8 @@ static void run_consumers(struct exec *x)
         reply_map(r, 4);
         reply_bulk_text(r, "name");
         reply_bulk(r, stream_consumer_name(k));
-        put_count(r, "pending", k->pending.count);
-        put_count(r, "idle", (uint64_t)since(x, k->seen_ms));
+        reply_pair_u64(r, "pending", k->pending.count);
+        reply_pair_u64(r, "idle", (uint64_t)since(x, k->seen_ms));
         reply_bulk_text(r, "inactive");
         reply_i64(r, k->active_ms < 0 ? -1 : since(x, k->active_ms));
     }

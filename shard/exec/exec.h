@@ -296,6 +296,12 @@ struct bytes exec_kept(const struct exec *x);
  * change. If it returns false, another thread has answered the client: change nothing. Any reply
  * is then discarded. */
 MUST_CHECK bool exec_take_reply(struct exec *x);
+/* Replies the error, and returns false. */
+static inline bool exec_refuse(struct exec *x, const char *error)
+{
+    reply_error(x->reply, error);
+    return false;
+}
 /* Validates argument i as a timeout in seconds. Returns false after replying an error. */
 MUST_CHECK bool exec_arg_timeout(struct exec *x, uint32_t i);
 /* Validates `text` as a timeout in milliseconds. Returns NULL, or the error text. */

@@ -114,18 +114,13 @@ bool exec_must_stop(const struct exec *x)
     return true;
 }
 
-static int by_name(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 bool exec_afford_repeats(struct exec *x, const struct bytes *names, uint32_t count, exec_cost *cost,
                          const void *ctx)
 {
     if (count <= FREE_REPEATS || planted(REPEATS_FREE)) return true;
     size_t bytes = count * sizeof *names;
     struct bytes *sorted = memcpy(arena_alloc(x->scratch, bytes), names, bytes);
-    qsort(sorted, count, sizeof *sorted, by_name);
+    qsort(sorted, count, sizeof *sorted, bytes_order);
     for (uint32_t i = 0, end = 0; i < count; i = end) {
         while (end < count && bytes_equal(sorted[i], sorted[end]))
             end++;

@@ -7,6 +7,7 @@
 
 #include "shard/base/clock.h"
 #include "shard/base/num.h"
+#include "shard/resp/reply.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"
 
@@ -146,27 +147,9 @@ bool link_connect(struct link *l, const char *host, uint16_t port)
 
 /* ---- Commands and replies */
 
-static void add_head(struct buf *out, char kind, size_t count)
-{
-    char *text = (char *)buf_room(out, NUM_I64_TEXT_MAX + 3);
-    size_t digits = num_format_i64(text + 1, (int64_t)count);
-    text[0] = kind;
-    memcpy(text + 1 + digits, "\r\n", 2);
-    out->len += digits + 3;
-}
-
-static void add_word(struct buf *out, struct bytes word)
-{
-    add_head(out, '$', word.len);
-    buf_add_bytes(out, word);
-    buf_add(out, "\r\n", 2);
-}
-
 void link_add(struct link *l, const struct bytes *argv, uint32_t argc)
 {
-    add_head(&l->out, '*', argc);
-    for (uint32_t i = 0; i < argc; i++)
-        add_word(&l->out, argv[i]);
+    resp_write_command(&l->out, argv, argc);
 }
 
 bool link_send(struct link *l)

@@ -175,18 +175,6 @@ static enum resp_result parse_multibulk(struct resp_parser *p, const struct resp
 
 /* ---- Inline requests. */
 
-static bool is_space(uint8_t c)
-{
-    return c == ' ' || (c >= '\t' && c <= '\r');
-}
-
-static int hex_value(uint8_t c)
-{
-    if (c >= '0' && c <= '9') return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
 /* The state of splitting an inline request. `at` advances to `end`. Arguments with quotes or
  * escapes are decoded into `text`. */
 struct split {
@@ -216,7 +204,7 @@ static uint8_t escaped(uint8_t c)
 static bool quote_closed(struct split *s)
 {
     s->at++;
-    return s->at == s->end || is_space(*s->at);
+    return s->at == s->end || byte_is_space(*s->at);
 }
 
 /* Reads on after the opening quote. Returns false if the quote is never closed, or if text follows
@@ -228,9 +216,9 @@ static bool split_double_quoted(struct split *s)
         if (*s->at == '"') return quote_closed(s);
         if (*s->at != '\\' || left < 2) {
             *s->text++ = *s->at;
-        } else if (left >= 4 && s->at[1] == 'x' && hex_value(s->at[2]) >= 0 &&
-                   hex_value(s->at[3]) >= 0) {
-            *s->text++ = (uint8_t)(hex_value(s->at[2]) << 4 | hex_value(s->at[3]));
+        } else if (left >= 4 && s->at[1] == 'x' && byte_hex_value(s->at[2]) >= 0 &&
+                   byte_hex_value(s->at[3]) >= 0) {
+            *s->text++ = (uint8_t)(byte_hex_value(s->at[2]) << 4 | byte_hex_value(s->at[3]));
             s->at += 3;
         } else {
             *s->text++ = escaped(*++s->at);
@@ -292,7 +280,7 @@ static enum resp_result parse_inline(struct resp_parser *p, struct arena *args, 
     struct bytes *argv = arena_alloc(args, (line_len / 2 + 1) * sizeof *argv);
     uint32_t argc = 0;
     for (;;) {
-        while (s.at < s.end && is_space(*s.at))
+        while (s.at < s.end && byte_is_space(*s.at))
             s.at++;
         if (s.at == s.end) break;
         if (!split_one(&s, args, &argv[argc])) {

@@ -326,3 +326,28 @@ void reply_later_done(struct reply *r, struct reply_later l, int64_t count)
     }
     memcpy(r->out->data + l.at, head, head_len);
 }
+
+void reply_pair(struct reply *r, const char *name, struct bytes value)
+{
+    reply_bulk_text(r, name);
+    reply_bulk(r, value);
+}
+
+void reply_pair_text(struct reply *r, const char *name, const char *text)
+{
+    reply_pair(r, name, bytes_of(text));
+}
+
+void reply_pair_i64(struct reply *r, const char *name, int64_t v)
+{
+    reply_bulk_text(r, name);
+    reply_i64(r, v);
+}
+
+void resp_write_command(struct buf *out, const struct bytes *argv, uint32_t argc)
+{
+    struct reply r = {.out = out, .proto = 2};
+    reply_array(&r, argc);
+    for (uint32_t i = 0; i < argc; i++)
+        reply_bulk(&r, argv[i]);
+}

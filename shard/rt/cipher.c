@@ -43,19 +43,12 @@ static void derive(const struct key *k, const void *from, size_t len, uint8_t ou
     cipher_hmac(bytes_view(k->bytes, KEY_BYTES), bytes_view(from, len), out);
 }
 
-static int digit(uint8_t c)
-{
-    if (c >= '0' && c <= '9') return c - '0';
-    c |= 0x20;
-    return c >= 'a' && c <= 'f' ? c - 'a' + 10 : -1;
-}
-
 static bool parse_key(struct bytes line, struct key *out)
 {
     uint8_t id[KEY_BYTES];
     if (line.len != (size_t)2 * KEY_BYTES) return false;
     for (size_t i = 0; i < KEY_BYTES; i++) {
-        int high = digit(line.data[2 * i]), low = digit(line.data[2 * i + 1]);
+        int high = byte_hex_value(line.data[2 * i]), low = byte_hex_value(line.data[2 * i + 1]);
         if (high < 0 || low < 0) return false;
         out->bytes[i] = (uint8_t)(high << 4 | low);
     }

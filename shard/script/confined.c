@@ -50,11 +50,6 @@ static bool is_word(uint8_t c)
     return c < 128 && (isalnum(c) || c == '_');
 }
 
-static bool begins(struct bytes text, const char *with)
-{
-    return text.len >= strlen(with) && memcmp(text.data, with, strlen(with)) == 0;
-}
-
 static size_t quoted_bytes(struct bytes text)
 {
     size_t at = 1;
@@ -65,7 +60,7 @@ static size_t quoted_bytes(struct bytes text)
 
 static size_t blank_bytes(struct bytes text)
 {
-    if (!begins(text, "--")) return text.data[0] <= ' ';
+    if (!bytes_begins(text, "--")) return text.data[0] <= ' ';
     size_t len = script__long_bracket(bytes_view(text.data + 2, text.len - 2));
     if (len > 0) return 2 + len;
     while (len < text.len && text.data[len] != '\n' && text.data[len] != '\r')
@@ -80,9 +75,9 @@ static struct token next_token(struct bytes text, const struct token *before)
     if (first == '"' || first == '\'') t.text.len = quoted_bytes(text);
     if (t.text.len > 0) return t;
     if (!is_word(first)) {
-        bool pair = begins(text, "..") ||
+        bool pair = bytes_begins(text, "..") ||
                     (text.len > 1 && text.data[1] == '=' && memchr("=~<>", first, 4) != NULL);
-        return (struct token){bytes_view(text.data, begins(text, "...") ? 3 : 1u + pair), SIGN, 0,
+        return (struct token){bytes_view(text.data, bytes_begins(text, "...") ? 3 : 1u + pair), SIGN, 0,
                               0};
     }
     t.kind = isdigit(first) ? NUMBER : is(before, ".") || is(before, ":") ? FIELD : NAME;

@@ -86,11 +86,6 @@ bool script__shebang(struct bytes text, uint32_t *flags_out, size_t *skip_out, s
 
 /* ---- A library's first line: "#!lua name=mylib" */
 
-static bool is_space(uint8_t c)
-{
-    return c == ' ' || (c >= '\t' && c <= '\r');
-}
-
 /* Decodes one character or escape sequence of a quoted word. Returns the number of bytes
  * consumed. */
 static size_t unquote(struct bytes in, char quote, uint8_t *out)
@@ -114,10 +109,10 @@ static bool quoted_word(struct bytes *line, struct buf *word, bool *some_out)
 {
     size_t at = 0;
     word->len = 0;
-    while (at < line->len && is_space(line->data[at]))
+    while (at < line->len && byte_is_space(line->data[at]))
         at++;
     *some_out = at < line->len;
-    while (at < line->len && !is_space(line->data[at])) {
+    while (at < line->len && !byte_is_space(line->data[at])) {
         char quote = (char)line->data[at];
         if (quote != '"' && quote != '\'') {
             buf_add_byte(word, line->data[at++]);
@@ -129,7 +124,7 @@ static bool quoted_word(struct bytes *line, struct buf *word, bool *some_out)
             buf_add_byte(word, c);
         }
         /* There must be a closing quote, followed by a space or the end of the line. */
-        if (at >= line->len || (at + 1 < line->len && !is_space(line->data[at + 1]))) return false;
+        if (at >= line->len || (at + 1 < line->len && !byte_is_space(line->data[at + 1]))) return false;
         at++;
     }
     *line = bytes_view(line->data + at, line->len - at);

@@ -29,19 +29,9 @@ struct grouping {
     struct gvalue *key;
 };
 
-static bool is_number(struct gvalue v)
-{
-    return v.type == GV_INT || v.type == GV_FLOAT;
-}
-
-static double real_of(struct gvalue number)
-{
-    return number.type == GV_INT ? (double)number.i : number.f;
-}
-
 static bool add_to_sum(struct run *r, const struct expr *e, struct accumulator *a, struct gvalue v)
 {
-    if (!is_number(v) && v.type != GV_DURATION)
+    if (!gv_is_number(v) && v.type != GV_DURATION)
         return run_mismatch(r, "Integer, Float or Duration", v);
     if (e->op == AGG_AVG && v.type == GV_INT) v = gv_float((double)v.i);
     if (e->op == AGG_AVG && v.type == GV_FLOAT) a->scaled += v.f * SCALE;
@@ -55,17 +45,17 @@ static bool add_to_percentile(struct run *r, const struct expr *e, struct accumu
 {
     struct gvalue p;
     if (!eval(r, e->args.at[1], &p)) return false;
-    if (!is_number(p) || !(real_of(p) >= 0 && real_of(p) <= 1))
+    if (!gv_is_number(p) || !(gv_double(p) >= 0 && gv_double(p) <= 1))
         return gctx_fail(r->c,
                          "ArgumentError: a percentile must be a number in the range 0.0 to 1.0");
-    a->percentile = real_of(p);
+    a->percentile = gv_double(p);
     return collection_add(r, &a->values, v);
 }
 
 static bool add(struct run *r, const struct expr *e, struct accumulator *a, struct gvalue v)
 {
     a->count++;
-    if (e->op >= AGG_STDEV && !is_number(v)) return run_mismatch(r, "Integer or Float", v);
+    if (e->op >= AGG_STDEV && !gv_is_number(v)) return run_mismatch(r, "Integer or Float", v);
     switch ((enum aggregate)e->op) {
     case AGG_COUNT:
         break;
@@ -82,9 +72,9 @@ static bool add(struct run *r, const struct expr *e, struct accumulator *a, stru
         return collection_add(r, &a->values, v);
     case AGG_STDEV:
     case AGG_STDEVP: {
-        double distance = real_of(v) - a->mean;
+        double distance = gv_double(v) - a->mean;
         a->mean += distance / (double)a->count;
-        a->squares += distance * (real_of(v) - a->mean);
+        a->squares += distance * (gv_double(v) - a->mean);
         break;
     }
     case AGG_PERCENTILE_CONT:
@@ -102,8 +92,8 @@ static struct gvalue pick_percentile(const struct row_list *sorted, double perce
         return *sorted->rows[rank > 0 ? rank - 1 : 0];
     }
     double place = percentile * (double)(sorted->count - 1);
-    double below = real_of(*sorted->rows[(size_t)place]),
-           above = real_of(*sorted->rows[(size_t)ceil(place)]);
+    double below = gv_double(*sorted->rows[(size_t)place]),
+           above = gv_double(*sorted->rows[(size_t)ceil(place)]);
     return gv_float(below == above ? below : below + (above - below) * (place - floor(place)));
 }
 

@@ -142,18 +142,13 @@ static struct tag *make(struct tags *t, struct bytes name)
 
 /* ---- Splitting a field's value into tags */
 
-static bool is_space(uint8_t c)
-{
-    return c == ' ' || (c >= '\t' && c <= '\r');
-}
-
 static struct bytes trim(struct bytes v)
 {
-    while (v.len > 0 && is_space(v.data[0])) {
+    while (v.len > 0 && byte_is_space(v.data[0])) {
         v.data++;
         v.len--;
     }
-    while (v.len > 0 && is_space(v.data[v.len - 1]))
+    while (v.len > 0 && byte_is_space(v.data[v.len - 1]))
         v.len--;
     return v;
 }

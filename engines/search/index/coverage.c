@@ -18,7 +18,7 @@ static int by_prefix(const void *a, const void *b)
 static const struct covered *first_prefix(const struct covered *from, uint8_t db, struct bytes name)
 {
     if (from == NULL || from->db != db) return NULL;
-    while (from != NULL && !begins_with(name, from->prefix))
+    while (from != NULL && !bytes_has_prefix(name, from->prefix))
         from = from->shorter;
     return from;
 }
@@ -70,7 +70,7 @@ static uint32_t keep_shortest(struct covered *v, uint32_t count)
     uint32_t kept = 1;
     qsort(v, count, sizeof *v, by_prefix);
     for (uint32_t i = 1; i < count; i++) {
-        if (begins_with(v[i].prefix, v[kept - 1].prefix))
+        if (bytes_has_prefix(v[i].prefix, v[kept - 1].prefix))
             free_entry(&v[i]);
         else
             v[kept++] = v[i];

@@ -635,7 +635,7 @@ size_t definition_bytes(const struct definition *d)
 bool definition_within(const struct definition *d, struct bytes prefix)
 {
     for (uint32_t i = 0; i < d->prefixes.count; i++)
-        if (bytes_is(d->prefixes.v[i], "*") || !begins_with(d->prefixes.v[i], prefix)) return false;
+        if (bytes_is(d->prefixes.v[i], "*") || !bytes_has_prefix(d->prefixes.v[i], prefix)) return false;
     return d->prefixes.count > 0;
 }
 
@@ -646,7 +646,7 @@ bool definition_covers(const struct definition *d, uint8_t db, struct bytes key)
     for (uint32_t i = 0; i < d->prefixes.count; i++) {
         struct bytes p = d->prefixes.v[i];
         if (p.len == 1 && p.data[0] == '*') return true;
-        if (begins_with(key, p)) return true;
+        if (bytes_has_prefix(key, p)) return true;
     }
     return d->prefixes.count == 0;
 }

@@ -95,10 +95,6 @@ const struct field *definition_field(const struct definition *d, struct bytes na
 bool definition_covers(const struct definition *d, uint8_t db, struct bytes key);
 /* Returns true if all keys that the index covers begin with this prefix. */
 bool definition_within(const struct definition *d, struct bytes prefix);
-static inline bool begins_with(struct bytes key, struct bytes prefix)
-{
-    return prefix.len <= key.len && bytes_equal(bytes_view(key.data, prefix.len), prefix);
-}
 const char *field_kind_name(enum field_kind kind);
 
 #endif

@@ -44,7 +44,7 @@ static struct hybrid *hybrid_new(const struct call *c, enum spelling spelling, s
 
 static bool read_field(struct call *c, struct leg *leg, struct args *a)
 {
-    bool marked = args_left(a) && begins_with(a->v[a->at], BYTES_LIT("@"));
+    bool marked = args_left(a) && bytes_has_prefix(a->v[a->at], BYTES_LIT("@"));
     return (marked && args_field(a, &leg->field) && args_take(a, &leg->vector)) ||
            refuse(c, "Expected @field and a vector");
 }
@@ -55,7 +55,7 @@ static bool is_parameter(struct bytes text)
 {
     for (size_t i = 0; i < text.len; i++)
         if (text.data[i] <= ' ' || text.data[i] > '~') return false;
-    return begins_with(text, BYTES_LIT("$"));
+    return bytes_has_prefix(text, BYTES_LIT("$"));
 }
 
 static bool resolve_vector(struct call *c, const struct hybrid *h, struct leg *leg)

@@ -290,7 +290,7 @@ static void filter_keys(const struct match *m, struct doc_window *w)
             bool hidden =
                 m->q->hidden_slots != NULL && m->q->hidden_slots[slot_of_key(doc_key(doc))];
             if (hidden ||
-                !begins_with(scope_remove(m->ix->def->scope, doc_key(doc)), m->q->key_prefix))
+                !bytes_has_prefix(scope_remove(m->ix->def->scope, doc_key(doc)), m->q->key_prefix))
                 w->bits[i] &= ~(UINT64_C(1) << b);
         }
 }

@@ -82,11 +82,6 @@ static bool is_word(uint8_t c)
            c >= 0x80;
 }
 
-static bool is_space(uint8_t c)
-{
-    return c == ' ' || (c >= '\t' && c <= '\r');
-}
-
 /* Returns 0 at the end, which is not a character of any query. */
 static uint8_t peek_at(const struct parser *p, size_t at)
 {
@@ -118,7 +113,7 @@ static bool is_dots(const struct parser *p)
 
 static void skip_space(struct parser *p)
 {
-    while (p->at < p->len && is_space(p->data[p->at]))
+    while (p->at < p->len && byte_is_space(p->data[p->at]))
         p->at++;
 }
 
@@ -205,7 +200,7 @@ static bool read_up_to(struct parser *p, const char *ends, struct bytes *out)
         return read_param(p, out);
     }
     size_t from = p->at;
-    while (p->at < p->len && !is_space(p->data[p->at]) && strchr(ends, p->data[p->at]) == NULL &&
+    while (p->at < p->len && !byte_is_space(p->data[p->at]) && strchr(ends, p->data[p->at]) == NULL &&
            !is_dots(p))
         p->at++;
     *out = bytes_view(p->data + from, p->at - from);
@@ -435,7 +430,7 @@ static bool read_bare_piece(struct parser *p, struct buf *tag)
 {
     uint8_t second = peek_at(p, p->at + 1);
     if (peek(p) == '-' && second >= '0' && second <= '9') buf_add_byte(tag, p->data[p->at++]);
-    for (; !ends_tag(p) && !is_space(peek(p)); p->at++) {
+    for (; !ends_tag(p) && !byte_is_space(peek(p)); p->at++) {
         if (strchr("%-:;@[]{~\"()$", peek(p)) != NULL) return syntax(p) != NULL;
         p->at += peek(p) == '\\' && p->at + 1 < p->len;
         buf_add_byte(tag, peek(p));
@@ -782,11 +777,11 @@ static bool read_attributes(struct parser *p, struct node *n)
 static bool has_attributes(const struct parser *p)
 {
     size_t at = p->at;
-    while (is_space(peek_at(p, at)))
+    while (byte_is_space(peek_at(p, at)))
         at++;
     if (peek_at(p, at) != '=' || peek_at(p, at + 1) != '>') return false;
     at += 2;
-    while (is_space(peek_at(p, at)))
+    while (byte_is_space(peek_at(p, at)))
         at++;
     return peek_at(p, at) == '{';
 }
@@ -964,7 +959,7 @@ static struct node *read_any(struct parser *p, struct args fields)
 static bool is_lenient_or(const struct parser *p)
 {
     return peek(p) == '|' ||
-           (peek(p) == 'O' && peek_at(p, p->at + 1) == 'R' && is_space(peek_at(p, p->at + 2)));
+           (peek(p) == 'O' && peek_at(p, p->at + 1) == 'R' && byte_is_space(peek_at(p, p->at + 2)));
 }
 
 /* Reads up to the next space, the closing quote or the end. Returns NULL without an error if there
@@ -976,7 +971,7 @@ static struct node *read_typed(struct parser *p)
     p->at += unwanted;
     bool quoted = peek(p) == '"';
     size_t from = p->at += quoted;
-    for (; p->at < p->len && peek(p) != '"' && (quoted || (!is_space(peek(p)) && peek(p) != '|'));
+    for (; p->at < p->len && peek(p) != '"' && (quoted || (!byte_is_space(peek(p)) && peek(p) != '|'));
          p->at++)
         has_letters |= is_word(peek(p));
     struct bytes text = bytes_view(p->data + from, p->at - from);

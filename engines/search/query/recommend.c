@@ -21,11 +21,6 @@ struct recommendation {
     uint32_t count, positives;
 };
 
-static int by_bytes(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static void show_others(struct call *c, void *arg, const struct asking *found)
 {
     struct recommendation *r = arg;
@@ -33,9 +28,9 @@ static void show_others(struct call *c, void *arg, const struct asking *found)
         asking_free(r->reply);
         return;
     }
-    qsort(r->keys, r->count, sizeof *r->keys, by_bytes);
+    qsort(r->keys, r->count, sizeof *r->keys, bytes_order);
     for (uint32_t i = 0; i < found->hits.count; i++)
-        if (bsearch(&found->hits.v[i].key, r->keys, r->count, sizeof *r->keys, by_bytes) == NULL)
+        if (bsearch(&found->hits.v[i].key, r->keys, r->count, sizeof *r->keys, bytes_order) == NULL)
             hits_add(&r->reply->hits, &found->hits.v[i]);
     asking_show_page(c, r->reply);
 }

@@ -73,7 +73,7 @@ static struct bytes find(const struct record *r, struct bytes text, struct buf *
         if (key->len == tried) break;
         tried = key->len;
         iterate(r, buf_bytes(key), &it);
-        if (zset_iter_next(&it, tmp, &member, &score) && begins_with(member, buf_bytes(key)))
+        if (zset_iter_next(&it, tmp, &member, &score) && bytes_has_prefix(member, buf_bytes(key)))
             return member;
     }
     return BYTES_LIT("");
@@ -441,12 +441,12 @@ static void propose(const struct record *r, struct bytes typed, bool fuzzy, stru
         struct proposed p = {.place = b->seen++};
         /* Skip members that are not suggestions, such as one added by ZADD. */
         if (!read_member(member, &p.s)) continue;
-        bool same = begins_with(p.s.folded, typed);
+        bool same = bytes_has_prefix(p.s.folded, typed);
         if (!same && !fuzzy) break;
         size_t against = same ? 0 : bytes_against(p.s.folded, typed);
         if (against == 0 && b->offered.data != NULL &&
             (fuzzy ? bytes_against(p.s.folded, b->offered) == 0
-                   : begins_with(p.s.folded, b->offered)))
+                   : bytes_has_prefix(p.s.folded, b->offered)))
             continue;
         if (against == 0) {
             p.score = score(&p.s, typed, typed_chars, same);

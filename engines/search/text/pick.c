@@ -71,11 +71,6 @@ static void pick_synonyms(const struct text *t, struct bytes word, struct picks 
 
 /* ---- Patterns, which scan the sorted word list */
 
-static bool begins_with(struct bytes word, struct bytes start)
-{
-    return word.len >= start.len && memcmp(word.data, start.data, start.len) == 0;
-}
-
 /* Skips all words that begin with `start`: one by one at first, which is quickest for a few, and
  * then by a search. */
 static void pass(struct lexicon_cursor *at, struct bytes start)
@@ -84,7 +79,7 @@ static void pass(struct lexicon_cursor *at, struct bytes start)
     for (uint32_t i = 0; i < 16; i++) {
         struct lexicon_cursor here = *at;
         if (lexicon_next(at, &word) == NULL) return;
-        if (begins_with(word, start)) continue;
+        if (bytes_has_prefix(word, start)) continue;
         *at = here;
         return;
     }
@@ -178,7 +173,7 @@ static bool pick_pattern(const struct text *t, const struct text_term *q, struct
         return more;
     }
     for (struct term *term; (term = lexicon_next_with(&at, part, &word)) != NULL;) {
-        if (!begins_with(word, start)) return false;
+        if (!bytes_has_prefix(word, start)) return false;
         if (word_matches(q->how, word, pattern)) text__pick(out, term);
     }
     return more;
@@ -222,7 +217,7 @@ bool text__pattern_fits(const struct pattern *p, struct bytes word)
     struct bytes pattern = bytes_view(p->folded, p->len);
     uint32_t skip;
     if (p->how == TEXT_FUZZY) return fuzzy_matches(p->fuzzy, word, &skip);
-    if (p->how == TEXT_PREFIX) return begins_with(word, pattern);
+    if (p->how == TEXT_PREFIX) return bytes_has_prefix(word, pattern);
     if (p->how == TEXT_INFIX) return memmem(word.data, word.len, pattern.data, pattern.len) != NULL;
     return word_matches(p->how, word, pattern);
 }

@@ -87,28 +87,20 @@ struct restore {
     bool is_damaged;
 };
 
-static bool take(struct bytes *from, size_t len, struct bytes *out)
-{
-    if (from->len < len) return false;
-    *out = bytes_view(from->data, len);
-    *from = bytes_view(from->data + len, from->len - len);
-    return true;
-}
-
 /* Reads a record and advances *at. Returns false if it is damaged. */
 static bool read_record(const struct restore *r, size_t *at, struct saved_node *out)
 {
     struct bytes from = bytes_view(r->records.data + *at, r->records.len - *at), part;
-    if (!take(&from, sizeof out->head, &part)) return false;
+    if (!bytes_take(&from, sizeof out->head, &part)) return false;
     memcpy(&out->head, part.data, sizeof out->head);
     if (out->head.level > LEVEL_MAX || out->head.id >= STORE_NODES_MAX ||
-        !take(&from, out->head.name_len == NO_NAME ? 0 : out->head.name_len, &out->name))
+        !bytes_take(&from, out->head.name_len == NO_NAME ? 0 : out->head.name_len, &out->name))
         return false;
     for (uint32_t level = 0; level <= out->head.level; level++) {
         uint16_t count;
-        if (!take(&from, sizeof count, &part)) return false;
+        if (!bytes_take(&from, sizeof count, &part)) return false;
         memcpy(&count, part.data, sizeof count);
-        if (!take(&from, count * sizeof(uint32_t), &out->links[level])) return false;
+        if (!bytes_take(&from, count * sizeof(uint32_t), &out->links[level])) return false;
     }
     *at = r->records.len - from.len;
     return true;

@@ -200,12 +200,6 @@ void acl__reset_log(void)
     (void)pthread_mutex_unlock(&mutex);
 }
 
-static void reply_field(struct reply *r, const char *name, struct bytes value)
-{
-    reply_bulk_text(r, name);
-    reply_bulk(r, value);
-}
-
 static void reply_refusal(struct reply *r, const struct refusal *e, int64_t now_ms)
 {
     static const char *const reasons[] = {[ACL_DENIED_COMMAND] = "command",
@@ -218,13 +212,13 @@ static void reply_refusal(struct reply *r, const struct refusal *e, int64_t now_
     reply_map(r, 10);
     reply_bulk_text(r, "count");
     reply_i64(r, (int64_t)e->count);
-    reply_field(r, "reason", bytes_of(reasons[e->denied]));
-    reply_field(r, "context", bytes_of(contexts[e->context]));
-    reply_field(r, "object", buf_bytes(&e->object));
-    reply_field(r, "username", buf_bytes(&e->user));
+    reply_pair(r, "reason", bytes_of(reasons[e->denied]));
+    reply_pair(r, "context", bytes_of(contexts[e->context]));
+    reply_pair(r, "object", buf_bytes(&e->object));
+    reply_pair(r, "username", buf_bytes(&e->user));
     reply_bulk_text(r, "age-seconds");
     reply_double(r, (double)(now_ms - e->last_ms) / 1000);
-    reply_field(r, "client-info", buf_bytes(&e->client));
+    reply_pair(r, "client-info", buf_bytes(&e->client));
     reply_bulk_text(r, "entry-id");
     reply_i64(r, (int64_t)e->id);
     reply_bulk_text(r, "timestamp-created");

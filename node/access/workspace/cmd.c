@@ -137,37 +137,25 @@ static void run_auth(struct call *c)
         reply_ok(c->reply);
 }
 
-static void say_text(struct reply *r, const char *name, struct bytes value)
-{
-    reply_bulk_text(r, name);
-    reply_bulk(r, value);
-}
-
-static void say_number(struct reply *r, const char *name, int64_t value)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, value);
-}
-
 static void reply_info(struct reply *r, const struct workspace *ws)
 {
     const struct workspace_definition *def = &ws->def;
     reply_map(r, 13);
     reply_bulk_text(r, "id");
     reply_id(r, def);
-    say_text(r, "name", bytes_view(def->name, def->name_len));
-    say_number(r, "created_at", scope_created_ms(scope_bytes(&def->scope)));
-    say_text(r, "mode", bytes_of(def->spread ? "spread" : "tagged"));
-    say_text(r, "state", bytes_of(ws->state == WORKSPACE_ACTIVE ? "active" : "dropping"));
-    say_text(r, "prefix", scope_bytes(&def->scope));
-    say_number(r, "has_token", def->has_token);
-    say_number(r, "quota_keys", def->quota[QUOTA_KEYS]);
-    say_number(r, "quota_bytes", def->quota[QUOTA_BYTES]);
-    say_number(r, "quota_ops", def->quota[QUOTA_OPS]);
+    reply_pair(r, "name", bytes_view(def->name, def->name_len));
+    reply_pair_i64(r, "created_at", scope_created_ms(scope_bytes(&def->scope)));
+    reply_pair(r, "mode", bytes_of(def->spread ? "spread" : "tagged"));
+    reply_pair(r, "state", bytes_of(ws->state == WORKSPACE_ACTIVE ? "active" : "dropping"));
+    reply_pair(r, "prefix", scope_bytes(&def->scope));
+    reply_pair_i64(r, "has_token", def->has_token);
+    reply_pair_i64(r, "quota_keys", def->quota[QUOTA_KEYS]);
+    reply_pair_i64(r, "quota_bytes", def->quota[QUOTA_BYTES]);
+    reply_pair_i64(r, "quota_ops", def->quota[QUOTA_OPS]);
     /* The last WORKSPACE_INFO_SUMS fields are summed over a cluster. */
-    say_number(r, "keys", ws->totals->keys);
-    say_number(r, "bytes", ws->totals->bytes);
-    say_number(r, "quota_refusals", ws->totals->refusals);
+    reply_pair_i64(r, "keys", ws->totals->keys);
+    reply_pair_i64(r, "bytes", ws->totals->bytes);
+    reply_pair_i64(r, "quota_refusals", ws->totals->refusals);
 }
 
 static void run_info(struct call *c)

@@ -39,7 +39,7 @@ void across_watch(struct conn *c, const struct request *rq)
         struct fragment *f = job__add(j, p->keys);
         /* The peer may still have the keys of an earlier transaction. @UNWATCH has no reply. */
         if (count_watched(c, route__primary_of(j->map, p->keys.slot), BY_PEER) == 0)
-            proxy_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
+            resp_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
         fragment__add_command(f, p->argv, p->argc);
     }
     j->client->watch.is_wide = true;

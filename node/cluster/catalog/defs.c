@@ -243,15 +243,10 @@ static int compare_members(const void *one, const void *other)
                                   : bytes_compare(a->text, b->text);
 }
 
-static int compare_words(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 bool def_set_has(const struct def *bucket, struct bytes member)
 {
     return bucket != NULL && bucket->count > 1 &&
-           bsearch(&member, bucket->words + 1, bucket->count - 1, sizeof member, compare_words);
+           bsearch(&member, bucket->words + 1, bucket->count - 1, sizeof member, bytes_order);
 }
 
 /* Appends the words of the bucket `old` with the sorted members from m to end added or removed.

@@ -75,10 +75,10 @@ static void enlist(struct map_waiter *w, bool joins)
 bool cluster_dial(struct link *l, struct topo_id node_id, uint32_t wait_ms)
 {
     struct map_waiter w = {.link = l};
-    uint64_t begin_ms = clock_mono_ns(&clock_real) / 1000000, again_ms = 0;
+    uint64_t begin_ms = clock_now_ms(), again_ms = 0;
     enlist(&w, true);
     while (!w.served && !node.stopping && (l->interrupted == NULL || !*l->interrupted)) {
-        uint64_t ms = clock_mono_ns(&clock_real) / 1000000 - begin_ms;
+        uint64_t ms = clock_now_ms() - begin_ms;
         if (ms >= wait_ms) break;
         if (ms >= again_ms) dial(node_id, w.tag);
         if (ms >= again_ms) again_ms = ms + AGAIN_MS;

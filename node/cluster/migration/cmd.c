@@ -138,22 +138,10 @@ static void run_cancel(struct call *c)
 
 /* ---- Commands that show the state of migrations. */
 
-static void put_text(struct reply *r, const char *name, struct bytes text)
-{
-    reply_bulk_text(r, name);
-    reply_bulk(r, text);
-}
-
-static void put_number(struct reply *r, const char *name, uint64_t number)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, (int64_t)number);
-}
-
 static void put_id(struct reply *r, const char *name, struct topo_id id)
 {
     struct topo_hex hex = topo_id_hex(id);
-    put_text(r, name, bytes_of(hex.text));
+    reply_pair(r, name, bytes_of(hex.text));
 }
 
 static void put_primary(struct call *c, const char *name, struct topo_id group)
@@ -163,7 +151,7 @@ static void put_primary(struct call *c, const char *name, struct topo_id group)
     if (g != SLOTMAP_NONE)
         put_id(c->reply, name, map->nodes[map->groups[g].primary].info.id);
     else
-        put_text(c->reply, name, BYTES_LIT(""));
+        reply_pair(c->reply, name, BYTES_LIT(""));
 }
 
 static void put_ranges(struct reply *r, const char *name, const struct topo_migration *m)
@@ -171,7 +159,7 @@ static void put_ranges(struct reply *r, const char *name, const struct topo_migr
     struct buf text = {.tag = MEM_REPLY};
     for (uint32_t i = 0; i < m->ranges_count; i++)
         buf_addf(&text, "%s%u-%u", i > 0 ? " " : "", m->ranges[i].first, m->ranges[i].last);
-    put_text(r, name, buf_bytes(&text));
+    reply_pair(r, name, buf_bytes(&text));
     buf_free(&text);
 }
 
@@ -181,7 +169,7 @@ static void put_state(struct reply *r, const struct topo_migration *m, const cha
     const char *const names[] = {"",          "connecting", "snapshotting", "replicating",
                                  "switching", done,         "failed"};
     assert(m->state < COUNT_OF(names));
-    put_text(r, "state", bytes_of(bytes_is(m->reason, "cancelled") ? cancelled : names[m->state]));
+    reply_pair(r, "state", bytes_of(bytes_is(m->reason, "cancelled") ? cancelled : names[m->state]));
 }
 
 static void show_as_valkey(struct call *c, const struct topo_migration *m)
@@ -189,16 +177,16 @@ static void show_as_valkey(struct call *c, const struct topo_migration *m)
     struct reply *r = c->reply;
     reply_map(r, 10);
     put_id(r, "name", m->id);
-    put_text(r, "operation",
+    reply_pair(r, "operation",
              bytes_of(migration__is_ours(state_of(c), m->source) ? "EXPORT" : "IMPORT"));
     put_ranges(r, "slot_ranges", m);
     put_primary(c, "target_node", m->target);
     put_primary(c, "source_node", m->source);
-    put_number(r, "create_time", m->planned_hlc / 1000000);
-    put_number(r, "last_update_time", m->changed_hlc / 1000000);
+    reply_pair_u64(r, "create_time", m->planned_hlc / 1000000);
+    reply_pair_u64(r, "last_update_time", m->changed_hlc / 1000000);
     put_state(r, m, "success", "cancelled");
-    put_text(r, "message", m->reason);
-    put_number(r, "sent_bytes", slot_export.planned == m->planned ? slot_export.sent_bytes : 0);
+    reply_pair(r, "message", m->reason);
+    reply_pair_u64(r, "sent_bytes", slot_export.planned == m->planned ? slot_export.sent_bytes : 0);
 }
 
 static void show_as_redis(struct call *c, const struct topo_migration *m)
@@ -209,15 +197,15 @@ static void show_as_redis(struct call *c, const struct topo_migration *m)
     put_ranges(r, "slots", m);
     put_primary(c, "source", m->source);
     put_primary(c, "dest", m->target);
-    put_text(r, "operation",
+    reply_pair(r, "operation",
              bytes_of(migration__is_ours(state_of(c), m->source) ? "migrate" : "import"));
     put_state(r, m, "completed", "canceled");
-    put_text(r, "last_error", m->reason);
-    put_number(r, "retries", 0);
-    put_number(r, "create_time", m->planned_hlc / 1000);
-    put_number(r, "start_time", m->planned_hlc / 1000);
-    put_number(r, "end_time", migration_is_open(m) ? 0 : m->changed_hlc / 1000);
-    put_number(r, "write_pause_ms", slot_export.planned == m->planned ? slot_export.pause_ms : 0);
+    reply_pair(r, "last_error", m->reason);
+    reply_pair_u64(r, "retries", 0);
+    reply_pair_u64(r, "create_time", m->planned_hlc / 1000);
+    reply_pair_u64(r, "start_time", m->planned_hlc / 1000);
+    reply_pair_u64(r, "end_time", migration_is_open(m) ? 0 : m->changed_hlc / 1000);
+    reply_pair_u64(r, "write_pause_ms", slot_export.planned == m->planned ? slot_export.pause_ms : 0);
 }
 
 /* Returns true if the migration has that ID. A NULL `name` matches any migration. */

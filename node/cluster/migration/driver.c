@@ -48,11 +48,6 @@ struct driver {
     sem_t answered;
 };
 
-static uint64_t now_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 /* Records the failure reason, unless one is already set. Always returns false. */
 static bool fail(struct driver *d, const char *what, struct bytes detail)
 {
@@ -181,11 +176,11 @@ static bool sync_target(struct driver *d)
     assert(d->unanswered == 0);
     char version[NUM_I64_TEXT_MAX];
     struct resp_value reply;
-    uint64_t until_ms = now_ms() + (uint64_t)d->link.idle_ms_max;
+    uint64_t until_ms = clock_now_ms() + (uint64_t)d->link.idle_ms_max;
     do {
         add_import(d, "SYNC", bytes_view(version, num_format_u64(version, d->version)));
         if (!exchange(d, &reply)) return false;
-    } while (error_begins(&reply, "TRYAGAIN") && now_ms() < until_ms && nap(d));
+    } while (error_begins(&reply, "TRYAGAIN") && clock_now_ms() < until_ms && nap(d));
     if (!accepted(d, &reply)) return false;
     if (reply.type == RESP_BULK)
         (void)snprintf(d->synced, sizeof d->synced, "%.*s", (int)reply.text.len,
@@ -302,9 +297,9 @@ static bool hand_over_stream(struct driver *d)
  * replicas have their writes. */
 static bool await_source(struct driver *d)
 {
-    uint64_t until_ms = now_ms() + FROZEN_PATIENCE_MS;
+    uint64_t until_ms = clock_now_ms() + FROZEN_PATIENCE_MS;
     while (!migration__replicated(d->version))
-        if (!nap(d) || now_ms() > until_ms)
+        if (!nap(d) || clock_now_ms() > until_ms)
             return fail(d, "",
                         bytes_of(migration__drained(d->version)
                                      ? "an in-sync replica of the source is too far behind"
@@ -320,7 +315,7 @@ static bool hand_over(struct driver *d)
     const struct topo_migration *m = d->migration;
     struct topo_mig_commit commit = {
         .id = m->id, .source_epoch = m->source_epoch, .target_epoch = m->target_epoch};
-    uint64_t since_ms = now_ms();
+    uint64_t since_ms = clock_now_ms();
     bool copied;
     d->frozen = true;
     d->link.idle_ms_max = FROZEN_PATIENCE_MS;
@@ -328,7 +323,7 @@ static bool hand_over(struct driver *d)
     bool ok = send_lanes(d, &copied) && hand_over_stream(d) && sync_target(d) && goes_on(d);
     commit.position = bytes_of(d->synced);
     ok = ok && propose(d, TOPO_MIG_COMMIT, &commit);
-    slot_export.pause_ms = now_ms() - since_ms;
+    slot_export.pause_ms = clock_now_ms() - since_ms;
     return ok;
 }
 

@@ -138,7 +138,6 @@ static bool init(void)
     cluster_proxy = (struct cluster_proxy){route__takes_request, route__takes_blocked,
                                            txn_reply_not_here, txn_fence};
     engine_set_ask(proxy_ask);
-    ask_reaches_other_nodes = proxy_searches_other_nodes;
     return true;
 }
 
@@ -195,7 +194,6 @@ const struct one_address_hooks one_address = {.searches_other_nodes = proxy_sear
                                               .needs_shares = proxy_needs_shares,
                                               .add_shares = proxy_add_shares,
                                               .merge_with_nodes = proxy_merge_with_nodes,
-                                              .write_command = proxy_write_command,
                                               .announce = proxy_announce,
                                               .has_listeners = proxy_has_listeners,
                                               .caller_new = proxy_caller_new,

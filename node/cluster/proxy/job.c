@@ -143,17 +143,9 @@ void job__add_answered(struct proxy_job *j, struct bytes reply)
     j->client->unsent--;
 }
 
-void proxy_write_command(struct buf *out, const struct bytes *argv, uint32_t argc)
-{
-    struct reply r = {.out = out, .proto = 2};
-    reply_array(&r, argc);
-    for (uint32_t i = 0; i < argc; i++)
-        reply_bulk(&r, argv[i]);
-}
-
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc)
 {
-    proxy_write_command(&f->request, argv, argc);
+    resp_write_command(&f->request, argv, argc);
     f->commands++;
 }
 

@@ -95,7 +95,7 @@ void listeners__follow_map(struct worker *w)
         worker_each_conn(w, drop_cache, &has_new_marks);
     pw->marks = marks;
     pw->map_version = w->map_version;
-    pw->map_seen_ms = clock_mono_ns(&clock_real) / 1000000;
+    pw->map_seen_ms = clock_now_ms();
     pw->layout = layout;
     search_cursor_origin = route__cursor_origin(w->map->nodes[w->map_me].info.id);
 }

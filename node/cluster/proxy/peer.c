@@ -143,7 +143,7 @@ static void write_caller(const struct conn *c, struct upstream *u, struct buf *o
     char id[NUM_I64_TEXT_MAX];
     const struct bytes argv[] = {BYTES_LIT("@CALLER"), bytes_of(c->peer), name,
                                  bytes_view(id, num_format_u64(id, c->id))};
-    proxy_write_command(out, argv, COUNT_OF(argv));
+    resp_write_command(out, argv, COUNT_OF(argv));
 }
 
 void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out)

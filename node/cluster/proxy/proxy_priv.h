@@ -575,7 +575,6 @@ bool proxy_needs_shares(const struct call *c);
 void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question);
 void proxy_merge_with_nodes(struct call *c, size_t start, enum proxy_merge how,
                             const struct bytes *argv, uint32_t argc);
-void proxy_write_command(struct buf *out, const struct bytes *argv, uint32_t argc);
 void proxy_announce(struct call *c, size_t start);
 bool proxy_has_listeners(void);
 struct proxy_caller *proxy_caller_new(struct worker *w);

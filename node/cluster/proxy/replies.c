@@ -218,11 +218,6 @@ void replies__keys(struct proxy_job *j, struct reply *r)
     reply_later_done(r, later, kept);
 }
 
-static int by_bytes(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 int64_t replies__list_names(struct proxy_job *j, struct reply *r)
 {
     struct buf all = {.tag = MEM_REPLY};
@@ -234,7 +229,7 @@ int64_t replies__list_names(struct proxy_job *j, struct reply *r)
     }
     struct bytes *names = (void *)all.data;
     size_t count = all.len / sizeof *names;
-    if (count > 1) qsort(names, count, sizeof *names, by_bytes);
+    if (count > 1) qsort(names, count, sizeof *names, bytes_order);
     for (size_t i = 0; i < count; i++) {
         if (i > 0 && bytes_equal(names[i], names[i - 1])) continue;
         reply_bulk(r, names[i]);

@@ -189,7 +189,7 @@ void proxy_merge_with_nodes(struct call *c, size_t start, enum proxy_merge how,
 {
     if (likely(!proxy_needs_shares(c))) return;
     struct buf question = {.tag = MEM_REPLY};
-    proxy_write_command(&question, argv, argc);
+    resp_write_command(&question, argv, argc);
     proxy_add_shares(c, start, how, buf_bytes(&question));
     buf_free(&question);
 }

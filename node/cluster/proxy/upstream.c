@@ -125,7 +125,7 @@ static void write_scripts(struct upstream *u, const struct proxy_job *j, struct 
         struct bytes sha = bytes_view(j->scripts.data + at, SHA1_TEXT);
         struct buf text = {.tag = MEM_CONN};
         if (has_script(u, sha.data) || !script_text_of(sha, &text)) continue;
-        proxy_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
+        resp_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
         buf_free(&text);
         if (u->scripts.len == SCRIPTS_MAX * SHA1_TEXT) u->scripts.len = 0;
         buf_add_bytes(&u->scripts, sha);
@@ -177,7 +177,7 @@ void upstream__tell(struct upstream *u, const struct bytes *argv, uint32_t argc)
 {
     if (u == NULL || !is_open(u)) return;
     struct buf *command = empty_scratch(u);
-    proxy_write_command(command, argv, argc);
+    resp_write_command(command, argv, argc);
     write_unnumbered(u, buf_bytes(command));
 }
 

@@ -89,7 +89,7 @@ static struct survey *survey_new(const struct call *c, struct client_filter *fil
                          .question.tag = MEM_EXEC,
                          .id = conn->id,
                          .hides_peers = conn_is_peer(conn) || proxy_is_one_address(conn)};
-    if (one_address.needs_shares(c)) one_address.write_command(&s->question, c->argv, c->argc);
+    if (one_address.needs_shares(c)) resp_write_command(&s->question, c->argv, c->argc);
     return s;
 }
 

@@ -76,25 +76,13 @@ static bool is_unknown(const struct cmd_key_spec *k)
     return k->begin_keyword == NULL && k->begin_index == 0;
 }
 
-static void reply_number_field(struct reply *r, const char *name, int64_t v)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, v);
-}
-
-static void reply_text_field(struct reply *r, const char *name, const char *text)
-{
-    reply_bulk_text(r, name);
-    reply_bulk_text(r, text);
-}
-
 /* Begins the "begin_search" or "find_keys" map, {type, spec: {...}}. The caller writes the
  * `pairs` entries of spec. */
 static void reply_search(struct reply *r, const char *which, const char *type, int64_t pairs)
 {
     reply_bulk_text(r, which);
     reply_map(r, 2);
-    reply_text_field(r, "type", type);
+    reply_pair_text(r, "type", type);
     reply_bulk_text(r, "spec");
     reply_map(r, pairs);
 }
@@ -105,11 +93,11 @@ static void reply_begin_search(struct reply *r, const struct cmd_key_spec *k)
         reply_search(r, "begin_search", "unknown", 0);
     } else if (k->begin_keyword != NULL) {
         reply_search(r, "begin_search", "keyword", 2);
-        reply_text_field(r, "keyword", k->begin_keyword);
-        reply_number_field(r, "startfrom", k->begin_index);
+        reply_pair_text(r, "keyword", k->begin_keyword);
+        reply_pair_i64(r, "startfrom", k->begin_index);
     } else {
         reply_search(r, "begin_search", "index", 1);
-        reply_number_field(r, "index", k->begin_index);
+        reply_pair_i64(r, "index", k->begin_index);
     }
 }
 
@@ -119,14 +107,14 @@ static void reply_find_keys(struct reply *r, const struct cmd_key_spec *k)
         reply_search(r, "find_keys", "unknown", 0);
     } else if (k->keynum) {
         reply_search(r, "find_keys", "keynum", 3);
-        reply_number_field(r, "keynumidx", k->keynum_index);
-        reply_number_field(r, "firstkey", k->first_key);
-        reply_number_field(r, "keystep", k->step > 0 ? k->step : 1);
+        reply_pair_i64(r, "keynumidx", k->keynum_index);
+        reply_pair_i64(r, "firstkey", k->first_key);
+        reply_pair_i64(r, "keystep", k->step > 0 ? k->step : 1);
     } else {
         reply_search(r, "find_keys", "range", 3);
-        reply_number_field(r, "lastkey", k->last_key);
-        reply_number_field(r, "keystep", k->step > 0 ? k->step : 1);
-        reply_number_field(r, "limit", k->limit);
+        reply_pair_i64(r, "lastkey", k->last_key);
+        reply_pair_i64(r, "keystep", k->step > 0 ? k->step : 1);
+        reply_pair_i64(r, "limit", k->limit);
     }
 }
 
@@ -137,7 +125,7 @@ static void reply_key_specs(struct reply *r, const struct cmd_spec *s)
     for (uint32_t i = 0; i < count; i++) {
         struct cmd_key_spec k = spec_key_spec_at(s, i);
         reply_map(r, k.notes != NULL ? 4 : 3);
-        if (k.notes != NULL) reply_text_field(r, "notes", k.notes);
+        if (k.notes != NULL) reply_pair_text(r, "notes", k.notes);
         reply_bulk_text(r, "flags");
         reply_bits(r, k.flags, key_flag_names, COUNT_OF(key_flag_names));
         reply_begin_search(r, &k);

@@ -14,12 +14,6 @@ struct writer {
     uint32_t keys, key_specs;
 };
 
-static void field(struct reply *r, const char *name, const char *text)
-{
-    reply_bulk_text(r, name);
-    reply_bulk_text(r, text);
-}
-
 static int64_t count_lines(const char *text)
 {
     int64_t n = 1;
@@ -66,7 +60,7 @@ static void reply_arg(struct writer *w, const struct syntax_arg *a)
     reply_map(r, 3 + key + token + flags);
     reply_bulk_text(r, "name");
     reply_bulk(r, a->name);
-    field(r, "type", syntax_type_name(a->type));
+    reply_pair_text(r, "type", syntax_type_name(a->type));
     if (!parent) {
         reply_bulk_text(r, "display_text");
         reply_bulk(r, a->name);
@@ -128,10 +122,10 @@ static void reply_docs(struct writer *w, const struct cmd_spec *s, bool taken)
     bool history = s->history != NULL, subs = s->subs_count > 0;
     const struct cmd_secrets *secrets = taken ? &(struct cmd_secrets){.from = 1} : &s->secrets;
     reply_map(r, 5 + history + (args != NULL) + subs + (secrets->plain_names != NULL));
-    field(r, "summary", s->summary);
-    field(r, "since", s->since);
-    field(r, "group", s->group);
-    field(r, "complexity", s->complexity);
+    reply_pair_text(r, "summary", s->summary);
+    reply_pair_text(r, "since", s->since);
+    reply_pair_text(r, "group", s->group);
+    reply_pair_text(r, "complexity", s->complexity);
     if (history) reply_history(r, s->history);
     if (args != NULL) reply_args(w, args);
     arena_rewind(w->scratch, mark);

@@ -77,16 +77,11 @@ static void discard_all(struct conn *c)
     c->module[CONN_MODULE(himport)] = NULL;
 }
 
-static int compare_fields(const void *a, const void *b)
-{
-    return bytes_compare(*(const struct bytes *)a, *(const struct bytes *)b);
-}
-
 static bool has_duplicates(struct arena *arena, const struct bytes *fields, uint32_t count)
 {
     struct arena_mark mark = arena_mark(arena);
     struct bytes *sorted = arena_alloc(arena, count * sizeof *sorted);
-    qsort(memcpy(sorted, fields, count * sizeof *sorted), count, sizeof *sorted, compare_fields);
+    qsort(memcpy(sorted, fields, count * sizeof *sorted), count, sizeof *sorted, bytes_order);
     uint32_t i = 1;
     while (i < count && !bytes_equal(sorted[i - 1], sorted[i]))
         i++;

@@ -101,12 +101,6 @@ static double ratio(uint64_t a, uint64_t b)
     return b > 0 ? (double)a / (double)b : 0;
 }
 
-static void number(struct reply *r, const char *name, uint64_t value)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, (int64_t)value);
-}
-
 /* Writes the ratio of `a` to `b`, and their difference. */
 static void excess(struct reply *r, const char *ratio_name, const char *bytes_name, uint64_t a,
                    uint64_t b)
@@ -130,7 +124,7 @@ static uint32_t reply_databases(struct reply *r, const struct usage *u)
         (void)snprintf(name, sizeof name, "db.%u", db);
         reply_bulk_text(r, name);
         reply_map(r, 1);
-        number(r, "overhead.hashtable.main",
+        reply_pair_u64(r, "overhead.hashtable.main",
                (uint64_t)((double)u->tables * ratio(keys, u->keys > keys ? u->keys : keys)));
         count++;
     }
@@ -140,9 +134,9 @@ static uint32_t reply_databases(struct reply *r, const struct usage *u)
 static void reply_heap(struct reply *r, const struct usage *u)
 {
     const struct mem_stats *h = &u->heap;
-    number(r, "allocator.allocated", h->allocated_bytes);
-    number(r, "allocator.active", h->active_bytes);
-    number(r, "allocator.resident", h->resident_bytes);
+    reply_pair_u64(r, "allocator.allocated", h->allocated_bytes);
+    reply_pair_u64(r, "allocator.active", h->active_bytes);
+    reply_pair_u64(r, "allocator.resident", h->resident_bytes);
     excess(r, "allocator-fragmentation.ratio", "allocator-fragmentation.bytes", h->active_bytes,
            h->allocated_bytes);
     excess(r, "allocator-rss.ratio", "allocator-rss.bytes", h->resident_bytes, h->active_bytes);
@@ -157,23 +151,23 @@ static void run_stats(struct call *c)
     read_usage(&u);
     uint64_t since_start = u.used > node.start_bytes ? u.used - node.start_bytes : 0;
     struct reply_later map = reply_later(r, '%');
-    number(r, "peak.allocated", u.most);
-    number(r, "total.allocated", u.used);
-    number(r, "startup.allocated", node.start_bytes);
+    reply_pair_u64(r, "peak.allocated", u.most);
+    reply_pair_u64(r, "total.allocated", u.used);
+    reply_pair_u64(r, "startup.allocated", node.start_bytes);
     struct replication_memory stream = memory_of_replication();
     /* The replication streams are allocated under the same memory tag as the WAL. */
     uint64_t streamed = stream.backlog + stream.replicas;
-    number(r, "replication.backlog", stream.backlog);
-    number(r, "clients.slaves", stream.replicas);
-    number(r, "clients.normal", u.clients);
-    number(r, "cluster.links", u.links);
-    number(r, "aof.buffer", u.log > streamed ? u.log - streamed : 0);
-    number(r, "lua.caches", u.scripts);
+    reply_pair_u64(r, "replication.backlog", stream.backlog);
+    reply_pair_u64(r, "clients.slaves", stream.replicas);
+    reply_pair_u64(r, "clients.normal", u.clients);
+    reply_pair_u64(r, "cluster.links", u.links);
+    reply_pair_u64(r, "aof.buffer", u.log > streamed ? u.log - streamed : 0);
+    reply_pair_u64(r, "lua.caches", u.scripts);
     uint32_t databases = reply_databases(r, &u);
-    number(r, "overhead.total", u.used - u.data);
-    number(r, "keys.count", u.keys);
-    number(r, "keys.bytes-per-key", u.keys > 0 ? since_start / u.keys : 0);
-    number(r, "dataset.bytes", u.data);
+    reply_pair_u64(r, "overhead.total", u.used - u.data);
+    reply_pair_u64(r, "keys.count", u.keys);
+    reply_pair_u64(r, "keys.bytes-per-key", u.keys > 0 ? since_start / u.keys : 0);
+    reply_pair_u64(r, "dataset.bytes", u.data);
     reply_bulk_text(r, "dataset.percentage");
     reply_double(r, 100 * ratio(u.data, since_start > u.data ? since_start : u.data));
     reply_bulk_text(r, "peak.percentage");

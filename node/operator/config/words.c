@@ -18,11 +18,6 @@ int config__words(struct bytes text, struct bytes *words, int words_max)
     return n;
 }
 
-static bool is_space(uint8_t ch)
-{
-    return ch == ' ' || (ch >= '\t' && ch <= '\r');
-}
-
 static int hex_digit(uint8_t ch)
 {
     if (ch >= '0' && ch <= '9') return ch - '0';
@@ -50,11 +45,11 @@ static bool split_word(const uint8_t **at, const uint8_t *end, char **to)
 {
     const uint8_t *p = *at;
     uint8_t quote = 0;
-    for (; p < end && (quote != 0 || !is_space(*p)); p++) {
+    for (; p < end && (quote != 0 || !byte_is_space(*p)); p++) {
         if (quote == 0 && (*p == '"' || *p == '\'')) {
             quote = *p;
         } else if (quote != 0 && *p == quote) {
-            if (p + 1 < end && !is_space(p[1])) return false;
+            if (p + 1 < end && !byte_is_space(p[1])) return false;
             quote = 0;
         } else if (quote == '"' && *p == '\\' && p + 1 < end) {
             p += unescape(p + 1, end, (*to)++);
@@ -73,7 +68,7 @@ static bool split_word(const uint8_t **at, const uint8_t *end, char **to)
 static bool is_comment(const uint8_t *at, const uint8_t *end, const struct bytes *words, int n)
 {
     if (*at != '#' || n == 1) return false;
-    return n == 0 || !bytes_is(words[0], "user") || at + 1 == end || is_space(at[1]);
+    return n == 0 || !bytes_is(words[0], "user") || at + 1 == end || byte_is_space(at[1]);
 }
 
 static int split(struct bytes line, bool comments, char *scratch, struct bytes *words,
@@ -83,7 +78,7 @@ static int split(struct bytes line, bool comments, char *scratch, struct bytes *
     const uint8_t *at = line.data, *end = line.data + line.len;
     int n = 0;
     for (;;) {
-        while (at < end && is_space(*at))
+        while (at < end && byte_is_space(*at))
             at++;
         if (at >= end || (comments && is_comment(at, end, words, n))) return n;
         char *start = scratch;

@@ -2,6 +2,7 @@
  * outside a transaction. Its call of engine_ask() only records the request. The loop in
  * ask_run_held() then computes every shard's answer and calls the engine's join function, which
  * merges them and may ask again. */
+#include "node/core/cluster_hooks.h"
 #include "node/requests/dispatch/ask_held.h"
 
 #include "node/requests/dispatch/borrow.h"
@@ -35,7 +36,6 @@ struct held {
 };
 
 static _Thread_local struct held *held;
-bool (*ask_reaches_other_nodes)(const struct worker *w);
 
 bool ask_is_held(void)
 {
@@ -181,7 +181,7 @@ void ask_run_held(struct conn *c, const struct request *rq, struct reply *reply)
 void ask_run_in_script(const struct request *rq, struct reply *reply)
 {
     struct worker *w = worker_self();
-    if (ask_reaches_other_nodes(w))
+    if (one_address.searches_other_nodes(w))
         reply_error(reply, "ERR a script cannot query by labels in a cluster of several primaries: "
                            "send the query by itself");
     else

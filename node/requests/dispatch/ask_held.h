@@ -24,9 +24,6 @@ bool ask_is_held(void);
 void ask_held(const struct engine *engine, struct bytes question, engine_join *join, void *arg,
               const bool *hidden_slots);
 
-/* A callback that is set at startup. It returns true if queries also go to other primaries, whose
- * shards this node cannot hold. */
-extern bool (*ask_reaches_other_nodes)(const struct worker *w);
 /* Returns false only if `write` is sure to leave the answer of `query` as it is. */
 bool ask_may_be_changed(struct worker *w, const struct request *query, const struct request *write);
 /* True if the query would first have to wait until its index is built on w's shard. */

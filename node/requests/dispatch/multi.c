@@ -13,6 +13,7 @@
  * for them, and runs them in their places among the data commands (ask_held.h). In a cluster
  * they may need other nodes. They then run afterwards, and EXEC is refused if that could change
  * their answers. */
+#include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/ask_held.h"
@@ -789,7 +790,7 @@ void multi_come_back(struct conn *c, uint32_t pend, struct bytes wire)
 static bool place_queries(const struct worker *w, struct multi *m)
 {
     struct body *b = body_of(&m->queue);
-    bool in_place = !ask_reaches_other_nodes(w) && (b->count > 1 || m->watched != 0);
+    bool in_place = !one_address.searches_other_nodes(w) && (b->count > 1 || m->watched != 0);
     assert(b->queries > 0 && !w->hold.on);
     b->data_count = 0;
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
