@@ -213,7 +213,8 @@ static bool session_load(struct sessions *ss, struct bytes *in)
     for (uint32_t j = 0; j < s->count; j++) {
         struct session_entry *e = &s->entry[j];
         *e = (struct session_entry){0};
-        if (!bytes_take_into(in, &e->counter, 8) || !bytes_take_into(in, &e->index, 8) || !bytes_take_into(in, &e->code, 4))
+        if (!bytes_take_into(in, &e->counter, 8) || !bytes_take_into(in, &e->index, 8) ||
+            !bytes_take_into(in, &e->code, 4))
             return false;
         if (j > 0 && e->counter <= s->entry[j - 1].counter) return false;
     }

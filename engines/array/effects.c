@@ -3,7 +3,7 @@
 #include "engines/array/effects.h"
 
 #include "shard/base/xxh3.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 #define NUMBER_BYTES_MAX 10u
 #define WORDS_ON_STACK 16u
@@ -188,16 +188,16 @@ static uint64_t digest(const struct engine_value *v)
     return sum;
 }
 
-static bool digest_part(const struct engine_value *v, struct value_part *p)
+static bool digest_section(const struct engine_value *v, struct value_section *p)
 {
     if (p->at[0] > ARRAY_INDEX_MAX) return false;
-    value_part_add_number(p, array_of(v)->next);
+    value_section_add_number(p, array_of(v)->next);
     for (struct array_walk w = array_walk(array_of(v), p->at[0], ARRAY_INDEX_MAX);
          array_next(&w);) {
         p->at[0] = w.index;
-        if (value_part_is_full(p)) return true;
-        value_part_add_number(p, w.index);
-        value_part_add(p, w.text);
+        if (value_section_is_full(p)) return true;
+        value_section_add_number(p, w.index);
+        value_section_add(p, w.text);
     }
     return false;
 }
@@ -220,6 +220,6 @@ const struct engine_type array_type = {
     .bytes = memory_bytes,
     .saved_bytes = saved_bytes,
     .digest = digest,
-    .digest_part = digest_part,
+    .digest_section = digest_section,
     .check = array_check,
 };

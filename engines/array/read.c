@@ -241,8 +241,7 @@ static bool parse_operation(struct exec *x, enum operation *out)
     static const char *const names[] = {"SUM", "MIN", "MAX", "AND", "OR", "XOR", "MATCH", "USED"};
     for (*out = SUM; !bytes_is(x->argv[4], names[*out]); ++*out)
         if (*out == USED) return exec_refuse(x, "ERR unknown operation");
-    if (*out == MATCH)
-        return x->argc == 6 || exec_refuse(x, "ERR MATCH requires a value argument");
+    if (*out == MATCH) return x->argc == 6 || exec_refuse(x, "ERR MATCH requires a value argument");
     if (x->argc != 5) exec_reply_arity(x);
     return x->argc == 5;
 }

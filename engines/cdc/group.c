@@ -167,8 +167,8 @@ static bool decode(struct bytes rest)
     take_marks(terms);
     while (rest.len > 0) {
         struct group_slot *s = cdc_group_add("");
-        bool whole =
-            s != NULL && bytes_take_into(&rest, s, head) && bytes_take_into(&rest, s->owned, logged_bytes(s) - head);
+        bool whole = s != NULL && bytes_take_into(&rest, s, head) &&
+                     bytes_take_into(&rest, s->owned, logged_bytes(s) - head);
         if (s != NULL) s->name[64] = 0;
         if (!whole) return false;
     }

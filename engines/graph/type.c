@@ -3,7 +3,7 @@
 #include "engines/graph/store/derived.h"
 #include "shard/base/xxh3.h"
 #include "shard/exec/job.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 #define LARGE_BYTES (512u << 10) /* A graph of this size takes a few milliseconds to copy. */
 
@@ -115,15 +115,15 @@ static uint64_t digest(const struct engine_value *v)
     return sum;
 }
 
-static bool digest_part(const struct engine_value *v, struct value_part *p)
+static bool digest_section(const struct engine_value *v, struct value_section *p)
 {
     struct graph_txn *t = graph_begin(graph_of(v), false);
     struct buf element = {.tag = MEM_EXEC};
-    for (; !value_part_is_full(p) && graph_save(t, &p->at[0], &element); element.len = 0)
-        value_part_add(p, buf_bytes(&element));
+    for (; !value_section_is_full(p) && graph_save(t, &p->at[0], &element); element.len = 0)
+        value_section_add(p, buf_bytes(&element));
     buf_free(&element);
     graph_end(t);
-    return value_part_is_full(p);
+    return value_section_is_full(p);
 }
 
 static bool check(const struct engine_value *v)
@@ -150,6 +150,6 @@ const struct engine_type graph_type = {
     .bytes = bytes,
     .saved_bytes = saved_bytes,
     .digest = digest,
-    .digest_part = digest_part,
+    .digest_section = digest_section,
     .check = check,
 };

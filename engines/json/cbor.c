@@ -85,7 +85,8 @@ static bool add_typed(struct bytes *in, uint64_t tag, struct buf *out)
     struct bytes all, element;
     if (tag != TYPED_BFLOAT16 && (tag < TYPED_FIRST || tag > TYPED_LAST)) return false;
     size_t width = tag == TYPED_BFLOAT16 ? 2 : (size_t)(tag & 16 ? 2 : 1) << (tag & 3);
-    if (width > 8 || !take_head(in, &h) || h.major != BYTE_STRING || !bytes_take(in, h.number, &all))
+    if (width > 8 || !take_head(in, &h) || h.major != BYTE_STRING ||
+        !bytes_take(in, h.number, &all))
         return false;
     buf_add_byte(out, '[');
     while (bytes_take(&all, width, &element)) {

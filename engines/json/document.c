@@ -4,7 +4,7 @@
 #include "engines/json/tree.h"
 #include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 #define GROWTH_MAX 6u /* One byte of an effect takes at most this much memory. */
 #define COMPACT_STEP_BYTES 8192
@@ -275,29 +275,29 @@ static uint64_t digest(const struct engine_value *v)
     return json_root(v) != NULL ? digest_of(json_root(v)) : 0;
 }
 
-static_assert(JSON_DEPTH_MAX <= VALUE_PART_PLACES, "a part has an index for each level");
+static_assert(JSON_DEPTH_MAX <= VALUE_SECTION_PLACES, "a section has an index for each level");
 
-/* Adds a value from the indexes at `at` on. Returns true if the part ends before the value does.
- * Names and counts come after the content, so that a part which resumes deep inside makes headway. */
-static bool add_to_part(json_ref v, uint64_t *at, struct value_part *p)
+/* Adds a value from the indexes at `at` on. Returns true if the section ends before the value does.
+ * Names and counts come after the content, so that a section which resumes deep inside makes headway. */
+static bool add_to_part(json_ref v, uint64_t *at, struct value_section *p)
 {
     struct json_iter it;
     if (!json_is_container(v)) {
-        value_part_add_number(p, digest_of(v));
+        value_section_add_number(p, digest_of(v));
         p->weight += json_kind(v) == KIND_STRING ? json_string_of(v).len : 0;
         return false;
     }
     json_begin(&it, v, *at < json_count(v) ? (uint32_t)*at : json_count(v));
     for (; json_next(&it); ++*at) {
-        if (value_part_is_full(p) || add_to_part(it.value, at + 1, p)) return true;
-        if (it.name.data != NULL) value_part_add(p, it.name);
+        if (value_section_is_full(p) || add_to_part(it.value, at + 1, p)) return true;
+        if (it.name.data != NULL) value_section_add(p, it.name);
     }
     *at = 0;
-    value_part_add_number(p, (uint64_t)json_kind(v) << 32 | json_count(v));
+    value_section_add_number(p, (uint64_t)json_kind(v) << 32 | json_count(v));
     return false;
 }
 
-static bool digest_part(const struct engine_value *v, struct value_part *p)
+static bool digest_section(const struct engine_value *v, struct value_section *p)
 {
     return json_root(v) != NULL && add_to_part(json_root(v), p->at, p);
 }
@@ -327,6 +327,6 @@ const struct engine_type json_type = {
     /* An upper bound: a value's serialized form is never larger than its size in memory. */
     .saved_bytes = count_bytes,
     .digest = digest,
-    .digest_part = digest_part,
+    .digest_section = digest_section,
     .check = check,
 };

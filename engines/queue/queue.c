@@ -1,7 +1,7 @@
 #include "engines/queue/queue.h"
 
 #include "engines/queue/effects.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 const struct queue_settings queue_defaults = {
     .max_deliveries = 3, .lease_ms = 30000, .dedup_window_ms = 600000};
@@ -262,6 +262,6 @@ const struct engine_type queue_type = {
     .bytes = bytes,
     .saved_bytes = bytes,
     .digest = queue_digest,
-    .digest_part = value_part_of_saved,
+    .digest_section = value_section_of_saved,
     .check = check,
 };

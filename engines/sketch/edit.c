@@ -44,8 +44,7 @@ bool sketch_afford_hashes(struct exec *x, uint64_t rows)
     if (rows <= FREE_ROWS) return true;
     for (uint32_t i = 2; i < x->argc; i++)
         bytes += x->argv[i].len > FREE_BYTES ? x->argv[i].len : 0;
-    return exec_spend(x, (rows - FREE_ROWS) * bytes / HASHED_PER_STEP) ||
-           exec_refuse(x, ERR_STEPS);
+    return exec_spend(x, (rows - FREE_ROWS) * bytes / HASHED_PER_STEP) || exec_refuse(x, ERR_STEPS);
 }
 
 /* ---- Reading. A sketch that has no header yet is still being loaded. */

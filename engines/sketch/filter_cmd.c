@@ -45,8 +45,7 @@ static bool take_error_rate(struct exec *x, uint32_t i, struct bloom_shape *shap
     double rate = 0;
     bool ok = i < x->argc && num_parse_double(x->argv[i], &rate) && rate > 0 && rate < 1;
     shape->error = rate;
-    return ok ||
-           exec_refuse(x, "ERR bad error rate: give a number between 0 and 1, such as 0.01");
+    return ok || exec_refuse(x, "ERR bad error rate: give a number between 0 and 1, such as 0.01");
 }
 
 static bool refuse_option(struct exec *x)
@@ -495,7 +494,7 @@ static bool load_piece(struct edit *e, uint64_t position, struct bytes chunk)
     if (e->s == NULL) return exec_refuse(e->x, ERR_NOT_FOUND);
     if (position <= chunk.len || sketch_put_piece(e->s, offset, chunk) != RC_OK)
         return exec_refuse(e->x, "ERR the chunk does not fit the filter: send positions and "
-                                   "chunks as SCANDUMP gave them");
+                                 "chunks as SCANDUMP gave them");
     edit_note(e, SKETCH_PIECE, PAYLOAD(offset), chunk);
     return true;
 }

@@ -4,7 +4,7 @@
 #include "engines/sketch/edit.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 struct sketch *sketch_new(const struct sketch_kind *kind)
 {
@@ -138,7 +138,8 @@ static enum rc perform(struct engine_value *v, uint8_t op, struct bytes in)
     if (op == SKETCH_HEAD || op == SKETCH_CREATE) return sketch_build(s, NULL, op, in);
     if (!s->has_head) return RC_CORRUPT;
     if (op != SKETCH_PIECE) return s->kind->perform(s, op, in);
-    return bytes_take_into(&in, &offset, sizeof offset) ? sketch_put_piece(s, offset, in) : RC_CORRUPT;
+    return bytes_take_into(&in, &offset, sizeof offset) ? sketch_put_piece(s, offset, in)
+                                                        : RC_CORRUPT;
 }
 
 static enum rc apply(struct engine_value *v, struct bytes effect)
@@ -275,7 +276,7 @@ HOOKS(bloom) HOOKS(cuckoo) HOOKS(counts) HOOKS(topk) HOOKS(tdigest)
     {.name = redis_name, .dump_name = own_name, .id = number, .create = kind##_create, .free_slice = free_slice,                  \
      .apply = apply,        .save = sketch_save, .freeze = sketch_freeze, .forms = &kind##_form, .forms_count = 1,                \
      .as_commands = kind##_as_commands, .len = count_elements, .bytes = count_bytes, .saved_bytes = saved_bytes,                  \
-     .digest = sketch_digest, .digest_part = value_part_of_saved, .check = check, .as_json = as_json, .compact = compact,         \
+     .digest = sketch_digest, .digest_section = value_section_of_saved, .check = check, .as_json = as_json, .compact = compact,         \
      .may_be_offloaded = true}
 const struct engine_type sketch_types[SKETCH_TYPES] = {
     [TYPE_BLOOM] = TYPE(bloom, 16, "MBbloom--", "moon-bf--"),

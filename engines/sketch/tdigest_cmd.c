@@ -18,10 +18,9 @@ static const struct tdigest *read_digest(struct exec *x, struct bytes key)
 
 static bool succeeded(struct exec *x, enum rc rc)
 {
-    return rc == RC_OK ||
-           exec_refuse(x, rc == RC_TOOBIG ? ERR_TD
-                                "overflow detected: a digest counts up to 2^53 values"
-                                            : sketch_error(rc));
+    return rc == RC_OK || exec_refuse(x, rc == RC_TOOBIG ? ERR_TD
+                                             "overflow detected: a digest counts up to 2^53 values"
+                                                         : sketch_error(rc));
 }
 
 /* Returns all arguments after the key, as numbers. */

@@ -57,7 +57,8 @@ static enum rc set_labels(struct series *s, struct bytes labels, uint32_t count)
 static enum rc configure(struct series *s, struct bytes in)
 {
     struct series_settings settings;
-    if (!bytes_take_into(&in, &settings, sizeof settings) || !are_sound(&settings)) return RC_CORRUPT;
+    if (!bytes_take_into(&in, &settings, sizeof settings) || !are_sound(&settings))
+        return RC_CORRUPT;
     uint32_t count = labels_count(in);
     if (count > SERIES_LABELS_MAX) return RC_CORRUPT;
     if (remove_hidden(s) != RC_OK || set_labels(s, in, count) != RC_OK) return RC_NOMEM;
@@ -369,6 +370,6 @@ const struct engine_type series_type = {
     .bytes = count_bytes,
     .saved_bytes = count_bytes,
     .digest = series_digest,
-    .digest_part = series_digest_part,
+    .digest_section = series_digest_part,
     .check = check,
 };

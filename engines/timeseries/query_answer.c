@@ -77,7 +77,8 @@ static void read_latest(struct job *j)
                                            sizeof *j->latest);
     while (op_take(&left, &op, &payload)) {
         struct latest *l = &j->latest[j->latest_count];
-        if (op != QUERY_LATEST || !bytes_take_into(&payload, &l->sample, sizeof l->sample)) continue;
+        if (op != QUERY_LATEST || !bytes_take_into(&payload, &l->sample, sizeof l->sample))
+            continue;
         l->key = payload;
         j->latest_count++;
     }

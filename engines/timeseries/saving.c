@@ -6,7 +6,7 @@
 #include "engines/timeseries/series.h"
 #include "shard/base/scope.h"
 #include "shard/base/xxh3.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 static void add_head(const struct series *s, struct buf *out)
 {
@@ -98,16 +98,16 @@ uint64_t series_digest(const struct engine_value *v)
     return digest;
 }
 
-bool series_digest_part(const struct engine_value *v, struct value_part *p)
+bool series_digest_part(const struct engine_value *v, struct value_section *p)
 {
     struct cursor c;
-    value_part_add_number(p, digest_head(series_of(v)));
+    value_section_add_number(p, digest_head(series_of(v)));
     cursor_open(&c, series_of(v), NULL);
     for (const struct sample *sample = cursor_from(&c, (int64_t)(p->at[0] & INT64_MAX));
          sample != NULL; sample = cursor_next(&c)) {
         p->at[0] = (uint64_t)sample->time;
-        if (value_part_is_full(p)) return true;
-        value_part_add(p, PAYLOAD(*sample));
+        if (value_section_is_full(p)) return true;
+        value_section_add(p, PAYLOAD(*sample));
     }
     return false;
 }

@@ -8,7 +8,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/xxh3.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 enum effect_kind { EFFECT_SHAPE = 1, EFFECT_PUT, EFFECT_ATTRIBUTES, EFFECT_REMOVE };
 static_assert(sizeof(struct vset_shape) == 16, "frozen, and without padding");
@@ -115,14 +115,14 @@ static uint64_t digest(const struct engine_value *v)
     return sum;
 }
 
-static bool digest_part(const struct engine_value *v, struct value_part *p)
+static bool digest_section(const struct engine_value *v, struct value_section *p)
 {
     const struct vset *s = vset_of(v);
     struct buf effect = {.tag = MEM_EXEC};
-    value_part_add_number(p, s->names.count);
-    for (; p->at[0] < s->names.count && !value_part_is_full(p); effect.len = 0) {
+    value_section_add_number(p, s->names.count);
+    for (; p->at[0] < s->names.count && !value_section_is_full(p); effect.len = 0) {
         add_element(&effect, s, vset_by_rank(s, p->at[0]++));
-        value_part_add(p, buf_bytes(&effect));
+        value_section_add(p, buf_bytes(&effect));
     }
     buf_free(&effect);
     return p->at[0] < s->names.count;
@@ -148,7 +148,8 @@ static bool take_vector(struct bytes *in, const struct vset_shape *shape, struct
 {
     struct bytes data;
     if (!take_copy(in, &out->norm, sizeof out->norm) ||
-        !take_copy(in, &out->range, sizeof out->range) || !bytes_take(in, embedding_bytes(shape), &data))
+        !take_copy(in, &out->range, sizeof out->range) ||
+        !bytes_take(in, embedding_bytes(shape), &data))
         return false;
     out->data = data.data;
     return embedding_is_valid(shape, out);
@@ -269,7 +270,7 @@ const struct engine_type vset_type = {
     .bytes = vset_bytes,
     .saved_bytes = saved_bytes,
     .digest = digest,
-    .digest_part = digest_part,
+    .digest_section = digest_section,
     .check = vset_check,
 };
 

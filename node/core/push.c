@@ -205,7 +205,7 @@ static void deliver(struct worker *w)
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct push_work *work = push_work(w);
     work->made_tail = &work->made;
@@ -223,7 +223,7 @@ static bool pending(const struct worker *w)
 
 const struct worker_module push_module = {.on_demand = true,
                                           .state_bytes = sizeof(struct push_work),
-                                          .open = open_part,
+                                          .open = open_module,
                                           .iteration_begin = take_in,
                                           .go_on = deliver,
                                           .pending = pending};

@@ -374,7 +374,7 @@ static void step(struct secure *s)
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct secures *all = module_state(w, secure);
     all->step_tail = &all->step;
@@ -425,7 +425,7 @@ static bool conn_may_move(struct conn *c)
 
 const struct worker_module secure_module = {.on_demand = true,
                                             .state_bytes = sizeof(struct secures),
-                                            .open = open_part,
+                                            .open = open_module,
                                             .iteration_begin = take_steps,
                                             .pending = has_steps,
                                             .cron = close_late,

@@ -296,18 +296,19 @@ void worker_adopt(struct worker *w, int fd, uint32_t kind);
 
 /* Runs a function on every worker for one command, such as CLIENT LIST or CONFIG SET appendfsync.
  *
- * `part` runs on each worker's thread and writes any bytes to `out`. Then `join` runs on the
+ * `task` runs on each worker's thread and writes any bytes to `out`. Then `join` runs on the
  * connection's worker with those outputs, by worker index, and writes the reply. The command's argv
  * is gone by then, so pass what is needed in `arg`. If the connection has closed, `join` still runs
  * so that it can free `arg`, with c->conn NULL and a muted reply. */
-typedef void everywhere_part(struct worker *w, void *arg, struct buf *out);
-typedef void everywhere_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count);
+typedef void everywhere_task(struct worker *w, void *arg, struct buf *out);
+typedef void everywhere_join(struct call *c, void *arg, const struct bytes *answers,
+                             uint32_t count);
 everywhere_join everywhere_reply_ok;
-void worker_everywhere(struct call *c, everywhere_part *part, everywhere_join *join, void *arg);
+void worker_everywhere(struct call *c, everywhere_task *task, everywhere_join *join, void *arg);
 
 /* Starts work that may take a while on one worker. `begin` runs on that worker's thread, which
  * calls worker_answer() at once or later. Then `join` runs as for worker_everywhere(), with no
- * parts. The connection's later requests wait for the reply. */
+ * answers. The connection's later requests wait for the reply. */
 struct everywhere;
 typedef void ask_begin(struct worker *w, struct everywhere *ask, void *arg);
 void worker_ask(struct call *c, uint32_t to, ask_begin *begin, everywhere_join *join, void *arg);

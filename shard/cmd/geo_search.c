@@ -410,7 +410,8 @@ static bool check(struct exec *x, const struct search *s)
     if (polygon && s->center_by != NULL) return exec_refuse(x, ERR_SYNTAX);
     if (!polygon && s->center_by == NULL) return refuse_parts(x, "FROMMEMBER or FROMLONLAT");
     if (s->shape_by == NULL) return refuse_parts(x, "BYRADIUS and BYBOX");
-    return !s->any || s->limit > 0 || exec_refuse(x, "ERR the ANY argument requires COUNT argument");
+    return !s->any || s->limit > 0 ||
+           exec_refuse(x, "ERR the ANY argument requires COUNT argument");
 }
 
 static void run_on(struct exec *x, const struct form *form, struct search *s, const char *event)

@@ -79,9 +79,10 @@ static bool parse_flag(struct exec *x, const struct form *form, uint32_t *i, uin
 {
     uint32_t kind = flag & ANY_IF ? ANY_IF : flag & ANY_TO ? ANY_TO : ANY_ALL;
     if ((f->flags & kind) && !(kind == ANY_IF && f->flags == flag))
-        return exec_refuse(x, kind == ANY_IF    ? "ERR Multiple condition flags specified"
-                         : kind == ANY_ALL ? "ERR Only one of FXX or FNX arguments can be specified"
-                                           : form->both);
+        return exec_refuse(x, kind == ANY_IF ? "ERR Multiple condition flags specified"
+                              : kind == ANY_ALL
+                                  ? "ERR Only one of FXX or FNX arguments can be specified"
+                                  : form->both);
     f->flags |= flag;
     if (!(flag & ANY_TIME)) return true;
     if (*i + 1 >= x->argc) {
@@ -133,7 +134,8 @@ static bool parse_plain(struct exec *x, struct fields *f)
 {
     int64_t count;
     if (!bytes_is(x->argv[2], "FIELDS"))
-        return exec_refuse(x, "ERR Mandatory argument FIELDS is missing or not at the right position");
+        return exec_refuse(x,
+                           "ERR Mandatory argument FIELDS is missing or not at the right position");
     if (!num_parse_i64(x->argv[3], &count) || count < 1)
         return exec_refuse(x, "ERR Number of fields must be a positive integer");
     if (count != (int64_t)x->argc - 4) return exec_refuse(x, MUST_MATCH);

@@ -26,8 +26,8 @@ struct wait_key {
     /* waiters_take_ready() has returned the key, and its waiters are being served. */
     bool taken;
     bool mixed;      /* The key's waiters do not all wait for the same type. */
-    bool has_lapsed; /* A turn has lapsed since the key was last served. */
-    uint32_t turns;
+    bool has_lapsed; /* A baton has lapsed since the key was last served. */
+    uint32_t batons;
     /* Counts how often the key was taken to be served. After the first time it is never 0. */
     uint32_t round;
     uint32_t anys; /* The number of waiters that are also woken when the key is deleted. */
@@ -94,10 +94,10 @@ static struct wait_key *try_take_key(struct waiters *ws, const struct db_key *ke
     return *at = k;
 }
 
-/* Frees the key's entry unless it has waiters or turns, is ready, or is being served. */
+/* Frees the key's entry unless it has waiters or batons, is ready, or is being served. */
 static void free_if_unused(struct waiters *ws, struct wait_key *k)
 {
-    if (k->head != NULL || k->ready || k->taken || k->turns > 0) return;
+    if (k->head != NULL || k->ready || k->taken || k->batons > 0) return;
     struct db_key key = waiters_address(k);
     *find(ws, &key) = k->next;
     stat_bump32(&ws->keys, UINT32_MAX);
@@ -292,17 +292,17 @@ void waiters_put_back(struct waiters *ws, struct wait_key *k)
     ws->ready_head = k;
 }
 
-/* ---- Turns. */
+/* ---- Batons. */
 
-void waiters_begin_turn(struct wait_key *k)
+void waiters_begin_baton(struct wait_key *k)
 {
-    k->turns++;
+    k->batons++;
 }
 
-void waiters_end_turn(struct waiters *ws, struct wait_key *k, bool has_lapsed)
+void waiters_end_baton(struct waiters *ws, struct wait_key *k, bool has_lapsed)
 {
-    assert(k->turns > 0);
-    k->turns--;
+    assert(k->batons > 0);
+    k->batons--;
     k->has_lapsed |= has_lapsed && k->head != NULL;
     note_ready(ws, k);
     free_if_unused(ws, k);
@@ -310,7 +310,7 @@ void waiters_end_turn(struct waiters *ws, struct wait_key *k, bool has_lapsed)
 
 uint32_t waiters_set_aside(const struct wait_key *k)
 {
-    return k->has_lapsed ? 0 : k->turns;
+    return k->has_lapsed ? 0 : k->batons;
 }
 
 /* ---- Checking the invariants. */
@@ -318,7 +318,7 @@ uint32_t waiters_set_aside(const struct wait_key *k)
 static bool check_key(const struct wait_key *k, uint32_t *entries)
 {
     struct wait_entry *const *link = &k->head;
-    if (k->head == NULL && !k->ready && !k->taken && k->turns == 0) return false;
+    if (k->head == NULL && !k->ready && !k->taken && k->batons == 0) return false;
     for (const struct wait_entry *e = k->head; e != NULL; e = e->next) {
         if (e->link != link || e->key != k || entry_of(e->who, k) != e) return false;
         link = &e->next;

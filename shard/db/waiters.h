@@ -60,11 +60,11 @@ bool waiters_are_alike(const struct wait_key *k);
 void waiters_release(struct waiters *ws, struct wait_key *k);
 void waiters_put_back(struct waiters *ws, struct wait_key *k);
 
-/* A turn sets one element of a key aside for a waiter that has been woken, and has yet to take it.
- * The key stays valid until the turn ends, and is then ready again. */
-void waiters_begin_turn(struct wait_key *k);
-/* After a turn that has lapsed, nothing counts as set aside until the key has been served once. */
-void waiters_end_turn(struct waiters *ws, struct wait_key *k, bool has_lapsed);
+/* A baton sets one element of a key aside for a waiter that has been woken, and has yet to take it.
+ * The key stays valid until the baton is back, and is then ready again. */
+void waiters_begin_baton(struct wait_key *k);
+/* After a baton that has lapsed, nothing counts as set aside until the key has been served once. */
+void waiters_end_baton(struct waiters *ws, struct wait_key *k, bool has_lapsed);
 uint32_t waiters_set_aside(const struct wait_key *k);
 
 bool waiters_check(const struct waiters *ws); /* Checks all invariants, for tests. */

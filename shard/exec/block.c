@@ -229,7 +229,7 @@ bool shard_wait(struct shard *s, struct waiter_entry *p, const struct request *r
 {
     p->in.type = run->type;
     p->in.any = run->waits_any;
-    p->takes_turn = run->takes_turn;
+    p->takes_baton = run->takes_baton;
     if (run->job != NULL) {
         p->waiter->job = run->job;
         run->job->key = db_key(rq->key.db, rq->argv[run->first]);

@@ -28,12 +28,12 @@ struct waiter {
 struct waiter_entry {
     struct waiting in;
     struct waiter *waiter;
-    /* Only for a command that polls or has a turn. */
+    /* Only for a command that polls or has a baton. */
     struct timer timer;
     struct shard *shard;
-    uint32_t first, end;   /* The keys in argv that it polls. */
-    bool takes_turn;       /* As in struct block_run. */
-    struct wait_key *turn; /* The key on which it has a turn, or NULL. */
+    uint32_t first, end;    /* The keys in argv that it polls. */
+    bool takes_baton;       /* As in struct block_run. */
+    struct wait_key *baton; /* The key on which it has a baton, or NULL. */
 };
 
 static inline bool waiter_is_taken(const struct waiter *w)
@@ -62,8 +62,8 @@ struct block_run {
     bool drained;   /* The key has no data left for its other waiters of this type either. */
     bool polls;     /* Also run again every few milliseconds. */
     /* The command takes nothing, but wakes a client of another node. So when it is served from the
-     * queue of a list or sorted set, it gets a turn (serve.c). */
-    bool takes_turn;
+     * queue of a list or sorted set, it gets a baton (serve.c). */
+    bool takes_baton;
     enum value_type type;
     uint32_t first, count;
     struct bytes kept;    /* Data from exec_keep(), to be handed to the waiter once there is one. */
@@ -85,8 +85,8 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
 MUST_CHECK bool shard_wait(struct shard *s, struct waiter_entry *p, const struct request *rq,
                            const struct block_run *run);
 void shard_unwait(struct shard *s, struct waiter_entry *p);
-/* Ends p's turn, unless it has lapsed. Its key may then be ready. */
-void shard_end_turn(struct waiter_entry *p);
+/* Takes back p's baton, unless it has lapsed. Its key may then be ready. */
+void shard_end_baton(struct waiter_entry *p);
 /* Serves the waiters of keys that have become ready, and reports each through s->on_served. Call
  * it after each command, or after the last command of an EXEC.
  *

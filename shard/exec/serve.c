@@ -12,9 +12,9 @@
  * the key, not to a client: if one client gives up, the next takes its turn. While the WAL refuses
  * writes no key is locked, since that may last long and reads must go on.
  *
- * A client that waits for keys of several nodes cannot be served here. It is woken with a turn: an
+ * A client that waits for keys of several nodes cannot be served here. It is woken with a baton: an
  * element is set aside for it, so the waiters behind it are served only from what else the key has.
- * A stream's consumers wait until the turn is over. A turn locks nothing. */
+ * A stream's consumers wait until the baton is passed on. A baton locks nothing. */
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
@@ -23,11 +23,11 @@
 #include "shard/types/list.h"
 #include "shard/types/zset.h"
 
-/* A turn lapses after this long. All waiters of its key then get a chance, because many of those in
+/* A baton lapses after this long. All waiters of its key then get a chance, because many of those in
  * front may belong to one node that has stopped. */
-#define TURN_MS 2000u
+#define BATON_MS 2000u
 
-static _Atomic uint32_t turns; /* Of all shards. */
+static _Atomic uint32_t batons; /* Of all shards. */
 
 struct serving { /* A ready key that is locked, because its waiters cannot be served yet. */
     struct serving *next;
@@ -72,37 +72,37 @@ static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
     return true;
 }
 
-/* ---- Turns */
+/* ---- Batons */
 
-static void end_turn(struct waiter_entry *p, bool has_lapsed)
+static void end_baton(struct waiter_entry *p, bool has_lapsed)
 {
-    waiters_end_turn(&p->shard->waiters, p->turn, has_lapsed);
-    p->turn = NULL;
-    turns--;
+    waiters_end_baton(&p->shard->waiters, p->baton, has_lapsed);
+    p->baton = NULL;
+    batons--;
 }
 
-void shard_end_turn(struct waiter_entry *p)
+void shard_end_baton(struct waiter_entry *p)
 {
-    if (p->turn == NULL) return;
+    if (p->baton == NULL) return;
     timer_cancel(p->shard->reactor.timers, &p->timer);
-    end_turn(p, false);
+    end_baton(p, false);
 }
 
 static void on_lapse(struct timer *t)
 {
     struct waiter_entry *p = container_of(t, struct waiter_entry, timer);
-    end_turn(p, true);
+    end_baton(p, true);
     io_wake(p->shard->io);
 }
 
-static void begin_turn(struct shard *s, struct waiter_entry *p, struct wait_key *k)
+static void begin_baton(struct shard *s, struct waiter_entry *p, struct wait_key *k)
 {
-    turns++;
-    waiters_begin_turn(k);
-    p->turn = k;
+    batons++;
+    waiters_begin_baton(k);
+    p->baton = k;
     p->shard = s;
     p->timer.fire = on_lapse;
-    reactor_arm(&s->reactor, &p->timer, TURN_MS);
+    reactor_arm(&s->reactor, &p->timer, BATON_MS);
     io_wake(s->io);
 }
 
@@ -166,7 +166,7 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
         stat_bump(&s->cmd_stats[rq->spec->id].failed, 1);
         shard_count_error(s, s->served.data, s->served.len);
     }
-    if (p->takes_turn && run.claimed && !reply.errored) begin_turn(s, p, k);
+    if (p->takes_baton && run.claimed && !reply.errored) begin_baton(s, p, k);
     s->on_served(s, p, run.claimed ? &s->served : NULL);
     return ANSWERED;
 }
@@ -263,8 +263,8 @@ static uint64_t shards_to_read(struct shard *s, const struct waiter *waiter)
 {
     const struct request *rq = &waiter->rq;
     uint64_t more = shards_with_more(s), shards = 0;
-    /* During a turn, a key can have both elements and waiters. */
-    if (atomic_load_explicit(&waiter->met_other_type, memory_order_relaxed) || turns > 0)
+    /* While a baton is out, a key can have both elements and waiters. */
+    if (atomic_load_explicit(&waiter->met_other_type, memory_order_relaxed) || batons > 0)
         more = UINT64_MAX;
     if (likely(more == 0) || rq->spec->spread == SPREAD_JOB) return 0;
     struct arena_mark mark = arena_mark(&s->scratch);
@@ -333,7 +333,7 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (p->waiter->job != NULL && p->waiter->job->needs_source)
         return serve_with_both(s, k, p, place);
-    uint64_t shards = p->takes_turn ? 0 : shards_to_read(s, p->waiter);
+    uint64_t shards = p->takes_baton ? 0 : shards_to_read(s, p->waiter);
     if (shards != 0) return serve_on_all_keys(s, k, p, place, shards);
     enum outcome outcome = serve(s, p, place, k, false);
     if (outcome == ALL_WAIT && waiters_are_alike(k)) return DRAINED;

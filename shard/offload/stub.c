@@ -1,7 +1,7 @@
 #include "shard/offload/stub.h"
 
 #include "shard/base/stat.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 static_assert(STORE_BLOCK_BYTES <= 1u << COLD_OFFSET_BITS, "a record has room for an offset");
 

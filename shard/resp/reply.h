@@ -61,6 +61,18 @@ struct reply_later {
 struct reply_later reply_later(struct reply *r, char type);
 void reply_later_done(struct reply *r, struct reply_later l, int64_t count);
 
+/* These write one pair of a map: the name, and then the value. */
+void reply_pair(struct reply *r, const char *name, struct bytes value);
+void reply_pair_text(struct reply *r, const char *name, const char *text);
+void reply_pair_i64(struct reply *r, const char *name, int64_t v);
+static inline void reply_pair_u64(struct reply *r, const char *name, uint64_t v)
+{
+    reply_pair_i64(r, name, (int64_t)v);
+}
+
+/* Appends a command for another server. */
+void resp_write_command(struct buf *out, const struct bytes *argv, uint32_t argc);
+
 /* Common error texts, as Redis writes them. */
 #define ERR_SYNTAX "ERR syntax error"
 #define ERR_WRONGTYPE "WRONGTYPE Operation against a key holding the wrong kind of value"
@@ -73,17 +85,5 @@ void reply_later_done(struct reply *r, struct reply_later l, int64_t count);
 #define ERR_NO_KEY "ERR no such key"
 #define ERR_RANGE_INDEX "ERR index out of range"
 #define ERR_OOM "OOM command not allowed when used memory > 'maxmemory'."
-
-/* These write one pair of a map: the name, and then the value. */
-void reply_pair(struct reply *r, const char *name, struct bytes value);
-void reply_pair_text(struct reply *r, const char *name, const char *text);
-void reply_pair_i64(struct reply *r, const char *name, int64_t v);
-static inline void reply_pair_u64(struct reply *r, const char *name, uint64_t v)
-{
-    reply_pair_i64(r, name, (int64_t)v);
-}
-
-/* Appends a command for another server. */
-void resp_write_command(struct buf *out, const struct bytes *argv, uint32_t argc);
 
 #endif

@@ -77,8 +77,8 @@ static struct token next_token(struct bytes text, const struct token *before)
     if (!is_word(first)) {
         bool pair = bytes_begins(text, "..") ||
                     (text.len > 1 && text.data[1] == '=' && memchr("=~<>", first, 4) != NULL);
-        return (struct token){bytes_view(text.data, bytes_begins(text, "...") ? 3 : 1u + pair), SIGN, 0,
-                              0};
+        return (struct token){bytes_view(text.data, bytes_begins(text, "...") ? 3 : 1u + pair),
+                              SIGN, 0, 0};
     }
     t.kind = isdigit(first) ? NUMBER : is(before, ".") || is(before, ":") ? FIELD : NAME;
     while (t.text.len < text.len &&

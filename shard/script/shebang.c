@@ -124,7 +124,8 @@ static bool quoted_word(struct bytes *line, struct buf *word, bool *some_out)
             buf_add_byte(word, c);
         }
         /* There must be a closing quote, followed by a space or the end of the line. */
-        if (at >= line->len || (at + 1 < line->len && !byte_is_space(line->data[at + 1]))) return false;
+        if (at >= line->len || (at + 1 < line->len && !byte_is_space(line->data[at + 1])))
+            return false;
         at++;
     }
     *line = bytes_view(line->data + at, line->len - at);

@@ -24,7 +24,7 @@
 struct db_key;
 struct exec;
 struct rdb_form;
-struct value_part;
+struct value_section;
 struct value_walk;
 struct engine_link {
     struct engine_link *next, *prev; /* NULL while not in a list. */
@@ -142,9 +142,9 @@ struct engine_type {
 
     /* Returns a hash of the content, which is the same on any node. */
     uint64_t (*digest)(const struct engine_value *v);
-    /* Adds the content from p->at on to a part (part.h), and advances that position, which means
+    /* Adds the content from p->at on to a section (section.h), and advances that position, which means
      * the same on any node. Returns true if there is more. */
-    bool (*digest_part)(const struct engine_value *v, struct value_part *p);
+    bool (*digest_section)(const struct engine_value *v, struct value_section *p);
     /* Checks the structure, for tests and DEBUG. */
     bool (*check)(const struct engine_value *v);
 };

@@ -635,7 +635,8 @@ size_t definition_bytes(const struct definition *d)
 bool definition_within(const struct definition *d, struct bytes prefix)
 {
     for (uint32_t i = 0; i < d->prefixes.count; i++)
-        if (bytes_is(d->prefixes.v[i], "*") || !bytes_has_prefix(d->prefixes.v[i], prefix)) return false;
+        if (bytes_is(d->prefixes.v[i], "*") || !bytes_has_prefix(d->prefixes.v[i], prefix))
+            return false;
     return d->prefixes.count > 0;
 }
 

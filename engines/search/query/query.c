@@ -200,8 +200,8 @@ static bool read_up_to(struct parser *p, const char *ends, struct bytes *out)
         return read_param(p, out);
     }
     size_t from = p->at;
-    while (p->at < p->len && !byte_is_space(p->data[p->at]) && strchr(ends, p->data[p->at]) == NULL &&
-           !is_dots(p))
+    while (p->at < p->len && !byte_is_space(p->data[p->at]) &&
+           strchr(ends, p->data[p->at]) == NULL && !is_dots(p))
         p->at++;
     *out = bytes_view(p->data + from, p->at - from);
     if (out->len == 0) return syntax(p) != NULL;
@@ -971,7 +971,8 @@ static struct node *read_typed(struct parser *p)
     p->at += unwanted;
     bool quoted = peek(p) == '"';
     size_t from = p->at += quoted;
-    for (; p->at < p->len && peek(p) != '"' && (quoted || (!byte_is_space(peek(p)) && peek(p) != '|'));
+    for (; p->at < p->len && peek(p) != '"' &&
+           (quoted || (!byte_is_space(peek(p)) && peek(p) != '|'));
          p->at++)
         has_letters |= is_word(peek(p));
     struct bytes text = bytes_view(p->data + from, p->at - from);

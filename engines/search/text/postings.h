@@ -18,7 +18,7 @@ struct block {
     uint32_t first, last; /* The block's first and last document. */
     uint32_t places_len;
     uint8_t doc_bytes, tf_bytes, fields_bytes;
-    /* For score bounds (part.c): the lowest BM25 cost among the block's documents, given an average
+    /* For score bounds (leaf.c): the lowest BM25 cost among the block's documents, given an average
      * document length of `average`. Both are the upper 16 bits of floats. A cost of 0 means
      * unknown. */
     uint16_t cost, average;

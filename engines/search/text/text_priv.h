@@ -198,7 +198,7 @@ bool text__pick_recent(const struct text *t, const struct text_term *q, struct b
                        struct picks *out);
 void text__free_recent(struct text *t);
 
-/* ---- part.c */
+/* ---- leaf.c */
 
 /* A query's cursor over one term's postings. It pins the term. */
 struct leg {

@@ -111,16 +111,16 @@ void acl_review(struct worker *w, bool (*is_asker)(const struct conn *c))
     worker_each_conn(w, review_one, &(struct review){.is_asker = is_asker});
 }
 
-static void review_part(struct worker *w, void *arg, struct buf *out)
+static void review_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)out;
     worker_each_conn(w, review_one, arg);
 }
 
-static void review_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void review_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct review *review = arg;
-    (void)parts;
+    (void)answers;
     (void)count;
     if (review->reply < 0)
         reply_ok(c->reply);
@@ -134,7 +134,7 @@ static void review_and_reply(struct call *c, int64_t reply)
 {
     struct review *review = mem_alloc(MEM_EXEC, sizeof *review);
     *review = (struct review){.asker = call_conn(c)->id, .reply = reply};
-    worker_everywhere(c, review_part, review_join, review);
+    worker_everywhere(c, review_on_worker, review_join, review);
 }
 
 static bool change_begin(struct call *c)

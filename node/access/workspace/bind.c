@@ -239,7 +239,7 @@ static bool init(void)
     return true;
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct workspace_worker *p = module_state(w, workspace);
     *p = (struct workspace_worker){
@@ -263,14 +263,14 @@ static void conn_closed(struct conn *c)
     c->module[CONN_MODULE(workspace)] = NULL;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     buf_free(&((struct workspace_worker *)module_state(w, workspace))->waiting);
 }
 
-const struct worker_module workspace_module = {.close = close_part,
+const struct worker_module workspace_module = {.close = close_module,
                                                .state_bytes = sizeof(struct workspace_worker),
-                                               .open = open_part,
+                                               .open = open_module,
                                                .cron = cron,
                                                .conn_closed = conn_closed,
                                                .init = init,

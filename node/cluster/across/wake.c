@@ -48,7 +48,7 @@ static bool awaits_entry(struct exec *x)
 static void run_wake(struct exec *x)
 {
     /* A member of 0.2 would not pass a turn on. */
-    if (x->wait != NULL) x->wait->takes_turn = worker_self()->map->level >= LEVEL_0_3;
+    if (x->wait != NULL) x->wait->takes_baton = worker_self()->map->level >= LEVEL_0_3;
     if (!(x->spec == &specs[WAKE_GROUP] ? awaits_entry : awaits_element)(x) && exec_take_reply(x))
         reply_ok(x->reply);
 }

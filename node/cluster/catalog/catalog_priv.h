@@ -12,7 +12,7 @@
 
 #define CATALOG_LEVEL 2u /* From this feature level on, definitions are kept in the Raft log. */
 
-/* ---- The catalog's hooks in the workers (part.c). */
+/* ---- The catalog's hooks in the workers (hooks.c). */
 
 /* The definitions according to the Raft log, or NULL outside cluster mode. */
 extern struct defs *catalog__wanted;

@@ -289,7 +289,7 @@ void change__go_on(void)
         struct defs *newest = log__newest();
         bool current = newest == catalog__wanted;
         defs_release(newest);
-        if (!current) { /* Wait until part.c has loaded the definitions that include this change. */
+        if (!current) { /* Wait until hooks.c has loaded the definitions that include this change. */
             catalog__wake();
             return;
         }

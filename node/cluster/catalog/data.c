@@ -229,7 +229,7 @@ static void list_own(struct worker *w)
     if (data.merge == MERGE_DONE) memory__set_merged(MERGED_DATA);
 }
 
-/* ---- The entry point that part.c calls. */
+/* ---- The entry point that hooks.c calls. */
 
 static void take_role(const struct worker *w)
 {

@@ -152,7 +152,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->index == 0 && catalog__wanted != NULL) catalog__wake();
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     if (w->index != 0) return true;
     take_newest();
@@ -167,7 +167,7 @@ static void close_files(struct worker *w)
     data__close();
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     if (w->index != 0) return;
     timer_cancel(w->shard.reactor.timers, &alarm_timer);
@@ -197,9 +197,9 @@ static bool init(void)
 const struct worker_module catalog_module = {.state_bytes = sizeof(struct catalog_worker),
                                              .cluster_only = true,
                                              .init = init,
-                                             .open = open_part,
+                                             .open = open_module,
                                              .go_on = go_on,
                                              .pending = pending,
                                              .cron = cron,
                                              .close_files = close_files,
-                                             .close = close_part};
+                                             .close = close_module};

@@ -438,7 +438,7 @@ void log__set_keys(const struct bus_keys *keys)
 /* Publishes the first list and sets the keys of the bus, while worker 0 waits. The users are
  * still those of the configuration files, so their passwords count only if there is no cluster
  * secret. */
-static void open_part(struct loop *l)
+static void open_module(struct loop *l)
 {
     struct bus_keys keys;
     publish(l);
@@ -476,7 +476,7 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
     return true;
 }
 
-static void close_part(struct loop *l)
+static void close_module(struct loop *l)
 {
     (void)l;
     if (run.proposal != NULL) end_proposal();
@@ -484,9 +484,9 @@ static void close_part(struct loop *l)
     set_newest(NULL);
 }
 
-const struct loop_module catalog_loop_module = {.open = open_part,
+const struct loop_module catalog_loop_module = {.open = open_module,
                                                 .tick = publish,
                                                 .on_topology = publish,
                                                 .on_turn = on_turn,
                                                 .on_message = on_message,
-                                                .close = close_part};
+                                                .close = close_module};

@@ -264,7 +264,7 @@ static bool init(void)
     return true;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     if (w->index != 0) return;
     gudf_stop_idle();
@@ -272,7 +272,7 @@ static void close_part(struct worker *w)
 }
 
 const struct worker_module udf_module = {
-    .on_demand = true, .init = init, .go_on = go_on, .pending = pending, .close = close_part};
+    .on_demand = true, .init = init, .go_on = go_on, .pending = pending, .close = close_module};
 
 /* ---- the commands, on the connection's worker */
 

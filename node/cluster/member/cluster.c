@@ -167,8 +167,7 @@ bool cluster_crosses_slots(void)
 
 bool cluster_is_primary(const struct worker *w)
 {
-    uint16_t group = w->map->nodes[w->map_me].group;
-    return group == SLOTMAP_NONE || w->map->groups[group].primary == w->map_me;
+    return !slotmap_is_replica(w->map, w->map_me);
 }
 
 bool cluster_has_other_groups(const struct worker *w)

@@ -179,7 +179,7 @@ static void add_name(void *ctx, struct record *r)
     reply_bulk(&n->reply, record_key(r));
 }
 
-static void slot_part(struct worker *w, void *arg, struct buf *out)
+static void slot_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct slot_query *q = arg;
     if (slot_shard(q->slot, node.shards) != w->index) return;
@@ -204,11 +204,11 @@ static void slot_part(struct worker *w, void *arg, struct buf *out)
     db_slot_each(w->shard.ks, q->db, q->slot, add_name, &n);
 }
 
-static void slot_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void slot_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct slot_query *q = arg;
     (void)count;
-    if (!c->reply->muted) reply_raw(c->reply, parts[slot_shard(q->slot, node.shards)]);
+    if (!c->reply->muted) reply_raw(c->reply, answers[slot_shard(q->slot, node.shards)]);
     mem_free(MEM_EXEC, q, sizeof *q);
 }
 
@@ -217,7 +217,7 @@ static void ask_slot(struct call *c, struct slot_query query)
     struct slot_query *q = mem_alloc(MEM_EXEC, sizeof *q);
     *q = query;
     q->db = c->db;
-    worker_everywhere(c, slot_part, slot_join, q);
+    worker_everywhere(c, slot_on_worker, slot_join, q);
 }
 
 static void run_countkeysinslot(struct call *c)

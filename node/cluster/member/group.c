@@ -154,7 +154,7 @@ static void turn(struct loop *l)
         loop_wake_in(l, 1);
 }
 
-static void open_part(struct loop *l)
+static void open_module(struct loop *l)
 {
     cluster_group_settings_changed();
     opened_ms = group_clock_ms();
@@ -165,7 +165,7 @@ static void open_part(struct loop *l)
                                               .ctx = l});
 }
 
-static void close_part(struct loop *l)
+static void close_module(struct loop *l)
 {
     (void)l;
     ask_waits(NULL);
@@ -174,4 +174,4 @@ static void close_part(struct loop *l)
 }
 
 const struct loop_module cluster_group_module = {
-    .open = open_part, .on_turn = turn, .on_message = on_message, .close = close_part};
+    .open = open_module, .on_turn = turn, .on_message = on_message, .close = close_module};

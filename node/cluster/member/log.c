@@ -146,7 +146,7 @@ static bool cut_damaged_log(struct io *io, const char *damage)
 }
 
 /* Opens the Raft log. It blocks, and runs before any client is served. */
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     if (w->index != 0) return true;
     char why[768] = "";
@@ -445,7 +445,7 @@ static bool hand_over(const sigset_t *signals, const char *signal_name)
 
 /* This part is not cluster_only, because a single node takes the control thread's answers too. */
 const struct worker_module cluster_module = {.on_demand = true,
-                                             .open = open_part,
+                                             .open = open_module,
                                              .iteration_begin = cluster__begin_iteration,
                                              .cron = cron,
                                              .close_files = close_files,

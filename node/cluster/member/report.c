@@ -147,7 +147,7 @@ static void on_link(struct loop *l, const struct bus_node *peer, bool up)
     on_change(l);
 }
 
-static void close_part(struct loop *l)
+static void close_module(struct loop *l)
 {
     (void)l;
     replace((struct report){.control = newest.control, .messages = newest.messages});
@@ -157,7 +157,7 @@ const struct loop_module cluster_report_module = {.open = report,
                                                   .tick = tick,
                                                   .on_topology = on_change,
                                                   .on_link = on_link,
-                                                  .close = close_part};
+                                                  .close = close_module};
 
 /* ---- Reading the report, on any worker. */
 

@@ -121,7 +121,7 @@ static uint32_t next_with_keys(const struct worker *w, uint8_t db, uint32_t slot
     return slot;
 }
 
-static void scan_part(const struct worker *w, const struct slot_scan *s, struct buf *out)
+static void scan_on_worker(const struct worker *w, const struct slot_scan *s, struct buf *out)
 {
     struct found f = {.next = next_with_keys(w, s->db, s->slot)};
     struct scan_walk k = {.s = s,
@@ -149,7 +149,7 @@ static void begin_scan(struct worker *w, struct everywhere *ask, void *arg)
 {
     const struct slot_scan *s = arg;
     bool shows = slot_shard(s->slot, node.shards) == w->index;
-    scan_part(w, s, worker_answer_out(w, ask));
+    scan_on_worker(w, s, worker_answer_out(w, ask));
     worker_answer_on_commit(w, ask, shows ? shard_commit_lsn(&w->shard) : 0);
 }
 
@@ -173,13 +173,13 @@ static uint32_t next_slot(const struct call *c, uint32_t slot, uint32_t with_key
     return slot;
 }
 
-static void scan_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void scan_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct slot_scan *s = arg;
     struct found f, mine = {0};
     uint32_t next = SLOT_COUNT, home = slot_shard(s->slot, node.shards);
     for (uint32_t i = 0; i < count; i++) {
-        memcpy(&f, parts[i].data, sizeof f);
+        memcpy(&f, answers[i].data, sizeof f);
         if (f.next < next) next = f.next;
         if (i == home) mine = f;
     }
@@ -195,7 +195,8 @@ static void scan_join(struct call *c, void *arg, const struct bytes *parts, uint
         else
             reply_cursor(c->reply, 0, next, 0);
         reply_array(c->reply, mine.keys);
-        reply_raw(c->reply, bytes_view(parts[home].data + sizeof f, parts[home].len - sizeof f));
+        reply_raw(c->reply,
+                  bytes_view(answers[home].data + sizeof f, answers[home].len - sizeof f));
     }
     mem_free(MEM_EXEC, s, sizeof *s + s->pattern_len);
 }
@@ -306,7 +307,7 @@ struct slot_keys {
     uint32_t slot;
 };
 
-static void stats_part(struct worker *w, void *arg, struct buf *out)
+static void stats_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct stats_query *q = arg;
     for (uint32_t slot = q->from; slot <= q->to; slot++) {
@@ -343,7 +344,7 @@ static void reply_stats(struct call *c, const struct stats_query *q, const struc
     }
 }
 
-static void stats_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void stats_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct stats_query *q = arg;
     size_t at[SHARDS_MAX] = {0}, bytes = (q->to - q->from + 1) * sizeof(struct slot_keys);
@@ -352,7 +353,7 @@ static void stats_join(struct call *c, void *arg, const struct bytes *parts, uin
     (void)count;
     for (uint32_t slot = q->from; slot <= q->to && all != NULL; slot++) {
         uint32_t shard = slot_shard((uint16_t)slot, node.shards);
-        memcpy(&all[n].keys, parts[shard].data + at[shard], sizeof all[n].keys);
+        memcpy(&all[n].keys, answers[shard].data + at[shard], sizeof all[n].keys);
         at[shard] += sizeof all[n].keys;
         all[n].slot = slot;
         n += owns(c, slot);
@@ -426,7 +427,7 @@ static void run_slot_stats(struct call *c)
     }
     struct stats_query *q = mem_alloc(MEM_EXEC, sizeof *q);
     *q = query;
-    worker_everywhere(c, stats_part, stats_join, q);
+    worker_everywhere(c, stats_on_worker, stats_join, q);
 }
 
 /* ---- command specs */

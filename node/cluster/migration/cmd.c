@@ -169,7 +169,8 @@ static void put_state(struct reply *r, const struct topo_migration *m, const cha
     const char *const names[] = {"",          "connecting", "snapshotting", "replicating",
                                  "switching", done,         "failed"};
     assert(m->state < COUNT_OF(names));
-    reply_pair(r, "state", bytes_of(bytes_is(m->reason, "cancelled") ? cancelled : names[m->state]));
+    reply_pair(r, "state",
+               bytes_of(bytes_is(m->reason, "cancelled") ? cancelled : names[m->state]));
 }
 
 static void show_as_valkey(struct call *c, const struct topo_migration *m)
@@ -178,7 +179,7 @@ static void show_as_valkey(struct call *c, const struct topo_migration *m)
     reply_map(r, 10);
     put_id(r, "name", m->id);
     reply_pair(r, "operation",
-             bytes_of(migration__is_ours(state_of(c), m->source) ? "EXPORT" : "IMPORT"));
+               bytes_of(migration__is_ours(state_of(c), m->source) ? "EXPORT" : "IMPORT"));
     put_ranges(r, "slot_ranges", m);
     put_primary(c, "target_node", m->target);
     put_primary(c, "source_node", m->source);
@@ -198,14 +199,15 @@ static void show_as_redis(struct call *c, const struct topo_migration *m)
     put_primary(c, "source", m->source);
     put_primary(c, "dest", m->target);
     reply_pair(r, "operation",
-             bytes_of(migration__is_ours(state_of(c), m->source) ? "migrate" : "import"));
+               bytes_of(migration__is_ours(state_of(c), m->source) ? "migrate" : "import"));
     put_state(r, m, "completed", "canceled");
     reply_pair(r, "last_error", m->reason);
     reply_pair_u64(r, "retries", 0);
     reply_pair_u64(r, "create_time", m->planned_hlc / 1000);
     reply_pair_u64(r, "start_time", m->planned_hlc / 1000);
     reply_pair_u64(r, "end_time", migration_is_open(m) ? 0 : m->changed_hlc / 1000);
-    reply_pair_u64(r, "write_pause_ms", slot_export.planned == m->planned ? slot_export.pause_ms : 0);
+    reply_pair_u64(r, "write_pause_ms",
+                   slot_export.planned == m->planned ? slot_export.pause_ms : 0);
 }
 
 /* Returns true if the migration has that ID. A NULL `name` matches any migration. */

@@ -219,7 +219,7 @@ static void iteration_end(struct worker *w)
         start(s);
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct export_lane *lane = module_state(w, migration_export);
     return pthread_mutex_init(&lane->lock, NULL) == 0;
@@ -233,7 +233,7 @@ static bool has_pending_work(const struct worker *w)
 
 const struct worker_module migration_export_module = {.state_bytes = sizeof(struct export_lane),
                                                       .cluster_only = true,
-                                                      .open = open_part,
+                                                      .open = open_module,
                                                       .iteration_end = iteration_end,
                                                       .pending = lane_has_work,
                                                       .has_pending_work = has_pending_work};

@@ -289,7 +289,7 @@ static bool init(void)
     return true;
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     migration__of(w)->purge_slot = SLOT_COUNT;
     if (config.cluster_enabled) enter_cluster(w);
@@ -301,7 +301,7 @@ static void stop(struct worker *w)
     open_workers &= ~(UINT64_C(1) << w->index);
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     slotmap_release(migration__of(w)->map);
 }
@@ -309,7 +309,7 @@ static void close_part(struct worker *w)
 const struct worker_module migration_module = {.state_bytes = sizeof(struct migration_worker),
                                                .cluster_only = true,
                                                .init = init,
-                                               .open = open_part,
+                                               .open = open_module,
                                                .enter_cluster = enter_cluster,
                                                .iteration_begin = iteration_begin,
                                                .go_on = go_on,
@@ -318,4 +318,4 @@ const struct worker_module migration_module = {.state_bytes = sizeof(struct migr
                                                .cron = cron,
                                                .conn_closed = migration__client_closed,
                                                .close_files = stop,
-                                               .close = close_part};
+                                               .close = close_module};

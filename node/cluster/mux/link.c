@@ -430,7 +430,7 @@ static void link_free(struct mux_link *l)
     mem_free(MEM_CONN, l, sizeof *l);
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     struct mux_worker *mw = module_state(w, mux);
     dial__listen(w, false);
@@ -539,7 +539,7 @@ static void cron(struct worker *w, int64_t now_ms)
     }
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     dial__listen(w, true);
     return true;
@@ -547,7 +547,7 @@ static bool open_part(struct worker *w)
 
 const struct worker_module mux_module = {.state_bytes = sizeof(struct mux_worker),
                                          .cluster_only = true,
-                                         .open = open_part,
+                                         .open = open_module,
                                          .replies_sent = flush_links,
                                          .cron = cron,
-                                         .close = close_part};
+                                         .close = close_module};

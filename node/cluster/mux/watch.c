@@ -48,12 +48,6 @@ void watch__give_up(struct mux_link *l)
     link__wake(l);
 }
 
-static bool is_primary(const struct slotmap *m, uint16_t index)
-{
-    uint16_t group = m->nodes[index].group;
-    return group == SLOTMAP_NONE || m->groups[group].primary == index;
-}
-
 /* The third node watches the rest of a detour's way, and ends it if that fails. */
 static bool is_hopeless(const struct mux_link *l, struct cluster_cut cut, uint64_t waited_ms)
 {
@@ -66,7 +60,7 @@ static bool is_hopeless(const struct mux_link *l, struct cluster_cut cut, uint64
     if (cut.ms >= GONE_MS || (!topo_id_is_none(cut.detour) && !cut.is_only_slow)) return true;
     if (l->kind == LINK_ACCEPTED) return false;
     if (l->is_retired && (!l->was_up || waited_ms >= GONE_MS)) return true;
-    return m->nodes[index].down || (cut.ms > 0 && (!l->was_up || !is_primary(m, index))) ||
+    return m->nodes[index].down || (cut.ms > 0 && (!l->was_up || slotmap_is_replica(m, index))) ||
            (!l->was_up && l->dial_s > cluster_opts.node_timeout_ms / 1000 + 1);
 }
 

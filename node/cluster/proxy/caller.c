@@ -45,8 +45,7 @@ static void deliver(struct proxy_job *j)
     struct proxy_caller *k = container_of(j->client->conn, struct proxy_caller, conn);
     struct bytes reply = buf_bytes(&j->fragments[0].reply);
     timer_cancel(k->conn.worker->shard.reactor.timers, &k->look);
-    bool is_lost =
-        proxy__begins(reply, "-IOERR Node ") || proxy__begins(reply, "-CLUSTERDOWN Node ");
+    bool is_lost = bytes_begins(reply, "-IOERR Node ") || bytes_begins(reply, "-CLUSTERDOWN Node ");
     k->hear(k->arg, is_lost ? BYTES_LIT("") : reply);
 }
 

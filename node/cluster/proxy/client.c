@@ -141,7 +141,7 @@ static bool init(void)
     return true;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     struct proxy_worker *pw = module_state(w, proxy);
     go_on(w);
@@ -172,7 +172,7 @@ const struct worker_module proxy_module = {.state_bytes = sizeof(struct proxy_wo
                                            .pending = pending,
                                            .cron = cron,
                                            .conn_closed = proxy__forget,
-                                           .close = close_part,
+                                           .close = close_module,
                                            .init = init,
                                            .admit[ADMIT_UNKNOWN] = proxy_peer_command,
                                            .admit[ADMIT_ROUTE] = proxy_admit,

@@ -20,33 +20,10 @@ bool *proxy_foreign_slots(const struct worker *w)
     return foreign;
 }
 
-struct census {
-    bool *foreign;
-    uint8_t db;
-};
-
-static void count_own(struct worker *w, void *census, struct buf *out)
+void foreign__run_dbsize(struct exec *x)
 {
-    const struct census *s = census;
-    uint64_t keys = db_count(w->shard.ks, s->db) - db_count_in(w->shard.ks, s->db, s->foreign);
-    buf_add(out, &keys, sizeof keys);
-}
-
-static void reply_count(struct call *c, void *census, const struct bytes *parts, uint32_t count)
-{
-    int64_t sum = 0, keys;
-    mem_free(MEM_REPLY, ((struct census *)census)->foreign, SLOT_COUNT);
-    mem_free(MEM_REPLY, census, sizeof(struct census));
-    for (uint32_t i = 0; i < count; i++) {
-        memcpy(&keys, parts[i].data, sizeof keys);
-        sum += keys;
-    }
-    if (peer__layout_held(c)) reply_i64(c->reply, sum);
-}
-
-void foreign__run_dbsize(struct call *c)
-{
-    struct census *s = mem_alloc(MEM_REPLY, sizeof *s);
-    *s = (struct census){proxy_foreign_slots(call_conn(c)->worker), c->db};
-    worker_everywhere(c, count_own, reply_count, s);
+    bool *foreign = proxy_foreign_slots(worker_self());
+    uint64_t keys = db_count(x->ks, x->key.db) - db_count_in(x->ks, x->key.db, foreign);
+    mem_free(MEM_REPLY, foreign, SLOT_COUNT);
+    reply_i64(x->reply, (int64_t)keys);
 }

@@ -70,7 +70,7 @@ static bool has_kept_slots(const struct fragment *f)
     const struct slotmap *m = f->job->client->worker->map;
     uint16_t group = slotmap_group_find(m, f->lost_group);
     if (group == SLOTMAP_NONE) return false;
-    if (f->slot != NO_SLOT && route__is_migrating(m, f->slot)) return false;
+    if (f->slot != NO_SLOT && slotmap_marks(m, f->slot) != NULL) return false;
     if (f->slot != NO_SLOT && !f->several && !(f->job->flags & JOB_SCRIPT))
         return m->group_of[f->slot] == group;
     return m->marks_count == 0 &&

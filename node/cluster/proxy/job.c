@@ -236,7 +236,7 @@ static void close_if_recalled(const struct fragment *f)
 {
     struct conn *c = f->job->client->conn;
     if (c == NULL || c->pends_count == 0 || !(node.stopping || (c->flags & CONN_EOF)) ||
-        !proxy__begins(buf_bytes(&f->reply), node.stopping ? "-" : "-UNBLOCKED"))
+        !bytes_begins(buf_bytes(&f->reply), node.stopping ? "-" : "-UNBLOCKED"))
         return;
     conn_pend_at(c, c->pends_head)->muted = true;
     conn_close_after_reply(c);
@@ -274,11 +274,9 @@ static uint32_t retry_limit_ms(const struct fragment *f)
     return cut_ms == 0 ? RETRY_MS_MAX : cut_ms < RETRY_MS_MAX ? CUT_MS_MAX : GONE_MS_MAX;
 }
 
-static bool is_replica(const struct slotmap *m, struct topo_id id)
+static bool goes_to_replica(const struct fragment *f, const struct slotmap *m)
 {
-    uint16_t index = slotmap_node_find(m, id);
-    return index != SLOTMAP_NONE && m->nodes[index].group != SLOTMAP_NONE &&
-           m->groups[m->nodes[index].group].primary != index;
+    return slotmap_is_replica(m, slotmap_node_find(m, f->node));
 }
 
 /* Schedules the fragment to be sent again. If the retry time is used up, the error in f->reply
@@ -290,7 +288,7 @@ static void retry(struct fragment *f)
     bool was_nearby = (f->job->flags & JOB_NEARBY) != 0;
     f->job->flags &= ~(uint32_t)JOB_NEARBY;
     /* Such a job has gone to the replicas too, so the successor of a lost primary has it. */
-    f->is_optional |= (f->job->flags & JOB_OWN_NODE) && is_replica(p->worker->map, f->node);
+    f->is_optional |= (f->job->flags & JOB_OWN_NODE) && goes_to_replica(f, p->worker->map);
     if (unlikely(f->job->flags & JOB_LATE))
         set_error(f, "Timeout limit was reached:", "has not answered");
     if ((!was_nearby && p->waited_ms >= retry_limit_ms(f)) || f->is_optional ||
@@ -369,7 +367,7 @@ static bool is_redirect(const struct fragment *f, const char *kind)
     char start[24];
     (void)snprintf(start, sizeof start, "-%s %u ", kind, f->slot);
     if (f->several) start[strlen(kind) + 2] = 0;
-    return proxy__begins(buf_bytes(&f->reply), start);
+    return bytes_begins(buf_bytes(&f->reply), start);
 }
 
 /* Returns true if the reply proves that the command did not run. It compares more than the error
@@ -379,11 +377,11 @@ static bool has_not_run(const struct fragment *f)
     struct bytes reply = buf_bytes(&f->reply);
     if (likely(reply.data[0] != '-') || (f->job->flags & JOB_IN_TXN)) return false;
     /* The primary answers a search that a replica could not. */
-    if (f->job->scatter != NULL && is_replica(f->job->map, f->node)) return true;
-    if (f->several && f->job->split != NULL && proxy__begins(reply, "-CROSSSLOT")) return true;
+    if (f->job->scatter != NULL && goes_to_replica(f, f->job->map)) return true;
+    if (f->several && f->job->split != NULL && bytes_begins(reply, "-CROSSSLOT")) return true;
     return is_redirect(f, "MOVED") || is_redirect(f, "ASK") ||
-           proxy__begins(reply, "-" RESEND_ERROR) ||
-           proxy__begins(reply, "-TRYAGAIN Multiple keys request");
+           bytes_begins(reply, "-" RESEND_ERROR) ||
+           bytes_begins(reply, "-TRYAGAIN Multiple keys request");
 }
 
 /* Returns true if a slot move has parted keys that this node's map still had on one primary. */
@@ -391,8 +389,7 @@ static bool was_parted(const struct fragment *f)
 {
     const struct conn *c = f->job->client->conn;
     return unlikely(f->reply.data[0] == '-') && f->several && !(f->job->flags & JOB_IN_TXN) &&
-           proxy__begins(buf_bytes(&f->reply), "-" CROSS_SLOT_ERROR) && c != NULL &&
-           across.is_on(c);
+           bytes_begins(buf_bytes(&f->reply), "-" CROSS_SLOT_ERROR) && c != NULL && across.is_on(c);
 }
 
 /* Handles a successor's answer. Returns true if that was the reply of the request itself. */
@@ -413,14 +410,14 @@ void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (unlikely(f->inquires) && !take_finding(f)) return;
-    if (unlikely(proxy__begins(buf_bytes(&f->reply), "-" RESEND_USER_ERROR))) {
+    if (unlikely(bytes_begins(buf_bytes(&f->reply), "-" RESEND_USER_ERROR))) {
         set_error(f, "TRYAGAIN", "does not know your user yet, so the command did not run");
         (f->job->flags & JOB_IN_TXN ? finish : retry)(f);
         return;
     }
     /* A command of a TXN cannot go to another member, so its client learns why it has not run. */
     if (unlikely(f->job->flags & JOB_IN_TXN) &&
-        proxy__begins(buf_bytes(&f->reply), "-" RESEND_ERROR))
+        bytes_begins(buf_bytes(&f->reply), "-" RESEND_ERROR))
         set_error(f, "LOADING", "is needed for this transaction, and is loading its data");
     if (fence_was_up(f->job->client->worker) && f->slot != NO_SLOT)
         fence_follow_redirect(buf_bytes(&f->reply), &f->slot, &f->several);
@@ -445,13 +442,10 @@ void fragment__answered(struct fragment *f)
 static uint16_t group_for(struct fragment *f)
 {
     const struct slotmap *m = f->job->map;
-    for (uint32_t i = 0; f->asking && i < m->marks_count; i++) {
-        if (m->marks[i].slot != f->slot) continue;
-        uint16_t group = slotmap_group_find(m, m->marks[i].migrating_to);
-        if (group != SLOTMAP_NONE) return group;
-    }
-    f->asking = false;
-    return m->group_of[f->slot];
+    const struct topo_slot_marks *marks = f->asking ? slotmap_marks(m, f->slot) : NULL;
+    uint16_t target = marks != NULL ? slotmap_group_find(m, marks->migrating_to) : SLOTMAP_NONE;
+    f->asking = target != SLOTMAP_NONE;
+    return f->asking ? target : m->group_of[f->slot];
 }
 
 /* Consumes the client's forwarded WATCH, and returns true if it is still valid. It is valid for one
@@ -681,7 +675,7 @@ struct bytes job__error(const struct proxy_job *j)
     for (uint32_t i = 0; i < j->count; i++) {
         struct bytes reply = buf_bytes(&j->fragments[i].reply);
         if (reply.data[0] != '-' || j->fragments[i].is_optional) continue;
-        if (!(j->flags & JOB_CATALOG) || !proxy__begins(reply, "-ERR workspace not found") ||
+        if (!(j->flags & JOB_CATALOG) || !bytes_begins(reply, "-ERR workspace not found") ||
             ++excused == j->count)
             return reply;
     }

@@ -18,7 +18,7 @@
  *   @PATTERNS       lists the patterns that have subscribers
  *   @TICKET, @RECEIPT   see inquiry.c
  *   @OUTCOME id     see node/cluster/across/outcome.c
- *   @PASS           ends the turn that a wake-up has brought (node/cluster/across/wake.c); no reply
+ *   @PASS           passes on the baton of a wake-up (node/cluster/across/wake.c); no reply
  *   @NOP            replies as PING does
  *   @RESUME         lifts the fence; no reply
  *   @UNWATCH        UNWATCH without an ACL check; no reply
@@ -127,13 +127,6 @@ static uint32_t options_of(const struct proxy_job *j)
     return options;
 }
 
-static bool is_known_to_peer(const struct peer_session *s, const struct peer_session *told)
-{
-    return told->is_set && s->user == told->user && s->is_scoped == told->is_scoped &&
-           s->proto == told->proto && s->options == told->options &&
-           s->durability == told->durability && s->layout == told->layout;
-}
-
 static void write_caller(const struct conn *c, struct upstream *u, struct buf *out)
 {
     struct bytes name = bytes_of(c->session.name != NULL ? c->session.name : "");
@@ -155,11 +148,11 @@ void peer__write_session(const struct proxy_job *j, struct upstream *u, struct b
                                    .is_scoped = workspace_is_bound(c),
                                    .proto = c->session.proto,
                                    .options = options_of(j),
-                                   .durability = fc != NULL ? (uint8_t)fc->durability : 0,
+                                   .durability = fc != NULL ? (uint16_t)fc->durability : 0,
                                    .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
     bool has_rules = (j->flags & JOB_AS_USER) && j->map->level < LEVEL_0_3;
     write_caller(c, u, out);
-    if (!has_rules && is_known_to_peer(&s, &u->session)) return;
+    if (!has_rules && memcmp(&s, &u->session, sizeof s) == 0) return;
     u->session = s;
     u->session.is_set = !has_rules;
     char rules[SHA256_TEXT + 1] = "";
@@ -168,7 +161,7 @@ void peer__write_session(const struct proxy_job *j, struct upstream *u, struct b
     reply_array(&r, 7 + s.is_scoped);
     reply_bulk_text(&r, "@SESSION");
     reply_bulk_i64(&r, s.proto);
-    reply_bulk_i64(&r, s.options);
+    reply_bulk_i64(&r, (int64_t)s.options);
     reply_bulk_i64(&r, s.durability);
     reply_bulk_i64(&r, (int64_t)s.layout);
     reply_bulk_text(&r, acl_user_name(s.user));
@@ -313,7 +306,7 @@ static void run_abort(struct call *call)
 
 static void run_pass(struct call *call)
 {
-    block_pass_turn(call_conn(call));
+    block_pass_baton(call_conn(call));
 }
 
 /* Builds the command spec of an internal command, which is admitted and counted like the public
@@ -335,6 +328,9 @@ static struct cmd_spec derive(const char *like, const char *name, int16_t arity,
 
 void peer__init(void)
 {
+    struct cmd_spec dbsize = derive("dbsize", "@DBSIZE", 1, NULL);
+    dbsize.spread = SPREAD_EVERY_SUM;
+    dbsize.run = foreign__run_dbsize;
     const struct cmd_spec all[] = {
         derive("hello", "@SESSION", -7, run_session),
         derive("hello", "@CALLER", 4, run_caller),
@@ -354,7 +350,7 @@ void peer__init(void)
         derive("hello", "@NOP", 1, commands_by_own_name("ping")->run_conn),
         derive("hello", "@OUTCOME", 2, across.run_outcome),
         derive("hello", "@ASKING", 1, commands_by_own_name("asking")->run_conn),
-        derive("dbsize", "@DBSIZE", 1, foreign__run_dbsize),
+        dbsize,
         derive("ft.search", "@ASK", 2, scatter__answer),
         derive("ft.search", "@ASKONE", 2, scatter__answer_alone),
         derive("ft.search", "@LINKS", 2, scatter__answer),

@@ -155,12 +155,11 @@ struct proxy_job {
     struct scatter *scatter; /* For an engine's request (scatter.c). */
 };
 
-/* The options with which another node runs a client's forwarded requests. */
+/* The options with which another node runs a client's forwarded requests. It has no padding. */
 struct peer_session {
     bool is_set, is_scoped;
-    uint8_t proto, durability;
-    uint16_t user;
-    uint32_t options; /* The `options` argument of @SESSION; see peer.c. */
+    uint16_t proto, durability, user;
+    uint64_t options; /* The `options` argument of @SESSION; see peer.c. */
     uint64_t layout;
 };
 
@@ -407,8 +406,6 @@ void route__add_keys(struct worker *w, struct whereabouts *keys, const struct re
 /* Chooses where a request runs that names no key but needs data: at the slot of a tagged
  * workspace, on this node's group, or on another if this one has no slots. */
 struct whereabouts route__home(const struct worker *w, struct bytes scope);
-/* Returns true if CLUSTER SETSLOT has marked the slot to move key by key. */
-bool route__is_migrating(const struct slotmap *m, uint16_t slot);
 /* Returns true if this node serves those keys to c: as their primary, or after READONLY as a
  * replica, unless the request writes. */
 bool route__is_local(const struct conn *c, struct whereabouts keys, bool writes);
@@ -493,7 +490,7 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
 uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint64_t node_cursor);
 
 /* ---- Leaving out keys that this node holds but does not own (foreign.c). */
-void foreign__run_dbsize(struct call *c);
+cmd_run foreign__run_dbsize; /* Dispatch adds up the shards, as for DBSIZE. */
 
 /* ---- Splitting a multi-key command (split.c). */
 struct piece { /* The command with the keys of one group or slot. */
@@ -535,7 +532,7 @@ struct bytes fragment__next_value(struct fragment *f);
 void job__merge(struct proxy_job *j, struct reply *r);
 job_merge replies__first, replies__workspace, replies__sum, replies__by_key, replies__any,
     replies__keys, replies__names, replies__sorted_keys, replies__scan, replies__least,
-    replies__ranges;
+    replies__ranges, replies__counts;
 /* Replies the names in the fragments' arrays, in order and each once. Returns their number. */
 int64_t replies__list_names(struct proxy_job *j, struct reply *r);
 

@@ -115,28 +115,35 @@ void replies__least(struct proxy_job *j, struct reply *r)
     }
 }
 
-/* Merges WS INFO: the definition from the first node, and the usage summed over all nodes. */
+/* Merges maps, or arrays of pairs. The last `most` pairs have the same names on all nodes, and their
+ * numbers are added up. The others are taken from the first node. */
+static void add_up_pairs(struct proxy_job *j, struct reply *r, int64_t most)
+{
+    size_t start = r->out->len;
+    EACH_ANSWER(f, j)
+    {
+        int64_t pairs = fragment__next_count(f) / (f->reply.data[0] == RESP_MAP ? 1 : 2);
+        if (most > pairs) most = pairs;
+        for (int64_t i = 0; i < 2 * (pairs - most); i++)
+            (void)fragment__next_value(f);
+        if (r->out->len == start) reply_raw(r, bytes_view(f->reply.data, f->merged));
+    }
+    while (most-- > 0) {
+        struct bytes name = {0};
+        EACH_ANSWER(f, j) name = fragment__next_string(f);
+        reply_bulk(r, name);
+        replies__sum(j, r);
+    }
+}
+
+void replies__counts(struct proxy_job *j, struct reply *r)
+{
+    add_up_pairs(j, r, INT64_MAX);
+}
+
 void replies__workspace(struct proxy_job *j, struct reply *r)
 {
-    int64_t sums[WORKSPACE_INFO_SUMS] = {0};
-    struct bytes definition = {0}, names[WORKSPACE_INFO_SUMS] = {0};
-    for (uint32_t n = j->count; n-- > 0;) {
-        struct fragment *f = &j->fragments[n];
-        if (f->reply.data[0] == '-') continue;
-        int64_t pairs = fragment__next_count(f) / (f->reply.data[0] == RESP_MAP ? 1 : 2);
-        for (int64_t i = 0; i < 2 * (pairs - WORKSPACE_INFO_SUMS); i++)
-            (void)fragment__next_value(f);
-        definition = bytes_view(f->reply.data, f->merged);
-        for (uint32_t i = 0; i < WORKSPACE_INFO_SUMS; i++) {
-            names[i] = fragment__next_string(f);
-            j->malformed |= __builtin_add_overflow(sums[i], fragment__next_number(f), &sums[i]);
-        }
-    }
-    reply_raw(r, definition);
-    for (uint32_t i = 0; i < WORKSPACE_INFO_SUMS; i++) {
-        reply_bulk(r, names[i]);
-        reply_i64(r, sums[i]);
-    }
+    add_up_pairs(j, r, WORKSPACE_INFO_SUMS);
 }
 
 void replies__by_key(struct proxy_job *j, struct reply *r)
@@ -154,7 +161,7 @@ void replies__any(struct proxy_job *j, struct reply *r)
     uint64_t first = rng_below(&j->client->worker->shard.rng, j->count);
     for (uint32_t i = 0; i < j->count; i++) {
         struct bytes reply = unmerged(&j->fragments[(first + i) % j->count]);
-        if (reply.data[0] == RESP_NULL || proxy__begins(reply, "$-1")) continue;
+        if (reply.data[0] == RESP_NULL || bytes_begins(reply, "$-1")) continue;
         reply_raw(r, reply);
         return;
     }
@@ -192,7 +199,7 @@ void replies__ranges(struct proxy_job *j, struct reply *r)
  * on one node, so it is listed from either. */
 static bool counts_on(const struct slotmap *m, struct topo_id id, uint16_t slot)
 {
-    return topo_id_equal(route__primary_of(m, slot), id) || route__is_migrating(m, slot);
+    return topo_id_equal(route__primary_of(m, slot), id) || slotmap_marks(m, slot) != NULL;
 }
 
 static uint16_t slot_of_shown(const struct proxy_client *p, struct bytes key)

@@ -45,7 +45,7 @@ struct topo_id route__primary_of(const struct slotmap *m, uint16_t slot)
 void route__add_slot(const struct slotmap *m, struct whereabouts *keys, uint16_t slot)
 {
     if (keys->slot == NO_SLOT) keys->slot = slot;
-    keys->marked |= route__is_migrating(m, slot);
+    keys->marked |= slotmap_marks(m, slot) != NULL;
     if (slot == keys->slot) return;
     keys->several = true;
     keys->apart |= m->group_of[slot] != m->group_of[keys->slot] || !cluster_crosses_slots();
@@ -71,15 +71,8 @@ struct whereabouts route__home(const struct worker *w, struct bytes scope)
     uint16_t group = m->nodes[w->map_me].group;
     if (scope_is_tagged(scope)) return (struct whereabouts){.slot = slot_of_key(scope)};
     if (group != SLOTMAP_NONE && m->groups[group].slots_count > 0)
-        return (struct whereabouts){.slot = m->ranges[m->groups[group].first_range].first};
+        return (struct whereabouts){.slot = slotmap_first_slot(m, &m->groups[group])};
     return m->ranges_count > 0 ? (struct whereabouts){.slot = m->ranges[0].first} : NOWHERE;
-}
-
-bool route__is_migrating(const struct slotmap *m, uint16_t slot)
-{
-    for (uint32_t i = 0; i < m->marks_count; i++)
-        if (m->marks[i].slot == slot) return true;
-    return false;
 }
 
 /* A migrating slot never counts as local. Its requests are forwarded even to this node itself, so
@@ -138,7 +131,7 @@ const char *proxy_refuses_call(const struct worker *w, const struct request *rq)
     struct bytes scope = rq->access & ACCESS_SCOPED ? script_host.caller_scope() : BYTES_LIT("");
     uint16_t slot = route__slot_of_listing(scope, rq);
     if (route__drops_indexes(scope, rq, rq->key.db)) return FLUSH_ALONE;
-    if (!cluster_has_other_groups(w) || (slot != NO_SLOT && !route__is_migrating(w->map, slot) &&
+    if (!cluster_has_other_groups(w) || (slot != NO_SLOT && slotmap_marks(w->map, slot) == NULL &&
                                          w->map->group_of[slot] == w->map->nodes[w->map_me].group))
         return NULL;
     return "ERR This command involves all primaries, and a script runs on one. Send it by itself";
@@ -386,11 +379,9 @@ static enum proxy_verdict wait_for_copies(struct conn *c, const struct request *
     struct proxy_job *j = job__new(c, JOB_BLOCKS, replies__least);
     EACH_IN (const struct topo_id, id, &p->written) {
         uint16_t g = slotmap_group_find(m, *id);
-        if (g != SLOTMAP_NONE && m->groups[g].slots_count > 0)
-            fragment__add_request(
-                job__add(j,
-                         (struct whereabouts){.slot = m->ranges[m->groups[g].first_range].first}),
-                rq);
+        if (g == SLOTMAP_NONE || m->groups[g].slots_count == 0) continue;
+        const struct whereabouts keys = {.slot = slotmap_first_slot(m, &m->groups[g])};
+        fragment__add_request(job__add(j, keys), rq);
     }
     if (j->count == 0) job__add_primaries(j, rq->argv, rq->argc);
     job__submit(j);
@@ -417,8 +408,8 @@ static void merge_kills(struct proxy_job *j, struct reply *r)
 {
     const struct fragment *best = j->fragments;
     for (const struct fragment *f = best; f < j->fragments + j->count; f++)
-        if (f->reply.data[0] == '+' || proxy__begins(buf_bytes(&best->reply), "-NOTBUSY")) best = f;
-    if (!proxy__begins(buf_bytes(&best->reply), "-IOERR"))
+        if (f->reply.data[0] == '+' || bytes_begins(buf_bytes(&best->reply), "-NOTBUSY")) best = f;
+    if (!bytes_begins(buf_bytes(&best->reply), "-IOERR"))
         reply_raw(r, buf_bytes(&best->reply));
     else
         reply_errorf(r, "BUSY Node %s does not answer. Send this command to it: see CLUSTER NODES",

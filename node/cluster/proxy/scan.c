@@ -69,7 +69,7 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
     p.group = group_with_slots(m, p.group);
     if (!is_number || p.group == m->groups_count) return "ERR invalid cursor";
     char *text = arena_alloc(arena, NUM_I64_TEXT_MAX);
-    *out = (struct scan_step){encode(m, p), m->ranges[m->groups[p.group].first_range].first,
+    *out = (struct scan_step){encode(m, p), slotmap_first_slot(m, &m->groups[p.group]),
                               arena_alloc(arena, rq->argc * sizeof *rq->argv)};
     memcpy(out->argv, rq->argv, rq->argc * sizeof *rq->argv);
     out->argv[1] = bytes_view(text, num_format_u64(text, cursor_of_place(p.at)));

@@ -86,7 +86,7 @@ static bool is_for_replica(const struct conn *c)
 static bool needs_second_opinion(const struct bytes *parts, uint32_t count)
 {
     for (uint32_t i = 0; i < count; i++)
-        if (proxy__begins(parts[i], "-")) return !proxy__begins(parts[i], "-" ERR_CANCELLED);
+        if (bytes_begins(parts[i], "-")) return !bytes_begins(parts[i], "-" ERR_CANCELLED);
     return false;
 }
 
@@ -183,8 +183,7 @@ void scatter__note_time(const struct fragment *f)
         *link = arena_alloc(times->arena, sizeof **link);
         **link = (struct ask_time){.node = copy_text(times->arena, topo_id_hex(f->node).text),
                                    .address = copy_text(times->arena, address),
-                                   .is_replica = n->group != SLOTMAP_NONE &&
-                                                 m->groups[n->group].primary != index};
+                                   .is_replica = slotmap_is_replica(m, index)};
     }
     (*link)->ns += clock_ticks_to_ns(clock_ticks() - s->begin_ticks);
     (*link)->rounds++;
@@ -215,7 +214,7 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
     worker_answer_took(j->owner, clock_ticks() - s->begin_ticks);
     if (s->slot != NO_SLOT && error.len == 0 && c->conn != NULL &&
         !(call_conn(c)->flags & CONN_CLOSING) &&
-        proxy__begins(buf_bytes(&j->fragments->reply), "*0\r")) {
+        bytes_begins(buf_bytes(&j->fragments->reply), "*0\r")) {
         ask_all_instead(c, j);
         return;
     }
@@ -238,7 +237,7 @@ static void aim_at_groups(struct proxy_job *j)
     const struct slotmap *m = j->map;
     for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
         const struct slotmap_group *g = &m->groups[m->nodes[slotmap_node_find(m, f->node)].group];
-        f->slot = m->ranges[g->first_range].first;
+        f->slot = slotmap_first_slot(m, g);
     }
 }
 
@@ -286,7 +285,7 @@ static void join_all(struct conn *c)
     const struct slotmap *m = c->worker->map;
     for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++)
         if (g->slots_count > 0)
-            (void)away__join(c, m->nodes[g->primary].info.id, m->ranges[g->first_range].first);
+            (void)away__join(c, m->nodes[g->primary].info.id, slotmap_first_slot(m, g));
 }
 
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,

@@ -7,23 +7,6 @@
 
 #define KEYSPACE "# Keyspace\r\n"
 
-static void merge_counts(struct proxy_job *j, struct reply *r)
-{
-    int64_t words = fragment__next_count(j->fragments);
-    EACH_ANSWER(f, j) j->malformed |= f != j->fragments && fragment__next_count(f) != words;
-    for (reply_array(r, words); words > 0; words -= 2) {
-        struct bytes name = {0};
-        int64_t sum = 0;
-        EACH_ANSWER(f, j)
-        {
-            name = fragment__next_string(f);
-            sum += fragment__next_number(f);
-        }
-        reply_bulk(r, name);
-        reply_i64(r, sum);
-    }
-}
-
 static void merge_any(struct proxy_job *j, struct reply *r)
 {
     bool any = false;
@@ -84,7 +67,7 @@ struct database {
 /* Adds the lines of a Keyspace section at the start of `text`, and returns what follows them. */
 static struct bytes add_databases(struct database *all, struct bytes text)
 {
-    while (proxy__begins(text, "db")) {
+    while (bytes_begins(text, "db")) {
         struct bytes line = fields_cut(&text, '\n'), name = fields_cut(&line, ':');
         uint64_t db;
         if (!fields_skip(&name, "db") || !num_parse_u64(name, &db) || db > UINT8_MAX) continue;
@@ -151,7 +134,7 @@ bool proxy_needs_shares(const struct call *c)
 void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct bytes question)
 {
     static job_merge *const merges[] = {
-        [MERGE_SUM] = replies__sum,       [MERGE_COUNTS] = merge_counts,
+        [MERGE_SUM] = replies__sum,       [MERGE_COUNTS] = replies__counts,
         [MERGE_NAMES] = replies__names,   [MERGE_DISTINCT] = merge_distinct,
         [MERGE_LINES] = merge_lines,      [MERGE_SUCCESS] = replies__first,
         [MERGE_QUERIES] = merge_queries,  [MERGE_ANY] = merge_any,

@@ -46,7 +46,7 @@ static bool lacks_import(const struct group_inputs *in)
     return lacks;
 }
 
-static void open_part(struct loop *l)
+static void open_module(struct loop *l)
 {
     (void)l;
     cluster_group_lacks_import = lacks_import;
@@ -65,4 +65,4 @@ static void tick(struct loop *l)
         membership_is_set_aside(l);
 }
 
-const struct loop_module rollback_loop_module = {.open = open_part, .tick = tick};
+const struct loop_module rollback_loop_module = {.open = open_module, .tick = tick};

@@ -335,7 +335,7 @@ static void conn_closed(struct conn *c)
     c->module[CONN_MODULE(cdc)] = NULL;
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     cdc_max_lag_bytes = cdc_opts.max_lag_bytes;
     cdc_images_switch(&w->shard, cdc_opts.before_images);
@@ -346,7 +346,7 @@ void cdc_settings_changed(void)
 {
     if (cdc_opts.before_images) renames_keep_values();
     for (uint32_t i = 0; worker_self() != NULL && i < node.shards; i++)
-        (void)open_part(node.workers[i]);
+        (void)open_module(node.workers[i]);
 }
 
 /* Starts the reader if CDC slots exist from an earlier run. Their lag must be checked even if
@@ -379,7 +379,7 @@ static bool init(void)
 
 const struct worker_module cdc_module = {.init = init,
                                          .state_bytes = sizeof(uint32_t),
-                                         .open = open_part,
+                                         .open = open_module,
                                          .cron = cron,
                                          .conn_closed = conn_closed,
                                          .has_pending_work = has_pending_work,

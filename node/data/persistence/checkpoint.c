@@ -264,7 +264,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (why != NULL) run.not_before_ms = mono_ms() + 60 * PAUSE_MS_MIN;
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct snap_checkpoint *c = part_of(w);
     c->shard = &w->shard;
@@ -281,7 +281,7 @@ static bool has_pending_work(const struct worker *w)
 }
 
 const struct worker_module checkpoint_module = {.state_bytes = sizeof(struct snap_checkpoint),
-                                                .open = open_part,
+                                                .open = open_module,
                                                 .cron = cron,
                                                 .has_pending_work = has_pending_work};
 

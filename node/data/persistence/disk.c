@@ -131,7 +131,7 @@ static void cron(struct worker *w, int64_t now_ms)
                (double)s.free / (1 << 20));
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct statvfs disk;
     if (w->index != 0 || statvfs(node.dir, &disk) != 0) return true;
@@ -140,7 +140,7 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-const struct worker_module disk_module = {.open = open_part, .cron = cron};
+const struct worker_module disk_module = {.open = open_module, .cron = cron};
 
 void disk_info(struct info_writer *w, const struct info_sums *t)
 {

@@ -524,7 +524,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (is_due(w)) (void)dump_begin(w);
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct snap_pieces *d = part_of(w);
     d->shard = &w->shard;
@@ -547,7 +547,7 @@ static bool has_pending_work(const struct worker *w)
 }
 
 const struct worker_module dump_module = {.state_bytes = sizeof(struct snap_pieces),
-                                          .open = open_part,
+                                          .open = open_module,
                                           .cron = cron,
                                           .has_pending_work = has_pending_work,
                                           .before_stop = save_before_stop};

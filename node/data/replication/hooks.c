@@ -95,7 +95,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->index == 0) control_cron();
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     staging_open(w);
     return w->index != 0 || control_open();
@@ -107,7 +107,7 @@ static bool has_pending_work(const struct worker *w)
     return follow_has_threads() || replicas_have_unsent(w);
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     (void)w;
     feed_close();
@@ -142,13 +142,13 @@ static void describe(const struct conn *c, struct conn_traits *t)
 
 const struct worker_module replication_module = {.on_demand = true,
                                                  .state_bytes = sizeof(uint32_t),
-                                                 .open = open_part,
+                                                 .open = open_module,
                                                  .iteration_end = end_iteration,
                                                  .pending = pending,
                                                  .cron = cron,
                                                  .conn_closed = replicas_forget,
                                                  .has_pending_work = has_pending_work,
-                                                 .close = close_part,
+                                                 .close = close_module,
                                                  .init = init,
                                                  .admit[ADMIT_ROLE] = admit,
                                                  .admit_call[CALL_ROLE] = role_refuses_call,

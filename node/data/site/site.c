@@ -214,7 +214,7 @@ static bool init(void)
     return true;
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     if (w->index == 0 && cluster_solo() != NULL) site_observe(ctl_topology(cluster_solo()));
     return true;
@@ -238,7 +238,7 @@ static void cron(struct worker *w, int64_t wall_ms)
 
 const struct worker_module site_module = {.state_bytes = sizeof(uint64_t),
                                           .init = init,
-                                          .open = open_part,
+                                          .open = open_module,
                                           .cron = cron,
                                           .conn_closed = detach};
 

@@ -122,17 +122,17 @@ static void list_one(struct conn *c, void *ctx)
     buf_add_byte(v->out, '\n');
 }
 
-static void list_part(struct worker *w, void *survey, struct buf *out)
+static void list_on_worker(struct worker *w, void *survey, struct buf *out)
 {
     worker_each_conn(w, list_one, &(struct visit){survey, out});
 }
 
-static void list_join(struct call *c, void *survey, const struct bytes *parts, uint32_t count)
+static void list_join(struct call *c, void *survey, const struct bytes *answers, uint32_t count)
 {
     struct buf all;
     buf_init(&all, MEM_REPLY);
     for (uint32_t i = 0; i < count; i++)
-        buf_add_bytes(&all, parts[i]);
+        buf_add_bytes(&all, answers[i]);
     reply_verbatim(c->reply, "txt", buf_bytes(&all));
     buf_free(&all);
     survey_end(c, survey, MERGE_LINES);
@@ -141,16 +141,16 @@ static void list_join(struct call *c, void *survey, const struct bytes *parts, u
 void client_run_list(struct call *c)
 {
     struct client_filter *f = c->argc == 2 ? client_filter_all() : client_filter_new(c, 2, false);
-    if (f != NULL) worker_everywhere(c, list_part, list_join, survey_new(c, f));
+    if (f != NULL) worker_everywhere(c, list_on_worker, list_join, survey_new(c, f));
 }
 
 /* The workers write one byte for each connection that they have killed or unblocked. */
-static void count_join(struct call *c, void *survey, const struct bytes *parts, uint32_t count)
+static void count_join(struct call *c, void *survey, const struct bytes *answers, uint32_t count)
 {
     struct survey *s = survey;
     int64_t sum = 0;
     for (uint32_t i = 0; i < count; i++)
-        sum += (int64_t)parts[i].len;
+        sum += (int64_t)answers[i].len;
     if (!s->is_by_address)
         reply_i64(c->reply, sum);
     else if (sum == 0)
@@ -171,7 +171,7 @@ static void kill_one(struct conn *c, void *ctx)
         conn_close_now(c);
 }
 
-static void kill_part(struct worker *w, void *survey, struct buf *out)
+static void kill_on_worker(struct worker *w, void *survey, struct buf *out)
 {
     worker_each_conn(w, kill_one, &(struct visit){survey, out});
 }
@@ -192,7 +192,7 @@ void client_run_kill(struct call *c)
     if (f == NULL) return;
     struct survey *s = survey_new(c, f);
     s->is_by_address = one;
-    worker_everywhere(c, kill_part, count_join, s);
+    worker_everywhere(c, kill_on_worker, count_join, s);
 }
 
 /* ---- UNBLOCK */
@@ -224,7 +224,7 @@ static void unblock_one(struct conn *c, void *ctx)
     if (c->id == v->survey->id && client_unblock(c, v->survey->by_error)) buf_add_byte(v->out, 1);
 }
 
-static void unblock_part(struct worker *w, void *survey, struct buf *out)
+static void unblock_on_worker(struct worker *w, void *survey, struct buf *out)
 {
     worker_each_conn(w, unblock_one, &(struct visit){survey, out});
 }
@@ -246,6 +246,6 @@ void client_run_unblock(struct call *c)
         struct survey *s = survey_new(c, NULL);
         s->id = (uint64_t)id;
         s->by_error = by_error;
-        worker_everywhere(c, unblock_part, count_join, s);
+        worker_everywhere(c, unblock_on_worker, count_join, s);
     }
 }

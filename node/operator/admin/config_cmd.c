@@ -183,7 +183,7 @@ static void set_end(void)
     barrier_end();
 }
 
-static void set_fsync_part(struct worker *w, void *arg, struct buf *out)
+static void set_fsync_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
@@ -263,7 +263,7 @@ static uint8_t try_to_listen(struct worker *w, const struct relisten *r)
     return failed;
 }
 
-static void relisten_part(struct worker *w, void *arg, struct buf *out)
+static void relisten_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     if (w->index != 0) return;
     if (!set_begin(w)) {
@@ -282,11 +282,11 @@ static const char *why_not(const struct directive *d, uint8_t failed)
                                   : "Unable to listen on this port. Check server logs.";
 }
 
-static void relisten_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void relisten_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     (void)count;
     struct relisten *r = arg;
-    uint8_t failed = parts[0].len > 0 ? parts[0].data[0] : 0;
+    uint8_t failed = answers[0].len > 0 ? answers[0].data[0] : 0;
     bool stops = !set_begin(worker_self());
     for (uint32_t i = 0; i < r->pairs; i++) {
         const struct directive *d = pair_of(r, i);
@@ -317,7 +317,7 @@ static void relisten(struct call *c)
         buf_init(&r->text[i], MEM_NODE);
         buf_add_bytes(&r->text[i], c->argv[2 + i]);
     }
-    worker_everywhere(c, relisten_part, relisten_join, r);
+    worker_everywhere(c, relisten_on_worker, relisten_join, r);
 }
 
 /* ---- CONFIG SET itself */
@@ -362,7 +362,7 @@ static void set_pairs(struct call *c)
     if (listens)
         relisten(c);
     else if (fsync)
-        worker_everywhere(c, set_fsync_part, everywhere_reply_ok, NULL);
+        worker_everywhere(c, set_fsync_on_worker, everywhere_reply_ok, NULL);
     else
         reply_ok(c->reply);
 }
@@ -404,7 +404,7 @@ static void run_rewrite_all(struct call *c)
 
 /* ---- RESETSTAT */
 
-static void reset_part(struct worker *w, void *arg, struct buf *out)
+static void reset_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
@@ -423,7 +423,7 @@ static void run_resetstat(struct call *c)
 {
     authority->reset_denials();
     slowlog_reset_totals();
-    worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
+    worker_everywhere(c, reset_on_worker, everywhere_reply_ok, NULL);
 }
 
 #define ADMIN (CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE)

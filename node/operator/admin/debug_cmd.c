@@ -41,7 +41,7 @@ static void digest_key(void *ctx, struct record *r)
     db_with_value(((const struct digest *)ctx)->ks, r, digest_record, ctx);
 }
 
-static void digest_part(struct worker *w, void *arg, struct buf *out)
+static void digest_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     struct digest d = {.ks = w->shard.ks};
     (void)arg;
@@ -55,13 +55,13 @@ static void digest_part(struct worker *w, void *arg, struct buf *out)
     buf_add(out, &d.sum, sizeof d.sum);
 }
 
-static void digest_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void digest_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     uint64_t sum = 0, one;
     char text[64];
     (void)arg;
     for (uint32_t i = 0; i < count; i++) {
-        memcpy(&one, parts[i].data, sizeof one);
+        memcpy(&one, answers[i].data, sizeof one);
         sum += one;
     }
     (void)snprintf(text, sizeof text, "%040llx", (unsigned long long)sum);
@@ -70,7 +70,7 @@ static void digest_join(struct call *c, void *arg, const struct bytes *parts, ui
 
 static void run_digest(struct call *c)
 {
-    worker_everywhere(c, digest_part, digest_join, NULL);
+    worker_everywhere(c, digest_on_worker, digest_join, NULL);
 }
 
 /* ---- PROTOCOL replies with a sample of any RESP type, for testing client libraries */

@@ -147,7 +147,7 @@ const struct worker_module hotkeys_module = {.state_bytes = sizeof(struct hotkey
 
 /* ---- START */
 
-static void begin_part(struct worker *w, void *arg, struct buf *out)
+static void begin_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     struct hotkeys *h = hotkeys_of(w);
     (void)out;
@@ -158,9 +158,9 @@ static void begin_part(struct worker *w, void *arg, struct buf *out)
     h->runs = true;
 }
 
-static void begin_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void begin_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
-    (void)parts;
+    (void)answers;
     (void)count;
     slowlog_apply();
     reply_ok(c->reply);
@@ -257,7 +257,7 @@ static void run_start(struct call *c)
     atomic_store(&ended_ms, 0);
     atomic_store(&kept, true);
     atomic_store(&running, true);
-    worker_everywhere(c, begin_part, begin_join, o);
+    worker_everywhere(c, begin_on_worker, begin_join, o);
 }
 
 /* ---- STOP, RESET */
@@ -281,7 +281,7 @@ static void run_stop(struct call *c)
     reply_ok(c->reply);
 }
 
-static void reset_part(struct worker *w, void *arg, struct buf *out)
+static void reset_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
@@ -296,7 +296,7 @@ static void run_reset(struct call *c)
     }
     end_session();
     atomic_store(&kept, false);
-    worker_everywhere(c, reset_part, everywhere_reply_ok, NULL);
+    worker_everywhere(c, reset_on_worker, everywhere_reply_ok, NULL);
 }
 
 /* ---- GET. Each worker answers with its totals and then, for each metric, its heaviest keys as
@@ -336,7 +336,7 @@ static void add_heaviest(struct buf *out, const struct candidate *found, uint64_
     mem_free(MEM_EXEC, all, SETS * WAYS * sizeof *all);
 }
 
-static void get_part(struct worker *w, void *arg, struct buf *out)
+static void get_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct hotkeys *h = hotkeys_of(w);
     (void)arg;
@@ -441,7 +441,7 @@ static void reply_hot(struct call *c, const char *name, struct hot *all, uint32_
     }
 }
 
-static void get_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void get_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct session_opts *o = arg;
     struct totals sum = {.all = {0}}, one;
@@ -451,7 +451,7 @@ static void get_join(struct call *c, void *arg, const struct bytes *parts, uint3
     for (enum metric m = 0; m < METRICS; m++)
         hot[m] = mem_alloc(MEM_EXEC, count * KEYS_MAX * sizeof **hot);
     for (uint32_t i = 0; i < count; i++) {
-        struct bytes part = parts[i];
+        struct bytes part = answers[i];
         take(&part, &one, sizeof one);
         for (enum metric m = 0; m < METRICS; m++) {
             sum.all[m] += one.all[m];
@@ -481,7 +481,7 @@ static void run_get(struct call *c)
     }
     struct session_opts *o = mem_alloc(MEM_EXEC, sizeof *o);
     *o = hotkeys_of(worker_self())->opts;
-    worker_everywhere(c, get_part, get_join, o);
+    worker_everywhere(c, get_on_worker, get_join, o);
 }
 
 #define SUB .flags = CMD_ADMIN | CMD_NOSCRIPT, .group = "server", .since = "8.6.0"

@@ -67,7 +67,7 @@ static void sum_up(struct info_sums *t)
 static const struct section {
     const char *section;
     bool by_default;
-    info_part *write;
+    info_lines *write;
 } parts[] = {
 #define X(section_, by_default_, part_)                                                            \
     {.section = #section_, .by_default = by_default_, .write = part_},

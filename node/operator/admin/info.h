@@ -1,4 +1,4 @@
-/* node/operator/admin/info.h: the building blocks of INFO. A section consists of parts. Each part is a
+/* node/operator/admin/info.h: the building blocks of INFO. A section consists of pieces. Each piece is a
  * line in sections.def and a function in the module that has the figures, which writes
  * name:value lines with shard/base/info.h. */
 #ifndef MOON_NODE_OPERATOR_ADMIN_INFO_H
@@ -16,8 +16,8 @@ struct info_sums {
 
 /* Writes some lines of an INFO section. It runs on the connection's worker, or outside any
  * worker for the metrics. */
-typedef void info_part(struct info_writer *w, const struct info_sums *t);
-#define X(section, by_default, part) info_part part;
+typedef void info_lines(struct info_writer *w, const struct info_sums *t);
+#define X(section, by_default, write) info_lines write;
 #include "node/operator/admin/sections.def"
 #undef X
 

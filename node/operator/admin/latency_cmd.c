@@ -48,7 +48,7 @@ static void want_named(struct wanted *w, bool *seen, struct bytes name)
 }
 
 /* Each worker answers with {id, histogram} for the requested commands that have run. */
-static void histogram_part(struct worker *w, void *arg, struct buf *out)
+static void histogram_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct wanted *wanted = arg;
     for (uint32_t i = 0; i < wanted->count; i++) {
@@ -95,12 +95,12 @@ static void reply_histogram(struct reply *r, const char *name, const struct stat
     reply_later_done(r, buckets, shown);
 }
 
-static void histogram_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void histogram_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct wanted *wanted = arg;
     struct bytes rest[SHARDS_MAX];
     struct stat_histogram sum = {.count = 0};
-    memcpy(rest, parts, count * sizeof *rest);
+    memcpy(rest, answers, count * sizeof *rest);
     struct reply_later map = reply_later(c->reply, '%');
     int64_t shown = 0;
     for (uint32_t i = 0; i < wanted->count; i++) {
@@ -128,7 +128,7 @@ static void run_histogram(struct call *c)
     for (uint32_t i = 2; i < c->argc; i++)
         want_named(wanted, seen, c->argv[i]);
     mem_free(MEM_EXEC, seen, cap * sizeof *seen);
-    worker_everywhere(c, histogram_part, histogram_join, wanted);
+    worker_everywhere(c, histogram_on_worker, histogram_join, wanted);
 }
 
 /* ---- INFO latencystats */

@@ -76,14 +76,15 @@ static void on_long_turn(struct reactor *r, uint64_t cpu_ns)
         add_sample(series_of(w, EVENT_LOOP), ms - known_ms);
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     w->shard.reactor.on_long_turn = on_long_turn;
     return true;
 }
 
-const struct worker_module latency_module = {
-    .state_bytes = sizeof(struct latency_events), .open = open_part, .cron = latency_timeline_tick};
+const struct worker_module latency_module = {.state_bytes = sizeof(struct latency_events),
+                                             .open = open_module,
+                                             .cron = latency_timeline_tick};
 
 /* ---- merging. Each worker answers with a copy of its series of all events. */
 
@@ -93,7 +94,7 @@ struct joined {
     uint64_t ms_max;
 };
 
-static void copy_part(struct worker *w, void *arg, struct buf *out)
+static void copy_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     buf_add(out, module_state(w, latency), sizeof(struct latency_events));
@@ -121,14 +122,14 @@ static uint32_t merge_seconds(struct sample *all, uint32_t count)
     return n;
 }
 
-static void join(const struct bytes *parts, uint32_t count, enum event e, struct joined *out)
+static void join(const struct bytes *answers, uint32_t count, enum event e, struct joined *out)
 {
     struct sample *all = mem_alloc(MEM_EXEC, count * SAMPLES * sizeof *all);
     struct latency_events *events = mem_alloc(MEM_EXEC, sizeof *events);
     uint32_t n = 0;
     *out = (struct joined){.count = 0};
     for (uint32_t i = 0; i < count; i++) {
-        memcpy(events, parts[i].data, sizeof *events);
+        memcpy(events, answers[i].data, sizeof *events);
         const struct series *s = &events->of[e];
         uint32_t here = s->next < SAMPLES ? (uint32_t)s->next : SAMPLES;
         memcpy(all + n, s->at, here * sizeof *all);
@@ -145,14 +146,14 @@ static void join(const struct bytes *parts, uint32_t count, enum event e, struct
 
 /* ---- LATEST, HISTORY */
 
-static void latest_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void latest_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct joined j;
     (void)arg;
     struct reply_later list = reply_later(c->reply, '*');
     int64_t shown = 0;
     for (enum event e = 0; e < EVENTS; e++) {
-        join(parts, count, e, &j);
+        join(answers, count, e, &j);
         if (j.count == 0) continue;
         reply_array(c->reply, 4);
         reply_bulk_text(c->reply, names[e]);
@@ -166,7 +167,7 @@ static void latest_join(struct call *c, void *arg, const struct bytes *parts, ui
 
 void latency_run_latest(struct call *c)
 {
-    worker_everywhere(c, copy_part, latest_join, NULL);
+    worker_everywhere(c, copy_on_worker, latest_join, NULL);
 }
 
 /* Returns the event with this name, or EVENTS if there is none. */
@@ -181,10 +182,10 @@ static enum event find_event(struct bytes name)
 /* A pointer into this array tells the merge function which event was asked for. */
 static const enum event ids[EVENTS] = {EVENT_COMMAND, EVENT_FAST_COMMAND, EVENT_LOOP};
 
-static void history_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void history_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct joined j;
-    join(parts, count, *(const enum event *)arg, &j);
+    join(answers, count, *(const enum event *)arg, &j);
     reply_array(c->reply, j.count);
     for (uint32_t i = 0; i < j.count; i++) {
         reply_array(c->reply, 2);
@@ -199,7 +200,7 @@ void latency_run_history(struct call *c)
     if (e == EVENTS)
         reply_array(c->reply, 0);
     else
-        worker_everywhere(c, copy_part, history_join, (void *)(uintptr_t)&ids[e]);
+        worker_everywhere(c, copy_on_worker, history_join, (void *)(uintptr_t)&ids[e]);
 }
 
 /* ---- GRAPH draws a column for each sample, with its age below it */
@@ -261,13 +262,13 @@ static void reply_no_samples(struct call *c, struct bytes name)
                  (int)(name.len < 128 ? name.len : 128), (const char *)name.data);
 }
 
-static void graph_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void graph_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct joined j;
     struct buf out;
     uint64_t low, high;
     enum event e = *(const enum event *)arg;
-    join(parts, count, e, &j);
+    join(answers, count, e, &j);
     if (j.count == 0) {
         reply_no_samples(c, bytes_of(names[e]));
         return;
@@ -292,7 +293,7 @@ void latency_run_graph(struct call *c)
     if (e == EVENTS)
         reply_no_samples(c, c->argv[2]);
     else
-        worker_everywhere(c, copy_part, graph_join, (void *)(uintptr_t)&ids[e]);
+        worker_everywhere(c, copy_on_worker, graph_join, (void *)(uintptr_t)&ids[e]);
 }
 
 /* ---- DOCTOR */
@@ -309,14 +310,14 @@ static void describe(struct buf *out, enum event e, const struct joined *j)
              (unsigned long long)(sum / j->count), (unsigned long long)j->ms_max);
 }
 
-static void doctor_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void doctor_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct joined j;
     struct buf out;
     (void)arg;
     buf_init(&out, MEM_REPLY);
     for (enum event e = 0; e < EVENTS; e++) {
-        join(parts, count, e, &j);
+        join(answers, count, e, &j);
         if (j.count > 0) describe(&out, e, &j);
     }
     if (latency_opts.threshold_ms == 0)
@@ -331,7 +332,7 @@ static void doctor_join(struct call *c, void *arg, const struct bytes *parts, ui
 
 void latency_run_doctor(struct call *c)
 {
-    worker_everywhere(c, copy_part, doctor_join, NULL);
+    worker_everywhere(c, copy_on_worker, doctor_join, NULL);
 }
 
 /* ---- RESET. Each worker answers which of the events had samples. */
@@ -340,7 +341,7 @@ struct reset {
     bool of[EVENTS];
 };
 
-static void reset_part(struct worker *w, void *arg, struct buf *out)
+static void reset_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct reset *r = arg;
     for (enum event e = 0; e < EVENTS; e++) {
@@ -350,13 +351,13 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
     }
 }
 
-static void reset_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void reset_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     int64_t had = 0;
     for (enum event e = 0; e < EVENTS; e++) {
         bool any = false;
         for (uint32_t i = 0; i < count; i++)
-            any |= parts[i].data[e] != 0;
+            any |= answers[i].data[e] != 0;
         had += any;
     }
     reply_i64(c->reply, had);
@@ -372,5 +373,5 @@ void latency_run_reset(struct call *c)
         enum event e = find_event(c->argv[i]);
         if (e < EVENTS) r->of[e] = true;
     }
-    worker_everywhere(c, reset_part, reset_join, r);
+    worker_everywhere(c, reset_on_worker, reset_join, r);
 }

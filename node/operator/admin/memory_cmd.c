@@ -124,8 +124,9 @@ static uint32_t reply_databases(struct reply *r, const struct usage *u)
         (void)snprintf(name, sizeof name, "db.%u", db);
         reply_bulk_text(r, name);
         reply_map(r, 1);
-        reply_pair_u64(r, "overhead.hashtable.main",
-               (uint64_t)((double)u->tables * ratio(keys, u->keys > keys ? u->keys : keys)));
+        reply_pair_u64(
+            r, "overhead.hashtable.main",
+            (uint64_t)((double)u->tables * ratio(keys, u->keys > keys ? u->keys : keys)));
         count++;
     }
     return count;

@@ -1,6 +1,6 @@
 /* node/operator/admin/pause.c: implements CLIENT PAUSE. The state is shared by the whole node, and each
  * worker has a timer for its end. A waiting connection is marked by a non-NULL pointer in this
- * module's slot of conn.part. */
+ * module's slot of conn.module. */
 #include "node/operator/admin/pause.h"
 
 #include "node/core/push.h"
@@ -126,7 +126,7 @@ static void fire(struct timer *t)
     pause_look(container_of(t, struct pausing, timer)->worker);
 }
 
-static void look_part(struct worker *w, void *arg, struct buf *out)
+static void look_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
@@ -165,7 +165,7 @@ void pause_run(struct call *c)
         uint64_t now_ms = clock_mono_ns(w->shard.reactor.clock) / 1000000;
         /* Add 1 ms so that rounding never shortens the pause. */
         begin(now_ms + 1 + (uint64_t)ms, !writes);
-        worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
+        worker_everywhere(c, look_on_worker, everywhere_reply_ok, NULL);
     }
 }
 
@@ -174,12 +174,12 @@ void pause_end(struct call *c)
     (void)pthread_mutex_lock(&lock);
     change(0, false);
     (void)pthread_mutex_unlock(&lock);
-    worker_everywhere(c, look_part, everywhere_reply_ok, NULL);
+    worker_everywhere(c, look_on_worker, everywhere_reply_ok, NULL);
 }
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     pausing_of(w)->timer = (struct timer){.fire = fire};
     pausing_of(w)->worker = w;
@@ -193,7 +193,7 @@ static void describe(const struct conn *c, struct conn_traits *t)
 }
 
 const struct worker_module pause_module = {.state_bytes = sizeof(struct pausing),
-                                           .open = open_part,
+                                           .open = open_module,
                                            .conn_closed = forget,
                                            .admit[ADMIT_PAUSE] = pause_admits,
                                            .conn_describe = describe};

@@ -300,13 +300,13 @@ void slowlog_report_from(uint64_t ns, slowlog_listener *on_slow)
     slowlog_apply();
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     w->shard.on_notable = on_notable;
     return true;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     w->shard.on_notable = NULL;
     slowlog_reset_totals();
@@ -319,9 +319,9 @@ const struct worker_module slowlog_module = {.on_demand = true,
                                              .state_bytes = sizeof(struct slowlog),
                                              .start = spans_start,
                                              .stop = spans_stop,
-                                             .open = open_part,
+                                             .open = open_module,
                                              .iteration_begin = take_notes,
-                                             .close = close_part};
+                                             .close = close_module};
 
 /* ---- Reading and resetting the logs, for SLOWLOG and COMMANDLOG */
 

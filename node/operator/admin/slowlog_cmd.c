@@ -12,7 +12,7 @@ struct get {
     uint64_t count_max;
 };
 
-static void get_part(struct worker *w, void *arg, struct buf *out)
+static void get_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct get *get = arg;
     slowlog_copy(w, get->kind, get->count_max, out);
@@ -27,13 +27,13 @@ static struct slowlog_head read_head(struct bytes part)
 
 /* Returns the index of the answer whose first entry is the newest, or `count` if all are used
  * up. */
-static uint32_t find_newest(const struct bytes *parts, uint32_t count)
+static uint32_t find_newest(const struct bytes *answers, uint32_t count)
 {
     uint32_t best = count;
     uint64_t best_id = 0;
     for (uint32_t i = 0; i < count; i++) {
-        if (parts[i].len == 0) continue;
-        uint64_t id = read_head(parts[i]).id;
+        if (answers[i].len == 0) continue;
+        uint64_t id = read_head(answers[i]).id;
         if (best < count && id < best_id) continue;
         best = i;
         best_id = id;
@@ -41,11 +41,11 @@ static uint32_t find_newest(const struct bytes *parts, uint32_t count)
     return best;
 }
 
-static void get_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void get_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct get *get = arg;
     struct bytes rest[SHARDS_MAX];
-    memcpy(rest, parts, count * sizeof *rest);
+    memcpy(rest, answers, count * sizeof *rest);
     struct reply_later list = reply_later(c->reply, '*');
     uint64_t shown = 0;
     for (; shown < get->count_max; shown++) {
@@ -67,7 +67,7 @@ static void get(struct call *c, enum slowlog_kind kind, int64_t count)
     struct get *get = mem_alloc(MEM_EXEC, sizeof *get);
     *get = (struct get){.kind = kind, .count_max = slowlog_opts.max_len[kind]};
     if (count >= 0 && (uint64_t)count < get->count_max) get->count_max = (uint64_t)count;
-    worker_everywhere(c, get_part, get_join, get);
+    worker_everywhere(c, get_on_worker, get_join, get);
 }
 
 static bool read_count(struct call *c, int64_t *out)
@@ -82,18 +82,18 @@ static bool read_count(struct call *c, int64_t *out)
 static const enum slowlog_kind kinds[SLOWLOG_KINDS] = {SLOWLOG_SLOW, SLOWLOG_LARGE_REQUEST,
                                                        SLOWLOG_LARGE_REPLY};
 
-static void len_part(struct worker *w, void *arg, struct buf *out)
+static void len_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     uint32_t count = slowlog_count(w, *(const enum slowlog_kind *)arg);
     buf_add(out, &count, sizeof count);
 }
 
-static void len_join(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void len_join(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     uint64_t sum = 0, most = slowlog_opts.max_len[*(const enum slowlog_kind *)arg];
     for (uint32_t i = 0; i < count; i++) {
         uint32_t one;
-        memcpy(&one, parts[i].data, sizeof one);
+        memcpy(&one, answers[i].data, sizeof one);
         sum += one;
     }
     reply_i64(c->reply, (int64_t)(sum < most ? sum : most));
@@ -101,10 +101,10 @@ static void len_join(struct call *c, void *arg, const struct bytes *parts, uint3
 
 static void len(struct call *c, enum slowlog_kind kind)
 {
-    worker_everywhere(c, len_part, len_join, (void *)(uintptr_t)&kinds[kind]);
+    worker_everywhere(c, len_on_worker, len_join, (void *)(uintptr_t)&kinds[kind]);
 }
 
-static void reset_part(struct worker *w, void *arg, struct buf *out)
+static void reset_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)out;
     slowlog_clear(w, *(const enum slowlog_kind *)arg);
@@ -112,7 +112,7 @@ static void reset_part(struct worker *w, void *arg, struct buf *out)
 
 static void reset(struct call *c, enum slowlog_kind kind)
 {
-    worker_everywhere(c, reset_part, everywhere_reply_ok, (void *)(uintptr_t)&kinds[kind]);
+    worker_everywhere(c, reset_on_worker, everywhere_reply_ok, (void *)(uintptr_t)&kinds[kind]);
 }
 
 /* ---- SLOWLOG */

@@ -279,7 +279,7 @@ static void tick(struct loop *l)
     store(l);
 }
 
-static void close_part(struct loop *l)
+static void close_module(struct loop *l)
 {
     (void)l;
     buf_free(&last.nodes);
@@ -287,4 +287,4 @@ static void close_part(struct loop *l)
     buf_free(&pending);
 }
 
-const struct loop_module agent_events_module = {.tick = tick, .close = close_part};
+const struct loop_module agent_events_module = {.tick = tick, .close = close_module};

@@ -161,12 +161,12 @@ static void tick(struct loop *l)
     proposing = why == NULL && agent_put_shape(l, &call, &shape, &why);
 }
 
-static void open_part(struct loop *l)
+static void open_module(struct loop *l)
 {
     began_alone = topology_nodes(agent_topology(l)) == 1;
 }
 
-const struct loop_module agent_shape_module = {.open = open_part, .tick = tick};
+const struct loop_module agent_shape_module = {.open = open_module, .tick = tick};
 
 // clang-format off
 static const struct directive rows[] = {

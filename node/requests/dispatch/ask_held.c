@@ -2,8 +2,8 @@
  * outside a transaction. Its call of engine_ask() only records the request. The loop in
  * ask_run_held() then computes every shard's answer and calls the engine's join function, which
  * merges them and may ask again. */
-#include "node/core/cluster_hooks.h"
 #include "node/requests/dispatch/ask_held.h"
+#include "node/core/cluster_hooks.h"
 
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"

@@ -367,7 +367,7 @@ static bool lets_move(struct conn *c)
     return true;
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     load.threads[w->index] = gettid();
     return true;
@@ -384,7 +384,7 @@ static bool init(void)
 
 const struct worker_module balance_module = {.only_if = &has_several_shards,
                                              .init = init,
-                                             .open = open_part,
+                                             .open = open_module,
                                              .iteration_begin = begin_iteration,
                                              .pending = pending,
                                              .cron = cron,

@@ -7,9 +7,9 @@
  * never fails and needs no mailbox space. Each worker has a lock-free inbox, which a note is in
  * at most once:
  *
- *   a part's note   to a shard: try your keys next, or unregister it if it is taken
+ *   an entry's note   to a shard: try your keys next, or unregister it if it is taken
  *   the home note   to the connection's worker: the answer is in the struct
- *   the turn note   to a shard: the turn that you gave with the answer is over
+ *   the baton note   to a shard: the baton that you gave with the answer is passed on
  *
  * A worker that leaves a note for a sleeping shard borrows that shard and processes the note
  * itself. Each note in flight and each registration holds a reference.
@@ -73,12 +73,12 @@ struct blocked {
      * to the connection's worker. */
     struct buf reply;
     struct commit_wait *commit_wait; /* The WAL positions that the reply waits for, or NULL. */
-    struct block_note home_note, turn_note;
-    /* The part that was answered with a turn, or NULL. The connection then keeps its reference. */
-    struct block_entry *turn;
+    struct block_note home_note, baton_note;
+    /* The entry that was answered with a baton, or NULL. The connection then keeps its reference. */
+    struct block_entry *baton;
     size_t bytes; /* Size of the whole allocation. */
-    uint32_t parts;
-    struct block_entry part[]; /* Followed by argv and the arguments' bytes. */
+    uint32_t entries;
+    struct block_entry entry[]; /* Followed by argv and the arguments' bytes. */
 };
 
 /* Returns the command in which c is blocked, or NULL unless c has WAIT_BLOCKED. */
@@ -107,11 +107,11 @@ static void copy_args(struct request *to, const struct request *from, struct byt
     to->argv = argv;
 }
 
-static void add_part(struct blocked *b, uint32_t shard)
+static void add_entry(struct blocked *b, uint32_t shard)
 {
-    for (uint32_t i = 0; i < b->parts; i++)
-        if (b->part[i].shard == shard) return;
-    struct block_entry *p = &b->part[b->parts++];
+    for (uint32_t i = 0; i < b->entries; i++)
+        if (b->entry[i].shard == shard) return;
+    struct block_entry *p = &b->entry[b->entries++];
     p->shard = shard;
     p->note.of = b;
     p->wp.waiter = &b->waiter;
@@ -141,11 +141,11 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
     b->ticket = receipt_ticket(c, rq->spec->flags);
     b->from = first;
     b->end = end;
-    b->home_note.of = b->turn_note.of = b;
+    b->home_note.of = b->baton_note.of = b;
     buf_init(&b->reply, MEM_REPLY);
-    copy_args(&b->waiter.rq, rq, (struct bytes *)(void *)(b->part + most));
+    copy_args(&b->waiter.rq, rq, (struct bytes *)(void *)(b->entry + most));
     for (uint32_t i = first; i < end; i++)
-        add_part(b, shard_of_arg(rq, i));
+        add_entry(b, shard_of_arg(rq, i));
     return b;
 }
 
@@ -198,10 +198,10 @@ const struct request *block_request(const struct conn *c)
 
 static struct block_entry *part_of(struct blocked *b, uint32_t shard)
 {
-    struct block_entry *p = b->part;
+    struct block_entry *p = b->entry;
     while (p->shard != shard)
         p++;
-    assert(p < b->part + b->parts);
+    assert(p < b->entry + b->entries);
     return p;
 }
 
@@ -250,8 +250,8 @@ static void forget_all(struct worker *w, struct blocked *b)
 {
     assert(waiter_is_taken(&b->waiter));
     count_off(b);
-    for (uint32_t i = 0; i < b->parts; i++)
-        forget(w, &b->part[i]);
+    for (uint32_t i = 0; i < b->entries; i++)
+        forget(w, &b->entry[i]);
 }
 
 /* ---- Reporting to the slow log */
@@ -310,23 +310,23 @@ bool block_let_go(struct conn *c, struct bytes wire)
     return true;
 }
 
-static void release_with_turn(struct blocked *b)
+static void release_with_baton(struct blocked *b)
 {
-    if (b->turn != NULL) post(b->turn->shard, &b->turn_note);
+    if (b->baton != NULL) post(b->baton->shard, &b->baton_note);
     release(b);
 }
 
-void block_pass_turn(struct conn *c)
+void block_pass_baton(struct conn *c)
 {
     struct blocked *b = c->module[CONN_MODULE(block)];
     if (b == NULL || b->conn != NULL) return;
     c->module[CONN_MODULE(block)] = NULL;
-    release_with_turn(b);
+    release_with_baton(b);
 }
 
 static void conn_closed(struct conn *c)
 {
-    block_pass_turn(c);
+    block_pass_baton(c);
     struct blocked *b = blocked_of(c);
     if (b == NULL) return;
     detach(c);
@@ -377,10 +377,10 @@ static void arrive(struct blocked *b)
     struct conn *c = b->conn;
     if (c != NULL && b->commit_wait != NULL) commit_wait_begin_all(c, c->out.len, b->commit_wait);
     if (c != NULL) finish(c, buf_bytes(&b->reply));
-    if (c != NULL && b->turn != NULL && !(c->flags & CONN_CLOSING))
+    if (c != NULL && b->baton != NULL && !(c->flags & CONN_CLOSING))
         c->module[CONN_MODULE(block)] = b;
     else
-        release_with_turn(b);
+        release_with_baton(b);
 }
 
 static void start(struct conn *c, struct blocked *b)
@@ -389,7 +389,7 @@ static void start(struct conn *c, struct blocked *b)
     struct worker *w = c->worker;
     const struct request *rq = &b->waiter.rq;
     int64_t ms;
-    block_pass_turn(c);
+    block_pass_baton(c);
     b->conn = c;
     b->pend = conn_pend(c);
     c->module[CONN_MODULE(block)] = b;
@@ -465,7 +465,7 @@ static void on_served(struct shard *shard, struct waiter_entry *wp, struct buf *
     struct blocked *b = p->note.of;
     assert(worker_is_held(w) && p->shard == shard->index);
     p->registered = false;
-    if (wp->turn != NULL) b->turn = p;
+    if (wp->baton != NULL) b->baton = p;
     if (reply != NULL) {
         report_slowlog(w, b, reply->len);
         answer(w, b, reply, shard_bit(w->index));
@@ -663,8 +663,8 @@ void block_take(struct worker *w)
         (void)atomic_exchange_explicit(&n->posted, false, memory_order_acq_rel);
         if (n == &b->home_note)
             arrive(b);
-        else if (n == &b->turn_note)
-            shard_end_turn(&b->turn->wp);
+        else if (n == &b->baton_note)
+            shard_end_baton(&b->baton->wp);
         else
             look(w, container_of(n, struct block_entry, note));
         if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
@@ -726,9 +726,9 @@ static void run_or_wait(struct worker *w, struct conn *c, const struct request *
     if (run.waits) {
         struct blocked *b = blocked_try_new(c, rq, first, end);
         take_kept(b, &run);
-        if (b != NULL && shard_wait(&w->shard, &b->part[0].wp, &b->waiter.rq, &run)) {
+        if (b != NULL && shard_wait(&w->shard, &b->entry[0].wp, &b->waiter.rq, &run)) {
             b->from = end;
-            b->part[0].registered = true;
+            b->entry[0].registered = true;
             keep(b);
             start(c, b);
             count(b);
@@ -786,7 +786,7 @@ static struct blocked *wait_there(struct conn *c, const struct request *rq,
     assert(c->worker->hold.on && run->waits);
     struct blocked *b = blocked_try_new(c, rq, 1, 2);
     if (b == NULL) return NULL;
-    struct block_entry *p = &b->part[0];
+    struct block_entry *p = &b->entry[0];
     b->from = b->end;
     if (!shard_wait(&node.workers[p->shard]->shard, &p->wp, &b->waiter.rq, run)) {
         release(b);
@@ -818,8 +818,8 @@ static struct blocked *wait_everywhere(struct conn *c, const struct request *rq,
     }
     return b;
 out:
-    for (uint32_t i = 0; i < b->parts; i++) {
-        struct block_entry *p = &b->part[i];
+    for (uint32_t i = 0; i < b->entries; i++) {
+        struct block_entry *p = &b->entry[i];
         if (p->registered) {
             shard_unwait(&node.workers[p->shard]->shard, &p->wp);
             release(b);
@@ -886,7 +886,7 @@ void block__place(struct worker *w, struct conn *c, struct request *rq)
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct block_work *work = block_work(w);
     work->served_tail = &work->served_head;
@@ -928,7 +928,7 @@ static bool has_pending_work(const struct worker *w)
 
 const struct worker_module block_module = {.on_demand = true,
                                            .state_bytes = sizeof(struct block_work),
-                                           .open = open_part,
+                                           .open = open_module,
                                            .iteration_end = end_iteration,
                                            .pending = pending,
                                            .conn_closed = conn_closed,

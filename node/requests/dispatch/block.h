@@ -36,8 +36,8 @@ void block__place(struct worker *w, struct conn *c, struct request *rq);
 /* Unblocks c with the reply `wire`, which may be empty. Returns false if c is not blocked, or if
  * its answer is already on the way. */
 bool block_let_go(struct conn *c, struct bytes wire);
-/* Ends the turn that c's last blocking command has got, if it has one (shard/exec/serve.c). */
-void block_pass_turn(struct conn *c);
+/* Passes on the baton that c's last blocking command has got, if it has one (shard/exec/serve.c). */
+void block_pass_baton(struct conn *c);
 /* Handles EOF from the client. Returns true if the client waits for a job. The connection is then
  * closed if the job takes another second. */
 bool block_outlasts_eof(struct conn *c);

@@ -70,8 +70,8 @@ struct returned { /* A request that a shard sent back to its connection without 
 };
 struct everywhere {
     struct everywhere *next; /* Links the calls that wait for mailbox space. */
-    everywhere_part *part;
-    ask_begin *begin; /* Set instead of `part` by worker_ask() and worker_ask_all(). */
+    everywhere_task *task;
+    ask_begin *begin; /* Set instead of `task` by worker_ask() and worker_ask_all(). */
     /* The `lead` argument of everywhere__ask_all(). It is set to NULL once it has been called. */
     ask_begin *lead;
     bool borrows;

@@ -129,7 +129,7 @@ static void send_everywhere(struct worker *w, uint32_t to, struct everywhere *e)
     (void)message__put(w, to, &(struct msg_request){.kind = MSG_EVERYWHERE, .everywhere = e}, 0);
 }
 
-static struct everywhere *everywhere_parts(struct call *call, everywhere_join *join, void *arg)
+static struct everywhere *with_outputs(struct call *call, everywhere_join *join, void *arg)
 {
     uint32_t count = call_conn(call)->worker->shard.count;
     struct everywhere *e = everywhere_new(call, join, arg, count);
@@ -145,16 +145,16 @@ void everywhere_reply_ok(struct call *c, void *arg, const struct bytes *parts, u
     reply_ok(c->reply);
 }
 
-void worker_everywhere(struct call *call, everywhere_part *part, everywhere_join *join, void *arg)
+void worker_everywhere(struct call *call, everywhere_task *task, everywhere_join *join, void *arg)
 {
     struct worker *w = call_conn(call)->worker;
-    struct everywhere *e = everywhere_parts(call, join, arg);
-    e->part = part;
+    struct everywhere *e = with_outputs(call, join, arg);
+    e->task = task;
     atomic_fetch_add(&node.asking, 1);
     w->outstanding += w->shard.count - 1;
     for (uint32_t s = 0; s < w->shard.count; s++)
         if (s != w->index) send_everywhere(w, s, e);
-    part(w, arg, &e->out[w->index]);
+    task(w, arg, &e->out[w->index]);
     everywhere__part_done(w, e);
 }
 
@@ -247,7 +247,7 @@ void everywhere__ask_all(struct call *call, ask_begin *lead, ask_begin *begin, b
 {
     struct conn *c = call_conn(call);
     struct worker *w = c->worker;
-    struct everywhere *e = everywhere_parts(call, join, arg);
+    struct everywhere *e = with_outputs(call, join, arg);
     e->lead = lead;
     e->begin = begin;
     e->borrows = borrows && w->shard.count > 1 && !e->in_exec;
@@ -307,7 +307,7 @@ void everywhere__here(struct worker *w, uint32_t from, struct everywhere *e)
         e->begin(w, e, e->arg);
         return;
     }
-    e->part(w, e->arg, &e->out[w->index]);
+    e->task(w, e->arg, &e->out[w->index]);
     struct msg_answer a = {.kind = ANSWER_EVERYWHERE, .everywhere = e};
     answer__push(w, from, &a, bytes_view(NULL, 0));
 }
@@ -385,7 +385,7 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
 {
     assert(worker_is_held(w) && e->asker == w->index && e->left > 0);
     if (--e->left > 0) return;
-    if (e->part != NULL) atomic_fetch_sub(&node.asking, 1);
+    if (e->task != NULL) atomic_fetch_sub(&node.asking, 1);
     struct conn *c = dispatch__conn(w, e->conn_index, e->conn_id);
     struct buf joined;
     buf_init(&joined, MEM_REPLY);

@@ -975,7 +975,7 @@ const struct cmd_table multi_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     for (uint32_t i = 0; i < SHARDS_MAX; i++)
         buf_init(&work_of(w)->unwatch[i], MEM_CONN);
@@ -994,7 +994,7 @@ static bool pending(const struct worker *w)
 
 const struct worker_module multi_module = {.on_demand = true,
                                            .state_bytes = sizeof(struct multi_work),
-                                           .open = open_part,
+                                           .open = open_module,
                                            .go_on = go_on,
                                            .iteration_end = watch__end_iteration,
                                            .pending = pending,

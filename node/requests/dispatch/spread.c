@@ -16,33 +16,33 @@ size_t dispatch_wire_head(struct bytes wire, int64_t *count_out)
 /* ---- Commands about all keys */
 
 /* Adds the shards' integers, or concatenates their arrays. */
-static void merge_counted(const struct buf *part, uint32_t count, struct reply *reply)
+static void merge_counted(const struct buf *answer, uint32_t count, struct reply *reply)
 {
-    assert_slow(count > 0 && part[0].len > 2);
+    assert_slow(count > 0 && answer[0].len > 2);
     int64_t total = 0, one;
     for (uint32_t i = 0; i < count; i++) {
-        (void)dispatch_wire_head(buf_bytes(&part[i]), &one);
+        (void)dispatch_wire_head(buf_bytes(&answer[i]), &one);
         total += one;
     }
-    if (part[0].data[0] == ':')
+    if (answer[0].data[0] == ':')
         reply_i64(reply, total);
     else
         reply_array(reply, total);
     for (uint32_t i = 0; i < count; i++) {
-        size_t head = dispatch_wire_head(buf_bytes(&part[i]), &one);
-        reply_raw(reply, bytes_view(part[i].data + head, part[i].len - head));
+        size_t head = dispatch_wire_head(buf_bytes(&answer[i]), &one);
+        reply_raw(reply, bytes_view(answer[i].data + head, answer[i].len - head));
     }
 }
 
 /* For RANDOMKEY: picks one of the shards' results, each a key or null. A key's chance is
  * proportional to the size of its shard. */
-static uint32_t pick_random(const struct cross *s, const struct buf *part, uint8_t db)
+static uint32_t pick_random(const struct cross *s, const struct buf *answer, uint8_t db)
 {
     assert_slow(workers_are_paused());
     uint64_t total = 0;
     uint32_t chosen = 0;
     for (uint32_t i = 0; i < s->count; i++) {
-        if (part[i].data[0] != '$' || part[i].data[1] == '-') continue;
+        if (answer[i].data[0] != '$' || answer[i].data[1] == '-') continue;
         uint64_t keys = db_count(s->shard[i]->ks, db);
         total += keys += keys == 0;
         if (rng_below(&s->home->rng, total) < keys) chosen = i;
@@ -54,7 +54,7 @@ static uint32_t pick_random(const struct cross *s, const struct buf *part, uint8
 static void run_everywhere(struct cross *s, const struct request *rq, struct reply *reply)
 {
     assert_slow(workers_are_paused() && s->count == node.shards);
-    struct buf part[SHARDS_MAX] = {{.len = 0}};
+    struct buf answer[SHARDS_MAX] = {{.len = 0}};
     const struct buf *error = NULL;
     bool was_admitted = s->home->runs_to_end;
     if (rq->spec->flags & CMD_WRITE) {
@@ -65,21 +65,21 @@ static void run_everywhere(struct cross *s, const struct request *rq, struct rep
         s->home->runs_to_end = true;
     }
     for (uint32_t i = 0; i < s->count; i++) {
-        struct reply one = {.out = &part[i], .proto = reply->proto};
-        buf_init(&part[i], MEM_REPLY);
+        struct reply one = {.out = &answer[i], .proto = reply->proto};
+        buf_init(&answer[i], MEM_REPLY);
         cross_run_on(s, i, rq, &one, i > 0);
-        if (one.errored && error == NULL) error = &part[i];
+        if (one.errored && error == NULL) error = &answer[i];
     }
     s->home->runs_to_end = was_admitted;
     reply->errored = error != NULL;
     if (error != NULL || rq->spec->spread == SPREAD_EVERY_OK)
-        reply_raw(reply, buf_bytes(error != NULL ? error : &part[0]));
+        reply_raw(reply, buf_bytes(error != NULL ? error : &answer[0]));
     else if (rq->spec->spread == SPREAD_ANY)
-        reply_raw(reply, buf_bytes(&part[pick_random(s, part, rq->key.db)]));
+        reply_raw(reply, buf_bytes(&answer[pick_random(s, answer, rq->key.db)]));
     else
-        merge_counted(part, s->count, reply);
+        merge_counted(answer, s->count, reply);
     for (uint32_t i = 0; i < s->count; i++)
-        buf_free(&part[i]);
+        buf_free(&answer[i]);
 }
 
 /* ---- SCAN. Each shard walks its own slots and ends with a cursor at the next shard's first slot.
@@ -140,8 +140,8 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
     assert_slow(rq->argc >= 2 && (s->held >> first_shard(rq) & 1));
     struct arena_mark mark = arena_mark(&s->home->scratch);
     struct bytes *argv = arena_alloc(&s->home->scratch, (rq->argc + 2) * sizeof *argv);
-    struct buf part = {.tag = MEM_REPLY}, keys = {.tag = MEM_REPLY};
-    struct reply one = {.out = &part, .proto = reply->proto};
+    struct buf answer = {.tag = MEM_REPLY}, keys = {.tag = MEM_REPLY};
+    struct reply one = {.out = &answer, .proto = reply->proto};
     struct request next = *rq;
     char cursor_text[NUM_I64_TEXT_MAX], left_text[NUM_I64_TEXT_MAX];
     int64_t found = 0, wanted = count_of(rq);
@@ -149,10 +149,10 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
     next.argv = memcpy(argv, rq->argv, rq->argc * sizeof *argv);
     argv[rq->argc] = BYTES_LIT("COUNT");
     for (uint32_t shard = first_shard(rq);; shard = shard_of_cursor(cursor)) {
-        part.len = 0;
+        answer.len = 0;
         cross_run_on(s, shard, &next, &one, next.argc > rq->argc);
         if (one.errored) break;
-        found += take_keys(buf_bytes(&part), &cursor, &keys);
+        found += take_keys(buf_bytes(&answer), &cursor, &keys);
         argv[1] = bytes_view(cursor_text, num_format_u64(cursor_text, cursor));
         uint32_t then = shard_of_cursor(cursor);
         if (cursor == 0 || then == shard || found >= wanted || !(s->mask >> then & 1)) break;
@@ -166,8 +166,8 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
         reply_bulk(reply, argv[1]);
         reply_array(reply, found);
     }
-    reply_raw(reply, buf_bytes(reply->errored ? &part : &keys));
-    buf_free(&part);
+    reply_raw(reply, buf_bytes(reply->errored ? &answer : &keys));
+    buf_free(&answer);
     buf_free(&keys);
     arena_rewind(&s->home->scratch, mark);
 }

@@ -140,7 +140,7 @@ static void on_link(struct loop *l, const struct bus_node *peer, bool up)
     broadcast_link(&broadcast, peer->id, up);
 }
 
-static void close_part(struct loop *l)
+static void close_module(struct loop *l)
 {
     (void)l;
     set_loop(NULL);
@@ -151,4 +151,4 @@ const struct loop_module cluster_publish_module = {.open = set_loop,
                                                    .on_turn = on_turn,
                                                    .on_message = on_message,
                                                    .on_link = on_link,
-                                                   .close = close_part};
+                                                   .close = close_module};

@@ -362,14 +362,14 @@ uint64_t channel_count_in_script(const struct request *rq)
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     buf_init(&pubsub_of(w)->said, MEM_REPLY);
     buf_init(&pubsub_of(w)->heard, MEM_REPLY);
     return true;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     buf_free(&pubsub_of(w)->said);
     buf_free(&pubsub_of(w)->heard);
@@ -398,7 +398,7 @@ static enum admission admit_after_pushes(struct conn *c, struct request *rq)
 }
 
 const struct worker_module pubsub_module = {.state_bytes = sizeof(struct pubsub),
-                                            .open = open_part,
-                                            .close = close_part,
+                                            .open = open_module,
+                                            .close = close_module,
                                             .init = init,
                                             .admit[ADMIT_PUSHES] = admit_after_pushes};

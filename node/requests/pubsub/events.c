@@ -129,10 +129,10 @@ void events_apply(void)
         if (node.workers[i] != NULL) set(node.workers[i]);
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     set(w);
     return true;
 }
 
-const struct worker_module events_module = {.open = open_part};
+const struct worker_module events_module = {.open = open_module};

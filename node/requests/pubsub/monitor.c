@@ -145,7 +145,7 @@ static void monitor_leave(struct conn *c)
                               memory_order_relaxed);
 }
 
-static void begin_part(struct worker *w, void *arg, struct buf *out)
+static void begin_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     (void)arg;
     (void)out;
@@ -168,7 +168,7 @@ static void run_monitor(struct call *c)
     module_use(MODULE_monitor);
     atomic_fetch_or_explicit(&node.monitors, UINT64_C(1) << conn->worker->index,
                              memory_order_relaxed);
-    worker_everywhere(c, begin_part, everywhere_reply_ok, NULL);
+    worker_everywhere(c, begin_on_worker, everywhere_reply_ok, NULL);
 }
 
 // clang-format off
@@ -181,13 +181,13 @@ const struct cmd_table monitor_cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     buf_init(&monitors_of(w)->lines, MEM_REPLY);
     return true;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     buf_free(&monitors_of(w)->lines);
     idset_free(&monitors_of(w)->who);
@@ -232,11 +232,11 @@ static void describe(const struct conn *c, struct conn_traits *t)
 
 const struct worker_module monitor_module = {.on_demand = true,
                                              .state_bytes = sizeof(struct monitors),
-                                             .open = open_part,
+                                             .open = open_module,
                                              .iteration_end = end_iteration,
                                              .conn_closed = conn_closed,
                                              .conn_may_move = forget_reported,
-                                             .close = close_part,
+                                             .close = close_module,
                                              .admit[ADMIT_MONITOR] = admit,
                                              .admit_call[CALL_MONITOR] = admit_call,
                                              .conn_reset = monitor_leave,

@@ -601,7 +601,7 @@ static bool free_old(struct task *t, uint32_t budget_us)
     return tracked_free_some(&container_of(t, struct trackings, free_task)->old);
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     struct trackings *t = trackings_of(w);
     buf_init(&t->news, MEM_REPLY);
@@ -624,7 +624,7 @@ static size_t conn_bytes(const struct conn *c)
     return tracking_of(c) != NULL ? sizeof *tracking_of(c) : 0;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     struct trackings *t = trackings_of(w);
     buf_free(&t->news);
@@ -657,12 +657,12 @@ static void describe(const struct conn *c, struct conn_traits *t)
 
 const struct worker_module tracking_module = {.on_demand = true,
                                               .state_bytes = sizeof(struct trackings),
-                                              .open = open_part,
+                                              .open = open_module,
                                               .go_on = go_on,
                                               .cron = cron,
                                               .conn_closed = tracking_leave,
                                               .conn_bytes = conn_bytes,
-                                              .close = close_part,
+                                              .close = close_module,
                                               .admit[ADMIT_TRACKING] = admit,
                                               .admit_call[CALL_TRACKING] = admit_call,
                                               .conn_reset = tracking_leave,

@@ -176,7 +176,7 @@ static void find_one(struct conn *c, void *ctx)
     }
 }
 
-static void listen_part(struct worker *w, void *arg, struct buf *out)
+static void listen_on_worker(struct worker *w, void *arg, struct buf *out)
 {
     const struct asked *a = arg;
     struct for_conn to = {.id = a->redirect, .home = UINT16_MAX};
@@ -233,13 +233,13 @@ static void turn_on_for_client(struct call *c, const struct asked *a, const stru
     }
 }
 
-static void listening(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void listening(struct call *c, void *arg, const struct bytes *answers, uint32_t count)
 {
     struct asked *a = arg;
     struct conn *conn = call_conn(c);
     struct for_conn to = {.id = 0};
     for (uint32_t i = 0; i < count; i++)
-        if (parts[i].len > 0) memcpy(&to, parts[i].data, sizeof to);
+        if (answers[i].len > 0) memcpy(&to, answers[i].data, sizeof to);
     if (conn != NULL && conn_is_peer(conn)) {
         channel_leave_kind(conn, CHANNEL_KEYS, NULL, NULL);
         turn_on(conn, a, &to);
@@ -257,7 +257,7 @@ static void begin_listening(struct call *c, struct asked *a)
 {
     atomic_fetch_add_explicit(&tracking_clients, 1, memory_order_seq_cst);
     conn_wait(call_conn(c), WAIT_ORDER);
-    worker_everywhere(c, listen_part, listening, a);
+    worker_everywhere(c, listen_on_worker, listening, a);
 }
 
 static void run_tracking(struct call *c)

@@ -759,7 +759,7 @@ static void cron(struct worker *w, int64_t now_ms)
     draft_collect(&w->shard);
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     for (uint32_t i = 0; i < node.shards; i++)
         all_of(w)->shard[i] = &node.workers[i]->shard;
@@ -769,7 +769,7 @@ static bool open_part(struct worker *w)
     return true;
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     draft_collect(&w->shard);
 }
@@ -781,11 +781,11 @@ static size_t conn_bytes(const struct conn *c)
 }
 
 const struct worker_module txn_module = {.state_bytes = sizeof(struct transactions),
-                                         .open = open_part,
+                                         .open = open_module,
                                          .cron = cron,
                                          .conn_closed = txn_abort,
                                          .conn_bytes = conn_bytes,
-                                         .close = close_part,
+                                         .close = close_module,
                                          .admit[ADMIT_TXN] = txn_request,
                                          .admit_call[CALL_TXN] = txn_refuses_call,
                                          .conn_reset = txn_abort,

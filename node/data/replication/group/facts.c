@@ -139,9 +139,9 @@ static void leave_large(struct slice *s)
 static void describe_part(struct slice *s)
 {
     struct facts_round *round = s->round;
-    struct value_part *p = &round->part;
+    struct value_section *p = &round->part;
     struct buf where = {.tag = MEM_JOURNAL};
-    uint32_t places = VALUE_PART_PLACES;
+    uint32_t places = VALUE_SECTION_PLACES;
     if (round->large_hash != s->large_hash) round->parts_left = round->loads = 0;
     round->large_hash = s->large_hash;
     const struct record *value = large_value(s);
@@ -151,14 +151,14 @@ static void describe_part(struct slice *s)
         memset(p->at, 0, sizeof p->at);
         round->parts_left = (value_bytes(value) + value_len(value)) / BYTES_PER_PART_MIN + 1;
     }
-    bool more = value_part_name(value, p, &where);
+    bool more = value_section_name(value, p, &where);
     p->names = buf_bytes(&where);
     if (record_type(value) != VALUE_HASH && record_type(value) != VALUE_SET) {
         while (places > 0 && p->at[places - 1] == 0)
             places--;
         buf_add(&where, p->at, places * sizeof *p->at);
     }
-    more |= value_part_digest(value, p);
+    more |= value_section_digest(value, p);
     s->weight += p->weight;
     put(s,
         (struct flow_fact){.kind = FACT_PART,
@@ -328,9 +328,9 @@ static bool value_holds(const struct record *r, const struct flow_fact *f, struc
 {
     if (f->kind == FACT_SUM) return f->value == term_of(r, value_shorten(digest_of(r)));
     if (f->kind == FACT_DIGEST) return value_shorten(f->value) == value_shorten(digest_of(r));
-    struct value_part p = {.names = where};
+    struct value_section p = {.names = where};
     if (where.len > 0) memcpy(p.at, where.data, where.len < sizeof p.at ? where.len : sizeof p.at);
-    (void)value_part_digest(r, &p);
+    (void)value_section_digest(r, &p);
     return f->value == p.digest;
 }
 

@@ -6,7 +6,7 @@
 #define MOON_NODE_DATA_REPLICATION_GROUP_FACTS_H
 
 #include "shard/exec/shard.h"
-#include "shard/types/part.h"
+#include "shard/types/section.h"
 
 /* ---- Describing, on the shard's thread. */
 
@@ -21,7 +21,7 @@ struct facts_round {
     bool is_in_large;
     uint64_t large_hash, parts_left;
     uint32_t loads; /* How often the present one has been read from the disk. */
-    struct value_part part;
+    struct value_section part;
 };
 struct facts_style {
     uint32_t rest_factor;  /* The pause after a slice, as a multiple of its CPU time. */

@@ -421,7 +421,7 @@ static void enter_cluster(struct worker *w)
     if (w->index == 0) flow__report_open();
 }
 
-static bool open_part(struct worker *w)
+static bool open_module(struct worker *w)
 {
     if (config.cluster_enabled) enter_cluster(w);
     return true;
@@ -446,14 +446,14 @@ static void stop(struct worker *w)
     flow__clients_stop(w);
 }
 
-static void close_part(struct worker *w)
+static void close_module(struct worker *w)
 {
     flow__receipts_free(w->index);
 }
 
 const struct worker_module flow_module = {.state_bytes = sizeof(struct flow_worker),
                                           .cluster_only = true,
-                                          .open = open_part,
+                                          .open = open_module,
                                           .enter_cluster = enter_cluster,
                                           .iteration_begin = iteration_begin,
                                           .iteration_end = iteration_end,
@@ -461,6 +461,6 @@ const struct worker_module flow_module = {.state_bytes = sizeof(struct flow_work
                                           .conn_closed = flow__client_closed,
                                           .has_pending_work = has_pending_work,
                                           .close_files = stop,
-                                          .close = close_part,
+                                          .close = close_module,
                                           .conn_reset = flow_reset_client,
                                           .checkpoint = flow_restate};

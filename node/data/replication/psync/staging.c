@@ -22,7 +22,7 @@
 
 /* This file tells the next startup that keys in databases from STAGING_FIRST_DB on are left over
  * from a full sync, and are not user data from a run with more databases. */
-#define CLAIM_FILE "REPLICA"
+#define MARKER_FILE "REPLICA"
 #define LOG_WAIT_MS 2u
 
 static struct builder {
@@ -55,7 +55,7 @@ bool staging_claim(void)
     assert(worker_is_self(NULL));
     if (is_in_place()) return true;
     atomic_store(&node.load.stages, true);
-    int fd = open(CLAIM_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
+    int fd = open(MARKER_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
     bool ok = fd >= 0 && fsync(fd) == 0;
     if (fd >= 0) (void)close(fd);
     return ok || !stat_get(&node.workers[0]->shard.log_stats.is_on);
@@ -190,10 +190,10 @@ void staging_open(struct worker *w)
     x->shard = &w->shard;
     x->task = (struct task){.run = build, .name = "full sync"};
     x->timer = (struct timer){.fire = on_timer};
-    if (w->index != 0 || access(CLAIM_FILE, F_OK) != 0) return;
+    if (w->index != 0 || access(MARKER_FILE, F_OK) != 0) return;
     /* With more than 128 databases, the staging databases are ordinary user databases, so the
      * marker file no longer applies. */
-    if (is_in_place()) (void)unlink(CLAIM_FILE);
+    if (is_in_place()) (void)unlink(MARKER_FILE);
     atomic_store(&node.load.stages, !is_in_place());
     atomic_store(&needs_sweep, !is_in_place());
 }
