@@ -351,10 +351,11 @@ void fragment__outcome_unknown(struct fragment *f)
     assert(f->state == FRAGMENT_SENT);
     /* Nothing can follow half a reply. */
     if (f->merged > 0 && f->job->client->conn != NULL) conn_close_now(f->job->client->conn);
-    /* These requests are safe to resend: a JOB_SAME_LAYOUT job only reads, and a TXN has no effect
-     * before its commit. */
+    /* These requests are safe to resend: a JOB_SAME_LAYOUT job other than an EXEC only reads, and a
+     * TXN has no effect before its commit. */
     if (only_reads_follow(f->job) ||
-        ((f->job->flags & JOB_SAME_LAYOUT) && !f->job->client->saw_eof) ||
+        ((f->job->flags & (JOB_SAME_LAYOUT | JOB_EXEC)) == JOB_SAME_LAYOUT &&
+         !f->job->client->saw_eof) ||
         (f->job->flags & (JOB_IN_TXN | JOB_COMMITS_TXN)) == JOB_IN_TXN) {
         fragment__not_delivered(f);
         return;

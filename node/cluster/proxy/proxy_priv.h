@@ -425,6 +425,9 @@ job_merge *route__merge_of(const struct cmd_spec *spec); /* For those, except SC
 /* For a command about all keys, such as KEYS: returns the one slot to which a workspace or a
  * pattern confines it, or NO_SLOT. */
 uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq);
+/* Returns true for such a command if c's workspace has all its keys in one slot, which one group has.
+ * SCAN is left out, because its cursors are the cluster's. */
+bool route__is_confined(const struct conn *c, const struct cmd_spec *spec);
 bool route__loads_script(const struct cmd_spec *spec);
 bool route__may_block(const struct request *rq);
 bool route__writes(const struct request *rq);

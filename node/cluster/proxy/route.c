@@ -115,6 +115,13 @@ uint16_t route__slot_of_listing(struct bytes scope, const struct request *rq)
     return slot_has_tag(pattern) ? slot_of_key(pattern) : NO_SLOT;
 }
 
+bool route__is_confined(const struct conn *c, const struct cmd_spec *spec)
+{
+    return route__covers_all_keys(spec) && spec->proxy != VIA_SCAN &&
+           scope_is_tagged(workspace_scope(c)) &&
+           slotmap_marks(c->worker->map, slot_of_key(workspace_scope(c))) == NULL;
+}
+
 static bool flushes_first_db(const struct request *rq, uint8_t db)
 {
     return rq->spec->opcode == OP_FLUSHALL || (rq->spec->opcode == OP_FLUSHDB && db == 0);
@@ -545,7 +552,8 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
         return route__after_jobs(c, rq);
     bool is_atomic = across.is_on(c) && across.covers(c, rq);
     if (c->flags & CONN_MULTI)
-        return is_atomic || route__is_one_group(w->map) || route__loads_script(rq->spec)
+        return is_atomic || route__is_one_group(w->map) || route__loads_script(rq->spec) ||
+                       route__is_confined(c, rq->spec)
                    ? PROXY_QUEUE
                    : route__refuse(c, rq, NOT_IN_MULTI);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;

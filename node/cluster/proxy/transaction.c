@@ -98,6 +98,7 @@ struct survey { /* A summary of the queued commands. */
     bool needs_data; /* A command without keys reads or writes data. */
     bool covers_all_keys, has_query;
     bool is_partial;  /* A command about all keys cannot be part of a transaction across nodes. */
+    bool is_confined; /* Such a command goes to the slot of a workspace instead. */
     bool may_roam;    /* A script or SORT may name keys of any node. */
     bool has_keyless; /* A command may run on this node, or change the connection. */
 };
@@ -120,11 +121,16 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     if (!(rq->spec->flags & CMD_PUBSUB) || !proxy_is_one_address(c))
         route__add_keys(c->worker, &s->keys, rq);
     if (route__loads_script(rq->spec) && !conn_is_peer(c)) spread_script(c, rq->argv[2]);
-    s->has_query |= ask_is_query(rq->spec) && !is_one_group;
     s->may_roam |= across.wants_script(c, rq) || across.wants_sort(c, rq);
     s->has_keyless |=
         rq->spec->run == NULL || !request_has_key(rq) || (rq->spec->flags & CMD_PUBSUB);
     s->writes |= route__writes(rq);
+    if (route__is_confined(c, rq->spec)) {
+        route__add_slot(c->worker->map, &s->keys, slot_of_key(workspace_scope(c)));
+        s->is_confined = true;
+        return;
+    }
+    s->has_query |= ask_is_query(rq->spec) && !is_one_group;
     s->covers_all_keys |= route__covers_all_keys(rq->spec);
     s->is_partial |= route__covers_all_keys(rq->spec) && !(across.is_on(c) && across.covers(c, rq));
     s->needs_data |= rq->spec->spread == SPREAD_SCRIPT || s->covers_all_keys ||
@@ -160,10 +166,12 @@ static void forward_exec(struct conn *c, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
     if (is_plain(c, s)) flags |= JOB_PIPELINED;
+    /* Without a key, no redirect would tell that the workspace has moved. */
+    if (s->is_confined) flags |= JOB_SAME_LAYOUT;
     proxy__of(c)->writes = s->writes;
     struct proxy_job *j = job__new(c, flags | JOB_EXEC | JOB_HAS_RECEIPT, replies__first);
     struct fragment *f = job__add(j, s->keys);
-    f->asking = flags == JOB_WATCHED && j->client->watch.asking;
+    f->asking = (flags & JOB_WATCHED) && j->client->watch.asking;
     fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
     multi_aim_at_one_node(c);
     j->pend = multi_send_away(c, add_queued, f);

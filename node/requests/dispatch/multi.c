@@ -784,13 +784,24 @@ void multi_come_back(struct conn *c, uint32_t pend, struct bytes wire)
 
 /* ---- Queries among the queued commands */
 
+/* GRAPH.LIST is the one query that asks only this node's shards. */
+static bool asks_other_nodes(const struct worker *w, const struct buf *queue)
+{
+    for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
+        const struct cmd_spec *spec = entry_at(queue, at)->spec;
+        if (ask_is_query(spec) && spec->txn != IN_TXN_NAMES)
+            return one_address.searches_other_nodes(w);
+    }
+    return false;
+}
+
 /* Decides whether the transaction's queries (such as searches) run in order with its data commands,
  * on held shards. Returns true if so. A query that is the only command and has no watched keys need
  * not. */
 static bool place_queries(const struct worker *w, struct multi *m)
 {
     struct body *b = body_of(&m->queue);
-    bool in_place = !one_address.searches_other_nodes(w) && (b->count > 1 || m->watched != 0);
+    bool in_place = (b->count > 1 || m->watched != 0) && !asks_other_nodes(w, &m->queue);
     assert(b->queries > 0 && !w->hold.on);
     b->data_count = 0;
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {

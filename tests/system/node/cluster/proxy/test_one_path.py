@@ -270,6 +270,17 @@ def test_a_script_can_scan(same, mode, declared, pattern):
     assert same(scenario) == (41, 80)
 
 
+def test_a_tagged_workspace_has_commands_about_all_keys_in_multi(same):
+    def scenario(node):
+        client = client_in(node, "TAGGED")
+        client.pipeline([("SET", "old", 1), ("GRAPH.CREATE", "g")])
+        replies = [client.pipeline([MULTI, *commands, EXEC])[-1] for commands in (
+            [("GRAPH.LIST",)], [("GRAPH.LIST",), ("FLUSHDB",), ("GRAPH.LIST",), ("RANDOMKEY",), ("SET", "new", 1), ("RANDOMKEY",), ("KEYS", "*")],
+            [("DBSIZE",), ("FLUSHALL",)])]
+        return replies, client.call("DBSIZE"), node.client().call("DBSIZE")
+    assert same(scenario) == ([[[b"g"]], [[b"g"], b"OK", [], None, b"OK", b"new", [b"new"]], [1, b"OK"]], 0, 9)
+
+
 def test_any_member_reads_a_cursor(nodes):
     nodes[0].connection.pipeline([("FT.CREATE", "ix", "SCHEMA", "n", "NUMERIC"), *(("HSET", f"item:{n}", "n", n, "m", n) for n in range(30))])
     page, cursor = nodes[2].call("FT.AGGREGATE", "ix", "*", "LOAD", 2, "@n", "@m", "SORTBY", 2, "@n", "ASC", "MAX", 99, "WITHCURSOR", "COUNT", 7)
