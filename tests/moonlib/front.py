@@ -16,7 +16,7 @@ import threading
 import pytest
 
 from moonlib.cluster import KEYS_STAY, SLOTS
-from moonlib.resp import HANG_SECONDS, Client, Disconnected, value_of
+from moonlib.resp import HANG_SECONDS, Client, Disconnected, encode, value_of
 from moonlib.server import Server, start_process
 from moonlib.slots import shards_of
 from moonlib.together import BEHIND, until
@@ -65,6 +65,11 @@ class FrontClient(Client):
         super().send(data)
 
     def call_raw(self, *args):
+        if args[:1] == ("CDC.READ",) and "BLOCK" not in args:  # A refusal for lack of rights is the same on every node.
+            super().send(encode(args))
+            if (raw := self.read_raw()).startswith(b"-NOPERM"):
+                return raw
+            raise AboutOneNode("CDC.READ")
         if args[:2] == ("DEBUG", "DIGEST-VALUE") and len(args) > 3:  # DEBUG takes the keys of one node.
             return b"*%d\r\n" % len(args[2:]) + b"".join(self.call_raw(*args[:2], key).removeprefix(b"*1\r\n") for key in args[2:])
         return self.for_all(args, super().call_raw(*args))

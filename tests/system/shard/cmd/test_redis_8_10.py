@@ -102,7 +102,7 @@ def test_a_user_stays_in_its_databases(c, node):
     u = node.client()
     u.pipeline([("AUTH", "u", "x"), ("PING",)])
     for db, commands in (0, ["GET k", "KEYS *", "DBSIZE", "FT._LIST", "FT.SEARCH i *", "EVAL return 0", "SELECT 0", "SELECT 3"]), (1, [
-            "MOVE k 0", "COPY k o REPLACE DB 0", "SWAPDB 1 0", "FLUSHALL", "cdc.read * $", "EVAL redis.call('select',0) 0"]):
+            "MOVE k 0", "COPY k o REPLACE DB 0", "SWAPDB 1 0", "FLUSHALL", "CDC.READ * $", "EVAL redis.call('select',0) 0"]):
         assert db == 0 or u.call("SELECT", db) == b"OK"
         for command in commands:
             assert "No permissions to access database" in refusal(u, *command.split()), command
