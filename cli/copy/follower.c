@@ -58,6 +58,7 @@ struct session {
     uint64_t forked_at;
     /* The sink has failed, but the target has exactly the stream up to `place`. */
     bool is_exact;
+    uint64_t target_runs; /* A sum over the run IDs of the target's primaries. */
     /* What the target must keep before the next full copy, and when the stream last ended. */
     enum site_aside keeps;
     double streamed_s;
@@ -557,6 +558,21 @@ static void open_links(struct session *s)
     if (goes_on(s) && f->from_moon && f->from_cluster) peer_ask_node_only(&s->source);
 }
 
+/* Only processes that have kept running are sure to have all that they acknowledged. Others may
+ * have lost their power, or come from a snapshot. */
+static void judge_target(struct session *s)
+{
+    struct sink *sink = s->replay.sink;
+    uint64_t runs = 0;
+    EACH_LANE (l, sink) {
+        runs += xxh3(fields_text(
+            SINK_CALL(sink, l, l->db, BYTES_LIT("INFO"), BYTES_LIT("server"))->text, "run_id"));
+    }
+    if (!sink_is_ok(sink)) return;
+    if (runs != s->target_runs) s->place.id[0] = 0;
+    s->target_runs = runs;
+}
+
 static void report(struct follower *f, enum cli_exit failure, const char *why)
 {
     (void)pthread_mutex_lock(&f->lock);
@@ -630,6 +646,7 @@ static bool run_session(struct session *s)
     s->is_exact = s->must_copy = false;
     if (goes_on(s) && s->f->from_moon) check_shape(s);
     if (goes_on(s)) judge_source(s);
+    if (goes_on(s)) judge_target(s);
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);
     if (goes_on(s) && s->tracker != NULL && s->place.id[0] != 0) cross_fork(s);
     if (s->place.id[0] == 0) source_rules_will_copy();

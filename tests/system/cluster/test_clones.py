@@ -243,3 +243,18 @@ def test_a_second_site_keeps_what_its_source_has_lost(tmp_path):
         name, = set_aside(site)
         done("data", "restore", site.folder, name, "-p", other.port, "--yes")
         assert call(other, "GET", "early0") == b"changed"
+
+
+def test_a_second_site_that_was_rolled_back_is_copied_again(tmp_path):
+    """No comparison runs, and no write is in flight when the site ends."""
+    os.mkdir(tmp_path / "n")
+    with start_moon(**OPTIONS) as source, start_moon(**OPTIONS, folder=str(tmp_path / "n")) as site:
+        call(source, "CONFIG", "SET", "compare-interval", 0, "repl-diskless-sync-delay", 0)
+        with follow(tmp_path, source, site):
+            disk = snapshot(site, tmp_path / "disk")
+            call(source, "SET", "late", 1)
+            soon(lambda: call(site, "GET", "late") and ctl("import", "status", "-p", site.port)[0] == 0)
+            site.kill()
+            put_back(site.folder, disk)
+            with start_moon(**OPTIONS, folder=site.folder, port=site.port) as old:
+                soon(lambda: call(old, "GET", "late") == b"1")
