@@ -76,13 +76,42 @@ func repairWAL(s scene) func() {
 	return func() { s.editSegment(func(text []byte, at int) []byte { text[at] ^= 0x55; return text }) }
 }
 
-// rollBack takes a snapshot of the whole disk, as a hypervisor does, and puts it back after further writes.
+// copyFolder copies a folder while the process that writes it is frozen, as a hypervisor does.
+func copyFolder(from, to string, signal func(syscall.Signal)) {
+	signal(syscall.SIGSTOP)
+	time.Sleep(20 * time.Millisecond) // System calls that have begun must end first.
+	must(child("cp", "-a", from, to).Run())
+	signal(syscall.SIGCONT)
+}
+
+// cloned starts copies of some members on spare hosts while the originals run. Each clone must be refused.
+func cloned(s scene) {
+	originals := append(s.alone(), shuffled(s.rng, without(s.members(), s.victim))...)
+	hosts := s.group(spare)
+	hosts = hosts[:1+s.rng.Intn(len(hosts))]
+	for i, host := range hosts {
+		copyFolder(originals[i].data(), host.data(), originals[i].signal)
+		defer host.wipe()
+	}
+	if s.trouble(until("the calm after a snapshot", s.healthy)) {
+		return
+	}
+	for i, host := range hosts {
+		s.note("%s is a clone of %s", host, originals[i])
+		defer end(s.launch("clones.log", "ip", host.commandLine()...))
+	}
+	for _, host := range hosts {
+		s.trouble(until("refusing a clone", func() error {
+			_, err := os.Stat(host.data() + "/raft/refused-clone")
+			return err
+		}))
+	}
+}
+
+// rollBack takes a snapshot of the whole disk, and puts it back after further writes.
 func rollBack(s scene) func() {
 	snapshot := s.victim.disk() + ".snapshot"
-	s.victim.signal(syscall.SIGSTOP)
-	time.Sleep(20 * time.Millisecond) // System calls that have begun must end first.
-	must(child("cp", "-a", s.victim.data(), snapshot).Run())
-	s.victim.signal(syscall.SIGCONT)
+	copyFolder(s.victim.data(), snapshot, s.victim.signal)
 	s.burst()
 	time.Sleep(time.Second + upTo(s.rng, 2*time.Second))
 	s.trouble(until("the calm after a snapshot", s.healthy))

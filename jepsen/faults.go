@@ -48,6 +48,8 @@ var faults = map[string]fault{
 	"wal-repaired":   {damaged(repairWAL), kills | forgets},
 	"site-cut":       {siteCut, forgets},
 	"rolled-back":    {damaged(rollBack), kills | forgets},
+	"cloned":         {cloned, timed},
+	"old-copies":     {oldCopies, timed},
 }
 
 func (f fault) is(t trait) bool { return f.traits&t != 0 }
