@@ -120,6 +120,10 @@ def test_its_backup_pod_outlasts_a_kill(tmp_path):
     in_lab(tmp_path, "backs_up")
 
 
+def test_its_backup_pod_makes_proves_and_prunes_for_a_scaled_week(tmp_path):
+    in_lab(tmp_path, "backs_up_for_a_week")
+
+
 def test_a_released_cluster_is_upgraded(tmp_path):
     archive = subprocess.check_output(["git", "-C", ROOT, "archive", PREVIOUS, "deploy/helm"])
     subprocess.run(["tar", "-x", "-C", tmp_path], input=archive, check=True)

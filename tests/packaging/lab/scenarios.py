@@ -224,14 +224,37 @@ def restarts_without_volumes(lab):
         lab.assert_shape(3)
 
 
-def backs_up(lab):
+def start_backups(lab, **schedule):
+    """Returns the backup pod, and its URL as seen from outside."""
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     run("kubectl", "create", "-f", "-", input=json.dumps({"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "backups"}, "spec": claim}))
-    lab.install({"cluster": {"replicas": 0}, "shards": 1, "backup": {"url": "/backup/moon", "existingClaim": "backups", "interval": "200ms"}})
+    lab.install({"cluster": {"replicas": 0}, "shards": 1, "backup": {"url": "/backup/moon", "existingClaim": "backups", **schedule}})
     lab.moonctl("health", "--wait", "2m")
     run("kubectl", "rollout", "status", f"deployment/{NAME}-backup", "--timeout=5m")
     pod = next(pod for pod in lab.kubelet.pods.values() if "-backup-" in pod.name)
-    url = pod.own_paths("/backup/moon")
+    return pod, pod.own_paths("/backup/moon")
+
+
+def backs_up_for_a_week(lab):
+    """A day is ten seconds. The first trial restore comes after a minute."""
+    pod, url = start_backups(lab, every="10s", interval="200ms", keep="20s")
+    process, made = pod.process, set()
+
+    def week_is_over():
+        lab.moonctl("shell", input="INCR k\n")
+        made.update(os.listdir(url) if os.path.isdir(url) else ())
+        return sum(".part" not in name for name in made) >= 7 and "backup_proven_age_seconds:-1" not in info()
+
+    def info():
+        return lab.moonctl("shell", "--raw", input="INFO persistence\n")
+
+    until(week_is_over, seconds=300, pause=1)
+    assert "backup_proof_failed:0" in info() and "backup_archive_gap_age_seconds:-1" in info()
+    assert pod.process is process and process.poll() is None and min(name for name in made if ".part" not in name) not in os.listdir(url)
+
+
+def backs_up(lab):
+    pod, url = start_backups(lab, interval="200ms")
 
     def await_archive():
         moment = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(time.time() + 1))
