@@ -27,7 +27,7 @@ static bool is_unchanged(const struct overlay *o, struct reply *reply)
                               expired ? "has expired" : "has changed");
         return false;
     }
-    return predicates__hold(o, reply);
+    return peeks__hold(o, reply) && predicates__hold(o, reply);
 }
 
 void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)

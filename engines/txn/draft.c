@@ -41,6 +41,8 @@ struct overlay *draft__overlay(struct draft *d, uint64_t shard)
     o->engine = engine_state_on(o->shard, &txn_engine);
     o->scope = d->scope;
     o->listens = !d->is_alone;
+    o->peeks.tag = MEM_EXEC;
+    o->peeks_due_ms = INT64_MAX;
     ++*(o->listens ? &o->engine->overlays : &o->engine->deaf_overlays);
     if (o->listens) engine_listen(o->engine->host, true);
     draft_collect(o->shard);
@@ -140,12 +142,34 @@ static void free_key(struct engine_state *e, struct txn_key *k)
     mem_free(MEM_EXEC, k, sizeof *k + k->key.name.len);
 }
 
+static void remove_key(struct draft *d, struct txn_key **link)
+{
+    struct txn_key *k = *link;
+    *link = k->next;
+    d->bytes -= k->bytes + (int64_t)(sizeof *k + k->key.name.len);
+    d->keys--;
+    free_key(k->overlay->engine, k);
+}
+
+void draft__forget_absent(struct draft *d, struct txn_key *k)
+{
+    const struct saved_args *event = k->overlay->events.last;
+    if (k->overlay->keys != k || !k->was_absent || k->written || k->is_guest || k->pushes > 0 ||
+        (event != NULL && event->key == k))
+        return;
+    (void)slab_use(k->overlay->shard->slab);
+    remove_key(d, &k->overlay->keys);
+}
+
 bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct db_key *key),
                     void *ctx)
 {
-    EACH_SHARD (i, d->shards)
+    EACH_SHARD (i, d->shards) {
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
             if (!each(ctx, &k->key)) return false;
+        EACH_IN (const struct peek, p, &d->overlay[i]->peeks)
+            if (!each(ctx, &(struct db_key){.hash = p->hash, .slot = p->slot})) return false;
+    }
     return true;
 }
 
@@ -374,6 +398,15 @@ bool draft_has_written(const struct draft *d, const struct db_key *key)
     return k != NULL && k->written;
 }
 
+int64_t draft_count_if_all_written(const struct draft *d)
+{
+    const struct txn_key *last = NULL;
+    EACH_SHARD (i, d->shards)
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; last = k, k = k->next)
+            if (!k->written || (last != NULL && last->key.db != k->key.db)) return 0;
+    return d->keys;
+}
+
 void draft_drop_guests(struct draft *d)
 {
     struct slab *own = slab_use(NULL);
@@ -385,12 +418,9 @@ void draft_drop_guests(struct draft *d)
                 link = &k->next;
                 continue;
             }
-            *link = k->next;
             draft__drop_saved(d, &o->effects, k);
             draft__drop_saved(d, &o->events, k);
-            d->bytes -= k->bytes + (int64_t)(sizeof *k + k->key.name.len);
-            d->keys--;
-            free_key(o->engine, k);
+            remove_key(d, link);
         }
         if (o->effects.first == NULL && o->pushes.first == NULL && !o->has_flushed)
             d->written &= ~(UINT64_C(1) << i);
@@ -418,6 +448,7 @@ static void free_overlay(struct overlay *o)
     free_saved(&o->effects);
     free_saved(&o->events);
     free_saved(&o->pushes);
+    buf_free(&o->peeks);
     predicates__free(o);
     /* A wrong count would hide conflicts from other drafts. */
     assert((o->listens ? o->engine->overlays : o->engine->deaf_overlays) > 0);
@@ -447,6 +478,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         bool still_absent = k->was_absent && c->record == NULL;
         if (k->key.db == c->key->db && k->watched && !still_absent) k->changed = k->stale = true;
     }
+    peeks__note_change(e, c->key->hash);
     predicates__changed(e, c->key->db, c);
 }
 
@@ -470,6 +502,7 @@ static void flushed(struct engine_state *e, uint8_t db, int32_t with, const uint
     struct flush f = {.db = db, .with = with, .slots = slots};
     for (uint32_t i = 0; i < e->keys.buckets; i++)
         table_bucket_each(&e->keys, i, flush_key, &f);
+    e->flushed = ++e->changes;
     predicates__changed(e, db, NULL);
     if (with >= 0) predicates__changed(e, (uint8_t)with, NULL);
 }
@@ -484,6 +517,7 @@ static struct engine_state *open_engine(struct engine_host *host)
 static void close_engine(struct engine_state *e)
 {
     if (e->sandbox != NULL) sandbox__free(e->sandbox);
+    peeks__close(e);
     /* If overlays remain, connections on other threads are still closing and point at this state.
      * The process is about to exit, so it is not freed. */
     if (e->overlays + e->deaf_overlays == 0) mem_free(MEM_ENGINE, e, sizeof *e);

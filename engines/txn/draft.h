@@ -128,6 +128,11 @@ MUST_CHECK bool draft_commit(struct draft *d, uint64_t txid, struct reply *reply
 /* Like draft_run(), but a command's own error is a reply like any other. */
 MUST_CHECK bool draft_try(struct draft *d, uint64_t shards, const struct request *rq,
                           struct reply *reply);
+/* Makes the commit check keys that the caller has just read outside the draft. draft_each_key() visits
+ * them without their names. */
+void draft_note_peeks(struct draft *d, const struct db_key *keys, size_t count);
+/* Returns the number of the draft's keys if it has written all, and all in one database. Otherwise 0. */
+int64_t draft_count_if_all_written(const struct draft *d);
 /* The two halves of draft_commit(). The keys must stay locked between them, and the caller opens
  * the transaction in the WALs. The first returns false after an error reply, and the second if the
  * allocator refused a value. */

@@ -5,6 +5,7 @@
 #include "engines/graph/graph.h"
 #include "engines/graph/store/ids.h"
 #include "engines/txn/draft.h"
+#include "shard/base/buf_array.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/inverse.h"
 
@@ -77,6 +78,11 @@ struct txn_key {
     uint8_t name[];
 };
 
+struct peek {            /* A key that was read without a txn_key (peek.c). */
+    uint64_t hash, seen; /* `seen` is engine_state.changes at that time. */
+    uint16_t slot;
+};
+
 /* The part of a transaction's draft that belongs to one shard, allocated in that shard's memory. */
 struct overlay {
     struct inbox_link discarded;
@@ -85,6 +91,8 @@ struct overlay {
     struct engine_state *engine;
     struct txn_key *keys;
     struct saved_list effects, events, pushes;
+    struct buf peeks;
+    int64_t peeks_due_ms; /* When the first of their values expires. */
     size_t log_bytes;
     struct watched_predicate *predicates;
     uint32_t predicates_count;
@@ -103,6 +111,9 @@ struct engine_state {
     uint32_t overlays; /* The overlays that listen. */
     uint32_t deaf_overlays;
     struct sandbox *sandbox; /* Created on first use. */
+    struct stamp *stamps;    /* Likewise. */
+    uint64_t changes,
+        flushed; /* The changes that it has counted, and that count at the last flush. */
 };
 
 /* ---- draft.c */
@@ -119,6 +130,13 @@ static inline bool draft__is_flushed(const struct overlay *o, uint32_t db)
 }
 /* The committed value; NULL if it is absent, expired or flushed by the transaction. */
 struct record *draft__stored(const struct txn_key *k);
+/* Returns when a value that is read now stops being the same, or -1. */
+static inline int64_t draft__due_ms(const struct record *r, int64_t now_ms)
+{
+    return record_is_due(r, now_ms) ? record_expire_ms(r) : record_due_ms(r);
+}
+/* Frees the overlay's newest key, if that is k and k is absent and unwritten. */
+void draft__forget_absent(struct draft *d, struct txn_key *k);
 void draft__drop_copy(struct txn_key *k);
 /* Sets k->bytes. Copies count against the work budget, so no key is evicted to make space for
  * them. */
@@ -203,6 +221,11 @@ void partial__begin_stream(struct stream *copy, const struct stream *stored);
 /* Adds to k's partial copy what the command can reach. Returns false if it needs the whole stream. */
 bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stream *stored,
                            const struct request *rq, int64_t now_ms);
+
+/* ---- peek.c */
+void peeks__note_change(struct engine_state *e, uint64_t hash);
+bool peeks__hold(const struct overlay *o, struct reply *reply); /* False after an error reply. */
+void peeks__close(struct engine_state *e);
 
 /* ---- predicate.c */
 /* If `change` is NULL, all keys of the database have changed. */

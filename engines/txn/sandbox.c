@@ -251,9 +251,7 @@ static void watch(struct txn_key *k, const struct record *stored)
     k->watched = true;
     k->was_absent = stored == NULL;
     k->type_before = (uint8_t)(stored != NULL ? record_type(stored) : VALUE_NONE);
-    if (stored == NULL) return;
-    bool has_expired_fields = record_is_due(stored, k->overlay->shard->run.now_ms);
-    k->due_ms = has_expired_fields ? record_expire_ms(stored) : record_due_ms(stored);
+    if (stored != NULL) k->due_ms = draft__due_ms(stored, k->overlay->shard->run.now_ms);
 }
 
 /* Copies as much as the command needs, or begins a loan. Returns false after an error reply. */
@@ -396,8 +394,8 @@ static bool mount_to_store(struct command *c, const uint32_t *at, uint32_t count
     bool is_source = i > 0;
     for (uint32_t other = 1; !is_source && other < count; other++)
         is_source = bytes_equal(rq->argv[at[0]], rq->argv[at[other]]);
-    if (i > 0) spec.flags |= CMD_READONLY;
-    if (!is_source) spec.copy = COPIES_NOTHING;
+    if (i > 0 || count == 1) spec.flags |= CMD_READONLY;
+    if (!is_source && count > 1) spec.copy = COPIES_NOTHING;
     role.spec = &spec;
     c->rq = &role;
     bool ok = mount(c, rq->key.db, rq->argv[at[i]]);
@@ -414,18 +412,23 @@ static bool run_mounted(struct command c)
     uint32_t *at = arena_alloc(&home->scratch, rq.argc * sizeof *at);
     uint32_t count = spec_key_positions(rq.spec, rq.argv, rq.argc, at);
     uint8_t target_db = target_db_of(&rq, home->databases);
-    bool ok = true;
+    int64_t known = c.draft->keys;
+    bool ok = true, sorts = rq.spec->any_key != NULL;
+    if (sorts && count == 2) { /* SORT names its target last. */
+        at[0] = at[1];
+        at[1] = 1;
+    }
     bool stores = (rq.spec->acl & (ACL_SET | ACL_SORTEDSET | ACL_GEO | ACL_BITMAP)) &&
                   rq.spec->key_specs_count > 1 && (rq.spec->key_specs[0].flags & KEY_OW);
     for (uint32_t i = 0; ok && i < count; i++)
-        ok = stores ? mount_to_store(&c, at, count, i)
-                    : mount(&c, i == 0 ? rq.key.db : target_db, rq.argv[at[i]]);
+        ok = stores || sorts ? mount_to_store(&c, at, count, i)
+                             : mount(&c, i == 0 ? rq.key.db : target_db, rq.argv[at[i]]);
     if (ok && (rq.spec->traits & TRAIT_DB_ARGUMENT)) ok = mount(&c, target_db, rq.argv[1]);
     bool follows =
         rq.spec->spread == SPREAD_SCRIPT || links_are_followed(rq.spec, rq.argv, rq.argc);
     for (uint32_t i = 0, named = c.count; ok && follows && i < named; i++)
         ok = mount_linked(&c, c.keys[i]);
-    rq.key = db_key(rq.key.db, rq.argv[count > 0 ? at[0] : 0]);
+    rq.key = db_key(rq.key.db, rq.argv[sorts ? 1 : count > 0 ? at[0] : 0]);
     (void)slab_use(home->slab);
     if (ok && !c.is_repeated && may_be_kept(&c)) c.origin.cpu_ns = clock_thread_cpu_ns();
     (void)graph_take_timing_bytes();
@@ -437,6 +440,9 @@ static bool run_mounted(struct command c)
             redo__keep(c.draft, c.keys[i], c.rq, &c.origin, c.reply);
         else
             redo__rule_out(c.draft, c.keys[i]);
+    /* A claim guards a key that is absent, so a script can look at a million of them. */
+    if (c.draft->is_alone && c.count == 1 && c.draft->keys > known)
+        draft__forget_absent(c.draft, c.keys[0]);
     arena_rewind(&home->scratch, mark);
     return ok;
 }

@@ -106,6 +106,21 @@ def test_what_is_taken_back_leaves_nothing_and_what_is_kept_is_as_on_one_node(se
             assert copy.pipeline(STATE) == reference.pipeline(STATE)
 
 
+def test_a_change_stream_shows_nothing_of_a_script_that_was_undone(servers):
+    cluster, _, _ = servers
+    owner = cluster.primaries[1]
+    with owner.client() as client:
+        client.call("CDC.SLOT", "CREATE", "undone", "$")
+        try:
+            undos = counter(owner, "undos")
+            assert send(client, script_of(FAILS, [["SET", "taken-back{a}", 1]])) == [("error", b"ERR transaction too large")]
+            client.call("SET", "kept{a}", 1)
+            stream = soon(lambda: b"kept{a}" in (raw := client.call_raw("CDC.READ", "*", "@undone")) and raw)
+        finally:
+            client.call("CDC.SLOT", "DROP", "undone")
+        assert b"taken-back" not in stream and counter(owner, "undos") > undos
+
+
 def test_the_wal_has_what_the_primary_has(servers):
     cluster, replica, _ = servers
     owner = cluster.primaries[1]
@@ -150,6 +165,13 @@ def test_a_store_copies_neither_its_source_nor_its_target():
         c.pipeline([("ZADD", key, *(word for n in range(5000) for word in (n, f"{n:040}"))) for key in ("from", "to")])
         assert c.pipeline([("TXN", "BEGIN"), ("ZRANGESTORE", "to", "from", 0, 1), ("ZADD", "from", -1, "new"), ("ZRANGESTORE", "other", "from", 0, 0),
                            ("TXN", "COMMIT"), ("ZCARD", "to"), ("ZRANGE", "other", 0, -1)])[4:] == [b"OK", 2, [b"new"]]
+
+
+def test_a_sort_copies_neither_its_source_nor_its_target():
+    with start_moon(args=["--txn-max-bytes", 100_000]) as node, node.client() as c:
+        c.pipeline([("RPUSH", key, *(f"{n:040}" for n in range(5000))) for key in ("from", "to")])
+        assert c.pipeline([("TXN", "BEGIN"), ("SORT", "from", "LIMIT", 1, 1), ("RPUSH", "from", -1), ("SORT", "from", "LIMIT", 0, 1, "STORE", "to"),
+                           ("TXN", "COMMIT"), ("LRANGE", "to", 0, -1)])[1:] == [[b"%040d" % 1], 5001, 1, b"OK", [b"-1"]]
 
 
 def test_an_inverse_stays_within_the_work_budget():

@@ -181,9 +181,10 @@ void store__note_doubt(struct part *p);
 
 struct across_conn { /* The state of a connection. */
     struct attempt *attempt;
-    bool has_left;    /* Its script was undone, and runs again across nodes. */
-    struct buf query; /* The last query of its TXN, as across_describe_query() returns it. */
-    struct served {   /* For a peer: a part that it has left behind. One may still be applied. */
+    bool has_left;      /* Its script was undone, and runs again across nodes. */
+    uint32_t pop_depth; /* How many keys its last pop has had to try. */
+    struct buf query;   /* The last query of its TXN, as across_describe_query() returns it. */
+    struct served {     /* For a peer: a part that it has left behind. One may still be applied. */
         struct head head;
         uint64_t shards; /* The part's shards, or 0 if the entry is free. */
     } served[2];
@@ -307,6 +308,7 @@ struct attempt {
 #define ACROSS_TOO_LARGE                                                                           \
     "ERR transaction too large: one node's share is over txn-max-bytes. Split it, or raise that "  \
     "setting"
+#define BUSY_ERROR "TRYAGAIN The command did not run, because other transactions kept its keys"
 #define ACROSS_PATIENCE_MS 10000u /* A request is retried for this long. */
 
 extern struct across_stats {

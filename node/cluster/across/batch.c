@@ -7,6 +7,7 @@
  *
  * A key whose claims are often refused is hot. Its owner says so, and the other nodes then send it
  * their requests whole, so that the clients of all nodes meet in its lines. */
+#include "node/access/acl/acl.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/data/replication/group/client.h"
 #include "node/requests/pubsub/tracking.h"
@@ -43,13 +44,16 @@ static struct heat {
     _Atomic uint16_t slot;
 } heats[256];
 
-/* A batch runs with default options, which its members must have too. */
+/* A batch runs with default options, which its members must have too. It has all rights, and nobody has
+ * checked the calls of a script. */
 static bool may_join(const struct attempt *a)
 {
     const struct conn *c = a->conn;
     const struct flow_client *fc = c->module[CONN_MODULE(flow)];
     EACH_IN (struct queued_call, call, &a->calls)
-        if (call->rq.spec->spread == SPREAD_SCRIPT || route__covers_all_keys(call->rq.spec) ||
+        if ((call->rq.spec->spread == SPREAD_SCRIPT &&
+             (a->is_exec || !acl_may_all(c->session.user))) ||
+            route__covers_all_keys(call->rq.spec) ||
             (a->is_blocking && call->rq.spec->spread == SPREAD_WAIT_READ))
             return false;
     return a->request_bytes <= REQUEST_BYTES_MAX && c->session.access == ACCESS_ONE_ADDRESS &&
@@ -297,8 +301,12 @@ bool batch__ask_owner(struct attempt *a)
     if (a->is_exec) fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
     f->taker = &a->reply;
     attempt__await(a, j);
-    return !proxy__begins(buf_bytes(&a->reply), "-TRYAGAIN") &&
-           !proxy__begins(buf_bytes(&a->reply), "-CLUSTERDOWN");
+    /* A script that has run may return any code, so only the proxy's own errors count for it. */
+    bool is_script =
+        !a->is_exec &&
+        ((const struct queued_call *)(void *)a->calls.data)->rq.spec->spread == SPREAD_SCRIPT;
+    return !proxy__begins(buf_bytes(&a->reply), is_script ? "-TRYAGAIN Node " : "-TRYAGAIN") &&
+           !proxy__begins(buf_bytes(&a->reply), is_script ? "-CLUSTERDOWN Node " : "-CLUSTERDOWN");
 }
 
 void batch__close(void)

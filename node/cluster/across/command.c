@@ -79,6 +79,12 @@ struct buf *command__queue(struct attempt *a, const struct request *like, uint8_
     return out;
 }
 
+/* Returns true if the command that runs is all of its client's request. */
+static bool is_by_itself(const struct attempt *a)
+{
+    return a->has_socket && a->conn != NULL && !a->is_exec && !a->is_in_txn && a->item_flags == 0;
+}
+
 /* ---- Reading replies */
 
 static bool is(const struct buf *reply, const char *start)
@@ -235,22 +241,40 @@ static struct buf *queue_one(struct command *c, uint32_t k, const struct bytes *
                           first + 1 + count);
 }
 
-/* Trying a key takes a round trip. So a pop that has many asks first which of them exist, and so
- * does one that has been woken. */
+/* Trying a key takes a round trip. So a pop by itself tries at once as many keys as its client's last
+ * one has needed. Returns their number. If two of them have something, the attempt fails. */
+static uint32_t try_at_once(struct command *c, uint32_t depth, struct buf **replies)
+{
+    struct attempt *a = c->attempt;
+    uint32_t end = c->at[c->keys - 1] + 1, count = depth < c->keys ? depth : c->keys;
+    for (uint32_t k = 0; k < count; k++)
+        replies[k] = queue_one(c, k, c->rq->argv + end, c->rq->argc - end);
+    if (count > 0 && !steps__flush(a)) a->failure = FAILED_RETRY; /* It may need fewer groups. */
+    for (uint32_t k = 0, found = 0; k < count; k++)
+        if (!command__is_null(replies[k]) && found++ > 0) steps__fail(a, FAILED_RETRY, BUSY_ERROR);
+    return count;
+}
+
+/* A pop with many keys asks first which of them exist. */
 static void run_pop(struct command *c)
 {
-    uint32_t end = c->at[c->keys - 1] + 1,
-             asked = c->keys > (c->attempt->turns.len > 0 ? 2 : POP_KEYS_MAX) ? c->keys - 1 : 0;
-    struct buf **exists = arena_alloc(&c->attempt->arena, (asked + 1) * sizeof(struct buf *));
-    for (uint32_t k = 0; k < asked; k++)
-        exists[k] = COMMAND_QUEUE(c->attempt, c->rq, 0, BYTES_LIT("EXISTS"), key_of(c, k));
-    if (asked > 0 && !steps__flush(c->attempt)) return;
-    for (uint32_t k = 0; k < c->keys; k++) {
-        if (k < asked && is(exists[k], ":0")) continue;
-        const struct buf *reply = queue_one(c, k, c->rq->argv + end, c->rq->argc - end);
-        if (!steps__flush(c->attempt)) return;
-        if (command__is_null(reply) && k + 1 < c->keys) continue;
-        reply_raw(&c->reply, buf_bytes(reply));
+    struct attempt *a = c->attempt;
+    uint32_t end = c->at[c->keys - 1] + 1, asked = c->keys > POP_KEYS_MAX ? c->keys - 1 : 0;
+    struct buf **replies = arena_alloc(&a->arena, c->keys * sizeof(struct buf *));
+    bool is_alone = is_by_itself(a) && asked == 0;
+    uint32_t depth = is_alone ? across__conn(a->conn)->pop_depth : 0;
+    if (is_alone) across__conn(a->conn)->pop_depth = 0;
+    uint32_t tried = try_at_once(c, depth, replies);
+    for (uint32_t i = 0; i < asked; i++)
+        replies[i] = COMMAND_QUEUE(a, c->rq, 0, BYTES_LIT("EXISTS"), key_of(c, i));
+    if (asked > 0) (void)steps__flush(a);
+    for (uint32_t k = 0; a->failure == FAILED_NOT; k++) {
+        if (k < asked && is(replies[k], ":0")) continue;
+        if (k >= tried) replies[k] = queue_one(c, k, c->rq->argv + end, c->rq->argc - end);
+        if (!steps__flush(a)) return;
+        if (command__is_null(replies[k]) && k + 1 < c->keys) continue;
+        reply_raw(&c->reply, buf_bytes(replies[k]));
+        if (is_alone) across__conn(a->conn)->pop_depth = k + 1;
         return;
     }
 }
@@ -561,13 +585,13 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     bool is_apart = false, has_keys = rq->spec->keys.first > 0 || rq->spec->key_specs_count > 0;
     char error[256];
     c.at = at;
-    for (uint32_t k = 0; k < c.keys; k++) {
-        is_apart |= group_of(&c, k) != group_of(&c, 0);
-        if (group_of(&c, k) == SLOTMAP_NONE)
-            steps__fail(a, FAILED_FINAL, "CLUSTERDOWN Hash slot not served");
-    }
+    /* steps__member() refuses a slot without an owner. */
+    for (uint32_t k = 1; k < c.keys && !is_apart; k++)
+        is_apart = group_of(&c, k) != group_of(&c, k - 1);
     a->names_several |= is_apart;
-    families_add_command(&a->use, rq, at, c.keys);
+    /* Strings alone make no family, and comparing their names would be a sixth of an MGET. */
+    if (!is_by_itself(a) || !(rq->spec->acl & ACL_STRING))
+        families_add_command(&a->use, rq, at, c.keys);
     if (a->failure != FAILED_NOT) {
         /* Nothing more runs in this attempt. */
     } else if (rq->spec->spread == SPREAD_SCRIPT) {

@@ -33,13 +33,16 @@ static void claim(struct attempt *a, struct bytes name)
 }
 
 /* Claims what is known in advance, so that the groups can be asked in the order of their ranks. A
- * pop claims its keys as it comes to them, because it seldom needs all. */
+ * pop claims its keys as it comes to them, because it seldom needs all, and MSET and its like name all
+ * in their first items. */
 static void claim_known_keys(struct attempt *a, const struct attempt *of)
 {
     EACH_IN (struct queued_call, call, &of->calls) {
         const struct request *rq = &call->rq;
         struct arena_mark mark = arena_mark(&a->arena);
-        if (a == of && !a->is_exec && command__is_pop(rq->spec)) continue;
+        if (a == of && !a->is_exec &&
+            (command__is_pop(rq->spec) || split__merge_of(rq->spec) != NULL))
+            continue;
         if (route__covers_all_keys(rq->spec) && a->conn != NULL && across_covers(a->conn, rq))
             all__claim(a);
         for (uint32_t *at, k = 0, keys = route__keys(&a->arena, rq, &at); k < keys; k++)

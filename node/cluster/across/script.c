@@ -8,6 +8,7 @@
 #include "node/requests/txn/txn.h"
 
 #define TURN_MS 3u
+#define BATCHED_MS_MAX 100u /* A longer script fails its batch, whose members then go on alone. */
 
 /* The hashes of scripts that were undone, and have not kept to one group since. All workers share
  * them. They are only a hint, so one may displace another. */
@@ -72,7 +73,7 @@ static bool goes_on(struct shard *s, const char *killed)
         steps__fail(a, FAILED_FINAL,
                     "ERR Script ended: in a workspace it may not run for longer than "
                     "busy-reply-threshold. Nothing was changed");
-    if (own_time_ms(a) >= ACROSS_PATIENCE_MS)
+    if (own_time_ms(a) >= (a->has_socket ? ACROSS_PATIENCE_MS : BATCHED_MS_MAX))
         steps__fail(a, FAILED_FINAL,
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "
                     "Give its keys one hash tag, so that it runs on one node");

@@ -36,7 +36,7 @@ struct message {
     uint64_t layout;     /* The argument of ITEM_ALL, or 0 if there is no such item. */
     struct bytes peers;  /* The arguments of ITEM_VOTE. The peers are empty if there is none. */
     uint64_t map_version;
-    bool follows_links;
+    bool follows_links, has_peeked;
     uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
     struct buf results;
@@ -122,9 +122,23 @@ static bool request_of(const struct message *m, const struct cmd_spec *spec,
     return true;
 }
 
+/* A fast read needs no draft, unless it has guests, a script's time, or offloaded values to wait for. */
+static bool reads_in_place(const struct message *m, const struct request *rq)
+{
+    const uint32_t fast_read = CMD_READONLY | CMD_FAST;
+    return (m->head.flags & (HEAD_PEEKS | HEAD_MAY_BLOCK)) == HEAD_PEEKS && request_has_key(rq) &&
+           (rq->spec->flags & (fast_read | CMD_LINKED | CMD_BLOCKING)) == fast_read &&
+           m->draft->keys == 0 && !m->draft->is_in_script && !m->draft->is_helper;
+}
+
 static bool try_command(struct message *m, const struct request *rq, struct reply *reply)
 {
     struct worker *w = m->conn->worker;
+    if (reads_in_place(m, rq)) {
+        dispatch_run_held(&w->cross, rq, reply);
+        m->has_peeked = true;
+        return true;
+    }
     if (!route__covers_all_keys(rq->spec))
         return draft_try(m->draft, dispatch__shards_of(w, rq) & m->step.shards, rq, reply);
     struct predicate p = predicate_of(m->draft, rq);
@@ -143,22 +157,22 @@ static bool try_command(struct message *m, const struct request *rq, struct repl
 /* Runs a command on the draft. Unless its reply is a result, an error ends the attempt. */
 static void run(struct message *m, const struct request *rq, uint8_t proto, bool is_result)
 {
-    struct buf wire = {.tag = MEM_REPLY};
-    struct reply reply = {.out = &wire, .proto = proto};
+    struct buf *wire = &m->conn->worker->part_reply; /* The step replies only at its end. */
+    struct reply reply = {.out = wire, .proto = proto};
     if (m->status != STATUS_YES) return;
     bool goes_on = try_command(m, rq, &reply);
     if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) &&
-        proxy__begins(buf_bytes(&wire), "-" ERR_OOM)) {
+        proxy__begins(buf_bytes(wire), "-" ERR_OOM)) {
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;
     }
     if (!goes_on || (reply.errored && !is_result))
-        refuse(m, buf_bytes(&wire));
-    else if (is_result && (int64_t)(m->results.len + wire.len) > txn_settings.bytes_max)
+        refuse(m, buf_bytes(wire));
+    else if (is_result && (int64_t)(m->results.len + wire->len) > txn_settings.bytes_max)
         refuse_with(m, ACROSS_TOO_LARGE);
     else if (is_result)
-        wire__add_chunk(&m->results, buf_bytes(&wire));
-    buf_free(&wire);
+        wire__add_chunk(&m->results, buf_bytes(wire));
+    wire->len = 0;
 }
 
 static void run_own(struct message *m, const struct cmd_spec *spec, uint8_t db,
@@ -462,6 +476,8 @@ static void run_items(struct message *m, struct worker *w)
     order__leave(across__conn(m->conn));
     if (m->head.flags & HEAD_PIPELINE) pipeline__open(m->conn, m->part);
     run_each_item(m, w);
+    if (m->has_peeked)
+        draft_note_peeks(m->draft, (const void *)m->keys.data, COUNT_IN(struct db_key, &m->keys));
     /* A command may have followed a link to another key of its slot. */
     if (m->status == STATUS_YES && m->follows_links && !store__claim_draft(m->part))
         m->status = STATUS_NO;
@@ -675,6 +691,7 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
             add_key(m, item->db, item->argv[i], guests);
     } else if (request_of(m, wire__command(item->argv, item->argc), item, &rq)) {
         uint32_t *at, count = route__keys(&m->conn->worker->args, &rq, &at);
+        if (count > 0) (void)buf_room(&m->keys, count * sizeof(struct db_key));
         for (uint32_t i = 0; i < count; i++)
             add_key(m, item->db, rq.argv[at[i]], guests);
         return count > 0 || (m->layout != 0 && route__covers_all_keys(rq.spec));

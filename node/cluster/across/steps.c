@@ -12,7 +12,6 @@
 #define MOVING_ERROR                                                                               \
     "TRYAGAIN The command did not run: its slots are moving, or their node is paused or changes "  \
     "its role"
-#define BUSY_ERROR "TRYAGAIN The command did not run, because other transactions kept its keys"
 
 #define GRACE_MS_PER_MIB 500u /* A part hears nothing while another takes in and logs its values. */
 #define WANTED_BYTES_MAX (1u << 20)
@@ -126,7 +125,11 @@ struct fragment *steps__add_message(struct proxy_job *j, struct topo_id to, stru
                                     struct bytes body)
 {
     const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head), body};
-    return job__add_at(j, to, argv, COUNT_OF(argv));
+    struct fragment *f = job__add(j, NOWHERE);
+    f->node = to;
+    (void)buf_room(&f->request, 3 * sizeof head + body.len);
+    fragment__add_command(f, argv, COUNT_OF(argv));
+    return f;
 }
 
 void steps__tell(const struct proxy_client *p, struct topo_id to, struct head head)

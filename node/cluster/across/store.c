@@ -214,7 +214,10 @@ bool across_threatens(const struct draft *d)
 
 static bool claim_unless_locked(void *part, const struct db_key *key)
 {
-    if (store__is_locked(part, key)) return false;
+    /* Without a claim, nothing has kept the key's slot here. */
+    if (store__is_locked(part, key) ||
+        (((struct part *)part)->peeks && !migration_is_stable(worker_self(), key->slot)))
+        return false;
     store__claim(part, key);
     return true;
 }
@@ -224,21 +227,10 @@ bool store__claim_draft(struct part *p)
     return draft_each_key(&p->draft, claim_unless_locked, p);
 }
 
-static void note_written(void *hashes, const struct db_key *key, uint32_t opcode,
-                         const struct bytes *args, uint32_t argc)
-{
-    (void)opcode, (void)args, (void)argc;
-    key_locks_add(hashes, key->hash, LOCK_CLAIM);
-}
-
 bool store__has_written_claims(const struct part *p)
 {
-    struct key_locks written = {.cap_min = p->own.cap};
-    if (!p->commit.writes || p->layout != 0 || draft_has_predicates(&p->draft)) return false;
-    draft_each_effect(&p->draft, note_written, &written);
-    bool has = written.count == p->own.count;
-    key_locks_free(&written);
-    return has;
+    return p->commit.writes && p->layout == 0 && !draft_has_predicates(&p->draft) &&
+           draft_count_if_all_written(&p->draft) == p->own.count;
 }
 
 void store__set_pending(struct part *p, bool on)

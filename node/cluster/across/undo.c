@@ -9,6 +9,7 @@
 #include "engines/temporal/temporal.h"
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
+#include "node/data/cdc/cdc.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/dispatch/script.h"
@@ -205,8 +206,9 @@ static bool save(const struct db_key *key, const struct request *rq)
     struct shard *s = store__shard(key->slot);
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
-    /* A draft holds events back, and leaves no trace in history or in an index. */
-    if (s->events != 0 || temporal_records(s, key) || search_covers(s, key)) return false;
+    /* A draft holds events back, and leaves no trace in history, a change stream or an index. */
+    if (s->events != 0 || cdc_has_slots() || temporal_records(s, key) || search_covers(s, key))
+        return false;
     if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, rq);
     struct saved_value v = {.key = keep_key(*key)};
     if (r != NULL) {

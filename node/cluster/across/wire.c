@@ -5,6 +5,8 @@
 #include "node/cluster/across/across_priv.h"
 #include "node/core/commands.h"
 
+#define SPARE_BYTES 64u /* An ITEM_VOTE then fits behind an item. */
+
 void wire__add_chunk(struct buf *out, struct bytes chunk)
 {
     uint32_t len = (uint32_t)chunk.len;
@@ -32,6 +34,10 @@ bool wire__take_chunk(struct bytes *in, struct bytes *out)
 void wire__add_item(struct buf *out, const struct item *item)
 {
     const uint8_t head[] = {item->kind, item->db, item->proto | item->flags};
+    size_t bytes = sizeof head + sizeof item->argc + SPARE_BYTES;
+    for (uint32_t i = 0; i < item->argc; i++)
+        bytes += sizeof(uint32_t) + item->argv[i].len;
+    (void)buf_room(out, bytes);
     buf_add(out, head, sizeof head);
     buf_add(out, &item->argc, sizeof item->argc);
     for (uint32_t i = 0; i < item->argc; i++)

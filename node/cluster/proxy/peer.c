@@ -373,6 +373,7 @@ enum admission proxy_peer_command(struct conn *c, struct request *rq)
         (void)catalog_own_command(c, rq);
         return ADMISSION_RUN;
     }
+    if (bytes_equal(rq->argv[0], BYTES_LIT("@PART"))) return across.peer_command(c, rq);
     for (uint32_t i = 0; i < COUNT_OF(commands); i++)
         if (commands[i].name != NULL && bytes_equal(rq->argv[0], bytes_of(commands[i].name)))
             rq->spec = &commands[i];

@@ -5,6 +5,8 @@
 
 #include <stdio.h>
 
+#include "engines/cdc/group.h"
+#include "node/data/cdc/cdc.h"
 #include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
@@ -22,7 +24,7 @@ static struct slot {
     struct cdc_cursor cursor;
     /* Includes the hidden CDC slots, which retain the WAL for the group's CDC slots. */
 } slots[2 * SLOTS_MAX + 1];
-static uint32_t count;
+static _Atomic uint32_t count;
 static bool unsaved;
 
 static struct slot *find(const char *name)
@@ -42,6 +44,11 @@ static bool is_hidden(const char *name)
 static bool lags_too_far(const struct slot *s)
 {
     return s->lag_bytes > cdc_max_lag_bytes && strcmp(s->name, CDC_BASE_SLOT) != 0;
+}
+
+bool cdc_has_slots(void)
+{
+    return count > 0 || cdc_group.any_count > 0;
 }
 
 bool cdc_slot_exists(const char *name)

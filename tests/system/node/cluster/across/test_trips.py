@@ -62,6 +62,78 @@ def test_round_trips(front, request_of, trips):
     soon(lambda: trips_of(front, request_of(*new_keys())) == trips)
 
 
+@pytest.mark.parametrize("change", ["write", "write and back", "expiry", "rename", "other key"])
+def test_a_read_is_tried_again_if_its_keys_have_changed(cluster, front, change):
+    keys, owner = new_keys(), cluster.primaries[0]
+    front.call("MSET", *(word for key in keys for word in (key, 1)))
+    until(lambda: is_idle(cluster.nodes))
+    if change == "expiry":
+        owner.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        end = time.time() + 0.5
+        owner.call("PEXPIREAT", keys[0], int(end * 1000))
+    with front.client() as client:
+        retries, hits = counter(front, "retries"), [calls_of(node, "mget") for node in cluster.primaries]
+        front.call("DEBUG", "HOLD-COMMITS", "VOTE")
+        client.send(encode(["MGET", *keys]))
+        until(lambda: all(calls_of(node, "mget") > before for node, before in zip(cluster.primaries, hits, strict=True)))
+        if change == "expiry":
+            until(lambda: time.time() > end + 0.01)
+        owner.connection.pipeline({"write": [("SET", keys[0], 2)], "write and back": [("INCR", keys[0]), ("DECR", keys[0])], "rename": [("RENAME", keys[0], f"{{{keys[0]}}}")],
+                                   "other key": [("SET", new_keys()[0], 2)]}.get(change, [("PING",)]))
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        first = {"write": b"2", "expiry": None, "rename": None}.get(change, b"1")
+        assert value_of(client.read_raw()) == [first, b"1", b"1"]
+    owner.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+    assert change == "expiry" or (counter(front, "retries") > retries) == (change != "other key")
+
+
+def test_a_pop_tries_at_once_the_keys_that_the_last_one_needed(front):
+    def trips():
+        keys = new_keys()
+        front.call("RPUSH", keys[2], *range(4))
+        with front.client() as client:
+            client.call("BLPOP", *keys, 0)
+            before = counter(front, "trips")
+            assert client.call("BLPOP", *keys, 0) == [keys[2].encode(), b"1"]
+            count = counter(front, "trips") - before
+            front.call("RPUSH", keys[1], "urgent")
+            assert [client.call("BLPOP", *keys, 0)[1] for _ in range(3)] == [b"urgent", b"2", b"3"]
+        return count
+
+    soon(lambda: trips() == 3)
+
+
+def test_scripts_on_one_key_commit_together_and_each_runs_once(cluster, front):
+    """The first waits for the lock, and the others join its line. Their reply looks like a refusal."""
+    owner = cluster.primaries[0]
+    script = "redis.call('INCR', KEYS[2]) return redis.error_reply('TRYAGAIN ' .. redis.call('INCR', KEYS[1]))"
+
+    def batched():
+        hot, keys, clients = new_keys()[0], [new_keys()[1] for _ in range(8)], [front.client() for _ in range(8)]
+        before, waits = sum(counter(node, "batched") for node in cluster.nodes), counter(owner, "waits")
+        owner.call("DEBUG", "LOCK-KEY", hot, 1)
+        try:
+            for client, own in zip(clients, keys, strict=True):
+                client.send(encode(["EVAL", script, 2, hot, own]))
+            until(lambda: counter(owner, "waits") > waits)
+        finally:
+            owner.call("DEBUG", "LOCK-KEY", hot, 0)
+        assert sorted(client.read_raw() for client in clients) == [b"-TRYAGAIN %d\r\n" % n for n in range(1, 9)]
+        assert front.call("MGET", hot, *keys) == [b"8"] + [b"1"] * 8
+        return sum(counter(node, "batched") for node in cluster.nodes) > before
+
+    soon(batched)
+
+
+def test_keys_that_a_script_finds_absent_cost_its_transaction_nothing(cluster, front):
+    limit = cluster.primaries[0].call("CONFIG", "GET", "txn-max-bytes")[1]
+    cluster.primaries[0].call("CONFIG", "SET", "txn-max-bytes", 200_000)
+    try:
+        assert front.call("EVAL", "local gone = 0 for i = 1, 6000 do gone = gone + redis.call('DEL', 'absent' .. i) end return gone", 0) == 0
+    finally:
+        cluster.primaries[0].call("CONFIG", "SET", "txn-max-bytes", limit)
+
+
 @pytest.mark.parametrize("idle", range(3))
 def test_a_part_that_was_expected_to_write_need_not(front, idle):
     keys = new_keys()
@@ -156,7 +228,7 @@ def test_a_woken_client_looks_at_its_keys_at_once(cluster, front):
             assert waiter.read_raw() == encode([keys[2], "job"])
         return counter(front, "trips") - before
 
-    soon(lambda: trips_after_the_push() == 4)
+    soon(lambda: trips_after_the_push() == 3)
 
 
 @pytest.mark.parametrize("script, calls, most_trips", [
