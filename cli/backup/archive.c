@@ -6,7 +6,7 @@
 
 #include <stdio.h>
 
-#include "cli/backup/claims.h"
+#include "cli/backup/owners.h"
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 #include "shard/base/xxh3.h"
@@ -131,13 +131,13 @@ static int64_t cut_tenure(struct group_copy *now, bool in_cluster)
 static void find_reach(struct follower *f, bool in_cluster)
 {
     struct group_copy *known = f->known, *now = &f->now;
-    struct bytes first = claims_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
+    struct bytes first = owners_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
     bool has_restarted = first.len == 0;
     if (has_restarted) {
         first = fields_cut(&rest, '\n');
         (void)fields_cut(&first, ' ');
     }
-    bool has_same_slots = claims_equal(first, claims_line(&known->slots, known->until_us));
+    bool has_same_slots = owners_equal(first, owners_line(&known->slots, known->until_us));
     int64_t end_us = cut_tenure(now, in_cluster);
     if (has_restarted && in_cluster && (!has_same_slots || fields_skip(&first, "0 "))) {
         end_us = f->source.woke_us;
@@ -283,7 +283,7 @@ static bool serves(const struct member *m, const struct manifest *states)
 {
     const struct group_copy *p = manifest_part_of(states, m->id);
     return m->slots > 0 ||
-           (p != NULL && !p->from_replica && claims_serve(claims_line(&p->slots, INT64_MAX)));
+           (p != NULL && !p->from_replica && owners_serve(owners_line(&p->slots, INT64_MAX)));
 }
 
 /* Decides the outcome of the round, and sets *until_us to the earliest end among the groups that
@@ -308,11 +308,11 @@ static enum round judge(struct sources *sources, const struct manifest *states,
     EACH_IN (const struct follower, f, followers) {
         int64_t us = part_time_of(f->known, f->known->until_us);
         if (f->is_current)
-            buf_add(&current, &(struct claimant){.part = f->known}, sizeof(struct claimant));
+            buf_add(&current, &(struct candidate){.part = f->known}, sizeof(struct candidate));
         if (f->is_current && us < *until_us) *until_us = us;
     }
-    (void)claims_resolve(&current, AT_THE_END);
-    EACH_IN (const struct claimant, c, &current) {
+    (void)owners_resolve(&current, AT_THE_END);
+    EACH_IN (const struct candidate, c, &current) {
         slot_set_unite(&covered, &c->slots);
     }
     buf_free(&current);
@@ -429,14 +429,14 @@ int64_t archive_find_gap(const struct manifest *before, const struct manifest *a
 {
     struct buf all = {.tag = MEM_CONN};
     int64_t gap_us = 0;
-    claims_add(&all, before);
-    claims_add(&all, after);
-    if (before->until_us < after->until_us && claims_resolve(&all, before->until_us + 1) >= 0)
+    owners_add(&all, before);
+    owners_add(&all, after);
+    if (before->until_us < after->until_us && owners_resolve(&all, before->until_us + 1) >= 0)
         gap_us = before->until_us + 1;
     EACH_IN (const struct group_copy, p, &before->parts) {
         int64_t us = part_time_of(p, p->until_us) + 1;
         if (us > before->until_us && us < after->until_us && (gap_us == 0 || us < gap_us) &&
-            claims_resolve(&all, us) >= 0)
+            owners_resolve(&all, us) >= 0)
             gap_us = us;
     }
     buf_free(&all);

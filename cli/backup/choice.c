@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#include "cli/backup/claims.h"
+#include "cli/backup/owners.h"
 #include "shard/base/time_text.h"
 
 /* At most this many backups before the wanted moment are searched for an archive. */

@@ -6,8 +6,8 @@
 
 #include <stdio.h>
 
-#include "cli/backup/claims.h"
 #include "cli/backup/local.h"
+#include "cli/backup/owners.h"
 #include "cli/copy/sink.h"
 #include "shard/base/clock.h"
 #include "shard/base/rng.h"
@@ -148,7 +148,7 @@ static void ask_replicas(struct creating *c, struct stand_in *stand_ins, struct 
         source_take_answer(&c->sources, &s->source, part);
         s->has_all =
             s->source.member->peer->failure == CLI_OK &&
-            claims_equal(claims_line(&part->slots, INT64_MAX), claims_line(&own->slots, INT64_MAX));
+            owners_equal(owners_line(&part->slots, INT64_MAX), owners_line(&own->slots, INT64_MAX));
     }
 }
 
@@ -304,7 +304,7 @@ static bool covers_cluster(const struct creating *c)
     EACH_MEMBER (m, &c->sources.members) {
         assigned += m->slots;
     }
-    return claims_count(&c->manifest) + c->lost_slots == assigned;
+    return owners_count(&c->manifest) + c->lost_slots == assigned;
 }
 
 /* Checks that the roles are unchanged: a node that was a primary when the members were listed may
@@ -313,7 +313,7 @@ static bool roles_hold(const struct creating *c)
 {
     for (size_t i = 0; i < c->sources.count && c->sources.members.cluster; i++) {
         const struct group_copy *p = manifest_part(&c->manifest, i);
-        struct bytes line = claims_line(&p->slots, INT64_MAX);
+        struct bytes line = owners_line(&p->slots, INT64_MAX);
         if (!p->from_replica && fields_skip(&line, "0 ")) return false;
     }
     return true;

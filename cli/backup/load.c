@@ -21,18 +21,14 @@ static int64_t now_ms(void)
     return clock_wall_us(&clock_real) / 1000;
 }
 
-static bool begins_with(struct bytes text, struct bytes prefix)
-{
-    return text.len >= prefix.len && bytes_equal(bytes_view(text.data, prefix.len), prefix);
-}
-
 static void find_own_rules(struct load *l, uint32_t db)
 {
     const struct resp_value *rules =
         SINK_CALL(l->sink, l->sink->lanes, db, BYTES_LIT("TEMPORAL.RULES"));
     for (uint32_t i = 0; i < rules->count; i++) {
         struct bytes prefix = fields_get(&rules->items[i], "prefix")->text;
-        l->kept_history |= begins_with(prefix, l->prefix) || begins_with(l->prefix, prefix);
+        l->kept_history |=
+            bytes_has_prefix(prefix, l->prefix) || bytes_has_prefix(l->prefix, prefix);
     }
 }
 
@@ -68,7 +64,8 @@ static void report_of_crossing_rule(struct load *l, const struct snapshot *s)
 static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms)
 {
     const struct snapshot *s = &p->snapshot;
-    if (!begins_with(s->file.key, l->prefix) || !selection_has(l->selection, s->file.key)) return;
+    if (!bytes_has_prefix(s->file.key, l->prefix) || !selection_has(l->selection, s->file.key))
+        return;
     uint16_t slot = slot_of_key(s->file.key);
     if (!slot_set_has(p->slots,
                       p->has_same_rules ? slot : slot_by_rules(&s->tag_rules, s->file.key)))
@@ -113,7 +110,8 @@ static void take_history(struct load *l, const struct wal_record *u, struct byte
          * backup. */
         if (ms > l->slot_horizon_ms[u->slot]) l->slot_horizon_ms[u->slot] = ms;
     }
-    if (u->kind != HISTORY_ENTRY || u->argc != 2 || !begins_with(u->args[0], l->prefix)) return;
+    if (u->kind != HISTORY_ENTRY || u->argc != 2 || !bytes_has_prefix(u->args[0], l->prefix))
+        return;
     (void)fwrite(&field.len, sizeof field.len, 1, l->spool);
     (void)fwrite(field.data, 1, field.len, l->spool);
 }
@@ -137,7 +135,7 @@ static void take_record(struct load *l, struct bytes field, const struct slot_se
     bool is_rule = u.engine == ENGINE_HISTORY;
     if (name.data == NULL || (u.engine == ENGINE_WORKSPACE && u.kind == WORKSPACE_DROP)) return;
     if (is_rule && first && !l->kept_history && !l->owns_rules) find_own_rules(l, u.db);
-    if (!begins_with(name, l->prefix) ||
+    if (!bytes_has_prefix(name, l->prefix) ||
         (l->prefix.len > 0 && !l->of_workspace && !(is_rule && u.argc == 3)))
         return;
     if (l->merges && u.engine == ENGINE_WORKSPACE &&

@@ -5,7 +5,7 @@
 #include <sys/statvfs.h>
 
 #include "cli/backup/chore.h"
-#include "cli/backup/claims.h"
+#include "cli/backup/owners.h"
 #include "cli/backup/stage.h"
 #include "cli/copy/sink.h"
 #include "cli/moon.h"

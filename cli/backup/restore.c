@@ -6,8 +6,8 @@
 #include <stdlib.h>
 
 #include "cli/backup/choice.h"
-#include "cli/backup/claims.h"
 #include "cli/backup/load.h"
+#include "cli/backup/owners.h"
 #include "cli/backup/sealed.h"
 #include "cli/backup/stage.h"
 #include "cli/backup/target.h"
@@ -328,11 +328,11 @@ static enum cli_exit download_directory(struct restore *r, size_t i)
 
 /* Assigns each slot to a part of the backup. That can fail at the end of an archive, if slots have
  * moved to a group that the archive lacks. */
-static enum cli_exit assign_slots(struct restore *r, struct buf *claimants)
+static enum cli_exit assign_slots(struct restore *r, struct buf *candidates)
 {
-    int32_t missing = claims_resolve(claimants, r->at_us != 0 ? r->at_us : AT_THE_END);
+    int32_t missing = owners_resolve(candidates, r->at_us != 0 ? r->at_us : AT_THE_END);
     if (missing >= 0 && r->at_us == AT_THE_END)
-        missing = claims_resolve(claimants, r->at_us = r->backup->archived_us);
+        missing = owners_resolve(candidates, r->at_us = r->backup->archived_us);
     if (missing < 0 || r->at_us == 0) return CLI_OK;
     return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: no backup reaches %s for slot %d",
                     time_text_of(r->at_us).text, missing);
@@ -359,7 +359,7 @@ static enum cli_exit check_exact(struct restore *r, const struct group_copy *p,
 }
 
 static enum cli_exit download_part(struct restore *r, const struct backup *b, size_t index,
-                                   const struct claimant *c, size_t folder)
+                                   const struct candidate *c, size_t folder)
 {
     struct staged s = {.folder = folder,
                        .backup = b,
@@ -380,7 +380,7 @@ static enum cli_exit download_part(struct restore *r, const struct backup *b, si
 
 static enum cli_exit download(struct restore *r)
 {
-    struct buf claimants = {.tag = MEM_CONN};
+    struct buf candidates = {.tag = MEM_CONN};
     enum cli_exit code = CLI_OK;
     size_t folder = 0;
     for (size_t i = 0; r->backup->kind != BACKUP_WHOLE && i < r->count && code == CLI_OK; i++)
@@ -393,22 +393,22 @@ static enum cli_exit download(struct restore *r)
         r->archive_bytes += piece->bytes;
     }
     EACH_IN (struct backup *const, b, &r->choice.all) {
-        claims_add(&claimants, &(*b)->manifest);
+        owners_add(&candidates, &(*b)->manifest);
     }
-    if (code == CLI_OK) code = assign_slots(r, &claimants);
-    const struct claimant *all = (const void *)claimants.data;
+    if (code == CLI_OK) code = assign_slots(r, &candidates);
+    const struct candidate *all = (const void *)candidates.data;
     EACH_IN (struct backup *const, b, &r->choice.all) {
         for (size_t i = 0; i < COUNT_IN(struct group_copy, &(*b)->manifest.parts) && code == CLI_OK;
              i++, folder++) {
             /* Download at least one part, even without slots, because the definitions come from
              * it. */
             bool is_last_chance =
-                r->parts.len == 0 && folder + 1 == COUNT_IN(struct claimant, &claimants);
+                r->parts.len == 0 && folder + 1 == COUNT_IN(struct candidate, &candidates);
             if (slot_set_count(&all[folder].slots) > 0 || is_last_chance)
                 code = download_part(r, *b, i, &all[folder], folder);
         }
     }
-    buf_free(&claimants);
+    buf_free(&candidates);
     return code;
 }
 

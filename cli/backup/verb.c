@@ -1,9 +1,9 @@
 /* moonctl backup: its actions and their options. */
 #include <stdio.h>
 
-#include "cli/backup/claims.h"
 #include "cli/backup/create.h"
 #include "cli/backup/local.h"
+#include "cli/backup/owners.h"
 #include "cli/backup/stage.h"
 #include "cli/moon.h"
 #include "cli/output.h"
@@ -81,14 +81,14 @@ static void report_part(const struct manifest *m, uint32_t part)
 {
     size_t count = COUNT_IN(struct group_copy, &m->parts);
     struct buf all = {.tag = MEM_CONN};
-    claims_add(&all, m);
-    (void)claims_resolve(&all, AT_THE_END);
+    owners_add(&all, m);
+    (void)owners_resolve(&all, AT_THE_END);
     if (count > 1)
         fprintf(stderr,
                 "This is only part %u of 0 to %zu, the slots %s. --part chooses another; `moonctl "
                 "restore` takes the whole cluster.\n",
                 part, count - 1,
-                slot_set_text(&((struct claimant *)(void *)all.data)[part].slots).text);
+                slot_set_text(&((struct candidate *)(void *)all.data)[part].slots).text);
     buf_free(&all);
 }
 

@@ -11,8 +11,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "cli/backup/claims.h"
 #include "cli/backup/clocks.h"
+#include "cli/backup/owners.h"
 #include "cli/moon.h"
 #include "shard/base/time_text.h"
 #include "shard/journal/part_record.h"
@@ -170,8 +170,8 @@ static enum standing standing_of_unlisted(const struct cutting *c, uint16_t slot
     if (w == NULL) return IS_LEFT_OUT;
     int64_t stamp_us = stamp_of(w, time_of_step(c, known));
     if (stamp_us < w->wanted_us - SKEW_US) return HAS_WRITES_ANYWAY;
-    struct bytes then = claims_line(&w->staged->part->slots, stamp_us - SKEW_US);
-    struct slot_set owned = claims_owned(then);
+    struct bytes then = owners_line(&w->staged->part->slots, stamp_us - SKEW_US);
+    struct slot_set owned = owners_owned(then);
     bool has_arrived = then.len > 0 && !slot_set_has(&owned, slot);
     if (stamp_us >= w->staged->from_us + SKEW_US && !has_arrived) return HAS_NOTHING;
     if (w->staged->backup != other->staged->backup) return IS_UNKNOWN;
@@ -212,7 +212,7 @@ static void leave_out(struct cutting *c, const struct step *s)
     if (cut_us < w->staged->from_us || cut_us < w->since_us + 2 * SKEW_US)
         c->obstacle = "the backup does not reach back to before it";
     else if (p != NULL &&
-             !claims_equal(claims_line(&p->slots, cut_us), claims_line(&p->slots, w->wanted_us)))
+             !owners_equal(owners_line(&p->slots, cut_us), owners_line(&p->slots, w->wanted_us)))
         c->obstacle = "slots have moved since";
     else if (cut_us < w->wanted_us - BACK_US_MAX)
         c->obstacle = "leaving it out would lose more than a minute of other groups' writes";
@@ -297,7 +297,7 @@ static void add_wal(struct cutting *c, struct staged *s)
 {
     struct wal w = {.staged = s, .wanted_us = s->until_us};
     if (w.wanted_us == 0) w.wanted_us = s->part != NULL ? s->part->until_us : INT64_MAX;
-    if (s->part != NULL) w.owned = claims_owned(claims_line(&s->part->slots, w.wanted_us));
+    if (s->part != NULL) w.owned = owners_owned(owners_line(&s->part->slots, w.wanted_us));
     w.cut_us = w.wanted_us;
     if (time_of(&w, w.cut_us) < c->earliest_us) c->earliest_us = time_of(&w, w.cut_us);
     buf_add(&c->wals, &w, sizeof w);

@@ -370,6 +370,6 @@ const struct engine_type series_type = {
     .bytes = count_bytes,
     .saved_bytes = count_bytes,
     .digest = series_digest,
-    .digest_section = series_digest_part,
+    .digest_section = series_digest_section,
     .check = check,
 };

@@ -98,7 +98,7 @@ uint64_t series_digest(const struct engine_value *v)
     return digest;
 }
 
-bool series_digest_part(const struct engine_value *v, struct value_section *p)
+bool series_digest_section(const struct engine_value *v, struct value_section *p)
 {
     struct cursor c;
     value_section_add_number(p, digest_head(series_of(v)));

@@ -211,7 +211,7 @@ static inline void series_will_change(struct series *s, struct chunk *c)
 bool series_save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out);
 void series_freeze(struct engine_value *v, bool on);
 uint64_t series_digest(const struct engine_value *v);
-bool series_digest_part(const struct engine_value *v, struct value_section *p);
+bool series_digest_section(const struct engine_value *v, struct value_section *p);
 op_wording series_word;
 bool series_as_json(struct bytes effect, struct buf *out); /* Defined in changes.c. */
 

@@ -73,11 +73,6 @@ static struct {
     uint64_t last;
 } cursors = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
-static int64_t now_ms(void)
-{
-    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
-}
-
 static bool is_of(const struct result *s, uint8_t db, struct bytes index, bool any_in_scope)
 {
     return any_in_scope ? scope_holds(scope_of(index), s->argv[1])
@@ -89,7 +84,7 @@ static bool is_of(const struct result *s, uint8_t db, struct bytes index, bool a
 static struct result *take_cursor(uint64_t id, uint8_t db, struct bytes index, bool of_any_index)
 {
     struct result *found = NULL;
-    int64_t now = now_ms();
+    int64_t now = (int64_t)clock_now_ms();
     (void)pthread_mutex_lock(&cursors.lock);
     for (struct result **link = &cursors.all; *link != NULL; link = &(*link)->next)
         if (id == 0 ? (*link)->until_ms <= now
@@ -138,7 +133,7 @@ static uint64_t put_cursor(struct result *s)
     if (s->id == 0)
         s->id = (uint64_t)search_cursor_origin << SERIAL_BITS | (cursors.last++ % SERIAL_MAX + 1);
     uint64_t id = s->id;
-    s->until_ms = now_ms() + s->a.cursor_idle_ms;
+    s->until_ms = (int64_t)clock_now_ms() + s->a.cursor_idle_ms;
     s->next = cursors.all;
     cursors.all = s;
     cursors.count++;

@@ -24,12 +24,6 @@ static void reply_rules(struct reply *r, const char *name, const struct tag_rule
     reply_later_done(r, later, count);
 }
 
-static void reply_number(struct reply *r, const char *name, uint64_t number)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, (int64_t)number);
-}
-
 static void reply_awaited(struct reply *r, struct bytes ids)
 {
     const struct slotmap *m = worker_self()->map;
@@ -56,11 +50,11 @@ static void list(struct reply *r)
     tags__reply_families(r, all, s);
     reply_bulk_text(r, "phase");
     reply_bulk_text(r, phases[s->change.phase]);
-    reply_number(r, "keys", s->change.keys);
-    reply_number(r, "bytes", s->change.bytes);
+    reply_pair_u64(r, "keys", s->change.keys);
+    reply_pair_u64(r, "bytes", s->change.bytes);
     reply_bulk_text(r, "stage-here");
     reply_bulk_text(r, stages[rules_state.stage]);
-    reply_number(r, "done-here", placement_progress(s->change.phase));
+    reply_pair_u64(r, "done-here", placement_progress(s->change.phase));
     mem_free(MEM_CLUSTER, s, sizeof *s);
     defs_release(all);
 }

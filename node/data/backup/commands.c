@@ -68,12 +68,6 @@ static void report_state(struct worker *w, struct everywhere *ask, void *questio
     worker_answer_on_commit(w, ask, state.lsn);
 }
 
-static void reply_number(struct reply *r, const char *name, int64_t value)
-{
-    reply_bulk_text(r, name);
-    reply_i64(r, value);
-}
-
 static void reply_text(struct reply *r, const char *name, struct buf *text)
 {
     reply_bulk_text(r, name);
@@ -86,16 +80,16 @@ static void reply_times(struct reply *r, const struct question *q, int64_t until
     struct buf lines = {.tag = MEM_NODE};
     struct steady_report clock = steady_describe(q->since_us, &lines);
     int64_t from_us = timeline_whole_since_us();
-    reply_number(r, "from",
-                 from_us == INT64_MAX      ? until_us
-                 : from_us > clock.from_us ? from_us
-                                           : clock.from_us);
-    reply_number(r, "copied", note_get(NOTE_COPIED));
-    reply_number(r, "until", until_us);
-    reply_number(r, "led", timeline_led_until_us());
-    reply_number(r, "async", timeline_async_until_us());
-    reply_number(r, "step", clock.step_us);
-    reply_number(r, "step-by", clock.step_by_us);
+    reply_pair_i64(r, "from",
+                   from_us == INT64_MAX      ? until_us
+                   : from_us > clock.from_us ? from_us
+                                             : clock.from_us);
+    reply_pair_i64(r, "copied", note_get(NOTE_COPIED));
+    reply_pair_i64(r, "until", until_us);
+    reply_pair_i64(r, "led", timeline_led_until_us());
+    reply_pair_i64(r, "async", timeline_async_until_us());
+    reply_pair_i64(r, "step", clock.step_us);
+    reply_pair_i64(r, "step-by", clock.step_by_us);
     reply_text(r, "clock", &lines);
 }
 
@@ -121,15 +115,15 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
         if (state.newest_us > newest_us) newest_us = state.newest_us;
     }
     reply_times(r, q, until_us);
-    reply_number(r, "woke", state.woke_us);
-    reply_number(r, "keys", keys);
-    reply_number(r, "paused", node.shared.paused);
-    reply_number(r, "undecided", !across.is_settled() || rules_state.stage != RULES_SETTLED);
-    reply_number(r, "backups", (int64_t)backups_noted);
+    reply_pair_i64(r, "woke", state.woke_us);
+    reply_pair_i64(r, "keys", keys);
+    reply_pair_i64(r, "paused", node.shared.paused);
+    reply_pair_i64(r, "undecided", !across.is_settled() || rules_state.stage != RULES_SETTLED);
+    reply_pair_i64(r, "backups", (int64_t)backups_noted);
     reply_text(r, "origin", &origin);
     lives_describe(newest_us, &ancestry);
     reply_text(r, "ancestry", &ancestry);
-    reply_number(r, "recovered", flow_has_led_recovery());
+    reply_pair_i64(r, "recovered", flow_has_led_recovery());
     reply_text(r, "manifest", &manifest);
     reply_text(r, "history", &history);
     reply_bulk_text(r, "slots");

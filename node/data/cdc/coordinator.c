@@ -27,11 +27,6 @@
 #define BATCH_BYTES (4u << 20)
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
 
-static uint64_t mono_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 /* A coordinator serves one request after another, because its stack and channels cost more than a
  * request does. */
 struct coordinator {
@@ -357,10 +352,10 @@ static bool ask_about_commits(struct run *r, const char *verb, uint64_t token)
  * hold. */
 static void settle_commits(struct run *r, uint64_t token)
 {
-    uint64_t until_ms = mono_ms() + SETTLE_MS;
+    uint64_t until_ms = clock_now_ms() + SETTLE_MS;
     (void)ask_about_commits(r, "HOLD", token);
     while (!r->is_held_up && r->job->error == NULL && ask_about_commits(r, "HOLD", token)) {
-        if (mono_ms() > until_ms)
+        if (clock_now_ms() > until_ms)
             fail(r, "TRYAGAIN a transaction across nodes is undecided: see `moonctl cluster "
                     "transactions`");
         nap(r->coordinator, 1);
@@ -429,13 +424,13 @@ static void coordinate(struct coordinator *k)
                     .text.tag = MEM_CLUSTER,
                     .owned.tag = MEM_CLUSTER,
                     .turn = turns++};
-    uint64_t begin_ms = mono_ms(), calm_ms = begin_ms;
+    uint64_t begin_ms = clock_now_ms(), calm_ms = begin_ms;
     uint32_t dropped = 0;
     int64_t block_ms = job->rq.block_ms;
     k->run = &r;
     for (;;) {
         run_round(&r, &dropped);
-        uint64_t now_ms = mono_ms();
+        uint64_t now_ms = clock_now_ms();
         bool is_over = block_ms != 0 && (int64_t)(now_ms - begin_ms) >= block_ms,
              stops = job->hurried || node.stopping;
         if (job->error != NULL || job->events > 0) break;
@@ -505,8 +500,8 @@ void cdc_free_idle_coordinators(struct worker *w)
 static bool await_tick(uint64_t ticket, uint64_t *time_out)
 {
     enum ticket state = TICKET_WAITS;
-    for (uint64_t until_ms = mono_ms() + REPLY_MS / 2;
-         state == TICKET_WAITS && mono_ms() < until_ms && !node.stopping; (void)usleep(1000)) {
+    for (uint64_t until_ms = clock_now_ms() + REPLY_MS / 2;
+         state == TICKET_WAITS && clock_now_ms() < until_ms && !node.stopping; (void)usleep(1000)) {
         cdc_group_lock();
         state = ticker_look(ticket);
         *time_out = ticker_confirmed();

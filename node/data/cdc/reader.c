@@ -213,11 +213,6 @@ void cdc_job_return(struct cdc_job *job)
 
 /* ---- The main loop of the reader thread. */
 
-static uint64_t mono_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 static uint64_t visible(uint32_t log)
 {
     return node.shards > 1 ? journal_track_cut(journal_track_shared(node.track), log)
@@ -245,7 +240,7 @@ static void upkeep(void)
 /* Runs one slice of every job. Returns how many milliseconds the thread may sleep. */
 static uint64_t turn(struct cdc_job *fresh)
 {
-    reader.now_ms = mono_ms();
+    reader.now_ms = clock_now_ms();
     if (shared.set != NULL) upkeep();
     bool goes_on = reader.moves_base;
     for (struct cdc_job *job; (job = fresh) != NULL; reader.jobs = job) {
@@ -325,7 +320,7 @@ void cdc_reader_submit(struct cdc_job *job)
     int64_t block_ms = job->rq.block_ms;
     job->until_ms = block_ms < 0    ? 0
                     : block_ms == 0 ? UINT64_MAX
-                                    : mono_ms() + 1 + (uint64_t)block_ms;
+                                    : clock_now_ms() + 1 + (uint64_t)block_ms;
     (void)pthread_mutex_lock(&shared.lock);
     job->next = shared.submitted;
     shared.submitted = job;

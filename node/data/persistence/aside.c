@@ -229,11 +229,6 @@ void aside_announce(const char *name)
 
 static _Atomic uint32_t jobs;
 
-static uint64_t now_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 static void *run_job(void *arg)
 {
     struct aside_job *job = arg;
@@ -241,7 +236,7 @@ static void *run_job(void *arg)
     log_set_thread("aside");
     bool ok = aside_make(job->kind, job->has_lineage ? &job->lineage : NULL, name);
     if (ok) aside_announce(name);
-    job->retry_at_ms = ok ? 0 : now_ms() + RETRY_MS;
+    job->retry_at_ms = ok ? 0 : clock_now_ms() + RETRY_MS;
     job->stage = ok ? ASIDE_DONE : ASIDE_IDLE;
     jobs--;
     return NULL;
@@ -249,7 +244,7 @@ static void *run_job(void *arg)
 
 bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lineage *lineage)
 {
-    if (job->stage != ASIDE_IDLE || now_ms() < job->retry_at_ms || node.stopping)
+    if (job->stage != ASIDE_IDLE || clock_now_ms() < job->retry_at_ms || node.stopping)
         return job->stage == ASIDE_DONE;
     job->kind = kind;
     job->has_lineage = lineage != NULL;

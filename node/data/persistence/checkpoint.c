@@ -54,11 +54,6 @@ static struct {
     _Atomic uint32_t kept_s; /* The log-retention value that was last applied to the files. */
 } run = {.last_ms = -1};
 
-static int64_t mono_ms(void)
-{
-    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
-}
-
 /* Returns the bytes appended to the WAL since it was opened. */
 static uint64_t log_bytes(void)
 {
@@ -75,7 +70,7 @@ static void note_end(bool ok)
     if (ok) atomic_fetch_add(&run.count, 1);
     atomic_store(&run.failures, failures);
     atomic_store(&run.last_ms, saving_ms(&checkpoint));
-    run.not_before_ms = ok ? 0 : mono_ms() + ((int64_t)PAUSE_MS_MIN << doublings) / 2;
+    run.not_before_ms = ok ? 0 : (int64_t)clock_now_ms() + ((int64_t)PAUSE_MS_MIN << doublings) / 2;
     saving_over();
 }
 
@@ -237,11 +232,12 @@ static void *prune(void *io)
 static void prune_if_due(struct worker *w)
 {
     uint32_t keep_s = checkpoint_opts.retention_s;
-    bool due = keep_s < atomic_load(&run.kept_s) || (keep_s > 0 && mono_ms() >= run.prune_ms);
+    bool due = keep_s < atomic_load(&run.kept_s) ||
+               (keep_s > 0 && (int64_t)clock_now_ms() >= run.prune_ms);
     if (!due || w->shard.journal == NULL || saving_now() != NULL || atomic_load(&run.prunes))
         return;
     atomic_store(&run.kept_s, keep_s);
-    run.prune_ms = mono_ms() + PRUNE_MS;
+    run.prune_ms = (int64_t)clock_now_ms() + PRUNE_MS;
     journal_set_keep(node.journal_set, keep_s);
     atomic_store(&run.prunes, true);
     if (thread_start("prune", prune, w->shard.io, NULL) != 0) atomic_store(&run.prunes, false);
@@ -259,9 +255,9 @@ static void cron(struct worker *w, int64_t now_ms)
     bool late = late_log_ready();
     if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
     bool scheduled = atomic_load(&run.scheduled);
-    if (!scheduled && (mono_ms() < run.not_before_ms || (!late && !is_due()))) return;
+    if (!scheduled && ((int64_t)clock_now_ms() < run.not_before_ms || (!late && !is_due()))) return;
     const char *why = checkpoint_ask(w, &scheduled);
-    if (why != NULL) run.not_before_ms = mono_ms() + 60 * PAUSE_MS_MIN;
+    if (why != NULL) run.not_before_ms = (int64_t)clock_now_ms() + 60 * PAUSE_MS_MIN;
 }
 
 static bool open_module(struct worker *w)

@@ -37,11 +37,6 @@ enum stage {
     LATE_CLOSES /* A background thread is closing the directory. */
 };
 
-static uint64_t mono_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 static enum rc open_dirs(void)
 {
     for (uint32_t i = 0; i < node.shards; i++) {
@@ -70,7 +65,7 @@ static void *open_set(void *io)
         log_warning("journal", "appendonly yes: the WAL cannot be opened: %s{error}%s%.*s{reason}",
                     rc_text(rc), why.len > 0 ? ": " : "", (int)why.len,
                     why.len > 0 ? (const char *)why.data : "");
-        late.not_before_ms = mono_ms() + AGAIN_MS;
+        late.not_before_ms = clock_now_ms() + AGAIN_MS;
     }
     buf_free(&why);
     atomic_store(&late.stage, rc == RC_OK ? LATE_READY : LATE_NONE);
@@ -79,7 +74,7 @@ static void *open_set(void *io)
 
 void late_log_open(void)
 {
-    if (atomic_load(&late.stage) != LATE_NONE || mono_ms() < late.not_before_ms) return;
+    if (atomic_load(&late.stage) != LATE_NONE || clock_now_ms() < late.not_before_ms) return;
     atomic_store(&late.stage, LATE_OPENS);
     if (thread_start("late-log", open_set, node.workers[0]->shard.io, NULL) != 0)
         atomic_store(&late.stage, LATE_NONE);
@@ -164,7 +159,7 @@ static void on_saved(struct worker *w, void *ctx, bool ok)
     (void)w;
     (void)ctx;
     late.saved = ok;
-    late.not_before_ms = ok ? 0 : mono_ms() + AGAIN_MS;
+    late.not_before_ms = ok ? 0 : clock_now_ms() + AGAIN_MS;
     atomic_store(&late.stage, LATE_COUNTS);
     if (!ok)
         log_warning("journal",
@@ -215,7 +210,8 @@ void late_log_end(struct worker *w)
         if (thread_start("late-log", close_set, w->shard.io, NULL) != 0)
             atomic_store(&late.stage, LATE_ENDS);
     }
-    if (stage > LATE_COUNTS || mono_ms() < late.not_before_ms || node.journal_set == NULL) return;
+    if (stage > LATE_COUNTS || clock_now_ms() < late.not_before_ms || node.journal_set == NULL)
+        return;
     if (!late.saved && dump_is_due_at_stop()) {
         atomic_store(&late.stage, LATE_SAVES);
         dump_schedule(w);

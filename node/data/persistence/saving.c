@@ -8,11 +8,6 @@
 static const struct saving *_Atomic now;
 static _Atomic int64_t begin_ms;
 
-static int64_t mono_ms(void)
-{
-    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
-}
-
 static void pause_and_begin(struct worker *w)
 {
     const struct saving *s = atomic_load(&now);
@@ -29,7 +24,7 @@ bool saving_begin(struct worker *w, const struct saving *s)
     const struct saving *none = NULL;
     assert(w->index == 0);
     if (!atomic_compare_exchange_strong(&now, &none, s)) return false;
-    atomic_store(&begin_ms, mono_ms());
+    atomic_store(&begin_ms, (int64_t)clock_now_ms());
     worker_later(w, pause_and_begin);
     return true;
 }
@@ -46,5 +41,5 @@ const struct saving *saving_now(void)
 
 int64_t saving_ms(const struct saving *s)
 {
-    return saving_now() == s ? mono_ms() - atomic_load(&begin_ms) : -1;
+    return saving_now() == s ? (int64_t)clock_now_ms() - atomic_load(&begin_ms) : -1;
 }

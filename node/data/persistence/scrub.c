@@ -42,11 +42,6 @@ static struct {
     int64_t began_ms, retry_ms;
 } scrub;
 
-static int64_t mono_ms(void)
-{
-    return (int64_t)(clock_mono_ns(&clock_real) / 1000000);
-}
-
 void scrub_now(void)
 {
     scrub.asked++;
@@ -134,7 +129,7 @@ static void *run(void *io)
     note(&scrub.wal, rc, "WAL", buf_bytes(&why));
     buf_free(&why);
     if ((rc == RC_OK || rc == RC_CORRUPT) && !is_asked()) {
-        scrub.ended_ms = mono_ms();
+        scrub.ended_ms = (int64_t)clock_now_ms();
         scrub.count++;
     }
     count_cpu();
@@ -148,7 +143,7 @@ static void *run(void *io)
 static bool is_due(void)
 {
     struct checkpoint_facts checkpoint;
-    int64_t waited_ms = mono_ms() - scrub.began_ms;
+    int64_t waited_ms = (int64_t)clock_now_ms() - scrub.began_ms;
     checkpoint_facts(&checkpoint);
     if (!scrub.wal.is_damaged && !scrub.raft.is_damaged) {
         scrub.retry_ms = 500;
@@ -177,7 +172,7 @@ static void lead(struct worker *w)
         if (scrub.asked_before[i] < asked) asked = scrub.asked_before[i];
     /* The damage that a reader has met may be in the newest part of the WAL. */
     if (repairs || (is_asked() && asked <= scrub.served) || !is_due()) return;
-    scrub.began_ms = mono_ms();
+    scrub.began_ms = (int64_t)clock_now_ms();
     scrub.due_ns = clock_mono_ns(&clock_real);
     bool hurries = is_asked() || scrub.wal.is_damaged;
     scrub.served = asked;
@@ -201,7 +196,7 @@ static void cron(struct worker *w, int64_t now_ms)
     scrub.generation[w->index] = j != NULL ? journal_generation(j) : 0;
     scrub.asked_before[w->index] = asked;
     if (w->index != 0 || scrub.runs) return;
-    if (node_loading() || scrub.began_ms == 0) scrub.began_ms = mono_ms();
+    if (node_loading() || scrub.began_ms == 0) scrub.began_ms = (int64_t)clock_now_ms();
     /* The temporary node of a restore lacks keys, so it must never write a checkpoint. */
     if (!node_loading() && !node.stopping && !bypass_is_on) lead(w);
 }
@@ -228,7 +223,8 @@ void scrub_info(struct info_writer *w, const struct info_sums *t)
     info_u64(w, "scrubs", scrub.count);
     info_u64(w, "scrub_bytes", scrub.bytes);
     info_u64(w, "scrub_cpu_milliseconds", scrub.cpu_ns / 1000000);
-    info_i64(w, "scrub_age_seconds", scrub.count > 0 ? (mono_ms() - scrub.ended_ms) / 1000 : -1);
+    info_i64(w, "scrub_age_seconds",
+             scrub.count > 0 ? ((int64_t)clock_now_ms() - scrub.ended_ms) / 1000 : -1);
     info_u64(w, "scrub_damage_found", scrub.found + tier_scrubs.mended_blocks);
     info_i64(w, "scrub_damage_left", scrub.wal.is_damaged || scrub.raft.is_damaged);
     info_u64(w, "scrub_offload_blocks_damaged", tier_scrubs.damaged_blocks);

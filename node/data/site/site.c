@@ -29,11 +29,6 @@ static _Atomic uint64_t flags, epoch;
 /* The site epoch in which CONFIG SET reopened the site for writes. */
 static _Atomic uint64_t opened_in;
 
-static uint64_t now_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 uint64_t site_flags(void)
 {
     return flags;
@@ -75,7 +70,7 @@ void site_observe(const struct topology *t)
     bool is_new = atomic_exchange(&epoch, site.record.epoch) != site.record.epoch;
     if (changed & SITE_STANDBY) {
         atomic_fetch_add(&node.shared.key_holds, now & SITE_STANDBY ? 1 : UINT32_MAX);
-        site.equal_ms = now_ms();
+        site.equal_ms = clock_now_ms();
         site.has_report = false;
         facts_forget(NULL);
     }
@@ -149,7 +144,7 @@ const char *site_refuses(const struct conn *c, bool writes)
 void site_report(uint64_t age_ms)
 {
     (void)pthread_mutex_lock(&lock);
-    site.equal_ms = now_ms() > age_ms ? now_ms() - age_ms : 0;
+    site.equal_ms = clock_now_ms() > age_ms ? clock_now_ms() - age_ms : 0;
     site.has_report = true;
     (void)pthread_mutex_unlock(&lock);
 }
@@ -169,7 +164,7 @@ static void add_state(struct buf *out)
              "site_role:%s\r\nsite_closed:%d\r\nsite_epoch:%" PRIu64 "\r\n"
              "site_slots_incomplete:%u\r\nsite_lag_seconds:%" PRIu64 "\r\n",
              flags & SITE_STANDBY ? "standby" : "own", is_closed(), site.record.epoch, gaps,
-             follows ? (now_ms() - site.equal_ms) / 1000 : 0);
+             follows ? (clock_now_ms() - site.equal_ms) / 1000 : 0);
 }
 
 void site_info(struct info_writer *w, const struct info_sums *t)

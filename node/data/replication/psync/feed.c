@@ -274,16 +274,6 @@ void feed_take_over(void)
     backlog_unlock();
 }
 
-void feed_begin_anew(void)
-{
-    assert(workers_are_paused());
-    if (dispatch_feed == NULL) return;
-    dispatch_flush_feed();
-    backlog_lock();
-    backlog_restart(NULL, backlog.ring.end);
-    backlog_unlock();
-}
-
 void feed_mark(struct role_mark *mark)
 {
     mark->ticket = 0;

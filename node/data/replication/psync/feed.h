@@ -24,8 +24,6 @@ void feed_field_times(uint8_t db, const struct record *hash);
 void feed_ping(void);
 /* Makes a promoted replica produce the stream itself, under a new ID. Call it under the barrier. */
 void feed_take_over(void);
-/* Forces all replicas into a full sync. Call it under the barrier. */
-void feed_begin_anew(void);
 
 /* feed_mark() sets mark->ticket to the offset after all writes so far, and asks the replicas to
  * acknowledge it. */

@@ -1,19 +1,19 @@
 /* Decides which part of a backup (one group's data) owns each slot. The two sides of a slot
- * migration learn of its end at different times. While both claim a slot, the newer slot map wins.
+ * migration learn of its end at different times. While both list a slot, the newer slot map wins.
  * While neither does, the target already has all the keys, because it was staging them and the
  * source was frozen. That counts only if the source is seen to have given the slot up. A replica's
- * claims have version 0, so any primary's claim beats them. */
-#include "cli/backup/claims.h"
+ * lines have version 0, so any line of a primary beats them. */
+#include "cli/backup/owners.h"
 
 #include "shard/base/num.h"
 #include "shard/resp/fields.h"
 
-struct claim {
+struct holding {
     uint64_t version;
     struct slot_set owned, staged, importing;
 };
 
-struct bytes claims_line(const struct buf *slots, int64_t at_us)
+struct bytes owners_line(const struct buf *slots, int64_t at_us)
 {
     struct bytes found = BYTES_LIT("");
     for (struct bytes rest = buf_bytes(slots); rest.len > 0;) {
@@ -24,14 +24,14 @@ struct bytes claims_line(const struct buf *slots, int64_t at_us)
     return found;
 }
 
-bool claims_equal(struct bytes a, struct bytes b)
+bool owners_equal(struct bytes a, struct bytes b)
 {
     (void)fields_cut(&a, ' ');
     (void)fields_cut(&b, ' ');
     return bytes_equal(a, b);
 }
 
-static void parse_claim(struct bytes line, struct claim *out)
+static void parse_holding(struct bytes line, struct holding *out)
 {
     if (!num_parse_u64(fields_cut(&line, ' '), &out->version)) out->version = 0;
     out->owned = slot_set_parse(fields_cut(&line, ' '), ',');
@@ -39,30 +39,30 @@ static void parse_claim(struct bytes line, struct claim *out)
     out->importing = slot_set_parse(line, ',');
 }
 
-bool claims_serve(struct bytes line)
+bool owners_serve(struct bytes line)
 {
-    struct claim c;
-    parse_claim(line, &c);
+    struct holding c;
+    parse_holding(line, &c);
     return c.version > 0 && slot_set_count(&c.owned) + slot_set_count(&c.importing) > 0;
 }
 
-struct slot_set claims_owned(struct bytes line)
+struct slot_set owners_owned(struct bytes line)
 {
-    struct claim c;
-    parse_claim(line, &c);
+    struct holding c;
+    parse_holding(line, &c);
     return c.owned;
 }
 
-void claims_add(struct buf *claimants, const struct manifest *m)
+void owners_add(struct buf *candidates, const struct manifest *m)
 {
     EACH_IN (const struct group_copy, p, &m->parts) {
-        buf_add(claimants, &(struct claimant){.part = p}, sizeof(struct claimant));
+        buf_add(candidates, &(struct candidate){.part = p}, sizeof(struct candidate));
     }
 }
 
 struct verdict {
     struct {
-        struct claimant *owner, *stager;
+        struct candidate *owner, *stager;
         uint64_t version;
     } of[SLOT_COUNT];
     /* The slots that any group has ever owned. The others had no owner in the cluster, and so no
@@ -77,24 +77,24 @@ struct verdict {
 
 static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
 {
-    struct claim c;
+    struct holding c;
     for (struct bytes rest = buf_bytes(&p->slots); rest.len > 0;) {
         struct bytes line = fields_cut(&rest, '\n');
         int64_t us;
         if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
-        parse_claim(line, &c);
+        parse_holding(line, &c);
         slot_set_unite(&v->ever, &c.owned);
         if (covers && us <= stamp_us && c.version > 0) slot_set_unite(&v->given_up, &c.owned);
     }
 }
 
-static void hear(struct verdict *v, struct claimant *who, int64_t time_us)
+static void hear(struct verdict *v, struct candidate *who, int64_t time_us)
 {
     const struct group_copy *p = who->part;
     bool covers = time_us == AT_THE_END || part_covers(p, time_us);
     int64_t stamp_us = part_stamp_of(p, time_us);
-    struct claim c;
-    parse_claim(claims_line(&p->slots, stamp_us), &c);
+    struct holding c;
+    parse_holding(owners_line(&p->slots, stamp_us), &c);
     read_past(v, p, covers && c.version > 0, stamp_us);
     slot_set_unite(&v->importing, &c.importing);
     who->slots = covers ? c.importing : (struct slot_set){{0}};
@@ -110,15 +110,15 @@ static void hear(struct verdict *v, struct claimant *who, int64_t time_us)
     }
 }
 
-int32_t claims_resolve(struct buf *claimants, int64_t time_us)
+int32_t owners_resolve(struct buf *candidates, int64_t time_us)
 {
     struct verdict *v = mem_zalloc(MEM_CONN, sizeof *v);
     int32_t missing = -1;
-    EACH_IN (struct claimant, who, claimants) {
+    EACH_IN (struct candidate, who, candidates) {
         hear(v, who, time_us);
     }
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        struct claimant *owner = v->of[slot].owner;
+        struct candidate *owner = v->of[slot].owner;
         if (owner == NULL && slot_set_has(&v->given_up, slot)) owner = v->of[slot].stager;
         if (owner != NULL) slot_set_add(&owner->slots, slot);
         bool lacks_keys =
@@ -130,15 +130,15 @@ int32_t claims_resolve(struct buf *claimants, int64_t time_us)
     return missing;
 }
 
-uint32_t claims_count(const struct manifest *m)
+uint32_t owners_count(const struct manifest *m)
 {
-    struct buf claimants = {.tag = MEM_CONN};
+    struct buf candidates = {.tag = MEM_CONN};
     struct slot_set all = {{0}};
-    claims_add(&claimants, m);
-    (void)claims_resolve(&claimants, AT_THE_END);
-    EACH_IN (const struct claimant, c, &claimants) {
+    owners_add(&candidates, m);
+    (void)owners_resolve(&candidates, AT_THE_END);
+    EACH_IN (const struct candidate, c, &candidates) {
         slot_set_unite(&all, &c->slots);
     }
-    buf_free(&claimants);
+    buf_free(&candidates);
     return slot_set_count(&all);
 }

@@ -1,6 +1,6 @@
 /* Tests which backup part supplies each slot when several parts, from different backups or from
  * replicas, cover the same moment. */
-#include "cli/backup/claims.h"
+#include "cli/backup/owners.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
@@ -22,9 +22,9 @@ static int givers(const struct manifest *m, int64_t time_us)
 {
     struct buf all = {.tag = MEM_TEST};
     int bits = 0, i = 0;
-    claims_add(&all, m);
-    bool is_whole = claims_resolve(&all, time_us) < 0;
-    EACH_IN (const struct claimant, c, &all) {
+    owners_add(&all, m);
+    bool is_whole = owners_resolve(&all, time_us) < 0;
+    EACH_IN (const struct candidate, c, &all) {
         bits |= slot_set_has(&c->slots, 5) << i++;
     }
     buf_free(&all);

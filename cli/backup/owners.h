@@ -1,7 +1,7 @@
-/* cli/backup/claims.h: which part of a backup (one group's data) has which slots at a given moment.
+/* cli/backup/owners.h: which part of a backup (one group's data) has which slots at a given moment.
  * These are pure functions. */
-#ifndef MOON_CLI_BACKUP_CLAIMS_H
-#define MOON_CLI_BACKUP_CLAIMS_H
+#ifndef MOON_CLI_BACKUP_OWNERS_H
+#define MOON_CLI_BACKUP_OWNERS_H
 
 #include "cli/backup/manifest.h"
 #include "cli/slot_set.h"
@@ -11,24 +11,24 @@
 
 /* Returns the line of a slot history that is in force at that WAL timestamp, without the timestamp.
  * It is empty if there is none. */
-struct bytes claims_line(const struct buf *slots, int64_t stamp_us);
+struct bytes owners_line(const struct buf *slots, int64_t stamp_us);
 /* True if two lines of a slot history name the same slots. */
-bool claims_equal(struct bytes a, struct bytes b);
+bool owners_equal(struct bytes a, struct bytes b);
 /* True if a line of a slot history belongs to a primary that owns or imports slots. */
-bool claims_serve(struct bytes line);
+bool owners_serve(struct bytes line);
 /* Returns the slots that a line of a slot history owns. */
-struct slot_set claims_owned(struct bytes line);
+struct slot_set owners_owned(struct bytes line);
 
 /* One candidate part (a group's data), from one of the backups being restored. */
-struct claimant {
+struct candidate {
     const struct group_copy *part;
-    struct slot_set slots; /* The slots to restore from this part, set by claims_resolve(). */
+    struct slot_set slots; /* The slots to restore from this part, set by owners_resolve(). */
 };
-void claims_add(struct buf *claimants, const struct manifest *m);
+void owners_add(struct buf *candidates, const struct manifest *m);
 /* Assigns each slot to the part that owned it at that time. A slot that was migrating key by key
  * goes to both parts. Returns a slot that no part can supply, or -1. */
-int32_t claims_resolve(struct buf *claimants, int64_t time_us);
+int32_t owners_resolve(struct buf *candidates, int64_t time_us);
 /* Returns the number of slots that a backup's parts own together at their ends. */
-uint32_t claims_count(const struct manifest *m);
+uint32_t owners_count(const struct manifest *m);
 
 #endif
