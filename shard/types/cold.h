@@ -20,7 +20,7 @@ struct cold_owner {
 };
 
 /* Together, record_out's `len` and `cap` have three fields. From the lowest bit on, these are the
- * value's size and its offset in the owner, and its short digest (part.h) or 0. */
+ * value's size and its offset in the owner, and its short digest (section.h) or 0. */
 #define COLD_BYTES_BITS 16u
 #define COLD_OFFSET_BITS 18u
 struct cold_place {
