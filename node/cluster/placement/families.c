@@ -122,7 +122,7 @@ const char *family_lacks(const struct family *f)
     if (w->requests < WINDOW_REQUESTS_MIN) return "it has few such requests now";
     if (w->structures < w->requests / 2)
         return "most of these requests use only strings, like a cache";
-    if (w->writes < w->requests / 2) return "most of these requests write nothing";
+    if (w->writes < w->requests / 4) return "most of these requests write nothing";
     /* A queue has keys that most requests use. If it also has one for each job, somebody takes jobs. */
     bool is_fixed = w->whole_repeats >= w->requests - w->requests / 5;
     bool is_queue = w->repeats >= w->requests / 2 && w->takes > w->requests / 20;

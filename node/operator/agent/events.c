@@ -46,6 +46,13 @@ static uint64_t compared_ms, stored_ms, batch_version;
 static struct ctl_call store_call;
 static bool storing;
 
+static void keep_text(struct bytes text)
+{
+    if (pending.len < PENDING_BYTES_MAX)
+        buf_addf(&pending, "%" PRId64 "\t%.*s\n", clock_wall_us(&clock_real) / 1000, (int)text.len,
+                 (const char *)text.data);
+}
+
 /* Keeps an event for CLUSTER EVENTS. `format` may name fields for the server log, as in
  * "%s{node}"; the kept text leaves those names out. */
 PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
@@ -64,8 +71,7 @@ PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
             *to++ = *from;
     }
     *to = 0;
-    if (pending.len < PENDING_BYTES_MAX)
-        buf_addf(&pending, "%" PRId64 "\t%s\n", clock_wall_us(&clock_real) / 1000, text);
+    keep_text(bytes_of(text));
 }
 
 #define NOTE(grave, ...)                                                                           \
@@ -73,7 +79,8 @@ PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
 
 void agent_note_event(struct bytes sentence)
 {
-    NOTE(false, "%.*s{event}", (int)sentence.len, (const char *)sentence.data);
+    log_notice("cluster", "%.*s{event}", (int)sentence.len, (const char *)sentence.data);
+    keep_text(sentence);
 }
 
 /* ---- Comparing the cluster with what this node saw last. */

@@ -103,6 +103,12 @@ def test_a_rule_leaves_out_the_keys_that_only_begin_alike(cluster):
     drive(front, lambda: [("LPUSH", lists[-1], 1), ("BRPOP", *lists, 0)])
     await_rules(cluster, [rb"{tasks}\x06"])
     assert [front.call("CLUSTER", "KEYSLOT", key) for key in (*lists[1:], *results)] == slots[:1] * 6 + slots[1:]
+    soon(lambda: r"the tag rule {tasks}\x06 is added" in events(front))
+
+
+def test_a_worker_may_look_twice_for_each_job_that_it_takes(cluster):
+    drive(cluster.nodes[0], lambda: [*sets("polled:", "LPOP"), *sets("polled:", "LINDEX") * 2])
+    await_rules(cluster, [b"polled:"])
 
 
 @pytest.mark.parametrize("prefix, others, reason", [
