@@ -53,9 +53,11 @@ def write(node, commands):
 
 
 class BusProxy:
-    """A proxy in front of one node's bus port. It can disturb the replication links, and passes control links unchanged."""
+    """A proxy in front of one node's bus port. It can disturb the replication links, and passes control links unchanged. It also disturbs
+    the links for forwarded requests, unless it `spares_requests`."""
 
-    def __init__(self):
+    def __init__(self, spares_requests=False):
+        self.spares_requests = spares_requests
         self.target, self.port = free_port(), free_port()
         self.args = ["--cluster-port", self.target, "--cluster-announce-bus-port", self.port]
         self.listener = socket.create_server(("127.0.0.1", self.port))
@@ -81,6 +83,7 @@ class BusProxy:
             near.sendall(far.recv(4096))
             hello = near.recv(4096)
             is_flow = hello[KIND_AT:KIND_AT + 1] == bytes([KIND_TAG]) and hello[KIND_AT + 1] != 0
+            is_flow = is_flow and not (self.spares_requests and hello[KIND_AT + 2] < 2)  # The kinds of replication begin at 256.
             if is_flow:
                 self.flows.append(near)
                 if self.refuses:

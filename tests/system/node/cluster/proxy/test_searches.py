@@ -1,11 +1,11 @@
 """Which nodes a search asks: one group for an index on one hash tag, and replicas too after READONLY."""
-import signal
+import contextlib
 import struct
 
 import pytest
 
-from moonlib.cluster import soon, start_cluster
-from moonlib.group_replication import STEADY
+from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
+from moonlib.group_replication import STEADY, BusProxy, add_replica
 from moonlib.groups import groups_of, hand_over, in_sync
 
 PROXY = ["--cluster-mode", "proxy"]
@@ -81,11 +81,9 @@ def test_replicas_take_half_of_the_searches_after_readonly(groups):
     await_replicas(client, groups)
     expected = [front.call(*query) for query in QUERIES]
     assert all(client.pipeline(QUERIES) == expected for _ in range(20))
-
-    def has_fair_share():  # A replica that falls behind on a busy machine rightly takes less.
-        roles = [entry[b"Role"] for _ in range(100) for entry in profile(client)[1]]
-        return 0.4 <= roles.count(b"replica") / len(roles) <= 0.6
-    soon(has_fair_share)
+    # Each answer is a fair draw, so 900 of them miss these bounds by chance in two runs of a billion.
+    roles = [entry[b"Role"] for _ in range(300) for entry in profile(client)[1]]
+    assert len(roles) == 900 and 0.4 <= roles.count(b"replica") / len(roles) <= 0.6
     client.call("READWRITE")
     assert all(asked(client) == primaries(groups) for _ in range(10))
 
@@ -119,23 +117,26 @@ def test_an_index_in_one_group_asks_that_group(groups, prefixes, owners):
 
 @pytest.mark.full
 def test_an_outdated_definition_hides_no_documents():
-    """A replica learns definitions from its primary, so after a pause it may still believe in the old prefix."""
-    with start_cluster(primaries=3, args=PROXY) as cluster:
-        front, late, _ = cluster.primaries
-        replica = cluster.add(late)
-        cluster.settle()
+    """A replica learns definitions from its primary, so while its stream is cut it believes in the old prefix."""
+    with Cluster(args=PROXY) as cluster, contextlib.closing(BusProxy(spares_requests=True)) as proxy:
+        late, front, owner = cluster.add(args=[*PROXY, *proxy.args]), cluster.start_node(), cluster.start_node()
+        for i, node in enumerate((late, front, owner)):
+            if node is not late:
+                node.call("CLUSTER", "MEET", "127.0.0.1", late.port, proxy.port)
+                cluster.nodes.append(node)
+                soon(lambda node=node: late.id in node.view())
+            soon(lambda node=node, i=i: not node.error("CLUSTER", "ADDSLOTSRANGE", i * SLOTS // 3, (i + 1) * SLOTS // 3 - 1))
+        replica = add_replica(cluster, late, proxy, args=[*PROXY, "--cluster-replica-no-failover", "yes"])
         in_sync([late, replica])
+        cluster.wait_ok()
         fill(front, [TAGS[2]])
         soon(lambda: replica.error("FT.INFO", "ix") == "" and len(asked(replica)) == 1)
-        client = replica.client()
-        replica.signal(signal.SIGSTOP)
-        try:
+        with proxy.cut():
             front.call("FT.DROPINDEX", "ix", "DD")
             fill(front, ["doc:"])
-            client.send(b"FT.SEARCH ix * LIMIT 0 0\r\n")
-        finally:
-            replica.signal(signal.SIGCONT)
-        assert client.read_raw() == b"*1\r\n:30\r\n"
+            count, nodes = profile(replica)
+        # The group of the old prefix was asked alone before each round, and declined.
+        assert count == 30 and {entry[b"Node"].decode(): entry[b"Counter"] for entry in nodes} == {front.id: 3, late.id: 3, owner.id: 6}
 
 
 @pytest.mark.parametrize("is_marked", [False, pytest.param(True, marks=pytest.mark.full)])
