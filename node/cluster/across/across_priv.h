@@ -279,7 +279,7 @@ struct attempt {
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes, item_bytes;
     struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
-    struct buf turns;    /* The ids of the nodes that have woken it, while it has their turns. */
+    struct buf batons;   /* The ids of the nodes that have woken it, while it has their batons. */
     uint64_t resumed_ms; /* When its fiber last began to run. */
     uint64_t script_since_ms; /* When its script began, plus the time that others made it wait. */
     struct buf reply;
@@ -473,10 +473,10 @@ const struct cmd_spec *wake__find(struct bytes name); /* Finds a peer's command 
 /* For a read of streams: writes each stream's last ID to `ends`, and puts it in place of a "$". */
 void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends);
 /* Waits for at most `ms` until one of the request's keys may have something, and notes the
- * turns that it gets. Returns false if CLIENT UNBLOCK has ended the wait; an
+ * batons that it gets. Returns false if CLIENT UNBLOCK has ended the wait; an
  * error of that is then in a->reply. */
 bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms);
-void wake__pass(struct attempt *a); /* Ends its turns. */
+void wake__pass(struct attempt *a); /* Passes its batons on. */
 
 /* ---- The hooks of `across` (node/core/cluster_hooks.h), and their like. */
 bool across_is_on(const struct conn *c);

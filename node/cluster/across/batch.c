@@ -305,8 +305,8 @@ bool batch__ask_owner(struct attempt *a)
     bool is_script =
         !a->is_exec &&
         ((const struct queued_call *)(void *)a->calls.data)->rq.spec->spread == SPREAD_SCRIPT;
-    return !proxy__begins(buf_bytes(&a->reply), is_script ? "-TRYAGAIN Node " : "-TRYAGAIN") &&
-           !proxy__begins(buf_bytes(&a->reply), is_script ? "-CLUSTERDOWN Node " : "-CLUSTERDOWN");
+    return !bytes_begins(buf_bytes(&a->reply), is_script ? "-TRYAGAIN Node " : "-TRYAGAIN") &&
+           !bytes_begins(buf_bytes(&a->reply), is_script ? "-CLUSTERDOWN Node " : "-CLUSTERDOWN");
 }
 
 void batch__close(void)

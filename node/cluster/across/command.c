@@ -89,7 +89,7 @@ static bool is_by_itself(const struct attempt *a)
 
 static bool is(const struct buf *reply, const char *start)
 {
-    return proxy__begins(buf_bytes(reply), start);
+    return bytes_begins(buf_bytes(reply), start);
 }
 
 void command__must_succeed(struct attempt *a, const struct buf *reply)

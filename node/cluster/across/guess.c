@@ -120,7 +120,7 @@ void guess__note(struct attempt *a, const struct request *rq, uint8_t proto, str
         g->noted_bytes > NOTED_BYTES_MAX || g->log.len > LOG_BYTES_MAX || a->failure != FAILED_NOT;
     if (g->is_off) return;
     add_to_log(g, hash_of(rq, proto), wire);
-    g->has_guess = proxy__begins(wire, ":") || proxy__begins(wire, "+");
+    g->has_guess = bytes_begins(wire, ":") || bytes_begins(wire, "+");
     g->command = rq->spec->id;
     g->guess.len = 0;
     buf_add_bytes(&g->guess, wire);

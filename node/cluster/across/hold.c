@@ -8,15 +8,10 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static uint64_t holder;
 static _Atomic uint64_t until_ms;
 
-static uint64_t now_ms(void)
-{
-    return clock_mono_ns(&clock_real) / 1000000;
-}
-
 bool across_is_held(void)
 {
     uint64_t end_ms = until_ms;
-    return unlikely(end_ms != 0) && now_ms() < end_ms;
+    return unlikely(end_ms != 0) && clock_now_ms() < end_ms;
 }
 
 bool across_hold(uint64_t token)
@@ -24,7 +19,7 @@ bool across_hold(uint64_t token)
     (void)pthread_mutex_lock(&lock);
     bool is_free = holder != token && !across_is_held();
     if (is_free) holder = token;
-    if (is_free) until_ms = now_ms() + HOLD_MS;
+    if (is_free) until_ms = clock_now_ms() + HOLD_MS;
     bool holds = holder == token && across_is_held();
     (void)pthread_mutex_unlock(&lock);
     return holds;

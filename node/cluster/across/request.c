@@ -140,9 +140,9 @@ static void give_up(struct attempt *a)
 {
     a->reply.len = 0;
     if (a->error.len > 0) buf_add_bytes(&a->reply, buf_bytes(&a->error));
-    if (proxy__begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
+    if (bytes_begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
     if (a->is_exec || split__merge_of(calls_of(a)->rq.spec) == NULL ||
-        !proxy__begins(buf_bytes(&a->error), "-ERR transaction too large"))
+        !bytes_begins(buf_bytes(&a->error), "-ERR transaction too large"))
         return;
     a->reply.len -= 2;
     buf_addf(&a->reply,
@@ -223,7 +223,7 @@ static void try_until_served(struct attempt *a)
 static bool awaits_receipt(struct attempt *a)
 {
     attempt__ask(a, NO_SLOT, &BYTES_LIT("@RECEIPT"), 1, &a->reply);
-    if (a->conn == NULL || proxy__begins(buf_bytes(&a->reply), ":")) return a->conn != NULL;
+    if (a->conn == NULL || bytes_begins(buf_bytes(&a->reply), ":")) return a->conn != NULL;
     a->reply.len = 0;
     reply_error(&(struct reply){.out = &a->reply, .proto = 2}, RESEND_ERROR);
     proxy__of(a->conn)->peer.fenced = true;

@@ -88,7 +88,7 @@ static bool is_serving(const struct worker *w)
 /* Ends the attempt with this reply, or after a conflict lets the coordinator try again. */
 static void refuse(struct message *m, struct bytes wire)
 {
-    bool may_retry = !(m->head.flags & HEAD_IN_TXN) && proxy__begins(wire, "-TXNCONFLICT");
+    bool may_retry = !(m->head.flags & HEAD_IN_TXN) && bytes_begins(wire, "-TXNCONFLICT");
     m->status = may_retry ? STATUS_NO : STATUS_FINAL;
     m->results.len = 0;
     wire__add_chunk(&m->results, wire);
@@ -162,7 +162,7 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     if (m->status != STATUS_YES) return;
     bool goes_on = try_command(m, rq, &reply);
     if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) &&
-        proxy__begins(buf_bytes(wire), "-" ERR_OOM)) {
+        bytes_begins(buf_bytes(wire), "-" ERR_OOM)) {
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;
     }

@@ -26,7 +26,7 @@ bool across_wants_sort(const struct conn *c, const struct request *rq)
 
 static bool is_error(const struct buf *reply)
 {
-    return proxy__begins(buf_bytes(reply), "-");
+    return bytes_begins(buf_bytes(reply), "-");
 }
 
 /* Returns false, and ends the attempt, if the command has become too large. */
@@ -79,7 +79,7 @@ static void queue_read(struct sorting *s, struct bytes pattern, struct bytes ele
 /* A key of another type counts as missing. */
 static struct bytes take_value(struct sorting *s, const struct buf *reply)
 {
-    if (is_error(reply) && !proxy__begins(buf_bytes(reply), "-WRONGTYPE"))
+    if (is_error(reply) && !bytes_begins(buf_bytes(reply), "-WRONGTYPE"))
         steps__fail_with(s->attempt, FAILED_FINAL, buf_bytes(reply));
     if (is_error(reply) || command__is_null(reply)) return bytes_view(NULL, 0);
     struct bytes text = command__text(reply);

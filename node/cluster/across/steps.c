@@ -146,11 +146,11 @@ static void tell(struct attempt *a, const struct member *m, enum commit_verb ver
 /* Returns the status for a reply that is an error of the proxy or of the other node's dispatch. */
 static enum status take_error(struct attempt *a, struct bytes wire)
 {
-    if (proxy__begins(wire, "-CLUSTERDOWN") || proxy__begins(wire, "-BUSY")) {
+    if (bytes_begins(wire, "-CLUSTERDOWN") || bytes_begins(wire, "-BUSY")) {
         steps__fail_with(a, FAILED_RETRY, wire);
         return STATUS_LATER;
     }
-    if (proxy__begins(wire, "-IOERR"))
+    if (bytes_begins(wire, "-IOERR"))
         steps__fail(a, FAILED_RETRY, LOST_ERROR);
     else
         steps__fail_with(a, FAILED_FINAL, wire);

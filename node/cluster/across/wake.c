@@ -1,7 +1,7 @@
 /* node/cluster/across/wake.c: how a client that is blocked on keys of several groups waits. It sends each
  * group a blocking command that takes nothing, and tries again when the first of them answers. That is
  * XREAD for XREAD, and otherwise one of the peers' commands below. These wait in their keys' queues
- * like any client, and answer with a turn (shard/exec/serve.c), which the client passes on after its
+ * like any client, and answer with a baton (shard/exec/serve.c), which the client passes on after its
  * attempt. */
 #include <stdio.h>
 
@@ -47,7 +47,7 @@ static bool awaits_entry(struct exec *x)
 
 static void run_wake(struct exec *x)
 {
-    /* A member of 0.2 would not pass a turn on. */
+    /* A member of 0.2 would not pass a baton on. */
     if (x->wait != NULL) x->wait->takes_baton = worker_self()->map->level >= LEVEL_0_3;
     if (!(x->spec == &specs[WAKE_GROUP] ? awaits_entry : awaits_element)(x) && exec_take_reply(x))
         reply_ok(x->reply);
@@ -188,8 +188,8 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
     attempt__await(a, j);
     timer_cancel(a->worker->shard.reactor.timers, &r.timer);
     EACH_MEMBER (m, a) {
-        if (proxy__begins(buf_bytes(&m->reply), "+")) buf_add(&a->turns, &m->node, sizeof m->node);
-        if (!proxy__begins(buf_bytes(&m->reply), "-UNBLOCKED")) continue;
+        if (bytes_begins(buf_bytes(&m->reply), "+")) buf_add(&a->batons, &m->node, sizeof m->node);
+        if (!bytes_begins(buf_bytes(&m->reply), "-UNBLOCKED")) continue;
         a->reply.len = 0;
         buf_add_bytes(&a->reply, buf_bytes(&m->reply));
     }
@@ -198,11 +198,11 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
     return a->conn != NULL && !a->was_unblocked;
 }
 
-/* A channel that closes passes its turn on by itself. */
+/* A channel that closes passes its baton on by itself. */
 void wake__pass(struct attempt *a)
 {
-    EACH_IN (const struct topo_id, id, &a->turns)
+    EACH_IN (const struct topo_id, id, &a->batons)
         if (a->conn != NULL && a->worker->map->level >= LEVEL_0_3)
             upstream__tell(upstream__find(proxy__of(a->conn), *id), &BYTES_LIT("@PASS"), 1);
-    buf_free(&a->turns);
+    buf_free(&a->batons);
 }

@@ -14,18 +14,10 @@ void wire__add_chunk(struct buf *out, struct bytes chunk)
     if (len > 0) buf_add_bytes(out, chunk);
 }
 
-static bool take(struct bytes *in, void *out, size_t len)
-{
-    if (in->len < len) return false;
-    memcpy(out, in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
-}
-
 bool wire__take_chunk(struct bytes *in, struct bytes *out)
 {
     uint32_t len;
-    if (!take(in, &len, sizeof len) || in->len < len) return false;
+    if (!bytes_take_into(in, &len, sizeof len) || in->len < len) return false;
     *out = bytes_view(in->data, len);
     *in = bytes_view(in->data + len, in->len - len);
     return true;
@@ -54,7 +46,7 @@ bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out)
     struct bytes rest = *in;
     uint8_t head[3];
     uint32_t argc;
-    if (!take(&rest, head, sizeof head) || !take(&rest, &argc, sizeof argc) ||
+    if (!bytes_take_into(&rest, head, sizeof head) || !bytes_take_into(&rest, &argc, sizeof argc) ||
         argc > rest.len / sizeof argc)
         return false;
     struct bytes *argv = arena_alloc(arena, (argc + 1) * sizeof *argv);

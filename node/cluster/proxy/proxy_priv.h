@@ -291,10 +291,6 @@ static inline struct proxy_client *proxy__of(const struct conn *c)
 {
     return c->module[CONN_MODULE(proxy)];
 }
-static inline bool proxy__begins(struct bytes text, const char *start)
-{
-    return text.len >= strlen(start) && memcmp(text.data, start, strlen(start)) == 0;
-}
 
 #define SPLIT_TABLE_BYTES (SLOT_COUNT * sizeof(uint16_t))
 
