@@ -35,6 +35,7 @@ static _Thread_local struct line_entry { /* The keys of the worker's requests th
     uint64_t hash;
     struct line *line;
 } entries[1024];
+static _Thread_local uint32_t commit_ms;   /* What the last commit of a line took, up to a limit. */
 static _Thread_local struct line *running; /* The lines that have a connection. */
 
 /* All workers share these entries. They are only a hint, so one may displace another. */
@@ -82,6 +83,7 @@ static void note_commit(struct line *l, uint64_t now_ms)
     l->wait_ms =
         WAIT_MS_MAX + (now_ms - l->began_ms < HOT_MS ? (uint32_t)(now_ms - l->began_ms) : HOT_MS);
     l->began_ms = now_ms;
+    commit_ms = l->wait_ms < 3 * WAIT_MS_MAX ? l->wait_ms - WAIT_MS_MAX : 2 * WAIT_MS_MAX;
 }
 
 /* Sends the requests that wait away, and lets no others join. */
@@ -143,6 +145,14 @@ static struct attempt *take_batch(struct line *l)
     return batch;
 }
 
+static uint32_t count_of(const struct attempt *batch)
+{
+    uint32_t count = 0;
+    for (; batch != NULL; batch = batch->next_in_batch)
+        count++;
+    return count;
+}
+
 static void run_line(struct attempt *a)
 {
     struct line *l = a->line;
@@ -157,6 +167,7 @@ static void run_line(struct attempt *a)
         if (!is_committed && a->has_met_others && a->failure == FAILED_RETRY &&
             hot_slot(batch) == NO_SLOT)
             is_committed = request__try_batch(a, batch, true);
+        uint32_t members = count_of(batch);
         note_commit(l, attempt__now_ms(a));
         for (struct attempt *member = batch; member != NULL; member = member->next_in_batch) {
             member->batch = is_committed || a->is_unknown ? BATCH_DONE : BATCH_FAILED;
@@ -169,8 +180,9 @@ static void run_line(struct attempt *a)
             across_stats.batched += is_committed;
             attempt__wake(member);
         }
-        /* Jobs end in order, so an empty one outlasts the rest of the commit. */
-        if (a->conn != NULL && (l->first == NULL || hot_slot(l->first) != NO_SLOT))
+        /* Jobs end in order, so an empty one outlasts the rest of the commit. Meanwhile the members
+         * come back, who would miss a batch that the first of them began at once. */
+        if (a->conn != NULL && (2 * count_of(l->first) < members || hot_slot(l->first) != NO_SLOT))
             attempt__await(a, job__new(a->conn, 0, NULL));
     }
     close_line(l);
@@ -208,7 +220,7 @@ static struct line *find_line(const struct line *own)
 
 bool batch__join(struct attempt *a)
 {
-    struct line own = {.wait_ms = WAIT_MS_MAX}, *l;
+    struct line own = {.wait_ms = WAIT_MS_MAX + commit_ms}, *l;
     if (a->conn == NULL || !may_join(a)) return false;
     find_keys(a, &own);
     for (a->batch = BATCH_NONE;;) {
