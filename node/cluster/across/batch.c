@@ -251,6 +251,7 @@ void batch__hand_over(struct attempt *a)
         l->conn = mem_alloc(MEM_CONN, sizeof *l->conn);
         *l->conn =
             (struct conn){.worker = a->worker,
+                          .last_spec = serve__keyless,
                           .session = {.proto = 2, .user = ACL_NODE, .access = ACCESS_ONE_ADDRESS}};
         l->next_running = running;
         running = l;

@@ -568,10 +568,11 @@ static void run_whole(struct command *c)
     command__queue(a, c->rq, how, c->reply.out, c->at[0], c->rq->argv, c->rq->argc);
 }
 
-/* The indexes that go with a flush are dropped after the commit, and only for a flush by itself. */
+/* The indexes that go with a flush are dropped after the commit, and only for a flush by itself. A
+ * script in a batch is refused, and then runs alone. */
 static bool may_cover(const struct attempt *a, const struct request *rq)
 {
-    return a->conn != NULL && across_covers(a->conn, rq) &&
+    return a->has_socket && a->conn != NULL && across_covers(a->conn, rq) &&
            (a->conn->last_spec == rq->spec || !route__drops_indexes(BYTES_LIT(""), rq, rq->key.db));
 }
 

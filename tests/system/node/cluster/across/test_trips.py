@@ -103,10 +103,11 @@ def test_a_pop_tries_at_once_the_keys_that_the_last_one_needed(front):
     soon(lambda: trips() == 3)
 
 
-def test_scripts_on_one_key_commit_together_and_each_runs_once(cluster, front):
+@pytest.mark.parametrize("call, joins", [("'TIME'", True), ("'PUBLISH', 'news', 1", True), ("'INFO', 'server'", True), ("'KEYS', 'none'", False)])
+def test_scripts_on_one_key_commit_together_and_each_runs_once(cluster, front, call, joins):
     """The first waits for the lock, and the others join its line. Their reply looks like a refusal."""
     owner = cluster.primaries[0]
-    script = "redis.call('INCR', KEYS[2]) return redis.error_reply('TRYAGAIN ' .. redis.call('INCR', KEYS[1]))"
+    script = f"redis.call({call}) redis.call('INCR', KEYS[2]) return redis.error_reply('TRYAGAIN ' .. redis.call('INCR', KEYS[1]))"
 
     def batched():
         hot, keys, clients = new_keys()[0], [new_keys()[1] for _ in range(8)], [front.client() for _ in range(8)]
@@ -122,7 +123,7 @@ def test_scripts_on_one_key_commit_together_and_each_runs_once(cluster, front):
         assert front.call("MGET", hot, *keys) == [b"8"] + [b"1"] * 8
         return sum(counter(node, "batched") for node in cluster.nodes) > before
 
-    soon(batched)
+    soon(lambda: batched() == joins)
 
 
 def test_keys_that_a_script_finds_absent_cost_its_transaction_nothing(cluster, front):
