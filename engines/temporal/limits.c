@@ -9,6 +9,7 @@
 #include "shard/exec/images.h"
 #include "shard/exec/log_value.h"
 #include "shard/exec/long_names.h"
+#include "shard/types/cold.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
@@ -96,7 +97,9 @@ static bool copies_from_disk(const struct history *h, const struct request *rq)
 static void add_image(struct images *to, const struct record *value, bool is_deleted)
 {
     uint64_t own = value_bytes(value), bytes = own;
-    if (record_is_engine(value))
+    if (record_is_cold(value)) /* It takes at least that, and is measured afterwards. */
+        bytes += 2 * (uint64_t)cold_disk_bytes(value);
+    else if (record_is_engine(value))
         bytes = exec_value_log_bytes(value);
     else if (record_type(value) != VALUE_STRING && own < DENSE_ELEMENT_BYTES * value_len(value))
         bytes += ELEMENT_BYTES * value_len(value);
@@ -153,10 +156,8 @@ static const struct record *value_without_image(const struct history *h, const s
 {
     h = history_at(h, key->slot);
     const struct record *value = h != NULL ? db_peek(h->shard->ks, key) : NULL;
-    return value != NULL && !record_is_cold(value) && value_bytes(value) >= least_bytes &&
-                   history_lacks_image(h, key)
-               ? value
-               : NULL;
+    return value != NULL && value_bytes(value) >= least_bytes && history_lacks_image(h, key) ? value
+                                                                                             : NULL;
 }
 
 /* Judges the images of a command's keys together. If the keys have different roles, it takes the

@@ -11,6 +11,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
+#include "shard/exec/loads.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/types/hash.h"
@@ -32,6 +33,7 @@ struct sort {
     uint32_t store_arg;
     /* Set only while sort_look_ahead() collects the keys that SORT will read. */
     struct sort_ahead *ahead;
+    bool lacks_memory; /* A pattern has named an offloaded value that could not be loaded. */
 };
 
 #define LOOK_BYTES 256u
@@ -193,7 +195,7 @@ struct bytes sort_name_of(struct exec *x, struct bytes pattern, struct bytes ele
 
 /* Looks up the value that a pattern names, and returns false if there is none. The view points into
  * tmp, or lasts until something changes. */
-static bool value_of(const struct sort *s, struct bytes pattern, struct bytes element,
+static bool value_of(struct sort *s, struct bytes pattern, struct bytes element,
                      char tmp[NUM_I64_TEXT_MAX], struct bytes *out)
 {
     struct exec *x = s->x;
@@ -203,6 +205,11 @@ static bool value_of(const struct sort *s, struct bytes pattern, struct bytes el
     if (!sort_is_pattern(pattern)) return false;
     struct arena_mark mark = arena_mark(x->scratch);
     struct bytes name = sort_name_of(x, pattern, element, &field);
+    if (s->ahead == NULL && (s->lacks_memory || !exec_afford_load(x, name))) {
+        s->lacks_memory = true;
+        arena_rewind(x->scratch, mark);
+        return false;
+    }
     const void *last_event = x->events != NULL ? x->events_tail : NULL;
     const struct record *r = s->ahead != NULL ? s->ahead->peek(s->ahead, name) : exec_read(x, name);
     if (s->ahead == NULL && (x->events == NULL || x->events_tail == last_event))
@@ -412,7 +419,7 @@ static void put(struct sink *to, bool there, struct bytes v, const char *tmp)
         reply_null(to->x->reply);
 }
 
-static void put_item(const struct sort *s, struct sink *to, const struct item *item)
+static void put_item(struct sort *s, struct sink *to, const struct item *item)
 {
     if (s->gets == 0) {
         put(to, true, item->element, NULL);
@@ -452,7 +459,7 @@ static bool has_room_for(struct exec *x, const struct sink *kept)
     return false;
 }
 
-static void answer(const struct sort *s, const struct items *items)
+static void answer(struct sort *s, const struct items *items)
 {
     struct exec *x = s->x;
     struct sink to = {.x = x};
@@ -464,6 +471,11 @@ static void answer(const struct sort *s, const struct items *items)
         to.kept = arena_alloc(x->scratch, (count + 1) * sizeof *to.kept);
     for (uint64_t i = 0; i < items->count; i++)
         put_item(s, &to, &items->at[i]);
+    if (s->lacks_memory) {
+        if (!x->reply->muted) x->reply->out->len = x->reply->start;
+        reply_error(x->reply, ERR_BUDGET);
+        return;
+    }
     if (s->store_arg == 0 || (s->gets > 0 && !has_room_for(x, &to))) return;
     struct bytes key = x->argv[s->store_arg];
     /* This must come last, because reading other keys has switched to their shards. */

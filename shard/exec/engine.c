@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "shard/base/account.h"
+#include "shard/base/allowance.h"
 #include "shard/db/cold.h"
 #include "shard/exec/ask_hints.h"
 #include "shard/exec/engine_key.h"
@@ -345,7 +346,9 @@ uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
 
 bool engine_prefetch(const struct engine_host *h, const struct db_key *key)
 {
-    return h->shard->engines->is_held || db_prefetch_value(h->shard->ks, key);
+    if (!h->shard->engines->is_held) return db_prefetch_value(h->shard->ks, key);
+    /* A query on held shards loads values itself. It is cancelled once they take too much. */
+    return db_tier(h->shard->ks) == NULL || allowance_takes_effects(account_payer());
 }
 
 void engine_with_value(const struct engine_host *h, struct record *r,

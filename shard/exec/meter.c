@@ -10,6 +10,10 @@
 #include "shard/base/glob.h"
 #include "shard/base/planted.h"
 #include "shard/base/veto.h"
+#include "shard/db/cold.h"
+#include "shard/exec/engines.h"
+#include "shard/exec/exec_priv.h"
+#include "shard/exec/loads.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/running.h"
 #include "shard/exec/shard.h"
@@ -202,7 +206,7 @@ static bool may_be_vetoed(const struct cmd_spec *spec)
            !((spec->acl & ACL_STRING) && (spec->flags & CMD_WRITE));
 }
 
-void exec_run_under_veto(struct exec *x, cmd_run *run)
+static void run_vetoed(struct exec *x, cmd_run *run)
 {
     const struct exec_meter *m = exec_meter(x);
     const struct cmd_spec *spec = x->spec;
@@ -221,6 +225,46 @@ void exec_run_under_veto(struct exec *x, cmd_run *run)
     veto_end();
     if (unlikely(x->reply->too_large) && !x->reply->may_refuse) reply_refuse_large(x->reply);
     budget_reply_of_write = outer;
+}
+
+/* ---- Values that a command loads from disk itself, as in a script that has written */
+
+bool exec_afford_load(struct exec *x, struct bytes name)
+{
+    if (likely(db_tier(x->ks) == NULL) || exec_meter(x)->is_unlimited) return true;
+    struct db_key key = exec_key(x, name);
+    if (x->cross == NULL && !exec_owns_slot(x, key.slot)) return true;
+    const struct shard *s = x->cross != NULL ? exec__core_of(x, key.slot) : x->shard;
+    const struct record *r = db_peek(s->ks, &key);
+    if (r == NULL || !record_is_cold(r) ||
+        !(spec_reads_values(x->spec, x->argv, x->argc) || engines_need_value(s, &key)))
+        return true;
+    if (!allowance_takes_effects(exec_meter(x)->memory.tenant)) return false;
+    (void)db_find(s->ks, &key);
+    return true;
+}
+
+static bool affords_loads(struct exec *x)
+{
+    uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
+    uint32_t count = spec_key_positions(x->spec, x->argv, x->argc, at);
+    for (uint32_t i = 0; count > 1 && i < count; i++)
+        if (!exec_afford_load(x, x->argv[at[i]])) return false;
+    return true;
+}
+
+void exec_run_under_veto(struct exec *x, cmd_run *run)
+{
+    if (likely(db_tier(x->ks) == NULL) || x->spec->spread == SPREAD_SCRIPT) {
+        run_vetoed(x, run);
+        return;
+    }
+    allowance_begin_effects();
+    if (affords_loads(x))
+        run_vetoed(x, run);
+    else
+        reply_error(x->reply, ERR_BUDGET);
+    allowance_end_effects();
 }
 
 void exec__meter_close(void)

@@ -7,7 +7,10 @@
 
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
+#include "shard/base/account.h"
+#include "shard/base/allowance.h"
 #include "shard/base/budget.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
 
@@ -56,6 +59,10 @@ static void check_limits(struct held *h)
         running_hold(&h->running, &h->worker->shard);
     else if (h->error == NULL && h->end_ns != 0 && clock_mono_ns(&clock_real) > h->end_ns)
         h->error = TOO_SLOW;
+    /* The values that it loads from disk stay in memory until the transaction ends. */
+    if (h->error == NULL && db_tier(h->worker->shard.ks) != NULL &&
+        !allowance_takes_effects(account_payer()))
+        h->error = "-" ERR_BUDGET;
     if (h->error != NULL) h->running.killed = true;
 }
 
@@ -131,8 +138,10 @@ static void run_rounds(struct held *h, struct call *c)
     running_begin(&h->running);
     EACH_SHARD (i, shards_all())
         buf_init(&h->out[i], MEM_REPLY);
+    allowance_begin_effects();
     while (h->next.engine != NULL)
         answer_and_join(h, c);
+    allowance_end_effects();
     EACH_SHARD (i, shards_all())
         buf_free(&h->out[i]);
     running_end(&h->running);
