@@ -270,10 +270,10 @@ static const char *run_across(struct script *s, const struct request *rq, struct
 static const char *confine(struct script *s, struct request *rq)
 {
     if (s->run->scope.len == 0) return NULL;
-    size_t bytes = 2 * (size_t)rq->wire_bytes;
-    if (unlikely(bytes >= WORK_STEP_BYTES) && (account_would_exhaust(s->memory.tenant, bytes) ||
-                                               !headroom_has(bytes + headroom_reserve() / 2)))
-        return ERR_BUDGET;
+    if (unlikely(rq->wire_bytes >= WORK_STEP_BYTES)) {
+        uint64_t bytes = rq->wire_bytes, most = 2 * account_limit(s->memory.tenant);
+        if ((most != 0 && bytes > most) || !headroom_has(2 * bytes)) return ERR_BUDGET;
+    }
     return script__host()->confine(s->shard, s->run->scope, rq);
 }
 
