@@ -3,6 +3,7 @@
  * earlier answer from another shard is outstanding. There is one send per connection and loop
  * iteration, for which the buffers are swapped rather than copied. */
 #include "node/core/conn.h"
+#include "node/core/conn_memory.h"
 
 #include <pthread.h>
 #include <stdio.h>
@@ -209,11 +210,13 @@ void conn__move(struct conn *c, struct worker *to)
         /* Reopening on the old worker cannot fail: the stream reuses the I/O slot that it has just
          * freed. */
         assert(rc == RC_OK);
+        conn_pace(c);
         return;
     }
     delist(c);
     c->worker = to;
     c->io = to->shard.io;
+    conn_pace(c);
     enlist(c);
     conn_review(c);
 }

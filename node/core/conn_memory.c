@@ -15,6 +15,7 @@
 #include "node/core/worker.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/rt/io_pace.h"
 
 #define CONNS_SHARE 4u
 #define LOOK_MS 1000
@@ -151,6 +152,11 @@ bool conn__memory_is_short(const struct conn *c)
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
     return c->is_over_budget ||
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
+}
+
+void conn_pace(struct conn *c)
+{
+    if (c->unread.tenant != 0 && c->stream.fd >= 0) io_stream_pace(c->io, &c->stream);
 }
 
 static bool has_just_read(const struct conn *c)

@@ -1,4 +1,5 @@
-/* node/core/conn_memory.h: how much memory the process may use. Any thread may call these functions. */
+/* node/core/conn_memory.h: how much memory the process may use. Any thread may call the functions
+ * that take no connection. */
 #ifndef MOON_NODE_CORE_CONN_MEMORY_H
 #define MOON_NODE_CORE_CONN_MEMORY_H
 
@@ -13,5 +14,10 @@ uint64_t process_memory_bytes(int64_t now_ms);
 uint32_t shards_for_memory(uint32_t cpus);
 /* Returns false, and logs why, if so many shards would leave the process too little to work with. */
 bool shards_fit_memory(uint32_t shards);
+
+struct conn;
+/* A workspace pays for its input, so its connections must not receive megabytes in one iteration. Call
+ * this when c enters one, and when its socket has moved to another worker. */
+void conn_pace(struct conn *c);
 
 #endif

@@ -88,12 +88,14 @@ static double free_bytes(void)
 
 /* A workspace finds the room smaller by the working memory of all others, so any number of them
  * leave half of it. That half is for modest needs. A workspace gets less of it the more the others
- * have, down to a fixed part of the process's memory. */
+ * have, down to a fixed part of the process's memory. The steps beyond exhaustion stay apart, so
+ * that requests wait before those under way are refused. */
 static bool fits_room(const struct account *a, double wanted, double limits)
 {
     double room = (double)a->room, others = (double)a->others;
     double part = ((limits < 1 ? limits : 1) + 4) / 24;
     if (wanted <= (limits + 4) / 24 * (room - others)) return true;
+    if (limits > EXHAUSTED_LIMITS) wanted *= EXHAUSTED_LIMITS / limits;
     return wanted <= part * room && (wanted <= (double)memory_budget.process_bytes / MODEST_PARTS ||
                                      wanted * (room + others) <= part * room * room);
 }

@@ -29,6 +29,7 @@
 #include "shard/base/clock.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
+#include "shard/rt/io_pace.h"
 #include "shard/rt/io_uring_compat.h"
 #include "shard/rt/sock.h"
 
@@ -43,7 +44,7 @@ enum tag { TAG_RECV, TAG_SEND, TAG_ACCEPT, TAG_OP, TAG_WAKE, TAG_IGNORE };
 #define TAG_MASK 7ull
 
 enum stream_state {
-    RECEIVING = 1 << 0,   /* A multishot receive is in the kernel. */
+    RECEIVING = 1 << 0,   /* A receive is in the kernel. */
     SENDING = 1 << 1,     /* on_sent has not been called yet. */
     SEND_FLYING = 1 << 2, /* A send is in the kernel. */
     PAUSED = 1 << 3,
@@ -52,7 +53,9 @@ enum stream_state {
     QUEUED = 1 << 6, /* The stream is on the todo list. */
     RECV_CANCELLED = 1 << 7,
     SEND_CANCELLED = 1 << 8,
-    NEW = 1 << 9, /* The stream has no entry in the fixed-file table yet. */
+    NEW = 1 << 9,       /* The stream has no entry in the fixed-file table yet. */
+    PACED = 1 << 10,    /* Each receive takes one buffer. Otherwise it is multishot. */
+    OUTDATED = 1 << 11, /* The receive in the kernel began before that, and must be cancelled. */
 };
 
 struct uring {
@@ -122,11 +125,14 @@ static bool start_recv(struct uring *u, struct io_stream *s)
 {
     struct io_uring_sqe *sqe = take_sqe(u, tagged(s, TAG_RECV));
     if (sqe == NULL) return false;
-    io_uring_prep_recv_multishot(sqe, s->fd, NULL, 0, 0);
+    if (unlikely(s->state & PACED))
+        io_uring_prep_recv(sqe, s->fd, NULL, 0, 0);
+    else
+        io_uring_prep_recv_multishot(sqe, s->fd, NULL, 0, 0);
     sqe_target(sqe, s);
     sqe->flags |= IOSQE_BUFFER_SELECT;
     sqe->buf_group = URING_GROUP;
-    s->state = (s->state | RECEIVING) & ~(uint32_t)RECV_CANCELLED;
+    s->state = (s->state | RECEIVING) & ~(uint32_t)(RECV_CANCELLED | OUTDATED);
     return true;
 }
 
@@ -188,7 +194,7 @@ static bool stream_start(struct uring *u, struct io_stream *s)
 {
     if (unlikely(s->state & NEW)) slot_take(u, s);
     uint32_t state = s->state;
-    bool unwanted = (state & (CLOSING | PAUSED)) != 0;
+    bool unwanted = (state & (CLOSING | PAUSED | OUTDATED)) != 0;
     if ((state & RECEIVING) && unwanted && !(state & RECV_CANCELLED)) {
         if (!start_cancel(u, s, TAG_RECV, RECV_CANCELLED)) return false;
     }
@@ -307,6 +313,13 @@ static void uring_stream_pause(struct io *io, struct io_stream *s)
     stream_queue(uring_of(io), s);
 }
 
+void io_stream_pace(struct io *io, struct io_stream *s)
+{
+    if (io->ops->kind != IO_URING || (s->state & (PACED | CLOSING))) return;
+    s->state |= PACED | OUTDATED;
+    stream_queue(uring_of(io), s);
+}
+
 static void uring_stream_resume(struct io *io, struct io_stream *s)
 {
     s->state &= ~(uint32_t)PAUSED;
@@ -323,7 +336,7 @@ static void uring_stream_close(struct io *io, struct io_stream *s)
 static bool uring_stream_is_still(struct io *io, const struct io_stream *s)
 {
     (void)io;
-    return (s->state & ~(uint32_t)(RECV_CANCELLED | SEND_CANCELLED)) == PAUSED;
+    return (s->state & ~(uint32_t)(RECV_CANCELLED | SEND_CANCELLED | PACED | OUTDATED)) == PAUSED;
 }
 
 static void uring_stream_detach(struct io *io, struct io_stream *s)

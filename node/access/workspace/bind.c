@@ -6,6 +6,7 @@
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
+#include "node/core/conn_memory.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -54,6 +55,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     b->scope = scope_copy(scope);
     b->traffic = workspace__traffic(c);
     c->unread = work_memory_for(scope);
+    conn_pace(c);
     c->session.access |= ACCESS_SCOPED;
     static pthread_once_t once = PTHREAD_ONCE_INIT;
     (void)pthread_once(&once, workspace__begin_charging);

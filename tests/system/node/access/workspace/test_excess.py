@@ -12,7 +12,7 @@ from moonlib.cluster import start_cluster
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.together import until
+from moonlib.together import together, until
 from moonlib.workspaces import MODES, Workspace, refusal
 
 CAPPED = ["prlimit", f"--as={500 << 20}", "--core=0"]
@@ -209,6 +209,18 @@ def test_the_pipeline_behind_a_blocked_client_is_not_read_beyond_the_limit():
 
 
 @pytest.mark.heavy
+def test_many_clients_load_data_at_once_with_long_pipelines():
+    with start_moon(shards=1) as node:
+        tenant, count = Workspace(node, "BYTES", "1mb"), 800
+        pipeline = encode(["SET", "k", bytes(10_000)]) * count
+
+        def load(c):
+            c.send(pipeline)
+            assert c.read_bytes(5 * count) == b"+OK\r\n" * count
+
+        together(*[lambda c=tenant.client(): load(c) for _ in range(24)])
+
+
 def test_clients_that_do_not_read_stop_their_own_workspace():
     with start_moon(prefix=CAPPED, args=["--client-write-timeout-ms", 0]) as node:
         tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)

@@ -109,6 +109,7 @@ def test_the_excess_of_many_workspaces_refuses_no_neighbour():
             assert neighbour.call("SET", "k", "x" * 100_000) == b"OK"
         assert all(client.socket.recv(1) for clients in deaf for client in clients)
         assert neighbour.call("SET", "k", "x" * 3_000_000) == b"OK"  # That is less than a sixty-fourth of the process's memory.
+        assert neighbour.pipeline([("SET", "k", "x" * 100_000)] * 100) == [b"OK"] * 100
 
 
 def test_an_operator_loads_no_more_offloaded_values_than_fit():
