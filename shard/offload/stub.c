@@ -70,7 +70,8 @@ struct record *stub_new(const struct record *like, const struct extent *chunks, 
     if (count == 1 && stand_in == NULL) return stub_at(like, place_of(chunks[0], digest));
     struct chunk_list *list = mem_alloc(MEM_EXEC, list_bytes(count));
     uint64_t bytes = 0;
-    *list = (struct chunk_list){.owner = {release_list, stand_in}, .stubs = 1, .count = count};
+    *list = (struct chunk_list){
+        .owner = {.release = release_list, .stand_in = stand_in}, .stubs = 1, .count = count};
     for (uint32_t i = 0; i < count; i++) {
         list->chunk[i] = chunks[i];
         bytes += chunks[i].bytes;

@@ -81,13 +81,14 @@ def test_differences_are_named_and_repaired(shards, replica_shards):
         assert "last compared" in said and f"differed from its primary in {len(PLANTED)} slots" in said
 
 
-@pytest.mark.parametrize("cold", ["both", *(pytest.param(side, marks=pytest.mark.full) for side in ("primary", "replica"))])
-def test_wrong_values_are_found_on_disk(cold):
+@pytest.mark.parametrize("cold, all_types", [("both", False), *(pytest.param(side, True, marks=pytest.mark.full) for side in ("both", "primary", "replica"))])
+def test_wrong_values_are_found_on_disk(cold, all_types):
     """Neither side loads a value into its keyspace for that, or waits for its disk."""
-    planted = [*PLANTED[:7], PLANTED[11], *large_changes("right")[:7], *large_changes("right")[-3:]]
+    large = large_changes("right")
+    planted = [*PLANTED[:7], PLANTED[11], *(large[:7] + large[-3:] if all_types else large[:1])]
     keys = [words[2] if words[0] == "XGROUP" else words[1] for words in planted]
     with pair(2, 3, *ON, "--disk-offload-min-value-size", "0") as (primary, replica, proxy):
-        write(primary, [*large_values(), ("SET", "same", "x" * 1000000), ("SET", "{string}same", "x")])
+        write(primary, [*large_values()[:None if all_types else 1], ("SET", "same", "x" * 200000), ("SET", "{string}same", "x")])
         caught_up(primary, replica)
         proxy.to_replica = falsify
         for command in planted:
