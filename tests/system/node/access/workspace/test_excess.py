@@ -214,11 +214,12 @@ def test_many_clients_load_data_at_once_with_long_pipelines():
         tenant, count = Workspace(node, "BYTES", "1mb"), 800
         pipeline = encode(["SET", "k", bytes(10_000)]) * count
 
-        def load(c):
+        def load():
+            c = tenant.client()
             c.send(pipeline)
             assert c.read_bytes(5 * count) == b"+OK\r\n" * count
 
-        together(*[lambda c=tenant.client(): load(c) for _ in range(24)])
+        together(*[load] * 24)
 
 
 def test_clients_that_do_not_read_stop_their_own_workspace():
