@@ -161,6 +161,22 @@ def test_the_package_is_installed_and_upgraded(machine):
     m.sh("systemctl reload moon; systemctl disable --now moon")
 
 
+def test_a_scaled_week_under_the_shipped_backup_unit(m):
+    """Each day has a backup, a trial restore and a prune."""
+    start(m, {7300: "shards 1", 7301: "shards 1"})
+    fill(m, "redis-cli -p 7300")
+    said = "journalctl -u moon-backup -o cat --no-pager"
+    m.sh("""echo 'BACKUP_OPTIONS=--every 4s --prove-every 1s --interval 200ms --keep-last 3 -p 7300' >/etc/moon/backup.env
+            systemctl start moon-backup; rm /etc/moon/backup.env""")
+    for day in range(1, 8):
+        m.sh("redis-cli -p 7300 INCR day")
+        m.until(f"test $({said} | grep '^proven' | sort -u | wc -l) -ge {day}")
+    m.sh("systemctl stop moon-backup; moonctl restore /var/lib/moon-backup -p 7301 --yes --timeout 2m")
+    assert "removed" in m.sh(said) and not any(word in m.sh(said) for word in ("GAP", "FAILED", "UNPROVEN"))
+    assert m.sh("redis-cli -p 7301 GET day") == "7"
+    assert_filled(m, "redis-cli -p 7301")
+
+
 def test_a_node_does_all_its_work_under_the_shipped_unit(m):
     m.sh("groupadd -f clients; usermod -aG clients moon")
     start(m, {7100: "shards 2\nshard-threads all\nunixsocket /run/moon-7100/socket\nunixsocketgroup clients"})
