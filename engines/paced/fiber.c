@@ -72,6 +72,11 @@ struct fiber *fiber_new(void (*main)(void *arg), void *arg)
     return f;
 }
 
+bool fiber_has_spare(void)
+{
+    return headroom_may_map((4 + stacks) * STACK_BYTES);
+}
+
 bool fiber_may_idle(void)
 {
     return headroom_may_map(IDLE_HEADROOM_STACKS * stacks * STACK_BYTES);

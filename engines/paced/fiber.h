@@ -9,6 +9,8 @@ struct fiber;
 
 /* `main` starts at the first resume and never returns. Returns NULL if memory runs out. */
 struct fiber *fiber_new(void (*main)(void *arg), void *arg);
+/* False if a limit on address space has so little room that one more fiber might be the last. */
+bool fiber_has_spare(void);
 /* False if an idle fiber should be freed, because a limit on address space leaves little room. */
 bool fiber_may_idle(void);
 /* Frees the fiber without unwinding its stack. */

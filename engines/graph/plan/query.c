@@ -12,6 +12,7 @@
 
 #define WORK_BETWEEN_CLOCKS 512
 #define IDLE_QUERIES_MAX 16
+#define TENANTS 1024u
 #define TEXT_BYTES_MAX ((size_t)1 << 30) /* Offsets in the text have 32 bits. */
 /* After a plan with more operators, the stack's memory is returned to the system. */
 #define SHALLOW_OPERATORS_MAX 500
@@ -166,12 +167,23 @@ static void fiber_main(void *arg)
     }
 }
 
+/* The queries that each workspace has under way, by its hash. */
+static _Atomic uint32_t queries_of[TENANTS];
+
+/* A workspace that runs a query already leaves the last stack to its neighbours. */
+static struct fiber *fiber_for(struct gquery *q, uint64_t tenant)
+{
+    bool has_another = tenant != 0 && queries_of[tenant % TENANTS]++ > 0;
+    if (q->fiber != NULL) return q->fiber;
+    return has_another && !fiber_has_spare() ? NULL : fiber_new(fiber_main, q);
+}
+
 struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
                           const struct gquery_options *options)
 {
     struct gquery *q =
         cache->idle_count > 0 ? cache->idle[--cache->idle_count] : mem_zalloc(MEM_EXEC, sizeof *q);
-    struct fiber *fiber = q->fiber != NULL ? q->fiber : fiber_new(fiber_main, q);
+    struct fiber *fiber = fiber_for(q, options->memory.tenant);
     struct gpool_block *spare = q->c.spare;
     *q = (struct gquery){
         .c = {.spare = spare,
@@ -223,6 +235,7 @@ void gquery_free(struct gquery *q)
         gctx_fail(&q->c, "The query was cancelled");
         gquery_step(q, 0);
     }
+    if (q->options.memory.tenant != 0) queries_of[q->options.memory.tenant % TENANTS]--;
     bool deep = q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX;
     gpool_free(&q->c, &q->c.scratch);
     work_memory_release(&q->c.memory);

@@ -157,29 +157,6 @@ def test_a_request_loads_no_more_offloaded_values_than_fit():
                 c.call("DEL", key)
 
 
-def test_a_command_itself_loads_no_more_offloaded_values_than_fit():
-    offload = ["--maxmemory", "64mb", "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
-    with start_moon(shards=1, args=offload, prefix=CAPPED) as node:
-        tenant, keys = Workspace(node, "BYTES", "8mb"), range(30)
-        c = tenant.client()
-
-        def all_leave_memory():
-            until(lambda: all(c.call("OBJECT", "TIER", key) == b"disk" for key in keys))
-
-        c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
-        for key in keys:
-            c.call("HSET", key, "t", "a", "zeros", bytes(3 << 20))
-            until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
-        for requests in (
-            [("EVAL", "redis.call('SET', 'written', 1) return redis.call('MGET', unpack(ARGV))", 0, *keys)],
-            [("MULTI",), ("RPUSH", "names", *keys), ("SORT", "names", "BY", "*->t", "ALPHA", "STORE", "sorted"), ("EXEC",)],
-            [("MULTI",), ("DBSIZE",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 100, "RETURN", 1, "t"), ("EXEC",)],
-        ):
-            all_leave_memory()
-            assert "OOM the request needs more working memory" in str(c.pipeline(requests)[-1])
-        assert c.call("EXISTS", "sorted") == 0
-
-
 def test_replies_over_http_stay_within_the_memory_of_the_process():
     with start_with_admin(shards=1, prefix=CAPPED) as node:
         node.client().call("SETRANGE", "zeros", 900_000, "x")  # Six times as large in JSON.

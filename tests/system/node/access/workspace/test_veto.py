@@ -1,5 +1,6 @@
 """The allocator refuses what a command cannot afford before it has changed anything, and a node that is short of memory keeps room for neighbours."""
 import re
+import select
 import subprocess
 from pathlib import Path
 
@@ -112,6 +113,18 @@ def test_the_excess_of_many_workspaces_refuses_no_neighbour():
         assert neighbour.pipeline([("SET", "k", "x" * 100_000)] * 100) == [b"OK"] * 100
 
 
+def test_the_graph_queries_of_a_workspace_leave_a_stack_to_a_neighbour():
+    with start_process(prefix=capped(450)) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "4mb").client()
+        tenant.client().call("GRAPH.QUERY", "g", "UNWIND range(1, 5000) AS i CREATE ()")
+        clients = [tenant.client() for _ in range(15)]  # Their stacks would take more than the limit.
+        for client in clients:
+            client.send(encode(["GRAPH.RO_QUERY", "g", "MATCH (a), (b), (c) WHERE id(a) + id(b) + id(c) < 0 RETURN count(*)"]))
+        refused = until(lambda: select.select([client.socket for client in clients], [], [], 0)[0])
+        assert b"no memory for another query" in refused[0].recv(100)
+        assert neighbour.call("GRAPH.QUERY", "g", "CREATE () RETURN 1")[1] == [[1]]
+
+
 def test_an_operator_loads_no_more_offloaded_values_than_fit():
     offload = ["--maxmemory", "64mb", "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
     with start_process(shards=1, args=offload, prefix=capped(300)) as node, node.client() as c:
@@ -122,6 +135,28 @@ def test_an_operator_loads_no_more_offloaded_values_than_fit():
         with pytest.raises(ReplyError, match=NO_MEMORY):
             c.call("MGET", *keys)
         assert c.pipeline([("GETRANGE", key, -1, -1) for key in keys]) == [b"x"] * len(keys)
+
+
+def test_a_command_itself_loads_no_more_offloaded_values_than_fit():
+    offload = ["--maxmemory", "64mb", "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
+    with start_process(shards=1, args=offload, prefix=capped(600)) as node:
+        c, keys = Workspace(node, "BYTES", "8mb").client(), range(30)
+
+        def all_leave_memory():
+            until(lambda: all(c.call("OBJECT", "TIER", key) == b"disk" for key in keys))
+
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+        for key in keys:
+            c.call("HSET", key, "t", "a", "zeros", bytes(3 << 20))
+            until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
+        for requests in (
+            [("EVAL", "redis.call('SET', 'written', 1) return redis.call('MGET', unpack(ARGV))", 0, *keys)],
+            [("MULTI",), ("RPUSH", "names", *keys), ("SORT", "names", "BY", "*->t", "ALPHA", "STORE", "sorted"), ("EXEC",)],
+            [("MULTI",), ("DBSIZE",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 100, "RETURN", 1, "t"), ("EXEC",)],
+        ):
+            all_leave_memory()
+            assert NO_MEMORY in str(c.pipeline(requests)[-1])
+        assert c.call("EXISTS", "sorted") == 0
 
 
 def test_too_many_shards_for_the_limit_on_memory_do_not_start(tmp_path):
