@@ -35,7 +35,8 @@ CYPHER = ("MATCH (a), (b), (c), (d) RETURN count(*)", "MATCH (a), (b), (c) RETUR
 LUA = ("return string.rep('a', 2^30)", "local a = 'a' while true do a = a .. a end", "local t = {} for i = 1, 2^30 do t[i] = {} end", "while true do end",
        "local t = {1} for i = 1, 40 do t = {t, t} end return t", "local t = {1} for i = 1, 40 do t = {t, t} end return cjson.encode(t)",
        "local t = {1} for i = 1, 15 do t = {t, t, t, t} end return cmsgpack.pack(t)", "return string.find(string.rep('a', 5000), '.-.-.-.-b')",
-       "local a, t = string.rep('a', 2^20), {} for i = 1, 5000 do t[i] = a end return t", "local a, t = string.rep('a', 2^20), {} for i = 1, 5000 do t[i] = a end redis.call('rpush', 'l', unpack(t))")
+       "local a, t = string.rep('a', 2^20), {} for i = 1, 5000 do t[i] = a end return t", "local a, t = string.rep('a', 2^20), {} for i = 1, 5000 do t[i] = a end redis.call('rpush', 'l', unpack(t))",
+       "local a, t = string.rep('a', 2^20), {} for i = 1, 1000 do t[i] = a end redis.call('exists', unpack(t))")
 STEPS = (["APPLY", "format('%s%s', @text, @text)", "AS", "text"] * 40, ["APPLY", "split(@text, ' ')", "AS", "a"] * 2000, ["SORTBY", 1, "@number", "MAX", 10 ** 6] * 1000,
          ["APPLY", "split(@text, ' ')", "AS", "a", "APPLY", "@a", "AS", "b", "APPLY", "@a", "AS", "c", "GROUPBY", 3, "@a", "@b", "@c"],
          ["GROUPBY", 1, "@number", *["REDUCE", "TOLIST", 1, "@text"] * 1000], ["GROUPBY", 1, "@number", *["REDUCE", "COUNT_DISTINCTISH", 1, "@text"] * 1000])
@@ -118,6 +119,7 @@ STATES = {
     "subscriptions": lambda rng: long_names([rng.choice(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))]),
     "watched names": lambda rng: long_names(["WATCH"]),
     "tracked names": lambda rng: [("CLIENT", "TRACKING", "ON"), *long_names(["GET"])],
+    "short elements": lambda rng: [("RPUSH", "l", *[-4000] * 30_000), *[("COPY", "l", i) for i in range(30)], ("TEMPORAL.RETAIN", "", 10 ** 9)],
     "long keys": lambda rng: [*[("SET", i, 1) for i in range(80)], *[("RENAME", i, f"{i}" + "n" * 500_000) for i in range(80)]],
 }
 # Small requests that such a state multiplies.
@@ -128,6 +130,7 @@ SPARKS = (
                  *[("FT.SEARCH", name, "*", "NOCONTENT") for name in ("i2", "n15", "late1", "named")], ("TXN", "ABORT")],
     lambda rng: [("XREADGROUP", "GROUP", i, "worker", "STREAMS", "s", ">") for i in range(150)],
     lambda rng: [("MULTI",), *[("HGETALL", "moved")] * 1500, ("EXEC",)],
+    lambda rng: [("MULTI",), *[("PUBSUB", rng.choice(("CHANNELS", "SHARDCHANNELS")))] * 300, ("DEL", *range(30)), ("EXEC",)],
     lambda rng: [("FT.SEARCH", name, "*", "NOCONTENT") for name in ("i1", "i50", "j1", "j50", "n15", "late0", "late11")],
 )
 
