@@ -100,8 +100,8 @@ static struct bytes take_word(struct bytes *line, uint8_t text[WORD_BYTES_MAX])
 static uint32_t keys_of(struct bytes name)
 {
     static const char *const lists[] = {
-        "lpush rpush lpop rpop lrem ltrim sadd srem spop zadd zrem zpopmin zremrangebyscore "
-        "zremrangebyrank hset hmset hsetnx hdel hincrby xadd xack xdel",
+        ("lpush rpush lpop rpop lrem ltrim sadd srem spop zadd zrem zpopmin zremrangebyscore "
+         "zremrangebyrank hset hmset hsetnx hdel hincrby xadd xack xdel"),
         "lmove blmove rpoplpush brpoplpush smove", "blpop brpop bzpopmin bzpopmax"};
     for (uint32_t i = 0; i < COUNT_OF(lists); i++)
         for (struct bytes rest = bytes_of(lists[i]); rest.len > 0;)

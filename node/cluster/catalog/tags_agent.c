@@ -127,7 +127,7 @@ void tags__run_agent(const struct tags *s)
         window_end_ms = now_ms + window_ms;
     }
     uint32_t count = families_list(all);
-    if (count > 0 && !is_stepped) catalog__wake_in((uint32_t)(window_end_ms - now_ms));
+    if (count > 0) catalog__wake_in(is_stepped ? window_ms : (uint32_t)(window_end_ms - now_ms));
     if (is_ordering || node.stopping || s->change.phase != PLACEMENT_IDLE || agent_is_paused ||
         !is_on(catalog__wanted))
         return;

@@ -7,18 +7,23 @@
 #include "shard/base/crc.h"
 
 #define WINDOW_REQUESTS_MIN 15u
+/* Distance makes requests few, so fewer suffice if they have taken this long together. */
+#define SLOW_REQUESTS_MIN 3u
+#define SLOW_US_MIN 1000000u
+#define POP_WEIGHT 8u
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct family families[FAMILIES_MAX];
 
-static bool takes_element(const struct cmd_spec *spec)
+/* A pop is a surer sign of a queue than a removal, which an index needs too. */
+static uint8_t weigh_taking(const struct cmd_spec *spec)
 {
-    static const char *const verbs[] = {"pop", "move", "rem", "xack", "xdel"};
     if (!(spec->flags & CMD_WRITE) || !(spec->acl & (ACL_LIST | ACL_SORTEDSET | ACL_STREAM)))
-        return false;
-    for (size_t i = 0; i < COUNT_OF(verbs); i++)
-        if (strcasestr(spec->name, verbs[i]) != NULL) return true;
-    return false;
+        return 0;
+    if (strcasestr(spec->name, "pop") != NULL || strcasestr(spec->name, "move") != NULL ||
+        strcasestr(spec->name, "xack") != NULL)
+        return POP_WEIGHT;
+    return strcasestr(spec->name, "rem") != NULL;
 }
 
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
@@ -28,7 +33,7 @@ void families_add_command(struct family_use *use, const struct request *rq, cons
     if (keys > 0 && rq->spec->spread != SPREAD_SCRIPT) {
         use->writes |= (rq->spec->flags & CMD_WRITE) != 0;
         use->has_structure |= !(rq->spec->acl & (ACL_STRING | ACL_KEYSPACE));
-        use->takes = use->takes || takes_element(rq->spec);
+        use->takes |= weigh_taking(rq->spec);
     }
     for (uint32_t i = 0; i < keys && (use->kinship.keys == 0 || use->kinship.len > 0); i++) {
         struct bytes key = rq->argv[key_at[i]];
@@ -85,13 +90,14 @@ void families_note(const struct family_use *use, uint64_t spent_us)
     struct family *f = find_or_add(&name);
     f->requests++;
     f->spent_us += spent_us;
+    f->now.spent_us += spent_us;
     f->now.requests++;
     if (use->has_structure) {
         uint32_t known = count_recent(f, use->hashes, count);
         f->has_structure = true;
         f->now.structures++;
         f->now.writes += use->writes;
-        f->now.takes += use->takes;
+        f->takes += use->takes;
         f->now.repeats += known > 0;
         f->now.whole_repeats += known == count;
     }
@@ -119,13 +125,14 @@ void families_note_refused(struct conn *c, const struct request *rq)
 const char *family_lacks(const struct family *f)
 {
     const struct family_window *w = &f->last;
-    if (w->requests < WINDOW_REQUESTS_MIN) return "it has few such requests now";
+    if (w->requests < (w->spent_us < SLOW_US_MIN ? WINDOW_REQUESTS_MIN : SLOW_REQUESTS_MIN))
+        return "it has few such requests now";
     if (w->structures < w->requests / 2)
         return "most of these requests use only strings, like a cache";
     if (w->writes < w->requests / 4) return "most of these requests write nothing";
     /* A queue has keys that most requests use. If it also has one for each job, somebody takes jobs. */
     bool is_fixed = w->whole_repeats >= w->requests - w->requests / 5;
-    bool is_queue = w->repeats >= w->requests / 2 && w->takes > w->requests / 20;
+    bool is_queue = w->repeats >= w->requests / 2 && f->takes > f->requests / 20;
     return is_fixed || is_queue ? NULL : "it has ever new keys, like a data set that grows";
 }
 

@@ -17,7 +17,7 @@ struct family_use { /* The keys of one request. A zeroed struct has none. */
     uint16_t group;
     bool is_apart, writes;
     bool has_structure; /* Some command is not one that a cache of strings would send. */
-    bool takes;         /* Some command takes an element as the consumer of a queue does. */
+    uint8_t takes; /* How surely some command takes an element as the consumer of a queue does. */
 };
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,
                           uint32_t keys);
@@ -27,10 +27,11 @@ void families_note_refused(struct conn *c, const struct request *rq);
 
 struct family {
     struct rule_text name;
-    uint64_t requests, spent_us;
+    uint64_t requests, spent_us, takes;
     bool has_structure;
     struct family_window {
-        uint32_t requests, structures, writes, takes;
+        uint64_t spent_us;
+        uint32_t requests, structures, writes;
         /* The requests of which some key, or every key, is a recent one. */
         uint32_t repeats, whole_repeats;
     } now, last;
