@@ -6,6 +6,7 @@
 #include "engines/timeseries/rules.h"
 
 #define SUFFIX_BYTES_MAX 64u
+#define SOURCE_KEY_BYTES_MAX (64u << 10) /* The name of each destination repeats the key. */
 /* WAL space for the three operations that create one rule, not counting keys and labels. */
 #define RULE_LOG_BYTES 1024u
 
@@ -58,7 +59,8 @@ static uint32_t name_destinations(const struct cmd_spec *spec, struct bytes key,
     /* Only the commands that add one sample create destinations. Among commands with linked keys,
      * they alone have both flags. Comparing spec->run would not work, because a workspace with a
      * quota replaces it. */
-    if (!(spec->flags & CMD_FAST) || !(spec->flags & CMD_DENYOOM)) return 0;
+    if (!(spec->flags & CMD_FAST) || !(spec->flags & CMD_DENYOOM) || key.len > SOURCE_KEY_BYTES_MAX)
+        return 0;
     *names_out = arena_alloc(arena, policy.count * sizeof **names_out);
     for (uint32_t i = 0; i < policy.count; i++)
         (*names_out)[i] = destination_of(&policy.rules[i], key, arena);
@@ -125,6 +127,8 @@ const char *defaults_refusal(struct exec *x, struct bytes key, struct bytes labe
     const char *error = NULL;
     if (policy.count > 0 && labels_count(labels) + 2 > SERIES_LABELS_MAX)
         return ERR_TSDB "with ts-compaction-policy a new series may have 498 labels";
+    if (policy.count > 0 && key.len > SOURCE_KEY_BYTES_MAX)
+        return ERR_TSDB "with ts-compaction-policy the key of a new series may have 64 KiB";
     for (uint32_t i = 0; error == NULL && i < policy.count; i++) {
         struct bytes other = destination_of(&policy.rules[i], key, x->scratch);
         error =

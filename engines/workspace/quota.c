@@ -52,7 +52,21 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
            workspace_admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
 }
 
-bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes)
+static int64_t unused_quotas(const struct shard *s)
+{
+    int64_t sum = 0;
+    const struct workspace *ws;
+    for (uint32_t i = 0; (ws = workspace_at(s, i)) != NULL; i++) {
+        int64_t unused = ws->def.quota[QUOTA_BYTES] - ws->totals->bytes;
+        if (ws->state != WORKSPACE_DROPPED && unused > 0 &&
+            __builtin_add_overflow(sum, unused, &sum))
+            return INT64_MAX;
+    }
+    return sum;
+}
+
+static bool has_room_above(const struct shard *s, struct bytes scope, int64_t bytes,
+                           bool is_lasting)
 {
     const struct workspace *ws = scope.len > 0 ? workspace_find(s, scope) : NULL;
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
@@ -61,5 +75,16 @@ bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t
     if (over <= quota / 4) return true;
     /* An eighth of maxmemory stays free for the neighbours' writes. */
     return over - quota / 4 <= INDEX_ALLOWANCE_BYTES &&
-           (max == 0 || (int64_t)budget_use().lasting + bytes <= max - max / 8);
+           (max == 0 || (is_lasting ? unused_quotas(s) : 0) <=
+                            max - max / 8 - (int64_t)budget_use().lasting - bytes);
+}
+
+bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes)
+{
+    return has_room_above(s, scope, bytes, false);
+}
+
+bool workspace_has_history_room(const struct shard *s, struct bytes scope, int64_t bytes)
+{
+    return has_room_above(s, scope, bytes, true);
 }

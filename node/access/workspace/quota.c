@@ -187,6 +187,7 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     if (ws == NULL) return true;
     int64_t companions = companions_of(x);
     growth.keys += companions;
+    growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
     /* Most writes fit even if all their keys are new. */
     if (workspace_exceeded(ws, growth) == QUOTAS) return true;
     look_at_keys(x, at, &growth);

@@ -149,10 +149,12 @@ static bool may_grow(const struct cmd_spec *spec)
 }
 
 /* True for the writes that maxmemory never refuses, although they can store pending entries,
- * consumers or a longer name. */
+ * consumers, the expiry times of fields or a longer name. */
 static bool may_grow_aside(const struct cmd_spec *spec)
 {
-    static const char *const names[] = {"XREADGROUP", "XCLAIM", "XAUTOCLAIM", "RENAME", "RENAMENX"};
+    static const char *const names[] = {"XREADGROUP", "XCLAIM",     "XAUTOCLAIM", "XNACK",
+                                        "RENAME",     "RENAMENX",   "HEXPIRE",    "HEXPIREAT",
+                                        "HPEXPIRE",   "HPEXPIREAT", "HGETEX"};
     for (size_t i = 0; i < COUNT_OF(names); i++)
         if (spec == commands_find(bytes_of(names[i]))) return true;
     return false;

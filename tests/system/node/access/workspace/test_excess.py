@@ -222,6 +222,7 @@ def test_many_clients_load_data_at_once_with_long_pipelines():
         together(*[load] * 24)
 
 
+@pytest.mark.heavy
 def test_clients_that_do_not_read_stop_their_own_workspace():
     with start_moon(prefix=CAPPED, args=["--client-write-timeout-ms", 0]) as node:
         tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
@@ -347,6 +348,23 @@ def test_pending_entries_and_longer_names_stop_soon_after_the_quota():
         assert "quota" in refusal(c, "XCLAIM", "s", 0, "other", 0, "1-0") and "quota" in refusal(c, "RENAME", "k", LONG)
         c.pipeline([("XACK", "s", group, *[f"{i + 1}-0" for i in range(2000)]) for group in range(3)])
         assert c.call("XREADGROUP", "GROUP", 59, "worker", "COUNT", 1, "STREAMS", "s", ">")
+
+
+def test_the_expiry_times_of_fields_stop_soon_after_the_quota():
+    with start_moon() as node:
+        tenant, keys = Workspace(node, "BYTES", "1mb"), range(1000)
+        c = tenant.client()
+        assert c.pipeline([("HSET", key, *(i // 2 for i in range(200))) for key in keys]) == [100] * len(keys)
+        assert "quota" in str(c.pipeline([("HEXPIRE", key, 1000, "FIELDS", 100, *range(100)) for key in keys])[-1])
+        assert tenant.info()["bytes"] < 1.3 * (1 << 20)
+
+
+def test_the_series_of_a_compaction_policy_repeat_no_more_than_fits():
+    with start_moon(args=["--ts-compaction-policy", ";".join(f"avg:{i}s:1d" for i in range(1, 21))]) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        assert "quota" in refusal(c, "TS.ADD", "{a}", 1, 1, "LABELS", "long", "x" * 100_000)
+        assert "may have 64 KiB" in refusal(c, "TS.ADD", "{a}" + "x" * 100_000, 1, 1)
+        assert c.call("DBSIZE") == 0
 
 
 # ---- Scripts and transactions

@@ -54,3 +54,13 @@ def test_expired_keys_stay_hidden_until_their_history_fits(tenant, c):
     assert tenant.info()["bytes"] < MOST + 100_000
     c.call("TEMPORAL.RETAIN", "", 0)
     until(lambda: tenant.info()["keys"] == 0)
+
+
+def test_history_takes_no_memory_that_is_promised_to_a_neighbour():
+    with start_moon(args=["--maxmemory", "40mb"]) as node:
+        tenant = Workspace(node, "BYTES", "2mb")
+        Workspace(node, "BYTES", "36mb")
+        c, keys = tenant.client(), KEYS[:15]
+        c.pipeline([("RPUSH", keys[0], *[-4000] * 33_000), *[("COPY", keys[0], key) for key in keys[1:]], ("TEMPORAL.RETAIN", "", 10**9)])
+        assert FAR_OVER in str(c.pipeline([("DEL", key) for key in keys])[-1])
+        assert tenant.info()["bytes"] < (2 << 20) * 5 // 4 + 100_000
