@@ -40,7 +40,7 @@ void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)
             if (!k->written) continue;
             const struct record *stored = db_find(d->shard[i]->ks, &k->key);
             *keys_out += (k->copy != NULL) - (stored != NULL);
-            *bytes_out += k->bytes + k->partial.growth;
+            *bytes_out += k->bytes + (k->kind == COPY_PARTIAL ? k->partial.growth : 0);
             if (stored != NULL && k->kind == COPY_WHOLE) *bytes_out -= (int64_t)value_bytes(stored);
         }
     }

@@ -66,6 +66,8 @@ struct txn_key {
         uint64_t loan_steps; /* What the loans have cost so far. */
         size_t note_bytes;   /* The size of the last loan's inverse, which the next has too. */
         int64_t growth;      /* The bytes by which the value had grown in the last loan. */
+        /* The RENAME that has brought the value here. It is still stored under that effect's key. */
+        const struct saved_args *renamed;
     } partial;
     struct loan *loan; /* Set while the stored value itself is mounted (loan.c). */
     struct { /* What is needed to run the transaction's commands on this key again (redo.c). */

@@ -38,7 +38,7 @@ bool loan__prepare(struct draft *d, struct txn_key *k, const struct record *stor
 {
     bool only_reads = rq->spec->flags & CMD_READONLY;
     size_t bytes = value_bytes(stored);
-    if (!is_reversible(stored, rq->spec) ||
+    if (k->partial.renamed != NULL || !is_reversible(stored, rq->spec) ||
         !inverse_is_affordable(rq, stored, k->partial.note_bytes) ||
         record_is_due(stored, k->overlay->shard->run.now_ms) || record_is_due(stored, now_ms))
         return false;

@@ -215,6 +215,68 @@ static void fetch_tail(struct fetcher *f)
     }
 }
 
+/* ---- A read after a write */
+
+/* Like fetch_entries(), from `to` backwards. */
+static void fetch_back(struct fetcher *f, struct stream_id to, uint64_t count,
+                       struct stream_id until)
+{
+    struct stream_iter it;
+    for (struct idtree_cursor at = idtree_until(&f->stored->blocks, to);
+         at.leaf != NULL && !f->has_failed; idtree_step(&at, true)) {
+        fetch_block(f, at);
+        if (stream_id_compare(idtree_at(at)->id, until) <= 0) return;
+        for (stream_iter_start(f->copy, idtree_at(at)->id, to, true, &it); stream_iter_next(&it);)
+            if (count-- == 0) return;
+        to = stream_id_before(idtree_at(at)->id);
+    }
+}
+
+/* Returns the last COUNT among the options from argv[*i] on, and moves *i past them. */
+static uint64_t count_option(const struct exec *x, uint32_t *i)
+{
+    uint64_t count = 0;
+    for (; *i + 1 < x->argc && !bytes_is(x->argv[*i], "STREAMS"); *i += 2)
+        if (bytes_is(x->argv[*i], "COUNT") && !num_parse_u64(x->argv[*i + 1], &count)) count = 0;
+    return count != 0 ? count : UINT64_MAX;
+}
+
+/* XREAD, XRANGE and XREVRANGE. They need nothing if an ID is invalid. */
+static void fetch_read(struct fetcher *f, struct exec *x)
+{
+    bool is_range = x->spec->spread != SPREAD_WAIT_READ;
+    bool back = strcmp(x->spec->name, "XREVRANGE") == 0; /* lint: allow command-names, its order */
+    struct stream_id from, to;
+    uint32_t i = is_range ? 4 : 1;
+    uint64_t count = count_option(x, &i);
+    if (is_range && stream_arg_start(x, 2 + back, &from) && stream_arg_end(x, 3 - back, &to)) {
+        if (back) fetch_back(f, to, count, from);
+        if (!back) (void)fetch_entries(f, from, count, to);
+    }
+    if (is_range || i >= x->argc) return;
+    for (uint32_t keys = (x->argc - i - 1) / 2; ++i + keys < x->argc;) {
+        if (!bytes_equal(x->argv[i], f->key->key.name)) continue;
+        if (bytes_is(x->argv[i + keys], "+"))
+            fetch_back(f, STREAM_ID_MAX, 1, STREAM_ID_MIN);
+        else if (stream_parse_id(x->argv[i + keys], 0, &from))
+            (void)fetch_entries(f, from, count, STREAM_ID_MAX);
+    }
+}
+
+/* Returns false for the forms of XPENDING that may look at all pending entries. */
+static bool reach_of_pending(struct exec *x, struct stream_reach *r)
+{
+    *r = (struct stream_reach){.group = x->argv[2],
+                               .consumer = x->argv[x->argc - 1],
+                               .has_group = true,
+                               .has_consumer = x->argc == 7,
+                               .skips_entries = true,
+                               .walk = x->argc == 7 ? WALK_OWNED : WALK_PENDING,
+                               .added = UINT64_MAX};
+    return (x->argc == 6 || x->argc == 7) && stream_arg_start(x, 3, &r->from) &&
+           num_parse_u64(x->argv[5], &r->count);
+}
+
 /* ---- A command */
 
 static void fetch_named_entries(struct fetcher *f, const struct stream_reach *r,
@@ -315,14 +377,18 @@ bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stre
     x.argv = rq->argv;
     x.argc = rq->argc;
     x.replay = false;
-    if (!stream_reach_of(&x, k->key.name, &r) ||
+    x.reply = &(struct reply){.muted = true};
+    struct fetcher f = {.draft = d, .key = k, .stored = stored, .copy = stream_of(k->copy)};
+    bool reads = x.spec->flags & CMD_READONLY;
+    if (reads &&
+        strcmp(x.spec->name, "XPENDING") != 0) { /* lint: allow command-names, its syntax */
+        fetch_read(&f, &x);
+        return !f.has_failed;
+    }
+    if (!(reads ? reach_of_pending(&x, &r) : stream_reach_of(&x, k->key.name, &r)) ||
         (r.has_all_groups && stream_refs_steps(stored, x.argc) > EXEC_STEPS))
         return false;
-    struct fetcher f = {.draft = d,
-                        .key = k,
-                        .stored = stored,
-                        .copy = stream_of(k->copy),
-                        .skips_entries = r.skips_entries};
+    f.skips_entries = r.skips_entries;
     if (r.deletes) fetch_next_first(&f, &r, &x);
     if (r.walk == WALK_TRIMMED && !fetch_trimmed(&f, &r)) return false;
     if (r.sets_last || (r.adds && f.copy->blocks.count > 0)) fetch_tail(&f);

@@ -5,6 +5,8 @@
 #include "engines/txn/draft_priv.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/links.h"
+#include "shard/exec/long_names.h"
+#include "shard/exec/rename.h"
 #include "shard/exec/tap.h"
 
 /* A value up to this size is copied whole on first use. That takes a few µs and makes reads of it
@@ -209,7 +211,8 @@ bool sandbox__apply(void *overlay, const struct db_key *key, uint32_t opcode,
 
 bool sandbox__repeat_effects(struct txn_key *k, uint64_t *steps)
 {
-    for (const struct saved_args *e = k->overlay->effects.first; e != NULL; e = e->next) {
+    const struct saved_args *e = k->partial.renamed;
+    for (e = e != NULL ? e->next : k->overlay->effects.first; e != NULL; e = e->next) {
         *steps += e->key == k ? STEPS_PER_ARGUMENT * e->argc : 1;
         if (e->key == k && !sandbox__apply(k->overlay, &k->key, e->opcode, e->argv, e->argc))
             return false;
@@ -232,9 +235,18 @@ static void recount(struct draft *d, struct txn_key *k)
     draft__set_copy_bytes(k, bytes);
 }
 
+/* Returns the stored value that a copy of the key builds on. */
+static struct record *base_of(const struct txn_key *k)
+{
+    if (k->partial.renamed == NULL) return draft__stored(k);
+    return k->partial.renamed->key->stale ? NULL : draft__stored(k->partial.renamed->key);
+}
+
 static bool copy_whole(const struct command *c, struct txn_key *k, const struct record *stored)
 {
+    const struct saved_args *renamed = k->partial.renamed;
     draft__drop_copy(k);
+    k->partial.renamed = renamed;
     recount(c->draft, k);
     k->kind = COPY_WHOLE;
     if (stored == NULL) return true;
@@ -299,7 +311,7 @@ static bool mount(struct command *c, uint8_t db, struct bytes name)
         return false;
     }
     if (k->kind != COPY_WHOLE) {
-        stored = draft__stored(k);
+        stored = base_of(k);
         if (!copy(c, k, stored)) return false;
     }
     k->mounted = k->loan != NULL || sandbox__exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
@@ -384,23 +396,71 @@ static uint8_t target_db_of(const struct request *rq, uint32_t databases)
     return is_valid ? (uint8_t)db : rq->key.db;
 }
 
+/* Mounts a key as if the command had these further flags and needed that much of the value. */
+static bool mount_as(struct command *c, struct bytes name, uint32_t flags, enum cmd_copy need)
+{
+    const struct request *rq = c->rq;
+    struct request role = *rq;
+    struct cmd_spec spec = *rq->spec;
+    spec.flags |= flags;
+    spec.copy = need;
+    role.spec = &spec;
+    c->rq = &role;
+    bool ok = mount(c, rq->key.db, name);
+    c->rq = rq;
+    return ok;
+}
+
 /* Mounts a key of a command like SINTERSTORE or BITOP, which only reads its sources and never reads
  * its target. `at` has the positions of the keys, of which the target is the first. */
 static bool mount_to_store(struct command *c, const uint32_t *at, uint32_t count, uint32_t i)
 {
     const struct request *rq = c->rq;
-    struct request role = *rq;
-    struct cmd_spec spec = *rq->spec;
     bool is_source = i > 0;
     for (uint32_t other = 1; !is_source && other < count; other++)
         is_source = bytes_equal(rq->argv[at[0]], rq->argv[at[other]]);
-    if (i > 0 || count == 1) spec.flags |= CMD_READONLY;
-    if (!is_source && count > 1) spec.copy = COPIES_NOTHING;
-    role.spec = &spec;
-    c->rq = &role;
-    bool ok = mount(c, rq->key.db, rq->argv[at[i]]);
-    c->rq = rq;
+    return mount_as(c, rq->argv[at[i]], i > 0 || count == 1 ? CMD_READONLY : 0,
+                    !is_source && count > 1 ? COPIES_NOTHING : rq->spec->copy);
+}
+
+/* The values of engines may be linked to other keys. */
+static bool is_large_and_plain(const struct draft *d, const struct db_key *key)
+{
+    const struct record *r = db_peek(d->shard[slot_shard(key->slot, d->shard[0]->count)]->ks, key);
+    return r != NULL && !record_is_engine(r) && (record_is_cold(r) || value_bytes(r) > SMALL_BYTES);
+}
+
+/* RENAME never reads its target. An unwritten source is not copied either, if the commit can move it:
+ * within a shard, and in a cluster under one hash tag, which holds at a second site too. */
+static bool mount_to_rename(struct command *c)
+{
+    const struct request *rq = c->rq;
+    struct db_key from = db_key(rq->key.db, rq->argv[1]), to = db_key(rq->key.db, rq->argv[2]);
+    uint32_t shards = c->sandboxes->count;
+    bool is_near = links_need_one_slot != NULL && *links_need_one_slot
+                       ? from.slot == to.slot && slot_has_tag(from.name) && slot_has_tag(to.name)
+                       : slot_shard(from.slot, shards) == slot_shard(to.slot, shards);
+    bool moves = is_near && is_large_and_plain(c->draft, &from) &&
+                 !draft_has_written(c->draft, &from) && to.name.len <= USUAL_NAME_BYTES;
+    bool ok =
+        mount_as(c, from.name, 0, moves ? COPIES_NOTHING : COPIES_VALUE) &&
+        mount_as(c, to.name, 0, is_large_and_plain(c->draft, &to) ? COPIES_NOTHING : COPIES_VALUE);
+    rename_is_drafted = ok && moves && c->keys[0]->kind == COPY_PARTIAL;
     return ok;
+}
+
+static void finish_rename(struct txn_key *from, struct txn_key *to)
+{
+    const struct record *replaced = draft__stored(to);
+    const struct partial moved = from->partial;
+    from->partial = to->partial;
+    draft__drop_copy(from);
+    from->kind = COPY_WHOLE;
+    to->kind = COPY_PARTIAL;
+    to->partial = moved;
+    to->partial.renamed = to->overlay->effects.last;
+    to->partial.growth = (int64_t)value_bytes(draft__stored(from)) - to->bytes -
+                         (replaced != NULL ? (int64_t)value_bytes(replaced) : 0);
 }
 
 /* Returns false if the command did not run. */
@@ -420,7 +480,10 @@ static bool run_mounted(struct command c)
     }
     bool stores = (rq.spec->acl & (ACL_SET | ACL_SORTEDSET | ACL_GEO | ACL_BITMAP)) &&
                   rq.spec->key_specs_count > 1 && (rq.spec->key_specs[0].flags & KEY_OW);
-    for (uint32_t i = 0; ok && i < count; i++)
+    bool renames = (rq.spec->acl & ACL_KEYSPACE) && rq.spec->key_specs_count == 2 &&
+                   (rq.spec->key_specs[0].flags & KEY_DELETE) && rq.argc == 3;
+    if (renames) ok = mount_to_rename(&c);
+    for (uint32_t i = 0; ok && !renames && i < count; i++)
         ok = stores || sorts ? mount_to_store(&c, at, count, i)
                              : mount(&c, i == 0 ? rq.key.db : target_db, rq.argv[at[i]]);
     if (ok && (rq.spec->traits & TRAIT_DB_ARGUMENT)) ok = mount(&c, target_db, rq.argv[1]);
@@ -435,6 +498,8 @@ static bool run_mounted(struct command c)
     if (ok) shard_run(home, &rq, c.reply);
     for (uint32_t i = 0; i < c.count; i++)
         unmount(&c, c.keys[i]);
+    if (rename_is_drafted && c.keys[0]->written) finish_rename(c.keys[0], c.keys[1]);
+    rename_is_drafted = false;
     for (uint32_t i = 0; !c.is_repeated && i < c.count; i++)
         if (ok && may_be_kept(&c))
             redo__keep(c.draft, c.keys[i], c.rq, &c.origin, c.reply);
@@ -531,7 +596,7 @@ bool sandbox__copy_whole(struct draft *d, struct txn_key *k, struct reply *reply
 {
     assert(k->written && k->kind == COPY_PARTIAL);
     struct shard *s = enter(d, k->overlay->shard);
-    const struct record *stored = draft__stored(k);
+    const struct record *stored = base_of(k);
     bool ok = !k->stale && stored != NULL;
     if (!ok) draft__reply_conflict(k->overlay, reply, "key", k->key.name, "has changed");
     ok = ok && copy_whole(&(struct command){.draft = d, .reply = reply}, k, stored);

@@ -183,7 +183,7 @@ static const struct cmd_spec rows[] = {
      .key_flags = KEY_RW | KEY_UPDATE | KEY_DELETE, .since = "8.2.0", .complexity = "O(log N) for each ID and group, N the number of pending entries",
      .summary = "Acknowledges entries and deletes them, as far as other groups are done with them.",
      .syntax = "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"},
-    {.name = "XPENDING", .run = run_xpending, .arity = -3, .flags = CMD_READONLY, OF_GROUP, .key_flags = KEY_RO | KEY_ACCESS,
+    {.name = "XPENDING", .run = run_xpending, .copy = COPIES_IF_OPTIONS, .arity = -3, .flags = CMD_READONLY, OF_GROUP, .key_flags = KEY_RO | KEY_ACCESS,
      .since = "5.0.0", .complexity = "O(N), N the number of entries returned; with IDLE, of those looked at", .preset = PRESET_DATA,
      .summary = "Shows the pending entries of a group, counted by consumer or one by one.",
      .syntax = "key group [[IDLE min-idle-time] start end count [consumer]]", .tips = "nondeterministic_output",

@@ -514,7 +514,7 @@ static const struct cmd_key_spec group_keys[] = {
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XREAD", .run = run_xread, .arity = -4, .flags = CMD_READONLY | CMD_BLOCKING | CMD_MOVABLE_KEYS,
+    {.name = "XREAD", .run = run_xread, .copy = COPIES_IF_OPTIONS, .arity = -4, .flags = CMD_READONLY | CMD_BLOCKING | CMD_MOVABLE_KEYS,
      .acl = ACL_STREAM | ACL_BLOCKING, .spread = SPREAD_WAIT_READ, .group = "stream",
      .key_specs = read_keys, .key_specs_count = COUNT_OF(read_keys), .since = "5.0.0",
      .complexity = "O(M) for each stream, M the number of entries returned", .preset = PRESET_DATA,

@@ -15,12 +15,14 @@
 #define BY_NAMES_BYTES_MIN 4096u
 
 struct rename_host rename_host;
+_Thread_local bool rename_is_drafted;
 
 /* ---- Logging a RENAME by its two names */
 
 bool rename_logs_names(const struct exec *x, const struct record *r, const struct db_key *from,
                        const struct db_key *to)
 {
+    if (rename_is_drafted) return true;
     return rename_host.may_log_names != NULL && value_bytes(r) >= BY_NAMES_BYTES_MIN &&
            exec_same_shard(x, from, to) && rename_host.may_log_names(x->shard, from, to);
 }
@@ -29,8 +31,10 @@ void rename_log_names(struct exec *x, const struct change *from, const struct ch
 {
     const struct bytes names[] = {from->key.name, to->key.name, from->key.name};
     exec_log_group_begin(x);
+    if (rename_is_drafted) exec_log(x, to, OP_DEL, names + 1, 1);
     exec_log(x, from, OP_RENAME, names, 2);
-    if (to->key.slot != from->key.slot) exec_log(x, to, OP_RENAMED, names + 1, 2);
+    if (to->key.slot != from->key.slot && !rename_is_drafted)
+        exec_log(x, to, OP_RENAMED, names + 1, 2);
     exec_log_group_end(x);
 }
 

@@ -21,6 +21,9 @@ struct rename_host {
     bool (*wait)(struct shard *s);
 };
 extern struct rename_host rename_host;
+/* Set while a draft renames a partial copy, which has no value to log. Its effects are a DEL of the
+ * new name, by which a prepared part claims that name, and OP_RENAME. */
+extern _Thread_local bool rename_is_drafted;
 
 bool rename_logs_names(const struct exec *x, const struct record *r, const struct db_key *from,
                        const struct db_key *to);

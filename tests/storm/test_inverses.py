@@ -1,6 +1,7 @@
 """Draws the commands on large strings, lists, sets, sorted sets and hashes from the command table, runs them, and takes them back. Nothing of them may
 remain, also not on the replica, in the WAL, in history, in events or in an index."""
 import itertools
+import random
 
 import pytest
 
@@ -106,19 +107,18 @@ def test_what_is_taken_back_leaves_nothing_and_what_is_kept_is_as_on_one_node(se
             assert copy.pipeline(STATE) == reference.pipeline(STATE)
 
 
-def test_a_change_stream_shows_nothing_of_a_script_that_was_undone(servers):
-    cluster, _, _ = servers
-    owner = cluster.primaries[1]
-    with owner.client() as client:
-        client.call("CDC.SLOT", "CREATE", "undone", "$")
-        try:
-            undos = counter(owner, "undos")
-            assert send(client, script_of(FAILS, [["SET", "taken-back{a}", 1]])) == [("error", b"ERR transaction too large")]
-            client.call("SET", "kept{a}", 1)
-            stream = soon(lambda: b"kept{a}" in (raw := client.call_raw("CDC.READ", "*", "@undone")) and raw)
-        finally:
-            client.call("CDC.SLOT", "DROP", "undone")
-        assert b"taken-back" not in stream and counter(owner, "undos") > undos
+@pytest.mark.parametrize("has_slot", [True, False])
+def test_a_change_stream_shows_nothing_of_a_script_that_was_undone(has_slot):
+    """It has a cluster of its own, because a node whose stream was read changes nothing in place any more."""
+    with start_cluster(primaries=2, appendonly="yes", args=PROXY) as cluster, cluster.primaries[1].client() as client:
+        if has_slot:
+            client.call("CDC.SLOT", "CREATE", "undone", "$")
+        cursor = "@undone" if has_slot else client.call("CDC.READ", "*", "$")[0]
+        cluster.primaries[0].call("CONFIG", "SET", "txn-max-bytes", 100_000)
+        assert send(client, script_of(FAILS, [["SET", "taken-back{a}", 1]])) == [("error", b"ERR transaction too large")]
+        client.call("SET", "kept{a}", 1)
+        stream = soon(lambda: b"kept{a}" in (raw := client.call_raw("CDC.READ", "*", cursor)) and raw)
+        assert b"taken-back" not in stream and counter(cluster.primaries[1], "undos") == 1
 
 
 def test_the_wal_has_what_the_primary_has(servers):
@@ -192,3 +192,86 @@ def test_a_loan_does_not_get_around_a_quota():
         tenant.quota("BYTES", tenant.info()["bytes"] + 50_000)
         assert b"quota" in b"".join(c.pipeline_raw([("TXN", "BEGIN"), *(("LSET", "k", n, "x" * 9000) for n in range(9)), ("TXN", "COMMIT")]))
         assert c.call("LINDEX", "k", 0) == b"0"
+
+
+def fill_large(key, kind):
+    names = [f"{n:0100}" for n in range(1500)]
+    return {"list": [("RPUSH", key, *names)], "set": [("SADD", key, *names)], "string": [("SET", key, "".join(names))],
+            "hash": [("HSET", key, *(word for name in names for word in (name, 1)))], "zset": [("ZADD", key, *(word for name in names for word in (1, name)))],
+            "stream": [*(("XADD", key, f"{n + 1}-1", "f", name) for n, name in enumerate(names)), ("XGROUP", "CREATE", key, "g", 0),
+                       ("XREADGROUP", "GROUP", "g", "c", "COUNT", 1400, "STREAMS", key, ">")]}[kind]
+
+
+def requests_of(commands):
+    """A TXN on one node and on two, a MULTI on two, and a script that begins in place and has to leave."""
+    return [[("TXN", "BEGIN"), *commands, ("TXN", "COMMIT")], [("TXN", "BEGIN"), *commands, ("INCR", FOREIGN), ("TXN", "COMMIT")],
+            [("MULTI",), *commands, ("INCR", FOREIGN), ("EXEC",)], script_of(RUN_EACH, commands)]
+
+
+@pytest.fixture(name="pair")
+def fixture_pair(servers):
+    """Clients of the cluster, where no large value may be copied, and of the single node."""
+    cluster, replica, single = servers
+    owner = cluster.primaries[1]
+    with owner.client() as client, single.client() as reference:
+        client.pipeline([("FLUSHALL",), ("TEMPORAL.RETAIN", "", 0), ("CONFIG", "SET", "txn-max-bytes", 100_000)])
+        reference.call("FLUSHALL")
+        yield client, reference
+        owner.call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
+        soon(lambda: is_idle(cluster.primaries))
+        caught_up(owner, replica)
+        with reader(replica) as copy:
+            keys = reference.call("KEYS", "*{a}")
+            assert copy.call("DEBUG", "DIGEST-VALUE", *keys) == owner.call("DEBUG", "DIGEST-VALUE", *keys)
+
+
+SMALL_WRITES = {"list": "RPUSH k 1", "set": "SADD k 1", "string": "EXISTS k", "hash": "HSET k f 1", "zset": "ZADD k 2 m", "stream": "XADD k 1500-* f v"}
+
+
+@pytest.mark.parametrize("kind", SMALL_WRITES)
+def test_a_rename_copies_neither_its_source_nor_its_target(pair, kind):
+    old, live, new = keys = ["old{a}", "live{a}", "new{a}"]
+    write = [live if word == "k" else word for word in SMALL_WRITES[kind].split()]
+    swap = [("RENAMENX", new, live), ("RENAME", new, new), ("RENAME", live, old), ("RENAME", new, live), write, ("PEXPIREAT", old, 1 << 42), ("EXISTS", *keys)]
+    # A stream's digest has the times of its deliveries.
+    state = [*((("XRANGE", key, "-", "+") if kind == "stream" else ("DEBUG", "DIGEST-VALUE", key)) for key in keys), *(("PEXPIRETIME", key) for key in keys)]
+    for request in requests_of(swap):
+        refill = [("DEL", live), *fill_large(live, "zset"), *fill_large(new, kind), ("PEXPIREAT", new, 1 << 43)]
+        ours, theirs = (c.pipeline_raw(refill + request + state)[len(refill):] for c in pair)
+        assert ours == theirs
+    pair[0].call("CONFIG", "SET", "txn-max-bytes", 64 << 20)
+    for request in requests_of([("DEL", old), ("SET", old, 1), ("RENAME", live, old), [old if word == live else word for word in write], ("RENAME", old, live)]):
+        assert pair[0].pipeline_raw(request + state) == pair[1].pipeline_raw(request + state)
+
+
+def test_a_renamed_value_conflicts_and_counts_like_any_other():
+    with start_moon(shards=1) as node, (tenant := Workspace(node)).client() as c, tenant.client() as other:
+        c.pipeline([*fill_large("from", "list"), *fill_large("to", "set")])
+        for key, later in itertools.product(("from", "to"), (("LRANGE", "to", 0, 0), ("TXN", "COMMIT"))):
+            c.pipeline([("TXN", "BEGIN"), ("RENAME", "from", "to")])
+            other.call("PEXPIREAT", key, (1 << 42) + next(SERIALS))
+            assert c.pipeline_raw([later, ("TXN", "ABORT")])[0].startswith(b"-TXNCONFLICT")
+        tenant.quota("BYTES", tenant.info()["bytes"] + 20_000)
+        assert c.pipeline([("TXN", "BEGIN"), ("RENAME", "from", "to"), *(("SET", n, "x" * 9000) for n in range(4)), ("TXN", "COMMIT"), ("LLEN", "to")])[6:] == [b"OK", 1500]
+
+
+@pytest.mark.parametrize("seed", range(20 if FULL else 1))
+def test_a_large_stream_is_written_and_then_read_without_a_copy(pair, seed):
+    rng, key = random.Random(seed), "events{a}"
+
+    def command():
+        n, count = rng.choice([rng.randrange(1520), rng.randrange(1490, 1520), rng.randrange(20)]), rng.randrange(1, 40)
+        return [key if word == "k" else word for word in rng.choice([
+            "XADD k MAXLEN ~ 1450 1500-* f v", "XADD k 1500-* f v", f"XDEL k {n}-1 {n + 1}-1", f"XACK k g {n}-1", "XREADGROUP GROUP g d COUNT 2 STREAMS k >",
+            f"XRANGE k {n} + COUNT {count}", f"XRANGE k ({n}-1 {n + count}", f"XREVRANGE k {n} - COUNT {count}", f"XREVRANGE k {n + count} ({n}-1", "XRANGE k x y",
+            f"XREVRANGE k + - COUNT {count}", f"XREAD COUNT {count} STREAMS k {n}-1", "XREAD STREAMS k +", "XREAD STREAMS k $", "XPENDING k g - + 0"]).split()]
+
+    for c in pair:
+        c.pipeline(fill_large(key, "stream"))
+    for _ in range(15):
+        for request in requests_of([("XADD", key, "1500-*", "f", "v"), *(command() for _ in range(4))]):
+            assert pair[0].pipeline_raw(request) == pair[1].pipeline_raw(request), request
+    request = [("TXN", "BEGIN"), ("XCLAIM", key, "g", "e", 0, "702-1", "JUSTID"), ("XACK", key, "g", "701-1"),
+               *(("XPENDING", key, "g", 700, "+", 3, *consumer) for consumer in ([], ["c"], ["e"])), ("TXN", "ABORT")]
+    ours, theirs = ([[entry[:2] for entry in reply] for reply in c.pipeline(request)[3:6]] for c in pair)
+    assert ours == theirs

@@ -207,7 +207,8 @@ static bool save(const struct db_key *key, const struct request *rq)
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
     /* A draft holds events back, and leaves no trace in history, a change stream or an index. */
-    if (s->events != 0 || cdc_has_slots() || temporal_records(s, key) || search_covers(s, key))
+    if (s->events != 0 || cdc_has_slots() || cdc_was_read || temporal_records(s, key) ||
+        search_covers(s, key))
         return false;
     if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, rq);
     struct saved_value v = {.key = keep_key(*key)};
