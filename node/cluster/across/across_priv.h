@@ -257,6 +257,7 @@ struct attempt {
     uint32_t pend;
     bool is_exec, is_blocking;
     bool was_unblocked;     /* CLIENT UNBLOCK has ended the wait. */
+    bool was_killed;        /* SCRIPT KILL has ended its script. */
     bool has_checked_watch; /* A node of 0.2 may have used the watches up. */
     bool has_receipt;       /* Another node has forwarded the request with a ticket. */
     bool commits_txn;       /* The request is TXN COMMIT, whose client handles a conflict. */
@@ -286,8 +287,9 @@ struct attempt {
     /* The remaining fields belong to the current attempt. */
     struct commit_id id;
     struct slotmap *map;
-    struct member *members; /* In the order of their ranks. */
-    struct buf messages;    /* What the scripts have published, as items. */
+    struct member *members;  /* In the order of their ranks. */
+    struct attempt *running; /* Whose commands run: this attempt's, or a member's of its batch. */
+    struct buf messages;     /* What the scripts have published, as items. */
     struct scratch *scratch;
     struct guesses *guesses;      /* While a script runs. */
     struct gathering *gatherings; /* The commands whose replies are yet to be merged. */

@@ -170,9 +170,10 @@ static void run_line(struct attempt *a)
         uint32_t members = count_of(batch);
         note_commit(l, attempt__now_ms(a));
         for (struct attempt *member = batch; member != NULL; member = member->next_in_batch) {
-            member->batch = is_committed || a->is_unknown ? BATCH_DONE : BATCH_FAILED;
-            if (!is_committed) member->reply.len = 0;
-            if (a->is_unknown) buf_add_bytes(&member->reply, buf_bytes(&a->error));
+            bool gets_error = a->is_unknown || member->was_killed;
+            member->batch = is_committed || gets_error ? BATCH_DONE : BATCH_FAILED;
+            if (!is_committed) member->reply.len = member->messages.len = 0;
+            if (gets_error) buf_add_bytes(&member->reply, buf_bytes(&a->error));
             if (a->conn != NULL && member->conn != NULL)
                 EACH_IN (const struct topo_id, group, &proxy__of(a->conn)->written)
                     proxy__note_write(proxy__of(member->conn), *group);
@@ -229,7 +230,9 @@ bool batch__join(struct attempt *a)
         if ((l = find_line(&own)) == NULL) break;
         own.wait_ms = l->wait_ms < HOT_MS ? 2 * l->wait_ms : l->wait_ms;
         wait_in_line(a, l);
-        if (a->batch == BATCH_DONE) return true;
+        if (a->batch != BATCH_DONE) continue;
+        scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
+        return true;
     }
     l = a->line = memcpy(mem_alloc(MEM_CONN, sizeof own), &own, sizeof own);
     l->tail = &l->first;
@@ -306,7 +309,7 @@ bool batch__ask_owner(struct attempt *a)
     struct whereabouts hot = {.slot = hot_slot(a), .several = true};
     if (hot.slot == NO_SLOT) return false;
     a->may_go_to_owner = false;
-    struct proxy_job *j = job__new(a->conn, JOB_UNWATCH, NULL);
+    struct proxy_job *j = job__new(a->conn, a->is_exec ? JOB_UNWATCH : 0, NULL);
     struct fragment *f = job__add(j, hot);
     if (a->is_exec) fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
     EACH_IN (const struct queued_call, call, &a->calls)

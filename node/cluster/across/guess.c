@@ -130,7 +130,11 @@ bool guess__end_run(struct attempt *a)
 {
     struct guesses *g = a->guesses;
     if (a->failure == FAILED_NOT && g->replayed < g->log.len) diverge(a);
+    /* The parts vote with the last calls. If a replay then makes more, they refuse, and the next attempt
+     * goes in order. */
+    a->is_complete = g->replays == 0 && a->has_socket && !a->is_exec;
     (void)settle(a);
+    a->is_complete = false;
     if (g->is_wrong && a->failure == FAILED_NOT) {
         g->is_wrong = false;
         g->is_off |= ++g->replays == REPLAYS_MAX;

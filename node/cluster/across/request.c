@@ -54,7 +54,9 @@ static void claim_known_keys(struct attempt *a, const struct attempt *of)
 /* Runs the commands of the request `of`, which is `a` itself or a member of its batch. */
 static void run_calls(struct attempt *a, struct attempt *of)
 {
-    of->reply.len = 0;
+    size_t published = a->messages.len;
+    of->reply.len = of->messages.len = 0;
+    a->running = of;
     a->use = (struct family_use){.is_apart = false};
     EACH_IN (struct queued_call, call, &of->calls) {
         struct buf *out = call->reply = of->is_exec ? command__scratch(a) : &of->reply;
@@ -64,6 +66,9 @@ static void run_calls(struct attempt *a, struct attempt *of)
             command__run(a, &call->rq, call->proto, out);
     }
     of->use = a->use;
+    /* A member publishes for itself, so that the messages keep their order with its client's others. */
+    if (of != a && a->messages.len > published)
+        buf_add(&of->messages, a->messages.data + published, a->messages.len - published);
 }
 
 static void join_replies(struct attempt *of)

@@ -498,7 +498,7 @@ bool steps__commit(struct attempt *a)
     commit_round_free(&r);
     if (outcome != COMMIT_ABORTED) a->failure = FAILED_NOT;
     if ((a->is_unknown = outcome == COMMIT_UNKNOWN)) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
-    if (outcome == COMMIT_COMMITTED)
+    if (outcome == COMMIT_COMMITTED && a->has_socket)
         scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
     return outcome == COMMIT_COMMITTED;
 }

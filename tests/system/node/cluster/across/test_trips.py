@@ -218,6 +218,73 @@ def test_requests_for_a_hot_key_go_to_its_owner(cluster, front):
     soon(commits_at_the_owner)
 
 
+def send_to_hot_key(cluster, hot, clients, requests):
+    """The requests meet a lock, so that the key becomes hot and they join a line."""
+    owner = cluster.primaries[0]
+    waits = counter(owner, "waits")
+    owner.call("DEBUG", "LOCK-KEY", hot, 1)
+    try:
+        for client, commands in zip(clients, requests, strict=True):
+            client.send(b"".join(map(encode, commands)))
+        until(lambda: counter(owner, "waits") >= waits + 2)
+    finally:
+        owner.call("DEBUG", "LOCK-KEY", hot, 0)
+
+
+def test_a_write_to_a_hot_key_keeps_its_clients_watch(cluster):
+    owner = cluster.primaries[0]
+
+    def went_to_the_owner():
+        (hot, other, _), watched, commits = new_keys(), new_keys()[0], counter(owner, "commits")
+        clients = [cluster.nodes[1 + i % 3].client() for i in range(6)]
+        for client in clients:
+            client.call("WATCH", watched)
+        send_to_hot_key(cluster, hot, clients, [[("MSET", hot, 1, other, 1)]] * 6)
+        assert [client.read_raw() for client in clients] == [b"+OK\r\n"] * 6
+        owner.call("SET", watched, "changed")
+        assert [client.pipeline(multi(("SET", watched, "lost")))[-1] for client in clients] == [None] * 6
+        return counter(owner, "commits") > commits
+
+    soon(went_to_the_owner)
+
+
+def test_a_batched_script_publishes_once_and_from_its_clients_node(cluster, front):
+    """The subscriber is on that node, so its messages have a known order."""
+    script = "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) redis.call('PUBLISH', ARGV[1], 'first')"
+
+    def was_batched_at_the_owner():
+        (hot, other, _), batched = new_keys(), counter(cluster.primaries[0], "batched")
+        clients = [cluster.nodes[3 - i % 3].client() for i in range(12)]
+        with front.client() as listener:
+            listener.call("SUBSCRIBE", hot)
+            requests = [[("EVAL", script, 2, hot, other, hot if i % 3 == 0 else "unheard")] for i in range(12)]
+            send_to_hot_key(cluster, hot, clients, requests)
+            assert [client.read_raw() for client in clients] == [b"$-1\r\n"] * 12
+            clients[0].call("PUBLISH", hot, "last")
+            assert [value_of(listener.read_raw())[2] for _ in range(5)] == [b"first"] * 4 + [b"last"]
+        return counter(cluster.primaries[0], "batched") > batched
+
+    soon(was_batched_at_the_owner)
+
+
+def test_a_batched_script_that_is_killed_does_not_run_again(cluster, front):
+    """It joins the line of a write that waits for a lock."""
+    owner, (hot, other, _) = cluster.primaries[0], new_keys()
+    front.call("CONFIG", "SET", "busy-reply-threshold", 1)
+    try:
+        with front.client() as first, front.client() as client:
+            waits = counter(owner, "waits")
+            owner.call("DEBUG", "LOCK-KEY", hot, 1)
+            first.send(encode(["MSET", hot, 0, other, 0]))
+            until(lambda: counter(owner, "waits") > waits)
+            client.send(encode(["EVAL", "while true do end", 2, hot, other]))
+            owner.call("DEBUG", "LOCK-KEY", hot, 0)
+            until(lambda: not front.error("SCRIPT", "KILL"))
+            assert b"killed by user" in client.read_raw() and first.read_raw() == b"+OK\r\n"
+    finally:
+        front.call("CONFIG", "SET", "busy-reply-threshold", 5000)
+
+
 def test_a_woken_client_looks_at_its_keys_at_once(cluster, front):
     def trips_after_the_push():
         keys = new_keys()
@@ -233,7 +300,7 @@ def test_a_woken_client_looks_at_its_keys_at_once(cluster, front):
 
 
 @pytest.mark.parametrize("script, calls, most_trips", [
-    ("for i = 1, 10 do redis.call('INCR', KEYS[1 + i % 3]) end", 10, 4),
+    ("for i = 1, 10 do redis.call('INCR', KEYS[1 + i % 3]) end", 10, 3),
     ("local sum = 0 for i = 1, 99 do sum = sum + redis.call('INCR', KEYS[1 + i % 3]) end return sum", 99, 9),
     ("local gone = 0 for i = 1, 20000 do gone = gone + redis.call('DEL', KEYS[1] .. i) end return gone", 0, 40)])
 def test_the_calls_of_a_loop_share_their_round_trips(front, script, calls, most_trips):
@@ -252,6 +319,7 @@ def test_the_calls_of_a_loop_share_their_round_trips(front, script, calls, most_
     "local n = 1 for i = 1, 20 do n = redis.call('INCRBY', KEYS[1 + i % 3], n) end return n",
     "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then redis.call('INCR', KEYS[2]) end",
     "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 2 then redis.call('INCR', KEYS[2]) end",
+    *(f"for i = 1, 3 do redis.call('INCR', KEYS[i]) end if redis.call('INCR', KEYS[1]) == 2 then redis.call('INCR', KEYS[{i}]) end" for i in (1, 2, 3)),
     "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then error('wrong') end",
     "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.call('INCR', KEYS[i]) end",
     "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.pcall('INCR', KEYS[i]) end",
