@@ -44,6 +44,7 @@ struct page {
     struct page *next;
     uint64_t hash; /* hash_bytes() of the name. */
     struct idset who;
+    uint64_t since_ns; /* For a subscribed name: when its first subscriber came. */
     uint32_t len;
     uint8_t name[];
 };

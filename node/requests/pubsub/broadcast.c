@@ -2,16 +2,34 @@
  * publisher's group. While any proxy-mode client has subscriptions, sharded messages and keyspace
  * events go to all nodes too. Workers append messages to an outbox, and the control thread sends
  * its contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0
- * publishes them. As in Redis, a disconnected node misses messages. */
+ * publishes them. As in Redis, a disconnected node misses messages.
+ *
+ * The messages of a busy channel that no other node hears do not wake the control thread. They stay
+ * in the outbox until its next tick, or until another message wakes it (ADR 318). */
 #include "cluster/control/broadcast.h"
 #include "node/cluster/member/cluster.h"
 #include "node/core/cluster_hooks.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/pubsub_priv.h"
+#include "shard/base/clock.h"
+#include "shard/base/hash.h"
 
-struct record_head { /* The channel and the message follow this header. */
-    uint32_t kind;   /* An enum broadcast_kind. */
+#define BUSY_MESSAGES 8u /* A channel is busy after this many messages without a pause. */
+#define PAUSE_MS 100u
+#define ANSWER_MS 25u   /* The time that other nodes have to say that they hear a channel. */
+#define HEARD_MS 10000u /* How long that answer holds. */
+#define WAITING_BYTES_MAX (64u << 10)
+
+struct record_head {   /* The channel and the message follow this header. */
+    uint32_t kind : 8; /* An enum broadcast_kind. */
+    /* For BROADCAST_ASKS, how long it has been in the outbox. While it is there, when it came. */
+    uint32_t age_us : 24;
     uint32_t channel_bytes, message_bytes;
+};
+
+struct usage { /* Of one channel. Another channel may take the entry over. */
+    uint64_t hash, last_ms, asked_ms, heard_until_ms;
+    uint32_t messages;
 };
 
 static struct {
@@ -21,10 +39,35 @@ static struct {
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
+static struct usage usages[1024];    /* Under the outbox's lock. */
 static struct broadcast broadcast;   /* Only the control thread may access this state. */
 static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to publish. */
 
 /* ---- Sending messages to other nodes */
+
+static struct usage *usage_of(uint64_t hash)
+{
+    struct usage *u = &usages[hash % COUNT_OF(usages)];
+    if (u->hash != hash) *u = (struct usage){.hash = hash};
+    return u;
+}
+
+/* Counts a plain message, and lets it ask for subscribers if its channel is busy. Returns true if
+ * nobody has answered, so that it may wait. */
+static bool may_wait(struct usage *u, uint64_t now_us, struct record_head *head)
+{
+    uint64_t now_ms = now_us / 1000;
+    if (now_ms > u->last_ms + PAUSE_MS || now_ms < u->heard_until_ms) u->messages = 0;
+    u->last_ms = now_ms;
+    u->messages += u->messages <= BUSY_MESSAGES;
+    if (u->messages == BUSY_MESSAGES) u->asked_ms = now_ms;
+    bool waits = u->messages > BUSY_MESSAGES && now_ms >= u->asked_ms + ANSWER_MS;
+    if (waits || u->messages == BUSY_MESSAGES) {
+        head->kind = BROADCAST_ASKS;
+        head->age_us = now_us & 0xffffff;
+    }
+    return waits;
+}
 
 void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message)
@@ -36,30 +79,47 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
     if (m->nodes_count == 1 ||
         (stays && (group == SLOTMAP_NONE || m->groups[group].members_count == 1)))
         return;
-    struct record_head head = {kind, (uint32_t)channel.len, (uint32_t)message.len};
+    struct record_head head = {kind & 0xff, 0, (uint32_t)channel.len, (uint32_t)message.len};
     struct buf *batch = &outbox.batch[stays];
+    bool is_counted = kind == BROADCAST_PLAIN && m->level >= LEVEL_0_3;
+    uint64_t hash = is_counted ? hash_bytes(channel) : 0;
     (void)pthread_mutex_lock(&outbox.lock);
+    bool waits = is_counted && may_wait(usage_of(hash), clock_mono_ns(&clock_real) / 1000, &head);
     if (outbox.loop != NULL && batch->len < BROADCAST_BACKLOG_BYTES) {
         buf_add(batch, &head, sizeof head);
         buf_add_bytes(batch, channel);
         buf_add_bytes(batch, message);
-        if (!outbox.posted) loop_post(outbox.loop, &outbox.post);
-        outbox.posted = true;
+        if (!outbox.posted && (!waits || batch->len > WAITING_BYTES_MAX)) {
+            loop_post(outbox.loop, &outbox.post);
+            outbox.posted = true;
+        }
     }
     (void)pthread_mutex_unlock(&outbox.lock);
+}
+
+static void set_ages(struct buf *batch)
+{
+    uint64_t now_us = clock_mono_ns(&clock_real) / 1000;
+    struct record_head head;
+    for (size_t at = 0; at < batch->len;
+         at += sizeof head + head.channel_bytes + head.message_bytes) {
+        memcpy(&head, batch->data + at, sizeof head);
+        if (head.kind == BROADCAST_ASKS) head.age_us = (now_us - head.age_us) & 0xffffff;
+        memcpy(batch->data + at, &head, sizeof head);
+    }
 }
 
 static void take_outbox(struct loop_post *post, struct loop *l)
 {
     struct buf batch[2];
-    (void)post;
     (void)pthread_mutex_lock(&outbox.lock);
-    outbox.posted = false;
+    if (post != NULL) outbox.posted = false;
     for (uint32_t i = 0; i < 2; i++) {
         batch[i] = outbox.batch[i];
         buf_init(&outbox.batch[i], MEM_REPLY);
     }
     (void)pthread_mutex_unlock(&outbox.lock);
+    set_ages(&batch[0]);
     for (uint32_t i = 0; i < 2; i++)
         if (batch[i].len > 0) broadcast_add(&broadcast, l, batch[i], i == 1);
 }
@@ -70,6 +130,28 @@ struct arrival {
     struct cluster_answer answer;
     struct buf batch;
 };
+
+/* Notes that some node hears the channel. Returns false if that has only just been said. */
+static bool note_heard(struct bytes channel)
+{
+    uint64_t hash = hash_bytes(channel), until_ms = clock_now_ms() + HEARD_MS;
+    (void)pthread_mutex_lock(&outbox.lock);
+    struct usage *u = usage_of(hash);
+    bool is_news = until_ms > u->heard_until_ms + ANSWER_MS;
+    if (is_news) u->heard_until_ms = until_ms;
+    (void)pthread_mutex_unlock(&outbox.lock);
+    return is_news;
+}
+
+/* Returns false if the message has no subscribers here, or is older than they all are. */
+static bool answer_message(const struct worker *w, struct bytes channel, uint64_t age_us)
+{
+    uint64_t since_ns = channel__heard_since(channel);
+    if (since_ns == UINT64_MAX) return false;
+    if (w->map != NULL && note_heard(channel))
+        cluster_publish(w, BROADCAST_HEARD, channel, BYTES_LIT(""));
+    return since_ns + age_us * 1000 <= clock_mono_ns(&clock_real);
+}
 
 static void publish_batch(struct cluster_answer *answer, struct worker *w)
 {
@@ -83,7 +165,10 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
         enum channel_kind kind = head.kind == BROADCAST_SHARD ? CHANNEL_SHARD : CHANNEL_PLAIN;
         struct bytes name = bytes_view(channel, head.channel_bytes),
                      message = bytes_view(channel + head.channel_bytes, head.message_bytes);
-        if (head.kind == BROADCAST_EVENT)
+        if (head.kind == BROADCAST_ASKS && !answer_message(w, name, head.age_us)) continue;
+        if (head.kind == BROADCAST_HEARD)
+            (void)note_heard(name);
+        else if (head.kind == BROADCAST_EVENT)
             channel__publish_event(w, HEARD_AT_ONE_ADDRESS, name, message);
         /* Drop messages on reserved channels. A node of an earlier release lets its clients publish
          * on any channel. */
@@ -122,6 +207,11 @@ static void set_loop(struct loop *l)
     (void)pthread_mutex_unlock(&outbox.lock);
 }
 
+static void tick(struct loop *l)
+{
+    take_outbox(NULL, l);
+}
+
 static void on_turn(struct loop *l)
 {
     broadcast_send(&broadcast, l);
@@ -148,6 +238,7 @@ static void close_module(struct loop *l)
 }
 
 const struct loop_module cluster_publish_module = {.open = set_loop,
+                                                   .tick = tick,
                                                    .on_turn = on_turn,
                                                    .on_message = on_message,
                                                    .on_link = on_link,

@@ -235,6 +235,20 @@ void channel__publish_event(struct worker *w, enum hearers by, struct bytes chan
     (void)publish(w, CHANNEL_PLAIN, by, channel, message);
 }
 
+static void note_oldest(void *since_ns, const struct page *p)
+{
+    if (p->since_ns < *(uint64_t *)since_ns) *(uint64_t *)since_ns = p->since_ns;
+}
+
+uint64_t channel__heard_since(struct bytes channel)
+{
+    uint64_t since_ns = UINT64_MAX;
+    struct audience a = {.each = note_oldest, .ctx = &since_ns};
+    audience_add(&a, CHANNEL_PLAIN, hash_bytes(channel), channel);
+    audience_add_matching(&a, CHANNEL_PATTERN, channel);
+    return since_ns;
+}
+
 void channel_run_audience(struct call *c)
 {
     enum channel_kind kind = bytes_is(c->argv[1], "shard") ? CHANNEL_SHARD : CHANNEL_PLAIN;

@@ -10,7 +10,13 @@ void channel__publish(struct call *c); /* Runs PUBLISH. */
 void channel__spublish(struct call *c);
 
 /* The kinds of message between nodes. The numbers are part of the protocol. */
-enum broadcast_kind { BROADCAST_PLAIN, BROADCAST_SHARD, BROADCAST_EVENT };
+enum broadcast_kind {
+    BROADCAST_PLAIN,
+    BROADCAST_SHARD,
+    BROADCAST_EVENT,
+    BROADCAST_ASKS, /* A plain message. A node on which it has subscribers answers with the next. */
+    BROADCAST_HEARD,
+};
 /* In cluster mode, forwards a message to all other nodes. A sharded message (SPUBLISH) stays within
  * this group if no other group can have subscribers. */
 void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
@@ -29,6 +35,8 @@ enum hearers {
 void channel__publish_event(struct worker *w, enum hearers by, struct bytes channel,
                             struct bytes message);
 
+/* Returns the monotonic time since which this node has subscribers for the channel, or UINT64_MAX. */
+uint64_t channel__heard_since(struct bytes channel);
 /* True for a channel on which only the cluster publishes. */
 bool channel_is_reserved(const struct worker *w, enum channel_kind kind, struct bytes channel);
 /* Runs PUBLISH or SPUBLISH with these arguments. */

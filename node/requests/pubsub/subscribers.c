@@ -14,6 +14,7 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/matcher.h"
 #include "shard/base/account.h"
+#include "shard/base/clock.h"
 #include "shard/base/hash.h"
 
 /* ---- A table of subscribed names of one kind, such as channels or patterns */
@@ -76,6 +77,7 @@ static bool enter(enum channel_kind kind, uint64_t hash, struct bytes name, uint
     (void)pthread_rwlock_wrlock(&s->lock);
     struct page *p = open_name(&s->names, kind, hash, name);
     if (p != NULL) {
+        if (p->who.count == 0) p->since_ns = clock_mono_ns(&clock_real);
         if (p->who.count == 0) atomic_fetch_add_explicit(&totals[kind], 1, memory_order_seq_cst);
         if (p->who.count == 0 && kind != CHANNEL_KEYS) atomic_fetch_add(&push_channels, 1);
         if (!idset_add(&p->who, worker + 1, 1)) idset_find(&p->who, worker + 1)->with++;

@@ -5,6 +5,7 @@ import itertools
 import signal
 import socket
 import struct
+import time
 
 import pytest
 
@@ -213,6 +214,24 @@ def test_the_messages_of_one_publisher_keep_their_order(nodes, way):
             # The last messages of the round before may still have been on their way to this node.
             heard = (n for n in iter(lambda: int(value_of(listener.read_raw())[2]), None) if n >= first)
             assert list(itertools.islice(heard, 24)) == list(range(first, first + 24))
+
+
+@pytest.mark.parametrize("way", ["SUBSCRIBE", "PSUBSCRIBE", "in MULTI", "at the node"])
+def test_a_new_subscriber_of_a_busy_channel_misses_nothing(nodes, way):
+    """The messages of such a channel wait for the control thread's tick while nobody hears them."""
+    with nodes[0].client() as publisher, nodes[1].client(resp=3) as listener:
+        if way == "at the node":
+            listener.call("CLIENT", "CAPA", "node")
+        busy_until = time.monotonic() + 0.08
+        while time.monotonic() < busy_until:
+            publisher.call("PUBLISH", way, -1)
+        listener.send(b"".join(map(encode, [MULTI, ("SUBSCRIBE", way), EXEC] if way == "in MULTI" else [("P" * (way[0] == "P") + "SUBSCRIBE", way)])))
+        while b"subscribe" not in listener.read_raw():
+            continue
+        for n in range(30):
+            publisher.call("PUBLISH", way, n)
+        heard = (n for n in iter(lambda: int(listener.read_raw().split()[-1]), None) if n >= 0)
+        assert list(itertools.islice(heard, 30)) == list(range(30))
 
 
 def test_an_exec_runs_its_other_commands_at_the_clients_node(same):
