@@ -118,7 +118,7 @@ static enum cli_exit show_events(struct peer *node)
     EACH_ROW(row, events)
     {
         struct moment at = moment_of(row);
-        OUTPUT_ROW(AS_WORDS(at.text, STYLE_PLAIN), AS_TEXT(text_of(row, "event")));
+        OUTPUT_ROW(AS_WORDS(at.text, STYLE_PLAIN), AS_LITERAL(text_of(row, "event"), STYLE_PLAIN));
     }
     output_end();
     return CLI_OK;

@@ -31,9 +31,9 @@ void doctor_report(const char *check, enum verdict verdict, const char *advice, 
     va_end(args);
     if (verdict > worst) worst = verdict;
     if (verdict == VERDICT_OK) advice = "";
-    struct cell empty = AS_WORDS("", STYLE_PLAIN), next = AS_WORDS(advice, STYLE_BOLD);
+    struct cell empty = AS_WORDS("", STYLE_PLAIN), next = AS_LITERAL(bytes_of(advice), STYLE_BOLD);
     OUTPUT_ROW(AS_WORDS(names[verdict], styles[verdict]), AS_WORDS(check, STYLE_PLAIN),
-               AS_WORDS(finding, STYLE_PLAIN), next);
+               AS_LITERAL(bytes_of(finding), STYLE_PLAIN), next);
     if (output_format == OUTPUT_TABLE && advice[0] != 0) OUTPUT_ROW(empty, empty, next);
 }
 

@@ -53,13 +53,13 @@ void output_clear_screen(void)
     if (output_format == OUTPUT_TABLE && isatty(STDOUT_FILENO)) fputs("\033[H\033[J", stdout);
 }
 
-void output_escape(struct buf *to, struct bytes text, bool quoted)
+static void escape(struct buf *to, struct bytes text, bool quoted, bool is_literal)
 {
     if (quoted) buf_add_byte(to, '"');
     for (size_t at = 0, len; at < text.len; at += len) {
         uint8_t c = text.data[at];
         len = utf8_char_len(text.data + at, text.len - at);
-        if (c == '\\' || (c == '"' && quoted)) buf_add_byte(to, '\\');
+        if ((c == '\\' && !is_literal) || (c == '"' && quoted)) buf_add_byte(to, '\\');
         if (c == '\n' || c == '\r' || c == '\t') {
             buf_addf(to, "\\%c", c == '\n' ? 'n' : c == '\r' ? 'r' : 't');
         } else if (len == 0 || c < ' ' || c == 0x7f || (c == 0xc2 && text.data[at + 1] < 0xa0)) {
@@ -70,6 +70,11 @@ void output_escape(struct buf *to, struct bytes text, bool quoted)
         }
     }
     if (quoted) buf_add_byte(to, '"');
+}
+
+void output_escape(struct buf *to, struct bytes text, bool quoted)
+{
+    escape(to, text, quoted, false);
 }
 
 /* ---- Formatting the cells of a table. */
@@ -100,7 +105,7 @@ static void add_cell(const struct cell *c)
     if (c->kind == CELL_TEXT && json)
         to_json_bytes(&out.text, c->text);
     else if (c->kind == CELL_TEXT)
-        output_escape(&out.text, c->text, false);
+        escape(&out.text, c->text, false, c->is_literal && output_format == OUTPUT_TABLE);
     else if (!isfinite(c->number))
         buf_addf(&out.text, json ? "null" : "-");
     else if (output_format == OUTPUT_TABLE && c->number != 0)

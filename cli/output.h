@@ -32,10 +32,13 @@ struct cell {
     struct bytes text;
     double number; /* NAN means unknown. */
     enum style style;
+    bool is_literal; /* A table shows its backslashes singly, so that it can be pasted. */
 };
 #define AS_TEXT(text_) ((struct cell){.kind = CELL_TEXT, .text = (text_)})
 #define AS_WORDS(words, style_)                                                                    \
     ((struct cell){.kind = CELL_TEXT, .text = bytes_of(words), .style = (style_)})
+#define AS_LITERAL(text_, style_)                                                                  \
+    ((struct cell){.kind = CELL_TEXT, .text = (text_), .style = (style_), .is_literal = true})
 #define AS_NUMBER(n) ((struct cell){.kind = CELL_NUMBER, .number = (double)(n)})
 #define AS_BYTES(n) ((struct cell){.kind = CELL_BYTES, .number = (double)(n)})
 #define AS_SECONDS(n) ((struct cell){.kind = CELL_SECONDS, .number = (double)(n)})

@@ -41,6 +41,18 @@ void tag_rules_bring(struct peer *target, const struct tag_rules *rules)
     tag_rules_use_for_target(target);
 }
 
+const char *tag_rules_command(const char *verb, struct bytes rule)
+{
+    struct buf line = {.tag = MEM_CONN};
+    buf_addf(&line, "moonctl cluster tag-rules %s %s'", verb, bytes_begins(rule, "-") ? "-- " : "");
+    for (size_t i = 0; i < rule.len; i++)
+        buf_addf(&line, rule.data[i] == '\'' ? "'\\'%c" : "%c", rule.data[i]);
+    buf_add_byte(&line, '\'');
+    const char *kept = cli_keep(buf_bytes(&line));
+    buf_free(&line);
+    return kept;
+}
+
 /* ---- The check of moonctl doctor. */
 
 /* Adds up what a node has seen of the families that a rule would cover. Returns what became of the
@@ -66,13 +78,11 @@ static void report_suggested(struct member *m, struct tag_rules *told)
     for (const struct resp_value *s = all->items; s < all->items + all->count; s++) {
         uint16_t len = told->len;
         int64_t spent_us = 0;
-        char advice[200];
         if (s->count != 2 || !tag_rules_change(told, s->items[0].text, true) || told->len == len)
             continue;
         struct bytes rule = s->items[0].text,
                      fate = fate_of(fields_get(list, "families"), rule, &spent_us);
-        snprintf(advice, sizeof advice, "moonctl cluster tag-rules add '%.*s'", BYTES_ARG(rule));
-        doctor_report("tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
+        doctor_report("tag rules", VERDICT_WARNING, tag_rules_command("add", rule),
                       "%s has had %lld requests whose keys %.*s… are on several nodes, which took "
                       "%.1f ms in all; %.*s",
                       m->address, (long long)s->items[1].integer, BYTES_ARG(rule),
@@ -90,14 +100,13 @@ static void report_crowded(struct members *members, struct member *m)
     rules = tag_rules_of(member_peer(m));
     for (struct bytes rest = tag_rules_text(&rules); rest.len > 0 && primaries > 1;) {
         struct bytes rule = tag_rules_next(&rest);
-        char slot[8], advice[200];
+        char slot[8], advice[400];
         if (memchr(rule.data, '*', rule.len) != NULL) continue;
         snprintf(slot, sizeof slot, "%u", slot_by_rules(&rules, rule));
         int64_t keys = PEER_TRY(member_peer(m), "CLUSTER", "COUNTKEYSINSLOT", slot)->integer;
         if (keys <= CROWDED_KEYS) continue;
-        snprintf(advice, sizeof advice,
-                 "If that node is short of memory: moonctl cluster tag-rules remove --force '%.*s'",
-                 BYTES_ARG(rule));
+        snprintf(advice, sizeof advice, "If that node is short of memory: %s",
+                 tag_rules_command("remove --force", rule));
         doctor_report("tag rules", VERDICT_WARNING, cli_keep(bytes_of(advice)),
                       "the rule %.*s keeps %lld keys in one slot, on %s", BYTES_ARG(rule),
                       (long long)keys, m->address);
@@ -133,7 +142,7 @@ static enum cli_exit show(struct peer *node)
         const char *state = !tag_rules_has(&active, rule) ? "being added"
                             : tag_rules_has(&next, rule)  ? "in force"
                                                           : "being removed";
-        OUTPUT_ROW(AS_TEXT(rule), AS_WORDS(state, STYLE_PLAIN));
+        OUTPUT_ROW(AS_LITERAL(rule, STYLE_PLAIN), AS_WORDS(state, STYLE_PLAIN));
     }
     output_end();
     return CLI_OK;

@@ -12,6 +12,8 @@ struct tag_rules tag_rules_of(struct peer *node);
 void tag_rules_use_for_target(struct peer *node);
 /* Copies the rules to the target cluster, so that keys that shared a slot still do. */
 void tag_rules_bring(struct peer *target, const struct tag_rules *rules);
+/* Returns the command line for a rule, quoted for a shell, because clients have chosen its text. */
+const char *tag_rules_command(const char *verb, struct bytes rule);
 void tag_rules_examine(struct members *members); /* `moonctl doctor` runs this check. */
 
 #endif

@@ -7,6 +7,7 @@
 
 #include "cli/copy/sink.h"
 #include "cli/output.h"
+#include "cli/tag_rules.h"
 #include "shard/base/buf_array.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
@@ -14,7 +15,7 @@
 #include "shard/base/slot.h"
 
 #define SAMPLE_NS 1000000000u
-#define SILENCE_MS 250
+#define POLL_MS 50
 #define WORD_BYTES_MAX 256u
 #define LINES_MAX 20000u
 #define NAMES_MAX 10000u /* In each database. */
@@ -109,17 +110,21 @@ static uint32_t keys_of(struct bytes name)
     return 0;
 }
 
+static bool has_line(struct peer *p, uint64_t until_ns)
+{
+    while (p->link.in.len == p->link.used)
+        if (clock_mono_ns(&clock_real) >= until_ns || !peer_receive(p, POLL_MS)) return false;
+    return p->failure == CLI_OK;
+}
+
 /* The commands of a script, and those of a transaction before its EXEC, follow without a gap. */
 static void sample_traffic(struct peer *p)
 {
     struct together script = {.first = 0}, transaction = script, command = script;
-    uint64_t last_client = 0, until_ns = clock_mono_ns(&clock_real) + SAMPLE_NS;
     uint8_t text[WORD_BYTES_MAX];
     if (PEER_TRY(p, "MONITOR")->type == RESP_ERROR) return;
-    for (uint32_t n = 0; n < LINES_MAX && clock_mono_ns(&clock_real) < until_ns; n++) {
-        if (p->link.in.len == p->link.used &&
-            (!peer_receive(p, SILENCE_MS) || p->link.in.len == p->link.used))
-            break;
+    uint64_t last_client = 0, until_ns = clock_mono_ns(&clock_real) + SAMPLE_NS;
+    for (uint32_t n = 0; n < LINES_MAX && has_line(p, until_ns); n++) {
         peer_forget(p);
         struct bytes line = peer_read(p)->text;
         (void)fields_cut(&line, '[');
@@ -219,11 +224,8 @@ static bool gives_way(const struct proposal *p)
 
 static void print(const struct proposal *p)
 {
-    printf("  moonctl cluster tag-rules add '");
-    for (struct bytes rest = name_of(p); rest.len > 0;
-         rest = bytes_view(rest.data + 1, rest.len - 1))
-        printf(rest.data[0] == '\'' ? "'\\'%c" : "%c", rest.data[0]);
-    printf("'   # about %s; ", keys_text((uint64_t)p->keys).text);
+    printf("  %s   # about %s; ", tag_rules_command("add", name_of(p)),
+           keys_text((uint64_t)p->keys).text);
     if (p->requests > 0)
         printf("%u requests in a sample of the traffic used several of them\n", p->requests);
     else

@@ -4,12 +4,15 @@
 
 #include "node/cluster/member/cluster.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/clock.h"
 #include "shard/base/crc.h"
 
 #define WINDOW_REQUESTS_MIN 15u
 /* Distance makes requests few, so fewer suffice if they have taken this long together. */
 #define SLOW_REQUESTS_MIN 3u
 #define SLOW_US_MIN 1000000u
+/* A rule saves a pipeline only a round trip, so this many count as one request. */
+#define PIPELINES_PER_REQUEST 10u
 #define POP_WEIGHT 8u
 
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
@@ -92,16 +95,39 @@ void families_note(const struct family_use *use, uint64_t spent_us)
     f->spent_us += spent_us;
     f->now.spent_us += spent_us;
     f->now.requests++;
+    f->now.pipelines += use->is_pipeline;
     if (use->has_structure) {
         uint32_t known = count_recent(f, use->hashes, count);
-        f->has_structure = true;
+        f->has_structure |= !use->is_pipeline || f->streak > 0;
         f->now.structures++;
         f->now.writes += use->writes;
-        f->takes += use->takes;
+        f->takes += use->is_pipeline ? 0 : use->takes; /* A cache trims its index like that. */
         f->now.repeats += known > 0;
         f->now.whole_repeats += known == count;
     }
     (void)pthread_mutex_unlock(&lock);
+}
+
+void families_add_to_pipeline(struct family_pipeline *p, const struct conn *c,
+                              const struct request *rq, bool is_first, bool is_last)
+{
+    uint32_t keys = p->use.kinship.keys;
+    if (c->commands == p->command) return; /* The request has had to wait, and is admitted again. */
+    bool follows = keys > 0 && keys < COUNT_OF(p->use.hashes) && c->commands == p->command + 1;
+    if (!follows && keys > 0) *p = (struct family_pipeline){.is_whole = false};
+    p->command = c->commands;
+    if (!follows && !is_first) return;
+    if (!follows) p->began_ticks = clock_ticks();
+    p->is_whole = is_last;
+    families_add_command(&p->use, rq, &(uint32_t){(uint32_t)rq->spec->keys.first}, 1);
+}
+
+void families_end_pipeline(struct family_pipeline *p)
+{
+    p->use.is_pipeline = true;
+    if (p->use.is_apart)
+        families_note(&p->use, clock_ticks_to_ns(clock_ticks() - p->began_ticks) / 1000);
+    *p = (struct family_pipeline){.command = p->command};
 }
 
 static void add_refused(struct conn *c, const struct request *rq, void *use)
@@ -125,7 +151,8 @@ void families_note_refused(struct conn *c, const struct request *rq)
 const char *family_lacks(const struct family *f)
 {
     const struct family_window *w = &f->last;
-    if (w->requests < (w->spent_us < SLOW_US_MIN ? WINDOW_REQUESTS_MIN : SLOW_REQUESTS_MIN))
+    uint32_t weight = w->requests - w->pipelines + w->pipelines / PIPELINES_PER_REQUEST;
+    if (w->spent_us < SLOW_US_MIN ? weight < WINDOW_REQUESTS_MIN : w->requests < SLOW_REQUESTS_MIN)
         return "it has few such requests now";
     if (w->structures < w->requests / 2)
         return "most of these requests use only strings, like a cache";

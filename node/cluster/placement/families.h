@@ -15,7 +15,7 @@ struct family_use { /* The keys of one request. A zeroed struct has none. */
     struct kinship kinship;
     uint32_t hashes[8];
     uint16_t group;
-    bool is_apart, writes;
+    bool is_apart, writes, is_pipeline;
     bool has_structure; /* Some command is not one that a cache of strings would send. */
     uint8_t takes; /* How surely some command takes an element as the consumer of a queue does. */
 };
@@ -25,13 +25,31 @@ void families_note(const struct family_use *use, uint64_t spent_us);
 /* Notes a request, which may be an EXEC, that is refused because its keys are on several nodes. */
 void families_note_refused(struct conn *c, const struct request *rq);
 
+/* A client's pipeline, if that is short and only changes collections, one in each command. */
+struct family_pipeline {
+    struct family_use use;
+    uint64_t command; /* The conn.commands of its last request. */
+    uint64_t began_ticks;
+    bool is_whole; /* No input followed that request. */
+};
+static inline bool family_takes_in_pipeline(const struct request *rq)
+{
+    return (rq->spec->flags & CMD_WRITE) &&
+           (rq->spec->acl & (ACL_LIST | ACL_SET | ACL_SORTEDSET | ACL_HASH | ACL_STREAM)) &&
+           spec_is_simple(rq->spec, rq->argc);
+}
+/* The request is one of those. A pipeline begins only at a request that `is_first` to be unanswered. */
+void families_add_to_pipeline(struct family_pipeline *p, const struct conn *c,
+                              const struct request *rq, bool is_first, bool is_last);
+void families_end_pipeline(struct family_pipeline *p); /* It is whole, and has all its replies. */
+
 struct family {
     struct rule_text name;
     uint64_t requests, spent_us, takes;
     bool has_structure;
     struct family_window {
         uint64_t spent_us;
-        uint32_t requests, structures, writes;
+        uint32_t requests, pipelines, structures, writes;
         /* The requests of which some key, or every key, is a recent one. */
         uint32_t repeats, whole_repeats;
     } now, last;

@@ -97,6 +97,7 @@ static void go_on(struct worker *w)
         jobs__advance(p);
         upstreams__give_credit(p);
         if (p->jobs == NULL) upstreams__move(p);
+        if (p->jobs == NULL && p->pipeline.is_whole) families_end_pipeline(&p->pipeline);
         if (p->jobs == NULL || p->has_lingered) end_linger(p->conn);
         if (p->conn != NULL || p->ready) continue;
         assert(p->jobs == NULL && p->upstreams == NULL && p->in_flight == 0 && p->unsent == 0);

@@ -9,6 +9,7 @@
 #include "cluster/topology/slotmap.h"
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/mux/mux.h"
+#include "node/cluster/placement/families.h"
 #include "node/core/cluster_hooks.h"
 #include "node/requests/dispatch/receipt.h"
 #include "shard/base/buf_array.h"
@@ -248,6 +249,7 @@ struct proxy_client {
         uint32_t skips, pause;
         uint32_t locals; /* How many of the last requests were for this node's own keys. */
     } batch;
+    struct family_pipeline pipeline; /* What the agent is to learn of the unanswered requests. */
     struct {
         /* The keys watched on another node, or NOWHERE if there are none. */
         struct whereabouts keys;

@@ -7,7 +7,6 @@
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/migration/migration.h"
-#include "node/cluster/placement/families.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/cluster_hooks.h"
 #include "node/data/replication/group/client.h"
@@ -295,6 +294,19 @@ static void forward(struct conn *c, const struct request *rq, struct whereabouts
     (is_first && (j->flags & JOB_BATCHES) ? job__hold : job__submit)(j);
 }
 
+/* A client may write a pipeline command by command, so a forwarded request may always begin one. */
+static void show_to_agent(struct conn *c, const struct request *rq, bool is_local)
+{
+    bool is_first = c->consumed == 0 && c->pends_count == 0;
+    bool is_last = conn_input(c).len <= c->consumed + rq->wire_bytes;
+    bool has_begun = proxy__of(c) != NULL && proxy__of(c)->pipeline.use.kinship.keys > 0;
+    if (!has_begun && (!is_first || (is_last && is_local) || !cluster_has_other_groups(c->worker)))
+        return;
+    struct proxy_client *p = proxy__client(c);
+    families_add_to_pipeline(&p->pipeline, c, rq, is_first, is_last);
+    if (is_local && p->pipeline.is_whole) proxy__wake(p);
+}
+
 static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
 {
     struct whereabouts keys = keys_of(c, rq);
@@ -326,6 +338,7 @@ static enum proxy_verdict by_keys(struct conn *c, const struct request *rq)
     if (keys.apart) return refuse_apart(c, rq);
     bool overlaps = flags_of(rq, keys) == JOB_PIPELINED && route__may_overlap(c);
     bool is_local = route__is_local(c, keys, c->session.readonly && route__writes(rq));
+    if (family_takes_in_pipeline(rq)) show_to_agent(c, rq, is_local);
     if (is_local && !(overlaps && joins_batch(c, rq)))
         return overlaps && !config.strict_order && !c->session.readonly ? PROXY_LOCAL
                                                                         : route__after_jobs(c, rq);

@@ -1,11 +1,16 @@
 """The agent gives tag rules to families of keys, and an import proposes them (docs/operating/tag-rules.md)."""
+import contextlib
 import itertools
+import select
+import shlex
+import socket
+import socketserver
 import threading
 
 import pytest
 
 from moonlib.cluster import soon, start_cluster
-from moonlib.copies import ctl
+from moonlib.copies import ctl, done
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.server import start_moon
 from system.node.cluster.placement.test_moving import await_rules, change, listed
@@ -106,6 +111,42 @@ def test_a_rule_leaves_out_the_keys_that_only_begin_alike(cluster):
     soon(lambda: r"the tag rule {tasks}\x06 is added" in events(front))
 
 
+def test_pipelines_get_a_rule_only_if_they_keep_writing_the_same_collections(cluster):
+    front = cluster.nodes[0]
+
+    def apart(prefix):
+        slots = {f"{prefix}{name}": front.call("CLUSTER", "KEYSLOT", f"{prefix}{name}") for name in "abcdef"}
+        return min(slots, key=slots.get), max(slots, key=slots.get)
+
+    (near, far), cached, (_, index), rare = (apart(prefix) for prefix in ("push:", "page:", "lru:", "rare:"))
+    fresh = (key for n in NUMBERS if front.call("CLUSTER", "KEYSLOT", key := f"lru:{n}") < 8192)
+    with one_address(front) as client:
+        for _ in range(WINDOWS):
+            for turn in range(10 * REQUESTS):
+                client.pipeline([("SADD", near, 1), ("LPUSH", far, 1)][::(1, -1)[turn % 2]])
+                client.pipeline([("SET", key, 1) for key in cached])
+                client.pipeline([("HSET", next(fresh), "f", 1), ("ZPOPMIN", index)])
+            client.pipeline([("SADD", key, 1) for key in rare])
+            client.call("PING")
+            front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
+    await_rules(cluster, [b"push:"])
+    found = states(front)
+    assert "page:" not in found and "ever new keys" in found["lru:"] and "few such requests" in found["rare:"]
+    assert front.call("CLUSTER", "KEYSLOT", near) == front.call("CLUSTER", "KEYSLOT", far)
+    assert not {b"lru:", b"rare:"} & {rule for rule, _ in listed(front)["suggested"]}
+
+
+@pytest.mark.parametrize("key, prefix, rule", [("it's;$(x)", ":", "{it's;$(x)}:"), ("--dash:", "", "--dash:"), ("byte", "\x06", r"{byte}\x06")])
+def test_the_rules_that_moonctl_shows_can_be_pasted_into_a_shell(cluster, key, prefix, rule):
+    front = cluster.nodes[0]
+    drive(front, lambda: transaction(("SADD", key, 1), *sets(key + prefix)[1:-1]), 1)
+    advised = [shlex.split(line) for line in ctl("doctor", "-p", front.port)[1].splitlines() if line.strip().startswith("moonctl cluster tag-rules")]
+    words, = (words for words in advised if words[-1] == rule)
+    assert rule in done(*words[1:4], "-p", front.port, *words[4:]).split()
+    await_rules(cluster, [rule.encode()])
+    soon(lambda: f"the tag rule {rule} is added" in done("cluster", "events", "-p", front.port))
+
+
 def test_a_worker_may_look_twice_for_each_job_that_it_takes(cluster):
     drive(cluster.nodes[0], lambda: [*sets("polled:", "LPOP"), *sets("polled:", "LINDEX") * 2])
     await_rules(cluster, [b"polled:"])
@@ -173,23 +214,36 @@ def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
         await_rules(old, [b"mail:"])
 
 
+@contextlib.contextmanager
+def busy_under_monitor(source, commands):
+    """Yields the port of a relay to the source. The lines of the commands come with the reply to MONITOR, so no sample can miss them."""
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            with socket.create_connection(("127.0.0.1", source.port)) as far, contextlib.suppress(OSError):
+                while data := (ready := select.select([self.request, far], [], [])[0][0]).recv(1 << 16):
+                    (self.request if ready is far else far).sendall(data)
+                    if ready is not far and b"MONITOR" in data:
+                        lines = far.recv(1 << 16)
+                        with source.client() as client:
+                            client.pipeline([*commands, ("ECHO", "end")])
+                        while not lines.endswith(b'"end"\r\n'):
+                            lines += far.recv(1 << 16)
+                        self.request.sendall(lines)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as relay:
+        threading.Thread(target=relay.serve_forever, args=[0.01], daemon=True).start()
+        try:
+            yield relay.server_address[1]
+        finally:
+            relay.shutdown()
+
+
 def test_an_import_proposes_rules(cluster):
-    with start_moon() as source, source.client() as client:
+    traffic = [*transaction(("SADD", "queues", "a"), ("LPUSH", "queue:a", 1)), ("BRPOP", "cel", "cel\x06\x163", 0.001),
+               ("EVAL", "redis.call('hset', 'app:job:1', 1, 1) redis.call('lpush', 'app:wait', 1)", 0),
+               *transaction(("SET", "cache:1", 1), ("SET", "cache:2", 1))]
+    with start_moon() as source, source.client() as client, busy_under_monitor(source, traffic * 3) as port:
         client.pipeline([("RPUSH", "idle:q:wait", 1), ("ZADD", "idle:q:done", 1, 1), ("SET", "idle:q:id", 1),
                          *((verb, f"user:{n}:{verb}", 1) for n in range(100) for verb in ("RPUSH", "SADD"))])
-        ends = threading.Event()
-
-        def work():
-            while not ends.wait(0.01):
-                client.pipeline([*transaction(("SADD", "queues", "a"), ("LPUSH", "queue:a", 1)), ("BRPOP", "cel", "cel\x06\x163", 0.001),
-                                 ("EVAL", "redis.call('hset', 'app:job:1', 1, 1) redis.call('lpush', 'app:wait', 1)", 0),
-                                 *transaction(("SET", "cache:1", 1), ("SET", "cache:2", 1))])
-
-        worker = threading.Thread(target=work)
-        worker.start()
-        try:
-            said = ctl("import", f"redis://127.0.0.1:{source.port}", "--dry-run", "--replace-live", "-p", cluster.nodes[0].port)[1]
-        finally:
-            ends.set()
-            worker.join()
+        said = ctl("import", f"redis://127.0.0.1:{port}", "--dry-run", "--replace-live", "-p", cluster.nodes[0].port)[1]
     assert sorted(line.split("'")[1] for line in said.splitlines() if "tag-rules add" in line) == ["app:", "idle:q:", "queue", r"{cel}\x06"], said
