@@ -69,7 +69,8 @@ enum lineage_order lineage_compare(const struct lineage *a, const struct lineage
 }
 
 enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, uint64_t history,
-                               enum topo_mode mode, const struct lineage_source *source)
+                               uint64_t stream, enum topo_mode mode,
+                               const struct lineage_source *source)
 {
     assert(source->known);
     const struct lineage *fork = &source->fork;
@@ -79,14 +80,17 @@ enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, 
     uint64_t recovered_in = source->recovered ? history : fork->recovered_in;
     if (recovered_in <= own->history && recovered_in != own->recovered_in)
         return LOSES_ACKNOWLEDGED;
-    if (own->history >= history)
-        return own->history == history ? LOSES_NOTHING : LOSES_ACKNOWLEDGED;
+    if (own->history > history) return LOSES_ACKNOWLEDGED;
+    /* Even all the numbers can be the same. Only a stream's random id shows a common past. */
+    bool is_related = own->stream != 0 && (own->stream == stream || own->stream == fork->stream);
+    enum lineage_loss least = is_related ? LOSES_NOTHING : LOSES_TAIL;
+    if (own->history == history) return least;
     /* Nothing is lost if the primary's copy contains ours. Without a replication stream there are
      * no offsets that could prove that. */
     if (own->history == fork->history && own->stream != 0 && lineage_covers(fork, own))
-        return LOSES_NOTHING;
+        return least;
     bool passed = own->history < fork->history && !lineage_is_torn(fork);
     if (fork->recovered_in > own->history || (source->recovered && !passed))
         return LOSES_ACKNOWLEDGED;
-    return mode == TOPO_ASYNC ? LOSES_TAIL : LOSES_NOTHING;
+    return mode == TOPO_ASYNC ? LOSES_TAIL : least;
 }

@@ -88,6 +88,44 @@ def test_a_member_whose_history_the_voters_have_lost_sets_its_data_aside_and_joi
         cluster.settle()
 
 
+@pytest.mark.full
+def test_a_wal_from_another_past_with_the_same_counts_is_set_aside(tmp_path):
+    """Each past has had one recovery. The member's Raft log lacks its own, as after a cut at some damage, so only its WAL can tell."""
+    def power_fails():
+        for node in cluster.nodes:
+            node.signal(signal.SIGSTOP)
+        for node in cluster.nodes:
+            node.kill()
+
+    def goes_on():
+        first.error("CLUSTER", "FAILOVER", "TAKEOVER")
+        return any(not node.error("SET", "k", 1) for node in (first, third))
+
+    with start_cluster(primaries=1, replicas=2, appendonly="yes", args=["--cluster-lease-time", "3000"]) as cluster:
+        first, intact, third = in_sync(cluster.nodes)
+        fill(cluster.nodes, "early")
+        power_fails()
+        disks = {node: shutil.copytree(node.folder, tmp_path / str(node.port)) for node in cluster.nodes}
+        for node in cluster.nodes:
+            node.start()
+        in_sync(cluster.nodes)
+        fill(cluster.nodes, "late")
+        soon(lambda: len({node.call("CLIENT", "TOKEN") for node in cluster.nodes}) == 1)
+        keys, before = intact.call("DBSIZE"), set_aside(intact)
+        power_fails()
+        put_back(f"{intact.folder}/raft", disks[intact] / "raft")
+        for node in (first, third):
+            put_back(node.folder, disks[node])
+            node.start()
+        soon(goes_on)
+        intact.start()
+        assert len({node.call("DBSIZE") for node in in_sync(cluster.nodes)}) == 1
+        name = min(set(set_aside(intact)) - set(before))
+        with start_moon() as other:
+            done("data", "restore", intact.folder, name, "-p", other.port, "--yes")
+            assert call(other, "DBSIZE") == keys
+
+
 @pytest.mark.parametrize("is_rolled_back", [True, False])
 def test_slots_are_not_served_from_a_disk_of_before_their_import(is_rolled_back, tmp_path):
     with start_cluster(primaries=3, appendonly="yes", shards=2) as cluster:

@@ -11,10 +11,11 @@ static struct lineage copy_at(uint64_t history, uint64_t recovered_in, uint64_t 
         .group = GROUP, .history = history, .recovered_in = recovered_in, .stream = stream};
 }
 
+/* The primary's stream is 8 in its fifth history, and 10 later. */
 static enum lineage_loss loss(struct lineage own, uint64_t history, struct lineage_source source)
 {
     source.known = true;
-    return lineage_loss(&own, GROUP, history, TOPO_SYNC, &source);
+    return lineage_loss(&own, GROUP, history, history == 5 ? 8 : 10, TOPO_SYNC, &source);
 }
 
 static void test_a_copy_from_the_same_past_loses_nothing(void **state)
@@ -36,11 +37,25 @@ static void test_a_copy_from_another_past_with_the_same_numbers_is_kept(void **s
     assert_int_equal(loss(copy_at(5, 0, 9), 6, failover), LOSES_ACKNOWLEDGED);
 }
 
+static void test_numbers_alone_prove_nothing(void **state)
+{
+    (void)state;
+    const struct lineage_source recovery = {.recovered = true, .fork = copy_at(4, 0, 7)};
+    struct lineage_source failover = {.fork = copy_at(5, 5, 8)};
+    assert_int_equal(loss(copy_at(5, 5, 9), 5, recovery), LOSES_TAIL);
+    assert_int_equal(loss(copy_at(5, 5, 9), 6, failover), LOSES_TAIL);
+    failover.fork.epoch = 1;
+    assert_int_equal(loss(copy_at(5, 5, 9), 6, failover), LOSES_TAIL);
+    failover.fork = copy_at(6, 5, 11);
+    assert_int_equal(loss(copy_at(5, 5, 9), 7, failover), LOSES_TAIL);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_a_copy_from_the_same_past_loses_nothing),
         cmocka_unit_test(test_a_copy_from_another_past_with_the_same_numbers_is_kept),
+        cmocka_unit_test(test_numbers_alone_prove_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
