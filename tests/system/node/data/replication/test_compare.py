@@ -108,9 +108,10 @@ def test_wrong_values_are_found_on_disk(cold, all_types):
         assert_equal(primary, replica)
 
 
-@pytest.mark.parametrize("args", [(), ALL_COLD], ids=["resident", "offloaded"])
-def test_equal_copies_never_differ(args):
-    """Comparisons run beside writes to every type, keys that expire, large values, other encodings and broken links."""
+@pytest.mark.parametrize("args, step", [((), 1), (ALL_COLD, 25), pytest.param(ALL_COLD, 1, marks=pytest.mark.full)], ids=["resident", "offloaded", "thrashing"])
+def test_equal_copies_never_differ(args, step):
+    """Comparisons run beside writes to every type, keys that expire, large values, other encodings and broken links. Each large value
+    changes once in `step` rounds. If it is offloaded, both nodes must then read and write all of it."""
     with pair(2, 3, "--compare-nonstop", "yes", "--compare-interval", "1", *args) as (primary, replica, proxy):
         replica.call("CONFIG", "SET", *(word for name in OTHER_ENCODINGS for word in (name, 1)),
                      "bf-initial-size", 7, "cf-initial-size", 64, "ts-chunk-size-bytes", 48)
@@ -118,13 +119,17 @@ def test_equal_copies_never_differ(args):
         write(primary, large_values())
         rounds = itertools.count()
 
-        def write_until_compared():
+        def write_round():
             i = next(rounds)
-            write(primary, [*moon_writes(i), *large_changes(f"{i % 99999:05}"), ("SET", f"brief{i % 50}", i, "PX", 1 + i % 40), ("HSETEX", "brief", "PX", 9, "FIELDS", 1, i, i)])
-            if i == 50:
+            write(primary, [*moon_writes(i), *large_changes(f"{i % 99999:05}")[i % step::step], ("SET", f"brief{i % 50}", i, "PX", 1 + i % 40),
+                            ("HSETEX", "brief", "PX", 9, "FIELDS", 1, i, i)])
+            return replication(replica)["compare_keys"]
+
+        for number in range(100):  # These take as long as the machine needs.
+            write_round()
+            if number == 50:
                 proxy.break_flows()
-            return i >= 100 and replication(replica)["compare_keys"] >= 15000
-        until(write_until_compared)
+        until(lambda: write_round() >= 15000)
         assert replication(replica)["compare_slots_found"] == 0
 
 
