@@ -83,6 +83,7 @@ static void find_in_certificates(struct bytes info, struct buf *problems, struct
 static void find_in_backups(struct bytes info, struct buf *notes)
 {
     double proven_s = fields_number(info, "backup_proven_age_seconds"),
+           archived_s = fields_number(info, "backup_archive_age_seconds"),
            gap_s = fields_number(info, "backup_archive_gap_age_seconds");
     if (fields_text(info, "backup_proof_failed").len == 0) return;
     if (is(info, "backup_proof_failed", "1"))
@@ -93,6 +94,11 @@ static void find_in_backups(struct bytes info, struct buf *notes)
     else if (proven_s >= 0)
         buf_addf(notes, "its backup was last proven by a trial restore %.1f hours ago\n",
                  proven_s / 3600);
+    if (archived_s > 300 && archived_s < 7 * DAY_S) /* The alert has the same bounds. */
+        buf_addf(notes,
+                 "its archive can restore no moment of the last %.0f minutes: see the output of "
+                 "`moonctl backup run`\n",
+                 archived_s / 60);
     if (gap_s >= 0 && gap_s < DAY_S)
         buf_addf(notes,
                  "its archive has had a gap within the last day: see `moonctl backup list`\n");

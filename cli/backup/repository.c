@@ -338,6 +338,16 @@ enum cli_exit backup_list_archive(struct repository *r, struct backup *b)
     return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
 }
 
+bool backup_ends_unevenly(const struct backup *b)
+{
+    const struct store_name *names = (const void *)b->pieces.data;
+    size_t count = COUNT_IN(struct store_name, &b->pieces);
+    uint64_t number;
+    int64_t before_us = b->until_us;
+    if (count > 1) (void)piece_parse_name(&names[count - 2], &number, &before_us);
+    return count > 0 && before_us == b->archived_us;
+}
+
 static const char *check_frames(const struct manifest *m, struct bytes frames)
 {
     EACH_IN (const struct group_copy, p, &m->parts) {

@@ -45,6 +45,8 @@ static inline bool backup_is_partial(const struct repository *r, const struct ba
 
 /* Reads the file names of the backup's archive. */
 enum cli_exit backup_list_archive(struct repository *r, struct backup *b);
+/* True if the archive's last piece goes beyond archived_us for some groups, but not for all. */
+bool backup_ends_unevenly(const struct backup *b);
 struct store_name piece_name(uint64_t number, int64_t until_us);
 bool piece_parse_name(const struct store_name *name, uint64_t *number_out, int64_t *until_us_out);
 /* Downloads a segment. CLI_UNHEALTHY means that the file is missing or damaged, with details in the

@@ -12,6 +12,7 @@
 #include "cli/backup/stage.h"
 #include "cli/backup/target.h"
 #include "cli/backup/whole.h"
+#include "cli/copy/site.h"
 #include "cli/moon.h"
 #include "cli/output.h"
 #include "shard/base/cpu.h"
@@ -256,6 +257,9 @@ static void show_plan(struct restore *r)
     if (store_has(&r->repositories->store, b->name, DISPROVEN_FILE) == CLI_OK)
         fprintf(to, "       Its trial restore has FAILED, so it may differ from its source.\n");
     fprintf(to, "as of  %s\n", us != 0 ? time_text_of(us).text : "its end");
+    if (r->at_us == AT_THE_END && backup_ends_unevenly(b))
+        fprintf(to, "       Some slots were archived further, and get their later writes too. "
+                    "Pass that time to --at for one moment.\n");
     fprintf(to, "into   %s, %s %zu primar%s\n", s->entry.address,
             s->members.cluster ? "a cluster of" : "alone:", s->count, s->count == 1 ? "y" : "ies");
     if (selection_is_some(&r->selection))
@@ -351,8 +355,8 @@ static enum cli_exit check_exact(struct restore *r, const struct group_copy *p,
         slot_set_count(&s->slots), p->address, ASYNC_LAG_US / 1000);
     if (!r->approximates)
         return cli_fail(CLI_REFUSED,
-                        "--approximate restores what had reached the replica by then. The archive "
-                        "of `moonctl backup run` has the primary's times.",
+                        "If the primary still has that moment, make another backup at once, with "
+                        "--from-primaries. --approximate restores what had reached the replica.",
                         "restore: %s", why.text);
     fprintf(stderr, "%s\n", why.text);
     return CLI_OK;
@@ -692,6 +696,11 @@ static enum cli_exit run(struct restore *r)
                             .of_workspace = r->workspace != NULL,
                             .merges = r->merges};
     if (r->workspace != NULL) take_workspace(r, bytes_of(r->workspace));
+    const struct site site = site_of(&r->load.sink->entry);
+    if (site.is_standby || site.is_closed)
+        return cli_fail(CLI_REFUSED, "Restore into the site that is in charge.",
+                        "restore: %s takes no writes: it is %s", r->load.sink->entry.address,
+                        site.is_standby ? "a standby" : "closed by a cutover");
     code = check_target(r);
     if (code != CLI_OK) return code;
     struct manifest *m = &r->backup->manifest;

@@ -353,6 +353,11 @@ static enum cli_exit replace_archive(struct runner *r, bool others_go_on)
     if (!peer_connect(r->node)) return peer_check(r->node);
     if (!others_go_on) return begin_backup(r);
     if (r->replace_pause_s > 0 && cli_now_s() < r->create_s) return CLI_FAILED;
+    if (r->replace_pause_s == 0)
+        fprintf(stderr,
+                "a primary is new or its WAL has a gap, so a new backup begins; until it is made, "
+                "no moment after %s can be restored\n",
+                time_text_of(r->archive.tips.until_us).text);
     r->replaces = true;
     r->creator = chore_start("the backup", create_in_child, r);
     r->replaces = r->creator != 0;

@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.bucket import WAYS, Bucket
 from moonlib.cluster import soon, start_cluster
-from moonlib.copies import OPTIONS, Anywhere, Running, call, done, now
+from moonlib.copies import OPTIONS, Anywhere, Running, call, ctl, done, now
 from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.server import start_moon
 from moonlib.together import let_pass
@@ -80,11 +80,18 @@ def test_the_other_groups_are_archived_while_a_failover_needs_a_new_backup(tmp_p
             soon(gate.reached.is_set)
             archive(bucket, first[0], b"during the backup")
             moment = now()
+            assert "no moment after" in run.said()
+            code, _, err = ctl("restore", URL, "--at", moment, "--merge", "-p", first[0].port, env=bucket.env)
+            assert code == 5 and "the newest moment is" in err, err
+            with start_moon(**OPTIONS) as target:
+                assert "Some slots were archived further" in done("restore", URL, "-p", target.port, env=bucket.env)
+                assert call(target, "GET", "k") == b"during the backup"
             gate.opened.set()
             soon(lambda: len(backups(bucket)) > 1)
             archive(bucket, first[0], b"in the next archive")
             assert run.stop() == 0 and "GAP" not in run.said()
         assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
+        assert "archived further" not in done("restore", URL, "--replace", "--dry-run", "-p", first[0].port, env=bucket.env)
 
 
 @pytest.mark.full

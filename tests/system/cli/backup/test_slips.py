@@ -7,6 +7,8 @@ import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.copies import OPTIONS, Anywhere, ctl, done
+from moonlib.group_replication import STEADY
+from moonlib.groups import in_sync, set_mode
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 
@@ -53,6 +55,23 @@ def test_the_logged_moment_restores_every_acknowledged_key(tmp_path):
         assert c.call("MGET", *KEYS) == [b"old", b"new", *[b"old"] * 38]
 
 
+def test_a_slip_is_undone_in_a_group_with_an_async_replica(tmp_path):
+    """A replica's times are not exact enough, so a backup that was read from one is followed by another."""
+    with start_cluster(1, 1, appendonly="yes", args=[*LOGGED["args"], *STEADY]) as cluster:
+        set_mode(cluster.nodes, "async")
+        primary = in_sync(cluster.nodes)[0]
+        for key in KEYS:
+            primary.call("SET", key, "old")
+        primary.call("FLUSHALL")
+        restore = ("restore", tmp_path, "--at", erasures(primary)[0][4], "--merge", "-p", primary.port)
+        done("backup", "create", tmp_path, "-p", primary.port)
+        code, _, err = ctl(*restore, "--dry-run")
+        assert code == 0 or "--from-primaries" in err, err  # A busy machine may have spared the replica.
+        done("backup", "create", tmp_path, "--from-primaries", "-p", primary.port)
+        done(*restore)
+        assert primary.call("DBSIZE") == len(KEYS)
+
+
 def test_a_cluster_logs_at_the_node_that_the_client_talks_to():
     with start_cluster(2, appendonly="yes", args=[*LOGGED["args"], "--cluster-mode", "proxy"]) as cluster:
         first, second = cluster.nodes
@@ -87,6 +106,13 @@ def test_a_restore_takes_a_list_or_a_pattern(tmp_path):
         assert state() == {**before, "user:1": "old", "a b ": "old"} and c.call("FT._LIST") == []
         assert restore("--match", "user:?", "--replace", "--yes")[0] == 0
         assert state() == {"other": "new", "a b ": "old", **{key: "old" for key in KEYS[:10]}}
+
+
+def test_health_tells_how_far_the_archive_is_behind():
+    with start_moon(**OPTIONS) as node, node.client() as c:
+        assert "its archive" not in done("health", "-p", node.port)
+        c.call("BACKUP.NOTE", 0, (int(c.call("TIME")[0]) - 3600) * 10**6)
+        assert "its archive can restore no moment of the last 6" in done("health", "-p", node.port)
 
 
 def test_a_setting_that_would_evict_most_keys_needs_consent():

@@ -116,6 +116,9 @@ def test_a_standby_takes_writes_only_from_its_import(tmp_path):
                       ("FT.CREATE", "ix", "SCHEMA", "t", "TEXT")):
             with pytest.raises(ReplyError, match="READONLY This site is a standby"):
                 there.call(*words)
+        done("backup", "create", tmp_path / "b", "-p", source.port)
+        code, _, err = ctl("restore", tmp_path / "b", "--merge", "-p", site.port)
+        assert code == 5 and "it is a standby" in err, err
         assert there.call("EVAL", "return redis.call('GET', KEYS[1])", 1, KEYS[0]) == b"1" and there.call("DBSIZE") == len(KEYS)
         soon(lambda: ctl("import", "cutover", "--force", "-p", site.port, "--timeout", 1)[0] == 0)
         assert there.call("DEL", KEYS[0]) == 1
