@@ -533,6 +533,15 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
     return true;
 }
 
+/* The EXECs of a workspace on all workers share its limit. A SELECT or its like always runs, because
+ * the data commands have already followed it. */
+static bool may_reply(const struct conn *c, const struct entry *e, const struct join *j)
+{
+    if (likely(j->bytes < WORK_STEP_BYTES) || e->spec->follow != NULL) return true;
+    return !account_is_exhausted(c->unread.tenant) &&
+           has_room_for_reply(c, e, j->bytes, 4 * j->bytes);
+}
+
 static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct entry *e)
 {
     assert_slow(i < conn_pend_at(c, number)->join->count);
@@ -547,8 +556,8 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
     w->running = c;
     if (unlikely(e->denied != NULL))
         reply_error(&reply, e->denied);
-    else if (e->spec->follow == NULL && !has_room_for_reply(c, e, j->bytes, 4 * j->bytes))
-        reply_error(&reply, ERR_BUDGET); /* The data commands have already followed a SELECT. */
+    else if (!may_reply(c, e, j))
+        reply_error(&reply, ERR_BUDGET);
     else
         dispatch__call(w, c, &rq, &reply);
     j->bytes += j->element[i].len;

@@ -1,4 +1,5 @@
 """The allocator refuses what a command cannot afford before it has changed anything, and a node that is short of memory keeps room for neighbours."""
+import contextlib
 import re
 import select
 import subprocess
@@ -6,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from moonlib.resp import ReplyError, encode
+from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -111,6 +112,19 @@ def test_the_excess_of_many_workspaces_refuses_no_neighbour():
         assert all(client.socket.recv(1) for clients in deaf for client in clients)
         assert neighbour.call("SET", "k", "x" * 3_000_000) == b"OK"  # That is less than a sixty-fourth of the process's memory.
         assert neighbour.pipeline([("SET", "k", "x" * 100_000)] * 100) == [b"OK"] * 100
+
+
+@pytest.mark.full
+def test_the_connection_commands_of_many_transactions_share_one_limit():
+    with start_process(shards=16) as node:
+        tenant = Workspace(node, "BYTES", "4mb")
+        clients, before = [tenant.client() for _ in range(32)], peak_bytes(node)
+        for client in clients:
+            client.send(b"".join(map(encode, [("MULTI",), *[("COMMAND", "DOCS")] * 200, ("EXEC",)])))
+        for client in clients:  # Each gets the reply to its EXEC, or is closed, and reads no more.
+            with contextlib.suppress(Disconnected):
+                client.read_bytes(len(b"+OK\r\n" + b"+QUEUED\r\n" * 200) + 1)
+        assert peak_bytes(node) - before < 300 << 20  # The replies may take 64 MiB, and are copied up to three times.
 
 
 def test_the_graph_queries_of_a_workspace_leave_a_stack_to_a_neighbour():
