@@ -66,7 +66,8 @@ def test_a_slip_is_undone_in_a_group_with_an_async_replica(tmp_path):
         restore = ("restore", tmp_path, "--at", erasures(primary)[0][4], "--merge", "-p", primary.port)
         done("backup", "create", tmp_path, "-p", primary.port)
         code, _, err = ctl(*restore, "--dry-run")
-        assert code == 0 or "--from-primaries" in err, err  # A busy machine may have spared the replica.
+        # A busy machine may have spared the replica, and one that has just joined may not reach back so far.
+        assert code == 0 or "--from-primaries" in err or "no backup reaches" in err, err
         done("backup", "create", tmp_path, "--from-primaries", "-p", primary.port)
         done(*restore)
         assert primary.call("DBSIZE") == len(KEYS)
@@ -110,9 +111,9 @@ def test_a_restore_takes_a_list_or_a_pattern(tmp_path):
 
 def test_health_tells_how_far_the_archive_is_behind():
     with start_moon(**OPTIONS) as node, node.client() as c:
-        assert "its archive" not in done("health", "-p", node.port)
+        assert "its archive" not in done("health", "-p", node.port, "--wait", "60s")
         c.call("BACKUP.NOTE", 0, (int(c.call("TIME")[0]) - 3600) * 10**6)
-        assert "its archive can restore no moment of the last 6" in done("health", "-p", node.port)
+        assert "its archive can restore no moment of the last 6" in done("health", "-p", node.port, "--wait", "60s")
 
 
 def test_a_setting_that_would_evict_most_keys_needs_consent():
