@@ -76,8 +76,10 @@ static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
     struct ctl *c = ctx;
     struct ctl_kept *kept = place_of_result(c, index);
     if (c->stop != NULL) return TOPOLOGY_TOO_NEW;
-    struct ctl_delta delta = {
-        .after = topology_version(c->applied), .index = index, .entry = payload};
+    struct ctl_delta delta = {.after = topology_version(c->applied),
+                              .index = index,
+                              .entry = payload,
+                              .era = topology_hlc(c->applied)};
     enum rc rc = topology_apply(c->applied, index, payload, &kept->result);
     if (rc != RC_OK) {
         kept->index = 0;

@@ -26,6 +26,7 @@ struct ctl_self {
 struct ctl_delta {
     uint64_t after, index;
     struct bytes entry;
+    uint64_t era; /* The era at `after`, or 0 if the sender does not say. */
 };
 /* The transport to other members. Messages are borrowed for the call, and may be lost,
  * duplicated or reordered. */

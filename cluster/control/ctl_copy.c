@@ -96,8 +96,11 @@ static bool observe_entry(struct ctl *c, const struct ctl_delta *delta)
 {
     struct topology_result result;
     if (delta->index <= topology_version(c->t)) return true;
-    if (delta->after != topology_version(c->t) || (c->t == c->applied && !make_copy(c)))
+    /* Another history can reach the same version before a status has shown that it has parted. */
+    if (delta->after != topology_version(c->t) ||
+        ctl__has_bypassed(c->t, (struct ancestry_mark){delta->era, delta->after}))
         return false;
+    if (c->t == c->applied && !make_copy(c)) return false;
     return topology_apply(c->t, delta->index, delta->entry, &result) == RC_OK;
 }
 

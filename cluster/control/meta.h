@@ -62,7 +62,7 @@ struct meta_deltas {
     uint32_t deltas_count;
 };
 struct meta_pull {
-    uint64_t offset, version;
+    uint64_t offset, version, era;
 };
 struct meta_piece {
     uint64_t offset, total;

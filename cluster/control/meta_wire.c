@@ -21,9 +21,9 @@ TABLE(meta_result, result,
       U32(meta_result, verdict),
       U64(meta_result, value),
       BYTES(meta_result, text));
-TABLE(ctl_delta, delta, U64(ctl_delta, after), U64(ctl_delta, index), BYTES(ctl_delta, entry));
+TABLE(ctl_delta, delta, U64(ctl_delta, after), U64(ctl_delta, index), BYTES(ctl_delta, entry), U64(ctl_delta, era));
 TABLE(meta_deltas, deltas, MANY(meta_deltas, deltas, ctl_delta, META_DELTAS_MAX));
-TABLE(meta_pull, pull, U64(meta_pull, offset), U64(meta_pull, version));
+TABLE(meta_pull, pull, U64(meta_pull, offset), U64(meta_pull, version), U64(meta_pull, era));
 TABLE(meta_piece, piece, U64(meta_piece, offset), U64(meta_piece, total), BYTES(meta_piece, data));
 TABLE(meta_offer, offer, U32(meta_offer, nodes), BOOL(meta_offer, has_keys), U32(meta_offer, seeds));
 TABLE(meta_name, name, FIXED(meta_name, node));

@@ -69,8 +69,10 @@ void observe__on_deltas(struct loop *l, struct peer *from, const union meta_mess
 static void ask(struct loop *l)
 {
     struct meta_pull pull = {.offset = l->pull.snapshot.len};
-    if (pull.offset == 0 && peers__is_linked(l, l->pull.from) && l->parting.stage == PARTING_NONE)
+    if (pull.offset == 0 && peers__is_linked(l, l->pull.from) && l->parting.stage == PARTING_NONE) {
         pull.version = topology_version(loop__topology(l));
+        pull.era = topology_hlc(loop__topology(l));
+    }
     l->pull.asked_ms = l->now_ms;
     loop__send(l, l->pull.from, META_PULL, &meta_pull_wire, &pull);
 }
@@ -147,6 +149,9 @@ void observe__on_pull(struct loop *l, struct peer *from, const union meta_messag
     uint64_t offset = m->pull.offset;
     /* Ignore a node that is neither in the topology nor linked as a member of this cluster. */
     if (!from->listed && !peers__is_linked(l, from->id)) return;
+    /* A node of another history must first set its data aside, which its next status begins. */
+    if (ctl__has_bypassed(loop__topology(l), (struct ancestry_mark){m->pull.era, m->pull.version}))
+        return;
     if (m->pull.version != 0 && send_backlog(l, from->id, m->pull.version)) return;
     if (parting__withholds(l, m->pull.version)) return;
     if (offset == 0) {

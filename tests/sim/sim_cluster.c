@@ -576,7 +576,9 @@ static uint32_t run_fixed_seeds(void)
         run(sizes[i % COUNT_OF(sizes)], i + 1, true);
     return runs + 3 + liveness_scenarios() +
            liveness_seeds(1, draws_usual_or_full(12, 300), false) +
-           rollbacks_seeds(1, draws_usual_or_full(12, 300));
+           rollbacks_seeds(1, draws_usual_or_full(12, 300)) +
+           /* In these two an observer meets the other history's entries, and its snapshot, first. */
+           rollbacks_seeds(730, 1) + rollbacks_seeds(766, 1);
 }
 
 int main(int argc, char **argv)
