@@ -79,7 +79,7 @@ PRINTF_LIKE(1, 2) static void keep(const char *format, ...)
 
 void agent_note_event(struct bytes sentence)
 {
-    log_notice("cluster", "%.*s{event}", (int)sentence.len, (const char *)sentence.data);
+    log_notice("cluster", "%.*s{sentence}", (int)sentence.len, (const char *)sentence.data);
     keep_text(sentence);
 }
 
