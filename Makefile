@@ -318,7 +318,7 @@ $(SIM_PROCESSES): tests/sim/group/process.ld $(call objs_of,$(SIM_PROCESS_SRCS))
 	$(Q)$(LD) -r -o $@ -T $^
 	$(Q)objcopy --wildcard --localize-symbol='*' $@
 $(eval $(call link_rule,$(OUT)/tests/sim/sim_group,$(SIM_PROCESSES) $(call objs_of,$(filter-out \
-    $(SIM_PROCESS_SRCS),$(SIM_GROUP_SRCS))),cluster raftlog shard/snapshot shard/cmd $(BELOW_shard)))
+    $(SIM_PROCESS_SRCS),$(SIM_GROUP_SRCS))),cluster raftlog shard/offload shard/snapshot shard/cmd $(BELOW_shard)))
 $(foreach s,$(filter-out $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS),$(SIM_SRCS)) $(BENCH_SRCS) $(PROC_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB))))
 $(foreach s,$(FUZZ_SRCS),\
