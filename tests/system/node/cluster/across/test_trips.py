@@ -351,7 +351,9 @@ def held_batch(cluster, front):
 def test_a_scan_does_not_see_a_batch_in_part(cluster, front):
     """It waits for the batch, or ends claims that have not been used."""
     client, keys = held_batch(cluster, front)
-    cluster.primaries[0].call("SCAN", 0, "MATCH", "none")
+    cursor = None
+    while cursor != b"0":  # One call asks one group, and the groups' order is that of their random ids.
+        cursor = cluster.primaries[0].call("SCAN", cursor or 0, "MATCH", "none", "COUNT", 100000)[0]
     assert not all(counter(node, "parts") for node in cluster.primaries[:2])
     front.call("DEBUG", "HOLD-COMMITS", "NONE")
     assert all(client.read_raw() == b":1\r\n" for _ in keys)
