@@ -109,12 +109,32 @@ static const char *why_needed(const struct topo_node *node, const struct topo_gr
     return NULL;
 }
 
+/* A primary that has restarted may have lost its WAL. Until the group has chosen a copy, its last
+ * complete replica may hold the only one. */
+static bool may_hold_only_copy(const struct topology *t, const struct topo_node *node,
+                               const struct topo_group *g)
+{
+    const struct topo_node *primary = topology_node_find(t, g->primary);
+    uint32_t complete = 0;
+    for (uint32_t i = 0; i < g->members_count; i++)
+        complete += g->members[i].standing != TOPO_OUTSIDE;
+    return g->slots_count > 0 && complete == 2 && !node->down && !primary->down &&
+           topology__member(g, node->info.id)->standing != TOPO_OUTSIDE &&
+           topology__member(g, g->primary)->incarnation != primary->info.incarnation;
+}
+
 static void take_step(struct loop *l, struct removal *r, const struct topo_node *node)
 {
     const struct topo_group *g = topology_group_of(loop__topology(l), r->node);
     bool is_primary = g != NULL && topo_id_equal(g->primary, r->node);
     if (is_primary && !r->is_reset && why_needed(node, g) != NULL) {
         fail(r, why_needed(node, g));
+        return;
+    }
+    if (g != NULL && !is_primary && !r->is_reset &&
+        may_hold_only_copy(loop__topology(l), node, g)) {
+        fail(r, "its master has restarted, so it may hold the only copy: wait until the group "
+                "serves again, or stop the node first");
         return;
     }
     voters__retire(l, r->node);

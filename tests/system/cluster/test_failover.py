@@ -254,6 +254,19 @@ def test_no_failover_waits_for_force():
         assert serving(cluster.group) is primary
 
 
+def test_the_only_copy_is_not_forgotten_while_its_primary_recovers():
+    with one_group(appendonly="no", args=["--cluster-replica-no-failover", "yes"]) as cluster:
+        ask(cluster.group, "SET", "k", "v")
+        primary, replica = in_sync(cluster.group)
+        soon(lambda: replica.call("CLUSTER", "COUNTKEYSINSLOT", replica.call("CLUSTER", "KEYSLOT", "k")) == 1)
+        primary.kill()
+        primary.start()
+        soon(lambda: b"role=primary,standing=restarted" in primary.call("CLUSTER", "GROUP", "INFO") and "fail" not in primary.view()[primary.id].flags)
+        assert "may hold the only copy" in primary.error("CLUSTER", "FORGET", replica.id)
+        replica.call("CLUSTER", "FAILOVER", "FORCE")
+        assert serving(cluster.group) is replica and ask(cluster.group, "GET", "k") == b"v"
+
+
 @pytest.mark.parametrize("mode", ["sync", *(pytest.param(mode, marks=pytest.mark.full) for mode in ("async", "sync-fsync"))])
 def test_a_whole_cluster_restarts(mode):
     with one_group() as cluster:
