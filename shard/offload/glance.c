@@ -5,6 +5,8 @@
 #include "shard/offload/tier_priv.h"
 
 #define IDLE_MS 20000u
+#define IDLE_MS_IF_WANTED 1000u    /* The same while another copy waits for room. */
+#define HELD_BYTES_MAX (32u << 20) /* For all copies of a node. A larger one is held alone. */
 #define BUSY_TICK_MS 1u
 #define IDLE_TICK_MS 20u
 #define VISITS_PER_TICK 4u
@@ -18,12 +20,27 @@ struct glance {
     struct record *stub, *value;
     struct loader loader;
     int64_t transient_bytes;
+    uint64_t held_bytes; /* Its share of HELD_BYTES_MAX, or 0 while it waits for room. */
     glance_visit *visit;
     struct buf notes; /* Each has its length before it, as a size_t. */
     size_t visited;   /* The offset of the next one. */
 };
 
 _Atomic uint64_t glance_cpu_ns;
+
+static _Atomic uint64_t held_bytes, wanted_ms;
+
+static bool find_room(struct glance *g, uint64_t now_ms)
+{
+    uint64_t bytes = (uint64_t)stub_chunks(g->stub) * ENTRY_CHUNK_BYTES, held = held_bytes;
+    if (g->held_bytes > 0) return true;
+    if ((held == 0 || held + bytes <= HELD_BYTES_MAX) &&
+        atomic_compare_exchange_strong(&held_bytes, &held, held + bytes))
+        g->held_bytes = bytes;
+    else
+        wanted_ms = now_ms;
+    return g->held_bytes > 0;
+}
 
 static bool load_some(struct glance *g)
 {
@@ -49,6 +66,7 @@ static void discard(struct tier *t, struct glance *g)
 {
     if (g->value != NULL) tier__free_value(t, g->value);
     tier__add_transient(-g->transient_bytes);
+    held_bytes -= g->held_bytes;
     stub_free(g->stub);
     buf_free(&g->notes);
     mem_free(MEM_EXEC, g, sizeof *g);
@@ -60,11 +78,12 @@ static void on_tick(struct timer *timer)
     struct tier *t = container_of(timer, struct tier, glances.timer);
     struct reactor *reactor = &t->shard->reactor;
     struct glance *busy = NULL;
-    uint64_t cpu_ns = clock_thread_cpu_ns();
+    uint64_t cpu_ns = clock_thread_cpu_ns(), now_ms = reactor_mono_ms(reactor);
+    uint64_t idle_ms = now_ms < wanted_ms + IDLE_MS_IF_WANTED ? IDLE_MS_IF_WANTED : IDLE_MS;
     for (struct glance **link = &t->glances.first, *g; (g = *link) != NULL;) {
-        bool is_over = g->reader == NULL || reactor_mono_ms(reactor) > g->asked_ms + IDLE_MS;
+        bool is_over = g->reader == NULL || now_ms > g->asked_ms + idle_ms;
         bool has_work = g->notes.len > 0 || (is_over && g->loader.stub != NULL && g->value == NULL);
-        if (has_work && busy == NULL) busy = g;
+        if (has_work && busy == NULL && find_room(g, now_ms)) busy = g;
         if (has_work || !is_over) {
             link = &g->next;
         } else {
@@ -107,7 +126,7 @@ const struct record *glance_read(const struct keyspace *ks, const void *reader,
                                  const struct record *cold, bool *is_new_out)
 {
     struct glance *g = turn_to(tier__of(db_tier(ks)), reader, cold, is_new_out);
-    return load_some(g) ? g->value : NULL;
+    return find_room(g, g->asked_ms) && load_some(g) ? g->value : NULL;
 }
 
 void glance_end(const struct keyspace *ks, const void *reader)

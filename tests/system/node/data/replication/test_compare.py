@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from moonlib.cluster import Cluster, soon
+from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.copies import done, large_changes, large_values, make_engines, moon_writes
 from moonlib.crc import crc32c
 from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add_replica, assert_equal, caught_up, copies, replication, write
 from moonlib.groups import in_sync
-from moonlib.offload import ALL_COLD, ON, chill, count
+from moonlib.offload import ALL_COLD, ON, chill, count, number
 from moonlib.together import until
 
 RECORDS, COMPARE = 7, 14
@@ -125,9 +125,9 @@ def test_equal_copies_never_differ(args, step):
                             ("HSETEX", "brief", "PX", 9, "FIELDS", 1, i, i)])
             return replication(replica)["compare_keys"]
 
-        for number in range(100):  # These take as long as the machine needs.
+        for index in range(100):  # These take as long as the machine needs.
             write_round()
-            if number == 50:
+            if index == 50:
                 proxy.break_flows()
         until(lambda: write_round() >= 15000)
         assert replication(replica)["compare_slots_found"] == 0
@@ -152,3 +152,26 @@ def test_the_facts_of_each_format_hold(version, more):
         changes = [("RPUSH", "list", "more"), *(large_changes("wrong")[:-1] if more else ())]
         write(primary, changes)
         assert check() == len(changes)
+
+
+@pytest.mark.full
+def test_large_values_on_disk_are_read_a_few_at_a_time():
+    with start_cluster(1, 1, appendonly="yes", shards=2, args=[*STEADY, *ON, "--compare-interval", "0"]) as cluster:
+        primary, replica = nodes = in_sync(cluster.nodes)
+        keys = ["a", "b"]  # They are on different shards.
+        for key in keys:
+            primary.call("SETRANGE", key, 17 << 20, "x")
+        caught_up(primary, replica)
+        for node in nodes:
+            with node.server.client() as client:
+                client.call("READONLY")
+                chill(client, *keys)
+        before, peaks = [number(node, "used_memory") for node in nodes], []
+
+        def has_compared():
+            peaks.extend(number(node, "used_memory") - used for node, used in zip(nodes, before))
+            return replication(replica)["compare_age_seconds"] != "-1"
+
+        primary.call("CONFIG", "SET", "compare-interval", 1)
+        soon(has_compared)
+        assert max(peaks) < 32 << 20 and replication(replica)["compare_slots_found"] == 0
