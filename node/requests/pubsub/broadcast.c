@@ -35,7 +35,7 @@ struct usage { /* Of one channel. Another channel may take the entry over. */
 static struct {
     pthread_mutex_t lock;
     struct loop *loop;   /* The control thread's event loop, or NULL while it is closed. */
-    struct buf batch[2]; /* The outgoing messages for all nodes, and those for this group only. */
+    struct buf batch[2]; /* The messages for all nodes, and the later ones for this group only. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -86,6 +86,10 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
     (void)pthread_mutex_lock(&outbox.lock);
     bool waits = is_counted && may_wait(usage_of(hash), clock_mono_ns(&clock_real) / 1000, &head);
     if (outbox.loop != NULL && batch->len < BROADCAST_BACKLOG_BYTES) {
+        if (!stays && outbox.batch[1].len > 0) { /* These go along, so that none is overtaken. */
+            buf_add_bytes(batch, buf_bytes(&outbox.batch[1]));
+            outbox.batch[1].len = 0;
+        }
         buf_add(batch, &head, sizeof head);
         buf_add_bytes(batch, channel);
         buf_add_bytes(batch, message);
@@ -121,7 +125,10 @@ static void take_outbox(struct loop_post *post, struct loop *l)
     (void)pthread_mutex_unlock(&outbox.lock);
     set_ages(&batch[0]);
     for (uint32_t i = 0; i < 2; i++)
-        if (batch[i].len > 0) broadcast_add(&broadcast, l, batch[i], i == 1);
+        if (batch[i].len > 0)
+            broadcast_add(&broadcast, l, batch[i], i == 1);
+        else
+            buf_free(&batch[i]);
 }
 
 /* ---- Receiving messages from other nodes */

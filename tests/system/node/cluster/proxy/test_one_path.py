@@ -234,6 +234,16 @@ def test_a_new_subscriber_of_a_busy_channel_misses_nothing(nodes, way):
         assert list(itertools.islice(heard, 30)) == list(range(30))
 
 
+def test_sharded_and_plain_messages_keep_their_order_at_a_replica():
+    """Sharded messages stay in their group only while no client of the one address has subscriptions."""
+    with start_cluster(primaries=1, replicas=1, shards=1, args=STEADY) as cluster:
+        primary, replica = in_sync(cluster.nodes)
+        with primary.client() as publisher, replica.client(resp=3) as listener:
+            listener.pipeline_raw([("SUBSCRIBE", "plain"), ("SSUBSCRIBE", "sharded")])
+            publisher.pipeline([("SPUBLISH", "sharded", n) if n % 3 else ("PUBLISH", "plain", n) for n in range(300)])
+            assert [int(listener.read_raw().split()[-1]) for _ in range(300)] == list(range(300))
+
+
 def test_an_exec_runs_its_other_commands_at_the_clients_node(same):
     text, deep = "return redis.call('INCR', KEYS[1])", "local t = {} for i = 1, 100 do t = {t} end return {t, {ok = string.rep('x', 100000)}}"
     sha = hashlib.sha1(text.encode()).hexdigest()
