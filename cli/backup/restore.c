@@ -553,6 +553,7 @@ static void load_rest(struct restore *r, struct outcome *o)
     o->restored = l->sent - l->sink->kept;
     o->found = count_target(r);
     o->may_lack = load_count_volatile(l);
+    load_rename_dead_letters(l);
     if (!r->data_only && !takes_named_keys(r))
         o->users += load_users(l->sink, buf_bytes(&m->users),
                                r->workspace != NULL ? r->workspace_id : NULL);

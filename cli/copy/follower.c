@@ -6,6 +6,7 @@
 #include "cli/backup/store.h"
 #include "cli/copy/check.h"
 #include "cli/copy/commits.h"
+#include "cli/copy/dead_letters.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
 #include "cli/copy/replay.h"
@@ -201,6 +202,7 @@ static void take_key(struct session *s, const struct snapshot *from)
     if (s->f->from_cluster && !slot_set_has(&s->copying, source_slot(file->key))) return;
     if (s->f->overwrites)
         buf_add(&s->copied, &(uint64_t){hash_of(file->db, file->key)}, sizeof(uint64_t));
+    if (dead_letters_need_renaming(from)) dead_letters_warn(file->key);
     sink_replace(s->replay.sink, from);
     s->seen++;
     if (++s->f->keys % 1024 == 0) snapshot_keep_alive(&s->snapshot);

@@ -289,6 +289,25 @@ def test_what_cannot_move_is_refused_and_stays(cluster):
     assert held_by(second) == held and listed(second)["rules"] == [b"ts:"]
 
 
+def test_a_queue_finds_its_dead_letters_after_a_restore_without_its_rule(cluster, tmp_path):
+    first = cluster.primaries[0]
+    change(first, "ADD")
+    with first.client() as client:
+        for db in (3, 0):
+            client.pipeline([("SELECT", db), ("MQ", "CREATE", "job:none"), ("MQ", "CREATE", "job:q", "MAXDELIVERY", 1), ("MQ", "PUSH", "job:q", "f", "dead")])
+            assert client.call("MQ", "NACK", "job:q", client.call("MQ", "POP", "job:q")[0][0]) == 1
+    done("backup", "create", tmp_path / "backup", "-p", first.port)
+    with start_moon(shards=4) as alone, alone.client() as client:
+        done("restore", tmp_path / "backup", "-p", alone.port, "--yes")
+        for db in (3, 0):
+            assert client.pipeline([("SELECT", db), ("MQ", "DLQLEN", "job:q"), ("MQ", "DLQ", "REPLAY", "job:q"), ("DBSIZE",)]) == [b"OK", 1, 1, 3]
+        client.pipeline([("FLUSHALL",), ("SET", "{job:q}::mq:dlq", "in the way")])
+        assert "lacks its dead letters" in ctl("restore", tmp_path / "backup", "--merge", "-p", alone.port, "--yes")[2]
+        assert client.pipeline([("GET", "{job:q}::mq:dlq"), ("XLEN", "job:q::mq:dlq"), ("FLUSHALL",)]) == [b"in the way", 1, b"OK"]
+        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{first.port}", "-p", alone.port) as run:
+            soon(lambda: "After the cutover, rename job:q::mq:dlq to {job:q}::mq:dlq" in run.said())
+
+
 @pytest.mark.full
 def test_large_values_and_many_rules(cluster):
     client = cluster.nodes[0].client()
