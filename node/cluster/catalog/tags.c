@@ -31,6 +31,7 @@ static bool is_proposing;
 /* What this node has last reported, and in which attempt and phase. */
 static struct placement_report report;
 static struct tags_change reported;
+static uint64_t told_attempt; /* The last one for which this node, as a replica, has sent counts. */
 
 void tags__read(const struct defs *list, struct tags *s)
 {
@@ -231,6 +232,13 @@ static void end_phase(struct plan *p, struct edit *e)
         def_new(version_key, (struct bytes[]){BYTES_LIT(""), bytes_view(c, sizeof c->attempt)}, 2));
 }
 
+static void add_counts(struct tags_change *c)
+{
+    c->uses += report.uses;
+    c->direct_uses += report.direct_uses;
+    c->reads += report.reads;
+}
+
 static void take_report(struct edit *e)
 {
     struct tags *s = &e->s;
@@ -247,9 +255,7 @@ static void take_report(struct edit *e)
         s->awaited = buf_bytes(&e->awaited);
         s->change.keys += report.keys;
         s->change.bytes += report.bytes;
-        s->change.uses += report.uses;
-        s->change.direct_uses += report.direct_uses;
-        s->change.reads += report.reads;
+        add_counts(&s->change);
         buf_add_bytes(&e->ticks, s->ticks);
         if (report.tick.time != 0) buf_add(&e->ticks, &report.tick, sizeof report.tick);
         s->ticks = buf_bytes(&e->ticks);
@@ -316,6 +322,16 @@ static void plan_step(struct plan *p)
         call_off(e);
     }
     if (changes) put(p, e);
+}
+
+static void plan_counts(struct plan *p)
+{
+    struct edit *e = edit_of(p);
+    if (!report.is_counted || report.uses == 0 || e->s.change.phase != PLACEMENT_NOTE ||
+        e->s.change.attempt != reported.attempt)
+        return;
+    add_counts(&e->s.change);
+    put(p, e);
 }
 
 /* ---- Orders of a client or the agent. */
@@ -410,6 +426,12 @@ static void step_done(bool ok)
     catalog__wake_in(ok ? 0 : POLL_MS); /* A failed step is planned again. */
 }
 
+static void counts_done(bool ok)
+{
+    if (ok && report.is_counted) told_attempt = reported.attempt;
+    step_done(ok);
+}
+
 static uint32_t move_keys(struct worker *w, const struct tags *s)
 {
     const struct def *version = defs_find(catalog__wanted, version_key);
@@ -420,7 +442,8 @@ static uint32_t move_keys(struct worker *w, const struct tags *s)
                                       .wanted = &s->wanted,
                                       .ticks = s->ticks,
                                       .watch_ms = s->change.watch_ms,
-                                      .is_awaited = awaits_me(s)};
+                                      .is_awaited = awaits_me(s),
+                                      .has_told = told_attempt == s->change.attempt};
     /* Searches and scans notice by the slot map that keys have moved. */
     if (version != NULL && w->map->rules_version < version->version) return 1;
     if (is_proposing && is_reported(s)) return POLL_MS;
@@ -430,7 +453,8 @@ static uint32_t move_keys(struct worker *w, const struct tags *s)
 
 bool tags__go_on(struct worker *w)
 {
-    static const struct change_kind of_order = {.plan = plan_order}, of_step = {.plan = plan_step};
+    static const struct change_kind of_order = {.plan = plan_order}, of_step = {.plan = plan_step},
+                                    of_counts = {.plan = plan_counts};
     if (node.stopping && order != NULL) finish_order(BYTES_LIT(STOPS_ERROR));
     const struct tags *s = tags__now();
     tags__run_agent(s);
@@ -445,6 +469,8 @@ bool tags__go_on(struct worker *w)
     if (order != NULL && order->is_proposed) follow_order(s, wait_ms == UINT32_MAX);
     bool orders = order != NULL && !order->is_proposed;
     bool changes = !tag_rules_equal(&s->active, &s->wanted);
+    if (!is_proposing && report.is_counted && told_attempt != reported.attempt)
+        is_proposing = change__begin_own(&of_counts, counts_done);
     if (!is_proposing && (orders || ((changes || !s->is_defined) && !change__is_empty(&of_step))))
         is_proposing =
             change__begin_own(orders ? &of_order : &of_step, orders ? order_done : step_done);

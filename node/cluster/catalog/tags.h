@@ -41,7 +41,7 @@ struct tags_order {
     struct tag_rules rule;
     bool adds;
     uint64_t keys_max, bytes_max;
-    /* Only the agent gives these three. The primaries count the other requests for the keys for
+    /* Only the agent gives these three. The nodes count the other requests for the keys for
      * watch_ms. `crossings` is the number of requests across nodes per second. */
     uint32_t watch_ms, crossings;
     char reason[200];
@@ -56,7 +56,7 @@ MUST_CHECK bool tags__take_order(struct tags_order *o);
 
 void tags__run_agent(const struct tags *s);
 bool tags__agent_may_try(const struct tags *s, struct bytes rule);
-/* Returns true, with an error in `why`, if the primaries' reports speak against the agent's rule. */
+/* Returns true, with an error in `why`, if the nodes' reports speak against the agent's rule. */
 bool tags__agent_objects(const struct tags_change *c, struct buf *why);
 /* Replies three fields of CLUSTER TAGRULES LIST. Any thread may call it. */
 void tags__reply_families(struct reply *r, const struct defs *list, const struct tags *s);

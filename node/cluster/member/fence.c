@@ -2,6 +2,7 @@
  * rules would alter (fence.h). It runs on the request's worker. */
 #include "node/cluster/member/fence.h"
 
+#include "node/cluster/member/cluster.h"
 #include "node/core/cluster_hooks.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -99,6 +100,9 @@ void watch_count(const struct conn *c, const struct request *rq)
     uint64_t prefix = cluster_watch.prefix;
     if (!request_has_key(rq) || prefix_of(rq->key.name, prefix & 0xff) != prefix ||
         slot_has_tag(rq->key.name))
+        return;
+    /* A replica leaves its other requests to the primary, which counts them. */
+    if (!cluster_is_primary(c->worker) && (!c->session.readonly || (rq->spec->flags & CMD_WRITE)))
         return;
     cluster_watch.reads += (rq->spec->flags & CMD_READONLY) != 0;
     if (!conn_is_peer(c) && !proxy_is_one_address(c) && !(c->flags & CONN_ADMIN_PORT))

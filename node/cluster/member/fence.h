@@ -52,7 +52,7 @@ bool fence_is_new(const struct worker *w);
  * them. */
 void fence_follow_redirect(struct bytes reply, uint16_t *slot, bool *are_several);
 
-/* Before the agent moves a family of keys, each primary counts the requests that it serves for them. */
+/* Before the agent moves a family of keys, each node counts the requests that it serves for them. */
 extern struct cluster_watch {
     _Atomic uint64_t prefix; /* The family's length and hash, or 0. */
     _Atomic uint64_t uses, reads;

@@ -502,23 +502,34 @@ static bool has_stalled(const struct placement_order *o)
            now_ms() > since_ms + STALL_MS;
 }
 
-/* Returns true while this node counts the requests for the agent's family. */
-static bool is_watching(const struct placement_order *o)
+/* Returns true while this node counts the requests for the agent's family. No phase waits for a
+ * replica, so it counts for half the time, and reports twice as much. */
+static bool is_watching(const struct worker *w, const struct placement_order *o,
+                        struct placement_report *out)
 {
     static uint64_t attempt, until_ms;
-    bool watches = o->phase == PLACEMENT_NOTE && o->is_awaited && o->watch_ms > 0;
+    bool is_replica = !cluster_is_primary(w);
+    bool watches = o->phase == PLACEMENT_NOTE && o->watch_ms > 0 &&
+                   (is_replica ? !o->has_told : o->is_awaited);
     if (watches && attempt != o->attempt) {
         struct bytes rule = BYTES_LIT("");
         for (struct bytes rest = tag_rules_text(o->wanted); rest.len > 0;)
             rule = tag_rules_next(&rest);
         attempt = o->attempt;
-        until_ms = now_ms() + o->watch_ms;
+        until_ms = now_ms() + (is_replica ? o->watch_ms / 2 : o->watch_ms);
         struct rule_text prefix = rule_prefix(rule);
         watch_begin(rule_bytes(&prefix));
     }
     if (watches && (now_ms() < until_ms || is_held(TASK_PHASE, o))) return true;
-    cluster_watch.prefix = 0;
-    return false;
+    if (!watches || !is_replica) {
+        cluster_watch.prefix = 0;
+        return false;
+    }
+    out->is_counted = true;
+    out->uses = 2 * cluster_watch.uses;
+    out->reads = 2 * cluster_watch.reads;
+    out->direct_uses = cluster_watch.direct_uses; /* One look at a key must remain one. */
+    return true;
 }
 
 uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
@@ -527,7 +538,7 @@ uint32_t placement_go_on(struct worker *w, const struct placement_order *o,
     static uint64_t slice_ms;
     *out = (struct placement_report){.outcome = PLACEMENT_WORKS};
     rules_state.may_log = w->map->level >= LEVEL_0_3;
-    bool watches = is_watching(o);
+    bool watches = is_watching(w, o, out);
     if (has_stalled(o)) {
         out->outcome = again(out, "a node made no progress");
         return POLL_MS;

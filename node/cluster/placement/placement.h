@@ -38,6 +38,7 @@ struct placement_order {
     struct bytes ticks; /* In MOVE, each is a struct placement_tick. */
     uint32_t watch_ms;  /* In NOTE, for how long to count the requests for the last wanted rule. */
     bool is_awaited;    /* This node is the primary of a group that has yet to finish the phase. */
+    bool has_told;      /* This node is a replica whose counts for this attempt are in the sums. */
 };
 struct placement_report {
     enum placement_outcome {
@@ -49,7 +50,8 @@ struct placement_report {
     uint64_t keys, bytes;              /* After NOTE, what this group will move. */
     uint64_t uses, direct_uses, reads; /* After NOTE, the counts of struct cluster_watch. */
     struct placement_tick tick;        /* After PREPARE. Its time is 0 without change capture. */
-    const char *why;                   /* For the last two outcomes, the error. */
+    bool is_counted; /* In NOTE, this node is a replica, and those counts are ready. */
+    const char *why; /* For the last two outcomes, the error. */
 };
 /* Takes the next step. Returns after how many milliseconds to call again, or UINT32_MAX once this
  * node serves all keys by the active rules. */

@@ -11,6 +11,8 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl, done
+from moonlib.group_replication import STEADY
+from moonlib.groups import in_sync
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.server import start_moon
 from system.node.cluster.placement.test_moving import await_rules, change, listed
@@ -173,6 +175,31 @@ def test_the_agent_leaves_alone(cluster, prefix, others, reason):
     assert f"the tag rule {prefix} is not added: {reason}" in events(front)
     await_rules(cluster, [])
     assert "has tried it" in states(front)[prefix]
+
+
+def test_the_agent_counts_the_reads_at_replicas():
+    with start_cluster(primaries=2, shards=1, places_keys=True, args=[*DEBUG, *STEADY]) as fresh:
+        front, other = fresh.nodes
+        replica = in_sync([other, fresh.add(other)])[1]
+        fresh.settle()
+        fresh.wait_ok()
+        soon(lambda: listed(front)["agent"] == b"on")
+        front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
+        for prefix, reader, reason in (("shown:", one_address(replica), "its keys are mostly read"), ("direct:", replica.client(), "cluster clients use its keys")):
+            for node in fresh.nodes:
+                node.call("DEBUG", "HOLD-RULES", "noting")
+            drive(front, lambda prefix=prefix: sets(prefix))
+            read = "SCARD", next(key for n in NUMBERS if front.call("CLUSTER", "KEYSLOT", key := f"{prefix}{n}") >= 8192)
+            reader.call("READONLY")
+            soon(lambda reader=reader, read=read: reader.call(*read) == 0 and listed(replica)["done-here"] > 0)
+            reader.pipeline([read] * 250)
+            replica.call("DEBUG", "HOLD-RULES", "none")
+            soon(lambda: listed(replica)["done-here"] == 0)  # It has reported its counts.
+            for node in (front, other):
+                node.call("DEBUG", "HOLD-RULES", "none")
+            soon(lambda prefix=prefix: f"the tag rule {prefix} is" in events(front))
+            assert f"the tag rule {prefix} is not added: {reason}" in events(front)
+            await_rules(fresh, [])
 
 
 def test_a_paused_agent_places_nothing(cluster):
