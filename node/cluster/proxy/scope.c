@@ -17,7 +17,7 @@
 static const char about_a_node[] =
     " ping info role dbsize slowlog latency hotkeys pubsub config acl|log client|list client|kill"
     " memory|stats cdc.slot cdc.read cluster|info cluster|nodes cluster|transactions"
-    " cluster|getslotmigrations ";
+    " cluster|getslotmigrations cluster|tagrules|list ";
 
 void scope__run(struct call *call)
 {
@@ -43,20 +43,23 @@ bool scope__forwards(const struct conn *c, const struct request *rq)
                                             (proxy__of(c) != NULL && proxy__of(c)->covers_cluster));
 }
 
-static bool is_about_a_node(const struct cmd_spec *spec)
+static bool is_about_a_node(const struct request *rq)
 {
-    const char *name = commands_full_name(spec);
-    char whole[80], top[80];
+    const char *name = commands_full_name(rq->spec);
+    char whole[80], top[80], listing[80];
+    bool lists = rq->argc == 3 && bytes_is(rq->argv[2], "list");
     (void)snprintf(whole, sizeof whole, " %s ", name);
     (void)snprintf(top, sizeof top, " %.*s ", (int)strcspn(name, "|"), name);
-    return strstr(about_a_node, whole) != NULL || strstr(about_a_node, top) != NULL;
+    (void)snprintf(listing, sizeof listing, " %s|list ", name);
+    return strstr(about_a_node, whole) != NULL || strstr(about_a_node, top) != NULL ||
+           (lists && strstr(about_a_node, listing) != NULL);
 }
 
 enum proxy_verdict scope__to_node(struct conn *c, const struct request *rq)
 {
     const struct worker *w = c->worker;
     struct topo_id id = proxy__of(c)->chosen_node;
-    if (!is_about_a_node(rq->spec))
+    if (!is_about_a_node(rq))
         return route__refuse(c, rq,
                              "ERR With a node as its scope, a request takes only commands about "
                              "that node, such as INFO, SLOWLOG and CONFIG");

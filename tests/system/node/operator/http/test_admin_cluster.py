@@ -58,7 +58,8 @@ def test_a_node_as_the_scope(cluster):
         with node.client() as listener:
             listener.call("SUBSCRIBE", node.id)
             assert admin.call("PUBSUB", "CHANNELS", node.id[:8] + "*", scope=node.id) == [node.id]
-        for command in ["GET", "a"], ["FLUSHALL"], ["SHUTDOWN"], ["MULTI"], ["CLUSTER", "RESET"]:
+        assert "families" in dict(admin.call("CLUSTER", "TAGRULES", "LIST", scope=node.id)["map"])
+        for command in ["GET", "a"], ["FLUSHALL"], ["SHUTDOWN"], ["MULTI"], ["CLUSTER", "RESET"], ["CLUSTER", "TAGRULES", "ADD", "a:"]:
             assert "only commands about that node" in admin.call(*command, scope=node.id)["error"]
     for scope in "0" * 40, "everywhere", 7:
         assert admin.ask("/api/v1/command", {"command": ["PING"], "scope": scope}).status == 400
