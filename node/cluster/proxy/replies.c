@@ -123,12 +123,13 @@ static void add_up_pairs(struct proxy_job *j, struct reply *r, int64_t most)
     EACH_ANSWER(f, j)
     {
         int64_t pairs = fragment__next_count(f) / (f->reply.data[0] == RESP_MAP ? 1 : 2);
-        if (most > pairs) most = pairs;
+        if (most == INT64_MAX) most = pairs;
+        j->malformed |= pairs < most;
         for (int64_t i = 0; i < 2 * (pairs - most); i++)
             (void)fragment__next_value(f);
         if (r->out->len == start) reply_raw(r, bytes_view(f->reply.data, f->merged));
     }
-    while (most-- > 0) {
+    while (most-- > 0 && !j->malformed) {
         struct bytes name = {0};
         EACH_ANSWER(f, j) name = fragment__next_string(f);
         reply_bulk(r, name);
