@@ -186,7 +186,8 @@ def takes_slots(client, i):
 
 def is_ready(client):
     info = client.call_raw("CLUSTER", "INFO")
-    return b"cluster_state:ok" in info and b"cluster_definitions:pending" not in info and b"cluster_known_nodes:%d" % (OWNERS + 1) in info
+    waits = b"cluster_definitions:pending" in info or b"cluster_raft_awaits_vote:1" in info
+    return b"cluster_state:ok" in info and not waits and b"cluster_known_nodes:%d" % (OWNERS + 1) in info
 
 
 def start_front(shards=1, io=None, args=(), folder=None, port=None, default_admin_port=False, **options):
