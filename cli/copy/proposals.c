@@ -27,7 +27,7 @@
 enum { IS_QUEUE = 1, IS_SET = 2 };
 struct proposal {
     struct rule_text name;
-    struct kinship kinship; /* Of the names. */
+    struct kinship kinship; /* What the key names have in common. */
     uint64_t word; /* For a family that is known by its names, the hash of their first word. */
     uint32_t requests, kinds;
     double keys;
@@ -208,7 +208,7 @@ static bool is_candidate(const struct proposal *p)
     return name_of(p).len > 0 && p->keys <= KEYS_MAX && (is_queue || p->requests >= REQUESTS_MIN);
 }
 
-/* Of two families that overlap, one that was seen in use wins, and then the wider one. */
+/* If two families overlap, the one that was seen in use wins, or else the wider one. */
 static bool gives_way(const struct proposal *p)
 {
     for (const struct proposal *other = all; other < all + count; other++) {

@@ -27,7 +27,7 @@
  * front may belong to one node that has stopped. */
 #define BATON_MS 2000u
 
-static _Atomic uint32_t batons; /* Of all shards. */
+static _Atomic uint32_t batons; /* Shared by all shards. */
 
 struct serving { /* A ready key that is locked, because its waiters cannot be served yet. */
     struct serving *next;

@@ -20,7 +20,7 @@
 #define TRIES_MAX 64u
 #define USES_PER_SECOND_MAX 20000u
 #define USES_PER_CROSSING_MAX 100u
-#define DIRECT_USES_MIN 2u /* One request of a cluster client may be somebody's look at a key. */
+#define DIRECT_USES_MIN 2u /* A single direct request may be an operator reading a key. */
 #define READS_PER_WRITE_MAX 3u
 #define BORN_NEW BYTES_LIT("new")
 

@@ -157,7 +157,7 @@ const char *family_lacks(const struct family *f)
     if (w->structures < w->requests / 2)
         return "most of these requests use only strings, like a cache";
     if (w->writes < w->requests / 4) return "most of these requests write nothing";
-    /* A queue has keys that most requests use. If it also has one for each job, somebody takes jobs. */
+    /* A queue has keys that most requests use. A key for each job shows that a worker is running. */
     bool is_fixed = w->whole_repeats >= w->requests - w->requests / 5;
     bool is_queue = w->repeats >= w->requests / 2 && f->takes > f->requests / 20;
     return is_fixed || is_queue ? NULL : "it has ever new keys, like a data set that grows";

@@ -27,7 +27,7 @@ struct record_head {   /* The channel and the message follow this header. */
     uint32_t channel_bytes, message_bytes;
 };
 
-struct usage { /* Of one channel. Another channel may take the entry over. */
+struct usage { /* One channel's traffic. Another channel may take the entry over. */
     uint64_t hash, last_ms, asked_ms, heard_until_ms;
     uint32_t messages;
 };
