@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "cluster/bus/bus.h"
+#include "cluster/control/ctl_halt.h"
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
 
@@ -79,7 +80,7 @@ static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
     struct ctl_delta delta = {.after = topology_version(c->applied),
                               .index = index,
                               .entry = payload,
-                              .era = topology_hlc(c->applied)};
+                              .era = ctl__era_to_send(c->applied)};
     enum rc rc = topology_apply(c->applied, index, payload, &kept->result);
     if (rc != RC_OK) {
         kept->index = 0;

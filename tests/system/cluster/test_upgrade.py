@@ -1,9 +1,13 @@
 """The feature level of a cluster, the upgrade node by node from the previous release, and the start of a cluster of earlier ones."""
+import collections
+import itertools
 import json
+import random
 import threading
 
 import pytest
 
+from moonlib.across import apart
 from moonlib.cluster import soon, start_cluster
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, in_sync, set_mode
@@ -114,6 +118,135 @@ def test_the_previous_release_is_upgraded_under_load_goes_back_and_finishes():
         last.stop()
         with pytest.raises(StartFailed, match="feature level 4"):
             last.start(binary=old)
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("first", ["leader", "observer"])
+def test_an_observer_follows_a_leader_of_the_other_release(first):
+    with start_cluster(primaries=2, binary=released_binary(PREVIOUS)) as cluster:
+        (leader,), (observer,), (upgraded,) = map(cluster.with_role, ("leader", "observer", first))
+        upgraded.stop()
+        upgraded.start(binary=None)
+        cluster.wait_ok()
+        observer.stop()  # It misses an entry, and must ask for it.
+        soon(lambda: leader.error("CLUSTER", "DELSLOTS", 0) == "")
+        observer.start()
+        soon(lambda: observer.info()["slots_assigned"] == "16383")
+
+
+class Across:
+    """Sends requests across nodes to any member, from two clients of each kind, and checks every reply."""
+    COUNTERS = {"multi": apart("multi"), "script": apart("script"), "loop": [key for n in range(8) for key in apart(f"loop{n}:")]}
+    SET, QUEUES, PLACES = apart("set"), apart("queue"), [*apart("place"), "{place}1", "{place}2", apart("near")[0]]
+    LOOP = "local all = {} for _, key in ipairs(%s) do all[#all + 1] = redis.call('INCR', key) end return all"
+    DID_NOT_RUN = ("TRYAGAIN", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "ERR the server is shutting down")
+    MOVED = [b"%0100d" % n for n in range(300)]
+
+    def __init__(self, nodes):
+        self.nodes, self.ends, self.wrong, self.numbers = nodes, threading.Event(), [], itertools.count()
+        self.done, self.unknown, self.pushed, self.popped = (collections.defaultdict(list), collections.defaultdict(list), [], [])
+        nodes[0].call("RPUSH", self.PLACES[0], *self.MOVED)
+        self.kinds = [self.multi, self.script, self.loop, self.mset, self.rename, self.push, self.pop]
+        self.threads = [threading.Thread(target=self.repeat, args=[kind], daemon=True) for kind in self.kinds * 2]
+        for thread in self.threads:
+            thread.start()
+
+    def repeat(self, kind):
+        client = None
+        while not self.ends.wait(0.02):
+            try:
+                client = client or random.choice(self.nodes).client()
+            except OSError:
+                continue
+            try:
+                kind(client)
+                self.done[kind.__name__].append(1)
+            except (ReplyError, Disconnected, OSError) as error:
+                if not isinstance(error, ReplyError) or str(error).startswith("IOERR"):
+                    self.unknown[kind.__name__].append(error)
+                elif not str(error).startswith(self.DID_NOT_RUN):
+                    self.wrong.append((kind.__name__, error))
+                client = client.close()
+            except AssertionError as error:
+                self.wrong.append((kind.__name__, error))
+
+    @staticmethod
+    def in_multi(client, commands):
+        replies = client.pipeline([("MULTI",), *commands, ("EXEC",)])
+        for reply in replies:
+            if isinstance(reply, ReplyError):
+                raise reply
+        return replies[-1]
+
+    def multi(self, client):
+        assert len(set(self.in_multi(client, [("INCR", key) for key in self.COUNTERS["multi"]]))) == 1
+
+    def script(self, client):
+        """Begins in place, and is undone. Each text is new, so that no node remembers that."""
+        first, *others = self.COUNTERS["script"]
+        assert len(set(client.call("EVAL", self.LOOP % "{KEYS[1], unpack(ARGV)}" + f" -- {next(self.numbers) % 400}", 1, first, *others))) == 1
+
+    def loop(self, client):
+        assert len(set(client.call("EVAL", self.LOOP % "KEYS", len(self.COUNTERS["loop"]), *self.COUNTERS["loop"]))) == 1
+
+    def mset(self, client):
+        number = next(self.numbers)
+        client.call("MSET", *(word for key in self.SET for word in (key, number)))
+        assert len(set(client.call("MGET", *self.SET))) == 1
+
+    def rename(self, client):
+        lengths = self.in_multi(client, [("LLEN", key) for key in self.PLACES])
+        assert sorted(lengths) == [0] * 5 + [len(self.MOVED)]
+        try:
+            client.call("RENAME", self.PLACES[lengths.index(len(self.MOVED))], random.choice(self.PLACES))
+        except ReplyError as error:
+            if "no such key" not in str(error):
+                raise
+
+    def push(self, client):
+        client.call("RPUSH", random.choice(self.QUEUES), number := next(self.numbers))
+        self.pushed.append(number)
+
+    def pop(self, client):
+        if reply := client.call("BLPOP", *self.QUEUES, 1):
+            self.popped.append(int(reply[1]))
+
+    def goes_on(self):
+        before = {kind.__name__: len(self.done[kind.__name__]) for kind in self.kinds}
+        soon(lambda: self.wrong or all(len(self.done[name]) > count + 10 for name, count in before.items()))
+        assert self.wrong == []
+
+    def end(self, node):
+        self.ends.set()
+        for thread in self.threads:
+            thread.join()
+        assert self.wrong == []
+        for name, keys in self.COUNTERS.items():
+            (count,) = set(node.call("MGET", *keys))
+            assert 0 <= int(count) - len(self.done[name]) <= len(self.unknown[name])
+        assert [item for key in self.PLACES for item in node.call("LRANGE", key, 0, -1)] == self.MOVED
+        seen = self.popped + [int(item) for key in self.QUEUES for item in node.call("LRANGE", key, 0, -1)]
+        assert len(seen) == len(set(seen)) and len(set(self.pushed) - set(seen)) <= len(self.unknown["pop"])
+
+
+@pytest.mark.full
+@pytest.mark.timeout(1800)
+def test_requests_across_nodes_stay_whole_through_the_upgrade_and_after_it():
+    with start_cluster(primaries=3, replicas=1, binary=released_binary(PREVIOUS), appendonly="yes", shards=2,
+                       args=["--cluster-mode", "proxy"]) as cluster:
+        groups = groups_of(cluster)
+        for group in groups:
+            set_mode(group, "sync")
+        load = Across(cluster.nodes)
+        for level in 3, 4:  # In the second round each member replays, and takes over, what was logged at the new level.
+            for node in cluster.nodes:
+                load.goes_on()
+                assert node.info()["feature_level"] == str(level)
+                replace(node, None, groups)
+            soon(lambda: upgrade(cluster.nodes[0], "finish", "--yes", "--force").returncode == 0)
+            soon(lambda: all(node.info()["feature_level"] == "4" for node in cluster.nodes))
+        load.end(cluster.nodes[0])
 
 
 @pytest.mark.full
