@@ -12,6 +12,7 @@ struct fetcher {
     struct txn_key *key;
     const struct stream *stored;
     struct stream *copy;
+    int64_t now_ms;
     bool has_failed; /* Memory ran out, or the copy may not grow further. */
     bool skips_entries;
     /* The current group in the stored stream, or NULL if it is missing or the transaction has
@@ -63,8 +64,15 @@ static void open_group(struct fetcher *f, struct bytes name)
     f->rank = bptree_count_keys(&f->stored->groups, name, false, name_of_group);
     if (is_new(f, GROUP, BYTES_LIT(""), true)) {
         f->own = stream_group_try_new(f->copy, name, f->group->last, f->group->read);
-        if (f->own != NULL) f->own->orders = f->group->orders;
         f->has_failed |= f->own == NULL;
+        if (f->own == NULL) {
+            f->group = NULL;
+            return;
+        }
+        f->own->orders = f->group->orders;
+        f->own->omitted_pending = f->group->pending.count;
+        f->own->omitted_consumers = (uint32_t)f->group->consumers.count;
+        f->copy->omitted_groups--;
     }
     if (!is_new(f, DESTROYED_GROUP, BYTES_LIT(""), false)) f->group = NULL;
 }
@@ -82,8 +90,11 @@ static struct stream_consumer *fetch_consumer(struct fetcher *f, struct bytes na
     if (stored == NULL || !is_new(f, CONSUMER, name, true))
         return f->own != NULL ? stream_consumer_find(f->own, name) : NULL;
     struct stream_consumer *own = stream_consumer_try_new(f->copy, f->own, name, stored->seen_ms);
-    if (own != NULL) own->active_ms = stored->active_ms;
     f->has_failed |= own == NULL;
+    if (own == NULL) return NULL;
+    own->active_ms = stored->active_ms;
+    own->omitted_pending = stored->pending.count;
+    f->own->omitted_consumers--;
     return own;
 }
 
@@ -94,6 +105,9 @@ static void fetch_pending(struct fetcher *f, struct stream_id id)
     if (stored == NULL || !is_new(f, PENDING, PAYLOAD(id), true)) return;
     struct stream_consumer *owner = fetch_consumer(f, stream_consumer_name(stored->consumer));
     f->has_failed |= owner == NULL || !stream_try_copy_nack(f->copy, f->own, owner, stored);
+    if (f->has_failed) return;
+    owner->omitted_pending--;
+    f->own->omitted_pending--;
 }
 
 /* Fetches the pending entries of all groups from `from` up to and including `to`. */
@@ -118,10 +132,15 @@ static void fetch_references(struct fetcher *f, struct stream_id from, struct st
 static void fetch_settings(struct fetcher *f)
 {
     const struct stream_idmp *stored = f->stored->idmp, *own = f->copy->idmp;
-    if (own == NULL)
-        f->has_failed |= !stream_idmp_try_set(f->copy, stored->duration_s, stored->max_size);
-    else if (own->duration_s != stored->duration_s || own->max_size != stored->max_size)
-        (void)is_new(f, FORGOTTEN_PRODUCERS, BYTES_LIT(""), true);
+    if (own != NULL) {
+        if (own->duration_s != stored->duration_s || own->max_size != stored->max_size)
+            (void)is_new(f, FORGOTTEN_PRODUCERS, BYTES_LIT(""), true);
+    } else if (stream_idmp_try_set(f->copy, stored->duration_s, stored->max_size)) {
+        f->copy->idmp->added = stored->added;
+        f->copy->idmp->duplicates = stored->duplicates;
+    } else {
+        f->has_failed = true;
+    }
 }
 
 static void fetch_producer(struct fetcher *f, struct bytes name)
@@ -130,18 +149,21 @@ static void fetch_producer(struct fetcher *f, struct bytes name)
     if (p == NULL || !is_new(f, FORGOTTEN_PRODUCERS, BYTES_LIT(""), false) ||
         !is_new(f, PRODUCER, name, true))
         return;
+    uint64_t added = f->copy->idmp->added;
     for (const struct stream_iid *i = p->oldest; i != NULL && !f->has_failed; i = i->newer)
         f->has_failed =
             !partial__may_grow(f->draft, f->key, f->copy->bytes) ||
             !stream_idmp_try_add(f->copy, name, bytes_view(i->name, i->name_len), i->id);
+    f->copy->idmp->added = added;
 }
 
 /* ---- Entries */
 
 static void fetch_block(struct fetcher *f, struct idtree_cursor at)
 {
-    if (at.leaf != NULL && is_new(f, BLOCK, PAYLOAD(idtree_at(at)->id), true))
-        f->has_failed |= !stream_try_insert_block(f->copy, at);
+    if (at.leaf == NULL || !is_new(f, BLOCK, PAYLOAD(idtree_at(at)->id), true)) return;
+    f->has_failed |= !stream_try_insert_block(f->copy, at);
+    f->copy->omitted_blocks--;
 }
 
 static void fetch_entry(struct fetcher *f, struct stream_id id)
@@ -263,18 +285,111 @@ static void fetch_read(struct fetcher *f, struct exec *x)
     }
 }
 
-/* Returns false for the forms of XPENDING that may look at all pending entries. */
-static bool reach_of_pending(struct exec *x, struct stream_reach *r)
+struct shown { /* The pending entries that a read shows. */
+    struct stream_id from, to;
+    uint64_t count;
+    int64_t idle_ms;
+    bool back; /* It takes the last ones of all. */
+};
+#define FIRST_PENDING(n) ((struct shown){STREAM_ID_MIN, STREAM_ID_MAX, (n), INT64_MIN, false})
+
+static bool is_idle(const struct fetcher *f, const struct stream_nack *n, struct shown how)
 {
-    *r = (struct stream_reach){.group = x->argv[2],
-                               .consumer = x->argv[x->argc - 1],
-                               .has_group = true,
-                               .has_consumer = x->argc == 7,
-                               .skips_entries = true,
-                               .walk = x->argc == 7 ? WALK_OWNED : WALK_PENDING,
-                               .added = UINT64_MAX};
-    return (x->argc == 6 || x->argc == 7) && stream_arg_start(x, 3, &r->from) &&
-           num_parse_u64(x->argv[5], &r->count);
+    return n != NULL && f->now_ms - n->delivered_ms >= how.idle_ms;
+}
+
+/* Fetches pending entries of a stored tree, until the copy's tree `own` has all that are shown. */
+static void fetch_shown(struct fetcher *f, const struct idtree *stored, const struct idtree *own,
+                        struct shown how)
+{
+    for (struct idtree_cursor at = how.back ? idtree_until(stored, how.to)
+                                            : idtree_from(stored, how.from);
+         at.leaf != NULL && how.count > 0 && !f->has_failed; idtree_step(&at, how.back)) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        if (stream_id_compare(n->id, how.to) > 0) return;
+        if (!is_idle(f, n, how)) continue;
+        fetch_pending(f, n->id);
+        how.count -= is_idle(f, idtree_find(own, n->id), how);
+    }
+}
+
+static void fetch_owned(struct fetcher *f, struct bytes name, struct shown how)
+{
+    const struct stream_consumer *own = fetch_consumer(f, name),
+                                 *stored = stream_consumer_find(f->group, name);
+    if (own != NULL && stored != NULL) fetch_shown(f, &stored->pending, &own->pending, how);
+}
+
+/* Fetches all consumers of the current group, each with its first `count` pending entries. */
+static void fetch_consumers(struct fetcher *f, uint64_t count)
+{
+    for (uint64_t i = 0; i < f->group->consumers.count && !f->has_failed; i++)
+        fetch_owned(f, stream_consumer_name(stream_names_at(&f->group->consumers, i)),
+                    FIRST_PENDING(count));
+}
+
+/* XPENDING needs nothing more if an argument is invalid. */
+static void fetch_xpending(struct fetcher *f, struct exec *x)
+{
+    struct shown how = FIRST_PENDING(1);
+    open_group(f, x->argv[2]);
+    if (f->group == NULL) return;
+    if (x->argc == 3) {
+        fetch_consumers(f, 0);
+        fetch_shown(f, &f->group->pending, &f->own->pending, how);
+        how.back = true;
+        fetch_shown(f, &f->group->pending, &f->own->pending, how);
+        return;
+    }
+    uint32_t i = bytes_is(x->argv[3], "IDLE") ? 5 : 3;
+    int64_t count;
+    how.idle_ms = 0;
+    if (x->argc < i + 3 || (i == 5 && !exec_arg_i64(x, 4, &how.idle_ms)) ||
+        !exec_arg_i64(x, i + 2, &count) || !stream_arg_start(x, i, &how.from) ||
+        !stream_arg_end(x, i + 1, &how.to))
+        return;
+    how.count = count < 0 ? 0 : (uint64_t)count;
+    if (x->argc > i + 3)
+        fetch_owned(f, x->argv[i + 3], how);
+    else
+        fetch_shown(f, &f->group->pending, &f->own->pending, how);
+}
+
+/* XINFO STREAM shows `count` entries from the start, and the last one. */
+static void fetch_described(struct fetcher *f, uint64_t count)
+{
+    const struct stream_idmp *idmp = f->stored->idmp;
+    (void)fetch_entries(f, f->copy->first, count, STREAM_ID_MAX);
+    fetch_back(f, STREAM_ID_MAX, 1, STREAM_ID_MIN);
+    uint64_t all = idtree_nodes(&f->stored->blocks), own = idtree_nodes(&f->copy->blocks);
+    f->copy->omitted_nodes = f->copy->omitted_blocks > 0 && all > own ? (uint32_t)(all - own) : 0;
+    if (idmp != NULL) fetch_settings(f);
+    for (uint64_t i = 0; idmp != NULL && i < idmp->producers.count && !f->has_failed; i++) {
+        const struct stream_producer *p = stream_names_at(&idmp->producers, i);
+        fetch_producer(f, bytes_view(p->name, p->name_len));
+    }
+}
+
+static void fetch_xinfo(struct fetcher *f, struct exec *x)
+{
+    bool is_stream = bytes_is(x->argv[1], "STREAM"), is_full = is_stream && x->argc > 3;
+    if (!is_stream && x->argc == 4) {
+        open_group(f, x->argv[3]);
+        if (f->group != NULL) fetch_consumers(f, 0);
+        return;
+    }
+    int64_t asked;
+    if (x->argc != 6 || !exec_arg_i64(x, 5, &asked) || asked < 0) asked = STREAM_FULL_COUNT;
+    uint64_t count = asked == 0 ? UINT64_MAX : (uint64_t)asked;
+    if (is_stream) fetch_described(f, is_full ? count : 1);
+    for (uint64_t i = 0; (is_full || !is_stream) && i < f->stored->groups.count && !f->has_failed;
+         i++) {
+        open_group_at(f, i);
+        (void)fetch_consumer(f, BYTES_LIT("")); /* It may be stream_nobody(). */
+        if (!is_full || f->group == NULL) continue;
+        fetch_shown(f, &f->group->pending, &f->own->pending, FIRST_PENDING(count));
+        fetch_consumers(f, count);
+    }
 }
 
 /* ---- A command */
@@ -345,13 +460,13 @@ static bool fetch_trimmed(struct fetcher *f, const struct stream_reach *r)
     return is_inside || !r->trim.blocks;
 }
 
-static void fetch_walked(struct fetcher *f, const struct stream_reach *r, int64_t now_ms)
+static void fetch_walked(struct fetcher *f, const struct stream_reach *r)
 {
     const struct stream_consumer *own = r->has_consumer ? fetch_consumer(f, r->consumer) : NULL;
     if (r->walk == WALK_NEW && f->own != NULL && stream_id_compare(f->own->last, STREAM_ID_MAX) < 0)
         (void)fetch_entries(f, stream_id_next(f->own->last), r->count, STREAM_ID_MAX);
     if (f->group == NULL) return;
-    if (r->walk == WALK_NEW && r->idle_ms >= 0) fetch_idle(f, now_ms - r->idle_ms, r->count);
+    if (r->walk == WALK_NEW && r->idle_ms >= 0) fetch_idle(f, f->now_ms - r->idle_ms, r->count);
     if (r->walk == WALK_GROUP) (void)is_new(f, DESTROYED_GROUP, BYTES_LIT(""), true);
     if (r->walk == WALK_PENDING) fetch_pendings(f, &f->group->pending, &f->own->pending, r);
     if (r->walk != WALK_OWNED || own == NULL) return;
@@ -366,6 +481,8 @@ void partial__begin_stream(struct stream *copy, const struct stream *stored)
     copy->first = stored->first;
     copy->last = stored->last;
     copy->max_deleted = stored->max_deleted;
+    copy->omitted_blocks = (uint32_t)stored->blocks.count;
+    copy->omitted_groups = (uint32_t)stored->groups.count;
 }
 
 bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stream *stored,
@@ -378,14 +495,16 @@ bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stre
     x.argc = rq->argc;
     x.replay = false;
     x.reply = &(struct reply){.muted = true};
-    struct fetcher f = {.draft = d, .key = k, .stored = stored, .copy = stream_of(k->copy)};
-    bool reads = x.spec->flags & CMD_READONLY;
-    if (reads &&
-        strcmp(x.spec->name, "XPENDING") != 0) { /* lint: allow command-names, its syntax */
-        fetch_read(&f, &x);
+    struct fetcher f = {
+        .draft = d, .key = k, .stored = stored, .copy = stream_of(k->copy), .now_ms = now_ms};
+    if (x.spec->flags & CMD_READONLY) {
+        bool is_pending =
+            strcmp(x.spec->name, "XPENDING") == 0; /* lint: allow command-names, its syntax */
+        bool is_info = x.spec->spread == SPREAD_KEY && x.spec->keys.first == 2;
+        (is_pending ? fetch_xpending : is_info ? fetch_xinfo : fetch_read)(&f, &x);
         return !f.has_failed;
     }
-    if (!(reads ? reach_of_pending(&x, &r) : stream_reach_of(&x, k->key.name, &r)) ||
+    if (!stream_reach_of(&x, k->key.name, &r) ||
         (r.has_all_groups && stream_refs_steps(stored, x.argc) > EXEC_STEPS))
         return false;
     f.skips_entries = r.skips_entries;
@@ -406,6 +525,6 @@ bool partial__fetch_stream(struct draft *d, struct txn_key *k, const struct stre
     fetch_named_pendings(&f, &r, &x);
     fetch_named_entries(&f, &r, &x);
     for (bool more = true; more && !f.has_failed; more = stream_reach_next_walk(&r, &x))
-        fetch_walked(&f, &r, now_ms);
+        fetch_walked(&f, &r);
     return !f.has_failed;
 }

@@ -76,4 +76,6 @@ static inline bool stream_ran_before(const struct exec *x)
     return x->now_ms == 0;
 }
 
+#define STREAM_FULL_COUNT 10 /* The default COUNT of XINFO STREAM FULL. */
+
 #endif

@@ -54,8 +54,8 @@ static void put_head(struct reply *r, const struct stream *s, int64_t now_ms)
     static const struct stream_idmp preset = {.duration_s = STREAM_IDMP_DURATION_S,
                                               .max_size = STREAM_IDMP_SIZE};
     reply_pair_u64(r, "length", s->count);
-    reply_pair_u64(r, "radix-tree-keys", s->blocks.count);
-    reply_pair_u64(r, "radix-tree-nodes", idtree_nodes(&s->blocks));
+    reply_pair_u64(r, "radix-tree-keys", s->blocks.count + s->omitted_blocks);
+    reply_pair_u64(r, "radix-tree-nodes", idtree_nodes(&s->blocks) + s->omitted_nodes);
     put_id(r, "last-generated-id", s->last);
     put_id(r, "max-deleted-entry-id", s->max_deleted);
     reply_pair_u64(r, "entries-added", s->added);
@@ -83,7 +83,7 @@ static void reply_stream(struct reply *r, const struct stream *s, int64_t now_ms
 {
     reply_map(r, HEAD_FACTS + 3);
     put_head(r, s, now_ms);
-    reply_pair_u64(r, "groups", s->groups.count);
+    reply_pair_u64(r, "groups", s->groups.count + s->omitted_groups);
     put_end(r, "first-entry", s, false);
     put_end(r, "last-entry", s, true);
 }
@@ -122,7 +122,7 @@ static void reply_full_consumer(struct reply *r, const struct stream_consumer *k
     reply_i64(r, k->seen_ms);
     reply_bulk_text(r, "active-time");
     reply_i64(r, k->active_ms);
-    reply_pair_u64(r, "pel-count", k->pending.count);
+    reply_pair_u64(r, "pel-count", stream_consumer_pending(k));
     put_pending(r, "pending", &k->pending, max, false);
 }
 
@@ -134,8 +134,8 @@ static void reply_full_group(struct reply *r, const struct stream *s, const stru
     reply_bulk_text(r, "name");
     reply_bulk(r, stream_group_name(g));
     put_progress(r, s, g);
-    reply_pair_u64(r, "pel-count", g->pending.count);
-    reply_pair_u64(r, "nacked-count", nobody != NULL ? nobody->pending.count : 0);
+    reply_pair_u64(r, "pel-count", stream_group_pending(g));
+    reply_pair_u64(r, "nacked-count", nobody != NULL ? stream_consumer_pending(nobody) : 0);
     put_pending(r, "pending", &g->pending, max, true);
     reply_bulk_text(r, "consumers");
     reply_array(r, (int64_t)(g->consumers.count - (nobody != NULL)));
@@ -156,13 +156,11 @@ static void reply_full(struct exec *x, const struct stream *s, uint64_t max)
         reply_full_group(r, s, stream_names_at(&s->groups, i), max);
 }
 
-#define FULL_COUNT 10 /* The default of COUNT. */
-
 /* Parses "[FULL [COUNT count]]". Returns false after an error reply. */
 static bool read_full(struct exec *x, bool *full_out, int64_t *max_out)
 {
     *full_out = x->argc > 3;
-    *max_out = FULL_COUNT;
+    *max_out = STREAM_FULL_COUNT;
     if (x->argc == 3) return true;
     if (!bytes_is(x->argv[3], "FULL") || x->argc == 5 || x->argc > 6 ||
         (x->argc == 6 && !bytes_is(x->argv[4], "COUNT"))) {
@@ -173,7 +171,7 @@ static bool read_full(struct exec *x, bool *full_out, int64_t *max_out)
         return false;
     }
     if (x->argc == 6 && !exec_arg_i64(x, 5, max_out)) return false;
-    if (*max_out < 0) *max_out = FULL_COUNT;
+    if (*max_out < 0) *max_out = STREAM_FULL_COUNT;
     return true;
 }
 
@@ -210,8 +208,9 @@ static void run_groups(struct exec *x)
         reply_map(r, 6);
         reply_bulk_text(r, "name");
         reply_bulk(r, stream_group_name(g));
-        reply_pair_u64(r, "consumers", g->consumers.count - (stream_nobody(g) != NULL));
-        reply_pair_u64(r, "pending", g->pending.count);
+        reply_pair_u64(r, "consumers",
+                       g->consumers.count + g->omitted_consumers - (stream_nobody(g) != NULL));
+        reply_pair_u64(r, "pending", stream_group_pending(g));
         put_progress(r, s, g);
     }
 }
@@ -240,7 +239,7 @@ static void run_consumers(struct exec *x)
         reply_map(r, 4);
         reply_bulk_text(r, "name");
         reply_bulk(r, stream_consumer_name(k));
-        reply_pair_u64(r, "pending", k->pending.count);
+        reply_pair_u64(r, "pending", stream_consumer_pending(k));
         reply_pair_u64(r, "idle", (uint64_t)since(x, k->seen_ms));
         reply_bulk_text(r, "inactive");
         reply_i64(r, k->active_ms < 0 ? -1 : since(x, k->active_ms));
@@ -251,7 +250,8 @@ static void run_consumers(struct exec *x)
 
 #define OF_KEY                                                                                     \
     .flags = CMD_READONLY, .acl = ACL_STREAM, .keys = {2, 2, 1}, .spread = SPREAD_KEY,             \
-    .key_flags = KEY_RO | KEY_ACCESS, .group = "stream", .since = "5.0.0"
+    .key_flags = KEY_RO | KEY_ACCESS, .copy = COPIES_IF_OPTIONS, .group = "stream",                \
+    .since = "5.0.0"
 
 // clang-format off
 static const struct cmd_spec subs[] = {

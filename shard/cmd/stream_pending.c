@@ -105,7 +105,7 @@ static bool read_range(struct exec *x, struct range *r)
 static void reply_summary(struct reply *r, const struct stream_group *g)
 {
     reply_array(r, 4);
-    reply_i64(r, (int64_t)g->pending.count);
+    reply_i64(r, (int64_t)stream_group_pending(g));
     if (g->pending.count == 0) {
         reply_null(r);
         reply_null(r);
@@ -118,10 +118,10 @@ static void reply_summary(struct reply *r, const struct stream_group *g)
     int64_t n = 0;
     for (uint64_t i = stream_nobody(g) != NULL; i < g->consumers.count; i++) {
         const struct stream_consumer *k = stream_names_at(&g->consumers, i);
-        if (k->pending.count == 0) continue;
+        if (stream_consumer_pending(k) == 0) continue;
         reply_array(r, 2);
         reply_bulk(r, stream_consumer_name(k));
-        reply_bulk_i64(r, (int64_t)k->pending.count);
+        reply_bulk_i64(r, (int64_t)stream_consumer_pending(k));
         n++;
     }
     reply_later_done(r, list, n);

@@ -29,6 +29,9 @@ struct stream {
     struct stream_idmp *idmp;
     struct idtree_node *loose; /* Trimmed tree leaves, whose blocks are still to be freed. */
     uint64_t bytes;            /* The memory of the blocks, the groups and idmp. */
+    /* What a transaction's partial copy lacks, for the commands that report counts. The `omitted`
+     * fields here and below are 0 in every other stream. */
+    uint32_t omitted_blocks, omitted_nodes, omitted_groups;
 };
 static inline struct stream *stream_of(const struct record *r)
 {
@@ -112,13 +115,15 @@ struct stream_group {
     uint64_t orders; /* The number of `order` values given out so far. */
     struct bptree consumers;
     uint64_t bytes; /* All of the group's memory. */
-    uint32_t name_len;
+    uint64_t omitted_pending;
+    uint32_t omitted_consumers, name_len;
     uint8_t name[];
 };
 struct stream_consumer {
     /* When the consumer last tried to read, and when it last got entries (or -1). */
     int64_t seen_ms, active_ms;
     struct idtree pending; /* The group's pending entries that this consumer owns. */
+    uint64_t omitted_pending;
     uint32_t name_len;
     uint8_t name[];
 };
@@ -136,6 +141,14 @@ static inline struct bytes stream_group_name(const struct stream_group *g)
 static inline struct bytes stream_consumer_name(const struct stream_consumer *c)
 {
     return bytes_view(c->name, c->name_len);
+}
+static inline uint64_t stream_group_pending(const struct stream_group *g)
+{
+    return g->pending.count + g->omitted_pending;
+}
+static inline uint64_t stream_consumer_pending(const struct stream_consumer *c)
+{
+    return c->pending.count + c->omitted_pending;
 }
 /* Counts one more delivery. The count saturates. */
 static inline void stream_nack_again(struct stream_nack *n)

@@ -9,6 +9,7 @@ from grammar import KINDS, MEMBERS, Draw, Table, text_of
 from moonlib.across import PROXY, counter, is_idle
 from moonlib.cluster import soon, start_cluster
 from moonlib.group_replication import caught_up, reader
+from moonlib.resp import parse, to_python
 from moonlib.server import start_moon
 from moonlib.setups import FULL
 from moonlib.workspaces import Workspace
@@ -275,3 +276,58 @@ def test_a_large_stream_is_written_and_then_read_without_a_copy(pair, seed):
                *(("XPENDING", key, "g", 700, "+", 3, *consumer) for consumer in ([], ["c"], ["e"])), ("TXN", "ABORT")]
     ours, theirs = ([[entry[:2] for entry in reply] for reply in c.pipeline(request)[3:6]] for c in pair)
     assert ours == theirs
+
+
+def without_times(reply):
+    """Drops what depends on the clock, and the counts of blocks, which depend on where a transaction has put its new entries."""
+    if isinstance(reply, list):
+        return [without_times(item) for item in reply]
+    if isinstance(reply, dict):
+        return {name: without_times(item) for name, item in reply.items() if not name.startswith((b"radix", b"idle", b"inactive"))}
+    return None if isinstance(reply, int) and reply > 1 << 40 else reply
+
+
+@pytest.mark.parametrize("seed", range(20 if FULL else 2))
+def test_a_written_stream_is_described_without_a_copy(seed):
+    """A TXN, in which no copy fits, must reply as plain commands do on a twin of the stream."""
+    rng = random.Random(seed)
+
+    def draw(lines):
+        n = rng.choice([rng.randrange(1510), rng.randrange(1390, 1410), rng.randrange(1495, 1510), rng.randrange(5)])
+        return rng.choice(lines).format(n=n, m=n + 1, g=rng.choice("ggh"), c=rng.choice("def"), few=rng.randrange(1, 9)).split()
+
+    writes = ["XADD k 1500-* f v", "XADD k MAXLEN 1490 1500-* f v", "XDEL k {n}-1 {m}-1", "XACK k {g} {n}-1 {m}-1", "XACKDEL k {g} DELREF IDS 1 {n}-1",
+              "XREADGROUP GROUP {g} {c} COUNT {few} STREAMS k >", "XCLAIM k {g} {c} 0 {n}-1 {m}-1 FORCE JUSTID", "XCLAIM k {g} {c} 0 {n}-1 TIME 1 JUSTID",
+              "XNACK k {g} FAIL IDS 1 {n}-1", "XGROUP CREATECONSUMER k {g} {c}", "XGROUP DELCONSUMER k {g} {c}", "XGROUP CREATE k h {n}", "XGROUP DESTROY k h",
+              "XCFGSET k IDMP-MAXSIZE 9{few}", "PERSIST k"]
+    reads = ["XINFO STREAM k", "XINFO STREAM k FULL", "XINFO STREAM k FULL COUNT {few}", "XINFO GROUPS k", "XINFO CONSUMERS k {g}", "XPENDING k {g}",
+             "XPENDING k {g} {n} + {few}", "XPENDING k {g} {n} {m} 9999", "XPENDING k {g} - + {few} {c}", "XPENDING k {g} IDLE 99999999 - + {few}",
+             "XPENDING k {g} IDLE 99999999 {n} + 9999 c", "XPENDING k {g} - + -1", "XPENDING k {g} IDLE x"]
+
+    def shown(command, reply):
+        if reply.startswith(b"-"):
+            return reply
+        value = without_times(to_python(parse(reply)))
+        return [entry[:2] + entry[3:] for entry in value] if command[0] == "XPENDING" and len(command) > 3 else value
+
+    with start_moon(args=["--txn-max-bytes", 100_000]) as node, node.client(resp=3) as c, node.client(resp=3) as twin:
+        twin.call("SELECT", 1)
+        for one in c, twin:
+            one.pipeline(fill_large("k", "stream"))
+        for _ in range(60):
+            commands = [("XADD", "k", "1500-*", "f", "v"), *(draw(rng.choice([writes, reads])) for _ in range(5)), draw(reads)]
+            # A write that fails would end the TXN.
+            commands, theirs = zip(*((command, reply) for command, reply in zip(commands, twin.pipeline_raw(commands), strict=True)
+                                     if command[0] in ("XINFO", "XPENDING") or not reply.startswith(b"-")), strict=True)
+            ours = c.pipeline_raw([("TXN", "BEGIN"), *commands, ("TXN", "COMMIT")])
+            assert list(map(shown, commands, ours[1:])) == list(map(shown, commands, theirs)), commands
+            assert ours[-1] == b"+OK\r\n"
+
+
+def test_a_written_stream_reports_its_blocks_and_producers():
+    with start_moon(args=["--txn-max-bytes", 100_000]) as node, node.client(resp=3) as c:
+        c.pipeline([*fill_large("k", "stream"), ("XCFGSET", "k", "IDMP-DURATION", 86400), *(("XADD", "k", "IDMP", n % 3, n % 7, "*", "f", "v") for n in range(30))])
+        before = c.call("XINFO", "STREAM", "k")
+        _, _, same, _, more, _ = c.pipeline([("TXN", "BEGIN"), ("XACK", "k", "g", "9-1"), ("XINFO", "STREAM", "k"), ("XADD", "k", "IDMP", 0, "new", "*", "f", "v"),
+                                             ("XINFO", "STREAM", "k"), ("TXN", "COMMIT")])
+        assert same == before and more == c.call("XINFO", "STREAM", "k")
