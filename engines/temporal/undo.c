@@ -101,9 +101,22 @@ static bool add_series_undo(struct recording *to, const struct exec *x, const st
     return ok;
 }
 
+/* Returns true for PERSIST and the EXPIRE family, on their own key. */
+static bool sets_expiry(const struct exec *x, const struct record *value)
+{
+    const struct cmd_spec *spec = x->spec;
+    return (spec->acl & ACL_KEYSPACE) && (spec->flags & CMD_NO_VALUE) &&
+           (spec->key_flags & KEY_UPDATE) && bytes_equal(x->argv[1], record_key(value));
+}
+
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
 {
     if (value_bytes(value) < VALUE_BYTES_MIN || record_is_due(value, x->now_ms)) return false;
+    struct undo u = {.inverse.note = add_entry, .to = to};
+    if (sets_expiry(x, value)) {
+        inverse_of_expiry(&u.inverse, value);
+        return true;
+    }
     if (is_sketch(value)) return begin_sketch_undo(x, value);
     if (record_is_engine(value)) return add_series_undo(to, x, value);
     if (record_type(value) == VALUE_STREAM) return recording_add_stream_undo(to, x, value);
@@ -114,7 +127,6 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
         return false;
     uint8_t how = x->spec->temporal;
     const struct naming *naming = &namings[how];
-    struct undo u = {.inverse.note = add_entry, .to = to};
     bool pops = how >= HISTORY_POP_HEAD,
          is_head = how == HISTORY_PUSH_HEAD || how == HISTORY_POP_HEAD;
     if (how < HISTORY_FIELDS || naming->type != record_type(value) || (pops && x->argc != 2))

@@ -2,6 +2,7 @@
 #include <limits.h>
 
 #include "shard/cmd/cmd.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/job.h"
@@ -124,6 +125,14 @@ static bool expire_allowed(const struct record *r, uint32_t flags, int64_t when_
     return !(flags & EXPIRE_LT) || !has || when_ms < current_ms;
 }
 
+/* If the value is sure to stay, history can note the old expiry instead of copying the value. */
+static void open_for_expiry(struct exec *x, bool value_stays, struct change *c)
+{
+    engine_opener = value_stays ? x : NULL;
+    exec_open(x, x->argv[1], c);
+    engine_opener = NULL;
+}
+
 static void set_deadline(struct exec *x, struct change *c, int64_t when_ms)
 {
     if (!record_try_set_expire(&c->e.record, when_ms)) {
@@ -143,7 +152,7 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
     int64_t when_ms;
     if (!expire_options(x, &flags) || !expire_when(x, unit_ms, absolute, &when_ms)) return;
     struct change c;
-    exec_open(x, x->argv[1], &c);
+    open_for_expiry(x, when_ms > exec_passed_ms(x), &c);
     if (c.e.record == NULL || !expire_allowed(c.e.record, flags, when_ms)) {
         reply_i64(x->reply, 0);
     } else if (when_ms <= exec_passed_ms(x)) {
@@ -210,7 +219,7 @@ static void run_pexpiretime(struct exec *x)
 static void run_persist(struct exec *x)
 {
     struct change c;
-    exec_open(x, x->argv[1], &c);
+    open_for_expiry(x, true, &c);
     if (c.e.record == NULL || record_expire_ms(c.e.record) == -1) {
         reply_i64(x->reply, 0);
         return;

@@ -10,7 +10,7 @@ struct journal_record;
 struct shard;
 
 /* During an engine's `before` hook, this is the command that opens the key, if it uses
- * exec_open_as(). Otherwise it is NULL. */
+ * exec_open_as() or changes only the expiry. Otherwise it is NULL. */
 extern _Thread_local const struct exec *engine_opener;
 
 struct shard *engine_shard(const struct engine_host *host);

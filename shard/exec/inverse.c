@@ -54,6 +54,14 @@ void inverse_of_end(struct inverse *v, const struct record *r, enum list_end end
     v->note(v, others > 0 ? OP_LTRIM : OP_DEL, range, others > 0 ? 2 : 0);
 }
 
+void inverse_of_expiry(struct inverse *v, const struct record *r)
+{
+    char text[NUM_I64_TEXT_MAX];
+    int64_t ms = r != NULL ? record_expire_ms(r) : -1;
+    struct bytes time = bytes_view(text, num_format_i64(text, ms));
+    v->note(v, ms >= 0 ? OP_PEXPIREAT : OP_PERSIST, &time, ms >= 0);
+}
+
 /* ---- Following commands */
 
 static _Thread_local struct inverse *begun;
@@ -220,11 +228,8 @@ static void keep(struct inverse *v, enum opcode op, const struct bytes *args, ui
 /* The first note restores the expiry, which an emptied key loses. */
 void inverse_begin(struct inverse *v, const struct db_key *key, const struct record *r)
 {
-    char text[NUM_I64_TEXT_MAX];
-    int64_t ms = r != NULL ? record_expire_ms(r) : -1;
-    struct bytes time = bytes_view(text, num_format_i64(text, ms));
     *v = (struct inverse){.note = keep, .key = *key, .notes.tag = MEM_EXEC, .next = begun};
-    keep(v, ms >= 0 ? OP_PEXPIREAT : OP_PERSIST, &time, ms >= 0);
+    inverse_of_expiry(v, r);
     begun = v;
     value_trail = &trail;
 }

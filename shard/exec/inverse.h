@@ -22,6 +22,7 @@ struct inverse {
 void inverse_of_element(struct inverse *v, const struct record *r, struct bytes name);
 /* Any number of elements may take the place of the `count` at that end. */
 void inverse_of_end(struct inverse *v, const struct record *r, enum list_end end, uint64_t count);
+void inverse_of_expiry(struct inverse *v, const struct record *r); /* r has any type, or is NULL. */
 
 /* ---- Notes about whatever commands do, taken as it happens (types/trail.h). */
 

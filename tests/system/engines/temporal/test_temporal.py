@@ -122,7 +122,8 @@ def test_small_changes_of_a_large_value_are_small(c, node, fill, read, changes):
 
     c.call(fill, "k", *range(4000))
     c.call("TEMPORAL.RETAIN", "k", DAY)
-    for copies_it in [("EXPIRE", "k", 99999), ("FLUSHDB",)]:
+    copiers = {"HSET": "HGETDEL k FIELDS 1 100", "SADD": "SPOP k", "ZADD": "ZPOPMAX k", "RPUSH": "LTRIM k 1 -1"}
+    for copies_it in [copiers[fill].split(), ("FLUSHDB",)]:
         before = stat(c, "used_memory")
         for _ in range(2):
             moments[mark(c)] = held(*read.split())
@@ -163,11 +164,43 @@ def test_items_samples_and_entries_need_no_copy_of_their_value(c, kind):
         commands = [re.sub("#", lambda _: str(rng.randint(1, 9 if kind in ("series", "stream") else 99)), rng.choice(changes)).split() for _ in range(3)]
         c.pipeline([("TXN", "BEGIN"), *commands, ("TXN", "COMMIT")] if turn % 3 == 2 and kind != "stream" else commands)
     assert kind == "growing bloom" or stat(c, "used_memory") < c.call("MEMORY", "USAGE", "k") / 8
-    for copies_it in [("PING",), ("EXPIRE", "k", 99999)]:
+    for copies_it in [("PING",), ("EXPIRE", "k", 99999), ("DEL", "k")]:
         c.call(*copies_it)
         for ms, value in moments.items():
             c.call("RESTORE", "past", 0, get(c, "k", ms, "DUMP"), "REPLACE")
             assert wholly(c, "past") == value
+
+
+EXPIRING = {**{kind: fill for kind, (fill, _) in LARGE_VALUES.items() if kind in ("bloom", "series", "stream")}, "string": ["SETRANGE k 200000 x"],
+            "json": ["JSON.SET k $ [" + ",".join(f'"{n:020}"' for n in range(9000)) + "]"], "hash": ["HSET k " + " ".join(map(str, range(9000)))]}
+
+
+@pytest.mark.parametrize("kind", EXPIRING)
+def test_a_change_of_the_expiry_copies_no_value(c, kind):
+    c.pipeline([command.split() for command in EXPIRING[kind]])
+    c.call("TEMPORAL.RETAIN", "k", DAY)
+    value, moments, changes = wholly(c, "k"), [], [("EXPIRE", "k", 99999), ("PEXPIREAT", "k", 1 << 42, "NX"), ("PERSIST", "k"), ("PERSIST", "k")]
+    for request in [*([change] for change in changes), [("TXN", "BEGIN"), *changes, changes[1], ("TXN", "COMMIT")]]:
+        moments.append(mark(c))
+        c.pipeline(request)
+    assert stat(c, "used_memory") < 2000
+    for last in ("PING",), ("SET", "k", 1, "GET") if kind == "string" else ("EXPIRE", "k", -1):
+        c.call(*last)
+        for ms in moments:
+            c.call("RESTORE", "past", 0, get(c, "k", ms, "DUMP"), "REPLACE")
+            assert wholly(c, "past") == value
+    assert get(c, "k", mark(c)) == (b"1" if kind == "string" else None)
+
+
+def test_a_large_value_has_its_past_after_it_has_expired(c):
+    c.call("RPUSH", "k", *range(4000))
+    c.call("TEMPORAL.RETAIN", "k", DAY)
+    before = mark(c)
+    c.call("PEXPIRE", "k", 20)
+    until(lambda: get(c, "k", mark(c)) is None)
+    for _ in range(2):
+        assert len(get(c, "k", before)) == 4000
+        c.call("RPUSH", "k", "new")
 
 
 def test_old_history_is_collected_and_refused(c, node):
