@@ -192,21 +192,25 @@ static void attempt_begin(struct group *g, struct attempt *a, const struct peer 
     g->hurry = true;
 }
 
-static bool attempt_is_late(const struct group *g, const struct attempt *a)
+/* Returns true if the attempt is overdue, or if its replica has restarted or left the group. */
+static bool attempt_has_failed(struct group *g, const struct attempt *a)
 {
     assert(a->stage != ATTEMPT_NONE && a->began_ms <= g->in.now_ms);
-    return g->in.now_ms - a->began_ms > tenths(g, ATTEMPT_TENTHS);
+    const struct peer *p = group__peer(g, a->with.node);
+    return p == NULL || !same_incarnation(p->who, a->with) ||
+           g->in.now_ms - a->began_ms > tenths(g, ATTEMPT_TENTHS);
 }
 
 /* Ends an attempt (a change of the in-sync set, or a handover) whose Raft entry may still be
- * applied. Only a new epoch rules that out, so this proposes one when the attempt is overdue. */
+ * applied. Only a new epoch rules that out, so this proposes one when the attempt has failed.
+ * Clients may be held back until then. */
 static void attempt_settle(struct group *g, struct attempt *a)
 {
     assert(a->stage == ATTEMPT_BOUND);
     struct topo_group_epoch next = {.group = g->topo->id, .epoch = a->epoch + 1};
     if (g->topo->epoch != a->epoch)
         a->stage = ATTEMPT_NONE;
-    else if (attempt_is_late(g, a))
+    else if (attempt_has_failed(g, a))
         (void)group__propose(g, TOPO_GROUP_EPOCH, &next);
 }
 
@@ -216,8 +220,7 @@ static bool attempt_advance(struct group *g, struct attempt *a)
 {
     if (a->stage == ATTEMPT_BOUND) attempt_settle(g, a);
     if (a->stage == ATTEMPT_NONE || a->stage == ATTEMPT_BOUND) return false;
-    const struct peer *p = group__peer(g, a->with.node);
-    if (p == NULL || !same_incarnation(p->who, a->with) || attempt_is_late(g, a)) {
+    if (attempt_has_failed(g, a)) {
         a->stage = ATTEMPT_NONE;
         return false;
     }
@@ -229,7 +232,7 @@ static bool attempt_advance(struct group *g, struct attempt *a)
     /* Record the time one step after the report that confirmed the orders. The step that saw the
      * report had read its clock before it, so that time would be too early. */
     if (a->obeyed_ms == 0) a->obeyed_ms = g->in.now_ms;
-    return p->synced_ms > a->obeyed_ms || !guard(CATCH_UP);
+    return group__peer(g, a->with.node)->synced_ms > a->obeyed_ms || !guard(CATCH_UP);
 }
 
 static void attempt_bind(const struct group *g, struct attempt *a)
