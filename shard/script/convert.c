@@ -10,6 +10,7 @@
 #include "shard/script/script_priv.h"
 
 #define TABLE_COSTS 16u
+#define TIMED_ELEMENTS (1u << 16) /* The clock is read after so many. */
 #define STACK_LIMIT "ERR reached lua stack limit"
 
 /* ---- Converting replies to Lua values. */
@@ -216,7 +217,7 @@ struct writer {
     lua_State *l;
     struct reply *reply;
     size_t start;
-    uint32_t elements;
+    uint32_t elements, timed_elements;
     uint8_t script_proto;
     bool over;
 };
@@ -387,13 +388,20 @@ static bool write_named(struct writer *w, uint32_t depth)
     return done;
 }
 
+static bool is_overdue(struct writer *w)
+{
+    if (likely(w->elements - w->timed_elements < TIMED_ELEMENTS)) return false;
+    w->timed_elements = w->elements;
+    return script__tenant_is_overdue(script__of(w->l));
+}
+
 static void write_value(struct writer *w, uint32_t depth)
 {
     lua_State *l = w->l;
     /* A table costs more than other values, because seven special field names are looked up in
      * it. */
     w->elements += lua_istable(l, -1) ? TABLE_COSTS : 1;
-    if (w->over || w->elements > SCRIPT_REPLY_ELEMENTS_MAX ||
+    if (w->over || w->elements > SCRIPT_REPLY_ELEMENTS_MAX || is_overdue(w) ||
         w->reply->out->len - w->start > SCRIPT_REPLY_BYTES_MAX ||
         !script__fits_budget(script__of(l), w->reply->out->len - w->start)) {
         w->over = true;

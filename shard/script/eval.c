@@ -64,6 +64,15 @@ static bool may_go_on(const struct script *s, struct run *r)
     return took_ns < STOPPED_NS || !script__is_stopped(r);
 }
 
+bool script__tenant_is_overdue(struct script *s)
+{
+    struct run *r = s->run;
+    if (r == NULL || r->scope.len == 0 || script__is_across(s->shard) || may_go_on(s, r))
+        return false;
+    r->timed_out = true;
+    return true;
+}
+
 /* Checks the time limit. It is called every HOOK_INSTRUCTIONS instructions, or after a similar
  * amount of work in C. */
 void script__look_at_clock(lua_State *l)
@@ -230,15 +239,20 @@ static int run_protected(lua_State *l)
 /* Collects a script's garbage, which counts as used memory and could make other clients' writes
  * fail. Lua's incremental steps suffice for small scripts. Each collection halves Lua's string
  * table and stack. */
-void script__collect(struct script *s)
+void script__collect_now(struct script *s)
 {
-    if (likely(s->bytes <= 2 * s->bytes_kept + SCRIPT_GARBAGE_BYTES)) return;
     size_t before;
     do {
         before = s->bytes;
         lua_gc(s->lua, LUA_GCCOLLECT);
     } while (s->bytes < before - before / 4);
     s->bytes_kept = s->bytes;
+    if (s->operator_bytes > s->bytes) s->operator_bytes = s->bytes;
+}
+
+void script__collect(struct script *s)
+{
+    if (unlikely(s->bytes > 2 * s->bytes_kept + SCRIPT_GARBAGE_BYTES)) script__collect_now(s);
 }
 
 static void end(struct script *s, struct run *r)
@@ -292,6 +306,8 @@ static void run(struct script *s, struct run *r)
             reply_errorf(r->reply, "ERR Error running script %.*s, %.100s", (int)r->name.len,
                          (const char *)r->name.data,
                          lua_isstring(s->lua, -1) ? lua_tostring(s->lua, -1) : "execution failure");
+        else if (r->timed_out)
+            reply_errorf(r->reply, "ERR %s", why_ended(s));
         else
             reply_error(r->reply, "ERR the reply of this script is too large");
     }

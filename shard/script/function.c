@@ -54,6 +54,7 @@ static void call(struct exec *x, bool read_only)
         r.name = buf_bytes(&c->function->name);
         r.ref = c->ref;
         script__execute(x, s, &r, c->function->flags);
+        if (unlikely(r.scope.len > 0)) script__limit_libraries(s, c);
     }
     buf_free(&why);
 }

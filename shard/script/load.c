@@ -2,11 +2,14 @@
  * which functions it has. Each other shard runs the source when one of those functions is first
  * called there. While it loads, the source sees little more than redis.register_function.
  * Afterwards its functions, which share its upvalue of globals, see the same globals as scripts. */
+#include "shard/base/log.h"
 #include "shard/script/script_priv.h"
 
 #define CHUNK_NAME "@user_function"
 /* The time limit for loading a library, as in Redis. */
 #define LOAD_NS_MAX (500u * UINT64_C(1000000))
+/* What the libraries that workspaces call may keep in their variables, on each shard. */
+#define VARIABLES_BYTES_MAX (2u << 20)
 
 struct loading {
     /* The library that registered functions are added to, unless it already has them. */
@@ -226,12 +229,15 @@ bool script__load_library(struct script *s, struct library *l, bool timed, struc
 
 /* ---- Functions that this shard has compiled */
 
-void script__forget_callables(struct script *s)
+void script__forget_callables(struct script *s, bool only_of_tenants)
 {
     for (uint32_t i = 0; i < CALLABLE_BUCKETS; i++)
-        while (s->callables[i] != NULL) {
-            struct callable *c = s->callables[i];
-            s->callables[i] = c->next;
+        for (struct callable **link = &s->callables[i], *c; (c = *link) != NULL;) {
+            if (only_of_tenants && !c->serves_tenants) {
+                link = &c->next;
+                continue;
+            }
+            *link = c->next;
             luaL_unref(s->lua, LUA_REGISTRYINDEX, c->ref);
             library_drop(c->library);
             mem_free(MEM_SCRIPT, c, sizeof *c);
@@ -260,7 +266,9 @@ static bool compile(struct script *s, struct library *l, struct buf *why)
 {
     struct loading loading = {.why = why};
     buf_init(&loading.refs, MEM_SCRIPT);
+    size_t before = s->bytes;
     bool ok = load(s, &loading, code_of(l), 0);
+    if (s->bytes > before) s->operator_bytes += s->bytes - before;
     if (ok && refs_count(&loading) != l->count) {
         buf_addf(why, "ERR this library has other functions now than when it was loaded");
         ok = false;
@@ -278,7 +286,7 @@ const struct callable *script__callable(struct script *s, struct bytes name, str
 {
     uint64_t hash = library_hash(name), version = libraries_version();
     if (unlikely(s->libraries != version)) {
-        script__forget_callables(s);
+        script__forget_callables(s, false);
         s->libraries = version;
     }
     const struct callable *c = find(s, hash, name);
@@ -294,4 +302,35 @@ const struct callable *script__callable(struct script *s, struct bytes name, str
         c = find(s, hash, name);
     library_drop(l);
     return c;
+}
+
+/* ---- What libraries keep in their variables for workspaces */
+
+static void mark_library(const struct script *s, const struct library *l)
+{
+    for (uint32_t i = 0; i < CALLABLE_BUCKETS; i++)
+        for (struct callable *c = s->callables[i]; c != NULL; c = c->next)
+            c->serves_tenants |= c->library == l;
+}
+
+static bool keeps_too_much(const struct script *s)
+{
+    return s->bytes_kept > s->operator_bytes + s->tenant_bytes + VARIABLES_BYTES_MAX;
+}
+
+/* Lua cannot tell who keeps a block, and no workspace could free it. So the libraries start afresh
+ * once the last collection has left too much that no compiled code explains. */
+void script__limit_libraries(struct script *s, const struct callable *c)
+{
+    if (!c->serves_tenants) mark_library(s, c->library);
+    if (likely(!keeps_too_much(s))) return;
+    script__collect_now(s); /* Scripts may have been forgotten since. */
+    if (!keeps_too_much(s)) return;
+    log_warning("script",
+                "the libraries that workspaces call are loaded afresh, because their variables "
+                "take too much memory; keep such data in keys. The last call was to %.*s{library}",
+                (int)c->library->name.len, (const char *)c->library->name.data);
+    script__forget_callables(s, true);
+    script__collect_now(s);
+    s->operator_bytes = s->bytes > s->tenant_bytes ? s->bytes - s->tenant_bytes : 0;
 }

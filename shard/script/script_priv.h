@@ -87,8 +87,9 @@ struct function {                /* A function is a script that this shard has c
     struct function *by_sha, *by_text;
     struct source *source;
     uint64_t text_hash;
-    size_t tenant_bytes; /* What it keeps in memory, if its source is of a tenant. */
-    int ref;             /* The compiled function's reference in the Lua registry. */
+    size_t tenant_bytes;   /* What it keeps in memory, if its source is of a tenant. */
+    size_t operator_bytes; /* The same, if it is not. */
+    int ref;               /* The compiled function's reference in the Lua registry. */
 };
 #define FUNCTION_BUCKETS 1024u
 struct script;
@@ -96,11 +97,13 @@ struct script;
 void script__trim(struct script *s);
 /* Collects the garbage if there may be much of it. eval.c defines it. */
 void script__collect(struct script *s);
+void script__collect_now(struct script *s);
 struct callable { /* A callable is a library function that this shard has compiled. */
     struct callable *next;
     struct library *library;
     const struct library_function *function;
     int ref;
+    bool serves_tenants; /* A workspace has called a function of its library. */
 };
 #define CALLABLE_BUCKETS 64u
 
@@ -137,6 +140,8 @@ struct script {
     /* The value of libraries_version() when this shard compiled its library functions. */
     uint64_t libraries;
     struct callable *callables[CALLABLE_BUCKETS];
+    /* The part of `bytes` that is not of workspaces: the sandbox, and the operator's code. */
+    size_t operator_bytes;
     bool has_given;          /* The globals KEYS and ARGV still hold the last script's values. */
     struct loading *loading; /* NULL unless a library is being loaded; see load.c */
     struct buf inner;        /* the reply of a command that the script called */
@@ -222,7 +227,9 @@ MUST_CHECK bool script__load_library(struct script *s, struct library *l, bool t
                                      struct buf *why);
 /* Returns the compiled library function of that name, or NULL with the error in *why. */
 const struct callable *script__callable(struct script *s, struct bytes name, struct buf *why);
-void script__forget_callables(struct script *s);
+void script__forget_callables(struct script *s, bool only_of_tenants);
+/* Call this after a workspace's call of `c`, which it may free. */
+void script__limit_libraries(struct script *s, const struct callable *c);
 int script__register_function(lua_State *l);
 #define BAD_LIBRARY_NAME                                                                           \
     "Library names can only contain letters, numbers, or underscores(_) and must be at least one " \
@@ -272,6 +279,8 @@ MUST_CHECK bool script__reply_running(struct reply *reply);
 #define SCRIPT_WORK_MAX (1u << 20)
 /* Starts enforcing the time limit, which s->run must have. */
 void script__start_clock(struct script *s);
+/* Returns true if a workspace's script must end because its time is up. It raises no error. */
+bool script__tenant_is_overdue(struct script *s);
 /* Raises an error that ends the script even if the script catches it. */
 int script__end_now(lua_State *l);
 /* Reads the clock, and raises an error if the script has no time left. */

@@ -153,7 +153,7 @@ static struct script *state_new(struct shard *sh)
     lua_pushcfunction(s->lua, open_protected);
     int rc = lua_pcall(s->lua, 0, 0, 0);
     sh->script = s;
-    s->bytes_kept = s->bytes;
+    s->bytes_kept = s->operator_bytes = s->bytes;
     if (rc == LUA_OK) return s;
     if (rc != LUA_ERRMEM)
         log_warning("script", "no Lua state could be made: %s{error}", lua_tostring(s->lua, -1));
@@ -176,6 +176,8 @@ static void forget_functions(struct script *s, size_t least)
             *link = f->by_sha;
             s->functions--;
             s->tenant_bytes -= f->tenant_bytes;
+            s->operator_bytes -=
+                f->operator_bytes < s->operator_bytes ? f->operator_bytes : s->operator_bytes;
             luaL_unref(s->lua, LUA_REGISTRYINDEX, f->ref);
             script__source_drop(f->source);
             mem_free(MEM_SCRIPT, f, sizeof *f);
@@ -190,8 +192,7 @@ void script__trim(struct script *s)
     if (s->tenant_bytes <= most) return;
     for (size_t least = most; s->tenant_bytes > most / 2; least = (least + 1) / 2)
         forget_functions(s, least);
-    lua_gc(s->lua, LUA_GCCOLLECT);
-    s->bytes_kept = s->bytes;
+    script__collect_now(s);
 }
 
 void script_close(struct shard *sh)
@@ -200,7 +201,7 @@ void script_close(struct shard *sh)
     if (s == NULL) return;
     sh->script = NULL;
     forget_functions(s, 0);
-    script__forget_callables(s);
+    script__forget_callables(s, false);
     lua_close(s->lua);
     assert(s->bytes == 0);
     free_spares(s);
@@ -300,7 +301,11 @@ static const struct function *function_new(struct script *s, struct source *sour
     struct function **by_text = &s->by_text[hash % FUNCTION_BUCKETS];
     *f = (struct function){
         .by_sha = *by_sha, .by_text = *by_text, .source = source, .text_hash = hash, .ref = c->ref};
-    if (source->is_of_tenant) f->tenant_bytes = source->len + c->bytes;
+    if (source->is_of_tenant)
+        f->tenant_bytes = source->len + c->bytes;
+    else
+        f->operator_bytes = c->bytes;
+    s->operator_bytes += f->operator_bytes;
     s->tenant_bytes += f->tenant_bytes;
     *by_sha = f;
     *by_text = f;
