@@ -1,14 +1,15 @@
 /* Serves blocked clients whose keys have become ready. This happens right after each command, on
- * the thread that holds the shard, so that no other command comes between. Three things postpone
+ * the thread that holds the shard, so that no other command comes between. Four things postpone
  * it:
  *
  *   - A key that would change is locked by another request (LOCK_CLAIM in key_locks.h).
  *   - The blocked command also changes a key on another shard (BLMOVE), or completes a copy
  *     from one, so both shards must be held. The same holds if several of its keys may have
  *     become ready together, or one has got another type: it then runs on all of them, as in Redis.
+ *   - The replies to a workspace's earlier waiters of the key were large. Its neighbours get a turn.
  *   - The WAL refuses writes.
  *
- * In the first two cases the key is locked until its waiters have been served. The lock belongs to
+ * In the first three cases the key is locked until its waiters have been served. The lock belongs to
  * the key, not to a client: if one client gives up, the next takes its turn. While the WAL refuses
  * writes no key is locked, since that may last long and reads must go on.
  *
@@ -26,13 +27,17 @@
 /* A baton lapses after this long. All waiters of its key then get a chance, because many of those in
  * front may belong to one node that has stopped. */
 #define BATON_MS 2000u
+/* The replies that a workspace's waiters of one key get without a pause. */
+#define SLICE_BYTES (256u << 10)
 
-static _Atomic uint32_t batons; /* Shared by all shards. */
+static _Atomic uint32_t batons;          /* Shared by all shards. */
+static _Thread_local size_t slice_bytes; /* For the key that is being served. */
 
 struct serving { /* A ready key that is locked, because its waiters cannot be served yet. */
     struct serving *next;
     struct wait_key *key;
     uint64_t hash;
+    bool rests; /* It has had its turn, and gets the next from shard_serve_kept(). */
 };
 
 /* ---- Locking keys until their waiters can be served */
@@ -45,13 +50,15 @@ static struct serving **link_of(struct shard *sh, const struct wait_key *key)
     return link;
 }
 
-static void keep(struct shard *sh, struct wait_key *key)
+static struct serving *keep(struct shard *sh, struct wait_key *key)
 {
-    if (*link_of(sh, key) != NULL) return;
-    struct serving *s = mem_alloc(MEM_EXEC, sizeof *s);
-    *s = (struct serving){sh->serving.keys, key, waiters_address(key).hash};
+    struct serving *s = *link_of(sh, key);
+    if (s != NULL) return s;
+    s = mem_alloc(MEM_EXEC, sizeof *s);
+    *s = (struct serving){.next = sh->serving.keys, .key = key, .hash = waiters_address(key).hash};
     sh->serving.keys = s;
     key_locks_add(&sh->locks, s->hash, LOCK_KEPT);
+    return s;
 }
 
 static void stop_keeping(struct shard *sh, const struct wait_key *key)
@@ -166,6 +173,7 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
         stat_bump(&s->cmd_stats[rq->spec->id].failed, 1);
         shard_count_error(s, s->served.data, s->served.len);
     }
+    if (rq->access & ACCESS_SCOPED) slice_bytes += s->served.len;
     if (p->takes_baton && run.claimed && !reply.errored) begin_baton(s, p, k);
     s->on_served(s, p, run.claimed ? &s->served : NULL);
     return ANSWERED;
@@ -346,12 +354,19 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
 static enum served serve_key(struct shard *sh, struct wait_key *k)
 {
     struct db_key key = waiters_address(k);
-    for (;;) {
+    const struct serving *kept = *link_of(sh, k);
+    if (unlikely(kept != NULL) && kept->rests) return KEPT; /* Serving has made it ready again. */
+    for (slice_bytes = 0;;) {
         uint32_t place;
         enum value_type type = type_of(sh, &key);
         struct waiting *who = waiters_first(k, type, &place);
         if (who == NULL && type != VALUE_NONE) mark_other_waiters(k, type);
         if (who == NULL || is_spoken_for(sh, k, &key)) return SERVED;
+        if (unlikely(slice_bytes >= SLICE_BYTES)) {
+            keep(sh, k)->rests = sh->serving.due = true;
+            io_wake(sh->io);
+            return KEPT;
+        }
         struct waiter_entry *p = container_of(who, struct waiter_entry, in);
         enum served s = serve_next(sh, k, &key, p, place);
         if (s != SERVED) return s == DRAINED ? SERVED : s;
@@ -363,7 +378,7 @@ static bool serve_taken(struct shard *s, struct wait_key *k)
 {
     enum served o = serve_key(s, k);
     if (o == KEPT) {
-        keep(s, k);
+        (void)keep(s, k);
         return true;
     }
     stop_keeping(s, k);
@@ -387,6 +402,7 @@ void shard_serve_kept(struct shard *sh)
     struct serving *s = sh->serving.keys;
     while (s != NULL) {
         struct wait_key *k = s->key;
+        s->rests = false;
         /* Advance first, because serving may free the current list entry. It frees no other
          * entry. */
         s = s->next;

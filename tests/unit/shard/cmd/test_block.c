@@ -327,6 +327,32 @@ static void test_who_gives_up_while_it_is_his_turn_lets_the_next_one_have_it(voi
     fixture_free(f);
 }
 
+static void test_a_workspaces_large_replies_are_served_in_turns(void **state)
+{
+    (void)state;
+    static char large[300000];
+    struct fixture *f = start();
+    struct client waiting[3];
+    memset(large, 'x', sizeof large - 1);
+    for (size_t i = 0; i < COUNT_OF(waiting); i++) {
+        assert_true(block(f, &waiting[i], "BLPOP", "k", "0"));
+        waiting[i].waiter.rq.access |= ACCESS_SCOPED;
+    }
+    expect(f, ":3\r\n", "RPUSH", "k", large, large, large);
+    serve(f);
+    for (size_t i = 0; i < COUNT_OF(waiting); i++) {
+        size_t left = COUNT_OF(waiting) - 1 - i;
+        assert_true(waiting[i].got.len > sizeof large);
+        buf_free(&waiting[i].got);
+        assert_int_equal(f->shard.waiters.count, left);
+        assert_int_equal(must_wait(f, "k"), left > 0);
+        assert_int_equal(shard_serves_later(&f->shard), left > 0);
+        shard_serve_kept(&f->shard);
+        shard_end_iteration(&f->shard);
+    }
+    fixture_free(f);
+}
+
 static uint32_t kept_for;
 
 static void on_kept(struct shard *s, uint32_t other)
@@ -392,6 +418,7 @@ int main(void)
         cmocka_unit_test(test_put_off_it_waits_behind_whoever_came_meanwhile),
         cmocka_unit_test(test_a_move_waits_for_its_target_and_keeps_its_source),
         cmocka_unit_test(test_who_gives_up_while_it_is_his_turn_lets_the_next_one_have_it),
+        cmocka_unit_test(test_a_workspaces_large_replies_are_served_in_turns),
         cmocka_unit_test(test_a_move_apart_keeps_its_source_at_once),
         cmocka_unit_test(test_registering_survives_every_failure),
     };
