@@ -123,44 +123,66 @@ static bool overlap(struct bytes a, struct bytes b)
 }
 
 struct clash {
-    struct call *call;
-    struct bytes name;
-    bool found;
+    const struct bytes *sorted; /* The new prefixes, of which none overlap. */
+    uint32_t count;
+    const struct bytes
+        *name; /* The first of them that overlaps one of the client's, and that one. */
+    struct bytes had;
 };
 
+/* In sorted order, a prefix can overlap others only if it overlaps a neighbour. */
 static void compare_one(void *ctx, struct bytes had)
 {
     struct clash *c = ctx;
-    if (c->found || !overlap(c->name, had)) return;
-    c->found = true;
-    reply_errorf(c->call->reply,
-                 "ERR Prefix '%.*s' overlaps with an existing prefix '%.*s'. Prefixes for a single "
-                 "client must not overlap.",
-                 (int)c->name.len, (const char *)c->name.data, (int)had.len,
-                 (const char *)had.data);
+    uint32_t low = 0, high = c->count;
+    while (low < high) {
+        uint32_t middle = low + (high - low) / 2;
+        if (bytes_compare(c->sorted[middle], had) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    for (uint32_t i = low > 0 ? low - 1 : 0; i <= low && i < c->count && c->name == NULL; i++) {
+        if (!overlap(c->sorted[i], had)) continue;
+        c->name = &c->sorted[i];
+        c->had = had;
+    }
+}
+
+static bool refuse_overlap(struct call *c, struct bytes name, const char *which, struct bytes other)
+{
+    reply_errorf(c->reply,
+                 "ERR Prefix '%.*s' overlaps with %s prefix '%.*s'. Prefixes for a single client "
+                 "must not overlap.",
+                 (int)name.len, (const char *)name.data, which, (int)other.len,
+                 (const char *)other.data);
+    return false;
+}
+
+static bool are_apart(struct call *c, const struct bytes *sorted, uint32_t count)
+{
+    for (uint32_t i = 1; i < count; i++) {
+        if (!overlap(sorted[i - 1], sorted[i])) continue;
+        bool was_later = sorted[i - 1].data > sorted[i].data; /* The error keeps their order. */
+        return refuse_overlap(c, sorted[i - !was_later], "another provided", sorted[i - was_later]);
+    }
+    struct clash clash = {.sorted = sorted, .count = count};
+    channel_each_of(call_conn(c), CHANNEL_KEYS, compare_one, &clash);
+    return clash.name == NULL || refuse_overlap(c, *clash.name, "an existing", clash.had);
 }
 
 /* Returns false after replying an error if any prefixes overlap. */
 static bool check_prefixes(struct call *c, const struct asked *a)
 {
+    if (a->prefixes == 0) return true;
+    struct bytes *sorted = mem_alloc(MEM_CONN, a->prefixes * sizeof *sorted);
     size_t at = 0;
-    for (uint32_t i = 0; i < a->prefixes; i++) {
-        struct clash clash = {.call = c, .name = next_prefix(a, &at)};
-        channel_each_of(call_conn(c), CHANNEL_KEYS, compare_one, &clash);
-        if (clash.found) return false;
-        size_t from = at;
-        for (uint32_t k = i + 1; k < a->prefixes; k++) {
-            struct bytes other = next_prefix(a, &from);
-            if (!overlap(clash.name, other)) continue;
-            reply_errorf(c->reply,
-                         "ERR Prefix '%.*s' overlaps with another provided prefix '%.*s'. Prefixes "
-                         "for a single client must not overlap.",
-                         (int)clash.name.len, (const char *)clash.name.data, (int)other.len,
-                         (const char *)other.data);
-            return false;
-        }
-    }
-    return true;
+    for (uint32_t i = 0; i < a->prefixes; i++)
+        sorted[i] = next_prefix(a, &at);
+    qsort(sorted, a->prefixes, sizeof *sorted, bytes_order);
+    bool ok = are_apart(c, sorted, a->prefixes);
+    mem_free(MEM_CONN, sorted, a->prefixes * sizeof *sorted);
+    return ok;
 }
 
 /* ---- CLIENT TRACKING ON: every worker starts to report changes, and looks for the REDIRECT
