@@ -3,6 +3,7 @@
  * group, and does the step that can fail first. */
 #include "engines/queue/dead_letters.h"
 
+#include "engines/workspace/workspace.h"
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
@@ -99,6 +100,10 @@ static bool append(struct exec *x, struct db_key dead, const struct message *m)
     struct bytes *args = arena_alloc(x->scratch, (2 + (size_t)count) * sizeof *args);
     for (uint32_t i = 0; i < count; i++)
         queue_words_next(&words, &args[2 + i]);
+    /* A message only moves, but a new stream takes more memory. */
+    if (exec_peek_type(x, &dead) == VALUE_NONE &&
+        !workspace_has_history_room(x->shard, scope_of(dead.name), (int64_t)dead.name.len))
+        return false;
     struct change c;
     exec_open_at(x, dead, &c);
     if (c.e.record == NULL) c.e.record = stream_try_new(dead.name, -1);

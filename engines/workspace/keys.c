@@ -19,6 +19,7 @@ struct walk {
     struct buf doomed; /* An array of struct db_key, with names in scratch memory. */
     size_t log_bytes;
     const struct record *drawn;
+    struct images images;
 };
 
 static struct walk walk_new(struct exec *x, void (*visit)(struct walk *w, const struct record *r))
@@ -119,11 +120,13 @@ static void doom(struct walk *w, const struct record *r)
     w->log_bytes += name.len + DEL_RECORD_BYTES;
 }
 
-static void delete_doomed(const struct walk *w)
+/* If `is_tight`, the keys whose history does not fit stay. */
+static void delete_doomed(const struct walk *w, bool is_tight)
 {
     const struct db_key *keys = (const void *)w->doomed.data;
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++) {
         struct change c;
+        if (is_tight && images_delay_expiry(w->x->shard, &keys[i], true)) continue;
         exec_open_at(w->x, keys[i], &c);
         if (c.e.record == NULL) continue;
         exec_log(w->x, &c, OP_DEL, &keys[i].name, 1);
@@ -155,31 +158,63 @@ static const char *refuse_history(const struct walk *w)
     return judge->refusal(w->x->shard, w->scope, all);
 }
 
-static void delete_and_reply(struct walk *w)
+static void add_image(struct walk *w, const struct record *r)
 {
-    const char *error = refuse_history(w);
+    const struct image_judge *judge = image_judge;
+    struct db_key key = db_key(w->db, record_key(r));
+    judge->add(w->x->shard, &key, OP_DEL, 1, &w->images);
+}
+
+static void walk_databases(struct walk *w, uint32_t from, uint32_t until)
+{
+    for (uint32_t db = from; db < until; db++) {
+        w->db = (uint8_t)db;
+        walk_all(w);
+    }
+}
+
+/* Judges the history of a flush on all shards, which this thread holds. */
+static const char *refuse_flush(const struct exec *x, uint32_t from, uint32_t until)
+{
+    const struct image_judge *judge = image_judge;
+    if (judge == NULL) return NULL;
+    struct exec on = *x;
+    struct walk w = walk_new(&on, add_image);
+    for (uint32_t i = 0; i < x->shard->count; i++) {
+        on.shard = x->shard->shared->shards[i];
+        on.ks = on.shard->ks;
+        walk_databases(&w, from, until);
+    }
+    return judge->refusal(x->shard, w.scope, w.images);
+}
+
+static void delete_and_reply(struct walk *w, const char *error)
+{
     if (error != NULL) {
         reply_error(w->x->reply, error);
     } else if (exec_reserve(w->x, w->log_bytes)) {
         exec_log_group_begin(w->x);
-        delete_doomed(w);
+        delete_doomed(w, false);
         exec_log_group_end(w->x);
         reply_ok(w->x->reply);
     }
     buf_free(&w->doomed);
 }
 
+/* One thread runs a flush on all shards in their order. The first decides for all of them, before an
+ * index or a key is gone. */
 void workspace_run_flush(struct exec *x)
 {
+    static _Thread_local const char *refusal;
     uint32_t from, until;
     if (!parse_flush(x, &from, &until)) return;
+    if (x->shard->index == 0) refusal = refuse_flush(x, from, until);
     struct walk w = walk_new(x, doom);
-    if (!engines_flush_request(x, x->spec->opcode == OP_FLUSHALL ? -1 : x->key.db)) return;
-    for (uint32_t db = from; db < until; db++) {
-        w.db = (uint8_t)db;
-        walk_all(&w);
+    if (refusal == NULL) {
+        if (!engines_flush_request(x, x->spec->opcode == OP_FLUSHALL ? -1 : x->key.db)) return;
+        walk_databases(&w, from, until);
     }
-    delete_and_reply(&w);
+    delete_and_reply(&w, refusal);
 }
 
 /* Runs one slice of a flush. The slices make a single pass over the keyspace, so the flush ends
@@ -201,7 +236,7 @@ void workspace_run_flush_slice(struct exec *x)
         }
         if (at->db < until) ws->totals->flush_has_more = true;
     }
-    delete_and_reply(&w);
+    delete_and_reply(&w, refuse_history(&w));
 }
 
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
@@ -216,7 +251,9 @@ bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
         while (--buckets > 0 && ws->purge_cursor != 0);
     }
     bool has_room = w.log_bytes == 0 || exec_try_reserve(x, w.log_bytes);
-    if (has_room) delete_doomed(&w);
+    /* A workspace that is created again must start empty, whatever that costs. */
+    bool is_tight = ws->state == WORKSPACE_DROPPED && refuse_history(&w) != NULL;
+    if (has_room) delete_doomed(&w, is_tight);
     buf_free(&w.doomed);
-    return has_room && buckets == 0;
+    return has_room && !is_tight && buckets == 0;
 }

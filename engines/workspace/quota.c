@@ -2,6 +2,7 @@
  * check. */
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/resp/reply.h"
 
 /* An index can be built although it takes a workspace over its quota: by a quarter, and by up to
@@ -73,8 +74,10 @@ static bool has_room_above(const struct shard *s, struct bytes scope, int64_t by
     if (quota == 0) return true;
     int64_t over = ws->totals->bytes + bytes - quota, max = (int64_t)memory_budget.maxmemory;
     if (over <= quota / 4) return true;
-    /* An eighth of maxmemory stays free for the neighbours' writes. */
-    return over - quota / 4 <= INDEX_ALLOWANCE_BYTES &&
+    /* The history of a dropped workspace is the operator's, so it may take whatever is free. An
+     * eighth of maxmemory stays free for the neighbours' writes. */
+    return (over - quota / 4 <= INDEX_ALLOWANCE_BYTES ||
+            (ws->state == WORKSPACE_DROPPED && headroom_has((size_t)bytes + headroom_reserve()))) &&
            (max == 0 || (is_lasting ? unused_quotas(s) : 0) <=
                             max - max / 8 - (int64_t)budget_use().lasting - bytes);
 }

@@ -130,14 +130,15 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
 
 /* Returns true if the search indexes of a workspace may take `bytes` more. `scope` may be empty. */
 bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes);
-/* The same for history. That cannot give way later, so it leaves alone what other quotas promise. */
+/* The same for history, dead letters and the excess of one write. These cannot give way later, so they
+ * leave alone what other quotas promise. */
 bool workspace_has_history_room(const struct shard *s, struct bytes scope, int64_t bytes);
 
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;
-/* Deletes a dropped workspace's keys from the next `buckets` hash buckets. Returns true to be
- * called again. */
+/* Deletes a dropped workspace's keys from the next `buckets` hash buckets, except those whose
+ * history does not fit. Returns true to be called again. */
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);
 
 #endif

@@ -2,6 +2,7 @@
 #include <limits.h>
 
 #include "shard/cmd/cmd.h"
+#include "shard/cmd/store.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/foreign.h"
@@ -472,6 +473,7 @@ static void copy_to(struct exec *x, const struct record *source, struct db_key k
 {
     enum value_type was = exec_peek_type(x, &key), now = record_type(source);
     if (!links_are_allowed(x, source, key.name) || !exec_afford_key_of(x, source, key.name) ||
+        !store_fits_quota(x, value_bytes(source), key.name, &key) ||
         !exec_reserve(x, renamed_log_bytes(x, source)))
         return;
     struct change to;

@@ -2,19 +2,34 @@
 
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
+#include "shard/base/scope.h"
+#include "shard/types/cold.h"
 
 #define SLACK_BYTES (1u << 20)
 
-bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key)
+bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
+
+static bool has_room(struct exec *x, uint64_t bytes, struct bytes key,
+                     const struct db_key *replaced)
+{
+    const struct record *old = replaced != NULL ? exec_peek(x, replaced) : NULL;
+    int64_t growth = (int64_t)bytes - (old != NULL ? (int64_t)value_stored_bytes(old) : 0);
+    return growth <= 0 || store_has_room == NULL || store_has_room(x->shard, scope_of(key), growth);
+}
+
+bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key,
+                      const struct db_key *replaced)
 {
     if (likely(bytes <= SLACK_BYTES || !(x->access & ACCESS_SCOPED))) return true;
     uint64_t quota = account_quota(work_memory_for(key).tenant);
-    if (quota == 0 || bytes <= quota + SLACK_BYTES) return true;
+    if (quota == 0) return true;
+    bool is_alone = bytes > quota + SLACK_BYTES;
+    if (!is_alone && has_room(x, bytes, key, replaced)) return true;
     reply_errorf(x->reply,
-                 "ERR workspace quota of %llu bytes exceeded by this command alone. Ask for less "
-                 "at once, or "
+                 "ERR workspace quota of %llu bytes exceeded %s. Ask for less at once, or "
                  "have it raised with WS QUOTA id BYTES n",
-                 (unsigned long long)quota);
+                 (unsigned long long)quota,
+                 is_alone ? "by this command alone" : "by far with this result");
     return false;
 }
 
@@ -37,7 +52,7 @@ static void replace(struct exec *x, struct bytes key, struct record *fresh, enum
     enum value_type was = exec_peek_type(x, &to);
     /* Reserve WAL space for the value, for a DEL of the destination, and for another DEL in case
      * the destination has expired. */
-    if (!store_fits_quota(x, value_bytes(fresh), key) ||
+    if (!store_fits_quota(x, value_bytes(fresh), key, &to) ||
         !exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
         exec_free_record(x, fresh);
         return;

@@ -12,7 +12,11 @@ void store_result(struct exec *x, struct bytes key, struct record *fresh, enum n
                   const char *event);
 void store_nothing(struct exec *x, struct bytes key);
 /* Quotas see only a request's arguments. This returns false after an error reply if the `bytes`
- * that it would store are clearly larger than its workspace's whole quota. */
-MUST_CHECK bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key);
+ * that it would store are clearly larger than its workspace's whole quota, or would take the
+ * workspace far above it. They replace the value of `replaced`, unless that is NULL. */
+MUST_CHECK bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key,
+                                 const struct db_key *replaced);
+/* Returns true if a workspace may exceed its quota by taking `bytes` more. The node sets it. */
+extern bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
 
 #endif

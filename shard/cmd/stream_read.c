@@ -374,7 +374,7 @@ static bool afford_pending(struct exec *x, const struct reading *a, const struct
         if (rest.max == 0 || rest.max > most - count) rest.max = most - count;
         count += count_new(&rest, &s[i]);
     }
-    return store_fits_quota(x, count * PENDING_BYTES, x->argv[a->first]);
+    return store_fits_quota(x, count * PENDING_BYTES, x->argv[a->first], NULL);
 }
 
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */

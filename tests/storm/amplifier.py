@@ -104,6 +104,8 @@ def long_names(command, count=80):
     return [(*command, f"{i}:" + "n" * 500_000) for i in range(count)]
 
 
+# The operator has loaded this library.
+LIBRARY = "#!lua name=memo\nlocal seen = {}\nredis.register_function('remember', function(_, args) seen[args[1]] = true end)"
 # What a tenant can build up, each within its quota if the node counts rightly. The functions return commands, of which many are refused.
 STATES = {
     "indexes": lambda rng: [("FT.CREATE", f"i{i}", "SCHEMA", "t", *field_kind(rng)) for i in range(rng.choice((40, 80)))],
@@ -120,6 +122,7 @@ STATES = {
     "watched names": lambda rng: long_names(["WATCH"]),
     "tracked names": lambda rng: [("CLIENT", "TRACKING", "ON"), *long_names(["GET"])],
     "short elements": lambda rng: [("RPUSH", "l", *[-4000] * 30_000), *[("COPY", "l", i) for i in range(30)], ("TEMPORAL.RETAIN", "", 10 ** 9)],
+    "variables of a library": lambda rng: long_names(["FCALL", "remember", 1, "k"], 120),
     "long keys": lambda rng: [*[("SET", i, 1) for i in range(80)], *[("RENAME", i, f"{i}" + "n" * 500_000) for i in range(80)]],
 }
 # Small requests that such a state multiplies.

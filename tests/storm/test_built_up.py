@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from amplifier import SPARKS, STATES
+from amplifier import LIBRARY, SPARKS, STATES
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
@@ -80,6 +80,7 @@ def try_states(folder, rng, names, kind="address space", binary=None):
         tenant, neighbour = Workspace(node, rng.choice(MODES), "BYTES", QUOTA), Workspace(node, "BYTES", "2mb")
         quiet, keepers = neighbour.client(), [tenant.client(resp=3) for _ in names]
         quiet.pipeline([("SET", i, "x" * 1000) for i in range(NEIGHBOURS_KEYS)])
+        tenant.admin.call("FUNCTION", "LOAD", LIBRARY)
         idle_bytes = used_bytes(tenant.admin)
         for name, keeper in zip(names, keepers, strict=True):
             run(keeper, STATES[name](rng))

@@ -16,6 +16,8 @@
  * arguments, so a full workspace may exceed its quota by this much. */
 #define OVER_BYTES 4096
 #define SPARED_MAX 2048u /* A command with more arguments than this never causes eviction. */
+/* The most that an element takes in a value beyond its bytes, for each of its arguments. */
+#define ARGUMENT_BYTES 32
 #define SECOND_NS UINT64_C(1000000000)
 
 /* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
@@ -173,6 +175,22 @@ static bool is_over_quota(const struct workspace *ws)
     return (bytes > 0 && ws->totals->bytes > bytes) || (keys > 0 && ws->totals->keys > keys);
 }
 
+/* Short elements can take many times the bytes of their arguments. At worst, a write of many may
+ * take a workspace as far above its quota as history may. */
+static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t bytes)
+{
+    if (likely(x->argc <= SPARED_MAX) ||
+        workspace_has_history_room(x->shard, scope_bytes(&ws->def.scope),
+                                   bytes + (int64_t)x->argc * ARGUMENT_BYTES))
+        return true;
+    ws->totals->refusals++;
+    reply_errorf(x->reply,
+                 "ERR workspace quota of %lld bytes may be exceeded by far by so many elements. "
+                 "Send fewer at once, or have it raised with WS QUOTA id BYTES n",
+                 (long long)ws->def.quota[QUOTA_BYTES]);
+    return false;
+}
+
 /* Returns true if the write fits the quotas. Sets *debtor_out to the workspace if it has to evict
  * keys after the write. */
 static bool fits(struct exec *x, const struct workspace **debtor_out)
@@ -189,7 +207,7 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
     /* Most writes fit even if all their keys are new. */
-    if (workspace_exceeded(ws, growth) == QUOTAS) return true;
+    if (workspace_exceeded(ws, growth) == QUOTAS) return fits_at_worst(x, ws, growth.bytes);
     look_at_keys(x, at, &growth);
     growth.keys += companions;
     if (workspace_exceeded(ws, growth) != QUOTAS && may_pay_later(x, ws, growth)) {
@@ -199,7 +217,7 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     while (workspace_exceeded(ws, growth) != QUOTAS && may_evict(x, ws, growth) &&
            evict_own_key(x, ws))
         continue;
-    return workspace_admits(ws, growth, x->reply);
+    return workspace_admits(ws, growth, x->reply) && fits_at_worst(x, ws, growth.bytes);
 }
 
 bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,

@@ -2,7 +2,7 @@
 import pytest
 
 from moonlib.resp import ReplyError
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace
 
@@ -38,6 +38,18 @@ def test_the_copies_of_many_keys_count_together(c, requests):
     assert c.pipeline([("EXISTS", *KEYS), ("DEL", KEYS[0])]) == [len(KEYS), 1]
 
 
+@pytest.mark.parametrize("mode", MODES)
+def test_a_refused_flush_leaves_the_indexes_and_the_keys_of_every_shard(mode):
+    """In a cluster, each primary decides for its own keys."""
+    with start_process(shards=2) as node:
+        c = Workspace(node, mode, "BYTES", QUOTA).client()
+        c.pipeline([("RPUSH", KEYS[0], *[-4000] * 33_000), *[("COPY", KEYS[0], key) for key in KEYS[1:]], *[("SET", i, 1) for i in range(20)],
+                    ("FT.CREATE", "index", "SCHEMA", "t", "TEXT"), ("TEMPORAL.RETAIN", "", 10**9)])
+        with pytest.raises(ReplyError, match=FAR_OVER):
+            c.call("FLUSHDB")
+        assert c.pipeline([("DBSIZE",), ("FT._LIST",)]) == [len(KEYS) + 20, [b"index"]]
+
+
 def test_keys_are_deleted_one_by_one_only_up_to_the_limit(tenant, c):
     c.call("TEMPORAL.RETAIN", "", 10**9)
     with pytest.raises(ReplyError, match=FAR_OVER):
@@ -64,3 +76,14 @@ def test_history_takes_no_memory_that_is_promised_to_a_neighbour():
         c.pipeline([("RPUSH", keys[0], *[-4000] * 33_000), *[("COPY", keys[0], key) for key in keys[1:]], ("TEMPORAL.RETAIN", "", 10**9)])
         assert FAR_OVER in str(c.pipeline([("DEL", key) for key in keys])[-1])
         assert tenant.info()["bytes"] < (2 << 20) * 5 // 4 + 100_000
+
+
+def test_a_drop_waits_until_the_operators_history_fits():
+    with start_process(args=["--maxmemory", "40mb"]) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        Workspace(node, "BYTES", "36mb")
+        tenant.client().pipeline([("RPUSH", KEYS[0], *[-4000] * 8000), *[("COPY", KEYS[0], i) for i in range(250)]])
+        tenant.admin.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("WS", "DROP", tenant.id)])
+        assert tenant.info()["keys"] > 0 and tenant.info()["bytes"] < QUOTA * 5 // 4 + 100_000
+        tenant.admin.call("TEMPORAL.RETAIN", "", 0)
+        until(lambda: tenant.admin.call("DBSIZE") == 0)
