@@ -116,10 +116,21 @@ static bool gain(struct tracker *t, uint32_t slot, bool gives_up)
     return true;
 }
 
+/* A primary without slots may have had no group, or another, at its snapshot. If its new group has
+ * had slots before, it has joined that as a replica, and another follower has them. */
+static void take_group(struct tracker *t, uint64_t group)
+{
+    bool is_new = group != t->group && slot_set_count(&t->owned) == 0;
+    for (uint32_t slot = 0; slot < SLOT_COUNT && is_new; slot++)
+        is_new = t->owner[slot] != group;
+    if (is_new) t->group = group;
+}
+
 bool tracker_take_owners(struct tracker *t, struct bytes owners, bool gives_up)
 {
     struct owners o = owners_open(owners);
     bool is_done = true;
+    take_group(t, o.head.own_group);
     (void)pthread_mutex_lock(&lock);
     EACH_SLOT_NUMBER(slot)
     {
