@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 #include "cluster/control/loop_priv.h"
+#include "cluster/topology/site_item.h"
 #include "shard/base/log.h"
 
 /* Without an answer for this long, the caller gets OK and the meeting continues. */
@@ -31,11 +32,21 @@ struct meeting {
 
 /* ---- deciding which node joins */
 
-static struct meta_offer own_offer(const struct loop *l)
+/* A node that joins gives up its Raft log, and with it the role of a second site. So such a node
+ * counts as having keys even while it is empty. */
+static bool is_site(struct loop *l)
+{
+    const struct topo_group *own = loop__own_group(l);
+    return own != NULL && own->slots_count > 0 &&
+           topology_item_find(loop__topology(l), TOPO_CATALOG, TOPO_CATALOG_AGENT,
+                              BYTES_LIT(SITE_ITEM)) != NULL;
+}
+
+static struct meta_offer own_offer(struct loop *l)
 {
     return (struct meta_offer){.nodes =
                                    topology_nodes(loop__topology(l)) + ctl_is_forgotten(l->ctl),
-                               .has_keys = l->opts.has_keys(),
+                               .has_keys = l->opts.has_keys() || is_site(l),
                                .seeds = seeds__others(l)};
 }
 

@@ -4,10 +4,10 @@
 #ifndef MOON_NODE_DATA_SITE_SITE_H
 #define MOON_NODE_DATA_SITE_SITE_H
 
+#include "cluster/topology/site_item.h"
 #include "cluster/topology/topology.h"
 #include "node/core/worker.h"
 
-#define SITE_ITEM "site"
 #define SITE_NAME_BYTES 48u
 #define ERR_SITE_CLOSED                                                                            \
     "NOREPLICAS Another site has taken over, so this one refuses writes. SITE OPEN ends that."
