@@ -136,8 +136,16 @@ static void judge_source(struct session *s)
     snprintf(s->seen_at, sizeof s->seen_at, "%s", s->source.address);
 }
 
+/* A source that was resumed from a snapshot of its memory keeps its era and its stream. */
+static bool has_stream_shrunk(const struct session *s)
+{
+    return s->place.id[0] != 0 && strcmp(s->place.id, s->snapshot.place.id) == 0 &&
+           s->snapshot.place.offset < s->place.offset;
+}
+
 static void keep_before_copy(struct session *s)
 {
+    if (has_stream_shrunk(s)) s->keeps = SITE_KEEPS_ALL;
     if (s->keeps == SITE_KEEPS_NOTHING || !s->f->overwrites || s->f->epoch == 0) return;
     if (s->keeps == SITE_KEEPS_ALL)
         fprintf(stderr,
@@ -534,6 +542,8 @@ static void open_links(struct session *s)
     const struct peer to = {.verb = "import", .target = f->to};
     (void)pthread_mutex_unlock(&f->lock);
     struct sink *sink = s->replay.sink = sink_open(&to);
+    /* That node may have left the target. The import then gives this follower another. */
+    sink->may_pass |= sink->entry.failure == CLI_REFUSED;
     sink->skips_refused = f->skips_refused;
     sink->tick = keep_alive;
     sink->tick_ctx = &s->snapshot;
@@ -644,6 +654,7 @@ static bool run_session(struct session *s)
 {
     open_links(s);
     struct sink *sink = s->replay.sink;
+    bool was_attached = sink_is_ok(sink);
     bool readable = !goes_on(s) || is_same_source(s) || may_be_joining(s);
     s->is_exact = s->must_copy = false;
     if (goes_on(s) && s->f->from_moon) check_shape(s);
@@ -667,6 +678,8 @@ static bool run_session(struct session *s)
     }
     const struct peer *failed = sink_is_ok(sink) ? &s->source : &sink->entry;
     bool again = sink_is_ok(sink) ? readable && failed->failure != CLI_AUTH : sink->may_pass;
+    /* A node that has left the target is no standby any more. The next session asks the others. */
+    again |= was_attached && !sink_is_ok(sink) && strstr(failed->why, "NOPERM This site") != NULL;
     if (!s->f->stops) report(s->f, failed->failure, failed->failure != CLI_OK ? failed->why : "");
     s->f->state = again || s->f->stops ? FOLLOWER_CONNECTS : FOLLOWER_FAILED;
     snapshot_close(&s->snapshot);

@@ -73,6 +73,7 @@ struct following {
     struct import *im;
     /* The target's addresses (struct address), in case its first one goes down. */
     struct buf members;
+    struct peer asked; /* A second connection to the target, as the first is subscribed. */
     bool was_near;
     double users_s;
     uint64_t users_reported; /* A hash of the last warnings about users. */
@@ -108,31 +109,56 @@ static bool serve(struct import *im, struct bytes request, enum cli_exit *code_o
     return im->feeds.len == 0 && !bytes_is(request, "status");
 }
 
+/* Remembers the target's members. Returns false if the node knows of no slots, because it has left
+ * the target. */
+static bool note_members(struct following *w, struct peer *p)
+{
+    peer_forget(p);
+    struct members list = members_read(p, false);
+    uint32_t slots = 0;
+    EACH_MEMBER (m, &list) {
+        slots += m->slots;
+    }
+    if (slots > 0 && list.all[0].id[0] != 0) {
+        w->members.len = 0;
+        EACH_MEMBER (m, &list) {
+            struct address a = {.port = m->own.target.port};
+            snprintf(a.host, sizeof a.host, "%s", m->own.target.host);
+            buf_add(&w->members, &a, sizeof a);
+        }
+    }
+    members_free(&list);
+    return slots > 0;
+}
+
 /* Reconnects to any member of the target that answers, and gives its address to the followers. */
 static void listen_on_target(struct following *w)
 {
     struct peer *p = &w->im->target;
     const struct address *known = (const void *)w->members.data;
-    for (size_t i = 0; !peer_connect(p) && i < w->members.len / sizeof *known; i++) {
+    size_t count = w->members.len / sizeof *known;
+    for (size_t i = 0; !(peer_connect(p) && note_members(w, p)) && i < count; i++) {
         p->target.host = cli_keep(bytes_of(known[i].host));
         p->target.port = known[i].port;
         p->target.socket = NULL;
     }
-    struct members list = members_read(p, false);
-    if (p->failure == CLI_OK) w->members.len = 0;
-    EACH_MEMBER (m, &list) {
-        struct address a = {.port = m->own.target.port};
-        if (!list.cluster || p->failure != CLI_OK) break;
-        snprintf(a.host, sizeof a.host, "%s", m->own.target.host);
-        buf_add(&w->members, &a, sizeof a);
-    }
-    members_free(&list);
+    peer_close(&w->asked);
+    w->asked.target = p->target;
     (void)PEER_CALL(p, "SUBSCRIBE", IMPORT_CHANNEL);
     EACH_FEED (f, w->im) {
         (void)pthread_mutex_lock(&f->follower->lock);
         f->follower->to = p->target;
         (void)pthread_mutex_unlock(&f->follower->lock);
     }
+}
+
+static void watch_target(struct following *w)
+{
+    bool is_lost = w->im->target.failure != CLI_OK;
+    if (!is_lost &&
+        ((w->asked.link.fd >= 0 && w->asked.failure == CLI_OK) || peer_connect(&w->asked)))
+        is_lost = !note_members(w, &w->asked);
+    if (is_lost) listen_on_target(w);
 }
 
 /* Prints each new error of a follower once. Returns the exit code of a follower that has given
@@ -176,7 +202,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
 {
     struct import *im = w->im;
     uint64_t keys = 0;
-    if (im->target.failure != CLI_OK) listen_on_target(w);
+    watch_target(w);
     (void)feeds_follow_topology(im);
     uint64_t lag = feeds_lag(im);
     *code_out = report_troubles(im, &keys);
@@ -270,7 +296,7 @@ static enum cli_exit reshape(struct following *w)
 
 static enum cli_exit follow(struct import *im, bool compares_all)
 {
-    struct following w = {.im = im, .members.tag = MEM_CONN};
+    struct following w = {.im = im, .members.tag = MEM_CONN, .asked = PEER("import")};
     enum cli_exit code = prepare_sites(im);
     bool over = false;
     if (code != CLI_OK) return code;
@@ -282,7 +308,8 @@ static enum cli_exit follow(struct import *im, bool compares_all)
     for (double look_s = 0; !over && !cli_interrupted;) {
         struct bytes request = look_s == 0 ? bytes_view(NULL, 0) : next_message(&im->target, 20);
         if (request.data != NULL) over = serve(im, request, &code);
-        if (over || cli_now_s() < look_s) continue;
+        /* An operator who asks for the status may be about to remove a node. */
+        if (over || (request.data == NULL && cli_now_s() < look_s)) continue;
         look_s = cli_now_s() + (w.was_near ? LOOK_S : LOOK_S / 5);
         over = look(&w, compares_all, &code);
         if (over || !im->is_reshaped) continue;
@@ -292,6 +319,7 @@ static enum cli_exit follow(struct import *im, bool compares_all)
     }
     cli_progress_end();
     buf_free(&w.members);
+    peer_close(&w.asked);
     if (over && im->feeds.len == 0) return code;
     feeds_stop(im);
     finish_commits(im);

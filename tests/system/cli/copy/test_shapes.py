@@ -4,7 +4,7 @@ import os
 import pytest
 
 from moonlib.cluster import Cluster, soon, start_cluster
-from moonlib.copies import OPTIONS, Anywhere, Running, Writer, ctl, done, everything, move_slots, redis_writes
+from moonlib.copies import OPTIONS, Anywhere, Running, Writer, call, ctl, done, everything, move_slots, redis_writes
 from moonlib.groups import serving
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
@@ -102,6 +102,36 @@ def test_a_second_site_may_become_a_cluster_itself(tmp_path):
                     there.call(*words)
             soon(lambda: ctl("import", "status", "-p", site.port)[0] == 0)
             assert " 0 differ" in done("import", "cutover", "--compare-all", "-p", site.port)
+
+
+@pytest.mark.parametrize("stops", [False, pytest.param(True, marks=pytest.mark.full)], ids=["runs on", "stops"])
+def test_the_node_that_the_import_was_given_may_leave_the_second_site(tmp_path, stops):
+    with start_moon(**OPTIONS) as source, start_moon(**OPTIONS) as site, Cluster(**OPTIONS) as more:
+        second = more.start_node()
+        write(source, b"first")
+        with follow(tmp_path, source, site) as run:
+            done("node", "add", address(second), "-p", site.port, "--yes")
+            for _ in range(2):  # The import looks at the target's members after each answer.
+                soon(lambda: ctl("import", "status", "-p", site.port)[0] == 0)
+            done("node", "remove", address(site), "-p", second.port, "--yes")
+            if stops:
+                site.process.terminate()
+                assert site.process.wait() == 0
+            write(source, b"moved")
+            soon(lambda: run.process.poll() is not None or ctl("import", "status", "-p", second.port, "--timeout", 2)[0] == 0)
+            soon(lambda: run.process.poll() is not None or everything([second]) == everything([source]))
+            assert run.process.poll() is None
+
+
+@pytest.mark.parametrize("rounds", [2, pytest.param(12, marks=pytest.mark.full)])
+def test_an_empty_standby_keeps_its_role_when_it_grows(rounds):
+    """Between two empty nodes, their random ids would decide which one joins the other."""
+    for _ in range(rounds):
+        with start_moon(**OPTIONS) as site, Cluster(**OPTIONS) as more:
+            second = more.start_node()
+            call(site, "SITE", "FOLLOW", 0, "first")
+            done("node", "add", address(second), "-p", site.port, "--yes")
+            assert b"site_role:standby" in call(site, "SITE", "INFO") and b"site_role:standby" in second.call("SITE", "INFO")
 
 
 def test_a_standby_takes_writes_only_from_its_import(tmp_path):
