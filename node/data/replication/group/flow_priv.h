@@ -184,9 +184,18 @@ void flow__lineage_recover(void);
  * `stream`. */
 void flow__lineage_enter(uint64_t stream);
 /* Returns NULL if this replica may replace its data with its primary's, because that loses nothing
- * or a safety copy of the files has been made. Otherwise returns why it must try again later. Call
- * it on worker 0. */
-const char *flow__lineage_guard(const struct flow_changes *own, const struct flow_offer *offer);
+ * or a safety copy of the files has been made. Otherwise returns why it must try again later. It
+ * clears the position in *own if that cannot be trusted. Call it on worker 0. */
+const char *flow__lineage_guard(struct flow_changes *own, const struct flow_offer *offer);
+/* The same for the plan that follows the offer. */
+const char *flow__lineage_guard_plan(const struct flow_plan *plan);
+/* The stamp of a PONG on flow 0, and the stream in which it was sent. Only worker 0 uses these. */
+struct flow_echo {
+    uint64_t stream, stamp;
+};
+void flow__note_pong(uint64_t stamp);
+/* Returns the stamp of the last PONG that this node has got in `stream`, or 0. */
+uint64_t flow__pong_received(uint64_t stream);
 /* Notes that the node's data has been given up on purpose, or replaced. Call it with the workers
  * paused. */
 void flow__lineage_release(bool released);

@@ -4,7 +4,8 @@
  * replays on its own thread; the rest runs on worker 0. */
 #include "node/cluster/member/cluster.h"
 #include "node/data/persistence/aside.h"
-#include "node/data/replication/group/flow_priv.h"
+#include "node/data/replication/group/primary.h"
+#include "shard/base/log.h"
 
 /* An offset that sets no limit, because this flow carries none of the slots in question. */
 #define ANY_OFFSET UINT64_MAX
@@ -21,6 +22,9 @@ static struct sighting_of_shard {
 /* The node was removed from its data's group while it ran, so other nodes still have that data. */
 static bool is_released;
 static struct aside_job aside;
+/* The stream of this node's data has two histories, so its offsets prove nothing. */
+static bool is_split;
+static struct flow_echo last_pong;
 
 /* ---- Reading the lineage from the WAL. */
 
@@ -144,6 +148,8 @@ void flow__lineage_enter(uint64_t stream)
                           .epoch = stays ? l->epoch : o->epoch,
                           .recovered_in = stays ? l->recovered_in : recovered_in,
                           .stream = stream};
+    if (is_split) last_pong = (struct flow_echo){.stream = 0};
+    is_split = false;
     flow__lineage_release(false);
 }
 
@@ -151,6 +157,48 @@ void flow__lineage_release(bool released)
 {
     is_released = released;
     if (aside.stage == ASIDE_DONE) aside.stage = ASIDE_IDLE;
+}
+
+/* ---- Noticing a primary that was resumed from a snapshot of its memory. It keeps its stream, and
+ * writes other records at the same offsets. But it has forgotten the PONGs that it has sent since. */
+
+void flow__note_pong(uint64_t stamp)
+{
+    if (stamp != 0) last_pong = (struct flow_echo){.stream = flows.stream, .stamp = stamp};
+}
+
+uint64_t flow__pong_received(uint64_t stream)
+{
+    return last_pong.stream == stream ? last_pong.stamp : 0;
+}
+
+static void note_split(const char *who)
+{
+    if (!is_split)
+        log_warning("flow",
+                    "%s{node} has forgotten a part of its own stream, as after a snapshot of its "
+                    "memory was resumed, so this node needs a full sync",
+                    who);
+    is_split = true;
+}
+
+static void check_pongs(uint64_t stream, const struct flow_offer *offer)
+{
+    uint64_t sent = flow__pong_sent(flows.orders.primary.node, stream);
+    if (stream == offer->stream && offer->pong_sent != 0 &&
+        offer->pong_sent < flow__pong_received(stream))
+        note_split("the primary");
+    if (stream == offer->fork.stream && sent != 0 && sent < offer->pong_received)
+        note_split("this former primary");
+}
+
+/* This also holds after a restart of this node, and with a primary of 0.2. */
+const char *flow__lineage_guard_plan(const struct flow_plan *plan)
+{
+    if (is_split || flows.loading || flows.stream != plan->start.stream) return NULL;
+    for (uint32_t i = 0; i < flows.count; i++)
+        if (flow__applied(i) > plan->cut[i]) note_split("the primary");
+    return is_split ? "it has less of its stream than this node" : NULL;
 }
 
 /* ---- Keeping the files of data that is about to be replaced. */
@@ -163,7 +211,7 @@ static bool is_part_of_offer(const struct flow_position *own, const struct flow_
     return forked || (own->stream != 0 && own->stream == offer->stream);
 }
 
-const char *flow__lineage_guard(const struct flow_changes *own, const struct flow_offer *offer)
+const char *flow__lineage_guard(struct flow_changes *own, const struct flow_offer *offer)
 {
     static const enum aside_kind kinds[] = {[LOSES_TAIL] = ASIDE_FAILOVER,
                                             [LOSES_ACKNOWLEDGED] = ASIDE_AHEAD,
@@ -171,6 +219,8 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
     assert(worker_is_self(node.workers[0]));
     const struct group_orders *o = &flows.orders;
     struct lineage lineage;
+    check_pongs(own->at.stream, offer);
+    if (is_split) own->at.stream = 0;
     bool is_covered = is_part_of_offer(&own->at, offer);
     if (is_released || (is_covered && !flows.unmarked) || cluster_keys() == 0 ||
         node.workers[0]->shard.journal == NULL)
@@ -180,6 +230,7 @@ const char *flow__lineage_guard(const struct flow_changes *own, const struct flo
     enum lineage_loss loss = is_covered ? LOSES_NOTHING
                                         : lineage_loss(&lineage, o->group, o->history,
                                                        offer->stream, o->mode, &o->source);
+    if (is_split) loss = LOSES_ACKNOWLEDGED;
     /* Changes that the lineage does not cover were probably unacknowledged, so losing them is
      * harmless. That does not hold if the source came from a recovery, or in async mode. */
     if (loss == LOSES_NOTHING && flows.unmarked && (o->source.recovered || o->mode == TOPO_ASYNC) &&

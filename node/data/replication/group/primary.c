@@ -3,6 +3,7 @@
  * paused. Each worker reads the links of its own flow (its shard's replication stream). */
 #include "node/data/replication/group/primary.h"
 
+#include "cluster/topology/slotmap.h"
 #include "node/data/persistence/dump.h"
 #include "node/data/persistence/saving.h"
 #include "node/data/replication/role.h"
@@ -58,12 +59,33 @@ static struct flow_feed *unused_feed(void)
     return flow_primary.feeds[flow_primary.feeds_count++] = feed;
 }
 
+uint64_t flow__pong_sent(struct topo_id replica, uint64_t stream)
+{
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
+        const struct flow_feed *feed = flow_primary.feeds[i];
+        if (feed->pong.stream == stream && topo_id_equal(feed->who.node, replica))
+            return feed->pong.stamp;
+    }
+    return 0;
+}
+
+/* Only the newest feed of a node may speak of it, as an older PONG would look like a rollback. */
+static void forget_pongs(struct flow_feed *fresh, struct topo_id replica)
+{
+    for (uint32_t i = 0; i < flow_primary.feeds_count; i++) {
+        struct flow_feed *feed = flow_primary.feeds[i];
+        if (feed == fresh || topo_id_equal(feed->who.node, replica))
+            feed->pong = (struct flow_echo){.stream = 0};
+    }
+}
+
 static void add_member(const struct group_replica *r, bool may_continue)
 {
     assert(flows.leads && !topo_id_equal(r->who.node, flows.orders.me.node));
     struct flow_feed *feed = find_feed(r->who.node);
     if (feed == NULL) {
         feed = unused_feed();
+        forget_pongs(feed, r->who.node);
         for (uint32_t i = 0; i < node.shards; i++)
             feed->lanes[i].keep = may_continue ? FLOW_BEGIN : UINT64_MAX;
     }
@@ -303,8 +325,13 @@ static const char *on_msync(struct flow_feed *feed, const struct flow_msync *m)
         m->primary_incarnation != o->me.incarnation ||
         m->replica_incarnation != feed->who.incarnation)
         return "primary and replica do not see the same topology yet";
-    const struct flow_offer offer = {.stream = flows.stream, .fork = fork_point.at};
-    flow_link_put(feed->lanes[0].link, FLOW_OFFER, &offer, sizeof offer);
+    const struct slotmap *map = node.workers[0]->map;
+    const struct flow_offer offer = {.stream = flows.stream,
+                                     .fork = fork_point.at,
+                                     .pong_sent = flow__pong_sent(feed->who.node, flows.stream),
+                                     .pong_received = flow__pong_received(fork_point.at.stream)};
+    flow_link_put(feed->lanes[0].link, FLOW_OFFER, &offer,
+                  map != NULL && map->level >= LEVEL_0_3 ? sizeof offer : FLOW_OFFER_BYTES_0_2);
     feed->lanes[0].stage = LANE_OFFERED;
     return NULL;
 }

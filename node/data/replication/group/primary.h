@@ -36,8 +36,9 @@ struct flow_feed {
     bool awaited;
     uint64_t session;
     struct flow_lane *lanes; /* The state of each shard's stream to this replica. */
-    struct flow_have have;   /* Only worker 0 uses this field and the next. */
+    struct flow_have have;   /* Only worker 0 uses this field and the next two. */
     bool needs_snapshot;
+    struct flow_echo pong; /* The last PONG that it was sent. It is kept after a demotion. */
     /* The control thread's lag estimate. The replica has everything written up to caught_ms. Its
      * next target is `ends`, sampled at ends_ms. */
     struct {
@@ -69,6 +70,8 @@ extern struct flow_primary {
 /* Applies new instructions from the control thread. Call it while the workers are paused. */
 void flow__primary_obey(const struct group_orders *before);
 void flow__primary_paused(void);
+/* Returns the stamp of the last PONG that this node has sent to a replica in `stream`, or 0. */
+uint64_t flow__pong_sent(struct topo_id replica, uint64_t stream);
 void flow__primary_accept(struct flow_worker *fw, struct flow_link *link, struct topo_id from);
 void flow__primary_iteration(struct flow_worker *fw);
 void flow__primary_stop(struct flow_worker *fw);

@@ -202,6 +202,17 @@ static const char *on_offer(struct flow_inlet *in, const struct flow_offer *offe
     return NULL;
 }
 
+static const char *on_plan(const struct flow_plan *plan)
+{
+    const char *why = flow__lineage_guard_plan(plan);
+    if (why != NULL) return why;
+    flow_replica.plan = *plan;
+    session.read_pauses = 0;
+    enter(REPLICA_PLANNED);
+    flow__ask_pause();
+    return NULL;
+}
+
 static const char *on_data(struct flow_inlet *in, const struct flow_message *m)
 {
     assert(in == &flow_replica.inlets[in->layout.flow] && in->layout.flow < flows.count);
@@ -226,16 +237,14 @@ static const char *on_message(struct flow_inlet *in, const struct flow_message *
     if (data && stage == REPLICA_STREAMS) return on_data(in, m);
     if (m->type == FLOW_PONG) {
         if (in->pong.stamp == 0) in->pong = m->pong;
+        if (in == flow_replica.inlets && stage == REPLICA_STREAMS) flow__note_pong(m->pong.stamp);
         in->heard_ms = in->link->heard_ms;
     } else if (m->type == FLOW_FSYNC && stage == REPLICA_STREAMS) {
         flow__want_fsync(in->layout.flow, m->number);
     } else if (m->type == FLOW_OFFER && stage == REPLICA_GREETS) {
         return on_offer(in, &m->offer);
     } else if (m->type == FLOW_PLAN && stage == REPLICA_ASKS) {
-        flow_replica.plan = m->plan;
-        session.read_pauses = 0;
-        enter(REPLICA_PLANNED);
-        flow__ask_pause();
+        return on_plan(&m->plan);
     } else if (m->type == FLOW_REFUSE) {
         char why[sizeof session.why];
         (void)snprintf(why, sizeof why, "it says: %.*s", (int)m->body.len,

@@ -198,13 +198,16 @@ static void put_stream(uint32_t flow, struct flow_lane *lane)
               lane->snapshot_due ? lane->cut : source->backlog.end);
 }
 
-static COLD void answer_ping(struct flow_worker *fw, struct flow_lane *lane)
+static COLD void answer_ping(struct flow_worker *fw, struct flow_feed *feed)
 {
+    struct flow_lane *lane = &feed->lanes[fw->worker->index];
     /* Without a lease this primary may have been replaced, so it must not confirm that the
      * replica is up to date. */
     const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
                                    .offset = source_of(fw)->backlog.end};
     flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
+    if (lane == feed->lanes && lane->stage == LANE_STREAMS && pong.stamp != 0)
+        feed->pong = (struct flow_echo){.stream = flows.stream, .stamp = pong.stamp};
     lane->ping = 0;
 }
 
@@ -219,7 +222,7 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
     if (lane->link == NULL || flow_link_busy(lane->link)) return;
     /* The replica's heartbeats begin a round of comparison, and a timer paces the rest of it. */
     bool compares = lane->ping != 0 || fw->compare_is_due;
-    if (lane->ping != 0) answer_ping(fw, lane);
+    if (lane->ping != 0) answer_ping(fw, feed);
     if (flow__lane_streams(feed, lane)) put_stream(fw->worker->index, lane);
     if (compares && flow__lane_streams(feed, lane) && lane->online && lane->sent == backlog->end)
         flow__compare_send(fw, lane);

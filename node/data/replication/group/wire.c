@@ -90,7 +90,10 @@ static bool read_body(struct flow_message *m)
             memcpy(&m->msync.version, m->body.data, sizeof m->msync.version);
         return m->msync.version != FLOW_VERSION || copy(&m->msync, sizeof m->msync, m->body);
     case FLOW_OFFER:
-        return copy(&m->offer, sizeof m->offer, m->body) && is_position(&m->offer.fork);
+        m->offer.pong_sent = m->offer.pong_received = 0;
+        return (copy(&m->offer, sizeof m->offer, m->body) ||
+                copy(&m->offer, FLOW_OFFER_BYTES_0_2, m->body)) &&
+               is_position(&m->offer.fork);
     case FLOW_HAVE:
         return copy(&m->have, sizeof m->have, m->body) && is_position(&m->have.base);
     case FLOW_PLAN:

@@ -59,7 +59,12 @@ struct flow_offer {
     uint64_t stream;
     /* The position in the previous primary's stream at which the current stream began. */
     struct flow_position fork;
+    /* The rest is sent from feature level 4 on. These are the stamps of two PONGs on flow 0, or 0 if
+     * unknown: the last that the primary has sent to this replica, and the last that it got itself
+     * in the stream of `fork`. */
+    uint64_t pong_sent, pong_received;
 };
+#define FLOW_OFFER_BYTES_0_2 offsetof(struct flow_offer, pong_sent)
 /* The replica's data equals the data at `base`, except for the slots in `differ`. */
 struct flow_have {
     struct flow_position base;
