@@ -209,9 +209,12 @@ static bool mark_in_pause(struct creating *c, struct stand_in *stand_ins, struct
     return ask_and_release_primaries(c) && slots == sum_of_slots(&c->manifest);
 }
 
+/* A single node has no id, so any member of the cluster that it has become may be that node. */
 static const struct group_copy *held_part(const struct creating *c, const struct member *m)
 {
-    return c->options->held != NULL ? manifest_part_of(c->options->held, m->id) : NULL;
+    if (c->options->held == NULL) return NULL;
+    const struct group_copy *own = manifest_part_of(c->options->held, m->id);
+    return own != NULL ? own : manifest_part_of(c->options->held, "");
 }
 
 /* Starts the backup at the older checkpoint that the archiver's lease has kept. Starting at a

@@ -359,7 +359,12 @@ struct seed {
 
 void seeds_remember(struct buf *seeds, const struct members *members)
 {
-    if (!members->cluster || members->count == 0) return;
+    uint32_t slots = 0;
+    EACH_MEMBER (m, members) {
+        slots += m->slots;
+    }
+    /* A node without an id is loading, and one that knows of no slots has left its cluster. */
+    if (!members->cluster || slots == 0 || members->all[0].id[0] == 0) return;
     seeds->len = 0;
     EACH_MEMBER (m, members) {
         struct seed s = {.port = m->own.target.port};
@@ -368,9 +373,14 @@ void seeds_remember(struct buf *seeds, const struct members *members)
     }
 }
 
-static bool knows_its_cluster(struct peer *p)
+/* A cluster may shrink to one node, and that may then leave cluster mode. */
+static bool knows_its_cluster(const struct buf *seeds, struct peer *p)
 {
-    return fields_number(PEER_TRY(p, "CLUSTER", "INFO")->text, "cluster_known_nodes") > 1 &&
+    if (seeds->len == 0) return true;
+    const struct resp_value *info = PEER_TRY(p, "CLUSTER", "INFO");
+    if (info->type == RESP_ERROR) return COUNT_IN(struct seed, seeds) == 1;
+    return (fields_number(info->text, "cluster_known_nodes") > 1 ||
+            fields_number(info->text, "cluster_slots_assigned") > 0) &&
            !source_is_loading(p);
 }
 
@@ -379,15 +389,14 @@ static bool knows_its_cluster(struct peer *p)
 bool seeds_connect(const struct buf *seeds, struct peer *p, const struct target *given)
 {
     static struct seed chosen;
-    bool has_others = COUNT_IN(struct seed, seeds) > 1;
     p->target = *given;
-    if (peer_connect(p) && (!has_others || knows_its_cluster(p))) return true;
+    if (peer_connect(p) && knows_its_cluster(seeds, p)) return true;
     EACH_IN (const struct seed, s, seeds) {
         chosen = *s;
         p->target.host = chosen.host;
         p->target.port = chosen.port;
         p->target.socket = NULL;
-        if (peer_connect(p) && (!has_others || knows_its_cluster(p))) return true;
+        if (peer_connect(p) && knows_its_cluster(seeds, p)) return true;
     }
     p->target = *given;
     return peer_connect(p);

@@ -11,6 +11,7 @@
 /* Notes changes of the slot map. In cluster mode, it is called at the start of each event-loop
  * iteration. */
 void timeline_follow(struct worker *w);
+void timeline_enter_cluster(struct worker *w);
 /* Replies with one line for each change of this node's slots after since_us, plus the one in
  * effect at that time. */
 void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us);

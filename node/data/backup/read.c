@@ -289,4 +289,5 @@ const struct worker_module backup_module = {.on_demand = true,
                                             .has_pending_work = backup_digest_runs,
                                             .release_log = release_log};
 const struct worker_module timeline_module = {.cluster_only = true,
+                                              .enter_cluster = timeline_enter_cluster,
                                               .iteration_begin = timeline_follow};

@@ -31,6 +31,8 @@ static struct {
     /* When the node last was an async replica, or INT64_MAX while it is one. */
     _Atomic int64_t async_until_us;
     bool leads;
+    bool
+        was_single; /* The process began as a single node, so its first claim holds for all its WAL. */
     atomic_bool has_lease;
 } timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -107,6 +109,7 @@ static void note_map(const struct worker *w)
     uint16_t group = w->map->nodes[w->map_me].group;
     bool leads = group != SLOTMAP_NONE && w->map->groups[group].primary == w->map_me;
     int64_t now_us = steady_stamp_now(), us = now_us;
+    if (timeline.count == 0 && timeline.was_single && leads) now_us = us = 1;
     assert(!w->map->unconfirmed); /* A restore would trust a claim that the cluster never made. */
     find_claims(w->map, group, leads, claims);
     describe(claims, &slots);
@@ -184,6 +187,12 @@ void timeline_follow(struct worker *w)
         note_map(w);
     }
     (void)pthread_mutex_unlock(&timeline.lock);
+}
+
+void timeline_enter_cluster(struct worker *w)
+{
+    (void)w;
+    timeline.was_single = true;
 }
 
 void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us)

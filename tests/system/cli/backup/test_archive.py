@@ -9,7 +9,7 @@ import time
 import pytest
 
 from moonlib.clocks import DAY, HOUR, fixture_new_clock  # noqa: F401 (a fixture)
-from moonlib.cluster import soon, start_cluster
+from moonlib.cluster import Cluster, soon, start_cluster
 from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, call, ctl, done, everything, now
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
@@ -279,6 +279,29 @@ def test_a_former_primary_that_comes_back_closes_the_gap(tmp_path):
             primary.start()
             soon(lambda: ctl("restore", tmp_path / "b", "--at", moment, "-p", target.port)[0] == 0)
         assert call(target, "GET", "k") == b"then"
+
+
+def test_the_archive_follows_a_node_into_a_cluster_and_on_to_the_last_member(tmp_path):
+    url = tmp_path / "b"
+    with start_moon(**OPTIONS) as first, start_moon() as target, Cluster(**OPTIONS) as more, running(tmp_path, first, "--prove-every", "0") as run:
+        second = more.start_node()
+        await_archive(url, now())
+        await_archive(url, now())
+        run.process.send_signal(signal.SIGSTOP)
+        call(first, "SET", "k", "single")
+        moment = now()
+        call(first, "SET", "k", "later")
+        call(first, "BGREWRITEAOF")
+        soon(lambda: b"aof_rewrites:1" in (text := call(first, "INFO", "persistence")) and b"aof_rewrite_in_progress:0" in text)
+        done("node", "add", f"127.0.0.1:{second.port}", "-p", first.port, "--yes")
+        run.process.send_signal(signal.SIGCONT)
+        await_archive(url, now())
+        assert value_at(url, target, "--at", moment) == b"single"
+        await_archive(url, now())  # A round has seen both members.
+        done("node", "remove", f"127.0.0.1:{first.port}", "-p", second.port, "--yes")
+        second.call("SET", "k", "last")
+        await_archive(url, now())
+        assert value_at(url, target) == b"last"
 
 
 def test_a_gap_is_told_at_once_and_refused(tmp_path):
