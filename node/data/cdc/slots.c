@@ -7,6 +7,7 @@
 
 #include "engines/cdc/group.h"
 #include "node/data/cdc/cdc.h"
+#include "node/data/persistence/scrub.h"
 #include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
@@ -110,6 +111,11 @@ static bool save(const struct cdc_log *log)
 
 bool cdc_slots_upkeep(const struct cdc_log *log)
 {
+    /* The file is small, so each scrub has it written anew instead of checking it. */
+    static uint64_t scrubs_seen;
+    uint64_t scrubs = scrub_count();
+    unsaved |= scrubs != scrubs_seen && count > 0;
+    scrubs_seen = scrubs;
     for (struct slot *s = slots; s < slots + count; s++) {
         if (s->broken) continue;
         bool known = cdc_lag(log, &s->cursor, &s->lag_bytes);

@@ -6,6 +6,7 @@
 #include <unistd.h>
 
 #include "cluster/control/member_file.h"
+#include "cluster/topology/slotmap.h"
 #include "node/cluster/member/cluster.h"
 #include "node/data/persistence/bypass.h"
 #include "node/data/persistence/checkpoint.h"
@@ -38,6 +39,7 @@ static struct {
     /* Worker 0 sets these before it starts the thread. */
     struct journal_set *set;
     uint64_t due_ns;
+    bool had_peers;
     /* Only worker 0 uses these. */
     int64_t began_ms, retry_ms;
 } scrub;
@@ -50,6 +52,11 @@ void scrub_now(void)
 static bool is_asked(void)
 {
     return scrub.asked != scrub.served;
+}
+
+uint64_t scrub_count(void)
+{
+    return scrub.count;
 }
 
 bool scrub_wal_is_damaged(void)
@@ -97,22 +104,30 @@ static enum rc check_member_file(struct io *io, const char *dir, char *why, size
     member_file_init(&file, io, dir);
     enum rc rc = member_file_read(&file, &member, why, why_bytes);
     if (rc == RC_OK) topology_free(member.topology);
-    return rc == RC_NOTFOUND ? RC_OK : rc;
+    return rc;
 }
 
 static void scrub_raft_log(struct io *io)
 {
     char dir[sizeof node.dir + 8], why[RL_WHY_BYTES] = "";
     enum rc rc = RC_CORRUPT;
+    bool lacks_member = false;
     (void)snprintf(dir, sizeof dir, "%s/raft", node.dir);
     /* The log is written meanwhile, which may look like damage for a moment. */
     for (uint32_t tries = 0; tries < 3 && rc != RC_OK; tries++) {
         if (tries > 0) (void)usleep(10 * NAP_US);
         rc = rl_check(io, dir, true, why, sizeof why);
-        if (rc == RC_OK) rc = check_member_file(io, dir, why, sizeof why);
+        if (rc != RC_OK) continue;
+        rc = check_member_file(io, dir, why, sizeof why);
+        lacks_member = rc == RC_NOTFOUND;
+        if (lacks_member) rc = RC_OK;
     }
     bool is_damaged = rc != RC_OK && rc != RC_FULL && rc != RC_NOMEM;
     note(&scrub.raft, is_damaged ? RC_CORRUPT : rc, "Raft log", bytes_of(why));
+    /* This is not counted as damage, because the node may have left its cluster just now. */
+    if (!lacks_member || !scrub.had_peers) return;
+    log_warning("scrub", "%s{dir}/member is missing, and is written anew", dir);
+    scrub.raft.wants_repair = true;
 }
 
 static void *run(void *io)
@@ -178,6 +193,7 @@ static void lead(struct worker *w)
     scrub.served = asked;
     scrub.rate = hurries ? 0 : scrub_opts.rate;
     scrub.set = w->shard.journal != NULL && !late_log_is_partial() ? node.journal_set : NULL;
+    scrub.had_peers = w->map != NULL && w->map->nodes_count > 1;
     scrub.must_end = false;
     tier_scrubs.round++;
     scrub.runs = true;

@@ -13,6 +13,7 @@ extern struct scrub_opts {
 
 /* Asks for a scrub at full speed, because a reader has met damage. Any thread may call it. */
 void scrub_now(void);
+uint64_t scrub_count(void); /* Returns the number of complete scrubs. Any thread may call it. */
 /* Returns true from the finding of damage in the WAL until a scrub finds none. */
 bool scrub_wal_is_damaged(void);
 

@@ -93,6 +93,17 @@ def test_a_running_node_heals(tmp_path, kind, harm, fsync):
         assert call(moon, "DBSIZE") == 3 * KEYS
 
 
+@pytest.mark.parametrize("harm", ["flipped", pytest.param("missing", marks=pytest.mark.full)])
+def test_the_cdc_slots_are_written_anew(tmp_path, harm):
+    path = tmp_path / "log" / "SLOTS"
+    with start(tmp_path) as moon:
+        call(moon, "CDC.SLOT", "CREATE", "audit", "$")
+        intact = path.read_bytes()
+        HARMS[harm](path, 10)
+        call(moon, "CONFIG", "SET", "scrub-interval", 1)
+        soon(lambda: path.exists() and path.read_bytes() == intact)
+
+
 def test_intact_files_are_never_taken_for_damaged(tmp_path):
     """Scrubs run beside writes, checkpoints and changes of the Raft log, on the files of several starts."""
     for run in range(2):
@@ -122,6 +133,16 @@ def test_a_backup_and_a_repaired_directory_count_as_intact(tmp_path):
     flip(*find(f"{tmp_path}/log/log-*", b"new-value"))
     done("data", "repair", tmp_path, "--yes")
     assert scrubs_clean(tmp_path) and scrubs_clean(backup)
+
+
+@pytest.mark.full
+def test_a_member_writes_its_missing_identity_anew():
+    with start_cluster(1, 1, appendonly="yes", args=["--scrub-interval", "0"]) as cluster:
+        node = in_sync(cluster.nodes)[1]
+        node.call("CONFIG", "SET", "scrub-interval", 1)
+        path = Path(node.folder) / "raft" / "member"
+        soon(lambda: path.unlink(missing_ok=True) or "member is missing" in node.log())  # A change of the topology writes it too.
+        soon(path.exists)
 
 
 def test_members_rewrite_their_raft_logs():
