@@ -125,6 +125,49 @@ static struct peer *staying_peer(const struct members *list)
     return list->self->peer;
 }
 
+/* Returns the name of a CDC slot of the cluster that has yet to read what the node had at `since_s`,
+ * or an empty text. */
+static struct bytes lagging_cdc_slot(struct peer *node, double since_s)
+{
+    double age_ms = (cli_now_s() - since_s) * 1000;
+    const struct resp_value *all = PEER_TRY(node, "CDC.SLOT", "LIST");
+    for (uint32_t i = 0; i < all->count; i++) {
+        const struct resp_value *s = &all->items[i];
+        if (bytes_is(fields_get(s, "scope")->text, "cluster") &&
+            !bytes_is(fields_get(s, "state")->text, "broken") &&
+            (bytes_is(fields_get(s, "state")->text, "snapshot") ||
+             (double)fields_get(s, "lag-ms")->integer > age_ms))
+            return fields_get(s, "name")->text;
+    }
+    return BYTES_LIT("");
+}
+
+/* A group's changes leave with its primary. A consumer also needs that group until it has read the
+ * arrival of its hash slots in the others. */
+static enum cli_exit await_cdc_consumers(struct members *list, double wait_s)
+{
+    double since_s = cli_now_s();
+    bool ends_stream = false;
+    EACH_MEMBER (m, list) {
+        ends_stream |= m->leaves && !m->failed && m->primary_id[0] == 0 &&
+                       PEER_TRY(member_peer(m), "CDC.SLOT", "LIST")->count > 0;
+    }
+    EACH_MEMBER (m, list) {
+        if (!ends_stream || m->failed || m->primary_id[0] != 0) continue;
+        for (struct bytes name; (name = lagging_cdc_slot(member_peer(m), since_s)).len > 0;
+             cli_sleep(RETRY_S)) {
+            if (cli_now_s() > since_s + wait_s || cli_interrupted)
+                return cli_fail(
+                    CLI_TIMEOUT,
+                    "Let its consumer catch up, or drop it with CDC.SLOT DROP. Then run the "
+                    "command again.",
+                    "no node has left, because the CDC slot %.*s has unconfirmed changes on %s",
+                    BYTES_ARG(name), m->address);
+        }
+    }
+    return CLI_OK;
+}
+
 /* Removes one member with CLUSTER RESET, which would give up any slots, and is refused until the
  * keys of its former slots are purged. A failed node cannot be asked, so the cluster is told to
  * forget it. */
@@ -149,7 +192,7 @@ static enum cli_exit leave(const struct members *list, struct member *m, double 
 
 enum cli_exit membership_leave(struct members *list, double wait_s)
 {
-    enum cli_exit code = CLI_OK;
+    enum cli_exit code = await_cdc_consumers(list, wait_s);
     /* Replicas leave before their primary. */
     for (size_t i = list->count; i-- > 0 && code == CLI_OK;)
         if (list->all[i].leaves) code = leave(list, &list->all[i], wait_s);

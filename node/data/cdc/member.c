@@ -8,6 +8,7 @@
 #include "node/data/cdc/ticker.h"
 #include "node/data/replication/group/flow.h"
 #include "shard/base/log.h"
+#include "shard/base/steady.h"
 #include "shard/journal/follow.h"
 
 /* Time limit for waiting for a tick (a position marker in the WAL), and for searching for a
@@ -429,6 +430,15 @@ bool cdc_member_give_up(const char *name)
     return may;
 }
 
+/* The arrival of hash slots is no write, but `moonctl node remove` must wait until it is read. */
+static uint64_t listed_lag_ms(uint64_t acked, bool of_cluster)
+{
+    uint64_t lag_ms = ticker_lag_ms(acked), now_us = (uint64_t)steady_stamp_now();
+    if (!of_cluster || acked == 0 || acked >= cdc_group.arrival) return lag_ms;
+    uint64_t arrived_ms = now_us > cdc_group.arrival ? (now_us - cdc_group.arrival) / 1000 + 1 : 1;
+    return arrived_ms > lag_ms ? arrived_ms : lag_ms;
+}
+
 uint32_t cdc_member_list(const struct cdc_request *rq, struct reply *r)
 {
     static struct stream_cursor at;
@@ -442,7 +452,7 @@ uint32_t cdc_member_list(const struct cdc_request *rq, struct reply *r)
         cursor.len = 0;
         if (!s->broken && s->of_cluster) buf_addf(&cursor, "@%s", s->name);
         if (!s->broken && !s->of_cluster) stream_cursor_format(s->name, &at, NULL, &cursor);
-        uint64_t lag_ms = s->broken ? 0 : ticker_lag_ms(s->acked);
+        uint64_t lag_ms = s->broken ? 0 : listed_lag_ms(s->acked, s->of_cluster);
         cdc_slot_reply(r, &(struct slot_facts){.name = s->name,
                                                .scope = s->of_cluster ? "cluster" : "group",
                                                .broken = s->broken,

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import Cluster, Node, soon, start_cluster
-from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, done, everything, make_engines, move_slots
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, move_slots
 from moonlib.group_replication import BusProxy, add_proxied_primary, add_replica, caught_up
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
@@ -356,6 +356,26 @@ def test_the_agent_keeps_a_drained_node_until_its_changes_are_read():
         soon(lambda: any("slave" in line.flags for line in first.view().values()))
         client.call("RPUSH", "a", 2)
         consumer.cursor = "@copy"
+        consumer.is_equal_to(cluster)
+
+
+@pytest.mark.parametrize("keys", ["abcdef", pytest.param("", marks=pytest.mark.full)], ids=["changes", "only the move"])
+def test_a_primary_is_removed_only_when_its_changes_are_read(keys):
+    with start_cluster(2, 0, **OPTIONS) as cluster, Anywhere(cluster.nodes) as client, Consumer(cluster.nodes[:1]) as consumer:
+        first, leaving = cluster.nodes
+        remove = ("node", "remove", leaving.id, "--yes", "-p", first.port)
+        first.call("CDC.SLOT", "CREATE", "copy", "0", "CLUSTER")
+        consumer.is_equal_to(cluster)
+        for key in keys:
+            client.call("RPUSH", key, 1)
+        code, _, err = ctl(*remove, "--wait", "200ms")
+        assert code == 6 and "the CDC slot copy has unconfirmed changes" in err, err
+        consumer.ends = False
+        consumer.start()
+        done(*remove, "--wait", "60s")
+        cluster.nodes.remove(leaving)
+        leaving.kill()
+        first.call("RPUSH", "a", 2)
         consumer.is_equal_to(cluster)
 
 
