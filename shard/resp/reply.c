@@ -10,8 +10,8 @@
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
 
-#define HEAD_BYTES_MAX 24u /* a type byte, a sign, 19 digits and CRLF */
-#define LATER_BYTES 6u     /* reply_later() leaves room for a header with three digits. */
+#define HEAD_BYTES_MAX 24u  /* a type byte, a sign, 19 digits and CRLF */
+#define SHORT_HEAD_BYTES 6u /* A header with three digits, for which reply_later() leaves room. */
 
 /* A reply buffer below this size grows without asking the work budget. */
 #define ASKS_FROM_BYTES (4u << 20)
@@ -301,8 +301,8 @@ struct reply_later reply_later(struct reply *r, char type)
     assert(type == '*' || type == '%' || type == '~');
     if (dropped(r)) return (struct reply_later){.type = type};
     struct reply_later later = {.at = r->out->len, .type = type};
-    (void)buf_room(r->out, LATER_BYTES);
-    r->out->len += LATER_BYTES;
+    (void)buf_room(r->out, SHORT_HEAD_BYTES);
+    r->out->len += SHORT_HEAD_BYTES;
     return later;
 }
 
@@ -310,7 +310,7 @@ void reply_later_done(struct reply *r, struct reply_later l, int64_t count)
 {
     if (dropped(r)) return;
     assert(count >= 0);
-    assert(l.at + LATER_BYTES <= r->out->len);
+    assert(l.at + SHORT_HEAD_BYTES <= r->out->len);
     uint8_t head[HEAD_BYTES_MAX];
     char type = l.type;
     if (r->proto != 3) {
@@ -318,10 +318,10 @@ void reply_later_done(struct reply *r, struct reply_later l, int64_t count)
         type = '*';
     }
     size_t head_len = (size_t)(put_head(head, type, count) - head);
-    if (head_len != LATER_BYTES) {
-        size_t body_len = r->out->len - l.at - LATER_BYTES;
+    if (head_len != SHORT_HEAD_BYTES) {
+        size_t body_len = r->out->len - l.at - SHORT_HEAD_BYTES;
         (void)buf_room(r->out, HEAD_BYTES_MAX);
-        memmove(r->out->data + l.at + head_len, r->out->data + l.at + LATER_BYTES, body_len);
+        memmove(r->out->data + l.at + head_len, r->out->data + l.at + SHORT_HEAD_BYTES, body_len);
         r->out->len = l.at + head_len + body_len;
     }
     memcpy(r->out->data + l.at, head, head_len);
@@ -346,8 +346,14 @@ void reply_pair_i64(struct reply *r, const char *name, int64_t v)
 
 void resp_write_command(struct buf *out, const struct bytes *argv, uint32_t argc)
 {
-    struct reply r = {.out = out, .proto = 2};
-    reply_array(&r, argc);
+    size_t most = HEAD_BYTES_MAX;
     for (uint32_t i = 0; i < argc; i++)
-        reply_bulk(&r, argv[i]);
+        most += (argv[i].len < 1000 ? SHORT_HEAD_BYTES : HEAD_BYTES_MAX) + argv[i].len + 2;
+    uint8_t *at = put_head(buf_room(out, most), '*', argc);
+    for (uint32_t i = 0; i < argc; i++) {
+        at = put_head(at, '$', (int64_t)argv[i].len);
+        if (argv[i].len != 0) memcpy(at, argv[i].data, argv[i].len);
+        at = put_crlf(at + argv[i].len);
+    }
+    out->len = (size_t)(at - out->data);
 }
