@@ -6,9 +6,26 @@
 #include "shard/base/num.h"
 #include "shard/resp/value.h"
 
+/* Returns the length of the value at the start if it is whole, and is OK, nil or a string of under
+ * 100 bytes, as most replies are. Otherwise returns 0. */
+static size_t short_value(struct bytes in)
+{
+    const uint8_t *p = in.data;
+    if (in.len < 5) return 0;
+    if (memcmp(p, "+OK\r\n", 5) == 0 || memcmp(p, "$-1\r\n", 5) == 0) return 5;
+    uint32_t first = p[1] - (uint32_t)'0', second = p[2] - (uint32_t)'0';
+    if (p[0] != RESP_BULK || first == 0 || first > 9) return 0;
+    size_t head = second > 9 ? 4 : 5, len = head + (second > 9 ? first : 10 * first + second) + 2;
+    return len <= in.len && memcmp(p + head - 2, "\r\n", 2) == 0 ? len : 0;
+}
+
 int64_t resp_scan(struct resp_scan *s, struct bytes in)
 {
-    size_t at = 0;
+    size_t at = s->text_due == 0 && s->values_due == 1 ? short_value(in) : 0;
+    if (at > 0) {
+        s->values_due = 0;
+        return (int64_t)at;
+    }
     for (;;) {
         size_t text = in.len - at < s->text_due ? in.len - at : s->text_due;
         at += text;
