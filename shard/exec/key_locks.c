@@ -59,7 +59,7 @@ void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kin
         l->slots[at & (l->cap - 1)] = (struct key_lock){.hash = 0};
         *find(l, moved.hash) = moved;
     }
-    if (l->cap > SLOTS_MIN && 8 * l->count < l->cap) resize(l, l->cap / 2);
+    if (l->cap > SLOTS_MIN && l->cap > l->cap_min && 8 * l->count < l->cap) resize(l, l->cap / 2);
 }
 
 uint32_t key_locks_kinds(const struct key_locks *l, uint64_t hash)

@@ -29,7 +29,7 @@
 
 /* Limits on the freed jobs that a worker keeps for reuse, with their buffers. Most jobs have one
  * short fragment. */
-#define SPARE_JOBS_MAX 256u
+#define SPARE_JOBS_MAX 1024u
 #define SPARE_BYTES_MAX 512u
 
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge)
