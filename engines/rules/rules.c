@@ -131,10 +131,14 @@ void rules_log(struct shard *s, struct bytes step)
     log_record(state_of(s), RULES_RECORD_STEP, &step);
 }
 
-/* The record also divides a replay, so that the rules of the new copy meet no earlier key. */
 static void clear(struct engine_state *e)
 {
     if (rules_state.is_logged || rules_state.may_log) log_record(e, RULES_RECORD_CLEAR, NULL);
+}
+
+void rules_divide(struct shard *s)
+{
+    clear(state_of(s));
 }
 
 static void restate(const struct engine_state *e, engine_put *put, void *to)

@@ -35,6 +35,9 @@ static inline bool rules_are_torn(void)
 
 /* Logs and applies an encoded step. Call it for all shards, in one transaction. */
 void rules_log(struct shard *s, struct bytes step);
+/* Call it likewise after a full sync has dropped the keys. A replay with other shards then drops them
+ * in all logs before the copy brings their names in other slots. */
+void rules_divide(struct shard *s);
 
 /* ---- The keys of one shard that other rules would move. */
 

@@ -3,6 +3,7 @@
  * event-loop iterations, in an order that the seed decides, and only when something would wake a
  * real thread. */
 #include "cluster/topology/slotmap.h"
+#include "engines/rules/rules.h"
 #include "engines/search/loading.h"
 #include "node/cluster/member/cluster.h"
 #include "node/data/persistence/aside.h"
@@ -155,6 +156,13 @@ bool aside_advance(struct aside_job *job, enum aside_kind kind, const struct lin
 void search_set_loading(struct shard *s, bool on)
 {
     (void)s, (void)on;
+}
+
+/* Nor do they have tag rules. */
+struct rules_state rules_state;
+void rules_divide(struct shard *s)
+{
+    (void)s;
 }
 
 /* ---- The control thread */

@@ -7,6 +7,8 @@
  * the affected shards. It keeps them for a slice of time, and applies whatever else their flows
  * contain meanwhile. So many replicated transactions share one hold and one transaction in the
  * local WALs. */
+#include "engines/engines.h"
+#include "engines/rules/rules.h"
 #include "engines/search/loading.h"
 #include "node/cluster/member/cluster.h"
 #include "node/data/replication/group/replica.h"
@@ -173,8 +175,11 @@ static void apply_record(struct shard *s, uint32_t flow, const struct journal_re
                                .logs = (uint16_t)flows.count};
     if (unlikely(u.engine != 0 && u.slot == JOURNAL_SLOT_ALL)) {
         /* Every replication stream carries a copy of an engine definition. Each shard applies it
-         * from just one stream, as if it were its own record. */
-        if (s->index % flows.count != flow) return;
+         * from just one stream, as if it were its own record. But the tag rules at the start of a
+         * snapshot must precede its keys, whichever stream comes first. */
+        bool begins_snapshot = u.engine == ENGINE_ID(rules) &&
+                               appliers[s->index].readers[flow].block->type == FLOW_SNAPSHOT;
+        if (s->index % flows.count != flow && !begins_snapshot) return;
         u.log = (uint16_t)s->index;
         u.logs = (uint16_t)s->count;
     }
@@ -722,6 +727,7 @@ static void clear_shard(struct flow_worker *fw)
                                            .slot = JOURNAL_SLOT_ALL,
                                            .log = (uint16_t)s->index,
                                            .logs = (uint16_t)s->count});
+    rules_divide(s);
     if (s->index == 0)
         run_record(s, &(struct journal_record){.opcode = OP_FUNCTION_FLUSH, .logs = 1});
     memcpy(fw->wide, flow_replica.plan.cut, sizeof fw->wide);
@@ -731,6 +737,8 @@ void flow__apply_clear(struct worker *w)
 {
     assert(workers_are_paused());
     struct held h = {.shards = shards_all(), .txid = node_txid(w)};
+    /* A full sync may begin right after the start, before anything else has set this. */
+    if (w->map != NULL && w->map->level >= LEVEL_0_3) rules_state.may_log = true;
     begin_held(&h);
     EACH_SHARD (i, h.shards)
         clear_shard(flow__worker(i));
