@@ -19,6 +19,7 @@
 #include "engines/rules/rules.h"
 #include "engines/search/loading.h"
 #include "engines/temporal/temporal.h"
+#include "node/cluster/member/cluster.h"
 #include "node/cluster/member/handover.h"
 #include "node/core/text.h"
 #include "node/data/persistence/bypass.h"
@@ -89,6 +90,7 @@ static struct {
     /* Attempts at the final dump before shutdown. Writes are paused while this is above 0. */
     uint32_t last_tries;
     int64_t tried_ms;
+    uint64_t layout; /* layout_of() when it was last looked at. */
     struct timer tick;
 } run = {.mutex = PTHREAD_MUTEX_INITIALIZER, .came = PTHREAD_COND_INITIALIZER, .last_ms = -1};
 
@@ -356,11 +358,25 @@ static void arm(struct worker *w)
     if (!timer_armed(&run.tick)) reactor_arm(&w->shard.reactor, &run.tick, TICK_MS);
 }
 
+/* Returns a digest of what decides which keys are this node's, or 0 if that is not known now. */
+static uint64_t layout_of(const struct worker *w)
+{
+    const struct slotmap *m = w->map;
+    if (m == NULL || m->unconfirmed || rules_are_torn()) return 0;
+    uint64_t sum = crc64(0, slot_rules()->text, slot_rules()->len);
+    uint16_t group = m->nodes[w->map_me].group;
+    if (group != SLOTMAP_NONE)
+        sum = crc64(sum, m->ranges + m->groups[group].first_range,
+                    m->groups[group].ranges_count * sizeof *m->ranges);
+    return sum | 1;
+}
+
 enum dump_begin dump_begin(struct worker *w)
 {
     /* A dump would lack the keys that are between two slots. */
     if (!rules_are_torn() && saving_begin(w, &dump)) {
         run.sink = NULL;
+        if (layout_of(w) != 0) run.layout = layout_of(w);
         run.tried_ms = (int64_t)reactor_mono_ms(&w->shard.reactor);
         return DUMP_BEGINS;
     }
@@ -447,6 +463,17 @@ static void on_tick(struct timer *t)
 
 /* ---- Save points (the `save` setting). */
 
+/* Keys that have moved here are in no dump that would be loaded for them, however old they are. */
+static bool lacks_moved_keys(const struct worker *w, uint64_t dumps)
+{
+    static uint64_t dumps_due;
+    uint64_t now = layout_of(w);
+    if (now == 0 || !dump_is_due_at_stop()) return false;
+    if (now != run.layout && run.layout != 0 && cluster_keys() > 0) dumps_due = dumps + 1;
+    run.layout = now;
+    return dumps < dumps_due;
+}
+
 static bool is_due(const struct worker *w)
 {
     char text[256];
@@ -455,6 +482,7 @@ static bool is_due(const struct worker *w)
     dump_facts(&f);
     if (f.failed && (int64_t)reactor_mono_ms(&w->shard.reactor) - run.tried_ms < AGAIN_MS)
         return false;
+    if (lacks_moved_keys(w, f.count)) return true;
     config_text("save", text);
     for (char *at = text, *end; *at != 0; at = end) {
         seconds = strtoll(at, &end, 10);
