@@ -110,11 +110,19 @@ static uint32_t keys_of(struct bytes name)
     return 0;
 }
 
-static bool has_line(struct peer *p, uint64_t until_ns)
+/* A line holds a command's values too, so it may be longer than the parser of replies allows. */
+static bool take_line(struct peer *p, uint64_t until_ns, struct bytes *out)
 {
-    while (p->link.in.len == p->link.used)
-        if (clock_mono_ns(&clock_real) >= until_ns || !peer_receive(p, POLL_MS)) return false;
-    return p->failure == CLI_OK;
+    do {
+        size_t len = p->link.in.len - p->link.used;
+        const uint8_t *start = len > 0 ? p->link.in.data + p->link.used : NULL;
+        const uint8_t *end = len > 0 ? memmem(start, len, "\r\n", 2) : NULL;
+        if (end == NULL) continue;
+        *out = bytes_view(start, (size_t)(end - start));
+        p->link.used += out->len + 2;
+        return true;
+    } while (clock_mono_ns(&clock_real) < until_ns && peer_receive(p, POLL_MS));
+    return false;
 }
 
 /* The commands of a script, and those of a transaction before its EXEC, follow without a gap. */
@@ -124,9 +132,8 @@ static void sample_traffic(struct peer *p)
     uint8_t text[WORD_BYTES_MAX];
     if (PEER_TRY(p, "MONITOR")->type == RESP_ERROR) return;
     uint64_t last_client = 0, until_ns = clock_mono_ns(&clock_real) + SAMPLE_NS;
-    for (uint32_t n = 0; n < LINES_MAX && has_line(p, until_ns); n++) {
-        peer_forget(p);
-        struct bytes line = peer_read(p)->text;
+    struct bytes line;
+    for (uint32_t n = 0; n < LINES_MAX && take_line(p, until_ns, &line); n++) {
         (void)fields_cut(&line, '[');
         (void)fields_cut(&line, ' ');
         struct bytes client = fields_cut(&line, ' '), name = take_word(&line, text);

@@ -18,7 +18,8 @@
 static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct family families[FAMILIES_MAX];
 
-/* A pop is a surer sign of a queue than a removal, which an index needs too. */
+/* A pop is a surer sign of a queue than a removal, which an index needs too. Removing a range is how
+ * a cache or a session store prunes its index, and is no sign at all. */
 static uint8_t weigh_taking(const struct cmd_spec *spec)
 {
     if (!(spec->flags & CMD_WRITE) || !(spec->acl & (ACL_LIST | ACL_SORTEDSET | ACL_STREAM)))
@@ -26,7 +27,7 @@ static uint8_t weigh_taking(const struct cmd_spec *spec)
     if (strcasestr(spec->name, "pop") != NULL || strcasestr(spec->name, "move") != NULL ||
         strcasestr(spec->name, "xack") != NULL)
         return POP_WEIGHT;
-    return strcasestr(spec->name, "rem") != NULL;
+    return strcasestr(spec->name, "rem") != NULL && strcasestr(spec->name, "range") == NULL;
 }
 
 void families_add_command(struct family_use *use, const struct request *rq, const uint32_t *key_at,

@@ -84,12 +84,14 @@ def test_a_queue_gets_a_rule_once_and_a_cache_or_a_data_set_none(cluster):
 
     def requests():
         return [*transaction(*entity("mail:")[1:-1], ("RPOP", "mail:wait")), *entity("user:"), *sets("cache:", "SET"),
-                ("SUNION", *(f"read:{name}" for name in "abcdef"))]
+                ("SUNION", *(f"read:{name}" for name in "abcdef")),
+                *transaction(*entity("session:")[1:-1], ("ZREMRANGEBYSCORE", "session:ages", 0, 1))]
 
     drive(front, requests, WINDOWS - 1)
     assert states(front).items() >= {"mail:": "the agent is watching it", "user:": "it has ever new keys, like a data set that grows",
                                      "cache:": "most of these requests use only strings, like a cache",
-                                     "read:": "most of these requests write nothing"}.items()
+                                     "read:": "most of these requests write nothing",
+                                     "session:": "it has ever new keys, like a data set that grows"}.items()
     drive(front, requests, 1)
     await_rules(cluster, [b"mail:"])
     assert other.call("SMEMBERS", "mail:a") == [b"1"] and states(front)["mail:"] == "it has a rule"
@@ -265,8 +267,9 @@ def busy_under_monitor(source, commands):
             relay.shutdown()
 
 
-def test_an_import_proposes_rules(cluster):
-    traffic = [*transaction(("SADD", "queues", "a"), ("LPUSH", "queue:a", 1)), ("BRPOP", "cel", "cel\x06\x163", 0.001),
+@pytest.mark.parametrize("value_bytes", [1, pytest.param(70000, marks=pytest.mark.full)])
+def test_an_import_proposes_rules(cluster, value_bytes):
+    traffic = [("SET", "page", "x" * value_bytes), *transaction(("SADD", "queues", "a"), ("LPUSH", "queue:a", 1)), ("BRPOP", "cel", "cel\x06\x163", 0.001),
                ("EVAL", "redis.call('hset', 'app:job:1', 1, 1) redis.call('lpush', 'app:wait', 1)", 0),
                *transaction(("SET", "cache:1", 1), ("SET", "cache:2", 1))]
     with start_moon() as source, source.client() as client, busy_under_monitor(source, traffic * 3) as port:
