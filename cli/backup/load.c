@@ -3,11 +3,11 @@
 #include <unistd.h>
 
 #include "cli/backup/store.h"
-#include "cli/copy/dead_letters.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/replay.h"
 #include "cli/output.h"
 #include "shard/base/clock.h"
+#include "shard/base/dead_name.h"
 #include "shard/base/num.h"
 #include "shard/base/scope.h"
 #include "shard/rdb/types.h"
@@ -35,7 +35,7 @@ static void find_own_rules(struct load *l, uint32_t db)
 
 void load_begin(struct load *l)
 {
-    l->fields.tag = l->args.tag = l->expiries.tag = l->queues.tag = MEM_CONN;
+    l->fields.tag = l->args.tag = l->expiries.tag = MEM_CONN;
     l->slot_horizon_ms = mem_zalloc(MEM_CONN, SLOT_COUNT * sizeof *l->slot_horizon_ms);
     l->begun_s = cli_now_s();
 }
@@ -45,7 +45,6 @@ void load_free(struct load *l)
     buf_free(&l->fields);
     buf_free(&l->args);
     buf_free(&l->expiries);
-    buf_free(&l->queues);
     mem_free(MEM_CONN, l->slot_horizon_ms, SLOT_COUNT * sizeof *l->slot_horizon_ms);
 }
 
@@ -92,10 +91,7 @@ static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms
     if (l->sink->members.cluster && !l->has_crossing_rule && strcmp(s->module, "TSDB-TYPE") == 0 &&
         scope_of(s->file.key).len == 0)
         report_of_crossing_rule(l, s);
-    if (dead_letters_need_renaming(s)) {
-        buf_add(&l->queues, &(uint32_t){s->file.db}, sizeof(uint32_t));
-        keep_field(&l->queues, s->file.key);
-    }
+    l->has_misnamed_letters |= dead_name_is_lost(&s->tag_rules, slot_rules(), s->file.key);
     sink_load(l->sink, s, slot);
     if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);
@@ -196,7 +192,6 @@ static void go_back(struct load *l, const struct load *then, off_t spooled)
     l->has_part = then->has_part;
     l->fields.len = then->fields.len;
     l->expiries.len = then->expiries.len;
-    l->queues.len = then->queues.len;
     if (fseeko(l->spool, spooled, SEEK_SET) != 0 || ftruncate(fileno(l->spool), spooled) != 0)
         l->sink->may_pass =
             peer_fail(&l->sink->entry, CLI_FAILED, NULL, "the working folder cannot be written");
@@ -415,17 +410,6 @@ void load_finish(struct load *l)
     for (size_t at = 0; sink_drain(l->sink) && next_record(l, &at, &u);)
         if (u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX) await_index(l, &u);
     cli_progress_end();
-}
-
-void load_rename_dead_letters(const struct load *l)
-{
-    uint32_t db;
-    for (size_t at = 0, len; at < l->queues.len && sink_is_ok(l->sink); at += len) {
-        memcpy(&db, l->queues.data + at, sizeof db);
-        memcpy(&len, l->queues.data + at + sizeof db, sizeof len);
-        at += sizeof db + sizeof len;
-        dead_letters_rename(l->sink, db, bytes_view(l->queues.data + at, len));
-    }
 }
 
 uint64_t load_count_volatile(const struct load *l)

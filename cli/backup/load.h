@@ -28,9 +28,9 @@ struct load {
     uint64_t sent, definitions, entries;
     /* The target already records history for these keys, so the backup's history was left out. */
     bool kept_history;
+    bool has_misnamed_letters; /* See cli/copy/dead_letters.h. */
 
     struct buf fields, args, expiries;
-    struct buf queues; /* The database and name of each whose dead letters need another name. */
     /* The start of each slot's usable history; 0 unless a migration has shortened it. */
     int64_t *slot_horizon_ms;
     bool has_part, has_crossing_rule;
@@ -53,8 +53,6 @@ struct load_part {
 void load_parts(struct load *l, struct load_part *parts, size_t count);
 void load_start_over(struct load *l);
 void load_finish(struct load *l);
-/* Call it after counting the keys, because the new names lack the prefix. */
-void load_rename_dead_letters(const struct load *l);
 /* Returns the number of keys that were sent and may have expired by now. */
 uint64_t load_count_volatile(const struct load *l);
 void load_free(struct load *l);

@@ -12,6 +12,7 @@
 #include "cli/backup/stage.h"
 #include "cli/backup/target.h"
 #include "cli/backup/whole.h"
+#include "cli/copy/dead_letters.h"
 #include "cli/copy/site.h"
 #include "cli/moon.h"
 #include "cli/output.h"
@@ -533,7 +534,17 @@ static enum cli_exit unseal(struct restore *r)
 struct outcome {
     uint64_t restored, found, may_lack;
     uint32_t users, settings;
+    bool lacks_letters;
 };
+
+static bool rename_dead_letters(struct sink *s)
+{
+    struct buf said = {.tag = MEM_CONN};
+    bool ok = dead_letters_rename(s, &said);
+    fprintf(stderr, "%.*s", BYTES_ARG(buf_bytes(&said)));
+    buf_free(&said);
+    return ok;
+}
 
 /* Restores what follows the keys: definitions, history and users. A failure of the target is stored
  * in the sink. */
@@ -553,7 +564,8 @@ static void load_rest(struct restore *r, struct outcome *o)
     o->restored = l->sent - l->sink->kept;
     o->found = count_target(r);
     o->may_lack = load_count_volatile(l);
-    load_rename_dead_letters(l);
+    /* This follows the count, because the new names may lack the prefix. */
+    o->lacks_letters = l->has_misnamed_letters && !rename_dead_letters(l->sink);
     if (!r->data_only && !takes_named_keys(r))
         o->users += load_users(l->sink, buf_bytes(&m->users),
                                r->workspace != NULL ? r->workspace_id : NULL);
@@ -657,6 +669,9 @@ static enum cli_exit work(struct restore *r)
     if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
         restore_target_unmark(&r->target);
     if (code != CLI_OK) report_state_of_target(r);
+    if (code == CLI_OK && outcome.lacks_letters)
+        code = cli_fail(CLI_UNHEALTHY, "Move the entries of the streams that are named above.",
+                        "restore: all keys are restored, but a queue lacks its dead letters");
     if (r->load.spool != NULL) (void)fclose(r->load.spool);
     (void)store_remove_all(&r->work, "", NULL, NULL);
     return code;

@@ -3,6 +3,7 @@
  * server unnoticed, and the target resumes expiring and evicting keys. */
 #include "cli/copy/commits.h"
 #include "cli/copy/compare.h"
+#include "cli/copy/dead_letters.h"
 #include "cli/copy/import.h"
 #include "cli/copy/replay.h"
 
@@ -127,6 +128,7 @@ static enum cli_exit release_target(struct import *im, struct buf *said)
         buf_addf(said, "the target is still a standby: run `moonctl import cutover --force`\n");
         return CLI_FAILED;
     }
+    is_whole &= dead_letters_finish_import(&im->target, said);
     bool has_quotas = replay_set_quotas(&im->target);
     if (!has_quotas) buf_addf(said, "the quotas of workspaces could not be set: use WS QUOTA\n");
     if (import_set_mode(&im->target, "no")) return has_quotas && is_whole ? CLI_OK : CLI_FAILED;

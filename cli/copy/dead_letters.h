@@ -1,14 +1,16 @@
-/* cli/copy/dead_letters.h: the key of a queue's dead letters has another name if the queue has a tag
- * rule (engines/queue/dead_letters.c). A target with other rules would not find it. */
+/* cli/copy/dead_letters.h: gives the dead letters of queues the names that the target's tag rules ask for
+ * (shard/base/dead_name.h). An import keeps the source's names until the cutover, so that the two
+ * sites compare equal. The standby knows that, and does not answer that a queue has none. */
 #ifndef MOON_CLI_COPY_DEAD_LETTERS_H
 #define MOON_CLI_COPY_DEAD_LETTERS_H
 
 #include "cli/copy/sink.h"
 
-/* True if the snapshot's current key is a queue that has a rule in the source or the target only. */
-bool dead_letters_need_renaming(const struct snapshot *from);
-/* Both take such a queue. Renaming overwrites nothing, and says what it has done or could not do. */
-void dead_letters_rename(struct sink *s, uint32_t db, struct bytes queue);
-void dead_letters_warn(struct bytes queue);
+/* A follower calls this before it writes a key, with the source's rules. */
+void dead_letters_notice(struct sink *s, const struct tag_rules *from, struct bytes key);
+/* Scans the target, and renames the streams. Returns false if a queue is left without its own. */
+bool dead_letters_rename(struct sink *s, struct buf *said);
+/* Does that for a promoted standby, if it needs it. */
+bool dead_letters_finish_import(const struct peer *target, struct buf *said);
 
 #endif

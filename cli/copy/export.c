@@ -169,6 +169,9 @@ static void add_snapshot(struct export *e, struct peer *p, const struct slot_set
             add_key_now_or_later(e, &s);
         if (what == RDB_ABOUT && bytes_is(s.file.key, RECORD_FIELD))
             add_record(e, s.file.value, slots, first);
+        if (what == RDB_ABOUT && bytes_is(s.file.key, RDB_TAG_RULES) && first &&
+            e->reader == FOR_MOON)
+            rdb_save_about(&e->out, RDB_TAG_RULES, s.file.value);
         if (what == RDB_FUNCTIONS && first) rdb_save_library(&e->out, s.file.value);
         if (e->out.len >= WRITE_BYTES) write_out(e);
     }

@@ -210,7 +210,7 @@ static void take_key(struct session *s, const struct snapshot *from)
     if (s->f->from_cluster && !slot_set_has(&s->copying, source_slot(file->key))) return;
     if (s->f->overwrites)
         buf_add(&s->copied, &(uint64_t){hash_of(file->db, file->key)}, sizeof(uint64_t));
-    if (dead_letters_need_renaming(from)) dead_letters_warn(file->key);
+    dead_letters_notice(s->replay.sink, &from->tag_rules, file->key);
     sink_replace(s->replay.sink, from);
     s->seen++;
     if (++s->f->keys % 1024 == 0) snapshot_keep_alive(&s->snapshot);

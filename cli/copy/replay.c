@@ -4,6 +4,7 @@
 #include <stdio.h>
 
 #include "cli/backup/store.h"
+#include "cli/copy/dead_letters.h"
 #include "cli/copy/definitions.h"
 #include "cli/copy/indexes.h"
 #include "cli/copy/source_rules.h"
@@ -341,6 +342,8 @@ static void check_rules(struct replay *r, const struct bytes *argv, uint32_t arg
 static void send_with_keys(struct replay *r, const struct bytes *argv, uint32_t argc)
 {
     struct sink *s = r->sink;
+    if (r->from_moon && argc > 2)
+        dead_letters_notice(s, source_rules(), argv[1 + bytes_begins(argv[0], "RENAME")]);
     if (!r->from_cluster && !s->members.cluster) {
         sink_send(s, r->db, argv[argc > 1], argv, argc);
         return;

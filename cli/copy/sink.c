@@ -377,23 +377,29 @@ static uint64_t scan_db(struct sink *s, struct lane *l, uint32_t db, struct byte
     return count;
 }
 
+uint64_t sink_scan_matching(struct sink *s, struct bytes pattern, sink_deletes *deletes, void *ctx)
+{
+    uint64_t count = 0, databases[4];
+    EACH_LANE (l, s) {
+        databases_of(keyspace_of(s, l), databases);
+        for (uint32_t db = 0; db < 256; db++)
+            if (databases[db / 64] >> db % 64 & 1)
+                count += scan_db(s, l, db, pattern, deletes, ctx);
+    }
+    (void)sink_drain(s);
+    return count;
+}
+
 uint64_t sink_scan(struct sink *s, struct bytes prefix, sink_deletes *deletes, void *ctx)
 {
     struct buf pattern = {.tag = MEM_CONN};
-    uint64_t count = 0, databases[4];
     for (size_t i = 0; i < prefix.len; i++) {
         if (prefix.data[i] != 0 && strchr("*?[]\\", prefix.data[i]) != NULL)
             buf_add_byte(&pattern, '\\');
         buf_add_byte(&pattern, prefix.data[i]);
     }
     buf_add_byte(&pattern, '*');
-    EACH_LANE (l, s) {
-        databases_of(keyspace_of(s, l), databases);
-        for (uint32_t db = 0; db < 256; db++)
-            if (databases[db / 64] >> db % 64 & 1)
-                count += scan_db(s, l, db, buf_bytes(&pattern), deletes, ctx);
-    }
-    (void)sink_drain(s);
+    uint64_t count = sink_scan_matching(s, buf_bytes(&pattern), deletes, ctx);
     buf_free(&pattern);
     return count;
 }

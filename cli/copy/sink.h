@@ -80,6 +80,7 @@ uint64_t sink_count_keys(struct sink *s);
 /* Counts the keys with this prefix, and deletes those for which `deletes`, which may be NULL, is true. */
 typedef bool sink_deletes(void *ctx, uint32_t db, struct bytes key);
 uint64_t sink_scan(struct sink *s, struct bytes prefix, sink_deletes *deletes, void *ctx);
+uint64_t sink_scan_matching(struct sink *s, struct bytes pattern, sink_deletes *deletes, void *ctx);
 /* Sets a bit for each database that has keys according to the INFO text. */
 void databases_of(struct bytes info, uint64_t out[static 4]);
 

@@ -18,6 +18,7 @@ struct site site_of(struct peer *p)
     s.is_kept = true;
     s.is_standby = bytes_is(fields_text(info, "site_role"), "standby");
     s.is_closed = bytes_is(fields_text(info, "site_closed"), "1");
+    s.has_misnamed_letters = bytes_is(fields_text(info, "site_dead_letters_misnamed"), "1");
     s.epoch = (uint64_t)fields_number(info, "site_epoch");
     snprintf(s.name, sizeof s.name, "%.*s", BYTES_ARG(fields_text(info, "site_name")));
     snprintf(s.peer, sizeof s.peer, "%.*s", BYTES_ARG(fields_text(info, "site_peer")));

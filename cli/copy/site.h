@@ -8,7 +8,7 @@
 
 #define SITE_UNNAMED "other" /* The site name used for a source that has no site roles. */
 struct site {
-    bool is_kept, is_standby, is_closed;
+    bool is_kept, is_standby, is_closed, has_misnamed_letters;
     uint64_t epoch;
     char name[48], peer[48];
 };

@@ -222,6 +222,11 @@ bool source_moves(struct bytes key)
            rules_step_moves(&own->step, key);
 }
 
+const struct tag_rules *source_rules(void)
+{
+    return rules_step_in_force(&own->step);
+}
+
 uint16_t source_slot(struct bytes key)
 {
     if (own != NULL) return slot_by_rules(rules_step_in_force(&own->step), key);

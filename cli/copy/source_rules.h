@@ -33,6 +33,7 @@ void source_rules_will_copy(void); /* Call it before asking for a full copy. */
 void source_rules_bring(struct sink *sink);
 /* Returns true if the stream's commands on this key only move it. */
 bool source_moves(struct bytes key);
+const struct tag_rules *source_rules(void); /* Those at this follower's place in the stream. */
 
 /* ---- On any thread. Other threads use the rules that a follower has taken last. */
 

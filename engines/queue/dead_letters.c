@@ -4,12 +4,12 @@
 #include "engines/queue/dead_letters.h"
 
 #include "engines/workspace/workspace.h"
+#include "shard/base/dead_name.h"
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/long_names.h"
 
-#define SUFFIX "::mq:dlq"
 /* Extra WAL space for a move: the headers of two records, ids and small effects. */
 #define MOVE_LOG_SLACK 512u
 #define BATCH_EXCESS_BYTES (1u << 20)
@@ -23,18 +23,7 @@ static uint64_t batch_of(struct bytes key, uint64_t wanted)
 
 bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out)
 {
-    /* The stream's name must hash to the queue's slot. A workspace prefix stays in front of the
-     * name. If the key has no hash tag, that prefix affects the slot too, so it is repeated inside
-     * the braces. */
-    struct bytes own = slot_has_tag(key) ? scope_strip(key) : key;
-    bool braces = !slot_has_tag(own) && !slot_is_ruled(key);
-    struct bytes suffix = braces ? BYTES_LIT("}" SUFFIX) : BYTES_LIT(SUFFIX);
-    size_t len = braces + own.len + suffix.len;
-    uint8_t *name = arena_alloc(x->scratch, len);
-    name[0] = '{';
-    if (own.len > 0) memcpy(name + braces, own.data, own.len);
-    memcpy(name + braces + own.len, suffix.data, suffix.len);
-    *out = exec_key(x, scope_add(scope_of(key), bytes_view(name, len), x->scratch));
+    *out = exec_key(x, dead_name_of(key, x->scratch));
     return out->slot == slot_of_key(key);
 }
 
@@ -47,7 +36,7 @@ const char *queue_dead_refusal(struct exec *x, struct bytes key)
                "either a {hash tag} or no '}'";
     enum value_type type = exec_peek_type(x, &dead);
     if (type == VALUE_NONE || type == VALUE_STREAM) return NULL;
-    return "WRONGTYPE the key for this queue's dead letters (it ends in " SUFFIX
+    return "WRONGTYPE the key for this queue's dead letters (it ends in " DEAD_NAME_SUFFIX
            ") is not a stream: rename or delete it";
 }
 
@@ -57,20 +46,21 @@ static const struct stream *find_stream(struct exec *x, struct bytes key, struct
     return r != NULL && record_type(r) == VALUE_STREAM ? stream_of(r) : NULL;
 }
 
-static bool may_be_elsewhere(struct exec *x, struct bytes key)
+/* Returns NULL, or why the queue may have dead letters although their key is not here. */
+static const char *doubt_of(struct exec *x, struct bytes key)
 {
     struct db_key dead;
-    return queue_hooks != NULL && queue_hooks->is_split(slot_of_key(key)) &&
-           queue_dead_key(x, key, &dead) && exec_peek_type(x, &dead) == VALUE_NONE;
+    const char *doubt = queue_hooks != NULL ? queue_hooks->dead_doubt(key) : NULL;
+    return doubt != NULL && queue_dead_key(x, key, &dead) && exec_peek_type(x, &dead) == VALUE_NONE
+               ? doubt
+               : NULL;
 }
 
 bool queue_dead_are_here(struct exec *x, struct bytes key)
 {
-    if (!may_be_elsewhere(x, key)) return true;
-    reply_error(
-        x->reply,
-        "TRYAGAIN The slot of this queue is moving, and its dead letters may be on the other node");
-    return false;
+    const char *doubt = doubt_of(x, key);
+    if (doubt != NULL) reply_error(x->reply, doubt);
+    return doubt == NULL;
 }
 
 uint64_t queue_dead_count(struct exec *x, struct bytes key)
@@ -146,9 +136,8 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
 {
     struct reply *reply = x->reply, muted = {.muted = true};
     uint32_t moved = 0;
-    /* If the slot is migrating, the stream may be on the other node, and creating a second one here
-     * would stop the migration. The queue's timer moves the messages later. */
-    if (may_be_elsewhere(x, key)) return false;
+    /* A second stream here would be in the way of the first. The queue's timer tries again. */
+    if (doubt_of(x, key) != NULL) return false;
     x->reply = &muted;
     while (moved < batch_of(key, max) && move_first(x, key, q))
         moved++;

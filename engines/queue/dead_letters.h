@@ -10,8 +10,8 @@
 MUST_CHECK bool queue_dead_key(struct exec *x, struct bytes key, struct db_key *out);
 /* Returns NULL, or why a queue of this name could not move its dead letters. */
 const char *queue_dead_refusal(struct exec *x, struct bytes key);
-/* Replies TRYAGAIN and returns false if the slot is migrating key by key, because the dead-letter
- * stream may then be on the other node. */
+/* Replies with an error and returns false if the stream may be on another node, or have another
+ * name. */
 MUST_CHECK bool queue_dead_are_here(struct exec *x, struct bytes key);
 uint64_t queue_dead_count(struct exec *x, struct bytes key);
 /* Moves up to `max` messages without a reply, and returns true if any moved. No key may be open.

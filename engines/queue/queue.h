@@ -89,8 +89,8 @@ struct queue_hooks {
     /* A message that is ready at ready_ms was pushed to a queue with a trigger. */
     void (*pushed)(struct queue_edit *e, int64_t ready_ms);
     void (*freeing)(struct queue *q);
-    /* Returns true while this slot is migrating key by key, to or from another node. */
-    bool (*is_split)(uint16_t slot);
+    /* Returns NULL, or the error that says why this queue's dead letters may be elsewhere. */
+    const char *(*dead_doubt)(struct bytes key);
 };
 /* Set before data is loaded. It stays NULL in programs that only read queues. */
 extern const struct queue_hooks *queue_hooks;

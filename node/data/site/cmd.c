@@ -15,7 +15,7 @@
 #define ATTEMPTS 20u
 #define ERR_EPOCH "NOPERM This site was promoted, or follows another import, since this one began"
 
-enum verb { FOLLOW, PROMOTE, CLOSE, OPEN, FOLLOWED, GAPS_ADD, GAPS_REMOVE };
+enum verb { FOLLOW, PROMOTE, CLOSE, OPEN, FOLLOWED, RENAMED, GAPS_ADD, GAPS_REMOVE, MISNAMED };
 struct site_change {
     enum verb verb;
     struct site_record given;
@@ -42,19 +42,21 @@ static const char *edit(const struct site_change *c, struct site_record *r)
         r->flags |= SITE_STANDBY | c->given.flags;
         break;
     case PROMOTE:
-        if (r->flags & SITE_STANDBY) r->flags &= SITE_FOLLOWED;
+        if (r->flags & SITE_STANDBY) r->flags &= SITE_FOLLOWED | SITE_MISNAMED;
         memset(r->gaps, 0, sizeof r->gaps);
         break;
     case CLOSE:
-        r->flags = SITE_CLOSED;
+        r->flags = SITE_CLOSED | (r->flags & SITE_MISNAMED);
         break;
     case OPEN:
+    case RENAMED:
         if (r->flags & SITE_STANDBY)
             return "ERR This site is a standby: use moonctl import cutover";
-        r->flags &= SITE_FOLLOWED;
+        r->flags &= c->verb == OPEN ? SITE_FOLLOWED | SITE_MISNAMED : ~(uint64_t)SITE_MISNAMED;
         break;
     case FOLLOWED:
-        r->flags |= SITE_FOLLOWED;
+    case MISNAMED:
+        r->flags |= c->verb == FOLLOWED ? SITE_FOLLOWED : SITE_MISNAMED;
         return NULL;
     case GAPS_ADD:
     case GAPS_REMOVE:
@@ -229,6 +231,16 @@ static void run_gaps(struct call *c)
     send_change(c, adds ? GAPS_ADD : GAPS_REMOVE, &r);
 }
 
+static void run_dead_letters(struct call *c)
+{
+    if (bytes_is(c->argv[2], "renamed"))
+        send_change(c, RENAMED, NULL);
+    else if (!bytes_is(c->argv[2], "misnamed"))
+        reply_error(c->reply, ERR_SYNTAX);
+    else if (is_attached(c))
+        send_change(c, MISNAMED, &(struct site_record){.epoch = site_attached_to(call_conn(c))});
+}
+
 static void run_attach(struct call *c)
 {
     uint64_t epoch;
@@ -330,6 +342,7 @@ static const struct cmd_spec subs[] = {
      .complexity = "O(N), N the size of the keys that the facts describe", .summary = "Checks facts about the source's keys on a standby's node, and returns the slots that differ.", .syntax = "bitmap facts"},
     {.name = "CLOSE", .run_conn = run_close, .arity = 3, ASKS, .summary = "Makes the site refuse writes, because another has taken over.", .syntax = "successor"},
     {.name = "COPIED", .run_conn = run_copied, .arity = 3, ASKS, .summary = "Tells a standby's node that some slots were copied again, and no longer differ.", .syntax = "bitmap"},
+    {.name = "DEAD-LETTERS", .run_conn = run_dead_letters, .arity = 3, ASKS, .summary = "Records whether dead letters still have the names of the source's tag rules.", .syntax = "<MISNAMED | RENAMED>"},
     {.name = "DIGEST", .run = run_digest, .arity = 3, .flags = CMD_ADMIN | CMD_READONLY | CMD_NOSCRIPT, ROW, .keys = {2, 2, 1}, .spread = SPREAD_KEY, .key_flags = KEY_RO | KEY_ACCESS, .proxy = VIA_SLOT,
      .complexity = "O(N), N the size of the value", .summary = "Returns a checksum of a key's value and expiry.", .syntax = "key"},
     {.name = "FOLLOW", .run_conn = run_follow, .arity = -4, ASKS, .summary = "Makes the site the standby of another.", .syntax = "epoch source [CLOSED]"},

@@ -187,7 +187,8 @@ void site_describe(struct buf *out)
         buf_addf(out, "%02x", site.record.name.bytes[i]);
     if (!config.cluster_enabled && node.journal_set != NULL)
         buf_addf(out, "-%08" PRIx32, journal_identity(node.journal_set));
-    buf_addf(out, "\r\nsite_ancestry:");
+    buf_addf(out,
+             "\r\nsite_dead_letters_misnamed:%d\r\nsite_ancestry:", (flags & SITE_MISNAMED) != 0);
     lives_describe(0, out);
     buf_addf(out, "\r\nsite_gaps:");
     for (uint32_t slot = 0, ranges = 0; slot < SLOT_COUNT; slot++) {

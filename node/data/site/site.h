@@ -16,6 +16,7 @@ enum site_flag {
     SITE_STANDBY = 1 << 0,
     SITE_CLOSED = 1 << 1,
     SITE_FOLLOWED = 1 << 2, /* A new primary keeps a PSYNC backlog for the standby's import. */
+    SITE_MISNAMED = 1 << 3, /* Some dead letters have the names of the source's tag rules. */
 };
 /* The site's record, as it is stored in the Raft log. Later versions may append fields. */
 struct site_record {

@@ -5,6 +5,8 @@
 #include "engines/queue/dead_letters.h"
 #include "node/cluster/member/fence.h"
 #include "node/cluster/migration/migration.h"
+#include "node/data/persistence/notes.h"
+#include "node/data/site/site.h"
 #include "node/requests/queue/trigger.h"
 #include "shard/db/cold.h"
 
@@ -26,7 +28,8 @@ struct queue_alarm {
     struct shard *shard;
     int64_t at_ms;
     struct queue_alarm *next;
-    bool fired; /* The alarm is on the fired list. */
+    bool fired;       /* The alarm is on the fired list. */
+    bool is_restored; /* The queue's last change came from a restore. */
     uint8_t db;
     struct buf key;
 };
@@ -152,8 +155,9 @@ static void handle(struct queue_alarm *a)
         arm(a, now_ms + READ_POLL_MS);
         return;
     }
-    if (next_deadline(a->queue, now_ms) <= now_ms && !node_loading())
-        engine_key_upkeep(s, &key, sweep);
+    /* A restore would keep the key that a dead letter or a trigger creates, and drop the backup's. */
+    bool rests = node_loading() || (a->is_restored && note_get(NOTE_RESTORING) != 0);
+    if (next_deadline(a->queue, now_ms) <= now_ms && !rests) engine_key_upkeep(s, &key, sweep);
     int64_t at_ms = next_deadline(a->queue, now_ms);
     arm(a, at_ms > now_ms ? at_ms : now_ms + RETRY_MS);
 }
@@ -201,6 +205,8 @@ static void on_commit(struct queue *q, const struct exec *x, const struct db_key
     }
     struct queue_alarm *a = q->alarm;
     a->db = key->db;
+    a->is_restored = unlikely(note_get(NOTE_RESTORING) != 0) && x->spec != NULL &&
+                     (x->spec->traits & TRAIT_RESTORES);
     if (!bytes_equal(buf_bytes(&a->key), key->name)) {
         a->key.len = 0;
         buf_add_bytes(&a->key, key->name);
@@ -220,10 +226,19 @@ static void on_free(struct queue *q)
     if (!a->fired) mem_free(MEM_ENGINE, a, sizeof *a);
 }
 
-static bool is_split(uint16_t slot)
+static const char *dead_doubt(struct bytes key)
 {
     const struct worker *w = worker_self();
-    return w->map != NULL && (migration_is_importing(w, slot) || migration_is_migrating(w, slot));
+    uint16_t slot = slot_of_key(key);
+    if (w->map != NULL && (migration_is_importing(w, slot) || migration_is_migrating(w, slot)))
+        return "TRYAGAIN The slot of this queue is moving, and its dead letters may be on the "
+               "other "
+               "node";
+    if ((site_flags() & SITE_MISNAMED) && !slot_has_tag(key))
+        return "ERR This queue comes from a site with other tag rules, so its dead letters may "
+               "have "
+               "another name. moonctl import cutover renames them";
+    return NULL;
 }
 
 static bool set_hooks(struct worker *w)
@@ -231,7 +246,7 @@ static bool set_hooks(struct worker *w)
     static const struct queue_hooks hooks = {.committed = on_commit,
                                              .pushed = queue_trigger_schedule,
                                              .freeing = on_free,
-                                             .is_split = is_split};
+                                             .dead_doubt = dead_doubt};
     /* Setting the hooks here is early enough, because no worker loads data before all are open. */
     if (w->index == 0) queue_hooks = &hooks;
     return true;

@@ -6,6 +6,7 @@
 #include "node/data/persistence/dump_record.h"
 #include "node/data/persistence/import/import_priv.h"
 #include "node/data/persistence/load.h"
+#include "shard/base/dead_name.h"
 #include "shard/exec/replay.h"
 
 #define SLICE_KEYS 64u
@@ -15,6 +16,7 @@ struct build {
     struct worker *worker;
     struct import_file file;
     struct rdb_file rdb;
+    struct tag_rules rules; /* Those of the file's writer. */
     int64_t now_ms;
     uint64_t turned_ns;
     bool has_bad_key;
@@ -89,6 +91,29 @@ static enum rc take_key(struct build *b)
     return r == NULL ? RC_OK : put(b, &key, r);
 }
 
+/* Gives the stream the name under which its queue looks for it here. A name in braces stays, because
+ * it may belong to a queue with that hash tag. */
+static enum rc take_dead_letters(struct build *b)
+{
+    struct shard *s = &b->worker->shard;
+    struct rdb_file *f = &b->rdb;
+    struct bytes name = f->key;
+    struct arena arena;
+    enum rc rc = RC_UNSUPPORTED;
+    arena_init(&arena);
+    if (!slot_has_tag(name) && dead_name_is_lost(&b->rules, slot_rules(), name))
+        f->key = dead_name_of(dead_name_queue(name), &arena);
+    struct db_key key = db_key((uint8_t)f->db, f->key);
+    if (slot_shard(key.slot, s->count) == s->index && db_peek(s->ks, &key) != NULL)
+        (void)rdb_fail_at(&b->file.in, f->key_offset, rc,
+                          "without their tag rules, two queues have one key for dead letters");
+    else
+        rc = take_key(b);
+    f->key = name;
+    arena_free(&arena);
+    return rc;
+}
+
 /* Loads a function library. Libraries are node-wide, so only shard 0 loads and logs them. */
 static enum rc take_library(struct build *b)
 {
@@ -143,13 +168,17 @@ static enum rc take_record(struct build *b)
 static enum rc take(struct build *b, enum rdb_what what)
 {
     if (what == RDB_BAD) return b->file.in.rc;
+    if (what == RDB_ABOUT && bytes_is(b->rdb.key, RDB_TAG_RULES))
+        (void)tag_rules_parse(b->rdb.value, &b->rules);
     if (what == RDB_ABOUT) return take_record(b);
     if (what == RDB_COMMANDS && b->worker->index == 0) {
         import__plan.definitions.tag = MEM_NODE;
         buf_add_bytes(&import__plan.definitions, b->rdb.value);
     }
     if (what == RDB_FUNCTIONS) return take_library(b);
-    return what == RDB_KEY ? take_key(b) : RC_OK;
+    if (what != RDB_KEY) return RC_OK;
+    return b->rules.len > 0 && dead_name_queue(b->rdb.key).len > 0 ? take_dead_letters(b)
+                                                                   : take_key(b);
 }
 
 static enum rc take_keys(struct build *b)

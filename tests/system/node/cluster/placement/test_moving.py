@@ -302,10 +302,9 @@ def test_a_queue_finds_its_dead_letters_after_a_restore_without_its_rule(cluster
         for db in (3, 0):
             assert client.pipeline([("SELECT", db), ("MQ", "DLQLEN", "job:q"), ("MQ", "DLQ", "REPLAY", "job:q"), ("DBSIZE",)]) == [b"OK", 1, 1, 3]
         client.pipeline([("FLUSHALL",), ("SET", "{job:q}::mq:dlq", "in the way")])
-        assert "lacks its dead letters" in ctl("restore", tmp_path / "backup", "--merge", "-p", alone.port, "--yes")[2]
+        code, _, said = ctl("restore", tmp_path / "backup", "--merge", "-p", alone.port, "--yes")
+        assert code == 10 and "job:q lacks its dead letters" in said
         assert client.pipeline([("GET", "{job:q}::mq:dlq"), ("XLEN", "job:q::mq:dlq"), ("FLUSHALL",)]) == [b"in the way", 1, b"OK"]
-        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{first.port}", "-p", alone.port) as run:
-            soon(lambda: "After the cutover, rename job:q::mq:dlq to {job:q}::mq:dlq" in run.said())
 
 
 @pytest.mark.full
