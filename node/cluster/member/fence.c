@@ -73,6 +73,21 @@ bool fence_is_new(const struct worker *w)
            reactor_mono_ms(&w->shard.reactor) < cluster_fence.since_ms + NEW_MS;
 }
 
+bool fence_is_redirect(const struct slotmap *map, struct bytes reply)
+{
+    uint64_t slot, port;
+    if (!fields_skip(&reply, "-MOVED ") || !num_parse_u64(fields_cut(&reply, ' '), &slot) ||
+        slot >= SLOT_COUNT)
+        return false;
+    const struct slotmap_group *owner = slotmap_owner(map, (uint16_t)slot);
+    struct bytes address = fields_cut(&reply, '\r'), last = address;
+    while (address.len > 0)
+        last = fields_cut(&address, ':');
+    if (owner == NULL || !num_parse_u64(last, &port)) return false;
+    const struct topo_node_info *primary = &map->nodes[owner->primary].info;
+    return port == primary->port || port == primary->tls_port;
+}
+
 void fence_follow_redirect(struct bytes reply, uint16_t *slot, bool *are_several)
 {
     uint64_t number;

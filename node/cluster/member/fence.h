@@ -48,6 +48,9 @@ bool fence_holds(struct worker *w, const struct request *rq);
 bool fence_stops(struct conn *c, const struct request *rq);
 /* Returns true while the fence is recent enough that such a request should wait rather than fail. */
 bool fence_is_new(const struct worker *w);
+/* Returns true if the reply is a MOVED that names its slot's owner, and so is not a script's own. A
+ * member that lags may get one by rules of which it has not heard yet. */
+bool fence_is_redirect(const struct slotmap *map, struct bytes reply);
 /* Corrects where a forwarded request's keys are, if the reply shows that other rules have placed
  * them. */
 void fence_follow_redirect(struct bytes reply, uint16_t *slot, bool *are_several);

@@ -420,7 +420,9 @@ void fragment__answered(struct fragment *f)
     if (unlikely(f->job->flags & JOB_IN_TXN) &&
         bytes_begins(buf_bytes(&f->reply), "-" RESEND_ERROR))
         set_error(f, "LOADING", "is needed for this transaction, and is loading its data");
-    if (fence_was_up(f->job->client->worker) && f->slot != NO_SLOT)
+    if (unlikely(f->reply.data[0] == '-') && f->slot != NO_SLOT &&
+        (fence_was_up(f->job->client->worker) ||
+         fence_is_redirect(f->job->map, buf_bytes(&f->reply))))
         fence_follow_redirect(buf_bytes(&f->reply), &f->slot, &f->several);
     if (!has_not_run(f)) {
         if (was_parted(f)) {

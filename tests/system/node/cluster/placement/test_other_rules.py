@@ -1,5 +1,6 @@
-"""Data meets other tag rules than it was written with: in a restore, an import, an export, a full sync, or a member's own dump."""
+"""Data meets other tag rules than it was written with: in a restore, an import, an export, a full sync, a member's own dump, or a lagging member."""
 import contextlib
+import signal
 
 import pytest
 
@@ -7,7 +8,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Running, done, move_slots
 from moonlib.group_replication import assert_equal
 from moonlib.groups import in_sync
-from moonlib.resp import ReplyError
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_process
 from system.node.cluster.placement.test_moving import OPTIONS, await_rules, change
 
@@ -132,3 +133,20 @@ def test_a_replica_that_has_missed_a_change_starts_again(definition, shards):
             assert_equal(*in_sync([primary, replica]))
             replica.stop()
         assert "cannot be applied" not in replica.log()
+
+
+def test_a_member_that_has_not_heard_of_a_rule_shows_no_redirect():
+    with start_cluster(3, 0, **OPTIONS) as cluster:
+        front = cluster.add()
+        cluster.settle()
+        cluster.wait_ok()
+        clients = [front.client() for _ in range(24)]
+        for n, client in enumerate(clients):
+            client.call("SET", f"job:{n}", 1)
+        front.signal(signal.SIGSTOP)
+        change(cluster.nodes[0], "ADD")
+        for n, client in enumerate(clients):
+            client.send(encode(["INCR", f"job:{n}"] if n % 2 else ["EVAL", "return redis.call('INCR', KEYS[1])", 1, f"job:{n}"]))
+        front.signal(signal.SIGCONT)
+        replies = {client.read_raw() for client in clients}
+        assert {reply for reply in replies if not reply.startswith((b"-TRYAGAIN", b"-CLUSTERDOWN"))} <= {b":2\r\n"}
