@@ -64,6 +64,7 @@ def test_a_rule_from_its_suggestion_to_its_removal(tmp_path):
         with start_moon(args=[*DIGESTS, "--dbfilename", "all.rdb"], folder=str(tmp_path)) as alone, start_cluster(primaries=2, args=DIGESTS) as fresh:
             fresh.wait_ok()
             done("restore", tmp_path / "backup", "-p", fresh.nodes[0].port, "--yes")
+            assert alone.client().call("RENAME", "{bull:mail:queue}::mq:dlq", "bull:mail:queue::mq:dlq")  # A node without rules has renamed it.
             assert contents(plain(fresh.nodes[0])) == held == contents(alone.client()) and rules_of(fresh.nodes[1]) == [RULE.encode()]
         client.call("FLUSHALL")
         assert client.call("CLUSTER", "TAGRULES", "DEL", RULE) == b"OK"
