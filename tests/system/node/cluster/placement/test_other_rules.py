@@ -25,6 +25,11 @@ def letters(client, queue="job:q"):
     return reply.text.decode() if isinstance(reply, ReplyError) else reply
 
 
+def add_without_a_member(node, rule):
+    """The missing member may have led the Raft log."""
+    soon(lambda: not node.error("CLUSTER", "TAGRULES", "ADD", rule))
+
+
 @contextlib.contextmanager
 def following(log, source, target):
     with Running(log, "import", "follow", f"redis://127.0.0.1:{source.port}", "-p", target.port, "--replace", "--yes") as run:
@@ -127,7 +132,7 @@ def test_a_replica_that_has_missed_a_change_starts_again(definition, shards):
         primary.connection.pipeline([definition, *(("HSET", f"job:{n}:{part}", "t", "a") for n in range(30) for part in "ab")])
         assert_equal(*in_sync([primary, replica]))
         replica.stop()
-        change(primary, "ADD", "job:*:")
+        add_without_a_member(primary, "job:*:")
         for count in shards[1:]:
             replica.start(shards=count)
             assert_equal(*in_sync([primary, replica]))
@@ -144,7 +149,7 @@ def test_a_member_that_has_not_heard_of_a_rule_shows_no_redirect():
         for n, client in enumerate(clients):
             client.call("SET", f"job:{n}", 1)
         front.signal(signal.SIGSTOP)
-        change(cluster.nodes[0], "ADD")
+        add_without_a_member(cluster.nodes[0], "job:")
         for n, client in enumerate(clients):
             client.send(encode(["INCR", f"job:{n}"] if n % 2 else ["EVAL", "return redis.call('INCR', KEYS[1])", 1, f"job:{n}"]))
         front.signal(signal.SIGCONT)
