@@ -7,6 +7,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
+#include "shard/exec/undone.h"
 #include "shard/types/str.h"
 
 #define ERR_NOT_ONE "WRONGTYPE Key is not a valid HyperLogLog string value."
@@ -160,7 +161,7 @@ static void keep_estimate(struct exec *x, uint64_t count)
 {
     struct bytes key = x->argv[1];
     if (shard_keeps_keys(x->shard->shared)) return; /* A replica must not change data on its own. */
-    if (x->replay || !exec_try_reserve(x, key.len + 64)) return;
+    if (x->replay || undone_may_follow || !exec_try_reserve(x, key.len + 64)) return;
     struct change c;
     exec_open(x, key, &c);
     uint8_t *bytes = str_try_edit(&c.e.record, 0);

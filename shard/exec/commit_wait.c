@@ -15,6 +15,7 @@
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
+#include "shard/exec/undone.h"
 
 /* ---- Beginning and ending this shard's part of a transaction */
 
@@ -101,6 +102,16 @@ void shard_tx_end(struct shard *s)
 bool shard_tx_has_logged(const struct shard *s)
 {
     return s->tx.open && position(s) != s->tx.begin_lsn;
+}
+
+_Thread_local bool undone_may_follow;
+
+void undone_mark(struct shard *s)
+{
+    const struct bytes args[] = {BYTES_LIT(UNDONE_TAG), BYTES_LIT("")};
+    if (!shard_tx_has_logged(s)) return;
+    reserve_mark(s);
+    shard__log(s, (struct journal_head){.opcode = OP_TX, .slot = JOURNAL_SLOT_ALL}, args, 2);
 }
 
 void shard_tx_cancel(struct shard *s)

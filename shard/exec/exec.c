@@ -16,6 +16,7 @@
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
+#include "shard/exec/undone.h"
 #include "shard/types/hash.h"
 #include "shard/types/trail.h"
 
@@ -200,6 +201,21 @@ static void see_to_due(struct exec *x, struct change *c)
         exec__expire_fields(x, c, UINT64_MAX);
 }
 
+/* True if all fields of the hash have expired. A write must learn that before it opens the key, which
+ * deletes it. A read does not pay for looking at many. */
+static bool has_no_field_left(const struct exec *x, const struct record *r)
+{
+    struct hash_times_iter it;
+    struct bytes field;
+    int64_t time_ms;
+    bool writes = x->spec != NULL && (x->spec->flags & CMD_WRITE) && !(x->access & ACCESS_FIELDS);
+    if (hash_times(r) < hash_len(r) || (hash_times(r) > FIELDS_AT_ONCE_MAX && !writes))
+        return false;
+    for (hash_times_start(r, &it); hash_times_next(&it, &field, &time_ms);)
+        if (time_ms > x->now_ms) return false;
+    return true;
+}
+
 /* Handles a record that has expired or has expired fields. Nothing is deleted if the WAL has no
  * space or the key must stay. An expired key then only reads as absent, and readers of a hash
  * check hash_is_expired(). */
@@ -207,9 +223,11 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
 {
     if (x->access & ACCESS_EXPIRED) return r;
     bool expired = record_expired(r, x->now_ms);
-    if (must_stay(x, key->hash) || images_delay_expiry(x->shard, key, expired) ||
-        !exec_try_reserve(x, key->name.len + 64))
-        return expired ? NULL : r;
+    bool has_log = x->shard->origin == NULL;
+    if (must_stay(x, key->hash) || (undone_may_follow && has_log && expired) ||
+        images_delay_expiry(x->shard, key, expired) || !exec_try_reserve(x, key->name.len + 64))
+        return expired || has_no_field_left(x, r) ? NULL : r;
+    undone_may_follow &= !has_log;
     struct change c = {.key = *key};
     uint32_t veto = veto_lift();
     db_open_key(x->ks, key, &c.e);

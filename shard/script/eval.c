@@ -257,7 +257,7 @@ void script__collect(struct script *s)
 
 static void end(struct script *s, struct run *r)
 {
-    script__late_over(r);
+    script__late_over(s->shard, r);
     if (r->has_undo) script__host()->undo_ends(s->shard);
     if (r->own_group) shard_tx_end(s->shard);
     lua_sethook(s->lua, NULL, 0, 0);

@@ -88,12 +88,19 @@ bool script__is_killed(struct run *r)
     return script__is_stopped(r) || exchange_news(r);
 }
 
+static const char *why_killed(const struct run *r)
+{
+    if (r->late == NULL || !r->late->killed) return NULL;
+    return r->is_function ? "ERR Script killed by user with FUNCTION KILL."
+                          : "ERR Script killed by user with SCRIPT KILL...";
+}
+
+/* The host sets `ticks` to when the request began, so a script that runs again is as late as before. */
 bool script__goes_on_across(struct shard *s, struct run *r)
 {
-    const char *error = r->is_function ? "ERR Script killed by user with FUNCTION KILL."
-                                       : "ERR Script killed by user with SCRIPT KILL...";
+    r->start_ns = clock_ticks_to_ns(s->ticks);
     if (r->late == NULL && now_ns() - r->start_ns >= r->limit_ns) begin(r, true);
-    return script__host()->goes_on_across(s, r->late != NULL && r->late->killed ? error : NULL);
+    return script__host()->goes_on_across(s, why_killed(r));
 }
 
 bool script__may_write(struct run *r)
@@ -111,7 +118,7 @@ bool script__is_stopped(const struct run *r)
     return host->stops != NULL && host->stops(r->wrote);
 }
 
-void script__late_over(struct run *r)
+void script__late_over(struct shard *s, struct run *r)
 {
     struct late *l = r->late;
     if (likely(l == NULL)) return;
@@ -119,6 +126,8 @@ void script__late_over(struct run *r)
     *link_to(l) = l->next;
     if (!l->is_across && --blockers == 0) set_busy(false);
     (void)pthread_mutex_unlock(&lock);
+    /* A kill that has come since the last look must end the request, which may otherwise run it again. */
+    if (l->is_across && l->killed) (void)script__host()->goes_on_across(s, why_killed(r));
     buf_free(&l->name);
     for (uint32_t i = 0; i < l->args_count; i++)
         buf_free(&l->args[i]);

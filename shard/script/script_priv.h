@@ -268,7 +268,7 @@ bool script__goes_on_across(struct shard *s, struct run *r);
 bool script__may_write(struct run *r);
 /* Returns true if the node is stopping. It may not return at all. */
 bool script__is_stopped(const struct run *r);
-void script__late_over(struct run *r);
+void script__late_over(struct shard *s, struct run *r);
 /* Implements SCRIPT KILL and FUNCTION KILL. */
 void script__kill(struct reply *reply, bool is_function);
 /* Begins the reply of FUNCTION STATS, which is a map of two entries. Returns false if it replied

@@ -181,10 +181,10 @@ void store__note_doubt(struct part *p);
 
 struct across_conn { /* The state of a connection. */
     struct attempt *attempt;
-    bool has_left;      /* Its script was undone, and runs again across nodes. */
-    uint32_t pop_depth; /* How many keys its last pop has had to try. */
-    struct buf query;   /* The last query of its TXN, as across_describe_query() returns it. */
-    struct served {     /* For a peer: a part that it has left behind. One may still be applied. */
+    uint64_t left_ticks; /* If its script was undone and runs again across nodes: when it began. */
+    uint32_t pop_depth;  /* How many keys its last pop has had to try. */
+    struct buf query;    /* The last query of its TXN, as across_describe_query() returns it. */
+    struct served {      /* For a peer: a part that it has left behind. One may still be applied. */
         struct head head;
         uint64_t shards; /* The part's shards, or 0 if the entry is free. */
     } served[2];
@@ -279,9 +279,10 @@ struct attempt {
     uint8_t item_flags;        /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes, item_bytes;
-    struct buf wanted;   /* The names, as chunks, that the next attempt claims before it begins. */
-    struct buf batons;   /* The ids of the nodes that have woken it, while it has their batons. */
-    uint64_t resumed_ms; /* When its fiber last began to run. */
+    struct buf wanted;    /* The names, as chunks, that the next attempt claims before it begins. */
+    struct buf batons;    /* The ids of the nodes that have woken it, while it has their batons. */
+    uint64_t began_ticks; /* When the request began, or its script did in place. */
+    uint64_t resumed_ms;  /* When its fiber last began to run. */
     uint64_t script_since_ms; /* When its script began, plus the time that others made it wait. */
     struct buf reply;
     /* The remaining fields belong to the current attempt. */

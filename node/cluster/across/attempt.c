@@ -133,6 +133,7 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     *a = (struct attempt){
         .worker = c->worker, .conn = c, .runner = runner, .run = run, .timer.fire = on_timer};
     a->calls = a->wanted = a->batons = a->reply = a->messages = a->error = empty;
+    a->began_ticks = clock_ticks();
     arena_init(&a->arena);
     a->memory.tenant = c->unread.tenant;
     (void)proxy__client(c);

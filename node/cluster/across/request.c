@@ -282,7 +282,8 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
                               void (*run_fiber)(struct attempt *a))
 {
     struct attempt *a = attempt__new(c, run_fiber);
-    across__conn(c)->has_left = false;
+    if (a != NULL && across__conn(c)->left_ticks != 0) a->began_ticks = across__conn(c)->left_ticks;
+    across__conn(c)->left_ticks = 0;
     if (a == NULL) {
         dispatch_refuse(c, rq, ACROSS_OOM_ERROR);
         return NULL;

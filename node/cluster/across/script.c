@@ -39,7 +39,7 @@ void scripts__note(struct bytes script, bool roams)
 static bool begins_in_place(struct conn *c, const struct request *rq)
 {
     const struct across_conn *own = c->module[CONN_MODULE(across)];
-    if (own != NULL && own->has_left) return false;
+    if (own != NULL && own->left_ticks != 0) return false;
     if (scripts__have_one_tag(c->worker, rq)) return true;
     uint64_t hash = hash_bytes(rq->argv[1]);
     return c->worker->map->level >= LEVEL_0_3 && roamers[hash % COUNT_OF(roamers)] != hash;
@@ -154,6 +154,7 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     if (a->is_exec && !command__finish(a)) return;
     uint64_t began = clock_ticks();
     a->script_since_ms = attempt__now_ms(a);
+    x.shard->ticks = (a->running != NULL ? a->running : a)->began_ticks;
     x.scratch = &x.shard->scratch;
     a->item_flags = ITEM_IN_SCRIPT | (script_allows_oom(rq) ? ITEM_ALLOWS_OOM : 0) |
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);

@@ -20,6 +20,7 @@
 #include "shard/exec/cross.h"
 #include "shard/exec/inverse.h"
 #include "shard/exec/replay.h"
+#include "shard/exec/undone.h"
 
 #define SMALL_BYTES 8192u
 #define SEARCHED_MAX 16u /* A longer list is searched through `hashes`. */
@@ -45,6 +46,8 @@ static _Thread_local struct undo {
     struct arena names;
     struct arena_mark start;
     size_t bytes;
+    uint64_t shards; /* Those with changes in place, whose atomic groups hold nothing else. */
+    uint64_t began_ticks;
     struct buf messages; /* What the script has published, as items. */
     struct draft draft;
     struct work_memory memory;
@@ -105,11 +108,14 @@ static void drop_list(bool undoes)
         else
             record_free(v->record);
     }
+    EACH_SHARD (i, undoes && undone_may_follow ? undo.shards : 0)
+        undone_mark(&node.workers[i]->shard);
     (void)slab_use(own);
     if (count_values() > SEARCHED_MAX) key_locks_free(&undo.hashes);
     if (count_values() > SEARCHED_MAX) buf_free(&undo.values);
     arena_rewind(&undo.names, undo.start);
-    undo.values.len = undo.bytes = 0;
+    undo.values.len = undo.bytes = undo.shards = 0;
+    undone_may_follow = false;
     undo.conn = NULL;
 }
 
@@ -125,6 +131,7 @@ static void drop_draft(void)
 static void keep_all(struct shard *s)
 {
     if (undo.conn == NULL) return;
+    undone_may_follow = false;
     if (unlikely(undo.draft.shards != 0)) {
         stop_inverses();
         struct slab *own = slab_use(NULL);
@@ -154,7 +161,7 @@ static bool undo_all(bool is_late)
     veto_begin_undo();
     drop_list(true);
     veto_end_undo();
-    across__conn(c)->has_left = true;
+    across__conn(c)->left_ticks = is_late ? undo.began_ticks : clock_ticks();
     worker_self()->script.again = true;
     conn_postpone(c, WAIT_TURN);
     return true;
@@ -207,9 +214,11 @@ static bool save(const struct db_key *key, const struct request *rq)
     const struct record *r = db_peek(s->ks, key);
     size_t bytes = r == NULL ? 0 : record_is_cold(r) ? SIZE_MAX : value_bytes(r);
     /* A draft holds events back, and leaves no trace in history, a change stream or an index. */
-    if (s->events != 0 || cdc_has_slots() || cdc_was_read || temporal_records(s, key) ||
-        search_covers(s, key))
+    if (s->events != 0 || cdc_has_slots() || temporal_records(s, key) || search_covers(s, key) ||
+        (!(undo.shards & shard_bit(s->index)) && shard_tx_has_logged(s)))
         return false;
+    undone_may_follow |= undo.shards == 0;
+    undo.shards |= shard_bit(s->index);
     if (bytes > SMALL_BYTES || is_inverted(key)) return invert(key, r, rq);
     struct saved_value v = {.key = keep_key(*key)};
     if (r != NULL) {
@@ -288,10 +297,12 @@ static enum script_call before_call(struct shard *s, const struct request *rq, s
     }
     if (undo.is_keyless) return SCRIPT_CALL_LEAVES;
     bool is_plain = spec_is_simple(rq->spec, rq->argc) && !(rq->spec->traits & TRAIT_DB_ARGUMENT);
-    if (unlikely(!is_plain) && !command__fits_draft(rq))
-        return (rq->spec->flags & CMD_WRITE) || undo.draft.written != 0 ? SCRIPT_CALL_LEAVES
-                                                                        : SCRIPT_CALL_RUNS;
-    return likely(runs_in_place(rq)) ? SCRIPT_CALL_RUNS : run_on_draft(s, rq, reply);
+    if (likely(is_plain ? rq->spec->txn != IN_TXN_REFUSED : command__fits_draft(rq)))
+        return likely(runs_in_place(rq)) ? SCRIPT_CALL_RUNS : run_on_draft(s, rq, reply);
+    if (!(rq->spec->flags & CMD_WRITE) && undo.draft.written == 0) return SCRIPT_CALL_RUNS;
+    /* MQ NACK and its like use more than their key, and cannot run across nodes. So the script stays. */
+    if (is_plain) keep_all(s);
+    return is_plain ? SCRIPT_CALL_RUNS : SCRIPT_CALL_LEAVES;
 }
 
 /* ---- Beginning */
@@ -314,6 +325,7 @@ static bool begin(struct shard *s)
         arena_init(&undo.names);
     }
     undo.start = arena_mark(&undo.names);
+    undo.began_ticks = s->ticks;
     undo.conn = c->worker->conns[c->index];
     undo.call = (struct request){.spec = s->run.spec, .argv = s->run.argv, .argc = s->run.argc};
     undo.is_keyless = bytes_equal(s->run.argv[2], BYTES_LIT("0"));

@@ -16,8 +16,7 @@ extern struct cdc_opts cdc_opts;
 /* Applies the CDC settings. The shards must be paused or not started yet. */
 void cdc_settings_changed(void);
 
-bool cdc_has_slots(void);         /* Counts the group's slots too. Thread-safe. */
-extern _Atomic bool cdc_was_read; /* A client has asked this process for events. */
+bool cdc_has_slots(void); /* Counts the group's slots too. Thread-safe. */
 bool cdc_is_subscribed(const struct conn *c);
 void cdc_unsubscribe(struct conn *c);
 /* Makes the CDC reader thread close the WAL files, and waits until it has. Call it before the WAL

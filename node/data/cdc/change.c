@@ -15,6 +15,7 @@
 #include "shard/cmd/stream_args.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/undone.h"
 #include "shard/journal/part_record.h"
 
 #define WORD BYTES_LIT
@@ -357,12 +358,22 @@ static void add_part(struct adding *a, const struct journal_record *u)
         bytes_view(count, num_format_i64(count, part_record_writers(&r))));
 }
 
+/* The changes stay in their places, because cursors count them. */
+static void hide_group(struct cdc_changes *to)
+{
+    for (size_t at = to->group_at; at < to->all.len; at += cdc_change_at(&to->all, at)->size)
+        cdc_change_at(&to->all, at)->scope = CHANGE_NOTHING;
+}
+
 enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u)
 {
     struct adding a = {.to = to, .u = *u, .rc = RC_OK};
     uint32_t count = to->count;
     if (to->all.len == 0) to->spare_bytes = SPARE_BYTES;
     to->spare_bytes += (int64_t)(SPARE_PER_BYTE * words_bytes(u->args, u->argc) + to->image.len);
+    if (!u->joined) to->group_at = to->all.len;
+    if (u->engine == 0 && u->opcode == OP_TX && u->argc == 2 && bytes_is(u->args[0], UNDONE_TAG))
+        hide_group(to);
     if (u->engine == 0 && u->argc > 0 && key_is_reserved(u->db, u->args[0]))
         add_part(&a, u);
     else if (u->engine == 0 && u->opcode != OP_TX)

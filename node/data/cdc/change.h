@@ -57,6 +57,7 @@ uint32_t cdc_checksum(uint8_t type, struct bytes effect);
 struct cdc_changes {
     struct buf all;
     struct buf image; /* The key's previous value (before-image), for the next effect. */
+    size_t group_at;  /* Where the changes of the last record group begin in `all`. */
     uint32_t count;
     uint64_t lsn;        /* LSN of the first change. Each later change counts up by one. */
     int64_t spare_bytes; /* How many more bytes of long changes `all` may take. */

@@ -23,7 +23,6 @@
 #define LINGER_MS 2u /* Delay between batches for a subscriber that has caught up. */
 
 struct cdc_opts cdc_opts;
-_Atomic bool cdc_was_read;
 
 struct batch { /* A batch that was pushed but not yet acknowledged. */
     uint64_t cursor_hash, events, bytes;
@@ -243,7 +242,6 @@ void cdc_ask(struct call *call, const struct cdc_request *rq)
         k = c->module[CONN_MODULE(cdc)] = mem_alloc(MEM_CONN, sizeof *k);
         *k = (struct client){.conn = c, .linger.fire = on_linger, .batches.tag = MEM_CONN};
     }
-    if (rq->verb == CDC_READ || rq->verb == CDC_SUBSCRIBE) cdc_was_read = true;
     if (rq->verb == CDC_SUBSCRIBE) k->subscribed = call->spec;
     if (rq->verb == CDC_SUBSCRIBE) k->advances = rq->start == CDC_FROM_SLOT;
     k->pend = conn_pend(c);

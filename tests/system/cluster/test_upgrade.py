@@ -12,7 +12,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, in_sync, set_mode
 from moonlib.released import LEVEL_1, LEVEL_2, PREVIOUS, released_binary
-from moonlib.resp import Disconnected, ReplyError
+from moonlib.resp import Client, Disconnected, ReplyError
 from moonlib.server import StartFailed
 
 
@@ -156,7 +156,7 @@ class Across:
         client = None
         while not self.ends.wait(0.02):
             try:
-                client = client or random.choice(self.nodes).client()
+                client = client or Client(random.choice(self.nodes).port)  # A node closes those of its own under their threads.
             except OSError:
                 continue
             try:

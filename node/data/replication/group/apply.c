@@ -220,7 +220,7 @@ static void apply_group(struct flow_worker *fw, uint32_t flow, const struct flow
             flow__take_receipt(s->index, flow, u.args))
             continue;
         if (live && is_superseded(flow, &u, end)) continue;
-        apply_record(s, flow, &u);
+        if (likely(!g->is_undone)) apply_record(s, flow, &u);
         const struct journal_head head = {
             .opcode = u.opcode, .slot = u.slot, .engine = u.engine, .txid = g->txid};
         if (live) flow__note(fw, flow, &head, end);

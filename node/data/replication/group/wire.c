@@ -5,6 +5,8 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
+#include "shard/exec/exec.h"
+#include "shard/exec/undone.h"
 
 struct head {
     uint8_t type, more;
@@ -161,15 +163,26 @@ static bool is_joined(const uint8_t *at, const uint8_t *end)
     return at < end && (*at & RECORD_JOINED);
 }
 
+static bool marks_undone(struct journal_record_raw u)
+{
+    struct bytes tag;
+    return journal_record_arg(&u.args, &tag) && bytes_is(tag, UNDONE_TAG);
+}
+
 bool flow_group_scan(struct bytes records, const struct flow_layout *layout, struct flow_group *out)
 {
     struct journal_record_raw later, *u = &out->first;
+    bool has_only_effects = true;
+    out->is_undone = false;
     out->bytes = 0;
     out->shards = out->txid = 0;
     out->flows = UINT64_C(1) << layout->flow;
     do {
         if (journal_record_decode(records.data + out->bytes, records.len - out->bytes, u) != RC_OK)
             return false;
+        has_only_effects &= u->engine == 0;
+        out->is_undone = unlikely(u->opcode == OP_TX) && has_only_effects &&
+                         (out->is_undone || marks_undone(*u));
         if (u->slot == JOURNAL_SLOT_ALL)
             out->shards |= layout->readers;
         else if (slot_shard(u->slot, layout->flows) == layout->flow)

@@ -140,6 +140,7 @@ struct flow_group {
      * group's own flow. */
     uint64_t flows;
     struct journal_record_raw first;
+    bool is_undone; /* It has only effects, and they cancel out (shard/exec/undone.h). */
 };
 /* Which of a replica's shards (`readers`) hold slots of one flow, the stream of one primary
  * shard. */

@@ -1,10 +1,15 @@
 """Scripts and functions go to the node of their declared keys, and run there for as long as they can (docs/operating/proxy.md#scripts)."""
+import signal
+
 import pytest
 
 from moonlib.across import PROXY, apart, counter, is_idle
+from moonlib.cdc import commands_since
 from moonlib.cluster import soon, start_cluster
+from moonlib.groups import groups_of, in_sync
 from moonlib.resp import encode
 from moonlib.server import start_moon
+from moonlib.together import let_pass
 from moonlib.workspaces import Workspace
 
 A, B, C = apart()
@@ -86,6 +91,77 @@ def test_an_endless_script_that_has_written_can_be_killed_from_any_member(nodes,
         soon(lambda: not nodes[2].error(killer, "KILL"))
         assert b"killed by user" in client.read_raw()
     assert nodes[0].call("EXISTS", B) == 0
+
+
+def test_a_script_that_runs_again_is_as_late_as_before(nodes):
+    """It is undone when it is late. Across nodes, its first round trip brings the reply of its call, and the second keeps its claim."""
+    call, trips = define(nodes[1], "EVAL", "late", "redis.call('SET', keys[1], args[1]) while true do end"), counter(nodes[1], "trips")
+    nodes[1].call("CONFIG", "SET", "busy-reply-threshold", 1000)
+    with nodes[1].client() as client:
+        client.send(encode([*call, 1, B, 1]))
+        soon(lambda: counter(nodes[1], "trips") >= trips + 2)
+        assert nodes[1].call("SCRIPT", "KILL") == b"OK" and b"killed by user" in client.read_raw()
+
+
+def test_a_kill_is_not_lost_when_the_attempt_fails():
+    with start_cluster(primaries=2, args=[*PROXY, "--busy-reply-threshold", "1"]) as cluster:
+        near, far = cluster.primaries
+        near.call("CLIENT", "CAPA", "node")
+        near.call("FUNCTION", "LOAD", "#!lua name=f\nredis.register_function('f', function(k) redis.call('MGET', unpack(k)) while true do end end)")
+        with near.client() as client:
+            client.send(encode(["FCALL", "f", 2, A, C]))
+            soon(lambda: near.call("FUNCTION", "STATS")[1] and counter(far, "parts") == 1)
+            far.signal(signal.SIGSTOP)
+            let_pass(0.6, "the function must come to wait for that node, whose claims it renews")
+            refusal = near.error("FUNCTION", "KILL")  # On a slow machine the attempt may have failed by now.
+            far.kill()
+            assert refusal.startswith("NOTBUSY") or b"killed by user" in client.read_raw()
+
+
+def test_no_reader_of_changes_sees_a_script_that_was_undone():
+    script = """redis.call('SET', KEYS[1], 'undone') redis.call('RPUSH', KEYS[2], 'undone') redis.call('DEL', KEYS[3])
+    redis.call('GET', KEYS[4]) redis.call('PFCOUNT', KEYS[5]) redis.call('GET', ARGV[1])"""
+    keys = [apart(name)[0] for name in ("small", "large", "gone", "expired", "counted")]
+    with start_cluster(primaries=2, shards=2, appendonly="yes", args=PROXY) as cluster:
+        owner = cluster.primaries[0]
+        members = [owner, cluster.add(owner, shards=3)]
+        in_sync(groups_of(cluster)[0])
+        owner.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        owner.connection.pipeline([("RPUSH", keys[1], *range(9000)), ("SET", keys[2], 1), ("SET", keys[3], 1, "PX", 1), ("PFADD", keys[4], 1)])
+        let_pass(0.002, "the key must expire")
+        owner.call("EVAL", script, 5, *keys, C)
+        assert counter(owner, "undos") == 1
+        owner.call("MSET", *(word for key in keys for word in (key, "last")))
+        for node in members:
+            node.call("CLIENT", "CAPA", "node")
+            commands = commands_since(node, 0, [b"SET", keys[0].encode(), b"last"])
+            assert sorted(command[0] for command in commands if command[-1] == b"undone") == [b"RPUSH", b"SET"]
+            assert sum(command[:2] == [b"DEL", keys[2].encode()] for command in commands) == 1
+
+
+@pytest.mark.parametrize("size", [1, 20_000])
+@pytest.mark.parametrize("words, after", [("'NACK', keys[1], id", [1, 2]), ("'DLQ', 'REPLAY', keys[1]", [3, 0]), ("'DROP', keys[1], 'FORCE'", [0, 0])])
+def test_a_script_keeps_a_queue_and_its_dead_letters_together(nodes, words, after, size):
+    node = nodes[0]
+    node.connection.pipeline([("MQ", "CREATE", B, "MAXDELIVERY", 1), *[("MQ", "PUSH", B, "job", "x" * size)] * 3])
+    node.call("MQ", "NACK", B, node.call("MQ", "POP", B)[0][0])
+    soon(lambda: is_idle(nodes))
+    body = f"local id = redis.call('MQ', 'POP', keys[1])[1][1] redis.call('MQ', {words}) redis.call('GET', args[1])"
+    assert "non local key" in node.error(*define(node, "EVAL", f"dead{size}", body), 1, B, C)
+    assert node.connection.pipeline([("MQ", "LEN", B), ("MQ", "DLQLEN", B)]) == after
+
+
+@pytest.mark.parametrize("fields", [1, 300])
+def test_a_hash_whose_fields_have_all_expired_is_absent_across_nodes(nodes, fields):
+    nodes[1].call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+    try:
+        for target in (apart(f"to{n}:")[1] for n in range(8)):  # Some are on another shard.
+            nodes[1].call("HSETEX", B, "PX", 1, "FIELDS", fields, *range(2 * fields))
+            let_pass(0.003, "the fields must expire")
+            replies = nodes[0].connection.pipeline([("MULTI",), ("SET", A, 1), ("RENAME", B, target), ("MSETNX", B, 1), ("DEL", B), ("EXEC",)])[-1]
+            assert "no such key" in str(replies[1]) and replies[2:] == [1, 1]
+    finally:
+        nodes[1].call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
 
 
 @pytest.mark.parametrize("ready", [NEAR_B, C])
