@@ -137,7 +137,8 @@ def test_an_observer_follows_a_leader_of_the_other_release(first):
 
 class Across:
     """Sends requests across nodes to any member, from two clients of each kind, and checks every reply."""
-    COUNTERS = {"multi": apart("multi"), "script": apart("script"), "loop": [key for n in range(8) for key in apart(f"loop{n}:")]}
+    COUNTERS = {"multi": apart("multi"), "script": [f"{{{key}}}" for key in apart("script")],
+                "loop": [key for n in range(8) for key in apart(f"loop{n}:")]}
     SET, QUEUES, PLACES = apart("set"), apart("queue"), [*apart("place"), "{place}1", "{place}2", apart("near")[0]]
     LOOP = "local all = {} for _, key in ipairs(%s) do all[#all + 1] = redis.call('INCR', key) end return all"
     DID_NOT_RUN = ("TRYAGAIN", "CLUSTERDOWN", "LOADING", "NOREPLICAS", "ERR the server is shutting down")
@@ -183,9 +184,9 @@ class Across:
         assert len(set(self.in_multi(client, [("INCR", key) for key in self.COUNTERS["multi"]]))) == 1
 
     def script(self, client):
-        """Begins in place, and is undone. Each text is new, so that no node remembers that."""
+        """Has a hash tag, so it begins in place at either level, and is undone."""
         first, *others = self.COUNTERS["script"]
-        assert len(set(client.call("EVAL", self.LOOP % "{KEYS[1], unpack(ARGV)}" + f" -- {next(self.numbers) % 400}", 1, first, *others))) == 1
+        assert len(set(client.call("EVAL", self.LOOP % "{KEYS[1], unpack(ARGV)}", 1, first, *others))) == 1
 
     def loop(self, client):
         assert len(set(client.call("EVAL", self.LOOP % "KEYS", len(self.COUNTERS["loop"]), *self.COUNTERS["loop"]))) == 1
