@@ -12,6 +12,7 @@
 #include "engines/graph/store/valid.h"
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/base/clock.h"
 
 #define FIRST_SLICE_US 250u
@@ -216,6 +217,11 @@ static void fail(struct gjob *j, const char *error)
     j->state = GQUERY_FAILED;
 }
 
+static uint64_t payer_of(const struct exec *x)
+{
+    return x->access & ACCESS_SCOPED ? work_memory_for(x->argv[x->spec->keys.first]).tenant : 0;
+}
+
 /* Begins the transaction. A writer that has to queue stays in GQUERY_PARSED. */
 static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value *v)
 {
@@ -238,6 +244,7 @@ static void begin_transaction(struct exec *x, struct gjob *j, struct graph_value
         j->graph = v == NULL ? graph_new() : v->graph;
         if (v != NULL) graph_retain(j->graph);
         j->txn = gquery_context(j->query)->txn = graph_begin(j->graph, j->writes);
+        graph_charge_txn(j->txn, payer_of(x));
         if (j->writes && graph_offer_ids != NULL)
             graph_offer_ids(x, x->argv[x->spec->keys.first], j->txn);
         if (j->request.has_valid_at)
@@ -331,11 +338,16 @@ static struct graph *read_past(struct exec *x, int64_t at_ms)
 {
     struct record *r;
     struct graph *g = NULL;
+    if (account_is_exhausted(payer_of(x))) {
+        reply_error(x->reply, ERR_BUDGET);
+        return NULL;
+    }
     if (!temporal_read(x, x->argv[1], at_ms, &r)) return NULL;
     if (r != NULL && record_type(r) == graph_type.id)
         graph_retain(g = graph_of(engine_value_of(r)));
     else
         reply_error(x->reply, r == NULL ? ERR_NO_GRAPH : ERR_WRONGTYPE);
+    if (g != NULL) graph_charge_unkeyed(g, payer_of(x));
     if (r != NULL) exec_free_record(x, r);
     return g;
 }

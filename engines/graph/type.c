@@ -44,6 +44,7 @@ static bool free_slice(struct engine_value *value, uint32_t max)
 {
     struct graph_value *v = (struct graph_value *)value;
     count_as_large(v, false);
+    if (graph_is_shared(v->graph)) graph_charge_unkeyed(v->graph, 0);
     if (!graph_release(v->graph, max)) return false;
     gslowlog_reset(v);
     mem_free(MEM_ENGINE, v, sizeof *v);

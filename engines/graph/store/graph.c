@@ -38,7 +38,8 @@ struct graph {
     struct graph_txn *newest;
     struct garbage *garbage;
     struct derived *derived;
-    uint64_t begun; /* The number of the graph's latest transaction. */
+    uint64_t begun;     /* The number of the graph's latest transaction. */
+    struct pin unkeyed; /* The graph's bytes, once it has no key but a workspace's readers. */
     uint32_t references, writers;
     bool derived_due;
 };
@@ -97,10 +98,12 @@ static bool collect(struct graph *g, int64_t budget)
             batch->refs.len -= sizeof ref;
             memcpy(&ref, batch->refs.data + batch->refs.len, sizeof ref);
             if (ref.block == NULL) continue;
-            if (reader != NULL && ref.block->serial < reader->base.serial)
+            if (reader != NULL && ref.block->serial < reader->base.serial) {
                 buf_add(&reader->kept, &ref, sizeof ref);
-            else
+                pin_add(&reader->kept_bytes, reader->tenant, ref.bytes);
+            } else {
                 gblock_free(ref.block, ref.bytes);
+            }
         }
         g->garbage = batch->next;
         buf_free(&batch->refs);
@@ -314,6 +317,7 @@ bool graph_release(struct graph *g, uint32_t max)
     if (g->fork != NULL) end_fork(g);
     if (!collect(g, max) || !free_version(&g->version, max)) return false;
     free_dropped_derived(g);
+    pin_release(&g->unkeyed);
     mem_free(MEM_ENGINE, g, sizeof *g);
     return true;
 }
@@ -340,6 +344,18 @@ struct graph_txn *graph_begin(struct graph *g, bool writes)
     gheap_init(&t->deleted_pages, 0);
     buf_init(&t->unchecked, MEM_EXEC);
     return t;
+}
+
+void graph_charge_txn(struct graph_txn *t, uint64_t tenant)
+{
+    t->tenant = tenant;
+}
+
+void graph_charge_unkeyed(struct graph *g, uint64_t tenant)
+{
+    for (const struct graph_txn *t = g->newest; tenant == 0 && t != NULL; t = t->older)
+        tenant = t->tenant;
+    if (g->unkeyed.bytes == 0) pin_add(&g->unkeyed, tenant, graph_own_bytes(g));
 }
 
 bool graph_has_writer(const struct graph *g)
@@ -411,6 +427,7 @@ void graph_end(struct graph_txn *t)
     for (const struct derived *d = g->derived; t->older == NULL && d != NULL; d = d->next)
         gderived_txns_ended(d->content, t->newer != NULL ? t->newer->number : UINT64_MAX);
     discard(g, &t->kept, t->base.serial + 1);
+    pin_release(&t->kept_bytes);
     if (t->writes) end_writer(g, t);
     mem_free(MEM_EXEC, t, sizeof *t);
     collect(g, FREES_AT_END);

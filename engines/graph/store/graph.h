@@ -41,6 +41,10 @@ size_t graph_derived_bytes(const struct graph *g);
 
 /* The caller keeps a reference to the graph until graph_end(). */
 struct graph_txn *graph_begin(struct graph *g, bool writes);
+/* Charges a workspace for the replaced blocks that only this transaction still sees (pin.h). */
+void graph_charge_txn(struct graph_txn *t, uint64_t tenant);
+/* Charges it for a whole graph that has no key. With 0, a workspace that reads the graph pays, if any. */
+void graph_charge_unkeyed(struct graph *g, uint64_t tenant);
 /* Call this after the last write. It may suspend the query. */
 bool graph_check_constraints(struct gctx *c);
 bool graph_can_commit(const struct graph_txn *t);

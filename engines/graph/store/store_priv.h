@@ -9,6 +9,7 @@
 #include "engines/graph/store/slots.h"
 #include "engines/graph/store/tree.h"
 #include "shard/base/assert.h"
+#include "shard/base/pin.h"
 
 #define GRAPH_TYPES_MAX 0x7FFFu
 /* The most labels, the most property keys, and the most bytes of a name. */
@@ -48,6 +49,8 @@ struct graph_txn {
     struct graph_txn *older, *newer;
     /* The replaced blocks for which this is the newest transaction that can see them. */
     struct buf kept;
+    uint64_t tenant; /* The workspace that pays for these blocks, or 0. */
+    struct pin kept_bytes;
     uint64_t number; /* A graph numbers its transactions as they begin. */
     bool writes, committed;
     /* The transaction replays a WAL effect, so it logs nothing and checks no constraint. */

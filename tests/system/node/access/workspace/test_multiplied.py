@@ -1,10 +1,10 @@
-"""What a tenant multiplies without a large request: short elements, copies, dead letters, waiting readers, prefixes, and what scripts return or keep."""
+"""What a tenant multiplies without a large request: short elements, copies, dead letters, waiting readers, prefixes, old versions of graphs, and what scripts return or keep."""
 import re
 
 import pytest
 
 from moonlib.resp import ReplyError, encode
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace
 
@@ -93,6 +93,39 @@ def test_many_tracking_prefixes_are_not_compared_in_pairs():
         for prefix in ("p", "p00050", "p00050x", "p00099x"):
             with pytest.raises(ReplyError, match=f"{prefix}' overlaps with an existing"):
                 c.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a", "PREFIX", prefix, "PREFIX", "z")
+
+
+def test_an_aggregation_has_few_enough_properties_to_compare():
+    with start_moon() as node:
+        c, names = Workspace(node, "BYTES", "1mb").client(), [f"@{i}" for i in range(4097)]
+        c.call("FT.CREATE", "index", "SCHEMA", "t", "TEXT")
+        assert c.call("FT.AGGREGATE", "index", "*", "LOAD", 4096, *names[1:]) == [0]
+        with pytest.raises(ReplyError, match="at most 4096 properties"):
+            c.call("FT.AGGREGATE", "index", "*", "LOAD", 4097, *names)
+
+
+@pytest.mark.parametrize("change", ["replace", "delete", "read the past"])
+def test_the_versions_that_queries_keep_take_no_memory_for_data(change):
+    """Each endless query keeps two megabytes of its own."""
+    create, fill = "UNWIND range(1, 500) AS i CREATE ({x: i})", f"MATCH (a) SET a.text = '{'x' * 4000}' + toString(rand())"
+    with start_process(shards=1, args=["--maxmemory", "16mb", "--maxmemory-policy", "noeviction", "--workspace-time-share", 100, "--graph-timeout-ms", 0]) as node:
+        tenant = Workspace(node, "BYTES", "6mb")
+        c, readers, past = tenant.client(), [tenant.client() for _ in range(10)], ()
+        for count, reader in enumerate(readers, 1):
+            if count == 1 or change == "delete":
+                assert "ReplyError" not in repr(c.pipeline([("MULTI",), ("DEL", "g"), ("GRAPH.QUERY", "g", create), ("EXEC",)]))
+            if not past:
+                c.call("GRAPH.QUERY", "g", fill)
+            if change == "read the past" and not past:
+                c.call("TEMPORAL.RETAIN", "g", 10**9)
+                past = ("AS_OF", c.call("TEMPORAL.SNAPSHOT_AT"))
+            reader.send(encode(("GRAPH.RO_QUERY", "g", "MATCH (a), (b), (c), (d), (e) RETURN count(a.x + b.x + c.x + d.x + e.x)", *past)))
+            until(lambda count=count: len(c.call("QUERY", "LIST")) == count)
+        assert Workspace(node, "BYTES", "4mb").client().pipeline([("SET", i, "x" * 100_000) for i in range(20)]) == [b"OK"] * 20
+        assert not tenant.has_room_again()
+        for reader in readers:
+            reader.close()
+        until(tenant.has_room_again)
 
 
 def test_a_library_keeps_little_for_workspaces():

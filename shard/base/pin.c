@@ -1,0 +1,22 @@
+/* A pin remembers the account, which stays valid while it has bytes, even if the quota is removed. */
+#include "shard/base/pin.h"
+
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+
+void pin_add(struct pin *p, uint64_t tenant, size_t bytes)
+{
+    if (p->bytes == 0) p->account = account__counter(tenant);
+    if (p->account == NULL) return;
+    p->bytes += bytes;
+    *p->account += (int64_t)bytes;
+    budget_count_as_work((int64_t)bytes);
+}
+
+void pin_release(struct pin *p)
+{
+    if (p->bytes == 0) return;
+    *p->account -= (int64_t)p->bytes;
+    budget_count_as_work(-(int64_t)p->bytes);
+    p->bytes = 0;
+}
