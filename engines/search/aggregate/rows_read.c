@@ -3,6 +3,8 @@
 
 #include "engines/search/aggregate/rows.h"
 
+#define COLUMNS_MAX 4096u /* Each name is searched among them one by one. */
+
 struct parser {
     struct aggregate *a;
     const struct definition *def;
@@ -30,9 +32,14 @@ static struct columns *new_columns(struct arena *arena)
     return c;
 }
 
+/* If there are too many, the last one is reused, and the step is refused at its end. */
 static uint32_t add_column(struct parser *p, struct bytes name)
 {
     struct columns *c = p->columns;
+    if (c->count > COLUMNS_MAX) {
+        (void)refuse(p, "An aggregation has at most 4096 properties at once: load fewer");
+        return COLUMNS_MAX;
+    }
     if (c->count == c->cap) {
         uint32_t cap = c->cap == 0 ? 8 : c->cap * 2;
         struct column *v = arena_alloc(p->arena, cap * sizeof *v);
@@ -149,7 +156,7 @@ static bool read_load(struct parser *p, struct args *a)
     }
     if (!args_list(a, &names)) return refuse(p, "Bad arguments for LOAD: Expected an argument");
     struct shown s;
-    while (find_next_shown(&names, &s))
+    while (p->why->len == 0 && find_next_shown(&names, &s))
         (void)load(p, s.name, s.as, true);
     return true;
 }
@@ -509,7 +516,7 @@ bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc
     /* Column 0 holds all fields for LOAD *, and is empty otherwise. */
     (void)add_column(&p, bytes_view(NULL, 0));
     while (args_left(&v))
-        if (!read_step(&p, &v)) return false;
+        if (!read_step(&p, &v) || why->len > 0) return false;
     a->query.scoring = a->find.scoring;
     a->last = p.columns;
     a->shared = a->steps;
