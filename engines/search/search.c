@@ -491,9 +491,10 @@ static bool free_dropped(struct engine_state *e, uint64_t first_turn, uint64_t u
             continue;
         }
         struct scope scope = scope_copy(ix->def->scope);
-        int64_t unfreed_bytes = (int64_t)ix->unfreed_bytes;
+        int64_t unfreed_bytes = (int64_t)ix->unfreed_bytes, freeing_bytes = ix->freeing_bytes;
         while (index_free_some(ix))
             if (slice_over(until)) return true;
+        engine_shard(e->host)->shared->freeing -= freeing_bytes;
         workspace_count_index(engine_shard(e->host), scope_bytes(&scope), -unfreed_bytes);
         *link = next;
     }

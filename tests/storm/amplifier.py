@@ -114,6 +114,8 @@ STATES = {
     "names of a field": lambda rng: [("FT.CREATE", f"n{count}", "SCHEMA", *pairs(lambda i: ("t", "AS", f"t{i}", "TAG"), count)) for count in (15, 500)],
     "documents": lambda rng: [*[("HSET", f"d{i}", "t", text(rng, 100)) for i in range(700)], ("MULTI",),
                               *[("FT.CREATE", f"late{i}", "SCHEMA", "t", "TEXT") for i in range(12)], ("EXEC",)],
+    "dropped indexes": lambda rng: [*[("HSET", f"d{i}", "t", text(rng, 50)) for i in range(150)],
+                                    *[("FT.CREATE", "brief", "SCHEMA", "t", "TEXT"), ("FT.SEARCH", "brief", "w1*"), ("FT.DROPINDEX", "brief")] * 40],
     "definitions": lambda rng: [("MULTI",), ("FT.CREATE", "named", "SCHEMA", "t", "TAG"), *[("FT.ALTER", "named", "SCHEMA", "ADD", i, "TAG") for i in range(300)],
                                 *[("FT.CREATE", f"d{i}", "PREFIX", 1, "none", "SCHEMA", "t", "TEXT") for i in range(2000)], ("EXEC",)],
     "aliases": lambda rng: [("FT.CREATE", "named", "SCHEMA", "t", "TEXT"), *[("FT.ALIASADD", f"{i}" + "n" * 100_000, "named") for i in range(300)]],

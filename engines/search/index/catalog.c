@@ -13,6 +13,8 @@
 #include "engines/search/search.h"
 #include "engines/search/settings.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/exec/engines.h"
 
 /* ---- Looking up indexes. */
@@ -71,6 +73,11 @@ static void set_alias(struct engine_state *e, uint8_t db, struct bytes name, str
     workspace_count_index(engine_shard(e->host), a->name, (int64_t)alias_bytes(a));
 }
 
+static uint64_t quota_of(const struct definition *def)
+{
+    return account_quota(work_memory_for(def->scope).tenant);
+}
+
 static void drop(struct engine_state *e, struct index *ix)
 {
     emptying_end(ix);
@@ -79,6 +86,9 @@ static void drop(struct engine_state *e, struct index *ix)
     ix->next = e->dropped;
     e->dropped = ix;
     search_left(e, ix);
+    /* No neighbour's key is evicted for it. hurry_backlog() bounds how much that hides. */
+    if (quota_of(ix->def) != 0) ix->freeing_bytes = (int64_t)ix->counted_bytes;
+    engine_shard(e->host)->shared->freeing += ix->freeing_bytes;
 }
 
 static void drop_index(struct engine_state *e, uint8_t db, struct bytes name)
@@ -147,8 +157,23 @@ static void enter(struct engine_state *e, struct index **link, struct definition
     search_entered(e, ix, old != NULL || !def->skips_scan);
 }
 
+/* A workspace may define and drop indexes faster than they are freed in the background. Once they
+ * take twice its quota, they count as built in this iteration. */
+static void hurry_backlog(struct engine_state *e, const struct definition *def)
+{
+    const struct shard *s = engine_shard(e->host);
+    uint64_t quota = quota_of(def), bytes = 0;
+    if (quota == 0) return;
+    for (const struct index *ix = e->dropped; ix != NULL; ix = ix->next)
+        if (bytes_equal(ix->def->scope, def->scope)) bytes += (uint64_t)ix->freeing_bytes;
+    if (bytes * (scope_is_tagged(def->scope) ? 1 : s->count) / 2 <= quota) return;
+    for (struct index *ix = e->dropped; ix != NULL; ix = ix->next)
+        if (bytes_equal(ix->def->scope, def->scope)) ix->born_turn = s->reactor.turns;
+}
+
 static void define(struct engine_state *e, struct definition *def)
 {
+    hurry_backlog(e, def);
     /* Nothing else frees indexes during a transaction or a replay, which may define thousands. It
      * takes less time than this iteration has spent on building them. */
     search_free_dropped(e, engine_shard(e->host)->reactor.turns);
@@ -193,6 +218,7 @@ void catalog_free(struct engine_state *e)
         e->dropped = ix->next;
         /* Forget the queries that still read the index: their results are not needed. */
         ix->readings = NULL;
+        engine_shard(e->host)->shared->freeing -= ix->freeing_bytes;
         while (index_free_some(ix))
             continue;
     }

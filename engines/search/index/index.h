@@ -122,6 +122,7 @@ struct index {
     bool dropped;
     struct suspension suspension;
     uint64_t unfreed_bytes; /* What the workspace pays for this dropped index until it is freed. */
+    int64_t freeing_bytes;  /* What this dropped index has added to shared->freeing. */
     /* Progress of freeing the index: the stores already freed, and the vectors freed in the next
      * store. */
     uint32_t freed, freed_nodes;

@@ -1,4 +1,4 @@
-"""What a tenant multiplies without a large request: short elements, copies, dead letters, waiting readers, prefixes, old versions of graphs, and what scripts return or keep."""
+"""What a tenant multiplies without a large request: short elements, copies, dead letters, waiting readers, prefixes, dropped indexes, old graphs, and what scripts return or keep."""
 import re
 
 import pytest
@@ -93,6 +93,16 @@ def test_many_tracking_prefixes_are_not_compared_in_pairs():
         for prefix in ("p", "p00050", "p00050x", "p00099x"):
             with pytest.raises(ReplyError, match=f"{prefix}' overlaps with an existing"):
                 c.call("CLIENT", "TRACKING", "ON", "BCAST", "PREFIX", "a", "PREFIX", prefix, "PREFIX", "z")
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_dropped_indexes_that_wait_to_be_freed_evict_no_key(mode):
+    with start_moon(shards=2, args=["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]) as node:
+        neighbour, c = Workspace(node, "BYTES", "1mb").client(), Workspace(node, mode, "BYTES", "4mb").client()
+        neighbour.pipeline([("SET", i, "x" * 1000) for i in range(500)])
+        c.pipeline([("HSET", i, "t", " ".join(f"w{i}x{k}" for k in range(50))) for i in range(150)])
+        c.pipeline([("FT.CREATE", "index", "SCHEMA", "t", "TEXT"), ("FT.SEARCH", "index", "w1x1"), ("FT.DROPINDEX", "index")] * 80)
+        assert neighbour.call("DBSIZE") == 500
 
 
 def test_an_aggregation_has_few_enough_properties_to_compare():
