@@ -69,8 +69,7 @@ enum lineage_order lineage_compare(const struct lineage *a, const struct lineage
 }
 
 enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, uint64_t history,
-                               uint64_t stream, enum topo_mode mode,
-                               const struct lineage_source *source)
+                               uint64_t stream, const struct lineage_source *source)
 {
     assert(source->known);
     const struct lineage *fork = &source->fork;
@@ -92,5 +91,7 @@ enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, 
     bool passed = own->history < fork->history && !lineage_is_torn(fork);
     if (fork->recovered_in > own->history || (source->recovered && !passed))
         return LOSES_ACKNOWLEDGED;
-    return mode == TOPO_ASYNC ? LOSES_TAIL : least;
+    /* Even in a sync mode these writes may have been acknowledged: a replica that was resumed from a
+     * snapshot of its memory still counts as in sync. */
+    return LOSES_TAIL;
 }

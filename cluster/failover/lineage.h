@@ -75,14 +75,13 @@ struct lineage_source {
 };
 /* The kinds of data that a member would lose by replacing its data with its primary's. */
 enum lineage_loss {
-    LOSES_NOTHING,      /* At most writes that were never acknowledged. */
-    LOSES_TAIL,         /* Perhaps an async failover's last writes; or there is no proof. */
+    LOSES_NOTHING,      /* The primary's copy has everything. */
+    LOSES_TAIL,         /* The last writes before a failover; or there is no proof. */
     LOSES_ACKNOWLEDGED, /* Perhaps any number of acknowledged writes. */
     LOSES_FOREIGN,      /* Data that is not the group's. */
 };
 /* `history` and `stream` are the primary's present ones. */
 enum lineage_loss lineage_loss(const struct lineage *own, struct topo_id group, uint64_t history,
-                               uint64_t stream, enum topo_mode mode,
-                               const struct lineage_source *source);
+                               uint64_t stream, const struct lineage_source *source);
 
 #endif

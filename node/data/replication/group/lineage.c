@@ -227,9 +227,9 @@ const char *flow__lineage_guard(struct flow_changes *own, const struct flow_offe
         return NULL;
     if (!o->source.known) return "it has not said yet where its data comes from";
     flow__lineage(&lineage);
-    enum lineage_loss loss = is_covered ? LOSES_NOTHING
-                                        : lineage_loss(&lineage, o->group, o->history,
-                                                       offer->stream, o->mode, &o->source);
+    enum lineage_loss loss =
+        is_covered ? LOSES_NOTHING
+                   : lineage_loss(&lineage, o->group, o->history, offer->stream, &o->source);
     if (is_split) loss = LOSES_ACKNOWLEDGED;
     /* Changes that the lineage does not cover were probably unacknowledged, so losing them is
      * harmless. That does not hold if the source came from a recovery, or in async mode. */

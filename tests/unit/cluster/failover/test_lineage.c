@@ -15,7 +15,7 @@ static struct lineage copy_at(uint64_t history, uint64_t recovered_in, uint64_t 
 static enum lineage_loss loss(struct lineage own, uint64_t history, struct lineage_source source)
 {
     source.known = true;
-    return lineage_loss(&own, GROUP, history, history == 5 ? 8 : 10, TOPO_SYNC, &source);
+    return lineage_loss(&own, GROUP, history, history == 5 ? 8 : 10, &source);
 }
 
 static void test_a_copy_from_the_same_past_loses_nothing(void **state)
@@ -50,12 +50,25 @@ static void test_numbers_alone_prove_nothing(void **state)
     assert_int_equal(loss(copy_at(5, 5, 9), 7, failover), LOSES_TAIL);
 }
 
+static void test_writes_that_a_promoted_replica_lacks_are_kept(void **state)
+{
+    (void)state;
+    struct lineage own = copy_at(5, 5, 8);
+    own.flows = 1;
+    own.offset[0] = 100;
+    struct lineage_source failover = {.fork = own};
+    assert_int_equal(loss(own, 6, failover), LOSES_NOTHING);
+    failover.fork.offset[0]--;
+    assert_int_equal(loss(own, 6, failover), LOSES_TAIL);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_a_copy_from_the_same_past_loses_nothing),
         cmocka_unit_test(test_a_copy_from_another_past_with_the_same_numbers_is_kept),
         cmocka_unit_test(test_numbers_alone_prove_nothing),
+        cmocka_unit_test(test_writes_that_a_promoted_replica_lacks_are_kept),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
