@@ -1,15 +1,21 @@
 """A primary that is resumed from a snapshot of its memory keeps its stream, but has forgotten a part of it. Here a proxy gives the replica
 that part: records, or answers to heartbeats, that the primary knows nothing of."""
+import contextlib
 import glob
+import socket
 import struct
+import threading
 from pathlib import Path
 
 import pytest
 
 from moonlib.cluster import soon
+from moonlib.copies import OPTIONS, Running, call
 from moonlib.crc import crc32c
 from moonlib.group_replication import assert_equal, caught_up, copies, replication
 from moonlib.groups import hand_over, in_sync
+from moonlib.resp import encode
+from moonlib.server import start_moon
 from system.node.data.replication.test_compare import RECORDS, messages, pair
 
 PONG = 13
@@ -87,3 +93,36 @@ def test_a_former_primary_that_has_forgotten_its_successor_copies_everything(has
         in_sync([primary, replica])
         assert_equal(replica, primary)
         assert (copies(primary)[0], b"kept" in kept(primary)) == (has_forgotten, has_forgotten)
+
+
+def relay(listener, port, sent):
+    """Passes connections on to the port. The first that gets the command `sent` also gets a large write that the source lacks, and then ends."""
+    once = threading.Lock()
+
+    def pump(source, sink, is_reply):
+        with contextlib.suppress(OSError):
+            while data := source.recv(1 << 16):
+                if is_reply and sent in data and once.acquire(blocking=False):
+                    sink.sendall(data[:data.index(sent)] + encode(("SET", "forgotten", "x" * (1 << 20))))
+                    break
+                sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_WR)
+
+    with contextlib.suppress(OSError):
+        while True:
+            near, far = listener.accept()[0], socket.create_connection(("127.0.0.1", port))
+            for ends in ((near, far, False), (far, near, True)):
+                threading.Thread(target=pump, args=ends, daemon=True).start()
+
+
+@pytest.mark.full
+def test_a_second_site_with_more_than_its_source_sets_it_aside(tmp_path):
+    with start_moon(**OPTIONS) as source, start_moon(**OPTIONS) as site, socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=relay, args=(listener, source.port, encode(("SET", "key", "value"))), daemon=True).start()
+        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{listener.getsockname()[1]}", "-p", site.port) as run:
+            soon(lambda: "changes follow" in run.said())
+            call(source, "SET", "key", "value")
+            soon(lambda: call(site, "GET", "key") == b"value")
+            assert any(b"forgotten" in Path(path).read_bytes() for path in glob.glob(f"{site.folder}/aside/*-replaced/log/log-*"))
+        listener.shutdown(socket.SHUT_RDWR)
