@@ -59,8 +59,7 @@ static void set_paused(struct agent_command *a, struct loop *l, bool paused)
     const char *why = NULL;
     if (!agent_shape_of(agent_topology(l), &shape)) {
         finish(a, paused ? "The cluster has no shape, so there are no steps to pause. To keep the "
-                           "agent from "
-                           "adding tag rules: CONFIG SET cluster-tag-rules-agent no"
+                           "agent from adding tag rules: CONFIG SET cluster-tag-rules-agent no"
                          : NULL);
         return;
     }

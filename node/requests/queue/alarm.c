@@ -232,12 +232,10 @@ static const char *dead_doubt(struct bytes key)
     uint16_t slot = slot_of_key(key);
     if (w->map != NULL && (migration_is_importing(w, slot) || migration_is_migrating(w, slot)))
         return "TRYAGAIN The slot of this queue is moving, and its dead letters may be on the "
-               "other "
-               "node";
+               "other node";
     if ((site_flags() & SITE_MISNAMED) && !slot_has_tag(key))
         return "ERR This queue comes from a site with other tag rules, so its dead letters may "
-               "have "
-               "another name. moonctl import cutover renames them";
+               "have another name. moonctl import cutover renames them";
     return NULL;
 }
 
