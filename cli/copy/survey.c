@@ -57,15 +57,23 @@ static void count_type(struct survey *s, struct peer *p, struct bytes type, stru
     buf_add(&s->types, &t, sizeof t);
 }
 
+/* TS.INFO gives the rules as a map by destination. A module that predates RESP3 gives an array of
+ * rows that begin with it. Returns `otherwise` for an empty row. */
+static struct bytes destination_of_rule(const struct resp_value *rules, size_t i,
+                                        struct bytes otherwise)
+{
+    if (rules->type == RESP_MAP) return rules->items[2 * i].text;
+    return rules->items[i].count > 0 ? rules->items[i].items[0].text : otherwise;
+}
+
 /* Checks a time series for compaction rules into another slot, which a cluster cannot follow. */
 static void check_rules(struct survey *s, struct peer *p, struct bytes key)
 {
     PEER_SEND(p, BYTES_LIT("TS.INFO"), key);
     const struct resp_value *rules = fields_get(peer_read(p), "rules");
     bool crosses = false;
-    for (uint32_t i = 0; i < rules->count; i++)
-        crosses |= rules->items[i].count > 0 &&
-                   slot_of_key(rules->items[i].items[0].text) != slot_of_key(key);
+    for (size_t i = 0; i < rules->count; i++)
+        crosses |= slot_of_key(destination_of_rule(rules, i, key)) != slot_of_key(key);
     if (crosses && s->crossing_series++ == 0) s->crossing_example = output_name(key);
 }
 

@@ -119,6 +119,25 @@ def test_commands_over_several_slots_reach_a_cluster(tmp_path):
             c.call("SET", "late", 1)
 
 
+def test_a_rule_between_two_slots_is_found_before_the_copy():
+    def link(client, series, *destinations):
+        client.pipeline([("TS.CREATE", key) for key in (series, *destinations)])
+        for key in destinations:
+            client.call("TS.CREATERULE", series, key, "AGGREGATION", "avg", 10)
+
+    with start_moon() as source, source.client() as c, source.client() as tenant, start_cluster(1, **OPTIONS) as target:
+        verb = ("import", "follow", f"redis://127.0.0.1:{source.port}", "-p", target.nodes[0].port)
+        tenant.call("WS", "AUTH", c.call("WS", "CREATE", "tenant"))
+        link(tenant, "raw", "means")
+        link(c, "{t}raw", "{t}a", "{t}b", "{t}c")
+        code, out, _ = ctl(*verb, "--dry-run")
+        assert code == 0 and "compaction rule" not in out
+        link(c, "raw", "means")
+        link(c, "{u}raw", "{u}a", "elsewhere")
+        code, out, _ = ctl(*verb)
+        assert code == 5 and "new samples of 2 keys" in out and target.nodes[0].call("DBSIZE") == 0
+
+
 def test_a_later_rule_between_two_slots_is_named(tmp_path):
     with start_moon() as source, source.client() as c, start_cluster(1, **OPTIONS) as target:
         c.pipeline([*(("TS.CREATE", key) for key in ("raw", "means", "{t}raw", "{t}means")), ("SET", "plain", 1)])
