@@ -601,8 +601,8 @@ void command__run(struct attempt *a, const struct request *rq, uint8_t proto, st
         all__run(a, rq, &c.reply);
     } else if (route__covers_all_keys(rq->spec)) {
         steps__fail(a, FAILED_FINAL,
-                    "ERR This command involves all primaries, and cannot be part of a script "
-                    "across nodes. Nothing was changed. Send it by itself");
+                    "ERR This command involves all primaries, and cannot be part of a transaction "
+                    "or script across nodes. Nothing was changed. Send it by itself");
     } else if (route__loads_script(rq->spec) || rq->spec->proxy == VIA_SCRIPTS_EXIST) {
         shard_run(&a->worker->shard, rq, &c.reply);
     } else if (sort_has_patterns(rq->spec, rq->argv, rq->argc)) {

@@ -114,6 +114,14 @@ def test_randomkey_sees_the_writes_of_its_transaction(nodes):
         assert client.call("EVAL", drains, 0) == 200 and client.call("DBSIZE") == 0
 
 
+def test_a_refused_multi_is_not_called_a_script(nodes):
+    with nodes[0].client() as client:
+        client.call("WS", "AUTH", client.call("WS", "CREATE", "tenant"))
+        reply = client.pipeline_raw([("MULTI",), ("SET", "k", 1), ("SCAN", 0), ("RANDOMKEY",), ("EXEC",)])[-1]
+        assert reply.startswith(b"-ERR") and b"part of a transaction or script" in reply
+        assert client.call("EXISTS", "k") == 0
+
+
 def test_a_txn_refuses_patterns_of_its_own_slot_too():
     with start_moon() as single, single.client() as client:
         client.pipeline([("RPUSH", "{t}list", 1), ("SET", "{t}1", "value")])
