@@ -1,4 +1,4 @@
-/* engines/search/index/info.c: FT.INFO and FT.TAGVALS. The names and their order are those of RediSearch, whose clients read them. */
+/* engines/search/index/info.c: FT.INFO. The names and their order are those of RediSearch, whose clients read them. */
 #include <math.h>
 #include <stdlib.h>
 
