@@ -75,7 +75,8 @@ static enum flow_kind resync_once(struct rng *rng)
     for (uint32_t f = 0; f < now.flows; f++)
         oldest[f] = rng_below(rng, 4) == 0 ? primary.changes.at.offset[f] : FLOW_BEGIN;
 
-    flow_plan_have(&replica.changes, &(struct flow_offer){now.id, fork.changes.at}, &have);
+    flow_plan_have(&replica.changes,
+                   &(struct flow_offer){.stream = now.id, .fork = fork.changes.at}, &have);
     flow_plan_make(&primary.changes, &fork.changes, oldest, &have, &plan);
     replica.changes.at = plan.start;
     for (uint32_t f = 0; f < now.flows; f++) {
