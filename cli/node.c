@@ -265,7 +265,8 @@ static enum cli_exit enable_cluster(struct change *c, struct members *members)
     fprintf(stderr,
             "%s will become a cluster, and share its slots with the new nodes. It forwards the "
             "requests of its\n"
-            "clients, but the keys of one transaction or script must then be in one slot.\n",
+            "clients. A time series then refuses samples if its compaction rule leads to another "
+            "slot.\n",
             c->node.address);
     if (c->dry_run) return CLI_OK;
     if (!c->yes && !cli_confirm("Go on?")) return CLI_REFUSED;

@@ -374,7 +374,8 @@ def test_a_running_node_grows_into_a_cluster(tmp_path, shards):
         client.call("ACL", "SETUSER", "reader", "on", ">secret", "~*", "+@read")
         client.pipeline_raw([("HSET", f"book{i}", "title", "moon") for i in range(500)])
         client.pipeline([("SELECT", 1), ("FT.CREATE", "other", "SCHEMA", "title", "TEXT")])
-        assert "only in database 0" in moonctl(alone, "node", "add", f"127.0.0.1:{new.port}", "--yes", code=None).stderr
+        said = moonctl(alone, "node", "add", f"127.0.0.1:{new.port}", "--yes", code=None).stderr
+        assert "only in database 0" in said and "compaction rule" in said and "transaction" not in said
         client.pipeline_raw([("FT.DROPINDEX", "other"), ("MSET", "a", 1, "b", 1), ("SELECT", 0)])
         with socket.create_server(("127.0.0.1", alone.port + 10000)):
             assert client.call_raw("CLUSTER", "ENABLE").startswith(b"-ERR") and client.call("EXISTS", "book1", "book2") == 2

@@ -103,7 +103,7 @@ class Collection:
         for record in records:
             if len(record.vector) != info.dimension:
                 raise ValueError(f"{record.id!r} has {len(record.vector)} dimensions, the index {self._index!r} has {info.dimension}")
-        # In a cluster a transaction is limited to one slot, so write each record separately.
+        # In a cluster, write each record separately, so that no transaction spans nodes.
         batch = 1 if self.client.is_cluster() else _BATCH
         for start in range(0, len(records), batch):
             with self.client.pipeline() as transaction:
