@@ -108,7 +108,8 @@ static const char *login_advice(const struct target *t)
 {
     struct bytes password = bytes_of(t->password != NULL ? t->password : "");
     if (t->password_file == NULL || password.len == 0)
-        return "Set MOONCTL_AUTH to [user:]password, or use --askpass.";
+        return t->auth_advice != NULL ? t->auth_advice
+                                      : "Set MOONCTL_AUTH to [user:]password, or use --askpass.";
     if (isblank(password.data[0]) || isblank(password.data[password.len - 1]))
         return "The password in the file begins or ends with a blank: remove it unless it belongs "
                "to the password.";

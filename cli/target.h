@@ -11,6 +11,7 @@ struct target { /* The strings in this struct are NULL unless given, and are nev
     uint32_t port, db;
     const char *user, *password, *password_file;
     const char *auth_variable; /* The environment variable to read instead of MOONCTL_AUTH. */
+    const char *auth_advice;   /* What to say after a refusal, in place of naming MOONCTL_AUTH. */
     bool ask_password, tls;
     const char *ca_file, *cert_file, *key_file, *server_name;
     const char *ca_dir, *known_cert, *name_pattern;

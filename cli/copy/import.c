@@ -447,13 +447,12 @@ static enum cli_exit open_source(struct import_args *a)
                         "shows to everybody");
     t->url = url;
     t->auth_variable = "MOONCTL_SOURCE_AUTH";
+    t->auth_advice = "Set MOONCTL_SOURCE_AUTH to [user:]password, of a user with enough rights.";
     t->timeout_s = a->im.target.target.timeout_s;
     enum cli_exit code = target_resolve(t);
     if (code == CLI_OK && t->db != 0)
         return cli_fail(CLI_USAGE, NULL, "import: all databases are copied, so the URL names none");
     if (code != CLI_OK || peer_connect(&a->im.source)) return code;
-    if (a->im.source.failure == CLI_AUTH)
-        a->im.source.next_step = "Set MOONCTL_SOURCE_AUTH to [user:]password.";
     if (a->im.source.failure == CLI_FAILED)
         a->im.source.next_step =
             "Is the source running there? With TLS its URL begins with rediss://.";

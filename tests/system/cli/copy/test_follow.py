@@ -119,6 +119,23 @@ def test_commands_over_several_slots_reach_a_cluster(tmp_path):
             c.call("SET", "late", 1)
 
 
+@pytest.mark.parametrize("primaries", [0, 2], ids=["redis", "moon"])
+def test_the_rules_of_the_manual_suffice_for_the_source_user(primaries):
+    rows = re.findall(r"^\| (?:any|Moon) \| (?:also )?`(.*)` \|$", Path(ROOT, "docs/start/moving.md").read_text(encoding="utf-8"), re.M)
+    rules = " ".join(rows if primaries else rows[:1]).replace("\\", "").split()
+    with start_cluster(primaries, **OPTIONS) if primaries else start_oracle(args=["--repl-diskless-sync-delay", 0]) as source, start_moon() as target:
+        first = source.nodes[0] if primaries else source
+        verb = ("import", "follow", f"redis://127.0.0.1:{first.port}", "-p", target.port, "--cutover")
+        with first.client() as c:
+            c.call("SET", "b", 1)
+            c.call("ACL", "SETUSER", "importer", "on", ">pw")
+            code, _, err = ctl(*verb, env={"MOONCTL_SOURCE_AUTH": "importer:pw"})
+            assert code == 4 and "MOONCTL_SOURCE_AUTH" in err
+            c.pipeline([("ACL", "SETUSER", "importer", *rules), ("ACL", "LOG", "RESET")])
+            assert "cut over" in done(*verb, env={"MOONCTL_SOURCE_AUTH": "importer:pw"})
+            assert c.call("ACL", "LOG") == [] and c.call_raw("SET", "b", 2).startswith(b"-NOREPLICAS")
+
+
 def test_a_rule_between_two_slots_is_found_before_the_copy():
     def link(client, series, *destinations):
         client.pipeline([("TS.CREATE", key) for key in (series, *destinations)])
