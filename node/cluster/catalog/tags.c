@@ -17,6 +17,10 @@
 
 #define POLL_MS 20u
 #define TRIES_MAX 10u
+#define HINDERED_MS_MAX 10000u
+#define STILL_WAITS                                                                                \
+    "TRYAGAIN The change waits for a primary that is down, or for moving slots, and then goes "    \
+    "on. CLUSTER TAGRULES LIST shows its phase"
 #define NEEDS_UPGRADE                                                                              \
     "ERR Tag rules can change again when all nodes are upgraded. Then run moonctl cluster "        \
     "upgrade finish"
@@ -407,10 +411,24 @@ static void order_done(bool ok)
     catalog__wake();
 }
 
+/* A client does not wait without end for a primary that may never return. The change stays. */
+static bool has_waited_enough(void)
+{
+    uint64_t now_ms = catalog__now_ms();
+    if (order->watch_ms > 0 || hindrance_of(worker_self()->map) == NULL)
+        order->hindered_ms = 0;
+    else if (order->hindered_ms == 0)
+        order->hindered_ms = now_ms;
+    return order->hindered_ms != 0 && now_ms - order->hindered_ms >= HINDERED_MS_MAX;
+}
+
 /* `is_served` says that this node serves all keys by the active rules. */
 static void follow_order(const struct tags *s, bool is_served)
 {
-    if (is_carried_out(&s->wanted) && !is_carried_out(&s->active)) return;
+    if (is_carried_out(&s->wanted) && !is_carried_out(&s->active)) {
+        if (has_waited_enough()) finish_order(BYTES_LIT(STILL_WAITS));
+        return;
+    }
     if (!is_carried_out(&s->active))
         finish_order(s->obstacle.len > 0 ? s->obstacle
                                          : BYTES_LIT("ERR The change was called off"));

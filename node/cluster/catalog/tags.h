@@ -46,6 +46,7 @@ struct tags_order {
     uint32_t watch_ms, crossings;
     char reason[200];
     bool is_proposed;
+    uint64_t hindered_ms; /* Since when the change cannot go on, or 0. */
     char error[400];
     void (*done)(struct tags_order *o); /* It may free the order. */
 };

@@ -349,6 +349,22 @@ def test_a_primary_without_a_replica_is_killed_at_a_step(steps):
             assert held_by(victim) == held, (turn, step)
 
 
+@pytest.mark.full
+def test_the_operator_hears_of_a_change_that_waits_for_a_dead_primary():
+    with start_cluster(3, **{**OPTIONS, "args": [*PROXY, "--enable-debug-command", "yes", "--cluster-node-timeout", 2000]}) as cluster:
+        first, _, victim = cluster.nodes
+        before = fill(first)
+        with first.client() as operator:
+            hold_at("noting", victim, operator, "ADD")
+            victim.kill()
+            assert operator.read_raw().startswith(b"-TRYAGAIN The change waits")
+        assert listed(first)["wanted"] == [b"job:"]
+        change(first, "DEL")
+        victim.start()
+        await_rules(cluster, [])
+        assert held_by(first) == before
+
+
 def test_restores_change_capture_and_the_second_site_pass_through(tmp_path):
     with start_cluster(2, 0, **OPTIONS) as cluster, start_moon(appendonly="yes") as site, Consumer(cluster.nodes) as consumer:
         (first, second), moments = cluster.nodes, []
