@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "node/cluster/member/fence.h"
+#include "node/cluster/member/silence.h"
 #include "node/operator/agent/agent.h"
 #include "node/operator/config/rows.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -411,11 +412,21 @@ static void order_done(bool ok)
     catalog__wake();
 }
 
-/* A client does not wait without end for a primary that may never return. The change stays. */
-static bool has_waited_enough(void)
+/* Without a majority the slot map marks nobody as down, so this asks the links. */
+static bool awaits_silent_primary(const struct tags *s)
 {
+    struct bytes ids = s->awaited;
+    for (const struct slotmap_group *g; (g = tags__next_awaited(&ids)) != NULL;)
+        if (cluster_cut_ms(worker_self()->map->nodes[g->primary].info.id) > 0) return true;
+    return false;
+}
+
+/* A client does not wait without end for a primary that may never return. The change stays. */
+static bool has_waited_enough(const struct tags *s)
+{
+    bool is_hindered = hindrance_of(worker_self()->map) != NULL || awaits_silent_primary(s);
     uint64_t now_ms = catalog__now_ms();
-    if (order->watch_ms > 0 || hindrance_of(worker_self()->map) == NULL)
+    if (order->watch_ms > 0 || !is_hindered)
         order->hindered_ms = 0;
     else if (order->hindered_ms == 0)
         order->hindered_ms = now_ms;
@@ -426,7 +437,7 @@ static bool has_waited_enough(void)
 static void follow_order(const struct tags *s, bool is_served)
 {
     if (is_carried_out(&s->wanted) && !is_carried_out(&s->active)) {
-        if (has_waited_enough()) finish_order(BYTES_LIT(STILL_WAITS));
+        if (has_waited_enough(s)) finish_order(BYTES_LIT(STILL_WAITS));
         return;
     }
     if (!is_carried_out(&s->active))

@@ -365,6 +365,23 @@ def test_the_operator_hears_of_a_change_that_waits_for_a_dead_primary():
         assert held_by(first) == before
 
 
+@pytest.mark.full
+def test_the_operator_hears_of_a_change_that_has_lost_its_majority():
+    """Without a majority, no node is marked as failed."""
+    with start_cluster(3, **{**OPTIONS, "args": [*PROXY, "--enable-debug-command", "yes"]}) as cluster:
+        first, *victims = cluster.nodes
+        before = fill(first)
+        with first.client() as operator:
+            hold_at("noting", victims[0], operator, "ADD")
+            for victim in victims:
+                victim.kill()
+            assert operator.read_raw().startswith(b"-TRYAGAIN The change waits")
+        for victim in victims:
+            victim.start()
+        await_rules(cluster, [b"job:"])
+        assert held_by(first) == before
+
+
 def test_restores_change_capture_and_the_second_site_pass_through(tmp_path):
     with start_cluster(2, 0, **OPTIONS) as cluster, start_moon(appendonly="yes") as site, Consumer(cluster.nodes) as consumer:
         (first, second), moments = cluster.nodes, []
