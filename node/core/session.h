@@ -50,8 +50,9 @@ struct session {
     bool wants_proxy;
     /* Set by CLIENT CAPA node: serve the client as under `cluster-mode redirect`. */
     bool wants_node;
-    bool takes_redirects; /* Set by CLIENT CAPA redirect. */
-    uint8_t reply_mode;   /* An enum reply_mode. */
+    bool takes_redirects;  /* Set by CLIENT CAPA redirect. */
+    uint8_t reply_mode;    /* An enum reply_mode. */
+    uint8_t trigger_depth; /* How many triggers in a row have led to this connection's command. */
     /* Set by CLIENT SETNAME, or NULL. The session owns it (MEM_CONN, strlen + 1 bytes). */
     char *name;
     char *lib_name, *lib_ver;

@@ -6,7 +6,8 @@
  *
  *   @SESSION proto options durability layout user rules [workspace prefix]
  *                   sets how the following requests run; no reply. `options` has session.access in
- *                   its first byte, the database in its second, and then enum session_option.
+ *                   its first byte, the database in its second, enum session_option in its third,
+ *                   and session.trigger_depth in its fourth.
  *                   Only a member of 0.2 reads `rules`, a digest of the user.
  *   @CALLER address name id   says who the client is; no reply
  *   @TRACK …        sets the client's CLIENT TRACKING (node/requests/pubsub/tracking.h); no reply
@@ -46,6 +47,7 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/tracking.h"
+#include "node/requests/queue/trigger.h"
 #include "node/requests/txn/txn.h"
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"
@@ -118,7 +120,8 @@ static uint32_t options_of(const struct proxy_job *j)
 {
     const struct conn *c = j->client->conn;
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
-    uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8;
+    uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8 |
+                       (uint32_t)c->session.trigger_depth << 24;
     if (c->worker->map->level >= LEVEL_0_3) options |= OPTION_PUBLISHES;
     if (proxy_is_standalone(c)) options |= OPTION_STANDALONE;
     if (j->client->listens) options |= OPTION_LISTENS;
@@ -229,6 +232,7 @@ static void run_session(struct call *call)
     c->session.access = (uint8_t)((options & (ACCESS_NO_TOUCH | ACCESS_ONE_ADDRESS)) |
                                   (c->session.access & ACCESS_SCOPED));
     c->session.db = (uint8_t)(options >> 8);
+    if (options >> 24 != 0) queue_trigger_set_depth(c, (uint8_t)(options >> 24));
     if (options & OPTION_PUBLISHES) c->flags |= CONN_RETURNS_MESSAGES;
     c->session.readonly = (options & OPTION_READONLY) != 0;
     p->peer.is_standalone = (options & OPTION_STANDALONE) != 0;

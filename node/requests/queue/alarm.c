@@ -198,6 +198,7 @@ static void on_commit(struct queue *q, const struct exec *x, const struct db_key
 {
     if (q->trigger.len > 0) queue_trigger_check_copied(q, x);
     if (x->shard->origin != NULL) return; /* A TXN's private copy of a queue has no timer. */
+    if (x->replay && q->trigger.len > 0) queue_trigger_take_depth(q);
     if (q->alarm == NULL) {
         q->alarm = mem_alloc(MEM_ENGINE, sizeof *q->alarm);
         *q->alarm = (struct queue_alarm){

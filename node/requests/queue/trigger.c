@@ -18,15 +18,29 @@
 #define RUNS_MAX 64u
 
 struct trigger_run {
-    /* Any thread reads these two fields, to learn whether an MQ PUSH comes from a trigger. */
-    _Atomic uint64_t conn_id;
-    /* Length of the chain of triggers that led to this one. 0 marks a free entry. */
-    _Atomic uint32_t depth;
+    atomic_bool is_taken;
     struct io_stream stream;
     struct queue *queue; /* NULL if the queue has been freed. */
     struct buf request;
 };
 static struct trigger_run runs[RUNS_MAX];
+
+/* The depths of the newest connections that run a trigger's command, by their ids. An MQ PUSH may run
+ * on any thread, which cannot read the session. Each entry is an id times DEPTHS, plus the depth. */
+#define DEPTHS (DEPTH_MAX + 1)
+static _Atomic uint64_t depths[4096];
+
+void queue_trigger_set_depth(struct conn *c, uint32_t depth)
+{
+    c->session.trigger_depth = (uint8_t)(depth < DEPTH_MAX ? depth : DEPTH_MAX);
+    depths[c->id % COUNT_OF(depths)] = c->id * DEPTHS + c->session.trigger_depth;
+}
+
+static uint32_t depth_of(uint64_t conn_id)
+{
+    uint64_t entry = depths[conn_id % COUNT_OF(depths)];
+    return entry / DEPTHS == conn_id ? (uint32_t)(entry % DEPTHS) : 0;
+}
 
 /* Returns the connection whose command runs on this thread. */
 static struct for_conn queue_asker(void)
@@ -74,18 +88,16 @@ static void on_gone(struct io_stream *s)
 {
     struct trigger_run *run = container_of(s, struct trigger_run, stream);
     buf_free(&run->request);
-    run->depth = 0;
+    run->is_taken = false;
 }
 
 static const struct io_stream_events run_events = {
     .on_data = on_reply, .on_close = end_run, .on_sent = on_sent, .on_gone = on_gone};
 
-static struct trigger_run *take_run(uint32_t depth)
+static struct trigger_run *take_run(void)
 {
-    for (uint32_t i = 0; i < RUNS_MAX; i++) {
-        uint32_t unused = 0;
-        if (atomic_compare_exchange_strong(&runs[i].depth, &unused, depth)) return &runs[i];
-    }
+    for (uint32_t i = 0; i < RUNS_MAX; i++)
+        if (!atomic_exchange(&runs[i].is_taken, true)) return &runs[i];
     return NULL;
 }
 
@@ -102,7 +114,7 @@ static bool connect_run(struct worker *w, struct trigger_run *run, const struct 
         return false;
     }
     c->session = *session;
-    run->conn_id = c->id;
+    queue_trigger_set_depth(c, session->trigger_depth);
     /* Binding fails if the workspace has been dropped. */
     if (scope.len > 0 && workspace_bind(c, scope) != NULL) conn_close_now(c);
     return true;
@@ -113,16 +125,17 @@ static bool start_command(struct queue *q, const struct db_key *key, struct byte
                           struct bytes words)
 {
     struct worker *w = worker_self();
-    struct session session = {.db = key->db, .proto = 2};
+    struct session session = {
+        .db = key->db, .proto = 2, .trigger_depth = (uint8_t)(q->trigger_depth + 1)};
     if (!acl_become(&session, user)) {
         log_warning("queue", "a trigger did not run: its user was deleted or disabled. Set it "
                              "again with MQ TRIGGER");
         return true;
     }
-    struct trigger_run *run = q->trigger_run == NULL ? take_run(q->trigger_depth + 1) : NULL;
+    struct trigger_run *run = q->trigger_run == NULL ? take_run() : NULL;
     if (run == NULL) return false;
     if (!connect_run(w, run, &session, scope_of(key->name))) {
-        run->depth = 0;
+        run->is_taken = false;
         return false;
     }
     run->queue = q;
@@ -144,12 +157,9 @@ void queue_trigger_detach(struct queue *q)
 
 /* ---- Scheduling and firing triggers */
 
-static uint32_t depth_of_asker(void)
+void queue_trigger_take_depth(struct queue *q)
 {
-    uint64_t id = queue_asker().id;
-    for (uint32_t i = 0; i < RUNS_MAX && id != 0; i++)
-        if (runs[i].conn_id == id) return runs[i].depth;
-    return 0;
+    q->trigger_depth = depth_of(queue_asker().id);
 }
 
 void queue_trigger_schedule(struct queue_edit *e, int64_t ready_ms)
@@ -157,7 +167,7 @@ void queue_trigger_schedule(struct queue_edit *e, int64_t ready_ms)
     struct queue *q = e->q;
     int64_t due_ms = ready_ms + q->trigger_debounce_ms;
     if (due_ms >= q->trigger_due_ms && q->trigger_depth == 0) return;
-    uint32_t depth = depth_of_asker();
+    uint32_t depth = depth_of(queue_asker().id);
     if (depth >= DEPTH_MAX) {
         log_warning("queue",
                     "%u triggers in a row have pushed messages, which looks like a loop: the next "

@@ -16,6 +16,12 @@ void queue_trigger_fire(struct queue_edit *e);
  * caller may only read. So the trigger stays only if the caller is unrestricted, or copies its
  * own trigger. */
 void queue_trigger_check_copied(struct queue *q, const struct exec *x);
+/* Records that the connection runs the command of a trigger that ends a chain of this length. Call it
+ * on the connection's worker. */
+struct conn;
+void queue_trigger_set_depth(struct conn *c, uint32_t depth);
+/* Call it when the effects of a draft are applied to the queue, because they do not carry the depth. */
+void queue_trigger_take_depth(struct queue *q);
 /* Disconnects the queue from its running trigger command, if it has one. */
 void queue_trigger_detach(struct queue *q);
 

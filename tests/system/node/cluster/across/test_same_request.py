@@ -2,6 +2,7 @@
 import itertools
 import select
 import time
+from pathlib import Path
 
 import pytest
 
@@ -104,6 +105,23 @@ def test_a_queue_that_travels_keeps_its_trigger_as_on_one_node(nodes, verb):
             c.pipeline([("DEL", A, B), ("MQ", "CREATE", A), ("MQ", "TRIGGER", A, "wake-up"), ("AUTH", user, "pw")])
             c.call(verb, A, B)
             assert (c.call("MQ", "INFO", B)[-1] != b"none") == keeps
+
+
+PUSH_IN_SCRIPT = ("EVAL", "redis.call('INCR', KEYS[2]) return redis.call('MQ', 'PUSH', KEYS[1], 'f', 'v')", 2)
+
+
+@pytest.mark.parametrize("push", [lambda key: ("MQ", "PUSH", key, "f", "v"), lambda key: (*PUSH_IN_SCRIPT, key, C)], ids=["command", "script"])
+def test_a_loop_of_triggers_over_two_nodes_is_cut(nodes, push):
+    def count_cuts():
+        return sum(Path(node.server.log_path).read_bytes().count(b"8 triggers in a row") for node in nodes)
+
+    cuts = count_cuts()
+    for key, other in (A, B), (B, A):
+        nodes[0].call("MQ", "CREATE", key)
+        nodes[0].call("MQ", "TRIGGER", key, "CMD", len(push(other)), *push(other), "DEBOUNCE", 0)
+    nodes[0].call("MQ", "PUSH", A, "f", "v")
+    soon(lambda: count_cuts() > cuts)
+    soon(lambda: [nodes[0].call("MQ", "LEN", key) for key in (A, B)] == [5, 4])
 
 
 def test_exec_runs_although_others_make_it_try_again(nodes):
