@@ -279,7 +279,7 @@ def test_a_whole_cluster_restarts(mode):
             node.kill()
         for node in (replica, *cluster.others):
             node.start()
-        if mode == "sync-fsync":
-            assert ask([replica], "GET", "k") == b"v"
+        if mode != "async":  # Its own disk may have been rolled back.
+            soon(lambda: group_info(replica).get("recovery") == "waits-for-members")
         primary.start()
         assert ask(in_sync(cluster.group), "GET", "k") == b"v"
