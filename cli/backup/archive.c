@@ -1,7 +1,8 @@
 /* Archives the WAL after a backup. The new frames of all parts (one part per group) go into one
  * file, a piece, stored with the backup that they continue. A part follows its node for as long as
  * that is a primary, and each part has its own end, so one group's trouble does not hold up the
- * others. A piece is named by the moment up to which the parts cover all slots. */
+ * others. A new primary joins as a further part (joins.h). A piece is named by the last moment at
+ * which the parts covered all slots. */
 #include "cli/backup/archive.h"
 
 #include <stdio.h>
@@ -21,7 +22,8 @@
 
 void archive_init(struct archive *a, struct repository *r)
 {
-    *a = (struct archive){.repository = r, .frames.tag = MEM_CONN, .file.tag = MEM_CONN};
+    *a = (struct archive){
+        .repository = r, .wanted.tag = MEM_CONN, .frames.tag = MEM_CONN, .file.tag = MEM_CONN};
     manifest_init(&a->tips);
     manifest_init(&a->defined);
 }
@@ -30,6 +32,7 @@ void archive_free(struct archive *a)
 {
     manifest_free(&a->tips);
     manifest_free(&a->defined);
+    buf_free(&a->wanted);
     buf_free(&a->frames);
     buf_free(&a->file);
 }
@@ -91,6 +94,16 @@ enum cli_exit archive_resume(struct archive *a)
     return CLI_OK;
 }
 
+void archive_join(struct archive *a, struct manifest *base)
+{
+    EACH_IN (struct group_copy, p, &a->tips.parts) {
+        p->is_closed |= strcmp(p->node, manifest_part(base, 0)->node) == 0;
+    }
+    keep_tips(base);
+    manifest_join(&a->tips, base);
+    a->has_joined = true;
+}
+
 /* ---- Finding how far each group's WAL can be read. */
 
 struct follower { /* The state of reading one group's WAL during one round of archiving. */
@@ -102,6 +115,7 @@ struct follower { /* The state of reading one group's WAL during one round of ar
     /* reads: there are frames to read. is_current: they reach the present. is_broken: the node's
      * WAL cannot continue the archive. */
     bool reads, is_current, is_broken;
+    bool closes; /* The WAL is broken, and all that it had for the archive has been read. */
 };
 
 static void swap(struct buf *a, struct buf *b)
@@ -125,10 +139,22 @@ static int64_t cut_tenure(struct group_copy *now, bool in_cluster)
     return INT64_MAX;
 }
 
+/* True if another node has led with the part's slots after the part's end. */
+static bool is_overtaken(const struct manifest *tips, const struct group_copy *p)
+{
+    const struct slot_set slots = owners_owned(owners_line(&p->slots, INT64_MAX));
+    EACH_IN (const struct group_copy, other, &tips->parts) {
+        if (other > p && other->base[0] != 0 && owners_has_some(other, &slots) &&
+            part_time_of(other, other->until_us) > part_time_of(p, p->until_us))
+            return true;
+    }
+    return p->replaced_us != 0;
+}
+
 /* Works out up to which time the node's WAL can extend the archive. A restarted node knows its
- * slots only since the restart. If it is a primary, they must match those in the archive. If not,
- * its time as primary ended with the last frame of its previous run. */
-static void find_reach(struct follower *f, bool in_cluster)
+ * slots only since the restart. If it is a primary, they must match those in the archive, and no
+ * other may have led meanwhile. If not, its time as primary ended with the last frame of its previous run. */
+static void find_reach(const struct manifest *tips, struct follower *f, bool in_cluster)
 {
     struct group_copy *known = f->known, *now = &f->now;
     struct bytes first = owners_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
@@ -139,10 +165,13 @@ static void find_reach(struct follower *f, bool in_cluster)
     }
     bool has_same_slots = owners_equal(first, owners_line(&known->slots, known->until_us));
     int64_t end_us = cut_tenure(now, in_cluster);
-    if (has_restarted && in_cluster && (!has_same_slots || fields_skip(&first, "0 "))) {
+    if (has_restarted && in_cluster &&
+        (!has_same_slots || fields_skip(&first, "0 ") || is_overtaken(tips, known))) {
         end_us = f->source.woke_us;
         now->slots.len = 0;
-    } else if (!has_same_slots || (now->from_replica && end_us == INT64_MAX)) {
+    } else if (now->from_replica && end_us == INT64_MAX) {
+        return; /* The node has yet to learn that it was replaced. */
+    } else if (!has_same_slots) {
         end_us = 0;
     }
     f->is_broken = end_us != INT64_MAX;
@@ -174,15 +203,20 @@ static void ask(const struct archive *a, struct follower *f, struct sources *sou
                                  .clock.tag = MEM_CONN,
                                  .ancestry.tag = MEM_CONN};
     f->had_us = f->known->until_us;
-    f->is_broken = f->known->from_replica;
+    f->is_broken = f->known->from_replica || f->known->is_closed;
     if (m == NULL || f->is_broken || m->peer == NULL || m->peer->failure != CLI_OK) return;
     if (source_is_loading(m->peer)) return;
     source_hold(sources, &f->source, SOURCE_LEASE_S, f->known);
     source_ask(sources, &f->source, f->known->until_us, &f->now);
     if (m->peer->failure != CLI_OK) return;
+    /* A part whose node was rolled back stays open, since the right disk may come back. */
     f->is_broken = part_has_parted(&f->now, &a->tips);
-    if (!f->is_broken) find_reach(f, sources->members.cluster);
-    if (f->is_broken && !f->reads) source_hold(sources, &f->source, 0, NULL);
+    if (f->is_broken) {
+        source_hold(sources, &f->source, 0, NULL);
+        return;
+    }
+    find_reach(&a->tips, f, sources->members.cluster);
+    f->closes = f->is_broken && !f->reads;
 }
 
 /* ---- Writing one piece of the archive. */
@@ -213,7 +247,8 @@ static bool read_part(struct archive *a, struct sources *sources, struct followe
     } else {
         a->frames.len = had;
         f->reads = f->is_current = full = false;
-        f->is_broken |= strncmp(node->why, "LOGGONE", 7) == 0;
+        f->closes = strncmp(node->why, "LOGGONE", 7) == 0;
+        f->is_broken |= f->closes;
     }
     buf_free(&ordered);
     buf_free(&ranges);
@@ -239,6 +274,7 @@ static bool take_end(struct follower *f)
     known->until_us = f->until_us;
     known->keys = now->keys;
     f->reads = false;
+    f->closes = f->is_broken;
     return has_news;
 }
 
@@ -271,24 +307,47 @@ static bool write_piece(struct archive *a)
 
 /* ---- One round of archiving. */
 
+/* A node that has led several times has several parts. The last one counts. */
 static const struct follower *follower_of(const struct buf *followers, const char *id)
 {
+    const struct follower *found = NULL;
     EACH_IN (const struct follower, f, followers) {
-        if (strcmp(f->known->node, id) == 0) return f;
+        if (strcmp(f->known->node, id) == 0) found = f;
     }
-    return NULL;
+    return found;
 }
 
-static bool serves(const struct member *m, const struct manifest *states)
+static bool says_it_serves(const struct group_copy *state)
 {
-    const struct group_copy *p = manifest_part_of(states, m->id);
-    return m->slots > 0 ||
-           (p != NULL && !p->from_replica && owners_serve(owners_line(&p->slots, INT64_MAX)));
+    return state != NULL && !state->from_replica &&
+           owners_serve(owners_line(&state->slots, INT64_MAX));
+}
+
+static void want(struct archive *a, const struct group_copy *state)
+{
+    struct wanted w;
+    memcpy(w.node, state->node, sizeof w.node);
+    memcpy(w.address, state->address, sizeof w.address);
+    buf_add(&a->wanted, &w, sizeof w);
+}
+
+/* Parts can join only an archive of the same cluster that was begun on its primaries. */
+static bool takes_joins(const struct archive *a, const struct sources *sources,
+                        const struct manifest *states)
+{
+    const struct manifest *m = &a->tips;
+    bool takes = m->of_cluster && sources->members.cluster && m->origin[0] != 0 &&
+                 (states->origin[0] == 0 || strcmp(m->origin, states->origin) == 0) &&
+                 COUNT_IN(struct group_copy, &m->parts) < BACKUP_PARTS_MAX / 2;
+    EACH_IN (const struct group_copy, p, &m->parts) {
+        takes &= !p->from_replica;
+    }
+    return takes;
 }
 
 /* Decides the outcome of the round, and sets *until_us to the earliest end among the groups that
  * are up to date. */
-static enum round judge(struct sources *sources, const struct manifest *states,
+static enum round judge(struct archive *a, struct sources *sources, const struct manifest *states,
                         const struct buf *followers, int64_t *until_us)
 {
     bool waits = sources->node->failure != CLI_OK, ends = false;
@@ -297,9 +356,12 @@ static enum round judge(struct sources *sources, const struct manifest *states,
     uint32_t assigned = 0;
     EACH_MEMBER (m, &sources->members) {
         const struct follower *f = follower_of(followers, m->id);
+        const struct group_copy *state = manifest_part_of(states, m->id);
         assigned += m->slots;
-        if (!serves(m, states)) continue;
-        ends |= f == NULL || f->is_broken;
+        if (m->slots == 0 && !says_it_serves(state)) continue;
+        bool lacks = f == NULL || f->is_broken;
+        if (lacks && says_it_serves(state) && state->has_lease) want(a, state);
+        ends |= lacks;
         waits |= f != NULL && f->is_broken ? m->failed
                  : f != NULL               ? !f->is_current
                                            : m->peer == NULL || m->peer->failure != CLI_OK;
@@ -316,6 +378,8 @@ static enum round judge(struct sources *sources, const struct manifest *states,
         slot_set_unite(&covered, &c->slots);
     }
     buf_free(&current);
+    a->has_all_primaries = !waits;
+    if (ends && takes_joins(a, sources, states)) return ROUND_LACKS;
     if (ends && (!waits || sources->node->failure != CLI_OK)) return ROUND_ENDS;
     if (waits || *until_us == INT64_MAX || slot_set_count(&covered) < assigned) return ROUND_WAITS;
     return ROUND_WHOLE;
@@ -331,6 +395,24 @@ static void mark_group(struct archive *a, struct sources *sources, const struct 
         if (p != NULL && m->primary_id[0] != 0 && strcmp(m->primary_id, f->known->node) == 0)
             manifest_mark_part(&a->tips, p, true);
     }
+}
+
+/* Notes which parts have ended. Returns true if that is news. */
+static bool note_ends(struct archive *a, const struct buf *followers, bool is_whole)
+{
+    bool has_news = false;
+    a->awaits_former = false;
+    EACH_IN (const struct follower, f, followers) {
+        struct group_copy *p = f->known;
+        const struct member *m = f->source.member;
+        p->is_closed |= f->closes;
+        bool is_former = p->is_closed || m == NULL || m->primary_id[0] != 0;
+        bool is_replaced = is_whole && is_former && !f->is_current && p->replaced_us == 0;
+        if (is_replaced) p->replaced_us = a->tips.until_us;
+        a->awaits_former |= is_former && !p->is_closed && m != NULL;
+        has_news |= f->closes || is_replaced;
+    }
+    return has_news;
 }
 
 static bool is_idle_piece_due(uint64_t rounds)
@@ -374,9 +456,11 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
                          bool must_write)
 {
     struct buf followers = {.tag = MEM_CONN};
-    bool has_news = false;
+    bool has_news = a->has_joined;
     int64_t until_us;
     enum round result = ROUND_FAILED;
+    a->has_joined = false;
+    a->wanted.len = 0;
     EACH_IN (struct group_copy, p, &a->tips.parts) {
         struct follower f = {.known = p};
         ask(a, &f, sources);
@@ -388,8 +472,9 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
             if (f->is_current) mark_group(a, sources, states, f);
         }
         has_news |= read_definitions(a, sources);
-        result = judge(sources, states, &followers, &until_us);
+        result = judge(a, sources, states, &followers, &until_us);
         if (result == ROUND_WHOLE && until_us > a->tips.until_us) a->tips.until_us = until_us;
+        has_news |= note_ends(a, &followers, result == ROUND_WHOLE);
         has_news |= a->was_whole != (result == ROUND_WHOLE);
         a->was_whole = result == ROUND_WHOLE;
         a->idle_rounds = has_news ? 0 : a->idle_rounds + 1;
@@ -397,32 +482,11 @@ enum round archive_round(struct archive *a, struct sources *sources, const struc
             has_news || (result != ROUND_ENDS && (must_write || is_idle_piece_due(a->idle_rounds)));
         if (is_due && !write_piece(a)) result = ROUND_FAILED;
     }
+    EACH_IN (struct follower, f, &followers) {
+        if (f->closes && result != ROUND_FAILED) source_hold(sources, &f->source, 0, NULL);
+    }
     free_followers(&followers);
     return result;
-}
-
-enum round archive_tails(struct archive *a, struct sources *sources,
-                         const struct manifest *successor)
-{
-    struct buf followers = {.tag = MEM_CONN};
-    bool has_news = false, waits = false;
-    EACH_IN (struct group_copy, p, &a->tips.parts) {
-        struct follower f = {.known = p};
-        if (manifest_part_of(successor, p->node) != NULL || member_of(sources, p->node) == NULL)
-            continue;
-        ask(a, &f, sources);
-        /* Skip a node that is a primary again; its WAL belongs to a later archive. */
-        f.reads &= f.is_broken;
-        buf_add(&followers, &f, sizeof f);
-    }
-    bool ok = read_frames(a, sources, &followers, &has_news);
-    EACH_IN (const struct follower, f, &followers) {
-        has_news |= f->until_us > f->had_us && f->until_us == f->known->until_us;
-        waits |= !f->is_broken || f->until_us > f->known->until_us;
-    }
-    ok = ok && (!has_news || write_piece(a));
-    free_followers(&followers);
-    return !ok ? ROUND_FAILED : waits ? ROUND_WAITS : ROUND_ENDS;
 }
 
 int64_t archive_find_gap(const struct manifest *before, const struct manifest *after)

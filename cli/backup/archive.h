@@ -6,6 +6,9 @@
 #include "cli/backup/repository.h"
 #include "cli/backup/source.h"
 
+struct wanted {
+    char node[48], address[300];
+};
 struct archive {
     struct repository *repository;
     char name[256]; /* the name of the backup, or empty if there is none */
@@ -15,7 +18,11 @@ struct archive {
     struct manifest tips;
     struct manifest defined; /* the users and settings that this run archived last */
     uint64_t idle_rounds;
-    bool was_whole;
+    bool was_whole, has_joined; /* has_joined: a part has joined since the last piece. */
+    /* The last round sets these: whether all primaries could be read, whether a former one is down
+     * that may have more, and the primaries that need a base, as an array of struct wanted. */
+    bool has_all_primaries, awaits_former;
+    struct buf wanted;
     struct buf frames, file;
 };
 void archive_init(struct archive *a, struct repository *r);
@@ -26,18 +33,17 @@ enum cli_exit archive_resume(struct archive *a);
 enum round {
     ROUND_WHOLE, /* The archive covers the whole cluster up to now. */
     ROUND_WAITS, /* A primary cannot be read. The other groups were archived. */
-    /* A group has another primary, or its WAL has a gap, so only a new backup can continue. */
-    ROUND_ENDS,
+    /* A primary is new or its WAL has a gap, so it must join. The other groups were archived. */
+    ROUND_LACKS,
+    ROUND_ENDS, /* The same for a single node or another cluster: only a new backup can continue. */
     ROUND_FAILED, /* Writing to the backup store failed, so archive_resume() must follow. */
 };
 /* Runs one round of archiving. `states` has an entry for each member that answers, fresh from
  * source_ask(). An idle round may write nothing, unless `must_write` is set. */
 enum round archive_round(struct archive *a, struct sources *sources, const struct manifest *states,
                          bool must_write);
-/* Completes an archive that a newer backup has replaced, by adding the WAL that former primaries
- * still have. ROUND_WAITS means that one of them cannot be read yet. */
-enum round archive_tails(struct archive *a, struct sources *sources,
-                         const struct manifest *successor);
+/* Adds a part that continues `base`, a manifest from backup_get_base(), which it empties. */
+void archive_join(struct archive *a, struct manifest *base);
 /* Returns the first moment after the end of `before` that neither it nor the backup `after` can
  * restore, or 0. */
 int64_t archive_find_gap(const struct manifest *before, const struct manifest *after);

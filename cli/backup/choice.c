@@ -47,7 +47,7 @@ static enum cli_exit search_era(struct repository *r, uint64_t era, int64_t at_u
         enum cli_exit code = backup_list_archive(r, b);
         if (code != CLI_OK) return code;
         searched++;
-        if (at_us <= b->archived_us) {
+        if (at_us <= b->archived_us && !b->lacks_moment) {
             *out = (struct finding){.fit = FITS_EXACTLY, .archived = b};
             return CLI_OK;
         }
@@ -104,7 +104,8 @@ static void take_finding(struct repository *r, const struct finding *f, struct c
     c->backup = lead_of(f);
     if (f->archived != NULL) buf_add(&c->all, &f->archived, sizeof(struct backup *));
     EACH_IN (struct backup, b, &r->backups) {
-        bool is_wanted = f->archived == NULL || c->at_us > f->archived->archived_us;
+        bool is_wanted =
+            f->archived == NULL || c->at_us > f->archived->archived_us || f->archived->lacks_moment;
         if (is_wanted && may_give(r, b, c->backup->manifest.era) && c->at_us <= b->until_us)
             buf_add(&c->all, &b, sizeof(struct backup *));
     }
@@ -136,6 +137,20 @@ static enum cli_exit find_moment(struct repository *r, const struct backup *newe
     if (code == CLI_OK) take_finding(r, &best, c);
     buf_free(&findings);
     return code;
+}
+
+bool choice_pass_gap(struct repository *r, struct choice *c)
+{
+    struct backup *b = *(struct backup **)(void *)c->all.data;
+    struct finding f;
+    if (b->lacks_moment || c->at_us <= b->until_us || c->at_us > b->archived_us) return false;
+    b->lacks_moment = true;
+    if (search_era(r, b->manifest.era, c->at_us, &f) != CLI_OK || f.fit == FITS_NOT ||
+        (f.later != NULL && c->at_us < f.later->manifest.step_us))
+        return false;
+    c->all.len = 0;
+    take_finding(r, &f, c);
+    return true;
 }
 
 /* The archive of a backup goes on while the next is made, so for a short time it reaches further

@@ -21,5 +21,8 @@ struct choice {
 /* Chooses what to restore. An at_us of 0 means the newest moment, or that of a named backup. If no
  * backup fits, it prints why. */
 enum cli_exit choice_make(struct repository *r, int64_t at_us, struct choice *out);
+/* Chooses again after the chosen archive has turned out to lack the moment, which an earlier archive
+ * or a later backup may have. Returns false if there is nothing else to try. */
+bool choice_pass_gap(struct repository *r, struct choice *c);
 
 #endif

@@ -37,6 +37,11 @@ bool chore_has_ended(pid_t *child, enum cli_exit *code_out)
     return true;
 }
 
+void chore_interrupt(pid_t child)
+{
+    if (child != 0) (void)kill(child, SIGTERM);
+}
+
 void chore_stop(pid_t *child)
 {
     if (*child == 0) return;

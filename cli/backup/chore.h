@@ -14,5 +14,7 @@ bool chore_is_over(pid_t child); /* True if chore_has_ended() would be. */
 bool chore_has_ended(pid_t *child, enum cli_exit *code_out);
 /* Interrupts the child, if there is one, waits for it, and sets *child to 0. */
 void chore_stop(pid_t *child);
+/* Asks a child to stop, without waiting. chore_has_ended() tells how it ends. */
+void chore_interrupt(pid_t child);
 
 #endif

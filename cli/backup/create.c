@@ -1,7 +1,8 @@
 /* moonctl backup create. A backup has one part for each group. All primaries pause writes briefly
  * while the end of each WAL is noted, so the parts are consistent whatever their clocks say. The
  * WALs are then read up to those ends while the cluster works. Segments that the last backup has
- * are shared with it. The manifest is written last: without it there is no backup. */
+ * are shared with it. The manifest is written last: without it there is no backup. The base of
+ * a part that joins an archive (joins.h) is a partial backup of one primary, inside another. */
 #include "cli/backup/create.h"
 
 #include <stdio.h>
@@ -27,7 +28,7 @@ struct creating {
     struct sources sources;
     struct manifest manifest;
     const struct backup *previous;
-    char name[BACKUP_NAME_BYTES], folder[BACKUP_NAME_BYTES + 8];
+    char name[256 + BACKUP_NAME_BYTES], folder[256 + BACKUP_NAME_BYTES + 8];
     struct buf frames, file;
     struct file_check check;
     uint64_t total_bytes, shared_bytes;
@@ -304,6 +305,7 @@ static bool mark_moment(struct creating *c)
 static bool covers_cluster(const struct creating *c)
 {
     uint32_t assigned = 0;
+    if (c->options->only.member != NULL) return true;
     EACH_MEMBER (m, &c->sources.members) {
         assigned += m->slots;
     }
@@ -541,7 +543,10 @@ static enum cli_exit write_backup(struct creating *c)
 {
     struct store *store = &c->repository->store;
     enum cli_exit code = CLI_OK;
-    backup_name_of(c->manifest.until_us, c->name);
+    if (c->options->only.member != NULL)
+        snprintf(c->name, sizeof c->name, "%s/%s", c->options->only.backup, c->options->only.base);
+    else
+        backup_name_of(c->manifest.until_us, c->name);
     snprintf(c->folder, sizeof c->folder, "%s%s", c->name,
              store->s3 == NULL ? BACKUP_UNFINISHED : "");
     for (size_t i = 0;
@@ -574,7 +579,9 @@ static void report(struct creating *c)
     EACH_IN (const struct group_copy, p, &c->manifest.parts) {
         replicas += p->from_replica;
     }
-    if (c->manifest.of_cluster)
+    if (c->options->only.member != NULL)
+        printf("the base of %s: ", c->sources.all->member->address);
+    else if (c->manifest.of_cluster)
         printf("%s cluster: %zu groups, %zu of them read from a replica\n",
                c->lost_slots > 0 ? "ONLY A PART of the" : "the whole", c->sources.count, replicas);
     printf("%s, %.1f MB copied and checked", keys_text(manifest_keys(&c->manifest)).text,
@@ -611,7 +618,12 @@ static enum cli_exit take_place(struct creating *c)
  * and nothing was printed or written. */
 static enum cli_exit attempt(struct creating *c, bool *again_out)
 {
+    const char *only = c->options->only.member;
+    *again_out =
+        only != NULL && c->sources.node->failure == CLI_OK && !sources_keep_only(&c->sources, only);
+    if (*again_out) return CLI_OK;
     bool fits = sources_failed(&c->sources) == NULL && mark_moment(c);
+    c->manifest.is_partial |= only != NULL;
     if (sources_failed(&c->sources) == NULL) read_definitions(c);
     enum cli_exit code = sources_check(&c->sources);
     *again_out = code == CLI_OK && !(fits && covers_cluster(c) && roles_hold(c));
@@ -630,6 +642,8 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
     struct backup *newest = repository_newest(r);
     enum cli_exit known = newest != NULL ? backup_list_archive(r, newest) : CLI_OK;
     if (known != CLI_OK) return known;
+    if (o->only.member != NULL && (newest == NULL || strcmp(newest->name, o->only.backup) != 0))
+        return cli_fail(CLI_FAILED, NULL, "backup: %s is no longer the newest", o->only.backup);
     bool shares = newest != NULL && !o->full &&
                   store_has(&r->store, newest->name, DISPROVEN_FILE) == CLI_NOT_FOUND;
     char damaged[sizeof((struct member *)NULL)->address] = "";
@@ -674,4 +688,14 @@ enum cli_exit backup_create(struct repository *r, struct peer *node, const struc
                     "not serve, or a "
                     "transaction across nodes was undecided",
                     TRIES);
+}
+
+enum cli_exit backup_create_apart(const struct repository *r, const struct peer *node,
+                                  const struct create_options *o)
+{
+    struct repository own;
+    struct peer p = {.verb = node->verb, .target = node->target, .link.fd = -1};
+    enum cli_exit code = repository_open(&own, r->verb, r->store.root);
+    if (code != CLI_OK) return code;
+    return peer_connect(&p) ? backup_create(&own, &p, o) : peer_check(&p);
 }

@@ -19,10 +19,18 @@ struct create_options {
     const struct manifest
         *held;        /* The WALs that those leases keep. The backup starts at their checkpoints. */
     int64_t epoch_us; /* The agreed time base (struct clocks), or 0. */
+    /* If `member` is set, only that primary is copied, without a pause, into the folder `base` of
+     * the newest backup, which must be `backup`. */
+    struct {
+        const char *member, *backup, *base;
+    } only;
 };
 /* Prints a summary and then the backup's URL. */
 enum cli_exit backup_create(struct repository *r, struct peer *node,
                             const struct create_options *o);
+/* The same for a child process, which must not use the connections of its parent. */
+enum cli_exit backup_create_apart(const struct repository *r, const struct peer *node,
+                                  const struct create_options *o);
 
 struct schedule {
     double every_s, interval_s, prove_every_s;

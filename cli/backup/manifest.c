@@ -7,7 +7,9 @@
 #include "shard/base/xxh3.h"
 #include "shard/resp/fields.h"
 
-#define FORMAT 2u
+#define FORMAT 3u
+/* Without joined parts the older format is written, which earlier releases can read. */
+#define FORMAT_UNJOINED 2u
 /* The largest accepted time, chosen so that sums of times do not overflow. */
 #define TIME_MAX (INT64_C(1) << 60)
 #define DAMAGED "it is damaged"
@@ -59,6 +61,34 @@ const struct group_copy *manifest_part_of(const struct manifest *m, const char *
     return NULL;
 }
 
+size_t manifest_own_parts(const struct manifest *m)
+{
+    size_t i = 0;
+    while (i < COUNT_IN(struct group_copy, &m->parts) && manifest_part(m, i)->base[0] == 0)
+        i++;
+    return i;
+}
+
+bool manifest_has_joined(const struct manifest *m)
+{
+    return manifest_own_parts(m) < COUNT_IN(struct group_copy, &m->parts);
+}
+
+size_t manifest_find_base(const struct manifest *m, const char *base)
+{
+    size_t i = manifest_own_parts(m);
+    while (i < COUNT_IN(struct group_copy, &m->parts) &&
+           strcmp(manifest_part(m, i)->base, base) != 0)
+        i++;
+    return i;
+}
+
+void manifest_join(struct manifest *m, struct manifest *base)
+{
+    buf_add(&m->parts, manifest_part(base, 0), sizeof(struct group_copy));
+    base->parts.len = 0;
+}
+
 /* ---- Writing a manifest. */
 
 static void add_lines(struct buf *out, const char *word, const struct buf *lines)
@@ -76,10 +106,18 @@ static const char *or_dash(const char *text)
     return text[0] != 0 ? text : "-";
 }
 
+static void add_standing(struct buf *out, const struct group_copy *p)
+{
+    if (p->base[0] != 0) buf_addf(out, "base %s\n", p->base);
+    if (p->is_closed) buf_addf(out, "closed\n");
+    if (p->replaced_us != 0) buf_addf(out, "replaced %" PRId64 "\n", p->replaced_us);
+}
+
 void manifest_format(const struct manifest *m, struct buf *out)
 {
     size_t start = out->len;
-    buf_addf(out, "moon-backup %u\nof %s %" PRId64, FORMAT,
+    bool has_joined = manifest_has_joined(m);
+    buf_addf(out, "moon-backup %u\nof %s %" PRId64, has_joined ? FORMAT : FORMAT_UNJOINED,
              m->is_partial   ? "partial"
              : m->of_cluster ? "cluster"
                              : "node",
@@ -94,6 +132,7 @@ void manifest_format(const struct manifest *m, struct buf *out)
         buf_addf(out, "part %s %s %" PRIu64 " %" PRId64 " %" PRId64 " %s\n", or_dash(p->node),
                  p->from_replica ? "replica" : "primary", p->keys, p->from_us, p->until_us,
                  p->address);
+        if (has_joined) add_standing(out, p);
         if (p->async_until_us != 0) buf_addf(out, "async %" PRId64 "\n", p->async_until_us);
         add_lines(out, "clock", &p->clock);
         add_lines(out, "slots", &p->slots);
@@ -166,6 +205,25 @@ static struct buf *lines_named(struct manifest *m, struct group_copy *p, struct 
     return p != NULL && bytes_is(word, "wal") ? &p->log : NULL;
 }
 
+static bool take_part_line(struct group_copy *p, struct bytes word, struct words *w)
+{
+    if (bytes_is(word, "async")) {
+        p->async_until_us = (int64_t)take_number(w, INT64_MAX);
+    } else if (bytes_is(word, "segment")) {
+        take_segment(w, p);
+    } else if (bytes_is(word, "base")) {
+        take_text(w, '\n', p->base, sizeof p->base);
+        w->ok = w->ok && strstr(p->base, "..") == NULL;
+    } else if (bytes_is(word, "closed")) {
+        p->is_closed = true;
+    } else if (bytes_is(word, "replaced")) {
+        p->replaced_us = (int64_t)take_number(w, TIME_MAX);
+    } else {
+        return false;
+    }
+    return w->ok;
+}
+
 static bool take_line(struct manifest *m, struct bytes line)
 {
     size_t count = COUNT_IN(struct group_copy, &m->parts);
@@ -194,12 +252,8 @@ static bool take_line(struct manifest *m, struct bytes line)
         take_part(&w, p = manifest_add_part(m));
         /* Format 1 has no sequence number, and does not tell the mode of a replica. */
         if (m->sequence == 0 && p->from_replica) p->async_until_us = INT64_MAX;
-    } else if (bytes_is(word, "async") && p != NULL) {
-        p->async_until_us = (int64_t)take_number(&w, INT64_MAX);
-    } else if (bytes_is(word, "segment") && p != NULL) {
-        take_segment(&w, p);
     } else {
-        return false;
+        return p != NULL && take_part_line(p, word, &w);
     }
     return w.ok;
 }
@@ -386,6 +440,12 @@ bool manifest_is_encrypted(const struct manifest *m)
 struct store_path part_folder(const char *backup, size_t part)
 {
     return part == 0 ? store_path("%s", backup) : store_path("%s/part-%zu", backup, part);
+}
+
+struct store_path manifest_folder(const struct manifest *m, const char *backup, size_t part)
+{
+    const char *base = manifest_part(m, part)->base;
+    return base[0] != 0 ? store_path("%s/%s", backup, base) : part_folder(backup, part);
 }
 
 struct store_path segment_path(const char *folder, const struct segment *s)

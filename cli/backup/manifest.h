@@ -26,6 +26,13 @@ struct segment {
 struct group_copy {
     char node[48], address[300];
     bool from_replica;
+    bool has_lease; /* The node served as a primary when it was asked. This is not stored. */
+    /* For a part that has joined an archive, the folder within the backup that has its base: the
+     * node's checkpoint and WAL up to then. It is empty for the backup's own parts. */
+    char base[BACKUP_NAME_BYTES];
+    bool is_closed; /* The archive takes no more from this WAL. */
+    /* A time at which the archive had the whole cluster without this part, or 0. */
+    int64_t replaced_us;
     uint64_t keys;
     int64_t from_us, until_us; /* WAL timestamps. Any moment between them can be restored. */
     int64_t own_until_us;      /* What until_us was before a restore added the archive, or 0. */
@@ -70,6 +77,13 @@ static inline struct group_copy *manifest_part(const struct manifest *m, size_t 
 }
 /* Returns NULL if the node has no part. */
 const struct group_copy *manifest_part_of(const struct manifest *m, const char *node);
+/* Returns the number of parts before the first one that has joined. */
+size_t manifest_own_parts(const struct manifest *m);
+bool manifest_has_joined(const struct manifest *m);
+/* Returns the index of the joined part with that base, or else the number of parts. */
+size_t manifest_find_base(const struct manifest *m, const char *base);
+/* Moves the only part of `base` to the end of `m`. Pointers to the earlier parts become invalid. */
+void manifest_join(struct manifest *m, struct manifest *base);
 void manifest_format(const struct manifest *m, struct buf *out);
 /* Parses a manifest from the start of *text, and advances *text. Returns NULL, or what is wrong. */
 const char *manifest_parse(struct bytes *text, struct manifest *out);
@@ -106,6 +120,8 @@ bool manifest_is_encrypted(const struct manifest *m);
 /* Returns a part's folder, relative to the store. The first part is in the backup's top folder, so
  * that the backup of a single node is a valid data directory. */
 struct store_path part_folder(const char *backup, size_t part);
+/* The same for any part of `m`, which may have joined. */
+struct store_path manifest_folder(const struct manifest *m, const char *backup, size_t part);
 struct store_path segment_path(const char *part_folder, const struct segment *s);
 
 #endif

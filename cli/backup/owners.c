@@ -53,6 +53,14 @@ struct slot_set owners_owned(struct bytes line)
     return c.owned;
 }
 
+bool owners_has_some(const struct group_copy *p, const struct slot_set *slots)
+{
+    struct slot_set both = owners_owned(owners_line(&p->slots, INT64_MAX));
+    uint32_t own = slot_set_count(&both);
+    slot_set_unite(&both, slots);
+    return slot_set_count(&both) < own + slot_set_count(slots);
+}
+
 void owners_add(struct buf *candidates, const struct manifest *m)
 {
     EACH_IN (const struct group_copy, p, &m->parts) {
@@ -73,6 +81,7 @@ struct verdict {
     /* The slots that any group imports, and those imported by a group whose WAL reaches this
      * moment. */
     struct slot_set importing, imported;
+    bool has_joined;
 };
 
 static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
@@ -88,15 +97,29 @@ static void read_past(struct verdict *v, const struct group_copy *p, bool covers
     }
 }
 
+/* A former primary ends with a replica's line, which would lose against the primaries before it. */
+static struct bytes last_claim(const struct group_copy *p)
+{
+    struct bytes found = owners_line(&p->slots, INT64_MAX);
+    for (struct bytes rest = buf_bytes(&p->slots); !p->from_replica && rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n');
+        (void)fields_cut(&line, ' ');
+        if (line.len > 0 && line.data[0] != '0') found = line;
+    }
+    return found;
+}
+
 static void hear(struct verdict *v, struct candidate *who, int64_t time_us)
 {
     const struct group_copy *p = who->part;
-    bool covers = time_us == AT_THE_END || part_covers(p, time_us);
+    bool is_replaced = p->replaced_us != 0 && time_us >= p->replaced_us;
+    bool covers = !is_replaced && (time_us == AT_THE_END || part_covers(p, time_us));
     int64_t stamp_us = part_stamp_of(p, time_us);
     struct holding c;
-    parse_holding(owners_line(&p->slots, stamp_us), &c);
+    parse_holding(time_us == AT_THE_END ? last_claim(p) : owners_line(&p->slots, stamp_us), &c);
     read_past(v, p, covers && c.version > 0, stamp_us);
-    slot_set_unite(&v->importing, &c.importing);
+    if (!is_replaced) slot_set_unite(&v->importing, &c.importing);
+    v->has_joined |= p->base[0] != 0;
     who->slots = covers ? c.importing : (struct slot_set){{0}};
     slot_set_unite(&v->imported, &who->slots);
     for (uint32_t slot = 0; covers && slot < SLOT_COUNT; slot++) {
@@ -117,6 +140,8 @@ int32_t owners_resolve(struct buf *candidates, int64_t time_us)
     EACH_IN (struct candidate, who, candidates) {
         hear(v, who, time_us);
     }
+    /* The ends of a group's former and present primary would both add keys of an imported slot. */
+    if (time_us == AT_THE_END && v->has_joined) v->imported = (struct slot_set){{0}};
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         struct candidate *owner = v->of[slot].owner;
         if (owner == NULL && slot_set_has(&v->given_up, slot)) owner = v->of[slot].stager;
@@ -124,6 +149,8 @@ int32_t owners_resolve(struct buf *candidates, int64_t time_us)
         bool lacks_keys =
             owner == NULL ? slot_set_has(&v->ever, slot) || v->of[slot].stager != NULL
                           : slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot);
+        /* The stager's WAL may end long before the source gave the slot up. */
+        lacks_keys |= time_us == AT_THE_END && owner != v->of[slot].owner;
         if (missing < 0 && lacks_keys) missing = (int32_t)slot;
     }
     mem_free(MEM_CONN, v, sizeof *v);

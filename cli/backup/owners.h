@@ -18,6 +18,8 @@ bool owners_equal(struct bytes a, struct bytes b);
 bool owners_serve(struct bytes line);
 /* Returns the slots that a line of a slot history owns. */
 struct slot_set owners_owned(struct bytes line);
+/* True if the part owns some of the slots at its end. */
+bool owners_has_some(const struct group_copy *p, const struct slot_set *slots);
 
 /* One candidate part (a group's data), from one of the backups being restored. */
 struct candidate {

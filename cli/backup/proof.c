@@ -16,6 +16,7 @@
 
 struct sample { /* The digest of one part, as its primary computes it. */
     size_t part;
+    char base[BACKUP_NAME_BYTES];
     int64_t stamp_us; /* 0 until the node has begun. */
     bool is_done;
     uint64_t keys, sum, memory_bytes;
@@ -102,6 +103,7 @@ static bool is_due(struct proof *p, struct peer *node)
 
 static struct member *primary_of(struct sources *sources, const struct group_copy *part)
 {
+    if (part->is_closed || part->replaced_us != 0) return NULL;
     EACH_MEMBER (m, &sources->members) {
         if (m->slots > 0 && m->primary_id[0] == 0 && strcmp(m->id, part->node) == 0) return m;
     }
@@ -112,13 +114,15 @@ static void begin_samples(struct proof *p, struct sources *sources, const struct
 {
     snprintf(p->backup, sizeof p->backup, "%s", a->name);
     if (p->owed_s == 0) p->owed_s = cli_now_s();
-    for (size_t i = 0; i < COUNT_IN(struct group_copy, &a->tips.parts); i++) {
+    p->parts = COUNT_IN(struct group_copy, &a->tips.parts);
+    for (size_t i = 0; i < p->parts; i++) {
         struct member *m = primary_of(sources, manifest_part(&a->tips, i));
         if (m == NULL) continue;
         struct bytes info = PEER_TRY(member_peer(m), "INFO", "memory")->text;
-        const struct sample s = {.part = i,
-                                 .memory_bytes = (uint64_t)fields_number(info, "used_memory"),
-                                 .large.tag = MEM_CONN};
+        struct sample s = {.part = i,
+                           .memory_bytes = (uint64_t)fields_number(info, "used_memory"),
+                           .large.tag = MEM_CONN};
+        memcpy(s.base, manifest_part(&a->tips, i)->base, sizeof s.base);
         buf_add(&p->samples, &s, sizeof s);
     }
 }
@@ -138,7 +142,8 @@ static bool follow_sample(struct proof *p, struct sources *sources, struct membe
 
 bool proof_sample(struct proof *p, struct sources *sources, const struct archive *a)
 {
-    bool are_done = true, are_valid = strcmp(p->backup, a->name) == 0;
+    bool are_done = true, are_valid = strcmp(p->backup, a->name) == 0 &&
+                                      p->parts == COUNT_IN(struct group_copy, &a->tips.parts);
     if (!is_due(p, sources->node)) return false;
     if (!are_valid) forget_samples(p);
     if (p->samples.len == 0) begin_samples(p, sources, a);
@@ -198,15 +203,17 @@ static enum cli_exit prove_part(struct repository *r, const struct backup *b, st
 {
     char folder[STORE_PATH_BYTES];
     struct scratch scratch;
-
-    enum cli_exit code = stage_part(r, b, s->part, work, store_path("%zu", s->part).text);
+    size_t part = s->base[0] != 0 ? manifest_find_base(&b->manifest, s->base) : s->part;
+    if (part >= COUNT_IN(struct group_copy, &b->manifest.parts))
+        return cli_fail(CLI_UNHEALTHY, NULL, "trial restore: the archive lacks part %zu", s->part);
+    enum cli_exit code = stage_part(r, b, part, work, store_path("%zu", part).text);
     if (code != CLI_OK) return code;
-    snprintf(folder, sizeof folder, "%s/%zu", work->root, s->part);
+    snprintf(folder, sizeof folder, "%s/%zu", work->root, part);
     code = scratch_start(&scratch, folder, s->stamp_us, true);
     if (code == CLI_OK) code = scratch_await(&scratch, NULL, NULL);
     if (code == CLI_OK) code = compare(&scratch.peer, s);
     scratch_stop(&scratch);
-    (void)store_remove_all(work, store_path("%zu", s->part).text, NULL, NULL);
+    (void)store_remove_all(work, store_path("%zu", part).text, NULL, NULL);
     return code;
 }
 

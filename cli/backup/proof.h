@@ -15,6 +15,7 @@ struct proof {
     struct buf samples;
     pid_t child; /* 0 if no trial is running */
     char backup[256];
+    size_t parts; /* The number of parts that the archive had when the samples were begun. */
     /* The last trial restore failed. If the next fails too, a new backup would not help. */
     bool has_failed;
     bool has_asked; /* The node has been asked when the last trial restore ran. */

@@ -348,6 +348,24 @@ bool backup_ends_unevenly(const struct backup *b)
     return count > 0 && before_us == b->archived_us;
 }
 
+enum cli_exit backup_get_base(struct store *s, const char *backup, const char *base,
+                              struct manifest *out)
+{
+    struct buf text = {.tag = MEM_CONN};
+    struct store_path path = store_path("%s/%s/" MANIFEST_FILE, backup, base);
+    enum cli_exit code = store_get(s, path.text, &text);
+    struct bytes rest = buf_bytes(&text);
+    manifest_free(out);
+    const char *fault = code == CLI_OK ? manifest_parse(&rest, out) : NULL;
+    buf_free(&text);
+    if (code == CLI_NOT_FOUND) fault = "it is missing";
+    if (code == CLI_OK && fault == NULL && COUNT_IN(struct group_copy, &out->parts) != 1)
+        fault = "it does not belong there";
+    if (fault != NULL) return backup_damaged(s, path.text, fault);
+    if (code == CLI_OK) snprintf(manifest_part(out, 0)->base, BACKUP_NAME_BYTES, "%s", base);
+    return code;
+}
+
 static const char *check_frames(const struct manifest *m, struct bytes frames)
 {
     EACH_IN (const struct group_copy, p, &m->parts) {
@@ -378,7 +396,8 @@ enum cli_exit backup_get_piece(struct store *s, const struct backup *b, size_t i
     *frames_out = buf_bytes(file);
     manifest_free(out);
     const char *fault = manifest_parse(frames_out, out);
-    if (fault == NULL && (out->parts.len != b->manifest.parts.len || out->until_us != us))
+    if (fault == NULL &&
+        (manifest_own_parts(out) != manifest_own_parts(&b->manifest) || out->until_us != us))
         fault = "it does not belong there";
     if (fault == NULL) fault = check_frames(out, *frames_out);
     return fault == NULL ? CLI_OK : backup_damaged(s, path.text, fault);

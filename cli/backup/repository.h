@@ -18,6 +18,7 @@ struct backup {
     /* The files of the backup's archive, in order, as an array of struct store_name. */
     struct buf pieces;
     int64_t archived_us; /* The end time of the archive, or until_us if there is none. */
+    bool lacks_moment;   /* A restore has read the archive, and found its moment in a gap. */
 };
 struct repository {
     const char *verb;
@@ -67,6 +68,9 @@ enum cli_exit backup_check_files(struct store *s, const char *name, const struct
  * segments in sequence. */
 enum cli_exit backup_get_piece(struct store *s, const struct backup *b, size_t index,
                                struct buf *file, struct manifest *out, struct bytes *frames_out);
+/* Reads the manifest of a base into *out, which then has one joined part. Prints nothing. */
+enum cli_exit backup_get_base(struct store *s, const char *backup, const char *base,
+                              struct manifest *out);
 enum cli_exit backup_damaged(struct store *s, const char *path, const char *how);
 
 struct retention {

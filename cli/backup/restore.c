@@ -331,16 +331,54 @@ static enum cli_exit download_directory(struct restore *r, size_t i)
     return CLI_OK;
 }
 
-/* Assigns each slot to a part of the backup. That can fail at the end of an archive, if slots have
- * moved to a group that the archive lacks. */
-static enum cli_exit assign_slots(struct restore *r, struct buf *candidates)
+static struct backup *archived_of(const struct restore *r)
 {
+    return *(struct backup **)(void *)r->choice.all.data;
+}
+
+/* Assigns each slot to a part of the chosen backups, and returns a slot that none has, or -1. That
+ * can fail at the end of an archive, if slots have moved to a group that the archive lacks. */
+static int32_t assign_slots(struct restore *r, struct buf *candidates)
+{
+    candidates->len = 0;
+    EACH_IN (struct backup *const, b, &r->choice.all) {
+        owners_add(candidates, &(*b)->manifest);
+    }
     int32_t missing = owners_resolve(candidates, r->at_us != 0 ? r->at_us : AT_THE_END);
-    if (missing >= 0 && r->at_us == AT_THE_END)
+    if (missing >= 0 && r->at_us == AT_THE_END) {
         missing = owners_resolve(candidates, r->at_us = r->backup->archived_us);
-    if (missing < 0 || r->at_us == 0) return CLI_OK;
-    return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: no backup reaches %s for slot %d",
-                    time_text_of(r->at_us).text, missing);
+        fprintf(stderr,
+                "the ends of the groups do not fit together, so all are restored as of %s\n",
+                time_text_of(r->at_us).text);
+    }
+    return r->at_us == 0 ? -1 : missing;
+}
+
+/* Downloads the chosen archive in place of `staged`, which may be NULL. */
+static enum cli_exit restage(struct restore *r, const struct backup *staged)
+{
+    size_t count = staged != NULL ? COUNT_IN(struct group_copy, &staged->manifest.parts) : 0;
+    for (size_t i = 0; i < count; i++)
+        if (store_remove_all(&r->work, store_path("%zu", i).text, NULL, NULL) != CLI_OK)
+            return store_fail(&r->work, CLI_FAILED, "restore");
+    return stage_archive(r->repositories, archived_of(r), r->at_us, &r->work, 0);
+}
+
+/* Downloads the archive and assigns the slots. If the moment is in a gap of that archive, other
+ * backups are tried. No archive can be staged twice, since that changes its backup's manifest. */
+static enum cli_exit download_archive(struct restore *r, struct buf *candidates)
+{
+    for (const struct backup *staged = NULL;; r->backup = r->choice.backup) {
+        enum cli_exit code = staged != archived_of(r) ? restage(r, staged) : CLI_OK;
+        if (code != CLI_OK) return code;
+        staged = archived_of(r);
+        int32_t missing = assign_slots(r, candidates);
+        if (missing < 0) return CLI_OK;
+        if (!choice_pass_gap(r->repositories, &r->choice) ||
+            (archived_of(r) != staged && archived_of(r)->lacks_moment))
+            return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: no backup reaches %s for slot %d",
+                            time_text_of(r->at_us).text, missing);
+    }
 }
 
 static enum cli_exit check_exact(struct restore *r, const struct group_copy *p,
@@ -391,16 +429,10 @@ static enum cli_exit download(struct restore *r)
     for (size_t i = 0; r->backup->kind != BACKUP_WHOLE && i < r->count && code == CLI_OK; i++)
         code = download_directory(r, i);
     if (r->backup->kind != BACKUP_WHOLE) return code;
-    code = stage_archive(r->repositories, *(struct backup **)(void *)r->choice.all.data, r->at_us,
-                         &r->work, 0);
-    EACH_IN (const struct store_name, piece,
-             &(*(struct backup **)(void *)r->choice.all.data)->pieces) {
+    code = download_archive(r, &candidates);
+    EACH_IN (const struct store_name, piece, &archived_of(r)->pieces) {
         r->archive_bytes += piece->bytes;
     }
-    EACH_IN (struct backup *const, b, &r->choice.all) {
-        owners_add(&candidates, &(*b)->manifest);
-    }
-    if (code == CLI_OK) code = assign_slots(r, &candidates);
     const struct candidate *all = (const void *)candidates.data;
     EACH_IN (struct backup *const, b, &r->choice.all) {
         for (size_t i = 0; i < COUNT_IN(struct group_copy, &(*b)->manifest.parts) && code == CLI_OK;

@@ -1,41 +1,31 @@
 /* moonctl backup run: makes backups on a schedule, archives the WAL between them (archive.h), and
  * runs trial restores (proof.h). Scheduled backups and pruning run in a child process (chore.h),
- * while the archive goes on. When a group gets another primary, its archive cannot go on, and a new
- * backup is made at once, while the other groups are archived. Every member keeps its WAL from before the last archive piece, so that
- * backup reaches back to where the archive ends. A failure is printed and retried. */
+ * while the archive goes on. A new primary joins the archive (joins.h). Every member keeps its WAL
+ * from before the last whole round, so that its base, or a backup that replaces the archive, reaches
+ * back to there. A failure is printed and retried. */
 #include <stdio.h>
 #include <stdlib.h>
 
 #include "cli/backup/archive.h"
 #include "cli/backup/chore.h"
 #include "cli/backup/create.h"
+#include "cli/backup/joins.h"
 #include "cli/backup/proof.h"
-#include "shard/base/time_text.h"
 #include "shard/base/xxh3.h"
 
 #define RETRY_S_MAX 30.0
 #define WATCH_S 0.1
 #define CHORE_TOKEN 3u /* A scheduled backup's leases have the archive's token plus this. */
-/* Wait this long before reporting a gap in the archive. A node that only restarts is back by then,
- * and closes the gap. */
-#define GAP_PATIENCE_S 10.0
 /* The store is searched for backups made by others at least this often. */
 #define LOOK_S 3600.0
 
-/* An archive that ends before the next backup begins. It is kept open because a former primary that
- * has the missing WAL may still come back. */
-struct former {
-    struct archive archive;
-    struct manifest successor;
-    double since_s;
-    bool was_reported;
-};
 struct runner {
     const struct schedule *schedule;
     struct peer *node;
     struct archive archive;
     struct sources sources;
-    struct buf seeds, formers;
+    struct joins joins;
+    struct buf seeds;
     /* The token of the archive's WAL leases. The leases of `held` use the next two numbers. */
     uint64_t token;
     /* The members' leased WALs as of two rounds. `good` indexes the last round that covered the
@@ -45,15 +35,16 @@ struct runner {
     /* The time base (struct clocks) that the current archive uses, and the latest agreed one. */
     int64_t epoch_us, next_epoch_us;
     int64_t backups;
+    int64_t
+        gap_us; /* The start of a gap before the newest backup that is not yet reported, or 0. */
     double looked_s, version;
     bool must_resume, has_said_wait;
+    bool must_look;  /* A base was not made, perhaps because a newer backup has appeared. */
+    bool is_joining; /* The last round has lacked a primary that can join. */
     struct proof proof;
     /* The child that makes a scheduled backup, and the one that prunes. At most one runs. */
     pid_t creator, pruner;
-    bool replaces; /* The creator makes the backup that some group needs to go on at all. */
-    /* After a child has failed to make a backup, the next does not begin before create_s. A backup
-     * that replaces the archive is tried again after a pause that doubles. */
-    double create_s, replace_pause_s;
+    double create_s; /* After a child has failed to make a backup, the next waits until then. */
     bool is_disproven, must_prune;
     /* A scheduled backup is made. The old archive gets one more piece, which ends after that
      * backup's moment. Then the new archive catches up at once. */
@@ -61,16 +52,7 @@ struct runner {
     bool has_chore_lease; /* The leases of a scheduled backup have yet to be ended. */
 };
 
-/* ---- Finding and closing gaps in the archive. */
-
-static void report_gap(struct runner *r, struct former *f, int64_t gap_us)
-{
-    if (f->was_reported || gap_us == 0) return;
-    f->was_reported = true;
-    fprintf(stderr, "THE ARCHIVE HAS A GAP: moments between %s and %s may not be restorable\n",
-            time_text_of(gap_us).text, time_text_of(f->successor.until_us).text);
-    sources_note_event(&r->sources, "GAP");
-}
+/* ---- One round of archiving. */
 
 static bool is_kept(const struct repository *repository, const char *name)
 {
@@ -79,52 +61,6 @@ static bool is_kept(const struct repository *repository, const char *name)
     }
     return false;
 }
-
-static void close_gaps(struct runner *r, bool is_last)
-{
-    struct former *kept = (void *)r->formers.data;
-    EACH_IN (struct former, f, &r->formers) {
-        bool is_there = is_kept(r->archive.repository, f->archive.name);
-        bool waits =
-            is_there && archive_tails(&f->archive, &r->sources, &f->successor) == ROUND_WAITS;
-        int64_t gap_us = is_there ? archive_find_gap(&f->archive.tips, &f->successor) : 0;
-        waits &= gap_us != 0 && !is_last && cli_now_s() < f->since_s + SOURCE_LEASE_S;
-        if (!waits || cli_now_s() > f->since_s + GAP_PATIENCE_S) report_gap(r, f, gap_us);
-        if (is_there && gap_us == 0 && f->was_reported)
-            fprintf(stderr, "the gap before %s is closed\n",
-                    time_text_of(f->successor.until_us).text);
-        if (waits) {
-            *kept++ = *f;
-        } else {
-            archive_free(&f->archive);
-            manifest_free(&f->successor);
-        }
-    }
-    r->formers.len = (size_t)((uint8_t *)kept - r->formers.data);
-}
-
-/* Takes ownership of the previous archive `before`, and keeps it open if the new backup does not
- * reach back to its end. */
-static void note_succession(struct runner *r, struct archive *before)
-{
-    struct former f = {.archive = *before, .since_s = cli_now_s()};
-    const struct manifest *after = &r->archive.tips;
-    manifest_init(&f.successor);
-    before->file.len = 0;
-    manifest_format(after, &before->file);
-    f.archive.file = before->file;
-    struct bytes text = buf_bytes(&before->file);
-    if (before->name[0] != 0 && before->tips.era == after->era &&
-        archive_find_gap(&before->tips, after) != 0 &&
-        manifest_parse(&text, &f.successor) == NULL) {
-        buf_add(&r->formers, &f, sizeof f);
-    } else {
-        archive_free(&f.archive);
-        manifest_free(&f.successor);
-    }
-}
-
-/* ---- One round of archiving. */
 
 /* Takes a fresh WAL lease on every member, except those in a full sync. Returns the highest count
  * of backups that any member has been told about. */
@@ -146,6 +82,9 @@ static int64_t hold_members(struct runner *r, uint32_t which)
         struct group_copy *p = manifest_add_part(&r->held[which]);
         source_ask(&leasing, &s, INT64_MAX, p);
         if (m->peer->failure != CLI_OK) snprintf(p->node, sizeof p->node, "none");
+        if (s.origin.len > 0)
+            snprintf(r->held[which].origin, sizeof r->held[which].origin, "%.*s",
+                     BYTES_ARG(s.origin));
         if (s.backups > backups) backups = s.backups;
     }
     return backups;
@@ -157,11 +96,13 @@ static int64_t hold_members(struct runner *r, uint32_t which)
 static enum round look_for_others(struct runner *r, int64_t backups)
 {
     struct repository *repository = r->archive.repository;
-    if (backups == r->backups && cli_now_s() < r->looked_s + LOOK_S) return ROUND_WHOLE;
+    bool is_due = r->must_look && r->creator == 0 && !r->has_successor;
+    if (backups == r->backups && !is_due && cli_now_s() < r->looked_s + LOOK_S) return ROUND_WHOLE;
     if (repository_read(repository) != CLI_OK) return ROUND_FAILED;
     if (!is_kept(repository, r->archive.name)) return ROUND_ENDS;
     if (strcmp(repository_newest(repository)->name, r->archive.name) != 0) return ROUND_WAITS;
     r->backups = backups;
+    r->must_look = false;
     r->looked_s = cli_now_s();
     return ROUND_WHOLE;
 }
@@ -192,7 +133,14 @@ static bool is_backup_due(const struct runner *r)
     return (r->is_disproven || age_us >= r->schedule->every_s * 1e6) && cli_now_s() >= r->create_s;
 }
 
-static enum round archive(struct runner *r, bool is_last, bool *others_go_on_out)
+/* True if --adopt allows a new backup of data that does not continue this archive. */
+static bool is_adopted(const struct runner *r)
+{
+    const char *name = r->schedule->create.adopted;
+    return name != NULL && strcmp(name, r->archive.name) == 0;
+}
+
+static enum round archive(struct runner *r, bool is_last)
 {
     struct archive *a = &r->archive;
     bool has_stepped = time_has_stepped(r);
@@ -205,11 +153,13 @@ static enum round archive(struct runner *r, bool is_last, bool *others_go_on_out
     enum round result = archive_round(a, &r->sources, &r->held[!r->good],
                                       is_last || ends || proves || r->has_successor);
     say_wait(r, result);
-    *others_go_on_out = result == ROUND_ENDS && !ends && r->held[r->good].parts.len > 0;
-    /* The child relies on the leases of the last whole round, so those must stay. */
-    if (r->replaces && result == ROUND_WHOLE) return ROUND_ENDS;
+    if (result != ROUND_FAILED) joins_settle(&r->joins, a, &r->sources, is_last);
+    /* The old archive need not grow when it is about to be replaced. */
+    if (result == ROUND_LACKS && !r->has_successor && (ends || is_adopted(r)))
+        return a->has_all_primaries ? ROUND_ENDS : ROUND_WAITS;
     if (result != ROUND_WHOLE) return result;
-    r->good = !r->good;
+    /* A child that copies a base relies on the leases of the earlier round. */
+    if (!joins_are_running(&r->joins)) r->good = !r->good;
     sources_note(&r->sources, a->backup_us, a->tips.until_us);
     if (proves) proof_start(&r->proof, a->repository->store.root);
     r->is_disproven |= proof_collect(&r->proof, &r->sources, &a->repository->store);
@@ -222,43 +172,45 @@ static enum round archive(struct runner *r, bool is_last, bool *others_go_on_out
 static enum cli_exit follow_new_backup(struct runner *r)
 {
     struct archive before = r->archive;
+    joins_stop(&r->joins);
     archive_init(&r->archive, before.repository);
     enum cli_exit code = archive_resume(&r->archive);
     r->must_resume = code != CLI_OK;
     r->is_disproven = r->has_successor = false;
-    r->create_s = r->replace_pause_s = 0;
+    r->create_s = 0;
     r->must_prune = r->schedule->keep.seconds > 0 || r->schedule->keep.count > 0;
-    note_succession(r, &before);
+    bool continues = before.name[0] != 0 && before.tips.era == r->archive.tips.era;
+    r->joins.covered_us = continues ? before.tips.until_us : 0;
+    r->gap_us = continues ? archive_find_gap(&before.tips, &r->archive.tips) : 0;
+    archive_free(&before);
     return code;
 }
 
-/* The backup that replaces an ended archive reaches back to the last whole round. */
-static struct create_options replacing_options(const struct runner *r)
+/* A base, and a backup that replaces an ended archive, reach back to the last whole round. */
+static struct create_options reaching_options(const struct runner *r, int64_t epoch_us)
 {
     struct create_options options = r->schedule->create;
     options.from_primaries = true;
     options.token = r->token + 1 + r->good;
     options.held = &r->held[r->good];
-    options.epoch_us = r->next_epoch_us;
+    options.epoch_us = epoch_us;
     return options;
 }
 
-static enum cli_exit take_replacement(struct runner *r, enum cli_exit code)
-{
-    /* The WAL that the leases described is gone, so forget them. */
-    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
-    return code == CLI_OK ? follow_new_backup(r) : code;
-}
-
-static enum cli_exit begin_backup(struct runner *r)
+static enum cli_exit replace_archive(struct runner *r)
 {
     struct repository *repository = r->archive.repository;
-    const struct create_options options = replacing_options(r);
+    const struct create_options options = reaching_options(r, r->next_epoch_us);
+    chore_stop(&r->creator);
+    joins_stop(&r->joins);
+    if (!peer_connect(r->node)) return peer_check(r->node);
     enum cli_exit code = repository_read(repository);
     if (code == CLI_OK) code = backup_create(repository, r->node, &options);
     (void)fflush(stdout);
     if (code == CLI_OK) r->epoch_us = r->next_epoch_us;
-    return take_replacement(r, code);
+    /* The WAL that the leases described is gone, so forget them. */
+    if (code == CLI_NOT_FOUND) manifest_free(&r->held[r->good]);
+    return code == CLI_OK ? follow_new_backup(r) : code;
 }
 
 /* ---- The work of the child processes */
@@ -268,17 +220,11 @@ static enum cli_exit begin_backup(struct runner *r)
 static enum cli_exit create_in_child(void *runner)
 {
     const struct runner *r = runner;
-    struct repository repository;
-    struct peer node = {.verb = r->node->verb, .target = r->node->target, .link.fd = -1};
     struct create_options options = r->schedule->create;
     options.from_primaries = options.may_stop = true;
     options.token = r->token + CHORE_TOKEN;
     options.epoch_us = r->epoch_us;
-    if (r->replaces) options = replacing_options(r);
-    enum cli_exit code = repository_open(&repository, r->archive.repository->verb,
-                                         r->archive.repository->store.root);
-    if (code != CLI_OK) return code;
-    return peer_connect(&node) ? backup_create(&repository, &node, &options) : peer_check(&node);
+    return backup_create_apart(r->archive.repository, r->node, &options);
 }
 
 static enum cli_exit prune_in_child(void *runner)
@@ -290,26 +236,24 @@ static enum cli_exit prune_in_child(void *runner)
     return code == CLI_OK ? repository_prune(&repository, &r->schedule->keep) : code;
 }
 
-/* A child prints its own errors. What a prune has left is removed by the next. The last round needs
- * the backup that replaces the archive, and waits for it. */
-static enum cli_exit collect_chores(struct runner *r, bool is_last)
+/* A child prints its own errors. What a prune has left is removed by the next. */
+static void collect_chores(struct runner *r)
 {
     enum cli_exit code;
     double retry_s = r->schedule->every_s < RETRY_S_MAX ? r->schedule->every_s : RETRY_S_MAX;
     (void)chore_has_ended(&r->pruner, &code);
-    while (is_last && r->replaces && !chore_is_over(r->creator))
-        cli_sleep(WATCH_S);
-    if (!chore_has_ended(&r->creator, &code)) return CLI_OK;
-    if (r->replaces) {
-        r->replaces = false;
-        r->create_s = cli_now_s() + r->replace_pause_s;
-        r->replace_pause_s = 2 * r->replace_pause_s + WATCH_S;
-        if (r->replace_pause_s > RETRY_S_MAX) r->replace_pause_s = RETRY_S_MAX;
-        return take_replacement(r, code);
-    }
+    if (!chore_has_ended(&r->creator, &code)) return;
     r->has_successor = code == CLI_OK;
     if (code != CLI_OK) r->create_s = cli_now_s() + retry_s;
-    return CLI_OK;
+}
+
+/* A scheduled backup that is under way has the former primary, so the new one would have to join
+ * its archive too. It is made again later. */
+static void begin_joins(struct runner *r)
+{
+    const struct create_options options = reaching_options(r, r->epoch_us);
+    chore_interrupt(r->creator);
+    joins_begin(&r->joins, &r->archive, r->node, &options);
 }
 
 static void end_chore_leases(struct runner *r)
@@ -327,12 +271,13 @@ static void begin_chores(struct runner *r)
 {
     if (r->creator != 0 || r->pruner != 0) return;
     if (r->has_chore_lease) end_chore_leases(r);
-    /* An open former archive may still get a piece, and a trial restore may read an older backup. */
-    if (r->must_prune && r->formers.len == 0) {
+    if (r->must_prune) {
+        /* A trial restore may read an older backup. */
         if (strcmp(r->proof.backup, r->archive.name) != 0) proof_stop(&r->proof);
         r->pruner = chore_start("the prune", prune_in_child, r);
         r->must_prune = r->pruner == 0;
-    } else if (is_backup_due(r)) {
+    } else if (is_backup_due(r) && !joins_are_running(&r->joins) &&
+               !joins_await_former(&r->joins)) {
         r->creator = chore_start("the backup", create_in_child, r);
         r->has_chore_lease = true;
     }
@@ -347,29 +292,27 @@ static double version_of(struct peer *node)
     return fields_number(PEER_TRY(node, "CLUSTER", "INFO")->text, "cluster_meta_version");
 }
 
-static enum cli_exit replace_archive(struct runner *r, bool others_go_on)
+/* The bases of one backup are of no use to another, which may have appeared. */
+static enum cli_exit resume(struct runner *r)
 {
-    chore_stop(&r->creator);
-    if (!peer_connect(r->node)) return peer_check(r->node);
-    if (!others_go_on) return begin_backup(r);
-    if (r->replace_pause_s > 0 && cli_now_s() < r->create_s) return CLI_FAILED;
-    if (r->replace_pause_s == 0)
-        fprintf(stderr,
-                "a primary is new or its WAL has a gap, so a new backup begins; until it is made, "
-                "no moment after %s can be restored\n",
-                time_text_of(r->archive.tips.until_us).text);
-    r->replaces = true;
-    r->creator = chore_start("the backup", create_in_child, r);
-    r->replaces = r->creator != 0;
-    return r->replaces ? CLI_OK : begin_backup(r);
+    enum cli_exit code = archive_resume(&r->archive);
+    if (code == CLI_OK && strcmp(r->archive.name, r->joins.backup) != 0) joins_stop(&r->joins);
+    return code;
+}
+
+static void report_gap(struct runner *r)
+{
+    if (r->gap_us != 0) gap_report(&r->sources, r->gap_us, r->archive.backup_us);
+    r->gap_us = 0;
 }
 
 static enum cli_exit turn(struct runner *r, bool is_last)
 {
-    bool others_go_on = false;
-    enum cli_exit code = collect_chores(r, is_last);
-    r->must_catch_up = false;
-    if (code == CLI_OK && r->must_resume) code = archive_resume(&r->archive);
+    collect_chores(r);
+    r->must_catch_up = r->is_joining = false;
+    enum cli_exit code = r->must_resume ? resume(r) : CLI_OK;
+    /* The last round needs the bases, and waits for them. */
+    if (code == CLI_OK) r->must_look |= !joins_collect(&r->joins, &r->archive, is_last);
     r->version = version_of(r->node);
     if (code != CLI_OK) return code;
     sources_open(&r->sources, r->node, r->token, r->epoch_us);
@@ -379,33 +322,38 @@ static enum cli_exit turn(struct runner *r, bool is_last)
     code = peer_check(r->node);
     if (code == CLI_OK) seeds_remember(&r->seeds, &r->sources.members);
     enum round result = code != CLI_OK            ? ROUND_WAITS
-                        : r->archive.name[0] != 0 ? archive(r, is_last, &others_go_on)
+                        : r->archive.name[0] != 0 ? archive(r, is_last)
                                                   : ROUND_ENDS;
-    if (result == ROUND_ENDS && r->held[r->good].parts.len == 0) (void)hold_members(r, r->good);
-    if (code == CLI_OK && r->formers.len > 0) close_gaps(r, is_last);
+    bool lacks = result == ROUND_LACKS || result == ROUND_ENDS;
+    if (lacks && r->held[r->good].parts.len == 0) (void)hold_members(r, r->good);
+    if (code == CLI_OK) report_gap(r);
     if (result == ROUND_WHOLE && !is_last && !r->has_successor) begin_chores(r);
     sources_close(&r->sources);
     r->must_resume = result == ROUND_FAILED;
-    r->must_catch_up = result == ROUND_WHOLE && !is_last && r->has_successor;
+    r->is_joining = result == ROUND_LACKS;
+    r->must_catch_up = (result == ROUND_WHOLE || r->is_joining) && !is_last && r->has_successor;
     if (r->must_catch_up) return follow_new_backup(r);
-    if (result != ROUND_ENDS) return result == ROUND_WHOLE ? CLI_OK : CLI_FAILED;
+    if (!lacks) return result == ROUND_WHOLE ? CLI_OK : CLI_FAILED;
     if (is_last)
-        return cli_fail(CLI_FAILED, "The next run makes a new backup.",
+        return cli_fail(CLI_FAILED, "The next run goes on with a new copy.",
                         "backup: stopped while the WAL could not be archived");
-    return r->replaces ? CLI_OK : replace_archive(r, others_go_on);
+    if (!r->is_joining) return replace_archive(r);
+    begin_joins(r);
+    return CLI_FAILED;
 }
 
 /* Sleeps between rounds, but wakes early when the cluster changes. The WAL must then be read soon:
  * a replica that has just caught up lacks the earlier WAL, and a primary that has just handed over
- * may be stopped next. It also wakes when a scheduled backup is made. */
-static void wait_for(struct runner *r, double seconds)
+ * may be stopped next. It also wakes when a scheduled backup or a base is made. Returns true if it woke early. */
+static bool wait_for(struct runner *r, double seconds)
 {
     bool watches = r->seeds.len > 0 && r->node->failure == CLI_OK;
     for (double end_s = cli_now_s() + seconds; !cli_interrupted && cli_now_s() < end_s;) {
         cli_sleep(end_s - cli_now_s() < WATCH_S ? end_s - cli_now_s() : WATCH_S);
-        if (chore_is_over(r->creator)) return;
-        if (watches && version_of(r->node) != r->version) return;
+        if (chore_is_over(r->creator) || joins_have_news(&r->joins)) return true;
+        if (watches && version_of(r->node) != r->version) return true;
     }
+    return false;
 }
 
 enum cli_exit backup_run(struct repository *repository, struct peer *node, const struct schedule *s)
@@ -415,42 +363,38 @@ enum cli_exit backup_run(struct repository *repository, struct peer *node, const
     struct runner r = {.schedule = s,
                        .node = node,
                        .seeds.tag = MEM_CONN,
-                       .formers.tag = MEM_CONN,
                        .token = (xxh3(bytes_of(repository->store.root)) >> 2) | 1,
                        .must_resume = true,
                        .looked_s = cli_now_s()};
     const struct target given = node->target;
     double retry_s = WATCH_S;
     archive_init(&r.archive, repository);
+    joins_init(&r.joins);
     manifest_init(&r.held[0]);
     manifest_init(&r.held[1]);
     proof_init(&r.proof, s->prove_every_s, s->work_dir);
     cli_catch_stop();
     enum cli_exit code = turn(&r, false);
-    for (bool stops = code != CLI_OK && !r.has_said_wait; !stops;) {
+    for (bool stops = code != CLI_OK && !r.has_said_wait && !r.is_joining; !stops;) {
         /* After a failure, retry with a short and growing delay, because a further node failure
          * could lose the WAL that is not yet read. */
-        bool is_calm = code == CLI_OK && r.formers.len == 0;
-        bool archives = r.has_said_wait || code == CLI_OK || r.replace_pause_s > 0;
+        bool is_calm = code == CLI_OK && r.gap_us == 0 && !joins_await_former(&r.joins);
+        bool archives = r.has_said_wait || code == CLI_OK || r.is_joining;
         double longest_s = archives ? s->interval_s : RETRY_S_MAX;
         retry_s = is_calm ? WATCH_S : retry_s * 1.25 < longest_s ? retry_s * 1.25 : longest_s;
-        if (!r.must_catch_up) wait_for(&r, is_calm ? s->interval_s : retry_s);
+        if (!r.must_catch_up && wait_for(&r, is_calm ? s->interval_s : retry_s)) retry_s = WATCH_S;
         /* After an interrupt, one last round still writes a piece. */
         stops = atomic_exchange(&cli_interrupted, false);
         code = seeds_connect(&r.seeds, node, &given) ? turn(&r, stops) : peer_check(node);
     }
     chore_stop(&r.creator);
     chore_stop(&r.pruner);
+    joins_free(&r.joins);
     proof_stop(&r.proof);
     proof_free(&r.proof);
     archive_free(&r.archive);
     manifest_free(&r.held[0]);
     manifest_free(&r.held[1]);
-    EACH_IN (struct former, f, &r.formers) {
-        archive_free(&f->archive);
-        manifest_free(&f->successor);
-    }
-    buf_free(&r.formers);
     buf_free(&r.seeds);
     return code;
 }

@@ -26,6 +26,15 @@ void sources_open(struct sources *list, struct peer *node, uint64_t token, int64
     clocks_survey(&list->clocks, &list->members, known_epoch_us);
 }
 
+bool sources_keep_only(struct sources *list, const char *id)
+{
+    size_t count = list->count;
+    list->count = 0;
+    for (size_t i = 0; i < count; i++)
+        if (strcmp(list->all[i].member->id, id) == 0) list->all[list->count++] = list->all[i];
+    return list->count > 0;
+}
+
 /* Returns the replica of `primary` with the most data. The result's `member` is NULL if no replica
  * has a complete copy. */
 static struct source fullest_replica(struct sources *list, const struct member *primary)
@@ -201,6 +210,7 @@ void source_take_answer(const struct sources *list, struct source *s, struct gro
     snprintf(part->node, sizeof part->node, "%s", s->member->id);
     snprintf(part->address, sizeof part->address, "%s", s->member->address);
     part->from_replica = s->member->primary_id[0] != 0;
+    part->has_lease = s->led_us == INT64_MAX;
     part->keys = (uint64_t)fields_get(state, "keys")->integer;
     part->from_us = fields_get(state, "from")->integer;
     part->until_us = fields_get(state, "until")->integer;

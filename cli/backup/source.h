@@ -51,6 +51,8 @@ struct sources {
 };
 /* Finds the primaries. An unreachable primary without slots is left out. */
 void sources_open(struct sources *list, struct peer *node, uint64_t token, int64_t known_epoch_us);
+/* Leaves out all primaries but one. Returns false if that member is not among them. */
+bool sources_keep_only(struct sources *list, const char *id);
 /* Replaces each unreachable primary by its replica with the most data, or leaves it out, and prints
  * a notice. Returns the number of slots that are left out. */
 uint32_t sources_replace_lost(struct sources *list);

@@ -8,6 +8,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "cli/backup/owners.h"
 #include "cli/moon.h"
 #include "shard/base/cpu.h"
 #include "shard/base/num.h"
@@ -112,13 +113,36 @@ static int64_t latest_of(const struct manifest *piece)
     return us;
 }
 
-/* Adds one archive piece. Pieces may overlap, if two archivers have run at once. */
+/* Adds the parts that first appear in this piece, as their bases have them. */
+static enum cli_exit add_bases(struct download *d, struct manifest *whole,
+                               const struct manifest *piece)
+{
+    struct manifest base;
+    enum cli_exit code = CLI_OK;
+    manifest_init(&base);
+    EACH_IN (const struct group_copy, p, &piece->parts) {
+        if (code != CLI_OK || p->base[0] == 0 ||
+            manifest_find_base(whole, p->base) < COUNT_IN(struct group_copy, &whole->parts))
+            continue;
+        code = backup_get_base(d->from, d->backup->name, p->base, &base);
+        if (code == CLI_OK) manifest_join(whole, &base);
+    }
+    manifest_free(&base);
+    return code;
+}
+
+/* Adds one archive piece. If two archivers have run at once, pieces may overlap, and may have
+ * different joined parts. */
 static enum cli_exit add_piece(struct download *d, struct manifest *piece, struct bytes frames)
 {
     enum cli_exit code = CLI_OK;
-    for (size_t i = 0; i < COUNT_IN(struct group_copy, &piece->parts); i++) {
-        struct group_copy *whole = manifest_part(&d->backup->manifest, i),
-                          *added = manifest_part(piece, i);
+    EACH_IN (const struct group_copy, added, &piece->parts) {
+        size_t i = added->base[0] != 0 ? manifest_find_base(&d->backup->manifest, added->base)
+                                       : (size_t)(added - manifest_part(piece, 0));
+        if (i >= manifest_own_parts(&d->backup->manifest) && added->base[0] == 0)
+            return backup_damaged(d->from, d->backup->name, "its archive has a part too many");
+        struct group_copy *whole = manifest_part(&d->backup->manifest, i);
+        if (whole->replaced_us == 0) whole->replaced_us = added->replaced_us;
         whole->log.len = 0;
         buf_add_bytes(&whole->log, buf_bytes(&added->log));
         if (memmem(whole->slots.data, whole->slots.len, added->slots.data, added->slots.len) ==
@@ -142,6 +166,22 @@ static enum cli_exit add_piece(struct download *d, struct manifest *piece, struc
     return code;
 }
 
+/* True if a later piece may have a better source for that moment: the last frames of a former
+ * primary that was down, or a base that took longer than the next one. */
+static bool may_improve(const struct manifest *whole, int64_t at_us)
+{
+    struct buf all = {.tag = MEM_CONN};
+    if (!manifest_has_joined(whole)) return false;
+    owners_add(&all, whole);
+    bool lacks = owners_resolve(&all, at_us) >= 0;
+    EACH_IN (const struct candidate, c, &all) {
+        lacks |= slot_set_count(&c->slots) > 0 &&
+                 part_stamp_of(c->part, at_us) < c->part->async_until_us;
+    }
+    buf_free(&all);
+    return lacks;
+}
+
 static enum cli_exit add_archive(struct download *d, struct manifest *whole, int64_t at_us)
 {
     struct manifest piece;
@@ -149,10 +189,11 @@ static enum cli_exit add_archive(struct download *d, struct manifest *whole, int
     enum cli_exit code = CLI_OK;
     int64_t reached_us = d->backup->until_us;
     manifest_init(&piece);
-    for (size_t i = 0; i < COUNT_IN(struct store_name, &d->backup->pieces) && reached_us < at_us &&
-                       code == CLI_OK;
+    for (size_t i = 0; i < COUNT_IN(struct store_name, &d->backup->pieces) && code == CLI_OK &&
+                       (reached_us < at_us || may_improve(whole, at_us));
          i++) {
         code = backup_get_piece(d->from, d->backup, i, &d->file, &piece, &frames);
+        if (code == CLI_OK) code = add_bases(d, whole, &piece);
         if (code == CLI_OK) code = add_piece(d, &piece, frames);
         if (code == CLI_OK && latest_of(&piece) <= at_us) manifest_take_definitions(whole, &piece);
         reached_us = piece.until_us;
@@ -172,11 +213,10 @@ static enum cli_exit add_archive(struct download *d, struct manifest *whole, int
 static enum cli_exit download_part(struct download *d, size_t index)
 {
     const struct group_copy *part = manifest_part(&d->backup->manifest, index);
+    struct store_path folder = manifest_folder(&d->backup->manifest, d->backup->name, index);
     enum cli_exit code = CLI_OK;
     EACH_IN (const struct segment, s, &part->segments) {
-        if (code == CLI_OK)
-            code =
-                backup_get_segment(d->from, part_folder(d->backup->name, index).text, s, &d->file);
+        if (code == CLI_OK) code = backup_get_segment(d->from, folder.text, s, &d->file);
         if (code == CLI_OK) code = put_segment(d, index, s, &d->file);
     }
     if (code == CLI_OK && !d->to->is_temporary)

@@ -12,7 +12,8 @@
 /* Makes a folder for staging below `parent`, which may be NULL. */
 enum cli_exit stage_open(struct store *work, const char *parent, const char *verb);
 /* Downloads and checks the archive up to at_us, into the folders `first`, `first` + 1 … of `to`,
- * one for each part. The backup's manifest is updated with what was added. */
+ * one for each part. The backup's manifest is updated with what was added, including
+ * the parts that have joined. */
 enum cli_exit stage_archive(struct repository *r, struct backup *b, int64_t at_us, struct store *to,
                             size_t first);
 /* Downloads and checks a part, which makes the folder a data directory. If the archive is needed,

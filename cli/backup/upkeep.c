@@ -67,19 +67,49 @@ static void count_result(struct check *k, enum cli_exit code)
     cli_progress("%.1f MB checked", (double)k->bytes / 1e6);
 }
 
-static void check_whole(struct check *k, const struct backup *b)
+static void check_part(struct check *k, const struct backup *b, size_t part)
+{
+    struct store_path folder = manifest_folder(&b->manifest, b->name, part);
+    EACH_IN (const struct segment, s, &manifest_part(&b->manifest, part)->segments) {
+        if (k->failure == CLI_OK)
+            count_result(k, backup_get_segment(k->store, folder.text, s, &k->file));
+    }
+}
+
+/* Adds the parts that first appear in this piece to the backup's manifest. A base that cannot be
+ * read gets an empty part, so that it is reported once. */
+static void add_bases(struct check *k, struct backup *b, const struct manifest *piece)
+{
+    struct manifest base;
+    manifest_init(&base);
+    EACH_IN (const struct group_copy, p, &piece->parts) {
+        size_t count = COUNT_IN(struct group_copy, &b->manifest.parts);
+        if (p->base[0] == 0 || k->failure != CLI_OK ||
+            manifest_find_base(&b->manifest, p->base) < count)
+            continue;
+        enum cli_exit code = backup_get_base(k->store, b->name, p->base, &base);
+        if (code == CLI_OK) {
+            manifest_join(&b->manifest, &base);
+        } else {
+            count_result(k, code);
+            memcpy(manifest_add_part(&b->manifest)->base, p->base, sizeof p->base);
+        }
+    }
+    manifest_free(&base);
+}
+
+static void check_whole(struct check *k, struct backup *b)
 {
     struct manifest piece;
     struct bytes frames;
     manifest_init(&piece);
+    for (size_t i = 0; i < COUNT_IN(struct store_name, &b->pieces) && k->failure == CLI_OK; i++) {
+        enum cli_exit code = backup_get_piece(k->store, b, i, &k->file, &piece, &frames);
+        count_result(k, code);
+        if (code == CLI_OK) add_bases(k, b, &piece);
+    }
     for (size_t i = 0; i < COUNT_IN(struct group_copy, &b->manifest.parts); i++)
-        EACH_IN (const struct segment, s, &manifest_part(&b->manifest, i)->segments) {
-            if (k->failure == CLI_OK)
-                count_result(
-                    k, backup_get_segment(k->store, part_folder(b->name, i).text, s, &k->file));
-        }
-    for (size_t i = 0; i < COUNT_IN(struct store_name, &b->pieces) && k->failure == CLI_OK; i++)
-        count_result(k, backup_get_piece(k->store, b, i, &k->file, &piece, &frames));
+        check_part(k, b, i);
     manifest_free(&piece);
 }
 
@@ -94,7 +124,8 @@ static enum cli_exit check_key(const struct store *s, const struct backup *b)
          i < COUNT_IN(struct group_copy, &b->manifest.parts) && s->s3 == NULL && code == CLI_OK;
          i++) {
         char path[2 * STORE_PATH_BYTES];
-        snprintf(path, sizeof path, "%s/%s", s->root, part_folder(b->name, i).text);
+        snprintf(path, sizeof path, "%s/%s", s->root,
+                 manifest_folder(&b->manifest, b->name, i).text);
         code = moon_run((const char *const[]){"--log-repair", "no", "--check-log", path, NULL});
     }
     return code;

@@ -174,7 +174,9 @@ static enum standing standing_of_unlisted(const struct cutting *c, uint16_t slot
     struct slot_set owned = owners_owned(then);
     bool has_arrived = then.len > 0 && !slot_set_has(&owned, slot);
     if (stamp_us >= w->staged->from_us + SKEW_US && !has_arrived) return HAS_NOTHING;
-    if (w->staged->backup != other->staged->backup) return IS_UNKNOWN;
+    bool share_pause = w->staged->backup == other->staged->backup &&
+                       w->staged->part->base[0] == 0 && other->staged->part->base[0] == 0;
+    if (!share_pause) return IS_UNKNOWN;
     /* No transaction was under way when the backup paused the writes. */
     if (known->is.stamp_us <= part_paused_us(other->staged->part)) return HAS_WRITES_ANYWAY;
     return has_arrived ? IS_UNKNOWN : HAS_NOTHING;

@@ -72,6 +72,37 @@ static void test_a_slot_that_moves_key_by_key_needs_both_sides(void **state)
     manifest_free(&m);
 }
 
+static void test_the_last_primary_gives_the_end_even_after_it_was_replaced(void **state)
+{
+    (void)state;
+    struct manifest m;
+    manifest_init(&m);
+    add(&m, 10, 40, "10 3 0-9 - -\n");
+    add(&m, 20, 90, "10 0 0-9 - -\n60 8 0-9 - -\n90 0 0-9 - -\n");
+    assert_int_equal(givers(&m, AT_THE_END), 2);
+    manifest_free(&m);
+}
+
+static void test_a_lost_primary_gives_no_end_of_a_slot_that_was_arriving(void **state)
+{
+    (void)state;
+    struct manifest m;
+    manifest_init(&m);
+    add(&m, 10, 90, "10 3 0-9 - -\n80 9 0-4 - -\n");
+    add(&m, 10, 30, "10 3 - - -\n20 4 - 5-9 -\n");
+    assert_int_equal(givers(&m, AT_THE_END), NOBODY);
+    manifest_free(&m);
+    add(&m, 10, 90, "10 3 0-9 - -\n80 9 0-4 - -\n");
+    add(&m, 10, 30, "10 3 - - -\n20 4 - - 5-9\n");
+    add(&m, 10, 90, "40 6 - - 5-9\n80 9 5-9 - -\n");
+    manifest_part(&m, 2)->base[0] = 'b';
+    assert_int_equal(givers(&m, AT_THE_END), NOBODY);
+    manifest_part(&m, 1)->replaced_us = 50;
+    assert_int_equal(givers(&m, 85), 4);
+    assert_int_equal(givers(&m, AT_THE_END), 4);
+    manifest_free(&m);
+}
+
 static void test_times_become_stamps_across_a_leap(void **state)
 {
     (void)state;
@@ -93,6 +124,8 @@ int main(void)
         cmocka_unit_test(test_a_replica_stands_in_only_where_no_primary_reaches),
         cmocka_unit_test(test_a_staged_slot_counts_only_once_its_owner_has_given_it_up),
         cmocka_unit_test(test_a_slot_that_moves_key_by_key_needs_both_sides),
+        cmocka_unit_test(test_the_last_primary_gives_the_end_even_after_it_was_replaced),
+        cmocka_unit_test(test_a_lost_primary_gives_no_end_of_a_slot_that_was_arriving),
         cmocka_unit_test(test_times_become_stamps_across_a_leap),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

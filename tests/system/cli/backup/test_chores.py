@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.bucket import WAYS, Bucket
 from moonlib.cluster import soon, start_cluster
-from moonlib.copies import OPTIONS, Anywhere, Running, call, ctl, done, now
+from moonlib.copies import OPTIONS, Anywhere, Running, call, done, now
 from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.server import start_moon
 from moonlib.together import let_pass
@@ -65,33 +65,6 @@ def test_the_archive_goes_on_while_a_backup_is_made(tmp_path):
             archive(bucket, node, b"in the next archive")
             assert run.stop() == 0 and "GAP" not in run.said()
         assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
-
-
-def test_the_other_groups_are_archived_while_a_failover_needs_a_new_backup(tmp_path):
-    """The key `k` is in the first group."""
-    with Bucket() as bucket, start_cluster(2, 1, **OPTIONS) as cluster:
-        first, second = map(in_sync, groups_of(cluster))
-        with run_backups(tmp_path, bucket, first[0], "--every", "1d") as run:
-            soon(lambda: backups(bucket))
-            archive(bucket, first[0], b"before the failover")
-            archive(bucket, first[0], b"in a later round")
-            gate = Gate(bucket, lambda method, key: method == "PUT" and key.endswith("/BACKUP"))
-            hand_over(second[1])
-            soon(gate.reached.is_set)
-            archive(bucket, first[0], b"during the backup")
-            moment = now()
-            assert "no moment after" in run.said()
-            code, _, err = ctl("restore", URL, "--at", moment, "--merge", "-p", first[0].port, env=bucket.env)
-            assert code == 5 and "the newest moment is" in err, err
-            with start_moon(**OPTIONS) as target:
-                assert "Some slots were archived further" in done("restore", URL, "-p", target.port, env=bucket.env)
-                assert call(target, "GET", "k") == b"during the backup"
-            gate.opened.set()
-            soon(lambda: len(backups(bucket)) > 1)
-            archive(bucket, first[0], b"in the next archive")
-            assert run.stop() == 0 and "GAP" not in run.said()
-        assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
-        assert "archived further" not in done("restore", URL, "--replace", "--dry-run", "-p", first[0].port, env=bucket.env)
 
 
 @pytest.mark.full

@@ -1,0 +1,413 @@
+"""Tests that a new primary joins the archive, without a new backup of the cluster."""
+import datetime
+import glob
+import os
+import secrets
+import shutil
+import signal
+import subprocess
+import time
+
+import pytest
+
+from moonlib.across import PROXY
+from moonlib.bucket import Bucket
+from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
+from moonlib.copies import OPTIONS, Anywhere, call, ctl, done, move_slots, now
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
+from moonlib.released import PREVIOUS, released_binary
+from moonlib.server import ROOT, start_moon
+from moonlib.together import let_pass
+from system.cli.backup.test_archive import running, value_at
+from system.cli.backup.test_archive_faults import KEYS, Ledger
+from system.cli.backup.test_chores import URL, Gate, archive, backups, restored, run_backups
+from system.cli.backup.test_restore import await_archive, create, listed, restore
+from system.node.cluster.across.test_faults import Bank
+from system.node.data.cdc.test_cdc_cluster import checkpoint
+
+# A stall of a busy machine must not cause a failover, or count as lag.
+PATIENT = {"appendonly": "yes", "args": ["--enable-debug-command", "yes", "--cluster-lease-time", 3000]}
+
+
+def bases(bucket):
+    return [key for key in list(bucket.objects) if "/base-" in key and key.endswith("/BACKUP")]
+
+
+def is_base(method, key):
+    return method == "PUT" and "/base-" in key
+
+
+def write(members, value):
+    """Sets the key `k`, which is in the first of two groups, and returns a moment at which it has that value."""
+    with Anywhere(members) as client:
+        client.call("SET", "k", value)
+    return now()
+
+
+def fail_over(members):
+    """Returns the new primary once it serves."""
+    successor = in_sync(members)[1]
+    hand_over(successor)
+    return serving([successor])
+
+
+def await_rounds(url):
+    for _ in range(2):
+        await_archive(url, now())
+
+
+def test_the_other_groups_are_archived_while_a_base_is_copied(tmp_path):
+    with Bucket() as bucket, start_cluster(2, 1, **PATIENT) as cluster:
+        first, second = map(in_sync, groups_of(cluster))
+        with run_backups(tmp_path, bucket, first[0], "--every", "1d") as run:
+            soon(lambda: backups(bucket))
+            archive(bucket, first[0], b"before the failover")
+            archive(bucket, first[0], b"in a later round")
+            gate = Gate(bucket, is_base)
+            fail_over(second)
+            soon(gate.reached.is_set)
+            archive(bucket, first[0], b"during the copy")
+            moment = now()
+            code, _, err = ctl("restore", URL, "--at", moment, "--merge", "-p", first[0].port, env=bucket.env)
+            assert code == 5 and "the newest moment is" in err, err
+            with start_moon(**OPTIONS) as target:
+                assert "Some slots were archived further" in done("restore", URL, "-p", target.port, env=bucket.env)
+                assert call(target, "GET", "k") == b"during the copy"
+            gate.opened.set()
+            call(first[0], "SET", "k", "after the copy")
+            await_archive(URL, now(), bucket.env)
+            assert run.stop() == 0 and "GAP" not in run.said()
+        assert restored(bucket) == b"after the copy" and restored(bucket, "--at", moment) == b"during the copy"
+        assert "archived further" not in done("restore", URL, "--replace", "--dry-run", "-p", first[0].port, env=bucket.env)
+        assert len(listed(URL, bucket.env)) == 1 and len(bases(bucket)) == 1
+
+
+@pytest.mark.full
+def test_a_further_failover_does_not_start_a_copy_over(tmp_path):
+    """The first base is finished last. In mode async only it has the exact moments of its primary."""
+    with Bucket() as bucket, start_cluster(1, 2, **PATIENT) as cluster:
+        first, second, third = in_sync(cluster.nodes)
+        with run_backups(tmp_path, bucket, first, "--every", "1d") as run:
+            soon(lambda: backups(bucket))
+            archive(bucket, first, b"before the failovers")
+            moments, held = [write([first], 0)], []
+            archive(bucket, first, b"in a later round")
+            gate = Gate(bucket, lambda method, key: is_base(method, key) and (held.append(key.split("/")[2]) or held[0] == held[-1]))
+            hand_over(second)
+            soon(gate.reached.is_set)
+            moments += [write([second], 1), write([second], 2)]
+            checkpoint(second)
+            in_sync(cluster.nodes)
+            hand_over(third)
+            moments.append(write([third], 3))
+            await_archive(URL, now(), bucket.env)
+            assert len(bases(bucket)) == 1 and restored(bucket) == b"3"
+            gate.opened.set()
+            soon(lambda: len(bases(bucket)) == 2)
+            assert run.stop() == 0 and "GAP" not in run.said()
+        assert [restored(bucket, "--at", moment) for moment in moments] == [b"0", b"1", b"2", b"3"]
+        assert len(set(held)) == 2 and restored(bucket) == b"3"
+        done("backup", "verify", URL, env=bucket.env)
+        kept = create(URL, first, "--keep-last", 1, env=bucket.env).split("/")[-1]
+        assert backups(bucket) == [kept] and restored(bucket) == b"3"
+
+
+@pytest.mark.full
+def test_a_group_joins_while_another_is_down(tmp_path):
+    with Bucket() as bucket, start_cluster(2, 0, **PATIENT) as cluster:
+        group, other = [cluster.primaries[0], *(cluster.add(cluster.primaries[0]) for _ in range(2))], cluster.primaries[1]
+        cluster.settle()
+        for node in cluster.nodes:
+            node.call("CONFIG", "SET", "cluster-require-full-coverage", "no")
+        first, second, third = in_sync(group)
+        other.call("SET", "a", "of the other group")
+        with run_backups(tmp_path, bucket, first, "--every", "1d") as run:
+            for _ in range(2):
+                await_archive(URL, now(), bucket.env)
+            other.kill()
+            hand_over(second)
+            soon(lambda: bases(bucket))
+            archive(bucket, second, b"after the first failover")
+            moment = now()
+            assert restored(bucket) == b"after the first failover"
+            # The last line of the second primary is now a replica's, and it is still the furthest.
+            gate = Gate(bucket, is_base)
+            in_sync(group)
+            hand_over(third)
+            soon(gate.reached.is_set)
+            assert restored(bucket) == b"after the first failover"
+            gate.opened.set()
+            soon(lambda: len(bases(bucket)) == 2)
+            archive(bucket, third, b"after the second failover")
+            assert restored(bucket) == b"after the second failover"
+            assert ctl("restore", URL, "--at", moment, "--merge", "-p", first.port, env=bucket.env)[0] == 5
+            other.start()
+            await_archive(URL, now(), bucket.env)
+            assert run.stop() == 0 and "GAP" not in run.said()
+        with start_moon() as target:
+            restore(URL, target, "--at", moment, env=bucket.env)
+            assert call(target, "MGET", "k", "a") == [b"after the first failover", b"of the other group"]
+        assert len(listed(URL, bucket.env)) == 1
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("mode", ["sync", "async"])
+def test_every_moment_restores_through_failovers_of_unlike_members(mode, tmp_path):
+    """Each member has another number of shards, and encrypts. The archiver is killed once, and slots move to a primary that has joined."""
+    url, key, moments = tmp_path / "b", tmp_path / "key", []
+    key.write_text(secrets.token_hex(32) + "\n")
+    key.chmod(0o600)
+    args = [*PATIENT["args"], "--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key]
+    options = ("--prove-every", "2s", "--key-file", key, "--work-dir", tmp_path)
+
+    def mark():
+        count = len(ledger.acknowledged) + 5
+        soon(lambda: len(ledger.acknowledged) >= count)
+        moments.append(time.time())
+        await_rounds(url)
+
+    with Cluster(appendonly="yes", args=args) as cluster, start_moon() as target:
+        cluster.primaries += [cluster.add(shards=1), cluster.add(shards=3)]
+        for i, primary in enumerate(cluster.primaries):
+            primary.call("CLUSTER", "ADDSLOTSRANGE", i * SLOTS // 2, (i + 1) * SLOTS // 2 - 1)
+            cluster.add(primary, shards=2)
+        cluster.settle()
+        cluster.wait_ok()
+        one, other = groups_of(cluster)
+        for group in (one, other):
+            set_mode(group, mode)
+        ledger = Ledger(cluster.nodes)
+        with running(tmp_path, cluster.nodes[0], *options):
+            await_rounds(url)
+            ledger.start()
+            mark()
+            for group in (one, other, one):
+                moments.append(time.time())
+                fail_over(group)
+                mark()
+            move_slots(serving(one), serving(other), 100, 4000)
+            mark()
+        with running(tmp_path, cluster.nodes[0], *options) as run:
+            mark()
+            if mode == "sync":  # In mode async the ledger would lose acknowledged writes.
+                lost = in_sync(other)[0]
+                lost.kill()
+                moments.append(time.time())
+                mark()
+                lost.start()
+            for group in (other, other):
+                fail_over(group)
+                mark()
+            proofs = run.said().count("proven:")
+            soon(lambda: run.said().count("proven:") >= proofs + 2)
+            ledger.ends = True
+            ledger.join()
+            assert run.stop() == 0 and not any(word in run.said() for word in ("GAP", "FAILED", "UNPROVEN"))
+        assert len(listed(url)) == 1
+        done("backup", "verify", url, "--key-file", key)
+        for moment in moments:
+            restore(url, target, "--at", datetime.datetime.fromtimestamp(moment, datetime.timezone.utc).isoformat(), "--replace", "--key-file", key)
+            assert ledger.allows(moment, call(target, "MGET", *KEYS)), moments.index(moment)
+        restore(url, target, "--replace", "--key-file", key)
+        assert ledger.allows(time.time(), call(target, "MGET", *KEYS))
+
+
+@pytest.mark.full
+def test_an_archived_write_that_the_failover_loses_is_only_in_the_moments_before_it(tmp_path):
+    url = tmp_path / "b"
+    with start_cluster(1, 1, **PATIENT) as cluster, start_moon() as target:
+        seed = cluster.add()
+        cluster.settle()
+        primary, replica = in_sync(cluster.nodes[:2])
+        with running(tmp_path, seed) as run:
+            write([primary], "kept")
+            primary.call("WAIT", 1, 0)
+            await_rounds(url)
+            replica.kill()
+            before = write([primary], "lost")
+            await_archive(url, before)
+            primary.kill()
+            replica.start()
+            soon(lambda: (replica.error("CLUSTER", "FAILOVER", "TAKEOVER"), not replica.error("SET", "new", 1))[1])
+            after = now()
+            await_archive(url, after)
+            assert run.stop() == 0
+        assert [value_at(url, target, *more) for more in (("--at", before), ("--at", after), ())] == [b"lost", b"kept", b"kept"]
+        assert len(listed(url)) == 1
+
+
+@pytest.mark.full
+def test_a_former_primary_that_takes_over_gives_no_moment_of_its_absence(tmp_path):
+    """It hears from no cluster after its restart, so it never learns that it was a replica."""
+    url = tmp_path / "b"
+    with start_cluster(1, 1, **PATIENT) as cluster, start_moon() as target:
+        seed = cluster.add()
+        cluster.settle()
+        first, second = in_sync(cluster.nodes[:2])
+        with running(tmp_path, seed) as run:
+            write([first], "of the first")
+            await_rounds(url)
+            first.kill()
+            archived = write([second], "of the second")
+            await_archive(url, archived)
+            assert run.stop() == 0
+        lost = write([second], "never archived")
+        second.kill()
+        seed.kill()
+        first.start()
+        soon(lambda: ctl("cluster", "recover", "--yes", "-p", first.port)[0] == 0)
+        soon(lambda: (first.error("CLUSTER", "FAILOVER", "TAKEOVER"), not first.error("SET", "new", 1))[1])
+        with running(tmp_path, first) as run:
+            await_archive(url, now())
+            assert run.stop() == 0 and "GAP" in run.said()
+        assert ctl("restore", url, "--at", lost, "-p", target.port)[0] == 5
+        assert [value_at(url, target, "--at", archived), value_at(url, target)] == [b"of the second", b"of the first"]
+
+
+@pytest.mark.full
+def test_a_lost_primary_brings_back_no_key_that_it_was_importing(tmp_path):
+    url = tmp_path / "b"
+    with start_cluster(2, 1, **PATIENT) as cluster, start_moon() as target:
+        groups = groups_of(cluster)
+        set_mode(groups[1], "sync")
+        (source, _), (lost, successor) = map(in_sync, groups)
+        source.call("MSET", "{b}1", 1, "{b}2", 2)
+        with running(tmp_path, source) as run:
+            await_rounds(url)
+            lost.call("CLUSTER", "SETSLOT", 3300, "IMPORTING", source.id)
+            source.call("CLUSTER", "SETSLOT", 3300, "MIGRATING", lost.id)
+            source.call("MIGRATE", "127.0.0.1", lost.port, "{b}1", 0, 60000)
+            await_rounds(url)
+            lost.kill()
+            serving([successor])
+            during = now()
+            await_rounds(url)
+            source.call("MIGRATE", "127.0.0.1", successor.port, "{b}2", 0, 60000)
+            for node in (successor, source):
+                node.call("CLUSTER", "SETSLOT", 3300, "NODE", successor.id)
+            soon(lambda: not successor.error("DEL", "{b}1"))
+            after = now()
+            await_archive(url, after)
+            assert run.stop() == 0
+        for more, values in ((("--at", during), [b"1", b"2"]), (("--at", after), [None, b"2"]), ((), [None, b"2"])):
+            restore(url, target, "--replace", *more)
+            assert call(target, "MGET", "{b}1", "{b}2") == values
+
+
+@pytest.mark.full
+def test_transactions_across_nodes_are_whole_around_failovers(tmp_path):
+    url, moments = tmp_path / "b", []
+    with start_cluster(2, 1, appendonly="yes", args=[*PROXY, "--cluster-lease-time", 3000]) as cluster, start_moon() as target:
+        front, groups = cluster.add(), groups_of(cluster)
+        cluster.settle()
+        cluster.wait_ok()
+        for group in groups:
+            set_mode(group, "sync")
+        bank = Bank(front)
+
+        def fail_overs():
+            for group in (*groups, groups[0]):
+                moments.append(now())
+                fail_over(group)
+                moments.append(now())
+                bank.goes_on()
+                moments.append(now())
+                await_rounds(url)
+
+        with running(tmp_path, front) as run:
+            await_rounds(url)
+            let_pass(2, "a restore can go back to before any transaction")
+            bank.run(fail_overs)
+            assert run.stop() == 0
+        for more in (*(("--at", moment) for moment in moments), ()):
+            restore(url, target, "--replace", *more)
+            with target.client() as client:
+                bank.check(client)
+        assert len(listed(url)) == 1
+
+
+@pytest.mark.full
+def test_a_moment_in_a_gap_is_refused_until_a_later_backup_has_it(tmp_path):
+    """The archiver is stopped when the new primary writes a checkpoint. The third member keeps its WAL of that time."""
+    url = tmp_path / "b"
+    with start_cluster(1, 2, **PATIENT) as cluster, start_moon() as target:
+        set_mode(cluster.nodes, "sync")
+        first, second, third = in_sync(cluster.nodes)
+        with running(tmp_path, first) as run:
+            await_rounds(url)
+            assert run.stop() == 0
+        hand_over(second)
+        in_sync(cluster.nodes)
+        second.call("SET", "k", "the third member has caught up")
+        second.call("WAIT", 2, 0)
+        moment = write([second], "in the gap")
+        write([second], "later")
+        checkpoint(second)
+        with running(tmp_path, first) as run:
+            await_archive(url, now())
+            soon(lambda: "GAP" in run.said())
+            assert run.stop() == 0
+        code, _, err = ctl("restore", url, "--at", moment, "-p", target.port)
+        assert code == 5 and "no backup reaches" in err and call(target, "DBSIZE") == 0, err
+        in_sync(cluster.nodes)
+        hand_over(third)
+        create(url, serving([third]), "--from-primaries")
+        assert value_at(url, target, "--at", moment) == b"in the gap"
+
+
+@pytest.mark.full
+def test_a_moment_in_a_gap_comes_from_the_archive_before(tmp_path):
+    """The primary is lost just as a scheduled backup is finished, so the new archive never reads it."""
+    with Bucket() as bucket, start_cluster(1, 2, **PATIENT) as cluster:
+        set_mode(cluster.nodes, "sync")
+        primary, *replicas = in_sync(cluster.nodes)
+        gate = Gate(bucket, lambda method, key: method == "PUT" and key.endswith("/BACKUP") and len(backups(bucket)) == 1)
+        with run_backups(tmp_path, bucket, replicas[0]) as run:
+            soon(gate.reached.is_set)
+            moment = write([primary], "only in the old archive")
+            write([primary], "later")
+            for node in replicas:
+                checkpoint(node)
+            await_archive(URL, now(), bucket.env)
+            run.process.send_signal(signal.SIGSTOP)
+            gate.opened.set()
+            soon(lambda: len(backups(bucket)) == 2)
+        primary.kill()
+        with run_backups(tmp_path, bucket, serving(replicas), "--every", "1d") as run:
+            await_archive(URL, now(), bucket.env)
+            assert run.stop() == 0
+        assert len(bases(bucket)) == 1 and restored(bucket, "--at", moment) == b"only in the old archive"
+
+
+@pytest.mark.full
+def test_the_last_release_refuses_only_the_moments_after_a_join(tmp_path):
+    url, old = tmp_path / "b", os.path.join(os.path.dirname(released_binary(PREVIOUS)), "moonctl")
+    with start_cluster(1, 1, **PATIENT) as cluster, start_moon() as target:
+        with running(tmp_path, cluster.nodes[0]) as run:
+            await_rounds(url)
+            before = write(cluster.nodes, "before")
+            await_rounds(url)
+            after = write([fail_over(cluster.nodes)], "after")
+            await_archive(url, after)
+            assert run.stop() == 0
+        for more, code in ((("--at", after), 10), ((), 10), (("--at", before), 0)):
+            ran = subprocess.run([old, "restore", url, *more, "-p", str(target.port)], capture_output=True, text=True, check=False)
+            assert ran.returncode == code and (code == 0 or "a newer version of moonctl" in ran.stderr), ran.stderr
+        assert call(target, "GET", "k") == b"before"
+
+
+def test_the_third_format_is_read_and_a_damaged_base_is_found(tmp_path):
+    """The fixture has a backup of one group, whose replica has joined the archive. Fixtures are never regenerated."""
+    url = tmp_path / "b"
+    shutil.copytree(f"{ROOT}/tests/fixtures/backup-v3/backups", url)
+    with open(f"{ROOT}/tests/fixtures/backup-v3/moments", encoding="ascii") as file:
+        moments = file.read().split()
+    done("backup", "verify", url)
+    with start_moon() as target:
+        assert [value_at(url, target, "--at", moment) for moment in moments] == [b"before", b"after"] and value_at(url, target) == b"last"
+        for pattern in ("log/log-*", "BACKUP"):
+            os.remove(damaged := glob.glob(f"{url}/*/base-*/{pattern}")[0])
+            code, out, _ = ctl("backup", "verify", url)
+            assert code == 10 and out.count(damaged) == 1, out
+            assert ctl("restore", url, "--replace", "--yes", "-p", target.port)[0] == 10 and call(target, "GET", "k") == b"last"
+        assert value_at(url, target, "--at", moments[0]) == b"before"
