@@ -60,14 +60,19 @@ static enum cli_exit count_surplus(struct repository *r, const struct retention 
 }
 
 /* Deletes a backup's manifest and archive; its other files may still be shared. The manifest goes
- * first, because a batch of deletions has no order, and an interruption could leave a gap. */
+ * first, because a batch of deletions has no order, and an interruption could leave a gap. A mark
+ * then tells the rest from a damaged backup. A full store cannot take it, and is pruned anyway. */
 static enum cli_exit unlist(struct store *s, const struct backup *b)
 {
+    struct store_path mark = store_path("%s/" PRUNED_FILE, b->name);
     if (cli_interrupted) return store_interrupted(s);
+    bool is_marked = store_put(s, mark.text, BYTES_LIT("")) == CLI_OK;
+    if (!is_marked && cli_interrupted) return store_interrupted(s);
     enum cli_exit code = store_remove(s, store_path("%s/log/SOURCE", b->name).text);
     if (code == CLI_OK) code = store_remove(s, store_path("%s/" MANIFEST_FILE, b->name).text);
-    return code == CLI_OK ? store_remove_all(s, store_path("%s/archive", b->name).text, NULL, NULL)
-                          : code;
+    if (code == CLI_OK)
+        code = store_remove_all(s, store_path("%s/archive", b->name).text, NULL, NULL);
+    return code == CLI_OK ? store_remove(s, mark.text) : code;
 }
 
 /* ---- Choosing the files to delete */

@@ -19,13 +19,14 @@ enum cli_exit backup_damaged(struct store *s, const char *path, const char *how)
 }
 
 /* Reads a folder without a manifest as a data directory; `names` lists its contents. If it has
- * part-1 or an archive, it is a backup that has lost its manifest. */
+ * part-1 or an archive, it is a backup that has lost its manifest, unless a prune has taken that. */
 static enum cli_exit read_directory(struct store *s, struct backup *b, const char *mark,
                                     struct buf *names)
 {
     bool has_archive = store_find(names, "archive/") != NULL,
          has_parts = store_find(names, "part-1/") != NULL;
     enum cli_exit code = CLI_OK;
+    if (store_find(names, PRUNED_FILE) != NULL) return CLI_NOT_FOUND;
     /* Some S3 servers go on listing a folder whose files were removed. */
     if (has_archive && s->s3 != NULL) {
         code = store_list(s, store_path("%s/archive", b->name).text, names);

@@ -7,6 +7,7 @@
 
 #define MANIFEST_FILE "BACKUP"
 #define DISPROVEN_FILE "DISPROVEN" /* This file marks a backup whose trial restore has failed. */
+#define PRUNED_FILE "PRUNED"       /* A prune has removed the manifest, or is about to. */
 
 struct backup {
     char name[256];

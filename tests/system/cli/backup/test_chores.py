@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.bucket import WAYS, Bucket
 from moonlib.cluster import soon, start_cluster
-from moonlib.copies import OPTIONS, Anywhere, Running, call, done, now
+from moonlib.copies import OPTIONS, Anywhere, Running, call, ctl, done, now
 from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.server import start_moon
 from moonlib.together import let_pass
@@ -126,6 +126,20 @@ def test_a_backup_is_unlisted_before_its_archive_loses_a_piece():
         bucket.before = lambda method, _: method == "POST" and listed.append(backups(bucket))
         done("backup", "prune", URL, "--keep-last", 1, env=bucket.env)
         assert listed[0] == [new]
+
+
+def test_a_prune_that_fails_after_the_manifest_leaves_no_damaged_backup():
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        old, new = (done("backup", "create", URL, "--full", "-p", node.port, env=bucket.env).split("/")[-1].strip() for _ in range(2))
+        bucket.objects[f"moon/{old}/archive/1000000001-1798501624128395"] = b""
+
+        def deny(method, key):
+            if method == "DELETE" and key.endswith("/BACKUP"):
+                bucket.fault = (len(bucket.requests), "denied after the effect")
+
+        bucket.before = deny
+        assert ctl("backup", "prune", URL, "--keep-last", 1, env=bucket.env)[0] == 4 and backups(bucket) == [new]
+        assert done("backup", "verify", URL, env=bucket.env).count("is intact") == 1
 
 
 def test_a_batch_that_fails_in_any_way_is_still_deleted():
