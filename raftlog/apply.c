@@ -32,6 +32,19 @@ static int fsm_apply(struct raft_fsm *fsm, const struct raft_buffer *buf, void *
     return 0;
 }
 
+/* Returns how many entries stay in memory after a snapshot. Definitions can be large, so they
+ * take at most a quarter of the bytes after which a snapshot is due. */
+static unsigned trailing_entries(const struct rl *rl)
+{
+    uint64_t bytes = 0;
+    unsigned count = 0;
+    for (const struct store_entry *e;
+         count < rl->opts.trailing_entries && (e = rl__entry(rl, rl->applied - count)) != NULL;
+         count++)
+        if ((bytes += e->payload.len) > rl->opts.snapshot_bytes / 4) return count > 0 ? count : 1;
+    return rl->opts.trailing_entries;
+}
+
 /* Allows or refuses a snapshot, and returns no data. If it is allowed, libraft asks for it to be
  * stored within the same call, and rl__machine_save() then produces the data. */
 static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsigned *n_bufs)
@@ -39,7 +52,10 @@ static int fsm_snapshot(struct raft_fsm *fsm, struct raft_buffer *bufs[], unsign
     struct rl *rl = fsm->data;
     *bufs = NULL;
     *n_bufs = 0;
-    return rl->installing || raft_last_applied(&rl->raft) < rl->applied ? RAFT_BUSY : 0;
+    if (rl->installing || raft_last_applied(&rl->raft) < rl->applied) return RAFT_BUSY;
+    /* libraft reads this again when the snapshot is stored, so it may change only here. */
+    raft_set_snapshot_trailing(&rl->raft, trailing_entries(rl));
+    return 0;
 }
 
 static int fsm_restore(struct raft_fsm *fsm, struct raft_buffer *buf)

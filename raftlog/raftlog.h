@@ -67,7 +67,7 @@ struct rl_opts {
     uint32_t election_ms;
     uint32_t snapshot_entries; /* A snapshot is due after this many entries; by default 4,096. */
     uint32_t snapshot_bytes;   /* A snapshot is also due after this many bytes; by default 8 MiB. */
-    /* The number of entries kept from before a snapshot; by default 4,096. */
+    /* The most entries kept from before a snapshot; by default 4,096. */
     uint32_t trailing_entries;
     uint32_t segment_bytes; /* The default is 4 MiB. */
 };

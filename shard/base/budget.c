@@ -40,7 +40,7 @@ struct memory_use budget_use(void)
     int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work, lasting = -work;
     mem__read_live(live);
     for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
-        if (i != MEM_JOURNAL) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
+        if (i != MEM_JOURNAL && i != MEM_RAFT) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
     return (struct memory_use){.lasting = lasting > 0 ? (uint64_t)lasting : 0,
                                .work = work > 0 ? (uint64_t)work : 0};
 }

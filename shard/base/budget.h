@@ -16,7 +16,7 @@
     "or raise maxmemory or maxmemory-work"
 
 struct memory_use {
-    /* Bytes of long-lived memory and of work in progress. Neither includes the WAL's buffers. */
+    /* Bytes of long-lived memory and of work in progress, without the WAL and the Raft log. */
     uint64_t lasting, work;
 };
 struct memory_use budget_use(void);
