@@ -148,6 +148,11 @@ bool account_would_exhaust(uint64_t tenant, size_t more)
     return !is_within(tenant, (int64_t)more, EXHAUSTED_LIMITS);
 }
 
+bool account_takes_work(uint64_t tenant, size_t more)
+{
+    return !account_would_exhaust(tenant, more) && headroom_has(more + headroom_reserve() / 4);
+}
+
 bool account_is_overrun(uint64_t tenant)
 {
     return !is_within(tenant, 0, OVERRUN_LIMITS);

@@ -53,6 +53,9 @@ bool account_has_spare(uint64_t tenant);
 /* True beyond four times the limit. Nothing more may be done for the workspace then. */
 bool account_is_exhausted(uint64_t tenant);
 bool account_would_exhaust(uint64_t tenant, size_t more);
+/* True if one command may take `more` working memory: its workspace, if any, is not exhausted by that,
+ * and the process has room. It is as costly as headroom_has(). */
+bool account_takes_work(uint64_t tenant, size_t more);
 /* True beyond six times the limit, which only input and requests that are under way can reach. */
 bool account_is_overrun(uint64_t tenant);
 #define ERR_OVERRUN                                                                                \

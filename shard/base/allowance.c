@@ -3,6 +3,7 @@
 
 #include "shard/base/account.h"
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
 
@@ -46,6 +47,25 @@ int64_t allowance_end(void)
     current.judge = NULL;
     current.is_spent = false;
     return thread_bytes() - current.began;
+}
+
+/* ---- One step of a query */
+
+struct intake intake_begin(void)
+{
+    return (struct intake){thread_bytes()};
+}
+
+bool intake_is_refused(struct intake *i)
+{
+    int64_t now = thread_bytes();
+    if (likely(now - i->judged < (int64_t)WORK_STEP_BYTES)) return false;
+    if (account_takes_work(account_payer(), 0)) {
+        i->judged = now;
+        return false;
+    }
+    memory_budget.refusals++;
+    return true;
 }
 
 /* ---- The effects of a transaction */

@@ -18,6 +18,16 @@ bool allowance_is_spent(void);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 
+/* An intake watches the working memory that a query takes in one step, such as parsing it. Unlike an
+ * allowance it may nest, and needs no end. The first 256 KiB are never refused. */
+struct intake {
+    int64_t judged;
+};
+struct intake intake_begin(void);
+/* Returns true if the step must fail with ERR_BUDGET, because the process, or the workspace that the
+ * thread works for, has no more room. */
+bool intake_is_refused(struct intake *i);
+
 /* The WAL records, replicated commands and messages of a MULTI or a script stay in memory until it
  * ends. These bracket one that a workspace runs on this thread, and may nest. */
 void allowance_begin_effects(void);

@@ -68,9 +68,7 @@ static const char *judge_value(size_t more)
 
 static const char *judge_work(size_t more)
 {
-    return !account_would_exhaust(veto.tenant, more) && headroom_has(more + headroom_reserve() / 4)
-               ? NULL
-               : ERR_BUDGET;
+    return account_takes_work(veto.tenant, more) ? NULL : ERR_BUDGET;
 }
 
 /* A refusal is final, because a table that cannot grow would ask again for each element. */

@@ -4,7 +4,9 @@
 #include "engines/graph/procedures/derived_priv.h"
 
 #include "engines/graph/store/valid.h"
+#include "engines/search/query/proximity.h"
 #include "engines/search/query/query.h"
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 
 #define QUERY_BYTES_MAX 65536
@@ -31,9 +33,12 @@ static bool read_part(struct fulltext *f, const struct gderived *d, struct leaf 
 {
     for (uint32_t base = part->ops->next(part, 0); base != NO_DOC;
          base = part->ops->next(part, base + WINDOW_DOCS)) {
+        struct verdicts verdicts = {.base = NO_DOC};
         struct doc_window w = {.base = base,
+                               .verdicts = &verdicts,
                                .scores = memset(f->scores, 0, WINDOW_DOCS * sizeof(double))};
         part->ops->look(part, &w);
+        if (verdicts.is_too_costly) return gctx_fail(f->c, "ArgumentError: " ERR_TOO_MANY_PLACES);
         for (uint32_t i = 0; i < WINDOW_DOCS; i++)
             if ((w.bits[i / 64] >> i % 64 & 1) != 0 &&
                 !add_score(f->c, out, gderived__owner(f->c, d, base + i), w.scores[i]))
@@ -70,8 +75,10 @@ static bool find_term(struct fulltext *f, const struct gderived *d, const struct
     const struct gid *shared = gidset_find(&f->shared, d->on.key);
     count_term(f, d, &term, &counts, &scorer);
     if (shared != NULL) count_term(f, shared->item, &term, &counts, &scorer);
+    struct intake intake = intake_begin();
     struct leaf *part =
-        f->c->failed ? NULL : text_leaf(d->text, &term, buf_bytes(&counts), &scorer);
+        f->c->failed ? NULL : text_leaf(d->text, &term, buf_bytes(&counts), &scorer, &intake);
+    if (part == NULL && !f->c->failed) gctx_fail(f->c, "%s", ERR_BUDGET);
     if (part != NULL) {
         for (uint64_t bytes = 0; gctx_work(f->c, STEP_WORK) && part_prepare(part, &bytes);)
             continue;

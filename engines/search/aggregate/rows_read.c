@@ -1,6 +1,7 @@
 /* engines/search/aggregate/rows_read.c: the arguments of FT.AGGREGATE. */
 #include <stdio.h>
 
+#include "engines/search/aggregate/guard.h"
 #include "engines/search/aggregate/rows.h"
 
 #define COLUMNS_MAX 4096u /* Each name is searched among them one by one. */
@@ -515,8 +516,11 @@ bool aggregate_read(struct aggregate *a, const struct bytes *argv, uint32_t argc
     a->first->first = true;
     /* Column 0 holds all fields for LOAD *, and is empty otherwise. */
     (void)add_column(&p, bytes_view(NULL, 0));
-    while (args_left(&v))
+    const struct guard *guard = guard_of(arena);
+    while (args_left(&v)) {
         if (!read_step(&p, &v) || why->len > 0) return false;
+        if (guard != NULL && guard->why != NULL) return refuse(&p, guard->why);
+    }
     a->query.scoring = a->find.scoring;
     a->last = p.columns;
     a->shared = a->steps;

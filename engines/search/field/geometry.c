@@ -136,10 +136,10 @@ size_t shape_bytes(const struct shape *s)
 
 void shape_free(struct shape *s)
 {
-    if (s != NULL) mem_free(MEM_ENGINE, s, shape_bytes(s));
+    if (s != NULL) mem_free((enum mem_tag)s->tag, s, shape_bytes(s));
 }
 
-struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_out)
+struct shape *shape_read(struct bytes wkt, bool spherical, enum mem_tag tag, const char **error_out)
 {
     struct buf corners;
     struct shape *s = NULL;
@@ -149,7 +149,8 @@ struct shape *shape_read(struct bytes wkt, bool spherical, const char **error_ou
     if (corners.len > CORNERS_MAX * sizeof *s->corners) {
         *error_out = "a polygon may have 4096 points: simplify it";
     } else if (ok) {
-        s = mem_zalloc(MEM_ENGINE, sizeof *s + corners.len);
+        s = mem_zalloc(tag, sizeof *s + corners.len);
+        s->tag = (uint8_t)tag;
         s->spherical = spherical;
         s->count = (uint32_t)(corners.len / sizeof *s->corners);
         memcpy(s->corners, corners.data, corners.len);

@@ -248,7 +248,7 @@ static uint64_t numbers_estimate(const struct leaf *part)
 
 static void numbers_leaf_free(struct leaf *part)
 {
-    mem_free(MEM_ENGINE, part, sizeof(struct numbers_leaf));
+    mem_free(MEM_EXEC, part, sizeof(struct numbers_leaf));
 }
 
 struct leaf *numbers_leaf(struct numbers *n, const struct range *r)
@@ -257,7 +257,7 @@ struct leaf *numbers_leaf(struct numbers *n, const struct range *r)
                                         .next = numbers_next,
                                         .estimate = numbers_estimate,
                                         .free = numbers_leaf_free};
-    struct numbers_leaf *q = mem_alloc(MEM_ENGINE, sizeof *q);
+    struct numbers_leaf *q = mem_alloc(MEM_EXEC, sizeof *q);
     q->part.ops = &ops;
     q->column = &n->column;
     q->min = r->above_min ? nextafter(r->min, INFINITY) : r->min;
@@ -415,7 +415,7 @@ static uint64_t places_estimate(const struct leaf *part)
 
 static void places_leaf_free(struct leaf *part)
 {
-    mem_free(MEM_ENGINE, part, sizeof(struct places_leaf));
+    mem_free(MEM_EXEC, part, sizeof(struct places_leaf));
 }
 
 struct leaf *places_leaf(struct places *p, double longitude, double latitude, double radius_m)
@@ -424,7 +424,7 @@ struct leaf *places_leaf(struct places *p, double longitude, double latitude, do
                                         .next = places_next,
                                         .estimate = places_estimate,
                                         .free = places_leaf_free};
-    struct places_leaf *q = mem_alloc(MEM_ENGINE, sizeof *q);
+    struct places_leaf *q = mem_alloc(MEM_EXEC, sizeof *q);
     double degrees = radius_m / METERS_PER_DEGREE;
     *q = (struct places_leaf){
         .part.ops = &ops,

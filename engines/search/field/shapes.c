@@ -38,7 +38,7 @@ static uint32_t next_page(const struct shapes *s, uint32_t base)
 const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt)
 {
     const char *error;
-    struct shape *shape = shape_read(wkt, s->spherical, &error);
+    struct shape *shape = shape_read(wkt, s->spherical, MEM_ENGINE, &error);
     uint32_t at = doc / WINDOW_DOCS;
     if (shape == NULL) return error;
     if (at >= s->cap) {
@@ -131,7 +131,7 @@ static uint64_t estimate(const struct leaf *part)
 static void part_free(struct leaf *part)
 {
     shape_free(((struct shapes_leaf *)part)->shape);
-    mem_free(MEM_ENGINE, part, sizeof(struct shapes_leaf));
+    mem_free(MEM_EXEC, part, sizeof(struct shapes_leaf));
 }
 
 struct leaf *shapes_leaf(struct shapes *s, enum shape_relation relation, struct bytes wkt,
@@ -139,9 +139,9 @@ struct leaf *shapes_leaf(struct shapes *s, enum shape_relation relation, struct 
 {
     static const struct part_ops ops = {
         .look = look, .next = next, .estimate = estimate, .free = part_free};
-    struct shape *shape = shape_read(wkt, s->spherical, error_out);
+    struct shape *shape = shape_read(wkt, s->spherical, MEM_EXEC, error_out);
     if (shape == NULL) return NULL;
-    struct shapes_leaf *q = mem_alloc(MEM_ENGINE, sizeof *q);
+    struct shapes_leaf *q = mem_alloc(MEM_EXEC, sizeof *q);
     *q = (struct shapes_leaf){{&ops}, s, relation, shape, too_costly};
     return &q->part;
 }

@@ -153,13 +153,13 @@ static struct bytes trim(struct bytes v)
     return v;
 }
 
-/* Folds the case of `v`. The result is valid until the next call. */
-static struct bytes fold(struct tags *t, struct bytes v)
+/* Folds the case of `v`. The result may be in `room`. */
+static struct bytes fold(const struct tags *t, struct bytes v, struct buf *room)
 {
     if (t->opts.fold == NULL || v.len == 0) return v;
-    t->folded.len = 0;
-    t->opts.fold(v, &t->folded);
-    return buf_bytes(&t->folded);
+    room->len = 0;
+    t->opts.fold(v, room);
+    return buf_bytes(room);
 }
 
 bool tags_split(struct bytes *rest, char separator, struct bytes *tag)
@@ -178,7 +178,7 @@ bool tags_split(struct bytes *rest, char separator, struct bytes *tag)
 static void each_of(struct tags *t, uint32_t doc, struct bytes value,
                     void (*each)(struct tags *t, uint32_t doc, struct bytes tag))
 {
-    struct bytes rest = fold(t, value);
+    struct bytes rest = fold(t, value, &t->folded);
     if (trim(rest).len == 0 && t->opts.keeps_empty) each(t, doc, BYTES_LIT(""));
     for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag) && !allowance_is_spent();)
         each(t, doc, tag);
@@ -292,15 +292,15 @@ static void tag_free(struct leaf *part)
 {
     struct tag_leaf *p = (struct tag_leaf *)part;
     buf_free(&p->want);
-    mem_free(MEM_ENGINE, p, sizeof *p);
+    mem_free(MEM_EXEC, p, sizeof *p);
 }
 
 static struct leaf *tag_new(struct tags *t, struct bytes tag)
 {
     static const struct part_ops ops = {
         .look = tag_look, .next = tag_next, .estimate = tag_estimate, .free = tag_free};
-    struct tag_leaf *p = mem_alloc(MEM_ENGINE, sizeof *p);
-    *p = (struct tag_leaf){.part.ops = &ops, .tags = t, .want.tag = MEM_ENGINE};
+    struct tag_leaf *p = mem_alloc(MEM_EXEC, sizeof *p);
+    *p = (struct tag_leaf){.part.ops = &ops, .tags = t, .want.tag = MEM_EXEC};
     buf_add_bytes(&p->want, tag);
     find_docs(p);
     return &p->part;
@@ -426,10 +426,10 @@ static void pattern_free(struct leaf *part)
     buf_free(&p->want);
     buf_free(&p->from);
     gathered_free(&p->found);
-    mem_free(MEM_ENGINE, p, sizeof *p);
+    mem_free(MEM_EXEC, p, sizeof *p);
 }
 
-struct leaf *tags_leaf(struct tags *t, enum tags_how how, struct bytes tag)
+static struct leaf *pattern_new(struct tags *t, enum tags_how how, struct bytes tag)
 {
     static const struct part_ops ops = {.look = pattern_look,
                                         .next = pattern_next,
@@ -437,13 +437,20 @@ struct leaf *tags_leaf(struct tags *t, enum tags_how how, struct bytes tag)
                                         .free = pattern_free,
                                         .prepare = pattern_prepare,
                                         .rewind = pattern_rewind};
-    tag = fold(t, tag);
-    if (how == TAGS_EXACT) return tag_new(t, tag);
-    struct tags_pattern *p = mem_alloc(MEM_ENGINE, sizeof *p);
+    struct tags_pattern *p = mem_alloc(MEM_EXEC, sizeof *p);
     *p = (struct tags_pattern){.part.ops = &ops, .next = t->patterns, .tags = t, .how = how};
-    p->want = p->from = (struct buf){.tag = MEM_ENGINE};
+    p->want = p->from = (struct buf){.tag = MEM_EXEC};
     buf_add_bytes(&p->want, tag);
     if (how == TAGS_PREFIX) buf_add_bytes(&p->from, tag);
     t->patterns = p;
     return &p->part;
+}
+
+struct leaf *tags_leaf(struct tags *t, enum tags_how how, struct bytes tag)
+{
+    struct buf room = {.tag = MEM_EXEC};
+    tag = fold(t, tag, &room);
+    struct leaf *leaf = how == TAGS_EXACT ? tag_new(t, tag) : pattern_new(t, how, tag);
+    buf_free(&room);
+    return leaf;
 }

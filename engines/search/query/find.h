@@ -45,9 +45,10 @@ struct find {
     struct args returns, params, fields;
     struct bytes language; /* LANGUAGE. If empty, the index's language is used. */
     struct node *filters;  /* Query nodes made from the options FILTER, GEOFILTER and INKEYS. */
-    struct bytes filter;   /* The query of FILTER. */
-    uint32_t expand_hops;  /* The hops of EXPAND GRAPH, or 0. */
-    struct bytes graph;    /* The graph to follow. If its data is NULL, all graphs are used. */
+    uint32_t filters_count;
+    struct bytes filter;  /* The query of FILTER. */
+    uint32_t expand_hops; /* The hops of EXPAND GRAPH, or 0. */
+    struct bytes graph;   /* The graph to follow. If its data is NULL, all graphs are used. */
     struct show show;
     enum text_scoring scoring;
     uint32_t dialect, timeout_ms;

@@ -8,6 +8,7 @@
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
 #include "shard/base/account.h"
+#include "shard/base/allowance.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
@@ -216,12 +217,13 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
     struct args a = work->find.returns;
     /* RETURN can name a field many times, so the output counts against the work budget. */
     struct work_memory memory = work_memory_for(work->find.index);
+    struct intake paths = intake_begin();
     for (struct shown s; work->why.len == 0 && find_next_shown(&a, &s);) {
         struct bytes value =
             document_show(w->def, r, s.name, work->find.dialect, &work->arena, &w->paths);
         if (value.data == document_misfit.data)
             buf_addf(&work->why, "%s", DOCUMENT_TOO_COSTLY);
-        else if (!work_memory_resize(&memory, 3 * out->len))
+        else if (!work_memory_resize(&memory, 3 * out->len) || intake_is_refused(&paths))
             buf_addf(&work->why, "%s", ERR_BUDGET);
         count_shown(w, s.as.len);
         write_bytes(out, s.as);

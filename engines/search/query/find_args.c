@@ -28,8 +28,13 @@ static bool refuse_bound(struct buf *why, const char *which, struct bytes text)
     return false;
 }
 
-static struct node *add_filter(struct find *f, struct arena *arena, enum node_kind kind)
+static struct node *add_filter(struct find *f, struct arena *arena, enum node_kind kind,
+                               struct buf *why)
 {
+    if (++f->filters_count > QUERY_PARTS_MAX) {
+        (void)refuse(why, "Query has too many filters");
+        return NULL;
+    }
     struct node *n = arena_alloc(arena, sizeof *n);
     *n = (struct node){.kind = kind, .next = f->filters, .weight = 1, .slop = -1};
     f->filters = n;
@@ -52,7 +57,8 @@ static bool read_filter(struct find *f, struct args *a, struct arena *arena, str
 {
     if (args_left(a) && is_query(a->v[a->at])) return args_take(a, &f->filter);
     if (a->count - a->at < 3) return refuse(why, "FILTER requires 3 arguments");
-    struct node *n = add_filter(f, arena, NODE_RANGE);
+    struct node *n = add_filter(f, arena, NODE_RANGE, why);
+    if (n == NULL) return false;
     struct bytes *name = arena_alloc(arena, sizeof *name);
     n->fields = (struct args){.v = name, .count = 1};
     if (!args_field(a, name)) return false;
@@ -66,7 +72,8 @@ static bool read_geofilter(struct find *f, struct args *a, struct arena *arena, 
 {
     double unit;
     if (a->count - a->at < 5) return refuse(why, "GEOFILTER requires 5 arguments");
-    struct node *n = add_filter(f, arena, NODE_PLACE);
+    struct node *n = add_filter(f, arena, NODE_PLACE, why);
+    if (n == NULL) return false;
     n->fields = (struct args){.v = a->v + a->at++, .count = 1};
     const char *wrong = !args_double(a, &n->longitude)  ? "lon"
                         : !args_double(a, &n->latitude) ? "lat"
@@ -143,8 +150,9 @@ static bool read_keys(struct find *f, struct args *a, struct arena *arena, struc
 {
     struct args keys;
     if (!read_list(a, &keys, why, "INKEYS")) return false;
-    add_filter(f, arena, NODE_KEYS)->fields = keys;
-    return true;
+    struct node *n = add_filter(f, arena, NODE_KEYS, why);
+    if (n != NULL) n->fields = keys;
+    return n != NULL;
 }
 
 bool find_next_narrows(const struct args *a)

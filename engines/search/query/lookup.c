@@ -3,6 +3,7 @@
 #include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/similar.h"
+#include "shard/base/budget.h"
 #include "shard/base/limits.h"
 #include "shard/types/hash.h"
 
@@ -56,6 +57,7 @@ struct lookup {
     struct asked asked;
     enum field_kind kind;
     uint32_t next; /* The index of the next key. */
+    struct work_memory memory;
 };
 
 /* Returns NULL after writing an error as the answer. */
@@ -116,6 +118,7 @@ bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t bud
         a->job = l = mem_zalloc(MEM_EXEC, sizeof *l);
         arena_init(&l->arena);
         question_read(&l->asked, a->question, &l->arena);
+        l->memory = work_memory_for(l->asked.argv[0]);
         l->kind = (enum field_kind)read_u32(&l->asked.rest);
     }
     struct index *ix = catalog_look(e, l->asked.db, l->asked.argv[0]);
@@ -124,8 +127,13 @@ bool answer_lookup(struct engine_state *e, struct engine_answer *a, uint32_t bud
     if (f != NULL && l->next == 0) write_field(f, a->out);
     while (f != NULL && l->asked.rest.at < l->asked.rest.end) {
         write_next_value(e, l, ix, f, a->out);
+        if (!work_memory_resize(&l->memory, 3 * a->out->len)) { /* A key can be named many times. */
+            answer_error(a->out, ERR_BUDGET);
+            break;
+        }
         if (++l->next % KEYS_AT_ONCE == 0 && slice_over(until)) return true;
     }
+    work_memory_release(&l->memory);
     arena_free(&l->arena);
     mem_free(MEM_EXEC, l, sizeof *l);
     return false;

@@ -66,7 +66,13 @@ static bool open_shape(struct match *m, struct node *n, uint32_t at, struct buf 
     return n->part != NULL;
 }
 
-bool match__open_leaf(struct match *m, struct node *n, struct buf *why)
+static bool refuse_memory(struct buf *why)
+{
+    buf_addf(why, "%s", ERR_BUDGET);
+    return false;
+}
+
+bool match__open_leaf(struct match *m, struct node *n, struct intake *intake, struct buf *why)
 {
     struct index *ix = m->ix;
     uint32_t at = 0;
@@ -76,7 +82,8 @@ bool match__open_leaf(struct match *m, struct node *n, struct buf *why)
         if (ix->text != NULL && n->term.fields != 0) {
             struct text_scorer scorer = m->scorer;
             scorer.weight = n->weight;
-            n->part = text_leaf(ix->text, &n->term, m->word_counts[n->number], &scorer);
+            n->part = text_leaf(ix->text, &n->term, m->word_counts[n->number], &scorer, intake);
+            if (n->part == NULL) return refuse_memory(why);
         }
     } else if (n->kind == NODE_TAG) {
         const struct field *f = field_of(m, name, FIELD_TAG, &at);
@@ -137,11 +144,14 @@ static bool is_ignored(const struct match *m, const struct node *n)
 static bool open_node(struct match *m, struct node *n, struct buf *why)
 {
     bool had = n->kids != NULL;
+    if (intake_is_refused(&m->opening)) return refuse_memory(why);
     if (n->kind == NODE_MISSING) return open_missing(m, n, why);
     if (n->kind == NODE_PATH && !m->ix->def->on_json)
         buf_addf(why, "exists() needs an index ON JSON");
     if (n->kind == NODE_PATH) return m->ix->def->on_json;
-    if (!had) return n->kind == NODE_ALL || n->kind == NODE_NONE || match__open_leaf(m, n, why);
+    if (!had)
+        return n->kind == NODE_ALL || n->kind == NODE_NONE ||
+               match__open_leaf(m, n, &m->opening, why);
     for (struct node **link = &n->kids; *link != NULL;) {
         struct node *kid = *link;
         kid->weight *= n->weight;
@@ -249,6 +259,7 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
                 struct match **out, struct buf *why)
 {
     struct match *m = mem_zalloc(MEM_EXEC, sizeof *m);
+    m->opening = intake_begin();
     m->host = host;
     m->word = WINDOW_WORDS;
     m->ix = ix;

@@ -9,6 +9,7 @@
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/query/prune.h"
+#include "shard/base/allowance.h"
 #include "shard/base/budget.h"
 
 struct near { /* The state of one VECTOR_RANGE clause. */
@@ -90,6 +91,7 @@ struct match {
     match_many *many;  /* The batch callback, or NULL. */
     void *many_ctx;
     struct pruning pruning;
+    struct intake opening;
     uint64_t pattern_bytes;
     struct work_memory memory;
     bool is_over_budget;
@@ -103,7 +105,8 @@ struct match {
     uint64_t pruned[WINDOW_WORDS];
 };
 
-bool match__open_leaf(struct match *m, struct node *n, struct buf *why);
+/* Without an `intake`, no memory is refused. */
+bool match__open_leaf(struct match *m, struct node *n, struct intake *intake, struct buf *why);
 bool match__filters_keys(const struct query *q);
 
 #endif

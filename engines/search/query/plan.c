@@ -6,11 +6,13 @@
 #include <strings.h>
 
 #include "engines/search/aggregate/rows.h"
+#include "shard/base/account.h"
 
 #define WALKS_MAX 4u /* The most graph traversals for one KNN. After that, all shards scan. */
 /* After this many rounds the shards stop sharing one KNN search, and each repeats its own if
  * needed. */
 #define SHARED_ROUNDS_MAX (WALKS_MAX + 2)
+#define RANGE_ROOM_BYTES (32u << 20) /* The plans of ranges leave this much for the shards. */
 
 /* ---- filters */
 
@@ -249,8 +251,10 @@ static uint32_t choose_field(struct planning *j, struct bytes name)
     return at;
 }
 
+/* The plans of all ranges stay until the query ends. Without one, each shard searches by itself. */
 static void begin_near(struct planning *j, struct plan *p, const struct node *n)
 {
+    if (n->number > 0 && !account_takes_work(account_payer(), RANGE_ROOM_BYTES)) return;
     const struct vector_query q = plan_near_query(NULL, n);
     (void)choose_field(j, n->fields.count > 0 ? n->fields.v[0] : BYTES_LIT(""));
     if (j->vectors == NULL || vector_plan_new(j->vectors, &q, &p->nears[n->number]) != RC_OK)

@@ -17,10 +17,15 @@
 #include <math.h>
 
 #include "engines/json/path.h"
+#include "engines/search/text/words.h"
+#include "shard/base/allowance.h"
+#include "shard/base/budget.h"
 
 /* The longest tag that can be concatenated from pieces, so that repeating a parameter cannot make
  * it huge. */
 #define TAG_BYTES_MAX 65536u
+/* A parameter is read and copied for each use. All uses together may exceed the parameters by this. */
+#define REPEATED_BYTES_MAX (4u << 20)
 
 struct parser {
     const uint8_t *data;
@@ -30,6 +35,9 @@ struct parser {
     struct buf *why;
     struct bytes near; /* The last name or word, for errors. */
     uint32_t depth, parts, words;
+    uint32_t text_words; /* The words in the terms, of which a phrase has several. */
+    size_t param_bytes_left;
+    struct intake intake;
     bool is_dialect_1;
 };
 
@@ -184,6 +192,9 @@ static bool read_param(struct parser *p, struct bytes *out)
     for (uint32_t i = 0; i + 1 < p->params.count; i += 2)
         if (bytes_equal(p->params.v[i], name)) {
             *out = p->params.v[i + 1];
+            if (out->len > p->param_bytes_left)
+                return refuse(p, "Query repeats long parameters too often") != NULL;
+            p->param_bytes_left -= out->len;
             return true;
         }
     if (p->why->len == 0)
@@ -244,14 +255,27 @@ static bool read_number(struct parser *p, double *out)
 static struct node *make(struct parser *p, enum node_kind kind, struct args fields)
 {
     if (++p->parts > QUERY_PARTS_MAX) return refuse(p, "Query has too many parts");
+    if (intake_is_refused(&p->intake)) return refuse(p, ERR_BUDGET);
     struct node *n = arena_alloc(p->arena, sizeof *n);
     *n = (struct node){.kind = kind, .fields = fields, .weight = 1, .slop = -1};
     return n;
 }
 
+static bool count_words(struct parser *p, struct bytes text)
+{
+    UNINITIALIZED struct words words;
+    struct word word;
+    words_begin(&words, text, WORDS_OF_QUESTION);
+    while (p->text_words <= QUERY_WORDS_MAX && words_next(&words, &word))
+        p->text_words++;
+    return p->text_words <= QUERY_WORDS_MAX;
+}
+
 static struct node *make_word(struct parser *p, struct args fields, enum text_how how,
                               struct bytes text)
 {
+    if ((how == TEXT_WORD || how == TEXT_EXACT || how == TEXT_PHRASE) && !count_words(p, text))
+        return refuse(p, "Query has too many words");
     struct node *n = make(p, NODE_WORD, fields);
     if (n == NULL) return NULL;
     n->term = (struct text_term){.how = how, .text = text, .in_order = how == TEXT_PHRASE};
@@ -1113,7 +1137,11 @@ bool query_read(struct query *q, struct bytes text, enum query_syntax syntax, st
                        .params = params,
                        .arena = arena,
                        .why = why,
+                       .param_bytes_left = REPEATED_BYTES_MAX,
+                       .intake = intake_begin(),
                        .is_dialect_1 = syntax == QUERY_DIALECT_1};
+    for (uint32_t i = 1; i < params.count; i += 2)
+        p.param_bytes_left += params.v[i].len;
     *q = (struct query){.knn_at = text.len};
     bool ok = syntax == QUERY_LENIENT ? (q->root = read_lenient(&p)) != NULL : read_query(&p, q);
     q->words = p.words;

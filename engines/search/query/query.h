@@ -13,6 +13,7 @@
 
 #define QUERY_DEPTH_MAX 128u
 #define QUERY_PARTS_MAX 1024u
+#define QUERY_WORDS_MAX 4096u /* Those in phrases and parameters count too. */
 
 enum node_kind {
     NODE_ALL,

@@ -55,22 +55,15 @@ bool text_count_some(struct text *t, const struct text_term *term, struct buf *o
                      struct text_steps *steps)
 {
     text__close(t);
-    struct asked asked = {.slots = NULL};
-    bool more = text__ask_some(t, term, steps, &asked);
     /* Each term is counted once, even if it occurs at several positions of a phrase. */
     struct picks all = {.terms = NULL};
-    for (uint32_t i = 0; i < asked.count; i++) {
-        for (uint32_t k = 0; k < asked.slots[i].count; k++)
-            text__pick(&all, asked.slots[i].terms[k]);
-    }
-    if (asked.count > 1) text__picks_sort(&all);
+    bool more = text__pick_some(t, term, steps, &all);
     for (uint32_t i = 0; i < all.count; i++) {
         const struct term *p = all.terms[i];
         put_record(out, &(struct record){p->is_stem, term_text(p), p->live});
     }
     if (steps != NULL) steps->terms += all.count;
     text__picks_free(&all);
-    text__asked_free(&asked);
     return more;
 }
 

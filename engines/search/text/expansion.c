@@ -106,12 +106,11 @@ static bool gather_block(struct expansion *x, struct leg *leg)
 
 static void take_next_words(struct expansion *x)
 {
-    struct asked asked = {.slots = NULL};
-    x->has_more_words = text__ask_some(x->text, &x->term, &x->steps, &asked);
-    const struct picks *picks = &asked.slots[0];
-    for (uint32_t i = 0; i < picks->count; i++)
-        add_leg(x, picks->terms[i]);
-    text__asked_free(&asked);
+    struct picks picks = {.terms = NULL};
+    x->has_more_words = text__pick_some(x->text, &x->term, &x->steps, &picks);
+    for (uint32_t i = 0; i < picks.count; i++)
+        add_leg(x, picks.terms[i]);
+    text__picks_free(&picks);
     /* Reverse the words, because they are consumed from the end. A document's scores must be summed
      * in word order to be reproducible. */
     for (uint32_t i = 0; i < x->count / 2; i++) {

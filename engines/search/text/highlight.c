@@ -25,29 +25,18 @@ static int compare_addresses(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-static void add_words(struct highlighter *h, const struct text_term *q)
-{
-    struct asked asked = {.slots = NULL};
-    text__ask(h->text, q, &asked);
-    for (uint32_t k = 0; k < asked.count; k++) {
-        for (uint32_t n = 0; n < asked.slots[k].count; n++)
-            text__pick(&h->meant, asked.slots[k].terms[n]);
-    }
-    text__asked_free(&asked);
-}
-
 struct highlighter *highlighter_new(struct text *t, const struct text_term *terms, uint32_t count)
 {
-    struct highlighter *h = mem_zalloc(MEM_ENGINE, sizeof *h);
+    struct highlighter *h = mem_zalloc(MEM_EXEC, sizeof *h);
     h->text = t;
     h->patterns_cap = count;
-    h->patterns = mem_alloc(MEM_ENGINE, count * sizeof *h->patterns + 1);
+    h->patterns = mem_alloc(MEM_EXEC, count * sizeof *h->patterns + 1);
     text__close(t);
     for (uint32_t i = 0; i < count; i++) {
         if (text__is_pattern(terms[i].how)) {
             text__pattern_open(&h->patterns[h->patterns_count++], &terms[i]);
         } else {
-            add_words(h, &terms[i]);
+            text__pick_words(t, &terms[i], &h->meant);
         }
     }
     if (h->meant.count > 1)
@@ -64,8 +53,8 @@ void highlighter_free(struct highlighter *h)
     text__picks_free(&h->meant);
     for (uint32_t i = 0; i < h->patterns_count; i++)
         text__pattern_close(&h->patterns[i]);
-    mem_free(MEM_ENGINE, h->patterns, h->patterns_cap * sizeof *h->patterns + 1);
-    mem_free(MEM_ENGINE, h, sizeof *h);
+    mem_free(MEM_EXEC, h->patterns, h->patterns_cap * sizeof *h->patterns + 1);
+    mem_free(MEM_EXEC, h, sizeof *h);
 }
 
 void highlighter_use_sounds(struct highlighter *h, bool on)
@@ -195,7 +184,7 @@ static void *room(void *items, uint32_t count, uint32_t *cap, size_t size)
 {
     if (count < *cap) return items;
     uint32_t new_cap = *cap == 0 ? 32 : *cap * 2;
-    items = mem_resize(MEM_ENGINE, items, *cap * size, new_cap * size);
+    items = mem_resize(MEM_EXEC, items, *cap * size, new_cap * size);
     *cap = new_cap;
     return items;
 }
@@ -296,7 +285,7 @@ bool summarize(const struct highlighter *h, struct bytes value, const struct sum
         fill_up(&x.passages[i], words, low, high);
         write_passage(&x, &x.passages[i], value, how, &result);
     }
-    mem_free(MEM_ENGINE, x.words, x.cap * sizeof *x.words);
-    mem_free(MEM_ENGINE, x.passages, x.passages_cap * sizeof *x.passages);
+    mem_free(MEM_EXEC, x.words, x.cap * sizeof *x.words);
+    mem_free(MEM_EXEC, x.passages, x.passages_cap * sizeof *x.passages);
     return !result.is_refused;
 }

@@ -332,7 +332,7 @@ static void any_free(struct leaf *p)
     struct any *a = container_of(p, struct any, part);
     for (uint32_t i = 0; i < a->count; i++)
         a->legs[i].term->pins--;
-    mem_free(MEM_ENGINE, a, sizeof *a + a->count * sizeof a->legs[0]);
+    mem_free(MEM_EXEC, a, sizeof *a + a->count * sizeof a->legs[0]);
 }
 
 static struct leaf *any_new(struct text *t, const struct picks *picks, field_bits fields,
@@ -344,7 +344,7 @@ static struct leaf *any_new(struct text *t, const struct picks *picks, field_bit
                                         .free = any_free,
                                         .bound = any_bound,
                                         .spans = any_spans};
-    struct any *a = mem_alloc(MEM_ENGINE, sizeof *a + picks->count * sizeof a->legs[0]);
+    struct any *a = mem_alloc(MEM_EXEC, sizeof *a + picks->count * sizeof a->legs[0]);
     *a = (struct any){{&ops}, t, fields, *worth, picks->count};
     for (uint32_t i = 0; i < picks->count; i++)
         a->legs[i] = text__leg(counts, picks->terms[i]);
@@ -394,7 +394,7 @@ static struct worth worth_by(const struct text *t, const struct text_scorer *sco
 }
 
 struct leaf *text_leaf(struct text *t, const struct text_term *term, struct bytes counts,
-                       const struct text_scorer *scorer)
+                       const struct text_scorer *scorer, struct intake *intake)
 {
     text__close(t);
     struct worth worth = worth_by(t, scorer);
@@ -406,10 +406,11 @@ struct leaf *text_leaf(struct text *t, const struct text_term *term, struct byte
     struct asked asked = {.slots = NULL};
     bool has_fields = (term->fields & all) != 0;
     if (has_fields && text__is_pattern(q.how)) return text__expansion(t, &q, &rare, &worth);
-    if (has_fields) text__ask(t, &q, &asked);
     struct leaf *p;
-    if (asked.count > 1) {
-        p = text__phrase(t, &q, &asked, &rare, &worth);
+    if (has_fields && !text__ask(t, &q, intake, &asked)) {
+        p = NULL;
+    } else if (asked.count > 1) {
+        p = text__phrase(t, &q, &asked, &rare, &worth, intake);
     } else {
         static const struct picks none;
         p = any_new(t, asked.count == 0 ? &none : &asked.slots[0], q.fields, &rare, &worth);

@@ -79,7 +79,7 @@ struct fuzzy *fuzzy_new(struct bytes like, uint32_t distance)
     uint32_t chars = 0;
     for (size_t at = 0; at < like.len; at += step(like, at))
         chars++;
-    struct fuzzy *f = mem_zalloc(MEM_ENGINE, fuzzy_bytes(chars, distance));
+    struct fuzzy *f = mem_zalloc(MEM_EXEC, fuzzy_bytes(chars, distance));
     f->distance = distance;
     f->chars = chars;
     size_t at = 0;
@@ -92,7 +92,7 @@ struct fuzzy *fuzzy_new(struct bytes like, uint32_t distance)
 
 void fuzzy_free(struct fuzzy *f)
 {
-    mem_free(MEM_ENGINE, f, fuzzy_bytes(f->chars, f->distance));
+    mem_free(MEM_EXEC, f, fuzzy_bytes(f->chars, f->distance));
 }
 
 /* Computes row n from the row above it, for the word's n-th character `c`. Returns the row's lowest

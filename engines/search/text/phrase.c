@@ -3,11 +3,14 @@
 #include <stdlib.h>
 
 #include "engines/search/text/spans.h"
+#include "shard/base/account.h"
 #include "shard/base/clock.h"
 
 #define STEP_PLACES 20000u /* The clock is read after comparing this many word positions. */
 /* The most word positions in one document, which must be compared without a pause. */
 #define DOC_PLACES 10000000u
+#define FREE_PLACES 65536u /* More positions than this are read only while there is memory. */
+#define KEPT_PLACES 256u   /* Between windows, a slot keeps room for at most this many. */
 
 /* A cursor over one term's postings that advances document by document. */
 struct reader {
@@ -64,7 +67,7 @@ static void add_place(struct slot *s, uint64_t place)
 {
     if (s->places_count == s->places_cap) {
         uint32_t cap = s->places_cap == 0 ? 16 : s->places_cap * 2;
-        s->places = mem_resize(MEM_ENGINE, s->places, s->places_cap * sizeof *s->places,
+        s->places = mem_resize(MEM_EXEC, s->places, s->places_cap * sizeof *s->places,
                                cap * sizeof *s->places);
         s->places_cap = cap;
     }
@@ -141,13 +144,31 @@ static bool fits_in_any_order(struct phrase *p)
     }
 }
 
+/* Returns true if no more positions of this document may be read. Then p->places exceeds DOC_PLACES. */
+static bool has_too_many_places(struct phrase *p)
+{
+    if (likely(p->places <= FREE_PLACES) || !p->may_refuse) return false;
+    if (!account_takes_work(account_payer(), 0)) p->places += DOC_PLACES;
+    return p->places > DOC_PLACES;
+}
+
+static void free_long_places(struct phrase *p)
+{
+    for (struct slot *s = p->slots; s < p->slots + p->count; s++) {
+        if (s->places_cap <= KEPT_PLACES) continue;
+        mem_free(MEM_EXEC, s->places, s->places_cap * sizeof *s->places);
+        *s = (struct slot){.readers = s->readers, .count = s->count};
+    }
+}
+
 static bool fits(struct phrase *p, uint32_t doc)
 {
     p->places = 0;
     if (p->text->no_offsets || (p->slop < 0 && !p->in_order)) return true;
     for (uint32_t k = 0; k < p->count; k++) {
         if (!slot_read(&p->slots[k], doc)) return false;
-        if ((p->places += p->slots[k].places_count) > DOC_PLACES && p->may_refuse) return false;
+        p->places += p->slots[k].places_count;
+        if (has_too_many_places(p)) return false;
     }
     return p->in_order ? fits_in_order(p) : fits_in_any_order(p);
 }
@@ -268,6 +289,7 @@ static void phrase_look(struct leaf *part, struct doc_window *w)
         resume(p, w, w->verdicts);
     else
         judge(p, w, w->scores != NULL);
+    free_long_places(p);
 }
 
 static void phrase_spans(struct leaf *part, struct spans *out)
@@ -276,9 +298,11 @@ static void phrase_spans(struct leaf *part, struct spans *out)
     const struct slot *first = &p->slots[0];
     assert(p->in_order && p->slop == 0);
     rewind_readers(p);
+    p->may_refuse = false; /* look() has read the same positions. */
     for (uint32_t doc = out->from; doc < out->to; doc++)
         for (bool more = spans_want(out, doc) && fits(p, doc); more; more = fits_in_order(p))
             out->add(out, doc, first->places[first->next - 1], p->count);
+    free_long_places(p);
 }
 
 static void phrase_bound(struct leaf *part, uint32_t base, double *most)
@@ -329,8 +353,8 @@ static void slot_free(struct slot *s)
 {
     for (uint32_t i = 0; i < s->count; i++)
         s->readers[i].leg.term->pins--;
-    mem_free(MEM_ENGINE, s->readers, s->count * sizeof *s->readers);
-    mem_free(MEM_ENGINE, s->places, s->places_cap * sizeof *s->places);
+    mem_free(MEM_EXEC, s->readers, s->count * sizeof *s->readers);
+    mem_free(MEM_EXEC, s->places, s->places_cap * sizeof *s->places);
 }
 
 static void phrase_free(struct leaf *part)
@@ -338,7 +362,7 @@ static void phrase_free(struct leaf *part)
     struct phrase *p = container_of(part, struct phrase, part);
     for (uint32_t k = 0; k < p->count; k++)
         slot_free(&p->slots[k]);
-    mem_free(MEM_ENGINE, p, sizeof *p + p->count * sizeof p->slots[0]);
+    mem_free(MEM_EXEC, p, sizeof *p + p->count * sizeof p->slots[0]);
 }
 
 /* ---- Building a phrase. */
@@ -375,7 +399,7 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
     }
     *s = (struct slot){.readers = NULL};
     if (most == 0) return; /* No document has this word. */
-    s->readers = mem_alloc(MEM_ENGINE, most * sizeof *s->readers);
+    s->readers = mem_alloc(MEM_EXEC, most * sizeof *s->readers);
     field_bits stemmed = (fields == 0 ? ALL_FIELDS : fields) & ~t->no_stem;
     for (uint32_t i = 0; i < picks->count; i++) {
         struct term *term = picks->terms[i];
@@ -386,12 +410,12 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
             if (!has(picks, w)) add_reader(s, w, stemmed, counts, false);
         }
     }
-    s->readers = mem_resize(MEM_ENGINE, s->readers, most * sizeof *s->readers,
-                            s->count * sizeof *s->readers);
+    s->readers =
+        mem_resize(MEM_EXEC, s->readers, most * sizeof *s->readers, s->count * sizeof *s->readers);
 }
 
 struct leaf *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
-                          struct counts *counts, const struct worth *worth)
+                          struct counts *counts, const struct worth *worth, struct intake *intake)
 {
     static const struct part_ops ops = {.look = phrase_look,
                                         .next = phrase_next,
@@ -399,7 +423,7 @@ struct leaf *text__phrase(struct text *t, const struct text_term *q, const struc
                                         .free = phrase_free,
                                         .bound = phrase_bound,
                                         .spans = phrase_spans};
-    struct phrase *p = mem_zalloc(MEM_ENGINE, sizeof *p + asked->count * sizeof p->slots[0]);
+    struct phrase *p = mem_zalloc(MEM_EXEC, sizeof *p + asked->count * sizeof p->slots[0]);
     /* If not a phrase, this is one query word that the tokenizer has split into several. */
     bool phrase = q->how == TEXT_PHRASE;
     *p = (struct phrase){.part = {&ops},
@@ -408,7 +432,11 @@ struct leaf *text__phrase(struct text *t, const struct text_term *q, const struc
                          .slop = phrase ? q->slop : 0,
                          .in_order = !phrase || q->in_order,
                          .count = asked->count};
-    for (uint32_t i = 0; i < asked->count; i++)
+    for (uint32_t i = 0; i < asked->count; i++) {
         slot_open(&p->slots[i], t, &asked->slots[i], q->fields, counts);
+        if (intake == NULL || !intake_is_refused(intake)) continue;
+        phrase_free(&p->part);
+        return NULL;
+    }
     return &p->part;
 }

@@ -7,13 +7,14 @@
 
 /* Lexicon leaves per step: about 600 words. Each matching word costs several cache misses. */
 enum { STEP_LEAVES = 6 };
+#define SPARE_PICKS 1024u
 
 void text__pick(struct picks *p, struct term *term)
 {
     if (term == NULL || term->live == 0) return; /* Stop words never have live documents. */
     if (p->count == p->cap) {
         uint32_t cap = p->cap == 0 ? 4 : p->cap * 2;
-        p->terms = mem_resize(MEM_ENGINE, p->terms, p->cap * sizeof(struct term *),
+        p->terms = mem_resize(MEM_EXEC, p->terms, p->cap * sizeof(struct term *),
                               cap * sizeof(struct term *));
         p->cap = cap;
     }
@@ -35,12 +36,12 @@ void text__picks_sort(struct picks *p)
     for (uint32_t i = 1; i < p->count; i++) {
         if (p->terms[i] != p->terms[kept - 1]) p->terms[kept++] = p->terms[i];
     }
-    p->count = kept;
+    p->count = p->distinct = kept;
 }
 
 void text__picks_free(struct picks *p)
 {
-    mem_free(MEM_ENGINE, p->terms, p->cap * sizeof(struct term *));
+    mem_free(MEM_EXEC, p->terms, p->cap * sizeof(struct term *));
     *p = (struct picks){.terms = NULL};
 }
 
@@ -227,44 +228,67 @@ static struct picks *new_slot(struct asked *a)
     if (a->count == a->cap) {
         uint32_t cap = a->cap == 0 ? 2 : a->cap * 2;
         a->slots =
-            mem_resize(MEM_ENGINE, a->slots, a->cap * sizeof *a->slots, cap * sizeof *a->slots);
+            mem_resize(MEM_EXEC, a->slots, a->cap * sizeof *a->slots, cap * sizeof *a->slots);
         a->cap = cap;
     }
     a->slots[a->count] = (struct picks){.terms = NULL};
     return &a->slots[a->count++];
 }
 
-void text__ask(struct text *t, const struct text_term *q, struct asked *out)
+/* Selects the terms of one word of the query. Returns false for a stop word. */
+static bool pick_word(struct text *t, const struct text_term *q, struct bytes word,
+                      struct picks *out)
+{
+    struct term *term = text__find_word(t, word);
+    if (term != NULL && term->stop) return false;
+    if (word_is_ideograph(word)) {
+        struct text_term all = {.how = TEXT_PREFIX};
+        (void)pick_pattern(t, &all, word, NULL, out);
+        return true;
+    }
+    text__pick(out, term);
+    if (q->how == TEXT_WORD || q->stems) pick_stems(t, q, word, out);
+    if (q->how == TEXT_WORD || q->stems) pick_synonyms(t, word, out);
+    if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
+        text__pick(out, text__sound(t, word, false));
+    return true;
+}
+
+bool text__ask(struct text *t, const struct text_term *q, struct intake *intake, struct asked *out)
 {
     UNINITIALIZED struct words words;
     struct word word;
     words_begin(&words, q->text, WORDS_OF_QUESTION);
     while (words_next(&words, &word)) {
-        struct term *term = text__find_word(t, word.text);
-        if (term != NULL && term->stop) continue;
-        struct picks *slot = new_slot(out);
-        if (word_is_ideograph(word.text)) {
-            struct text_term all = {.how = TEXT_PREFIX};
-            (void)pick_pattern(t, &all, word.text, NULL, slot);
-        } else {
-            text__pick(slot, term);
-            if (q->how == TEXT_WORD || q->stems) pick_stems(t, q, word.text, slot);
-            if (q->how == TEXT_WORD || q->stems) pick_synonyms(t, word.text, slot);
-            if (q->how == TEXT_WORD && t->phonetic != 0 && !q->no_sound)
-                text__pick(slot, text__sound(t, word.text, false));
-            /* Only plain words need sorting; patterns yield their terms in order. */
-            text__picks_sort(slot);
-        }
+        struct picks picks = {.terms = NULL};
+        if (!pick_word(t, q, word.text, &picks)) continue;
+        /* Only plain words need sorting; patterns yield their terms in order. */
+        if (!word_is_ideograph(word.text)) text__picks_sort(&picks);
+        *new_slot(out) = picks;
+        if (intake != NULL && intake_is_refused(intake)) return false;
+    }
+    return true;
+}
+
+/* Repeated words would select the same terms again and again, so duplicates are removed early. */
+void text__pick_words(struct text *t, const struct text_term *q, struct picks *all)
+{
+    UNINITIALIZED struct words words;
+    struct word word;
+    words_begin(&words, q->text, WORDS_OF_QUESTION);
+    while (words_next(&words, &word)) {
+        (void)pick_word(t, q, word.text, all);
+        if (all->count > 2 * all->distinct + SPARE_PICKS) text__picks_sort(all);
     }
 }
 
-bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,
-                    struct asked *out)
+bool text__pick_some(struct text *t, const struct text_term *q, struct text_steps *steps,
+                     struct picks *out)
 {
     uint8_t folded[WORD_BYTES_MAX];
-    if (text__is_pattern(q->how))
-        return pick_pattern(t, q, fold_pattern(q, folded), steps, new_slot(out));
-    text__ask(t, q, out);
+    if (text__is_pattern(q->how)) return pick_pattern(t, q, fold_pattern(q, folded), steps, out);
+    text__pick_words(t, q, out);
+    text__picks_sort(out);
     return false;
 }
 
@@ -272,7 +296,7 @@ void text__asked_free(struct asked *a)
 {
     for (uint32_t i = 0; i < a->count; i++)
         text__picks_free(&a->slots[i]);
-    mem_free(MEM_ENGINE, a->slots, a->cap * sizeof *a->slots);
+    mem_free(MEM_EXEC, a->slots, a->cap * sizeof *a->slots);
     *a = (struct asked){.slots = NULL};
 }
 

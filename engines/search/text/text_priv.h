@@ -7,6 +7,7 @@
 #include "engines/search/text/postings.h"
 #include "engines/search/text/text.h"
 #include "engines/search/text/words.h"
+#include "shard/base/allowance.h"
 #include "shard/ds/table.h"
 
 /* A dictionary entry: a word, or a stem that differs from its words. */
@@ -144,6 +145,7 @@ struct picks {
     /* Distinct and sorted: words first and then stems, each by their bytes. */
     struct term **terms;
     uint32_t count, cap;
+    uint32_t distinct; /* The count after the last text__picks_sort(). */
 };
 /* The dictionary terms of one query term, by position. A word or a pattern has one slot, and a
  * phrase has one for each of its words. */
@@ -151,12 +153,15 @@ struct asked {
     struct picks *slots;
     uint32_t count, cap;
 };
-/* Expands a query term, which must not be a pattern, into dictionary terms. */
-void text__ask(struct text *t, const struct text_term *q, struct asked *out);
+/* Expands a query term, which must not be a pattern, into dictionary terms. Returns false if
+ * `intake`, which may be NULL, has refused the memory. */
+bool text__ask(struct text *t, const struct text_term *q, struct intake *intake, struct asked *out);
+/* Adds the dictionary terms of all its words to `all`, unsorted. */
+void text__pick_words(struct text *t, const struct text_term *q, struct picks *all);
 /* Does one step of expanding a query term, which may be a pattern. Returns true if there are more
  * terms. */
-bool text__ask_some(struct text *t, const struct text_term *q, struct text_steps *steps,
-                    struct asked *out);
+bool text__pick_some(struct text *t, const struct text_term *q, struct text_steps *steps,
+                     struct picks *out);
 void text__asked_free(struct asked *a);
 /* A compiled pattern, for testing single words without scanning the lexicon. */
 struct pattern {
@@ -252,8 +257,9 @@ void text__report_expansions(struct text *t, struct term *word, const struct pos
 
 /* ---- phrase.c */
 
+/* Returns NULL if `intake`, which may be NULL, has refused the memory. */
 struct leaf *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
-                          struct counts *counts, const struct worth *worth);
+                          struct counts *counts, const struct worth *worth, struct intake *intake);
 
 /* ---- saved.c */
 

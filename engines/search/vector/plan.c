@@ -54,7 +54,7 @@ void plan_probe(const struct vectors *v, const struct vector_plan *plan, float *
 
 enum rc vector_plan_new(struct vectors *v, const struct vector_query *q, struct vector_plan **out)
 {
-    struct vector_plan *p = mem_zalloc(MEM_ENGINE, plan_bytes(v->graph->seats));
+    struct vector_plan *p = mem_zalloc(MEM_EXEC, plan_bytes(v->graph->seats));
     centre_choose(v);
     p->graph_id = v->graph->id;
     p->seats = v->graph->seats;
@@ -68,10 +68,10 @@ enum rc vector_plan_new(struct vectors *v, const struct vector_query *q, struct 
     atomic_init(&p->bar, p->guess = INFINITY);
     pthread_mutex_init(&p->lock, NULL);
     for (uint32_t seat = 0; seat < p->seats; seat++)
-        p->of[seat].candidates.tag = MEM_ENGINE;
+        p->of[seat].candidates.tag = MEM_EXEC;
     p->room_bytes = sizeof *p->x * p->dim + sizeof(float) * (v->floats_width + v->codec.width);
-    p->x = mem_try_alloc(MEM_ENGINE, sizeof *p->x * p->dim);
-    p->room = mem_try_alloc(MEM_ENGINE, p->room_bytes);
+    p->x = mem_try_alloc(MEM_EXEC, sizeof *p->x * p->dim);
+    p->room = mem_try_alloc(MEM_EXEC, p->room_bytes);
     enum rc rc = p->x == NULL || p->room == NULL
                      ? RC_NOMEM
                      : blob_read(v->opts.type, p->dim, q->blob, p->x, &p->norm);
@@ -94,9 +94,9 @@ void vector_plan_free(struct vector_plan *p)
     nearest_free(&p->within);
     nearest_free(&p->best);
     pthread_mutex_destroy(&p->lock);
-    mem_free(MEM_ENGINE, p->x, sizeof *p->x * p->dim);
-    mem_free(MEM_ENGINE, p->room, p->room_bytes);
-    mem_free(MEM_ENGINE, p, plan_bytes(p->seats));
+    mem_free(MEM_EXEC, p->x, sizeof *p->x * p->dim);
+    mem_free(MEM_EXEC, p->room, p->room_bytes);
+    mem_free(MEM_EXEC, p, plan_bytes(p->seats));
 }
 
 /* ---- Choosing between a graph search and a scan */

@@ -60,7 +60,7 @@ enum rc vector_search_new(struct vectors *v, const struct vector_query *q,
     }
     enum rc rc = plan == NULL ? vector_plan_new(v, q, &plan) : RC_OK;
     if (rc != RC_OK) return rc;
-    struct vector_search *s = mem_alloc(MEM_ENGINE, sizeof *s);
+    struct vector_search *s = mem_alloc(MEM_EXEC, sizeof *s);
     *s = (struct vector_search){.v = v,
                                 .q = *q,
                                 .plan = plan,
@@ -87,14 +87,14 @@ void vector_search_free(struct vector_search *s)
     s->v->searches--;
     nearest_free(&s->near);
     nearest_free(&s->sure);
-    if (s->hits != NULL) mem_free(MEM_ENGINE, s->hits, sizeof *s->hits * s->best.count);
+    if (s->hits != NULL) mem_free(MEM_EXEC, s->hits, sizeof *s->hits * s->best.count);
     nearest_free(&s->best);
-    mem_free(MEM_ENGINE, s->room, s->plan->room_bytes);
+    mem_free(MEM_EXEC, s->room, s->plan->room_bytes);
     if (s->plan != s->q.plan) {
         vector_plan_stop(s->v, s->plan);
         vector_plan_free(s->plan);
     }
-    mem_free(MEM_ENGINE, s, sizeof *s);
+    mem_free(MEM_EXEC, s, sizeof *s);
 }
 
 /* ---- Scanning all codes. */
@@ -250,7 +250,7 @@ static void begin(struct vector_search *s)
     s->is_centred = v->is_centred;
     s->probe = plan->walk.probe;
     if (plan->is_centred != v->is_centred) {
-        if (s->room == NULL) s->room = mem_alloc(MEM_ENGINE, plan->room_bytes);
+        if (s->room == NULL) s->room = mem_alloc(MEM_EXEC, plan->room_bytes);
         plan_probe(v, plan, s->room, &s->probe);
     }
     forget_found(s);
@@ -329,7 +329,7 @@ float vectors_distance(const struct vectors *v, struct bytes query, struct bytes
 static bool list_some(struct vector_search *s)
 {
     const uint64_t *best = s->best.items;
-    if (s->hits == NULL) s->hits = mem_alloc(MEM_ENGINE, sizeof *s->hits * s->best.count);
+    if (s->hits == NULL) s->hits = mem_alloc(MEM_EXEC, sizeof *s->hits * s->best.count);
     for (uint32_t left = LISTED_AT_ONCE; s->listed < s->best.count; s->listed++) {
         if (left-- == 0) return true;
         uint64_t key = best[s->listed];
