@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "shard/base/planted.h"
+#include "shard/cmd/store.h"
 
 #define ERR_TOO_LARGE "ERR a JSON document may take at most 512 MB: spread it over several keys"
 #define COPIES_BYTES_MAX (64u << 20)
@@ -181,6 +182,10 @@ bool json__select(struct json_call *c)
     if (c->failed) return exec_refuse(c->x, ERR_BUDGET);
     if (c->count <= 1 || !c->writes) return true;
     c->copies_bytes = copies_bytes(c);
+    /* JSON.MSET asks its quota once for all keys, before it changes any. */
+    if (c->x->spec->keys.last == c->x->spec->keys.first &&
+        !store_fits_quota(c->x, c->copies_bytes, c->x->argv[1], NULL))
+        return false;
     /* Charge the copies twice: they are held in the effect and again in the WAL's buffers. */
     return json__check_copies(c->x, c->copies_bytes) &&
            (exec_take_memory(c->x, 2 * c->copies_bytes) || exec_refuse(c->x, ERR_BUDGET));

@@ -2,6 +2,7 @@
 #include <math.h>
 
 #include "engines/json/call.h"
+#include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 
 #define ERR_NOT_AT_ROOT "ERR new objects must be created at the root"
@@ -218,7 +219,9 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
         if (c.effect.len == 0) parsed->value = NULL;
         (void)json__give_up(&c);
         copies_bytes += c.copies_bytes;
-        if (!json__check_copies(x, copies_bytes) || !exec_reserve(x, bytes)) return false;
+        if (!json__check_copies(x, copies_bytes) ||
+            !store_fits_quota(x, copies_bytes, x->argv[1], NULL) || !exec_reserve(x, bytes))
+            return false;
     }
     return true;
 }

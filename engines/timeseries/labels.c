@@ -2,7 +2,9 @@
 
 #include <stdlib.h>
 
+#include "shard/base/account.h"
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
 #include "shard/base/xxh3.h"
 
 /* The table never grows, so no write has to rehash it. Its pages are touched only when they are used. */
@@ -111,12 +113,17 @@ bool labels_find(struct bytes labels, struct bytes name, struct bytes *value_out
 
 /* ---- filters */
 
-static void split_values(struct matcher *m, struct bytes list, struct arena *arena)
+static size_t values_bytes(struct bytes list)
 {
-    uint32_t commas = 0;
+    size_t commas = 0;
     for (size_t i = 0; i < list.len; i++)
         commas += list.data[i] == ',';
-    m->values = arena_alloc(arena, (commas + 1) * sizeof *m->values);
+    return (commas + 1) * sizeof(struct bytes);
+}
+
+static void split_values(struct matcher *m, struct bytes list, struct arena *arena)
+{
+    m->values = arena_alloc(arena, values_bytes(list));
     for (size_t start = 0, i = 0; i <= list.len; i++) {
         if (i < list.len && list.data[i] != ',') continue;
         if (i > start) m->values[m->count++] = bytes_view(list.data + start, i - start);
@@ -150,6 +157,12 @@ const char *filter_parse(const struct bytes *words, uint32_t count, struct arena
                          struct filter *out)
 {
     bool has_seed = false;
+    size_t bytes = count * sizeof *out->matchers;
+    for (uint32_t i = 0; i < count; i++)
+        bytes += values_bytes(words[i]);
+    /* Sorting the values takes as much again. */
+    if (bytes > WORK_STEP_BYTES && !account_takes_work(account_payer(), 2 * bytes))
+        return ERR_BUDGET;
     *out = (struct filter){.matchers = arena_alloc(arena, (count + 1) * sizeof *out->matchers),
                            .count = count};
     for (uint32_t i = 0; i < count; i++) {

@@ -10,9 +10,6 @@
 
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
-/* The most destination writes for one rule and one change: a removal, a reopening, and the buckets
- * at and next to both ends of the range. */
-#define WRITES_FOR_A_RULE 8u
 
 /* ---- Opening one series. */
 

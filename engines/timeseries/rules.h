@@ -11,6 +11,9 @@
 #include "shard/exec/links.h"
 
 #define ERR_NO_SERIES ERR_TSDB "the key does not exist"
+/* The most destination writes for one rule and one change: a removal, a reopening, and the buckets
+ * at and next to both ends of the range. */
+#define WRITES_FOR_A_RULE 8u
 
 /* The functions here that return a string return NULL or an error text, and send no reply. */
 

@@ -6,7 +6,10 @@
 #include "engines/timeseries/defaults.h"
 #include "engines/timeseries/range.h"
 #include "engines/timeseries/rules.h"
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/clock.h"
+#include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 
 #define ERR_NOT_SERIES ERR_TSDB "the key is not a TSDB key"
@@ -302,16 +305,40 @@ void ts_add(struct exec *x)
         add_to_first_key(x, s, &o, sample, "ts.add");
 }
 
+/* A write to a destination takes about as much scratch memory as its WAL record. */
+static bool affords_rules(struct exec *x, size_t rules, size_t log_bytes)
+{
+    size_t bytes = 2 * (log_bytes / WRITES_FOR_A_RULE);
+    if (rules == 0 || !(x->access & ACCESS_SCOPED) || bytes <= WORK_STEP_BYTES ||
+        account_takes_work(account_payer(), bytes))
+        return true;
+    reply_error(x->reply, ERR_BUDGET);
+    return false;
+}
+
+/* Each sample may write one to every destination of its series, which no quota can tell from the
+ * arguments. The memory must still be there once the WAL's space is reserved. Returns false after an
+ * error reply. */
+static bool reserve_samples(struct exec *x)
+{
+    size_t bytes = 0, rules = 0;
+    for (uint32_t i = 1; i < x->argc; i += 3) {
+        const struct series *s = series_peek(x, x->argv[i]);
+        bytes += series_log_bytes(s, x->argv[i]);
+        rules += s != NULL ? s->rules_count : 0;
+    }
+    return store_fits_quota(x, rules * sizeof(struct sample), x->argv[1], NULL) &&
+           affords_rules(x, rules, bytes) && exec_reserve(x, bytes) &&
+           affords_rules(x, rules, bytes);
+}
+
 void ts_madd(struct exec *x)
 {
-    size_t bytes = 0;
     if (x->argc % 3 != 1) {
         exec_reply_arity(x);
         return;
     }
-    for (uint32_t i = 1; i < x->argc; i += 3)
-        bytes += series_log_bytes(series_peek(x, x->argv[i]), x->argv[i]);
-    if (!exec_reserve(x, bytes)) return;
+    if (!reserve_samples(x)) return;
     reply_array(x->reply, x->argc / 3);
     exec_log_group_begin(x);
     for (uint32_t i = 1; i < x->argc; i += 3) {

@@ -392,6 +392,15 @@ static bool rename_record(struct exec *x, const struct record *source, const str
     return true;
 }
 
+static bool affords_links(struct exec *x, const struct engine_value *v)
+{
+    struct bytes name;
+    uint32_t links = 0;
+    while (v->type->link(v, links, &name))
+        links++;
+    return store_fits_quota(x, links * x->argv[2].len, x->argv[2], NULL);
+}
+
 /* An engine's value may be linked with other keys, whose values store this key's name. The engine
  * can refuse the rename, and updates those links afterwards. */
 static bool rename_to(struct exec *x, const struct record *source, const struct record *target)
@@ -401,7 +410,9 @@ static bool rename_to(struct exec *x, const struct record *source, const struct 
         v != NULL && v->type->renamed != NULL && !x->replay ? v->type : NULL;
     const char *refusal = linked != NULL ? linked->may_rename(x, v, x->argv[1]) : NULL;
     if (refusal != NULL) reply_error(x->reply, refusal);
-    if (refusal != NULL || !rename_record(x, source, target)) return false;
+    if (refusal != NULL || (linked != NULL && !affords_links(x, v)) ||
+        !rename_record(x, source, target))
+        return false;
     if (linked != NULL) linked->renamed(x, x->argv[1], x->argv[2]);
     return true;
 }

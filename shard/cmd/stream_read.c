@@ -358,8 +358,8 @@ static bool afford_names(struct exec *x, const struct reading *a, const struct s
     return true;
 }
 
-/* A pending entry can take ten times the memory of the entry itself. Returns false after an error
- * reply if the new ones alone would exceed the workspace's quota. */
+/* A pending entry can take ten times the memory of the entry itself, and each stream keeps the name
+ * of a new consumer. Returns false after an error reply if these alone would exceed the workspace's quota. */
 static bool afford_pending(struct exec *x, const struct reading *a, const struct source *s)
 {
     uint64_t count = 0;
@@ -374,7 +374,10 @@ static bool afford_pending(struct exec *x, const struct reading *a, const struct
         if (rest.max == 0 || rest.max > most - count) rest.max = most - count;
         count += count_new(&rest, &s[i]);
     }
-    return store_fits_quota(x, count * PENDING_BYTES, x->argv[a->first], NULL);
+    uint64_t bytes = count * PENDING_BYTES;
+    for (uint32_t i = a->from; i < a->until; i++)
+        if (s[i].consumer == NULL) bytes += a->consumer.len;
+    return store_fits_quota(x, bytes, x->argv[a->first], NULL);
 }
 
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */

@@ -10,6 +10,7 @@
 #include "shard/base/scope.h"
 #include "shard/base/veto.h"
 #include "shard/db/cold.h"
+#include "shard/exec/cross.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -799,7 +800,10 @@ static bool lacks_room_to_log(const struct exec *x, size_t bytes)
     for (const struct shard_tap *t = s->taps.first; t != NULL && (x->access & ACCESS_SCOPED);
          t = t->next)
         copies += t->precede != NULL ? 6 : 3;
-    return !headroom_has(copies * bytes);
+    if (!(x->access & ACCESS_SCOPED)) return !headroom_has(copies * bytes);
+    /* Each shard that the command holds reserves its own buffers. */
+    if (x->cross != NULL) copies += 2 * (size_t)(__builtin_popcountll(x->cross->mask) - 1);
+    return !headroom_has(copies * bytes + headroom_reserve());
 }
 
 static enum rc reserve(struct exec *x, size_t bytes)

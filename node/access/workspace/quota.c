@@ -284,14 +284,17 @@ void workspace__run_if_history_fits(struct exec *x)
 
 #define DIMENSION_BYTES 16u
 #define VECTOR_FIELD_BYTES 1024u
+#define PATH_BYTES 32u /* A compiled JSON path takes up to about this much for each of its bytes. */
 
-/* Returns the least that a definition asks for. Every shard keeps a copy of its arguments, and a
- * vector field needs a rotation that grows with its dimensions. */
+/* Returns the least that a definition asks for. Every shard keeps a copy of its arguments and
+ * compiles its paths, and a vector field needs a rotation that grows with its dimensions. */
 static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
 {
     uint64_t bytes = 0, dimensions;
     for (uint32_t i = 1; i < argc; i++) {
         bytes += 2 * (argv[i].len + sizeof *argv) * node.shards;
+        if (argv[i].len > 0 && argv[i].data[0] == '$')
+            bytes += PATH_BYTES * argv[i].len * node.shards;
         if (bytes_is(argv[i - 1], "DIM") && num_parse_u64(argv[i], &dimensions) &&
             dimensions <= UINT16_MAX)
             bytes += DIMENSION_BYTES * dimensions + VECTOR_FIELD_BYTES * node.shards;

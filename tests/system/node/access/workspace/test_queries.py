@@ -1,0 +1,111 @@
+"""One request of a tenant whose text, parameters or rules multiply its memory, on a node with little of it."""
+import struct
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.resp import ReplyError, encode
+from moonlib.server import start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+CAPPED = ["prlimit", f"--as={300 << 20}", "--core=0"]
+CACHE = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]
+KEYS, DIM = 200, 16_000
+VECTOR, LONG = struct.pack(f"<{DIM}f", *[1] * DIM), "n" * 600_000
+PATH, SUM = "$" + ".a" * 8000, "1+" * 100 + "1"
+WORDS = [f"w{i}" for i in range(500)]
+TEXT = [("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "p", "GEO"), ("HSET", "d", "t", "b c", "g", "a", "p", "1,1")]
+VECTORS = [("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", DIM, "DISTANCE_METRIC", "L2"), ("HSET", "d", "v", VECTOR)]
+JSON = [("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$.a", "TAG"), ("JSON.SET", "d", "$", '{"a":"x"}')]
+RULES = [("TS.CREATE", "s"), *[write for i in range(100) for write in (("TS.CREATE", i), ("TS.CREATERULE", "s", i, "AGGREGATION", "avg", 1))]]
+# For each case: the state, a function that returns the request, and its error.
+REFUSED = {
+    "a long phrase": (TEXT, lambda: ("FT.SEARCH", "i", '"' + "b c " * 200_000 + '"'), "too many words"),
+    "many words to check": (TEXT, lambda: ("FT.SPELLCHECK", "i", '"' + " ".join(f"x{i}" for i in range(5000)) + '"'), "too many words"),
+    "a repeated tag": (TEXT, lambda: ("FT.SEARCH", "i", "@g:{" + "|".join(["$p"] * 1000) + "}", "PARAMS", 2, "p", LONG), "repeats long parameters"),
+    "a repeated vector": (VECTORS, lambda: ("FT.SEARCH", "i", "@v:[VECTOR_RANGE 1 $p] " * 1000, "PARAMS", 2, "p", VECTOR), "repeats long parameters"),
+    "a repeated example": (VECTORS, lambda: ("FT.RECOMMEND", "i", "POSITIVE", *["d"] * 1000, "NEGATIVE", *["d"] * 1000), "OOM"),
+    "many filters": (TEXT, lambda: ("FT.SEARCH", "i", "*", *["GEOFILTER", "p", 1, 1, 1, "km"] * 1025), "too many filters"),
+    "many steps": (TEXT, lambda: ("FT.AGGREGATE", "i", "*", *["FILTER", SUM] * 20_000), "OOM"),
+    "many paths to test": (JSON, lambda: ("FT.SEARCH", "i", f"exists({PATH}) " * 400), "OOM"),
+    "many paths to return": (JSON, lambda: ("FT.SEARCH", "i", "*", "RETURN", 500, *[f"{PATH}{i}" for i in range(500)]), "OOM"),
+    "many paths to index": ([], lambda: ("FT.CREATE", "i", "ON", "JSON", "SCHEMA", *[w for i in range(10) for w in (PATH, "AS", i, "TAG")]), "quota"),
+    "many synonyms": ([*TEXT, ("FT.SYNUPDATE", "i", 1, *WORDS), ("HSET", "d", "t", " ".join(WORDS))], lambda: ("FT.SEARCH", "i", "w1 " * 1000, "SLOP", 1), "OOM"),
+    "many positions in a graph": ([("GRAPH.QUERY", "g", f"CREATE (:A {{t: '{'b ' * 50_000}'}})"), ("GRAPH.QUERY", "g", "CALL db.idx.fulltext.createNodeIndex('A', 't')")],
+                                  lambda: ("GRAPH.QUERY", "g", f"""CALL db.idx.fulltext.queryNodes('A', '"{"b " * 1000}"') YIELD node RETURN 1"""), "too many positions"),
+    "many values of a label": ([], lambda: ("TS.QUERYINDEX", "a=(" + "," * 12_000_000 + "1)"), "OOM"),
+    "a long name for many rules": (RULES, lambda: ("RENAME", "s", LONG[:100_000]), "quota"),
+    "a long name for many streams": ([("XGROUP", "CREATE", i, "g", 0, "MKSTREAM") for i in range(100)],
+                                     lambda: ("XREADGROUP", "GROUP", "g", LONG[:40_000], "STREAMS", *range(100), *[">"] * 100), "quota"),
+    "a value for many matches": ([("JSON.SET", "j", "$", str([0] * 1500))], lambda: ("JSON.SET", "j", "$[*]", f'"{LONG[:2000]}"'), "quota"),
+    "values for many matches": ([("JSON.SET", i, "$", str([0] * 400)) for i in range(3)],
+                                lambda: ("JSON.MSET", *[w for i in range(3) for w in (i, "$[*]", f'"{LONG[:2000]}"')]), "quota"),
+    "many rules": (RULES, lambda: ("TS.MADD", *[w for i in range(600) for w in ("s", i + 1, 1)]), "OOM"),
+}
+
+
+def settle_neighbour(node):
+    neighbour = Workspace(node, "BYTES", "1mb").client()
+    until(lambda: neighbour.call_raw("SET", 0, 1) == b"+OK\r\n")
+    neighbour.pipeline([("SET", i, "x" * 1000) for i in range(KEYS)])
+    return neighbour
+
+
+def is_unharmed(neighbour):
+    return neighbour.pipeline([("SET", 0, 1), ("DBSIZE",)]) == [b"OK", KEYS]
+
+
+@pytest.mark.parametrize("case", REFUSED)
+def test_a_request_that_multiplies_its_memory_is_refused(case):
+    state, request, error = REFUSED[case]
+    with start_process(shards=2, appendonly="yes", args=CACHE, prefix=CAPPED) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
+        for write in state:
+            c.call(*write)
+        with pytest.raises(ReplyError, match=error):
+            c.call(*request())
+        assert is_unharmed(neighbour)
+
+
+def test_a_query_may_have_thousands_of_words():
+    with start_process() as node:
+        c, text = Workspace(node, "BYTES", "1mb").client(), " ".join(f"w{i}" for i in range(4096))
+        c.pipeline([*TEXT, ("HSET", "d", "t", text)])
+        assert c.call("FT.SEARCH", "i", f'"{text}"', "NOCONTENT") == [1, b"d"]
+
+
+@pytest.mark.full
+def test_the_cursors_of_many_phrases_evict_no_key():
+    with start_process(shards=2, args=CACHE) as node:
+        neighbour, tenant = settle_neighbour(node), Workspace(node, "BYTES", "1mb")
+        tenant.client().pipeline([*TEXT, *[("HSET", i, "t", "b " * 100) for i in range(10)]])
+        clients = [tenant.client() for _ in range(30)]
+        for c in clients:
+            c.send(encode(["FT.SEARCH", "i", '"' + "b " * 1000 + '"']))
+        for c in clients:
+            assert is_unharmed(neighbour)
+            c.read_raw()
+
+
+def test_an_index_keeps_no_copy_of_a_querys_tag():
+    with start_process(args=CACHE) as node:
+        neighbour, c, fields = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), [f"f{i}" for i in range(30)]
+        c.call("FT.CREATE", "i", "SCHEMA", *[word for field in fields for word in (field, "TAG")])
+        for field in fields:
+            assert c.call("FT.SEARCH", "i", f"@{field}:{{$p}}", "PARAMS", 2, "p", LONG) == [0]
+        assert is_unharmed(neighbour)
+
+
+@pytest.mark.parametrize("long", ["prefix", "name"])
+def test_a_cluster_keeps_little_of_dropped_indexes(long):
+    with start_cluster(primaries=1, args=CACHE) as cluster:
+        node = cluster.nodes[0]
+        neighbour, c = settle_neighbour(node.server), Workspace(node.server, "BYTES", "4mb").client()
+        for i in range(60):
+            name, prefix = (f"{i}{LONG[:200_000]}", "p") if long == "name" else (i, LONG[:400_000])
+            c.call("FT.CREATE", name, "PREFIX", 1, prefix, "SCHEMA", "t", "TAG")
+            c.call("FT.DROPINDEX", name)
+            assert is_unharmed(neighbour)
+        # The entries are held twice: 8 MiB since the last snapshot, and 2 MiB from before it.
+        until(lambda: int(node.text("INFO", "memory").split("resident_system:")[1].split()[0]) < 32 << 20)
