@@ -120,6 +120,7 @@ STATES = {
                                 *[("FT.CREATE", f"d{i}", "PREFIX", 1, "none", "SCHEMA", "t", "TEXT") for i in range(2000)], ("EXEC",)],
     "aliases": lambda rng: [("FT.CREATE", "named", "SCHEMA", "t", "TEXT"), *[("FT.ALIASADD", f"{i}" + "n" * 100_000, "named") for i in range(300)]],
     "groups": lambda rng: [("EVAL", "for i = 1, 5000 do redis.call('XADD', KEYS[1], i .. '-0', 'a', 1) end", 1, "s"), *[("XGROUP", "CREATE", "s", i, 0) for i in range(150)]],
+    "a filter": lambda rng: [("FT.CREATE", "filtered", "FILTER", "+".join(["exists(split(@t))"] * 200), "SCHEMA", "t", "TAG")],
     "streams": lambda rng: [("XGROUP", "CREATE", f"x{i}", "g", 0, "MKSTREAM") for i in range(150)],
     "compaction rules": lambda rng: [("TS.CREATE", "series"), *pairs(lambda i: (("TS.CREATE", f"t{i}"), ("TS.CREATERULE", "series", f"t{i}", "AGGREGATION", "avg", 1)), 100)],
     "subscriptions": lambda rng: long_names([rng.choice(("SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE"))]),

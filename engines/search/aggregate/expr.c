@@ -385,22 +385,48 @@ static bool eval_binary(const struct expr *e, const struct value *row, struct ar
 
 #define ROW_BYTES_FREE (2u << 20)
 #define ROW_PASSES_MAX 16u
+#define MADE_BYTES_FREE (16u << 20)
 
-/* Counts the bytes of text passed to functions for the current row, to limit the work per row. */
+/* Counts the bytes of text passed to functions for the current row, to limit the work per row. For
+ * a document it counts the bytes that they return instead. */
 static _Thread_local struct {
-    bool is_on;
+    bool is_of_row;
     size_t bytes, longest;
 } meter;
 
-void expr_meter_row(bool on)
+void expr_meter_row(void)
 {
-    meter.is_on = on;
+    meter.is_of_row = true;
     meter.bytes = meter.longest = 0;
+}
+
+void expr_meter_document(size_t longest)
+{
+    meter.is_of_row = false;
+    meter.bytes = 0;
+    meter.longest = longest;
+}
+
+bool expr_has_made_too_much(void)
+{
+    return !meter.is_of_row && meter.bytes > MADE_BYTES_FREE + ROW_PASSES_MAX * meter.longest;
+}
+
+/* A list has at most one item for every two bytes of the text that was split. */
+static bool may_keep(const struct call_args *a, const struct value *made)
+{
+    if (meter.is_of_row) return true;
+    if (made->kind == VALUE_TEXT) meter.bytes += made->text.len;
+    if (made->kind == VALUE_ITEMS && a->v[0].kind == VALUE_TEXT)
+        meter.bytes += a->v[0].text.len / 2 * sizeof *made;
+    if (!expr_has_made_too_much()) return true;
+    buf_addf(a->why, "the functions of FILTER return far more than the document holds");
+    return false;
 }
 
 static bool may_read(const struct value *v, struct buf *why)
 {
-    if (!meter.is_on || v->kind != VALUE_TEXT) return true;
+    if (!meter.is_of_row || v->kind != VALUE_TEXT) return true;
     meter.bytes += v->text.len;
     if (v->text.len > meter.longest) meter.longest = v->text.len;
     if (meter.bytes <= ROW_BYTES_FREE + ROW_PASSES_MAX * meter.longest) return true;
@@ -419,7 +445,7 @@ static bool eval_call(const struct expr *e, const struct value *row, struct aren
         if (value_is_null(&v[i]) && !e->function->takes_null) return true;
     }
     const struct call_args a = {.v = v, .count = e->count, .arena = arena, .why = why};
-    return e->function->run(&a, out);
+    return e->function->run(&a, out) && may_keep(&a, out);
 }
 
 bool expr_eval(const struct expr *e, const struct value *row, struct arena *arena,

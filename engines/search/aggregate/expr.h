@@ -23,9 +23,13 @@ MUST_CHECK struct expr *expr_read(struct bytes text, expr_name *name, void *ctx,
  * error in `why`. */
 MUST_CHECK bool expr_eval(const struct expr *e, const struct value *row, struct arena *arena,
                           struct value *out, struct buf *why);
-/* Call this before each row. If `on`, all calls of expr_eval() for that row share one limit on the
- * text that functions may read. */
-void expr_meter_row(bool on);
+/* Call this before each row. All calls of expr_eval() for that row share one limit on the text that
+ * functions may read. */
+void expr_meter_row(void);
+/* Call this instead for the FILTER of an index, with the length of the longest value that it names.
+ * Only what functions return is limited then, and expr_has_made_too_much() tells if it was. */
+void expr_meter_document(size_t longest);
+bool expr_has_made_too_much(void);
 
 /* ---- functions (functions.c) */
 struct call_args {

@@ -202,8 +202,8 @@ static bool run_split(const struct call_args *a, struct value *out)
     struct byte_set at = byte_set_of(a->count > 1 ? text_of(a, 1) : BYTES_LIT(","));
     struct byte_set stripped = byte_set_of(a->count > 2 ? text_of(a, 2) : BYTES_LIT(" "));
     uint32_t count = 1;
-    for (size_t i = 0; i < s.len; i++)
-        count += is_in(at, s.data[i]);
+    for (size_t i = 1; i < s.len; i++)
+        count += is_in(at, s.data[i]) && !is_in(at, s.data[i - 1]);
     *out = (struct value){.kind = VALUE_ITEMS};
     out->items = arena_alloc(a->arena, count * sizeof *out->items);
     for (size_t from = 0, i = 0; i <= s.len; i++) {

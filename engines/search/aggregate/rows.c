@@ -20,7 +20,7 @@ void rows_add(struct rows *rows, struct value *one, struct arena *arena)
 bool steps_take(const struct step *from, const struct step *to, struct value *one,
                 struct arena *arena, struct buf *why)
 {
-    expr_meter_row(true);
+    expr_meter_row();
     for (const struct step *s = from; s != to; s = s->next) {
         struct value v;
         if (!expr_eval(s->expr, one, arena, &v, why)) return false;

@@ -190,6 +190,7 @@ static bool read_filter(struct parser *p, struct args *a)
 static bool read_sort_keys(struct parser *p, struct args keys, struct sort_key **out,
                            uint32_t *count)
 {
+    if (keys.count > 2 * COLUMNS_MAX) return refuse(p, "SORTBY names too many properties");
     *out = arena_alloc(p->arena, keys.count * sizeof **out + 1);
     while (args_left(&keys)) {
         struct sort_key *k = &(*out)[(*count)++];

@@ -713,12 +713,24 @@ double index_score(const struct index *ix, const struct doc *doc)
 
 /* ---- Deciding which keys to index */
 
+#define SHOWN_KEY_BYTES 256u
+
 static struct value value_of(const struct definition *d, const struct record *r, struct bytes name,
                              struct arena *arena)
 {
     if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
     struct bytes v = document_show(NULL, r, name, 2, arena, NULL);
     return v.data != NULL && v.data != document_misfit.data ? value_text(v) : (struct value){0};
+}
+
+static void note_costly_filter(struct index *ix, const struct record *r, struct bytes why)
+{
+    if (ix->hides_failures) return;
+    struct bytes key = scope_remove(ix->def->scope, record_key(r));
+    ix->failures++;
+    ix->error.len = ix->error_key.len = 0;
+    buf_add(&ix->error_key, key.data, key.len < SHOWN_KEY_BYTES ? key.len : SHOWN_KEY_BYTES);
+    buf_add_bytes(&ix->error, why);
 }
 
 bool index_wants(struct index *ix, uint8_t db, const struct record *r)
@@ -728,14 +740,18 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     if (d->filter == NULL) return true;
     struct value values[FILTER_NAMES_MAX], wanted;
     struct buf why;
-    for (uint32_t i = 0; i < d->filter_names_count; i++)
+    size_t longest = 0;
+    for (uint32_t i = 0; i < d->filter_names_count; i++) {
         values[i] = value_of(d, r, d->filter_names[i], &ix->scratch);
+        if (values[i].kind == VALUE_TEXT && values[i].text.len > longest)
+            longest = values[i].text.len;
+    }
     buf_init(&why, MEM_ENGINE);
-    /* No work limit here: FILTER must give the same result on every copy of the index, and as it
-     * did before. */
-    expr_meter_row(false);
+    /* The limit depends only on the document, since FILTER must give the same result on every copy. */
+    expr_meter_document(longest);
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
+    if (expr_has_made_too_much()) note_costly_filter(ix, r, buf_bytes(&why));
     buf_free(&why);
     arena_free(&ix->scratch);
     return wants;

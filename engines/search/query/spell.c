@@ -9,7 +9,12 @@
 #include "engines/search/question.h"
 #include "engines/search/text/pattern.h"
 #include "engines/search/text/words.h"
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/limits.h"
+
+#define TERMS_MAX 100u
+#define REPEATED_FIELDS_BYTES_MAX (4u << 20)
 
 struct asked_word {
     struct bytes typed, folded;
@@ -92,6 +97,7 @@ static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t
 {
     struct args a = {.v = argv, .count = argc, .at = 3};
     struct query q;
+    uint32_t terms = 0;
     s->distance = 1;
     while (args_left(&a)) {
         if (args_word(&a, "DISTANCE")) {
@@ -101,6 +107,7 @@ static bool read_spelling(struct spelling *s, const struct bytes *argv, uint32_t
                 return refuse(why, "bad distance given, distance must be a natural number between "
                                    "1 to 4");
         } else if (args_word(&a, "TERMS")) {
+            if (++terms > TERMS_MAX) return refuse(why, "TERMS may be given 100 times");
             if (!read_terms(&a, why)) return false;
         } else if (args_next_is(&a, "DIALECT")) {
             bool took;
@@ -149,7 +156,8 @@ static void suggest(const struct dictionary *d, struct bytes word, uint32_t dist
     fuzzy_free(f);
 }
 
-static void look_up(struct engine_state *e, const struct asked *q, const struct spelling *s,
+/* Returns false if there is no memory for the suggestions. */
+static bool look_up(struct engine_state *e, const struct asked *q, const struct spelling *s,
                     const struct asked_word *word, const struct text *t, bool has_fields,
                     struct buf *out)
 {
@@ -159,17 +167,21 @@ static void look_up(struct engine_state *e, const struct asked *q, const struct 
     struct bytes name;
     struct buf like;
     buf_init(&like, MEM_EXEC);
-    while (next_dict(&a, &includes, &name)) {
+    bool fits = true;
+    while (fits && next_dict(&a, &includes, &name)) {
         const struct dictionary *d = dicts_find(e, q->db, scope_of(q->argv[1]), name);
         if (d == NULL) continue;
         if (includes)
             suggest(d, word->folded, s->distance, &like);
         else
             known |= dict_has(d, word->folded);
+        /* The buffer doubles, and is copied into the answer. */
+        fits = like.len <= WORK_STEP_BYTES || account_takes_work(account_payer(), 3 * like.len);
     }
     buf_add_byte(out, (known ? WORD_IS_KNOWN : 0) | (has_fields ? WORD_HAS_FIELDS : 0));
-    write_bytes(out, buf_bytes(&like));
+    if (fits) write_bytes(out, buf_bytes(&like));
     buf_free(&like);
+    return fits;
 }
 
 static void check_dicts(struct engine_state *e, const struct asked *q, struct buf *why)
@@ -259,7 +271,8 @@ static bool look_at_word(struct spell_job *j, struct engine_state *e, const stru
     struct text_term like = {
         .how = TEXT_FUZZY, .text = word->typed, .distance = (uint8_t)j->s.distance};
     if (!j->is_half) {
-        look_up(e, &j->q, &j->s, word, ix->text, has_fields, out);
+        if (!look_up(e, &j->q, &j->s, word, ix->text, has_fields, out))
+            return refuse(&j->why, ERR_BUDGET);
         count_exact(ix, word, has_fields, out);
         j->is_half = true;
     }
@@ -449,6 +462,10 @@ static bool simplify(struct spelling *s, struct bytes *argv, uint32_t argc, stru
 {
     struct buf text = {.tag = MEM_EXEC};
     for (const struct asked_word *w = s->words; w < s->words + s->count; w++) {
+        if (text.len > 2 * argv[2].len + REPEATED_FIELDS_BYTES_MAX) {
+            buf_free(&text);
+            return refuse(why, "Query names too many fields");
+        }
         bool goes_on = w > s->words && w->fields.v == w[-1].fields.v;
         if (!goes_on && w > s->words) buf_addf(&text, "\" ");
         for (uint32_t i = 0; !goes_on && i < w->fields.count; i++) {

@@ -286,11 +286,17 @@ void workspace__run_if_history_fits(struct exec *x)
 #define VECTOR_FIELD_BYTES 1024u
 #define PATH_BYTES 32u /* A compiled JSON path takes up to about this much for each of its bytes. */
 
+/* Checkpoints repeat the name of an index for each synonym, and a cluster that of a dictionary for
+ * each of its parts, and both for each drop that it remembers. */
+#define NAME_BYTES_MAX 256u
+
 /* Returns the least that a definition asks for. Every shard keeps a copy of its arguments and
  * compiles its paths, and a vector field needs a rotation that grows with its dimensions. */
 static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
 {
     uint64_t bytes = 0, dimensions;
+    /* A synonym is stored twice, each time with its group. */
+    if (bytes_is(argv[0], "FT.SYNUPDATE")) bytes = 4 * (uint64_t)argc * argv[2].len * node.shards;
     for (uint32_t i = 1; i < argc; i++) {
         bytes += 2 * (argv[i].len + sizeof *argv) * node.shards;
         if (argv[i].len > 0 && argv[i].data[0] == '$')
@@ -302,11 +308,21 @@ static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
     return (int64_t)bytes;
 }
 
+static bool takes_short_name(struct bytes command)
+{
+    return !bytes_is(command, "FT.ALIASADD") && !bytes_is(command, "FT.ALIASUPDATE") &&
+           !bytes_is(command, "FT._ALIASADDIFNX");
+}
+
 const char *workspace_refuse_definition(const struct shard *s, const struct bytes *argv,
                                         uint32_t argc)
 {
     static _Thread_local char refusal[256];
     const struct workspace *ws = workspace_find(s, scope_of(argv[1]));
+    if (ws != NULL && ws->def.quota[QUOTA_BYTES] > 0 && scope_strip(argv[1]).len > NAME_BYTES_MAX &&
+        takes_short_name(argv[0]))
+        return "ERR in a workspace with a quota, the name of an index or a dictionary has at most "
+               "256 bytes";
     if (ws == NULL || workspace_exceeded(
                           ws, (struct workspace_usage){.bytes = asked_bytes(argv, argc)}) == QUOTAS)
         return NULL;

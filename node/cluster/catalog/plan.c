@@ -8,9 +8,6 @@
 
 #define TOMBSTONES_MAX 8192u
 #define TOMBSTONES_PRUNED 512u /* This many of the oldest tombstones are dropped at a time. */
-/* A tombstone keeps its name. Long names share a limit in bytes, and push out only each other. */
-#define SHORT_NAME_BYTES 256u
-#define LONG_NAMES_BYTES_MAX (1u << 20)
 #define ANSWERED_KEPT 1024u
 
 const struct def *plan__find(const struct plan *p, enum def_kind kind, struct bytes name)
@@ -59,27 +56,15 @@ static int by_version(const void *one, const void *other)
     return (a->version > b->version) - (a->version < b->version);
 }
 
-static size_t long_name_bytes(const struct def *tombstone)
-{
-    return tombstone->words[0].len > SHORT_NAME_BYTES ? tombstone->words[0].len : 0;
-}
-
 void plan__prune_tombstones(struct plan *p)
 {
     struct def_range all = defs_of(p->base, DEF_DROPPED);
-    size_t count = (size_t)(all.end - all.at), bytes = count * sizeof(struct def *), names = 0;
-    for (size_t i = 0; i < count; i++)
-        names += long_name_bytes(all.at[i]);
-    if (count <= TOMBSTONES_MAX && names <= LONG_NAMES_BYTES_MAX) return;
+    size_t count = (size_t)(all.end - all.at), bytes = count * sizeof(struct def *);
+    if (count <= TOMBSTONES_MAX) return;
     struct def **oldest = memcpy(mem_alloc(MEM_CLUSTER, bytes), all.at, bytes);
     qsort(oldest, count, sizeof(struct def *), by_version);
-    for (size_t i = 0, pruned = 0; i < count && pruned < TOMBSTONES_PRUNED; i++) {
-        size_t name = long_name_bytes(oldest[i]);
-        if (count <= TOMBSTONES_MAX && (name == 0 || names <= LONG_NAMES_BYTES_MAX)) continue;
+    for (size_t i = 0; i < TOMBSTONES_PRUNED; i++)
         defs_add(p->edit, def_new(oldest[i]->key, NULL, 0));
-        names -= name;
-        pruned++;
-    }
     mem_free(MEM_CLUSTER, oldest, bytes);
 }
 

@@ -1,5 +1,6 @@
 """One request of a tenant whose text, parameters or rules multiply its memory, on a node with little of it."""
 import struct
+from pathlib import Path
 
 import pytest
 
@@ -23,13 +24,18 @@ RULES = [("TS.CREATE", "s"), *[write for i in range(100) for write in (("TS.CREA
 REFUSED = {
     "a long phrase": (TEXT, lambda: ("FT.SEARCH", "i", '"' + "b c " * 200_000 + '"'), "too many words"),
     "many words to check": (TEXT, lambda: ("FT.SPELLCHECK", "i", '"' + " ".join(f"x{i}" for i in range(5000)) + '"'), "too many words"),
+    "a repeated field to check": (TEXT, lambda: ("FT.SPELLCHECK", "i", f"@{LONG}:(" + " ".join(f"x{i} (@t:y{i})" for i in range(500)) + ")"), "too many fields"),
+    "a repeated dictionary": ([*TEXT, ("FT.DICTADD", "w", "a")], lambda: ("FT.SPELLCHECK", "i", "x", *["TERMS", "INCLUDE", "w"] * 101), "100 times"),
+    "a long name of an index": ([], lambda: ("FT.CREATE", LONG[:257], "SCHEMA", "t", "TEXT"), "at most 256 bytes"),
+    "a long name of a group": (TEXT, lambda: ("FT.SYNUPDATE", "i", LONG[:120], *range(9000)), "quota"),
+    "many keys to sort by": (TEXT, lambda: ("FT.AGGREGATE", "i", "*", "SORTBY", 10_000, *["@t"] * 10_000), "too many properties"),
     "a repeated tag": (TEXT, lambda: ("FT.SEARCH", "i", "@g:{" + "|".join(["$p"] * 1000) + "}", "PARAMS", 2, "p", LONG), "repeats long parameters"),
     "a repeated vector": (VECTORS, lambda: ("FT.SEARCH", "i", "@v:[VECTOR_RANGE 1 $p] " * 1000, "PARAMS", 2, "p", VECTOR), "repeats long parameters"),
     "a repeated example": (VECTORS, lambda: ("FT.RECOMMEND", "i", "POSITIVE", *["d"] * 1000, "NEGATIVE", *["d"] * 1000), "OOM"),
     "many filters": (TEXT, lambda: ("FT.SEARCH", "i", "*", *["GEOFILTER", "p", 1, 1, 1, "km"] * 1025), "too many filters"),
     "many steps": (TEXT, lambda: ("FT.AGGREGATE", "i", "*", *["FILTER", SUM] * 20_000), "OOM"),
     "many paths to test": (JSON, lambda: ("FT.SEARCH", "i", f"exists({PATH}) " * 400), "OOM"),
-    "many paths to return": (JSON, lambda: ("FT.SEARCH", "i", "*", "RETURN", 500, *[f"{PATH}{i}" for i in range(500)]), "OOM"),
+    "many paths to return": (JSON, lambda: ("FT.SEARCH", "i", "*", "RETURN", 400, *[f"{PATH}{i}" for i in range(400)]), "OOM"),
     "many paths to index": ([], lambda: ("FT.CREATE", "i", "ON", "JSON", "SCHEMA", *[w for i in range(10) for w in (PATH, "AS", i, "TAG")]), "quota"),
     "many synonyms": ([*TEXT, ("FT.SYNUPDATE", "i", 1, *WORDS), ("HSET", "d", "t", " ".join(WORDS))], lambda: ("FT.SEARCH", "i", "w1 " * 1000, "SLOP", 1), "OOM"),
     "many positions in a graph": ([("GRAPH.QUERY", "g", f"CREATE (:A {{t: '{'b ' * 50_000}'}})"), ("GRAPH.QUERY", "g", "CALL db.idx.fulltext.createNodeIndex('A', 't')")],
@@ -52,6 +58,10 @@ def settle_neighbour(node):
     return neighbour
 
 
+def peak_bytes(node):
+    return int(Path(f"/proc/{node.pid}/status").read_text("ascii").split("VmHWM:")[1].split()[0]) << 10
+
+
 def is_unharmed(neighbour):
     return neighbour.pipeline([("SET", 0, 1), ("DBSIZE",)]) == [b"OK", KEYS]
 
@@ -65,6 +75,7 @@ def test_a_request_that_multiplies_its_memory_is_refused(case):
             c.call(*write)
         with pytest.raises(ReplyError, match=error):
             c.call(*request())
+        assert peak_bytes(node) < 128 << 20
         assert is_unharmed(neighbour)
 
 
@@ -88,6 +99,16 @@ def test_the_cursors_of_many_phrases_evict_no_key():
             c.read_raw()
 
 
+@pytest.mark.parametrize("expression", ["strlen(" + 'format("%s%s%s%s%s",@t,@t,@t,@t,' * 30 + "@t" + ")" * 31, "+".join(["exists(split(@t))"] * 60)], ids=["format", "split"])
+def test_a_filter_that_multiplies_a_document_is_a_failure_of_that_document(tmp_path, expression):
+    for writes in [("HSET", "short", "t", "a,a"), ("HSET", "long", "t", "a," * 300_000), ("FT.CREATE", "i", "FILTER", expression, "SCHEMA", "g", "TAG")], []:
+        with start_process(folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+            c = node.client(resp=3)
+            c.pipeline(writes)
+            assert node.client().call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"short"]
+            assert b"far more than the document holds" in c.call_raw("FT.INFO", "i")
+
+
 def test_an_index_keeps_no_copy_of_a_querys_tag():
     with start_process(args=CACHE) as node:
         neighbour, c, fields = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), [f"f{i}" for i in range(30)]
@@ -97,15 +118,15 @@ def test_an_index_keeps_no_copy_of_a_querys_tag():
         assert is_unharmed(neighbour)
 
 
-@pytest.mark.parametrize("long", ["prefix", "name"])
-def test_a_cluster_keeps_little_of_dropped_indexes(long):
+def test_a_cluster_keeps_little_of_dropped_indexes():
     with start_cluster(primaries=1, args=CACHE) as cluster:
         node = cluster.nodes[0]
         neighbour, c = settle_neighbour(node.server), Workspace(node.server, "BYTES", "4mb").client()
         for i in range(60):
-            name, prefix = (f"{i}{LONG[:200_000]}", "p") if long == "name" else (i, LONG[:400_000])
-            c.call("FT.CREATE", name, "PREFIX", 1, prefix, "SCHEMA", "t", "TAG")
-            c.call("FT.DROPINDEX", name)
+            c.call("FT.CREATE", i, "PREFIX", 1, LONG[:400_000], "SCHEMA", "t", "TAG")
+            c.call("FT.DROPINDEX", i)
             assert is_unharmed(neighbour)
+        with pytest.raises(ReplyError, match="at most 256 bytes"):
+            c.call("FT.DICTADD", LONG[:200_000], *range(500))
         # The entries are held twice: 8 MiB since the last snapshot, and 2 MiB from before it.
         until(lambda: int(node.text("INFO", "memory").split("resident_system:")[1].split()[0]) < 32 << 20)
