@@ -175,6 +175,8 @@ bool tags_split(struct bytes *rest, char separator, struct bytes *tag)
     return false;
 }
 
+#define KEPT_FOLDED_BYTES 1024u
+
 static void each_of(struct tags *t, uint32_t doc, struct bytes value,
                     void (*each)(struct tags *t, uint32_t doc, struct bytes tag))
 {
@@ -182,6 +184,7 @@ static void each_of(struct tags *t, uint32_t doc, struct bytes value,
     if (trim(rest).len == 0 && t->opts.keeps_empty) each(t, doc, BYTES_LIT(""));
     for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag) && !allowance_is_spent();)
         each(t, doc, tag);
+    if (t->folded.cap > KEPT_FOLDED_BYTES) buf_free(&t->folded);
 }
 
 static void put_one(struct tags *t, uint32_t doc, struct bytes name)
@@ -243,7 +246,7 @@ uint64_t tags_name_bytes(const struct tags *t)
 
 uint64_t tags_bytes(const struct tags *t)
 {
-    return sizeof *t + t->bytes + t->tree.bytes + table_bytes(&t->by_name);
+    return sizeof *t + t->folded.cap + t->bytes + t->tree.bytes + table_bytes(&t->by_name);
 }
 
 /* ---- The query node for one tag */

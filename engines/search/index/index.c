@@ -513,6 +513,26 @@ static void describe_failure(const struct field *f, struct bytes v, const char *
     }
 }
 
+#define SHOWN_KEY_BYTES 1024u
+
+/* Counts a failure. The caller describes it in ix->error. */
+static void begin_failure(struct index *ix, struct bytes key)
+{
+    key = scope_remove(ix->def->scope, key);
+    ix->failures++;
+    ix->error.len = ix->error_key.len = 0;
+    buf_add(&ix->error_key, key.data, key.len < SHOWN_KEY_BYTES ? key.len : SHOWN_KEY_BYTES);
+}
+
+static uint64_t failures_bytes(const struct index *ix)
+{
+    uint64_t bytes = ix->error.cap + ix->error_key.cap;
+    for (uint32_t i = 0; ix->field_failures != NULL && i < ix->def->fields_count; i++)
+        bytes += sizeof *ix->field_failures + ix->field_failures[i].error.cap +
+                 ix->field_failures[i].key.cap;
+    return bytes;
+}
+
 static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, struct bytes v,
                          const char *why)
 {
@@ -521,9 +541,7 @@ static void note_failure(struct index *ix, const struct doc *doc, uint32_t i, st
         struct db_key key = db_key(ix->def->db, doc_key(doc));
         if (docs_find(&ix->failed, &key) == NULL) (void)docs_add(&ix->failed, &key);
     }
-    ix->failures++;
-    ix->error.len = ix->error_key.len = 0;
-    buf_add_bytes(&ix->error_key, scope_remove(ix->def->scope, doc_key(doc)));
+    begin_failure(ix, doc_key(doc));
     describe_failure(&ix->def->fields[i], v, why, &ix->error);
     if (ix->field_failures == NULL)
         ix->field_failures =
@@ -713,24 +731,12 @@ double index_score(const struct index *ix, const struct doc *doc)
 
 /* ---- Deciding which keys to index */
 
-#define SHOWN_KEY_BYTES 256u
-
 static struct value value_of(const struct definition *d, const struct record *r, struct bytes name,
                              struct arena *arena)
 {
     if (bytes_is(name, "__key")) return value_text(scope_remove(d->scope, record_key(r)));
     struct bytes v = document_show(NULL, r, name, 2, arena, NULL);
     return v.data != NULL && v.data != document_misfit.data ? value_text(v) : (struct value){0};
-}
-
-static void note_costly_filter(struct index *ix, const struct record *r, struct bytes why)
-{
-    if (ix->hides_failures) return;
-    struct bytes key = scope_remove(ix->def->scope, record_key(r));
-    ix->failures++;
-    ix->error.len = ix->error_key.len = 0;
-    buf_add(&ix->error_key, key.data, key.len < SHOWN_KEY_BYTES ? key.len : SHOWN_KEY_BYTES);
-    buf_add_bytes(&ix->error, why);
 }
 
 bool index_wants(struct index *ix, uint8_t db, const struct record *r)
@@ -751,7 +757,10 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
     expr_meter_document(longest);
     bool wants =
         expr_eval(d->filter, values, &ix->scratch, &wanted, &why) && value_is_true(&wanted);
-    if (expr_has_made_too_much()) note_costly_filter(ix, r, buf_bytes(&why));
+    if (expr_has_made_too_much() && !ix->hides_failures) {
+        begin_failure(ix, record_key(r));
+        buf_add_bytes(&ix->error, buf_bytes(&why));
+    }
     buf_free(&why);
     arena_free(&ix->scratch);
     return wants;
@@ -790,7 +799,7 @@ uint64_t index_idle_ms(const struct index *ix)
 uint64_t index_bytes(const struct index *ix)
 {
     uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
-    bytes += docs_bytes(&ix->failed) + stand_ins_bytes(ix);
+    bytes += docs_bytes(&ix->failed) + failures_bytes(ix) + stand_ins_bytes(ix);
     bytes += arena_bytes(&ix->vectors[0]) + arena_bytes(&ix->vectors[1]);
     bytes += lexicon_bytes(&ix->synonyms.by_word) + lexicon_bytes(&ix->synonyms.by_group);
     if (ix->text != NULL) bytes += text_bytes(ix->text);

@@ -161,11 +161,14 @@ static void end(struct attempt *a)
     mem_free(MEM_CONN, a, sizeof *a);
 }
 
-/* Each byte is copied about three times on its way. */
+/* Each byte is copied about three times on its way. The items that wait to be sent repeat the request
+ * and the results, and far more if a command that is taken apart has long arguments. */
 bool attempt__fits(struct attempt *a)
 {
-    return work_memory_resize(&a->memory,
-                              3 * (a->request_bytes + a->result_bytes + a->messages.len));
+    size_t known = a->request_bytes + a->result_bytes + a->messages.len, unsent = 0;
+    EACH_MEMBER (m, a)
+        unsent += m->items.len;
+    return work_memory_resize(&a->memory, 3 * (unsent > known ? unsent : known));
 }
 
 void attempt__sleep(struct attempt *a, uint32_t ms)

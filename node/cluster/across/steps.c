@@ -106,6 +106,8 @@ void steps__queue(struct attempt *a, uint16_t slot, const struct item *item, str
     size_t before = m->items.len;
     wire__add_item(&m->items, &flagged);
     a->item_bytes += m->items.len - before;
+    if (m->items.len > WORK_STEP_BYTES / 4 && !attempt__fits(a))
+        steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     if (first != NULL) buf_add(&m->targets, &first, sizeof(struct buf *));
     if (second != NULL) buf_add(&m->targets, &second, sizeof(struct buf *));
     if ((int64_t)m->items.len > txn_settings.bytes_max)

@@ -118,6 +118,28 @@ def test_an_index_keeps_no_copy_of_a_querys_tag():
         assert is_unharmed(neighbour)
 
 
+@pytest.mark.parametrize("kind", ["NUMERIC", "TAG"])
+def test_an_index_keeps_little_of_deleted_documents(kind):
+    """A field remembers its last failure, and has a buffer for folding tags."""
+    with start_process(args=CACHE) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
+        key, value = (LONG[:200_000], "x") if kind == "NUMERIC" else ("d", "," * 200_000)
+        c.call("FT.CREATE", "i", "SCHEMA", *[word for field in range(100) for word in (field, kind)])
+        for field in range(100):
+            assert c.pipeline([("HSET", key, field, value), ("DEL", key)]) == [1, 1]
+        assert is_unharmed(neighbour)
+
+
+def test_a_command_across_nodes_repeats_its_arguments_within_the_budget():
+    with start_cluster(primaries=2, args=CACHE, prefix=CAPPED) as cluster:
+        c, streams = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "1mb").client(), range(300)
+        for stream in streams:  # Each node must first learn of the workspace.
+            until(lambda stream=stream: c.call_raw("XGROUP", "CREATE", stream, "g", 0, "MKSTREAM") == b"+OK\r\n")
+        with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+            c.call("XREADGROUP", "GROUP", "g", LONG[:200_000], "STREAMS", *streams, *[">"] * len(streams))
+        assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
+
+
 def test_a_cluster_keeps_little_of_dropped_indexes():
     with start_cluster(primaries=1, args=CACHE) as cluster:
         node = cluster.nodes[0]
