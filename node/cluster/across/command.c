@@ -231,14 +231,18 @@ static struct buf *queue_one(struct command *c, uint32_t k, const struct bytes *
 {
     const struct request *rq = c->rq;
     uint32_t first = c->at[0];
+    struct buf *reply = command__scratch(c->attempt);
+    if (c->attempt->failure != FAILED_NOT) return reply;
+    struct arena_mark mark = arena_mark(&c->attempt->arena);
     struct bytes *argv = arena_alloc(&c->attempt->arena, (first + 1 + count) * sizeof *argv);
     memcpy(argv, rq->argv, first * sizeof *argv);
     if (rq->spec->key_specs_count > 0 && rq->spec->key_specs[0].keynum)
         argv[first - 1] = BYTES_LIT("1");
     argv[first] = key_of(c, k);
     if (count > 0) memcpy(argv + first + 1, rest, count * sizeof *argv);
-    return command__queue(c->attempt, rq, c->reply.proto, command__scratch(c->attempt), first, argv,
-                          first + 1 + count);
+    command__queue(c->attempt, rq, c->reply.proto, reply, first, argv, first + 1 + count);
+    arena_rewind(&c->attempt->arena, mark);
+    return reply;
 }
 
 /* Trying a key takes a round trip. So a pop by itself tries at once as many keys as its client's last

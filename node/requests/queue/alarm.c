@@ -209,7 +209,7 @@ static void on_commit(struct queue *q, const struct exec *x, const struct db_key
     a->is_restored = unlikely(note_get(NOTE_RESTORING) != 0) && x->spec != NULL &&
                      (x->spec->traits & TRAIT_RESTORES);
     if (!bytes_equal(buf_bytes(&a->key), key->name)) {
-        a->key.len = 0;
+        buf_free(&a->key);
         buf_add_bytes(&a->key, key->name);
     }
     arm(a, next_deadline(q, x->now_ms));

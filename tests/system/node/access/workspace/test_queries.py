@@ -130,13 +130,23 @@ def test_an_index_keeps_little_of_deleted_documents(kind):
         assert is_unharmed(neighbour)
 
 
+def test_a_queue_keeps_nothing_of_an_earlier_name():
+    with start_process(args=CACHE) as node:
+        neighbour, c, name = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), LONG[:200_000]
+        for queue in range(100):
+            assert c.pipeline([("MQ", "CREATE", name), ("RENAME", name, queue)]) == [b"OK", b"OK"]
+        assert is_unharmed(neighbour)
+
+
 def test_a_command_across_nodes_repeats_its_arguments_within_the_budget():
     with start_cluster(primaries=2, args=CACHE, prefix=CAPPED) as cluster:
         c, streams = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "1mb").client(), range(300)
         for stream in streams:  # Each node must first learn of the workspace.
             until(lambda stream=stream: c.call_raw("XGROUP", "CREATE", stream, "g", 0, "MKSTREAM") == b"+OK\r\n")
-        with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
-            c.call("XREADGROUP", "GROUP", "g", LONG[:200_000], "STREAMS", *streams, *[">"] * len(streams))
+        for request in (("XREADGROUP", "GROUP", "g", LONG[:200_000], "STREAMS", *streams, *[">"] * len(streams)),
+                        ("XREAD", *["COUNT", 1] * 20_000, "STREAMS", *range(3000), *[0] * 3000)):
+            with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+                c.call(*request)
         assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
 
 
