@@ -23,7 +23,8 @@
 #define READ_AHEAD_BUCKETS 64u
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
-#define SAVED_KEEP_BYTES (1u << 20)
+#define SAVED_KEEP_BYTES (64u << 10)
+#define SAVED_FREE_BYTES (1u << 20) /* More old values than this need room. */
 
 /* ---- Documents' old field values, for removing them from the indexes. They are saved when a key
  * is opened for writing, since the change is not known yet. */
@@ -37,11 +38,12 @@ static struct saved *find_saved(struct engine_state *e, const struct db_key *key
     return NULL;
 }
 
-/* Frees the buffer of an entry that is not needed any more, if it is large. */
+/* Frees the buffers of an entry that is not needed any more, if they are large. */
 static void release_saved(struct saved *s)
 {
-    if (likely(s->values.cap <= SAVED_KEEP_BYTES)) return;
+    if (likely(s->key.cap + s->values.cap <= SAVED_KEEP_BYTES)) return;
     s->used = false;
+    buf_free(&s->key);
     buf_free(&s->values);
 }
 
@@ -77,7 +79,7 @@ static void save_values(struct saved *s, struct index *ix, const struct values *
     for (uint32_t i = 0; i < fields; i++)
         head.bytes += v->v[i].len;
     size_t bytes = s->values.len + head.bytes;
-    if (unlikely(bytes > SAVED_KEEP_BYTES) && !room_for_old_values(ix, bytes, value_bytes(r)))
+    if (unlikely(bytes > SAVED_FREE_BYTES) && !room_for_old_values(ix, bytes, value_bytes(r)))
         return;
     buf_add(&s->values, &head, sizeof head);
     for (uint32_t i = 0; i < fields; i++) {

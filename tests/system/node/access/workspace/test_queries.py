@@ -130,6 +130,15 @@ def test_an_index_keeps_little_of_deleted_documents(kind):
         assert is_unharmed(neighbour)
 
 
+def test_a_shard_keeps_few_names_of_changed_documents():
+    with start_process(args=CACHE) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "8mb").client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+        for key in (f"{i}{LONG * 3}" for i in range(10)):
+            assert [c.call("HSET", key, "t", 1), c.call("DEL", key)] == [1, 1]
+        assert is_unharmed(neighbour)
+
+
 def test_a_queue_keeps_nothing_of_an_earlier_name():
     with start_process(args=CACHE) as node:
         neighbour, c, name = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), LONG[:200_000]
