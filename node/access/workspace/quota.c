@@ -286,17 +286,18 @@ void workspace__run_if_history_fits(struct exec *x)
 #define VECTOR_FIELD_BYTES 1024u
 #define PATH_BYTES 32u /* A compiled JSON path takes up to about this much for each of its bytes. */
 
-/* Checkpoints repeat the name of an index for each synonym, and a cluster that of a dictionary for
- * each of its parts, and both for each drop that it remembers. */
+/* Checkpoints repeat the name of an index for each synonym. A cluster repeats that of a dictionary for
+ * each of its parts, and remembers those of dropped indexes. */
 #define NAME_BYTES_MAX 256u
 
 /* Returns the least that a definition asks for. Every shard keeps a copy of its arguments and
  * compiles its paths, and a vector field needs a rotation that grows with its dimensions. */
-static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
+static int64_t asked_bytes(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
 {
     uint64_t bytes = 0, dimensions;
     /* A synonym is stored twice, each time with its group. */
-    if (bytes_is(argv[0], "FT.SYNUPDATE")) bytes = 4 * (uint64_t)argc * argv[2].len * node.shards;
+    if (spec == commands_find(BYTES_LIT("FT.SYNUPDATE")))
+        bytes = 4 * (uint64_t)argc * argv[2].len * node.shards;
     for (uint32_t i = 1; i < argc; i++) {
         bytes += 2 * (argv[i].len + sizeof *argv) * node.shards;
         if (argv[i].len > 0 && argv[i].data[0] == '$')
@@ -308,23 +309,22 @@ static int64_t asked_bytes(const struct bytes *argv, uint32_t argc)
     return (int64_t)bytes;
 }
 
-static bool takes_short_name(struct bytes command)
+/* The commands on aliases have only names as arguments, and an alias is never repeated. */
+static bool has_long_name(const struct cmd_spec *spec, const struct bytes *argv)
 {
-    return !bytes_is(command, "FT.ALIASADD") && !bytes_is(command, "FT.ALIASUPDATE") &&
-           !bytes_is(command, "FT._ALIASADDIFNX");
+    return spec->workspace != IN_WS_ALL && scope_strip(argv[1]).len > NAME_BYTES_MAX;
 }
 
-const char *workspace_refuse_definition(const struct shard *s, const struct bytes *argv,
-                                        uint32_t argc)
+const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
+                                        const struct bytes *argv, uint32_t argc)
 {
     static _Thread_local char refusal[256];
     const struct workspace *ws = workspace_find(s, scope_of(argv[1]));
-    if (ws != NULL && ws->def.quota[QUOTA_BYTES] > 0 && scope_strip(argv[1]).len > NAME_BYTES_MAX &&
-        takes_short_name(argv[0]))
+    if (ws != NULL && ws->def.quota[QUOTA_BYTES] > 0 && has_long_name(spec, argv))
         return "ERR in a workspace with a quota, the name of an index or a dictionary has at most "
                "256 bytes";
-    if (ws == NULL || workspace_exceeded(
-                          ws, (struct workspace_usage){.bytes = asked_bytes(argv, argc)}) == QUOTAS)
+    if (ws == NULL || workspace_exceeded(ws, (struct workspace_usage){
+                                                 .bytes = asked_bytes(spec, argv, argc)}) == QUOTAS)
         return NULL;
     ws->totals->refusals++;
     (void)snprintf(refusal, sizeof refusal,
@@ -340,7 +340,8 @@ void workspace__run_definition(struct exec *x)
 {
     static _Thread_local const char *refusal;
     x->spec = commands_by_id(x->spec->id);
-    if (x->shard->index == 0) refusal = workspace_refuse_definition(x->shard, x->argv, x->argc);
+    if (x->shard->index == 0)
+        refusal = workspace_refuse_definition(x->shard, x->spec, x->argv, x->argc);
     if (refusal != NULL)
         reply_error(x->reply, refusal);
     else

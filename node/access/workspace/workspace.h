@@ -26,8 +26,8 @@ static inline bool workspace_is_definition(const struct cmd_spec *spec)
     return spec->proxy == VIA_CATALOG && (spec->flags & CMD_DENYOOM);
 }
 /* Returns the error text if the BYTES quota of the workspace that it names refuses a definition. */
-const char *workspace_refuse_definition(const struct shard *s, const struct bytes *argv,
-                                        uint32_t argc);
+const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
+                                        const struct bytes *argv, uint32_t argc);
 
 /* This many fields at the end of WS INFO are summed over a cluster. */
 #define WORKSPACE_INFO_SUMS 3

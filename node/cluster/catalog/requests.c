@@ -69,7 +69,7 @@ static void run_sent(struct call *c)
     const struct cmd_spec *spec = commands_by_id(c->spec->id);
     enum rc rc = shard_may_run(s, spec->flags & CMD_DENYOOM, 0);
     const char *over_quota = workspace_is_bound(call_conn(c)) && workspace_is_definition(spec)
-                                 ? workspace_refuse_definition(s, c->argv, c->argc)
+                                 ? workspace_refuse_definition(s, spec, c->argv, c->argc)
                                  : NULL;
     if (rc != RC_OK)
         shard_reply_refused(c->reply, rc);
