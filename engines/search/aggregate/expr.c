@@ -386,6 +386,7 @@ static bool eval_binary(const struct expr *e, const struct value *row, struct ar
 #define ROW_BYTES_FREE (2u << 20)
 #define ROW_PASSES_MAX 16u
 #define MADE_BYTES_FREE (16u << 20)
+#define MADE_COPIES_MAX 2u
 
 /* Counts the bytes of text passed to functions for the current row, to limit the work per row. For
  * a document it counts the bytes that they return instead. */
@@ -409,18 +410,15 @@ void expr_meter_document(size_t longest)
 
 bool expr_has_made_too_much(void)
 {
-    return !meter.is_of_row && meter.bytes > MADE_BYTES_FREE + ROW_PASSES_MAX * meter.longest;
+    return !meter.is_of_row && meter.bytes > MADE_BYTES_FREE + MADE_COPIES_MAX * meter.longest;
 }
 
-/* A list has at most one item for every two bytes of the text that was split. */
-static bool may_keep(const struct call_args *a, const struct value *made)
+bool expr_may_make(size_t bytes, struct buf *why)
 {
     if (meter.is_of_row) return true;
-    if (made->kind == VALUE_TEXT) meter.bytes += made->text.len;
-    if (made->kind == VALUE_ITEMS && a->v[0].kind == VALUE_TEXT)
-        meter.bytes += a->v[0].text.len / 2 * sizeof *made;
+    meter.bytes += bytes;
     if (!expr_has_made_too_much()) return true;
-    buf_addf(a->why, "the functions of FILTER return far more than the document holds");
+    buf_addf(why, "the functions of FILTER return far more than the document holds");
     return false;
 }
 
@@ -445,7 +443,8 @@ static bool eval_call(const struct expr *e, const struct value *row, struct aren
         if (value_is_null(&v[i]) && !e->function->takes_null) return true;
     }
     const struct call_args a = {.v = v, .count = e->count, .arena = arena, .why = why};
-    return e->function->run(&a, out) && may_keep(&a, out);
+    return e->function->run(&a, out) &&
+           (out->kind != VALUE_TEXT || expr_may_make(out->text.len, why));
 }
 
 bool expr_eval(const struct expr *e, const struct value *row, struct arena *arena,

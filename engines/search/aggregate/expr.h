@@ -30,6 +30,8 @@ void expr_meter_row(void);
  * Only what functions return is limited then, and expr_has_made_too_much() tells if it was. */
 void expr_meter_document(size_t longest);
 bool expr_has_made_too_much(void);
+/* A function whose result can be far larger than an argument asks this first. */
+MUST_CHECK bool expr_may_make(size_t bytes, struct buf *why);
 
 /* ---- functions (functions.c) */
 struct call_args {

@@ -141,6 +141,7 @@ static bool run_format(const struct call_args *a, struct value *out)
     for (uint32_t i = 0; i < a->count; i++)
         most += text_of(a, i).len;
     guard_expect(a->arena, most);
+    if (!expr_may_make(most, a->why)) return false;
     if (most > FORMAT_BYTES_MAX) {
         buf_addf(a->why, "The result of format() would be longer than 64 MiB");
         return false;
@@ -204,6 +205,7 @@ static bool run_split(const struct call_args *a, struct value *out)
     uint32_t count = 1;
     for (size_t i = 1; i < s.len; i++)
         count += is_in(at, s.data[i]) && !is_in(at, s.data[i - 1]);
+    if (!expr_may_make(count * sizeof *out->items, a->why)) return false;
     *out = (struct value){.kind = VALUE_ITEMS};
     out->items = arena_alloc(a->arena, count * sizeof *out->items);
     for (size_t from = 0, i = 0; i <= s.len; i++) {

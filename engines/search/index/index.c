@@ -761,6 +761,7 @@ bool index_wants(struct index *ix, uint8_t db, const struct record *r)
         begin_failure(ix, record_key(r));
         buf_add_bytes(&ix->error, buf_bytes(&why));
     }
+    expr_meter_row(); /* An aggregation on this thread may have paused in the middle of a row. */
     buf_free(&why);
     arena_free(&ix->scratch);
     return wants;

@@ -99,9 +99,11 @@ def test_the_cursors_of_many_phrases_evict_no_key():
             c.read_raw()
 
 
-@pytest.mark.parametrize("expression", ["strlen(" + 'format("%s%s%s%s%s",@t,@t,@t,@t,' * 30 + "@t" + ")" * 31, "+".join(["exists(split(@t))"] * 60)], ids=["format", "split"])
-def test_a_filter_that_multiplies_a_document_is_a_failure_of_that_document(tmp_path, expression):
-    for writes in [("HSET", "short", "t", "a,a"), ("HSET", "long", "t", "a," * 300_000), ("FT.CREATE", "i", "FILTER", expression, "SCHEMA", "g", "TAG")], []:
+@pytest.mark.parametrize(("expression", "items"), [("strlen(" + 'format("%s%s%s%s%s",@t,@t,@t,@t,' * 30 + "@t" + ")" * 31, 300_000),
+                                                   ("+".join(["exists(split(@t))"] * 60), 300_000), ("exists(split(@t))", 7_000_000)],
+                         ids=["formats", "splits", "one split"])
+def test_a_filter_that_multiplies_a_document_is_a_failure_of_that_document(tmp_path, expression, items):
+    for writes in [("HSET", "short", "t", "a,a"), ("HSET", "long", "t", "a," * items), ("FT.CREATE", "i", "FILTER", expression, "SCHEMA", "g", "TAG")], []:
         with start_process(folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
             c = node.client(resp=3)
             c.pipeline(writes)
