@@ -2,6 +2,8 @@
 #include <math.h>
 
 #include "engines/json/call.h"
+#include "shard/base/account.h"
+#include "shard/base/arena_steps.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 
@@ -204,13 +206,24 @@ void json__run_set(struct exec *x)
     }
 }
 
+#define JUDGED_ARGUMENT_BYTES (32u << 10)
+
+/* The triples keep their compiled paths and matches in the dry run, and again when they run. */
+static bool affords_scratch(struct exec *x, size_t *unjudged, size_t bytes)
+{
+    if ((*unjudged += bytes) < JUDGED_ARGUMENT_BYTES || exec_meter(x)->is_unlimited) return true;
+    *unjudged = 0;
+    return account_takes_work(account_payer(), arena_bytes(x->scratch)) ||
+           exec_refuse(x, ERR_BUDGET);
+}
+
 /* Dry-runs each key/path/value triple of JSON.MSET on the unchanged key, and reserves WAL space for
  * all of them. */
 static bool check_triples(struct exec *x, struct json_parsed *parsed)
 {
     static const struct set_options plain;
     struct json_call c;
-    size_t bytes = 0, copies_bytes = 0;
+    size_t bytes = 0, copies_bytes = 0, unjudged = 0;
     for (uint32_t i = 1; i < x->argc; i += 3, parsed++) {
         if (!json__begin(&c, x, i + 1) || !json__parse(x, x->argv[i + 2], parsed) ||
             !json__open(&c, x->argv[i]) || !plan_set(&c, parsed, &plain))
@@ -219,6 +232,7 @@ static bool check_triples(struct exec *x, struct json_parsed *parsed)
         if (c.effect.len == 0) parsed->value = NULL;
         (void)json__give_up(&c);
         copies_bytes += c.copies_bytes;
+        if (!affords_scratch(x, &unjudged, x->argv[i + 1].len + x->argv[i + 2].len)) return false;
         if (!json__check_copies(x, copies_bytes) ||
             !store_fits_quota(x, copies_bytes, x->argv[1], NULL) || !exec_reserve(x, bytes))
             return false;
@@ -234,8 +248,10 @@ static bool afford_triples(struct exec *x)
     struct json_call c;
     uint32_t count = 0;
     for (uint32_t i = 1; x->argc > 3 * FREE_REPEATS && i < x->argc; i += 3) {
+        struct arena_mark mark = arena_mark(x->scratch);
         if (!json__begin(&c, x, i + 1)) return false;
         if (!c.path.is_static) keys[count++] = x->argv[i];
+        arena_rewind(x->scratch, mark);
     }
     return exec_afford_repeats(x, keys, count, exec_cost_of_key, NULL);
 }

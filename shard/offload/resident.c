@@ -69,7 +69,7 @@ void tier__make_cold(struct tier *t, const struct db_key *key, struct record *r,
     struct engine_value *stand_in = cold_stand_in(stub);
     if (stand_in != NULL) stand_in->type->hand_over(engine_value_of(r), stand_in);
     set_hint(t, key, false);
-    engines_resized(t->shard, key, cold_disk_bytes(stub) - freed);
+    engines_resized(t->shard, key, (int64_t)value_stored_bytes(stub) - (int64_t)value_bytes(r));
     db_move_bytes(t->shard->ks, key, -freed);
     t->over_threshold -= freed;
     t->over_limit -= freed;

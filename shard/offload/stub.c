@@ -59,7 +59,9 @@ static struct engine_value *stand_in_for(const struct record *r)
     struct engine_value *v = record_is_engine(r) ? engine_value_of(r) : NULL;
     struct engine_value *stand_in =
         v != NULL && v->type->stand_in != NULL ? v->type->stand_in(v) : NULL;
-    if (stand_in != NULL) stand_in->type = v->type;
+    if (stand_in == NULL) return NULL;
+    stand_in->type = v->type;
+    stand_in->counted = (int64_t)v->type->bytes(stand_in);
     return stand_in;
 }
 

@@ -4,10 +4,9 @@
 #ifndef MOON_TYPES_COLD_H
 #define MOON_TYPES_COLD_H
 
+#include "shard/types/engine_value.h"
 #include "shard/types/record.h"
 #include "shard/types/value.h"
-
-struct engine_value;
 
 /* A cold record's record_out.ptr points to a struct that begins with these fields. */
 struct cold_owner {
@@ -70,7 +69,9 @@ static inline uint32_t cold_disk_bytes(const struct record *r)
 /* Returns the size of any record, in memory and on disk together. */
 static inline size_t value_stored_bytes(const struct record *r)
 {
-    return value_bytes(r) + (record_is_cold(r) ? cold_disk_bytes(r) : 0);
+    if (likely(!record_is_cold(r))) return value_bytes(r);
+    const struct engine_value *stand_in = cold_stand_in(r);
+    return value_bytes(r) + cold_disk_bytes(r) + (stand_in != NULL ? (size_t)stand_in->counted : 0);
 }
 
 #endif

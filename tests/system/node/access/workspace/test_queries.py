@@ -141,6 +141,26 @@ def test_a_shard_keeps_few_names_of_changed_documents():
         assert is_unharmed(neighbour)
 
 
+def test_the_paths_of_one_write_share_its_working_memory():
+    with start_process(prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "16mb").client()
+        c.call("JSON.SET", "k", "$", "[1]")
+        with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
+            c.call("JSON.MSET", *["k", f"$[?(@==1||@{PATH[1:]})]", 1] * 500)
+        assert c.call("JSON.MSET", *[word for i in range(20_000) for word in (i, "$", 1)]) == b"OK"
+
+
+def test_the_labels_of_an_offloaded_series_still_count():
+    with start_process(args=[*CACHE, "--disk-offload", "yes", "--disk-offload-memory-percent", 0]) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.pipeline([("SET", "other", 1), ("TS.CREATE", "s", "LABELS", "a", LONG)])
+        until(lambda: c.call("OBJECT", "TIER", "s") == b"disk")
+        assert tenant.info()["bytes"] > len(LONG)
+        c.call("DEL", "s")
+        assert tenant.info()["bytes"] < 1000
+
+
 def test_a_queue_keeps_nothing_of_an_earlier_name():
     with start_process(args=CACHE) as node:
         neighbour, c, name = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), LONG[:200_000]
