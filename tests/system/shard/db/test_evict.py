@@ -260,7 +260,7 @@ def test_as_many_hits_as_redis(policy):
     """The tables of the 16,384 slots take about 1 MB however few keys they hold. So at a limit of 5 MB Moon holds an eighth
     fewer keys than Redis, and at this one a few more."""
     args = ["--maxmemory", "10mb", "--maxmemory-policy", policy]
-    trace = zipf(180_000, 110_000, seed=7)
+    trace = zipf(260_000, 110_000, seed=7)
     with start_oracle(args=args) as oracle, oracle.client() as peer, start_moon(args=args) as node, node.client() as c:
         # Both servers age keys by the second, so the slower one would evict more accurately. They therefore run alternately.
         turns = [(count_hits(peer, some), count_hits(c, some)) for some in chunks(trace, 50)]
