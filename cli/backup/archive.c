@@ -151,23 +151,35 @@ static bool is_overtaken(const struct manifest *tips, const struct group_copy *p
     return p->replaced_us != 0;
 }
 
+/* Returns when a node's time as the part's primary had ended before its restart, or INT64_MAX if it
+ * had not. If the node has led again since, that time is not known, and it returns 0. */
+static int64_t find_former_end(const struct follower *f)
+{
+    if (f->source.promoted_us > f->known->until_us) return 0;
+    return f->source.demoted_us != 0 ? f->source.demoted_us : INT64_MAX;
+}
+
 /* Works out up to which time the node's WAL can extend the archive. A restarted node knows its
  * slots only since the restart. If it is a primary, they must match those in the archive, and no
- * other may have led meanwhile. If not, its time as primary ended with the last frame of its previous run. */
+ * other may have led meanwhile. If not, or if it is replaced before it has served again, its time as
+ * primary ended at the latest with the last frame of its previous run. Its disk may have lost later ones. */
 static void find_reach(const struct manifest *tips, struct follower *f, bool in_cluster)
 {
     struct group_copy *known = f->known, *now = &f->now;
     struct bytes first = owners_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
     bool has_restarted = first.len == 0;
+    int64_t back_us = 0;
     if (has_restarted) {
         first = fields_cut(&rest, '\n');
-        (void)fields_cut(&first, ' ');
+        if (!num_parse_i64(fields_cut(&first, ' '), &back_us)) back_us = 0;
     }
     bool has_same_slots = owners_equal(first, owners_line(&known->slots, known->until_us));
-    int64_t end_us = cut_tenure(now, in_cluster);
+    int64_t end_us = cut_tenure(now, in_cluster), former_us = find_former_end(f);
+    bool has_not_served = end_us <= back_us || (end_us != INT64_MAX && f->source.led_us == 0);
     if (has_restarted && in_cluster &&
-        (!has_same_slots || fields_skip(&first, "0 ") || is_overtaken(tips, known))) {
-        end_us = f->source.woke_us;
+        (!has_same_slots || has_not_served || former_us != INT64_MAX ||
+         is_overtaken(tips, known))) {
+        end_us = former_us < f->source.woke_us ? former_us : f->source.woke_us;
         now->slots.len = 0;
     } else if (now->from_replica && end_us == INT64_MAX) {
         return; /* The node has yet to learn that it was replaced. */

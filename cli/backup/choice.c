@@ -153,9 +153,7 @@ bool choice_pass_gap(struct repository *r, struct choice *c)
     return true;
 }
 
-/* The archive of a backup goes on while the next is made, so for a short time it reaches further
- * than that one. */
-static enum cli_exit find_furthest(struct repository *r, struct backup **newest)
+enum cli_exit choice_find_furthest(struct repository *r, struct backup **newest)
 {
     struct backup *all = (void *)r->backups.data, *b = *newest;
     enum cli_exit code = backup_list_archive(r, b);
@@ -190,7 +188,7 @@ enum cli_exit choice_make(struct repository *r, int64_t at_us, struct choice *c)
     if (at_us > newest->until_us && newest->until_us > 0)
         return cli_fail(CLI_REFUSED, NEXT_LIST, "restore: %s ends at %s", newest->name,
                         time_text_of(newest->until_us).text);
-    enum cli_exit code = at_us != 0 || r->named ? CLI_OK : find_furthest(r, &newest);
+    enum cli_exit code = at_us != 0 || r->named ? CLI_OK : choice_find_furthest(r, &newest);
     c->backup = newest;
     buf_add(&c->all, &newest, sizeof(struct backup *));
     if (newest->pieces.len > 0) c->at_us = AT_THE_END;

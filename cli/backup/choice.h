@@ -24,5 +24,8 @@ enum cli_exit choice_make(struct repository *r, int64_t at_us, struct choice *ou
 /* Chooses again after the chosen archive has turned out to lack the moment, which an earlier archive
  * or a later backup may have. Returns false if there is nothing else to try. */
 bool choice_pass_gap(struct repository *r, struct choice *c);
+/* Moves *newest to the backup before it, if that one's archive reaches further. It does for a while,
+ * because an archive goes on while the next backup is made. */
+enum cli_exit choice_find_furthest(struct repository *r, struct backup **newest);
 
 #endif

@@ -72,6 +72,7 @@ struct verdict {
     struct {
         struct candidate *owner, *stager;
         uint64_t version;
+        bool is_leaving; /* The owner is handing the slot over key by key. */
     } of[SLOT_COUNT];
     /* The slots that any group has ever owned. The others had no owner in the cluster, and so no
      * keys. */
@@ -81,7 +82,6 @@ struct verdict {
     /* The slots that any group imports, and those imported by a group whose WAL reaches this
      * moment. */
     struct slot_set importing, imported;
-    bool has_joined;
 };
 
 static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
@@ -119,15 +119,13 @@ static void hear(struct verdict *v, struct candidate *who, int64_t time_us)
     parse_holding(time_us == AT_THE_END ? last_claim(p) : owners_line(&p->slots, stamp_us), &c);
     read_past(v, p, covers && c.version > 0, stamp_us);
     if (!is_replaced) slot_set_unite(&v->importing, &c.importing);
-    v->has_joined |= p->base[0] != 0;
     who->slots = covers ? c.importing : (struct slot_set){{0}};
     slot_set_unite(&v->imported, &who->slots);
     for (uint32_t slot = 0; covers && slot < SLOT_COUNT; slot++) {
-        if (slot_set_has(&c.staged, slot) || slot_set_has(&c.importing, slot))
-            v->of[slot].stager = who;
-        if (!slot_set_has(&c.owned, slot) ||
-            (v->of[slot].owner != NULL && c.version <= v->of[slot].version))
-            continue;
+        bool owns = slot_set_has(&c.owned, slot), stages = slot_set_has(&c.staged, slot);
+        if (!owns && (stages || slot_set_has(&c.importing, slot))) v->of[slot].stager = who;
+        if (!owns || (v->of[slot].owner != NULL && c.version <= v->of[slot].version)) continue;
+        v->of[slot].is_leaving = stages;
         v->of[slot].owner = who;
         v->of[slot].version = c.version;
     }
@@ -140,8 +138,6 @@ int32_t owners_resolve(struct buf *candidates, int64_t time_us)
     EACH_IN (struct candidate, who, candidates) {
         hear(v, who, time_us);
     }
-    /* The ends of a group's former and present primary would both add keys of an imported slot. */
-    if (time_us == AT_THE_END && v->has_joined) v->imported = (struct slot_set){{0}};
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         struct candidate *owner = v->of[slot].owner;
         if (owner == NULL && slot_set_has(&v->given_up, slot)) owner = v->of[slot].stager;
@@ -151,6 +147,9 @@ int32_t owners_resolve(struct buf *candidates, int64_t time_us)
                           : slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot);
         /* The stager's WAL may end long before the source gave the slot up. */
         lacks_keys |= time_us == AT_THE_END && owner != v->of[slot].owner;
+        /* A key that moved between the ends of two WALs is in neither, or in both. */
+        lacks_keys |=
+            time_us == AT_THE_END && (v->of[slot].is_leaving || slot_set_has(&v->importing, slot));
         if (missing < 0 && lacks_keys) missing = (int32_t)slot;
     }
     mem_free(MEM_CONN, v, sizeof *v);

@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "cli/backup/choice.h"
 #include "cli/backup/local.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
@@ -56,6 +57,19 @@ static enum cli_exit count_surplus(struct repository *r, const struct retention 
         if (code == CLI_OK && ++count >= keep->count && is_old) break;
     }
     *count_out = first;
+    return CLI_OK;
+}
+
+/* Lowers *surplus so that the backup with the newest moment is kept. */
+static enum cli_exit spare_furthest(struct repository *r, size_t *surplus)
+{
+    struct backup *all = (void *)r->backups.data, *newest = repository_newest(r), *b = newest;
+    if (*surplus == 0 || newest == NULL) return CLI_OK;
+    enum cli_exit code = choice_find_furthest(r, &b);
+    if (code != CLI_OK || b == newest || b >= all + *surplus) return code;
+    fprintf(stderr, "%s/%s is kept, because its archive has the newest moment\n", r->store.root,
+            b->name);
+    *surplus = (size_t)(b - all);
     return CLI_OK;
 }
 
@@ -192,6 +206,9 @@ enum cli_exit repository_prune(struct repository *r, const struct retention *kee
     size_t surplus = 0;
     if (r->backups.len == 0) return repository_none(r);
     enum cli_exit code = count_surplus(r, keep, &surplus);
+    if (code != CLI_OK) return store_fail(&r->store, code, r->verb);
+    code = spare_furthest(r, &surplus);
+    if (code != CLI_OK) return code;
     assert(surplus < COUNT_IN(struct backup, &r->backups));
     for (const struct backup *b = (const void *)r->backups.data; surplus-- > 0 && code == CLI_OK;
          b++) {

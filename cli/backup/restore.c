@@ -678,6 +678,23 @@ static bool may_halve_transactions(const struct restore *r)
            (r->at_us != 0 || r->backup->kind != BACKUP_WHOLE || r->backup->manifest.is_partial);
 }
 
+static int64_t end_of(const struct staged *s)
+{
+    return s->part != NULL && s->until_us != 0 ? part_time_of(s->part, s->until_us) : 0;
+}
+
+/* The definitions come from the first part, and must fit the newest keys. */
+static void put_furthest_first(struct buf *parts)
+{
+    struct staged *first = (void *)parts->data;
+    EACH_IN (struct staged, s, parts) {
+        if (end_of(s) <= end_of(first)) continue;
+        const struct staged earlier = *first;
+        *first = *s;
+        *s = earlier;
+    }
+}
+
 static enum cli_exit work(struct restore *r)
 {
     char spool[sizeof r->work.root + 16];
@@ -694,6 +711,7 @@ static enum cli_exit work(struct restore *r)
     if (code == CLI_OK) code = unseal(r);
     if (code == CLI_OK && may_halve_transactions(r))
         code = whole_cut(&r->work, &r->parts, r->approximates, &r->committed);
+    if (code == CLI_OK) put_furthest_first(&r->parts);
     if (code == CLI_OK) code = load_all(r, &outcome);
     if (code == CLI_OK) selection_report(&r->selection, r->load.is_dry);
     if (code == CLI_OK && r->load.is_dry) report_dry_run(r);

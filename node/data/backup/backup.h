@@ -20,6 +20,11 @@ void timeline_reply(const struct worker *w, struct reply *r, int64_t since_us);
 int64_t timeline_whole_since_us(void);
 /* Returns when this node last held a primary's lease, or INT64_MAX if it does now. */
 int64_t timeline_led_until_us(void);
+/* The node's last time as a primary before this process began, as NOTE_PROMOTED and NOTE_DEMOTED. */
+struct tenure {
+    int64_t promoted_us, demoted_us;
+};
+struct tenure timeline_former_tenure(void);
 /* Returns when this node last was an async replica: 0 for never, INT64_MAX if it is one now. */
 int64_t timeline_async_until_us(void);
 

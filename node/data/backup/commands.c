@@ -79,6 +79,7 @@ static void reply_times(struct reply *r, const struct question *q, int64_t until
 {
     struct buf lines = {.tag = MEM_NODE};
     struct steady_report clock = steady_describe(q->since_us, &lines);
+    const struct tenure former = timeline_former_tenure();
     int64_t from_us = timeline_whole_since_us();
     reply_pair_i64(r, "from",
                    from_us == INT64_MAX      ? until_us
@@ -87,6 +88,8 @@ static void reply_times(struct reply *r, const struct question *q, int64_t until
     reply_pair_i64(r, "copied", note_get(NOTE_COPIED));
     reply_pair_i64(r, "until", until_us);
     reply_pair_i64(r, "led", timeline_led_until_us());
+    reply_pair_i64(r, "promoted", former.promoted_us);
+    reply_pair_i64(r, "demoted", former.demoted_us);
     reply_pair_i64(r, "async", timeline_async_until_us());
     reply_pair_i64(r, "step", clock.step_us);
     reply_pair_i64(r, "step-by", clock.step_by_us);
@@ -104,7 +107,7 @@ static void reply_state(struct reply *r, struct journal_set *set, const struct q
     journal_outline(set, &manifest, &history);
     for (size_t i = 0; w->map != NULL && i < sizeof w->map->cluster_id.bytes; i++)
         buf_addf(&origin, "%02x", w->map->cluster_id.bytes[i]);
-    reply_map(r, 20);
+    reply_map(r, 22);
     reply_bulk_text(r, "ends");
     reply_array(r, count);
     for (uint32_t i = 0; i < count; i++) {

@@ -3,7 +3,8 @@
  * it at that time.
  *
  * The first worker to adopt a new slot map records it, before any worker acts on it. The timeline
- * is kept only in memory, so it goes back at most to the start of the process. */
+ * is kept only in memory, so it goes back at most to the start of the process. Of the time before,
+ * the notes tell only when the node last was a primary. */
 #include "node/cluster/member/cluster.h"
 #include "node/cluster/member/group.h"
 #include "node/data/backup/backup.h"
@@ -24,29 +25,32 @@ struct entry {
 static struct {
     pthread_mutex_t lock;
     struct entry ring[ENTRIES_MAX];
-    uint64_t count, version; /* The number of entries ever made, and the newest map version seen. */
+    _Atomic uint64_t count; /* The number of entries ever made. */
+    uint64_t version;       /* The newest map version seen. */
     struct topo_cluster_id cluster;
     /* Since when the WAL is a complete history, and when this node last held a primary's lease. */
     _Atomic int64_t whole_since_us, led_us;
     /* When the node last was an async replica, or INT64_MAX while it is one. */
     _Atomic int64_t async_until_us;
-    bool leads;
+    atomic_bool leads;
+    struct tenure former;
     bool
         was_single; /* The process began as a single node, so its first claim holds for all its WAL. */
     atomic_bool has_lease;
 } timeline = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 /* This node's claim to a slot. A replica receives a migration's map change and its data at
- * different times, so it marks such a slot as MOVING and does not claim it. */
-enum claim { OWNED = 1, STAGED, IMPORTING, MOVING };
+ * different times, so it marks such a slot as MOVING and does not claim it. A slot is LEAVING while
+ * another group imports it key by key, and is then listed as both owned and staged. */
+enum claim { OWNED = 1, STAGED = 2, LEAVING = OWNED | STAGED, IMPORTING = 4, MOVING = 8 };
 
 static void add_ranges(struct buf *out, const uint8_t *claims, enum claim claim)
 {
     size_t start = out->len;
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
         uint32_t first = slot;
-        if (claims[slot] != claim) continue;
-        while (slot + 1 < SLOT_COUNT && claims[slot + 1] == claim)
+        if (!(claims[slot] & claim)) continue;
+        while (slot + 1 < SLOT_COUNT && (claims[slot + 1] & claim))
             slot++;
         buf_addf(out, "%s%u-%u", out->len > start ? "," : "", first, slot);
     }
@@ -74,15 +78,20 @@ static void find_claims(const struct slotmap *map, uint16_t group, bool leads, u
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
         if (map->group_of[slot] == group) claims[slot] = OWNED;
     mark_moves(map, id, leads, claims);
-    for (uint32_t i = 0; i < map->marks_count; i++)
-        if (topo_id_equal(map->marks[i].importing_to, id) && claims[map->marks[i].slot] != OWNED)
-            claims[map->marks[i].slot] = IMPORTING;
+    for (uint32_t i = 0; i < map->marks_count; i++) {
+        uint8_t *claim = &claims[map->marks[i].slot];
+        if (topo_id_equal(map->marks[i].importing_to, id))
+            *claim = *claim == OWNED ? OWNED : IMPORTING;
+        else if (*claim == OWNED && !topo_id_is_none(map->marks[i].importing_to))
+            *claim = LEAVING;
+    }
 }
 
 static void describe(const uint8_t *claims, struct buf *out)
 {
-    for (enum claim claim = OWNED; claim <= IMPORTING; claim++)
-        add_ranges(out, claims, claim);
+    add_ranges(out, claims, OWNED);
+    add_ranges(out, claims, STAGED);
+    add_ranges(out, claims, IMPORTING);
 }
 
 static void raise_whole_since(int64_t us)
@@ -94,7 +103,7 @@ static void raise_whole_since(int64_t us)
 static bool is_surprise(const uint8_t *before, const uint8_t *now)
 {
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
-        if ((before[slot] == OWNED) != (now[slot] == OWNED) && before[slot] != MOVING &&
+        if ((before[slot] & OWNED) != (now[slot] & OWNED) && before[slot] != MOVING &&
             now[slot] != MOVING)
             return true;
     return false;
@@ -148,6 +157,31 @@ static void follow_lag(uint64_t now_ms, bool is_replica, bool is_behind)
         timeline.async_until_us = flow_is_async_replica() ? INT64_MAX : steady_stamp_now();
 }
 
+static void read_former_tenure(void)
+{
+    timeline.former = (struct tenure){note_get(NOTE_PROMOTED), note_get(NOTE_DEMOTED)};
+}
+
+struct tenure timeline_former_tenure(void)
+{
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    (void)pthread_once(&once, read_former_tenure);
+    return timeline.former;
+}
+
+/* A primary that has not held its lease since its start ceased to be one with its previous run. */
+static void follow_tenure(const struct worker *w)
+{
+    if (timeline.count == 0) return;
+    bool leads = timeline.leads;
+    if (leads == (note_get(NOTE_DEMOTED) == 0)) return;
+    (void)timeline_former_tenure();
+    int64_t end_us = timeline.led_us;
+    if (end_us == 0 && w->shard.journal != NULL) end_us = journal_recovered_us(w->shard.journal);
+    if (leads) note_set(NOTE_PROMOTED, steady_stamp_now());
+    note_set(NOTE_DEMOTED, leads ? 0 : end_us > 0 ? end_us : 1);
+}
+
 /* Tracks when this node copies data, falls behind or holds the lease. */
 static void follow_role(struct worker *w)
 {
@@ -168,6 +202,7 @@ static void follow_role(struct worker *w)
         timeline.led_us = steady_stamp(w->shard.reactor.wall_us);
     timeline.has_lease = !replica && is_current;
     copies_seen = copies;
+    follow_tenure(w);
 }
 
 void timeline_follow(struct worker *w)

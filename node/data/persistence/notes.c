@@ -15,9 +15,10 @@
 
 #define PATH_BYTES 1100u
 
-static const char *const names[NOTES] = {
-    "copied",    "backup",      "archived", "unlogged",   "proven",     "disproven",  "gap",
-    "restoring", "copied-tick", "lead",     "lead-since", "doubt-from", "doubt-until"};
+static const char *const names[NOTES] = {"copied",      "backup",    "archived",   "unlogged",
+                                         "proven",      "disproven", "gap",        "restoring",
+                                         "copied-tick", "lead",      "lead-since", "doubt-from",
+                                         "doubt-until", "promoted",  "demoted"};
 static _Atomic int64_t notes[NOTES];
 
 void notes_load(const char *dir)

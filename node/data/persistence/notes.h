@@ -25,6 +25,10 @@ enum note {
     NOTE_LEAD_SINCE,
     NOTE_DOUBT_FROM,
     NOTE_DOUBT_UNTIL,
+    /* When this node last turned from a replica into a primary, and when it then ceased to be one.
+     * The second is 0 while it is a primary. */
+    NOTE_PROMOTED,
+    NOTE_DEMOTED,
     NOTES
 };
 void notes_load(const char *dir);

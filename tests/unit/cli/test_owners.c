@@ -72,6 +72,25 @@ static void test_a_slot_that_moves_key_by_key_needs_both_sides(void **state)
     manifest_free(&m);
 }
 
+static void test_the_ends_do_not_fit_while_a_slot_moves_key_by_key(void **state)
+{
+    (void)state;
+    struct manifest m;
+    manifest_init(&m);
+    add(&m, 10, 90, "10 3 0-9 - -\n");
+    add(&m, 10, 50, "10 3 - - -\n20 4 - - 5-5\n");
+    assert_int_equal(givers(&m, AT_THE_END), NOBODY);
+    manifest_free(&m);
+    add(&m, 10, 90, "10 3 0-9 - -\n60 4 0-9 5-5 -\n");
+    add(&m, 10, 50, "10 3 - - -\n");
+    assert_int_equal(givers(&m, 50), 1);
+    assert_int_equal(givers(&m, AT_THE_END), NOBODY);
+    add(&m, 55, 99, "60 4 - - 5-5\n95 5 5-5 - -\n");
+    assert_int_equal(givers(&m, 70), 5);
+    assert_int_equal(givers(&m, AT_THE_END), 4);
+    manifest_free(&m);
+}
+
 static void test_the_last_primary_gives_the_end_even_after_it_was_replaced(void **state)
 {
     (void)state;
@@ -124,6 +143,7 @@ int main(void)
         cmocka_unit_test(test_a_replica_stands_in_only_where_no_primary_reaches),
         cmocka_unit_test(test_a_staged_slot_counts_only_once_its_owner_has_given_it_up),
         cmocka_unit_test(test_a_slot_that_moves_key_by_key_needs_both_sides),
+        cmocka_unit_test(test_the_ends_do_not_fit_while_a_slot_moves_key_by_key),
         cmocka_unit_test(test_the_last_primary_gives_the_end_even_after_it_was_replaced),
         cmocka_unit_test(test_a_lost_primary_gives_no_end_of_a_slot_that_was_arriving),
         cmocka_unit_test(test_times_become_stamps_across_a_leap),

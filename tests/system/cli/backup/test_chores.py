@@ -1,4 +1,5 @@
 """Tests that the archive goes on while `moonctl backup run` makes a backup or prunes, and that a prune deletes in batches."""
+import signal
 import threading
 
 import pytest
@@ -65,6 +66,24 @@ def test_the_archive_goes_on_while_a_backup_is_made(tmp_path):
             archive(bucket, node, b"in the next archive")
             assert run.stop() == 0 and "GAP" not in run.said()
         assert restored(bucket) == b"in the next archive" and restored(bucket, "--at", moment) == b"during the backup"
+
+
+@pytest.mark.full
+def test_a_prune_keeps_the_archive_that_reaches_further_than_the_newest_backup(tmp_path):
+    """The archiver is lost just as a scheduled backup is finished."""
+    with Bucket() as bucket, start_moon(**OPTIONS) as node:
+        gate = Gate(bucket, lambda method, key: method == "PUT" and key.endswith("/BACKUP") and len(backups(bucket)) == 1)
+        with run_backups(tmp_path, bucket, node) as run:
+            soon(gate.reached.is_set)
+            archive(bucket, node, b"during the backup")
+            archive(bucket, node, b"in a later round")
+            run.process.send_signal(signal.SIGSTOP)
+            gate.opened.set()
+            soon(lambda: len(backups(bucket)) == 2)
+        code, _, err = ctl("backup", "prune", URL, "--keep-last", 1, env=bucket.env)
+        assert restored(bucket) == b"in a later round" and code == 0 and "is kept" in err, err
+        done("backup", "create", URL, "--keep-last", 1, "-p", node.port, env=bucket.env)
+        assert len(backups(bucket)) == 1
 
 
 @pytest.mark.full

@@ -295,6 +295,122 @@ def test_a_lost_primary_brings_back_no_key_that_it_was_importing(tmp_path):
 
 
 @pytest.mark.full
+def test_a_primary_that_has_lost_its_last_writes_gives_no_moment_after_them(tmp_path):
+    """It is back before the failover, with a disk that has all that was archived, as after a power failure."""
+    url = tmp_path / "b"
+    with start_cluster(1, 2, **PATIENT) as cluster, start_moon() as target:
+        set_mode(cluster.nodes, "sync")
+        primary, *replicas = in_sync(cluster.nodes)
+        write([primary], "archived")
+        with running(tmp_path, replicas[0]) as run:
+            await_rounds(url)
+            assert run.stop() == 0
+        primary.signal(signal.SIGSTOP)
+        shutil.copytree(f"{primary.folder}/log", tmp_path / "log")
+        primary.signal(signal.SIGCONT)
+        moment = write([primary], "only on the replicas")
+        primary.kill()
+        shutil.rmtree(f"{primary.folder}/log")
+        shutil.move(tmp_path / "log", primary.folder)
+        primary.start()
+        serving(replicas)
+        in_sync(cluster.nodes)
+        with running(tmp_path, replicas[0]) as run:
+            await_archive(url, now())
+            assert run.stop() == 0
+        code, _, err = ctl("restore", url, "--at", moment, "-p", target.port)
+        # A stall of the machine counts as lag, and the replicas then offer no moment before it.
+        assert (code, call(target, "GET", "k")) in ((0, b"only on the replicas"), (5, None)) and (code == 0 or "GAP" in run.said()), err
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("way", ["restarts twice", "hands over", "leads again"])
+def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, tmp_path):
+    """The archiver is stopped meanwhile, and the node has missed the write. The primary of that time has written a checkpoint."""
+    url = tmp_path / "b"
+    with start_cluster(1, 2, **PATIENT) as cluster, start_moon() as target:
+        first, *others = in_sync(cluster.nodes)
+        write([first], "archived")
+        with running(tmp_path, others[0]) as run:
+            await_rounds(url)
+            assert run.stop() == 0
+        before = write([first], "before the failover")
+        write([first], "at the failover")
+        first.call("WAIT", 2, 0)
+        if way == "restarts twice":
+            first.kill()
+        else:
+            fail_over(cluster.nodes)
+            in_sync(cluster.nodes)
+            first.signal(signal.SIGSTOP)
+        second = serving(others)
+        moment = write([second], "missed")
+        if way == "restarts twice":
+            first.start()
+        first.signal(signal.SIGCONT)
+        in_sync(cluster.nodes)
+        with second.client() as client:
+            client.call("SET", "k", "later")
+            client.call("WAIT", 2, 0)
+        checkpoint(second)
+        if way == "leads again":
+            hand_over(first)
+            write([serving([first])], "of the first again")
+            for node in others:
+                node.stop()
+        first.stop()
+        for node in cluster.nodes:
+            if not node.is_alive():
+                node.start()
+        with running(tmp_path, in_sync(cluster.nodes)[0]) as run:
+            await_archive(url, now())
+            assert run.stop() == 0 and "GAP" in run.said()
+        assert ctl("restore", url, "--at", moment, "-p", target.port)[0] == 5, call(target, "GET", "k")
+        assert way == "leads again" or value_at(url, target, "--at", before) == b"before the failover"
+
+
+@pytest.mark.full
+def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(tmp_path):
+    with Bucket() as bucket, start_cluster(2, 1, **PATIENT) as cluster, start_moon() as target:
+        (source, _), other = map(in_sync, groups_of(cluster))
+        source.call("MSET", "{b}1", 1, "{b}2", 2)
+        with run_backups(tmp_path, bucket, source, "--every", "1d"):
+            for _ in range(2):
+                await_archive(URL, now(), bucket.env)
+            gate = Gate(bucket, is_base)
+            successor = fail_over(other)
+            soon(gate.reached.is_set)
+            successor.call("CLUSTER", "SETSLOT", 3300, "IMPORTING", source.id)
+            source.call("CLUSTER", "SETSLOT", 3300, "MIGRATING", successor.id)
+            source.call("MIGRATE", "127.0.0.1", successor.port, "{b}1", 0, 60000)
+            archive(bucket, source, b"after the key has moved")
+            restore(URL, target, env=bucket.env)
+            gate.opened.set()
+        assert call(target, "MGET", "{b}1", "{b}2") == [b"1", b"2"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("behind", [0, 1])
+def test_the_definitions_come_from_the_group_that_was_archived_furthest(behind, tmp_path):
+    with Bucket() as bucket, start_cluster(2, 1, **PATIENT) as cluster, start_moon() as target:
+        groups = list(map(in_sync, groups_of(cluster)))
+        ahead, key = groups[1 - behind][0], "ak"[behind]
+        with run_backups(tmp_path, bucket, groups[0][0], "--every", "1d"):
+            for _ in range(2):
+                await_archive(URL, now(), bucket.env)
+            gate = Gate(bucket, is_base)
+            fail_over(groups[behind])
+            soon(gate.reached.is_set)
+            ahead.call("FT.CREATE", "docs", "SCHEMA", "title", "TEXT")
+            ahead.call("WS", "CREATE", "acme")
+            ahead.call("HSET", key, "title", "indexed")
+            soon(lambda: any(b"indexed" in data for name, data in list(bucket.objects.items()) if "/archive/" in name))
+            restore(URL, target, env=bucket.env)
+            gate.opened.set()
+        assert call(target, "FT._LIST") == [b"docs"] and len(call(target, "WS", "LIST")) == 1 and call(target, "EXISTS", key) == 1
+
+
+@pytest.mark.full
 def test_transactions_across_nodes_are_whole_around_failovers(tmp_path):
     url, moments = tmp_path / "b", []
     with start_cluster(2, 1, appendonly="yes", args=[*PROXY, "--cluster-lease-time", 3000]) as cluster, start_moon() as target:
