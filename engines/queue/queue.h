@@ -14,6 +14,7 @@
 #define QUEUE_SPAN_MAX_MS INT64_C(315360000000)
 #define QUEUE_TRIGGER_BYTES_MAX (64u << 10)
 #define QUEUE_BODY_BYTES_MAX (512u << 20)
+#define QUEUE_ALARM_BYTES 128u /* The most that a struct queue_alarm takes, without its key. */
 
 enum message_state {                   /* These numbers are logged, so they must never change. */
                      MESSAGE_DELAYED,  /* Never delivered; ready at due_ms. */

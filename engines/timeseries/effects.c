@@ -350,6 +350,7 @@ const struct engine_type series_type = {
     .dump_name = "moon-tsdb",
     .id = 21,
     .may_be_offloaded = true,
+    .copies_key = true,
     .create = create,
     .free_slice = free_slice,
     .apply = apply,

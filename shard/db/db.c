@@ -217,7 +217,7 @@ void db_open_key(struct keyspace *ks, const struct db_key *key, struct db_entry 
 void db_load(struct keyspace *ks, const struct db_key *key, struct db_entry *entry)
 {
     if (entry->record != NULL && record_is_cold(entry->record))
-        entry->before.bytes = value_bytes(with_value(ks, key, entry->record));
+        entry->before.bytes = value_stored_bytes(with_value(ks, key, entry->record));
 }
 
 void db_open(struct keyspace *ks, const struct db_key *key, struct db_entry *entry_out)

@@ -69,7 +69,8 @@ void tier__make_cold(struct tier *t, const struct db_key *key, struct record *r,
     struct engine_value *stand_in = cold_stand_in(stub);
     if (stand_in != NULL) stand_in->type->hand_over(engine_value_of(r), stand_in);
     set_hint(t, key, false);
-    engines_resized(t->shard, key, (int64_t)value_stored_bytes(stub) - (int64_t)value_bytes(r));
+    engines_resized(t->shard, key,
+                    (int64_t)value_stored_bytes(stub) - (int64_t)value_stored_bytes(r));
     db_move_bytes(t->shard->ks, key, -freed);
     t->over_threshold -= freed;
     t->over_limit -= freed;
@@ -91,7 +92,7 @@ void tier__make_resident(struct tier *t, const struct db_key *key, struct record
     struct engine_value *stand_in = cold_stand_in(r);
     if (stand_in != NULL) stand_in->type->hand_over(stand_in, engine_value_of(value));
     swap_values(r, value);
-    engines_resized(s, key, (int64_t)value_bytes(r) - stored);
+    engines_resized(s, key, (int64_t)value_stored_bytes(r) - stored);
     record_free(value);
     db_move_bytes(s->ks, key, (int64_t)(value_bytes(r) - record_block_bytes(r)));
     db_touch_read(r, reactor_now_ms(&s->reactor), &s->rng);

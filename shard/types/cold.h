@@ -66,12 +66,21 @@ static inline uint32_t cold_disk_bytes(const struct record *r)
     return bytes != 0 ? bytes : ((const struct cold_owner *)record_out(r)->ptr)->disk_bytes;
 }
 
+/* Returns what the type of v, which is r's value or its stand-in, keeps beside the value. */
+static inline size_t value_aside_bytes(const struct record *r, const struct engine_value *v)
+{
+    return v->type->aside_bytes + (v->type->copies_key ? record_key(r).len : 0);
+}
+
 /* Returns the size of any record, in memory and on disk together. */
 static inline size_t value_stored_bytes(const struct record *r)
 {
-    if (likely(!record_is_cold(r))) return value_bytes(r);
+    size_t bytes = value_bytes(r);
+    if (likely(!record_is_cold(r)))
+        return record_is_engine(r) ? bytes + value_aside_bytes(r, engine_value_of(r)) : bytes;
     const struct engine_value *stand_in = cold_stand_in(r);
-    return value_bytes(r) + cold_disk_bytes(r) + (stand_in != NULL ? (size_t)stand_in->counted : 0);
+    if (stand_in != NULL) bytes += (size_t)stand_in->counted + value_aside_bytes(r, stand_in);
+    return bytes + cold_disk_bytes(r);
 }
 
 #endif

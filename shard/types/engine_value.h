@@ -74,6 +74,10 @@ struct engine_type {
     /* Values may be offloaded to disk. The type must have no `work` hook, and nothing may point to
      * its values unless it has `stand_in`. */
     bool may_be_offloaded;
+    /* For the `committed` hook: whether it keeps a copy of the key, and how much more it allocates.
+     * `bytes` covers neither, but a workspace pays for both (value_stored_bytes()). */
+    bool copies_key;
+    uint16_t aside_bytes;
 
     struct engine_value *(*create)(void); /* Returns a small, empty value, and cannot fail. */
     /* Frees about `max` elements, and returns true when the value is gone. No other hook is called

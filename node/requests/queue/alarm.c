@@ -31,8 +31,9 @@ struct queue_alarm {
     bool fired;       /* The alarm is on the fired list. */
     bool is_restored; /* The queue's last change came from a restore. */
     uint8_t db;
-    struct buf key;
+    struct bytes key;
 };
+static_assert(sizeof(struct queue_alarm) <= QUEUE_ALARM_BYTES, "a workspace pays for the alarm");
 static struct fired_alarms {
     struct task task;
     struct queue_alarm *first, *last;
@@ -76,7 +77,7 @@ static void arm(struct queue_alarm *a, int64_t at_ms)
 static bool locate(struct queue_alarm *a, struct db_key *key)
 {
     const struct shard *s = a->shard;
-    *key = db_key(a->db, buf_bytes(&a->key));
+    *key = db_key(a->db, a->key);
     for (uint32_t i = 0; i < s->databases; i++) {
         key->db = (uint8_t)((a->db + i) % s->databases);
         const struct record *r = db_peek(s->ks, key);
@@ -193,6 +194,14 @@ static void on_timer(struct timer *t)
 
 /* ---- hooks of the queue engine */
 
+/* The copy has no spare room, since the workspace pays only for the key's length. */
+static void set_key(struct queue_alarm *a, struct bytes key)
+{
+    if (a->key.len > 0) mem_free(MEM_ENGINE, (void *)(uintptr_t)a->key.data, a->key.len);
+    a->key = bytes_view(
+        key.len > 0 ? memcpy(mem_alloc(MEM_ENGINE, key.len), key.data, key.len) : NULL, key.len);
+}
+
 /* Notes the queue's key, and arms the timer for its next deadline. */
 static void on_commit(struct queue *q, const struct exec *x, const struct db_key *key)
 {
@@ -201,17 +210,13 @@ static void on_commit(struct queue *q, const struct exec *x, const struct db_key
     if (x->replay && q->trigger.len > 0) queue_trigger_take_depth(q);
     if (q->alarm == NULL) {
         q->alarm = mem_alloc(MEM_ENGINE, sizeof *q->alarm);
-        *q->alarm = (struct queue_alarm){
-            .timer.fire = on_timer, .queue = q, .shard = x->shard, .key.tag = MEM_ENGINE};
+        *q->alarm = (struct queue_alarm){.timer.fire = on_timer, .queue = q, .shard = x->shard};
     }
     struct queue_alarm *a = q->alarm;
     a->db = key->db;
     a->is_restored = unlikely(note_get(NOTE_RESTORING) != 0) && x->spec != NULL &&
                      (x->spec->traits & TRAIT_RESTORES);
-    if (!bytes_equal(buf_bytes(&a->key), key->name)) {
-        buf_free(&a->key);
-        buf_add_bytes(&a->key, key->name);
-    }
+    if (!bytes_equal(a->key, key->name)) set_key(a, key->name);
     arm(a, next_deadline(q, x->now_ms));
 }
 
@@ -223,7 +228,7 @@ static void on_free(struct queue *q)
     q->alarm = NULL;
     a->queue = NULL;
     if (timer_armed(&a->timer)) timer_cancel(a->shard->reactor.timers, &a->timer);
-    buf_free(&a->key);
+    set_key(a, BYTES_LIT(""));
     if (!a->fired) mem_free(MEM_ENGINE, a, sizeof *a);
 }
 
