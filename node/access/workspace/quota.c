@@ -284,17 +284,27 @@ void workspace__run_if_history_fits(struct exec *x)
 
 #define DIMENSION_BYTES 16u
 #define VECTOR_FIELD_BYTES 1024u
+#define FIELD_BYTES 288u
+#define STOP_WORD_BYTES 128u /* Each becomes a term of the index. */
 #define PATH_BYTES 32u /* A compiled JSON path takes up to about this much for each of its bytes. */
 
 /* Checkpoints repeat the name of an index for each synonym. A cluster repeats that of a dictionary for
  * each of its parts, and remembers those of dropped indexes. */
 #define NAME_BYTES_MAX 256u
 
+static bool is_field_type(struct bytes word)
+{
+    static const char *const types[] = {"TAG", "NUMERIC", "GEO", "GEOSHAPE", "VECTOR"};
+    for (size_t i = 0; i < COUNT_OF(types); i++)
+        if (bytes_is(word, types[i])) return true;
+    return false;
+}
+
 /* Returns the least that a definition asks for. Every shard keeps a copy of its arguments and
  * compiles its paths, and a vector field needs a rotation that grows with its dimensions. */
 static int64_t asked_bytes(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
 {
-    uint64_t bytes = 0, dimensions;
+    uint64_t bytes = 0, dimensions, words;
     /* A synonym is stored twice, each time with its group. */
     if (spec == commands_find(BYTES_LIT("FT.SYNUPDATE")))
         bytes = 4 * (uint64_t)argc * argv[2].len * node.shards;
@@ -302,6 +312,10 @@ static int64_t asked_bytes(const struct cmd_spec *spec, const struct bytes *argv
         bytes += 2 * (argv[i].len + sizeof *argv) * node.shards;
         if (argv[i].len > 0 && argv[i].data[0] == '$')
             bytes += PATH_BYTES * argv[i].len * node.shards;
+        if (is_field_type(argv[i])) bytes += FIELD_BYTES * node.shards;
+        if (bytes_is(argv[i - 1], "STOPWORDS") && num_parse_u64(argv[i], &words) &&
+            words < argc - i)
+            bytes += STOP_WORD_BYTES * words * node.shards;
         if (bytes_is(argv[i - 1], "DIM") && num_parse_u64(argv[i], &dimensions) &&
             dimensions <= UINT16_MAX)
             bytes += DIMENSION_BYTES * dimensions + VECTOR_FIELD_BYTES * node.shards;
