@@ -23,6 +23,8 @@ enum {
     RECORD_CLEAR = 15, /* No arguments: drops everything, and resets the change number. */
     /* 0, index, head, body: a piece of the index's saved posting lists (index/saved.h). */
     RECORD_SAVED_WORDS = 16,
+    /* number, index, then pairs of group and word: synonyms of an index with a very long name. */
+    RECORD_SYNONYM_PAIRS = 17,
 };
 
 /* Argument checks that both the commands and the cluster's catalog use. They return NULL or an

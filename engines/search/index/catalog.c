@@ -16,6 +16,7 @@
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/long_names.h"
 
 /* ---- Looking up indexes. */
 
@@ -261,6 +262,10 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
     } else if (u->kind == RECORD_SYNONYMS && u->argc >= 3) {
         struct index *ix = catalog_find(e, u->db, v[1]);
         if (ix != NULL) index_add_synonyms(ix, v + 2, u->argc - 2);
+    } else if (u->kind == RECORD_SYNONYM_PAIRS && u->argc % 2 == 0) {
+        struct index *ix = catalog_find(e, u->db, v[1]);
+        for (uint32_t i = 2; ix != NULL && i < u->argc; i += 2)
+            index_add_synonyms(ix, v + i, 2);
     } else {
         return RC_UNSUPPORTED;
     }
@@ -314,30 +319,94 @@ static void log_record(engine_put *put, void *to, uint64_t version, uint32_t kin
     mem_free(MEM_ENGINE, args, (argc + 1) * sizeof *args);
 }
 
-enum { RESTATED_WORDS = 64 }; /* The most words in one WAL record. */
+/* ---- Restating the words of a dictionary or of synonyms. Each record repeats the name of their
+ * owner, so it takes words until they outweigh that name. */
+
+enum { RESTATED_WORDS = 64 }; /* A record with a short name has this many words. */
+/* The most that the groups of synonyms may repeat of a long name. */
+#define REPEATED_NAMES_BYTES_MAX (4u << 20)
+
+struct restated {
+    engine_put *put;
+    void *to;
+    uint64_t version;
+    uint32_t kind;
+    uint8_t db;
+    struct bytes name;
+    struct buf argv; /* The arguments of the next record, or none. */
+    size_t bytes;    /* The memory of those that follow the name. */
+};
+
+static void end_record(struct restated *r)
+{
+    if (r->argv.len > 0)
+        log_record(r->put, r->to, r->version, r->kind, r->db, (const void *)r->argv.data,
+                   (uint32_t)(r->argv.len / sizeof(struct bytes)));
+    buf_free(&r->argv);
+    r->bytes = 0;
+}
+
+static void add_argument(struct restated *r, struct bytes word)
+{
+    if (r->argv.len == 0) {
+        buf_init(&r->argv, MEM_ENGINE);
+        buf_add(&r->argv, &r->name, sizeof r->name);
+    }
+    buf_add(&r->argv, &word, sizeof word);
+    r->bytes += sizeof word + word.len;
+}
+
+static bool is_record_full(const struct restated *r)
+{
+    return r->argv.len > RESTATED_WORDS * sizeof(struct bytes) && r->bytes >= r->name.len;
+}
 
 static void log_dict(const struct dictionary *d, uint32_t kind, engine_put *put, void *to,
                      uint64_t version)
 {
-    struct bytes argv[1 + RESTATED_WORDS] = {d->name};
+    struct restated r = {
+        .put = put, .to = to, .version = version, .kind = kind, .db = d->db, .name = d->name};
     struct lexicon_cursor at;
-    uint32_t argc = 1;
+    struct bytes word;
     lexicon_seek(&d->words, BYTES_LIT(""), &at);
-    while (lexicon_next(&at, &argv[argc]) != NULL) {
-        if (++argc < COUNT_OF(argv)) continue;
-        log_record(put, to, version, kind, d->db, argv, argc);
-        argc = 1;
+    while (lexicon_next(&at, &word) != NULL) {
+        add_argument(&r, word);
+        if (is_record_full(&r)) end_record(&r);
     }
-    if (argc > 1) log_record(put, to, version, kind, d->db, argv, argc);
+    end_record(&r);
+}
+
+/* True if one record for each group would repeat too much of the index's name. Only then is
+ * RECORD_SYNONYM_PAIRS used, which 0.2.0 cannot read. */
+static bool needs_pairs(const struct index *ix)
+{
+    struct synonym_cursor at;
+    struct bytes group, word, last = BYTES_LIT("");
+    uint64_t excess = name_excess(ix->def->name.len), repeated = 0;
+    synonyms_each(&ix->synonyms.by_group, BYTES_LIT(""), &at);
+    for (; excess > 0 && synonyms_next(&at, &group, &word); last = group)
+        if (!bytes_equal(group, last)) repeated += excess;
+    return repeated > excess + REPEATED_NAMES_BYTES_MAX;
 }
 
 static void restate_synonyms(const struct index *ix, engine_put *put, void *to, uint64_t version)
 {
+    bool has_pairs = needs_pairs(ix);
+    struct restated r = {.put = put,
+                         .to = to,
+                         .version = version,
+                         .kind = has_pairs ? RECORD_SYNONYM_PAIRS : RECORD_SYNONYMS,
+                         .db = ix->def->db,
+                         .name = ix->def->name};
     struct synonym_cursor at;
-    struct bytes argv[3] = {ix->def->name};
+    struct bytes group, word, last = BYTES_LIT("");
     synonyms_each(&ix->synonyms.by_group, BYTES_LIT(""), &at);
-    while (synonyms_next(&at, &argv[1], &argv[2]))
-        log_record(put, to, version, RECORD_SYNONYMS, ix->def->db, argv, 3);
+    for (; synonyms_next(&at, &group, &word); last = group) {
+        if (is_record_full(&r) || (!has_pairs && !bytes_equal(group, last))) end_record(&r);
+        if (has_pairs || r.argv.len == 0) add_argument(&r, group);
+        add_argument(&r, word);
+    }
+    end_record(&r);
 }
 
 void catalog_restate(const struct engine_state *e, engine_put *put, void *to)

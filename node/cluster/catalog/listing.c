@@ -58,6 +58,8 @@ static void add_search_record(struct listing *l, uint32_t kind, const struct byt
         add_member(l, DEF_WORDS, v[0], keep(l, v[i]));
     for (uint32_t i = 2; kind == RECORD_SYNONYMS && i < count; i++)
         add_member(l, DEF_SYNONYMS, v[0], synonym_member(v[1], v[i], l->arena));
+    for (uint32_t i = 2; kind == RECORD_SYNONYM_PAIRS && i < count; i += 2)
+        add_member(l, DEF_SYNONYMS, v[0], synonym_member(v[i - 1], v[i], l->arena));
 }
 
 static void add_record(void *listing, uint8_t engine, const struct engine_record *u)
