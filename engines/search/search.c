@@ -12,15 +12,19 @@
 #include "engines/search/temporary.h"
 #include "engines/search/version.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
+#include "shard/types/cold.h"
 #include "shard/types/value.h"
 
 #define READ_AHEAD_BUCKETS 64u
+#define COLD_EXPANSION 255u /* A value can be this many times larger in memory than on disk. */
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
 #define SAVED_KEEP_BYTES (64u << 10)
@@ -385,7 +389,8 @@ static bool flush_request(struct exec *x, int32_t db)
 struct scan {
     struct engine_state *e;
     struct index *ix;
-    bool is_cold; /* fetch_key() has met an offloaded document. */
+    bool is_cold;        /* fetch_key() has met an offloaded document. */
+    int64_t ahead_bytes; /* The memory that is left for the documents that fetch_key() meets. */
 };
 
 static void index_scanned(void *ctx, struct record *r)
@@ -434,20 +439,32 @@ void search_index_key(struct index *ix, const struct db_key *key)
 static void fetch_key(void *ctx, struct record *r)
 {
     struct scan *s = ctx;
-    if (!is_missing(s->ix, r)) return;
+    if (s->ahead_bytes <= 0 || !is_missing(s->ix, r)) return;
     struct db_key key = db_key(s->ix->def->db, record_key(r));
+    s->ahead_bytes -=
+        record_is_cold(r) ? (int64_t)cold_disk_bytes(r) * COLD_EXPANSION : (int64_t)value_bytes(r);
     s->is_cold |= !engine_prefetch(s->e->host, &key);
 }
 
+/* Returns how much memory the documents that are read ahead may take on this shard. */
+static int64_t read_ahead_bytes(const struct scan *s)
+{
+    uint64_t bytes = headroom_left() / 4 / engine_shard(s->e->host)->count;
+    uint64_t limit = account_limit(work_memory_for(s->ix->def->scope).tenant);
+    return (int64_t)(limit != 0 && limit < bytes ? limit : bytes);
+}
+
 /* True if the scan's next buckets have no offloaded document. Otherwise starts reading those
- * documents and the ones in further buckets, while the shard serves other clients. */
+ * documents and the ones in further buckets, while the shard serves other clients. Documents for which
+ * there is no memory are left out: the scan reads those itself, one at a time. */
 static bool next_are_resident(struct scan *s)
 {
     uint64_t cursor = s->ix->cursor;
     s->is_cold = false;
+    s->ahead_bytes = read_ahead_bytes(s);
     for (uint32_t i = 0; i < (s->is_cold ? READ_AHEAD_BUCKETS : SCAN_BUCKETS); i++) {
         cursor = engine_scan(s->e->host, s->ix->def->db, cursor, fetch_key, s);
-        if (cursor == 0) break;
+        if (cursor == 0 || s->ahead_bytes <= 0) break;
     }
     return !s->is_cold;
 }

@@ -175,11 +175,18 @@ bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct 
 
 /* ---- Saving effects and messages for the commit. */
 
+static bool holds_memory(struct draft *d, size_t bytes)
+{
+    if (d->memory.held == 0) d->memory = work_memory_for(scope_bytes(&d->scope));
+    if (d->memory.tenant != 0 && !d->is_part && bytes > d->memory.held + DRAFT_TENANT_STEP_BYTES)
+        return work_memory_change(&d->memory, bytes);
+    return work_memory_resize(&d->memory, bytes);
+}
+
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply)
 {
     if (d->has_no_limit || d->bytes + (int64_t)bytes <= txn_settings.bytes_max) {
-        if (d->memory.held == 0) d->memory = work_memory_for(scope_bytes(&d->scope));
-        if (work_memory_resize(&d->memory, (size_t)d->bytes + bytes)) return true;
+        if (holds_memory(d, (size_t)d->bytes + bytes)) return true;
         reply_error(reply, ERR_BUDGET);
         return false;
     }

@@ -37,6 +37,10 @@ struct draft_queues {
     bool (*may_push)(struct exec *x, int64_t ahead);
 };
 
+/* A workspace may keep thousands of transactions open, so each asks the work budget in steps of this
+ * size. */
+#define DRAFT_TENANT_STEP_BYTES (8u << 10)
+
 struct draft {
     struct shard *const *shard; /* All shards of the node. */
     const struct draft_queues *queues;

@@ -149,7 +149,7 @@ static void fail(struct transaction *t, const struct cmd_spec *spec)
 {
     const struct draft *d = &t->draft;
     txn_refused(t->conn, spec);
-    if (d->memory.tenant != 0 && d->bytes > (int64_t)(d->memory.held + WORK_STEP_BYTES))
+    if (d->memory.tenant != 0 && d->bytes > (int64_t)(d->memory.held + DRAFT_TENANT_STEP_BYTES))
         roll_back(t);
 }
 
