@@ -40,6 +40,7 @@ struct message {
     uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
     struct buf results;
+    struct work_memory memory; /* What `results` takes of the work budget. */
 };
 
 #define EACH_KEY(key, m) EACH_IN (const struct db_key, key, &(m)->keys)
@@ -154,6 +155,21 @@ static bool try_command(struct message *m, const struct request *rq, struct repl
     return false;
 }
 
+/* The buffer of results doubles, and is then copied into the reply. The coordinator asks its budget
+ * for as much when they arrive (attempt__fits()). */
+static void add_result(struct message *m, struct bytes wire)
+{
+    size_t bytes = m->results.len + wire.len;
+    if (m->memory.held == 0 && bytes > WORK_STEP_BYTES / 4)
+        m->memory = work_memory_for(workspace_scope(m->conn));
+    if ((int64_t)bytes > txn_settings.bytes_max)
+        refuse_with(m, ACROSS_TOO_LARGE);
+    else if (!work_memory_resize(&m->memory, 3 * bytes))
+        refuse_with(m, ERR_BUDGET);
+    else
+        wire__add_chunk(&m->results, wire);
+}
+
 /* Runs a command on the draft. Unless its reply is a result, an error ends the attempt. */
 static void run(struct message *m, const struct request *rq, uint8_t proto, bool is_result)
 {
@@ -168,10 +184,8 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     }
     if (!goes_on || (reply.errored && !is_result))
         refuse(m, buf_bytes(wire));
-    else if (is_result && (int64_t)(m->results.len + wire->len) > txn_settings.bytes_max)
-        refuse_with(m, ACROSS_TOO_LARGE);
     else if (is_result)
-        wire__add_chunk(&m->results, buf_bytes(wire));
+        add_result(m, buf_bytes(wire));
     wire->len = 0;
 }
 
@@ -761,5 +775,6 @@ enum admission across_peer_command(struct conn *c, struct request *rq)
     if (c->waits & WAIT_KEY_LOCK) across_stats.waits++;
     buf_free(&m.keys);
     buf_free(&m.results);
+    work_memory_release(&m.memory);
     return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_TAKEN;
 }
