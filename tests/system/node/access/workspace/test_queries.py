@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import start_cluster
+from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_process
 from moonlib.together import until
@@ -12,6 +13,7 @@ from moonlib.workspaces import Workspace
 
 CAPPED = ["prlimit", f"--as={300 << 20}", "--core=0"]
 CACHE = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]
+OFFLOADING = [*CACHE, "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
 KEYS, DIM = 200, 16_000
 VECTOR, LONG = struct.pack(f"<{DIM}f", *[1] * DIM), "n" * 600_000
 PATH, SUM = "$" + ".a" * 8000, "1+" * 100 + "1"
@@ -37,6 +39,8 @@ REFUSED = {
     "many paths to test": (JSON, lambda: ("FT.SEARCH", "i", f"exists({PATH}) " * 400), "OOM"),
     "many paths to return": (JSON, lambda: ("FT.SEARCH", "i", "*", "RETURN", 400, *[f"{PATH}{i}" for i in range(400)]), "OOM"),
     "many paths to index": ([], lambda: ("FT.CREATE", "i", "ON", "JSON", "SCHEMA", *[w for i in range(10) for w in (PATH, "AS", i, "TAG")]), "quota"),
+    "many stop words": ([], lambda: ("FT.CREATE", "i", "STOPWORDS", 9000, *range(9000), "SCHEMA", "t", "TEXT"), "quota"),
+    "many fields": ([("SET", "k", LONG)], lambda: ("FT.CREATE", "i", "SCHEMA", *[w for i in range(1000) for w in (i, "TAG")]), "quota"),
     "many synonyms": ([*TEXT, ("FT.SYNUPDATE", "i", 1, *WORDS), ("HSET", "d", "t", " ".join(WORDS))], lambda: ("FT.SEARCH", "i", "w1 " * 1000, "SLOP", 1), "OOM"),
     "many positions in a graph": ([("GRAPH.QUERY", "g", f"CREATE (:A {{t: '{'b ' * 50_000}'}})"), ("GRAPH.QUERY", "g", "CALL db.idx.fulltext.createNodeIndex('A', 't')")],
                                   lambda: ("GRAPH.QUERY", "g", f"""CALL db.idx.fulltext.queryNodes('A', '"{"b " * 1000}"') YIELD node RETURN 1"""), "too many positions"),
@@ -151,7 +155,7 @@ def test_the_paths_of_one_write_share_its_working_memory():
 
 
 def test_the_labels_of_an_offloaded_series_still_count():
-    with start_process(args=[*CACHE, "--disk-offload", "yes", "--disk-offload-memory-percent", 0]) as node:
+    with start_process(args=OFFLOADING) as node:
         tenant = Workspace(node, "BYTES", "1mb")
         c = tenant.client()
         c.pipeline([("SET", "other", 1), ("TS.CREATE", "s", "LABELS", "a", LONG)])
@@ -169,6 +173,85 @@ def test_a_queue_keeps_nothing_of_an_earlier_name():
         assert is_unharmed(neighbour)
 
 
+@pytest.mark.parametrize("create", [("MQ", "CREATE"), ("TS.CREATE",)], ids=["queue", "series"])
+def test_the_copy_of_a_key_counts(create):
+    with start_process() as node:
+        tenant, name = Workspace(node, "BYTES", "1mb"), LONG[:140_000]
+        c = tenant.client()
+        c.pipeline([("SET", "other", 1), (*create, name)])
+        assert tenant.info()["bytes"] > 2 * len(name)
+        c.call("RENAME", name, "short")
+        assert 0 < tenant.info()["bytes"] < 10_000
+        c.call("RENAME", "short", name)
+        assert tenant.info()["bytes"] > 2 * len(name)
+        c.call("DEL", name)
+        assert 0 < tenant.info()["bytes"] < 200
+
+
+def test_a_series_counts_the_same_after_it_was_offloaded():
+    with start_process(args=OFFLOADING) as node:
+        tenant, name = Workspace(node, "BYTES", "1mb"), LONG[:4000]
+        c = tenant.client()
+        c.pipeline([("SET", "other", 1), ("TS.CREATE", name, "LABELS", "a", 1)])
+        for time in (1, 2, 3):
+            until(lambda: c.call("OBJECT", "TIER", name) == b"disk")
+            assert 3 * len(name) < tenant.info()["bytes"] < 4 * len(name)  # The third copy is on disk.
+            c.call("TS.ADD", name, time, 1)
+        c.call("DEL", name)
+        assert 0 < tenant.info()["bytes"] < 200
+
+
+def test_open_transactions_share_the_work_budget():
+    with start_process(args=CACHE, prefix=CAPPED) as node:
+        neighbour, tenant = settle_neighbour(node), Workspace(node, "BYTES", "1mb")
+        clients = [tenant.client() for _ in range(150)]
+        replies = [c.pipeline_raw([("TXN", "BEGIN"), ("SETRANGE", i, 200_000, "x")])[1] for i, c in enumerate(clients)]
+        assert 20 <= replies.count(b":200001\r\n") <= (16 << 20) // 200_000
+        assert replies[-1].startswith(b"-OOM")
+        assert is_unharmed(neighbour)
+
+
+@pytest.mark.full
+def test_an_index_is_built_over_a_few_offloaded_values_at_a_time():
+    with start_process(shards=1, args=OFFLOADING, prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "32mb").client()
+        for key in range(100):
+            c.call("HSET", key, "t", 1, "x", LONG * 6)
+            until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+        assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [100]
+        assert peak_bytes(node) < 128 << 20
+
+
+# For each case: the writes, and the command that reads their words.
+LONG_NAMED = {
+    "one group": ([("FT.SYNUPDATE", "alias", "g", *range(3000))], "FT.SYNDUMP"),
+    "many groups": ([("FT.SYNUPDATE", "alias", group, "a", group) for group in range(1500)], "FT.SYNDUMP"),
+    "a dictionary": ([("FT.DICTADD", LONG[:200_000], *range(100_000))], "FT.DICTDUMP"),
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("case", LONG_NAMED)
+def test_a_checkpoint_seldom_repeats_a_long_name_that_the_previous_release_stored(tmp_path, case):
+    (writes, dump), name = LONG_NAMED[case], LONG[:200_000]
+    keeps_wal = {"shards": 1, "folder": tmp_path, "appendonly": "yes", "args": ["--auto-aof-rewrite-percentage", 0, "--save", ""]}
+    with start_process(binary=released_binary(PREVIOUS), **keeps_wal) as old:
+        c = old.client()
+        for write in ("FT.CREATE", name, "SCHEMA", "t", "TEXT"), ("FT.ALIASADD", "alias", name), *writes:
+            c.call(*write)
+        words = c.call(dump, name)
+    for _ in range(2):
+        with start_process(prefix=CAPPED, **keeps_wal) as node:
+            c = node.client()
+            assert c.call(dump, name) == words
+            c.call("BGREWRITEAOF")
+            until(lambda c=c: b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
+            assert b"aof_last_bgrewrite_status:ok" in c.call("INFO", "persistence")
+            assert c.call("SAVE") == b"OK"
+            assert peak_bytes(node) < 128 << 20
+
+
 def test_a_command_across_nodes_repeats_its_arguments_within_the_budget():
     with start_cluster(primaries=2, args=CACHE, prefix=CAPPED) as cluster:
         c, streams = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "1mb").client(), range(300)
@@ -178,6 +261,17 @@ def test_a_command_across_nodes_repeats_its_arguments_within_the_budget():
                         ("XREAD", *["COUNT", 1] * 20_000, "STREAMS", *range(3000), *[0] * 3000)):
             with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
                 c.call(*request)
+        assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
+
+
+def test_the_results_that_a_node_collects_for_another_stay_within_the_budget():
+    with start_cluster(primaries=2, args=CACHE, prefix=CAPPED) as cluster:
+        c, streams = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "4mb").client(), "abcd" * 1000
+        for stream in "abcd":  # Each node must first learn of the workspace.
+            until(lambda stream=stream: c.call_raw("XADD", stream, 1, "f", LONG[:400_000]) == b"$3\r\n1-0\r\n")
+        assert c.call_raw("XREAD", "STREAMS", *streams, *[0] * len(streams)).startswith(b"-OOM")
+        assert b"OOM the request" in c.pipeline_raw([("MULTI",), *[("XRANGE", stream, "-", "+") for stream in streams], ("EXEC",)])[-1]
+        assert len(c.call("XREAD", "STREAMS", *"abcd", 0, 0, 0, 0)) == 4
         assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
 
 
