@@ -12,7 +12,6 @@
 #include "engines/search/temporary.h"
 #include "engines/search/version.h"
 #include "engines/workspace/workspace.h"
-#include "shard/base/account.h"
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
@@ -446,12 +445,18 @@ static void fetch_key(void *ctx, struct record *r)
     s->is_cold |= !engine_prefetch(s->e->host, &key);
 }
 
-/* Returns how much memory the documents that are read ahead may take on this shard. */
+/* Returns how much memory the documents that are read ahead may take on this shard. They count toward
+ * their workspace while they are loaded, and must not cost the index its room there. */
 static int64_t read_ahead_bytes(const struct scan *s)
 {
-    uint64_t bytes = headroom_left() / 4 / engine_shard(s->e->host)->count;
-    uint64_t limit = account_limit(work_memory_for(s->ix->def->scope).tenant);
-    return (int64_t)(limit != 0 && limit < bytes ? limit : bytes);
+    const struct shard *shard = engine_shard(s->e->host);
+    struct bytes scope = s->ix->def->scope;
+    const struct workspace *ws = scope.len > 0 ? workspace_find(shard, scope) : NULL;
+    int64_t bytes = (int64_t)(headroom_left() / 4),
+            quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
+    if (quota > 0 && quota - ws->totals->bytes < bytes - quota / 8)
+        bytes = quota - ws->totals->bytes + quota / 8;
+    return bytes / shard->count;
 }
 
 /* True if the scan's next buckets have no offloaded document. Otherwise starts reading those

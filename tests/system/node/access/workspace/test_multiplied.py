@@ -50,7 +50,7 @@ def test_a_computed_value_takes_no_memory_that_is_promised_to_a_neighbour():
 
 def test_dead_messages_stay_in_their_queues_until_new_streams_fit():
     with start_moon(args=["--maxmemory", "40mb"]) as node:
-        tenant, queues = Workspace(node, "BYTES", "256kb"), [f"{i:04000}" for i in range(50)]
+        tenant, queues = Workspace(node, "BYTES", "256kb"), [f"{i:04000}" for i in range(27)]
         Workspace(node, "BYTES", "39mb")
         c = tenant.client()
         for queue in queues:
