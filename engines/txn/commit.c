@@ -131,6 +131,16 @@ void draft_each_effect(const struct draft *d, draft_effect *each, void *ctx)
     }
 }
 
+/* A part's keys have left the CPU's cache while it waited for the decision. */
+static void prefetch_written(const struct overlay *o)
+{
+    struct db_key keys[EXEC_KEYS_AHEAD];
+    uint32_t count = 0;
+    for (const struct txn_key *k = o->keys; k != NULL && count < COUNT_OF(keys); k = k->next)
+        if (k->written) keys[count++] = k->key;
+    if (count > 1) exec_load(o->shard->ks, keys, count, true);
+}
+
 static bool apply_overlay(const struct overlay *o, bool announces)
 {
     struct shard *s = o->shard;
@@ -138,6 +148,7 @@ static bool apply_overlay(const struct overlay *o, bool announces)
     bool ok = true;
     (void)slab_use(s->slab);
     s->events = 0;
+    prefetch_written(o);
     each_about_all_keys(o, draft_apply_to_all_keys, s);
     for (const struct txn_key *k = o->keys; k != NULL; k = k->next)
         if (hides_expired(k)) ok &= draft__apply(s, &k->key, OP_DEL, &k->key.name, 1);

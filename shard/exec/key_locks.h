@@ -45,6 +45,10 @@ static inline bool key_locks_may_have(const struct key_locks *l, uint64_t hash)
     const uint32_t *holders = l->slots[(uint32_t)hash & (l->cap - 1)].holders;
     return (holders[LOCK_CLAIM] | holders[LOCK_KEPT] | l->claims_all) != 0;
 }
+static inline void key_locks_prefetch(const struct key_locks *l, uint64_t hash)
+{
+    if (l->cap != 0) __builtin_prefetch(&l->slots[(uint32_t)hash & (l->cap - 1)], 1);
+}
 /* Locks are counted, so each key_locks_add() needs its own key_locks_remove(). */
 void key_locks_add(struct key_locks *l, uint64_t hash, enum key_lock_kind kind);
 void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kind);

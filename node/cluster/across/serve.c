@@ -408,8 +408,11 @@ static void prefetch(const struct db_key *keys, uint32_t count)
     const struct table_bucket *buckets[PREFETCH_KEYS_MAX];
     uint64_t hashes[PREFETCH_KEYS_MAX];
     if (count > PREFETCH_KEYS_MAX) count = PREFETCH_KEYS_MAX;
-    for (uint32_t i = 0; i < count; i++)
-        db_prefetch_slot(store__shard(keys[i].slot)->ks, &keys[i]);
+    for (uint32_t i = 0; i < count; i++) {
+        const struct shard *s = store__shard(keys[i].slot);
+        db_prefetch_slot(s->ks, &keys[i]);
+        if (s->locks.count > 1) key_locks_prefetch(&s->locks, keys[i].hash);
+    }
     for (uint32_t i = 0; i < count; i++) {
         buckets[i] = db_prefetch_bucket(store__shard(keys[i].slot)->ks, &keys[i]);
         hashes[i] = keys[i].hash;
