@@ -56,6 +56,7 @@ class Node:
         self.connection = self.client()
         if "login" in self.options:
             self.call("AUTH", *self.options["login"])
+            soon(lambda: not self.error("PING").startswith("LOADING"))  # Without the password, a node that loads answers like one that is ready.
         self.id = self.text("CLUSTER", "MYID")
         return self
 
