@@ -587,8 +587,7 @@ __attribute__((noinline)) static const char *keep_text(struct arena *arena, cons
 
 /* Parses up to `most` requests into the batch, but begins none at or after offset `until` of the
  * input. Returns true if c must not be parsed further in this batch. */
-__attribute__((flatten)) static bool parse_requests(struct worker *w, struct conn *c, uint32_t most,
-                                                    size_t until)
+HOT_INLINE bool parse_requests(struct worker *w, struct conn *c, uint32_t most, size_t until)
 {
     const bool known = c->session.authenticated;
     const struct resp_limits limits = {
@@ -629,7 +628,7 @@ static bool has_had_share(const struct conn *c)
            c->iteration_commands >= ITERATION_CONN_COMMANDS_MAX;
 }
 
-bool conn__fill(struct worker *w, struct conn *c)
+__attribute__((flatten)) bool conn__fill(struct worker *w, struct conn *c)
 {
     /* The connection stalled in an earlier batch of this iteration. Its skipped requests must
      * run first, in the next iteration. */

@@ -102,7 +102,7 @@ static void settle(struct conn *touched)
         bool more = !c->drained || stalled;
         conn__settle(c);
         if (more && c->in.len > 0) conn__ready(c);
-        conn__throttle(c);
+        if (c->in.len > 0 || (c->flags & CONN_RECV_PAUSED)) conn__throttle(c);
         if (unlikely(c->flags & CONN_EOF)) conn__close_if_drained(c);
     }
 }

@@ -103,7 +103,7 @@ __attribute__((noinline)) void *arena_alloc_slow(struct arena *a, size_t bytes)
     return block_start(b);
 }
 
-void arena_rewind_slow(struct arena *a, struct arena_mark mark)
+__attribute__((noinline)) void arena_rewind_slow(struct arena *a, struct arena_mark mark)
 {
     /* A mark taken on an empty arena has no block. It means the position before the first block. */
 #ifndef MOON_SANITIZE

@@ -253,7 +253,7 @@ static bool affords_loads(struct exec *x)
     return true;
 }
 
-void exec_run_under_veto(struct exec *x, cmd_run *run)
+__attribute__((noinline)) void exec_run_under_veto(struct exec *x, cmd_run *run)
 {
     if (likely(db_tier(x->ks) == NULL) || x->spec->spread == SPREAD_SCRIPT) {
         run_vetoed(x, run);
@@ -267,7 +267,7 @@ void exec_run_under_veto(struct exec *x, cmd_run *run)
     allowance_end_effects();
 }
 
-void exec__meter_close(void)
+__attribute__((noinline)) void exec__meter_close(void)
 {
     struct reply *r = exec__meter.incomplete;
     if (r != NULL) replace_reply(r, r->start, exec__meter.error);

@@ -132,7 +132,7 @@ static bool has_own_work(const struct worker *owner)
            commit_wait_pending(owner) || backpressure__came(owner);
 }
 
-void borrow__give_back_all(struct worker *w)
+__attribute__((noinline)) void borrow__give_back_all(struct worker *w)
 {
     assert_slow(worker_is_self(w) && !(w->borrowed >> w->index & 1));
     write_logs(w);

@@ -72,7 +72,8 @@ static struct commit_mark *add_mark(struct conn *c, uint64_t from)
     return c->marks = m;
 }
 
-void commit_wait_begin(struct conn *c, size_t from, uint32_t shard, uint64_t lsn)
+__attribute__((noinline)) void commit_wait_begin(struct conn *c, size_t from, uint32_t shard,
+                                                 uint64_t lsn)
 {
     assert_slow(worker_is_held(c->worker) && from <= c->out.len && shard < node.shards);
     if (c->flags & CONN_CLOSING) return;

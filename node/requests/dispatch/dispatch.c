@@ -494,7 +494,8 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     (void)account_work_for(before);
 }
 
-/* The whole fast path is inlined here, up to the command's own function. */
+/* The whole fast path is inlined here, up to the command's own function. Mark any large function
+ * that it calls only now and then as `noinline`, or the loop's variables lose their registers. */
 __attribute__((flatten)) static void run_group(struct worker *w, struct queued *q, uint32_t n)
 {
     for (const struct queued *end = q + n; q < end; q++) {
