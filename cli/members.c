@@ -75,6 +75,20 @@ struct member *members_find(const struct members *list, const char *id_or_addres
 
 /* Makes a node in proxy mode answer for itself only, without forwarding. Earlier releases do so
  * after READONLY. */
+enum office peer_ask_office(struct peer *p)
+{
+    const struct resp_value *info = PEER_TRY(p, "CLUSTER", "GROUP", "INFO");
+    struct bytes state = fields_text(info->text, "state");
+    if (p->failure != CLI_OK) return OFFICE_UNSURE;
+    if (info->type == RESP_ERROR || bytes_is(state, "serving") ||
+        bytes_is(state, "too-few-in-sync"))
+        return OFFICE_SERVES;
+    return bytes_is(state, "no-lease") || bytes_is(state, "handing-over") ||
+                   bytes_is(state, "awaiting-old-lease")
+               ? OFFICE_UNSURE
+               : OFFICE_NONE;
+}
+
 void peer_ask_node_only(struct peer *p)
 {
     (void)PEER_TRY(p, "CLIENT", "CAPA", "node");

@@ -30,6 +30,13 @@ struct members {
 struct members members_read(struct peer *node, bool alone);
 /* Keeps a node in proxy mode from forwarding commands. members_read() and member_peer() call it. */
 void peer_ask_node_only(struct peer *p);
+enum office {
+    OFFICE_NONE,   /* The node is a replica, or its group has not elected it since its start. */
+    OFFICE_UNSURE, /* It was elected, but has no lease, so it may have been replaced. */
+    OFFICE_SERVES, /* It has all of its group's writes. A server that does not tell counts so too. */
+};
+/* Asks a member of a cluster whether it leads its group. CLUSTER NODES cannot tell. */
+enum office peer_ask_office(struct peer *p);
 void members_free(struct members *list);
 /* Adds a member to the list. Call it before any member_peer(). */
 void members_add(struct members *list, const struct member *m);

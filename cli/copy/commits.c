@@ -41,6 +41,7 @@ static struct {
     struct gate *gates; /* The gates at which steps are queued. */
     struct transaction *bucket[BUCKETS];
     double equal_s, copied_s, swept_s;
+    double applied_s; /* When the parts from before the last copy were first seen to be gone. */
     uint32_t giving_way;
 } table = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
@@ -128,10 +129,15 @@ static void take_step(struct gate_step *s)
         drop_transaction(link);
 }
 
+static bool is_complete(void)
+{
+    return table.applied_s >= table.copied_s && table.equal_s >= table.applied_s;
+}
+
 /* Forgets the transactions whose other steps were skipped by a copy. */
 static void sweep(void)
 {
-    if (cli_now_s() < table.swept_s + 1) return;
+    if (cli_now_s() < table.swept_s + 1 || !is_complete()) return;
     table.swept_s = cli_now_s();
     for (uint32_t i = 0; i < BUCKETS; i++)
         for (struct transaction **link = &table.bucket[i]; *link != NULL;)
@@ -160,7 +166,7 @@ static bool may_pass(const struct gate_step *s)
  * of its steps would wait. */
 static bool advance(struct gate *g)
 {
-    bool is_open = table.equal_s <= table.copied_s || table.giving_way > 0, has_moved = false;
+    bool is_open = !is_complete() || table.giving_way > 0, has_moved = false;
     for (struct gate_step *s; (s = g->first) != NULL; has_moved = true) {
         bool passes = is_open || may_pass(s);
         if (!passes && g->waits_s == 0) g->waits_s = cli_now_s();
@@ -214,11 +220,10 @@ void gate_add(struct gate *g, uint64_t offset, const struct slot_set *owned, str
     (void)pthread_mutex_unlock(&table.lock);
 }
 
-uint64_t gate_limit(struct gate *g, double heard_s, double equal_s)
+uint64_t gate_limit(struct gate *g, double heard_s)
 {
     (void)pthread_mutex_lock(&table.lock);
     g->heard_s = heard_s;
-    table.equal_s = equal_s;
     uint64_t limit = limit_of(g);
     sweep();
     (void)pthread_mutex_unlock(&table.lock);
@@ -252,6 +257,36 @@ void gates_give_way(bool on)
     (void)pthread_mutex_lock(&table.lock);
     table.giving_way += on ? 1 : UINT32_MAX;
     (void)pthread_mutex_unlock(&table.lock);
+}
+
+double commits_copied_s(void)
+{
+    (void)pthread_mutex_lock(&table.lock);
+    double copied_s = table.copied_s;
+    (void)pthread_mutex_unlock(&table.lock);
+    return copied_s;
+}
+
+void commits_note_applied(double asked_s)
+{
+    (void)pthread_mutex_lock(&table.lock);
+    if (table.applied_s < table.copied_s) table.applied_s = asked_s;
+    (void)pthread_mutex_unlock(&table.lock);
+}
+
+void commits_note_equal(double equal_s)
+{
+    (void)pthread_mutex_lock(&table.lock);
+    table.equal_s = equal_s;
+    (void)pthread_mutex_unlock(&table.lock);
+}
+
+bool commits_are_known(void)
+{
+    (void)pthread_mutex_lock(&table.lock);
+    bool are_known = is_complete();
+    (void)pthread_mutex_unlock(&table.lock);
+    return are_known;
 }
 
 /* ---- The cutover */

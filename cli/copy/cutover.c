@@ -25,6 +25,19 @@ static bool await_lag(struct import *im, uint64_t bytes, double seconds)
     return false;
 }
 
+/* Waits until the transactions across nodes that a copy may have halved are whole in the target. */
+static bool await_commits(struct import *im)
+{
+    double end_s = cli_now_s() + CATCH_UP_S;
+    while (im->is_tracked && !commits_are_known()) {
+        if (cli_now_s() > end_s || cli_interrupted) return false;
+        (void)feeds_follow_topology(im);
+        (void)feeds_track(im);
+        if (!commits_are_known()) cli_sleep(0.05);
+    }
+    return true;
+}
+
 static bool report_all(struct import *im, const char *const *words)
 {
     bool ok = true;
@@ -120,9 +133,23 @@ static bool refuse_writes(struct import *im)
            REPORT_ALL(im, "CONFIG", "SET", "min-replicas-to-write", TOO_MANY_REPLICAS);
 }
 
+static uint32_t count_groups(struct import *im)
+{
+    uint32_t count = 0;
+    EACH_FEED (f, im) {
+        count += f->has_slots;
+    }
+    return count;
+}
+
 static enum cli_exit release_target(struct import *im, struct buf *said)
 {
+    bool has_commits = im->is_tracked && count_groups(im) > 1;
     feeds_stop(im);
+    if (has_commits && !commits_are_known())
+        buf_addf(said,
+                 "WARNING: transactions across nodes may be in part, because keys were copied "
+                 "while some were unfinished, or just before the end\n");
     bool is_whole = commits_finish(&im->target, im->epoch, said);
     if (im->to.is_kept && !SITE_CHANGE(&im->target, said, "PROMOTE")) {
         buf_addf(said, "the target is still a standby: run `moonctl import cutover --force`\n");
@@ -160,6 +187,13 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
                        "import status`\n");
         return CLI_REFUSED;
     }
+    if (!await_commits(im)) {
+        buf_addf(said,
+                 "a primary of the source does not serve, or a transaction across nodes has been "
+                 "unfinished since keys were copied: see `moonctl health` and `moonctl cluster "
+                 "transactions` at the source\n");
+        return CLI_REFUSED;
+    }
     double paused_s = cli_now_s();
     enum cli_exit code = check_in_pause(im, compares_all, said);
     bool is_closed = code == CLI_OK && im->from.is_kept &&
@@ -180,6 +214,7 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
         buf_addf(said, "no cutover: the source takes writes again, and is still followed\n");
         return code;
     }
+    (void)await_commits(im); /* A failover may have caused a copy. The report says if it fails. */
     code = release_target(im, said);
     buf_addf(said,
              "cut over; nobody could write for %.0f ms. Send the clients to the target now.\n%s\n",
@@ -190,9 +225,26 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
     return code;
 }
 
+/* No follower writes a slot while it moves key by key. */
+static void report_moving_slots(struct import *im, struct buf *said)
+{
+    struct slot_set moving = im->copied;
+    EACH_FEED (f, im) {
+        struct slot_set followed = follower_slots(f->follower);
+        for (size_t i = 0; i < COUNT_OF(moving.bits); i++)
+            moving.bits[i] &= ~followed.bits[i];
+    }
+    if (slot_set_count(&moving) > 0)
+        buf_addf(said,
+                 "WARNING: the slots %s were moving at the source, or had no owner. Their keys may "
+                 "be missing or old\n",
+                 slot_set_text(&moving).text);
+}
+
 enum cli_exit import_break_off(struct import *im, struct buf *said)
 {
     if (im->to.is_kept) site_report_missing(&im->target, said);
+    if (im->is_tracked) report_moving_slots(im, said);
     if (im->feeds.len == 0)
         buf_addf(said, "WARNING: the import did not end in a cutover, so its last transactions may "
                        "be in part\n");

@@ -198,6 +198,16 @@ static bool keeps_slots(struct peer *p, const struct slot_set *slots)
                              "slots of %s are moving", p->address);
 }
 
+/* The export goes on, since it may be the way to save the keys of a cluster that is down. */
+static void warn_unless_serving(struct peer *p)
+{
+    if (peer_ask_office(p) != OFFICE_SERVES && p->failure == CLI_OK)
+        fprintf(stderr,
+                "WARNING: %s does not serve its slots now, and may lack writes that other members "
+                "have. Export again when `moonctl health` passes\n",
+                p->address);
+}
+
 static enum cli_exit add_all(struct export *e)
 {
     struct members members = members_read(&e->node, false);
@@ -212,7 +222,8 @@ static enum cli_exit add_all(struct export *e)
         struct peer p = {.verb = "export",
                          .target = m == members.self ? e->node.target : m->own.target,
                          .link.fd = -1};
-        if (peer_connect(&p) && keeps_slots(&p, &slots)) add_snapshot(e, &p, &slots, first);
+        if (peer_connect(&p) && members.cluster && m->slots > 0) warn_unless_serving(&p);
+        if (p.failure == CLI_OK && keeps_slots(&p, &slots)) add_snapshot(e, &p, &slots, first);
         if (p.failure == CLI_OK && peer_connect(&p)) (void)keeps_slots(&p, &slots);
         if (e->alone && members.cluster)
             fprintf(stderr, "only the slots %s of the cluster are exported\n",

@@ -4,7 +4,10 @@
  * do not show in which order a key left one primary and reached the other. */
 #include <stdio.h>
 
+#include "cli/copy/commits.h"
 #include "cli/copy/import.h"
+
+#define AGE_ERROR_S 0.02 /* A node reads its clock once for many commands. */
 
 static void aim(struct feed *f, const struct target *at)
 {
@@ -228,7 +231,6 @@ static void note_source(struct feed *f)
 uint64_t feeds_lag(struct import *im)
 {
     uint64_t lag = im->feeds.len > 0 ? 0 : UINT64_MAX;
-    double asked_s = cli_now_s();
     EACH_FEED (f, im) {
         struct slot_set slots = follower_slots(f->follower);
         if (!f->has_slots && slot_set_count(&slots) == 0) continue;
@@ -242,7 +244,46 @@ uint64_t feeds_lag(struct import *im)
         if (first == 0 || f->follower->state != FOLLOWER_STREAMS) lag = UINT64_MAX;
         if (lag != UINT64_MAX && f->end > applied) lag += f->end - applied;
     }
-    track_lag(im, asked_s, lag);
+    return lag;
+}
+
+/* True if the primary may have a prepared part of a transaction across nodes that is this old. */
+static bool has_old_part(struct peer *p, double age_s)
+{
+    if (fields_number(PEER_CALL(p, "INFO", "txn")->text, "txn_across_undecided") == 0)
+        return p->failure != CLI_OK;
+    const struct resp_value *parts = PEER_TRY(p, "CLUSTER", "TRANSACTIONS");
+    bool has = parts->type != RESP_ARRAY;
+    for (const struct resp_value *part = parts->items; !has && part < parts->items + parts->count;
+         part++)
+        has = bytes_is(fields_get(part, "stage")->text, "prepared") &&
+              (double)fields_get(part, "age-ms")->integer / 1000 + AGE_ERROR_S >= age_s;
+    return has;
+}
+
+/* Returns false if a primary does not serve. The end of its stream then need not be its group's. */
+static bool ask_groups(struct import *im, double asked_s)
+{
+    bool awaits_parts = !commits_are_known(), has_parts = false;
+    double age_s = asked_s - commits_copied_s();
+    EACH_FEED (f, im) {
+        if (!f->has_slots) continue;
+        struct slot_set slots = follower_slots(f->follower);
+        slot_set_unite(&im->copied, &slots);
+        if (!connect_feed(f) || peer_ask_office(&f->peer) != OFFICE_SERVES) return false;
+        has_parts = has_parts || (awaits_parts && has_old_part(&f->peer, age_s));
+    }
+    if (awaits_parts && !has_parts) commits_note_applied(asked_s);
+    return true;
+}
+
+uint64_t feeds_track(struct import *im)
+{
+    double asked_s = cli_now_s();
+    bool all_serve = !im->is_tracked || ask_groups(im, asked_s);
+    uint64_t lag = feeds_lag(im);
+    track_lag(im, asked_s, all_serve ? lag : UINT64_MAX);
+    commits_note_equal(im->equal_s);
     return lag;
 }
 

@@ -12,6 +12,7 @@
 #include "cli/copy/replay.h"
 #include "cli/copy/site.h"
 #include "cli/copy/source_rules.h"
+#include "cli/members.h"
 #include "shard/base/thread.h"
 #include "shard/base/xxh3.h"
 #include "shard/resp/parse.h"
@@ -82,6 +83,18 @@ static bool is_redirected(struct session *s)
 static bool goes_on(struct session *s)
 {
     return !s->f->stops && s->source.failure == CLI_OK && sink_is_ok(s->replay.sink);
+}
+
+/* A primary without slots has no part of any transaction. */
+static bool has_slots(const struct session *s)
+{
+    return slot_set_count(&s->f->slots) > 0 ||
+           (s->tracker != NULL && slot_set_count(&s->tracker->owned) > 0);
+}
+
+static void note_copy(struct session *s)
+{
+    if (has_slots(s)) gate_note_copy(&s->gate);
 }
 
 /* Ends the connection to a source that has become a cluster, or a single node again. The import
@@ -275,7 +288,7 @@ static bool copy(struct session *s)
     struct buf args = {.tag = MEM_CONN};
     enum rdb_what what = RDB_ABOUT;
     s->f->state = FOLLOWER_COPIES;
-    gate_note_copy(&s->gate);
+    note_copy(s);
     keep_before_copy(s);
     s->f->keys = 0;
     s->place.id[0] = 0;
@@ -290,7 +303,7 @@ static bool copy(struct session *s)
     }
     buf_free(&args);
     bool is_whole = end_copy(s, what == RDB_END, true);
-    gate_note_copy(&s->gate);
+    note_copy(s);
     if (is_whole && s->tracker == NULL) note_gaps(s, &(struct slot_set){{0}});
     return is_whole;
 }
@@ -343,7 +356,7 @@ static void catch_up_slots(struct session *s)
     s->f->slots = t->owned;
     (void)pthread_mutex_unlock(&s->f->lock);
     if (has_gaps) s->f->state = FOLLOWER_COPIES;
-    if (s->f->state == FOLLOWER_COPIES) gate_note_copy(&s->gate);
+    if (s->f->state == FOLLOWER_COPIES) note_copy(s);
     note_gaps(s, &gaps);
     if (!has_gaps) s->f->state = FOLLOWER_STREAMS;
     if (!has_gaps || t->resume_at != 0 || verdict != SOURCE_RULES_HOLD) return;
@@ -503,7 +516,7 @@ static void stream(struct session *s)
     do {
         struct bytes in = bytes_view(l->in.data + l->used, l->in.len - l->used);
         if (in.len > s->scanned) heard_s = cli_now_s();
-        if (scan(s, in)) apply_whole(s, gate_limit(&s->gate, heard_s, *s->f->equal_s));
+        if (scan(s, in)) apply_whole(s, gate_limit(&s->gate, heard_s));
         arena_rewind(&s->args, empty);
         /* Right after a failover, wait for the new primary's slot owners before copying any
          * slots. */
@@ -528,7 +541,7 @@ static void stream(struct session *s)
         apply_whole(s, limit);
     } else if (s->whole > 0) {
         s->is_exact = false;
-        gate_note_copy(&s->gate);
+        note_copy(s);
     }
     arena_rewind(&s->args, empty);
 }
@@ -627,7 +640,7 @@ static void cross_fork(struct session *s)
         s->place = (struct stream_place){.offset = fork->psync_offset};
         memcpy(s->place.id, fork->psync_id, sizeof fork->psync_id);
         s->forked_at = s->place.offset;
-        gate_note_copy(&s->gate);
+        note_copy(s);
     }
     mem_free(MEM_CONN, fork, sizeof *fork);
     peer_forget(&s->source);
@@ -637,6 +650,14 @@ static void check_shape(struct session *s)
 {
     struct bytes mode = fields_get(PEER_CALL(&s->source, "HELLO"), "mode")->text;
     if (goes_on(s) && bytes_is(mode, "cluster") != s->f->from_cluster) leave_reshaped_source(s);
+}
+
+/* A node of 0.2.0 gives its data even if its disk is older than those of its replicas. */
+static void check_office(struct session *s)
+{
+    if (has_slots(s) && peer_ask_office(&s->source) == OFFICE_NONE)
+        (void)peer_fail(&s->source, CLI_FAILED, NULL, "%s is not the elected primary of its group",
+                        s->source.address);
 }
 
 static bool has_old_json(struct peer *source)
@@ -658,6 +679,7 @@ static bool run_session(struct session *s)
     bool readable = !goes_on(s) || is_same_source(s) || may_be_joining(s);
     s->is_exact = s->must_copy = false;
     if (goes_on(s) && s->f->from_moon) check_shape(s);
+    if (goes_on(s) && s->tracker != NULL) check_office(s);
     if (goes_on(s)) judge_source(s);
     if (goes_on(s)) judge_target(s);
     if (goes_on(s) && !s->f->from_moon) s->replay.keeps_empty_json = has_old_json(&s->source);

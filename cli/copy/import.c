@@ -204,7 +204,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     uint64_t keys = 0;
     watch_target(w);
     (void)feeds_follow_topology(im);
-    uint64_t lag = feeds_lag(im);
+    uint64_t lag = feeds_track(im);
     *code_out = report_troubles(im, &keys);
     if (*code_out != CLI_OK) return true;
     if (lag != UINT64_MAX) copy_users(w);
@@ -213,6 +213,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
     else
         cli_progress("following, %llu bytes behind", (unsigned long long)lag);
     if (lag > NEAR_BYTES || w->was_near) return false;
+    if (im->is_tracked && im->equal_s <= commits_copied_s()) return false;
     w->was_near = true;
     cli_progress_end();
     printf("copied %s, and changes follow.%s\n", keys_text(keys).text,

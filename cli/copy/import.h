@@ -64,6 +64,8 @@ void feeds_stop(struct import *im);
 /* Returns the bytes of the source's streams that the target lacks, or UINT64_MAX if some primary is
  * not being followed now. */
 uint64_t feeds_lag(struct import *im);
+/* The same, and also advances `equal_s` and tells commits.h how far the source has come. */
+uint64_t feeds_track(struct import *im);
 /* Appends a status line for each followed primary, as of the last feeds_lag(). */
 void feeds_describe(struct import *im, struct buf *out);
 /* Sets import-mode on all members of the target that can be reached. Returns false if some could

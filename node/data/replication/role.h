@@ -27,6 +27,7 @@ const char *role_script_refusal(bool writes, bool fresh_data);
 extern struct role_site {
     const char *(*refuses)(const struct conn *c, bool writes);
     void (*open_soon)(void);
+    bool (*awaits_election)(void);
     void (*describe_snapshot)(struct buf *about);
     module_step *begin_positions;
 } role_site;

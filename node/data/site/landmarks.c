@@ -84,6 +84,14 @@ static void on_map(const struct slotmap *map, uint16_t me)
     buf_free(&fresh);
 }
 
+/* The slot map names a restarted member as its group's primary until one is elected. Its disk may
+ * lack writes that the others have, so nobody may follow it yet. */
+static bool awaits_election(void)
+{
+    const struct worker *w = worker_self();
+    return w->map != NULL && w->map->nodes[w->map_me].group != SLOTMAP_NONE && flow_office() == 0;
+}
+
 static void describe(struct buf *about)
 {
     assert(backlog_is_locked());
@@ -152,6 +160,7 @@ void landmarks_open(void)
 {
     flow_on_fork = on_fork;
     cluster_before_map = on_map;
+    role_site.awaits_election = awaits_election;
     role_site.describe_snapshot = describe;
     role_site.begin_positions = begin_positions;
 }

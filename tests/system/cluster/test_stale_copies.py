@@ -15,6 +15,7 @@ from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
+from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon
 from moonlib.together import let_pass
@@ -61,6 +62,33 @@ def test_a_damaged_primary_does_not_win(mode, damage, victim_first, tmp_path):
         for node in [victim, *others] if victim_first else [*others, victim]:
             node.start()
         assert [node.call("DBSIZE") for node in in_sync(cluster.nodes)] == [400] * 3
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("release", [None, PREVIOUS])
+def test_a_primary_that_awaits_its_election_is_not_copied(release, tmp_path):
+    with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=release and released_binary(release)) as cluster, start_moon() as site:
+        set_mode(cluster.nodes, "sync-fsync")
+        victim, *others = in_sync(cluster.nodes)
+        fill(cluster.nodes, "early", 20)
+        shutil.copytree(os.path.join(victim.folder, "log"), tmp_path / "log")
+        fill(cluster.nodes, "late", 20)
+        for node in cluster.nodes:
+            node.signal(signal.SIGSTOP)
+        for node in cluster.nodes:
+            node.kill()
+        shutil.rmtree(os.path.join(victim.folder, "log"))
+        shutil.copytree(tmp_path / "log", os.path.join(victim.folder, "log"))
+        victim.start()
+        assert release or victim.error("PSYNC", "?", -1).startswith("NOMASTERLINK")
+        assert "WARNING" in ctl("export", "rdb", tmp_path / "old.rdb", "-p", victim.port)[2]
+        with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{victim.port}", "-p", site.port) as run, site.client() as client:
+            soon(lambda: "trying again" in run.said() or "changes follow" in run.said())
+            assert client.call("DBSIZE") == 0, run.said()
+            for node in others:
+                node.start()
+            soon(lambda: "changes follow" in run.said())
+            assert client.call("DBSIZE") == 40
 
 
 def test_a_voter_with_a_rolled_back_disk_catches_up_under_the_same_leader(tmp_path):

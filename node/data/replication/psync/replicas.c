@@ -177,7 +177,10 @@ static const char *refusal(struct call *c, int64_t *next_out)
     if (c->argc > 1 && !num_parse_i64(c->argv[2], next_out)) return ERR_NOT_INT;
     if (failover_runs()) return "NOMASTERLINK Can't SYNC while failing over";
     if (c->argc > 3 && bytes_is(c->argv[3], "failover")) return failover_accept(c->argv[1]);
-    if (!role_is_replica()) return NULL;
+    if (!role_is_replica())
+        return role_site.awaits_election() && !make_replica(call_conn(c))->rdb_only
+                   ? "NOMASTERLINK Can't SYNC until this node's group has elected its primary"
+                   : NULL;
     if (config.cluster_enabled && !make_replica(call_conn(c))->rdb_only)
         return "ERR a replica in a cluster takes no replicas: connect to its primary";
     if (role_primary(&primary) && primary.link == ROLE_CONNECTED) return NULL;

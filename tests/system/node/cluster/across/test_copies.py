@@ -233,11 +233,12 @@ def test_the_sink_of_the_manual_flushes_only_the_flushed_database(skewed):
 
 
 @contextlib.contextmanager
-def two_sites(tmp_path):
+def two_sites(tmp_path, before_copy=lambda source: None):
     with start_cluster(primaries=3, shards=2, args=PROXY) as source, start_moon() as site:
         source.front = source.add()
         source.settle()
         source.wait_ok()
+        before_copy(source)
         with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{source.front.port}", "-p", site.port) as follower:
             until(lambda: "changes follow" in follower.said(), seconds=30)
             yield source, site
@@ -260,6 +261,39 @@ def test_a_forced_cutover_finishes_what_was_decided(tmp_path, step):
         until(lambda: client.call("DBSIZE") == 6)
         force_cutover(source, site)
         assert count_of(client) == (6 if step == "APPLY" else 5)
+
+
+def halve_a_commit(source):
+    set_all(source, 5)
+    hold_recoveries(source.primaries, "ASK")
+    source.held = hold_at("APPLY", source.front, source.primaries)
+
+
+def test_a_forced_cutover_warns_of_a_commit_that_the_copy_has_halved(tmp_path):
+    with two_sites(tmp_path, halve_a_commit) as (_, site), site.client() as client:
+        assert "WARNING: transactions across nodes may be in part" in done("import", "cutover", "--force", "-p", site.port)
+        assert sorted(client.call("MGET", *KEYS)) == [b"5", b"5", b"6"]
+
+
+@pytest.mark.full
+def test_a_cutover_waits_for_a_commit_that_the_copy_has_halved(tmp_path):
+    with two_sites(tmp_path, halve_a_commit) as (source, site), site.client() as client:
+        code, _, err = ctl("import", "cutover", "-p", site.port)
+        assert code == 5 and "unfinished since keys were copied" in err, err
+        hold_recoveries(source.nodes, "NONE")
+        soon(lambda: is_idle(source.nodes))
+        done("import", "cutover", "-p", site.port)
+        assert count_of(client) == 6
+
+
+@pytest.mark.full
+def test_a_forced_cutover_warns_of_a_slot_that_moves_key_by_key(tmp_path):
+    with two_sites(tmp_path) as (source, site):
+        giver, taker, _ = source.primaries
+        taker.call("CLUSTER", "SETSLOT", 7, "IMPORTING", giver.id)
+        giver.call("CLUSTER", "SETSLOT", 7, "MIGRATING", taker.id)
+        until(lambda: "0-6,8-" in ctl("import", "status", "-p", site.port)[1])
+        assert "WARNING: the slots 7-7 were moving" in done("import", "cutover", "--force", "-p", site.port)
 
 
 @pytest.mark.full
