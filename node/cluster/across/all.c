@@ -31,21 +31,14 @@ bool across_covers(const struct conn *c, const struct request *rq)
 
 /* ---- The coordinator's side, on its fiber */
 
-static uint16_t first_slot(const struct slotmap *m, uint32_t group)
-{
-    return m->ranges[m->groups[group].first_range].first;
-}
-
 void all__claim(struct attempt *a)
 {
     uint64_t layout = peer__layout(a->map);
     const struct bytes argument = bytes_view(&layout, sizeof layout);
     a->replies_early = false;
-    for (uint32_t g = 0; g < a->map->groups_count; g++)
-        if (a->map->groups[g].slots_count > 0)
-            steps__queue(a, first_slot(a->map, g),
-                         &(struct item){.kind = ITEM_ALL, .argc = 1, .argv = &argument}, NULL,
-                         NULL);
+    EACH_OWNER (g, a->map)
+        steps__queue(a, slotmap_first_slot(a->map, g),
+                     &(struct item){.kind = ITEM_ALL, .argc = 1, .argv = &argument}, NULL, NULL);
 }
 
 /* With a hash tag in its pattern, a script's SCAN may also run in place, and so has the cursors of
@@ -75,10 +68,9 @@ void all__run(struct attempt *a, const struct request *rq, struct reply *reply)
     }
     struct proxy_job *j =
         command__gather(a, route__merge_of(rq->spec), a->map->groups_count, reply);
-    for (uint32_t g = 0; g < a->map->groups_count; g++)
-        if (a->map->groups[g].slots_count > 0)
-            command__gather_from(a, j, first_slot(a->map, g),
-                                 command__call(rq, reply->proto, rq->argv, rq->argc));
+    EACH_OWNER (g, a->map)
+        command__gather_from(a, j, slotmap_first_slot(a->map, g),
+                             command__call(rq, reply->proto, rq->argv, rq->argc));
 }
 
 /* ---- A group's side, while all its shards are held */

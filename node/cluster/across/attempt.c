@@ -187,7 +187,7 @@ static void take_replies(struct proxy_job *j)
 {
     struct attempt *a = j->owner;
     if (a == NULL) return;
-    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
+    EACH_FRAGMENT (f, j) {
         struct buf taken = f->reply;
         f->reply = *f->taker;
         *f->taker = taken;

@@ -161,7 +161,7 @@ static void run_line(struct attempt *a)
         struct attempt *batch = take_batch(l);
         a->may_go_to_owner = batch->may_go_to_owner;
         a->replies_early = true;
-        for (const struct attempt *member = batch; member != NULL; member = member->next_in_batch)
+        EACH_REQUEST (member, batch)
             a->replies_early &= member->replies_early;
         bool is_committed = request__try_batch(a, batch, false);
         if (!is_committed && a->has_met_others && a->failure == FAILED_RETRY &&
@@ -169,7 +169,7 @@ static void run_line(struct attempt *a)
             is_committed = request__try_batch(a, batch, true);
         uint32_t members = count_of(batch);
         note_commit(l, attempt__now_ms(a));
-        for (struct attempt *member = batch; member != NULL; member = member->next_in_batch) {
+        EACH_REQUEST (member, batch) {
             bool gets_error = a->is_unknown || member->was_killed;
             member->batch = is_committed || gets_error ? BATCH_DONE : BATCH_FAILED;
             if (!is_committed) member->reply.len = member->messages.len = 0;
@@ -321,8 +321,8 @@ bool batch__ask_owner(struct attempt *a)
     bool is_script =
         !a->is_exec &&
         ((const struct queued_call *)(void *)a->calls.data)->rq.spec->spread == SPREAD_SCRIPT;
-    return !bytes_begins(buf_bytes(&a->reply), is_script ? "-TRYAGAIN Node " : "-TRYAGAIN") &&
-           !bytes_begins(buf_bytes(&a->reply), is_script ? "-CLUSTERDOWN Node " : "-CLUSTERDOWN");
+    return !reply_is(&a->reply, is_script ? "-TRYAGAIN Node " : "-TRYAGAIN") &&
+           !reply_is(&a->reply, is_script ? "-CLUSTERDOWN Node " : "-CLUSTERDOWN");
 }
 
 void batch__close(void)

@@ -87,26 +87,22 @@ static bool is_by_itself(const struct attempt *a)
 
 /* ---- Reading replies */
 
-static bool is(const struct buf *reply, const char *start)
-{
-    return bytes_begins(buf_bytes(reply), start);
-}
-
 void command__must_succeed(struct attempt *a, const struct buf *reply)
 {
-    if (steps__flush(a) && is(reply, "-")) steps__fail_with(a, FAILED_FINAL, buf_bytes(reply));
+    if (steps__flush(a) && reply_is(reply, "-"))
+        steps__fail_with(a, FAILED_FINAL, buf_bytes(reply));
 }
 
 bool command__is_null(const struct buf *reply)
 {
-    return is(reply, "*-1") || is(reply, "$-1") || is(reply, "_");
+    return reply_is(reply, "*-1") || reply_is(reply, "$-1") || reply_is(reply, "_");
 }
 
 struct bytes command__text(const struct buf *reply)
 {
     int64_t len;
     size_t head = dispatch_wire_head(buf_bytes(reply), &len);
-    return bytes_view(reply->data + head, is(reply, "$") && len > 0 ? (size_t)len : 0);
+    return bytes_view(reply->data + head, reply_is(reply, "$") && len > 0 ? (size_t)len : 0);
 }
 
 struct resp_value command__parse(struct arena *arena, const struct buf *reply)
@@ -126,8 +122,8 @@ static int64_t number_of(const struct buf *reply)
 /* Returns true if `reply` is an error, which then is the command's. */
 static bool passes_error(struct command *c, const struct buf *reply)
 {
-    if (is(reply, "-")) reply_raw(&c->reply, buf_bytes(reply));
-    return is(reply, "-");
+    if (reply_is(reply, "-")) reply_raw(&c->reply, buf_bytes(reply));
+    return reply_is(reply, "-");
 }
 
 static struct bytes key_of(const struct command *c, uint32_t k)
@@ -273,7 +269,7 @@ static void run_pop(struct command *c)
         replies[i] = COMMAND_QUEUE(a, c->rq, 0, BYTES_LIT("EXISTS"), key_of(c, i));
     if (asked > 0) (void)steps__flush(a);
     for (uint32_t k = 0; a->failure == FAILED_NOT; k++) {
-        if (k < asked && is(replies[k], ":0")) continue;
+        if (k < asked && reply_is(replies[k], ":0")) continue;
         if (k >= tried) replies[k] = queue_one(c, k, c->rq->argv + end, c->rq->argc - end);
         if (!steps__flush(a)) return;
         if (command__is_null(replies[k]) && k + 1 < c->keys) continue;
@@ -294,7 +290,7 @@ static uint32_t find_bad_stream(struct command *c, const struct bytes *ids, stru
                                    group[1], BYTES_LIT("-"), BYTES_LIT("+"), BYTES_LIT("0"));
     (void)steps__flush(c->attempt);
     uint32_t k = 0;
-    while (k < c->keys && !is(replies[k], "-") &&
+    while (k < c->keys && !reply_is(replies[k], "-") &&
            (bytes_is(ids[k], ">") || stream_parse_id(ids[k], 0, &(struct stream_id){0})))
         k++;
     return k;
@@ -319,8 +315,8 @@ static int64_t lower_option(struct command *c, const char *name, int64_t spent, 
 /* Takes one stream's reply off MAXCOUNT and MAXSIZE. Returns false if one of them is used up. */
 static bool spend_budget(struct command *c, const struct buf *reply)
 {
-    if (reply->len == 0 || is(reply, "-") || command__is_null(reply)) return true;
-    size_t at = is(reply, "%") ? strlen("%1\r\n") : strlen("*1\r\n*2\r\n");
+    if (reply->len == 0 || reply_is(reply, "-") || command__is_null(reply)) return true;
+    size_t at = reply_is(reply, "%") ? strlen("%1\r\n") : strlen("*1\r\n*2\r\n");
     int64_t entries;
     at += (size_t)resp_value_skip(reply->data + at, reply->len - at);
     (void)dispatch_wire_head(bytes_view(reply->data + at, reply->len - at), &entries);
@@ -451,7 +447,7 @@ static void queue_fetch(struct command *c, uint16_t slot, enum item_kind kind, s
 /* Returns the expiry as RESTORE with ABSTTL takes it. A value that cannot be dumped ends the attempt. */
 static struct bytes expiry_of(struct command *c, const struct guest *g)
 {
-    if (is(g->dump, "-")) steps__fail_with(c->attempt, FAILED_FINAL, buf_bytes(g->dump));
+    if (reply_is(g->dump, "-")) steps__fail_with(c->attempt, FAILED_FINAL, buf_bytes(g->dump));
     return number_of(g->expiry) < 0 ? BYTES_LIT("0")
                                     : bytes_view(g->expiry->data + 1, g->expiry->len - 3);
 }

@@ -18,16 +18,11 @@ static void reply_part(struct reply *r, const struct part *p, uint64_t now_ms)
     buf_addf(&id, "%016llx%016llx", (unsigned long long)p->commit.id.origin,
              (unsigned long long)p->commit.id.serial);
     reply_map(r, 5);
-    reply_bulk_text(r, "id");
-    reply_bulk(r, buf_bytes(&id));
-    reply_bulk_text(r, "stage");
-    reply_bulk_text(r, stages[p->commit.stage]);
-    reply_bulk_text(r, "age-ms");
-    reply_i64(r, now_ms > p->since_ms ? (int64_t)(now_ms - p->since_ms) : 0);
-    reply_bulk_text(r, "claimed-keys");
-    reply_i64(r, !p->commit.is_released
-                     ? (int64_t)(p->commit.claims.len / sizeof(struct commit_claim))
-                     : 0);
+    reply_pair(r, "id", buf_bytes(&id));
+    reply_pair_text(r, "stage", stages[p->commit.stage]);
+    reply_pair_u64(r, "age-ms", now_ms > p->since_ms ? now_ms - p->since_ms : 0);
+    reply_pair_u64(r, "claimed-keys",
+                   p->commit.is_released ? 0 : COUNT_IN(struct commit_claim, &p->commit.claims));
     reply_bulk_text(r, "awaits-slots");
     /* Only the home waits for all its peers. The other parts wait for the home. */
     size_t count = p->commit.peers.len / sizeof *peers;

@@ -82,7 +82,7 @@ static struct proxy_job *claim_of(struct proxy_client *p, const struct proxy_job
     claim->flags &= ~(uint32_t)JOB_WRITES;
     for (const struct proxy_job *j = p->jobs; j != end; j = j->next)
         add_claim(claim, j, &p->worker->args);
-    for (struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++) {
+    EACH_FRAGMENT (f, claim) {
         const struct head head = {id, f->slot, COMMIT_NOTHING, HEAD_FIRST | HEAD_PIPELINE | flags,
                                   0};
         const struct bytes argv[] = {BYTES_LIT("@PART"), bytes_view(&head, sizeof head),
@@ -118,9 +118,8 @@ static void end_claim(const struct fragment *f, struct commit_id id)
 
 void pipeline__release(struct proxy_client *p)
 {
-    const struct proxy_job *claim = p->batch.claim;
     p->batch.jobs = 0;
-    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+    EACH_FRAGMENT (f, p->batch.claim)
         end_claim(f, p->batch.id);
 }
 
@@ -144,7 +143,7 @@ static void take_claims(struct proxy_client *p)
     bool is_valid = (claim->map == p->worker->map ||
                      peer__layout(claim->map) == peer__layout(p->worker->map)) &&
                     (claim->done == claim->count || timer_armed(&claim->deadline));
-    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+    EACH_FRAGMENT (f, claim)
         is_valid &= f->state == FRAGMENT_SENT || is_granted(f);
     if (!is_valid) give_up(p);
     if (!is_valid || claim->done < claim->count) return;
@@ -166,8 +165,7 @@ static bool covers(const struct fragment *f, const struct proxy_job *j)
 /* No later job has run where the oldest was first sent, so what is left of those claims can end. */
 static void begin_renewal(struct proxy_client *p)
 {
-    const struct proxy_job *claim = p->batch.claim;
-    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+    EACH_FRAGMENT (f, p->batch.claim)
         if (covers(f, p->jobs)) end_claim(f, p->batch.id);
     p->batch.waited_ms = p->waited_ms;
     p->batch.renewal = claim_of(p, p->jobs->next, p->batch.renewal_id = steps__new_id(),
@@ -188,8 +186,7 @@ static bool hides_later_job(const struct fragment *f)
  * if there is no such node. */
 static bool check_claims(struct proxy_client *p)
 {
-    const struct proxy_job *claim = p->batch.claim;
-    for (const struct fragment *f = claim->fragments; f < claim->fragments + claim->count; f++)
+    EACH_FRAGMENT (f, p->batch.claim)
         if (hides_later_job(f))
             steps__add_message(p->batch.renewal, f->node,
                                (struct head){p->batch.id, f->slot, COMMIT_NOTHING, 0, 0},

@@ -2,10 +2,7 @@
  * client's worker and goes on there on a fiber, which makes attempts until one commits, the request
  * is refused, or its time is up. */
 #include "node/access/acl/acl.h"
-#include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
-#include "node/requests/dispatch/block.h"
-#include "shard/base/limits.h"
 #include "shard/base/sha.h"
 #include "shard/db/reserved.h"
 
@@ -79,8 +76,6 @@ static void join_replies(struct attempt *of)
         buf_add_bytes(&of->reply, buf_bytes(call->reply));
 }
 
-#define EACH_REQUEST(of, batch) for (struct attempt *of = batch; of != NULL; of = of->next_in_batch)
-
 static void digest_rights(const struct attempt *a, char out[SHA256_TEXT])
 {
     memset(out, 0, SHA256_TEXT);
@@ -100,23 +95,23 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
     if (a->wants_all) all__claim(a);
     for (struct bytes name; wire__take_chunk(&wanted, &name);)
         claim(a, name);
-    EACH_REQUEST(of, a->peeks ? NULL : batch)
-    claim_known_keys(a, of);
+    EACH_REQUEST (of, a->peeks ? NULL : batch)
+        claim_known_keys(a, of);
     if (a->is_exec) a->has_checked_watch |= watched__queue(a) && a->map->level < LEVEL_0_3;
     if (a->is_blocking) wake__note_ends(a, &calls_of(a)->rq, ends);
-    EACH_REQUEST(of, batch)
-    run_calls(a, of);
+    EACH_REQUEST (of, batch)
+        run_calls(a, of);
     a->is_complete = true;
-    EACH_REQUEST(of, command__finish(a) ? batch : NULL)
-    if (of->is_exec) join_replies(of);
+    EACH_REQUEST (of, command__finish(a) ? batch : NULL)
+        if (of->is_exec) join_replies(of);
     digest_rights(a, rights_now);
     if (memcmp(rights, rights_now, sizeof rights) != 0)
         steps__fail(a, FAILED_RETRY,
                     "TRYAGAIN The command did not run, because its user was changed meanwhile");
     bool is_committed = steps__commit(a);
     a->is_orderly |= a->has_met_others;
-    EACH_REQUEST(of, is_committed ? batch : NULL)
-    families_note(&of->use, clock_ticks_to_ns(clock_ticks() - began) / 1000);
+    EACH_REQUEST (of, is_committed ? batch : NULL)
+        families_note(&of->use, clock_ticks_to_ns(clock_ticks() - began) / 1000);
     steps__end(a);
     arena_rewind(&a->arena, mark);
     return is_committed;
@@ -124,9 +119,9 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
 
 /* ---- The attempts of a request */
 
-static bool only_reads(const struct attempt *batch)
+static bool only_reads(struct attempt *batch)
 {
-    for (const struct attempt *of = batch; of != NULL; of = of->next_in_batch)
+    EACH_REQUEST (of, batch)
         EACH_IN (struct queued_call, call, &of->calls)
             if (route__writes(&call->rq)) return false;
     return true;
@@ -145,9 +140,9 @@ static void give_up(struct attempt *a)
 {
     a->reply.len = 0;
     if (a->error.len > 0) buf_add_bytes(&a->reply, buf_bytes(&a->error));
-    if (bytes_begins(buf_bytes(&a->error), "-")) across_stats.refusals++;
+    if (reply_is(&a->error, "-")) across_stats.refusals++;
     if (a->is_exec || split__merge_of(calls_of(a)->rq.spec) == NULL ||
-        !bytes_begins(buf_bytes(&a->error), "-ERR transaction too large"))
+        !reply_is(&a->error, "-ERR transaction too large"))
         return;
     a->reply.len -= 2;
     buf_addf(&a->reply,
@@ -228,7 +223,7 @@ static void try_until_served(struct attempt *a)
 static bool awaits_receipt(struct attempt *a)
 {
     attempt__ask(a, NO_SLOT, &BYTES_LIT("@RECEIPT"), 1, &a->reply);
-    if (a->conn == NULL || bytes_begins(buf_bytes(&a->reply), ":")) return a->conn != NULL;
+    if (a->conn == NULL || reply_is(&a->reply, ":")) return a->conn != NULL;
     a->reply.len = 0;
     reply_error(&(struct reply){.out = &a->reply, .proto = 2}, RESEND_ERROR);
     proxy__of(a->conn)->peer.fenced = true;

@@ -177,8 +177,7 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     struct reply reply = {.out = wire, .proto = proto};
     if (m->status != STATUS_YES) return;
     bool goes_on = try_command(m, rq, &reply);
-    if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) &&
-        bytes_begins(buf_bytes(wire), "-" ERR_OOM)) {
+    if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) && reply_is(wire, "-" ERR_OOM)) {
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;
     }

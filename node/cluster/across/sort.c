@@ -24,11 +24,6 @@ bool across_wants_sort(const struct conn *c, const struct request *rq)
            across_is_on(c);
 }
 
-static bool is_error(const struct buf *reply)
-{
-    return bytes_begins(buf_bytes(reply), "-");
-}
-
 /* Returns false, and ends the attempt, if the command has become too large. */
 static bool count_bytes(struct sorting *s, uint64_t bytes)
 {
@@ -50,7 +45,7 @@ static bool fetch_elements(struct sorting *s, const struct sort_plan *plan)
     struct buf *reply =
         command__queue(a, s->rq, how, command__scratch(a), 1, plan->argv, plan->argc);
     if (!steps__flush(a)) return false;
-    if (is_error(reply)) {
+    if (reply_is(reply, "-")) {
         reply_raw(s->x.reply, buf_bytes(reply));
         return false;
     }
@@ -79,9 +74,9 @@ static void queue_read(struct sorting *s, struct bytes pattern, struct bytes ele
 /* A key of another type counts as missing. */
 static struct bytes take_value(struct sorting *s, const struct buf *reply)
 {
-    if (is_error(reply) && !bytes_begins(buf_bytes(reply), "-WRONGTYPE"))
+    if (reply_is(reply, "-") && !reply_is(reply, "-WRONGTYPE"))
         steps__fail_with(s->attempt, FAILED_FINAL, buf_bytes(reply));
-    if (is_error(reply) || command__is_null(reply)) return bytes_view(NULL, 0);
+    if (reply_is(reply, "-") || command__is_null(reply)) return bytes_view(NULL, 0);
     struct bytes text = command__text(reply);
     if (!count_bytes(s, text.len)) return bytes_view(NULL, 0);
     return bytes_view(memcpy(arena_alloc(&s->attempt->arena, text.len + 1), text.data, text.len),

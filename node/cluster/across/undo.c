@@ -10,7 +10,6 @@
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/data/cdc/cdc.h"
-#include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/dispatch/script.h"
 #include "node/requests/pubsub/channels.h"

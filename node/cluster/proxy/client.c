@@ -3,7 +3,6 @@
  * place, go_on(), at the start of an event-loop iteration. */
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/data/replication/group/receipts.h"
-#include "node/requests/dispatch/ask_held.h"
 #include "node/requests/txn/txn.h"
 #include "shard/exec/engines.h"
 

@@ -236,7 +236,7 @@ static void close_if_recalled(const struct fragment *f)
 {
     struct conn *c = f->job->client->conn;
     if (c == NULL || c->pends_count == 0 || !(node.stopping || (c->flags & CONN_EOF)) ||
-        !bytes_begins(buf_bytes(&f->reply), node.stopping ? "-" : "-UNBLOCKED"))
+        !reply_is(&f->reply, node.stopping ? "-" : "-UNBLOCKED"))
         return;
     conn_pend_at(c, c->pends_head)->muted = true;
     conn_close_after_reply(c);
@@ -368,7 +368,7 @@ static bool is_redirect(const struct fragment *f, const char *kind)
     char start[24];
     (void)snprintf(start, sizeof start, "-%s %u ", kind, f->slot);
     if (f->several) start[strlen(kind) + 2] = 0;
-    return bytes_begins(buf_bytes(&f->reply), start);
+    return reply_is(&f->reply, start);
 }
 
 /* Returns true if the reply proves that the command did not run. It compares more than the error
@@ -390,7 +390,7 @@ static bool was_parted(const struct fragment *f)
 {
     const struct conn *c = f->job->client->conn;
     return unlikely(f->reply.data[0] == '-') && f->several && !(f->job->flags & JOB_IN_TXN) &&
-           bytes_begins(buf_bytes(&f->reply), "-" CROSS_SLOT_ERROR) && c != NULL && across.is_on(c);
+           reply_is(&f->reply, "-" CROSS_SLOT_ERROR) && c != NULL && across.is_on(c);
 }
 
 /* Handles a successor's answer. Returns true if that was the reply of the request itself. */
@@ -411,14 +411,13 @@ void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (unlikely(f->inquires) && !take_finding(f)) return;
-    if (unlikely(bytes_begins(buf_bytes(&f->reply), "-" RESEND_USER_ERROR))) {
+    if (unlikely(reply_is(&f->reply, "-" RESEND_USER_ERROR))) {
         set_error(f, "TRYAGAIN", "does not know your user yet, so the command did not run");
         (f->job->flags & JOB_IN_TXN ? finish : retry)(f);
         return;
     }
     /* A command of a TXN cannot go to another member, so its client learns why it has not run. */
-    if (unlikely(f->job->flags & JOB_IN_TXN) &&
-        bytes_begins(buf_bytes(&f->reply), "-" RESEND_ERROR))
+    if (unlikely(f->job->flags & JOB_IN_TXN) && reply_is(&f->reply, "-" RESEND_ERROR))
         set_error(f, "LOADING", "is needed for this transaction, and is loading its data");
     if (unlikely(f->reply.data[0] == '-') && f->slot != NO_SLOT &&
         (fence_was_up(f->job->client->worker) ||
@@ -657,7 +656,7 @@ void jobs__limit_bad_way(struct proxy_client *p)
         (j->flags & (JOB_HAS_RECEIPT | JOB_BLOCKS)) != JOB_HAS_RECEIPT)
         return;
     p->oldest.seconds++;
-    for (const struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
+    EACH_FRAGMENT (f, j) {
         if (f->state == FRAGMENT_DONE || (f->state == FRAGMENT_SENT && f->reply.len > 0)) continue;
         p->oldest.met_bad_way |= has_bad_way(f);
         if (!p->oldest.met_bad_way || p->oldest.seconds < RETRY_MS_MAX / 1000) continue;

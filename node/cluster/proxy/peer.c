@@ -63,8 +63,7 @@ static void begin(struct conn *c)
 uint64_t peer__layout(const struct slotmap *m)
 {
     uint64_t sum = 0;
-    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++) {
-        if (g->slots_count == 0) continue;
+    EACH_OWNER (g, m) {
         sum = crc64(sum, &m->nodes[g->primary].info.id, sizeof(struct topo_id));
         sum = crc64(sum, m->ranges + g->first_range, g->ranges_count * sizeof *m->ranges);
     }

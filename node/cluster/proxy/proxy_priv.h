@@ -156,6 +156,9 @@ struct proxy_job {
     struct scatter *scatter; /* For an engine's request (scatter.c). */
 };
 
+#define EACH_FRAGMENT(f, j)                                                                        \
+    for (struct fragment *f = (j)->fragments; f < (j)->fragments + (j)->count; f++)
+
 /* The options with which another node runs a client's forwarded requests. It has no padding. */
 struct peer_session {
     bool is_set, is_scoped;
@@ -396,6 +399,9 @@ bool peer__admits(struct conn *c, const struct request *rq);
 uint64_t peer__layout(const struct slotmap *m);
 
 /* ---- Deciding whether a request runs here or is forwarded (route.c). */
+#define EACH_OWNER(g, m) /* Runs the next statement for each group that has slots. */              \
+    for (const struct slotmap_group *g = (m)->groups; g < (m)->groups + (m)->groups_count; g++)    \
+        if (g->slots_count > 0)
 /* Finds the positions of the request's keys, in the arena, and returns their number. */
 uint32_t route__keys(struct arena *arena, const struct request *rq, uint32_t **at_out);
 struct topo_id route__primary_of(const struct slotmap *m, uint16_t slot); /* Zero if unowned. */
@@ -518,9 +524,13 @@ void split__again(struct proxy_job *j);
 #define MALFORMED_ERROR                                                                            \
     "-ERR Another node sent a reply of an unexpected form, so the outcome of this command is "     \
     "unknown. Check that the versions of the nodes work together"
+static inline bool reply_is(const struct buf *reply, const char *start)
+{
+    return bytes_begins(buf_bytes(reply), start);
+}
 /* Runs the next statement for each fragment, but for the errors that job__error() tolerates. */
 #define EACH_ANSWER(f, j)                                                                          \
-    for (struct fragment *f = (j)->fragments; f < (j)->fragments + (j)->count; f++)                \
+    EACH_FRAGMENT (f, j)                                                                           \
         if (f->reply.data[0] != '-')
 /* The next functions read the next item of the fragment's reply. If it has another type, they set
  * the job's `malformed` and return 0 or "". */

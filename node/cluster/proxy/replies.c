@@ -107,8 +107,8 @@ void replies__least(struct proxy_job *j, struct reply *r)
     if (count > 1) reply_array(r, count);
     while (count-- > 0) {
         int64_t least = INT64_MAX;
-        for (uint32_t i = 0; i < j->count; i++) {
-            int64_t number = fragment__next_number(&j->fragments[i]);
+        EACH_FRAGMENT (f, j) {
+            int64_t number = fragment__next_number(f);
             if (number < least) least = number;
         }
         reply_i64(r, least);
@@ -215,7 +215,7 @@ void replies__keys(struct proxy_job *j, struct reply *r)
 {
     int64_t kept = 0;
     struct reply_later later = reply_later(r, '*');
-    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++)
+    EACH_FRAGMENT (f, j)
         for (int64_t left = fragment__next_count(f); left > 0; left--) {
             struct bytes key = fragment__next_string(f);
             uint16_t slot = slot_of_shown(j->client, key);

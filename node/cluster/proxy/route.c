@@ -427,9 +427,9 @@ bool proxy_wrote_elsewhere(const struct conn *c)
 static void merge_kills(struct proxy_job *j, struct reply *r)
 {
     const struct fragment *best = j->fragments;
-    for (const struct fragment *f = best; f < j->fragments + j->count; f++)
-        if (f->reply.data[0] == '+' || bytes_begins(buf_bytes(&best->reply), "-NOTBUSY")) best = f;
-    if (!bytes_begins(buf_bytes(&best->reply), "-IOERR"))
+    EACH_FRAGMENT (f, j)
+        if (f->reply.data[0] == '+' || reply_is(&best->reply, "-NOTBUSY")) best = f;
+    if (!reply_is(&best->reply, "-IOERR"))
         reply_raw(r, buf_bytes(&best->reply));
     else
         reply_errorf(r, "BUSY Node %s does not answer. Send this command to it: see CLUSTER NODES",
@@ -450,8 +450,8 @@ static enum proxy_verdict to_running_scripts(struct conn *c, const struct reques
     struct proxy_job *j = job__new(c, JOB_SLOTLESS | JOB_OWN_NODE,
                                    bytes_is(rq->argv[1], "kill") ? merge_kills : merge_stats);
     job__add_primaries(j, rq->argv, rq->argc);
-    for (uint32_t i = 0; i < j->count; i++)
-        j->fragments[i].is_optional = true;
+    EACH_FRAGMENT (f, j)
+        f->is_optional = true;
     job__submit(j);
     return PROXY_TAKEN;
 }

@@ -213,8 +213,7 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
     /* For the slow log, the time of the primaries is the command's. */
     worker_answer_took(j->owner, clock_ticks() - s->begin_ticks);
     if (s->slot != NO_SLOT && error.len == 0 && c->conn != NULL &&
-        !(call_conn(c)->flags & CONN_CLOSING) &&
-        bytes_begins(buf_bytes(&j->fragments->reply), "*0\r")) {
+        !(call_conn(c)->flags & CONN_CLOSING) && reply_is(&j->fragments->reply, "*0\r")) {
         ask_all_instead(c, j);
         return;
     }
@@ -235,10 +234,8 @@ static void join_nodes(struct call *c, void *arg, const struct bytes *none, uint
 static void aim_at_groups(struct proxy_job *j)
 {
     const struct slotmap *m = j->map;
-    for (struct fragment *f = j->fragments; f < j->fragments + j->count; f++) {
-        const struct slotmap_group *g = &m->groups[m->nodes[slotmap_node_find(m, f->node)].group];
-        f->slot = slotmap_first_slot(m, g);
-    }
+    EACH_FRAGMENT (f, j)
+        f->slot = slotmap_first_slot(m, &m->groups[m->nodes[slotmap_node_find(m, f->node)].group]);
 }
 
 static void ask_nodes(struct call *c, struct scatter *s, const struct bytes *argv, uint32_t argc)
@@ -283,9 +280,8 @@ static bool needs_others(const struct conn *c, const struct cmd_spec *spec)
 static void join_all(struct conn *c)
 {
     const struct slotmap *m = c->worker->map;
-    for (const struct slotmap_group *g = m->groups; g < m->groups + m->groups_count; g++)
-        if (g->slots_count > 0)
-            (void)away__join(c, m->nodes[g->primary].info.id, slotmap_first_slot(m, g));
+    EACH_OWNER (g, m)
+        (void)away__join(c, m->nodes[g->primary].info.id, slotmap_first_slot(m, g));
 }
 
 void proxy_ask(struct call *c, const struct engine *engine, struct bytes question,

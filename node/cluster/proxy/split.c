@@ -117,7 +117,7 @@ void split__again(struct proxy_job *j)
     for (uint32_t i = 0, count = j->count; i < count; i++) {
         const struct fragment *f = &j->fragments[i];
         if (f->several && f->state == FRAGMENT_UNSENT && !f->inquires &&
-            bytes_begins(buf_bytes(&f->reply), "-TRYAGAIN"))
+            reply_is(&f->reply, "-TRYAGAIN"))
             split_by_slot(j, i);
     }
 }

@@ -148,7 +148,7 @@ void transaction__explain(struct buf *reply)
     static const char *const codes[] = {"-OOM ", "-NOREPLICAS ", "-MISCONF ", "-READONLY "};
     struct buf whole = {.tag = reply->tag};
     for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
-        if (bytes_begins(buf_bytes(reply), codes[i]))
+        if (reply_is(reply, codes[i]))
             buf_addf(&whole, "-EXECABORT Transaction discarded because of: %.*s",
                      (int)reply->len - 1, (const char *)reply->data + 1);
     if (whole.len == 0) return;

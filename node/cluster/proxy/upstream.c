@@ -1,6 +1,5 @@
 /* node/cluster/proxy/upstream.c: one client's channel to one node, on the client's worker. Replies
  * come back in the order in which the fragments were sent. */
-#include "node/cluster/member/cluster.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/channels.h"
