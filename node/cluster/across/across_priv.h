@@ -93,6 +93,11 @@ enum status {
     STATUS_FINAL,                /* No attempt will succeed. The one chunk is the client's reply. */
     STATUS_COLD, /* Nothing has run, because values are being loaded. Send the items again. */
 };
+struct answer {
+    enum status status;
+    uint8_t flags;
+    struct bytes chunks; /* Its data is NULL if the reply is not a part's. */
+};
 
 void wire__add_chunk(struct buf *out, struct bytes chunk);
 /* These two take from the start of *in. They return false at its end, or if it is malformed. */
@@ -100,7 +105,7 @@ MUST_CHECK bool wire__take_chunk(struct bytes *in, struct bytes *out);
 MUST_CHECK bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out);
 void wire__add_item(struct buf *out, const struct item *item);
 void wire__add_request(void *buf, const struct request *rq); /* Adds its arguments as an item. */
-enum status wire__status(const struct buf *reply); /* STATUS_LOST for an error or no reply. */
+struct answer wire__answer(const struct buf *reply); /* Has STATUS_LOST for an error or no reply. */
 /* Returns the command of an ITEM_CALL, or NULL. */
 const struct cmd_spec *wire__command(const struct bytes *argv, uint32_t argc);
 
@@ -449,13 +454,13 @@ struct guesses {
     uint64_t script;
     struct buf
         log; /* For each call whose real reply is known: its hash, and that reply as a chunk. */
-    size_t replayed; /* The bytes of the log that this run has passed. */
-    struct buf open; /* The calls that have only had `guess` as their reply. */
-    struct buf guess;
+    size_t replayed;  /* The bytes of the log that this run has passed. */
+    struct buf open;  /* The calls that have only had `guess` as their reply. */
+    struct buf guess; /* The last reply if that was a number or a status, and otherwise empty. */
     size_t noted_bytes;
     const struct scratch *scratch;
     uint32_t command, ahead, replays;
-    bool has_guess, is_off;
+    bool is_off;
     bool is_wrong; /* The run must end, and be replayed. */
 };
 void guess__begin(struct attempt *a, struct guesses *g, struct bytes script);

@@ -58,11 +58,10 @@ bool guess__replays(struct attempt *a, const struct request *rq, struct reply *r
 {
     struct guesses *g = a->guesses;
     if (g->replayed == g->log.len) return false;
-    uint64_t hash = hash_of(rq, reply->proto);
-    const uint8_t *entry = g->log.data + g->replayed;
-    struct bytes rest = bytes_view(entry + sizeof hash, g->log.len - g->replayed - sizeof hash),
-                 wire;
-    if (memcmp(entry, &hash, sizeof hash) == 0 && wire__take_chunk(&rest, &wire))
+    struct bytes rest = bytes_view(g->log.data + g->replayed, g->log.len - g->replayed), wire;
+    uint64_t hash;
+    if (bytes_take_into(&rest, &hash, sizeof hash) && hash == hash_of(rq, reply->proto) &&
+        wire__take_chunk(&rest, &wire))
         reply_raw(reply, wire);
     else
         diverge(a);
@@ -102,7 +101,7 @@ static bool has_one_key(const struct request *rq)
 bool guess__answers(struct attempt *a, const struct request *rq, struct reply *reply)
 {
     struct guesses *g = a->guesses;
-    if (g->is_off || !g->has_guess || rq->spec->id != g->command || !has_one_key(rq) ||
+    if (g->is_off || g->guess.len == 0 || rq->spec->id != g->command || !has_one_key(rq) ||
         !command__fits_draft(rq) || COUNT_IN(struct open_call, &g->open) == g->ahead)
         return !settle(a);
     const struct open_call call = {hash_of(rq, reply->proto), command__scratch(a)};
@@ -120,10 +119,9 @@ void guess__note(struct attempt *a, const struct request *rq, uint8_t proto, str
         g->noted_bytes > NOTED_BYTES_MAX || g->log.len > LOG_BYTES_MAX || a->failure != FAILED_NOT;
     if (g->is_off) return;
     add_to_log(g, hash_of(rq, proto), wire);
-    g->has_guess = bytes_begins(wire, ":") || bytes_begins(wire, "+");
     g->command = rq->spec->id;
     g->guess.len = 0;
-    buf_add_bytes(&g->guess, wire);
+    if (bytes_begins(wire, ":") || bytes_begins(wire, "+")) buf_add_bytes(&g->guess, wire);
 }
 
 bool guess__end_run(struct attempt *a)

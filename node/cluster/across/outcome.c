@@ -27,7 +27,7 @@ void outcome__remember(struct commit_id id, enum commit_outcome outcome)
 void across_run_outcome(struct call *c)
 {
     struct commit_id id = {0};
-    if (c->argv[1].len == sizeof id) memcpy(&id, c->argv[1].data, sizeof id);
+    (void)READ_AS(id, c->argv[1]);
     (void)pthread_mutex_lock(&table_lock);
     struct remembered found = *entry_of(id);
     (void)pthread_mutex_unlock(&table_lock);

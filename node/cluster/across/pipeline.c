@@ -106,7 +106,7 @@ static void claim_keys(struct proxy_client *p, const struct proxy_job *end)
 static bool is_granted(const struct fragment *f)
 {
     const struct upstream *u = upstream__find(f->job->client, f->node);
-    return f->state == FRAGMENT_DONE && wire__status(&f->reply) == STATUS_YES && u != NULL &&
+    return f->state == FRAGMENT_DONE && wire__answer(&f->reply).status == STATUS_YES && u != NULL &&
            !u->lost && u->has_heard;
 }
 
@@ -208,7 +208,7 @@ static void renew(struct proxy_client *p)
     if (has_claim) {
         p->jobs->is_resent = false;
         for (uint32_t i = 1; i < renewal->count; i++)
-            p->jobs->is_resent |= wire__status(&renewal->fragments[i].reply) != STATUS_YES;
+            p->jobs->is_resent |= wire__answer(&renewal->fragments[i].reply).status != STATUS_YES;
         job__send(p->jobs);
     } else {
         if (p->waited_ms < p->batch.waited_ms) p->waited_ms = p->batch.waited_ms;

@@ -277,10 +277,8 @@ static void pass_events(struct message *m, const struct item *item)
     struct bytes rest = item->argc > 1 ? item->argv[1] : BYTES_LIT("");
     uint32_t cls;
     for (struct item e; wire__take_item(&rest, &m->conn->worker->args, &e) && e.argc >= 2 &&
-                        e.argv[0].len == sizeof cls;) {
-        memcpy(&cls, e.argv[0].data, sizeof cls);
+                        READ_AS(cls, e.argv[0]);)
         draft_add_event(m->draft, &key, cls, e.argv[1], e.argv + 2, e.argc - 2);
-    }
     if (item->kind == ITEM_NOTIFY) return;
     draft_each_event(m->draft, &key, add_event, &events);
     wire__add_chunk(&m->results, buf_bytes(&events));
@@ -289,9 +287,9 @@ static void pass_events(struct message *m, const struct item *item)
 
 static struct watch_ticket ticket_of(const struct message *m, const struct item *item)
 {
-    struct watch_proof proof = {.keys = UINT64_MAX};
-    if (item->argv[0].len == sizeof proof) memcpy(&proof, item->argv[0].data, sizeof proof);
-    if (proof.keys > multi_watched(m->conn)) return (struct watch_ticket){.is_spoiled = true};
+    struct watch_proof proof;
+    if (!READ_AS(proof, item->argv[0]) || proof.keys > multi_watched(m->conn))
+        return (struct watch_ticket){.is_spoiled = true};
     if (proof.keys > 0) return multi_watch_ticket(m->conn);
     proof.ticket.shards &= shards_all();
     return proof.ticket;
@@ -318,9 +316,7 @@ struct conn *serve__find_conn(const struct worker *w, struct for_conn of)
 static struct attempt *holder_of(const struct message *m, const struct item *item)
 {
     struct for_conn of;
-    if (item->argv[0].len != sizeof of) return NULL;
-    memcpy(&of, item->argv[0].data, sizeof of);
-    struct conn *c = serve__find_conn(m->conn->worker, of);
+    struct conn *c = READ_AS(of, item->argv[0]) ? serve__find_conn(m->conn->worker, of) : NULL;
     return c != NULL ? across__conn(c)->attempt : NULL;
 }
 
@@ -690,12 +686,10 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
     if (item->kind >= ITEM_KINDS || item->db >= config.databases || item->argc == 0) return false;
     if (item->kind == ITEM_GUEST) key_locks_add(guests, hash_bytes(item->argv[0]), LOCK_CLAIM);
     if (item->kind == ITEM_ALL) {
-        if (item->argv[0].len != sizeof m->layout) return false;
-        memcpy(&m->layout, item->argv[0].data, sizeof m->layout);
+        if (!READ_AS(m->layout, item->argv[0])) return false;
         m->step.shards = shards_all();
     } else if (item->kind == ITEM_VOTE) {
-        if (item->argc != 2 || item->argv[1].len != sizeof m->map_version) return false;
-        memcpy(&m->map_version, item->argv[1].data, sizeof m->map_version);
+        if (item->argc != 2 || !READ_AS(m->map_version, item->argv[1])) return false;
         return are_slots(m->peers = item->argv[0]);
     } else if (item->kind == ITEM_WATCH) {
         m->step.shards |= ticket_of(m, item).shards;
@@ -761,8 +755,7 @@ enum admission across_peer_command(struct conn *c, struct request *rq)
                         .body = rq->argv[2],
                         .keys.tag = MEM_CLUSTER,
                         .results.tag = MEM_REPLY};
-    bool ok = rq->argv[1].len == sizeof m.head;
-    if (ok) memcpy(&m.head, rq->argv[1].data, sizeof m.head);
+    bool ok = READ_AS(m.head, rq->argv[1]);
     /* Until this node knows the caller's user, the peer has rights that the caller may lack. The
      * coordinator then names the user again, and resends. Verbs need no rights, and must be able to
      * finish a part in any case. */

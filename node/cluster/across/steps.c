@@ -146,41 +146,35 @@ static void tell(struct attempt *a, const struct member *m, enum commit_verb ver
 }
 
 /* Returns the status for a reply that is an error of the proxy or of the other node's dispatch. */
-static enum status take_error(struct attempt *a, struct bytes wire)
+static enum status take_error(struct attempt *a, const struct buf *reply)
 {
-    if (bytes_begins(wire, "-CLUSTERDOWN") || bytes_begins(wire, "-BUSY")) {
-        steps__fail_with(a, FAILED_RETRY, wire);
-        return STATUS_LATER;
-    }
-    if (bytes_begins(wire, "-IOERR"))
+    bool is_later = reply_is(reply, "-CLUSTERDOWN") || reply_is(reply, "-BUSY");
+    if (reply_is(reply, "-IOERR"))
         steps__fail(a, FAILED_RETRY, LOST_ERROR);
     else
-        steps__fail_with(a, FAILED_FINAL, wire);
-    return STATUS_LOST;
+        steps__fail_with(a, is_later ? FAILED_RETRY : FAILED_FINAL, buf_bytes(reply));
+    return is_later ? STATUS_LATER : STATUS_LOST;
 }
 
 /* Reads a member's reply. Unless the status is STATUS_YES, it also notes why the attempt fails. */
-static enum status take_status(struct attempt *a, struct member *m, struct bytes *chunks_out)
+static struct answer take_answer(struct attempt *a, struct member *m)
 {
-    struct bytes wire = buf_bytes(&m->reply), chunk;
-    int64_t len = 0;
-    if (a->conn == NULL || wire.len == 0) {
+    if (a->conn == NULL || m->reply.len == 0) {
         steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
-        return STATUS_LOST;
+        return (struct answer){.status = STATUS_LOST};
     }
-    size_t head = wire.data[0] == '$' ? dispatch_wire_head(wire, &len) : 0;
-    if (len < 2) return take_error(a, wire);
-    enum status status = wire.data[head];
-    a->has_met_others |= status == STATUS_BUSY || status == STATUS_NO;
-    m->writes |= wire.data[head + 1] & PART_WRITES;
-    m->has_voted = wire.data[head + 1] & PART_HAS_VOTED;
-    *chunks_out = bytes_view(wire.data + head + 2, (size_t)len - 2);
-    bool is_final = status == STATUS_FINAL || (status == STATUS_NO && a->commits_txn);
-    if (is_final && wire__take_chunk(chunks_out, &chunk))
-        steps__fail_with(a, FAILED_FINAL, chunk);
-    else if (status != STATUS_YES)
-        steps__fail(a, FAILED_RETRY, status == STATUS_LATER ? MOVING_ERROR : BUSY_ERROR);
-    return status;
+    struct answer said = wire__answer(&m->reply);
+    struct bytes error;
+    if (said.chunks.data == NULL) return (struct answer){.status = take_error(a, &m->reply)};
+    a->has_met_others |= said.status == STATUS_BUSY || said.status == STATUS_NO;
+    m->writes |= said.flags & PART_WRITES;
+    m->has_voted = said.flags & PART_HAS_VOTED;
+    bool is_final = said.status == STATUS_FINAL || (said.status == STATUS_NO && a->commits_txn);
+    if (is_final && wire__take_chunk(&said.chunks, &error))
+        steps__fail_with(a, FAILED_FINAL, error);
+    else if (said.status != STATUS_YES)
+        steps__fail(a, FAILED_RETRY, said.status == STATUS_LATER ? MOVING_ERROR : BUSY_ERROR);
+    return said;
 }
 
 /* The next attempt claims the keys of these items in advance, and so may wait for them. */
@@ -203,39 +197,37 @@ static void want_keys(struct attempt *a, const struct member *m)
 static void take_time(struct attempt *a, struct bytes chunks)
 {
     struct bytes chunk;
-    int64_t time_ms = 0;
-    if (wire__take_chunk(&chunks, &chunk) && chunk.len == sizeof time_ms)
-        memcpy(&time_ms, chunk.data, sizeof time_ms);
-    if (time_ms > a->time_ms) a->time_ms = time_ms;
+    int64_t ms;
+    if (wire__take_chunk(&chunks, &chunk) && READ_AS(ms, chunk) && ms > a->time_ms) a->time_ms = ms;
 }
 
 static void take_results(struct attempt *a, struct member *m, bool may_wait)
 {
-    struct bytes chunks, chunk;
-    enum status status = take_status(a, m, &chunks);
-    if (status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
+    struct answer said = take_answer(a, m);
+    struct bytes chunk;
+    if (said.status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
         want_keys(a, m);
     a->result_bytes += m->reply.len;
     if (!attempt__fits(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     EACH_IN (struct buf *, target, &m->targets) {
-        if (a->failure == FAILED_NOT && !wire__take_chunk(&chunks, &chunk))
+        if (a->failure == FAILED_NOT && !wire__take_chunk(&said.chunks, &chunk))
             steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
         if (a->failure != FAILED_NOT) break;
         buf_add_bytes(*target, chunk);
     }
-    if (a->failure == FAILED_NOT) take_time(a, chunks);
+    if (a->failure == FAILED_NOT) take_time(a, said.chunks);
     m->items.len = m->targets.len = 0;
     m->is_due = m->may_write = false;
-    m->has_part |= status != STATUS_BUSY || a->map->level < LEVEL_0_3;
+    m->has_part |= said.status != STATUS_BUSY || a->map->level < LEVEL_0_3;
 }
 
 /* Returns true if the member has been refused, and is to get its items again and wait. */
 static bool waits_after_all(struct attempt *a, const struct member *m, int32_t highest)
 {
-    if (wire__status(&m->reply) != STATUS_BUSY || a->peeks || a->is_in_txn) return false;
-    struct bytes text = command__text(&m->reply), chunks = bytes_view(text.data + 2, text.len - 2),
-                 hot;
-    if (wire__take_chunk(&chunks, &hot)) {
+    struct answer said = wire__answer(&m->reply);
+    struct bytes hot;
+    if (said.status != STATUS_BUSY || a->peeks || a->is_in_txn) return false;
+    if (wire__take_chunk(&said.chunks, &hot)) {
         batch__note_hot(hot, attempt__now_ms(a));
         if (a->may_go_to_owner &&
             !topo_id_equal(m->node, a->worker->map->nodes[a->worker->map_me].info.id))
@@ -248,10 +240,12 @@ static void take_all_results(struct attempt *a, bool may_wait)
 {
     int32_t highest = -1;
     EACH_MEMBER (m, a)
-        if (m->has_part || (m->is_due && wire__status(&m->reply) != STATUS_BUSY)) highest = m->rank;
+        if (m->has_part || (m->is_due && wire__answer(&m->reply).status != STATUS_BUSY))
+            highest = m->rank;
     EACH_MEMBER (m, a) {
         if (m->is_due && !may_wait && waits_after_all(a, m, highest)) m->is_due = false;
-        if (m->is_due && wire__status(&m->reply) != STATUS_COLD) take_results(a, m, may_wait);
+        if (m->is_due && wire__answer(&m->reply).status != STATUS_COLD)
+            take_results(a, m, may_wait);
     }
 }
 
@@ -375,7 +369,8 @@ static void take_applied(struct proxy_job *j)
     const struct fragment *f = j->fragments;
     struct conn *c = j->client->conn;
     for (uint32_t i = 0; c != NULL && i < r->count; i++)
-        if (r->members[i].writes) r->members[i].answer = answer_of(wire__status(&f++->reply));
+        if (r->members[i].writes)
+            r->members[i].answer = answer_of(wire__answer(&f++->reply).status);
     f = j->fragments;
     for (uint32_t i = 0; c != NULL && i < r->count; i++) {
         if (i == 0) (void)commit_round_step(r);
@@ -434,10 +429,9 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
     attempt__await(a, j);
     for (uint32_t i = 0; i < r->count; i++) {
         if (!commit_has_answer(r->members[i].verb)) continue;
-        struct bytes chunks;
-        enum status status = take_status(a, of[i], &chunks);
-        if (status == STATUS_YES) take_time(a, chunks);
-        r->members[i].answer = answer_of(status);
+        struct answer said = take_answer(a, of[i]);
+        if (said.status == STATUS_YES) take_time(a, said.chunks);
+        r->members[i].answer = answer_of(said.status);
     }
 }
 

@@ -95,9 +95,7 @@ static bool read_search(struct search *s, struct bytes text, struct asker *asker
 {
     struct conn *c = s->peer;
     struct item item;
-    if (text.len < sizeof *asker) return false;
-    memcpy(asker, text.data, sizeof *asker);
-    text = bytes_view(text.data + sizeof *asker, text.len - sizeof *asker);
+    if (!bytes_take_into(&text, asker, sizeof *asker)) return false;
     if (!wire__take_item(&text, &c->worker->args, &item)) return false;
     s->query = (struct request){.spec = wire__command(item.argv, item.argc),
                                 .argv = item.argv,

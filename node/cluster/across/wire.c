@@ -11,16 +11,13 @@ void wire__add_chunk(struct buf *out, struct bytes chunk)
 {
     uint32_t len = (uint32_t)chunk.len;
     buf_add(out, &len, sizeof len);
-    if (len > 0) buf_add_bytes(out, chunk);
+    buf_add_bytes(out, chunk);
 }
 
 bool wire__take_chunk(struct bytes *in, struct bytes *out)
 {
     uint32_t len;
-    if (!bytes_take_into(in, &len, sizeof len) || in->len < len) return false;
-    *out = bytes_view(in->data, len);
-    *in = bytes_view(in->data + len, in->len - len);
-    return true;
+    return bytes_take_into(in, &len, sizeof len) && bytes_take(in, len, out);
 }
 
 void wire__add_item(struct buf *out, const struct item *item)
@@ -62,10 +59,11 @@ bool wire__take_item(struct bytes *in, struct arena *arena, struct item *out)
     return true;
 }
 
-enum status wire__status(const struct buf *reply)
+struct answer wire__answer(const struct buf *reply)
 {
     struct bytes text = reply->len > 0 ? command__text(reply) : BYTES_LIT("");
-    return text.len >= 2 ? text.data[0] : STATUS_LOST;
+    if (text.len < 2) return (struct answer){.status = STATUS_LOST};
+    return (struct answer){text.data[0], text.data[1], bytes_view(text.data + 2, text.len - 2)};
 }
 
 /* A coordinator's own commands have their original names, even after rename-command. */

@@ -97,9 +97,7 @@ void inquiry__run_ticket(struct call *call)
 {
     const struct conn *c = call_conn(call);
     struct ticket *base = &proxy__of(c)->peer.ticket;
-    if (call->argv[1].len != sizeof *base) return;
-    memcpy(base, call->argv[1].data, sizeof *base);
-    base->serial -= c->commands;
+    if (READ_AS(*base, call->argv[1])) base->serial -= c->commands;
 }
 
 struct ticket inquiry__ticket_of(const struct conn *c)
@@ -118,8 +116,7 @@ void inquiry__run_receipt(struct call *call)
         reply_error(call->reply, RESEND_ERROR);
         return;
     }
-    if (call->argc == 2 && call->argv[1].len == sizeof question)
-        memcpy(&question, call->argv[1].data, sizeof question);
+    if (call->argc == 2) (void)READ_AS(question, call->argv[1]);
     enum receipt_finding finding = receipts_find(question.primary, question.ticket, &reply);
     receipts_await_replicas(c);
     if (finding == RECEIPT_FOUND)

@@ -299,6 +299,11 @@ static inline struct proxy_client *proxy__of(const struct conn *c)
 
 #define SPLIT_TABLE_BYTES (SLOT_COUNT * sizeof(uint16_t))
 
+/* Copies an argument into a variable. Returns false, and copies nothing, unless it has that size. */
+#define READ_AS(variable, argument)                                                                \
+    ((argument).len == sizeof(variable) &&                                                         \
+     (memcpy(&(variable), (argument).data, sizeof(variable)), true))
+
 /* ---- The proxy state of a connection (client.c). */
 /* Returns the connection's proxy state, creating it on first use. */
 struct proxy_client *proxy__client(struct conn *c);
