@@ -15,6 +15,7 @@ import socket
 import subprocess
 import tempfile
 import time
+import unittest
 import zlib
 
 from moonlib import setups
@@ -45,6 +46,11 @@ def moon_binary():
 
 def moonctl_binary():
     return os.environ.get("MOONCTL_BIN") or os.path.join(BUILD, "moonctl")
+
+
+def is_sanitized(binary=None):
+    """A node under a sanitizer reserves terabytes, so it cannot start with a cap on its address space."""
+    return os.path.basename(os.path.dirname(binary or moon_binary())) in {"asan", "tsan"}
 
 
 def reference_binary():
@@ -230,6 +236,8 @@ def start_process(shards=1, io=None, args=(), folder=None, port=None, appendonly
     """Starts Moon on 127.0.0.1, or on a host of network.py with that host's prefix. `io` is epoll or uring; with None, MOON_TEST_IO or Moon
     itself chooses. MOON_TEST_ARGS adds settings to every node. The admin port is closed unless the test names one or asks for the default,
     because all test lanes would compete for 9100."""
+    if is_sanitized(binary) and any(str(word).startswith("--as=") for word in prefix):
+        raise unittest.SkipTest("a sanitizer needs its address space")
     io = io or os.environ.get("MOON_TEST_IO")
     # A node whose folder is thrown away writes no dump when it stops.
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))
