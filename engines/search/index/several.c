@@ -342,19 +342,20 @@ bool field_search_run(struct field_search *f, uint64_t until)
 
 bool field_search_take(struct field_search *f,
                        void (*take)(void *ctx, const struct vector_hit *hit), void *ctx,
-                       uint64_t until)
+                       bool is_costly, uint64_t until)
 {
+    uint32_t batch = is_costly ? 1 : VECTOR_PREFETCH_MAX, least = is_costly ? 1 : TAKEN_AT_ONCE;
     uint32_t count, firsts[VECTOR_PREFETCH_MAX];
     const struct doc *docs[VECTOR_PREFETCH_MAX];
     const struct vector_hit *hits = field_search_hits(f, &count);
     while (f->taken < count) {
         uint32_t some = 0;
-        for (; some < VECTOR_PREFETCH_MAX && f->taken + some < count; some++)
+        for (; some < batch && f->taken + some < count; some++)
             firsts[some] = hits[f->taken + some].doc;
         docs_prefetch_firsts(&f->store->owner->docs, firsts, some, docs);
         for (uint32_t i = 0; i < some; i++)
             take(ctx, &hits[f->taken++]);
-        if (f->taken >= TAKEN_AT_ONCE && f->taken < count && slice_over(until)) return true;
+        if (f->taken >= least && f->taken < count && slice_over(until)) return true;
     }
     f->taken = 0;
     return false;

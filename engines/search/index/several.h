@@ -25,7 +25,7 @@ bool field_search_run(struct field_search *f, uint64_t until);
  * continues. */
 bool field_search_take(struct field_search *f,
                        void (*take)(void *ctx, const struct vector_hit *hit), void *ctx,
-                       uint64_t until);
+                       bool is_costly, uint64_t until);
 const struct vector_hit *field_search_hits(const struct field_search *f, uint32_t *count_out);
 void field_search_free(struct field_search *f);
 /* Returns the distance of the document's nearest vector, or NaN if it has none. */

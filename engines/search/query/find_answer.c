@@ -360,9 +360,10 @@ HOT_INLINE struct hit hit_of(struct finding *f, const struct doc *doc, double sc
 static struct bytes fields_of_match(struct finding *f, const struct doc *doc)
 {
     struct bytes fields = fields_of(&f->show, index_hash(f->ix, doc));
-    if (!f->w.find.explains_score) return fields;
+    if (!f->w.find.explains_score || f->w.why.len > 0) return fields;
     struct buf why = {.tag = MEM_EXEC};
     score_explain(&(struct explaining){f->match, f->ix, &f->w.query, &f->figures}, doc, &why);
+    count_shown(&f->show, why.len);
     f->show.shown.len = 0;
     write_bytes(&f->show.shown, buf_bytes(&why));
     buf_add_bytes(&f->show.shown, fields);
@@ -421,6 +422,7 @@ static bool begin_finding(struct finding *f, struct engine_state *e, const struc
     if (!match_open(e->host, f->ix, &w->query, counts, &f->match, &w->why)) return false;
     f->awaited = (struct awaited){.ix = f->ix, .take = on_match, .reads = reads_document, .ctx = f};
     match_set_timeout(f->match, w->find.timeout_ms);
+    if (w->find.explains_score) match_expect_costly(f->match);
     /* A KNN keeps all k hits regardless of LIMIT, because other shards may have nearer ones. */
     struct order order = f->sorting.order;
     uint32_t keep = w->find.offset + w->find.count;

@@ -704,7 +704,7 @@ static bool do_nears(struct match *m, uint64_t until)
             if (n->node->yield > 0) distances_init(&n->distances, count);
             m->with_hits = HITS_TAKEN;
         }
-        if (field_search_take(m->search, keep_near, m, until)) return true;
+        if (field_search_take(m->search, keep_near, m, false, until)) return true;
         end_search(m);
     }
     return false;
@@ -791,7 +791,8 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         m->knn_tries += m->began != m->ix->stamp;
     }
     if (m->with_hits == HITS_CHECKED) {
-        if (unlikely(m->began != m->ix->stamp) && field_search_take(m->search, check_hit, m, until))
+        if (unlikely(m->began != m->ix->stamp) &&
+            field_search_take(m->search, check_hit, m, false, until))
             return true;
         m->with_hits = HITS_TAKEN;
         /* Report added documents before the hits. Otherwise a key that is reported as a hit, and
@@ -799,7 +800,7 @@ static bool do_nearest(struct match *m, const struct visit *v, uint64_t until)
         if (m->hits_hold && unlikely(m->first_end != m->ix->docs.end)) report_added(m, v);
     }
     m->visit = v;
-    bool more = m->hits_hold && field_search_take(m->search, report_hit, m, until);
+    bool more = m->hits_hold && field_search_take(m->search, report_hit, m, m->is_costly, until);
     m->visit = NULL;
     if (more) return true;
     end_search(m);

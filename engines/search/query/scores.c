@@ -32,9 +32,12 @@ static double frequency_of(const struct index *ix, const struct node *n, uint32_
 {
     struct text_scorer scorer = {.how = TEXT_DISMAX, .weight = 1};
     struct leaf *part = text_leaf(ix->text, &n->term, BYTES_LIT(""), &scorer, NULL);
+    uint32_t at = doc % WINDOW_DOCS;
+    uint64_t among[WINDOW_WORDS] = {0};
     double *scores = mem_zalloc(MEM_EXEC, WINDOW_DOCS * sizeof *scores);
-    part->ops->look(part, &(struct doc_window){.base = doc - doc % WINDOW_DOCS, .scores = scores});
-    double frequency = scores[doc % WINDOW_DOCS];
+    among[at / 64] = UINT64_C(1) << at % 64;
+    part->ops->look(part, &(struct doc_window){.base = doc - at, .scores = scores, .among = among});
+    double frequency = scores[at];
     mem_free(MEM_EXEC, scores, WINDOW_DOCS * sizeof *scores);
     part->ops->free(part);
     return frequency;
