@@ -162,7 +162,9 @@ void listing__add(const struct shard *s, struct defs *out);
 /* commands.c: a batch of commands that turns the definitions `have` into `want`. */
 struct commands {
     struct buf wire;
-    uint32_t count;
+    /* The commands repeat names, so they can be far larger than the definitions. `wire` gets only
+     * a part of the `total`: `count` commands from `first` on, which the caller sets. */
+    uint32_t first, count, total;
     /* The commands do not reach `want` yet, so the node's definitions must be listed again
      * afterwards. */
     bool incomplete;

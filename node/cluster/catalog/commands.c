@@ -8,28 +8,39 @@
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 
+#define PART_BYTES (4u << 20) /* A part ends with the command that makes it this large. */
+
 struct writer {
     const struct defs *want;
     struct commands *out;
     struct buf words; /* The arguments of the command being written. */
     uint32_t count;
+    uint32_t number;      /* That command's position among those of all parts. */
     struct buf libraries; /* The payload for FUNCTION RESTORE. */
 };
+
+static bool is_in_part(const struct writer *w)
+{
+    return w->number >= w->out->first && w->out->wire.len < PART_BYTES;
+}
 
 static void word(void *writer, struct bytes text)
 {
     struct writer *w = writer;
-    reply_bulk(&(struct reply){.out = &w->words, .proto = 2}, text);
+    if (is_in_part(w)) reply_bulk(&(struct reply){.out = &w->words, .proto = 2}, text);
     w->count++;
 }
 
 static void end_command(struct writer *w)
 {
     struct reply r = {.out = &w->out->wire, .proto = 2};
-    reply_array(&r, 1 + w->count);
-    reply_bulk_text(&r, "@APPLY");
-    reply_raw(&r, buf_bytes(&w->words));
-    w->out->count++;
+    if (is_in_part(w)) {
+        reply_array(&r, 1 + w->count);
+        reply_bulk_text(&r, "@APPLY");
+        reply_raw(&r, buf_bytes(&w->words));
+        w->out->count++;
+    }
+    w->out->total = ++w->number;
     w->words.len = w->count = 0;
 }
 
@@ -95,15 +106,21 @@ static void drop(struct writer *w, const struct def *have, const struct def *wan
 /* ---- Commands that create definitions. In these functions `have` is NULL or differs from
  * `want`. */
 
+/* Writes one command for each group. SKIPINITIALSCAN has no effect, but without it a first word of
+ * that spelling would be taken for the option. */
 static void add_synonyms(struct writer *w, const struct def *have, const struct def *want)
 {
+    struct bytes last = BYTES_LIT("");
     for (uint32_t i = 1; i < want->count; i++) {
         struct bytes member = want->words[i];
         const uint8_t *gap = memchr(member.data, 0, member.len);
         if (gap == NULL || def_set_has(have, member)) continue;
-        size_t group = (size_t)(gap - member.data);
-        COMMAND(w, "FT.SYNUPDATE", want->words[0], bytes_view(member.data, group),
-                bytes_view(gap + 1, member.len - group - 1));
+        struct bytes group = bytes_view(member.data, (size_t)(gap - member.data));
+        if (w->count > 0 && !bytes_equal(group, last)) end_command(w);
+        if (w->count == 0)
+            BEGIN(w, "FT.SYNUPDATE", want->words[0], group, BYTES_LIT("SKIPINITIALSCAN"));
+        word(w, bytes_view(gap + 1, member.len - group.len - 1));
+        last = group;
     }
 }
 

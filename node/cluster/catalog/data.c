@@ -38,7 +38,8 @@ static struct {
     struct flow_link *link;
     struct defs *target;
     uint32_t replies_due;
-    bool is_exact; /* The node will match `target` once the commands have run. */
+    uint32_t sent, total; /* The commands are sent in parts. */
+    bool is_exact;        /* The node will match `target` once the commands have run. */
 } data;
 static atomic_bool takes_commands;
 /* This primary has applied the definitions since it began to serve, or has given up waiting. */
@@ -147,6 +148,21 @@ static void end_round(void)
     data.target = NULL;
 }
 
+static void send_part(const struct commands *commands)
+{
+    data.replies_due = commands->count;
+    data.sent = commands->first + commands->count;
+    buf_add_bytes(&data.link->out, buf_bytes(&commands->wire));
+}
+
+static void send_next_part(void)
+{
+    struct commands commands = {.wire.tag = MEM_CLUSTER, .first = data.sent};
+    commands__between(data.have, data.target, &commands);
+    send_part(&commands);
+    buf_free(&commands.wire);
+}
+
 static void read_replies(void)
 {
     struct buf *in = &data.link->in;
@@ -158,6 +174,7 @@ static void read_replies(void)
         data.replies_due--;
     }
     if (at > 0) buf_consume(in, at);
+    if (data.replies_due == 0 && data.sent < data.total && takes_commands) send_next_part();
     if (data.replies_due > 0 && data.link->broken != NULL)
         note_error(BYTES_LIT("its connection was closed"));
     if (data.replies_due == 0 || data.link->broken != NULL)
@@ -180,13 +197,13 @@ static void begin_round(struct worker *w)
         return;
     }
     data.target = defs_hold(catalog__wanted);
-    data.replies_due = commands.count;
+    data.total = commands.total;
     data.is_exact = true;
     takes_commands = true;
     if (commands.incomplete) note_error(BYTES_LIT("an index differs, and is built again"));
     data.link = data__connect_to_self(w, true, on_link);
     if (data.link != NULL) {
-        buf_add_bytes(&data.link->out, buf_bytes(&commands.wire));
+        send_part(&commands);
         flow_link_flush(data.link);
     } else {
         note_error(

@@ -7,11 +7,11 @@ import pytest
 from moonlib.cluster import start_cluster
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError, encode
-from moonlib.server import start_process
+from moonlib.server import is_sanitized, start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
-CAPPED = ["prlimit", f"--as={300 << 20}", "--core=0"]
+CAPPED = [] if is_sanitized() else ["prlimit", f"--as={300 << 20}", "--core=0"]
 CACHE = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]
 OFFLOADING = [*CACHE, "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
 KEYS, DIM = 200, 16_000
@@ -34,6 +34,8 @@ REFUSED = {
     "a repeated tag": (TEXT, lambda: ("FT.SEARCH", "i", "@g:{" + "|".join(["$p"] * 1000) + "}", "PARAMS", 2, "p", LONG), "repeats long parameters"),
     "a repeated vector": (VECTORS, lambda: ("FT.SEARCH", "i", "@v:[VECTOR_RANGE 1 $p] " * 1000, "PARAMS", 2, "p", VECTOR), "repeats long parameters"),
     "a repeated example": (VECTORS, lambda: ("FT.RECOMMEND", "i", "POSITIVE", *["d"] * 1000, "NEGATIVE", *["d"] * 1000), "OOM"),
+    "a long pattern to explain": ([*TEXT, *[("HSET", i, "t", "bb") for i in range(64)]],
+                                  lambda: ("FT.SEARCH", "i", f"w'bb{'*' * 3_000_000}'", "WITHSCORES", "EXPLAINSCORE", "LIMIT", 0, 64), "OOM"),
     "many filters": (TEXT, lambda: ("FT.SEARCH", "i", "*", *["GEOFILTER", "p", 1, 1, 1, "km"] * 1025), "too many filters"),
     "many steps": (TEXT, lambda: ("FT.AGGREGATE", "i", "*", *["FILTER", SUM] * 20_000), "OOM"),
     "many paths to test": (JSON, lambda: ("FT.SEARCH", "i", f"exists({PATH}) " * 400), "OOM"),
@@ -273,6 +275,16 @@ def test_the_results_that_a_node_collects_for_another_stay_within_the_budget():
         assert b"OOM the request" in c.pipeline_raw([("MULTI",), *[("XRANGE", stream, "-", "+") for stream in streams], ("EXEC",)])[-1]
         assert len(c.call("XREAD", "STREAMS", *"abcd", 0, 0, 0, 0)) == 4
         assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
+
+
+def test_a_cluster_applies_synonyms_without_a_copy_of_a_long_name_for_each():
+    with start_cluster(primaries=1, prefix=CAPPED) as cluster:
+        node, name, words = cluster.nodes[0].server, LONG[:200_000], ["skipinitialscan", *[f"w{i}" for i in range(3000)]]
+        c = node.client()
+        c.call("FT.CREATE", name, "SCHEMA", "t", "TEXT")
+        c.call("FT.SYNUPDATE", name, "g", "SKIPINITIALSCAN", *words)
+        assert sorted(c.call("FT.SYNDUMP", name)[::2]) == sorted(word.encode() for word in words)
+        assert peak_bytes(node) < 128 << 20
 
 
 def test_a_cluster_keeps_little_of_dropped_indexes():
