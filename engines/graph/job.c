@@ -151,7 +151,7 @@ static void begin_attempt(struct exec *x, struct gjob *j, uint64_t used_ms)
 static void end_transaction(struct gjob *j, bool is_large)
 {
     struct engine_state *e = j->engine;
-    graph_end(j->txn);
+    (j->has_paused ? graph_end : graph_end_in_one_step)(j->txn);
     j->txn = NULL;
     /* Above maxmemory, free a large transaction's garbage at once. If that took slices, keys would
      * be evicted meanwhile. */
@@ -367,6 +367,7 @@ static void end_shared_job(struct shared_job *e)
 static void defer(struct exec *x, struct gjob *j)
 {
     struct engine_link *ring = j->state == GQUERY_PARSED ? &j->engine->queued : &j->engine->running;
+    j->has_paused = true;
     list_job(j, x);
     exec_defer(x, &j->deferred);
     if (j->state == GQUERY_SUSPENDED && gquery_needs_only_version(j->query)) {

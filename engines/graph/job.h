@@ -58,6 +58,7 @@ struct gjob {
     struct graph_txn *txn;
     /* `is_new`: the graph does not exist yet, and gets its key at the commit. */
     bool writes, is_new;
+    bool has_paused;
     /* The entry in the list of running queries, which is made once the query has run for long. */
     struct running_query running;
     const struct exec *command; /* Set only while the command itself is advancing the job. */

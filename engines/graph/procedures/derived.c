@@ -14,6 +14,7 @@
 
 #include "shard/base/account.h"
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
@@ -23,7 +24,8 @@
 #define DIMENSION_MAX 32768
 #define STOP_WORDS_MAX 4096
 #define TENANTS 16384u
-/* The indexes of a workspace's graphs may take its quota, or this if that is more. */
+/* The indexes of a workspace's graphs may take its quota. If that is less than this, they may take
+ * this much while an eighth of maxmemory stays free for the neighbours' writes. */
 #define TENANT_BYTES_MIN (8 << 20)
 #define UNCHECKED_BYTES (32u << 10) /* The process's memory is checked after values of this size. */
 #define RESERVE_BYTES (8u << 20)
@@ -92,8 +94,10 @@ void gderived_charge(struct gderived *d, uint64_t tenant)
 static bool fits_quota(uint64_t tenant, size_t more)
 {
     int64_t quota = (int64_t)account_quota(tenant);
-    return quota == 0 || tenants_bytes[tenant % TENANTS] + (int64_t)more <=
-                             (quota > TENANT_BYTES_MIN ? quota : TENANT_BYTES_MIN);
+    int64_t bytes = tenants_bytes[tenant % TENANTS] + (int64_t)more;
+    uint64_t max = memory_budget.maxmemory;
+    if (quota == 0 || bytes <= quota) return true;
+    return bytes <= TENANT_BYTES_MIN && (max == 0 || budget_use().lasting + more <= max - max / 8);
 }
 
 bool gderived_refuse(struct gctx *c)

@@ -6,7 +6,7 @@
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 
-/* The most blocks freed when a transaction ends. Background cleanup frees the rest. */
+/* The blocks that are usually freed when a transaction ends. Background cleanup frees the rest. */
 #define FREES_AT_END 256
 #define FREES_PER_US 8
 #define WORK_PER_WRITE 40
@@ -393,6 +393,7 @@ void graph_commit(struct graph_txn *t)
     t->now.serial += t->heap.fresh.len / sizeof(struct gblock_ref) + 1;
     t->now.bytes += t->heap.fresh_bytes - t->heap.retired_bytes;
     t->graph->version = t->now;
+    if (t->graph->fork != NULL) adopt_blocks(t->graph->fork, &t->heap);
     t->committed = true;
     for (const struct derived *d = t->graph->derived; t->replays && d != NULL; d = d->next)
         gderived_graph_has(d->content,
@@ -404,7 +405,6 @@ static void end_writer(struct graph *g, struct graph_txn *t)
     g->writers--;
     g->derived_due = g->derived != NULL && g->fork == NULL;
     if (t->committed) {
-        if (g->fork != NULL) adopt_blocks(g->fork, &t->heap);
         discard(g, &t->heap.retired, t->now.serial);
         buf_free(&t->heap.fresh);
     } else {
@@ -419,7 +419,7 @@ static void end_writer(struct graph *g, struct graph_txn *t)
     buf_free(&t->unchecked);
 }
 
-void graph_end(struct graph_txn *t)
+static void end_txn(struct graph_txn *t, int64_t frees)
 {
     struct graph *g = t->graph;
     *(t->newer != NULL ? &t->newer->older : &g->newest) = t->older;
@@ -430,8 +430,19 @@ void graph_end(struct graph_txn *t)
     pin_release(&t->kept_bytes);
     if (t->writes) end_writer(g, t);
     mem_free(MEM_EXEC, t, sizeof *t);
-    collect(g, FREES_AT_END);
+    collect(g, frees);
     if (g->newest == NULL) free_dropped_derived(g);
+}
+
+void graph_end(struct graph_txn *t)
+{
+    end_txn(t, FREES_AT_END);
+}
+
+void graph_end_in_one_step(struct graph_txn *t)
+{
+    size_t refs = t->heap.fresh.len + t->heap.retired.len + t->deleted_pages.fresh.len;
+    end_txn(t, FREES_AT_END + (int64_t)(refs / sizeof(struct gblock_ref)));
 }
 
 void graph_free_garbage(struct graph *g)
