@@ -241,6 +241,7 @@ struct shard {
     struct compaction *compaction; /* See compaction.c. */
     struct evict *evict;           /* See evict.c. */
     struct garbage *garbage;       /* Values that are being freed in slices. */
+    uint64_t bytes_at_backlog;     /* The node's lasting memory when those became many, or 0. */
     /* For a TXN sandbox, which runs no tasks: the real shard (engines/txn). Otherwise NULL. */
     struct shard *origin;
     struct task free_task;
@@ -413,7 +414,8 @@ static inline const struct stat_histogram *shard_latency(const struct shard_cmd_
 }
 /* Frees a few thousand items of what is queued to be freed. */
 void shard_free_some(struct shard *s);
-/* These two queue keys or a record to be freed in slices. */
+/* These two queue keys or a record to be freed in slices. A record is freed at once if values are
+ * being built faster than the slices free them. */
 void shard_free_garbage(struct shard *s, struct db_garbage *g);
 void shard_free_record(struct shard *s, struct record *r);
 

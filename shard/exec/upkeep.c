@@ -1,6 +1,7 @@
 /* A shard's background work: active expiry, and freeing large values in slices. Both are tasks
  * with a time budget on the shard's thread, and change keys through the same API as commands. */
 #include "shard/db/upkeep.h"
+#include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/images.h"
@@ -11,6 +12,7 @@
 #define EXPIRE_BUCKETS_PER_STEP 16
 #define FREE_ITEMS_PER_STEP 256
 #define FREE_STEPS_AT_ONCE 16u
+#define BACKLOG_FREE_BYTES (4 << 20) /* This much may always wait to be freed. */
 #define EXPIRE_FIELDS_PER_STEP 256
 
 struct garbage {
@@ -176,9 +178,26 @@ static void push_garbage(struct shard *s, struct record *r, struct db_garbage *k
     task_wake(&s->reactor.tasks, &s->free_task);
 }
 
+/* True if values are built faster than they are freed: since the backlog began, memory has grown by
+ * at least half of the `bytes` that are to join it. Deleting old data alone never causes that. */
+static bool is_outrun(struct shard *s, size_t bytes)
+{
+    if (s->garbage == NULL) s->bytes_at_backlog = 0;
+    if (s->shared->freeing + (int64_t)bytes < BACKLOG_FREE_BYTES) return false;
+    uint64_t lasting = budget_use().lasting;
+    if (s->bytes_at_backlog == 0) s->bytes_at_backlog = lasting;
+    return lasting > s->bytes_at_backlog + bytes / 2;
+}
+
 void shard_free_record(struct shard *s, struct record *r)
 {
-    push_garbage(s->origin != NULL ? s->origin : s, r, NULL);
+    if (s->origin != NULL) s = s->origin;
+    if (!is_outrun(s, value_bytes(r))) {
+        push_garbage(s, r, NULL);
+        return;
+    }
+    while (!value_free_slice(r, UINT32_MAX))
+        continue;
 }
 
 void shard_free_garbage(struct shard *s, struct db_garbage *g)

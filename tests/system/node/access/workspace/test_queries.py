@@ -213,6 +213,52 @@ def test_open_transactions_share_the_work_budget():
         assert is_unharmed(neighbour)
 
 
+def test_the_first_change_of_a_graph_counts_toward_its_transaction():
+    with start_process(args=CACHE) as node:
+        neighbour, tenant = settle_neighbour(node), Workspace(node, "BYTES", "4mb")
+        tenant.client().call("GRAPH.QUERY", "g", f"UNWIND range(1, 200) AS i CREATE ({{p: '{LONG[:5000]}'}})")
+        replies = [tenant.client().pipeline_raw([("TXN", "BEGIN"), ("GRAPH.QUERY", "g", "MATCH (a) SET a.q = 1")])[1] for _ in range(25)]
+        assert is_unharmed(neighbour)
+        assert replies[0].startswith(b"*")
+        assert replies[-1].startswith(b"-OOM the request")
+
+
+def test_the_old_versions_of_a_graph_do_not_pile_up_in_a_multi():
+    with start_process(args=CACHE) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "4mb").client()
+        c.call("GRAPH.QUERY", "g", f"UNWIND range(1, 450) AS i CREATE ({{p: '{LONG[:60]}'}})")
+        c.pipeline([("MULTI",), *[("GRAPH.QUERY", "g", f"MATCH (a) SET a.q = {i}") for i in range(1000)], ("EXEC",)])
+        assert is_unharmed(neighbour)
+
+
+def test_the_deleted_nodes_of_many_graphs_do_not_pile_up_in_a_multi():
+    with start_process(args=CACHE) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "4mb").client()
+        queries = f"UNWIND range(1, 1000) AS i CREATE ({{p: '{LONG[:500]}'}})", "MATCH (a) DELETE a"
+        c.pipeline([("MULTI",), *[("GRAPH.QUERY", graph, query) for graph in range(60) for query in queries], ("EXEC",)])
+        assert is_unharmed(neighbour)
+
+
+def test_the_indexes_of_graphs_exceed_the_quota_only_into_free_memory():
+    with start_process(args=[*CACHE, "--maxmemory", "7mb"]) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
+        queries = ("UNWIND range(1, 100) AS i CREATE (:A {t: reduce(s = '', j IN range(1, 50) | s + ' w' + i + 'x' + j)})",
+                   "CALL db.idx.fulltext.createNodeIndex('A', 't')", "CALL db.idx.fulltext.queryNodes('A', 'w1x1')")
+        replies = [c.call_raw("GRAPH.QUERY", graph, query) for graph in range(18) for query in queries]
+        assert is_unharmed(neighbour)
+        assert replies[2].startswith(b"*")
+        assert replies[-2].startswith(b"-OOM the index does not fit")
+
+
+@pytest.mark.parametrize("delete", [("UNLINK", "copy"), ("PEXPIRE", "copy", 0), ("SET", "copy", 1)], ids=lambda words: words[0])
+def test_a_pipeline_builds_values_no_faster_than_they_are_freed(delete):
+    with start_process(prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "16mb").client()
+        c.call("HSET", "k", *[word for i in range(2000) for word in (i, LONG[:2000])])
+        assert c.pipeline([("COPY", "k", "copy", "REPLACE"), delete] * 80)[::2] == [1] * 80
+        assert peak_bytes(node) < 128 << 20
+
+
 @pytest.mark.full
 def test_an_index_is_built_over_a_few_offloaded_values_at_a_time():
     with start_process(shards=1, args=OFFLOADING, prefix=CAPPED) as node:
