@@ -19,6 +19,8 @@
 #define RESTING_BYTES_MAX (1u << 20)
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
 #define WORK_TAGS (1u << MEM_CONN | 1u << MEM_REPLY | 1u << MEM_EXEC | 1u << MEM_SCRIPT)
+/* Evicting keys would free none of these. */
+#define UNCOUNTED_TAGS (1u << MEM_JOURNAL | 1u << MEM_RAFT | 1u << MEM_CLUSTER)
 
 struct budget memory_budget;
 static struct tenant {
@@ -40,7 +42,7 @@ struct memory_use budget_use(void)
     int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work, lasting = -work;
     mem__read_live(live);
     for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
-        if (i != MEM_JOURNAL && i != MEM_RAFT) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
+        if (!(UNCOUNTED_TAGS >> i & 1)) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
     return (struct memory_use){.lasting = lasting > 0 ? (uint64_t)lasting : 0,
                                .work = work > 0 ? (uint64_t)work : 0};
 }

@@ -2,6 +2,7 @@
  * change is planned against the current definitions and proposed on the condition that they have
  * not changed. If they have, it is planned again. The reply is sent once the reachable nodes
  * have applied it. */
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/cluster/member/handover.h"
 #include "node/core/commands.h"
@@ -27,7 +28,11 @@ struct pending {
     /* The callback for a change that the node makes on its own initiative. */
     void (*done)(bool ok);
     const struct cmd_spec *spec;
-    struct def *request; /* A copy of the command's arguments. */
+    /* A copy of the command's arguments. Its workspace pays for it, even after the client has left. */
+    struct bytes *argv;
+    size_t argv_bytes;
+    uint32_t argc;
+    bool has_quota; /* It is a definition that a bound connection has sent. */
     uint8_t proto;
     uint32_t asker; /* The worker of the client's connection. */
     /* The deadline. For a change that the node initiates, it is 0 until the change starts. */
@@ -48,21 +53,33 @@ static uint64_t committed_ms; /* When a change of this node last committed. */
 static struct proposal proposal;
 static struct buf items = {.tag = MEM_CLUSTER};
 
+static void copy_arguments(struct pending *c, const struct bytes *argv, uint32_t argc)
+{
+    c->argc = argc;
+    c->argv_bytes = (argc + 1) * sizeof *argv;
+    for (uint32_t i = 0; i < argc; i++)
+        c->argv_bytes += argv[i].len;
+    c->argv = mem_alloc(MEM_EXEC, c->argv_bytes);
+    uint8_t *at = (uint8_t *)(c->argv + argc);
+    for (uint32_t i = 0; i < argc; at += argv[i++].len) {
+        if (argv[i].len > 0) memcpy(at, argv[i].data, argv[i].len);
+        c->argv[i] = bytes_view(at, argv[i].len);
+    }
+}
+
 static struct pending *pending_new(const struct change_kind *kind, const struct bytes *argv,
                                    uint32_t argc)
 {
     struct pending *c = mem_alloc(MEM_CLUSTER, sizeof *c);
-    *c = (struct pending){.kind = kind,
-                          .request = def_new((struct def_key){0}, argv, argc),
-                          .proto = 2,
-                          .reply.tag = MEM_CLUSTER,
-                          .excused.tag = MEM_CLUSTER};
+    *c = (struct pending){
+        .kind = kind, .proto = 2, .reply.tag = MEM_CLUSTER, .excused.tag = MEM_CLUSTER};
+    copy_arguments(c, argv, argc);
     return c;
 }
 
 static void pending_free(struct pending *c)
 {
-    def_release(c->request);
+    mem_free(MEM_EXEC, c->argv, c->argv_bytes);
     defs_release(c->edit);
     buf_free(&c->reply);
     buf_free(&c->excused);
@@ -98,8 +115,8 @@ static void run_planner(struct pending *c, planner *run)
 {
     struct reply reply = {.out = &c->reply, .proto = c->proto};
     struct plan p = {.spec = c->spec,
-                     .argv = c->request->words,
-                     .argc = c->request->count,
+                     .argv = c->argv,
+                     .argc = c->argc,
                      .shard = &worker_self()->shard,
                      .base = catalog__wanted,
                      .edit = c->edit,
@@ -116,7 +133,7 @@ static void run_planner(struct pending *c, planner *run)
 static bool passes_share(const struct pending *c, int64_t more, int64_t more_bytes)
 {
     const struct defs *base = catalog__wanted;
-    struct bytes scope = scope_of(def_word(c->request, 1));
+    struct bytes scope = scope_of(c->argc > 1 ? c->argv[1] : BYTES_LIT(""));
     int64_t own = more, own_bytes = more_bytes, all = more, all_bytes = more_bytes;
     if (scope.len == 0 || !c->kind->is_data || (more <= 0 && more_bytes <= 0)) return false;
     for (uint32_t i = 0; i < base->count; i++) {
@@ -161,7 +178,14 @@ static void plan(struct pending *c)
     defs_release(c->edit);
     c->edit = defs_new();
     c->reply.len = c->excused.len = 0;
-    run_planner(c, c->kind->plan);
+    /* The changes ahead of this one may have used up the quota since it was sent. */
+    const char *over_quota =
+        c->has_quota ? workspace_refuse_definition(&worker_self()->shard, c->spec, c->argv, c->argc)
+                     : NULL;
+    if (over_quota != NULL)
+        set_error(c, over_quota);
+    else
+        run_planner(c, c->kind->plan);
     defs_seal(c->edit);
     c->unsent = c->edit->count;
     c->planned_at = catalog__wanted->generation;
@@ -378,6 +402,7 @@ void change__send(struct call *call, const struct change_kind *kind)
 {
     struct pending *c = pending_new(kind, call->argv, call->argc);
     c->spec = commands_by_id(call->spec->id);
+    c->has_quota = workspace_is_bound(call_conn(call)) && workspace_is_definition(c->spec);
     c->proto = call_conn(call)->session.proto;
     c->asker = call_conn(call)->worker->index;
     handover_exempt[c->asker]++;

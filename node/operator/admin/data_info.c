@@ -28,7 +28,7 @@ static void account_info(struct info_writer *w)
     uint64_t resting = memory_budget.maxmemory == 0 ? budget_resting_work(use, node.shards)
                                                     : memory_budget.resting_work;
     info_u64(w, "mem_not_counted_for_evict",
-             mem_live_bytes(MEM_JOURNAL) + mem_live_bytes(MEM_RAFT) +
+             mem_live_bytes(MEM_JOURNAL) + mem_live_bytes(MEM_RAFT) + mem_live_bytes(MEM_CLUSTER) +
                  (use.work > resting ? use.work - resting : 0));
     info_u64(w, "process_memory_limit", memory_budget.process_bytes);
     info_u64(w, "work_memory_limit", budget_limit(use));

@@ -333,6 +333,28 @@ def test_a_cluster_applies_synonyms_without_a_copy_of_a_long_name_for_each():
         assert peak_bytes(node) < 128 << 20
 
 
+def test_the_definitions_that_wait_in_a_cluster_share_the_quota():
+    with start_cluster(primaries=1, args=CACHE) as cluster:
+        node = cluster.nodes[0].server
+        neighbour, tenant = settle_neighbour(node), Workspace(node, "BYTES", "1mb")
+        clients = [tenant.client() for _ in range(40)]
+        for i, c in enumerate(clients):
+            c.send(encode(["FT.DICTADD", i, *[f"{word}{LONG[:100]}" for word in range(2000)]]))
+        replies = [c.read_raw() for c in clients]
+        assert b":2000\r\n" in replies
+        assert tenant.info()["bytes"] < 1.25 * (1 << 20)
+        assert is_unharmed(neighbour)
+
+
+def test_a_clusters_copies_of_definitions_evict_no_key():
+    with start_cluster(primaries=1, args=CACHE) as cluster:
+        node = cluster.nodes[0].server
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "12mb").client()
+        for i in range(25):
+            c.call("FT.DICTADD", i, *[f"{word}{LONG[:100]}" for word in range(2000)])
+        assert is_unharmed(neighbour)
+
+
 def test_a_cluster_keeps_little_of_dropped_indexes():
     with start_cluster(primaries=1, args=CACHE) as cluster:
         node = cluster.nodes[0]
