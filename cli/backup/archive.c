@@ -10,6 +10,7 @@
 #include "cli/backup/owners.h"
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
+#include "shard/base/time_text.h"
 #include "shard/base/xxh3.h"
 
 #define PIECE_FRAME_BYTES (32u << 20)
@@ -115,7 +116,10 @@ struct follower { /* The state of reading one group's WAL during one round of ar
     /* reads: there are frames to read. is_current: they reach the present. is_broken: the node's
      * WAL cannot continue the archive. */
     bool reads, is_current, is_broken;
-    bool closes; /* The WAL is broken, and all that it had for the archive has been read. */
+    bool
+        is_leaving; /* A slot is leaving key by key, and the node's slot history does not say so. */
+    bool lacks_tenure; /* The node has restarted, and does not know until when it had led. */
+    bool closes;       /* The WAL is broken, and all that it had for the archive has been read. */
 };
 
 static void swap(struct buf *a, struct buf *b)
@@ -152,19 +156,28 @@ static bool is_overtaken(const struct manifest *tips, const struct group_copy *p
 }
 
 /* Returns when a node's time as the part's primary had ended before its restart, or INT64_MAX if it
- * had not. If the node has led again since, that time is not known, and it returns 0. */
+ * had not. It returns 0 if that time is not known: the node has led again since, or ran 0.2.0. */
 static int64_t find_former_end(const struct follower *f)
 {
-    if (f->source.promoted_us > f->known->until_us) return 0;
+    if (f->lacks_tenure || f->source.promoted_us > f->known->until_us) return 0;
     return f->source.demoted_us != 0 ? f->source.demoted_us : INT64_MAX;
+}
+
+static bool is_alone(const struct members *list, const struct member *primary)
+{
+    EACH_MEMBER (m, list) {
+        if (strcmp(m->primary_id, primary->id) == 0) return false;
+    }
+    return primary->primary_id[0] == 0;
 }
 
 /* Works out up to which time the node's WAL can extend the archive. A restarted node knows its
  * slots only since the restart. If it is a primary, they must match those in the archive, and no
  * other may have led meanwhile. If not, or if it is replaced before it has served again, its time as
  * primary ended at the latest with the last frame of its previous run. Its disk may have lost later ones. */
-static void find_reach(const struct manifest *tips, struct follower *f, bool in_cluster)
+static void find_reach(const struct manifest *tips, struct follower *f, const struct members *list)
 {
+    bool in_cluster = list->cluster;
     struct group_copy *known = f->known, *now = &f->now;
     struct bytes first = owners_line(&now->slots, known->until_us), rest = buf_bytes(&now->slots);
     bool has_restarted = first.len == 0;
@@ -173,6 +186,8 @@ static void find_reach(const struct manifest *tips, struct follower *f, bool in_
         first = fields_cut(&rest, '\n');
         if (!num_parse_i64(fields_cut(&first, ' '), &back_us)) back_us = 0;
     }
+    f->lacks_tenure = has_restarted && in_cluster && f->source.promoted_us == 0 &&
+                      !is_alone(list, f->source.member);
     bool has_same_slots = owners_equal(first, owners_line(&known->slots, known->until_us));
     int64_t end_us = cut_tenure(now, in_cluster), former_us = find_former_end(f);
     bool has_not_served = end_us <= back_us || (end_us != INT64_MAX && f->source.led_us == 0);
@@ -207,6 +222,21 @@ static struct member *member_of(struct sources *sources, const char *id)
     return NULL;
 }
 
+/* Asks the group's primary whether one of the slots is leaving key by key, or has just left. */
+static bool may_be_leaving(struct sources *sources, struct member *m, const struct slot_set *slots)
+{
+    if (m->primary_id[0] != 0 && (m = member_of(sources, m->primary_id)) == NULL) return true;
+    struct members now = members_read(member_peer(m), false);
+    struct bytes ranges = now.self != NULL ? now.self->ranges : BYTES_LIT("");
+    struct slot_set all = slot_set_parse(ranges, ' ');
+    uint32_t kept = slot_set_count(&all);
+    slot_set_unite(&all, slots);
+    bool leaves = slot_set_count(&all) > kept ||
+                  (ranges.len > 0 && memmem(ranges.data, ranges.len, "->-", 3) != NULL);
+    members_free(&now);
+    return leaves;
+}
+
 static void ask(const struct archive *a, struct follower *f, struct sources *sources)
 {
     struct member *m = f->source.member = member_of(sources, f->known->node);
@@ -227,8 +257,17 @@ static void ask(const struct archive *a, struct follower *f, struct sources *sou
         source_hold(sources, &f->source, 0, NULL);
         return;
     }
-    find_reach(&a->tips, f, sources->members.cluster);
+    find_reach(&a->tips, f, &sources->members);
     f->closes = f->is_broken && !f->reads;
+    if (f->closes && f->lacks_tenure)
+        fprintf(stderr,
+                "%s has restarted, and as a node of 0.2.0 it did not note until when it was the "
+                "primary. "
+                "Its WAL counts up to %s; later moments need the WAL of another member\n",
+                m->address, time_text_of(part_time_of(f->known, f->known->until_us)).text);
+    if (!f->reads || f->source.lists_leaving || !sources->members.cluster) return;
+    const struct slot_set slots = owners_last_owned(&(struct group_copy){.slots = f->now.slots});
+    f->is_leaving = may_be_leaving(sources, m, &slots);
 }
 
 /* ---- Writing one piece of the archive. */
@@ -281,13 +320,17 @@ static bool take_end(struct follower *f)
     struct group_copy *known = f->known, *now = &f->now;
     bool has_news = !has_one_line(&now->slots) || !has_one_line(&now->clock);
     assert(f->until_us >= known->until_us);
+    bool was_leaving =
+        !f->source.lists_leaving && !owners_equal(owners_line(&known->slots, known->until_us),
+                                                  owners_line(&known->slots, known->until_us + 1));
     if (now->slots.len > 0) swap(&known->slots, &now->slots);
+    if (f->is_leaving || was_leaving) owners_restate(known, f->until_us, f->is_leaving);
     swap(&known->clock, &now->clock);
     known->until_us = f->until_us;
     known->keys = now->keys;
     f->reads = false;
     f->closes = f->is_broken;
-    return has_news;
+    return has_news || f->is_leaving != was_leaving;
 }
 
 /* An archive piece includes the users and settings only if they have changed, because there may be

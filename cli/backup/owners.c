@@ -109,6 +109,24 @@ static struct bytes last_claim(const struct group_copy *p)
     return found;
 }
 
+struct slot_set owners_last_owned(const struct group_copy *p)
+{
+    return owners_owned(last_claim(p));
+}
+
+void owners_restate(struct group_copy *p, int64_t end_us, bool are_leaving)
+{
+    struct buf line = {.tag = MEM_CONN};
+    struct bytes importing = last_claim(p), version = fields_cut(&importing, ' '),
+                 owned = fields_cut(&importing, ' '), staged = fields_cut(&importing, ' ');
+    buf_addf(&line, "%lld %.*s %.*s ", (long long)end_us + 1, BYTES_ARG(version), BYTES_ARG(owned));
+    if (are_leaving) buf_addf(&line, "%.*s%s", BYTES_ARG(owned), bytes_is(staged, "-") ? "" : ",");
+    if (!are_leaving || !bytes_is(staged, "-")) buf_add_bytes(&line, staged);
+    buf_addf(&line, " %.*s\n", BYTES_ARG(importing));
+    buf_add_bytes(&p->slots, buf_bytes(&line));
+    buf_free(&line);
+}
+
 static void hear(struct verdict *v, struct candidate *who, int64_t time_us)
 {
     const struct group_copy *p = who->part;

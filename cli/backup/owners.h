@@ -18,6 +18,11 @@ bool owners_equal(struct bytes a, struct bytes b);
 bool owners_serve(struct bytes line);
 /* Returns the slots that a line of a slot history owns. */
 struct slot_set owners_owned(struct bytes line);
+/* Repeats the part's last claim as a primary in a line after its end. With `are_leaving`, that line
+ * lists its slots as leaving key by key. */
+void owners_restate(struct group_copy *p, int64_t end_us, bool are_leaving);
+/* Returns the slots that the part last owned as a primary. */
+struct slot_set owners_last_owned(const struct group_copy *p);
 /* True if the part owns some of the slots at its end. */
 bool owners_has_some(const struct group_copy *p, const struct slot_set *slots);
 

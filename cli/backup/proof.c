@@ -127,6 +127,13 @@ static void begin_samples(struct proof *p, struct sources *sources, const struct
     }
 }
 
+/* True for an error that ends by itself. If it lasts, the trial is reported once it is overdue. */
+static bool is_passing(struct bytes error)
+{
+    struct bytes code = fields_cut(&error, ' ');
+    return bytes_is(code, "LOADING") || bytes_is(code, "BUSY") || bytes_is(code, "MASTERDOWN");
+}
+
 /* Returns false if the sample must be taken anew. */
 static bool follow_sample(struct proof *p, struct sources *sources, struct member *m,
                           struct sample *s)
@@ -135,8 +142,9 @@ static bool follow_sample(struct proof *p, struct sources *sources, struct membe
     if (error == NULL) return true;
     fprintf(stderr, "trial restore: %s gives no digest: %.*s\n", m->address,
             BYTES_ARG(error->text));
-    put_off(p, s->stamp_us == 0 ? RETRY_S : FIRST_S);
-    if (s->stamp_us == 0) report_untried(p, sources);
+    bool is_refused = s->stamp_us == 0 && !is_passing(error->text);
+    put_off(p, is_refused ? RETRY_S : FIRST_S);
+    if (is_refused) report_untried(p, sources);
     return false;
 }
 
@@ -258,6 +266,7 @@ static enum cli_exit prove(const struct proof *p, const char *url)
     if (code == CLI_OK && !r.named)
         code = cli_fail(CLI_NOT_FOUND, NULL, "trial restore: %s is gone", p->backup);
     if (code == CLI_OK) code = backup_list_archive(&r, b);
+    if (code == CLI_OK) code = backup_count_bases(&r, b);
     if (code == CLI_OK) code = stage_open(&work, p->work_dir, r.verb);
     if (code != CLI_OK) return code;
     code = check_means(p, b, &work);

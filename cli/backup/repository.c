@@ -367,6 +367,24 @@ enum cli_exit backup_get_base(struct store *s, const char *backup, const char *b
     return code;
 }
 
+enum cli_exit backup_count_bases(struct repository *r, struct backup *b)
+{
+    struct buf names = {.tag = MEM_CONN};
+    struct manifest base;
+    manifest_init(&base);
+    enum cli_exit code = b->kind == BACKUP_WHOLE ? store_list(&r->store, b->name, &names) : CLI_OK;
+    EACH_IN (struct store_name, n, &names) {
+        if (code != CLI_OK || strncmp(n->text, "base-", 5) != 0) continue;
+        n->text[strcspn(n->text, "/")] = 0;
+        code = backup_get_base(&r->store, b->name, n->text, &base);
+        if (code == CLI_OK) b->bytes += manifest_bytes(&base);
+        if (code == CLI_UNHEALTHY) code = CLI_OK; /* It is still being copied, or was given up. */
+    }
+    manifest_free(&base);
+    buf_free(&names);
+    return code == CLI_OK ? CLI_OK : store_fail(&r->store, code, r->verb);
+}
+
 static const char *check_frames(const struct manifest *m, struct bytes frames)
 {
     EACH_IN (const struct group_copy, p, &m->parts) {

@@ -47,6 +47,8 @@ static inline bool backup_is_partial(const struct repository *r, const struct ba
 
 /* Reads the file names of the backup's archive. */
 enum cli_exit backup_list_archive(struct repository *r, struct backup *b);
+/* Adds the size of the archive's finished bases to b->bytes. Call it once. */
+enum cli_exit backup_count_bases(struct repository *r, struct backup *b);
 /* True if the archive's last piece goes beyond archived_us for some groups, but not for all. */
 bool backup_ends_unevenly(const struct backup *b);
 struct store_name piece_name(uint64_t number, int64_t until_us);

@@ -261,6 +261,11 @@ static void show_plan(struct restore *r)
     if (r->at_us == AT_THE_END && backup_ends_unevenly(b))
         fprintf(to, "       Some slots were archived further, and get their later writes too. "
                     "Pass that time to --at for one moment.\n");
+    if (r->at_us == AT_THE_END && backup_ends_unevenly(b) && b->manifest.marks.len == 0)
+        fprintf(
+            to,
+            "       WARNING: if moonctl 0.2.0 wrote this archive, keys that were moving key by key "
+            "may be missing. With --at they are not.\n");
     fprintf(to, "into   %s, %s %zu primar%s\n", s->entry.address,
             s->members.cluster ? "a cluster of" : "alone:", s->count, s->count == 1 ? "y" : "ies");
     if (selection_is_some(&r->selection))

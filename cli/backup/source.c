@@ -203,6 +203,7 @@ void source_take_answer(const struct sources *list, struct source *s, struct gro
     s->undecided = fields_get(state, "undecided")->integer != 0;
     s->woke_us = fields_get(state, "woke")->integer;
     s->promoted_us = fields_get(state, "promoted")->integer;
+    s->lists_leaving = fields_get(state, "promoted")->type == RESP_INTEGER;
     s->demoted_us = fields_get(state, "demoted")->integer;
     s->led_us = fields_get(state, "led")->type == RESP_INTEGER ? fields_get(state, "led")->integer
                                                                : INT64_MAX;

@@ -24,8 +24,11 @@ struct source {
     /* The WAL timestamps of the node's last full sync, of its last frame before it started, and of
      * the end of its lease as primary. */
     int64_t copied_us, woke_us, led_us;
-    /* When the node was last promoted before it started, and when it was then demoted, or 0. */
+    /* When the node was last promoted before it started, and when it was then demoted, or 0.
+     * The first is 0 for a primary too, if it ran 0.2.0 then. */
     int64_t promoted_us, demoted_us;
+    bool
+        lists_leaving; /* Its slot history shows slots that leave key by key. That of 0.2.0 does not. */
     /* A jump of the node's clock that no other clock explains: when, and by how much. */
     int64_t step_us, step_by_us;
     /* The number of backups that `backup create` has reported to the node. */

@@ -37,6 +37,7 @@ enum cli_exit repository_list(struct repository *r)
     if (r->backups.len == 0 && output_format == OUTPUT_TABLE) return repository_none(r);
     EACH_IN (struct backup, b, &r->backups) {
         enum cli_exit code = backup_list_archive(r, b);
+        if (code == CLI_OK && b->pieces.len > 0) code = backup_count_bases(r, b);
         if (code != CLI_OK) return code;
     }
     output_begin("backup.list");

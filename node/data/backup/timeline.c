@@ -169,11 +169,23 @@ struct tenure timeline_former_tenure(void)
     return timeline.former;
 }
 
+/* Tells the next run that this one has kept the notes, which 0.2.0 does not. Before this run, a
+ * primary with replicas may have been one of them. */
+static void note_first_tenure(const struct worker *w)
+{
+    uint16_t group = w->map->nodes[w->map_me].group;
+    bool is_alone = group == SLOTMAP_NONE || w->map->groups[group].members_count == 1;
+    int64_t woke_us = w->shard.journal != NULL ? journal_recovered_us(w->shard.journal) : 0;
+    (void)timeline_former_tenure();
+    note_set(NOTE_PROMOTED, is_alone || woke_us == 0 ? 1 : woke_us);
+}
+
 /* A primary that has not held its lease since its start ceased to be one with its previous run. */
 static void follow_tenure(const struct worker *w)
 {
     if (timeline.count == 0) return;
     bool leads = timeline.leads;
+    if (leads && w->map != NULL && note_get(NOTE_PROMOTED) == 0) note_first_tenure(w);
     if (leads == (note_get(NOTE_DEMOTED) == 0)) return;
     (void)timeline_former_tenure();
     int64_t end_us = timeline.led_us;

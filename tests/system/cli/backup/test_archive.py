@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -465,6 +466,25 @@ def test_a_trial_that_cannot_run_raises_the_alert(tmp_path):
         (tmp_path / "missing").mkdir()
         soon(lambda: age(node, "backup_proof_failed") == 0)
         assert run.stop() == 0 and len(listed(tmp_path / "b")) == 1 and not glob.glob(f"{tmp_path}/b/*/DISPROVEN")
+
+
+@pytest.mark.full
+def test_a_trial_waits_for_a_node_that_is_loading(tmp_path):
+    with start_cluster(2, **OPTIONS) as cluster, ThreadPoolExecutor() as pool:
+        first, second = cluster.nodes
+        for i in range(100):
+            second.call("SET", f"{{a}}{i}", i)
+        with running(tmp_path, first, "--prove-every", "100ms", "--work-dir", tmp_path) as run:
+            soon(lambda: "proven:" in run.said())
+            second.stop()
+            start = pool.submit(second.start, args=[*OPTIONS["args"], "--key-load-delay", 500_000])
+            soon(lambda: "gives no digest: LOADING" in run.said())
+            with second.client() as client:
+                client.call("CONFIG", "SET", "key-load-delay", 0)
+            start.result()
+            proofs = run.said().count("proven:")
+            soon(lambda: run.said().count("proven:") > proofs)
+            assert run.stop() == 0 and "UNPROVEN" not in run.said(), run.said()
 
 
 def test_the_digest_is_of_all_keys_at_its_start():

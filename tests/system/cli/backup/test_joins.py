@@ -63,7 +63,7 @@ def test_the_other_groups_are_archived_while_a_base_is_copied(tmp_path):
             soon(lambda: backups(bucket))
             archive(bucket, first[0], b"before the failover")
             archive(bucket, first[0], b"in a later round")
-            gate = Gate(bucket, is_base)
+            gate, size = Gate(bucket, is_base), listed(URL, bucket.env)[0]["bytes"]
             fail_over(second)
             soon(gate.reached.is_set)
             archive(bucket, first[0], b"during the copy")
@@ -80,6 +80,37 @@ def test_the_other_groups_are_archived_while_a_base_is_copied(tmp_path):
         assert restored(bucket) == b"after the copy" and restored(bucket, "--at", moment) == b"during the copy"
         assert "archived further" not in done("restore", URL, "--replace", "--dry-run", "-p", first[0].port, env=bucket.env)
         assert len(listed(URL, bucket.env)) == 1 and len(bases(bucket)) == 1
+        assert listed(URL, bucket.env)[0]["bytes"] == size + sum(len(data) for key, data in bucket.objects.items() if "/base-" in key and "/log-" in key)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("shards, is_full", [(16, False), (2, True)])
+def test_a_primary_joins_with_many_shards_or_at_maxmemory(shards, is_full, tmp_path):
+    url, keys = tmp_path / "b", [f"key{i}" for i in range(200)]
+
+    def set_all(node, value):
+        with node.client() as client:
+            client.pipeline([*(("SET", key, value) for key in keys), ("WAIT", 1, 0)])
+        return now()
+
+    with start_cluster(1, 1, shards=shards, **PATIENT) as cluster, start_moon() as target:
+        set_mode(cluster.nodes, "sync")
+        with running(tmp_path, cluster.nodes[0]) as run:
+            await_rounds(url)
+            moments = [set_all(in_sync(cluster.nodes)[0], 0)]
+            for node in cluster.nodes if is_full else ():
+                node.call("CONFIG", "SET", "maxmemory", 1)
+            successor = fail_over(cluster.nodes)
+            assert successor.error("SET", "k", 1).startswith("OOM") == is_full
+            successor.call("DEL", keys[0])
+            await_rounds(url)
+            moments.append(now())
+            await_rounds(url)
+            assert run.stop() == 0 and "GAP" not in run.said() and "joins the archive" in run.said(), run.said()
+        for moment, first in zip(moments, (b"0", None), strict=True):
+            restore(url, target, "--at", moment, "--replace")
+            assert call(target, "MGET", *keys) == [first] + [b"0"] * 199
+        assert len(listed(url)) == 1
 
 
 @pytest.mark.full
@@ -324,11 +355,12 @@ def test_a_primary_that_has_lost_its_last_writes_gives_no_moment_after_them(tmp_
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("way", ["restarts twice", "hands over", "leads again"])
-def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, tmp_path):
+@pytest.mark.parametrize("way, release", [
+    *((way, None) for way in ("restarts twice", "hands over", "leads again")), ("hands over", PREVIOUS), ("leads again", PREVIOUS), ("is upgraded", PREVIOUS)])
+def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, release, tmp_path):
     """The archiver is stopped meanwhile, and the node has missed the write. The primary of that time has written a checkpoint."""
     url = tmp_path / "b"
-    with start_cluster(1, 2, **PATIENT) as cluster, start_moon() as target:
+    with start_cluster(1, 2, binary=release and released_binary(release), **PATIENT) as cluster, start_moon() as target:
         first, *others = in_sync(cluster.nodes)
         write([first], "archived")
         with running(tmp_path, others[0]) as run:
@@ -359,6 +391,8 @@ def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, tmp_pat
             for node in others:
                 node.stop()
         first.stop()
+        if way == "is upgraded":
+            first.start(binary=None)
         for node in cluster.nodes:
             if not node.is_alive():
                 node.start()
@@ -366,12 +400,13 @@ def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, tmp_pat
             await_archive(url, now())
             assert run.stop() == 0 and "GAP" in run.said()
         assert ctl("restore", url, "--at", moment, "-p", target.port)[0] == 5, call(target, "GET", "k")
-        assert way == "leads again" or value_at(url, target, "--at", before) == b"before the failover"
+        assert release or way == "leads again" or value_at(url, target, "--at", before) == b"before the failover"
 
 
 @pytest.mark.full
-def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(tmp_path):
-    with Bucket() as bucket, start_cluster(2, 1, **PATIENT) as cluster, start_moon() as target:
+@pytest.mark.parametrize("release", [None, PREVIOUS])
+def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(release, tmp_path):
+    with Bucket() as bucket, start_cluster(2, 1, binary=release and released_binary(release), **PATIENT) as cluster, start_moon() as target:
         (source, _), other = map(in_sync, groups_of(cluster))
         source.call("MSET", "{b}1", 1, "{b}2", 2)
         with run_backups(tmp_path, bucket, source, "--every", "1d"):
@@ -387,6 +422,26 @@ def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(tmp_path):
             restore(URL, target, env=bucket.env)
             gate.opened.set()
         assert call(target, "MGET", "{b}1", "{b}2") == [b"1", b"2"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("replicas", [0, 1])
+def test_the_archive_goes_on_through_an_upgrade(replicas, tmp_path):
+    url, moments = tmp_path / "b", []
+    with start_cluster(1, replicas, binary=released_binary(PREVIOUS), **PATIENT) as cluster, start_moon() as target:
+        with running(tmp_path, cluster.nodes[0]) as run:
+            await_rounds(url)
+            for node in reversed(in_sync(cluster.nodes)):
+                moments.append(write(cluster.nodes, len(moments)))
+                await_rounds(url)
+                node.stop()
+                node.start(binary=None)
+                in_sync(cluster.nodes)
+            moments.append(write(cluster.nodes, len(moments)))
+            await_rounds(url)
+            assert run.stop() == 0 and "GAP" not in run.said(), run.said()
+        assert [value_at(url, target, "--at", moment) for moment in moments] == [b"%d" % i for i in range(len(moments))]
+        assert len(listed(url)) == 1
 
 
 @pytest.mark.full
