@@ -156,6 +156,7 @@ def test_the_facts_of_each_format_hold(version, more):
 
 @pytest.mark.full
 def test_large_values_on_disk_are_read_a_few_at_a_time():
+    """The comparison does not rest here. It would do so for 200 times as long as it works, on one shard after the other."""
     with start_cluster(1, 1, appendonly="yes", shards=2, args=[*STEADY, *ON, "--compare-interval", "0"]) as cluster:
         primary, replica = nodes = in_sync(cluster.nodes)
         keys = ["a", "b"]  # They are on different shards.
@@ -166,12 +167,14 @@ def test_large_values_on_disk_are_read_a_few_at_a_time():
             with node.server.client() as client:
                 client.call("READONLY")
                 chill(client, *keys)
-        before, peaks = [number(node, "used_memory") for node in nodes], []
+        before, peaks = [number(node, "used_memory") for node in nodes], ([], [])
 
         def has_compared():
-            peaks.extend(number(node, "used_memory") - used for node, used in zip(nodes, before))
-            return replication(replica)["compare_age_seconds"] != "-1"
+            for node, used, seen in zip(nodes, before, peaks):
+                if (more := number(node, "used_memory") - used) > 16 << 20:
+                    seen.append(more)
+            return min(map(len, peaks)) >= 30 and replication(replica)["compare_age_seconds"] != "-1"
 
-        primary.call("CONFIG", "SET", "compare-interval", 1)
+        primary.call("CONFIG", "SET", "compare-nonstop", "yes", "compare-interval", 1)
         soon(has_compared)
-        assert max(peaks) < 32 << 20 and replication(replica)["compare_slots_found"] == 0
+        assert max(map(max, peaks)) < 32 << 20 and replication(replica)["compare_slots_found"] == 0
