@@ -73,8 +73,6 @@ struct member *members_find(const struct members *list, const char *id_or_addres
     return NULL;
 }
 
-/* Makes a node in proxy mode answer for itself only, without forwarding. Earlier releases do so
- * after READONLY. */
 enum office peer_ask_office(struct peer *p)
 {
     const struct resp_value *info = PEER_TRY(p, "CLUSTER", "GROUP", "INFO");
@@ -89,6 +87,8 @@ enum office peer_ask_office(struct peer *p)
                : OFFICE_NONE;
 }
 
+/* Makes a node in proxy mode answer for itself only, without forwarding. Earlier releases do so
+ * after READONLY. */
 void peer_ask_node_only(struct peer *p)
 {
     (void)PEER_TRY(p, "CLIENT", "CAPA", "node");
