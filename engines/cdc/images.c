@@ -6,6 +6,7 @@
 #include "engines/cdc/group.h"
 #include "engines/cdc/json.h"
 #include "engines/engines.h"
+#include "shard/base/xxh3.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
@@ -20,11 +21,14 @@
 /* The number of images kept at once. A command logs a key's effect before it has opened this many
  * other keys. */
 #define OPEN_KEYS 4u
+#define KEY_KEPT_MAX 1024u          /* A longer key is known by its digest. */
+#define KEPT_BYTES_MAX (256u << 10) /* A larger buffer is not kept for the next image. */
 
 struct image {
     enum { IMAGE_NONE, IMAGE_TAKEN, IMAGE_CHANGED } state;
     uint8_t db;
     struct buf key, json;
+    size_t key_len;
 };
 struct images {
     struct shard_tap tap;
@@ -95,17 +99,33 @@ static void add_image(struct buf *out, const struct record *r)
 
 /* ---- Keeping an image from the opening of a key until its effect is logged. */
 
+static struct bytes shorten(struct bytes key, uint64_t *digest)
+{
+    if (likely(key.len <= KEY_KEPT_MAX)) return key;
+    *digest = xxh3(key);
+    return bytes_view(digest, sizeof *digest);
+}
+
 static struct image *find(struct images *all, uint8_t db, struct bytes key)
 {
+    uint64_t digest;
     for (struct image *i = all->open; i < all->open + OPEN_KEYS; i++)
-        if (i->state != IMAGE_NONE && i->db == db && bytes_equal(buf_bytes(&i->key), key)) return i;
+        if (i->state != IMAGE_NONE && i->db == db && i->key_len == key.len &&
+            bytes_equal(buf_bytes(&i->key), shorten(key, &digest)))
+            return i;
     return NULL;
+}
+
+static void forget(struct image *i)
+{
+    i->state = IMAGE_NONE;
+    if (unlikely(i->json.cap > KEPT_BYTES_MAX)) buf_free(&i->json);
 }
 
 static void forget_all(struct images *all)
 {
     for (uint32_t i = 0; i < OPEN_KEYS; i++)
-        all->open[i].state = IMAGE_NONE;
+        forget(&all->open[i]);
 }
 
 static void before(struct engine_state *e, const struct db_key *key, const struct record *was)
@@ -113,12 +133,15 @@ static void before(struct engine_state *e, const struct db_key *key, const struc
     struct images *all = (void *)e;
     struct image *i = find(all, key->db, key->name);
     if (all->shard->journal == NULL || (i != NULL && i->state == IMAGE_CHANGED)) return;
-    if (i != NULL) i->state = IMAGE_NONE;
+    uint64_t digest;
+    if (i != NULL) forget(i);
     i = &all->open[all->turn++ % OPEN_KEYS];
+    forget(i);
+    i->key_len = key->name.len;
     i->state = IMAGE_TAKEN;
     i->db = key->db;
     i->key.len = i->json.len = 0;
-    buf_add_bytes(&i->key, key->name);
+    buf_add_bytes(&i->key, shorten(key->name, &digest));
     if (was == NULL)
         JSON_PUT(&i->json, "null");
     else
@@ -154,7 +177,7 @@ static void on_record(struct shard_tap *t, const struct journal_head *head, bool
         head->slot != JOURNAL_SLOT_ALL && argc > 0 ? find(all, head->db, args[0]) : NULL;
     if (i != NULL && all->shard->journal != NULL)
         log_image(all->shard->journal, *head, buf_bytes(&i->json), args, argc);
-    if (i != NULL) i->state = IMAGE_NONE;
+    if (i != NULL) forget(i);
     /* These records change keys that have no effect of their own in the WAL, so the kept images may
      * be stale. */
     if (head->slot == JOURNAL_SLOT_ALL || head->opcode == OP_MOVE ||
@@ -179,7 +202,7 @@ static struct engine_state *open_state(struct engine_host *host)
     struct images *all = mem_alloc(MEM_ENGINE, sizeof *all);
     *all = (struct images){.tap.record = on_record, .host = host};
     for (uint32_t i = 0; i < OPEN_KEYS; i++)
-        all->open[i].key.tag = all->open[i].json.tag = MEM_ENGINE;
+        all->open[i].key.tag = all->open[i].json.tag = MEM_JOURNAL;
     return (void *)all;
 }
 

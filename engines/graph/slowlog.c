@@ -1,5 +1,8 @@
 /* GRAPH.SLOWLOG: the slowest statements of a graph. It is neither saved nor replicated. */
 #include "engines/graph/commands.h"
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+#include "shard/base/pin.h"
 
 #define ENTRIES 10u
 #define SLOW_NS 10000000u
@@ -13,6 +16,7 @@ struct entry {
     uint8_t text[TEXT_BYTES];
 };
 struct gslowlog {
+    struct pin pin; /* The log is no part of the value, so it counts as working memory. */
     uint32_t count;
     struct entry entries[ENTRIES];
 };
@@ -29,6 +33,15 @@ static struct entry *entry_for(struct gslowlog *log, struct bytes text)
     return log->count < ENTRIES ? &log->entries[log->count++] : fastest;
 }
 
+/* Returns false if the workspace has no memory to spare. */
+static bool open_log(struct graph_value *v, uint64_t tenant)
+{
+    if (!account_has_spare(tenant)) return false;
+    v->slowlog = mem_zalloc(MEM_ENGINE, sizeof *v->slowlog);
+    pin_add(&v->slowlog->pin, tenant, sizeof *v->slowlog);
+    return true;
+}
+
 void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns)
 {
     struct bytes text = x->argv[2];
@@ -36,7 +49,7 @@ void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns
     if (text.len > TEXT_BYTES) /* Truncate at a character boundary. */
         for (text.len = TEXT_BYTES; text.len > 0 && (text.data[text.len] & 0xC0) == 0x80;)
             text.len--;
-    if (v->slowlog == NULL) v->slowlog = mem_zalloc(MEM_ENGINE, sizeof *v->slowlog);
+    if (v->slowlog == NULL && !open_log(v, work_memory_for(x->argv[1]).tenant)) return;
     struct entry *e = entry_for(v->slowlog, text);
     if (e->took_ns >= took_ns) return;
     *e = (struct entry){
@@ -46,7 +59,9 @@ void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns
 
 void gslowlog_reset(struct graph_value *v)
 {
-    if (v->slowlog != NULL) mem_free(MEM_ENGINE, v->slowlog, sizeof *v->slowlog);
+    if (v->slowlog == NULL) return;
+    pin_release(&v->slowlog->pin);
+    mem_free(MEM_ENGINE, v->slowlog, sizeof *v->slowlog);
     v->slowlog = NULL;
 }
 

@@ -11,8 +11,9 @@
 #include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 
-#define SAME_MS 60000     /* Identical denials within this time share one entry. */
-#define SAME_LOOKED_AT 10 /* Only this many of the newest entries are compared. */
+#define SAME_MS 60000          /* Identical denials within this time share one entry. */
+#define SAME_LOOKED_AT 10      /* Only this many of the newest entries are compared. */
+#define CLIENT_BYTES_MAX 4096u /* A client chooses its names, which can be far longer. */
 #define OBJECT_BYTES_MAX 1024u
 
 struct refusal {
@@ -121,6 +122,7 @@ static uint64_t add(struct acl_verdict v, enum acl_context context, struct bytes
     buf_init(&r->client, MEM_NODE);
     if (object.len > OBJECT_BYTES_MAX) object.len = OBJECT_BYTES_MAX;
     if (user.len > OBJECT_BYTES_MAX) user.len = OBJECT_BYTES_MAX;
+    if (client.len > CLIENT_BYTES_MAX) client.len = CLIENT_BYTES_MAX;
     buf_add_bytes(&r->user, user);
     buf_add_bytes(&r->object, object);
     buf_add_bytes(&r->client, client);

@@ -13,12 +13,14 @@
 #include "node/core/commands.h"
 #include "node/operator/admin/slowlog.h"
 #include "node/operator/config/config.h"
+#include "shard/base/account.h"
 
 #define KEYS_MAX 64
 #define KEYS_DEFAULT 10
 #define SECONDS_MAX 1000000
 #define SETS 1024u
 #define WAYS 4u
+#define NAME_BYTES_MAX 1024u /* A longer key is known by its beginning and its hash. */
 
 enum metric { METRIC_CPU, METRIC_NET, METRICS };
 static const char *const metric_names[METRICS] = {"CPU", "NET"};
@@ -71,15 +73,17 @@ static struct hotkeys *hotkeys_of(const struct worker *w)
 
 static void replace(struct candidate *c, struct bytes name, uint64_t hash, uint64_t weight)
 {
-    if (c->name != NULL) mem_free(MEM_NODE, c->name, c->len + 1);
+    if (c->name != NULL) mem_free(MEM_EXEC, c->name, c->len + 1);
     *c = (struct candidate){.hash = hash, .weight = weight, .len = name.len};
-    c->name = mem_alloc(MEM_NODE, name.len + 1);
+    c->name = mem_alloc(MEM_EXEC, name.len + 1);
+    account_disown(c->name, name.len + 1);
     if (name.len > 0) memcpy(c->name, name.data, name.len);
 }
 
 static void weigh(struct candidate *found, struct bytes name, uint64_t hash, uint64_t weight)
 {
     struct candidate *set = &found[hash % SETS * WAYS], *weakest = set;
+    if (name.len > NAME_BYTES_MAX) name.len = NAME_BYTES_MAX;
     for (uint32_t i = 0; i < WAYS; i++) {
         if (set[i].name != NULL && set[i].hash == hash &&
             bytes_equal(bytes_view(set[i].name, set[i].len), name)) {
@@ -134,7 +138,7 @@ static void forget(struct worker *w)
     for (enum metric m = 0; m < METRICS; m++) {
         for (uint32_t i = 0; h->found[m] != NULL && i < SETS * WAYS; i++)
             if (h->found[m][i].name != NULL)
-                mem_free(MEM_NODE, h->found[m][i].name, h->found[m][i].len + 1);
+                mem_free(MEM_EXEC, h->found[m][i].name, h->found[m][i].len + 1);
         mem_free(MEM_NODE, h->found[m], SETS * WAYS * sizeof **h->found);
         h->found[m] = NULL;
     }

@@ -16,6 +16,8 @@
 #include "node/operator/admin/latency.h"
 #include "node/operator/admin/spans.h"
 
+#define CLIENT_NAME_BYTES_MAX 1024u /* An entry keeps this much of its client's name. */
+
 struct entry {
     struct entry *newer, *older;
     uint64_t id;
@@ -189,7 +191,8 @@ static void write_entry(struct buf *out, uint64_t id, const struct conn *c,
     reply_i64(&r, (int64_t)n->amount);
     reply_raw(&r, bytes_view(n->args, n->len));
     reply_bulk_text(&r, c != NULL ? c->peer : "");
-    reply_bulk_text(&r, c != NULL && c->session.name != NULL ? c->session.name : "");
+    const char *name = c != NULL && c->session.name != NULL ? c->session.name : "";
+    reply_bulk(&r, bytes_view(name, strnlen(name, CLIENT_NAME_BYTES_MAX)));
 }
 
 /* Turns a note into a log entry and frees the note. */

@@ -259,6 +259,37 @@ def test_a_pipeline_builds_values_no_faster_than_they_are_freed(delete):
         assert peak_bytes(node) < 128 << 20
 
 
+# For each case: the operator's command, and the tenant's requests.
+OBSERVED = {
+    "slow log": (("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 300), [("GET", "k")] * 300),
+    "ACL log": (("CONFIG", "SET", "acllog-max-len", 300), [("AUTH", user, "wrong") for user in range(300)]),
+    "hot keys": (("HOTKEYS", "START", "METRICS", 2, "CPU", "NET"), [("GET", f"{i}{LONG[:100_000]}") for i in range(100)]),
+    "before-images": (("CONFIG", "SET", "cdc-before-images", "yes"), [("SREM", f"{i}{LONG * 7}", 1) for i in range(4)]),
+}
+
+
+@pytest.mark.parametrize("case", OBSERVED)
+def test_what_observes_a_tenant_keeps_little_of_its_names(case):
+    with start_process(appendonly="yes", args=CACHE) as node:
+        (switch, requests), neighbour, c = OBSERVED[case], settle_neighbour(node), Workspace(node, "BYTES", "8mb").client()
+        node.client().call(*switch)
+        c.call("CLIENT", "SETNAME", LONG[:65_000])
+        for request in requests:
+            c.call_raw(*request)
+        assert is_unharmed(neighbour)
+
+
+@pytest.mark.full
+def test_the_slow_logs_of_many_graphs_evict_no_key():
+    with start_process(args=[*CACHE, "--maxmemory", "6mb"]) as node:
+        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
+        for graph in range(250):
+            c.call("GRAPH.QUERY", graph, "CREATE ()")
+            while not c.call("GRAPH.SLOWLOG", graph):
+                c.call_raw("GRAPH.RO_QUERY", graph, "UNWIND range(1, 10000) AS i UNWIND range(1, 10000) AS j RETURN max(i + j)", "TIMEOUT", 11)
+        assert is_unharmed(neighbour)
+
+
 @pytest.mark.full
 def test_an_index_is_built_over_a_few_offloaded_values_at_a_time():
     with start_process(shards=1, args=OFFLOADING, prefix=CAPPED) as node:
