@@ -11,6 +11,7 @@
 #include "node/core/commands.h"
 #include "node/data/replication/group/flow.h"
 #include "shard/base/crc.h"
+#include "shard/base/headroom.h"
 #include "shard/base/steady.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/db/reserved.h"
@@ -24,6 +25,17 @@
 #define LONG_BYTES 1024u
 #define SPARE_BYTES (64 << 20)
 #define SPARE_PER_BYTE 8
+#define UNCHECKED_BYTES (4u << 20) /* A buffer grows to this size however full the process is. */
+
+bool cdc_try_room(struct buf *b, size_t more, size_t copies)
+{
+    size_t bytes = b->len + more;
+    if (bytes <= b->cap) return true;
+    if (bytes <= UNCHECKED_BYTES) return buf_try_room(b, more);
+    if (bytes < 2 * b->cap) bytes = 2 * b->cap;
+    return headroom_has((1 + copies) * bytes - b->cap + headroom_reserve() / 2) &&
+           buf_try_room(b, more);
+}
 
 struct adding {
     struct cdc_changes *to;
@@ -64,7 +76,7 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
         a->rc = RC_TOOBIG;
         return;
     }
-    if (!buf_try_room(all, size)) {
+    if (!cdc_try_room(all, size, 1)) {
         a->rc = RC_NOMEM;
         return;
     }

@@ -67,4 +67,8 @@ struct cdc_changes {
 /* Appends at least one change for the record. Fails with RC_UNSUPPORTED, RC_CORRUPT or RC_NOMEM. */
 MUST_CHECK enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u);
 
+/* Like buf_try_room(), for changes or events. A transaction is handled whole, so this also fails if
+ * the process could not afford that many `copies` of a large buffer on its way to the consumer. */
+MUST_CHECK bool cdc_try_room(struct buf *b, size_t more, size_t copies);
+
 #endif

@@ -9,6 +9,12 @@
 
 /* A larger effect gets no readable "changes" field, whose JSON would be many times its size. */
 #define READABLE_BYTES_MAX (8u << 20)
+#define ESCAPED_BYTES 6u  /* JSON takes this much for a control character. */
+#define FRAME_BYTES 512u  /* About what an event takes beside its change. */
+#define SHORT_BYTES 4096u /* The control characters of a longer text are counted. */
+/* How often events are copied: into the reply, and for a group also through its coordinator. */
+#define NODE_COPIES 1u
+#define GROUP_COPIES 4u
 
 /* The hash slot ranges of the current event. It is too large for the stack. */
 static uint16_t flushed[SLOT_COUNT / 2][2];
@@ -225,8 +231,26 @@ bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes
     return false;
 }
 
-uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
-                        struct buf *changes)
+static size_t json_bytes(struct bytes text)
+{
+    size_t controls = 0;
+    if (text.len <= SHORT_BYTES) return ESCAPED_BYTES * text.len;
+    for (size_t i = 0; i < text.len; i++)
+        controls += text.data[i] < ' ' || text.data[i] == '"' || text.data[i] == '\\';
+    return text.len + (ESCAPED_BYTES - 1) * controls;
+}
+
+/* Returns about the most that the event takes. JSON has its key twice. */
+static size_t event_bytes(const struct event *e)
+{
+    const struct cdc_change *c = e->change;
+    if (e->view->as_resp) return FRAME_BYTES + c->size + (size_t)c->argc * NUM_I64_TEXT_MAX / 2;
+    return FRAME_BYTES + json_bytes(bytes_view(c, c->size)) +
+           (c->scope == CHANGE_KEY ? json_bytes(key_of(c)) : 0);
+}
+
+enum rc cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
+                       struct buf *changes, uint64_t *events)
 {
     struct reply reply = {.out = out, .proto = view->proto};
     struct event e = {.at = at, .view = view};
@@ -249,7 +273,10 @@ uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const stru
             e.ranges = find_ranges(view, e.change);
             if (flushed[0][0] == 0 && flushed[0][1] == SLOT_COUNT - 1) e.ranges = 0;
         }
+        if (!cdc_try_room(out, event_bytes(&e), view->group != 0 ? GROUP_COPIES : NODE_COPIES))
+            return RC_NOMEM;
         (view->as_resp ? reply_resp : reply_json)(&reply, &e);
     }
-    return e.total;
+    *events += e.total;
+    return RC_OK;
 }

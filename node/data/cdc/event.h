@@ -26,9 +26,10 @@ struct cdc_view {
 /* Returns true if a key that the consumer's filters hide was renamed to one that they show, and the
  * WAL has only the two names, not the value. */
 bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes);
-/* Appends an event for each change of this transaction that passes the view's filters. Returns
- * the number of events. */
-uint64_t cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
-                        struct buf *changes);
+/* Appends an event for each change of this transaction that passes the view's filters. Adds
+ * their number to *events. Fails with RC_NOMEM, and `out` must then not be sent. */
+MUST_CHECK enum rc cdc_add_events(struct buf *out, const struct cdc_view *view,
+                                  const struct cdc_cursor *at, struct buf *changes,
+                                  uint64_t *events);
 
 #endif

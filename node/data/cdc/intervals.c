@@ -90,7 +90,7 @@ static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
             s->is_copy |= cdc_change_at(changes, i)->scope == CHANGE_COPYING;
         s->is_whole &= keeps && !s->is_copy;
         if (!s->is_whole) continue;
-        if (!buf_try_room(&v->transactions, sizeof changes->len + changes->len)) return RC_NOMEM;
+        if (!cdc_try_room(&v->transactions, sizeof changes->len + changes->len, 1)) return RC_NOMEM;
         buf_add(&v->transactions, &changes->len, sizeof changes->len);
         buf_add_bytes(&v->transactions, buf_bytes(changes));
     }

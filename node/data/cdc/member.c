@@ -237,15 +237,18 @@ static enum progress read_snapshot(struct cdc_job *job, const struct group_slot 
             rq->cursor.generation = 0;
             return JOB_DONE;
         }
-        if (cdc_view_lacks_value(&view, changes)) rc = RC_EXISTS;
-        job->events += cdc_add_events(&job->out, &view, cdc_feed_cursor(job->feed), changes);
+        rc = cdc_view_lacks_value(&view, changes)
+                 ? RC_EXISTS
+                 : cdc_add_events(&job->out, &view, cdc_feed_cursor(job->feed), changes,
+                                  &job->events);
     }
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
     return rc == RC_AGAIN && job->events == 0 ? wait_or_fail(job, now_ms) : go_on(job, now_ms);
 }
 
-static void add_interval(const struct cdc_log *log, struct cdc_job *job, const struct interval *v)
+static enum rc add_interval(const struct cdc_log *log, struct cdc_job *job,
+                            const struct interval *v)
 {
     static struct buf copy = {
         /* Filtering modifies the changes, so it works on a copy: other consumers share the
@@ -259,13 +262,15 @@ static void add_interval(const struct cdc_log *log, struct cdc_job *job, const s
     view.tick = v->end.time;
     at.identity = journal_identity(log->set);
     at.generation = v->generation;
-    for (size_t i = 0, len; i < v->transactions.len; i += sizeof len + len) {
+    enum rc rc = RC_OK;
+    for (size_t i = 0, len; rc == RC_OK && i < v->transactions.len; i += sizeof len + len) {
         memcpy(&len, v->transactions.data + i, sizeof len);
         buf_add(&copy, v->transactions.data + i + sizeof len, len);
-        job->events += cdc_add_events(&job->out, &view, &at, &copy);
+        rc = cdc_add_events(&job->out, &view, &at, &copy, &job->events);
         copy.len = 0;
     }
     buf_shrink(&copy, BATCH_BYTES);
+    return rc;
 }
 
 static bool must_wait(struct stream_cursor *c, const struct cdc_tick *t)
@@ -289,7 +294,7 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
         job->has_more = must_wait(&job->rq.stream, &v->end);
         if (job->has_more)
             return job->moved ? JOB_DONE : end_with_number(job, PART_WAITS, v->end.after_group);
-        add_interval(log, job, v);
+        if ((rc = add_interval(log, job, v)) != RC_OK) break;
         place->tick = v->end.time;
         job->moved = true;
     }

@@ -106,7 +106,9 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
     if (rc == RC_TOOBIG)
         return end_with(job, "CURSORTOOOLD a change repeats a very long name in too many events: "
                              "run BGREWRITEAOF, empty your copy and read again from cursor 0");
-    if (rc == RC_NOMEM) return end_with(job, "OOM there is no memory to read the WAL: try again");
+    if (rc == RC_NOMEM)
+        return end_with(job, "OOM there is no memory to read the WAL: try again. A large "
+                             "transaction takes less with FORMAT RESP");
     return end_with(job, "IOERR the WAL cannot be read at that cursor: try again; if that fails "
                          "too, run BGREWRITEAOF and read from cursor 0");
 }
@@ -124,8 +126,9 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         if (!keeps) continue;
         if (cdc_member_takes_over(&job->rq, changes)) break;
         if (cdc_view_lacks_value(&job->rq.view, changes)) return RC_EXISTS;
-        job->events +=
-            cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes);
+        rc = cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes,
+                            &job->events);
+        if (rc != RC_OK) break;
         if (job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES) break;
     }
     if (rc == RC_AGAIN && !keeps) job->rq.start = CDC_FROM_CURSOR;

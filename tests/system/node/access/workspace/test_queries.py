@@ -280,6 +280,30 @@ def test_what_observes_a_tenant_keeps_little_of_its_names(case):
 
 
 @pytest.mark.full
+@pytest.mark.skipif(not CAPPED, reason="a sanitizer needs its address space")
+@pytest.mark.parametrize("nodes", ["alone", "cluster"])
+def test_a_transaction_whose_events_do_not_fit_is_an_error_for_the_consumer(nodes):
+    options = {"appendonly": "yes", "prefix": CAPPED, "args": ["--auto-aof-rewrite-percentage", 0]}
+    with start_process(**options) if nodes == "alone" else start_cluster(primaries=1, **options) as started:
+        node = started if nodes == "alone" else started.nodes[0].server
+        consumer, c = node.client(), Workspace(node, "BYTES", "4mb").client()
+        consumer.call("CDC.SLOT", "CREATE", "s", "$")
+        c.call("EVAL", "local s = string.rep('\\1', 1000000) for i = 1, 15 do redis.call('SET', 'k', s) end", 0)
+        with pytest.raises(ReplyError, match="OOM there is no memory to read the WAL"):
+            consumer.call("CDC.READ", "*", "@s", "BLOCK", 0)
+        assert len(consumer.call("CDC.READ", "*", "@s", "BLOCK", 0, "FORMAT", "RESP")[1:]) == 15
+
+
+@pytest.mark.full
+def test_the_before_images_of_one_commit_stay_within_memory():
+    with start_process(appendonly="yes", args=["--cdc-before-images", "yes"], prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        c.call("SETRANGE", "k", 50_000, "x")
+        c.pipeline([("TXN", "BEGIN"), *[("SETBIT", "k", 1, i % 2) for i in range(1500)], ("TXN", "COMMIT")])
+        assert c.call("GETBIT", "k", 1) == 1
+
+
+@pytest.mark.full
 def test_the_slow_logs_of_many_graphs_evict_no_key():
     with start_process(args=[*CACHE, "--maxmemory", "6mb"]) as node:
         neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
