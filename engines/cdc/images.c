@@ -6,6 +6,7 @@
 #include "engines/cdc/group.h"
 #include "engines/cdc/json.h"
 #include "engines/engines.h"
+#include "shard/base/headroom.h"
 #include "shard/base/xxh3.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
@@ -18,6 +19,9 @@
 
 /* The size is limited because each write copies the whole value. */
 #define VALUE_BYTES_MAX (64u << 10)
+#define UNCHECKED_BYTES                                                                            \
+    (128u << 10) /* The process's memory is checked after values of this size. */
+#define USUAL_WAL_BYTES (32u << 20)
 /* The number of images kept at once. A command logs a key's effect before it has opened this many
  * other keys. */
 #define OPEN_KEYS 4u
@@ -76,13 +80,27 @@ static void add_elements(struct buf *out, const struct record *r)
     }
 }
 
+/* The images of a transaction stay in memory until it ends, and a commit cannot be refused. So values
+ * are left out while the WAL's buffers are about to fill the process. */
+static bool has_room_for(const struct record *r)
+{
+    static _Thread_local size_t unchecked_bytes;
+    size_t bytes = value_bytes(r);
+    if (bytes > VALUE_BYTES_MAX) return false;
+    if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return true;
+    uint64_t waiting = mem_live_bytes(MEM_JOURNAL);
+    if (waiting >= USUAL_WAL_BYTES && !headroom_has(waiting + headroom_reserve())) return false;
+    unchecked_bytes = 0;
+    return true;
+}
+
 static void add_image(struct buf *out, const struct record *r)
 {
     char tmp[NUM_I64_TEXT_MAX];
     JSON_PUT(out, "{\"key\":");
     cdc_json_bytes(out, record_key(r));
     buf_addf(out, ",\"type\":\"%s\",\"value\":", value_type_name(record_type(r)));
-    if (record_type(r) >= VALUE_STREAM || value_bytes(r) > VALUE_BYTES_MAX) {
+    if (record_type(r) >= VALUE_STREAM || !has_room_for(r)) {
         JSON_PUT(out, "null");
     } else if (record_type(r) == VALUE_STRING) {
         cdc_json_bytes(out, str_view(r, tmp));
