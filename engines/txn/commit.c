@@ -7,6 +7,7 @@
 #include "shard/exec/cross.h"
 #include "shard/exec/images.h"
 #include "shard/exec/replay.h"
+#include "shard/types/cold.h"
 
 void draft__reply_conflict(const struct overlay *o, struct reply *reply, const char *what,
                            struct bytes name, const char *how)
@@ -38,10 +39,12 @@ void draft_growth(const struct draft *d, int64_t *keys_out, int64_t *bytes_out)
             *bytes_out += (int64_t)p->bytes;
         for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next) {
             if (!k->written) continue;
-            const struct record *stored = db_find(d->shard[i]->ks, &k->key);
+            const struct record *stored = db_peek(d->shard[i]->ks, &k->key);
             *keys_out += (k->copy != NULL) - (stored != NULL);
             *bytes_out += k->bytes + (k->kind == COPY_PARTIAL ? k->partial.growth : 0);
-            if (stored != NULL && k->kind == COPY_WHOLE) *bytes_out -= (int64_t)value_bytes(stored);
+            if (stored != NULL && k->kind == COPY_WHOLE)
+                *bytes_out -= (int64_t)(record_is_cold(stored) ? value_stored_bytes(stored)
+                                                               : value_bytes(stored));
         }
     }
 }
@@ -184,6 +187,16 @@ static bool fits_history(const struct draft *d, struct reply *reply)
     return error == NULL;
 }
 
+/* The effects load the values that have been offloaded since the commands ran. */
+static bool affords_loads(const struct draft *d, struct reply *reply)
+{
+    size_t bytes = 0;
+    EACH_SHARD (i, d->written)
+        for (const struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
+            if (k->written && draft__is_offloaded(k)) bytes += k->stored_bytes;
+    return draft__affords_loads(d, bytes, reply);
+}
+
 /* Runs admission before the conflict check, because admission may evict keys. */
 static bool may_commit(struct draft *d, struct reply *reply)
 {
@@ -198,7 +211,7 @@ static bool may_commit(struct draft *d, struct reply *reply)
     EACH_SHARD (i, d->written)
         for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
             if (!sandbox__may_push(d, p, reply)) return false;
-    return d->scope.len == 0 || fits_history(d, reply);
+    return affords_loads(d, reply) && (d->scope.len == 0 || fits_history(d, reply));
 }
 
 bool draft_may_commit(struct draft *d, struct reply *reply)

@@ -3,6 +3,11 @@
 #include "engines/txn/draft_priv.h"
 
 #include "engines/engines.h"
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
+#include "shard/db/cold.h"
+
+#define LOADED_LIMITS 4 /* Loaded values may take so many times the limit of a workspace. */
 
 struct txn_settings txn_settings;
 
@@ -97,6 +102,23 @@ struct record *draft__stored(const struct txn_key *k)
     struct shard *s = k->overlay->shard;
     bool exists = !draft__is_flushed(k->overlay, k->key.db) && shard_has_key(s, &k->key);
     return exists ? db_find(s->ks, &k->key) : NULL;
+}
+
+bool draft__is_offloaded(const struct txn_key *k)
+{
+    const struct keyspace *ks = k->overlay->shard->ks;
+    const struct record *r = unlikely(db_tier(ks) != NULL) ? db_peek(ks, &k->key) : NULL;
+    return r != NULL && record_is_cold(r);
+}
+
+bool draft__affords_loads(const struct draft *d, size_t bytes, struct reply *reply)
+{
+    uint64_t limit = account_limit(work_memory_for(scope_bytes(&d->scope)).tenant);
+    if (bytes == 0 ||
+        ((limit == 0 || bytes / LOADED_LIMITS < limit) && headroom_has(bytes + headroom_reserve())))
+        return true;
+    reply_error(reply, ERR_BUDGET);
+    return false;
 }
 
 void draft__drop_copy(struct txn_key *k)

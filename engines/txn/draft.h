@@ -64,6 +64,8 @@ struct draft {
     uint32_t flags;     /* Includes CMD_DENYOOM if the commit may need memory. */
     uint32_t documents; /* The number of written keys that an index covers. */
     int64_t keys, bytes;
+    /* The offloaded values that its running command has loaded, or all commands of a part. */
+    size_t loaded_bytes;
     struct work_memory memory;
     struct saved_list {
         struct saved_args *first, *last;

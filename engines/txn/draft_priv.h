@@ -46,6 +46,7 @@ struct txn_key {
     enum copy_kind kind;
     struct record *copy; /* In a whole copy, NULL means that the key is missing. */
     int64_t bytes;       /* The bytes that are counted for the copy. */
+    size_t stored_bytes; /* The size in memory of the value that was read. */
     int64_t due_ms;      /* When the value that was read expires, or -1. */
     /* True if the key is checked for conflicts. False for a queue that only receives MQ PUBLISH
      * messages. */
@@ -132,6 +133,11 @@ static inline bool draft__is_flushed(const struct overlay *o, uint32_t db)
 }
 /* The committed value; NULL if it is absent, expired or flushed by the transaction. */
 struct record *draft__stored(const struct txn_key *k);
+/* True if the key's stored value is on disk, so that draft__stored() would load it. */
+bool draft__is_offloaded(const struct txn_key *k);
+/* Values that are loaded while shards are held stay in memory meanwhile. Returns false after an error
+ * reply if `bytes` of them are too much for the workspace or the process. */
+bool draft__affords_loads(const struct draft *d, size_t bytes, struct reply *reply);
 /* Returns when a value that is read now stops being the same, or -1. */
 static inline int64_t draft__due_ms(const struct record *r, int64_t now_ms)
 {

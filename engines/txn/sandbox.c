@@ -262,6 +262,7 @@ static void watch(struct txn_key *k, const struct record *stored)
 {
     k->watched = true;
     k->was_absent = stored == NULL;
+    k->stored_bytes = stored != NULL ? value_bytes(stored) : 0;
     k->type_before = (uint8_t)(stored != NULL ? record_type(stored) : VALUE_NONE);
     if (stored != NULL) k->due_ms = draft__due_ms(stored, k->overlay->shard->run.now_ms);
 }
@@ -311,7 +312,11 @@ static bool mount(struct command *c, uint8_t db, struct bytes name)
         return false;
     }
     if (k->kind != COPY_WHOLE) {
+        bool loads = draft__is_offloaded(k);
+        if (loads && !draft__affords_loads(c->draft, c->draft->loaded_bytes, c->reply))
+            return false;
         stored = base_of(k);
+        if (loads && stored != NULL) c->draft->loaded_bytes += value_bytes(stored);
         if (!copy(c, k, stored)) return false;
     }
     k->mounted = k->loan != NULL || sandbox__exchange(k, k->kind == COPY_NONE ? &stored : &k->copy);
@@ -578,6 +583,7 @@ bool sandbox__run_again(struct draft *d, const struct request *rq, const struct 
  * partial copy would be unusable otherwise. */
 bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
 {
+    if (!d->is_part) d->loaded_bytes = 0;
     if (request_has_key(rq)) {
         struct db_key key = db_key(rq->key.db, rq->argv[rq->spec->keys.first]);
         struct txn_key *k = draft__find(d, &key);

@@ -1,6 +1,14 @@
 #include "shard/db/cold.h"
 
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/db/db_priv.h"
+#include "shard/types/cold.h"
+
+#define EXPANSION_MAX 255u /* A value takes up to so many times its size on disk. */
+#define WAVE_FREE_BYTES (4u << 20)
+#define WAVE_PARTS 4u /* A wave takes one of so many parts of the process's free memory. */
 
 #define SWEEP_BUCKETS 8u /* The records of this many buckets are prefetched together. */
 
@@ -23,6 +31,22 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes)
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key)
 {
     return ks->tier == NULL || ks->tier->fetch(ks->tier, key);
+}
+
+static bool is_wave_full(const struct db_key *key, size_t bytes)
+{
+    if (bytes < WAVE_FREE_BYTES) return false;
+    uint64_t limit = account_limit(work_memory_for(key->name).tenant);
+    return (limit != 0 && bytes >= limit) || !headroom_has(WAVE_PARTS * bytes);
+}
+
+bool db_prefetch_in_wave(const struct keyspace *ks, const struct db_key *key, size_t *wave_bytes)
+{
+    const struct record *r = ks->tier != NULL ? db_peek(ks, key) : NULL;
+    if (r == NULL) return true;
+    if (record_is_cold(r) && is_wave_full(key, *wave_bytes)) return false;
+    *wave_bytes += record_is_cold(r) ? (size_t)EXPANSION_MAX * cold_disk_bytes(r) : value_bytes(r);
+    return db_prefetch_value(ks, key);
 }
 
 bool db_is_behind(const struct keyspace *ks)

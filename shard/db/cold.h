@@ -48,6 +48,9 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes);
  * memory as long as the caller asks again every few milliseconds, so a caller that waits for many
  * keys eventually has all of them at once. */
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key);
+/* Like db_prefetch_value(), for each key of one request in turn. `wave_bytes` begins at 0 and adds up
+ * their values. Once those may be too much for the key's workspace or the process, no further one is read. */
+bool db_prefetch_in_wave(const struct keyspace *ks, const struct db_key *key, size_t *wave_bytes);
 /* Returns true if the node is over maxmemory and offloading will fix that, so writes should
  * wait. */
 bool db_is_behind(const struct keyspace *ks);

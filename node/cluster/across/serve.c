@@ -445,8 +445,9 @@ static enum status admit_items(struct message *m, const struct worker *w)
         !pipeline__may_claim(m->conn, m->body))
         return STATUS_BUSY;
     bool is_warm = true;
+    size_t wave_bytes = 0;
     EACH_KEY (key, m)
-        is_warm &= db_prefetch_value(store__shard(key->slot)->ks, key);
+        is_warm &= db_prefetch_in_wave(store__shard(key->slot)->ks, key, &wave_bytes);
     return is_warm || (m->head.flags & HEAD_MAY_BLOCK) ? STATUS_YES : STATUS_COLD;
 }
 

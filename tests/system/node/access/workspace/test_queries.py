@@ -259,6 +259,38 @@ def test_a_pipeline_builds_values_no_faster_than_they_are_freed(delete):
         assert peak_bytes(node) < 128 << 20
 
 
+def offload_zeros(c, keys):
+    for key in keys:
+        until(lambda key=key: c.call_raw("SETRANGE", key, 7_000_000, "x")[:1] == b":")  # Each node must first learn of the workspace.
+        until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
+
+
+@pytest.mark.full
+def test_a_commit_loads_no_more_offloaded_values_than_fit():
+    with start_process(args=[*OFFLOADING, "--maxmemory", "64mb"], prefix=CAPPED) as node:
+        tenant, keys = Workspace(node, "BYTES", "16mb"), range(40)
+        c, other = tenant.client(), tenant.client()
+        offload_zeros(c, keys)
+        for count, reply in (len(keys), b"-OOM the request"), (2, b"+OK"):
+            c.call("TXN", "BEGIN")
+            for key in keys[:count]:
+                assert c.call("SETBIT", key, 1, 1) == 0
+                until(lambda key=key: other.call("OBJECT", "TIER", key) == b"disk")
+            assert c.call_raw("TXN", "COMMIT").startswith(reply)
+        assert [c.call("GETBIT", key, 1) for key in keys[:3]] == [1, 1, 0]
+
+
+@pytest.mark.full
+def test_a_request_across_nodes_loads_no_more_offloaded_values_than_fit():
+    with start_cluster(primaries=2, args=[*OFFLOADING, "--maxmemory", "64mb"], prefix=CAPPED) as cluster:
+        c, keys = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "16mb").client(), range(90)
+        offload_zeros(c, keys)
+        for requests in ([("MGET", *keys)], [("DEL", *keys)], [("MULTI",), *[("STRLEN", key) for key in keys], ("EXEC",)],
+                         [("MULTI",), *[("SETBIT", key, 1, 1) for key in keys], ("EXEC",)]):
+            assert b"OOM the request" in c.pipeline_raw(requests)[-1]
+            until(lambda: all(c.call("OBJECT", "TIER", key) == b"disk" for key in keys))
+
+
 # For each case: the operator's command, and the tenant's requests.
 OBSERVED = {
     "slow log": (("CONFIG", "SET", "slowlog-log-slower-than", 0, "slowlog-max-len", 300), [("GET", "k")] * 300),
