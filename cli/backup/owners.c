@@ -73,6 +73,9 @@ struct verdict {
         struct candidate *owner, *stager;
         uint64_t version;
         bool is_leaving; /* The owner is handing the slot over key by key. */
+        /* The newest version in which a primary has imported the slot by then, among the parts that
+         * reach this moment and among the others. */
+        uint64_t seen_import, lost_import;
     } of[SLOT_COUNT];
     /* The slots that any group has ever owned. The others had no owner in the cluster, and so no
      * keys. */
@@ -84,6 +87,24 @@ struct verdict {
     struct slot_set importing, imported;
 };
 
+static void note_imports(struct verdict *v, const struct holding *c, bool covers)
+{
+    if (slot_set_count(&c->importing) == 0) return;
+    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
+        uint64_t *newest = covers ? &v->of[slot].seen_import : &v->of[slot].lost_import;
+        if (slot_set_has(&c->importing, slot) && c->version > *newest) *newest = c->version;
+    }
+}
+
+/* True if a part that does not reach this moment may have some of the slot's keys. It has none if it
+ * was replaced during the import, and its successor has finished that. */
+static bool lacks_importer(const struct verdict *v, uint32_t slot)
+{
+    bool is_finished = !v->of[slot].is_leaving && v->of[slot].lost_import != 0 &&
+                       v->of[slot].seen_import > v->of[slot].lost_import;
+    return slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot) && !is_finished;
+}
+
 static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
 {
     struct holding c;
@@ -93,6 +114,7 @@ static void read_past(struct verdict *v, const struct group_copy *p, bool covers
         if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
         parse_holding(line, &c);
         slot_set_unite(&v->ever, &c.owned);
+        if (us <= stamp_us) note_imports(v, &c, covers);
         if (covers && us <= stamp_us && c.version > 0) slot_set_unite(&v->given_up, &c.owned);
     }
 }
@@ -160,9 +182,8 @@ int32_t owners_resolve(struct buf *candidates, int64_t time_us)
         struct candidate *owner = v->of[slot].owner;
         if (owner == NULL && slot_set_has(&v->given_up, slot)) owner = v->of[slot].stager;
         if (owner != NULL) slot_set_add(&owner->slots, slot);
-        bool lacks_keys =
-            owner == NULL ? slot_set_has(&v->ever, slot) || v->of[slot].stager != NULL
-                          : slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot);
+        bool lacks_keys = owner == NULL ? slot_set_has(&v->ever, slot) || v->of[slot].stager != NULL
+                                        : lacks_importer(v, slot);
         /* The stager's WAL may end long before the source gave the slot up. */
         lacks_keys |= time_us == AT_THE_END && owner != v->of[slot].owner;
         /* A key that moved between the ends of two WALs is in neither, or in both. */

@@ -326,6 +326,32 @@ def test_a_lost_primary_brings_back_no_key_that_it_was_importing(tmp_path):
 
 
 @pytest.mark.full
+def test_a_moment_after_an_import_that_a_successor_has_finished_is_restored(tmp_path):
+    """The archiver is stopped meanwhile, so it learns only later that the former primary was replaced."""
+    url = tmp_path / "b"
+    with start_cluster(2, 1, **PATIENT) as cluster, start_moon() as target:
+        (source, _), (former, _) = groups = list(map(in_sync, groups_of(cluster)))
+        source.call("MSET", "{b}1", 1, "{b}2", 2)
+        with running(tmp_path, source) as run:
+            await_rounds(url)
+            assert run.stop() == 0
+        former.call("CLUSTER", "SETSLOT", 3300, "IMPORTING", source.id)
+        source.call("CLUSTER", "SETSLOT", 3300, "MIGRATING", former.id)
+        source.call("MIGRATE", "127.0.0.1", former.port, "{b}1", 0, 60000)
+        successor = fail_over(groups[1])
+        soon(lambda: not source.error("MIGRATE", "127.0.0.1", successor.port, "{b}2", 0, 60000))
+        for node in (successor, source):
+            node.call("CLUSTER", "SETSLOT", 3300, "NODE", successor.id)
+        soon(lambda: not successor.error("DEL", "{b}1"))
+        moment = now()
+        with running(tmp_path, source) as run:
+            await_archive(url, now())
+            assert run.stop() == 0 and "GAP" not in run.said()
+        restore(url, target, "--at", moment)
+        assert call(target, "MGET", "{b}1", "{b}2") == [None, b"2"]
+
+
+@pytest.mark.full
 def test_a_primary_that_has_lost_its_last_writes_gives_no_moment_after_them(tmp_path):
     """It is back before the failover, with a disk that has all that was archived, as after a power failure."""
     url = tmp_path / "b"
