@@ -122,7 +122,7 @@ void manifest_format(const struct manifest *m, struct buf *out)
              : m->of_cluster ? "cluster"
                              : "node",
              m->until_us);
-    buf_add_bytes(out, buf_bytes(&m->marks));
+    buf_add_bytes(out, m->marks.len > 0 ? buf_bytes(&m->marks) : BYTES_LIT(" -"));
     buf_addf(out, "\norder %" PRIu64 " %" PRIu64 " %s\n", m->sequence, m->era, or_dash(m->origin));
     if (m->step_us != 0) buf_addf(out, "step %" PRId64 " %" PRId64 "\n", m->step_us, m->step_by_us);
     add_lines(out, "member", &m->topology);
@@ -239,7 +239,9 @@ static bool take_line(struct manifest *m, struct bytes line)
         m->of_cluster = !bytes_is(kind, "node");
         m->is_partial = bytes_is(kind, "partial");
         m->until_us = (int64_t)take_number(&w, INT64_MAX);
-        if (w.rest.len > 0) buf_addf(&m->marks, " %.*s", BYTES_ARG(w.rest));
+        m->is_of_old_moonctl = w.rest.len == 0;
+        if (w.rest.len > 0 && !bytes_is(w.rest, "-"))
+            buf_addf(&m->marks, " %.*s", BYTES_ARG(w.rest));
     } else if (bytes_is(word, "order")) {
         m->sequence = take_number(&w, INT64_MAX);
         m->era = take_number(&w, INT64_MAX);

@@ -33,6 +33,9 @@ struct group_copy {
     bool is_closed; /* The archive takes no more from this WAL. */
     /* A time at which the archive had the whole cluster without this part, or 0. */
     int64_t replaced_us;
+    /* The node may have been a replica at the moment of a restore (doubts.h). This is not stored. */
+    enum { DOUBT_NONE, DOUBT_UNLESS_IT_GOES_ON, DOUBT_RESTARTED } doubt;
+    int64_t sure_us; /* The last time before that doubt. */
     uint64_t keys;
     int64_t from_us, until_us; /* WAL timestamps. Any moment between them can be restored. */
     int64_t own_until_us;      /* What until_us was before a restore added the archive, or 0. */
@@ -51,7 +54,8 @@ struct group_copy {
 };
 struct manifest {
     bool of_cluster;
-    bool is_partial; /* A primary could not be reached. */
+    bool is_partial;        /* A primary could not be reached. */
+    bool is_of_old_moonctl; /* It was read from a text that moonctl 0.2.0 or earlier wrote. */
     int64_t until_us;
     /* Backups are ordered by `sequence`, which is 0 in format 1. The era is incremented when the
      * clock goes back. */

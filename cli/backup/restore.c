@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "cli/backup/choice.h"
+#include "cli/backup/doubts.h"
 #include "cli/backup/load.h"
 #include "cli/backup/owners.h"
 #include "cli/backup/sealed.h"
@@ -261,10 +262,10 @@ static void show_plan(struct restore *r)
     if (r->at_us == AT_THE_END && backup_ends_unevenly(b))
         fprintf(to, "       Some slots were archived further, and get their later writes too. "
                     "Pass that time to --at for one moment.\n");
-    if (r->at_us == AT_THE_END && backup_ends_unevenly(b) && b->manifest.marks.len == 0)
+    if (r->at_us == AT_THE_END && backup_ends_unevenly(b) && doubts_are_at_end(r->repositories, b))
         fprintf(
             to,
-            "       WARNING: if moonctl 0.2.0 wrote this archive, keys that were moving key by key "
+            "       WARNING: moonctl 0.2.0 wrote this archive, so keys that were moving key by key "
             "may be missing. With --at they are not.\n");
     fprintf(to, "into   %s, %s %zu primar%s\n", s->entry.address,
             s->members.cluster ? "a cluster of" : "alone:", s->count, s->count == 1 ? "y" : "ies");
@@ -438,6 +439,7 @@ static enum cli_exit download(struct restore *r)
     EACH_IN (const struct store_name, piece, &archived_of(r)->pieces) {
         r->archive_bytes += piece->bytes;
     }
+    if (code == CLI_OK) doubts_report(&candidates, r->at_us);
     const struct candidate *all = (const void *)candidates.data;
     EACH_IN (struct backup *const, b, &r->choice.all) {
         for (size_t i = 0; i < COUNT_IN(struct group_copy, &(*b)->manifest.parts) && code == CLI_OK;

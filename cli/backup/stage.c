@@ -8,6 +8,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "cli/backup/doubts.h"
 #include "cli/backup/owners.h"
 #include "cli/moon.h"
 #include "shard/base/cpu.h"
@@ -194,6 +195,7 @@ static enum cli_exit add_archive(struct download *d, struct manifest *whole, int
          i++) {
         code = backup_get_piece(d->from, d->backup, i, &d->file, &piece, &frames);
         if (code == CLI_OK) code = add_bases(d, whole, &piece);
+        if (code == CLI_OK) doubts_note(whole, &piece, piece.until_us > reached_us, at_us);
         if (code == CLI_OK) code = add_piece(d, &piece, frames);
         if (code == CLI_OK && latest_of(&piece) <= at_us) manifest_take_definitions(whole, &piece);
         reached_us = piece.until_us;
