@@ -234,7 +234,7 @@ static void open_one(struct load_worker *w, struct load_conn *c, const struct bu
 {
     const struct bench_target *t = &w->plan->target;
     const char *why = NULL;
-    int fd = connect_open(t->host, t->port, t->path, 0, &why);
+    int fd = connect_open(t->host, t->port, t->path, 0, NULL, &why);
     if (fd < 0) {
         if (t->path != NULL)
             load__fail(w, CLI_FAILED, "cannot connect to %.80s: %s", t->path, why);

@@ -8,12 +8,43 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <stdio.h>
 #include <sys/socket.h>
 #include <sys/un.h>
 #include <unistd.h>
 
-static int open_one(int family, const struct sockaddr *to, socklen_t to_len, double timeout_s)
+#define LOOK_MS 100
+
+/* Waits for a connection that is in progress. Returns false with errno. */
+static bool await_connection(int fd, double timeout_s, const atomic_bool *gives_up)
+{
+    int error = ETIMEDOUT;
+    for (double waited_s = 0; timeout_s == 0 || waited_s < timeout_s; waited_s += LOOK_MS / 1e3) {
+        if (poll(&(struct pollfd){.fd = fd, .events = POLLOUT}, 1, LOOK_MS) > 0) {
+            (void)getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &(socklen_t){sizeof error});
+            break;
+        }
+        if (!*gives_up) continue;
+        error = EINTR;
+        break;
+    }
+    errno = error;
+    return error == 0;
+}
+
+static bool connect_socket(int fd, const struct sockaddr *to, socklen_t to_len, double timeout_s,
+                           const atomic_bool *gives_up)
+{
+    if (gives_up == NULL)
+        return connect(fd, to, to_len) == 0 && fcntl(fd, F_SETFL, O_NONBLOCK) == 0;
+    return fcntl(fd, F_SETFL, O_NONBLOCK) == 0 &&
+           (connect(fd, to, to_len) == 0 ||
+            (errno == EINPROGRESS && await_connection(fd, timeout_s, gives_up)));
+}
+
+static int open_one(int family, const struct sockaddr *to, socklen_t to_len, double timeout_s,
+                    const atomic_bool *gives_up)
 {
     int fd = socket(family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (fd < 0) return -1;
@@ -23,7 +54,7 @@ static int open_one(int family, const struct sockaddr *to, socklen_t to_len, dou
     /* The send timeout also limits connect(). */
     (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof limit);
     if (family != AF_UNIX) (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
-    if (connect(fd, to, to_len) == 0 && fcntl(fd, F_SETFL, O_NONBLOCK) == 0) return fd;
+    if (connect_socket(fd, to, to_len, timeout_s, gives_up)) return fd;
     int saved = errno == EINPROGRESS ? ETIMEDOUT : errno;
     close(fd);
     errno = saved;
@@ -38,13 +69,13 @@ static int open_unix(const char *path, double timeout_s, const char **why_out)
         return -1;
     }
     memcpy(to.sun_path, path, strlen(path) + 1);
-    int fd = open_one(AF_UNIX, (const struct sockaddr *)&to, sizeof to, timeout_s);
+    int fd = open_one(AF_UNIX, (const struct sockaddr *)&to, sizeof to, timeout_s, NULL);
     if (fd < 0) *why_out = strerrordesc_np(errno);
     return fd;
 }
 
 int connect_open(const char *host, uint16_t port, const char *path, double timeout_s,
-                 const char **why_out)
+                 const atomic_bool *gives_up, const char **why_out)
 {
     struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_NUMERICSERV};
     struct addrinfo *found = NULL;
@@ -58,7 +89,7 @@ int connect_open(const char *host, uint16_t port, const char *path, double timeo
         return -1;
     }
     for (const struct addrinfo *a = found; a != NULL && fd < 0; a = a->ai_next) {
-        fd = open_one(a->ai_family, a->ai_addr, a->ai_addrlen, timeout_s);
+        fd = open_one(a->ai_family, a->ai_addr, a->ai_addrlen, timeout_s, gives_up);
     }
     if (fd < 0) *why_out = strerrordesc_np(errno);
     freeaddrinfo(found);

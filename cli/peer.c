@@ -220,8 +220,9 @@ bool peer_connect(struct peer *p)
         snprintf(p->address, sizeof p->address, strchr(t->host, ':') != NULL ? "[%s]:%u" : "%s:%u",
                  t->host, t->port);
     link_init(&p->link, (int64_t)ceil(t->timeout_s * 1000));
-    p->link.interrupted = &cli_interrupted;
-    p->link.fd = connect_open(t->host, (uint16_t)t->port, t->socket, t->timeout_s, &why);
+    p->link.interrupted = t->gives_up != NULL ? t->gives_up : &cli_interrupted;
+    p->link.fd =
+        connect_open(t->host, (uint16_t)t->port, t->socket, t->timeout_s, t->gives_up, &why);
     if (p->link.fd < 0)
         return peer_fail(p, errno == ETIMEDOUT ? CLI_TIMEOUT : CLI_FAILED,
                          "Is the node running? -h, -p and -s say where.",

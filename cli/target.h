@@ -16,6 +16,8 @@ struct target { /* The strings in this struct are NULL unless given, and are nev
     const char *ca_file, *cert_file, *key_file, *server_name;
     const char *ca_dir, *known_cert, *name_pattern;
     double timeout_s; /* The timeout to connect and for each reply, or 0 for none. */
+    /* If not NULL, this flag ends any wait for the node in place of cli_interrupted. */
+    const atomic_bool *gives_up;
 };
 #define TARGET_NO_DB UINT32_MAX
 #define TARGET_PRESET                                                                              \

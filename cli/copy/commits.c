@@ -346,6 +346,13 @@ static struct sink *open_target(const struct peer *target, uint64_t epoch)
     return sink;
 }
 
+/* All parts are prepared before any is written. So once the target has caught up with a later time,
+ * a part of which no step has arrived was prepared before the last copy, and has been applied. */
+static bool has_rest_from_copy(const struct transaction *t)
+{
+    return is_complete() && t->seen_s < table.equal_s;
+}
+
 bool commits_finish(const struct peer *target, uint64_t epoch, struct buf *said)
 {
     struct sink *sink = NULL;
@@ -357,8 +364,9 @@ bool commits_finish(const struct peer *target, uint64_t epoch, struct buf *said)
             if (n.written == 0) continue;
             if (n.prepared > 0 && sink == NULL) sink = open_target(target, epoch);
             if (n.prepared > 0) apply_prepared(sink, t);
-            bool is_whole = n.written + n.prepared >= part_record_writers(&t->parts->record);
-            finished += is_whole;
+            bool is_whole = n.written + n.prepared >= part_record_writers(&t->parts->record) ||
+                            has_rest_from_copy(t);
+            finished += is_whole && n.prepared > 0;
             doubtful += !is_whole;
         }
     bool ok = sink == NULL || sink_drain(sink);

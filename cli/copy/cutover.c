@@ -203,7 +203,7 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
      * paused. */
     if (is_closed && im->from_cluster) (void)feeds_follow_topology(im);
     if (is_closed && !await_lag(im, 0, APPROACH_S)) {
-        (void)SITE_CHANGE(&im->source, said, "OPEN");
+        (void)SITE_CHANGE(any_source(im), said, "OPEN");
         code = CLI_TIMEOUT;
     }
     if (code == CLI_OK && !refuses)
@@ -214,6 +214,7 @@ enum cli_exit import_cut_over(struct import *im, bool compares_all, struct buf *
         buf_addf(said, "no cutover: the source takes writes again, and is still followed\n");
         return code;
     }
+    (void)feeds_track(im);
     (void)await_commits(im); /* A failover may have caused a copy. The report says if it fails. */
     code = release_target(im, said);
     buf_addf(said,

@@ -7,6 +7,7 @@
 #include "cli/copy/commits.h"
 #include "cli/copy/import.h"
 
+#define SILENT_REST_S 300.0
 #define AGE_ERROR_S 0.02 /* A node reads its clock once for many commands. */
 
 static void aim(struct feed *f, const struct target *at)
@@ -79,17 +80,30 @@ static bool is_of_source(const struct import *im, struct peer *p)
     return !im->from.is_kept || site_names_match(site_of(p).name, im->from.name);
 }
 
-/* Connects to the given source address, or else to any known primary. */
+/* Returns a primary that answers, among those that had failed or among the others. */
+static struct peer *reach_feed(struct import *im, bool had_failed)
+{
+    EACH_FEED (f, im) {
+        if ((f->peer.failure != CLI_OK) == had_failed && connect_feed(f) &&
+            is_of_source(im, &f->peer))
+            return &f->peer;
+    }
+    return NULL;
+}
+
+/* Connects to the given source address, or else to any known primary. Each try of a silent node takes
+ * a whole timeout, so such nodes come last. */
 struct peer *feeds_reach_source(struct import *im)
 {
+    struct peer *p = cli_now_s() < im->source_due_s ? reach_feed(im, false) : NULL;
+    if (p != NULL) return p;
     peer_forget(&im->source);
     if ((im->source.failure == CLI_OK || peer_connect(&im->source)) &&
         is_of_source(im, &im->source))
         return &im->source;
-    EACH_FEED (f, im) {
-        if (connect_feed(f) && is_of_source(im, &f->peer)) return &f->peer;
-    }
-    return NULL;
+    if (im->source.failure == CLI_TIMEOUT) im->source_due_s = cli_now_s() + SILENT_REST_S;
+    p = reach_feed(im, false);
+    return p != NULL ? p : reach_feed(im, true);
 }
 
 static void note_new_shape(struct import *im, const struct peer *asked)

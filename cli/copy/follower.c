@@ -316,7 +316,7 @@ static void copy_slots(struct session *s, const struct slot_set *slots)
     enum rdb_what what = RDB_BAD;
     s->copying = (struct slot_set){{0}};
     s->f->overwrites = true;
-    if (peer_connect(&p)) p.link.interrupted = &s->f->stops;
+    (void)peer_connect(&p);
     peer_ask_node_only(&p);
     bool is_open = snapshot_open_slots(&part, &p, bytes_view(slots, sizeof *slots)) &&
                    strcmp(part.place.id, s->place.id) == 0;
@@ -578,7 +578,7 @@ static void open_links(struct session *s)
     s->source.target.host = memcpy(s->host, f->host, sizeof s->host);
     (void)pthread_mutex_unlock(&f->lock);
     s->source.failure = CLI_OK;
-    if (sink_drain(sink) && peer_connect(&s->source)) s->source.link.interrupted = &f->stops;
+    if (sink_drain(sink)) (void)peer_connect(&s->source);
     /* A node in proxy mode would refuse PSYNC, because it has only a part of the keys. */
     if (goes_on(s) && f->from_moon && f->from_cluster) peer_ask_node_only(&s->source);
 }
@@ -744,6 +744,7 @@ void follower_redirect(struct follower *f, const struct target *from)
     (void)pthread_mutex_lock(&f->lock);
     f->from = *from;
     f->from.db = 0;
+    f->from.gives_up = &f->stops;
     snprintf(f->host, sizeof f->host, "%s", from->host);
     (void)pthread_mutex_unlock(&f->lock);
 }

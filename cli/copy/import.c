@@ -19,6 +19,8 @@
 #define NEXT_USAGE "`moonctl import --help` shows the form."
 #define LOOK_S 0.5
 #define CONFIRM_S 5.0
+/* Whoever asked for a cutover this long ago may have been told that there is no answer. */
+#define LATE_S (CONFIRM_S - 1)
 #define USERS_S 2.0
 #define NEAR_BYTES (1u << 20)
 enum action { FOLLOW, STATUS, CUTOVER };
@@ -51,18 +53,6 @@ static void publish(struct peer *target, const char *channel, struct bytes text)
     peer_close(&p);
 }
 
-/* Returns the next message on a subscribed connection. Its data is NULL if none arrived in time. */
-static struct bytes next_message(struct peer *p, int wait_ms)
-{
-    peer_forget(p);
-    if (p->link.used == p->link.in.len && !peer_receive(p, wait_ms)) cli_sleep(wait_ms / 1000.0);
-    const struct resp_value *push =
-        p->failure == CLI_OK && p->link.used < p->link.in.len ? peer_read(p) : NULL;
-    return push != NULL && push->count == 3 && bytes_is(push->items[0].text, "message")
-               ? push->items[2].text
-               : bytes_view(NULL, 0);
-}
-
 /* ---- moonctl import follow */
 
 struct address {
@@ -75,6 +65,8 @@ struct following {
     struct buf members;
     struct peer asked; /* A second connection to the target, as the first is subscribed. */
     bool was_near;
+    /* When requests were last read, and the time before that, after which those were sent. */
+    double read_s, since_s;
     double users_s;
     uint64_t users_reported; /* A hash of the last warnings about users. */
 };
@@ -88,8 +80,21 @@ static void answer(struct import *im, struct bytes number, int code, struct byte
     buf_free(&message);
 }
 
+static enum cli_exit cut_over(struct import *im, bool compares_all, bool is_late, struct buf *said)
+{
+    if (is_late || im->lookout.leaves_source) {
+        buf_addf(said,
+                 "no cutover: the request has waited while a node did not answer. Try again\n");
+        return CLI_REFUSED;
+    }
+    im->lookout.needs_source = true;
+    enum cli_exit code = import_cut_over(im, compares_all, said);
+    im->lookout.needs_source = false;
+    return code;
+}
+
 /* Handles a `status` or `cutover` request. Returns whether the import is over. */
-static bool serve(struct import *im, struct bytes request, enum cli_exit *code_out)
+static bool serve(struct import *im, struct bytes request, bool is_late, enum cli_exit *code_out)
 {
     struct bytes number = fields_cut(&request, ' ');
     struct buf said = {.tag = MEM_CONN};
@@ -100,9 +105,10 @@ static bool serve(struct import *im, struct bytes request, enum cli_exit *code_o
     } else {
         *code_out = bytes_is(request, "force")
                         ? import_break_off(im, &said)
-                        : import_cut_over(im, bytes_is(request, "cutover all"), &said);
+                        : cut_over(im, bytes_is(request, "cutover all"), is_late, &said);
         cli_progress_end();
         printf("%.*s", BYTES_ARG(buf_bytes(&said)));
+        (void)fflush(stdout);
     }
     answer(im, number, (int)*code_out, buf_bytes(&said));
     buf_free(&said);
@@ -145,6 +151,7 @@ static void listen_on_target(struct following *w)
     peer_close(&w->asked);
     w->asked.target = p->target;
     (void)PEER_CALL(p, "SUBSCRIBE", IMPORT_CHANNEL);
+    lookout_aim(&w->im->lookout, &p->target);
     EACH_FEED (f, w->im) {
         (void)pthread_mutex_lock(&f->follower->lock);
         f->follower->to = p->target;
@@ -220,7 +227,7 @@ static bool look(struct following *w, bool compares_all, enum cli_exit *code_out
            im->cuts_over ? "" : " `moonctl import cutover` ends that.");
     (void)fflush(stdout);
     if (im->cuts_over)
-        (void)serve(im, compares_all ? BYTES_LIT("0 cutover all") : BYTES_LIT("0 cutover"),
+        (void)serve(im, compares_all ? BYTES_LIT("0 cutover all") : BYTES_LIT("0 cutover"), false,
                     code_out);
     return im->cuts_over;
 }
@@ -295,6 +302,16 @@ static enum cli_exit reshape(struct following *w)
     return code;
 }
 
+static struct bytes next_request(struct following *w)
+{
+    const struct link *l = &w->im->target.link;
+    if (l->used == l->in.len) {
+        w->since_s = w->read_s;
+        w->read_s = cli_now_s();
+    }
+    return channel_next(&w->im->target, 20);
+}
+
 static enum cli_exit follow(struct import *im, bool compares_all)
 {
     struct following w = {.im = im, .members.tag = MEM_CONN, .asked = PEER("import")};
@@ -305,10 +322,14 @@ static enum cli_exit follow(struct import *im, bool compares_all)
         return cli_fail(CLI_REFUSED, NULL,
                         "import: CONFIG SET import-mode fails on a node of the target");
     cli_catch_stop();
+    lookout_start(&im->lookout, &im->target.target);
+    im->source.link.interrupted = im->source.target.gives_up = &im->lookout.leaves_source;
     listen_on_target(&w);
+    w.read_s = cli_now_s();
     for (double look_s = 0; !over && !cli_interrupted;) {
-        struct bytes request = look_s == 0 ? bytes_view(NULL, 0) : next_message(&im->target, 20);
-        if (request.data != NULL) over = serve(im, request, &code);
+        struct bytes request = look_s == 0 ? bytes_view(NULL, 0) : next_request(&w);
+        if (request.data != NULL)
+            over = serve(im, request, cli_now_s() > w.since_s + LATE_S, &code);
         /* An operator who asks for the status may be about to remove a node. */
         if (over || (request.data == NULL && cli_now_s() < look_s)) continue;
         look_s = cli_now_s() + (w.was_near ? LOOK_S : LOOK_S / 5);
@@ -319,6 +340,7 @@ static enum cli_exit follow(struct import *im, bool compares_all)
         look_s = 0;
     }
     cli_progress_end();
+    lookout_stop(&im->lookout);
     buf_free(&w.members);
     peer_close(&w.asked);
     if (over && im->feeds.len == 0) return code;
@@ -349,7 +371,7 @@ static enum cli_exit request(struct peer *p, const char *action, double confirm_
     (void)PEER_CALL(p, "SUBSCRIBE", IMPORT_ANSWERS);
     publish(p, IMPORT_CHANNEL, bytes_of(text));
     for (double end_s = cli_now_s() + confirm_s; p->failure == CLI_OK && cli_now_s() < end_s;) {
-        struct bytes message = next_message(p, 50);
+        struct bytes message = channel_next(p, 50);
         if (!num_parse_i64(fields_cut(&message, ' '), &got) || got != number ||
             !num_parse_i64(fields_cut(&message, ' '), &code))
             continue;

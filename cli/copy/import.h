@@ -2,6 +2,7 @@
 #ifndef MOON_CLI_COPY_IMPORT_H
 #define MOON_CLI_COPY_IMPORT_H
 
+#include "cli/copy/channel.h"
 #include "cli/copy/follower.h"
 #include "cli/copy/site.h"
 #include "cli/tag_rules.h"
@@ -22,6 +23,7 @@ struct feed { /* One primary of the source that is being followed. */
 struct import {
     struct tag_rules tag_rules; /* The source's hash tag rules. */
     struct peer source, target;
+    struct lookout lookout;
     bool replaces, replaces_live, skips_refused, cuts_over;
     bool from_cluster, from_moon;
     bool is_tracked; /* The source's streams report how its slots move (tracker.h). */
@@ -37,8 +39,10 @@ struct import {
     /* The latest time as of which the target has all of the source's data. */
     _Atomic double equal_s;
     double goal_s;
-    struct buf users;       /* The names of the users that were copied. */
-    struct buf feeds;       /* An array of pointers to struct feed. */
+    double
+        source_due_s; /* `source` has been silent, so until then the primaries are asked first. */
+    struct buf users; /* The names of the users that were copied. */
+    struct buf feeds; /* An array of pointers to struct feed. */
     struct slot_set copied; /* The slots of which the target may have keys. */
     /* The number of commands that the target refused, summed over the followers that have ended. */
     uint64_t refused;

@@ -50,6 +50,8 @@ bool site_change(const struct peer *like, const char *const *words, struct buf *
     struct members list = members_read(&p, false);
     double end_s = cli_now_s() + SPREAD_S;
     EACH_MEMBER (m, &list) {
+        /* Clients may be waiting, and a silent node without slots takes none of their writes. */
+        if (m->slots == 0) m->own.target.timeout_s = 1;
         while (ok && !m->failed && site_of(member_peer(m)).epoch < epoch &&
                m->peer->failure == CLI_OK && cli_now_s() < end_s)
             cli_sleep(0.005);

@@ -4,6 +4,7 @@ import contextlib
 import json
 import runpy
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -263,6 +264,49 @@ def test_a_forced_cutover_finishes_what_was_decided(tmp_path, step):
         assert count_of(client) == (6 if step == "APPLY" else 5)
 
 
+@contextlib.contextmanager
+def silenced(nodes):
+    """The import is waiting for one of the nodes by the time the block runs."""
+    for node in nodes:
+        node.signal(signal.SIGSTOP)
+    let_pass(1, "the import asks the source twice a second")
+    yield
+    for node in nodes:
+        node.signal(signal.SIGCONT)
+
+
+@pytest.mark.full
+def test_a_forced_cutover_finishes_what_was_decided_at_a_silent_source(tmp_path):
+    with two_sites(tmp_path) as (source, site), site.client() as client:
+        halve_a_commit(source)
+        for node, key in zip(source.primaries, KEYS, strict=True):
+            node.call("SET", f"{{{key}}}:after", 1)
+        until(lambda: client.call("DBSIZE") == 6)
+        with silenced(source.nodes):
+            assert "WARNING" not in done("import", "cutover", "--force", "-p", site.port)
+        assert count_of(client) == 6
+
+
+@pytest.mark.full
+def test_a_cutover_that_got_no_answer_does_not_happen_later(tmp_path):
+    with two_sites(tmp_path) as (source, site):
+        with silenced(source.nodes):
+            assert ctl("import", "cutover", "-p", site.port)[0] == 5
+        soon(lambda: "cut over" in (said := (tmp_path / "import.log").read_text()) or "no cutover" in said)
+        assert "site_closed:0" in source.front.text("SITE", "INFO")
+        soon(lambda: ctl("import", "cutover", "-p", site.port)[0] == 0)
+
+
+@pytest.mark.full
+def test_a_cutover_passes_although_the_node_of_the_url_is_silent(tmp_path):
+    with two_sites(tmp_path) as (source, site), site.client() as client:
+        set_all(source, 5)
+        with silenced([source.front]):
+            soon(lambda: ctl("import", "status", "-p", site.port)[0] == 0)
+            said = done("import", "cutover", "-p", site.port)
+        assert int(said.split("nobody could write for ")[1].split()[0]) < 5000 and count_of(client) == 5, said
+
+
 def halve_a_commit(source):
     set_all(source, 5)
     hold_recoveries(source.primaries, "ASK")
@@ -282,7 +326,7 @@ def test_a_cutover_waits_for_a_commit_that_the_copy_has_halved(tmp_path):
         assert code == 5 and "unfinished since keys were copied" in err, err
         hold_recoveries(source.nodes, "NONE")
         soon(lambda: is_idle(source.nodes))
-        done("import", "cutover", "-p", site.port)
+        assert "WARNING" not in done("import", "cutover", "-p", site.port)
         assert count_of(client) == 6
 
 
