@@ -11,9 +11,8 @@
 /* A value that is larger than this on disk is not read ahead. It is loaded only when its request is
  * next to run. */
 #define READ_AHEAD_BYTES_MAX (32u << 10)
-/* A value's size on disk may be a 255th of that in memory. So a request loads its values in waves,
- * and goes on only if there is memory for more. */
-#define EXPANSION 255u
+/* Only the size on disk is known beforehand. So a request loads its values in waves, and goes on only
+ * if there is memory for more. */
 #define WAVE_DISK_BYTES_MIN (16u << 10)
 #define TENANT_WAVE_DISK_BYTES_MAX (256u << 10)
 #define FREE_BYTES (1u << 20)

@@ -12,11 +12,14 @@
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/script.h"
+#include "shard/base/account.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/cmd/sort.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/links.h"
+#include "shard/types/cold.h"
 #include "shard/types/engine_value.h"
 
 #define RECHECK_MS 1u
@@ -27,6 +30,11 @@
 /* A script that needs an undeclared key whose value is on disk is restarted at most this many
  * times. */
 #define SCRIPT_WAITS_MAX 64u
+
+#define TENANTS 16384u
+#define PINNED_LIMITS 2u /* A workspace starts no fetch while it pins so many times its limit. */
+#define PINNED_FREE_BYTES (4u << 20)
+#define UNSEEN_BYTES (2u << 20) /* The charge for a value on a shard that is too busy to look. */
 
 struct client {
     /* NULL once the connection has closed. This struct is freed when the shards have answered all
@@ -47,7 +55,8 @@ struct client {
      * restarts. */
     uint64_t script;
     uint32_t script_waits;
-    bool is_active, waits_for_memory;
+    uint64_t tenant; /* The workspace that pays for its fetches. */
+    bool is_active, waits_for_memory, waits_for_pins;
 };
 
 static struct client *client_of(struct conn *c)
@@ -67,6 +76,34 @@ static void stall(struct worker *w, struct client *client)
     client->is_active = true;
     client->next = o->active;
     o->active = client;
+}
+
+/* ---- What a workspace pins. Values stay pinned while their request waits for anything else, so
+ * many connections could load far more than fits. */
+
+/* Indexed by the hash of a workspace, like the work budget's table. */
+static _Atomic uint64_t pinned_bytes[TENANTS];
+
+static void charge(const struct client *client, uint64_t before, uint64_t now)
+{
+    if (client->tenant != 0) pinned_bytes[client->tenant % TENANTS] += now - before;
+}
+
+static bool pins_too_much(uint64_t tenant)
+{
+    uint64_t bytes = tenant != 0 ? pinned_bytes[tenant % TENANTS] : 0;
+    if (likely(bytes < PINNED_FREE_BYTES)) return false;
+    uint64_t limit = account_limit(tenant);
+    return limit != 0 &&
+           (bytes / PINNED_LIMITS >= limit || !headroom_has(bytes + headroom_reserve()));
+}
+
+/* Returns the most that a cold value takes in memory. */
+static uint64_t expected_bytes(struct worker *w, uint32_t shard, const struct db_key *key)
+{
+    if (shard != w->index && !borrow__take(w, shard)) return UNSEEN_BYTES;
+    const struct record *r = db_peek(node.workers[shard]->shard.ks, key);
+    return r != NULL && record_is_cold(r) ? (uint64_t)EXPANSION * cold_disk_bytes(r) : 0;
 }
 
 /* ---- finding the cold keys */
@@ -97,14 +134,29 @@ static void add_to_fetch(struct survey *s, uint32_t shard, const struct db_key *
         if (before != NULL && before->first == c->commands)
             (*link)->loaded_bytes = before->loaded_bytes;
     }
+    if ((*link)->is_bound) (*link)->charged_bytes += expected_bytes(c->worker, shard, key);
     fetch__add(*link, key, s->request);
 }
 
+/* A request that has pinned nothing yet may have to wait instead, and is then checked again. */
 static void send_fetches(const struct survey *s)
 {
+    struct client *client = s->client;
+    if (s->fetches == NULL) return;
+    if (client->granted == NULL && client->asking == 0)
+        client->tenant = client->conn->unread.tenant;
+    bool has_begun = client->granted != NULL && client->granted->first == client->conn->commands;
+    client->waits_for_pins = !has_begun && pins_too_much(client->tenant);
+    client->waits_for_memory |= client->waits_for_pins;
+    if (client->waits_for_pins) client->seen_until = 0;
     for (struct fetch *fetch = s->fetches, *next; fetch != NULL; fetch = next) {
         next = fetch->next;
-        s->client->asking++;
+        if (client->waits_for_pins) {
+            fetch__end(fetch);
+            continue;
+        }
+        client->asking++;
+        charge(client, 0, fetch->charged_bytes);
         fetch__ask(fetch);
     }
 }
@@ -362,7 +414,7 @@ static enum admission admit(struct conn *c, struct request *rq)
     if (client->batch == w->batch_id && c->commands <= client->seen_until) return ADMISSION_RUN;
     client->batch = w->batch_id;
     fetch_cold_keys(client, rq);
-    if (client->asking == 0) return ADMISSION_RUN;
+    if (client->asking == 0 && !client->waits_for_pins) return ADMISSION_RUN;
     stall(w, client);
     return ADMISSION_WAIT;
 }
@@ -375,6 +427,8 @@ void offload__granted(struct fetch *fetch)
         if (client->put_off == 0 || fetch->put_off < client->put_off)
             client->put_off = fetch->put_off;
     }
+    charge(client, fetch->charged_bytes, fetch->loaded_bytes);
+    fetch->charged_bytes = fetch->loaded_bytes;
     if (fetch->is_too_large) client->refused = fetch->first + 1;
     fetch->next = client->granted;
     client->granted = fetch;
@@ -397,6 +451,7 @@ static void end_fetches(struct client *client, uint64_t now_ms)
         if (all ||
             c->commands >= fetch->last + (c->pends_count == 0 ? 0 : c->pends_count + BATCH_MAX)) {
             *link = fetch->next;
+            charge(client, fetch->charged_bytes, 0);
             fetch__end(fetch);
         } else {
             link = &fetch->next;
@@ -430,7 +485,8 @@ static void go_on(struct worker *w)
     if (tier_is_behind(o->tier)) return;
     for (struct client *client = o->active; client != NULL; client = client->next) {
         if (!client->waits_for_memory) continue;
-        client->waits_for_memory = false;
+        if (client->waits_for_pins && pins_too_much(client->tenant)) continue;
+        client->waits_for_memory = client->waits_for_pins = false;
         if (client->conn != NULL) conn_resume(client->conn, WAIT_DISK);
     }
 }

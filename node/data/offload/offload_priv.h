@@ -7,6 +7,8 @@
 #include "shard/offload/tier.h"
 #include "shard/rt/inbox.h"
 
+#define EXPANSION 255u /* A value's size on disk may be a 255th of that in memory. */
+
 /* The keys on one shard that a connection's next requests need. A fetch goes to that shard, and
  * comes back when the values are pinned in memory. After the requests have run, it goes there
  * again to unpin them. Requests are numbered by conn.commands. */
@@ -25,7 +27,9 @@ struct fetch {
     size_t
         asked; /* The offset in `keys` of the next wave. A workspace's keys are pinned in waves. */
     uint64_t loaded_bytes; /* What the request has loaded, with its earlier fetches. */
-    bool is_bound;         /* The connection is in a workspace. */
+    /* What its workspace is charged: the most that the values may take, and once loaded their size. */
+    uint64_t charged_bytes;
+    bool is_bound;     /* The connection is in a workspace. */
     bool is_too_large; /* The values do not fit into memory together, so the request must fail. */
 };
 

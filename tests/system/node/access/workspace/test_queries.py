@@ -1,4 +1,5 @@
 """One request of a tenant whose text, parameters or rules multiply its memory, on a node with little of it."""
+import socket
 import struct
 from pathlib import Path
 
@@ -263,6 +264,19 @@ def offload_zeros(c, keys):
     for key in keys:
         until(lambda key=key: c.call_raw("SETRANGE", key, 7_000_000, "x")[:1] == b":")  # Each node must first learn of the workspace.
         until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
+
+
+@pytest.mark.full
+def test_many_clients_that_do_not_read_load_a_few_offloaded_values_at_a_time():
+    with start_process(args=[*OFFLOADING, "--maxmemory", "64mb"], prefix=CAPPED) as node:
+        tenant, keys = Workspace(node, "BYTES", "16mb"), range(60)
+        offload_zeros(tenant.client(), keys)
+        clients = [tenant.client() for _ in keys]
+        for key, c in enumerate(clients):
+            c.send(encode(["GET", key]))
+        for c in clients:
+            c.socket.recv(1, socket.MSG_PEEK)
+        assert node.client().call("PING") == b"PONG"
 
 
 @pytest.mark.full
