@@ -272,6 +272,20 @@ static void ask(const struct archive *a, struct follower *f, struct sources *sou
 
 /* ---- Writing one piece of the archive. */
 
+/* True if the node's own WAL no longer has the frames after this segment, which only a lease keeps.
+ * The node repairs damage by a checkpoint, so it will never repair these. */
+static bool is_left_behind(const struct follower *f, const struct segment *s)
+{
+    struct buf ranges = {.tag = MEM_CONN};
+    struct log_facts facts;
+    bool is_left = journal_ranges(buf_bytes(&f->now.log), &ranges, &facts);
+    EACH_IN (const struct log_range, r, &ranges) {
+        is_left &= s->generation != r->generation || s->log != r->log || r->from > s->frames.end;
+    }
+    buf_free(&ranges);
+    return is_left;
+}
+
 /* Reads a group's new frames, in the order of the segments, and returns whether the archive piece
  * is full. If the node fails, the group's archived state is unchanged. */
 static bool read_part(struct archive *a, struct sources *sources, struct follower *f)
@@ -280,7 +294,7 @@ static bool read_part(struct archive *a, struct sources *sources, struct followe
     struct peer *node = f->source.member->peer;
     struct buf ranges = {.tag = MEM_CONN}, ordered = {.tag = MEM_CONN};
     size_t had = a->frames.len;
-    bool full = false;
+    bool full = false, is_lost = false;
     if (!source_ranges(&f->source, p, &ranges)) ranges.len = 0;
     EACH_IN (const struct log_range, r, &ranges) {
         struct segment s = *tip_of(p, r);
@@ -292,13 +306,16 @@ static bool read_part(struct archive *a, struct sources *sources, struct followe
         s.sum = s.bytes > 0 ? xxh3(bytes_view(a->frames.data + start, s.bytes)) : 0;
         assert(node->failure != CLI_OK || s.bytes == s.frames.end - s.from);
         buf_add(&ordered, &s, sizeof s);
+        if (node->failure == CLI_OK) continue;
+        is_lost = strncmp(node->why, "IOERR", 5) == 0 && is_left_behind(f, &s);
+        break;
     }
     if (node->failure == CLI_OK) {
         swap(&p->segments, &ordered);
     } else {
         a->frames.len = had;
         f->reads = f->is_current = full = false;
-        f->closes = strncmp(node->why, "LOGGONE", 7) == 0;
+        f->closes = is_lost || strncmp(node->why, "LOGGONE", 7) == 0;
         f->is_broken |= f->closes;
     }
     buf_free(&ordered);

@@ -219,7 +219,8 @@ static const struct group_copy *held_part(const struct creating *c, const struct
 }
 
 /* Starts the backup at the older checkpoint that the archiver's lease has kept. Starting at a
- * checkpoint written after the archive's last piece would leave a gap. */
+ * checkpoint written after the archive's last piece would leave a gap. That cannot be helped if the
+ * older WAL is damaged. */
 static void reach_back(struct creating *c, size_t index)
 {
     const struct source *s = &c->sources.all[index];
@@ -227,6 +228,7 @@ static void reach_back(struct creating *c, size_t index)
     struct group_copy *part = manifest_part(&c->manifest, index);
     struct buf log = {.tag = MEM_CONN};
     if (held == NULL || s->woke_us > held->until_us || part->from_us > held->until_us) return;
+    if (strcmp(s->member->address, c->damaged) == 0) return;
     buf_add_bytes(&log, buf_bytes(&held->log));
     if (journal_extend(&log, s->history)) {
         part->log.len = 0;
