@@ -146,12 +146,10 @@ static void suggest(const struct dictionary *d, struct bytes word, uint32_t dist
     struct fuzzy *f = fuzzy_new(word, distance);
     struct lexicon_cursor at;
     struct bytes like;
-    uint32_t skip;
     lexicon_seek(&d->words, BYTES_LIT(""), &at);
     while (lexicon_next(&at, &like) != NULL) {
         uint8_t folded[WORD_BYTES_MAX + 8];
-        if (fuzzy_matches(f, bytes_view(folded, word_fold(like, folded)), &skip))
-            write_bytes(out, like);
+        if (fuzzy_matches(f, bytes_view(folded, word_fold(like, folded)))) write_bytes(out, like);
     }
     fuzzy_free(f);
 }

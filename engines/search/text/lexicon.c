@@ -41,22 +41,30 @@ static uint64_t start_of(struct bytes word)
     return be64toh(v);
 }
 
-/* Returns the last leaf whose first word is not above this one, or 0 if the word is below all. */
-static uint32_t leaf_of(const struct lexicon *l, struct bytes word)
+HOT_INLINE bool begins_after(const struct lexicon_root *r, struct bytes word, uint64_t start)
+{
+    return r->start > start || (r->start == start && bytes_compare(word_at(r->leaf, 0), word) > 0);
+}
+
+/* Returns the last leaf from `low` and before `high` whose first word is not above this one, or
+ * `low` if the word is below all. */
+static uint32_t leaf_among(const struct lexicon *l, struct bytes word, uint32_t low, uint32_t high)
 {
     uint64_t start = start_of(word);
-    uint32_t low = 0, high = l->count;
     while (high - low > 1) {
         uint32_t middle = low + (high - low) / 2;
-        const struct lexicon_root *r = &l->roots[middle];
-        if (r->start < start ||
-            (r->start == start && bytes_compare(word_at(r->leaf, 0), word) <= 0)) {
-            low = middle;
-        } else {
+        if (begins_after(&l->roots[middle], word, start)) {
             high = middle;
+        } else {
+            low = middle;
         }
     }
     return low;
+}
+
+static uint32_t leaf_of(const struct lexicon *l, struct bytes word)
+{
+    return leaf_among(l, word, 0, l->count);
 }
 
 /* Computes start_of() for the word at offset `at`, with a single load. */
@@ -69,10 +77,11 @@ static uint64_t start_at(const struct lexicon_leaf *leaf, uint32_t at)
     return len >= START_BYTES ? v : v & ~(UINT64_MAX >> 8 * len);
 }
 
-static uint32_t place_in(const struct lexicon_leaf *leaf, struct bytes word)
+/* Returns the offset of the first word from `at` on that is not below this one. */
+static uint32_t place_in(const struct lexicon_leaf *leaf, uint32_t at, struct bytes word)
 {
     uint64_t start = start_of(word);
-    for (uint32_t at = 0; at < leaf->used; at += size_at(leaf, at)) {
+    for (; at < leaf->used; at += size_at(leaf, at)) {
         uint64_t other = start_at(leaf, at);
         if (other > start || (other == start && bytes_compare(word_at(leaf, at), word) >= 0))
             return at;
@@ -133,7 +142,7 @@ void lexicon_add(struct lexicon *l, struct bytes word, void *item)
         i = leaf_of(l, word);
     }
     struct lexicon_leaf *leaf = l->roots[i].leaf;
-    uint32_t at = place_in(leaf, word);
+    uint32_t at = place_in(leaf, 0, word);
     uint8_t *to = leaf->words + at;
     memmove(to + size, to, leaf->used - at);
     memcpy(to, &item, sizeof item);
@@ -147,7 +156,7 @@ void lexicon_remove(struct lexicon *l, struct bytes word)
 {
     uint32_t i = leaf_of(l, word);
     struct lexicon_leaf *leaf = l->roots[i].leaf;
-    uint32_t at = place_in(leaf, word), size = size_at(leaf, at);
+    uint32_t at = place_in(leaf, 0, word), size = size_at(leaf, at);
     assert(at < leaf->used);
     assert(bytes_equal(word_at(leaf, at), word));
     leaf->used -= size;
@@ -190,7 +199,18 @@ void lexicon_seek(const struct lexicon *l, struct bytes word, struct lexicon_cur
     *out = (struct lexicon_cursor){.lexicon = l, .end = l->count};
     if (l->count == 0) return;
     out->leaf = leaf_of(l, word);
-    out->at = place_in(l->roots[out->leaf].leaf, word);
+    out->at = place_in(l->roots[out->leaf].leaf, 0, word);
+}
+
+void lexicon_skip_to(struct lexicon_cursor *c, struct bytes word)
+{
+    const struct lexicon *l = c->lexicon;
+    if (c->leaf >= c->end) return;
+    if (c->leaf + 1 < c->end && !begins_after(&l->roots[c->leaf + 1], word, start_of(word))) {
+        c->leaf = leaf_among(l, word, c->leaf + 1, c->end);
+        c->at = 0;
+    }
+    c->at = place_in(l->roots[c->leaf].leaf, c->at, word);
 }
 
 bool lexicon_limit(struct lexicon_cursor *c, uint32_t leaves, struct bytes *next_out)

@@ -27,6 +27,8 @@ struct lexicon_cursor {
 };
 /* Moves to the first word that is not below this one. */
 void lexicon_seek(const struct lexicon *l, struct bytes word, struct lexicon_cursor *out);
+/* The same, but it only moves forwards, and is faster for a word that is near. */
+void lexicon_skip_to(struct lexicon_cursor *c, struct bytes word);
 /* Limits the cursor to this many leaves, of about a hundred words each. Returns true if there are
  * more, from *next_out on. */
 bool lexicon_limit(struct lexicon_cursor *c, uint32_t leaves, struct bytes *next_out);

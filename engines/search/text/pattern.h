@@ -19,8 +19,9 @@ bool pattern_matches(struct bytes pattern, struct bytes word);
 struct fuzzy;
 struct fuzzy *fuzzy_new(struct bytes like, uint32_t distance);
 void fuzzy_free(struct fuzzy *f);
-/* Sets *skip_out to 0, or to the length of a prefix of `word` that no matching word can begin
- * with. */
-bool fuzzy_matches(struct fuzzy *f, struct bytes word, uint32_t *skip_out);
+bool fuzzy_matches(struct fuzzy *f, struct bytes word);
+/* Call this after fuzzy_matches() for the same word. No word that sorts after `word` and before the
+ * result can match. The result may be empty, and is valid until the next call with `f`. */
+struct bytes fuzzy_next(struct fuzzy *f, struct bytes word);
 
 #endif

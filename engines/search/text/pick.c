@@ -7,6 +7,7 @@
 
 /* Lexicon leaves per step: about 600 words. Each matching word costs several cache misses. */
 enum { STEP_LEAVES = 6 };
+#define STEP_FUZZY_WORDS 128u /* A fuzzy pattern jumps, so each word may be in another leaf. */
 #define SPARE_PICKS 1024u
 
 void text__pick(struct picks *p, struct term *term)
@@ -72,29 +73,19 @@ static void pick_synonyms(const struct text *t, struct bytes word, struct picks 
 
 /* ---- Patterns, which scan the sorted word list */
 
-/* Skips all words that begin with `start`: one by one at first, which is quickest for a few, and
- * then by a search. */
-static void pass(struct lexicon_cursor *at, struct bytes start)
+/* Moves to the word at which the last step stopped, or to `start` in the first step. */
+static void resume(const struct text *t, const struct text_steps *steps, struct bytes start,
+                   struct lexicon_cursor *out)
 {
-    struct bytes word;
-    for (uint32_t i = 0; i < 16; i++) {
-        struct lexicon_cursor here = *at;
-        if (lexicon_next(at, &word) == NULL) return;
-        if (bytes_has_prefix(word, start)) continue;
-        *at = here;
-        return;
-    }
-    uint8_t next[WORD_BYTES_MAX];
-    size_t len = start.len;
-    memcpy(next, start.data, len);
-    while (len != 0 && next[len - 1] == 0xff)
-        len--;
-    uint32_t end = at->end;
-    at->leaf = end;
-    if (len == 0) return;
-    next[len - 1]++;
-    lexicon_seek(at->lexicon, bytes_view(next, len), at);
-    at->end = end;
+    bool has_begun = steps != NULL && steps->begun;
+    lexicon_seek(&t->lexicon, has_begun ? bytes_view(steps->from, steps->len) : start, out);
+}
+
+static void stop_at(struct text_steps *steps, struct bytes word)
+{
+    steps->begun = true;
+    steps->len = (uint8_t)word.len;
+    memcpy(steps->from, word.data, word.len);
 }
 
 static uint32_t distance_of(const struct text_term *q)
@@ -102,18 +93,24 @@ static uint32_t distance_of(const struct text_term *q)
     return q->distance < FUZZY_DISTANCE_MAX ? q->distance : FUZZY_DISTANCE_MAX;
 }
 
-static void pick_fuzzy(struct lexicon_cursor *at, struct bytes like, const struct text_term *q,
-                       struct picks *out)
+/* After each word that fails, this jumps to the next word that may match. */
+static bool pick_fuzzy(const struct text *t, const struct text_term *q, struct bytes like,
+                       struct text_steps *steps, struct picks *out)
 {
     struct fuzzy *f = fuzzy_new(like, distance_of(q));
+    struct lexicon_cursor at;
     struct bytes word;
-    for (struct term *term; (term = lexicon_next(at, &word)) != NULL;) {
-        uint32_t skip;
+    struct term *term;
+    resume(t, steps, BYTES_LIT(""), &at);
+    for (uint32_t seen = 0; (term = lexicon_next(&at, &word)) != NULL; seen++) {
+        if (steps != NULL && seen == STEP_FUZZY_WORDS) break;
         bool is_skipped = q->skips_empty && word.len == 1 && word.data[0] == EMPTY_WORD;
-        if (fuzzy_matches(f, word, &skip) && !is_skipped) text__pick(out, term);
-        if (skip != 0) pass(at, bytes_view(word.data, skip));
+        if (fuzzy_matches(f, word) && !is_skipped) text__pick(out, term);
+        lexicon_skip_to(&at, fuzzy_next(f, word));
     }
     fuzzy_free(f);
+    if (term != NULL) stop_at(steps, word);
+    return term != NULL;
 }
 
 static bool word_matches(enum text_how how, struct bytes word, struct bytes pattern)
@@ -142,24 +139,11 @@ static void read_wildcard(struct bytes pattern, struct bytes *start_out, struct 
     }
 }
 
-/* Continues where the walk stopped, or starts at the first word that may match. Returns true if
- * there are more. */
-static bool step_on(struct text_steps *steps, struct lexicon_cursor *at)
-{
-    struct bytes next;
-    if (steps == NULL) return false;
-    if (steps->begun) lexicon_seek(at->lexicon, bytes_view(steps->from, steps->len), at);
-    if (!lexicon_limit(at, STEP_LEAVES, &next)) return false;
-    steps->begun = true;
-    steps->len = (uint8_t)next.len;
-    memcpy(steps->from, next.data, next.len);
-    return true;
-}
-
 /* Selects the words that match a pattern, in steps. If `steps` is NULL, it selects all at once. */
 static bool pick_pattern(const struct text *t, const struct text_term *q, struct bytes pattern,
                          struct text_steps *steps, struct picks *out)
 {
+    if (q->how == TEXT_FUZZY) return pick_fuzzy(t, q, pattern, steps, out);
     struct lexicon_cursor at;
     struct bytes word, start = {.data = pattern.data}, part = start;
     if (q->how == TEXT_PREFIX) start = pattern;
@@ -167,12 +151,9 @@ static bool pick_pattern(const struct text *t, const struct text_term *q, struct
     if (q->how == TEXT_WILDCARD) read_wildcard(pattern, &start, &part);
     /* With a literal prefix few words remain, so the substring search is not needed. */
     if (start.len != 0) part.len = 0;
-    lexicon_seek(&t->lexicon, start, &at);
-    bool more = step_on(steps, &at);
-    if (q->how == TEXT_FUZZY) {
-        pick_fuzzy(&at, pattern, q, out);
-        return more;
-    }
+    resume(t, steps, start, &at);
+    bool more = steps != NULL && lexicon_limit(&at, STEP_LEAVES, &word);
+    if (more) stop_at(steps, word);
     for (struct term *term; (term = lexicon_next_with(&at, part, &word)) != NULL;) {
         if (!bytes_has_prefix(word, start)) return false;
         if (word_matches(q->how, word, pattern)) text__pick(out, term);
@@ -216,8 +197,7 @@ void text__pattern_close(struct pattern *p)
 bool text__pattern_fits(const struct pattern *p, struct bytes word)
 {
     struct bytes pattern = bytes_view(p->folded, p->len);
-    uint32_t skip;
-    if (p->how == TEXT_FUZZY) return fuzzy_matches(p->fuzzy, word, &skip);
+    if (p->how == TEXT_FUZZY) return fuzzy_matches(p->fuzzy, word);
     if (p->how == TEXT_PREFIX) return bytes_has_prefix(word, pattern);
     if (p->how == TEXT_INFIX) return memmem(word.data, word.len, pattern.data, pattern.len) != NULL;
     return word_matches(p->how, word, pattern);

@@ -26,10 +26,10 @@ static struct bytes text_of(const struct entry *e)
 }
 
 /* Generates a random word from a small alphabet, so that words share prefixes. Some letters take
- * two bytes. */
+ * two bytes, and some bytes are no valid UTF-8. */
 static struct entry draw(struct rng *rng)
 {
-    static const char *const letters[] = {"a", "b", "c", "é", "ß", "\xff", "\x01"};
+    static const char *const letters[] = {"a", "b", "c", "é", "ß", "\xff", "\x01", "\x80", "\xc3"};
     struct entry e = {.len = 0};
     for (uint64_t n = 1 + rng_below(rng, rng_below(rng, 10) == 0 ? 18 : 7); n != 0; n--) {
         const char *letter = letters[rng_below(rng, COUNT_OF(letters))];
@@ -80,6 +80,11 @@ static void compare(const struct lexicon *l, struct rng *rng)
         assert_true(bytes_equal(word, text_of(&model[at])));
     }
     assert_int_equal(at, model_count);
+    lexicon_seek(l, text_of(&from), &c);
+    lexicon_skip_to(&c, text_of(&part));
+    at = place_of(text_of(bytes_compare(text_of(&part), text_of(&from)) > 0 ? &part : &from));
+    assert_int_equal(lexicon_next(&c, &word) != NULL, at < model_count);
+    assert_true(at == model_count || bytes_equal(word, text_of(&model[at])));
     part.len = (uint8_t)(part.len > 3 ? 3 : part.len);
     lexicon_seek(l, BYTES_LIT(""), &c);
     at = 0;
@@ -118,12 +123,12 @@ static void test_order(void **state)
 
 /* ---- Fuzzy matching, against an edit distance over characters computed with the full table */
 
-static uint32_t split(const struct entry *e, uint32_t *out)
+static uint32_t split(const struct entry *e, uint64_t *out)
 {
     uint32_t count = 0;
     for (uint32_t i = 0; i < e->len;) {
-        out[count] = e->text[i++];
-        while (i < e->len && (e->text[i] & 0xc0) == 0x80)
+        out[count] = 0x100u | e->text[i++]; /* The top bit keeps a leading zero byte. */
+        for (uint32_t n = 1; n < 4 && i < e->len && (e->text[i] & 0xc0) == 0x80; n++)
             out[count] = out[count] << 8 | e->text[i++];
         count++;
     }
@@ -132,7 +137,8 @@ static uint32_t split(const struct entry *e, uint32_t *out)
 
 static uint32_t distance(const struct entry *a, const struct entry *b)
 {
-    uint32_t x[40], y[40], d[41][41], n = split(a, x), m = split(b, y);
+    uint64_t x[40], y[40];
+    uint32_t d[41][41], n = split(a, x), m = split(b, y);
     for (uint32_t i = 0; i <= n; i++) {
         for (uint32_t k = 0; k <= m; k++) {
             if (i == 0 || k == 0) {
@@ -157,28 +163,56 @@ static void test_fuzzy(void **state)
         uint32_t most = 1 + (uint32_t)rng_below(&rng, FUZZY_DISTANCE_MAX);
         struct fuzzy *f = fuzzy_new(text_of(&like), most);
         for (uint32_t i = 0; i < 30; i++) {
-            uint32_t skip;
-            bool is = fuzzy_matches(f, text_of(&word), &skip);
-            assert_int_equal(is, distance(&like, &word) <= most);
+            assert_int_equal(fuzzy_matches(f, text_of(&word)), distance(&like, &word) <= most);
             struct entry next = draw(&rng); /* Most words share their prefix, as sorted words do. */
-            if (skip != 0) {
-                struct entry longer = word;
-                longer.len = (uint8_t)skip;
-                if (skip + next.len <= sizeof longer.text) {
-                    memcpy(longer.text + skip, next.text, next.len);
-                    longer.len = (uint8_t)(skip + next.len);
-                }
-                assert_true(distance(&like, &longer) > most);
-            }
             uint32_t same = (uint32_t)rng_below(&rng, word.len + 1u);
-            while (same < word.len && same != 0 && (word.text[same] & 0xc0) == 0x80)
-                same--;
             if (same + next.len > sizeof word.text) same = 0;
             memcpy(word.text + same, next.text, next.len);
             word.len = (uint8_t)(same + next.len);
         }
         fuzzy_free(f);
     }
+}
+
+/* Finds the words near `like` by jumps, checks them against all words, and returns how many words
+ * it has looked at. */
+static uint32_t jump_through(const struct lexicon *l, const struct entry *like, uint32_t most)
+{
+    struct fuzzy *f = fuzzy_new(text_of(like), most);
+    struct lexicon_cursor c;
+    struct bytes word;
+    uint32_t at = 0, seen = 0;
+    lexicon_seek(l, BYTES_LIT(""), &c);
+    for (; lexicon_next(&c, &word) != NULL; seen++) {
+        for (; !bytes_equal(word, text_of(&model[at])); at++)
+            assert_true(distance(like, &model[at]) > most);
+        assert_int_equal(fuzzy_matches(f, word), distance(like, &model[at++]) <= most);
+        lexicon_skip_to(&c, fuzzy_next(f, word));
+    }
+    for (; at < model_count; at++)
+        assert_true(distance(like, &model[at]) > most);
+    fuzzy_free(f);
+    return seen;
+}
+
+static void test_fuzzy_jumps(void **state)
+{
+    (void)state;
+    struct rng rng;
+    rng_seed(&rng, 4);
+    struct lexicon l = {.roots = NULL};
+    while (model_count < WORDS_MAX) {
+        struct entry e = draw(&rng);
+        if (rng_below(&rng, 8) == 0) e.text[rng_below(&rng, e.len)] = 0;
+        change(&l, &e, false);
+    }
+    for (uint32_t round = 0; round < draws_of(100); round++) {
+        struct entry like = round % 2 == 0 ? draw(&rng) : model[rng_below(&rng, model_count)];
+        (void)jump_through(&l, &like, (uint32_t)rng_below(&rng, FUZZY_DISTANCE_MAX + 1));
+    }
+    assert_in_range(jump_through(&l, &(struct entry){6, "abcabc"}, 1), 1, WORDS_MAX / 3);
+    model_count = 0;
+    lexicon_free(&l);
 }
 
 static void test_wildcards(void **state)
@@ -205,6 +239,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_order),
         cmocka_unit_test(test_fuzzy),
+        cmocka_unit_test(test_fuzzy_jumps),
         cmocka_unit_test(test_wildcards),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
