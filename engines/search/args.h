@@ -14,12 +14,13 @@ static inline bool args_left(const struct args *a)
 {
     return a->at < a->count;
 }
-static inline bool args_next_is(const struct args *a, const char *word)
+/* An argument is tried against dozens of words. Inlined, most of them fail by a constant length. */
+HOT_INLINE bool args_next_is(const struct args *a, const char *word)
 {
-    return args_left(a) && bytes_is(a->v[a->at], word);
+    return args_left(a) && a->v[a->at].len == strlen(word) && bytes_is(a->v[a->at], word);
 }
 /* Consumes the next argument if it is this word, in any case. */
-static inline bool args_word(struct args *a, const char *word)
+HOT_INLINE bool args_word(struct args *a, const char *word)
 {
     bool is = args_next_is(a, word);
     a->at += is;

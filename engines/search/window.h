@@ -27,6 +27,7 @@ struct doc_window {
 static inline bool window_is_empty(const struct doc_window *w)
 {
     uint64_t any = 0;
+#pragma GCC unroll 16
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
         any |= w->bits[i];
     return any == 0;

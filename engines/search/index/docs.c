@@ -195,12 +195,16 @@ const uint64_t *docs_live(const struct docs *d, uint32_t base)
     return p == NULL ? NULL : p->live;
 }
 
-void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *bits)
+void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *restrict bits)
 {
     struct docs_page *p = page_of(d, base);
+    if (p == NULL) {
+        memset(bits, 0, WINDOW_WORDS * sizeof *bits);
+        return;
+    }
     for (uint32_t i = 0; i < WINDOW_WORDS; i++)
-        bits[i] &= p == NULL ? 0 : p->live[i];
-    if (p == NULL || p->soonest_ms > now_ms) return;
+        bits[i] &= p->live[i];
+    if (p->soonest_ms > now_ms) return;
     /* Recompute the earliest expiry: the document that set it may have been removed. */
     p->soonest_ms = INT64_MAX;
     for (uint32_t i = 0; i < WINDOW_DOCS; i++) {

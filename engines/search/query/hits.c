@@ -122,11 +122,18 @@ static void sort_many(struct hits *h)
     mem_free(MEM_EXEC, from, h->count * sizeof *from);
 }
 
+static bool is_sorted(const struct hits *h)
+{
+    for (uint32_t i = 1; i < h->count; i++)
+        if (hit_compare(&h->v[i - 1], &h->v[i], &h->order) > 0) return false;
+    return true;
+}
+
 void hits_sort(struct hits *h)
 {
     if (h->count > SORTED_AT_ONCE)
         sort_many(h);
-    else if (h->count > 1)
+    else if (!is_sorted(h)) /* The hits of a KNN come in order. */
         qsort_r(h->v, h->count, sizeof *h->v, compare, &h->order);
     if (h->count > h->keep) h->count = h->keep;
 }
@@ -194,7 +201,9 @@ void write_bytes(struct buf *out, struct bytes v)
     buf_add_bytes(out, v);
 }
 
-static void take(struct reader *r, void *to, size_t len)
+/* Inlined, so that the length is a constant. Otherwise the compiler copies with `rep movs`, which
+ * takes long to start. */
+HOT_INLINE void take(struct reader *r, void *to, size_t len)
 {
     assert((size_t)(r->end - r->at) >= len);
     memcpy(to, r->at, len);

@@ -573,7 +573,10 @@ static bool report_window(struct match *m, const struct visit *v, uint64_t until
     const uint64_t *live = docs_live(&m->ix->docs, r->base);
     uint32_t reported = 0;
     while (m->word < WINDOW_WORDS) {
-        uint32_t i = m->word++;
+        uint32_t i = m->word;
+        while (i < WINDOW_WORDS - 1 && r->found[i] == 0)
+            i++;
+        m->word = i + 1;
         uint64_t bits = live == NULL ? 0 : r->found[i] & live[i];
         r->reported_below = r->base + m->word * 64;
         if (bits == 0) continue;
