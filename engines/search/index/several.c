@@ -200,6 +200,7 @@ struct field_search *field_search_new(union store *s, const struct vector_query 
     own.query.is_at_hand = index_may_be_offloaded(s->owner) ? vector_is_at_hand : NULL;
     own.query.prefetch =
         own.query.is_at_hand == NULL && s->owner->view == NULL ? prefetch_vectors : NULL;
+    own.query.has_cheap_blobs = own.query.prefetch != NULL && !s->owner->def->on_json;
     own.query.ctx = s;
     if (vector_search_new(s->vectors, &own.query, &own.search) != RC_OK) return NULL;
     return memcpy(mem_alloc(MEM_ENGINE, sizeof own), &own, sizeof own);

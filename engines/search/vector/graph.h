@@ -199,6 +199,7 @@ struct vector_plan {
     uint32_t seats, dim, k, ef;
     float radius;
     bool ranged;
+    bool has_probe;  /* False if so few vectors pass the filter that no codes are compared. */
     bool is_centred; /* The value of vectors.is_centred when the probe was made. */
     double *x, norm; /* The query's vector. */
     float *room;     /* The memory of the query's probe. */

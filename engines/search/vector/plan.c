@@ -4,6 +4,7 @@
  *
  * The strategy depends on how many vectors pass the filter (measured with 50,000 vectors of 384
  * dimensions, 4 bits):
+ *   hardly more than k     compute their exact distances, without codes
  *   few                    scan them all: exact, and no slower
  *   under a sixth of all   search the graph, skipping rejected nodes for their neighbours
  *   more                   search the graph, passing through rejected nodes
@@ -17,6 +18,8 @@
 
 #define STEP_WALKED 8u
 #define PREFETCHED 256u
+/* Quantizing the query and comparing codes cost about as much as this many exact distances. */
+#define PROBE_DISTANCES 12u
 /* The guess for the k-th nearest distance is its estimate plus this share of its error bound. */
 #define GUESS_SLACKS 0.5f
 
@@ -37,6 +40,13 @@ static uint32_t ef_of(const struct graph *g, const struct vector_query *q)
     uint32_t k = k_of(q), sampled = g->sample.ef, least = sampled > EF_MIN ? sampled : EF_MIN;
     uint32_t ef = q->ef != 0 ? q->ef : k > least / 4 ? 4 * k : least;
     return !is_ranged(q) && ef < k ? k : ef;
+}
+
+/* At least k exact distances are needed anyway, so codes can only save those of the others. */
+static bool needs_codes(const struct vectors *v, const struct vector_query *q)
+{
+    return is_ranged(q) || q->only == NULL || q->only_count > k_of(q) + PROBE_DISTANCES ||
+           !q->has_cheap_blobs || v->opts.type != VECTOR_FLOAT32;
 }
 
 static size_t plan_bytes(uint32_t seats)
@@ -79,7 +89,8 @@ enum rc vector_plan_new(struct vectors *v, const struct vector_query *q, struct 
         vector_plan_free(p);
         return rc;
     }
-    plan_probe(v, p, p->room, &p->walk.probe);
+    p->has_probe = needs_codes(v, q);
+    if (p->has_probe) plan_probe(v, p, p->room, &p->walk.probe);
     *out = p;
     return RC_OK;
 }
@@ -138,7 +149,8 @@ void vector_plan_walk(struct vectors *v, struct vector_plan *p, const struct vec
     for (uint32_t seat = 0; filters != NULL && seat < g->seats; seat++)
         passing += filters[seat].count;
     p->passing = passing < all ? passing : all;
-    if (!is_worth_walking(v, q, p->passing, &p->walk.hop) || !p->is_centred) return;
+    if (!is_worth_walking(v, q, p->passing, &p->walk.hop) || !p->is_centred || !p->has_probe)
+        return;
     for (uint32_t seat = 0; seat < g->seats; seat++) {
         const struct vectors *member = g->members[seat];
         p->of[seat].departures = member != NULL ? member->departures : 0;

@@ -126,6 +126,13 @@ static void look_at(struct vector_search *s, const uint32_t *ids, uint32_t count
     }
 }
 
+/* Without a probe nothing is known of the nodes, so all need an exact distance. */
+static void take_all(struct vector_search *s, const uint32_t *ids, uint32_t count)
+{
+    for (uint32_t i = 0; i < count; i++)
+        nearest_push(&s->near, near_key(-INFINITY, store_doc(&s->v->store, ids[i])));
+}
+
 static void begin_measure(struct vector_search *s, enum stage after)
 {
     struct nearest *near = &s->near;
@@ -163,18 +170,21 @@ static void scan(struct vector_search *s)
 static void scan_only(struct vector_search *s)
 {
     uint32_t ids[BATCH], count = 0, words = (s->q.docs_max + 63) / 64;
-    for (; s->at < words; s->at++) {
-        uint64_t bits = s->q.only[s->at];
+    uint32_t at = s->at;
+    for (; at < words; at++) {
+        uint64_t bits = s->q.only[at];
+        if (bits == 0) continue;
         if (count + (uint32_t)__builtin_popcountll(bits) > BATCH) break;
         for (; bits != 0; bits &= bits - 1) {
-            uint32_t doc = s->at * 64 + (uint32_t)__builtin_ctzll(bits);
+            uint32_t doc = at * 64 + (uint32_t)__builtin_ctzll(bits);
             uint32_t id = store_find(&s->v->store, doc);
             ids[count] = id;
             count += id != NO_NODE && doc < s->q.docs_max;
         }
     }
-    look_at(s, ids, count);
-    scan_on(s, s->at == words);
+    s->at = at;
+    (s->plan->has_probe ? look_at : take_all)(s, ids, count);
+    scan_on(s, at == words);
 }
 
 static void forget_found(struct vector_search *s)
@@ -242,6 +252,12 @@ static void take_candidates(struct vector_search *s)
     if (lost > 0) s->plan->lost += lost;
 }
 
+static void make_probe(struct vector_search *s)
+{
+    if (s->room == NULL) s->room = mem_alloc(MEM_EXEC, s->plan->room_bytes);
+    plan_probe(s->v, s->plan, s->room, &s->probe);
+}
+
 static void begin(struct vector_search *s)
 {
     struct vectors *v = s->v;
@@ -249,10 +265,7 @@ static void begin(struct vector_search *s)
     centre_choose(v);
     s->is_centred = v->is_centred;
     s->probe = plan->walk.probe;
-    if (plan->is_centred != v->is_centred) {
-        if (s->room == NULL) s->room = mem_alloc(MEM_EXEC, plan->room_bytes);
-        plan_probe(v, plan, s->room, &s->probe);
-    }
+    if (plan->is_centred != v->is_centred) make_probe(s);
     forget_found(s);
     uint64_t departed = v->departures - plan->of[v->store.seat].departures;
     if (plan->stage == PLAN_HAS_WALKED) take_candidates(s);
@@ -306,6 +319,7 @@ static void measure_one(struct vector_search *s, const struct fetched *c)
         distance = blob_distance(v->codec.kernels, o->metric, o->type, o->dim, s->plan->x,
                                  s->plan->norm, c->blob.data);
     } else {
+        if (!s->plan->has_probe && s->room == NULL) make_probe(s);
         graph_distances(v, &s->probe, &n, 1, &distance);
         if (o->metric != VECTOR_IP && distance < 0) distance = 0; /* An estimate may be negative. */
     }

@@ -34,8 +34,8 @@ struct vector_filter {
     uint64_t count;
 };
 
-/* Creates a plan from the query, ignoring its filter. Returns RC_INVALID for a blob that
- * vectors_put() would refuse, or RC_NOMEM. */
+/* Creates a plan from the query, which must have no filter if members are to share the plan.
+ * Returns RC_INVALID for a blob that vectors_put() would refuse, or RC_NOMEM. */
 MUST_CHECK enum rc vector_plan_new(struct vectors *v, const struct vector_query *q,
                                    struct vector_plan **out);
 /* True if the graph would be searched instead of scanned, assuming that the filter passes the same

@@ -84,6 +84,7 @@ struct vector_query {
     uint64_t only_count;
     bool exact;             /* All vectors are compared, whether or not there is a graph. */
     vector_source *blob_of; /* Supplies vectors for exact distances. May be NULL. */
+    bool has_cheap_blobs;   /* blob_of only looks a vector up in memory. */
     /* May be NULL. It returns false if blob_of would wait for the disk, and the search then pauses
      * and asks again. */
     bool (*is_at_hand)(void *ctx, uint32_t doc);

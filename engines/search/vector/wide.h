@@ -8,7 +8,7 @@
 #include <string.h>
 
 typedef float wide __attribute__((vector_size(32), aligned(4), may_alias));
-typedef float wide_half __attribute__((vector_size(16), aligned(4), may_alias));
+typedef float loose_float __attribute__((aligned(1), may_alias));
 typedef double wide_double __attribute__((vector_size(32), aligned(8), may_alias));
 
 /* ---- The rotation, which codec.c explains. */
@@ -89,18 +89,17 @@ HOT_INLINE void wide_sums(const double *a, const float *b, uint32_t count, bool 
                           struct sums *out)
 {
     wide_double first = {0}, second = {0};
-    uint32_t i = 0;
+    size_t i = 0;
     for (; i + 4 <= count; i += 4) {
         wide_double x = *(const wide_double *)(const void *)(a + i);
-        wide_double y =
-            __builtin_convertvector(*(const wide_half *)(const void *)(b + i), wide_double);
+        /* GCC 12 makes one instruction of this, and four of __builtin_convertvector(). */
+        const loose_float *some = (const loose_float *)b + i;
+        wide_double y = {(double)some[0], (double)some[1], (double)some[2], (double)some[3]};
         first += apart ? (x - y) * (x - y) : x * y;
         if (!apart) second += y * y;
     }
     for (uint32_t lane = 0; i < count; i++, lane++) {
-        float one;
-        memcpy(&one, b + i, sizeof one);
-        double x = a[i], y = (double)one;
+        double x = a[i], y = (double)((const loose_float *)b)[i];
         first[lane] += apart ? (x - y) * (x - y) : x * y;
         if (!apart) second[lane] += y * y;
     }

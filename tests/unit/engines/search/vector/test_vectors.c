@@ -176,12 +176,55 @@ static void test_types(void **state)
     }
 }
 
+static struct bytes unreadable(void *ctx, uint32_t doc)
+{
+    (void)ctx, (void)doc;
+    return bytes_view(NULL, 0);
+}
+
+static void same_without_codes(struct vfix *f, struct vector_query q)
+{
+    struct vector_hit with[10], without[10];
+    uint32_t count = vfix_search(f, &q, UINT32_MAX, with, 10);
+    q.has_cheap_blobs = true;
+    assert_int_equal(vfix_search(f, &q, 1, without, 10), count);
+    assert_memory_equal(with, without, count * sizeof *with);
+}
+
+/* A filter that passes hardly more than k vectors is searched without codes, unless a vector cannot
+ * be read. */
+static void test_narrow_filters(void **state)
+{
+    (void)state;
+    struct rng rng;
+    struct vfix f;
+    rng_seed(&rng, 7);
+    vfix_open(&f, &(struct vector_opts){.dim = 64, .metric = VECTOR_COSINE, .bits = 4}, 641);
+    for (uint32_t doc = 0; doc <= 640; doc++) {
+        vfix_draw(&f, doc, &rng, NULL, 1);
+        if (doc < 640 && doc % 7 != 0) vfix_put(&f, doc);
+    }
+    uint64_t only[10] = {0};
+    struct vector_query q = vfix_query(&f, f.rows + 640 * 64, 10), blind;
+    q.only = only;
+    q.docs_max = 640;
+    for (uint32_t doc = 1; doc < 640; doc += 17, q.only_count++) {
+        blind = q;
+        blind.blob_of = unreadable;
+        same_without_codes(&f, q);
+        same_without_codes(&f, blind);
+        only[doc / 64] |= UINT64_C(1) << doc % 64;
+    }
+    vfix_close(&f);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_metrics), cmocka_unit_test(test_replaced_and_removed),
-        cmocka_unit_test(test_zeros),   cmocka_unit_test(test_refused),
-        cmocka_unit_test(test_types),   cmocka_unit_test(test_no_memory),
+        cmocka_unit_test(test_metrics),        cmocka_unit_test(test_replaced_and_removed),
+        cmocka_unit_test(test_zeros),          cmocka_unit_test(test_refused),
+        cmocka_unit_test(test_types),          cmocka_unit_test(test_no_memory),
+        cmocka_unit_test(test_narrow_filters),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
