@@ -255,6 +255,7 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
      * nothing was written here. */
     w->shard.commit_lsn = shard_commit_lsn(&w->shard);
     dispatch__reply_end(c, &w->shard, &reply, start);
+    if (c->pends_count > 0 && !exec) everywhere__begin_for(w, c);
 }
 
 /* ---- Choosing where a request runs

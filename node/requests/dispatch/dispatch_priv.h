@@ -159,6 +159,9 @@ void everywhere__part_done(struct worker *w, struct everywhere *e);
  * they have arrived, with the time of the workers and of the join function. */
 void everywhere__call_begins(struct worker *w);
 bool everywhere__call_goes_on(struct worker *w, const struct request *rq, uint64_t ticks);
+/* Starts the calls that c's last command has queued, unless the batch has spent its time on such
+ * calls. The others start in the next iteration. */
+void everywhere__begin_for(struct worker *w, const struct conn *c);
 
 /* ---- Prefetching a batch's keys into the CPU cache (prefetch.c) */
 /* Requests that are prefetched together. A core keeps about twenty cache misses in flight, and a

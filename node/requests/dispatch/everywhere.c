@@ -23,6 +23,8 @@ struct again {
     /* `open` is the unanswered call that the running command has started, and `follows` the one
      * that the running join function has started. Either may be NULL. */
     struct everywhere *open, *follows;
+    /* The last batch in which calls have borrowed shards, and when the first of them began. */
+    uint64_t batch_id, batch_ticks;
 };
 
 /* A copy of a command whose call is unanswered, for the slow log. Its argv follows, and then the
@@ -271,17 +273,44 @@ static bool may_go_on(const struct worker *w)
     return unlikely(a->waits != NULL) && backpressure__any_full(w) == SHARDS_MAX;
 }
 
-/* Starts the queued calls. A call that borrows shards starts only between two batches, where the
+static void begin_next(struct worker *w)
+{
+    struct again *a = module_state(w, again);
+    struct everywhere *e = a->waits;
+    a->waits = e->next;
+    e->borrows = e->borrows && worker_is_self(w);
+    begin_everywhere(w, e);
+}
+
+/* Starts the queued calls. A call that borrows shards starts only between two commands, where the
  * shards can be given back at once. */
 static void begin_waiting(struct worker *w, bool may_borrow)
 {
+    const struct again *a = module_state(w, again);
+    while (!a->borrowing && may_go_on(w) && (may_borrow || !a->waits->borrows))
+        begin_next(w);
+}
+
+static bool batch_has_time(struct worker *w)
+{
     struct again *a = module_state(w, again);
-    while (!a->borrowing && may_go_on(w) && (may_borrow || !a->waits->borrows)) {
-        struct everywhere *e = a->waits;
-        a->waits = e->next;
-        e->borrows = e->borrows && worker_is_self(w);
-        begin_everywhere(w, e);
-    }
+    if (a->batch_id != w->batch_id) a->batch_ticks = w->shard.ticks;
+    a->batch_id = w->batch_id;
+    return clock_ticks_to_ns(w->shard.ticks - a->batch_ticks) <
+           ITERATION_BUDGET_US * UINT64_C(1000);
+}
+
+/* If the sleeping shards answer at once, c's pipeline goes on in the same batch. Otherwise each
+ * query would cost an iteration, a send, and parsing the rest of the pipeline again. */
+void everywhere__begin_for(struct worker *w, const struct conn *c)
+{
+    const struct again *a = module_state(w, again);
+    const struct conn *running = w->running;
+    assert(!a->borrowing);
+    w->running = NULL; /* The command has returned, so the slices must report their own time. */
+    while (may_go_on(w) && a->waits->conn_id == c->id && batch_has_time(w))
+        begin_next(w);
+    w->running = running;
 }
 
 static void go_on(struct worker *w)

@@ -54,6 +54,13 @@ def fixture_client(node):
         yield client
 
 
+def test_a_search_in_a_pipeline_sees_the_earlier_writes_and_not_the_later_ones(c):
+    """The pipeline is long, so that some searches are answered within their batch and others after it."""
+    for query, count in COUNTING:
+        replies = c.pipeline([query, *map(document, range(5)), query, ("ECHO", "x"), ("DEL", "d0", "d1"), query, ("DEL", "d2", "d3", "d4")] * 40)
+        assert [count(replies[first + at]) for first in range(0, len(replies), 11) for at in (0, 6, 9)] == [0, 5, 3] * 40, query
+
+
 def test_a_search_in_multi_sees_the_earlier_writes_and_not_the_later_ones(c):
     for query, count in COUNTING:
         replies = multi(c, query, *map(document, range(5)), query, ("ECHO", "x"), ("DEL", "d0", "d1"), query, ("DEL", "d2", "d3", "d4"))
