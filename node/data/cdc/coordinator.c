@@ -26,6 +26,9 @@
 #define SETTLE_MS 1000u /* How long they get to finish before a CDC slot begins. */
 #define BATCH_BYTES (4u << 20)
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
+#define ERR_NO_CLUSTER                                                                             \
+    "CLUSTERDOWN this node knows no group with hash slots: wait until it has joined its cluster, " \
+    "or ask another member"
 
 /* A coordinator serves one request after another, because its stack and channels cost more than a
  * request does. */
@@ -398,6 +401,13 @@ static void create_round(struct run *r)
 
 /* ---- Serving one request. */
 
+/* True if the request would succeed without doing anything. A DROP notices that by itself. */
+static bool has_nobody_to_ask(const struct run *r)
+{
+    const struct cdc_request *rq = &r->job->rq;
+    return rq->stream.of_cluster && r->map->slots_count == 0 && rq->verb != CDC_SLOT_DROP;
+}
+
 static void run_round(struct run *r, uint32_t *dropped)
 {
     struct cdc_request *rq = &r->job->rq;
@@ -405,7 +415,10 @@ static void run_round(struct run *r, uint32_t *dropped)
     r->map = slotmap_hold(r->coordinator->worker->map);
     r->me = r->coordinator->worker->map_me;
     r->is_held_up = r->map->unconfirmed;
-    if (!r->is_held_up && rq->start == CDC_FROM_SLOT && rq->verb != CDC_SLOT_CREATE) find_slot(r);
+    if (!r->is_held_up && has_nobody_to_ask(r))
+        fail(r, ERR_NO_CLUSTER);
+    else if (!r->is_held_up && rq->start == CDC_FROM_SLOT && rq->verb != CDC_SLOT_CREATE)
+        find_slot(r);
     if (!r->is_held_up && r->job->error == NULL) {
         if (rq->verb == CDC_READ) read_round(r);
         if (rq->verb == CDC_SLOT_CREATE) create_round(r);

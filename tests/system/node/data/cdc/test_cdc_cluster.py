@@ -397,6 +397,16 @@ def test_a_consumer_that_has_read_everything_outlasts_all_members():
         consumer.is_equal_to(cluster)
 
 
+def test_a_node_that_has_yet_to_join_refuses_the_stream_of_the_cluster():
+    with start_cluster(1, 0, **OPTIONS) as cluster, start_moon(args=["--cluster-enabled", "yes", "--appendonly", "yes"]) as newcomer:
+        member, c = cluster.nodes[0].client(), newcomer.client()
+        member.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        cursor = member.call("CDC.READ", "*", "@copy")[0]
+        for words in ("CDC.SLOT", "CREATE", "other", 0, "CLUSTER"), ("CDC.SLOT", "ADVANCE", "copy", cursor), ("CDC.READ", "*", cursor):
+            with pytest.raises(ReplyError, match="^CLUSTERDOWN"):
+                c.call(*words)
+
+
 def test_databases_are_carried_by_the_stream_and_the_archive(tmp_path):
     with start_cluster(2, 0, **OPTIONS) as cluster, start_moon() as target, target.client() as there:
         source, other = cluster.nodes
