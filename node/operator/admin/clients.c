@@ -39,6 +39,9 @@ void client_flags(const struct conn *c, char flags[static CLIENT_FLAGS_MAX])
     *to = 0;
 }
 
+/* A workspace does not pay for the operator's CLIENT LIST, which is copied several times. */
+#define TENANT_NAME_BYTES_SHOWN 1024
+
 void client_print(const struct conn *c, struct buf *out)
 {
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
@@ -46,22 +49,23 @@ void client_print(const struct conn *c, struct buf *out)
     client_flags(c, flags);
     const struct session *s = &c->session;
     struct conn_traits t = conn_traits(c);
+    int shown = c->unread.tenant != 0 ? TENANT_NAME_BYTES_SHOWN : INT32_MAX;
     buf_addf(out,
-             "id=%llu addr=%s laddr=%s fd=%d name=%s age=%lld idle=%lld flags=%s db=%u sub=%u "
+             "id=%llu addr=%s laddr=%s fd=%d name=%.*s age=%lld idle=%lld flags=%s db=%u sub=%u "
              "psub=%u ssub=%u multi=%lld watch=%u "
              "qbuf=%zu qbuf-free=%zu argv-mem=0 multi-mem=%zu rbs=%zu rbp=0 obl=%zu oll=0 omem=%zu "
              "tot-mem=%zu events=r "
-             "cmd=%s user=%s redir=%lld resp=%u lib-name=%s lib-ver=%s "
+             "cmd=%s user=%s redir=%lld resp=%u lib-name=%.*s lib-ver=%.*s "
              "tot-net-in=%llu tot-net-out=%llu tot-cmds=%llu",
-             (unsigned long long)c->id, c->peer, c->local, c->stream.fd,
+             (unsigned long long)c->id, c->peer, c->local, c->stream.fd, shown,
              s->name != NULL ? s->name : "", (long long)((now_ms - c->created_ms) / 1000),
              (long long)((now_ms - c->active_ms) / 1000), flags, s->db, t.channels, t.patterns,
              t.shard_channels, (long long)multi_queued(c), multi_watched(c),
              c->chunk != NULL ? c->chunk_len : c->in.len, c->in.cap - c->in.len, multi_bytes(c),
              c->out.cap, c->out.len, conn_output_bytes(c), conn_memory_bytes(c),
              c->last_spec != NULL ? commands_full_name(c->last_spec) : "NULL", t.user,
-             t.tracks ? (long long)t.tracking_target : -1LL, s->proto,
-             s->lib_name != NULL ? s->lib_name : "", s->lib_ver != NULL ? s->lib_ver : "",
+             t.tracks ? (long long)t.tracking_target : -1LL, s->proto, shown,
+             s->lib_name != NULL ? s->lib_name : "", shown, s->lib_ver != NULL ? s->lib_ver : "",
              (unsigned long long)c->in_bytes, (unsigned long long)c->out_bytes,
              (unsigned long long)c->commands);
 }

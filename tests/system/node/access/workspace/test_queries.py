@@ -349,6 +349,14 @@ def test_the_before_images_of_one_commit_stay_within_memory():
         assert c.call("GETBIT", "k", 1) == 1
 
 
+def test_the_list_of_clients_shows_little_of_a_tenants_names():
+    with start_process() as node:
+        c, name = Workspace(node, "BYTES", "1mb").client(), LONG[:65_000]
+        c.pipeline([("CLIENT", "SETNAME", name), ("CLIENT", "SETINFO", "LIB-NAME", name), ("CLIENT", "SETINFO", "LIB-VER", name)])
+        assert node.client().call("CLIENT", "LIST").count(f"={name[:1024]} ".encode()) == 3
+        assert c.call("CLIENT", "GETNAME") == name.encode()
+
+
 @pytest.mark.full
 def test_the_slow_logs_of_many_graphs_evict_no_key():
     with start_process(args=[*CACHE, "--maxmemory", "6mb"]) as node:
