@@ -13,6 +13,7 @@ from moonlib.together import until
 from moonlib.workspaces import Workspace
 
 CAPPED = [] if is_sanitized() else ["prlimit", f"--as={300 << 20}", "--core=0"]
+PEAK_BYTES = (128 if CAPPED else 256) << 20  # A sanitizer takes memory itself, and without the cap a workspace gets more.
 CACHE = ["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]
 OFFLOADING = [*CACHE, "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
 KEYS, DIM = 200, 16_000
@@ -75,6 +76,8 @@ def is_unharmed(neighbour):
 
 @pytest.mark.parametrize("case", REFUSED)
 def test_a_request_that_multiplies_its_memory_is_refused(case):
+    if case == "many rules" and not CAPPED:
+        pytest.skip("it fits a node without a cap")
     state, request, error = REFUSED[case]
     with start_process(shards=2, appendonly="yes", args=CACHE, prefix=CAPPED) as node:
         neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
@@ -82,7 +85,7 @@ def test_a_request_that_multiplies_its_memory_is_refused(case):
             c.call(*write)
         with pytest.raises(ReplyError, match=error):
             c.call(*request())
-        assert peak_bytes(node) < 128 << 20
+        assert peak_bytes(node) < PEAK_BYTES
         assert is_unharmed(neighbour)
 
 
@@ -257,7 +260,7 @@ def test_a_pipeline_builds_values_no_faster_than_they_are_freed(delete):
         c = Workspace(node, "BYTES", "16mb").client()
         c.call("HSET", "k", *[word for i in range(2000) for word in (i, LONG[:2000])])
         assert c.pipeline([("COPY", "k", "copy", "REPLACE"), delete] * 80)[::2] == [1] * 80
-        assert peak_bytes(node) < 128 << 20
+        assert peak_bytes(node) < PEAK_BYTES
 
 
 def offload_zeros(c, keys):
@@ -377,7 +380,7 @@ def test_an_index_is_built_over_a_few_offloaded_values_at_a_time():
             until(lambda key=key: c.call("OBJECT", "TIER", key) == b"disk")
         c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
         assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [100]
-        assert peak_bytes(node) < 128 << 20
+        assert peak_bytes(node) < PEAK_BYTES
 
 
 # For each case: the writes, and the command that reads their words.
@@ -406,7 +409,7 @@ def test_a_checkpoint_seldom_repeats_a_long_name_that_the_previous_release_store
             until(lambda c=c: b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
             assert b"aof_last_bgrewrite_status:ok" in c.call("INFO", "persistence")
             assert c.call("SAVE") == b"OK"
-            assert peak_bytes(node) < 128 << 20
+            assert peak_bytes(node) < PEAK_BYTES
 
 
 def test_a_command_across_nodes_repeats_its_arguments_within_the_budget():
@@ -418,7 +421,7 @@ def test_a_command_across_nodes_repeats_its_arguments_within_the_budget():
                         ("XREAD", *["COUNT", 1] * 20_000, "STREAMS", *range(3000), *[0] * 3000)):
             with pytest.raises(ReplyError, match="OOM the request needs more working memory"):
                 c.call(*request)
-        assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
+        assert all(peak_bytes(node.server) < PEAK_BYTES for node in cluster.nodes)
 
 
 def test_the_results_that_a_node_collects_for_another_stay_within_the_budget():
@@ -429,7 +432,7 @@ def test_the_results_that_a_node_collects_for_another_stay_within_the_budget():
         assert c.call_raw("XREAD", "STREAMS", *streams, *[0] * len(streams)).startswith(b"-OOM")
         assert b"OOM the request" in c.pipeline_raw([("MULTI",), *[("XRANGE", stream, "-", "+") for stream in streams], ("EXEC",)])[-1]
         assert len(c.call("XREAD", "STREAMS", *"abcd", 0, 0, 0, 0)) == 4
-        assert all(peak_bytes(node.server) < 128 << 20 for node in cluster.nodes)
+        assert all(peak_bytes(node.server) < PEAK_BYTES for node in cluster.nodes)
 
 
 def test_a_cluster_applies_synonyms_without_a_copy_of_a_long_name_for_each():
@@ -439,7 +442,7 @@ def test_a_cluster_applies_synonyms_without_a_copy_of_a_long_name_for_each():
         c.call("FT.CREATE", name, "SCHEMA", "t", "TEXT")
         c.call("FT.SYNUPDATE", name, "g", "SKIPINITIALSCAN", *words)
         assert sorted(c.call("FT.SYNDUMP", name)[::2]) == sorted(word.encode() for word in words)
-        assert peak_bytes(node) < 128 << 20
+        assert peak_bytes(node) < PEAK_BYTES
 
 
 def test_the_definitions_that_wait_in_a_cluster_share_the_quota():
