@@ -244,12 +244,14 @@ def test_the_deleted_nodes_of_many_graphs_do_not_pile_up_in_a_multi():
 
 
 def test_the_indexes_of_graphs_exceed_the_quota_only_into_free_memory():
-    with start_process(args=[*CACHE, "--maxmemory", "7mb"]) as node:
-        neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
+    with start_process(args=[*CACHE, "--maxmemory", "32mb"]) as node:
+        neighbour, c, operator = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), node.client()
+        operator.pipeline([("SETRANGE", key, 1_000_000, "x") for key in range(25)])
         queries = ("UNWIND range(1, 100) AS i CREATE (:A {t: reduce(s = '', j IN range(1, 50) | s + ' w' + i + 'x' + j)})",
                    "CALL db.idx.fulltext.createNodeIndex('A', 't')", "CALL db.idx.fulltext.queryNodes('A', 'w1x1')")
-        replies = [c.call_raw("GRAPH.QUERY", graph, query) for graph in range(18) for query in queries]
+        replies = [c.call_raw("GRAPH.QUERY", graph, query) for graph in range(24) for query in queries]
         assert is_unharmed(neighbour)
+        assert b"evicted_keys:0\r" in operator.call("INFO", "stats")
         assert replies[2].startswith(b"*")
         assert replies[-2].startswith(b"-OOM the index does not fit")
 
