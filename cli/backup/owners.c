@@ -73,9 +73,6 @@ struct verdict {
         struct candidate *owner, *stager;
         uint64_t version;
         bool is_leaving; /* The owner is handing the slot over key by key. */
-        /* The newest version in which a primary has imported the slot by then, among the parts that
-         * reach this moment and among the others. */
-        uint64_t seen_import, lost_import;
     } of[SLOT_COUNT];
     /* The slots that any group has ever owned. The others had no owner in the cluster, and so no
      * keys. */
@@ -85,24 +82,18 @@ struct verdict {
     /* The slots that any group imports, and those imported by a group whose WAL reaches this
      * moment. */
     struct slot_set importing, imported;
+    /* The slots that a part which reaches this moment has imported by then, in any role, and those
+     * that a part without slots of its own imports. */
+    struct slot_set once_imported, only_imported;
 };
 
-static void note_imports(struct verdict *v, const struct holding *c, bool covers)
-{
-    if (slot_set_count(&c->importing) == 0) return;
-    for (uint32_t slot = 0; slot < SLOT_COUNT; slot++) {
-        uint64_t *newest = covers ? &v->of[slot].seen_import : &v->of[slot].lost_import;
-        if (slot_set_has(&c->importing, slot) && c->version > *newest) *newest = c->version;
-    }
-}
-
-/* True if a part that does not reach this moment may have some of the slot's keys. It has none if it
- * was replaced during the import, and its successor has finished that. */
+/* True if a part that does not reach this moment may have some of the slot's keys. If that part has
+ * slots of its own, its successor is among the others, and may have seen the import end. */
 static bool lacks_importer(const struct verdict *v, uint32_t slot)
 {
-    bool is_finished = !v->of[slot].is_leaving && v->of[slot].lost_import != 0 &&
-                       v->of[slot].seen_import > v->of[slot].lost_import;
-    return slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot) && !is_finished;
+    bool has_ended = !v->of[slot].is_leaving && slot_set_has(&v->once_imported, slot) &&
+                     !slot_set_has(&v->only_imported, slot);
+    return slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot) && !has_ended;
 }
 
 static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
@@ -114,8 +105,9 @@ static void read_past(struct verdict *v, const struct group_copy *p, bool covers
         if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
         parse_holding(line, &c);
         slot_set_unite(&v->ever, &c.owned);
-        if (us <= stamp_us) note_imports(v, &c, covers);
-        if (covers && us <= stamp_us && c.version > 0) slot_set_unite(&v->given_up, &c.owned);
+        if (!covers || us > stamp_us) continue;
+        if (c.version > 0) slot_set_unite(&v->given_up, &c.owned);
+        slot_set_unite(&v->once_imported, &c.importing);
     }
 }
 
@@ -159,6 +151,8 @@ static void hear(struct verdict *v, struct candidate *who, int64_t time_us)
     parse_holding(time_us == AT_THE_END ? last_claim(p) : owners_line(&p->slots, stamp_us), &c);
     read_past(v, p, covers && c.version > 0, stamp_us);
     if (!is_replaced) slot_set_unite(&v->importing, &c.importing);
+    if (!is_replaced && slot_set_count(&c.owned) == 0)
+        slot_set_unite(&v->only_imported, &c.importing);
     who->slots = covers ? c.importing : (struct slot_set){{0}};
     slot_set_unite(&v->imported, &who->slots);
     for (uint32_t slot = 0; covers && slot < SLOT_COUNT; slot++) {

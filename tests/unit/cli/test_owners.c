@@ -72,6 +72,24 @@ static void test_a_slot_that_moves_key_by_key_needs_both_sides(void **state)
     manifest_free(&m);
 }
 
+static void test_a_lost_importer_does_not_count_once_its_replica_saw_the_end(void **state)
+{
+    (void)state;
+    struct manifest m;
+    manifest_init(&m);
+    add(&m, 10, 90, "10 3 0-5 - -\n20 4 0-5 5-5 -\n40 5 0-4 - -\n");
+    add(&m, 10, 45, "10 3 6-9 - -\n20 4 6-9 - 5-5\n");
+    add(&m, 40, 90, "20 0 6-9 - 5-5\n40 0 5-9 - -\n50 7 5-9 - -\n");
+    assert_int_equal(givers(&m, 30), 3);
+    assert_int_equal(givers(&m, 60), 4);
+    manifest_free(&m);
+    /* An earlier import by the owner says nothing about this one. */
+    add(&m, 10, 90, "10 2 0-4 - 5-5\n15 3 0-9 - -\n55 8 0-9 - -\n");
+    add(&m, 10, 50, "10 3 - - -\n20 4 - - 5-5\n");
+    assert_int_equal(givers(&m, 60), NOBODY);
+    manifest_free(&m);
+}
+
 static void test_the_ends_do_not_fit_while_a_slot_moves_key_by_key(void **state)
 {
     (void)state;
@@ -143,6 +161,7 @@ int main(void)
         cmocka_unit_test(test_a_replica_stands_in_only_where_no_primary_reaches),
         cmocka_unit_test(test_a_staged_slot_counts_only_once_its_owner_has_given_it_up),
         cmocka_unit_test(test_a_slot_that_moves_key_by_key_needs_both_sides),
+        cmocka_unit_test(test_a_lost_importer_does_not_count_once_its_replica_saw_the_end),
         cmocka_unit_test(test_the_ends_do_not_fit_while_a_slot_moves_key_by_key),
         cmocka_unit_test(test_the_last_primary_gives_the_end_even_after_it_was_replaced),
         cmocka_unit_test(test_a_lost_primary_gives_no_end_of_a_slot_that_was_arriving),
