@@ -23,6 +23,9 @@
 #include "shard/journal/follow.h"
 #include "shard/journal/writer_priv.h"
 
+/* A sync of much more than this keeps a CPU in the kernel for a millisecond or longer. */
+#define SYNC_EVERY_BYTES (2u << 20)
+
 struct journal_checkpoint {
     struct journal_set *set;
     /* The next manifest: the checkpoint, then the open generation from the cut on. */
@@ -70,6 +73,8 @@ struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const stru
     cp->open->log[j->log].start = planted(CUT_FORGOTTEN) ? 0 : j->sealed;
     cp->open->log[j->log].start_crc = j->crc;
     struct journal *k = journal__new(cp->set, cp->keys, j->log, io, timers, &none);
+    const struct journal__generation *last = &cp->set->manifest.generations[0];
+    if (last->checkpoint && last->logs == j->logs) k->expected_end = last->log[j->log].end;
     k->background = true;
     k->fsync = JOURNAL_NO;
     /* Not a copy of the descriptor: `j` owns it and outlives the checkpoint. */
@@ -82,12 +87,14 @@ struct journal *journal_checkpoint_log(struct journal_checkpoint *cp, const stru
 void journal_beside(struct journal *j, const struct journal *k)
 {
     j->beside = k;
+    if (k != NULL) j->cut_lsn = journal__lsn(j);
 }
 
 uint64_t journal_checkpoint_write(struct journal *k, int64_t wall_us)
 {
     assert(k->background && !k->closing);
     journal_end_iteration(k, wall_us);
+    if (k->written - k->sync_goal >= SYNC_EVERY_BYTES) journal__sync(k, k->written);
     return journal__lsn(k) - k->written;
 }
 
@@ -108,19 +115,18 @@ static void leave(struct journal *k, struct journal__segment **list)
     }
 }
 
-/* Builds the file list of a checkpoint log, for readers in the running node. All files but the
- * last have the same size. */
-static enum rc note_files(struct journal__log *log, uint32_t segment_bytes)
+/* Builds the file list of a checkpoint log, for readers in the running node. */
+static enum rc note_files(struct journal__log *log, const struct journal *k)
 {
-    uint64_t capacity = journal_file_capacity(segment_bytes);
-    uint32_t count = (uint32_t)((log->end + capacity - 1) / capacity);
+    const struct journal__file *files = (const void *)k->files.data;
+    uint32_t count = (uint32_t)(k->files.len / sizeof *files);
+    while (count > 0 && files[count - 1].lsn >= log->end)
+        count--;
     if (count == 0) return RC_OK;
     log->files = mem_try_zalloc(MEM_JOURNAL, count * sizeof *log->files);
     if (log->files == NULL) return RC_NOMEM;
     log->files_count = log->files_cap = count;
-    for (uint32_t k = 0; k < count; k++)
-        log->files[k] =
-            (struct journal__file){.lsn = k * capacity, .bytes = segment_bytes, .head_ok = true};
+    memcpy(log->files, files, count * sizeof *files);
     return RC_OK;
 }
 
@@ -189,7 +195,7 @@ enum rc journal_checkpoint_close(struct journal_checkpoint *cp, struct journal *
     enum rc rc = k->refusing ? k->refuse_rc : give_up ? RC_CLOSED : RC_OK;
     log->end = log->apply_end = log->frames_end = log->synced = journal__lsn(k);
     log->frames_crc = k->crc;
-    if (rc == RC_OK) rc = note_files(log, cp->set->opts.segment_bytes);
+    if (rc == RC_OK) rc = note_files(log, k);
     journal__abandon(k);
     return rc;
 }

@@ -55,6 +55,7 @@ void journal__abandon(struct journal *j)
     free_segments(j->making);
     free_segments(j->leaving);
     journal__chunks_free(j);
+    buf_free(&j->files);
     cipher_free(j->cipher);
     mem_free_aligned(MEM_JOURNAL, j->head_block, BLOCK_BYTES, BLOCK_BYTES);
     mem_free_aligned(MEM_JOURNAL, j->image, BLOCK_BYTES, WRITE_BLOCKS_MAX * BLOCK_BYTES);
@@ -92,7 +93,8 @@ struct journal *journal__new(struct journal_set *set, const struct journal__gene
     j->head_block = mem_alloc_aligned(MEM_JOURNAL, BLOCK_BYTES, BLOCK_BYTES);
     if (g->encrypted) j->cipher = cipher_new(j->cipher_head);
     journal__chunks_init(j, g->log[log].frames_end, g->log[log].frames_crc);
-    j->run_lsn = g->log[log].frames_end;
+    j->run_lsn = j->cut_lsn = g->log[log].frames_end;
+    buf_init(&j->files, MEM_JOURNAL);
     return j;
 }
 

@@ -15,6 +15,8 @@
 #include "shard/base/log.h"
 #include "shard/journal/writer_priv.h"
 
+#define SMALL_SEGMENT_BYTES (4u << 20)
+#define SEGMENTS_PER_SIZE 16u
 #define ZERO_SLICE_BYTES (256u << 10)
 /* A source of zeros for all threads. It is never written, so it maps only the kernel's zero
  * page. */
@@ -113,15 +115,38 @@ static void start_step(struct journal *j)
     assert(false); /* There is no step to start. */
 }
 
+/* A checkpoint waits for each of its segments, so they have the full size. Only around its expected
+ * end are they small, because the unused part of the last one takes disk space until the commit. */
+static uint32_t checkpoint_file_bytes(const struct journal *k, uint64_t lsn)
+{
+    uint32_t full = k->set->opts.segment_bytes;
+    bool is_near_end = lsn + full > k->expected_end && lsn < k->expected_end + full;
+    return is_near_end && full > SMALL_SEGMENT_BYTES ? SMALL_SEGMENT_BYTES : full;
+}
+
+/* Returns the largest size that the WAL's next segment should have. The unused parts of up to four
+ * segments add to the disk space, so they stay small beside what was logged since the last
+ * checkpoint. A WAL that has used up its spare segments needs more time to prepare one, so it gets
+ * larger ones. */
+static uint32_t largest_bytes(const struct journal *j)
+{
+    uint32_t bytes = j->set->opts.segment_bytes, least = SMALL_SEGMENT_BYTES;
+    if (j->ready == NULL) least *= j->current != NULL ? 2 : 4;
+    while (bytes / 2 >= least && bytes / 2 % BLOCK_BYTES == 0 &&
+           bytes > (journal__lsn(j) - j->cut_lsn) / SEGMENTS_PER_SIZE)
+        bytes /= 2;
+    return bytes;
+}
+
 /* Returns the size of the next segment. Initially all logs of a node together use the space of one
- * full-size segment, and each log's segments grow with the amount written to it. Checkpoint
- * segments always have the full size. Startup waits for the first segment and zeroing is slow, so a
- * first O_DIRECT segment is smaller still. */
+ * full-size segment at most, and each log's segments grow with the amount written to it. Startup
+ * waits for the first segment and zeroing is slow, so a first O_DIRECT segment is smaller still. */
 static uint32_t file_bytes(const struct journal *j, uint64_t lsn, bool direct)
 {
-    uint32_t full = j->set->opts.segment_bytes, bytes = full;
+    if (j->background) return checkpoint_file_bytes(j, lsn);
+    uint32_t full = j->set->opts.segment_bytes, bytes = largest_bytes(j);
     uint64_t written = journal__lsn(j) - j->run_lsn;
-    while (!j->background && bytes / 2 >= FRAME_BYTES_MAX && bytes / 2 % BLOCK_BYTES == 0 &&
+    while (bytes / 2 >= FRAME_BYTES_MAX && bytes / 2 % BLOCK_BYTES == 0 &&
            bytes / 2 >= full / j->logs && bytes / 2 >= 4 * written)
         bytes /= 2;
     return direct && lsn == j->run_lsn && bytes > JOURNAL_FIRST_BYTES ? JOURNAL_FIRST_BYTES : bytes;
@@ -167,6 +192,10 @@ static void made(struct journal *j)
     *j->ready_tail = s;
     j->ready_tail = &s->next;
     j->ready_count++;
+    if (j->background) {
+        const struct journal__file f = {.lsn = s->lsn, .bytes = s->bytes, .head_ok = true};
+        buf_add(&j->files, &f, sizeof f);
+    }
     journal__resume(j);
     journal__flush(j);
     /* Release the replies that waited because no segment was ready. */

@@ -145,6 +145,10 @@ struct journal {
     struct journal__segment *leaving; /* Segments whose descriptors are being closed. */
 
     uint64_t run_lsn; /* The LSN at journal_open(). Files from here on were created by this run. */
+    uint64_t cut_lsn; /* The LSN at which the last checkpoint began, or else run_lsn. */
+    /* A checkpoint's log lists its segments here as they become ready (struct journal__file). */
+    struct buf files;
+    uint64_t expected_end; /* The size of this log in the previous checkpoint, or 0. */
 
     uint64_t frames, records, bytes, syncs, segments, last_sync_us, delayed_syncs;
 };

@@ -368,11 +368,77 @@ static void test_readers_keep_their_files(void **state)
     jworld_free(&w);
 }
 
+/* Halves every other segment of a checkpoint, as a disk does that is nearly full. */
+static uint32_t fit_unevenly(uint32_t bytes, bool of_checkpoint)
+{
+    static uint32_t calls;
+    return of_checkpoint && calls++ % 2 == 0 ? bytes / 2 : bytes;
+}
+
+static void test_segments_of_a_checkpoint_may_differ_in_size(void **state)
+{
+    (void)state;
+    static const uint8_t value[3000];
+    const struct bytes arg = bytes_view(value, sizeof value);
+    struct jworld w;
+    struct journal_checkpoint *cp;
+    struct journal_checkpoint_stats stats;
+    uint64_t records = 0;
+    jworld_init(&w, io_sim_new(6, NULL));
+    assert_int_equal(jworld_recover(&w, 1), RC_OK);
+    assert_int_equal(jworld_start(&w), RC_OK);
+    w.set->opts.fit_segment = fit_unevenly;
+    assert_int_equal(journal_checkpoint_begin(w.set, &cp), RC_OK);
+    struct journal *k = journal_checkpoint_log(cp, w.log[0].j, w.io, w.timers);
+    for (uint32_t i = 0; i < 100; i++)
+        journal_append(k, &(struct journal_head){.opcode = 1}, &arg, 1);
+    while (journal_checkpoint_close(cp, k, false) == RC_AGAIN)
+        jworld_turn(&w, 1000);
+    assert_int_equal(journal_checkpoint_commit(cp, w.io, &stats, &w.why), RC_OK);
+    jworld_close(&w, true);
+    assert_int_equal(jworld_recover(&w, 1), RC_OK);
+    const struct journal_replay_opts opts = {.shards = 1, .apply = jlib_count, .ctx = &records};
+    assert_int_equal(journal_set_replay(w.set, w.io, &opts, &w.why), RC_OK);
+    assert_int_equal(records, 100);
+    jworld_free(&w);
+}
+
+/* Returns how far the prepared segments reach beyond the end of the WAL, after `mib` more MiB. */
+static uint64_t spare_bytes_after(struct jworld *w, uint32_t mib)
+{
+    static const uint8_t value[1u << 19];
+    const struct bytes arg = bytes_view(value, sizeof value);
+    struct journal *j = w->log[0].j;
+    for (uint32_t i = 0; i < 2 * mib; i++) {
+        journal_append(j, &(struct journal_head){.opcode = 1}, &arg, 1);
+        do
+            jworld_turn(w, 1000);
+        while (journal__is_busy(j));
+    }
+    return journal__prepared_end(j) - journal_lsn(j);
+}
+
+static void test_a_short_wal_has_small_segments(void **state)
+{
+    (void)state;
+    struct jworld w;
+    jworld_init(&w, io_sim_new(7, NULL));
+    w.segment_bytes = 16u << 20;
+    assert_int_equal(jworld_recover(&w, 1), RC_OK);
+    assert_int_equal(jworld_start(&w), RC_OK);
+    assert_in_range(spare_bytes_after(&w, 18), 8u << 20, 12u << 20);
+    jworld_close(&w, true);
+    jworld_free(&w);
+}
+
 int main(void)
 {
     log_set_level(LOG_NOTHING);
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_readers_keep_their_files),
-                                       cmocka_unit_test(test_power_loss),
-                                       cmocka_unit_test(test_power_loss_finds_a_missing_safeguard)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_readers_keep_their_files),
+        cmocka_unit_test(test_a_short_wal_has_small_segments),
+        cmocka_unit_test(test_segments_of_a_checkpoint_may_differ_in_size),
+        cmocka_unit_test(test_power_loss),
+        cmocka_unit_test(test_power_loss_finds_a_missing_safeguard)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -20,7 +20,7 @@ from moonlib.watch import Stopwatch
 
 POLICIES = ("always", "everysec", "no")
 SHARDS = (1, 2, 4)
-SEGMENT = 16 << 20  # This is the size of a WAL segment. Three are preallocated.
+SEGMENT = 16 << 20  # This is the largest size of a WAL segment. Three are preallocated.
 UNKNOWN = b"-IOERR the log failed while this was being written: its outcome is unknown\r\n"
 
 
