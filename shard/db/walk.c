@@ -47,10 +47,12 @@ HOT_INLINE void fetch_records(const struct table *t, uint32_t bucket)
         }
 }
 
-HOT_INLINE void fetch(const struct table *t, uint32_t bucket)
+/* Under many writes, commands have saved most buckets before the walk reaches them. */
+HOT_INLINE void fetch(const struct keyspace *ks, const struct table *t, uint32_t bucket)
 {
     if (bucket + 1 < t->buckets) __builtin_prefetch(table__next(table__bucket(t, bucket + 1)));
-    if (bucket < t->buckets) fetch_records(t, bucket);
+    if (bucket < t->buckets && table_bucket_mark(t, bucket) != ks->walk.mark)
+        fetch_records(t, bucket);
 }
 
 /* Returns the size of the values that were saved. */
@@ -131,8 +133,8 @@ bool db__walk_step(struct keyspace *ks, struct database *db, uint32_t *buckets)
         const struct table *t = db__table(db, at->slot);
         for (; at->bucket < t->buckets; at->bucket++, --*buckets) {
             if (*buckets == 0) return true;
-            if (at->bucket == 0) fetch(t, 0);
-            fetch(t, at->bucket + 1);
+            if (at->bucket == 0) fetch(ks, t, 0);
+            fetch(ks, t, at->bucket + 1);
             if (save_bucket(ks, db, at->slot, at->bucket) >= STEP_BYTES) *buckets = 1;
         }
     }

@@ -5,10 +5,7 @@
  * about to change are still saved. If that goes on for long, write commands wait for this log as
  * they do for the WAL (journal_behind).
  *
- * Pacing: a slice delays the requests that arrive during it, and a thread that never sleeps
- * competes with the clients for a CPU. So while the shard serves many requests, the task runs one
- * slice per millisecond, or fewer if commands save many keys themselves. If the WAL grows too fast for that, it runs without pauses, which bounds
- * the disk space. */
+ * While the shard serves many requests, the task pauses after each slice (pace.h). */
 #include "shard/snapshot/checkpoint.h"
 
 #include "shard/journal/ship.h"
@@ -17,13 +14,7 @@
 #define TICK_MS 1u
 /* While the shard serves clients, each write has at least this size, because it wakes two threads. */
 #define WRITE_BYTES_MIN (64u << 10)
-#define WINDOW_MS 8u
-#define PACE_BYTES_PER_MS (16u << 10) /* This is about what one slice saves. */
-/* With fewer client commands than this in a pacing window, the checkpoint runs without pauses. */
-#define WINDOW_COMMANDS_MIN 16u
-/* To keep ahead of the WAL's growth, the checkpoint writes at least this many bytes for each byte
- * of the WAL. */
-#define LEAD_MIN 4u
+#define SLICES_PER_MS 1u
 
 static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                         const struct bytes *args, uint32_t argc)
@@ -57,30 +48,6 @@ static void close_log(struct snap_checkpoint *c)
     c->over(c, rc);
 }
 
-static bool should_rest(struct snap_checkpoint *c)
-{
-    const struct shard *s = c->shard;
-    uint64_t now_ms = reactor_mono_ms(&s->reactor);
-    if (now_ms - c->window_ms >= WINDOW_MS) {
-        c->is_serving = s->stats.commands - c->window_commands >= WINDOW_COMMANDS_MIN;
-        c->window_ms = now_ms;
-        c->window_commands = s->stats.commands;
-    }
-    return c->is_serving && journal_lsn(c->log) - c->first_lsn >=
-                                LEAD_MIN * (shard_newest_lsn(s) - c->first_wal_lsn);
-}
-
-/* Commands save the keys that they are about to change. That progress lengthens the pause. */
-static void rest(struct snap_checkpoint *c, uint64_t lsn)
-{
-    uint64_t ms = (lsn - c->rested_lsn + PACE_BYTES_PER_MS / 2) / PACE_BYTES_PER_MS;
-    c->rested_lsn = lsn;
-    reactor_arm(&c->shard->reactor, &c->tick,
-                ms < TICK_MS     ? TICK_MS
-                : ms > WINDOW_MS ? WINDOW_MS
-                                 : ms);
-}
-
 /* One slice can save megabytes, so none may run until the disk has caught up. */
 static bool is_disk_behind(struct snap_checkpoint *c)
 {
@@ -102,17 +69,19 @@ static bool run(struct task *t, uint32_t budget_us)
         return false;
     }
     if (c->gives_up) snap_effects_give_up(&c->walk);
-    bool more = snap_effects_step(&c->walk, budget_us);
+    bool more = snap_effects_step(&c->walk, snap_pace_slice_us(&c->pace, budget_us));
     uint64_t lsn = journal_lsn(c->log), ahead = 0;
-    if (!c->is_serving || lsn - c->sent_lsn >= WRITE_BYTES_MIN) {
+    struct snap_progress at = snap_progress_of(c->shard, lsn - c->first_lsn);
+    uint32_t pause_ms = snap_pace_pause_ms(&c->pace, at);
+    if (!snap_pace_is_serving(&c->pace, at.now_ms) || lsn - c->sent_lsn >= WRITE_BYTES_MIN) {
         ahead = journal_checkpoint_write(c->log, c->shard->reactor.wall_us);
         /* While the disk is behind, each slice looks again. */
         if (ahead < AHEAD_BYTES) c->sent_lsn = lsn;
     }
     c->walked = !more;
-    if (!more || c->gives_up || (ahead < AHEAD_BYTES && !should_rest(c))) return true;
+    if (!more || c->gives_up || (ahead < AHEAD_BYTES && pause_ms == 0)) return true;
     if (ahead < AHEAD_BYTES)
-        rest(c, lsn);
+        reactor_arm(&c->shard->reactor, &c->tick, pause_ms);
     else
         wait_for_disk(c);
     return false;
@@ -138,8 +107,8 @@ void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint 
     /* It replaces the frames of the WAL, so it must not look older. */
     journal_not_before(c->log, journal_newest_us(s->journal));
     journal_beside(s->journal, c->log);
-    c->first_lsn = c->rested_lsn = c->sent_lsn = journal_lsn(c->log);
-    c->first_wal_lsn = shard_newest_lsn(s);
+    c->first_lsn = c->sent_lsn = journal_lsn(c->log);
+    snap_pace_begin(&c->pace, SLICES_PER_MS, snap_progress_of(s, 0));
     snap_effects_begin(&c->walk);
     task_wake(&s->reactor.tasks, &c->task);
 }

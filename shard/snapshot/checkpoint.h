@@ -26,11 +26,9 @@ struct snap_checkpoint {
     struct timer tick; /* armed while the checkpoint waits for the disk */
     struct snap_effects walk;
     bool walked, gives_up;
-    /* Pacing. The shard's commands are counted in windows of time. */
-    uint64_t window_ms, window_commands, first_lsn, first_wal_lsn;
-    bool is_serving;
-    /* The end of the checkpoint's log at the last pause, and when it was last written. */
-    uint64_t rested_lsn, sent_lsn;
+    struct snap_pace pace;
+    /* The end of the checkpoint's log at the start, and when it was last written. */
+    uint64_t first_lsn, sent_lsn;
 };
 /* The caller must have set `shard`, `over` and `stops`. */
 void snap_checkpoint_init(struct snap_checkpoint *c);

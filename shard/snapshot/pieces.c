@@ -11,12 +11,15 @@
 #define PIECE_BYTES (256u << 10)
 #define AHEAD_BYTES (8u << 20)
 #define TICK_MS 2u
+/* This is more than a checkpoint gets, because without a WAL nothing is safe until the dump ends. */
+#define SLICES_PER_MS 6u
 #define PATIENCE_MS 1000u /* how long the snapshot waits for a writer that makes no progress */
 #define WALK_BUCKETS 32u  /* how many buckets of a value are read between two checks of the clock */
 
 static void give(struct snap_pieces *p, struct buf *bytes, const void *key, bool more)
 {
     if (bytes->len == 0 && key == NULL) return;
+    p->given_bytes += bytes->len;
     p->piece(p, &(struct snap_piece){.bytes = *bytes, .key = key, .more = more});
     buf_init(bytes, MEM_EXEC);
 }
@@ -131,6 +134,17 @@ static bool is_ahead(const struct snap_pieces *p)
     return atomic_load_explicit(waiting, memory_order_relaxed) >= AHEAD_BYTES;
 }
 
+static uint32_t pause_ms(struct snap_pieces *p)
+{
+    if (is_ahead(p)) return TICK_MS;
+    if (!p->has_time()) return 0;
+    /* Only small pieces keep the writer's turns on the CPU short, so each pause hands one over. */
+    uint64_t saved = p->given_bytes + p->bytes.len;
+    uint32_t ms = snap_pace_pause_ms(&p->pace, snap_progress_of(p->shard, saved));
+    if (ms > 0) give_gathered(p);
+    return ms;
+}
+
 static bool run(struct task *t, uint32_t budget_us)
 {
     struct snap_pieces *p = container_of(t, struct snap_pieces, task);
@@ -142,8 +156,9 @@ static bool run(struct task *t, uint32_t budget_us)
         p->over(p);
         return false;
     }
-    if (stops || !is_ahead(p)) return true;
-    reactor_arm(&p->shard->reactor, &p->tick, TICK_MS);
+    uint32_t ms = stops ? 0 : pause_ms(p);
+    if (ms == 0) return true;
+    reactor_arm(&p->shard->reactor, &p->tick, ms);
     return false;
 }
 
@@ -168,6 +183,8 @@ void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_
     atomic_store(&p->held_waiting, 0);
     p->now_ms = now_ms;
     p->writer_hangs = false;
+    p->given_bytes = 0;
+    snap_pace_begin(&p->pace, SLICES_PER_MS, snap_progress_of(p->shard, 0));
     p->walk =
         (struct snap_walk){.shard = p->shard,
                            .piece = take_piece,

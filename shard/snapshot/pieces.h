@@ -23,6 +23,8 @@ struct snap_pieces { /* The caller owns this struct, and keeps it for as long as
      * many. */
     const _Atomic uint64_t *waiting;
     const atomic_bool *stops; /* Setting this ends the snapshot soon. */
+    /* Returns true if the snapshot may pause for the shard's clients (pace.h). */
+    bool (*has_time)(void);
 
     struct snap_out *out; /* NULL unless a snapshot is running */
     struct buf bytes;     /* the bytes of the next piece */
@@ -33,8 +35,10 @@ struct snap_pieces { /* The caller owns this struct, and keeps it for as long as
     int64_t now_ms; /* Keys that had expired by this time are left out. */
     /* The shard has timed out waiting for the file writer, and does not wait for it again. */
     bool writer_hangs;
+    struct snap_pace pace;
+    uint64_t given_bytes;
     struct task task;
-    struct timer tick; /* armed while the snapshot waits for the writer */
+    struct timer tick; /* armed while the snapshot pauses or waits for the writer */
     /* the keys seen so far and the keys at the start, which other threads read with stat_get() */
     uint64_t keys, keys_total;
 };

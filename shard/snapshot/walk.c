@@ -111,6 +111,14 @@ bool snap_walk_step(struct snap_walk *w, uint32_t budget_us)
     return false;
 }
 
+struct snap_progress snap_progress_of(const struct shard *s, uint64_t saved_bytes)
+{
+    return (struct snap_progress){.now_ms = reactor_mono_ms(&s->reactor),
+                                  .commands = s->stats.commands,
+                                  .wal_bytes = shard_newest_lsn(s),
+                                  .saved_bytes = saved_bytes};
+}
+
 void snap_walk_give_up(struct snap_walk *w)
 {
     if (w->engine_record != NULL) engines_freeze(w->shard, false);

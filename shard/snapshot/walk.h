@@ -9,6 +9,7 @@
 #include "shard/exec/log_value.h"
 #include "shard/exec/shard.h"
 #include "shard/snapshot/format.h"
+#include "shard/snapshot/pace.h"
 
 struct snap_held {
     struct db_held held; /* This must be the first member. */
@@ -54,6 +55,7 @@ uint64_t snap_walk_begin(struct snap_walk *w,
                          void *ctx);
 /* Returns whether there is more. */
 MUST_CHECK bool snap_walk_step(struct snap_walk *w, uint32_t budget_us);
+struct snap_progress snap_progress_of(const struct shard *s, uint64_t saved_bytes);
 /* Abandons the walk. Nothing more is written, but snap_walk_step() must still be called until it
  * returns false. */
 void snap_walk_give_up(struct snap_walk *w);

@@ -39,7 +39,9 @@
 #include "shard/snapshot/pieces.h"
 
 #define SYNC_EVERY_BYTES (32u << 20) /* Syncing at this interval keeps the final sync short. */
-#define AGAIN_MS 5000                /* Delay before a save point retries a failed dump. */
+#define WRITE_BACK_BYTES (1u << 20)
+#define CACHED_BYTES (8u << 20)
+#define AGAIN_MS 5000 /* Delay before a save point retries a failed dump. */
 #define TICK_MS 5u
 #define LAST_TRIES 3u
 
@@ -74,6 +76,7 @@ static struct {
     /* Encoded function libraries and engine state, written before the keys. */
     struct buf libraries;
     uint64_t begin_dirty;
+    bool has_wal;
     const struct dump_sink *sink; /* NULL when writing the dump file. */
 
     /* Other threads read the fields below. */
@@ -173,13 +176,25 @@ struct file {
     char path[64];
     struct dump_file out;
     int fd, err; /* `err` is the errno of the first failure. */
-    uint64_t sum, bytes, synced;
+    uint64_t sum, bytes, sent, synced;
 };
 
 static void fail(struct file *f, int err)
 {
     if (f->err == 0) f->err = err;
     atomic_store(&run.stops, true); /* The remaining pieces are discarded. */
+}
+
+/* Starts writing the file to the disk in small steps, because a sync of many megabytes keeps a CPU
+ * for milliseconds. Beside a WAL no start reads the dump, so its pages are reused as soon as they
+ * are on disk. Both calls are only advice: the next sync reports a failure. */
+static void write_back(struct file *f)
+{
+    if (f->bytes - f->sent < WRITE_BACK_BYTES) return;
+    f->sent = f->bytes;
+    (void)sync_file_range(f->fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+    if (run.has_wal && f->sent > CACHED_BYTES)
+        (void)posix_fadvise(f->fd, 0, (off_t)(f->sent - CACHED_BYTES), POSIX_FADV_DONTNEED);
 }
 
 static void write_out(struct file *f, struct bytes b, bool sums)
@@ -193,6 +208,7 @@ static void write_out(struct file *f, struct bytes b, bool sums)
     int err = f->err == 0 ? dump_file_write(&f->out, b) : 0;
     if (err != 0) fail(f, err);
     f->bytes += b.len;
+    if (f->err == 0) write_back(f);
     if (f->err != 0 || f->bytes - f->synced < SYNC_EVERY_BYTES) return;
     f->synced = f->bytes;
     if (fdatasync(f->fd) != 0) fail(f, errno);
@@ -303,6 +319,7 @@ static enum rc begin_walks(struct worker *leader)
     run.key = NULL;
     run.left = node.shards;
     run.begin_dirty = dirty();
+    run.has_wal = config.appendonly;
     atomic_store(&run.stops, false);
     buf_init(&run.libraries, MEM_EXEC);
     if (slot_rules()->len > 0)
@@ -376,6 +393,7 @@ enum dump_begin dump_begin(struct worker *w)
     /* A dump would lack the keys that are between two slots. */
     if (!rules_are_torn() && saving_begin(w, &dump)) {
         run.sink = NULL;
+        if (run.waiters != NULL) saving_await();
         if (layout_of(w) != 0) run.layout = layout_of(w);
         run.tried_ms = (int64_t)reactor_mono_ms(&w->shard.reactor);
         return DUMP_BEGINS;
@@ -388,6 +406,7 @@ void dump_wait(struct worker *w, dump_callback *dump_waiter, void *ctx)
     struct dump_waiter *n = mem_alloc(MEM_NODE, sizeof *n);
     *n = (struct dump_waiter){.next = run.waiters, .dump_waiter = dump_waiter, .ctx = ctx};
     run.waiters = n;
+    saving_await();
     arm(w);
 }
 
@@ -552,6 +571,11 @@ static void cron(struct worker *w, int64_t now_ms)
     if (is_due(w)) (void)dump_begin(w);
 }
 
+static bool has_time(void)
+{
+    return saving_now() == &dump && !saving_is_awaited() && !dump_is_last();
+}
+
 static bool open_module(struct worker *w)
 {
     struct snap_pieces *d = part_of(w);
@@ -560,6 +584,7 @@ static bool open_module(struct worker *w)
     d->over = on_over;
     d->waiting = &run.waiting;
     d->stops = &run.stops;
+    d->has_time = has_time;
     snap_pieces_init(d);
     if (w->index != 0) return true;
     atomic_store(&run.saved_s, node.start_wall_us / 1000000);

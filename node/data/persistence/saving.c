@@ -7,6 +7,7 @@
 
 static const struct saving *_Atomic now;
 static _Atomic int64_t begin_ms;
+static atomic_bool awaited;
 
 static void pause_and_begin(struct worker *w)
 {
@@ -23,10 +24,24 @@ bool saving_begin(struct worker *w, const struct saving *s)
 {
     const struct saving *none = NULL;
     assert(w->index == 0);
-    if (!atomic_compare_exchange_strong(&now, &none, s)) return false;
+    if (!atomic_compare_exchange_strong(&now, &none, s)) {
+        if (none != s) saving_await();
+        return false;
+    }
+    atomic_store(&awaited, false);
     atomic_store(&begin_ms, (int64_t)clock_now_ms());
     worker_later(w, pause_and_begin);
     return true;
+}
+
+void saving_await(void)
+{
+    atomic_store(&awaited, true);
+}
+
+bool saving_is_awaited(void)
+{
+    return atomic_load(&awaited);
 }
 
 void saving_over(void)
