@@ -29,6 +29,7 @@
 #define PAUSE_MS_MIN 30000
 #define PAUSE_DOUBLINGS 7u /* This caps the delay at 32 minutes. */
 #define PRUNE_MS 60000
+#define WATCH_MS 20u
 
 _Atomic uint64_t checkpoint_imported_bytes;
 struct checkpoint_opts checkpoint_opts;
@@ -52,6 +53,9 @@ static struct {
     atomic_bool prunes;
     int64_t prune_ms;        /* When retained files are next pruned. */
     _Atomic uint32_t kept_s; /* The log-retention value that was last applied to the files. */
+    uint64_t second_bytes;   /* log_bytes() a second ago. */
+    bool grows_fast;
+    struct timer watch;
 } run = {.last_ms = -1};
 
 /* Returns the bytes appended to the WAL since it was opened. */
@@ -220,6 +224,49 @@ static bool is_due(void)
            search_wants_checkpoint(&node.shared, node.shards);
 }
 
+/* Whether a checkpoint is due is decided once a second, but a WAL can grow by several checkpoints
+ * in that time. This returns the growth at which one starts without waiting for the second. It is
+ * well beyond the settings, because each further checkpoint costs the writers CPU time. */
+static double overdue_bytes(const struct checkpoint_facts *f)
+{
+    double base = (double)(f->base_bytes + checkpoint_imported_bytes);
+    double by_share = 1.5 * base * (double)checkpoint_opts.percentage / 100;
+    double by_size = 2 * (double)checkpoint_opts.min_bytes;
+    return by_share > by_size ? by_share : by_size;
+}
+
+static void start_if_allowed(struct worker *w)
+{
+    bool scheduled;
+    if (checkpoint_ask(w, &scheduled) != NULL)
+        run.not_before_ms = (int64_t)clock_now_ms() + 60 * PAUSE_MS_MIN;
+}
+
+static void on_watch(struct timer *t)
+{
+    struct worker *w = node.workers[0];
+    struct checkpoint_facts f;
+    if (!run.grows_fast || !config.appendonly || w->shard.journal == NULL) return;
+    if (node_loading() || atomic_load(&node.stopping) || atomic_load(&node.cron_paused)) return;
+    reactor_arm(&w->shard.reactor, t, WATCH_MS);
+    if (saving_now() != NULL || (int64_t)clock_now_ms() < run.not_before_ms) return;
+    checkpoint_facts(&f);
+    if ((double)(f.bytes - f.base_bytes) >= overdue_bytes(&f) && is_due()) start_if_allowed(w);
+}
+
+/* Runs the timer only while the WAL grows fast enough to become overdue, so an idle node sleeps. */
+static void watch_if_fast(struct worker *w)
+{
+    struct checkpoint_facts f;
+    uint64_t bytes = log_bytes();
+    checkpoint_facts(&f);
+    run.grows_fast =
+        bytes > run.second_bytes && (double)(bytes - run.second_bytes) > overdue_bytes(&f) / 8;
+    run.second_bytes = bytes;
+    if (run.grows_fast && !timer_armed(&run.watch))
+        reactor_arm(&w->shard.reactor, &run.watch, WATCH_MS);
+}
+
 static void *prune(void *io)
 {
     journal_set_prune(node.journal_set, io);
@@ -249,6 +296,7 @@ static void cron(struct worker *w, int64_t now_ms)
     late_log_step(w);
     if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
     prune_if_due(w);
+    watch_if_fast(w);
     if (config.appendonly && node.journal_set == NULL) late_log_open();
     /* The WAL must stay open while the prune thread uses node.journal_set. */
     if (!atomic_load(&run.prunes)) late_log_end(w);
@@ -256,8 +304,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
     bool scheduled = atomic_load(&run.scheduled);
     if (!scheduled && ((int64_t)clock_now_ms() < run.not_before_ms || (!late && !is_due()))) return;
-    const char *why = checkpoint_ask(w, &scheduled);
-    if (why != NULL) run.not_before_ms = (int64_t)clock_now_ms() + 60 * PAUSE_MS_MIN;
+    start_if_allowed(w);
 }
 
 static bool open_module(struct worker *w)
@@ -267,6 +314,7 @@ static bool open_module(struct worker *w)
     c->over = on_over;
     c->stops = &node.stopping;
     snap_checkpoint_init(c);
+    if (w->index == 0) run.watch = (struct timer){.fire = on_watch};
     return true;
 }
 
