@@ -28,6 +28,20 @@ class Row:
         return self.costs[0] / best if best > 0 else math.inf
 
 
+class Counts:
+    """A table of whole numbers, without a peer."""
+
+    def __init__(self, what, columns):
+        self.head, self.rows = [what, *columns], []
+
+    def add(self, name, counts):
+        self.rows.append([name, *map(str, counts)])
+        print(f"  {name}: {', '.join(map(str, counts))}", file=sys.stderr, flush=True)
+
+    def markdown(self):
+        return table(self.head, self.rows)
+
+
 class Comparison:
     """A table of costs. Each row also shows the ratio of Moon's cost to that of the best peer."""
 

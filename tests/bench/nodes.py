@@ -43,7 +43,7 @@ def in_thread(work, *args):
     threading.Thread(target=work, args=args, daemon=True).start()
 
 
-def pass_late(source, sink):
+def pass_late(source, sink, seconds):
     def send():
         with contextlib.suppress(OSError):
             while (item := due.get())[1]:
@@ -56,18 +56,18 @@ def pass_late(source, sink):
     in_thread(send)
     with contextlib.suppress(OSError):
         while data := source.recv(1 << 18):
-            due.put((time.monotonic() + ONE_WAY_SECONDS, data))
+            due.put((time.monotonic() + seconds, data))
     due.put((0, b""))
 
 
-def relay_to(port):
+def relay_to(port, one_way_seconds=ONE_WAY_SECONDS):
     def accept():
         while True:
             near = listener.accept()[0]
             with contextlib.suppress(OSError):
                 far = socket.create_connection(("127.0.0.1", port))
-                in_thread(pass_late, near, far)
-                in_thread(pass_late, far, near)
+                in_thread(pass_late, near, far, one_way_seconds)
+                in_thread(pass_late, far, near, one_way_seconds)
 
     listener = socket.create_server(("127.0.0.1", free_port()))
     in_thread(accept)

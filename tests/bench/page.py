@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Measures Moon and its peers, and writes the figures of docs/reference/benchmarks.md, its charts, and the headline of README.md.
 
-    tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --corpus FOLDER
+    tests/bench/page.py --redis CMD --valkey CMD --stack CMD --falkordb CMD --twemproxy CMD --corpus FOLDER
 
-Each CMD is a command line that starts that server in the foreground; the flags of redis-server are appended to it. It needs two
-idle CPUs, redis-cli, and less than nine minutes. --only prints some tables, or with --write replaces them. --tiny writes nothing into the tree.
+Each CMD is a command line that starts that server in the foreground; the server's flags are appended to it. It needs two
+idle CPUs, redis-cli, and about eleven minutes. --only prints some tables, or with --write replaces them. --tiny writes nothing into the tree.
 """
 import argparse
 import contextlib
@@ -26,16 +26,17 @@ sys.path.insert(1, str(pathlib.Path(__file__).resolve().parents[1]))
 import bench
 import graph
 import search
+import trips
 from figures import Comparison, fill, number, table
 from moonlib.server import free_port
 from report import cpu, cpu_model
 from rows import MEMORY_ROWS, PERSISTENCE, ROWS, Row
-from servers import Failed, Server
+from servers import Failed, Server, Twemproxy
 
 ROOT = pathlib.Path(bench.ROOT)
 PAGE, README, CHARTS = "docs/reference/benchmarks.md", "README.md", "docs/reference/benchmarks"
 NEEDS = {"redis": "Redis", "valkey": "Valkey", "stack": "Redis with RediSearch, RedisJSON, RedisBloom and RedisTimeSeries",
-         "falkordb": "Redis with FalkorDB", "corpus": "the corpus for search (see search.py)"}
+         "falkordb": "Redis with FalkorDB", "twemproxy": "twemproxy (nutcracker)", "corpus": "the corpus for search (see search.py)"}
 KEY_ROWS = {  # This maps a row of rows.py to its name on the page.
     "GET p1": "GET, no pipeline", "GET p16": "GET", "SET p1": "SET, no pipeline", "SET p16": "SET", "MSET 10 p16": "MSET of 10 keys",
     "GET 1 KiB p16": "GET of 1 KiB", "SET 1 KiB p16": "SET of 1 KiB", "INCR p16": "INCR", "HSET p16": "HSET", "HGET p16": "HGET",
@@ -47,6 +48,10 @@ KEY_ROWS = {  # This maps a row of rows.py to its name on the page.
 DEFAULT_ROWS = [Row("GET, no pipeline", ["-t", "get"], 1), Row("GET", ["-t", "get"], 16), Row("SET, no pipeline", ["-t", "set"], 1),
                 Row("SET", ["-t", "set"], 16), Row("MSET of 10 keys", ["-t", "mset"], 16),
                 Row("EVAL on two keys", ["EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", "2", "a__rand__", "b__rand__"], 16)]
+CLUSTER_ROWS = DEFAULT_ROWS[:4]
+ONE_ADDRESS_ROWS = [*DEFAULT_ROWS[:2], DEFAULT_ROWS[3], Row("MGET of 20 keys, no pipeline", ["MGET", *["__key__"] * 20], 1),
+                    Row("MSET of 10 keys, no pipeline", ["-t", "mset"], 1)]
+TAGS = ("b", "c", "a")  # Their slots are on the first, the second and the third of three primaries.
 KEY_BYTES = "Resident bytes for a key"
 MEMORY_NAMES = ("string of 8 B", "string of 64 B", "string of 1024 B", "hash of 10 fields of 2 + 12 B", "zset member of 16 B", "idle connection")
 RECORD = json.dumps({"id": 1, "name": "user 140891", "email": "u1@example.com", "age": 72, "score": 84.74, "active": True,
@@ -89,6 +94,17 @@ def info_of(server, *sections):
 
 def is_linked(replica):
     return not replica.command("PING").startswith(b"-") and info_of(replica, "replication").get("master_link_status") == "up"
+
+
+def join(nodes, replicas):
+    """Makes a cluster whose primaries are the first three nodes."""
+    subprocess.run(["redis-cli", "--cluster", "create", *(f"127.0.0.1:{node.port}" for node in nodes), "--cluster-replicas", str(replicas),
+                    "--cluster-yes"], capture_output=True, check=True, timeout=60)
+    wait_until_whole(nodes)
+
+
+def wait_until_whole(nodes):
+    wait_for("the cluster", lambda: sum(map(is_linked, nodes)) == len(nodes) - 3 and all(b"state:ok" in n.bulk("CLUSTER", "INFO") for n in nodes))
 
 
 class Run:
@@ -229,10 +245,9 @@ class Run:
         arguments = [*PERSISTENCE["everysec"], "--cluster-enabled", "yes", "--repl-diskless-sync-delay", "0",
                      *([] if name == "moon" else ["--cluster-node-timeout", "1000"])]
         with self.running(*(self.server(name, arguments, f"-{i}") for i in range(6)), port=free_port) as nodes:
-            subprocess.run(["redis-cli", "--cluster", "create", *(f"127.0.0.1:{node.port}" for node in nodes), "--cluster-replicas", "1",
-                            "--cluster-yes"], capture_output=True, check=True, timeout=60)
-            for key in ("b", "c", "a")[:self.sizes.rounds]:  # There is one key in the slots of each primary.
-                wait_for("the cluster", lambda: sum(map(is_linked, nodes)) == 3 and all(b"state:ok" in n.bulk("CLUSTER", "INFO") for n in nodes))
+            join(nodes, replicas=1)
+            for key in TAGS[:self.sizes.rounds]:
+                wait_until_whole(nodes)
                 time.sleep(2)  # A replica that has just connected may not be promotable yet.
 
                 def owners(among, key=key):
@@ -244,6 +259,54 @@ class Run:
                 wait_for("a failover", lambda primary=primary, owners=owners: owners(node for node in nodes if node is not primary))
                 yield time.monotonic() - began
                 primary.resume()
+
+    def unpinned(self, name, count, *arguments):
+        servers = [self.server(name, [*PERSISTENCE["everysec"], "--repl-diskless-sync-delay", "0", *arguments], f"-{i}") for i in range(count)]
+        for server in servers:
+            server.cpus = os.sched_getaffinity(0)
+        return servers
+
+    def drive(self, doors, *load):
+        """Runs a generator for each port and key prefix at the same time, and returns how many requests were answered."""
+        shares = ["-c", 50 // len(doors), "-r", self.sizes.keys // 10 // len(doors), "--warmup", 0, "-o", "json"]
+        generators = [subprocess.Popen([*map(str, [self.bench.moonctl, "bench", "-p", port, "--key-prefix", prefix, *shares, *load])], stdout=subprocess.PIPE)
+                      for port, prefix in doors]
+        outputs = [generator.communicate()[0] for generator in generators]
+        if any(generator.returncode for generator in generators):
+            raise Failed(f"moonctl bench {' '.join(map(str, load))} failed")
+        return sum(json.loads(output)["tests"][0]["requests"] for output in outputs)
+
+    def compare_systems(self, result, kind, rows, systems):
+        """`systems` maps the processes of each side to its ports and key prefixes."""
+        def cost(processes, row):
+            before_us = sum(process.cpu_us() for process in processes)
+            requests = self.drive(systems[processes], "-P", row.pipeline, "-d", 4 * self.sizes.seconds, *row.load)
+            time.sleep(self.sizes.seconds / 2)  # The replicas catch up.
+            return (sum(process.cpu_us() for process in processes) - before_us) / max(requests, 1)
+
+        for doors in systems.values():
+            self.drive(doors, "-t", "load", "-P", 16)
+        for row in rows:
+            runs = self.in_turns(list(systems), lambda processes, row=row: cost(processes, row))
+            result.add(f"{kind}: {row.name}", [*map(statistics.median, runs)])
+
+    def cluster(self):
+        result = Comparison("CPU of all processes per command, µs", ("Moon", "Valkey"))
+        sides = [tuple(self.unpinned(name, 6, "--cluster-enabled", "yes")) for name in ("moon", "valkey")]
+        with self.running(*sides[0], *sides[1], port=free_port):
+            for nodes in sides:
+                join(nodes, replicas=1)
+            self.compare_systems(result, "cluster client", CLUSTER_ROWS,
+                                 {nodes: [(node.port, f"{{{tag}}}") for node, tag in zip(nodes[:3], TAGS, strict=True)] for nodes in sides})
+        ours, theirs = self.unpinned("moon", 3, "--cluster-enabled", "yes", "--cluster-mode", "proxy"), self.unpinned("valkey", 3)
+        proxy = Twemproxy(self.programs["twemproxy"], f"{ROOT}/build/bench/twemproxy", theirs)
+        with self.running(*ours, *theirs, proxy, port=free_port):
+            join(ours, replicas=0)
+            self.compare_systems(result, "one address", ONE_ADDRESS_ROWS, {(*ours,): [(ours[0].port, "key:")], (proxy, *theirs): [(proxy.port, "key:")]})
+        return result
+
+    def trips(self):
+        return trips.measure(self.bench.moon, self.sizes.rounds + 1)
 
     def modules(self):
         result = Comparison("CPU per command, µs", ("Moon", "Redis with modules"))
@@ -278,6 +341,8 @@ class Run:
 
     def version_of(self, name):
         """Starting each server once also finds a wrong command line before minutes are spent."""
+        if name == "twemproxy":
+            return re.search(r"nutcracker-(\S+)", subprocess.check_output([*self.programs[name], "--version"], stderr=subprocess.STDOUT, text=True))[1]
         with self.running(self.server(name)) as (server,):
             info = info_of(server, "everything")
             if name == "moon":
@@ -289,7 +354,8 @@ class Run:
     def conditions(self, names):
         memory = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGESIZE") / 2**30
         kind = "virtual" if " hypervisor" in pathlib.Path("/proc/cpuinfo").read_text() else "physical"
-        titles = {"moon": "Moon", "redis": "Redis", "valkey": "Valkey", "stack": "Redis with modules", "falkordb": "Redis with FalkorDB"}
+        titles = {"moon": "Moon", "redis": "Redis", "valkey": "Valkey", "stack": "Redis with modules", "falkordb": "Redis with FalkorDB",
+                  "twemproxy": "twemproxy"}
         return [("Machine", f"{kind}, {os.cpu_count()} CPUs ({cpu_model()}), {memory:.0f} GiB, Linux {re.match(r'[0-9.]+', platform.release())[0]}"),
                 *((title, self.version_of(name)) for name, title in titles.items() if name in ("moon", *names))]
 
@@ -301,6 +367,8 @@ SECTIONS = {  # This maps each method of Run to what it needs, and to the title 
     "latency": (CORE, None),
     "memory": (CORE, "Memory per item: Moon divided by the better of Redis and Valkey"),
     "recovery": (CORE, None),
+    "cluster": (("valkey", "twemproxy"), None),
+    "trips": ((), None),
     "modules": (("stack",), None),
     "search": (("stack", "corpus"), "CPU or memory: Moon divided by RediSearch"),
     "graph": (("falkordb",), "CPU or memory: Moon divided by FalkorDB"),

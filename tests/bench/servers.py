@@ -155,6 +155,20 @@ class Server:
         shutil.rmtree(self.folder, ignore_errors=True)
 
 
+class Twemproxy(Server):
+    """twemproxy in front of servers that have been started before it."""
+
+    def __init__(self, program, folder, servers):
+        super().__init__("twemproxy", program, folder, os.sched_getaffinity(0), [])
+        self.servers = servers
+
+    def argv(self):
+        with open(path := f"{self.folder}/pool.yml", "w", encoding="ascii") as f:
+            f.write(f"pool:\n  listen: 127.0.0.1:{self.port}\n  redis: true\n  servers:\n")
+            f.writelines(f"    - 127.0.0.1:{server.port}:1\n" for server in self.servers)
+        return [*self.binary, "--conf-file", path, "--stats-addr", "127.0.0.1", "--stats-port", str(free_port())]
+
+
 def find_references(root):
     """Returns the reference servers. MOON_REFERENCE_BIN may name several, separated by colons."""
     named = os.environ.get("MOON_REFERENCE_BIN")
