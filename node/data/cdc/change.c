@@ -26,14 +26,19 @@
 #define SPARE_BYTES (64 << 20)
 #define SPARE_PER_BYTE 8
 #define UNCHECKED_BYTES (4u << 20) /* A buffer grows to this size however full the process is. */
+#define STEP_BYTES (1u << 20)      /* A larger one is checked after each such step. */
 
 bool cdc_try_room(struct buf *b, size_t more, size_t copies)
 {
     size_t bytes = b->len + more;
-    if (bytes <= b->cap) return true;
-    if (bytes <= UNCHECKED_BYTES) return buf_try_room(b, more);
-    if (bytes < 2 * b->cap) bytes = 2 * b->cap;
-    return headroom_has((1 + copies) * bytes - b->cap + headroom_reserve() / 2) &&
+    size_t growth = bytes <= b->cap ? 0 : bytes > 2 * b->cap ? bytes - b->cap : b->cap;
+    bool is_due =
+        bytes > UNCHECKED_BYTES && (growth > 0 || bytes / STEP_BYTES > b->len / STEP_BYTES);
+    if (!is_due) return buf_try_room(b, more);
+    /* The events of other consumers may not have been copied yet either. */
+    uint64_t replies = b->tag == MEM_REPLY ? mem_live_bytes(MEM_REPLY) : 0;
+    size_t others = replies > b->cap ? replies - b->cap : 0;
+    return headroom_has(growth + copies * (bytes + others) + headroom_reserve()) &&
            buf_try_room(b, more);
 }
 

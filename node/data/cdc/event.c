@@ -14,7 +14,7 @@
 #define SHORT_BYTES 4096u /* The control characters of a longer text are counted. */
 /* How often events are copied: into the reply, and for a group also through its coordinator. */
 #define NODE_COPIES 1u
-#define GROUP_COPIES 4u
+#define GROUP_COPIES 3u
 
 /* The hash slot ranges of the current event. It is too large for the stack. */
 static uint16_t flushed[SLOT_COUNT / 2][2];

@@ -346,6 +346,19 @@ def test_a_transaction_whose_events_do_not_fit_is_an_error_for_the_consumer(node
 
 
 @pytest.mark.full
+def test_the_events_of_many_consumers_stay_within_memory():
+    with start_process(shards=2, appendonly="yes", args=["--client-write-timeout-ms", 0], prefix=CAPPED) as node:
+        consumers, c = [node.client() for _ in range(8)], Workspace(node, "BYTES", "4mb").client()
+        consumers[0].call("CDC.SLOT", "CREATE", "s", "$")
+        c.call("EVAL", "local s = string.rep('\\1', 1000000) for i = 1, 8 do redis.call('SET', 'k', s) end", 0)
+        for consumer in consumers:
+            consumer.send(encode(["CDC.READ", "*", "@s", "BLOCK", 0]))
+        for consumer in consumers:
+            consumer.socket.recv(1, socket.MSG_PEEK)
+        assert all(consumer.read_raw().startswith((b"*9", b"-OOM")) for consumer in consumers)
+
+
+@pytest.mark.full
 def test_the_before_images_of_one_commit_stay_within_memory():
     with start_process(appendonly="yes", args=["--cdc-before-images", "yes"], prefix=CAPPED) as node:
         c = Workspace(node, "BYTES", "1mb").client()
