@@ -24,6 +24,7 @@ struct gate_step {
     uint16_t slot;
     struct part_record record; /* Its stage is PART_NAMED if the record was deleted. */
     const struct gate *gate;
+    double arrived_s;
     /* The step's effects must not be applied, for example because its keys were copied since. */
     bool is_stale;
     struct slot_set *flushed; /* The group's slots, if the step's effects begin with a flush. */
@@ -203,7 +204,8 @@ void gate_add(struct gate *g, uint64_t offset, const struct slot_set *owned, str
     const size_t head = sizeof(uint16_t) + PART_ID_BYTES;
     if (landmark.len < head) return;
     struct gate_step *s = mem_alloc(MEM_CONN, sizeof *s + landmark.len);
-    *s = (struct gate_step){.offset = offset, .gate = g, .bytes = sizeof *s + landmark.len};
+    *s = (struct gate_step){
+        .offset = offset, .gate = g, .arrived_s = cli_now_s(), .bytes = sizeof *s + landmark.len};
     memcpy(s->landmark, landmark.data, landmark.len);
     memcpy(&s->slot, s->landmark, sizeof s->slot);
     if (!part_record_of(bytes_view(s->landmark, head),
@@ -274,10 +276,21 @@ void commits_note_applied(double asked_s)
     (void)pthread_mutex_unlock(&table.lock);
 }
 
+/* The target has the outcome of every part from before the last copy. If the part's group has left,
+ * another follower has copied that, so its own gate has not heard of it. */
+static void retire_old_steps(void)
+{
+    for (uint32_t i = 0; i < BUCKETS; i++)
+        for (struct transaction *t = table.bucket[i]; t != NULL; t = t->next)
+            for (struct gate_step *p = t->parts; p != NULL; p = p->next)
+                p->is_stale |= p->arrived_s < table.copied_s;
+}
+
 void commits_note_equal(double equal_s)
 {
     (void)pthread_mutex_lock(&table.lock);
     table.equal_s = equal_s;
+    if (is_complete()) retire_old_steps();
     (void)pthread_mutex_unlock(&table.lock);
 }
 

@@ -242,6 +242,7 @@ def two_sites(tmp_path, before_copy=lambda source: None):
         before_copy(source)
         with Running(tmp_path / "import.log", "import", "follow", f"redis://127.0.0.1:{source.front.port}", "-p", site.port) as follower:
             until(lambda: "changes follow" in follower.said(), seconds=30)
+            source.follower = follower
             yield source, site
 
 
@@ -331,6 +332,28 @@ def test_a_cutover_waits_for_a_commit_that_the_copy_has_halved(tmp_path):
 
 
 @pytest.mark.full
+def test_a_cutover_does_not_repeat_the_part_of_a_group_that_has_left(tmp_path):
+    """The import has seen the part prepared. It misses the rest of that group's stream, and copies the slots from their next owner."""
+    with two_sites(tmp_path) as (source, site), site.client() as client:
+        halve_a_commit(source)
+        for node, key in zip(source.primaries, KEYS, strict=True):
+            node.call("SET", f"{{{key}}}:after", 1)
+        until(lambda: client.call("DBSIZE") == 6)
+        leaver = source.primaries[client.call("MGET", *KEYS).index(b"5")]
+        source.follower.process.send_signal(signal.SIGSTOP)
+        leaver.call("CLIENT", "KILL", "TYPE", "replica")
+        hold_recoveries(source.nodes, "NONE")
+        soon(lambda: is_idle(source.nodes))
+        set_all(source, 7)
+        done("node", "remove", leaver.id, "--yes", "-p", source.front.port)
+        leaver.kill()
+        source.follower.process.send_signal(signal.SIGCONT)
+        soon(lambda: client.call("MGET", *KEYS) == [b"7"] * 3 and ctl("import", "status", "-p", site.port)[0] == 0)
+        said = done("import", "cutover", "-p", site.port)
+        assert client.call("MGET", *KEYS) == [b"7"] * 3 and "WARNING" not in said, said
+
+
+@pytest.mark.full
 def test_a_forced_cutover_warns_of_a_slot_that_moves_key_by_key(tmp_path):
     with two_sites(tmp_path) as (source, site):
         giver, taker, _ = source.primaries
@@ -348,6 +371,7 @@ def test_a_swap_reaches_the_site_and_a_flush_is_finished(tmp_path):
         source.front.call("SET", "kept", 1)
         client.call("SELECT", 1)
         until(lambda: client.call("DBSIZE") == 3 and b"db0:keys=1," in client.call("INFO", "keyspace") and ctl("import", "status", "-p", site.port)[0] == 0)
+        done("import", "status", "-p", site.port)  # Between two requests the import learns that no part is left from before the copy.
         source.front.call("DEBUG", "HOLD-COMMITS", "APPLY")
         flusher.call("SELECT", 1)
         flusher.send(encode(["FLUSHDB"]))
