@@ -20,7 +20,7 @@
 static bool await_connection(int fd, double timeout_s, const atomic_bool *gives_up)
 {
     int error = ETIMEDOUT;
-    for (double waited_s = 0; timeout_s == 0 || waited_s < timeout_s; waited_s += LOOK_MS / 1e3) {
+    for (int64_t ms = 0; timeout_s == 0 || (double)ms < timeout_s * 1e3; ms += LOOK_MS) {
         if (poll(&(struct pollfd){.fd = fd, .events = POLLOUT}, 1, LOOK_MS) > 0) {
             (void)getsockopt(fd, SOL_SOCKET, SO_ERROR, &error, &(socklen_t){sizeof error});
             break;
