@@ -96,7 +96,8 @@ static bool lacks_importer(const struct verdict *v, uint32_t slot)
     return slot_set_has(&v->importing, slot) && !slot_set_has(&v->imported, slot) && !has_ended;
 }
 
-static void read_past(struct verdict *v, const struct group_copy *p, bool covers, int64_t stamp_us)
+static void read_past(struct verdict *v, const struct group_copy *p, bool covers, bool leads,
+                      int64_t stamp_us)
 {
     struct holding c;
     for (struct bytes rest = buf_bytes(&p->slots); rest.len > 0;) {
@@ -106,7 +107,7 @@ static void read_past(struct verdict *v, const struct group_copy *p, bool covers
         parse_holding(line, &c);
         slot_set_unite(&v->ever, &c.owned);
         if (!covers || us > stamp_us) continue;
-        if (c.version > 0) slot_set_unite(&v->given_up, &c.owned);
+        if (leads && c.version > 0) slot_set_unite(&v->given_up, &c.owned);
         slot_set_unite(&v->once_imported, &c.importing);
     }
 }
@@ -149,7 +150,7 @@ static void hear(struct verdict *v, struct candidate *who, int64_t time_us)
     int64_t stamp_us = part_stamp_of(p, time_us);
     struct holding c;
     parse_holding(time_us == AT_THE_END ? last_claim(p) : owners_line(&p->slots, stamp_us), &c);
-    read_past(v, p, covers && c.version > 0, stamp_us);
+    read_past(v, p, covers, c.version > 0, stamp_us);
     if (!is_replaced) slot_set_unite(&v->importing, &c.importing);
     if (!is_replaced && slot_set_count(&c.owned) == 0)
         slot_set_unite(&v->only_imported, &c.importing);

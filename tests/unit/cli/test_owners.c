@@ -81,6 +81,7 @@ static void test_a_lost_importer_does_not_count_once_its_replica_saw_the_end(voi
     add(&m, 10, 45, "10 3 6-9 - -\n20 4 6-9 - 5-5\n");
     add(&m, 40, 90, "20 0 6-9 - 5-5\n40 0 5-9 - -\n50 7 5-9 - -\n");
     assert_int_equal(givers(&m, 30), 3);
+    assert_int_equal(givers(&m, 48), 4);
     assert_int_equal(givers(&m, 60), 4);
     manifest_free(&m);
     /* An earlier import by the owner says nothing about this one. */
