@@ -76,6 +76,34 @@ def test_overwritten_keys_leave_the_disk_bounded(shards, io, tmp_path):
             assert c.call("GET", f"k{k}") == f"{rounds - 1}:{value}".encode()
 
 
+def overwrite(client):
+    """Grows the WAL by more than the size of a checkpoint, and returns the facts."""
+    client.pipeline([("SET", "k", "v" * 1000)] * 20)
+    return facts(client)
+
+
+@pytest.mark.full
+def test_a_fast_wal_gets_a_checkpoint_within_the_second(tmp_path):
+    """The node's periodic work runs at the whole seconds of the monotonic clock, so it begins nothing in the second half of one."""
+    def begun(f):
+        return int(f["aof_rewrites"]) + int(f["aof_rewrite_in_progress"])
+
+    def one_begins_late_in_a_second():
+        start, before = time.monotonic(), facts(c)
+        overwrite(c)
+        let_pass(0.03, "the node looks at a fast WAL every 20 ms")
+        return begun(facts(c)) > begun(before) and start % 1 > 0.5 and int(time.monotonic()) == int(start)
+
+    args = ["--auto-aof-rewrite-min-size", "1kb"]
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client() as c:
+        until(one_begins_late_in_a_second)
+        c.call("CONFIG", "SET", "auto-aof-rewrite-percentage", 0)
+        done = wait_over(c)["aof_rewrites"]
+        for _ in range(10):
+            assert begun(overwrite(c)) == int(done)
+            let_pass(0.03, "the node looks at a fast WAL every 20 ms")
+
+
 @pytest.mark.parametrize("shards, fsync", crossing(SHARDS, ("always", "everysec")))
 def test_asked_for(shards, fsync, tmp_path):
     args = ["--appendfsync", fsync]
