@@ -95,6 +95,7 @@ static struct {
     int64_t tried_ms;
     uint64_t layout; /* layout_of() when it was last looked at. */
     struct timer tick;
+    struct timer save_point; /* Armed while a save point waits for another snapshot. */
 } run = {.mutex = PTHREAD_MUTEX_INITIALIZER, .came = PTHREAD_COND_INITIALIZER, .last_ms = -1};
 
 static struct snap_pieces *part_of(const struct worker *w)
@@ -560,15 +561,27 @@ void dump_last(struct worker *w)
     if (!atomic_exchange(&run.last, true)) worker_later(w, hold_writes);
 }
 
+/* Under heavy writes a checkpoint runs at every whole second, so a save point that is due looks for
+ * the gap after it. */
+static void begin_if_due(struct timer *t)
+{
+    struct worker *w = node.workers[0];
+    if (node_loading() || atomic_load(&node.stopping) || dump_is_last()) return;
+    if (atomic_load(&node.role_limits) & ROLE_LOADING)
+        return; /* A full sync has dropped the keys, so do not overwrite the last dump. */
+    if (saving_now() == &dump || !is_due(w)) return;
+    if (saving_now() == NULL)
+        (void)dump_begin(w);
+    else if (!timer_armed(t))
+        reactor_arm(&w->shard.reactor, t, TICK_MS);
+}
+
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
     if (w->index != 0 || node_loading() || atomic_load(&node.stopping)) return;
     if (atomic_exchange(&run.stop_asked, false)) dump_last(w);
-    if (saving_now() != NULL || dump_is_last()) return;
-    if (atomic_load(&node.role_limits) & ROLE_LOADING)
-        return; /* A full sync has dropped the keys, so do not overwrite the last dump. */
-    if (is_due(w)) (void)dump_begin(w);
+    begin_if_due(&run.save_point);
 }
 
 static bool has_time(void)
@@ -589,6 +602,7 @@ static bool open_module(struct worker *w)
     if (w->index != 0) return true;
     atomic_store(&run.saved_s, node.start_wall_us / 1000000);
     run.tick = (struct timer){.fire = on_tick};
+    run.save_point = (struct timer){.fire = begin_if_due};
     return true;
 }
 

@@ -12,7 +12,7 @@ from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import IOS, crossing, usually
 from moonlib.together import client_of, let_pass, together, until, until_at_rest
-from system.node.data.persistence.test_checkpoint import STARTED, Mover, end_movers, facts
+from system.node.data.persistence.test_checkpoint import STARTED, Mover, end_movers, facts, overwrite
 
 SHARDS = (1, 2, 4)
 BEGUN = b"Background saving started"
@@ -145,6 +145,17 @@ def test_save_points(tmp_path):
         c.pipeline([("SET", f"k{i}", i) for i in range(90)])
         let_pass(2.5, "no save may begin")
         assert facts(c)["rdb_saves"] == "1"
+
+
+@pytest.mark.full
+def test_a_save_point_gets_its_turn_between_checkpoints(tmp_path):
+    args = ["--auto-aof-rewrite-min-size", "1kb"]
+    with start_moon(shards=2, appendonly="yes", folder=str(tmp_path), args=args) as node, node.client() as c:
+        until(lambda: overwrite(c)["aof_rewrites"] != "0")
+        c.call("CONFIG", "SET", "save", "1 1")
+        until(lambda: int(overwrite(c)["rdb_saves"]) >= 2)
+        checkpoints = facts(c)["aof_rewrites"]
+        until(lambda: overwrite(c)["aof_rewrites"] != checkpoints)
 
 
 def test_shutdown_save(tmp_path):
