@@ -385,11 +385,16 @@ static void pause_if_long(struct conn *c)
     io_stream_pause(c->io, &c->stream);
 }
 
-/* True if all earlier requests have been dispatched, and a large one is still arriving. */
+/* True if all earlier requests have been dispatched, and one of at least `bytes` is still arriving. */
+static bool awaits_request(const struct conn *c, size_t bytes)
+{
+    return c->parser.bytes_wanted >= bytes && c->parsed == 0 && !is_blocked(c) &&
+           c->in.len - c->in_done < c->parser.bytes_wanted;
+}
+
 static bool awaits_large_request(const struct conn *c)
 {
-    return c->parser.bytes_wanted >= FREE_REQUEST_BYTES && c->parsed == 0 && !is_blocked(c) &&
-           c->in.len - c->in_done < c->parser.bytes_wanted;
+    return awaits_request(c, FREE_REQUEST_BYTES);
 }
 
 void conn__throttle(struct conn *c)
@@ -658,6 +663,32 @@ static void consume(struct conn *c)
     c->in_done = 0;
 }
 
+/* Charges c's workspace for the input that arrived before c entered it. */
+static COLD void charge_input(struct conn *c)
+{
+    c->owes_input = false;
+    if (c->in.cap == 0) return;
+    if (!may_keep_input(c, conn_input(c).len)) {
+        drop_input(c);
+        return;
+    }
+    uint64_t before = account_work_for(c->unread.tenant);
+    uint8_t *charged = mem_try_resize(c->in.tag, c->in.data, c->in.cap, c->in.cap);
+    (void)account_work_for(before);
+    if (charged != NULL)
+        c->in.data = charged;
+    else
+        close_for_memory(c, "waiting requests");
+}
+
+/* A user's first request counts toward its workspace before it is complete. */
+static void bind_for_input(struct conn *c)
+{
+    if (c->unread.tenant == 0 && awaits_request(c, SMALL_INPUT_BYTES) && !conn_is_peer(c) &&
+        oversized_bind != NULL)
+        oversized_bind(c);
+}
+
 void conn__settle(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
@@ -672,6 +703,8 @@ void conn__settle(struct conn *c)
     c->waits &= ~(uint32_t)WAIT_TURN;
     c->iteration_bytes = c->iteration_commands = 0;
     if (c->in.len == 0 && c->in.cap > FREE_SLICE_BYTES) buf_shrink(&c->in, 0);
+    if (c->in.len > 0) bind_for_input(c);
+    if (unlikely(c->owes_input)) charge_input(c);
 }
 
 void conn_resume(struct conn *c, uint32_t reasons)

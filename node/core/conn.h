@@ -148,6 +148,8 @@ struct conn {
      * `tenant` is 0. */
     struct work_memory unread;
     bool is_over_budget;
+    /* `in` dates from before the client entered its workspace, and is not charged yet. */
+    bool owes_input;
     size_t pushed;           /* Upper bound on the unsent bytes of push messages (push.h). */
     int64_t pushed_since_ms; /* When the push messages exceeded their soft limit. */
     /* The queue of reply placeholders: a ring of pends_cap entries, a power of two. */

@@ -154,9 +154,14 @@ bool conn__memory_is_short(const struct conn *c)
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
 }
 
+void conn_pace_early(struct conn *c)
+{
+    if (c->stream.fd >= 0) io_stream_pace(c->io, &c->stream);
+}
+
 void conn_pace(struct conn *c)
 {
-    if (c->unread.tenant != 0 && c->stream.fd >= 0) io_stream_pace(c->io, &c->stream);
+    if (c->unread.tenant != 0) conn_pace_early(c);
 }
 
 static bool has_just_read(const struct conn *c)

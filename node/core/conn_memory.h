@@ -19,5 +19,7 @@ struct conn;
 /* A workspace pays for its input, so its connections must not receive megabytes in one iteration. Call
  * this when c enters one, and when its socket has moved to another worker. */
 void conn_pace(struct conn *c);
+/* The same for a connection that enters a workspace with its next request. */
+void conn_pace_early(struct conn *c);
 
 #endif

@@ -4,6 +4,7 @@
 #include "node/access/acl/acl_priv.h"
 #include "node/access/workspace/workspace.h"
 #include "node/core/commands.h"
+#include "node/core/conn_memory.h"
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -200,8 +201,12 @@ bool acl_try(struct session *s, struct bytes name, struct bytes password)
 
 bool acl_log_in(struct call *c, struct bytes name, struct bytes password)
 {
-    if (acl_try(&call_conn(c)->session, name, password)) return true;
-    acl__note_login(call_conn(c), name, c->argv[0]);
+    struct conn *conn = call_conn(c);
+    if (acl_try(&conn->session, name, password)) {
+        if (acl_workspace(conn->session.user).len > 0) conn_pace_early(conn);
+        return true;
+    }
+    acl__note_login(conn, name, c->argv[0]);
     reply_error(c->reply, "WRONGPASS invalid username-password pair or user is disabled.");
     return false;
 }

@@ -55,6 +55,7 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     b->scope = scope_copy(scope);
     b->traffic = workspace__traffic(c);
     c->unread = work_memory_for(scope);
+    c->owes_input = true;
     conn_pace(c);
     c->session.access |= ACCESS_SCOPED;
     static pthread_once_t once = PTHREAD_ONCE_INIT;

@@ -253,6 +253,24 @@ def test_small_unfinished_requests_of_many_clients_share_one_limit():
         until(tenant.has_room_again)
 
 
+UNFINISHED = encode(["SET", "k", LONG[:250_000]])[:-9]
+BLOCKED = encode(["BLPOP", "empty", 0]) + encode(["SET", "k", LONG[:1000]]) * 240
+
+
+@pytest.mark.parametrize("by_user, wire", [(True, UNFINISHED), (True, BLOCKED), (False, BLOCKED)], ids=["user, unfinished", "user, blocked", "token, blocked"])
+def test_input_that_arrives_with_the_login_is_charged(by_user, wire):
+    with start_moon(prefix=CAPPED) as node, contextlib.ExitStack() as stack:
+        tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
+        tenant.admin.call("ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all", b"workspace=" + tenant.id)
+        login = encode(["AUTH", "ann", "pw"] if by_user else ["WS", "AUTH", tenant.id])
+        for _ in range(700):
+            with contextlib.suppress(Disconnected, OSError):
+                c = stack.enter_context(node.client())
+                c.send(login + wire)
+                c.read_raw()
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < (8 * 16) << 20
+
+
 @pytest.mark.parametrize("command", [("GET", "page"), ("FT.SEARCH", "i", "*", "LIMIT", 0, 1000), ("XREAD", "BLOCK", 0, "STREAMS", "s", 0)], ids=lambda c: c[0])
 @pytest.mark.heavy
 def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
