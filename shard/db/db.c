@@ -119,18 +119,23 @@ void db_prefetch_counters(const struct keyspace *ks, const struct db_key *key)
     if (likely(db->blocks != NULL)) __builtin_prefetch(db__bytes(db, key->slot), 1);
 }
 
+/* Records are aligned to 8 bytes only, so one of less than 128 bytes can lie in three cache lines.
+ * Reaching further would fetch a third line for nearly every record, however small. */
+#define RECORD_REACH 96u
+
 void db_prefetch_records(const struct table_bucket **buckets, uint64_t *hashes, uint32_t count)
 {
     uint32_t late = 0;
     for (uint32_t i = 0; i < count; i++) {
         if (buckets[i] == NULL) continue;
-        const struct table_bucket *overflow = table_prefetch_in(buckets[i], hashes[i]);
+        const struct table_bucket *overflow =
+            table_prefetch_in(buckets[i], hashes[i], RECORD_REACH);
         if (likely(overflow == NULL)) continue;
         buckets[late] = overflow;
         hashes[late++] = hashes[i];
     }
     for (uint32_t i = 0; i < late; i++)
-        (void)table_prefetch_in(buckets[i], hashes[i]);
+        (void)table_prefetch_in(buckets[i], hashes[i], RECORD_REACH);
 }
 
 struct record *db_peek(const struct keyspace *ks, const struct db_key *key)

@@ -67,10 +67,10 @@ void table_remove(struct table *t, const struct table_pos *pos, table_hash_fn ha
  * prefetches the item in a third sweep, which one key in six needs. */
 HOT_INLINE const struct table_bucket *table_prefetch_bucket(const struct table *t, uint64_t hash);
 /* A prefetch sweep for a caller that keeps the bucket pointers, which are valid until the table
- * changes. It prefetches the matching item in `b`. If there is none, it prefetches and returns b's
- * overflow bucket, if any. */
-HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b,
-                                                        uint64_t hash);
+ * changes. It prefetches the matching item in `b`, from its start to the offset `reach`, which is
+ * between 64 and 128. If there is none, it prefetches and returns b's overflow bucket, if any. */
+HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b, uint64_t hash,
+                                                        size_t reach);
 HOT_INLINE bool table_prefetch_item(const struct table *t, uint64_t hash);
 HOT_INLINE void table_prefetch_overflow(const struct table *t, uint64_t hash);
 
@@ -273,7 +273,8 @@ HOT_INLINE const struct table_bucket *table_prefetch_bucket(const struct table *
     return b;
 }
 
-HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b, uint64_t hash)
+HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucket *b, uint64_t hash,
+                                                        size_t reach)
 {
     for (uint32_t m = table__match(b, (uint8_t)(hash >> 16)); m != 0; m &= m - 1) {
         uint64_t entry = b->entry[__builtin_ctz(m)];
@@ -281,6 +282,7 @@ HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucke
         const char *item = table__entry_item(entry);
         __builtin_prefetch(item);
         __builtin_prefetch(item + 64);
+        if (reach > 64) __builtin_prefetch(item + reach);
         return NULL;
     }
     b = table__next(b);
@@ -291,14 +293,14 @@ HOT_INLINE const struct table_bucket *table_prefetch_in(const struct table_bucke
 HOT_INLINE bool table_prefetch_item(const struct table *t, uint64_t hash)
 {
     return t->count != 0 &&
-           table_prefetch_in(table__bucket(t, table__index(t, hash)), hash) != NULL;
+           table_prefetch_in(table__bucket(t, table__index(t, hash)), hash, 64) != NULL;
 }
 
 HOT_INLINE void table_prefetch_overflow(const struct table *t, uint64_t hash)
 {
     if (t->count == 0) return;
     const struct table_bucket *b = table__next(table__bucket(t, table__index(t, hash)));
-    if (b != NULL) (void)table_prefetch_in(b, hash);
+    if (b != NULL) (void)table_prefetch_in(b, hash, 64);
 }
 
 #endif

@@ -74,18 +74,17 @@ __attribute__((noinline)) static void prefetch_scripts(struct worker *w, const s
 }
 
 /* For HGET, SADD, ZSCORE and the like on large collections, also prefetches the element's bucket
- * and node. */
+ * and node. ks[i] is the keyspace of request i, or NULL. */
 __attribute__((noinline)) static void prefetch_elements(struct keyspace *const *ks,
-                                                        const struct queued *q,
-                                                        const uint32_t *here, uint32_t keys)
+                                                        const struct queued *q, uint32_t requests)
 {
     const struct record *record[PREFETCH_GROUP];
     uint64_t hash[PREFETCH_GROUP];
     uint32_t n = 0, more = 0;
-    for (uint32_t k = 0; k < keys; k++) {
-        const struct request *rq = &q[here[k]].rq;
-        if (likely(rq->spec->element == 0) || rq->spec->element >= rq->argc) continue;
-        struct record *r = db_peek(ks[k], &rq->key);
+    for (uint32_t i = 0; i < requests; i++) {
+        const struct request *rq = &q[i].rq;
+        if (ks[i] == NULL || rq->spec->element == 0 || rq->spec->element >= rq->argc) continue;
+        struct record *r = db_peek(ks[i], &rq->key);
         if (r == NULL || !(r->flags & RECORD_OUT))
             continue; /* A small value is inside the record, which is already cached. */
         record[n] = r;
@@ -109,23 +108,21 @@ __attribute__((flatten)) void prefetch__group(struct worker *w, const struct que
     struct keyspace *ks[PREFETCH_GROUP] UNINITIALIZED;
     const struct table_bucket *bucket[PREFETCH_GROUP] UNINITIALIZED;
     uint64_t hash[PREFETCH_GROUP] UNINITIALIZED;
-    uint32_t here[PREFETCH_GROUP] UNINITIALIZED;
     uint32_t keys = 0, elements = 0;
     bool has_scripts = false;
     if (w->shard.count > 1) prefetch_slots(w, q, n);
     for (uint32_t i = 0; i < n; i++) {
-        ks[keys] = has_key(&q[i].rq) ? keyspace_of(w, &q[i].rq, &q[i].rq.key) : NULL;
-        if (ks[keys] == NULL) {
+        ks[i] = has_key(&q[i].rq) ? keyspace_of(w, &q[i].rq, &q[i].rq.key) : NULL;
+        if (ks[i] == NULL) {
             has_scripts |= script_keys_of(&q[i]) > 0;
             continue;
         }
-        bucket[keys] = db_prefetch_bucket(ks[keys], &q[i].rq.key);
-        hash[keys] = q[i].rq.key.hash;
-        if (q[i].rq.spec->flags & CMD_WRITE) db_prefetch_counters(ks[keys], &q[i].rq.key);
+        bucket[keys] = db_prefetch_bucket(ks[i], &q[i].rq.key);
+        hash[keys++] = q[i].rq.key.hash;
+        if (q[i].rq.spec->flags & CMD_WRITE) db_prefetch_counters(ks[i], &q[i].rq.key);
         elements |= q[i].rq.spec->element;
-        here[keys++] = i;
     }
     db_prefetch_records(bucket, hash, keys);
     if (has_scripts) prefetch_scripts(w, q, n);
-    if (elements != 0) prefetch_elements(ks, q, here, keys);
+    if (elements != 0) prefetch_elements(ks, q, n);
 }
