@@ -290,6 +290,16 @@ static void prune_if_due(struct worker *w)
     if (thread_start("prune", prune, w->shard.io, NULL) != 0) atomic_store(&run.prunes, false);
 }
 
+/* A requested checkpoint, or the first of a WAL that was switched on, is asked for even while
+ * another snapshot runs, because a dump then stops pausing for clients. */
+static bool is_wanted(bool is_first)
+{
+    if (saving_now() == &checkpoint) return false;
+    if (atomic_load(&run.scheduled)) return true;
+    if ((int64_t)clock_now_ms() < run.not_before_ms) return false;
+    return is_first || (saving_now() == NULL && is_due());
+}
+
 static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
@@ -301,10 +311,10 @@ static void cron(struct worker *w, int64_t now_ms)
     /* The WAL must stay open while the prune thread uses node.journal_set. */
     if (!atomic_load(&run.prunes)) late_log_end(w);
     bool late = late_log_ready();
-    if ((w->shard.journal == NULL && !late) || saving_now() != NULL) return;
-    bool scheduled = atomic_load(&run.scheduled);
-    if (!scheduled && ((int64_t)clock_now_ms() < run.not_before_ms || (!late && !is_due()))) return;
-    start_if_allowed(w);
+    if (w->shard.journal == NULL && !late)
+        atomic_store(&run.scheduled, false);
+    else if (is_wanted(late))
+        start_if_allowed(w);
 }
 
 static bool open_module(struct worker *w)

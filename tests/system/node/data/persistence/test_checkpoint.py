@@ -326,6 +326,23 @@ def test_a_log_that_is_switched_on_late(shards, fsync, tmp_path):
         assert int(c.call("GET", "count")) == last
 
 
+@pytest.mark.full
+def test_a_log_that_is_switched_on_tells_a_running_dump_that_it_waits(faulty):
+    disk = faulty(2, "everysec", ["--appendonly", "no", "--save", ""])
+    with disk.node.client() as c:
+        c.call("SET", "k", "v")
+        disk.order.write_text("hang temp-\n")
+        c.call("BGSAVE")
+        for switch, scheduled in (("yes", "1"), ("no", "0"), ("yes", "1")):
+            c.call("CONFIG", "SET", "appendonly", switch)
+            until(lambda scheduled=scheduled: facts(c)["aof_rewrite_scheduled"] == scheduled)
+        disk.heal()
+        assert wait_rewritten(c, 1)["aof_rewrite_scheduled"] == "0"
+    disk.node.kill()
+    with start_moon(appendonly="yes", folder=str(disk.folder)) as node, node.client() as c:
+        assert c.call("GET", "k") == b"v"
+
+
 def until_enabled(c, value):
     until(lambda: facts(c)["aof_enabled"] == value, pause=0.05)
 
