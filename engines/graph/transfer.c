@@ -4,11 +4,15 @@
  * pieces. The job reads that list; for a copy it runs on the destination's shard. The two sides
  * share nothing else, and whichever ends last frees the list. A copy gets its key in one final step
  * that holds both shards and writes the same pieces to the WAL. If that step finds that the source
- * has changed, the command discards the copy and redoes its work without slices. */
+ * has changed, the command discards the copy and redoes its work without slices.
+ *
+ * Slices run outside the allocator's veto, so both sides ask for each piece, and charge the workspace. */
 #include "engines/graph/job.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
+#include "shard/base/pin.h"
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 
@@ -24,6 +28,8 @@ struct gsaving {
     _Atomic uint32_t references;
     _Atomic enum { SAVING_RUNS, SAVING_IS_DONE, SAVING_FAILED } state;
     size_t bytes; /* The total size. The job reads it only after everything is serialized. */
+    /* The workspace that pays, or 0. */
+    uint64_t tenant;
     /* The remaining fields belong to the source's shard. */
     struct gsaving *next;
     struct gpiece *_Atomic *tail;
@@ -43,6 +49,7 @@ struct transfer {
     uint64_t crc;
     struct engine_state *engine; /* The following fields are used only for a copy. */
     struct graph *copy;
+    struct pin unkeyed;         /* The copy, until it gets its key. */
     uint64_t identity, commits; /* These describe the source when the job began. */
     bool replaces;
 };
@@ -66,7 +73,10 @@ static void drop_saving(struct gsaving *s)
 
 static bool try_add_piece(struct gsaving *s, struct bytes content)
 {
+    if (!account_takes_work(s->tenant, content.len)) return false;
+    uint64_t before = account_work_for(s->tenant);
     struct gpiece *p = mem_try_alloc(MEM_EXEC, sizeof *p + content.len);
+    (void)account_work_for(before);
     if (p == NULL) return false;
     atomic_init(&p->next, NULL);
     p->len = content.len;
@@ -103,12 +113,15 @@ static struct gsaving *begin_saving(struct exec *x, const struct record *source,
     exec_build_for(x, x->argv[1]);
     struct engine_state *e = engine_state_of(x, &graph_engine);
     struct gsaving *s = mem_alloc(MEM_EXEC, sizeof *s), **link = &e->savings;
+    uint64_t tenant = x->access & ACCESS_SCOPED ? work_memory_for(x->argv[1]).tenant : 0;
     *s = (struct gsaving){.references = 2,
+                          .tenant = tenant,
                           .tail = &s->first,
                           .graph = graph_of(engine_value_of(source)),
                           .is_dump = is_dump};
     graph_retain(s->graph);
     s->txn = graph_begin(s->graph, false);
+    graph_charge_txn(s->txn, tenant);
     save_piece(s, rdb_type_of(source));
     while (*link != NULL)
         link = &(*link)->next;
@@ -151,16 +164,34 @@ size_t gtransfer_bytes(const struct gsaving *s)
 
 /* ---- The job that copies or dumps a graph. */
 
+static bool try_reserve_reply(struct transfer *t)
+{
+    size_t bytes = t->saving->bytes + 64;
+    uint64_t tenant = t->saving->tenant, before = account_work_for(tenant);
+    bool has_room = account_takes_work(tenant, bytes) && buf_try_room(&t->wire, bytes);
+    (void)account_work_for(before);
+    return has_room;
+}
+
 /* Appends a piece to DUMP's reply. The reply begins with its length, so this starts only after the
  * whole graph is serialized. */
 static bool try_add_to_reply(struct transfer *t, struct bytes piece)
 {
     if (t->wire.len == 0) {
-        if (!buf_try_room(&t->wire, t->saving->bytes + 64)) return false;
+        if (!try_reserve_reply(t)) return false;
         buf_addf(&t->wire, "$%zu\r\n", t->saving->bytes + RDB_SEAL_BYTES);
     }
     buf_add_bytes(&t->wire, piece);
     t->crc = crc64(t->crc, piece.data, piece.len);
+    return true;
+}
+
+static bool try_add_to_copy(struct transfer *t, struct bytes piece)
+{
+    if (!account_takes_work(t->saving->tenant, piece.len) || graph_apply(t->copy, piece) != RC_OK)
+        return false;
+    size_t bytes = graph_own_bytes(t->copy);
+    if (bytes > t->unkeyed.bytes) pin_add(&t->unkeyed, t->saving->tenant, bytes - t->unkeyed.bytes);
     return true;
 }
 
@@ -174,8 +205,7 @@ static bool read_pieces(struct shared_job *job, uint32_t budget_us)
         t->failed = t->saving->state == SAVING_FAILED;
         if (p == NULL || t->failed) break;
         struct bytes piece = bytes_view(p->data, p->len);
-        t->failed =
-            t->copy != NULL ? graph_apply(t->copy, piece) != RC_OK : !try_add_to_reply(t, piece);
+        t->failed = t->copy != NULL ? !try_add_to_copy(t, piece) : !try_add_to_reply(t, piece);
         t->link = &p->next;
         if (is_over(began, budget_us)) return true;
     }
@@ -194,6 +224,7 @@ static void release(struct exec_job *deferred)
     struct transfer *t = (struct transfer *)deferred;
     shared_job_cancel(&t->shared);
     drop_saving(t->saving);
+    pin_release(&t->unkeyed);
     if (t->copy != NULL) gjob_drop_graph(t->engine, t->copy);
     buf_free(&t->wire);
     mem_free(MEM_EXEC, t, sizeof *t);
@@ -282,6 +313,7 @@ static bool may_put_copy(struct exec *x, const struct transfer *t)
 /* Returns false, with nothing done, if the copy is outdated. */
 static bool end_copy(struct exec *x, struct transfer *t)
 {
+    pin_release(&t->unkeyed);
     if (!may_put_copy(x, t)) return true;
     struct db_key from = exec_key(x, x->argv[1]);
     const struct record *source = exec_peek(x, &from);
@@ -298,7 +330,7 @@ static bool resume(struct exec *x)
     else if (!exec_take_reply(x))
         return true;
     else if (t->failed)
-        exec_reply_nomem(x);
+        reply_error(x->reply, ERR_BUDGET);
     else if (t->copy != NULL)
         return end_copy(x, t);
     else

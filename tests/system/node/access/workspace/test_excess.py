@@ -4,6 +4,7 @@ import random
 import re
 import select
 import socket
+from pathlib import Path
 
 import pytest
 
@@ -250,6 +251,21 @@ def test_small_unfinished_requests_of_many_clients_share_one_limit():
         assert is_unharmed(neighbour)
         for c in clients:
             c.close()
+        until(tenant.has_room_again)
+
+
+@pytest.mark.parametrize("command", ["DUMP", "COPY", "GRAPH.COPY"])
+def test_transfers_of_a_graph_share_one_limit(command):
+    with start_moon(shards=2, prefix=CAPPED) as node, contextlib.ExitStack() as stack:
+        tenant, neighbour = Workspace(node, "BYTES", "16mb"), neighbour_in(node)
+        c, clients = tenant.client(), [stack.enter_context(tenant.client()) for _ in range(80)]
+        c.pipeline([("GRAPH.QUERY", "g", f"UNWIND range(1, 500) AS i CREATE (:A {{text: '{LONG[:1000]}' + toString(i)}})")] * 12)
+        assert len(c.call("DUMP", "g")) > 6_000_000
+        for i, client in enumerate(clients):
+            client.send(encode([command, "g", *[f"copy:{i}"] * (command != "DUMP")]))
+        assert b"" not in first_replies(clients) and is_unharmed(neighbour)
+        assert int(re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{node.pid}/status").read_text())[1]) < 200 << 10
+        stack.close()
         until(tenant.has_room_again)
 
 
