@@ -73,6 +73,7 @@ static bool run(struct task *t, uint32_t budget_us)
     uint64_t lsn = journal_lsn(c->log), ahead = 0;
     struct snap_progress at = snap_progress_of(c->shard, lsn - c->first_lsn);
     uint32_t pause_ms = snap_pace_pause_ms(&c->pace, at);
+    if (!c->has_time()) pause_ms = 0;
     if (!snap_pace_is_serving(&c->pace, at.now_ms) || lsn - c->sent_lsn >= WRITE_BYTES_MIN) {
         ahead = journal_checkpoint_write(c->log, c->shard->reactor.wall_us);
         /* While the disk is behind, each slice looks again. */

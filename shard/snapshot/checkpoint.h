@@ -19,6 +19,8 @@ struct snap_checkpoint {
      * RC_OK if it is complete, RC_CLOSED if it was abandoned, or another error. */
     void (*over)(struct snap_checkpoint *c, enum rc rc);
     const atomic_bool *stops; /* The checkpoint gives up soon after any thread sets this. */
+    /* Returns true if the checkpoint may pause for the shard's clients (pace.h). */
+    bool (*has_time)(void);
 
     struct journal_checkpoint *cp;
     struct journal *log; /* NULL unless a checkpoint is running */
@@ -30,7 +32,7 @@ struct snap_checkpoint {
     /* The end of the checkpoint's log at the start, and when it was last written. */
     uint64_t first_lsn, sent_lsn;
 };
-/* The caller must have set `shard`, `over` and `stops`. */
+/* The caller must have set `shard`, `over`, `stops` and `has_time`. */
 void snap_checkpoint_init(struct snap_checkpoint *c);
 void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint *cp);
 

@@ -317,12 +317,19 @@ static void cron(struct worker *w, int64_t now_ms)
         start_if_allowed(w);
 }
 
+/* A WAL that was just switched on protects nothing until its first checkpoint ends. */
+static bool has_time(void)
+{
+    return !saving_is_awaited() && !late_log_is_partial();
+}
+
 static bool open_module(struct worker *w)
 {
     struct snap_checkpoint *c = part_of(w);
     c->shard = &w->shard;
     c->over = on_over;
     c->stops = &node.stopping;
+    c->has_time = has_time;
     snap_checkpoint_init(c);
     if (w->index == 0) run.watch = (struct timer){.fire = on_watch};
     return true;

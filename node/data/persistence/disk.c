@@ -8,6 +8,7 @@
 
 #include "node/data/persistence/aside.h"
 #include "node/data/persistence/checkpoint.h"
+#include "node/data/persistence/saving.h"
 #include "node/operator/admin/info.h"
 #include "shard/base/log.h"
 
@@ -124,6 +125,7 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->shard.journal != NULL &&
         s.free < s.reserve + s.reserve / 8 + SEGMENTS_AHEAD * SEGMENT_BYTES_MIN) {
         make_room(w, &s, now_ms);
+        saving_await(); /* Writes are refused until a checkpoint ends. */
         return;
     }
     atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_DISK_LOW);

@@ -391,10 +391,12 @@ static uint64_t layout_of(const struct worker *w)
 
 enum dump_begin dump_begin(struct worker *w)
 {
-    /* A dump would lack the keys that are between two slots. */
-    if (!rules_are_torn() && saving_begin(w, &dump)) {
+    /* A dump would lack the keys that are between two slots. One that nobody waits for does not
+     * hurry the snapshot before it. */
+    bool begins = !rules_are_torn() && saving_now() == NULL && saving_begin(w, &dump);
+    if (run.waiters != NULL || dump_is_last()) saving_await();
+    if (begins) {
         run.sink = NULL;
-        if (run.waiters != NULL) saving_await();
         if (layout_of(w) != 0) run.layout = layout_of(w);
         run.tried_ms = (int64_t)reactor_mono_ms(&w->shard.reactor);
         return DUMP_BEGINS;

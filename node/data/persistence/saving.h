@@ -17,7 +17,7 @@ struct saving {
 /* Requests a snapshot, on worker 0. Returns false if another one is running. */
 MUST_CHECK bool saving_begin(struct worker *w, const struct saving *s);
 /* Notes that someone waits for the end of the current snapshot, as a refused saving_begin() does. A
- * dump then stops pausing for clients. Any thread may ask saving_is_awaited(). */
+ * dump or a checkpoint then stops pausing for clients. Any thread may ask saving_is_awaited(). */
 void saving_await(void);
 bool saving_is_awaited(void);
 void saving_over(void); /* Ends the current snapshot. Any thread may call it. */

@@ -1,5 +1,6 @@
 """Tests checkpoints. The WAL must stay bounded while keys are overwritten, and all data must survive a kill, however it was changed while
 it was being saved."""
+import contextlib
 import functools
 import os
 import re
@@ -341,6 +342,43 @@ def test_a_log_that_is_switched_on_tells_a_running_dump_that_it_waits(faulty):
     disk.node.kill()
     with start_moon(appendonly="yes", folder=str(disk.folder)) as node, node.client() as c:
         assert c.call("GET", "k") == b"v"
+
+
+def checkpoint_ms_under_reads(client, begin):
+    """Returns how long the checkpoint takes that begin() causes, while the client keeps the shard serving."""
+    def has_ended():
+        client.pipeline([("GET", "absent")] * 20)
+        return (f := facts(client))["aof_rewrite_in_progress"] == "0" and f["aof_rewrites"] != before and f
+
+    before = facts(client)["aof_rewrites"]
+    begin()
+    return int(until(has_ended, pause=0)["aof_last_rewrite_time_msec"])
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("waiter", ["SAVE", "full sync", "new WAL", "full disk"])
+def test_a_checkpoint_that_is_waited_for_does_not_pause(waiter, request, tmp_path):
+    """With pauses it takes about ten times as long. A busy machine can hide that in one try."""
+    def is_refused():
+        return c.call_raw("SET", "filler", "v" * 500_000).startswith(b"-MISCONF")
+
+    def begin():
+        if waiter == "new WAL":
+            c.call("CONFIG", "SET", "appendonly", "no")
+            until_enabled(c, "0")
+            c.call("CONFIG", "SET", "appendonly", "yes")
+        elif waiter == "full disk":
+            until(lambda: not is_refused())
+            until(is_refused, pause=0)
+        else:
+            c.call("BGREWRITEAOF")
+            others.enter_context(node.client()).send(encode(["SAVE"] if waiter == "SAVE" else ["PSYNC", "?", -1]))
+
+    folder = request.getfixturevalue("small_disk")(100 << 20) if waiter == "full disk" else tmp_path
+    args = ["--auto-aof-rewrite-percentage", "0", "--save", "", "--repl-diskless-sync-delay", "0"]
+    with start_moon(shards=1, appendonly="yes", folder=str(folder), args=args) as node, node.client() as c, contextlib.ExitStack() as others:
+        c.pipeline([("SET", f"k{i}", "v" * 2000) for i in range(10_000)])
+        until(lambda: checkpoint_ms_under_reads(c, lambda: c.call("BGREWRITEAOF")) > 2 * checkpoint_ms_under_reads(c, begin))
 
 
 def until_enabled(c, value):
