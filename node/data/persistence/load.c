@@ -253,11 +253,17 @@ void load_report(uint64_t bytes)
     report_hidden(hidden, last);
 }
 
+/* It is not inlined, because the rules and the WAL's options together exceed a frame's limit. */
+__attribute__((noinline)) static void take_tag_rules(void)
+{
+    struct tag_rules tags = journal_tag_rules(node.journal_set);
+    slot_set_base_rules(&tags);
+}
+
 static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
 {
     if (!open_logs(io, signals, failed_out)) return false;
-    struct tag_rules tags = journal_tag_rules(node.journal_set);
-    slot_set_base_rules(&tags);
+    take_tag_rules();
     enter_phase(NODE_REPLAYS);
     *failed_out = !wait_workers(signals, "replaying") && !atomic_load(&node.stopping);
     if (*failed_out || atomic_load(&node.stopping)) return false;
