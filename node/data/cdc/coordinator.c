@@ -220,13 +220,27 @@ static void find_slot(struct run *r)
     if (!r->is_held_up) rq->start = CDC_FROM_CURSOR;
 }
 
+/* Handles a member's answer that its next changes follow those of group `source`. */
+static void wait_for(struct run *r, uint64_t source)
+{
+    if (group_numbered(r, (uint32_t)source) != NULL)
+        r->is_held_up = true;
+    else
+        fail(r, "CURSORTOOOLD a group was removed from the cluster before its changes were read: "
+                "empty your copy and create the slot again");
+}
+
 static void read_replicas(struct run *r, const struct slotmap_group *g, uint64_t until_tick)
 {
     bool all_lack_it = true;
     for (uint32_t i = 1; i < g->members_count && until_tick != 0; i++) {
         uint64_t source;
         if (ask(r, r->map->members[g->first_member + i], "READ", until_tick)) return;
-        all_lack_it &= !may_pass(r) && !says(r, PART_WAITS, &source);
+        if (says(r, PART_WAITS, &source)) {
+            wait_for(r, source);
+            return;
+        }
+        all_lack_it &= !may_pass(r);
     }
     if (all_lack_it && until_tick != 0)
         fail(r, ERR_CURSOR_TOO_OLD);
@@ -241,11 +255,8 @@ static void read_group(struct run *r, const struct slotmap_group *g)
     if (ask(r, g->primary, "READ", 0)) return;
     if (says(r, PART_HOLE, &number))
         read_replicas(r, g, number);
-    else if (says(r, PART_WAITS, &number) && group_numbered(r, (uint32_t)number) == NULL)
-        fail(r, "CURSORTOOOLD a group was removed from the cluster before its changes were read: "
-                "empty your copy and create the slot again");
     else if (says(r, PART_WAITS, &number))
-        r->is_held_up = true;
+        wait_for(r, number);
     else if (says(r, PART_NO_SLOT, NULL) && !is_known && g->slots_count > 0)
         fail(r, "CURSORTOOOLD a group received hash slots without an atomic migration: empty your "
                 "copy and create the slot again");

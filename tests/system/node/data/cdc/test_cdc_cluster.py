@@ -379,6 +379,23 @@ def test_a_primary_is_removed_only_when_its_changes_are_read(keys):
         consumer.is_equal_to(cluster)
 
 
+@pytest.mark.parametrize("from_replica", [False, True])
+def test_a_stream_that_waits_for_a_removed_group_says_so(from_replica):
+    with start_cluster(2, 0, **OPTIONS) as cluster:
+        first, leaving = cluster.nodes
+        first.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        leaving.call("RPUSH", "a", 1)
+        move_slots(leaving, first, 8192, 16383)
+        if from_replica:  # The new primary's WAL begins after the move.
+            fail_over([first, cluster.add(first)])
+        soon(lambda: not first.error("CLUSTER", "FORGET", leaving.id))
+        leaving.kill()
+        cursor = "@copy"
+        with pytest.raises(ReplyError, match="^CURSORTOOOLD a group was removed"):
+            for _ in range(10):
+                cursor = first.call("CDC.READ", "*", cursor)[0]
+
+
 def test_a_consumer_that_has_read_everything_outlasts_all_members():
     with start_cluster(1, 0, shards=2, **OPTIONS) as cluster, Consumer(cluster.nodes) as consumer:
         old = cluster.nodes[0]
