@@ -10,11 +10,13 @@
 #include <pthread.h>
 
 #include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/limits.h"
 #include "shard/script/script_priv.h"
 
 #define BUCKETS 4096u
 #define SHARE_PART 4u /* A holding gets this part of its workspace's limit for working memory. */
+#define PROCESS_PART 32u
 #define SEVERAL_TENANTS 1u /* The owner id of scripts that several tenants have added. */
 
 struct holding {
@@ -30,7 +32,7 @@ static pthread_mutex_t lock = PTHREAD_MUTEX_INITIALIZER;
 static struct source *buckets[BUCKETS];
 static struct holding *holdings; /* The list of per-owner script groups. Empty ones are removed. */
 static uint32_t count;
-static size_t bytes;
+static size_t bytes, tenants_bytes;
 static _Atomic uint64_t generation;
 
 static size_t size_of(size_t len)
@@ -88,6 +90,7 @@ static void join(struct source *s, struct holder by)
     h->newest = s;
     h->count++;
     h->bytes += size_of(s->len);
+    if (by.tenant != 0) tenants_bytes += size_of(s->len);
 }
 
 static void leave(struct source *s)
@@ -96,6 +99,7 @@ static void leave(struct source *s)
     *(s->older == NULL ? &h->oldest : &s->older->newer) = s->newer;
     *(s->newer == NULL ? &h->newest : &s->newer->older) = s->older;
     h->bytes -= size_of(s->len);
+    if (h->by.tenant != 0) tenants_bytes -= size_of(s->len);
     if (--h->count > 0) return;
     *holding_link(h->by) = h->next;
     mem_free(MEM_SCRIPT, h, sizeof *h);
@@ -114,19 +118,30 @@ static void forget(struct source *s)
 
 /* Returns the holding (one owner's scripts) that must give up a script to make space for a new one,
  * or NULL. A tenant takes space only from holdings that are larger than its own would be. */
-static struct holding *who_yields(struct holder by, size_t size)
+static struct holding *who_yields(struct holder by, size_t size, bool among_tenants)
 {
     struct holding *own = *holding_link(by), *largest = NULL;
     for (struct holding *h = holdings; h != NULL; h = h->next)
-        if (!is_permanent(h->by) && (largest == NULL || h->bytes > largest->bytes)) largest = h;
+        if ((among_tenants ? h->by.tenant != 0 : !is_permanent(h->by)) &&
+            (largest == NULL || h->bytes > largest->bytes))
+            largest = h;
     if (by.tenant == 0 || largest == NULL) return largest;
     return largest->bytes > (own != NULL ? own->bytes : 0) + size ? largest : own;
 }
 
+size_t script__tenants_part(size_t most)
+{
+    uint64_t part = memory_budget.process_bytes / PROCESS_PART,
+             least = ACCOUNT_LIMIT_MIN_BYTES / SHARE_PART;
+    if (part == 0 || part > most) return most;
+    return part > least ? part : least;
+}
+
 size_t script__cache_share(struct holder by)
 {
-    uint64_t quota = account_quota(by.tenant);
-    if (quota == 0 || quota / SHARE_PART > SCRIPTS_BYTES_MAX) return SCRIPTS_BYTES_MAX;
+    if (by.tenant == 0) return SCRIPTS_BYTES_MAX;
+    uint64_t quota = account_quota(by.tenant), most = script__tenants_part(SCRIPTS_BYTES_MAX);
+    if (quota == 0 || quota / SHARE_PART > most) return most;
     return (quota > ACCOUNT_LIMIT_MIN_BYTES ? quota : ACCOUNT_LIMIT_MIN_BYTES) / SHARE_PART;
 }
 
@@ -138,8 +153,11 @@ static bool make_room(struct holder by, size_t size)
     if (own != NULL && !by.loads && own->count >= EVAL_SCRIPTS_MAX) forget(own->oldest);
     while (by.tenant != 0 && (own = *holding_link(by)) != NULL && own->bytes + size > share)
         forget(own->oldest);
+    size_t most = script__tenants_part(SCRIPTS_BYTES_MAX);
+    for (struct holding *h; by.tenant != 0 && tenants_bytes + size > most; forget(h->oldest))
+        if ((h = who_yields(by, size, true)) == NULL) return false;
     for (struct holding *h; bytes + size > SCRIPTS_BYTES_MAX; forget(h->oldest))
-        if ((h = who_yields(by, size)) == NULL) return false;
+        if ((h = who_yields(by, size, false)) == NULL) return false;
     return true;
 }
 

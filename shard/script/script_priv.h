@@ -70,6 +70,8 @@ struct holder {
 };
 /* Returns the most that the holder's scripts may take in the cache. */
 size_t script__cache_share(struct holder by);
+/* Returns what the scripts of all workspaces may take: `most`, or less if the process has little memory. */
+size_t script__tenants_part(size_t most);
 /* Adds the script unless it is already cached, and returns a reference for the caller. Returns NULL
  * if the cache has no room. */
 struct source *script__cache_add(const struct source *like, struct bytes text, struct holder by);

@@ -187,8 +187,8 @@ static void forget_functions(struct script *s, size_t least)
 void script__trim(struct script *s)
 {
     if (likely(s->tenant_bytes <= TENANTS_SHARD_BYTES_MIN)) return;
-    size_t most =
-        TENANTS_BYTES_MAX / (s->shard->origin != NULL ? s->shard->origin : s->shard)->count;
+    size_t most = script__tenants_part(TENANTS_BYTES_MAX) /
+                  (s->shard->origin != NULL ? s->shard->origin : s->shard)->count;
     if (s->tenant_bytes <= most) return;
     for (size_t least = most; s->tenant_bytes > most / 2; least = (least + 1) / 2)
         forget_functions(s, least);

@@ -269,6 +269,19 @@ def test_transfers_of_a_graph_share_one_limit(command):
         until(tenant.has_room_again)
 
 
+def test_the_scripts_of_all_workspaces_take_a_small_part_of_the_process():
+    with start_moon(shards=2, prefix=CAPPED) as node:
+        neighbour = neighbour_in(node)
+        kept = neighbour.call("SCRIPT", "LOAD", "return 1")
+        for tenant in range(10):
+            c = Workspace(node, "BYTES", "1mb").client()
+            scripts = [f"return {i} --{tenant}{LONG[:200_000]}" for i in range(20)]
+            assert c.pipeline([("EVAL", script, 0) for script in scripts]) == list(range(20))
+        # A thirty-second for their texts, and one for what is compiled.
+        assert figure(node.client(), "resident_scripts") < (500 << 20) // 16
+        assert neighbour.call("EVALSHA", kept, 0) == 1
+
+
 UNFINISHED = encode(["SET", "k", LONG[:250_000]])[:-9]
 BLOCKED = encode(["BLPOP", "empty", 0]) + encode(["SET", "k", LONG[:1000]]) * 240
 
