@@ -174,6 +174,15 @@ bool work_memory_keep(struct work_memory *m, size_t bytes)
     return grow(m, bytes, limit / 2, limit);
 }
 
+/* The budget knows nothing of connections and the WAL. So the requests of a workspace share their
+ * first megabyte, and beyond it they leave half of the process's reserve. */
+static bool would_crowd_process(const struct work_memory *m, size_t more)
+{
+    return m->tenant != 0 && more <= PTRDIFF_MAX &&
+           (uint64_t)budget__held_by(m->tenant) + more > OWN_BYTES &&
+           !headroom_has(more + headroom_reserve() / 2);
+}
+
 /* Small decreases are not returned to the budget, so work whose size fluctuates need not ask again.
  * A request always gets its first megabyte, even if other requests have used up the budget. */
 bool work_memory_change(struct work_memory *m, size_t bytes)
@@ -186,6 +195,7 @@ bool work_memory_change(struct work_memory *m, size_t bytes)
     /* Memory that earlier work has freed is still resident, and another thread's heap cannot reuse
      * it. */
     if ((uint64_t)memory_budget.held + bytes - m->held > limit / 8) mem_release_soon();
+    if (would_crowd_process(m, bytes - m->held)) return grow(m, bytes, 0, limit);
     if (bytes <= OWN_BYTES) return grow(m, bytes, UINT64_MAX, limit);
     /* Connections and the WAL may have taken what the budget has left. */
     return grow(m, bytes, bytes <= limit && headroom_has(bytes - m->held) ? limit : 0, limit);

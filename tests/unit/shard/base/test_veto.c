@@ -6,6 +6,8 @@
 #include <cmocka.h>
 
 #include "shard/base/account.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 
 #define TENANT 7u
 #define TOO_MUCH ((size_t)5 * ACCOUNT_LIMIT_MIN_BYTES)
@@ -76,6 +78,21 @@ static void test_an_undo_is_never_refused(void **state)
     assert_false(mem_fault_disarm());
 }
 
+static void test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte(void **state)
+{
+    (void)state;
+    struct work_memory first = {.tenant = TENANT}, second = first, other = {.tenant = TENANT + 1};
+    (void)headroom_set_limit(1);
+    assert_true(work_memory_resize(&first, 600 << 10));
+    assert_false(work_memory_resize(&second, 600 << 10));
+    assert_true(work_memory_resize(&other, 600 << 10));
+    (void)headroom_set_limit(0);
+    assert_true(work_memory_resize(&second, 600 << 10));
+    work_memory_release(&first);
+    work_memory_release(&second);
+    work_memory_release(&other);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -83,6 +100,7 @@ int main(void)
         cmocka_unit_test(test_a_value_of_small_blocks_stops_at_twice_the_limit),
         cmocka_unit_test(test_a_command_that_owns_a_block_is_not_abandoned),
         cmocka_unit_test(test_an_undo_is_never_refused),
+        cmocka_unit_test(test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte),
     };
     account_set_quota(TENANT, 1);
     return cmocka_run_group_tests(tests, NULL, NULL);
