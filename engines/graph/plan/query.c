@@ -7,6 +7,7 @@
 #include "engines/graph/plan/cache.h"
 #include "engines/graph/plan/rows.h"
 #include "engines/paced/fiber.h"
+#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/mem.h"
 
@@ -218,7 +219,11 @@ enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us)
     q->budget_us = budget_us;
     q->c.holds_thread = budget_us == 0;
     q->slice_started = clock_ticks();
+    /* The work budget does not see a small query, but a workspace can run thousands of them. */
+    uint64_t tenant = q->options.memory.tenant, before = account_work_for(tenant);
+    if (q->running && account_is_overrun(tenant)) gctx_fail(&q->c, "%s", ERR_BUDGET);
     fiber_resume(q->fiber);
+    (void)account_work_for(before);
     return q->state;
 }
 

@@ -282,6 +282,22 @@ def test_the_scripts_of_all_workspaces_take_a_small_part_of_the_process():
         assert neighbour.call("EVALSHA", kept, 0) == 1
 
 
+@pytest.mark.full
+def test_small_graph_queries_that_run_for_long_share_one_limit():
+    query = "UNWIND range(1, 30000) AS i WITH count(i) AS n WITH range(1, 12000) AS kept MATCH (a), (b), (c), (d) RETURN sum(size(kept) + d.i)"
+    with start_moon(shards=2) as node, contextlib.ExitStack() as stack:
+        tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
+        clients = [stack.enter_context(tenant.client()) for _ in range(700)]
+        clients[0].call("GRAPH.QUERY", "g", "UNWIND range(1, 1000) AS i CREATE (:A {i: i})")
+        ready = select.poll()
+        for c in clients:
+            c.send(encode(["GRAPH.RO_QUERY", "g", query]))
+            ready.register(c.socket, select.POLLIN)
+        answered = ready.poll()[0][0]
+        assert first_replies([c for c in clients if c.socket.fileno() == answered]) == [b"-OOM"]
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < (8 * 16) << 20
+
+
 UNFINISHED = encode(["SET", "k", LONG[:250_000]])[:-9]
 BLOCKED = encode(["BLPOP", "empty", 0]) + encode(["SET", "k", LONG[:1000]]) * 240
 
