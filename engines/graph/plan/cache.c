@@ -3,11 +3,14 @@
 #include "engines/graph/plan/cache.h"
 
 #include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/mem.h"
 #include "shard/base/xxh3.h"
 
 /* Larger statements are not cached: they carry their data in their text, and will not repeat. */
 #define CACHED_BYTES_MAX ((size_t)128 << 10)
+/* No workspace pays for a shard's cache, so it gets only a small part of the process's memory. */
+#define PROCESS_PART 128u
 #define SMALL_GRAPH_ENTITIES 16
 
 /* Frees a pool through a dummy context, because the query that allocated it may have ended long
@@ -72,6 +75,19 @@ static COLD struct cached_statement *new_statement(struct gctx *c, struct bytes 
     return NULL;
 }
 
+/* Keeps as many statements as fit the cache's memory, beginning with the first of each set. */
+static void trim(struct statement_cache *cache)
+{
+    uint64_t most = memory_budget.process_bytes / PROCESS_PART, bytes = 0;
+    for (size_t way = 0; way < CACHE_WAYS && most != 0; way++)
+        for (size_t set = 0; set < CACHE_SETS; set++) {
+            struct cached_statement **s = &cache->sets[set][way];
+            if (*s == NULL || (bytes += (*s)->bytes) <= most) continue;
+            cache_release_statement(*s);
+            *s = NULL;
+        }
+}
+
 struct cached_statement *cache_statement(struct gctx *c, struct statement_cache *cache,
                                          struct bytes text, bool *found_out)
 {
@@ -86,6 +102,8 @@ struct cached_statement *cache_statement(struct gctx *c, struct statement_cache 
     struct cached_statement *s = new_statement(c, text);
     if (s == NULL || c->bytes - before > CACHED_BYTES_MAX) return s;
     s->hash = hash;
+    s->bytes = c->bytes - before;
+    trim(cache);
     account_disown(s, sizeof *s);
     gpool_disown(&s->pool);
     cache_release_statement(set[CACHE_WAYS - 1]);
@@ -113,6 +131,7 @@ struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,
         p->references++;
         return p;
     }
+    size_t before = c->bytes;
     struct cached_plan *p = mem_alloc(MEM_EXEC, sizeof *p);
     *p = (struct cached_plan){
         .plan = {.statement = &s->statement,
@@ -130,6 +149,8 @@ struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,
     account_disown(p, sizeof *p);
     gpool_disown(&p->pool);
     struct cached_plan **place = &s->plans[s->plans_made++ % CACHE_PLANS];
+    p->bytes = c->bytes - before;
+    s->bytes += p->bytes - (*place != NULL ? (*place)->bytes : 0);
     cache_release_plan(*place);
     p->references++;
     return *place = p;

@@ -15,6 +15,7 @@ struct cached_plan {
     struct plan plan;
     struct gpool pool;
     uint32_t references;
+    size_t bytes;
     uint64_t schema_stamp;
     uint64_t entities; /* The size of the graph when the plan was made. */
 };
@@ -22,6 +23,7 @@ struct cached_statement {
     struct statement statement;
     struct gpool pool;
     uint32_t references, plans_made;
+    size_t bytes; /* With its plans. */
     uint64_t hash;
     struct bytes text;
     struct cached_plan *plans[CACHE_PLANS];

@@ -298,6 +298,15 @@ def test_small_graph_queries_that_run_for_long_share_one_limit():
         assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < (8 * 16) << 20
 
 
+def test_cached_graph_statements_take_a_small_part_of_the_process():
+    with start_moon(prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        c.call("GRAPH.QUERY", "g", "CREATE ()")
+        for i in range(400):
+            c.call("GRAPH.RO_QUERY", "g", f"RETURN size('{LONG[:40_000]}') + {i}")
+        assert figure(node.client(), "resident_work") < 2 * (500 << 20) // 128
+
+
 UNFINISHED = encode(["SET", "k", LONG[:250_000]])[:-9]
 BLOCKED = encode(["BLPOP", "empty", 0]) + encode(["SET", "k", LONG[:1000]]) * 240
 
