@@ -10,12 +10,16 @@ import (
 	"time"
 )
 
+const manyEvents = 1000
+
 // A stream is a consumer of the cluster's change stream. It keeps a copy of the bank, and applies a transaction across nodes when
 // all its parts have arrived.
 type stream struct {
 	round *round
 	stops atomic.Bool
-	ended chan struct{}
+	// Once the clients have ended, the consumer no longer reads one event at a time. A snapshot would take minutes that way.
+	hurries atomic.Bool
+	ended   chan struct{}
 
 	mu           sync.Mutex
 	slot, cursor string  // The cursor is empty until the CDC slot exists.
@@ -44,7 +48,7 @@ func (r *round) followStream() *stream {
 	go func() {
 		defer close(s.ended)
 		for rng := rand.New(rand.NewSource(r.seed)); !s.stops.Load(); time.Sleep(upTo(rng, 400*time.Millisecond)) {
-			if err := s.step(pick(rng, r.members()), 1+rng.Intn(2)*1000); err != nil {
+			if err := s.step(pick(rng, r.members()), pick(rng, []int{1, manyEvents})); err != nil {
 				r.note("change stream: %v", err)
 			}
 		}
@@ -77,6 +81,9 @@ func (s *stream) step(n *node, limit int) error {
 		s.cursor = "@" + s.slot
 	}
 	for more := true; more && !s.stops.Load(); {
+		if s.hurries.Load() {
+			limit = manyEvents
+		}
 		reply, err := n.admin.Do(background, "CDC.READ", "*", s.cursor, "LIMIT", limit, "PARTS", "YES").StringSlice()
 		if errorCode(err) == "CURSORTOOOLD" {
 			s.mu.Lock()
@@ -198,6 +205,7 @@ func (s *stream) apply(e event) {
 
 // awaitEnd waits until the consumer's copy equals the final read, which has the balances and then the ledger.
 func (s *stream) awaitEnd(final []int) error {
+	s.hurries.Store(true)
 	return within(progressLimit, "the change stream", func() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
