@@ -18,8 +18,8 @@
 #define BATCH_BYTES (4u << 20)
 #define ERR_NOT_NOW "TRYAGAIN a group has no serving primary, or its replicas are behind"
 #define ERR_BROKEN                                                                                 \
-    "CURSORTOOOLD the slot is broken, as it lagged by more than cdc-max-lag: drop it, create it "  \
-    "again and begin with an empty copy"
+    "CURSORTOOOLD the slot is broken, as it lagged by more than cdc-max-lag or the WAL no longer " \
+    "has its position: drop it, create it again and begin with an empty copy"
 
 static uint64_t held_bytes;
 static uint32_t widened_in; /* This node's group when it last widened a CDC slot. */
