@@ -97,6 +97,12 @@ def fill(client):
         client.call("EVAL", FILL, 1, f"{{{i}}}")
 
 
+def fill_backlogs(client, primaries):
+    """A backlog takes its memory as it fills. Under this light load that lasts up to half an hour, and would look like a leak."""
+    while any(figure(server, "repl_backlog_histlen") < figure(server, "repl_backlog_size") for server in primaries):
+        fill(client)
+
+
 def p99_us(nodes, checks):
     """Measures a window. A scrub begins within a second, and one that has begun goes on to its end."""
     def work():
@@ -139,6 +145,7 @@ def memory_holds(seconds):
                 "archive": stack.enter_context(Running(folder / "backup.log", "backup", "run", folder / "backups", "--every", f"{seconds / 8:.0f}s",
                                                        "--keep-last", 2, "-p", port))}
         soon(lambda: "changes follow" in jobs["import"].said())
+        fill_backlogs(client, [servers["primary 0"], servers["primary 1"]])
         pids = {**{name: server.pid for name, server in servers.items()}, **{name: job.process.pid for name, job in jobs.items()}}
         sizes = watch(client, cluster.nodes[0], pids, seconds)
         assert all(job.process.poll() is None for job in jobs.values()) and "GAP" not in jobs["archive"].said()
