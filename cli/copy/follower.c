@@ -359,7 +359,7 @@ static void catch_up_slots(struct session *s)
     if (s->f->state == FOLLOWER_COPIES) note_copy(s);
     note_gaps(s, &gaps);
     if (!has_gaps) s->f->state = FOLLOWER_STREAMS;
-    if (!has_gaps || t->resume_at != 0 || verdict != SOURCE_RULES_HOLD) return;
+    if (!has_gaps || t->resumes || verdict != SOURCE_RULES_HOLD) return;
     gaps = tracker_next_copy(t);
     if (slot_set_count(&gaps) > 0) copy_slots(s, &gaps);
 }

@@ -175,6 +175,7 @@ void tracker_begin_copy(struct tracker *t, const struct slot_set *slots, struct 
 {
     struct owners o = owners_open(owners);
     t->resume_at = offset;
+    t->resumes = true;
     (void)pthread_mutex_lock(&lock);
     EACH_SLOT_NUMBER(slot)
     {
@@ -190,16 +191,16 @@ void tracker_undo_copy(struct tracker *t)
 {
     slot_set_unite(&t->wanted, &t->pending);
     t->pending = (struct slot_set){{0}};
-    t->resume_at = 0;
+    t->resumes = false;
 }
 
 void tracker_reach(struct tracker *t, uint64_t offset)
 {
-    if (t->resume_at == 0 || offset < t->resume_at) return;
+    if (!t->resumes || offset < t->resume_at) return;
     slot_set_unite(&t->live, &t->pending);
     slot_set_unite(&t->touched, &t->pending);
     t->pending = (struct slot_set){{0}};
-    t->resume_at = 0;
+    t->resumes = false;
 }
 
 /* ---- Failovers. */

@@ -18,6 +18,7 @@ struct tracker {
     /* The slots that were copied again, and become live at stream offset `resume_at`. */
     struct slot_set pending;
     uint64_t resume_at;
+    bool resumes; /* `resume_at` is set. It can be 0, since a new stream begins there. */
     uint64_t version, group, owner[SLOT_COUNT];
 
     /* The following fields record what has been applied, in offsets of the source group's internal

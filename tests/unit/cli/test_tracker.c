@@ -57,11 +57,27 @@ static void test_a_node_that_becomes_a_replica_gets_no_slots(void **state)
     assert_int_equal(slot_set_count(&taker.owned), 0);
 }
 
+static void test_slots_that_were_copied_again_are_followed_from_any_offset(void **state)
+{
+    (void)state;
+    for (uint64_t offset = 0; offset < 2; offset++) {
+        tracker_begin(&taker, owners(1, SECOND, SECOND));
+        tracker_spoil(&taker, &taker.owned);
+        struct slot_set again = tracker_next_copy(&taker);
+        tracker_begin_copy(&taker, &again, owners(1, SECOND, SECOND), offset);
+        assert_int_equal(slot_set_count(&taker.live), 0);
+        tracker_reach(&taker, offset);
+        assert_int_equal(slot_set_count(&taker.live), MOVED_SLOTS);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_a_node_gets_its_group_after_its_snapshot, end_both),
         cmocka_unit_test_teardown(test_a_node_that_becomes_a_replica_gets_no_slots, end_both),
+        cmocka_unit_test_teardown(test_slots_that_were_copied_again_are_followed_from_any_offset,
+                                  end_both),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
