@@ -220,6 +220,10 @@ bool feeds_follow_topology(struct import *im)
  * time as the time up to which the target is complete. */
 static void track_lag(struct import *im, double asked_s, uint64_t lag)
 {
+    EACH_FEED (f, im) {
+        /* A failover since the last poll has begun a new stream, in which the goal means nothing. */
+        if (f->has_slots && f->end < f->goal) lag = UINT64_MAX;
+    }
     bool is_reached = lag != UINT64_MAX;
     EACH_FEED (f, im) {
         is_reached &= !f->has_slots || f->follower->applied >= f->goal;

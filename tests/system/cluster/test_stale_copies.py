@@ -230,6 +230,21 @@ def test_moves_and_failovers_at_the_source_copy_nothing_again(tmp_path):
             assert there.call("ACL", "GETUSER", "clerk") is not None
 
 
+@pytest.mark.full
+def test_a_cutover_passes_when_it_meets_a_failover_first(tmp_path):
+    """The new primary's stream is shorter than the old one's, which the import saw last."""
+    with start_cluster(primaries=2, replicas=1) as first, start_moon() as second:
+        replica = in_sync(groups_of(first)[0])[1]
+        with follow(tmp_path, first.nodes[0], second) as run:
+            fill(first.nodes, "k", 2000)
+            soon(lambda: everything([second]) == everything(first.nodes))
+            let_pass(1.5, "the import polls the ends of the streams")
+            run.process.send_signal(signal.SIGSTOP)
+            hand_over(replica)
+            threading.Timer(0.5, run.process.send_signal, [signal.SIGCONT]).start()
+            done("import", "cutover", "-p", second.port)
+
+
 class Appender(threading.Thread):
     """Appends rising numbers to the lists of a site, until that site is fenced or the block ends."""
     LISTS = tuple(f"l{n}" for n in range(7))
