@@ -9,7 +9,7 @@ import pytest
 
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_process
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
 pytestmark = pytest.mark.heavy
@@ -90,7 +90,12 @@ def test_the_working_memory_of_many_workspaces_refuses_no_write_on_a_nearly_full
         for tenant in tenants:
             deaf += [tenant.client() for _ in range(40)]
         full = next(key for key in range(500) if admin.call_raw("SETRANGE", key, 1_000_000, "x").startswith(b"-OOM"))
-        admin.call("DEL", *range(full - 18, full))
+        # Growing takes address space, so the usable limit falls. The node adjusts its ceiling once a second, and the data can be far above it by then.
+        let_pass(1.2, "the node reads its limit again")
+        while neighbour.call_raw("SET", "k", 1) != b"+OK\r\n":
+            full -= 1
+            assert admin.call("DEL", full) == 1
+        admin.call("DEL", *range(full - 17, full))
         until(lambda: neighbour.call_raw("SET", "k", 1) == b"+OK\r\n")
         for client in deaf:  # Each workspace is granted 2 MiB, and together they have more than was just freed.
             assert client.call_raw("WATCH", "w" * 60_000)[:4] in (b"+OK\r", b"-OOM")
