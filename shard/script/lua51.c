@@ -208,7 +208,7 @@ static bool is_number(const struct tvalue *o)
 }
 
 /* Returns false unless both operands are numbers. */
-static bool try_modulo(const struct tvalue *a, const struct tvalue *b, struct tvalue *out)
+HOT_INLINE bool try_modulo(const struct tvalue *a, const struct tvalue *b, struct tvalue *out)
 {
     if (!is_number(a) || !is_number(b)) return false;
     out->v.n = __wrap_luaV_modf(NULL, number_of(a), number_of(b));
