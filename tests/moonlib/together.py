@@ -3,6 +3,7 @@ import contextlib
 import pathlib
 import threading
 import time
+import traceback
 
 from moonlib.resp import HANG_SECONDS
 
@@ -35,13 +36,20 @@ def client_of(node, work, timeout=HANG_SECONDS):
     return run
 
 
-def until(happens, seconds=HANG_SECONDS, pause=0.002, tell=lambda: "it does not happen"):
-    """Polls until happens() is true, however busy the machine is. `seconds` only detects a hang, which tell() then describes. The pause
-    grows during a long wait, so that polling takes little CPU time."""
+def callers():
+    """Describes in one line the calls in test code that led to until(), innermost first. CI keeps only the first lines of a failure."""
+    tests = pathlib.Path(__file__).parent.parent
+    frames = [f for f in traceback.extract_stack() if f.filename.startswith(f"{tests}/") and f.name not in ("callers", "until", "soon")]
+    return " <- ".join(f"{pathlib.Path(f.filename).name}:{f.lineno}: {f.line}" for f in reversed(frames))
+
+
+def until(happens, seconds=HANG_SECONDS, pause=0.002, tell=None):
+    """Polls until happens() is true, however busy the machine is. `seconds` only detects a hang, which tell() then describes, or else the
+    source text of the wait. The pause grows during a long wait, so that polling takes little CPU time."""
     began = time.monotonic()
     while not (found := happens()):
         waited = time.monotonic() - began
-        assert waited < seconds, tell()
+        assert waited < seconds, tell() if tell else f"it does not happen: {callers()}"
         time.sleep(max(pause, min(waited / 20, 0.025)))
     return found
 
