@@ -74,19 +74,24 @@ static bool connect_feed(struct feed *f)
     return f->peer.failure == CLI_OK;
 }
 
-/* False for a node that has left a Moon source, or that another installation has replaced. */
+/* False for a node that has left the source, or that another installation has replaced. Without
+ * site names, the only sign is that it knows of no slots. */
 static bool is_of_source(const struct import *im, struct peer *p)
 {
-    return !im->from.is_kept || site_names_match(site_of(p).name, im->from.name);
+    if (im->from.is_kept) return site_names_match(site_of(p).name, im->from.name);
+    if (!im->from_cluster) return true;
+    const struct resp_value *info = PEER_TRY(p, "CLUSTER", "INFO");
+    return info->type == RESP_ERROR || fields_number(info->text, "cluster_slots_assigned") > 0;
 }
 
 /* Returns a primary that answers, among those that had failed or among the others. */
 static struct peer *reach_feed(struct import *im, bool had_failed)
 {
     EACH_FEED (f, im) {
-        if ((f->peer.failure != CLI_OK) == had_failed && connect_feed(f) &&
-            is_of_source(im, &f->peer))
-            return &f->peer;
+        if ((f->peer.failure != CLI_OK) != had_failed) continue;
+        bool is_member = connect_feed(f) && is_of_source(im, &f->peer);
+        f->has_left = !is_member && f->peer.failure == CLI_OK;
+        if (is_member) return &f->peer;
     }
     return NULL;
 }
@@ -186,6 +191,7 @@ static bool follow_members(struct import *im, const struct members *list, const 
         buf_add(&im->feeds, &feeds[i], sizeof(struct feed *));
         memcpy(feeds[i]->id, owners[i]->id, sizeof feeds[i]->id);
         feeds[i]->has_slots = owners[i]->slots > 0;
+        feeds[i]->has_left = false;
     }
     EACH_MEMBER (m, list) {
         /* With slot tracking, also follow a primary without slots, which may get some at any
@@ -202,18 +208,44 @@ static bool follow_members(struct import *im, const struct members *list, const 
     return same;
 }
 
+/* The node may have left since its name was checked. It then lists only itself, and to believe that
+ * would end the followers of all others. It gives up the slot map a moment before the name. */
+static bool describes_source(const struct import *im, const struct members *list,
+                             struct peer *asked)
+{
+    uint32_t slots = 0;
+    EACH_MEMBER (m, list) {
+        slots += m->slots;
+    }
+    return slots > 0 && (!list->cluster || list->self->id[0] != 0) && is_of_source(im, asked) &&
+           asked->failure == CLI_OK;
+}
+
 bool feeds_follow_topology(struct import *im)
 {
+    EACH_FEED (f, im) {
+        f->had_given_up = f->follower->state == FOLLOWER_FAILED;
+    }
     if (!im->from_cluster && !im->from_moon && im->feeds.len > 0) return true;
     struct peer *asked = feeds_reach_source(im);
     if (asked == NULL) return false;
     struct members list = members_read(asked, false);
-    bool known = asked->failure == CLI_OK && (!list.cluster || list.self->id[0] != 0);
+    bool known = describes_source(im, &list, asked);
     bool is_reshaped = known && list.cluster != im->from_cluster;
     bool same = known && !is_reshaped && follow_members(im, &list, asked);
     if (is_reshaped && im->from_moon) note_new_shape(im, asked);
     members_free(&list);
     return same;
+}
+
+bool feeds_have_all_left(struct import *im)
+{
+    EACH_FEED (f, im) {
+        struct slot_set slots = follower_slots(f->follower);
+        /* A stream that has not given its slots away has more to tell, or its follower gives up. */
+        if (!f->has_left || (im->is_tracked && slot_set_count(&slots) > 0)) return false;
+    }
+    return im->from_cluster && im->feeds.len > 0;
 }
 
 /* Once the target has reached the ends that all streams had at an earlier poll, records that poll's
@@ -259,7 +291,7 @@ uint64_t feeds_lag(struct import *im)
             first > 0 ? (uint64_t)(first - 1 + fields_number(info, "repl_backlog_histlen")) : 0;
         uint64_t applied = f->follower->applied;
         note_source(f);
-        if (first == 0 || f->follower->state != FOLLOWER_STREAMS) lag = UINT64_MAX;
+        if (first == 0 || f->has_left || f->follower->state != FOLLOWER_STREAMS) lag = UINT64_MAX;
         if (lag != UINT64_MAX && f->end > applied) lag += f->end - applied;
     }
     return lag;

@@ -168,16 +168,17 @@ static void watch_target(struct following *w)
     if (is_lost) listen_on_target(w);
 }
 
-/* Prints each new error of a follower once. Returns the exit code of a follower that has given
- * up. */
+/* Prints each new error of a follower once. Returns an exit code if the import cannot go on. */
 static enum cli_exit report_troubles(struct import *im, uint64_t *keys_out)
 {
     enum cli_exit code = CLI_OK;
     EACH_FEED (f, im) {
         struct follower *w = f->follower;
-        /* A primary without slots may have left the source. */
+        /* A primary without slots may have left the source. It may have lost them since the
+         * topology was read, so only a failure from before that counts. */
         bool failed = w->state == FOLLOWER_FAILED && f->has_slots;
         *keys_out += w->keys;
+        if (failed && !f->had_given_up) continue;
         (void)pthread_mutex_lock(&w->lock);
         if (w->why[0] != 0 && (failed || strcmp(f->last_trouble, w->why) != 0)) cli_progress_end();
         if (failed)
@@ -187,7 +188,10 @@ static enum cli_exit report_troubles(struct import *im, uint64_t *keys_out)
         memcpy(f->last_trouble, w->why, sizeof f->last_trouble);
         (void)pthread_mutex_unlock(&w->lock);
     }
-    return code;
+    if (code != CLI_OK || !feeds_have_all_left(im)) return code;
+    cli_progress_end();
+    return cli_fail(CLI_REFUSED, "Give the URL of a node that is in it now.",
+                    "import: all nodes that it knew have left the source");
 }
 
 static void copy_users(struct following *w)

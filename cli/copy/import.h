@@ -16,6 +16,8 @@ struct feed { /* One primary of the source that is being followed. */
     struct peer peer; /* A connection for queries. */
     char host[256], id[41];
     bool has_slots;
+    bool has_left;          /* The node answers, but not as a member of the source. */
+    bool had_given_up;      /* The follower had failed before the topology was last read. */
     uint64_t goal;          /* The end offset of the primary's stream at the time import.goal_s. */
     uint64_t end;           /* The end offset of the primary's stream at the last poll. */
     char last_trouble[600]; /* The follower's last error that was printed. */
@@ -64,6 +66,8 @@ void import_take_shape(struct import *im, bool is_cluster);
 bool feeds_follow_topology(struct import *im);
 /* Returns a connection to any node of the source, or NULL. */
 struct peer *feeds_reach_source(struct import *im);
+/* True if the source's slots have gone to nodes that the import has never heard of. */
+bool feeds_have_all_left(struct import *im);
 void feeds_stop(struct import *im);
 /* Returns the bytes of the source's streams that the target lacks, or UINT64_MAX if some primary is
  * not being followed now. */

@@ -6,6 +6,7 @@ import os
 import random
 import re
 import signal
+import socket
 import struct
 import subprocess
 import threading
@@ -15,7 +16,7 @@ from moonlib.cluster import soon
 from moonlib.contents import contents
 from moonlib.groups import NOT_NOW
 from moonlib.resp import Client, Disconnected, ReplyError
-from moonlib.server import dying_with_us, moonctl_binary
+from moonlib.server import dying_with_us, free_port, moonctl_binary
 
 OPTIONS = {"appendonly": "yes", "args": ["--enable-debug-command", "yes"]}
 LIBRARY = "#!lua name=shop\nredis.register_function('answer', function() return 42 end)"
@@ -69,6 +70,55 @@ class Running:
     def stop(self):
         self.process.send_signal(signal.SIGTERM)
         return self.process.wait(60)
+
+
+class Relay:
+    """A port that leads to a server, and can hold a request back."""
+
+    def __init__(self, server):
+        self.listener, self.target = socket.create_server(("127.0.0.1", free_port())), server.port
+        self.port = self.listener.getsockname()[1]
+        self.word, self.holds, self.goes_on = None, False, threading.Event()
+
+    def __enter__(self):
+        threading.Thread(target=self.accept, daemon=True).start()
+        return self
+
+    def __exit__(self, *_):
+        self.goes_on.set()
+        self.listener.shutdown(socket.SHUT_RDWR)
+        self.listener.close()
+
+    def accept(self):
+        with contextlib.suppress(OSError):
+            while True:
+                threading.Thread(target=self.serve, args=(self.listener.accept()[0],), daemon=True).start()
+
+    def serve(self, near):
+        with contextlib.suppress(OSError), near, socket.create_connection(("127.0.0.1", self.target)) as far:
+            back = threading.Thread(target=self.pump, args=(far, near, False), daemon=True)
+            back.start()
+            self.pump(near, far, True)
+            back.join()
+
+    def pump(self, source, sink, has_requests):
+        with contextlib.suppress(OSError):
+            sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            while data := source.recv(1 << 18):
+                if has_requests and self.word and self.word in data:
+                    self.holds = True
+                    self.goes_on.wait()
+                sink.sendall(data)
+        with contextlib.suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
+
+    @contextlib.contextmanager
+    def holding(self, word):
+        """Waits for a request with this word, which reaches the server only after the block. It works once."""
+        self.word = word
+        soon(lambda: self.holds)
+        yield
+        self.goes_on.set()
 
 
 def now():

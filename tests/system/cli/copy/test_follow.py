@@ -14,7 +14,7 @@ import pytest
 
 from moonlib.cluster import soon, start_cluster
 from moonlib.contents import contents
-from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, meddle, move_slots, redis_writes
+from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, call, ctl, done, everything, make_engines, meddle, move_slots, redis_writes
 from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.resp import ReplyError, encode
 from moonlib.server import ROOT, free_port, start_moon, start_oracle
@@ -93,6 +93,21 @@ def test_a_redis_cluster_of_three_moves_into_four_under_load(tmp_path):
         assert [node.call("CONFIG", "GET", "import-mode")[1] for node in target.nodes] == [b"no"] * 4
         print(f"{paused_ms} ms without writes")
         assert paused_ms < 30000  # The pause is about 100 ms on an idle machine.
+
+
+@pytest.mark.full
+def test_the_node_that_the_import_was_given_may_leave_a_redis_cluster(tmp_path):
+    with redis_cluster(1) as (primary,), start_oracle(args=["--cluster-enabled", "yes", "--cluster-port", bus := free_port()]) as given, start_moon() as target:
+        call(primary, "CLUSTER", "MEET", "127.0.0.1", given.port, bus)
+        soon(lambda: b"cluster_slots_assigned:16384" in call(given, "CLUSTER", "INFO"))
+        with follow(tmp_path, given, target) as run:
+            await_following(run, target)
+            call(given, "CLUSTER", "RESET", "HARD")
+            for _ in range(2):  # The import looks at the source's members after each answer.
+                await_following(run, target)
+            call(primary, "SET", "b", 1)
+            cut_over(run, target)
+        assert call(target, "GET", "b") == b"1"
 
 
 def test_commands_over_several_slots_reach_a_cluster(tmp_path):

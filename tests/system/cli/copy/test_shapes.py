@@ -1,13 +1,15 @@
 """Tests that a second site and CDC consumers follow a node that becomes a cluster, and that a standby takes no other writes."""
 import os
+import signal
 
 import pytest
 
 from moonlib.cluster import Cluster, soon, start_cluster
-from moonlib.copies import OPTIONS, Anywhere, Running, Writer, call, ctl, done, everything, move_slots, redis_writes
+from moonlib.copies import OPTIONS, Anywhere, Relay, Running, Writer, call, ctl, done, everything, move_slots, redis_writes
 from moonlib.groups import serving
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import start_moon
+from moonlib.together import of_threads
 
 KEYS = [f"kept:{i}" for i in range(300)]
 
@@ -27,6 +29,12 @@ def write(node, value):
     with Anywhere([node]) as client:
         for key in KEYS:
             client.call("SET", key, value)
+
+
+def await_poll(run, site):
+    """The import looks at the members of both sites after each answer."""
+    for _ in range(2):
+        soon(lambda: run.process.poll() is not None or ctl("import", "status", "-p", site.port)[0] == 0)
 
 
 def deleted_keys(listener):
@@ -67,6 +75,41 @@ def test_a_second_site_follows_a_node_into_a_cluster_and_back(tmp_path):
                 with follow(tmp_path, last, site, "--replace", "--yes") as again:
                     assert " 0 differ" in done("import", "cutover", "--compare-all", "-p", site.port)
                     assert again.process.wait(60) == 0
+
+
+@pytest.mark.parametrize("word, takes_slots", [pytest.param(b"NODES", False, id="alone"),
+                                               pytest.param(b"NODES", True, id="in another cluster", marks=pytest.mark.full),
+                                               pytest.param(b"GROUP", False, id="after the list", marks=pytest.mark.full)])
+def test_a_node_leaves_the_source_in_the_middle_of_a_poll(tmp_path, word, takes_slots):
+    """The import asks the node for its site's name, then for the list of members, and then for the state of its group."""
+    with start_cluster(2, **OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there, Relay(source.nodes[0]) as relay:
+        first, second = source.nodes
+        with follow(tmp_path, relay, site) as run:
+            with relay.holding(word):
+                done("node", "remove", address(first), "-p", second.port, "--yes")
+                if takes_slots:
+                    first.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+                if word == b"GROUP":  # Its follower connects again, finds another site, and gives up.
+                    first.call("CLIENT", "KILL", "TYPE", "replica")
+                    soon(lambda: list(of_threads(run.process.pid, "comm").values()).count(["follower"]) < 2)
+            await_poll(run, site)
+            write(second, b"alone")
+            soon(lambda: run.process.poll() is not None or set(there.call("MGET", *KEYS)) == {b"alone"})
+            assert run.process.poll() is None
+
+
+@pytest.mark.full
+def test_an_import_ends_when_it_has_missed_the_replacement_of_all_nodes(tmp_path):
+    with start_cluster(1, **OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there:
+        first, second = source.nodes[0], source.start_node()
+        write(first, b"first")
+        with follow(tmp_path, first, site) as run:
+            run.process.send_signal(signal.SIGSTOP)
+            done("node", "add", address(second), "-p", first.port, "--yes")
+            done("node", "remove", address(first), "-p", second.port, "--yes")
+            run.process.send_signal(signal.SIGCONT)
+            assert run.process.wait(60) == 5 and "all nodes that it knew have left the source" in run.said()
+        assert set(there.call("MGET", *KEYS)) == {b"first"}
 
 
 def test_a_second_site_waits_for_a_node_that_is_still_joining(tmp_path):
@@ -111,8 +154,7 @@ def test_the_node_that_the_import_was_given_may_leave_the_second_site(tmp_path, 
         write(source, b"first")
         with follow(tmp_path, source, site) as run:
             done("node", "add", address(second), "-p", site.port, "--yes")
-            for _ in range(2):  # The import looks at the target's members after each answer.
-                soon(lambda: ctl("import", "status", "-p", site.port)[0] == 0)
+            await_poll(run, site)
             done("node", "remove", address(site), "-p", second.port, "--yes")
             if stops:
                 site.process.terminate()
