@@ -60,15 +60,20 @@ static bool names_database(struct bytes text, uint8_t db)
 static bool writes_retained_key(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    for (const struct rule *r = h->rules; r != NULL; r = r->next) {
+    struct arena *scratch = &h->shard->scratch;
+    struct arena_mark mark = arena_mark(scratch);
+    uint32_t *at = arena_alloc(scratch, rq->argc * sizeof *at);
+    uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at);
+    bool writes = false;
+    for (const struct rule *r = h->rules; r != NULL && !writes; r = r->next) {
         if (r->db != rq->key.db &&
             !((spec->traits & TRAIT_DB_ARGUMENT) && names_database(rq->argv[2], r->db)))
             continue;
-        if (scope_holds(r->prefix, rq->argv[spec->keys.first]) ||
-            scope_holds(r->prefix, rq->argv[spec->keys.last]))
-            return true;
+        for (uint32_t i = 0; i < count && !writes; i++)
+            writes = scope_holds(r->prefix, rq->argv[at[i]]);
     }
-    return false;
+    arena_rewind(scratch, mark);
+    return writes;
 }
 
 /* Returns true if a flush or SWAPDB might have to load offloaded values to record their history. It

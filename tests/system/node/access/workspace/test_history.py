@@ -87,3 +87,13 @@ def test_a_drop_waits_until_the_operators_history_fits():
         assert tenant.info()["keys"] > 0 and tenant.info()["bytes"] < QUOTA * 5 // 4 + 100_000
         tenant.admin.call("TEMPORAL.RETAIN", "", 0)
         until(lambda: tenant.admin.call("DBSIZE") == 0)
+
+
+def test_each_key_of_a_pop_counts_beside_disk_offload():
+    with start_process(shards=1, args=["--disk-offload", "yes"]) as node:
+        c, key = Workspace(node, "BYTES", "1mb").client(), "{a}kept" + "x" * 50_000
+        c.pipeline([("RPUSH", key, *range(1000)), ("RPUSH", "{a}plain", 1), ("TEMPORAL.RETAIN", "{a}kept", 10**9)])
+        with pytest.raises(ReplyError, match=FAR_OVER):
+            for _ in range(1000):
+                c.call("BLPOP", "{a}none", key, "{a}nothing", 0)
+        assert c.call("BLPOP", "{a}none", "{a}plain", 0) == [b"{a}plain", b"1"]
