@@ -121,7 +121,8 @@ def test_each_job_runs_once(tmp_path, language, program, tag, rules):
             move_slots(in_sync(other)[0], in_sync(home)[0], slot, slot)
             go_on()
             adder.stop()
-            soon(lambda: set(adder.said("added")) <= set(worker.numbers("done")))
+            while left := set(adder.said("added")) - set(worker.numbers("done")):  # On a busy machine, hundreds of jobs wait.
+                soon(lambda left=left: left & set(worker.numbers("done")))
             assert len(worker.said("done")) == len(set(worker.said("done")))
         finally:
             adder.stop()
