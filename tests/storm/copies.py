@@ -38,13 +38,16 @@ class Archive:
     @contextlib.contextmanager
     def restored(self, shards):
         """Yields a new node into which a backup of the current state has been restored."""
-        moment = now()
+        at = ["--at", now()]
         if self.archiver:
-            until(lambda: self.reaches(moment), pause=0.1)
-        else:
+            until(lambda: self.reaches(at[1]), pause=0.1)
+        elif shards % 2:
+            moonctl("backup", "create", self.folder, "-p", self.port, "--from-primaries")
+        else:  # A replica that has just lagged vouches only for the backup's own moment.
             moonctl("backup", "create", self.folder, "-p", self.port)
+            at = []
         with start_moon(shards=shards, args=DEBUG) as target:
-            moonctl("restore", self.folder, "--at", moment, "-p", target.port, "--yes", *self.world.key_file)
+            moonctl("restore", self.folder, *at, "-p", target.port, "--yes", *self.world.key_file)
             yield target
 
 
