@@ -111,6 +111,28 @@ struct peer *feeds_reach_source(struct import *im)
     return p != NULL ? p : reach_feed(im, true);
 }
 
+static bool says_cluster_is_down(struct peer *p)
+{
+    return bytes_is(fields_text(PEER_TRY(p, "CLUSTER", "INFO")->text, "cluster_state"), "fail");
+}
+
+/* Returns the node to ask for the members. One that was forgotten, or is cut off, keeps its last list
+ * of them, and says that the cluster is down. A primary that disagrees knows better. */
+static struct peer *reach_informed(struct import *im)
+{
+    struct peer *p = feeds_reach_source(im);
+    if (p == NULL || !im->from_cluster || !says_cluster_is_down(p)) return p;
+    EACH_FEED (f, im) {
+        if (&f->peer == p || f->peer.failure != CLI_OK || !connect_feed(f) ||
+            !is_of_source(im, &f->peer) || says_cluster_is_down(&f->peer) ||
+            f->peer.failure != CLI_OK)
+            continue;
+        im->source_due_s = cli_now_s() + SILENT_REST_S;
+        return &f->peer;
+    }
+    return p;
+}
+
 static void note_new_shape(struct import *im, const struct peer *asked)
 {
     im->is_reshaped = true;
@@ -227,7 +249,7 @@ bool feeds_follow_topology(struct import *im)
         f->had_given_up = f->follower->state == FOLLOWER_FAILED;
     }
     if (!im->from_cluster && !im->from_moon && im->feeds.len > 0) return true;
-    struct peer *asked = feeds_reach_source(im);
+    struct peer *asked = reach_informed(im);
     if (asked == NULL) return false;
     struct members list = members_read(asked, false);
     bool known = describes_source(im, &list, asked);

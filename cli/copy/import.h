@@ -41,10 +41,10 @@ struct import {
     /* The latest time as of which the target has all of the source's data. */
     _Atomic double equal_s;
     double goal_s;
-    double
-        source_due_s; /* `source` has been silent, so until then the primaries are asked first. */
-    struct buf users; /* The names of the users that were copied. */
-    struct buf feeds; /* An array of pointers to struct feed. */
+    /* `source` has been silent or out of touch, so until then the primaries are asked first. */
+    double source_due_s;
+    struct buf users;       /* The names of the users that were copied. */
+    struct buf feeds;       /* An array of pointers to struct feed. */
     struct slot_set copied; /* The slots of which the target may have keys. */
     /* The number of commands that the target refused, summed over the followers that have ended. */
     uint64_t refused;

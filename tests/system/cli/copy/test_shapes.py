@@ -99,6 +99,25 @@ def test_a_node_leaves_the_source_in_the_middle_of_a_poll(tmp_path, word, takes_
 
 
 @pytest.mark.full
+@pytest.mark.parametrize("is_away", [False, True], ids=["running", "away"])
+def test_the_source_may_forget_the_node_that_the_import_was_given(tmp_path, is_away):
+    """That node keeps the site's name and its last list of members."""
+    with start_cluster(2, **OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there:
+        first, given = source.nodes[0], source.add()
+        source.settle()
+        with follow(tmp_path, given, site) as run:
+            if is_away:
+                given.kill()
+            soon(lambda: not first.error("CLUSTER", "FORGET", given.id))
+            if is_away:
+                given.start()
+            done("node", "add", address(source.start_node()), "-p", first.port, "--yes")
+            write(first, b"grown")
+            soon(lambda: run.process.poll() is not None or set(there.call("MGET", *KEYS)) == {b"grown"})
+            assert run.process.poll() is None
+
+
+@pytest.mark.full
 def test_an_import_ends_when_it_has_missed_the_replacement_of_all_nodes(tmp_path):
     with start_cluster(1, **OPTIONS) as source, start_moon(**OPTIONS) as site, site.client() as there:
         first, second = source.nodes[0], source.start_node()
