@@ -21,6 +21,7 @@
 #define CONFIRM_S 5.0
 /* Whoever asked for a cutover this long ago may have been told that there is no answer. */
 #define LATE_S (CONFIRM_S - 1)
+#define SAID_LATE "no cutover: the request has waited while a node did not answer. Try again\n"
 #define USERS_S 2.0
 #define NEAR_BYTES (1u << 20)
 enum action { FOLLOW, STATUS, CUTOVER };
@@ -83,8 +84,7 @@ static void answer(struct import *im, struct bytes number, int code, struct byte
 static enum cli_exit cut_over(struct import *im, bool compares_all, bool is_late, struct buf *said)
 {
     if (is_late || im->lookout.leaves_source) {
-        buf_addf(said,
-                 "no cutover: the request has waited while a node did not answer. Try again\n");
+        buf_addf(said, SAID_LATE);
         return CLI_REFUSED;
     }
     im->lookout.needs_source = true;
@@ -432,9 +432,14 @@ static enum cli_exit ask_follower(struct import_args *a, enum action action)
                        : a->forces       ? "force"
                        : a->compares_all ? "cutover all"
                                          : "cutover";
-    enum cli_exit code = request(
-        &a->im.target, word,
-        a->im.target.target.timeout_s > 0 ? a->im.target.target.timeout_s / 2 : CONFIRM_S, &said);
+    double timeout_s = a->im.target.target.timeout_s;
+    double confirm_s = timeout_s > 0 ? timeout_s / 2 : CONFIRM_S;
+    enum cli_exit code = request(&a->im.target, word, confirm_s, &said);
+    /* An import that has stood still cannot tell the age of what its next two reads bring. */
+    for (int again = 0; again < 2 && bytes_is(buf_bytes(&said), SAID_LATE); again++) {
+        said.len = 0;
+        code = request(&a->im.target, word, confirm_s, &said);
+    }
     bool is_silent = code == CLI_NOT_FOUND && has_listener(&a->im.target);
     /* Reconnect, because the subscription has made this connection unusable for other commands. */
     if (code == CLI_NOT_FOUND && a->forces && peer_connect(&a->im.target))

@@ -1,5 +1,6 @@
 """Restores, change streams and the second site hold only whole transactions across nodes."""
 import collections
+import concurrent.futures
 import contextlib
 import json
 import runpy
@@ -296,6 +297,19 @@ def test_a_cutover_that_got_no_answer_does_not_happen_later(tmp_path):
         soon(lambda: "cut over" in (said := (tmp_path / "import.log").read_text()) or "no cutover" in said)
         assert "site_closed:0" in source.front.text("SITE", "INFO")
         soon(lambda: ctl("import", "cutover", "-p", site.port)[0] == 0)
+
+
+@pytest.mark.full
+def test_a_cutover_passes_just_after_the_import_has_stood_still(tmp_path):
+    with two_sites(tmp_path) as (source, site), site.client() as listener, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        channel, = listener.call("PUBSUB", "CHANNELS")
+        listener.call("SUBSCRIBE", channel)
+        source.follower.process.send_signal(signal.SIGSTOP)
+        let_pass(4, "a request that may be this old is not carried out")
+        cutover = pool.submit(done, "import", "cutover", "-p", site.port)
+        listener.read_raw()
+        source.follower.process.send_signal(signal.SIGCONT)
+        cutover.result()
 
 
 @pytest.mark.full
