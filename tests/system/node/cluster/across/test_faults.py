@@ -333,8 +333,8 @@ class Bank:
                 faults()
             finally:
                 self.is_over.set()
-        for client in clients:
-            client.result()
+                for client in clients:  # A client that has failed explains why the bank did not go on.
+                    client.result()
         count_of(self.front)
         log = self.check(self.front)
         assert self.acknowledged <= log and not self.refused & log and self.acknowledged
