@@ -266,6 +266,8 @@ static bool compile(struct script *s, struct library *l, struct buf *why)
 {
     struct loading loading = {.why = why};
     buf_init(&loading.refs, MEM_SCRIPT);
+    /* Older garbage that was freed during the load would make the library seem smaller. */
+    if (s->bytes > VARIABLES_BYTES_MAX / 2) script__collect_now(s);
     size_t before = s->bytes;
     bool ok = load(s, &loading, code_of(l), 0);
     if (s->bytes > before) s->operator_bytes += s->bytes - before;
