@@ -169,6 +169,7 @@ struct seeds {
     /* After CLUSTER RESET, the cluster-join addresses are ignored until the next start. */
     bool off;
     bool meeting;
+    bool expected; /* cluster-join is set, even if none of its names has an address yet. */
     struct membership_call call;
     uint64_t rest_until_ms, log_at_ms;
 };
@@ -410,6 +411,8 @@ void seeds__on_dialled(struct loop *l, const char *address, const struct bus_nod
                        const char *why);
 void seeds__on_offer(struct loop *l, struct topo_id from, const struct meta_offer *offer);
 uint32_t seeds__others(const struct loop *l);
+/* True if the node is alone and a seed may be another node, which may be in a cluster. */
+bool seeds__may_lead_to_cluster(const struct loop *l);
 
 /* ---- Creating groups without a command from an operator (form.c). */
 void form__tick(struct loop *l);

@@ -216,8 +216,12 @@ static void form(struct loop *l, uint32_t count)
                        layout.count);
     } else if (topology_nodes(t) < count) {
         return;
+    } else if (state == NULL && topology_next_range(t, 0, &range, &owner)) {
+        (void)mark(l, BYTES_LIT(OVER));
+    } else if (seeds__may_lead_to_cluster(l)) {
+        return; /* Even for a cluster of one, the node meets its seeds first. */
     } else if (state == NULL) {
-        (void)mark(l, bytes_of(topology_next_range(t, 0, &range, &owner) ? OVER : BEGUN));
+        (void)mark(l, BYTES_LIT(BEGUN));
     } else {
         choose_seats(l, count);
     }

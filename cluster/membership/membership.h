@@ -62,6 +62,8 @@ void membership_reset(struct loop *l, struct membership_call *call, bool new_id)
 #define MEMBERSHIP_SEEDS_MAX 32u
 void membership_try_seeds(struct loop *l, const struct bus_address *seeds, uint32_t count,
                           bool complete);
+/* Says that `cluster-join` is set. Call it before the loop runs. */
+void membership_expect_seeds(struct loop *l);
 
 /* These recover from a permanently lost majority: the node keeps its topology, under a new
  * cluster id (recover.c). One survivor founds the new Raft log and picks the id, and the others

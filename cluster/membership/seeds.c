@@ -27,6 +27,20 @@ uint32_t seeds__others(const struct loop *l)
     return l->seeds.off ? 0 : others;
 }
 
+void membership_expect_seeds(struct loop *l)
+{
+    l->seeds.expected = true;
+}
+
+bool seeds__may_lead_to_cluster(const struct loop *l)
+{
+    const struct seeds *s = &l->seeds;
+    bool is_only_seed = s->complete;
+    for (uint32_t i = 0; i < s->count; i++)
+        is_only_seed &= s->at[i].is_self;
+    return s->expected && !is_only_seed && topology_nodes(loop__topology(l)) == 1;
+}
+
 static struct seed *find(struct seeds *s, const char *address)
 {
     for (uint32_t i = 0; i < s->count; i++)

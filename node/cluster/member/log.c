@@ -89,6 +89,7 @@ static void *ctl_main(void *arg)
     control.rc = loop_open(&opts, &l, control.why, sizeof control.why);
     struct membership_settings settings = membership_settings();
     if (control.rc == RC_OK) membership_configure(l, &settings);
+    if (control.rc == RC_OK && cluster_opts.seeds_count > 0) membership_expect_seeds(l);
     control.loop = l;
     (void)sem_post(&control.started);
     if (control.rc != RC_OK) return NULL;

@@ -293,6 +293,32 @@ def test_seeds_make_one_cluster_that_outlives_its_processes():
         assert owner(cluster, FIRST).call("GET", FIRST) == b"kept"
 
 
+@pytest.mark.parametrize("seed_is_up", [True, pytest.param(False, marks=pytest.mark.full)])
+def test_a_node_that_would_do_as_a_cluster_meets_its_seed_first(seed_is_up):
+    port = free_port()
+    with Cluster(args=["--cluster-join", f"127.0.0.1:{port}", "--cluster-initial-nodes", 1]) as cluster:
+        cluster.nodes = [first := cluster.start_node(port=port)]
+        cluster.wait_ok()
+        first.call("SET", FIRST, "kept")
+        if not seed_is_up:
+            first.signal(signal.SIGSTOP)
+        late = cluster.start_node()
+        if not seed_is_up:
+            soon(lambda: "waiting for the one with the bus address" in late.log())
+            first.signal(signal.SIGCONT)
+        answer = soon(lambda: None if (error := late.error("GET", FIRST)).startswith("CLUSTERDOWN") else error or "served")
+        assert answer == f"MOVED 3300 {at(first)}"
+
+
+@pytest.mark.parametrize("seed", [None, "127.0.0.1", "localhost"])
+def test_a_node_without_other_seeds_founds_a_cluster_of_one(seed):
+    port = free_port()
+    with Cluster(args=["--cluster-initial-nodes", 1, *(["--cluster-join", f"{seed}:{port}"] if seed else [])]) as cluster:
+        cluster.nodes = [cluster.start_node(port=port)]
+        cluster.wait_ok()
+        assert cluster.nodes[0].call("SET", FIRST, 1) == b"OK"
+
+
 @pytest.mark.parametrize("seeds", ("host:port", "host:0", "host:60000", "redis://host:7000", "host@", ":7000", "a " * 33))
 def test_seeds_that_are_refused(seeds):
     with pytest.raises(StartFailed, match="seed is written|at most 32 seeds"):
