@@ -248,6 +248,24 @@ static void read_replicas(struct run *r, const struct slotmap_group *g, uint64_t
         r->is_held_up = true;
 }
 
+/* Returns the error for a group that has hash slots, but neither the CDC slot nor a place in the
+ * cursor. The other groups show whether the CDC slot was dropped. This overwrites the cursor. */
+static const char *why_slot_is_missing(struct run *r)
+{
+    struct stream_cursor *c = &r->job->rq.stream;
+    const char *why = PART_NO_SLOT;
+    EACH_GROUP_OF (g, r) {
+        c->count = 0;
+        c->of_cluster = true;
+        if (ask(r, g->primary, "FIND", 0) && c->of_cluster)
+            return "CURSORTOOOLD a group received hash slots without an atomic migration: empty "
+                   "your copy and create the slot again";
+        if (says(r, "CURSORTOOOLD", NULL)) return r->error;
+        if (may_pass(r) && g->slots_count > 0) why = ERR_UNREACHED;
+    }
+    return why;
+}
+
 static void read_group(struct run *r, const struct slotmap_group *g)
 {
     uint64_t number;
@@ -257,9 +275,8 @@ static void read_group(struct run *r, const struct slotmap_group *g)
         read_replicas(r, g, number);
     else if (says(r, PART_WAITS, &number))
         wait_for(r, number);
-    else if (says(r, PART_NO_SLOT, NULL) && !is_known && g->slots_count > 0)
-        fail(r, "CURSORTOOOLD a group received hash slots without an atomic migration: empty your "
-                "copy and create the slot again");
+    else if (says(r, PART_NO_SLOT, NULL) && !is_known && g->slots_count > 0 && r->job->events == 0)
+        fail(r, why_slot_is_missing(r));
     else
         take_failure(r, g);
 }

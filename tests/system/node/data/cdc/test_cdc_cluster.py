@@ -294,6 +294,23 @@ def test_slots_of_a_cluster_are_listed_pushed_broken_and_dropped():
         assert a.call("CDC.SLOT", "LIST") == b.call("CDC.SLOT", "LIST") == []
 
 
+def test_a_dropped_slot_is_told_apart_from_one_that_a_group_never_got():
+    """The cursor has no place in the second group. Each read begins at another group."""
+    def errors():
+        return {node.error("CDC.READ", "*", cursor)[:32] for node in cluster.nodes for _ in range(4)}
+
+    with start_cluster(1, **OPTIONS) as cluster:
+        first = cluster.nodes[0]
+        first.call("CDC.SLOT", "CREATE", "audit", "$", "CLUSTER")
+        cursor = first.call("CDC.READ", "*", "@audit")[0]
+        second = cluster.add()
+        first.call("CLUSTER", "DELSLOTS", 0)
+        soon(lambda: not second.error("CLUSTER", "ADDSLOTS", 0))
+        soon(lambda: errors() == {"CURSORTOOOLD a group received ha"})
+        first.call("CDC.SLOT", "DROP", "audit")
+        assert {error[:16] for error in errors()} == {"ERR no such slot"}
+
+
 def test_the_sink_of_the_manual_follows_a_cluster():
     def sink():
         urls = [f"redis://127.0.0.1:{node.port}" for node in (cluster.nodes[1], copy)]
