@@ -424,11 +424,8 @@ bool proxy_wrote_elsewhere(const struct conn *c)
 }
 
 /* A node whose thread runs the script cannot answer, so the client must go there itself. */
-static void merge_kills(struct proxy_job *j, struct reply *r)
+static void reply_or_name_node(const struct fragment *best, struct reply *r)
 {
-    const struct fragment *best = j->fragments;
-    EACH_FRAGMENT (f, j)
-        if (f->reply.data[0] == '+' || reply_is(&best->reply, "-NOTBUSY")) best = f;
     if (!reply_is(&best->reply, "-IOERR"))
         reply_raw(r, buf_bytes(&best->reply));
     else
@@ -436,12 +433,27 @@ static void merge_kills(struct proxy_job *j, struct reply *r)
                      topo_id_hex(best->node).text);
 }
 
-/* The nodes' replies to FUNCTION STATS differ only in the running function. */
+static void merge_kills(struct proxy_job *j, struct reply *r)
+{
+    const struct fragment *best = j->fragments;
+    EACH_FRAGMENT (f, j)
+        if (f->reply.data[0] == '+' || reply_is(&best->reply, "-NOTBUSY")) best = f;
+    reply_or_name_node(best, r);
+}
+
+/* A running function counts most, then a node that is silent or busy, and then an idle one. */
+static int rank_of_stats(const struct buf *reply)
+{
+    if (reply->data[0] == '-') return reply_is(reply, "-IOERR") || reply_is(reply, "-BUSY") ? 2 : 0;
+    return memmem(reply->data, reply->len, "duration_ms", strlen("duration_ms")) != NULL ? 3 : 1;
+}
+
 static void merge_stats(struct proxy_job *j, struct reply *r)
 {
     const struct fragment *best = j->fragments;
-    EACH_ANSWER(f, j) if (best->reply.data[0] == '-' || f->reply.len > best->reply.len) best = f;
-    reply_raw(r, buf_bytes(&best->reply));
+    EACH_FRAGMENT (f, j)
+        if (rank_of_stats(&f->reply) > rank_of_stats(&best->reply)) best = f;
+    reply_or_name_node(best, r);
 }
 
 static enum proxy_verdict to_running_scripts(struct conn *c, const struct request *rq)

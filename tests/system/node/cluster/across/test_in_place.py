@@ -7,7 +7,7 @@ from moonlib.across import PROXY, apart, counter, is_idle
 from moonlib.cdc import commands_since
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import groups_of, in_sync
-from moonlib.resp import encode
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.together import let_pass
 from moonlib.workspaces import Workspace
@@ -35,6 +35,15 @@ def fixture_nodes(three):
 
 def total(nodes, name):
     return sum(counter(node, name) for node in nodes)
+
+
+def running_function(node):
+    """Returns None, too, while some node is too busy to hear."""
+    try:
+        return node.call("FUNCTION", "STATS")[1]
+    except ReplyError as error:
+        assert error.text.startswith(b"BUSY Node")
+        return None
 
 
 def define(node, kind, name, body):
@@ -87,7 +96,7 @@ def test_an_endless_script_that_has_written_can_be_killed_from_any_member(nodes,
     with nodes[0].client() as client:
         client.send(encode([*call, 1, B, 1]))
         soon(lambda: total(nodes, "undos") == undos + 1)
-        assert kind == "EVAL" or soon(lambda: nodes[2].call("FUNCTION", "STATS")[1])[:2] == [b"name", b"endless"]
+        assert kind == "EVAL" or soon(lambda: running_function(nodes[2]))[:2] == [b"name", b"endless"]
         soon(lambda: not nodes[2].error(killer, "KILL"))
         assert b"killed by user" in client.read_raw()
     assert nodes[0].call("EXISTS", B) == 0
@@ -101,6 +110,22 @@ def test_a_script_that_runs_again_is_as_late_as_before(nodes):
         client.send(encode([*call, 1, B, 1]))
         soon(lambda: counter(nodes[1], "trips") >= trips + 2)
         assert nodes[1].call("SCRIPT", "KILL") == b"OK" and b"killed by user" in client.read_raw()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind, killer", [("EVAL", "SCRIPT"), ("FCALL", "FUNCTION")])
+def test_function_stats_names_a_node_that_is_too_busy_to_hear(kind, killer):
+    with start_cluster(primaries=2, shards=1, args=[*PROXY, "--busy-reply-threshold", "1"]) as cluster:
+        near, far = cluster.primaries
+        call = define(far, kind, "endless", "while true do end")
+        with far.client() as client:
+            client.call("CLIENT", "CAPA", "node")
+            client.send(encode([*call, 0]))
+            soon(lambda: far.error("PING").startswith("BUSY"))
+            for _ in ("new channel", "again"):
+                assert near.error("FUNCTION", "STATS").startswith(f"BUSY Node {far.id} does not answer")
+            assert far.call(killer, "KILL") == b"OK" and b"killed by user" in client.read_raw()
+        soon(lambda: not near.error("FUNCTION", "STATS"))
 
 
 def test_a_kill_is_not_lost_when_the_attempt_fails():
