@@ -149,6 +149,7 @@ static void wake_shards(uint64_t shards)
 
 static void release(struct worker *w)
 {
+    if (unlikely(w->refuses)) commit_wait_watch_wal(w);
     if (commit_wait_holds(w)) commit_wait_look(w);
 }
 
@@ -369,6 +370,7 @@ static void on_refuse(void *ctx, bool on, enum rc rc)
     if (!on) {
         /* Restore the commit waits before admitting writes again. The failure path below uses
          * the opposite order, so that an admitted write always has its commit wait. */
+        commit_wait_watch_wal(w);
         break_log(w, false);
         atomic_fetch_sub_explicit(&node.shared.refusing, 1, memory_order_release);
         log_notice("journal", "the WAL of shard %u{shard} is writable again", w->index);

@@ -11,7 +11,10 @@
  *
  * While any WAL refuses writes (`wal_failed`), a transaction may never become complete. Then no
  * reply waits for the cut, the node turns waiting replies into errors, and no write is admitted. So
- * nothing is acknowledged that recovery might drop. */
+ * nothing is acknowledged that recovery might drop.
+ *
+ * A WAL is stuck if the disk has no space for records that it has accepted. Read-only commands then
+ * stop waiting for it, except under `appendfsync always`. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
@@ -154,11 +157,23 @@ uint64_t shard_commit_lsn(const struct shard *s)
     return s->awaits_commit || waits_for_cut(s) ? shard_newest_lsn(s) : 0;
 }
 
+bool shard_wal_is_stuck(const struct shard *s)
+{
+    return s->journal != NULL && journal_is_stuck(s->journal);
+}
+
+bool shard_reads_past_wal(const struct shard *s)
+{
+    return shard_wal_is_stuck(s) && journal_policy(s->journal) != JOURNAL_ALWAYS;
+}
+
 /* A command without keys, such as KEYS or RANDOMKEY, may show any write of this shard, so it
  * waits for all of them. */
 __attribute__((noinline)) void shard__note_commit_wait(struct shard *s, const struct cmd_spec *spec)
 {
     if (waits_for_cut(s) || spec->keys.first == 0) s->commit_lsn = shard_commit_lsn(s);
+    if (s->commit_lsn != 0 && (spec->flags & CMD_READONLY) && shard_reads_past_wal(s))
+        s->commit_lsn = 0;
 }
 
 uint64_t shard_released(const struct shard *s)

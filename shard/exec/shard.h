@@ -371,6 +371,10 @@ bool shard_watch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
 /* Returns the WAL position that a reply must wait for if it may show anything in the shard's
  * current state, or 0. The caller must hold the shard. */
 uint64_t shard_commit_lsn(const struct shard *s);
+/* True if the shard's WAL has records for which the disk has no space. */
+bool shard_wal_is_stuck(const struct shard *s);
+/* True if reads do not wait for those records. Under `appendfsync always` they do. */
+bool shard_reads_past_wal(const struct shard *s);
 /* Returns the WAL position up to which waiting replies may leave. */
 uint64_t shard_released(const struct shard *s);
 /* Publishes this WAL's progress to the other shards, after on_durable or on_written. Returns the

@@ -198,6 +198,16 @@ bool journal_makes_wait(const struct journal *j)
                           j->ready == NULL || journal__overflows(j));
 }
 
+bool journal_is_stuck(const struct journal *j)
+{
+    return j->refusing && !j->failed && (j->write_stalled || j->sealed > journal__prepared_end(j));
+}
+
+enum journal_fsync journal_policy(const struct journal *j)
+{
+    return j->fsync;
+}
+
 void journal_stats_read(const struct journal *j, struct journal_stats *out)
 {
     *out = (struct journal_stats){

@@ -205,6 +205,9 @@ void journal_set_fsync(struct journal *j, enum journal_fsync fsync);
  * `always`; and while the prepared segments may be too small for this iteration. It is false
  * once the log has failed. */
 bool journal_makes_wait(const struct journal *j);
+/* Returns true if sealed frames cannot be written until the disk has space again. */
+bool journal_is_stuck(const struct journal *j);
+enum journal_fsync journal_policy(const struct journal *j);
 /* Records that the published durable cut (track.h) reaches `lsn` in this log. Later frames store
  * that position. The call is only needed once a record with a txid was appended. */
 void journal_cut_known(struct journal *j, uint64_t lsn);

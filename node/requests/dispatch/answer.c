@@ -180,7 +180,7 @@ void answer__send(struct worker *w, const struct queued *q)
                            .conn_index = q->conn_index,
                            .pend = q->pend,
                            .len = out->len,
-                           .lsn = commit_wait_needed(&w->shard, w->shard.commit_lsn)};
+                           .lsn = commit_wait_of_reply(&w->shard, w->shard.commit_lsn, out, 0)};
     if (unlikely(out->len >= COUNTED_BYTES_MIN)) count_answer(&w->peers[q->from], q, out->len);
     if (!fits_ring(w, q->from, &a)) {
         a.block = out->data;

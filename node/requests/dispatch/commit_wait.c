@@ -6,6 +6,9 @@
 #include "node/core/push.h"
 #include "shard/resp/value.h"
 
+/* Replies wait this long for a stuck WAL, which looks for space once a second. */
+#define STUCK_PATIENCE_MS 3000u
+
 /* A connection's output from stream offset `from` on waits for these WAL positions, and for those
  * of the earlier marks. Replies of one loop iteration share a mark. */
 struct commit_mark {
@@ -23,6 +26,9 @@ struct held_pushes {
     struct push *list;
 };
 
+static _Atomic uint64_t given_up; /* Mask of the shards whose WAL has been stuck for too long. */
+static uint64_t give_up_ms[SHARDS_MAX]; /* When that will be, or 0. Each belongs to its worker. */
+
 static size_t mark_bytes(void)
 {
     return sizeof(struct commit_mark) + node.shards * sizeof(uint64_t);
@@ -37,11 +43,12 @@ static bool is_reached(const struct worker *w, uint32_t shard, uint64_t lsn)
     return node.track == NULL || journal_track_cut(journal_track_shared(node.track), shard) >= lsn;
 }
 
-/* True if a reply should stop waiting and fail. A full disk may recover, so a reply goes on waiting
+/* True if a reply should stop waiting and fail. A full disk may recover, so a reply waits a while
  * for that WAL. But while any WAL is broken, the cut may never advance. The worker handles failures
  * of its own WAL (commit_wait_fail()). */
 static bool is_hopeless(const struct worker *w, const struct commit_mark *m)
 {
+    if (unlikely((m->shards & given_up) != 0)) return true;
     uint64_t broken =
         node.track != NULL ? journal_track_broken(journal_track_shared(node.track)) : 0;
     uint64_t others = m->shards & ~shard_bit(w->index);
@@ -55,6 +62,38 @@ static uint64_t unreached(const struct worker *w, const struct commit_mark *m)
     EACH_SHARD (i, m->shards)
         if (is_reached(w, i, m->lsn[i])) shards &= ~shard_bit(i);
     return shards;
+}
+
+/* ---- A WAL that is stuck on a full disk */
+
+void commit_wait_watch_wal(struct worker *w)
+{
+    const struct journal *j = w->shard.journal;
+    uint64_t bit = shard_bit(w->index), *due_ms = &give_up_ms[w->index];
+    if (j == NULL || !w->refuses || journal_safe_lsn(j) == journal_lsn(j)) {
+        *due_ms = 0;
+        given_up &= ~bit;
+    } else if (journal_is_stuck(j)) {
+        uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
+        w->behind_lsn = 0; /* Writes are refused now, so they need not wait their turn. */
+        if (*due_ms == 0) *due_ms = now_ms + STUCK_PATIENCE_MS;
+        if (now_ms < *due_ms || (atomic_fetch_or(&given_up, bit) & bit) != 0) return;
+        EACH_SHARD (i, shards_all())
+            reactor_wake(&node.workers[i]->shard.reactor);
+    }
+}
+
+bool commit_wait_spares_refusal(const struct shard *s, struct bytes reply)
+{
+    return shard_wal_is_stuck(s) &&
+           (bytes_begins(reply, "-MISCONF") || bytes_begins(reply, "-EXECABORT"));
+}
+
+/* Returns the WAL position up to which push messages may leave. They wait as reads do. */
+static uint64_t released_for_pushes(const struct worker *w)
+{
+    bool passes = unlikely(w->refuses) && shard_reads_past_wal(&w->shard);
+    return passes ? UINT64_MAX : shard_released(&w->shard);
 }
 
 /* ---- Beginning to wait */
@@ -94,7 +133,7 @@ bool commit_wait_hold_pushes(struct worker *w, struct push *list)
     assert_slow(worker_is_held(w));
     uint64_t lsn = shard_commit_lsn(&w->shard);
     /* The WAL can be safe before this worker has heard so, and has let the earlier pushes go. */
-    if (likely(!w->shard.waits) || (w->held_pushes == NULL && lsn <= shard_released(&w->shard)))
+    if (likely(!w->shard.waits) || (w->held_pushes == NULL && lsn <= released_for_pushes(w)))
         return false;
     struct held_pushes *h = mem_alloc(MEM_REPLY, sizeof *h);
     *h = (struct held_pushes){.lsn = lsn, .list = list};
@@ -201,7 +240,7 @@ static void look(struct worker *w, uint64_t failed)
         else
             link = &c->commit_next;
     }
-    release_pushes(w, failed >> w->index & 1 ? UINT64_MAX : shard_released(&w->shard));
+    release_pushes(w, failed >> w->index & 1 ? UINT64_MAX : released_for_pushes(w));
 }
 
 void commit_wait_look(struct worker *w)

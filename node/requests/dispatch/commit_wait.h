@@ -1,7 +1,7 @@
 /* node/requests/dispatch/commit_wait.h: the commit wait. A reply may show data that a crash could still
  * lose. It then stays in its connection's output, with everything after it, until the WALs are safe
  * up to the positions that it depends on. The connection's later requests run meanwhile. If such a
- * WAL fails, the waiting replies become OUTCOME_UNKNOWN.
+ * WAL fails, or stays stuck on a full disk, the waiting replies become OUTCOME_UNKNOWN.
  *
  * The wait is the same wherever the command ran: another shard's answer only names its position.
  * These functions run on the thread that holds the run token of the connection's worker. */
@@ -22,6 +22,16 @@ static inline uint64_t commit_wait_needed(const struct shard *s, uint64_t lsn)
 {
     if (likely(lsn == 0) || lsn <= shard_released(s)) return 0;
     return s->tail.unfinished ? lsn | COMMIT_WAIT_CUT : lsn;
+}
+/* True if the shard's WAL is stuck and the reply refuses a write, which needs no wait. */
+bool commit_wait_spares_refusal(const struct shard *s, struct bytes reply);
+/* Like commit_wait_needed(), for the reply that begins at offset `start` of `out`. */
+static inline uint64_t commit_wait_of_reply(const struct shard *s, uint64_t lsn,
+                                            const struct buf *out, size_t start)
+{
+    lsn = commit_wait_needed(s, lsn);
+    if (likely(lsn == 0) || start >= out->len || out->data[start] != '-') return lsn;
+    return commit_wait_spares_refusal(s, bytes_view(out->data + start, out->len - start)) ? 0 : lsn;
 }
 /* Adds a held shard's current WAL position to what a reply waits for. It costs one branch if
  * nothing has to wait. */
@@ -57,6 +67,9 @@ static inline bool commit_wait_holds(const struct worker *w)
 {
     return unlikely(w->awaits_commit != NULL || w->held_pushes != NULL);
 }
+/* Gives up on w's WAL once it has been stuck for a while. Call it in each loop iteration while the
+ * WAL refuses writes, and before writes are admitted again. */
+void commit_wait_watch_wal(struct worker *w);
 /* Releases the output whose WAL positions have been reached. */
 void commit_wait_look(struct worker *w);
 /* True if commit_wait_look() has work. Otherwise w's thread is woken when that may have changed. */

@@ -148,7 +148,7 @@ void cross__end(struct worker *w, struct conn *c, uint64_t shards, size_t from)
     cross_serve(&w->cross);
     EACH_SHARD (i, shards) {
         const struct shard *s = w->cross.shard[i];
-        uint64_t lsn = s->waits ? commit_wait_needed(s, shard_commit_lsn(s)) : 0;
+        uint64_t lsn = s->waits ? commit_wait_of_reply(s, shard_commit_lsn(s), &c->out, from) : 0;
         if (lsn != 0) commit_wait_begin(c, from, i, lsn);
     }
     cross_end(&w->cross);
@@ -201,13 +201,30 @@ bool dispatch_evict_now(struct worker *w)
 
 /* ---- Running one request on held shards */
 
-void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start)
+/* Sends the reply once the WALs of `shards` are safe. */
+static void reply_after(struct worker *w, struct conn *c, uint64_t shards, struct reply *reply,
+                        size_t start)
 {
     assert(start <= reply->out->len);
     if (unlikely(reply->errored))
         shard_count_error(&w->shard, reply->out->data + start, reply->out->len - start);
-    cross__end(w, c, w->cross.mask, commit_wait_from(c, reply, start));
+    cross__end(w, c, shards, commit_wait_from(c, reply, start));
     if (likely(!w->script.again)) conn_reply_end(c, reply, start);
+}
+
+void cross__reply(struct worker *w, struct conn *c, struct reply *reply, size_t start)
+{
+    reply_after(w, c, w->cross.mask, reply, start);
+}
+
+/* Returns the held shards whose WALs the reply to rq waits for. */
+static uint64_t awaited_by(const struct worker *w, const struct request *rq)
+{
+    uint64_t shards = w->cross.mask;
+    if (likely(node.shared.refusing == 0) || !(rq->spec->flags & CMD_READONLY)) return shards;
+    EACH_SHARD (i, w->cross.mask)
+        if (shard_reads_past_wal(w->cross.shard[i])) shards &= ~shard_bit(i);
+    return shards;
 }
 
 void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
@@ -225,7 +242,7 @@ void cross__dispatch(struct worker *w, struct conn *c, struct request *rq, uint6
     dispatch_run_held(&w->cross, rq, &reply);
     if (writes) cross__tx_end(w);
     receipt_issue(receipt_ticket(c, rq->spec->flags), w->cross.mask, reply.out, start);
-    cross__reply(w, c, &reply, start);
+    reply_after(w, c, awaited_by(w, rq), &reply, start);
 }
 
 static bool is_unlocked(void *met, const struct db_key *key)

@@ -41,7 +41,7 @@ void dispatch__reply_end(struct conn *c, const struct shard *s, const struct rep
     assert_slow(start <= reply->out->len);
     if (unlikely(reply->errored))
         shard_count_error(&c->worker->shard, reply->out->data + start, reply->out->len - start);
-    uint64_t lsn = commit_wait_needed(s, s->commit_lsn);
+    uint64_t lsn = commit_wait_of_reply(s, s->commit_lsn, reply->out, start);
     if (unlikely(lsn != 0)) commit_wait_begin(c, commit_wait_from(c, reply, start), s->index, lsn);
     conn_reply_end(c, reply, start);
 }
@@ -232,6 +232,16 @@ void dispatch__call(struct worker *w, struct conn *c, const struct request *rq, 
     if (reply->errored) stat_bump(&w->shard.cmd_stats[rq->spec->id].failed, 1);
 }
 
+/* True if a connection command need not wait for the shard's stuck WAL. Most show no keys, such as
+ * PING and INFO. But the reply to another node's @ command may confirm an earlier write. */
+COLD static bool passes_stuck_wal(const struct conn *c, const struct request *rq, bool has_replied)
+{
+    if (rq->spec->flags & CMD_READONLY) return shard_reads_past_wal(&c->worker->shard);
+    if (bytes_begins(rq->argv[0], "@")) return !has_replied && c->pends_count == 0;
+    return !(rq->spec->flags & CMD_WRITE) &&
+           !(rq->spec->traits & (TRAIT_COUNTS_SLOT | TRAIT_SCANS_SLOT));
+}
+
 static void run_conn(struct worker *w, struct conn *c, struct request *rq)
 {
     assert_slow(c->pends_count == 0 || (rq->spec->traits & TRAIT_BEGINS_MULTI) ||
@@ -254,6 +264,9 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     /* If the command called worker_everywhere(), its reply comes later through a placeholder, and
      * nothing was written here. */
     w->shard.commit_lsn = shard_commit_lsn(&w->shard);
+    if (unlikely(w->refuses) && !exec && shard_wal_is_stuck(&w->shard) &&
+        passes_stuck_wal(c, rq, reply.out->len > start))
+        w->shard.commit_lsn = 0;
     dispatch__reply_end(c, &w->shard, &reply, start);
     if (c->pends_count > 0 && !exec) everywhere__begin_for(w, c);
 }

@@ -364,7 +364,9 @@ void worker_answer(struct worker *w, struct everywhere *e)
 
 void worker_answer_on_commit(struct worker *w, struct everywhere *e, uint64_t lsn)
 {
-    e->lsn[w->index] = commit_wait_needed(&w->shard, lsn);
+    bool passes = unlikely(w->refuses) && e->spec != NULL && (e->spec->flags & CMD_READONLY) &&
+                  shard_reads_past_wal(&w->shard);
+    e->lsn[w->index] = passes ? 0 : commit_wait_needed(&w->shard, lsn);
     worker_answer(w, e);
 }
 

@@ -75,6 +75,18 @@ uint64_t journal_durable_lsn(const struct journal *j)
     return FIRST_LSN + j->durable;
 }
 
+bool journal_is_stuck(const struct journal *j)
+{
+    (void)j;
+    return false;
+}
+
+enum journal_fsync journal_policy(const struct journal *j)
+{
+    (void)j;
+    return JOURNAL_EVERYSEC;
+}
+
 void journal_stats_read(const struct journal *j, struct journal_stats *out)
 {
     *out = (struct journal_stats){.lsn = journal_lsn(j), .durable_lsn = journal_durable_lsn(j)};

@@ -165,8 +165,7 @@ def test_a_disk_that_fails_meanwhile_does_not_cut_it_short(faulty, way):
 
 @pytest.mark.parametrize("shards", usually(2, of=[1, 2]))
 def test_one_that_is_larger_than_the_free_space_is_written_when_there_is_room(small_disk, shards):
-    """On one shard, the transaction's reply waits for disk space. Across shards the reply says that the outcome is unknown, because the
-    other shards must continue."""
+    """Meanwhile its reply says that the outcome is unknown."""
     disk = small_disk((PIECES + 200) * MIB)
     options, keys = {"folder": str(disk), "appendonly": "yes", "args": LARGE}, keys_mostly_on("t")
     with start_moon(shards=shards, **options) as node:
@@ -175,9 +174,8 @@ def test_one_that_is_larger_than_the_free_space_is_written_when_there_is_room(sm
         fill(disk, MIB)
         writer.send(encode(WAYS["script"](keys)[0]))
         until(lambda: "refuses writes" in node.log_tail())
-        assert writer.read_raw() == UNKNOWN if shards > 1 else not has_reply(writer, 0.1)
+        assert writer.read_raw() == UNKNOWN
         (disk / "ballast").unlink()
-        assert shards > 1 or value_of(writer.read_raw()) == len(keys)
         until(lambda: writer.call_raw("SET", keys[0] + "after", 1) == b"+OK\r\n", pause=0.05)
         node.kill()
     with start_moon(**options) as node:

@@ -187,6 +187,18 @@ void journal_cut_known(struct journal *j, uint64_t lsn)
     (void)lsn;
 }
 
+bool journal_is_stuck(const struct journal *j)
+{
+    (void)j;
+    return false;
+}
+
+enum journal_fsync journal_policy(const struct journal *j)
+{
+    (void)j;
+    return JOURNAL_EVERYSEC;
+}
+
 void journal_stats_read(const struct journal *j, struct journal_stats *out)
 {
     *out = (struct journal_stats){.records = j->count};
