@@ -16,7 +16,7 @@ STORMS_MAX = 10
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("fault, settings, events, complaint", [
     ("cut-large", {}, NodeWorld.EVENTS, "a part of it was applied"),
-    ("stream-blocks", {}, ("checkpoint", "break_links"), "on redis-server"),
+    ("stream-blocks", {}, ("checkpoint", "break_links"), "on redis-server|ERR no such key"),  # Redis lacks the stream.
 ])
 def test_a_planted_fault_is_found(plant, tmp_path, fault, settings, events, complaint):
     """The storm leaves out events that would hide the bug, such as a full sync, which repairs a diverged replica."""
