@@ -158,7 +158,7 @@ def test_the_package_is_installed_and_upgraded(machine):
     ask(m, curl, "operation", "POST", action="restore", backup=backup, existing="merge")
     assert ended(m, curl, ask(m, curl, "operation", "DELETE")["operation"])["state"] == "cancelled"
     m.sh("redis-cli CLIENT UNPAUSE")
-    m.sh("systemctl reload moon; systemctl disable --now moon")
+    m.sh("systemctl reload moon; systemctl disable --now moon; rm -rf /var/lib/moon*/*")
 
 
 def test_a_scaled_week_under_the_shipped_backup_unit(m):
