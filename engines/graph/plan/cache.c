@@ -37,12 +37,21 @@ void cache_release_statement(struct cached_statement *s)
     mem_free(MEM_EXEC, s, sizeof *s);
 }
 
+static void evict(struct cached_statement **place)
+{
+    struct cached_statement *s = *place;
+    if (s == NULL) return;
+    s->cache->bytes -= s->bytes;
+    s->cache = NULL;
+    *place = NULL;
+    cache_release_statement(s);
+}
+
 void cache_clear(struct statement_cache *cache)
 {
     for (size_t set = 0; set < CACHE_SETS; set++)
         for (size_t way = 0; way < CACHE_WAYS; way++)
-            cache_release_statement(cache->sets[set][way]);
-    memset(cache, 0, sizeof *cache);
+            evict(&cache->sets[set][way]);
 }
 
 static void compile_statement(struct compiler *cc, void *arg)
@@ -75,17 +84,17 @@ static COLD struct cached_statement *new_statement(struct gctx *c, struct bytes 
     return NULL;
 }
 
-/* Keeps as many statements as fit the cache's memory, beginning with the first of each set. */
+/* Evicts the oldest statement of one set after another, until the cache fits its memory. */
 static void trim(struct statement_cache *cache)
 {
-    uint64_t most = memory_budget.process_bytes / PROCESS_PART, bytes = 0;
-    for (size_t way = 0; way < CACHE_WAYS && most != 0; way++)
-        for (size_t set = 0; set < CACHE_SETS; set++) {
-            struct cached_statement **s = &cache->sets[set][way];
-            if (*s == NULL || (bytes += (*s)->bytes) <= most) continue;
-            cache_release_statement(*s);
-            *s = NULL;
-        }
+    uint64_t most = memory_budget.process_bytes / PROCESS_PART;
+    while (most != 0 && cache->bytes > most) {
+        struct cached_statement **set = cache->sets[cache->trims++ % CACHE_SETS];
+        size_t way = CACHE_WAYS - 1;
+        while (way > 0 && set[way] == NULL)
+            way--;
+        evict(&set[way]);
+    }
 }
 
 struct cached_statement *cache_statement(struct gctx *c, struct statement_cache *cache,
@@ -106,7 +115,9 @@ struct cached_statement *cache_statement(struct gctx *c, struct statement_cache 
     trim(cache);
     account_disown(s, sizeof *s);
     gpool_disown(&s->pool);
-    cache_release_statement(set[CACHE_WAYS - 1]);
+    evict(&set[CACHE_WAYS - 1]);
+    s->cache = cache;
+    cache->bytes += s->bytes;
     return put_first(set, CACHE_WAYS - 1, s);
 }
 
@@ -150,7 +161,9 @@ struct cached_plan *cache_plan(struct gctx *c, struct cached_statement *s,
     gpool_disown(&p->pool);
     struct cached_plan **place = &s->plans[s->plans_made++ % CACHE_PLANS];
     p->bytes = c->bytes - before;
-    s->bytes += p->bytes - (*place != NULL ? (*place)->bytes : 0);
+    size_t growth = p->bytes - (*place != NULL ? (*place)->bytes : 0);
+    s->bytes += growth;
+    if (s->cache != NULL) s->cache->bytes += growth;
     cache_release_plan(*place);
     p->references++;
     return *place = p;

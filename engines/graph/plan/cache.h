@@ -23,7 +23,8 @@ struct cached_statement {
     struct statement statement;
     struct gpool pool;
     uint32_t references, plans_made;
-    size_t bytes; /* With its plans. */
+    size_t bytes;                  /* With its plans. */
+    struct statement_cache *cache; /* NULL if it is not cached. */
     uint64_t hash;
     struct bytes text;
     struct cached_plan *plans[CACHE_PLANS];
@@ -31,6 +32,7 @@ struct cached_statement {
 /* A zeroed cache is empty. In each set, the most recently used statement comes first. */
 struct statement_cache {
     struct cached_statement *sets[CACHE_SETS][CACHE_WAYS];
+    size_t bytes, trims;
 };
 
 void cache_clear(struct statement_cache *cache);
