@@ -123,7 +123,8 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     if (a == NULL || a->quota == 0) return true;
     int64_t used = a->bytes - budget__held_by(tenant);
     double wanted = (double)used + (double)more;
-    if (wanted <= FREE_BYTES) return true;
+    /* The steps beyond exhaustion stay apart in a full process too. */
+    if (wanted <= FREE_BYTES || wanted <= FREE_BYTES * limits / EXHAUSTED_LIMITS) return true;
     return wanted <= limits * (double)account_limit(tenant) &&
            is_within_room(a, used, wanted, limits);
 }

@@ -93,6 +93,19 @@ static void test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyt
     work_memory_release(&other);
 }
 
+static void test_in_a_full_process_requests_wait_before_those_under_way_fail(void **state)
+{
+    (void)state;
+    uint64_t before = account_work_for(TENANT);
+    void *reply = mem_alloc(MEM_REPLY, 2u << 20);
+    (void)account_work_for(before);
+    (void)headroom_set_limit(1);
+    assert_true(account_is_exhausted(TENANT));
+    assert_false(account_is_overrun(TENANT));
+    (void)headroom_set_limit(0);
+    mem_free(MEM_REPLY, reply, 2u << 20);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -101,6 +114,7 @@ int main(void)
         cmocka_unit_test(test_a_command_that_owns_a_block_is_not_abandoned),
         cmocka_unit_test(test_an_undo_is_never_refused),
         cmocka_unit_test(test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte),
+        cmocka_unit_test(test_in_a_full_process_requests_wait_before_those_under_way_fail),
     };
     account_set_quota(TENANT, 1);
     return cmocka_run_group_tests(tests, NULL, NULL);
