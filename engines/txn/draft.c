@@ -4,6 +4,7 @@
 
 #include "engines/engines.h"
 #include "shard/base/account.h"
+#include "shard/base/allowance.h"
 #include "shard/base/headroom.h"
 #include "shard/db/cold.h"
 
@@ -200,9 +201,9 @@ bool draft_each_key(const struct draft *d, bool (*each)(void *ctx, const struct 
 static bool holds_memory(struct draft *d, size_t bytes)
 {
     if (d->memory.held == 0) d->memory = work_memory_for(scope_bytes(&d->scope));
-    if (d->memory.tenant != 0 && !d->is_part && bytes > d->memory.held + DRAFT_TENANT_STEP_BYTES)
-        return work_memory_change(&d->memory, bytes);
-    return work_memory_resize(&d->memory, bytes);
+    if (d->memory.tenant == 0) return work_memory_resize(&d->memory, bytes);
+    return bytes - d->memory.held <= (d->is_part ? WORK_STEP_BYTES : DRAFT_TENANT_STEP_BYTES) ||
+           work_memory_change_idle(&d->memory, bytes);
 }
 
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply)
@@ -464,7 +465,7 @@ void draft_discard(struct draft *d)
     EACH_SHARD (i, d->shards)
         inbox_add(&discarded[i], &d->overlay[i]->discarded);
     free_saved(&d->messages);
-    work_memory_release(&d->memory);
+    work_memory_release_idle(&d->memory);
     *d = (struct draft){.shard = d->shard, .queues = d->queues, .scope = d->scope};
 }
 

@@ -15,6 +15,7 @@
 #define TENANTS 16384u
 #define LIMIT_MIN_BYTES (8u << 20)
 #define OWN_BYTES (1u << 20)
+#define IDLE_QUARTERS 3u
 #define WRITE_REPLY_LIMITS 4
 #define RESTING_BYTES_MAX (1u << 20)
 #define RESTING_SHARD_BYTES_MAX (256u << 10)
@@ -26,6 +27,7 @@ struct budget memory_budget;
 static struct tenant {
     _Atomic int64_t held;
 } tenants[TENANTS];
+static _Atomic int64_t idle_held; /* The part of memory_budget.held that is in workspaces' TXNs. */
 
 static uint64_t lower(uint64_t a, uint64_t b)
 {
@@ -108,6 +110,16 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
     return (uint64_t)t->held + more <= limit;
 }
 
+/* Returns what all work holds, for a comparison with `most`. The budget may have shrunk since a
+ * workspace left its TXNs open, so they count for no more than they could take now. */
+static uint64_t held_within(uint64_t most)
+{
+    int64_t idle = idle_held,
+            excess = idle - (int64_t)lower((uint64_t)idle, most / 4 * IDLE_QUARTERS);
+    int64_t held = memory_budget.held - excess;
+    return held > 0 ? (uint64_t)held : 0;
+}
+
 /* ---- replies */
 
 _Thread_local uint64_t budget_reply_tenant;
@@ -122,7 +134,7 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
     uint64_t process = memory_budget.process_bytes, limit = budget_limit(use),
              quota = account_quota(tenant);
     bool is_of_data = bytes <= 2 * (quota != 0 ? lower(quota, use.lasting) : use.lasting);
-    bool has_room = (uint64_t)memory_budget.held + 2 * bytes <= limit &&
+    bool has_room = held_within(limit) + 2 * bytes <= limit &&
                     (tenant == 0 || tenant_has_room(tenant, bytes, limit));
     bool takes = (is_of_data || has_room) &&
                  (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15);
@@ -157,7 +169,7 @@ static void hold(struct work_memory *m, size_t bytes)
 static bool grow(struct work_memory *m, size_t bytes, uint64_t most, uint64_t limit)
 {
     uint64_t more = bytes - m->held;
-    if (bytes > PTRDIFF_MAX || (uint64_t)memory_budget.held + more > most ||
+    if (bytes > PTRDIFF_MAX || held_within(most) + more > most ||
         (m->tenant != 0 && !tenant_has_room(m->tenant, more, limit))) {
         memory_budget.refusals++;
         return false;
@@ -204,4 +216,25 @@ bool work_memory_change(struct work_memory *m, size_t bytes)
 void work_memory_release(struct work_memory *m)
 {
     if (m->held != 0) hold(m, 0);
+}
+
+/* ---- The open TXNs of workspaces */
+
+bool work_memory_change_idle(struct work_memory *m, size_t bytes)
+{
+    size_t was = m->held, more = bytes > was ? bytes - was : 0;
+    if (more > 0 && (uint64_t)budget__held_by(m->tenant) + more > OWN_BYTES &&
+        (uint64_t)idle_held + more > budget_limit(budget_use()) / 4 * IDLE_QUARTERS) {
+        memory_budget.refusals++;
+        return false;
+    }
+    bool fits = work_memory_change(m, bytes);
+    idle_held += (int64_t)m->held - (int64_t)was;
+    return fits;
+}
+
+void work_memory_release_idle(struct work_memory *m)
+{
+    if (m->tenant != 0) idle_held -= (int64_t)m->held;
+    work_memory_release(m);
 }
