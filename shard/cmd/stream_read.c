@@ -5,6 +5,8 @@
  * means the end of the stream when the command arrived. */
 #include <stdio.h>
 
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/cmd/stream_args.h"
@@ -18,6 +20,7 @@
 #define PENDING_BYTES                                                                              \
     112u /* A pending entry, with its places in the trees of its group and consumer. */
 #include "shard/exec/meter.h"
+#include "shard/exec/shard.h"
 
 struct reading {
     /* The index in argv of the first key, and the number of keys. One ID for each key follows the
@@ -359,11 +362,12 @@ static bool afford_names(struct exec *x, const struct reading *a, const struct s
 }
 
 /* A pending entry can take ten times the memory of the entry itself, and each stream keeps the name
- * of a new consumer. Returns false after an error reply if these alone would exceed the workspace's quota. */
+ * of a new consumer. Returns false after an error reply if these alone would exceed the workspace's quota, or the process's memory. */
 static bool afford_pending(struct exec *x, const struct reading *a, const struct source *s)
 {
     uint64_t count = 0;
-    if (likely(!(x->access & ACCESS_SCOPED))) return true;
+    bool is_full = shard_is_full(x->shard);
+    if (likely(!(x->access & ACCESS_SCOPED) && !is_full)) return true;
     uint64_t most = UINT64_MAX;
     if (a->budget != NULL) {
         size_t by_size = 1 + (a->budget->until - x->reply->start) / ENTRY_REPLY_BYTES_MIN;
@@ -377,7 +381,9 @@ static bool afford_pending(struct exec *x, const struct reading *a, const struct
     uint64_t bytes = count * PENDING_BYTES;
     for (uint32_t i = a->from; i < a->until; i++)
         if (s[i].consumer == NULL) bytes += a->consumer.len;
-    return store_fits_quota(x, bytes, x->argv[a->first], NULL);
+    if (!store_fits_quota(x, bytes, x->argv[a->first], NULL)) return false;
+    return bytes <= (is_full ? 0 : WORK_STEP_BYTES) ||
+           headroom_has(bytes + headroom_reserve() / 4) || exec_refuse(x, ERR_BUDGET);
 }
 
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */
