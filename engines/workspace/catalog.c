@@ -75,6 +75,7 @@ static struct workspace_totals *retain_totals(struct bytes scope)
     if (t == NULL) {
         t = mem_zalloc(MEM_ENGINE, sizeof *t);
         t->scope = scope_copy(scope);
+        t->tenant = work_memory_for(scope).tenant;
         list_insert(&all_totals, at, t);
     }
     t->references++;
@@ -82,7 +83,20 @@ static struct workspace_totals *retain_totals(struct bytes scope)
     return t;
 }
 
-static void release_totals(struct workspace_totals *t)
+struct workspace_totals *workspace_retain_totals(uint64_t tenant)
+{
+    struct workspace_totals *found = NULL;
+    (void)pthread_mutex_lock(&totals_lock);
+    for (size_t i = 0; i < count_of(&all_totals) && found == NULL; i++) {
+        struct workspace_totals *t = items_of(&all_totals)[i];
+        if (t->tenant == tenant) found = t;
+    }
+    if (found != NULL) found->references++;
+    (void)pthread_mutex_unlock(&totals_lock);
+    return found;
+}
+
+void workspace_release_totals(struct workspace_totals *t)
 {
     size_t at;
     (void)pthread_mutex_lock(&totals_lock);
@@ -136,7 +150,7 @@ static void forget(struct engine_state *e, size_t at)
 {
     struct workspace *ws = items_of(&e->workspaces)[at];
     list_remove(&e->workspaces, at);
-    release_totals(ws->totals);
+    workspace_release_totals(ws->totals);
     mem_free(MEM_ENGINE, ws->usage, ws->databases * sizeof *ws->usage);
     mem_free(MEM_ENGINE, ws, sizeof *ws);
 }

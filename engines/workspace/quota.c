@@ -1,6 +1,7 @@
 /* Checks whether a workspace may grow. Its totals are shared by all shards, so any shard can
  * check. */
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/resp/reply.h"
@@ -66,10 +67,9 @@ static int64_t unused_quotas(const struct shard *s)
     return sum;
 }
 
-static bool has_room_above(const struct shard *s, struct bytes scope, int64_t bytes,
+static bool has_room_above(const struct shard *s, const struct workspace *ws, int64_t bytes,
                            bool is_lasting)
 {
-    const struct workspace *ws = scope.len > 0 ? workspace_find(s, scope) : NULL;
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
     if (quota == 0) return true;
     int64_t over = ws->totals->bytes + bytes - quota, max = (int64_t)memory_budget.maxmemory;
@@ -84,10 +84,17 @@ static bool has_room_above(const struct shard *s, struct bytes scope, int64_t by
 
 bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes)
 {
-    return has_room_above(s, scope, bytes, false);
+    return has_room_above(s, workspace_find(s, scope), bytes, false);
+}
+
+bool workspace_totals_have_index_room(struct workspace_totals *t, int64_t bytes)
+{
+    const struct workspace ws = {.def.quota[QUOTA_BYTES] = (int64_t)account_quota(t->tenant),
+                                 .totals = t};
+    return has_room_above(NULL, &ws, bytes, false);
 }
 
 bool workspace_has_history_room(const struct shard *s, struct bytes scope, int64_t bytes)
 {
-    return has_room_above(s, scope, bytes, true);
+    return has_room_above(s, workspace_find(s, scope), bytes, true);
 }

@@ -2,13 +2,15 @@
  * names on every write, including in replay and on replicas. */
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/limits.h"
+#include "shard/db/upkeep.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/evict.h"
+#include "shard/exec/shard.h"
 #include "shard/types/cold.h"
 
-static struct workspace_usage usage_in(const struct workspace *ws, uint32_t db)
+static struct database_usage usage_in(const struct workspace *ws, uint32_t db)
 {
-    return ws != NULL && db < ws->databases ? ws->usage[db] : (struct workspace_usage){0};
+    return ws != NULL && db < ws->databases ? ws->usage[db] : (struct database_usage){0};
 }
 
 int64_t workspace_keys_in(const struct workspace *ws, uint32_t db)
@@ -16,10 +18,12 @@ int64_t workspace_keys_in(const struct workspace *ws, uint32_t db)
     return usage_in(ws, db).keys;
 }
 
-static void set_usage(struct workspace *ws, uint32_t db, struct workspace_usage now)
+static void set_usage(struct workspace *ws, uint32_t db, struct database_usage now)
 {
-    struct workspace_usage was = usage_in(ws, db);
-    if (now.keys == was.keys && now.bytes == was.bytes) return;
+    struct database_usage was = usage_in(ws, db);
+    if (db == 0) now.tables_bytes = 0; /* Another database may have been swapped into its place. */
+    if (now.keys == was.keys && now.bytes == was.bytes && now.tables_bytes == was.tables_bytes)
+        return;
     if (db >= ws->databases) {
         ws->usage =
             mem_resize(MEM_ENGINE, ws->usage, ws->databases * sizeof now, (db + 1) * sizeof now);
@@ -28,7 +32,7 @@ static void set_usage(struct workspace *ws, uint32_t db, struct workspace_usage 
     }
     ws->usage[db] = now;
     if (now.keys != was.keys) ws->totals->keys += now.keys - was.keys;
-    ws->totals->bytes += now.bytes - was.bytes;
+    ws->totals->bytes += now.bytes - was.bytes + now.tables_bytes - was.tables_bytes;
 }
 
 /* Returns true if the workspace is over its byte quota. A write whose size is not known in advance
@@ -44,32 +48,59 @@ static bool is_scope_overdrawn(const struct shard *s, struct bytes scope)
     return is_overdrawn(workspace_find(s, scope));
 }
 
+static int64_t lower(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+/* The tables of database 0 are the node's. Those of another are shared out by the number of keys.
+ * A workspace's part rises only with a key that may have caused tables, so never by a neighbour. */
+static int64_t tables_bytes_of(const struct keyspace *ks, uint8_t db, struct database_usage u,
+                               bool may_rise)
+{
+    int64_t all = (int64_t)db_count(ks, db), bytes = (int64_t)db_tables_bytes(ks, db);
+    int64_t part = lower(all > u.keys ? bytes * u.keys / all : bytes, u.keys * DB_KEY_TABLES_BYTES);
+    return lower(part, u.tables_bytes + (may_rise ? DB_KEY_TABLES_BYTES : 0));
+}
+
+/* `opens_slot` says that the key came to a slot that had none. */
 static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int64_t keys,
-                      int64_t bytes)
+                      int64_t bytes, bool opens_slot)
 {
     struct bytes scope = scope_of(key);
     if (scope.len == 0) return;
     struct workspace *ws = workspace__get(e, scope);
-    struct workspace_usage u = usage_in(ws, db);
+    struct database_usage u = usage_in(ws, db);
     u.keys += keys;
     u.bytes += bytes;
+    if (keys != 0 && db != 0 && !scope_is_tagged(scope))
+        u.tables_bytes = tables_bytes_of(engine_shard(e->host)->ks, (uint8_t)db, u, opens_slot);
     /* Reset the usage when the last key is deleted. The byte count can drift, because a command
      * that changes nothing may still resize a value without notifying the engines. */
-    set_usage(ws, db, u.keys > 0 ? u : (struct workspace_usage){0});
+    set_usage(ws, db, u.keys > 0 ? u : (struct database_usage){0});
     if (bytes > 0 && is_overdrawn(ws))
         shard_note_overdrawn(engine_shard(e->host), scope, is_scope_overdrawn);
 }
 
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes)
 {
-    add_usage(e, key->name, key->db, 0, bytes);
+    add_usage(e, key->name, key->db, 0, bytes, false);
+}
+
+__attribute__((noinline)) static void count_change(struct engine_state *e,
+                                                   const struct engine_change *c)
+{
+    struct shard *s = engine_shard(e->host);
+    const struct db_key *key = c->key;
+    int64_t keys = (c->record != NULL) - (c->type_before != VALUE_NONE);
+    add_usage(e, key->name, key->db, keys, (int64_t)c->bytes - (int64_t)c->bytes_before,
+              keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
+    if (keys < 0) shard_release_tables(s, key);
 }
 
 void workspace__on_change(struct engine_state *e, const struct engine_change *c)
 {
-    if (c->bytes == c->bytes_before) return;
-    add_usage(e, c->key->name, c->key->db, (c->record != NULL) - (c->type_before != VALUE_NONE),
-              (int64_t)c->bytes - (int64_t)c->bytes_before);
+    if (c->bytes != c->bytes_before && scope_of(c->key->name).len > 0) count_change(e, c);
 }
 
 void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes)
@@ -86,8 +117,13 @@ void workspace_count_index(const struct shard *s, struct bytes name, int64_t byt
     struct bytes scope = scope_of(name);
     if (scope.len == 0 || bytes == 0) return;
     struct workspace *ws = workspace__get(engine_state_on(s, &workspace_engine), scope);
-    ws->totals->bytes += bytes;
-    ws->totals->index_bytes += bytes;
+    workspace_totals_count_index(ws->totals, bytes);
+}
+
+void workspace_totals_count_index(struct workspace_totals *t, int64_t bytes)
+{
+    t->bytes += bytes;
+    t->index_bytes += bytes;
 }
 
 /* ---- many keys at once */
@@ -103,8 +139,9 @@ static void transfer_key(void *ctx, struct record *r)
     const struct transfer *t = ctx;
     struct bytes key = record_key(r);
     if (scope_of(key).len == 0 || slot_of_key(key) != t->slot) return;
-    if (t->to >= 0) add_usage(t->e, key, (uint32_t)t->to, 1, (int64_t)value_stored_bytes(r));
-    if (t->from >= 0) add_usage(t->e, key, (uint32_t)t->from, -1, -(int64_t)value_stored_bytes(r));
+    if (t->to >= 0) add_usage(t->e, key, (uint32_t)t->to, 1, (int64_t)value_stored_bytes(r), true);
+    if (t->from >= 0)
+        add_usage(t->e, key, (uint32_t)t->from, -1, -(int64_t)value_stored_bytes(r), false);
 }
 
 /* Moves the usage of the keys in these slots (NULL: all). */
@@ -145,8 +182,8 @@ void workspace__flushed(struct engine_state *e, uint8_t db, int32_t with, const 
         return;
     }
     for (uint32_t i = 0; (ws = workspace__at(e, i)) != NULL; i++) {
-        struct workspace_usage was = usage_in(ws, db);
-        set_usage(ws, db, with < 0 ? (struct workspace_usage){0} : usage_in(ws, (uint32_t)with));
+        struct database_usage was = usage_in(ws, db);
+        set_usage(ws, db, with < 0 ? (struct database_usage){0} : usage_in(ws, (uint32_t)with));
         if (with >= 0) set_usage(ws, (uint32_t)with, was);
     }
 }

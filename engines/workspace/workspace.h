@@ -34,6 +34,7 @@ struct trip_meter {
 
 struct workspace_totals { /* All shards of the node share these totals. */
     struct scope scope;
+    uint64_t tenant; /* The workspace as budget.h names it. */
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
     _Atomic int64_t history_bytes, index_bytes; /* Both are included in `bytes`. */
@@ -67,7 +68,7 @@ struct workspace { /* A workspace on one shard. */
     struct workspace_definition def;
     enum workspace_state state;
     struct workspace_totals *totals;
-    struct workspace_usage *usage; /* An array indexed by database. */
+    struct database_usage *usage; /* An array indexed by database. */
     uint32_t databases;
     uint32_t empty_s; /* How many seconds the workspace has been inactive and without keys. */
     uint64_t purge_cursor;
@@ -97,6 +98,10 @@ void workspace_put(struct exec *x, const struct workspace_definition *def,
 /* Forgets workspaces that were dropped long ago; call it once a second. Returns true if inactive
  * ones remain. */
 bool workspaces_sweep(const struct shard *s);
+/* Returns the totals of a workspace, or NULL if it is unknown. They stay valid until they are
+ * released. Any thread may call the functions that take no shard but only totals. */
+struct workspace_totals *workspace_retain_totals(uint64_t tenant);
+void workspace_release_totals(struct workspace_totals *t);
 
 /* ---- definition.c. Parsers return NULL or the error. */
 const char *workspace_parse(const struct bytes *argv, uint32_t argc,
@@ -114,6 +119,7 @@ bool workspace_token_fits(const struct workspace_definition *def, struct bytes t
 void workspace_count_history(const struct shard *s, struct bytes key, int64_t bytes);
 /* Adds a change in the size of a search index to its workspace's usage, if the index is in one. */
 void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes);
+void workspace_totals_count_index(struct workspace_totals *t, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* Counts the keys on this shard. ws may be NULL. */
 
@@ -128,8 +134,9 @@ bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
 bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
                         struct reply *reply);
 
-/* Returns true if the search indexes of a workspace may take `bytes` more. `scope` may be empty. */
+/* Returns true if the indexes of a workspace may take `bytes` more. `scope` may be empty. */
 bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes);
+bool workspace_totals_have_index_room(struct workspace_totals *t, int64_t bytes);
 /* The same for history, dead letters and the excess of one write. These cannot give way later, so they
  * leave alone what other quotas promise. */
 bool workspace_has_history_room(const struct shard *s, struct bytes scope, int64_t bytes);

@@ -11,6 +11,11 @@ struct engine_state {
     bool has_inactive;     /* A hint: it may be true even if all workspaces are active. */
 };
 
+struct database_usage { /* What a workspace has in one database of a shard. */
+    int64_t keys, bytes;
+    int64_t tables_bytes; /* It is not included in `bytes`. */
+};
+
 /* ---- catalog.c */
 struct workspace *workspace__at(const struct engine_state *e, uint32_t i);
 /* Creates the workspace if it is unknown. */

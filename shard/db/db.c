@@ -5,6 +5,7 @@
 #include "shard/base/veto.h"
 #include "shard/db/db_priv.h"
 #include "shard/db/loan.h"
+#include "shard/db/upkeep.h"
 #include "shard/types/cold.h"
 
 #define GARBAGE_AT_ONCE 64u /* This many elements of a flushed value are freed at once. */
@@ -46,6 +47,7 @@ COLD static bool make_block(struct keyspace *ks, struct database *db, uint32_t s
     bool filled = db->blocks != NULL || database_fill(db);
     struct slot_block *b = filled ? mem_try_zalloc(MEM_TABLE, sizeof *b) : NULL;
     if (b != NULL) db->blocks[slot / SLOT_BLOCK] = b;
+    db->blocks_count += b != NULL;
     ks->attributed += mem_thread_data_bytes() - before;
     return b != NULL;
 }
@@ -416,6 +418,52 @@ uint64_t db_data_bytes(const struct keyspace *ks)
     return bytes > 0 ? (uint64_t)bytes : 0;
 }
 
+/* ---- The tables of sparse databases */
+
+#define HEADS_BYTES (sizeof(struct slot_block) + GROUP_DEADLINES_BYTES)
+#define SLOT_BYTES (sizeof(struct table_bucket) + SLOT_DEADLINES_BYTES)
+static_assert(HEADS_BYTES + SLOT_BYTES == DB_KEY_TABLES_BYTES, "a key may be alone in its block");
+
+uint64_t db_tables_bytes(const struct keyspace *ks, uint8_t db)
+{
+    assert(db < ks->databases);
+    uint64_t blocks = ks->db[db].blocks_count, keys = ks->db[db].keys, slots = blocks * SLOT_BLOCK;
+    return blocks * HEADS_BYTES + (keys < slots ? keys : slots) * SLOT_BYTES;
+}
+
+static void release_block(struct database *db, uint32_t slot)
+{
+    if (!has_block(db, slot)) return;
+    struct slot_block **b = &db->blocks[slot / SLOT_BLOCK];
+    for (uint32_t i = 0; i < SLOT_BLOCK; i++)
+        db->bytes -= (*b)->bytes[i];
+    mem_free(MEM_TABLE, *b, sizeof **b);
+    *b = (struct slot_block *)(uintptr_t)&db__no_block;
+    db->blocks_count--;
+}
+
+static void release_group(struct database *db, uint32_t group)
+{
+    for (uint32_t slot = 0; slot < GROUP_SLOTS; slot += SLOT_BLOCK)
+        release_block(db, group * GROUP_SLOTS + slot);
+    if (db->deadlines != NULL) db__deadlines_drop_group(db->deadlines, group);
+}
+
+void db_release_tables(struct keyspace *ks)
+{
+    int64_t before = mem_thread_data_bytes();
+    for (struct database *db = ks->db + 1; db < ks->db + ks->databases; db++)
+        for (uint32_t group = 0; group < GROUPS && db->blocks_count > 0; group++)
+            if (db->groups[group] == 0) release_group(db, group);
+    ks->attributed += mem_thread_data_bytes() - before;
+}
+
+bool db_can_release_tables(const struct keyspace *ks, const struct db_key *key)
+{
+    const struct database *db = &ks->db[key->db];
+    return key->db != 0 && db->blocks != NULL && db->groups[key->slot / GROUP_SLOTS] <= 1;
+}
+
 /* ---- whole databases */
 
 /* The former contents of a flushed database, while they are freed. */
@@ -432,6 +480,7 @@ struct db_garbage {
 static void database_move(struct database *to, const struct database *from)
 {
     to->blocks = from->blocks;
+    to->blocks_count = from->blocks_count;
     to->groups = from->groups;
     to->deadlines = from->deadlines;
     to->bytes = from->bytes;

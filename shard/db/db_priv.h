@@ -6,7 +6,7 @@
  *                            └─ deadlines  from the first expiry on (expire.c)
  *
  * A database's arrays are allocated with its first key, and a block with the first key of its
- * slots. FLUSHDB frees all of them. Slots are assigned to shards in whole blocks, so all shards
+ * slots. FLUSHDB frees all of them, and db_release_tables() empty blocks. Slots are assigned to shards in whole blocks, so all shards
  * together need no more blocks than a single shard would. */
 #ifndef MOON_DB_DB_PRIV_H
 #define MOON_DB_DB_PRIV_H
@@ -53,6 +53,7 @@ struct database {
     /* The sum of all expiries minus the base, modulo 2^64, for the average. */
     uint64_t expire_sum_ms;
     struct walk_place walk;
+    uint32_t blocks_count; /* How many blocks are allocated. */
 };
 
 struct keyspace {
@@ -147,6 +148,10 @@ void db__deadlines_follow(struct database *db, uint16_t slot, uint32_t before);
  * table's size at the last update of the deadlines. */
 void db__deadlines_drop_slot(struct deadlines *d, uint16_t slot, uint32_t buckets);
 void db__deadlines_free(struct deadlines *d);
+/* Frees the deadlines of a group of slots that has no keys. */
+void db__deadlines_drop_group(struct deadlines *d, uint32_t group);
+#define GROUP_DEADLINES_BYTES 768u
+#define SLOT_DEADLINES_BYTES 8u /* Those of a slot with one bucket. */
 /* These return the first slot from `from` on that may have a TTL (or SLOT_COUNT), and the first
  * such bucket of a slot (or UINT32_MAX). */
 uint32_t db__deadlines_next_slot(const struct deadlines *d, uint32_t from);

@@ -52,9 +52,11 @@ struct slot_group {
     void *buckets[GROUP_SLOTS];
 };
 
+static_assert(sizeof(struct slot_group) == GROUP_DEADLINES_BYTES, "db_tables_bytes() counts it");
+
 struct deadlines {
     uint32_t groups[GROUPS];
-    /* A group is NULL if none of its slots ever had a deadline. */
+    /* A group is NULL if none of its slots has had a deadline since it was released. */
     struct slot_group *group[GROUPS];
 };
 
@@ -271,6 +273,13 @@ void db__deadlines_free(struct deadlines *d)
     for (uint32_t i = 0; i < GROUPS; i++)
         mem_free(MEM_TABLE, d->group[i], sizeof *d->group[i]);
     mem_free(MEM_TABLE, d, sizeof *d);
+}
+
+void db__deadlines_drop_group(struct deadlines *d, uint32_t group)
+{
+    mem_free(MEM_TABLE, d->group[group], sizeof *d->group[group]);
+    d->group[group] = NULL;
+    d->groups[group] = NONE;
 }
 
 static void raise_slot(struct deadlines *d, uint32_t slot, uint32_t value)

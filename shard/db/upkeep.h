@@ -1,4 +1,4 @@
-/* shard/db/upkeep.h: the keyspace functions that only expiry, eviction and compaction need, in
+/* shard/db/upkeep.h: the keyspace functions that only expiry, eviction, compaction and quotas need, in
  * addition to db.h. */
 #ifndef MOON_DB_UPKEEP_H
 #define MOON_DB_UPKEEP_H
@@ -14,6 +14,15 @@ void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool e
 /* Returns true if no key or field expires before until_ms. db_may_expire() then shows false until
  * an earlier expiry is set, or db_count_deadlines() is called. */
 bool db_postpone_expiry(struct keyspace *ks, int64_t until_ms);
+
+/* Returns what a database takes for having keys in its slots at all: its blocks of table heads and
+ * the first bucket of each slot. It includes their deadlines, which any key can add later. */
+uint64_t db_tables_bytes(const struct keyspace *ks, uint8_t db);
+#define DB_KEY_TABLES_BYTES 1608 /* The most that one key adds to that. */
+/* Frees the table heads of each 64 slots that have no keys, except in database 0. No key may be open. */
+void db_release_tables(struct keyspace *ks);
+/* True if that may free the table head of this key, which is being removed. */
+bool db_can_release_tables(const struct keyspace *ks, const struct db_key *key);
 
 /* The state of one compaction pass (a lap) over all keys. A zeroed one is at the start. */
 struct db_lap {

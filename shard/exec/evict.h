@@ -28,4 +28,8 @@ bool shard_node_must_evict(const struct shard *s);
 /* Lets every shard of the node evict for one slice. The caller holds all of them. */
 void shard_evict_everywhere(const struct shard *any);
 
+/* Soon frees the table heads that a removed key has left empty (upkeep.c). */
+struct db_key;
+void shard_release_tables(struct shard *s, const struct db_key *removed);
+
 #endif

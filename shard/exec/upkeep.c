@@ -3,6 +3,7 @@
 #include "shard/db/upkeep.h"
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/images.h"
 #include "shard/exec/shard.h"
@@ -155,7 +156,13 @@ static bool free_run(struct task *t, uint32_t budget_us)
     uint64_t start = clock_mono_ns(s->reactor.clock);
     while (s->garbage != NULL && !over_budget(s, start, budget_us))
         if (free_step(s->garbage)) pop_garbage(s);
+    if (s->garbage == NULL) db_release_tables(s->ks);
     return s->garbage != NULL;
+}
+
+void shard_release_tables(struct shard *s, const struct db_key *removed)
+{
+    if (db_can_release_tables(s->ks, removed)) task_wake(&s->reactor.tasks, &s->free_task);
 }
 
 void shard_free_some(struct shard *s)

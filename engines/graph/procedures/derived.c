@@ -12,9 +12,8 @@
 
 #include <stdio.h>
 
-#include "shard/base/account.h"
+#include "engines/workspace/workspace.h"
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
@@ -23,10 +22,6 @@
 #define PAGE_BYTES (PAGE_IDS * sizeof(struct entry))
 #define DIMENSION_MAX 32768
 #define STOP_WORDS_MAX 4096
-#define TENANTS 16384u
-/* The indexes of a workspace's graphs may take its quota. If that is less than this, they may take
- * this much while an eighth of maxmemory stays free for the neighbours' writes. */
-#define TENANT_BYTES_MIN (8 << 20)
 #define UNCHECKED_BYTES (32u << 10) /* The process's memory is checked after values of this size. */
 #define RESERVE_BYTES (8u << 20)
 #define STACKS_BYTES                                                                               \
@@ -74,30 +69,27 @@ static struct entry *entry_of(const struct gderived *d, uint32_t id)
 
 /* ---- Memory. Ids stay pending while there is no room, and the queries that need them fail. */
 
-/* Indexed by the hash of a workspace, like the work budget's table. */
-static _Atomic int64_t tenants_bytes[TENANTS];
-
 static void count(struct gderived *d, size_t bytes)
 {
-    if (d->tenant == 0) return;
-    tenants_bytes[d->tenant % TENANTS] += (int64_t)bytes - (int64_t)d->counted_bytes;
+    workspace_totals_count_index(d->payer, (int64_t)bytes - (int64_t)d->counted_bytes);
     d->counted_bytes = bytes;
 }
 
 void gderived_charge(struct gderived *d, uint64_t tenant)
 {
-    if (d->tenant != tenant) count(d, 0);
+    if (d->tenant != tenant && d->payer != NULL) {
+        count(d, 0);
+        workspace_release_totals(d->payer);
+        d->payer = NULL;
+    }
     d->tenant = tenant;
-    if (tenant != 0) count(d, gderived_bytes(d));
+    if (tenant != 0 && d->payer == NULL) d->payer = workspace_retain_totals(tenant);
+    if (d->payer != NULL) count(d, gderived_bytes(d));
 }
 
-static bool fits_quota(uint64_t tenant, size_t more)
+static bool fits_quota(const struct gderived *d, size_t more)
 {
-    int64_t quota = (int64_t)account_quota(tenant);
-    int64_t bytes = tenants_bytes[tenant % TENANTS] + (int64_t)more;
-    uint64_t max = memory_budget.maxmemory;
-    if (quota == 0 || bytes <= quota) return true;
-    return bytes <= TENANT_BYTES_MIN && (max == 0 || budget_use().lasting + more <= max - max / 8);
+    return d->payer == NULL || workspace_totals_have_index_room(d->payer, (int64_t)more);
 }
 
 bool gderived_refuse(struct gctx *c)
@@ -109,7 +101,7 @@ bool gderived_refuse(struct gctx *c)
 static const char *why_no_room(const struct gderived *d, size_t bytes)
 {
     static _Thread_local size_t unchecked_bytes;
-    if (!fits_quota(d->tenant, bytes)) return OVER_QUOTA;
+    if (!fits_quota(d, bytes)) return OVER_QUOTA;
     if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return NULL;
     if (!headroom_has(RESERVE_BYTES + TEXT_EXPANSION * bytes) ||
         !headroom_may_map(STACKS_BYTES + TEXT_EXPANSION * bytes))
@@ -191,10 +183,6 @@ static bool make_vectors(struct gctx *c, struct gderived *d, struct gvalue given
 
 struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
 {
-    if (!fits_quota(c->memory.tenant, 0)) {
-        (void)gderived_refuse(c);
-        return NULL;
-    }
     struct gderived *d = mem_zalloc(MEM_ENGINE, sizeof *d);
     d->on = (struct graph_index_key){index->edges, index->label, index->keys[0]};
     buf_init(&d->pages, MEM_ENGINE);
@@ -204,7 +192,10 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
     buf_init(&d->links.records, MEM_ENGINE);
     if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options)) {
         gderived_charge(d, c->memory.tenant);
-        return d;
+        if (fits_quota(d, 0)) return d;
+        gderived_free(d);
+        (void)gderived_refuse(c);
+        return NULL;
     }
     mem_free(MEM_ENGINE, d, sizeof *d);
     if (index->kind == GRAPH_INDEX_VECTOR) gctx_lead_error(c, "Invalid vector index configuration");
@@ -213,7 +204,7 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
 
 void gderived_free(struct gderived *d)
 {
-    count(d, 0);
+    gderived_charge(d, 0);
     for (size_t id = 0; id < id_bound(d); id += PAGE_IDS) {
         struct entry *page = *page_of(d, id);
         for (size_t i = 0; page != NULL && d->text != NULL && i < PAGE_IDS; i++)
@@ -310,7 +301,7 @@ bool gderived_changed(struct gderived *d, uint32_t id)
     mark_pending(d, id);
     if (d->entry_bytes == before) return true;
     gderived_charge(d, d->tenant);
-    return fits_quota(d->tenant, 0);
+    return fits_quota(d, 0);
 }
 
 struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t id)

@@ -25,6 +25,7 @@ struct gderived {
     uint64_t checker, checked;
     size_t entry_bytes;
     uint64_t tenant; /* The workspace that is charged `counted_bytes` for the index, or 0. */
+    struct workspace_totals *payer; /* Its totals, or NULL while the node does not know it. */
     size_t counted_bytes;
 
     struct text *text; /* NULL in a vector index. */

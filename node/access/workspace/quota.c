@@ -4,6 +4,8 @@
 
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/veto.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
@@ -241,6 +243,13 @@ bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int6
     return ws == NULL || workspace_admits(ws, growth, reply);
 }
 
+/* The indexes of a graph can take a workspace over its quota, and only a statement drops them. */
+static bool drops_graph_index(const struct exec *x)
+{
+    return x->argc > 2 && x->argv[2].len > 5 && bytes_is(bytes_view(x->argv[2].data, 5), "DROP ") &&
+           x->spec == commands_find(BYTES_LIT("GRAPH.QUERY"));
+}
+
 void workspace__run_within_quota(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);
@@ -248,7 +257,7 @@ void workspace__run_within_quota(struct exec *x)
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
     const struct workspace *debtor = NULL;
     (void)veto_lift(); /* Keys may be evicted. */
-    if (!is_under_way && !fits(x, &debtor)) return;
+    if (!is_under_way && !drops_graph_index(x) && !fits(x, &debtor)) return;
     struct shard *s = x->shard;
     shard_note_tenant_write(s, true);
     exec_run_under_veto(x, x->spec->run);
@@ -270,6 +279,11 @@ void workspace__run_unless_far_over(struct exec *x)
     if (quota > 0 && ws->totals->bytes + bytes - quota > quota / 4 + OVER_BYTES &&
         !workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, x->reply))
         return;
+    /* These commands run where other writes are refused, but must not take the process's last pages. */
+    if (!headroom_has(headroom_reserve() / 4)) {
+        reply_error(x->reply, ERR_BUDGET);
+        return;
+    }
     (x->spec->temporal == HISTORY_GROWS ? workspace__run_if_history_fits : x->spec->run)(x);
 }
 

@@ -498,6 +498,76 @@ def test_the_values_that_small_commands_make_in_open_txns_share_one_limit():
         until(lambda: figure(tenant.admin, "used_memory") < 32 << 20)
 
 
+@pytest.mark.parametrize("tenants, budget", [(4, "32mb"), (1, "32mb"), (1, "16mb")], ids=["many", "one", "the budget shrinks"])
+def test_open_txns_leave_work_memory_to_a_neighbour(tenants, budget):
+    with start_moon(args=["--maxmemory-work", "32mb"]) as node:
+        c, leaked = Workspace(node, "BYTES", "4mb").client(), []
+        c.pipeline([("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC"), *[("HSET", i, "n", i) for i in range(3)]])
+        for _ in range(tenants):
+            tenant = Workspace(node, "BYTES", "2mb")
+            for size in 900_000, 100_000, 10_000:
+                while not leaked or not is_refused(leaked[-1][1]) or leaked[-1][2] != size:
+                    client = tenant.client()
+                    leaked.append((client, client.pipeline([("TXN", "BEGIN"), ("SETRANGE", len(leaked), size, "x")])[1], size))
+        node.client().call("CONFIG", "SET", "maxmemory-work", budget)
+        assert c.pipeline([("MULTI",), *[("SET", "k", LONG[:100_000])] * 20, ("EXEC",)])[-1] == [b"OK"] * 20
+        assert c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@n", "WITHCURSOR", "COUNT", 1)[1] != 0
+
+
+# ---- Tables and pending entries
+
+def spread_over_databases(client, keys):
+    return client.pipeline([command for db in range(1, 16) for command in [("SELECT", db), *[("SET", i, 1, "EX", 1000) for i in range(keys)]]])
+
+
+def test_the_tables_of_other_databases_count_toward_the_quota(tmp_path):
+    with start_moon(shards=2, folder=tmp_path, appendonly="yes") as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", "1mb")
+        assert is_refused(spread_over_databases(tenant.client(), 300)[-1], "quota")
+        assert figure(tenant.admin, "resident_tables") < 1.25 * (1 << 20)
+        tenant.admin.call("SAVE")
+        node.stop()
+    with start_moon(shards=2, folder=tmp_path, appendonly="yes") as node:
+        assert tenant.info(node)["bytes"] > 0.9 * (1 << 20)
+        tenant.client(node).call("FLUSHALL")
+        assert tenant.info(node)["bytes"] == 0
+
+
+def test_the_tables_of_deleted_keys_are_freed():
+    with start_moon(shards=2) as node:
+        tenant = Workspace(node, "SPREAD")
+        c = tenant.client()
+        spread_over_databases(c, 300)
+        c.pipeline([command for db in range(1, 16) for command in [("SELECT", db), ("DEL", *range(1, 300))]])
+        until(lambda: figure(tenant.admin, "resident_tables") < 1 << 20)
+        assert tenant.info()["bytes"] < 15 * 2000 and c.pipeline([("SET", 1, 1, "PX", 1), ("GET", 0)]) == [b"OK", b"1"]
+        until(lambda: c.call("DBSIZE") == 1)
+
+
+def test_a_workspace_does_not_pay_for_the_tables_of_a_neighbour():
+    with start_moon() as node:
+        tenant = Workspace(node, "SPREAD")
+        c = tenant.client()
+        spread_over_databases(Workspace(node, "SPREAD").client(), 300)
+        c.pipeline([("SELECT", 1), *[("SET", f"{{a}}{i}", 1) for i in range(1000)]])
+        assert tenant.info()["bytes"] < 100_000
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("quota", ["64mb", None], ids=["in a workspace", "outside"])
+def test_pending_entries_do_not_take_the_last_memory_of_the_process(quota):
+    with start_moon(shards=1, prefix=["prlimit", f"--as={160 << 20}", "--core=0"]) as node, node.client() as admin:
+        c, groups = Workspace(node, "BYTES", quota).client() if quota else admin, range(300)
+        c.pipeline([*[("XADD", "s", "*", "f", i) for i in range(10_000)], *[("XGROUP", "CREATE", "s", group, 0) for group in groups]])
+        for i in range(1000):
+            if is_refused(admin.pipeline([("SET", f"{i}:{j}", LONG[:8000]) for j in range(50)])[-1]):
+                break
+        replies = [c.call_raw("XREADGROUP", "GROUP", group, "c", "STREAMS", "s", ">")[:4] for group in groups]
+        assert replies[-1] == b"-OOM" and c.call("XLEN", "s") == 10_000
+        admin.call("FLUSHALL")
+        until(lambda: admin.call_raw("SET", "k", 1) == b"+OK\r\n")
+
+
 # ---- Indexes
 
 def test_a_field_under_many_names_is_a_failure_of_its_document(tmp_path):
@@ -589,10 +659,23 @@ def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota)
         until(lambda: c.call_raw("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('A', 'word') YIELD node RETURN 1")[:1] == b"*")
 
 
+@pytest.mark.parametrize("drop", [("GRAPH.QUERY", "g", "DROP FULLTEXT INDEX FOR (n:A) ON (n.t)"), ("DEL", "g")], ids=lambda c: c[0])
+def test_the_indexes_of_a_graph_count_toward_the_quota(drop):
+    with start_moon() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.call("GRAPH.QUERY", "g", "CREATE FULLTEXT INDEX FOR (n:A) ON (n.t)")
+        c.call("GRAPH.QUERY", "g", f"CREATE (:A {{t: '{words(30_000)}'}})")
+        until(lambda: tenant.info()["bytes"] > 1 << 20)
+        assert "quota" in refusal(c, "SET", "k", 1)
+        c.call(*drop)
+        until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
+
+
 def test_many_nodes_under_many_indexes_of_a_graph_are_refused():
     labels, keys = [f"L{i}" for i in range(30)], [f"p{i}" for i in range(30)]
     with start_moon(args=CACHE) as node:
-        c, neighbour = Workspace(node, "BYTES", "2mb").client(), neighbour_in(node)
+        c, neighbour = Workspace(node, "BYTES", "6mb").client(), neighbour_in(node)  # The empty indexes take most of it.
         c.pipeline([("GRAPH.QUERY", "g", f"CREATE FULLTEXT INDEX FOR (n:{label}) ON (n.{', n.'.join(keys)})") for label in labels])
         create = f"UNWIND range(1, 3000) AS x CREATE (:{':'.join(labels)} {{{': 1, '.join(keys)}: 1}})"
         assert "the index does not fit" in refusal(c, "GRAPH.QUERY", "g", create) and is_unharmed(neighbour)

@@ -10,7 +10,7 @@ from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.server import is_sanitized, start_process
 from moonlib.together import until
-from moonlib.workspaces import Workspace
+from moonlib.workspaces import Workspace, refusal
 
 CAPPED = [] if is_sanitized() else ["prlimit", f"--as={300 << 20}", "--core=0"]
 PEAK_BYTES = (128 if CAPPED else 256) << 20  # A sanitizer takes memory itself, and without the cap a workspace gets more.
@@ -247,13 +247,16 @@ def test_the_indexes_of_graphs_exceed_the_quota_only_into_free_memory():
     with start_process(args=[*CACHE, "--maxmemory", "32mb"]) as node:
         neighbour, c, operator = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client(), node.client()
         operator.pipeline([("SETRANGE", key, 1_000_000, "x") for key in range(25)])
-        queries = ("UNWIND range(1, 100) AS i CREATE (:A {t: reduce(s = '', j IN range(1, 50) | s + ' w' + i + 'x' + j)})",
-                   "CALL db.idx.fulltext.createNodeIndex('A', 't')", "CALL db.idx.fulltext.queryNodes('A', 'w1x1')")
-        replies = [c.call_raw("GRAPH.QUERY", graph, query) for graph in range(24) for query in queries]
+        labels = [f"L{i}" for i in range(24)]
+        c.pipeline([("GRAPH.QUERY", "g", f"CALL db.idx.fulltext.createNodeIndex('{label}', 't')") for label in labels])
+        c.call("GRAPH.QUERY", "g", f"UNWIND range(1, 100) AS i CREATE (:{':'.join(labels)} {{t: reduce(s = '', j IN range(1, 50) | s + ' w' + i + 'x' + j)}})")
+        replies = [c.call_raw("GRAPH.RO_QUERY", "g", f"CALL db.idx.fulltext.queryNodes('{label}', 'w1x1')") for label in labels]
         assert is_unharmed(neighbour)
         assert b"evicted_keys:0\r" in operator.call("INFO", "stats")
-        assert replies[2].startswith(b"*")
-        assert replies[-2].startswith(b"-OOM the index does not fit")
+        assert any(reply.startswith(b"-OOM the index does not fit") for reply in replies)
+        assert "quota" in refusal(c, "GRAPH.QUERY", "g", "CALL db.idx.fulltext.createNodeIndex('A', 't')")
+        operator.call("DEL", *range(25))
+        until(lambda: c.call_raw("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('L0', 'w1x1')").startswith(b"*"))
 
 
 @pytest.mark.parametrize("delete", [("UNLINK", "copy"), ("PEXPIRE", "copy", 0), ("SET", "copy", 1)], ids=lambda words: words[0])
