@@ -240,7 +240,8 @@ static void read_replicas(struct run *r, const struct slotmap_group *g, uint64_t
             wait_for(r, source);
             return;
         }
-        all_lack_it &= !may_pass(r);
+        /* A member that cannot read its WAL at the moment may still have the changes. */
+        all_lack_it &= !may_pass(r) && !says(r, "IOERR", NULL) && !says(r, "OOM", NULL);
     }
     if (all_lack_it && until_tick != 0)
         fail(r, ERR_CURSOR_TOO_OLD);

@@ -56,6 +56,14 @@ static enum progress wait_or_fail(struct cdc_job *job, uint64_t now_ms)
 
 /* ---- The group's CDC slots. These functions run under cdc_group_lock(). */
 
+/* Refuses a cursor that is ahead of the last tick. The refusal waits for the job's ticket, and
+ * becomes TRYAGAIN if this node turns out to be deposed. */
+static const char *refuse_unknown_tick(struct cdc_job *job)
+{
+    job->ticket = ticker_prove_office();
+    return ERR_CURSOR_TOO_OLD;
+}
+
 static const char *add_slot(struct cdc_job *job, struct group_slot **out)
 {
     const struct cdc_request *rq = &job->rq;
@@ -64,9 +72,9 @@ static const char *add_slot(struct cdc_job *job, struct group_slot **out)
     if (cdc_group_find(rq->slot) != NULL) return ERR_BUSY_SLOT;
     if (given != NULL && given->node != 0)
         return "ERR that cursor is inside a snapshot: create the slot at 0";
-    if (rq->start == CDC_FROM_CURSOR &&
-        (given == NULL || given->tick < cdc_group_oldest() || given->tick > cdc_group.last.time))
-        return ERR_CURSOR_TOO_OLD;
+    if (given != NULL && given->tick > cdc_group.last.time) return refuse_unknown_tick(job);
+    if (rq->start == CDC_FROM_CURSOR && (given == NULL || given->tick < cdc_group_oldest()))
+        return flow_has_lease() ? ERR_CURSOR_TOO_OLD : ERR_NOT_NOW;
     struct group_slot *s = *out = cdc_group_add(rq->slot);
     if (s == NULL) return "ERR a group has at most 256 slots: drop one first";
     s->of_cluster = rq->stream.of_cluster;
@@ -95,7 +103,7 @@ static const char *advance(struct cdc_job *job, struct group_slot *s)
     const struct stream_place *to = stream_cursor_find(&job->rq.stream, job->rq.group);
     if (s->broken) return ERR_BROKEN;
     if (to == NULL || to->node != 0 || s->born == 0) return NULL;
-    if (to->tick > cdc_group.last.time) return ERR_CURSOR_TOO_OLD;
+    if (to->tick > cdc_group.last.time) return refuse_unknown_tick(job);
     if (to->tick < s->acked || (to->tick == s->acked && s->snapshot_node == 0))
         return NULL; /* The acknowledgement is late or repeated. */
     /* Save the CDC slot only if real progress was acknowledged. Saving writes a tick (a position
@@ -127,6 +135,8 @@ static const char *change_slot(struct cdc_job *job)
     if (!ticker_leads()) return ERR_NOT_NOW;
     if (rq->verb == CDC_SLOT_CREATE) return add_slot(job, &s);
     if (rq->verb == CDC_PART_ARRIVAL) return follow_arrival(job);
+    /* A successor may know more. A DROP needs no lease, because it waits for its tick. */
+    if (!flow_has_lease() && (s == NULL || rq->verb != CDC_SLOT_DROP)) return ERR_NOT_NOW;
     if (s == NULL || (rq->verb != CDC_PART_FIND && s->of_cluster != rq->stream.of_cluster))
         return PART_NO_SLOT;
     if (rq->verb == CDC_SLOT_ADVANCE) return advance(job, s);
@@ -305,6 +315,15 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
     return job->events > 0 || (rc == RC_OK && whole) ? JOB_DONE : wait_or_fail(job, now_ms);
 }
 
+/* Returns the ticket of the tick up to which a READ must see. It runs under cdc_group_lock(). */
+static uint64_t ticket_for_read(struct cdc_request *rq)
+{
+    const struct stream_place *place = stream_cursor_find(&rq->stream, rq->group);
+    bool is_ahead = place != NULL && place->node == 0 && place->tick > cdc_group.last.time;
+    return is_ahead && rq->until_tick == 0 && ticker_leads() ? ticker_prove_office()
+                                                             : ticker_ticket_for_writes();
+}
+
 /* Serves a READ. A replica is asked only for its snapshot, or for intervals that its primary's
  * WAL lacks, up to a tick that the primary has confirmed. */
 static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, uint64_t now_ms)
@@ -314,9 +333,9 @@ static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, ui
     cdc_group_lock();
     const struct group_slot *found = cdc_group_find(rq->slot);
     if (found != NULL) slot = *found;
-    if (job->ticket == 0) job->ticket = ticker_ticket_for_writes();
-    bool leads = ticker_leads(),
-         whole = rq->until_tick != 0 || ticker_look(job->ticket) == TICKET_CONFIRMED;
+    if (job->ticket == 0 && found != NULL) job->ticket = ticket_for_read(rq);
+    bool leads = ticker_leads(), is_sure = rq->until_tick != 0 || flow_has_lease(),
+         whole = rq->until_tick != 0 || (is_sure && ticker_look(job->ticket) == TICKET_CONFIRMED);
     uint64_t limit = rq->until_tick != 0 ? rq->until_tick : ticker_confirmed();
     cdc_group_unlock();
     struct stream_place *place = stream_cursor_find(&rq->stream, rq->group);
@@ -324,7 +343,7 @@ static enum progress run_read(const struct cdc_log *log, struct cdc_job *job, ui
         !(flow_is_following() && (rq->until_tick != 0 || (place != NULL && place->node != 0))))
         return end_with(job, ERR_NOT_NOW);
     if (found == NULL || slot.of_cluster != rq->stream.of_cluster)
-        return end_with(job, PART_NO_SLOT);
+        return end_with(job, leads && !is_sure ? ERR_NOT_NOW : PART_NO_SLOT);
     if (slot.broken) return end_with(job, ERR_BROKEN);
     if (place == NULL && slot.born != 0 &&
         (place = stream_cursor_add(&rq->stream, rq->group)) != NULL)

@@ -40,6 +40,7 @@ static struct {
      * node's WAL lacks the changes from that tick to the next. */
     uint64_t copied_tick;
     bool changed, urgent;
+    bool proves_office; /* The next tick answers a cursor that is ahead of the last one. */
     /* After a slot migration: the source group, and how many of the next ticks record that they
      * follow its tick `after_time`. */
     uint32_t after_group, after_ticks;
@@ -82,6 +83,12 @@ uint64_t ticker_note_arrival(uint32_t group, uint64_t time, bool begins_slot)
      * migration in two ticks. */
     ticker.after_ticks = begins_slot ? 2 : 1;
     return ticker_note_change(true) + ticker.after_ticks - 1;
+}
+
+uint64_t ticker_prove_office(void)
+{
+    ticker.proves_office = true;
+    return ticker_note_change(true);
 }
 
 static bool is_written(void)
@@ -184,11 +191,12 @@ static void tap_replica(struct worker *w)
 }
 
 /* A recovery may have lost ticks that consumers have seen, with their changes. No quiet stretch may
- * span those, or their cursors would be taken for valid. */
+ * span those, or their cursors would be taken for valid. The same holds for a cursor that is ahead
+ * of the last tick. */
 static bool is_quiet(void)
 {
     bool quiet =
-        ticker.tapped && !is_written() && ticker.after_time == 0 &&
+        ticker.tapped && !is_written() && ticker.after_time == 0 && !ticker.proves_office &&
         (ticker.term != 0 || (cdc_group.last.time > ticker.copied_tick && !flow_was_recovered()));
 
     for (uint32_t i = 0; i < node.shards; i++)
@@ -253,7 +261,7 @@ static struct cdc_tick next_tick(const struct worker *w, struct buf *state)
     }
     if (ticker.changed) cdc_group_encode(state);
     if (ticker.changed) ticker.newest.oldest = cdc_group_oldest();
-    ticker.changed = false;
+    ticker.changed = ticker.proves_office = false;
     ticker.urgent = ticker.after_ticks > 0 && --ticker.after_ticks > 0;
     if (!ticker.urgent) ticker.after_time = ticker.after_group = 0;
     ticker.newest.ticket = ++ticker.made;
@@ -322,6 +330,7 @@ static void follow_office(void)
          * lost too. */
         ticker.confirmed = ticker.lost = ticker.made += 2;
         ticker.after_time = ticker.after_group = ticker.after_ticks = 0;
+        ticker.proves_office = false;
     }
     ticker.office = office;
     ticker.term = ticker.confirmed_time = ticker.awaited.ticket = ticker.newest.ticket = 0;

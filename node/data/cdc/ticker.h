@@ -34,6 +34,10 @@ uint64_t ticker_note_change(bool urgent);
 uint64_t ticker_note_arrival(uint32_t group, uint64_t time, bool begins_slot);
 /* Returns the ticket (sequence number) of a tick that comes after all writes so far. */
 uint64_t ticker_ticket_for_writes(void);
+/* For a cursor that is ahead of this primary's last tick. Either a recovery has lost that position,
+ * or it is from a successor of which this node has not heard yet. Returns the ticket of a new tick,
+ * which can be confirmed only in the first case. */
+uint64_t ticker_prove_office(void);
 /* TICKET_LOST means that this node stopped being the primary. */
 enum ticket { TICKET_WAITS, TICKET_CONFIRMED, TICKET_LOST };
 enum ticket ticker_look(uint64_t ticket);

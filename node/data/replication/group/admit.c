@@ -154,7 +154,7 @@ static bool is_fresh(uint64_t max_lag_ms, uint64_t now_ms)
  * data for only 0.4 of a lease, which leaves a margin. */
 bool flow_is_current(uint64_t now_ms, uint64_t lease_ms)
 {
-    if (flows.orders.role == GROUP_PRIMARY) return flow__has_lease();
+    if (flows.orders.role == GROUP_PRIMARY) return flow_has_lease();
     bool is_async = flows.orders.mode == TOPO_ASYNC;
     return is_fresh(is_async ? UINT64_C(3) * FLOW_TICK_MS : lease_ms * 4 / 10, now_ms);
 }

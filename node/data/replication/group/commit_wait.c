@@ -25,7 +25,7 @@ static struct commit_wait_worker {
     atomic_bool news;
 } commit_waits[SHARDS_MAX];
 
-bool flow__has_lease(void)
+bool flow_has_lease(void)
 {
     uint64_t until_ms = lease_until_ms;
     return until_ms == GROUP_LEASE_FOREVER || group_clock_ms() < until_ms;
@@ -167,7 +167,7 @@ static bool may_leave(const struct flow_client *fc)
         if (fc->needs[i] > (fc->wait_level == TOPO_SYNC ? s->committed : s->committed_durable))
             return false;
     }
-    return (flows.leads || fc->wait_level != TOPO_SYNC_FSYNC) && flow__has_lease();
+    return (flows.leads || fc->wait_level != TOPO_SYNC_FSYNC) && flow_has_lease();
 }
 
 size_t flow_commit_wait(struct conn *c, size_t ready)

@@ -274,7 +274,7 @@ void flow_ends(uint64_t *out)
 
 bool flow_is_committed(const uint64_t *ends)
 {
-    if (flows.orders.role != GROUP_PRIMARY || flows.orders.too_few || !flow__has_lease())
+    if (flows.orders.role != GROUP_PRIMARY || flows.orders.too_few || !flow_has_lease())
         return false;
     for (uint32_t k = 0; flows.leads && k < flow_primary.feeds_count; k++)
         for (uint32_t i = 0; flow_primary.feeds[k]->awaited && i < node.shards; i++)

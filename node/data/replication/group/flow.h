@@ -76,6 +76,9 @@ uint64_t flow_arrivals(void);
 /* Returns a number that identifies this node's current tenure as primary, or 0 if it is not the
  * primary. Any thread may call it. */
 uint64_t flow_office(void);
+/* Returns true if this node holds the primary's lease. Without it, another member may have taken
+ * over. Any thread may call it. */
+bool flow_has_lease(void);
 /* True if this primary was promoted by a recovery, and so may lack committed writes. For worker 0. */
 bool flow_was_recovered(void);
 /* True if that has been so at any time since the start. Any thread may call it. */

@@ -206,7 +206,6 @@ bool flow__fsync_step(struct flow_worker *fw);
 void flow__want_fsync(uint32_t flow, uint64_t offset);
 
 /* ---- Clients whose replies are in a commit wait (commit_wait.c). */
-bool flow__has_lease(void);
 /* Makes the workers check their waiting clients again. Any thread may call it. */
 void flow__wake_clients(void);
 void flow__clients_tick(struct worker *w);

@@ -203,7 +203,7 @@ static COLD void answer_ping(struct flow_worker *fw, struct flow_feed *feed)
     struct flow_lane *lane = &feed->lanes[fw->worker->index];
     /* Without a lease this primary may have been replaced, so it must not confirm that the
      * replica is up to date. */
-    const struct flow_pong pong = {.stamp = flow__has_lease() ? lane->ping : 0,
+    const struct flow_pong pong = {.stamp = flow_has_lease() ? lane->ping : 0,
                                    .offset = source_of(fw)->backlog.end};
     flow_link_put(lane->link, FLOW_PONG, &pong, sizeof pong);
     if (lane == feed->lanes && lane->stage == LANE_STREAMS && pong.stamp != 0)

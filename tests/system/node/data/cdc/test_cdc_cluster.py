@@ -6,6 +6,7 @@ import json
 import random
 import resource
 import shutil
+import signal
 import subprocess
 import sys
 import threading
@@ -13,10 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from moonlib.apart import apart_cluster
 from moonlib.cluster import Cluster, Node, soon, start_cluster
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, move_slots
 from moonlib.group_replication import BusProxy, add_proxied_primary, add_replica, caught_up
-from moonlib.groups import groups_of, hand_over, in_sync, serving
+from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.psync import info
 from moonlib.resp import ReplyError, encode, parse, to_python
 from moonlib.server import ROOT, start_moon
@@ -482,3 +484,91 @@ def test_a_cursor_into_writes_that_a_takeover_has_lost_is_refused():
         primary.start()  # The stream would wait for it, because it might have the changes after that cursor.
         in_sync([primary, replica])
         assert replica.error("CDC.READ", "*", lost).startswith("CURSORTOOOLD")
+
+
+def read_after_a_write(primary):
+    """Returns a cursor that names a tick of this primary."""
+    soon(lambda: not primary.error("SET", "k", 1))
+    return primary.call("CDC.READ", "*", "@copy", "BLOCK", 0)[0]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("lease", ["yes", "no"])
+def test_a_deposed_primary_does_not_refuse_the_cursor_of_its_successor(lease):
+    """The former primary is cut off from its replica and from the leader, so it does not know. With `no` it even goes on serving."""
+    with apart_cluster(1, 1, spares=1, args=["--appendonly", "yes", "--cluster-async-lease", lease]) as cluster:
+        set_mode(cluster.groups[0], "async")
+        old, new = in_sync(cluster.groups[0])
+        old.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        cluster.cut(old, new, *cluster.spares)
+        cursor = read_after_a_write(serving([new]))
+        with old.client() as advancing, old.client() as reading:
+            advancing.send(encode(["CDC.SLOT", "ADVANCE", "copy", cursor]))
+            reading.send(encode(["CDC.READ", "*", cursor]))
+            for _ in range(10):  # These take turns with the two requests on the reader thread.
+                old.call("CDC.SLOT", "LIST")
+            cluster.net.heal()
+            for client, wanted in (advancing, b"+OK"), (reading, b"*1"):
+                assert client.read_raw().startswith((wanted, b"-TRYAGAIN"))
+        in_sync([old, new])
+        assert old.call("CDC.READ", "*", cursor)[1:] == [] and old.call("CDC.SLOT", "ADVANCE", "copy", cursor) == b"OK"
+
+
+@pytest.mark.full
+def test_a_primary_that_was_frozen_goes_on_from_the_cursor_of_its_successor():
+    """The requests wait in its sockets, and race with the news of the failover."""
+    with start_cluster(1, 1, **OPTIONS) as cluster, contextlib.ExitStack() as stack:
+        members = in_sync(groups_of(cluster)[0])
+        cluster.add()  # A failover needs a third voter.
+        cluster.settle()
+        members[0].call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        for words in ("CDC.READ", "*"), ("CDC.SLOT", "ADVANCE", "copy"):
+            old, new = in_sync(members)
+            client = stack.enter_context(old.client())
+            client.call("CDC.READ", "*", "@copy")
+            old.signal(signal.SIGSTOP)
+            client.send(encode([*words, read_after_a_write(serving([new]))]))
+            old.signal(signal.SIGCONT)
+            assert client.read_raw().startswith((b"*1", b"+OK", b"-TRYAGAIN"))
+
+
+def test_a_member_that_cannot_open_its_wal_is_not_taken_to_lack_the_changes():
+    """Only the former primary has the change, because the new one joined after it."""
+    with start_cluster(1, 0, shards=1, **OPTIONS) as cluster:
+        old = cluster.nodes[0]
+        old.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        old.call("SET", "k", 1)
+        new = cluster.add(old)
+        fail_over([old, new])
+        new.call("CDC.READ", "*", "@copy")
+        pid = int(info(old.connection, "server")["process_id"])
+        limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
+        resource.prlimit(pid, resource.RLIMIT_NOFILE, (0, limits[1]))
+        with new.client() as client:
+            client.send(encode(["CDC.READ", "*", "@copy"]))
+            soon(lambda: "the WAL cannot be read" in old.log())
+            resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
+            assert b"SET" in client.read_raw()
+
+
+@pytest.mark.full
+def test_a_former_primary_that_sets_its_files_aside_still_has_the_unread_changes():
+    """Its successor joined after the first change, and never gets the second."""
+    with contextlib.closing(BusProxy(spares_requests=True)) as proxy, Cluster(**OPTIONS) as cluster:
+        old = add_proxied_primary(cluster, proxy)
+        old.call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
+        old.call("SET", "unread", 1)
+        new = add_replica(cluster, old, proxy)
+        cluster.nodes.append(cluster.start_node())
+        cluster.nodes[-1].meet(new)
+        soon(lambda: len(cluster.with_role("leader", "follower")) == 3)
+        in_sync([old, new])
+        with proxy.cut():
+            soon(lambda: not old.error("SET", "lost", 1))
+            old.kill()
+        soon(lambda: not new.error("CLUSTER", "FAILOVER", "TAKEOVER") or not new.error("GET", "unread"))
+        old.start()
+        in_sync([old, new])
+        assert "SET ASIDE" in old.log()
+        checkpoint(old)
+        assert [event[3][1] for event in new.call("CDC.READ", "*", "@copy", "FORMAT", "RESP")[1:]] == [b"unread"]
