@@ -20,7 +20,6 @@
 #define PENDING_BYTES                                                                              \
     112u /* A pending entry, with its places in the trees of its group and consumer. */
 #include "shard/exec/meter.h"
-#include "shard/exec/shard.h"
 
 struct reading {
     /* The index in argv of the first key, and the number of keys. One ID for each key follows the
@@ -366,8 +365,12 @@ static bool afford_names(struct exec *x, const struct reading *a, const struct s
 static bool afford_pending(struct exec *x, const struct reading *a, const struct source *s)
 {
     uint64_t count = 0;
-    bool is_full = shard_is_full(x->shard);
-    if (likely(!(x->access & ACCESS_SCOPED) && !is_full)) return true;
+    static _Thread_local int64_t data_at_check; /* The headroom is too costly to read each time. */
+    int64_t data = mem_thread_data_bytes();
+    bool is_checked =
+        data < data_at_check + WORK_STEP_BYTES && data > data_at_check - WORK_STEP_BYTES;
+    bool is_small = a->max != 0 && a->max < WORK_STEP_BYTES / PENDING_BYTES / a->keys;
+    if (likely(!(x->access & ACCESS_SCOPED) && is_checked && is_small)) return true;
     uint64_t most = UINT64_MAX;
     if (a->budget != NULL) {
         size_t by_size = 1 + (a->budget->until - x->reply->start) / ENTRY_REPLY_BYTES_MIN;
@@ -382,8 +385,10 @@ static bool afford_pending(struct exec *x, const struct reading *a, const struct
     for (uint32_t i = a->from; i < a->until; i++)
         if (s[i].consumer == NULL) bytes += a->consumer.len;
     if (!store_fits_quota(x, bytes, x->argv[a->first], NULL)) return false;
-    return bytes <= (is_full ? 0 : WORK_STEP_BYTES) ||
-           headroom_has(bytes + headroom_reserve() / 4) || exec_refuse(x, ERR_BUDGET);
+    if (bytes == 0 || (is_checked && bytes < WORK_STEP_BYTES)) return true;
+    if (!headroom_has(bytes + headroom_reserve() / 4)) return exec_refuse(x, ERR_BUDGET);
+    data_at_check = data;
+    return true;
 }
 
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */
