@@ -1,4 +1,6 @@
 """Tests maxmemory-clients: when all connections use too much memory, the one that uses the most is closed."""
+import contextlib
+
 import pytest
 
 from moonlib.resp import Disconnected
@@ -42,6 +44,7 @@ def test_a_share_of_maxmemory():
             assert c.call("CONFIG", "SET", "maxmemory-clients", text) == b"OK"
         greedy = node.client()
         c.call("CONFIG", "SET", "maxmemory-clients", "3%")
-        greedy.send(b"*2\r\n$3\r\nGET\r\n$8000000\r\n" + b"x" * 7000000)
+        with contextlib.suppress(Disconnected):  # It may be closed before it has sent everything.
+            greedy.send(b"*2\r\n$3\r\nGET\r\n$8000000\r\n" + b"x" * 7000000)
         until(lambda: evicted(c) == 1)
         assert c.call("PING") == b"PONG"
