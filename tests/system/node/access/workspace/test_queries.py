@@ -47,7 +47,7 @@ REFUSED = {
     "many fields": ([("SET", "k", LONG)], lambda: ("FT.CREATE", "i", "SCHEMA", *[w for i in range(1000) for w in (i, "TAG")]), "quota"),
     "many synonyms": ([*TEXT, ("FT.SYNUPDATE", "i", 1, *WORDS), ("HSET", "d", "t", " ".join(WORDS))], lambda: ("FT.SEARCH", "i", "w1 " * 1000, "SLOP", 1), "OOM"),
     "many positions in a graph": ([("GRAPH.QUERY", "g", f"CREATE (:A {{t: '{'b ' * 50_000}'}})"), ("GRAPH.QUERY", "g", "CALL db.idx.fulltext.createNodeIndex('A', 't')")],
-                                  lambda: ("GRAPH.QUERY", "g", f"""CALL db.idx.fulltext.queryNodes('A', '"{"b " * 1000}"') YIELD node RETURN 1"""), "too many positions"),
+                                  lambda: ("GRAPH.RO_QUERY", "g", f"""CALL db.idx.fulltext.queryNodes('A', '"{"b " * 1000}"') YIELD node RETURN 1"""), "too many positions"),
     "many values of a label": ([], lambda: ("TS.QUERYINDEX", "a=(" + "," * 12_000_000 + "1)"), "OOM"),
     "a long name for many rules": (RULES, lambda: ("RENAME", "s", LONG[:100_000]), "quota"),
     "a long name for many streams": ([("XGROUP", "CREATE", i, "g", 0, "MKSTREAM") for i in range(100)],
