@@ -66,9 +66,19 @@ static bool watch_key(struct conn *c, struct multi *m, struct bytes key)
     return ok;
 }
 
+/* WATCH waits for locked keys, as a read does. A transaction across nodes can be acknowledged before
+ * its write here, which would then count as a change. */
 bool watch__prepare(struct conn *c, const struct request *rq)
 {
-    return (c->flags & CONN_MULTI) || cross__hold(c, rq, dispatch__shards_of(c->worker, rq));
+    if (c->flags & CONN_MULTI) return true;
+    if (!cross__hold(c, rq, dispatch__shards_of(c->worker, rq))) return false;
+    for (uint32_t i = 1; i < rq->argc; i++) {
+        struct db_key key = db_key(0, rq->argv[i]);
+        if (!locks__postpone(c, locks__of_key(&key))) continue;
+        hold_end(c->worker);
+        return false;
+    }
+    return true;
 }
 
 void watch__run(struct call *call)

@@ -292,6 +292,23 @@ def test_a_failover_within_a_flush(replicated, step, victim):
     members[victim][0].start()
 
 
+def test_a_watch_begins_after_a_write_that_is_decided(bare):
+    *primaries, front = bare.nodes
+    front.call("MSET", *(word for key in KEYS for word in (key, 5)))
+    soon(lambda: is_idle(bare.nodes))
+    with hold_at("APPLY", front, primaries), contextlib.ExitStack() as stack:
+        watchers = [stack.enter_context(node.client()) for node in primaries]
+        for watcher, key in zip(watchers, KEYS, strict=True):
+            watcher.send(encode(["WATCH", key]))
+        for node in primaries:
+            node.call("PING")
+        front.call("DEBUG", "HOLD-COMMITS", "NONE")
+        for watcher, key in zip(watchers, KEYS, strict=True):
+            assert watcher.read_raw() == b"+OK\r\n"
+            assert watcher.pipeline([("GET", key), ("MULTI",), ("GET", key), ("EXEC",)])[-1] == [b"6"]
+    front.call("FLUSHALL")
+
+
 class Bank:
     """Clients move money between accounts and jobs between lists, and check the totals as they go."""
     ACCOUNTS = tuple(f"account{i}" for i in range(12))
