@@ -12,7 +12,7 @@ from moonlib.groups import ask, hand_over, in_sync, set_mode
 from moonlib.resp import Disconnected, ReplyError
 
 NAMES = [name for name in GENERATORS if not is_blocking(name)]
-WIDE = ("FLUSH", "FUNCTION", "FT.", "EVAL")
+WIDE = ("FLUSH", "SWAPDB", "FUNCTION", "FT.", "EVAL")
 
 
 def run(node, seed, count):
