@@ -281,7 +281,9 @@ def compare_key(oracle, moon):
         return None
     theirs, ours = parse(oracle.content), parse(moon.content)
     ordered = oracle.encoding == moon.encoding and (oracle.type, oracle.encoding) in ORDERED_ENCODINGS
-    if ordered or oracle.type not in (b"hash", b"set"):
+    if oracle.type == b"zset":
+        same = compare.same_reply("ZRANGE", oracle.content, moon.content)
+    elif ordered or oracle.type not in (b"hash", b"set"):
         same = compare.same_tree(theirs, ours)
     else:
         same = (compare.same_pairs if oracle.type == b"hash" else compare.same_bag)(theirs, ours)

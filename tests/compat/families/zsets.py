@@ -1,7 +1,7 @@
 """Generators for the sorted-set commands."""
 import re
 
-from compare import Change
+from compare import Change, KnownDifference, known
 from draw import scan_cursor, scan_options, timeout
 from moonlib.reference import reference_has_fault
 from moonlib.resp import parse
@@ -174,7 +174,18 @@ def is_score_text(oracle, moon):
     return value == float(moon.held) and b"%.17g" % value == oracle.held and (in_full or digits(moon.held) <= digits(oracle.held))
 
 
+def same_scores(oracle, moon):
+    if oracle.kind == moon.kind and oracle.is_aggregate and moon.is_aggregate:
+        return len(oracle.held) == len(moon.held) and all(map(same_scores, oracle.held, moon.held))
+    return oracle == moon or known("score", oracle, moon)
+
+
+RULES = dict.fromkeys(GENERATORS, same_scores)
+
 DIFFERENCES = [
+    KnownDifference("sign-of-zero", "both keep a score of -0 only in a large set, and a result may have been small on its way",
+                    lambda fact, oracle, moon: fact == "score" and oracle.kind == moon.kind and oracle.kind in "$," and
+                    {oracle.held, moon.held} == {b"0", b"-0"}, is_new=True),
     Change("score-digits",
            lambda fact, oracle, moon: fact == "leaf" and is_score_text(oracle, moon)),
     Change("rank-withscore",
