@@ -116,8 +116,8 @@ struct follower { /* The state of reading one group's WAL during one round of ar
     /* reads: there are frames to read. is_current: they reach the present. is_broken: the node's
      * WAL cannot continue the archive. */
     bool reads, is_current, is_broken;
-    bool
-        is_leaving; /* A slot is leaving key by key, and the node's slot history does not say so. */
+    /* A slot is leaving key by key, and the node's slot history does not say so. */
+    bool is_leaving;
     bool lacks_tenure; /* The node has restarted, and does not know until when it had led. */
     bool closes;       /* The WAL is broken, and all that it had for the archive has been read. */
 };
@@ -261,9 +261,9 @@ static void ask(const struct archive *a, struct follower *f, struct sources *sou
     f->closes = f->is_broken && !f->reads;
     if (f->closes && f->lacks_tenure)
         fprintf(stderr,
-                "%s has restarted, and as a node of 0.2.0 it did not note until when it was the "
-                "primary. "
-                "Its WAL counts up to %s; later moments need the WAL of another member\n",
+                "%s does not know until when it was the primary: it has a new disk, or ran 0.2.0 "
+                "before its restart. Its WAL counts up to %s; later moments need the WAL of "
+                "another member\n",
                 m->address, time_text_of(part_time_of(f->known, f->known->until_us)).text);
     if (!f->reads || f->source.lists_leaving || !sources->members.cluster) return;
     const struct slot_set slots = owners_last_owned(&(struct group_copy){.slots = f->now.slots});

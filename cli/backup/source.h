@@ -27,8 +27,8 @@ struct source {
     /* When the node was last promoted before it started, and when it was then demoted, or 0.
      * The first is 0 for a primary too, if it ran 0.2.0 then. */
     int64_t promoted_us, demoted_us;
-    bool
-        lists_leaving; /* Its slot history shows slots that leave key by key. That of 0.2.0 does not. */
+    /* Its slot history shows slots that leave key by key. That of 0.2.0 does not. */
+    bool lists_leaving;
     /* A jump of the node's clock that no other clock explains: when, and by how much. */
     int64_t step_us, step_by_us;
     /* The number of backups that `backup create` has reported to the node. */
