@@ -1,6 +1,8 @@
 /* The temporal engine: start and stop, its records in the WAL and in snapshots, and INFO. */
 #include "engines/temporal/history_priv.h"
 
+#include <stdlib.h>
+
 #include "engines/engines.h"
 #include "shard/base/steady.h"
 #include "shard/exec/engines.h"

@@ -408,7 +408,7 @@ static bool mount_as(struct command *c, struct bytes name, uint32_t flags, enum 
     struct request role = *rq;
     struct cmd_spec spec = *rq->spec;
     spec.flags |= flags;
-    spec.copy = need;
+    spec.copy = (uint8_t)need;
     role.spec = &spec;
     c->rq = &role;
     bool ok = mount(c, rq->key.db, name);

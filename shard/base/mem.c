@@ -566,7 +566,7 @@ static COLD void check_large(enum mem_tag tag, size_t old_bytes, size_t bytes)
                     "a block of %zu bytes (%s) was allocated outside the work budget. This is a "
                     "bug: please report it, with the output of SLOWLOG GET",
                     bytes, mem_tag_name(tag));
-    assert_slow(!"the size is within the budget");
+    assert_slow(false); /* Only a test build ends here. */
 }
 
 static inline void check_size(enum mem_tag tag, size_t old_bytes, size_t bytes)
