@@ -7,6 +7,7 @@
 
 #include "engines/search/vector/graph.h"
 #include "engines/search/vector/inspect.h"
+#include "shard/base/budget.h"
 #include "shard/base/mem.h"
 
 #define LINKS_MAX 1024u /* The limit for m, the links per node. More would not improve recall. */
@@ -156,6 +157,7 @@ void vectors_leave(struct vectors *v)
 
 static void member_free(struct vectors *v)
 {
+    budget_count_as_work(-v->left_bytes);
     insert_free(v);
     seen_free(&v->spare);
     store_clear(&v->store);
@@ -186,7 +188,12 @@ static bool give_up_share(struct vectors *v)
     assert(v->searches == 0);
     vectors_leave(v);
     v->is_freed = true;
+    /* No quota counts this memory any more, so it must not refuse or evict the keys of others. */
+    v->left_bytes = (int64_t)vectors_bytes(v);
+    budget_count_as_work(v->left_bytes);
     if (atomic_fetch_sub(&g->users, 1) > 1) return false;
+    budget_count_as_work(-v->left_bytes);
+    v->left_bytes = 0;
     sample_stop(v);
     return true;
 }
