@@ -41,6 +41,12 @@ struct workspace_totals { /* All shards of the node share these totals. */
     /* The ops rate limit: past operations have used up the quota until this time. */
     _Atomic uint64_t ops_until_ns;
     _Atomic int64_t connections;
+    struct shortage {
+        atomic_bool has_begun;    /* It has written while the process was short of memory. */
+        _Atomic int64_t headroom; /* The most headroom that such a write has met. */
+        /* How much its usage has risen since, and the usage from which the next rise counts. */
+        _Atomic int64_t risen, low;
+    } shortage;
     /* The workspace's slow commands have used up its share of worker time until this time. */
     _Atomic uint64_t paid_until_ns;
     /* The workspace's multi-shard holds have used up their free allowance until this time. */

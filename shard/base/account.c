@@ -14,7 +14,8 @@
 #define EXHAUSTED_LIMITS 4
 #define OVERRUN_LIMITS 6
 #define FLOODED_LIMITS 8
-#define FREE_BYTES (2 << 20) /* A workspace gets this however little the process has left. */
+#define FREE_BYTES (2 << 20)
+#define LEAST_FREE_BYTES (384 << 10)
 #define MODEST_PARTS 64
 #define STEP_BYTES (256 << 10)
 
@@ -115,6 +116,16 @@ static bool is_within_room(struct account *a, int64_t used, double wanted, doubl
     return fits_room(a, wanted, limits);
 }
 
+/* Returns what a workspace gets whatever its room. That shrinks with the last of the process's
+ * memory, or a few dozen workspaces would take it all. */
+static double granted_bytes(void)
+{
+    int64_t left = headroom_lately();
+    if (likely(left >= (int64_t)headroom_reserve())) return FREE_BYTES;
+    double bytes = FREE_BYTES * (double)left / ((double)headroom_reserve() + 1);
+    return bytes > LEAST_FREE_BYTES ? bytes : LEAST_FREE_BYTES;
+}
+
 /* Returns true if the workspace stays within so many times its limit with `more` bytes. Its part of
  * the room rises evenly from about a fifth at one limit to a half at eight. */
 static bool is_within(uint64_t tenant, int64_t more, double limits)
@@ -123,8 +134,10 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     if (a == NULL || a->quota == 0) return true;
     int64_t used = a->bytes - budget__held_by(tenant);
     double wanted = (double)used + (double)more;
+    if (likely(wanted <= LEAST_FREE_BYTES)) return true;
+    double granted = granted_bytes();
     /* The steps beyond exhaustion stay apart in a full process too. */
-    if (wanted <= FREE_BYTES || wanted <= FREE_BYTES * limits / EXHAUSTED_LIMITS) return true;
+    if (wanted <= granted || wanted <= granted * limits / EXHAUSTED_LIMITS) return true;
     return wanted <= limits * (double)account_limit(tenant) &&
            is_within_room(a, used, wanted, limits);
 }

@@ -137,7 +137,8 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
     bool has_room = held_within(limit) + 2 * bytes <= limit &&
                     (tenant == 0 || tenant_has_room(tenant, bytes, limit));
     bool takes = (is_of_data || has_room) &&
-                 (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15);
+                 (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15) &&
+                 (tenant == 0 || headroom_has(buffer_bytes / 2 + bytes + headroom_reserve() / 4));
     memory_budget.refusals += !takes;
     return takes || planted(REPLIES_FREE);
 }

@@ -11,8 +11,10 @@
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
 #define LARGE_BACKLOG_BYTES (16u << 20)
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
+#define WATCH_NS UINT64_C(4000000)
 
-static _Atomic uint64_t granted, live_at_look, waste;
+static _Atomic uint64_t granted, live_at_look, waste, watched_ns;
+static _Atomic int64_t left_at_look = INT64_MAX;
 static _Atomic bool counts_mappings;
 
 static uint64_t minus(uint64_t a, uint64_t b)
@@ -33,6 +35,11 @@ static bool is_limit_of(unsigned resource, uint64_t bytes)
     return getrlimit(resource, &l) == 0 && l.rlim_cur == bytes;
 }
 
+static uint64_t usable_bytes(void)
+{
+    return memory_budget.process_bytes / 16 * 15;
+}
+
 /* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
  * They do not count under a cgroup's limit. */
 static void look(void)
@@ -51,6 +58,7 @@ static void look(void)
     memory_budget.process_bytes = limit;
     waste = minus(pages.resident, live);
     live_at_look = live;
+    left_at_look = granted == 0 ? INT64_MAX : (int64_t)usable_bytes() - (int64_t)(live + waste);
 }
 
 uint64_t headroom_set_limit(uint64_t granted_bytes)
@@ -58,11 +66,6 @@ uint64_t headroom_set_limit(uint64_t granted_bytes)
     granted = granted_bytes;
     look();
     return waste;
-}
-
-static uint64_t usable_bytes(void)
-{
-    return memory_budget.process_bytes / 16 * 15;
 }
 
 static bool is_within_limit(uint64_t bytes)
@@ -101,6 +104,28 @@ uint64_t headroom_reserve(void)
 {
     uint64_t part = memory_budget.process_bytes / 8;
     return part < BURST_BYTES ? part : BURST_BYTES;
+}
+
+/* Blocks that are freed and allocated in turn make the process grow, although the counters stand
+ * still. */
+void headroom_watch(uint64_t now_ns)
+{
+    if (granted == 0 || now_ns < watched_ns + WATCH_NS) return;
+    watched_ns = now_ns;
+    if (headroom_left() >= 2 * headroom_reserve()) return;
+    look();
+    /* This gives freed pages back to the kernel before the process counts as short. */
+    (void)headroom_has(headroom_reserve() / 2);
+}
+
+int64_t headroom_lately(void)
+{
+    return left_at_look;
+}
+
+bool headroom_is_short(int64_t left)
+{
+    return left < (int64_t)headroom_reserve() / 2;
 }
 
 bool headroom_lacks_for_backlog(uint64_t bytes)

@@ -24,6 +24,13 @@ uint64_t headroom_left(void);
 /* Returns the headroom that tenants and backlogs leave alone, because all threads together may
  * allocate that much before they next ask. */
 uint64_t headroom_reserve(void);
+/* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it in each
+ * loop iteration. */
+void headroom_watch(uint64_t now_ns);
+/* Returns the headroom at the last reading, which can be negative. It is cheap. */
+int64_t headroom_lately(void);
+/* Returns true if a process with so much headroom has used up half of its reserve. */
+bool headroom_is_short(int64_t left);
 /* Returns true if a backlog of `bytes` for replicas is large, and the process is so near its limit
  * that it must let them go. It is as costly as headroom_has() only for a large one. */
 bool headroom_lacks_for_backlog(uint64_t bytes);

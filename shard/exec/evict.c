@@ -30,6 +30,7 @@
 #include <math.h>
 
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
@@ -625,6 +626,7 @@ void shard__weigh(struct shard *s)
 {
     if (s->origin != NULL) return; /* A TXN's sandbox has no eviction state. */
     compaction_poll(s);
+    headroom_watch(s->reactor.mono_ns);
     weigh(s);
     if (s->pressure == PRESSURE_EVICTS && may_evict(s) && s->evict->over > 0)
         task_wake(&s->reactor.tasks, &s->evict->task);

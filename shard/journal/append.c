@@ -12,6 +12,7 @@
  * the CPU cache. */
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u
@@ -377,12 +378,14 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
     return RC_OK;
 }
 
-/* In a small process a log is behind sooner: the unwritten data of all logs together get an eighth of the memory. */
+/* In a small process a log is behind sooner: the unwritten data of all logs together get an eighth of the memory.
+ * A process that is short of memory has room for one frame each. */
 static COLD bool is_too_much(const struct journal *j, uint64_t unwritten)
 {
     uint64_t process = memory_budget.process_bytes;
-    return !j->refusing && (unwritten > JOURNAL_BEHIND_BYTES ||
-                            (process != 0 && unwritten * j->logs > process / 8));
+    return !j->refusing &&
+           (unwritten > JOURNAL_BEHIND_BYTES || headroom_is_short(headroom_lately()) ||
+            (process != 0 && unwritten * j->logs > process / 8));
 }
 
 static bool is_behind(const struct journal *j)

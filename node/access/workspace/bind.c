@@ -10,9 +10,13 @@
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/headroom.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
+/* About what OpenSSL keeps for a connection. No account sees that memory. */
+#define TLS_BYTES (32 << 10)
+#define FEW_CONNECTIONS 32
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 #define EXHAUSTED                                                                                  \
     "OOM the connections of this workspace take too much memory. Read their replies or close "     \
@@ -35,6 +39,13 @@ static bool has_too_many(const struct workspace *ws)
            (int64_t)node.clients > most - (most + 4) / 5;
 }
 
+/* While the process is short of memory, a workspace's connections may take only as much as is left. */
+static bool lacks_room_for_tls(const struct workspace *ws)
+{
+    int64_t left = headroom_lately(), count = ws->totals->connections;
+    return headroom_is_short(left) && count >= FEW_CONNECTIONS && count * TLS_BYTES > left;
+}
+
 const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
@@ -49,6 +60,10 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
         c->flags & (CONN_PEER | CONN_UNIX) ? NULL : workspace_find(&c->worker->shard, scope);
     if (ws != NULL && has_too_many(ws))
         return "ERR max number of clients reached: this workspace has half of maxclients";
+    if (ws != NULL && (c->flags & CONN_TLS) && lacks_room_for_tls(ws)) {
+        conn_close_after_reply(c);
+        return "OOM the node has no memory for more connections of this workspace. Close some";
+    }
     struct binding *b = c->module[CONN_MODULE(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
     b->is_counted = ws != NULL;
     if (ws != NULL) ws->totals->connections++;

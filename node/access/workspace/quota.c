@@ -20,6 +20,7 @@
 #define SPARED_MAX 2048u /* A command with more arguments than this never causes eviction. */
 /* The most that an element takes in a value beyond its bytes, for each of its arguments. */
 #define ARGUMENT_BYTES 32
+#define SWING_BYTES (512 << 10)
 #define SECOND_NS UINT64_C(1000000000)
 
 /* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
@@ -193,6 +194,48 @@ static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t by
     return false;
 }
 
+/* Returns how much the workspace has risen in this shortage, with a write of `bytes`. Deletions give
+ * nothing back, because they may leave holes in pages that stay resident. Small swings do not count. */
+static int64_t rise_of(struct workspace_totals *t, int64_t left, int64_t bytes)
+{
+    struct shortage *s = &t->shortage;
+    int64_t used = t->bytes;
+    if (!s->has_begun) {
+        s->risen = 0;
+        s->low = used;
+    }
+    if (!s->has_begun || left > s->headroom) s->headroom = left;
+    s->has_begun = true;
+    int64_t low = s->low;
+    if ((used < low || used - low > SWING_BYTES) &&
+        atomic_compare_exchange_strong(&s->low, &low, used) && used > low)
+        s->risen += used - low;
+    return s->risen + (bytes > SWING_BYTES ? bytes : 0);
+}
+
+/* Neither a quota nor maxmemory counts holes and buffers. So while the process is short of memory, a
+ * workspace may take only as much as it leaves, and is blamed for no more than the process has grown.
+ * The last thirty-second is for nobody. */
+static bool fits_process(struct exec *x, const struct workspace *ws, int64_t bytes)
+{
+    struct workspace_totals *t = ws->totals;
+    int64_t left = headroom_lately();
+    if (likely(!headroom_is_short(left))) {
+        /* A shortage ends only when the whole reserve is free again. */
+        if (unlikely(t->shortage.has_begun) && !headroom_is_short(left / 2))
+            t->shortage.has_begun = false;
+        return true;
+    }
+    int64_t risen = rise_of(t, left, bytes), grown = t->shortage.headroom - left + bytes;
+    if (left > -(int64_t)(memory_budget.process_bytes / 32) &&
+        (risen == 0 || risen <= left || grown <= left))
+        return true;
+    t->refusals++;
+    reply_error(x->reply, "OOM the node is nearly out of memory, so this workspace cannot grow. "
+                          "Delete data, retry later, or give the node more memory");
+    return false;
+}
+
 /* Returns true if the write fits the quotas. Sets *debtor_out to the workspace if it has to evict
  * keys after the write. */
 static bool fits(struct exec *x, const struct workspace **debtor_out)
@@ -208,6 +251,7 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     int64_t companions = companions_of(x);
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
+    if (!fits_process(x, ws, growth.bytes)) return false;
     /* Most writes fit even if all their keys are new. */
     if (workspace_exceeded(ws, growth) == QUOTAS) return fits_at_worst(x, ws, growth.bytes);
     look_at_keys(x, at, &growth);

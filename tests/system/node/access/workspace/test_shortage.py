@@ -1,0 +1,96 @@
+"""Neither quotas nor maxmemory count holes, buffers and TLS. When those fill the process, the tenants that cause them are stopped."""
+import contextlib
+import itertools
+import struct
+
+import pytest
+
+from moonlib.certs import Certificates
+from moonlib.resp import Client, Disconnected, ReplyError, encode
+from moonlib.server import free_port, start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+pytestmark = pytest.mark.full
+MIB = 1 << 20
+
+
+def figure(client, name):
+    return int(client.call("INFO", "memory").split(f"\n{name}:".encode())[1].split()[0])
+
+
+@contextlib.contextmanager
+def node_with_room(megabytes, *args):
+    """Yields a node that can take about so much more before it ends, and checks afterwards that a neighbour is served."""
+    with start_process(args=args, prefix=["prlimit", f"--as={200 * MIB}", "--core=0"]) as node, node.client() as admin:
+        neighbour, limit = Workspace(node, "BYTES", "1mb").client(), figure(admin, "process_memory_limit")
+        neighbour.call("SET", "kept", 1)
+        admin.call("CONFIG", "SET", "maxmemory", limit - 20 * MIB)
+        for i in range((limit - figure(admin, "used_memory_rss")) // MIB - megabytes):
+            admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(128)])
+        yield node
+        assert neighbour.pipeline([("SET", "new", 1), ("GET", "kept")]) == [b"OK", b"1"]
+
+
+def test_a_queue_that_leaves_holes_stops_growing():
+    with node_with_room(45) as node:
+        c = Workspace(node, "BYTES", "8mb").client()
+        c.call("MQ", "CREATE", "q", "LEASE", 10**7)
+        for size in itertools.islice(itertools.cycle([int(300 * 1.2**i) for i in range(20)]), 100):
+            ids = [r for _ in range(16) for r in c.pipeline([("MQ", "PUSH", "q", "f", "x" * size)] * (250_000 // size))]
+            if isinstance(ids[-1], ReplyError):
+                break
+            while c.call("MQ", "POP", "q", "COUNT", 20):
+                pass
+            c.pipeline([("MQ", "ACK", "q", one) for i, one in enumerate(ids) if i % max(4, 16_000 // size)])
+        assert "nearly out of memory" in str(ids[-1])
+        assert c.call("DEL", "q") == 1
+
+
+def test_many_small_workspaces_do_not_take_the_last_memory():
+    with node_with_room(45) as node:
+        for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(20)]:
+            for _ in range(30):
+                with contextlib.suppress(Disconnected, OSError):
+                    c = node.client()
+                    c.pipeline([("WS", "AUTH", tenant.id)])
+                    c.socket.sendall(encode(("SET", "k", "x" * 100_000))[:-9])
+                    tenant.info()
+
+
+def test_leaked_tls_connections_are_turned_away(tmp_path):
+    certs, port = Certificates(tmp_path), free_port()
+    args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
+    with node_with_room(25, *args) as node, contextlib.ExitStack() as leaked:
+        tenant, context = Workspace(node, "BYTES", "1mb"), certs.context()
+        for _ in range(1500):
+            c = leaked.enter_context(Client(port, tls=context))
+            if (reply := c.call_raw("WS", "AUTH", tenant.id)) != b"+OK\r\n":
+                break
+        assert reply.startswith(b"-OOM") and c.socket.recv(1) == b""
+
+
+def test_a_large_reply_leaves_room_for_its_copy():
+    with node_with_room(70) as node:
+        c = Workspace(node, "BYTES", "32mb").client()
+        for _ in range(120):
+            c.call("RPUSH", "l", *["x" * 1000] * 100)
+        assert c.call_raw("LRANGE", "l", 0, -1)[:4] == b"-OOM"
+        assert len(c.call("LRANGE", "l", 0, 999)) == 1000
+
+
+def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
+    """The shards share a vector graph, so the part of one that suspends its index stays until all have let go."""
+    def data():
+        """The work budget is a sixteenth of maxmemory plus what the data leave unused."""
+        return 68 * MIB - figure(admin, "work_memory_limit")
+
+    with start_process(shards=4, args=["--maxmemory", "64mb"]) as node, node.client() as admin:
+        tenant, vector = Workspace(node, "SPREAD", "BYTES", "64mb"), struct.pack("<f", 1) * 32768
+        c, field = tenant.client(), ("v", "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 32768, "DISTANCE_METRIC", "L2")
+        c.pipeline([("FT.CREATE", f"i{i}", "SCHEMA", *field) for i in range(4)])
+        c.pipeline([("HSET", f"{{a}}{i}", "v", vector) for i in range(24)])
+        tenant.quota("BYTES", "1mb")
+        admin.call("HSET", tenant.prefix + b"{a}new", "v", vector)
+        until(lambda: tenant.info()["bytes"] < 6 * MIB)
+        assert data() < 10 * MIB
