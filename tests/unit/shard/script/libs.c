@@ -1,6 +1,7 @@
 #include "tests/unit/shard/script/libs.h"
 
 #include "shard/base/assert.h"
+#include "shard/db/db.h"
 #include "shard/script/script_priv.h"
 
 /* As in Redis, tables nested deeper than 16 levels are packed as nil. */
@@ -40,6 +41,7 @@ static const char checks[] =
     "return true\n";
 
 static struct script fuzzed;
+static struct shard shard;
 /* A script run that times out at its first reading of the clock, which comes after a fixed amount
  * of work. It runs in a workspace, because only there is an overdue script killed. */
 static struct run out_of_time = {.limit_ns = 1, .scope = {.data = (const uint8_t *)"w", .len = 1}};
@@ -54,7 +56,8 @@ static int set_up(lua_State *l)
 static void open_state(void)
 {
     struct script *s = &fuzzed;
-    *s = (struct script){.lua = luaL_newstate(), .run = &out_of_time};
+    shard.ks = keyspace_new(1); /* Without one, the script would count as running across nodes. */
+    *s = (struct script){.lua = luaL_newstate(), .shard = &shard, .run = &out_of_time};
     s->running = s->lua;
     buf_init(&s->text, MEM_SCRIPT);
     memcpy(lua_getextraspace(s->lua), &s, sizeof s);
@@ -86,5 +89,6 @@ void libs_close(void)
 {
     lua_close(fuzzed.lua);
     buf_free(&fuzzed.text);
+    keyspace_free(shard.ks);
     fuzzed.lua = NULL;
 }
