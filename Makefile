@@ -132,7 +132,7 @@ LIBS_engines := $(call shared,pcre2-8)
 LIBS_cluster := $(call shared,protobuf-c)
 LIBS_raftlog := $(call shared,raft)
 LIBS_node := $(call shared,http_parser)
-LIBS_cli := $(call shared,expat edit $(if $(CROSS_ROOT),tinfo bsd))
+LIBS_cli := $(call shared,expat edit $(if $(CROSS_ROOT),tinfo bsd md))
 # Full RELRO: all symbols are bound at startup, and their tables are read-only from then on.
 FULL_RELRO := -Wl,-z,relro,-z,now,--as-needed
 third_party = $(foreach r,$1,$(LIBS_$r))
