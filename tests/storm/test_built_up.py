@@ -34,7 +34,10 @@ NEEDS_CGROUP = pytest.mark.skipif(not CGROUP, reason="MOON_TEST_CGROUP names no 
 
 
 def used_bytes(admin):
-    return int(re.search(rb"\nused_memory:(\d+)", admin.call("INFO", "memory"))[1])
+    """Leaves out the replication backlog, which fills up to its own limit whoever writes."""
+    info = admin.call("INFO", "memory")
+    used, backlog = (int(re.search(rb"\n%b:(\d+)" % name, info)[1]) for name in (b"used_memory", b"mem_replication_backlog"))
+    return used - backlog
 
 
 def run(client, commands):
