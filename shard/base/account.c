@@ -16,6 +16,8 @@
 #define FLOODED_LIMITS 8
 #define FREE_BYTES (2 << 20)
 #define LEAST_FREE_BYTES (384 << 10)
+#define HEAVY_MAX 32u
+#define FEW_HEAVY 4u
 #define MODEST_PARTS 64
 #define STEP_BYTES (256 << 10)
 
@@ -116,13 +118,32 @@ static bool is_within_room(struct account *a, int64_t used, double wanted, doubl
     return fits_room(a, wanted, limits);
 }
 
-/* Returns what a workspace gets whatever its room. That shrinks with the last of the process's
- * memory, or a few dozen workspaces would take it all. */
-static double granted_bytes(void)
+/* Returns how many workspaces take more than the least grant, with `a`, which is remembered. */
+static uint32_t count_heavy(struct account *a)
 {
-    int64_t left = headroom_lately();
-    if (likely(left >= (int64_t)headroom_reserve())) return FREE_BYTES;
-    double bytes = FREE_BYTES * (double)left / ((double)headroom_reserve() + 1);
+    static struct account *_Atomic heavy[HEAVY_MAX];
+    uint32_t count = 1, own = HEAVY_MAX, unused = HEAVY_MAX;
+    for (uint32_t i = 0; i < HEAVY_MAX; i++) {
+        const struct account *other = heavy[i];
+        if (other == a)
+            own = i;
+        else if (other != NULL && other->bytes > LEAST_FREE_BYTES)
+            count++;
+        else
+            unused = i;
+    }
+    if (own == HEAVY_MAX && unused < HEAVY_MAX) heavy[unused] = a;
+    return count;
+}
+
+/* Returns what a workspace gets whatever its room. Many such grants would take the last of the
+ * process's memory, so they then shrink with the reserve. */
+static double granted_bytes(struct account *a)
+{
+    double reserve = (double)headroom_reserve(), left = (double)headroom_lately();
+    if (likely(left >= 2 * reserve) || count_heavy(a) <= FEW_HEAVY || left >= reserve)
+        return FREE_BYTES;
+    double bytes = FREE_BYTES * left / (reserve + 1);
     return bytes > LEAST_FREE_BYTES ? bytes : LEAST_FREE_BYTES;
 }
 
@@ -135,7 +156,7 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     int64_t used = a->bytes - budget__held_by(tenant);
     double wanted = (double)used + (double)more;
     if (likely(wanted <= LEAST_FREE_BYTES)) return true;
-    double granted = granted_bytes();
+    double granted = granted_bytes(a);
     /* The steps beyond exhaustion stay apart in a full process too. */
     if (wanted <= granted || wanted <= granted * limits / EXHAUSTED_LIMITS) return true;
     return wanted <= limits * (double)account_limit(tenant) &&

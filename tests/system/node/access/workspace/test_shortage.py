@@ -20,9 +20,9 @@ def figure(client, name):
 
 
 @contextlib.contextmanager
-def node_with_room(megabytes, *args):
+def node_with_room(megabytes, *args, space=200, **options):
     """Yields a node that can take about so much more before it ends, and checks afterwards that a neighbour is served."""
-    with start_process(args=args, prefix=["prlimit", f"--as={200 * MIB}", "--core=0"]) as node, node.client() as admin:
+    with start_process(args=args, prefix=["prlimit", f"--as={space * MIB}", "--core=0"], **options) as node, node.client() as admin:
         neighbour, limit = Workspace(node, "BYTES", "1mb").client(), figure(admin, "process_memory_limit")
         neighbour.call("SET", "kept", 1)
         admin.call("CONFIG", "SET", "maxmemory", limit - 20 * MIB)
@@ -77,6 +77,15 @@ def test_a_large_reply_leaves_room_for_its_copy():
             c.call("RPUSH", "l", *["x" * 1000] * 100)
         assert c.call_raw("LRANGE", "l", 0, -1)[:4] == b"-OOM"
         assert len(c.call("LRANGE", "l", 0, 999)) == 1000
+
+
+def test_a_checkpoint_writes_less_ahead_in_a_full_process():
+    with node_with_room(45, "--auto-aof-rewrite-percentage", 0, space=300, shards=4, appendonly="yes") as node, node.client() as admin:
+        before = most = figure(admin, "resident_wal")
+        admin.call("BGREWRITEAOF")
+        while "MB written" not in node.log_tail():
+            most = max(most, figure(admin, "resident_wal"))
+        assert most < before + 14 * MIB
 
 
 def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
