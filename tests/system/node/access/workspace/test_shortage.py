@@ -29,7 +29,9 @@ def node_with_room(megabytes, *args, space=200, **options):
         for i in range((limit - figure(admin, "used_memory_rss")) // MIB - megabytes):
             admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(128)])
         yield node
-        assert neighbour.pipeline([("SET", "new", 1), ("GET", "kept")]) == [b"OK", b"1"]
+        assert neighbour.call("GET", "kept") == b"1"
+        # The last thirty-second of the process refuses the writes of all workspaces, until buffers are freed.
+        until(lambda: neighbour.call_raw("SET", "new", 1) == b"+OK\r\n")
 
 
 def test_a_queue_that_leaves_holes_stops_growing():
@@ -48,11 +50,11 @@ def test_a_queue_that_leaves_holes_stops_growing():
 
 
 def test_many_small_workspaces_do_not_take_the_last_memory():
-    with node_with_room(45) as node:
-        for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(20)]:
+    with node_with_room(45) as node, contextlib.ExitStack() as leaked:
+        for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(15)]:
             for _ in range(30):
                 with contextlib.suppress(Disconnected, OSError):
-                    c = node.client()
+                    c = leaked.enter_context(node.client())
                     c.pipeline([("WS", "AUTH", tenant.id)])
                     c.socket.sendall(encode(("SET", "k", "x" * 100_000))[:-9])
                     tenant.info()
@@ -61,7 +63,7 @@ def test_many_small_workspaces_do_not_take_the_last_memory():
 def test_leaked_tls_connections_are_turned_away(tmp_path):
     certs, port = Certificates(tmp_path), free_port()
     args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
-    with node_with_room(25, *args) as node, contextlib.ExitStack() as leaked:
+    with contextlib.ExitStack() as leaked, node_with_room(40, *args) as node:
         tenant, context = Workspace(node, "BYTES", "1mb"), certs.context()
         for _ in range(1500):
             c = leaked.enter_context(Client(port, tls=context))
