@@ -88,6 +88,8 @@ def test_a_checkpoint_writes_less_ahead_in_a_full_process():
         while "MB written" not in node.log_tail():
             most = max(most, figure(admin, "resident_wal"))
         assert most < before + 14 * MIB
+        # The checkpoint may have mapped some megabytes for good, so the operator makes room.
+        admin.call("DEL", *[f"{i}:{j}" for i in range(24) for j in range(128)])
 
 
 def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
