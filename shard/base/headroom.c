@@ -40,6 +40,12 @@ static uint64_t usable_bytes(void)
     return memory_budget.process_bytes / 16 * 15;
 }
 
+uint64_t headroom_ceiling(void)
+{
+    uint64_t limit = memory_budget.process_bytes, wasted = waste;
+    return 1 + minus(limit / 8 * 7, wasted < limit / 2 ? wasted : limit / 2);
+}
+
 /* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
  * They do not count under a cgroup's limit. */
 static void look(void)
@@ -59,13 +65,16 @@ static void look(void)
     waste = minus(pages.resident, live);
     live_at_look = live;
     left_at_look = granted == 0 ? INT64_MAX : (int64_t)usable_bytes() - (int64_t)(live + waste);
+    /* Fast writers can fill the process between two ticks of the node. */
+    uint64_t ceiling = memory_budget.ceiling;
+    if (ceiling != 0 && granted != 0)
+        atomic_compare_exchange_strong(&memory_budget.ceiling, &ceiling, headroom_ceiling());
 }
 
-uint64_t headroom_set_limit(uint64_t granted_bytes)
+void headroom_set_limit(uint64_t granted_bytes)
 {
     granted = granted_bytes;
     look();
-    return waste;
 }
 
 static bool is_within_limit(uint64_t bytes)

@@ -13,9 +13,8 @@ struct pages {
 };
 struct pages headroom_read_pages(void);
 
-/* Sets what the kernel grants the process, and derives memory_budget.process_bytes from it. Returns
- * how much of that is resident without being allocated. */
-uint64_t headroom_set_limit(uint64_t granted_bytes);
+/* Sets what the kernel grants the process, and derives memory_budget.process_bytes from it. */
+void headroom_set_limit(uint64_t granted_bytes);
 /* Returns true if the process could allocate `more` bytes and stay below fifteen sixteenths of its
  * limit. It sums the counters of all threads, so it is not for each request. */
 bool headroom_has(size_t more);
@@ -24,6 +23,8 @@ uint64_t headroom_left(void);
 /* Returns the headroom that tenants and backlogs leave alone, because all threads together may
  * allocate that much before they next ask. */
 uint64_t headroom_reserve(void);
+/* Returns the allocated bytes at which seven eighths of the limit are resident. It is never 0. */
+uint64_t headroom_ceiling(void);
 /* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it in each
  * loop iteration. */
 void headroom_watch(uint64_t now_ns);

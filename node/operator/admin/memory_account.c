@@ -64,12 +64,12 @@ void memory_account_read(struct memory_account *out)
 static void look_at_limits(int64_t now_ms)
 {
     static bool warned;
-    uint64_t granted = process_memory_bytes(now_ms), waste = headroom_set_limit(granted),
-             limit = memory_budget.process_bytes, max = node.shared.maxmemory;
-    uint64_t live = mem_live_bytes_all(), ceiling = limit / 8 * 7;
-    (void)take(&ceiling, waste < limit / 2 ? waste : limit / 2);
+    uint64_t granted = process_memory_bytes(now_ms), max = node.shared.maxmemory;
+    headroom_set_limit(granted);
+    uint64_t limit = memory_budget.process_bytes, ceiling = headroom_ceiling();
+    uint64_t live = mem_live_bytes_all();
     bool applies = granted < machine_memory_bytes() && (max == 0 || max >= limit);
-    memory_budget.ceiling = applies ? ceiling + 1 : 0;
+    memory_budget.ceiling = applies ? ceiling : 0;
     if (applies && live > ceiling && !warned)
         log_warning("memory",
                     "writes are refused: the process is near its limit of %llu{limit_mib} MiB. "

@@ -82,11 +82,11 @@ static void test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyt
 {
     (void)state;
     struct work_memory first = {.tenant = TENANT}, second = first, other = {.tenant = TENANT + 1};
-    (void)headroom_set_limit(1);
+    headroom_set_limit(1);
     assert_true(work_memory_resize(&first, 600 << 10));
     assert_false(work_memory_resize(&second, 600 << 10));
     assert_true(work_memory_resize(&other, 600 << 10));
-    (void)headroom_set_limit(0);
+    headroom_set_limit(0);
     assert_true(work_memory_resize(&second, 600 << 10));
     work_memory_release(&first);
     work_memory_release(&second);
@@ -99,10 +99,10 @@ static void test_in_a_full_process_requests_wait_before_those_under_way_fail(voi
     uint64_t before = account_work_for(TENANT);
     void *reply = mem_alloc(MEM_REPLY, 2u << 20);
     (void)account_work_for(before);
-    (void)headroom_set_limit(1);
+    headroom_set_limit(1);
     assert_true(account_is_exhausted(TENANT));
     assert_false(account_is_overrun(TENANT));
-    (void)headroom_set_limit(0);
+    headroom_set_limit(0);
     mem_free(MEM_REPLY, reply, 2u << 20);
 }
 
