@@ -33,9 +33,10 @@ def start_half_cold(settings, folder):
         on_failure.callback(server.kill)
         c.call("SELECT", 1)
         c.pipeline([["SETRANGE", key, BALLAST_BYTES - 1, "x"] for key in BALLAST])
-        # Allowing for the clients' buffers and the offload threshold, about half of the ballast then fits in memory.
-        limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)
+        limit = limit_memory(c, -len(BALLAST) * BALLAST_BYTES // 3)
         until(lambda: count(c, "cold_keys") > len(BALLAST) // 4)
+        # Offloading also makes room for the buffers of the WAL. With this much more, about half of the ballast fits in memory.
+        c.call("CONFIG", "SET", "maxmemory", limit + len(BALLAST) * BALLAST_BYTES * 3 // 4)
         on_failure.pop_all()
     return server
 
