@@ -152,6 +152,7 @@ static bool is_at_ceiling(struct shard *s)
 {
     struct evict *e = s->evict;
     if (s->reactor.mono_ns >= e->ceiling_ns) {
+        (void)headroom_left(); /* This renews a ceiling that was derived at a passing peak. */
         uint64_t ceiling = memory_budget.ceiling;
         e->ceiling_ns = s->reactor.mono_ns + CEILING_LOOK_NS;
         int64_t over = (int64_t)mem_live_bytes_all() - s->shared->freeing - (int64_t)ceiling;

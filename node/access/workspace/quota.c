@@ -214,8 +214,7 @@ static int64_t rise_of(struct workspace_totals *t, int64_t left, int64_t bytes)
 }
 
 /* Neither a quota nor maxmemory counts holes and buffers. So while the process is short of memory, a
- * workspace may take only as much as it leaves, and is blamed for no more than the process has grown.
- * The last thirty-second is for nobody. */
+ * workspace may take only as much as it leaves, and is blamed for no more than the process has grown. */
 static bool fits_process(struct exec *x, const struct workspace *ws, int64_t bytes)
 {
     struct workspace_totals *t = ws->totals;
@@ -227,9 +226,7 @@ static bool fits_process(struct exec *x, const struct workspace *ws, int64_t byt
         return true;
     }
     int64_t risen = rise_of(t, left, bytes), grown = t->shortage.headroom - left + bytes;
-    if (left > -(int64_t)(memory_budget.process_bytes / 32) &&
-        (risen == 0 || risen <= left || grown <= left))
-        return true;
+    if (risen == 0 || risen <= left || grown <= left) return true;
     t->refusals++;
     reply_error(x->reply, "OOM the node is nearly out of memory, so this workspace cannot grow. "
                           "Delete data, retry later, or give the node more memory");

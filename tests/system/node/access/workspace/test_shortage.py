@@ -29,9 +29,7 @@ def node_with_room(megabytes, *args, space=200, **options):
         for i in range((limit - figure(admin, "used_memory_rss")) // MIB - megabytes):
             admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(128)])
         yield node
-        assert neighbour.call("GET", "kept") == b"1"
-        # The last thirty-second of the process refuses the writes of all workspaces, until buffers are freed.
-        until(lambda: neighbour.call_raw("SET", "new", 1) == b"+OK\r\n")
+        assert neighbour.pipeline([("SET", "new", 1), ("GET", "kept")]) == [b"OK", b"1"]
 
 
 def test_a_queue_that_leaves_holes_stops_growing():
@@ -88,8 +86,6 @@ def test_a_checkpoint_writes_less_ahead_in_a_full_process():
         while "MB written" not in node.log_tail():
             most = max(most, figure(admin, "resident_wal"))
         assert most < before + 14 * MIB
-        # The checkpoint may have mapped some megabytes for good, so the operator makes room.
-        admin.call("DEL", *[f"{i}:{j}" for i in range(24) for j in range(128)])
 
 
 def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
