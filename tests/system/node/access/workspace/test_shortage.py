@@ -22,6 +22,7 @@ def figure(client, name):
 @contextlib.contextmanager
 def node_with_room(megabytes, *args, space=200, **options):
     """Yields a node that can take about so much more before it ends, and checks afterwards that a neighbour is served."""
+    args = ["--maxmemory", "50mb", *args]  # Without any, the node's ceiling for all writes would apply until its next tick.
     with start_process(args=args, prefix=["prlimit", f"--as={space * MIB}", "--core=0"], **options) as node, node.client() as admin:
         neighbour, limit = Workspace(node, "BYTES", "1mb").client(), figure(admin, "process_memory_limit")
         neighbour.call("SET", "kept", 1)
