@@ -1,6 +1,7 @@
 /* A connection to a node: name resolution, TCP or Unix. */
 #include "cli/connect.h"
 
+#include "cli/cli.h"
 #include "shard/base/bytes.h"
 
 #include <errno.h>
@@ -33,11 +34,20 @@ static bool await_connection(int fd, double timeout_s, const atomic_bool *gives_
     return error == 0;
 }
 
+/* With a send timeout, connect() fails with EINTR when the process is stopped and continued. Another
+ * call goes on with the same attempt, and has the whole timeout again. */
+static bool connect_blocking(int fd, const struct sockaddr *to, socklen_t to_len)
+{
+    while (connect(fd, to, to_len) != 0)
+        if (errno != EINTR || cli_interrupted) return false;
+    return true;
+}
+
 static bool connect_socket(int fd, const struct sockaddr *to, socklen_t to_len, double timeout_s,
                            const atomic_bool *gives_up)
 {
     if (gives_up == NULL)
-        return connect(fd, to, to_len) == 0 && fcntl(fd, F_SETFL, O_NONBLOCK) == 0;
+        return connect_blocking(fd, to, to_len) && fcntl(fd, F_SETFL, O_NONBLOCK) == 0;
     return fcntl(fd, F_SETFL, O_NONBLOCK) == 0 &&
            (connect(fd, to, to_len) == 0 ||
             (errno == EINPROGRESS && await_connection(fd, timeout_s, gives_up)));
@@ -55,7 +65,7 @@ static int open_one(int family, const struct sockaddr *to, socklen_t to_len, dou
     (void)setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &limit, sizeof limit);
     if (family != AF_UNIX) (void)setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &on, sizeof on);
     if (connect_socket(fd, to, to_len, timeout_s, gives_up)) return fd;
-    int saved = errno == EINPROGRESS ? ETIMEDOUT : errno;
+    int saved = errno == EINPROGRESS || errno == EALREADY ? ETIMEDOUT : errno;
     close(fd);
     errno = saved;
     return -1;

@@ -71,8 +71,9 @@ static bool wait_for(struct link *l, short events)
         int n = poll(&p, 1, look_ms(l));
         if (n > 0) return true;
         if (n < 0 && errno != EINTR) return fail(l, LINK_CLOSED, strerror(errno));
+        /* Look once more, because the process may have been stopped since the last look. */
         if (limited && clock_mono_ns(&clock_real) >= end_ns)
-            return fail(l, LINK_TIMEOUT, "no answer in time");
+            return poll(&p, 1, 0) > 0 || fail(l, LINK_TIMEOUT, "no answer in time");
     }
     return false;
 }

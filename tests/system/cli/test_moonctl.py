@@ -16,7 +16,7 @@ import pytest
 from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.server import free_port, moonctl_binary, start_moon, start_oracle
-from moonlib.together import until
+from moonlib.together import of_threads, until
 
 MOONCTL = moonctl_binary()
 ENV = {"PATH": f"{os.path.dirname(MOONCTL)}:{os.environ['PATH']}", "TERM": "xterm"}
@@ -399,3 +399,25 @@ def test_failover_and_drain():
         soon(lambda: ctl(second, "shell", "GET", "k", code=None).stdout == '"v"\n')
         second.kill()
         assert f"127.0.0.1:{second.port}" in column(ask(first, "health", code=UNHEALTHY)["problems"], "node")
+
+
+@pytest.mark.parametrize("family", [socket.AF_INET, socket.AF_UNIX], ids=["tcp", "unix"])
+def test_connecting_goes_on_after_the_process_was_stopped(tmp_path, family):
+    with socket.socket(family) as listener, socket.socket(family) as first:
+        listener.bind(("127.0.0.1", 0) if family == socket.AF_INET else str(tmp_path / "s"))
+        listener.listen(0)
+        first.connect(address := listener.getsockname())  # This fills the backlog, so moonctl has to wait.
+        select.select([listener], [], [])
+        where = ["-h", address[0], "-p", str(address[1])] if family == socket.AF_INET else ["-s", address]
+        with subprocess.Popen([MOONCTL, "status", "--timeout", "5m", *where], env=ENV, stderr=subprocess.PIPE) as process:
+            try:
+                until(lambda: any("connect" in at or at in ("wait_woken", "unix_wait_for_peer") for at, in of_threads(process.pid, "wchan").values()))
+                process.send_signal(signal.SIGSTOP)
+                os.waitpid(process.pid, os.WUNTRACED)
+                process.send_signal(signal.SIGCONT)
+                listener.accept()[0].close()
+                assert listener in select.select([listener, process.stderr], [], [])[0], process.stderr.read()
+                with listener.accept()[0] as second:
+                    assert b"HELLO" in second.recv(100)
+            finally:
+                process.kill()
