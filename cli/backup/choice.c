@@ -99,6 +99,25 @@ static enum cli_exit refuse_before_step(const struct repository *r, const struct
                     time_text_of(m->step_us).text);
 }
 
+static enum cli_exit refuse_unreached(const struct repository *r, const struct backup *newest,
+                                      int64_t at_us)
+{
+    int64_t next_us = INT64_MAX;
+    EACH_IN (const struct backup, b, &r->backups) {
+        if (!may_give(r, b, b->manifest.era)) continue;
+        int64_t from_us = manifest_from_us(&b->manifest);
+        if (from_us > at_us && from_us < next_us) next_us = from_us;
+    }
+    if (next_us == INT64_MAX)
+        return cli_fail(CLI_REFUSED, NEXT_LIST,
+                        "restore: no backup reaches %s; the newest moment is %s",
+                        time_text_of(at_us).text, time_text_of(newest->archived_us).text);
+    /* The text has whole milliseconds. Round up, so that it is not too early itself. */
+    return cli_fail(CLI_REFUSED, NEXT_LIST,
+                    "restore: no backup reaches %s; the earliest moment after it is %s",
+                    time_text_of(at_us).text, time_text_of(next_us + 999).text);
+}
+
 static void take_finding(struct repository *r, const struct finding *f, struct choice *c)
 {
     c->backup = lead_of(f);
@@ -126,10 +145,7 @@ static enum cli_exit find_moment(struct repository *r, const struct backup *newe
         equals = f.fit > best.fit ? 1 : equals + (f.fit == best.fit);
         if (f.fit > best.fit) best = f;
     }
-    if (code == CLI_OK && best.fit == FITS_NOT)
-        code = cli_fail(CLI_REFUSED, NEXT_LIST,
-                        "restore: no backup reaches %s; the newest moment is %s",
-                        time_text_of(c->at_us).text, time_text_of(newest->archived_us).text);
+    if (code == CLI_OK && best.fit == FITS_NOT) code = refuse_unreached(r, newest, c->at_us);
     if (code == CLI_OK && equals > 1) code = refuse_ambiguous(r, c->at_us, &findings, best.fit);
     if (code == CLI_OK && !r->named && best.later != NULL && best.archived == NULL &&
         c->at_us < best.later->manifest.step_us)

@@ -811,3 +811,16 @@ def test_live_data_and_whole_backups_are_not_given_up(tmp_path):
     os.mkdir(f"{whole}/archive")
     os.rename(f"{whole}/BACKUP", f"{whole}/archive/1")
     assert ctl("backup", "verify", url)[0] == 10
+
+
+def test_a_moment_that_is_too_early_is_answered_with_the_earliest(tmp_path):
+    with start_moon(**OPTIONS) as node, node.client() as c:
+        c.call("SET", "k", "first")
+        create(tmp_path, node)
+        c.call("SET", "k", "second")
+        create(tmp_path, node)
+        code, _, err = ctl("restore", tmp_path, "--at", "2020-01-01T00:00:00Z", "-p", node.port, "--replace", "--yes")
+        _, found, rest = err.partition("the earliest moment after it is ")
+        assert code == 5 and found, err
+        restore(tmp_path, node, "--at", rest.split()[0], "--replace", "--yes")
+        assert c.call("GET", "k") != b"second"
