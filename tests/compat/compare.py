@@ -11,7 +11,7 @@ import time
 
 import families
 from moonlib.reference import CHANGES, NEWEST, SINCE, in_newest_words, reference_lacks, reference_version
-from moonlib.resp import parse
+from moonlib.resp import encode_one, parse
 
 TIME_SLACK_SECONDS = 2
 TIME_SLACK_MS = 2000
@@ -100,11 +100,15 @@ def same_time(slack, per_second=1):
     return same
 
 
-def same_reply(name, oracle_raw, moon_raw):
+def same_reply(name, oracle_raw, moon_raw, words=()):
+    """Compares two replies to a command. In RESP2, only its `words` tell whether a list has scores in it."""
     if oracle_raw == moon_raw or in_newest_words(oracle_raw) == moon_raw:
         return True
     oracle, moon = parse(oracle_raw), parse(moon_raw)
-    rule = families.mapping("RULES").get(name)
+    rules = families.mapping("RULES")
+    rule = rules.get(name)
+    if rule is None and any(encode_one(word).upper() == b"WITHSCORES" for word in words):
+        rule = rules.get(f"{name} WITHSCORES")
     if rule is not None and rule(oracle, moon):
         return True
     return same_tree(oracle, moon)

@@ -120,7 +120,7 @@ class Pair:
             self.revive()
             return Mismatch(end - 1, batch[-1], b"", b"", f"died, or hung: {died}")
         for i, command in enumerate(batch):
-            if not compare.same_reply(name_of(command), oracle[i], moon[i]):
+            if not compare.same_reply(name_of(command), oracle[i], moon[i], command):
                 return Mismatch(end - len(batch) + i, command, oracle[i], moon[i], "replies differ")
         return None
 
@@ -282,7 +282,7 @@ def compare_key(oracle, moon):
     theirs, ours = parse(oracle.content), parse(moon.content)
     ordered = oracle.encoding == moon.encoding and (oracle.type, oracle.encoding) in ORDERED_ENCODINGS
     if oracle.type == b"zset":
-        same = compare.same_reply("ZRANGE", oracle.content, moon.content)
+        same = compare.same_reply("ZRANGE", oracle.content, moon.content, ["WITHSCORES"])
     elif ordered or oracle.type not in (b"hash", b"set"):
         same = compare.same_tree(theirs, ours)
     else:

@@ -194,11 +194,12 @@ def may_block(command):
     return generators.is_blocking(name_of(command)) or name_of(command).startswith("XREAD")
 
 
-def same_in_script(name, oracle, moon):
+def same_in_script(command, oracle, moon):
     """Compares two replies of a script. The known differences list errors as the plain command returns them, so it also tries without the
     script position."""
     bare = [re.sub(rb" script: \w+, on @user_script:1\.(?=\r\n$)", b"", raw) if raw[:1] == b"-" else raw for raw in (oracle, moon)]
-    return compare.same_reply(name, oracle, moon) or (bare[0] != bare[1] and compare.same_reply(name, *bare))
+    name = name_of(command)
+    return compare.same_reply(name, oracle, moon, command) or (bare[0] != bare[1] and compare.same_reply(name, *bare, command))
 
 
 @pytest.mark.parametrize("shards, resp", usually((4, 3), of=crossing((1, 4), (2, 3))))
@@ -218,7 +219,7 @@ def test_drawn_commands_in_scripts(oracle, moons, full, shards, resp):
         if rng.random() < 0.05:
             words = ["EVAL_RO", *words[1:]] if words[0] == "EVAL" else words
         (a,), (b,) = pair.both([words])
-        if not same_in_script(name_of(command), a, b):
+        if not same_in_script(command, a, b):
             failures.append(f"{words}\n  redis {a[:300]!r}\n  moon  {b[:300]!r}")
             break
     difference = pair.compare_data()

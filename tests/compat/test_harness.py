@@ -1,11 +1,13 @@
 """Tests the differential harness itself. Two equal servers must never differ, and an injected fault must be found and its commands shrunk
 to a few."""
+import copy
 import select
 import socket
 import threading
 
 import pytest
 
+import compare
 import families
 import generators
 from moonlib.resp import Client, Disconnected, encode, parse, reply_end
@@ -282,3 +284,13 @@ def test_quoting_is_redis_cli_s():
     assert quote("plain") == "plain"
     assert quote("") == '""'
     assert quote(b'a b"\\\n\x00\xff') == '"a b\\"\\\\\\n\\x00\\xff"'
+
+
+@pytest.mark.parametrize("command, length, scores", [
+    ("ZRANGE k 0 -1", 4, []), ("ZRANGE k 0 -1 withscores", 4, [1, 3]), ("ZPOPMIN k", 2, [1]), ("BZPOPMIN k 0", 3, [2]), ("ZMSCORE k a b", 2, [0, 1])])
+def test_only_a_score_may_differ_in_the_sign_of_zero(monkeypatch, command, length, scores):
+    monkeypatch.setattr(compare, "differences", lambda: [copy.copy(d) for d in families.listing("DIFFERENCES") if d.name == "sign-of-zero"])
+    words = command.split()
+    for place in range(length):
+        other = ["-0" if i == place else "0" for i in range(length)]
+        assert compare.same_reply(words[0], encode(["0"] * length), encode(other), words) == (place in scores)

@@ -40,7 +40,7 @@ def same_exec(queued, oracle, moon):
     o, m = elements(oracle), elements(moon)
     if o is None or m is None or len(o) != len(m) or len(o) != len(queued):
         return oracle == moon
-    return all(compare.same_reply(name_of(command), a, b) for command, a, b in zip(queued, o, m))
+    return all(compare.same_reply(name_of(command), a, b, command) for command, a, b in zip(queued, o, m))
 
 
 class Both:
@@ -53,7 +53,7 @@ class Both:
         (oracle,), (moon,) = self.pair.both([command])
         self.log.append((command, oracle, moon))
         name = name_of(command)
-        same = same_exec(self.queued, oracle, moon) if name == "EXEC" else compare.same_reply(name, oracle, moon)
+        same = same_exec(self.queued, oracle, moon) if name == "EXEC" else compare.same_reply(name, oracle, moon, command)
         assert same, "\n".join(f"{c}\n    redis {o[:300]!r}\n    moon  {m[:300]!r}" for c, o, m in self.log[-12:])
         if oracle == b"+QUEUED\r\n":
             self.queued.append(command)

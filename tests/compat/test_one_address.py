@@ -99,7 +99,7 @@ def test_same_side_effects(servers, family, full):
             (wanted, *told), (got, *heard) = alone.run(request), cluster.run(request)
             assert heard == told, f"command {index}: {heard} {told} {request} {wanted}"
             if index % 4 != 0:
-                assert compare.same_reply(name_of(command), wanted[0], got[0]), f"command {index}: {command} {wanted} {got}"
+                assert compare.same_reply(name_of(command), wanted[0], got[0], command), f"command {index}: {command} {wanted} {got}"
 
 
 @pytest.mark.parametrize("family", list(generators.FAMILIES))

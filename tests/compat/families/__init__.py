@@ -12,7 +12,7 @@ WEIGHTS           how often a command is picked, 1.0 by default. Those that empt
 BLOCKING          blocking commands
 ONE_SLOT          commands whose keys are picked from one slot, as those of blocking ones are
 SPREAD_FREELY     commands that are split by key, so their keys may be in any slots
-RULES             command → when two replies are the same, if not byte for byte (compare.py)
+RULES             command, or "command WITHSCORES" → when two replies are the same, if not byte for byte (compare.py)
 ALONE             command → the check of a reply that is random or comes in batches (pair.py)
 NOT_REPLACED      commands whose arguments are never replaced by junk, because the reference goes wrong on it
 NOT_NESTED        commands that are not compared inside of EXEC and scripts

@@ -1,7 +1,8 @@
 """Generators for the sorted-set commands."""
+import copy
 import re
 
-from compare import Change, KnownDifference, known
+from compare import Change, KnownDifference, known, same_tree
 from draw import scan_cursor, scan_options, timeout
 from moonlib.reference import reference_has_fault
 from moonlib.resp import parse
@@ -174,13 +175,27 @@ def is_score_text(oracle, moon):
     return value == float(moon.held) and b"%.17g" % value == oracle.held and (in_full or digits(moon.held) <= digits(oracle.held))
 
 
-def same_scores(oracle, moon):
-    if oracle.kind == moon.kind and oracle.is_aggregate and moon.is_aggregate:
-        return len(oracle.held) == len(moon.held) and all(map(same_scores, oracle.held, moon.held))
-    return oracle == moon or known("score", oracle, moon)
+def leaves(node):
+    return [leaf for child in node.held for leaf in leaves(child)] if node.is_aggregate else [node]
 
 
-RULES = dict.fromkeys(GENERATORS, same_scores)
+def with_scores_at(places):
+    """Returns a comparison for replies that have their scores in this slice of their leaves."""
+    def same(oracle, moon):
+        moon = copy.deepcopy(moon)
+        for theirs, ours in zip(leaves(oracle)[places], leaves(moon)[places]):
+            if known("score", theirs, ours):
+                ours.held = theirs.held
+        return same_tree(oracle, moon)
+    return same
+
+
+EVERY_LEAF, AFTER_EACH_MEMBER = slice(None), slice(None, 0, -2)  # Count from the end, because a key may come first.
+RULES = {
+    **dict.fromkeys(["ZADD", "ZINCRBY", "ZMSCORE", "ZSCORE"], with_scores_at(EVERY_LEAF)),
+    **dict.fromkeys([*BLOCKING, "ZMPOP", "ZPOPMAX", "ZPOPMIN", "ZRANK", "ZREVRANK", *(f"{name} WITHSCORES" for name in GENERATORS)],
+                    with_scores_at(AFTER_EACH_MEMBER)),
+}
 
 DIFFERENCES = [
     KnownDifference("sign-of-zero", "both keep a score of -0 only in a large set, and a result may have been small on its way",
