@@ -149,7 +149,7 @@ static void wake_shards(uint64_t shards)
 
 static void release(struct worker *w)
 {
-    if (unlikely(w->refuses)) commit_wait_watch_wal(w);
+    if (unlikely(w->refuses || w->shard.wal_failed)) commit_wait_watch_wal(w);
     if (commit_wait_holds(w)) commit_wait_look(w);
 }
 

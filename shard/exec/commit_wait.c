@@ -14,7 +14,8 @@
  * nothing is acknowledged that recovery might drop.
  *
  * A WAL is stuck if the disk has no space for records that it has accepted. Read-only commands then
- * stop waiting for it, except under `appendfsync always`. */
+ * stop waiting for it, except under `appendfsync always`. Under that policy a full disk does not
+ * lift the cut either: a reply that shows a write beyond the cut waits, as if this WAL were stuck. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
@@ -152,6 +153,14 @@ static bool waits_for_cut(const struct shard *s)
     return s->tail.unfinished && !s->wal_failed;
 }
 
+/* True if a full disk may keep a transaction incomplete, and no reply may show it meanwhile. A node
+ * that stops has closed its WAL, and shows it under no policy. */
+static bool cut_is_stuck(const struct shard *s)
+{
+    return unlikely(s->tail.unfinished) && s->wal_failed && s->shared->refuse_rc != RC_IO &&
+           (s->journal == NULL || journal_policy(s->journal) == JOURNAL_ALWAYS);
+}
+
 uint64_t shard_commit_lsn(const struct shard *s)
 {
     return s->awaits_commit || waits_for_cut(s) ? shard_newest_lsn(s) : 0;
@@ -159,7 +168,7 @@ uint64_t shard_commit_lsn(const struct shard *s)
 
 bool shard_wal_is_stuck(const struct shard *s)
 {
-    return s->journal != NULL && journal_is_stuck(s->journal);
+    return s->journal != NULL && (journal_is_stuck(s->journal) || cut_is_stuck(s));
 }
 
 bool shard_reads_past_wal(const struct shard *s)
@@ -180,7 +189,7 @@ uint64_t shard_released(const struct shard *s)
 {
     uint64_t safe =
         s->awaits_commit && s->journal != NULL ? journal_safe_lsn(s->journal) : UINT64_MAX;
-    if (!waits_for_cut(s)) return safe;
+    if (!waits_for_cut(s) && !cut_is_stuck(s)) return safe;
     uint64_t cut = journal_track_cut(s->tail.shared, s->tail.log);
     return cut < safe ? cut : safe;
 }

@@ -187,7 +187,7 @@ struct shard {
         waits; /* Replies may have to wait for the WAL: `awaits_commit` or tail.unfinished is set. */
     /* Replies wait for this WAL: under `appendfsync always`, or while WAL writes lag (commit_wait.c). */
     bool awaits_commit;
-    /* Some shard's WAL has failed, so replies do not wait for the cut. Read once per loop
+    /* Some shard's WAL has failed, so most replies do not wait for the cut. Read once per loop
      * iteration. */
     bool wal_failed;
     /* The running transaction or script was admitted as a whole. Until it ends, none of its
@@ -371,7 +371,7 @@ bool shard_watch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
 /* Returns the WAL position that a reply must wait for if it may show anything in the shard's
  * current state, or 0. The caller must hold the shard. */
 uint64_t shard_commit_lsn(const struct shard *s);
-/* True if the shard's WAL has records for which the disk has no space. */
+/* True if the disk has no space for this WAL's records or, under `always`, for their other parts. */
 bool shard_wal_is_stuck(const struct shard *s);
 /* True if reads do not wait for those records. Under `appendfsync always` they do. */
 bool shard_reads_past_wal(const struct shard *s);

@@ -48,7 +48,8 @@ static bool is_reached(const struct worker *w, uint32_t shard, uint64_t lsn)
  * of its own WAL (commit_wait_fail()). */
 static bool is_hopeless(const struct worker *w, const struct commit_mark *m)
 {
-    if (unlikely((m->shards & given_up) != 0)) return true;
+    uint64_t stuck = given_up;
+    if (unlikely(stuck != 0) && (m->shards & (stuck | m->cut)) != 0) return true;
     uint64_t broken =
         node.track != NULL ? journal_track_broken(journal_track_shared(node.track)) : 0;
     uint64_t others = m->shards & ~shard_bit(w->index);
@@ -70,12 +71,13 @@ void commit_wait_watch_wal(struct worker *w)
 {
     const struct journal *j = w->shard.journal;
     uint64_t bit = shard_bit(w->index), *due_ms = &give_up_ms[w->index];
+    /* Writes are refused now, so they need not wait their turn. */
+    if (shard_wal_is_stuck(&w->shard)) w->behind_lsn = 0;
     if (j == NULL || !w->refuses || journal_safe_lsn(j) == journal_lsn(j)) {
         *due_ms = 0;
         given_up &= ~bit;
     } else if (journal_is_stuck(j)) {
         uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
-        w->behind_lsn = 0; /* Writes are refused now, so they need not wait their turn. */
         if (*due_ms == 0) *due_ms = now_ms + STUCK_PATIENCE_MS;
         if (now_ms < *due_ms || (atomic_fetch_or(&given_up, bit) & bit) != 0) return;
         EACH_SHARD (i, shards_all())

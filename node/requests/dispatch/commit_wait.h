@@ -67,7 +67,7 @@ static inline bool commit_wait_holds(const struct worker *w)
 {
     return unlikely(w->awaits_commit != NULL || w->held_pushes != NULL);
 }
-/* Gives up on w's WAL once it has been stuck for a while. Call it in each loop iteration while the
+/* Gives up on w's WAL once it has been stuck for a while. Call it in each loop iteration while any
  * WAL refuses writes, and before writes are admitted again. */
 void commit_wait_watch_wal(struct worker *w);
 /* Releases the output whose WAL positions have been reached. */

@@ -264,7 +264,7 @@ static void run_conn(struct worker *w, struct conn *c, struct request *rq)
     /* If the command called worker_everywhere(), its reply comes later through a placeholder, and
      * nothing was written here. */
     w->shard.commit_lsn = shard_commit_lsn(&w->shard);
-    if (unlikely(w->refuses) && !exec && shard_wal_is_stuck(&w->shard) &&
+    if (unlikely(w->refuses || w->shard.wal_failed) && !exec && shard_wal_is_stuck(&w->shard) &&
         passes_stuck_wal(c, rq, reply.out->len > start))
         w->shard.commit_lsn = 0;
     dispatch__reply_end(c, &w->shard, &reply, start);

@@ -2,6 +2,7 @@
 import pytest
 
 from moonlib import psync
+from moonlib.pair import DEBUG, Pair
 from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.slots import key_on
@@ -46,3 +47,35 @@ def test_nobody_hangs_behind_a_script_that_has_filled_the_disk(small_disk, shard
         node.kill()
     with start_moon(**options) as node:
         assert lengths(node.client(), keys) == {MIB}
+
+
+@pytest.mark.heavy
+@pytest.mark.parametrize("ending, lending", [("room", "yes"), ("kill", "no"), pytest.param("stop", "yes", marks=pytest.mark.full)])
+def test_no_shard_shows_its_part_while_another_part_lacks_room(small_disk, ending, lending):
+    disk = small_disk((PIECES + 200) * MIB)
+    options = {"folder": str(disk), "appendonly": "yes", "args": [*LARGE, *DEBUG, "--appendfsync", "always", "--shard-lending", lending]}
+    with start_moon(shards=2, **options) as node:
+        pair = Pair(node)
+        writer, readers = pair.on(1), [pair.on(0), pair.on(1)]
+        keys = [pair.b, *(f"{{{pair.a}}}{i}" for i in range(PIECES))]
+        writer.call("MSET", pair.b, "old", pair.b2, "old")
+        until_prepared(node, 2)
+        fill(disk, MIB)
+        assert writer.call_raw(*WAYS["script"](keys)[0]) == UNKNOWN
+        for c in readers:
+            for read in ("STRLEN", pair.b), ("EXISTS", pair.b, pair.b2), ("EVAL_RO", "return redis.call('STRLEN', KEYS[1])", 1, pair.b):
+                assert c.call_raw(*read) == UNKNOWN, read
+            assert [c.call_raw(*words) for words in (["MULTI"], ["STRLEN", pair.b], ["EXEC"])][-1] == UNKNOWN
+            assert c.call("PING") == b"PONG" and psync.info(c, "persistence")["aof_last_write_status"] == "err"
+            assert c.call("GET", pair.b2) == b"old"
+            for write in ("APPEND", pair.b, 1), ("SET", pair.b2, 1), ("MSET", pair.a, 1, pair.b, 1):
+                assert c.call_raw(*write).startswith(b"-MISCONF"), write
+        if ending == "room":
+            (disk / "ballast").unlink()
+            until(lambda: all(c.call_raw("STRLEN", pair.b) == b":%d\r\n" % MIB for c in readers), pause=0.05)
+        if ending == "stop":
+            assert node.stop() == 0
+        node.kill()
+    (disk / "ballast").unlink(missing_ok=True)
+    with start_moon(**options) as node:
+        assert lengths(node.client(), keys) == ({MIB} if ending == "room" else {0, len("old")})
