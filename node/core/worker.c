@@ -345,7 +345,8 @@ void worker__fail_commit_waits(struct worker *w)
 
 void worker__give_up_commit_waits(struct worker *w)
 {
-    shard_set_awaits_commit(&w->shard, false);
+    struct shard *s = &w->shard;
+    shard_set_awaits_commit(s, s->awaits_commit && journal_makes_wait(s->journal));
     worker__fail_commit_waits(w);
 }
 

@@ -32,8 +32,8 @@ void worker__log_moved(struct worker *w);
 /* Turns all replies and answers that wait for w's WAL into OUTCOME_UNKNOWN errors. Call it when
  * the WAL will not become durable, or when the node cannot wait for it. */
 void worker__fail_commit_waits(struct worker *w);
-/* Handles a permanent WAL failure: calls worker__fail_commit_waits() and turns off commit waits. Reads
- * then answer from memory, which INFO reports as newer than the disk. */
+/* Handles a permanent WAL failure: calls worker__fail_commit_waits(). Except under `appendfsync
+ * always` it turns off commit waits, so reads answer from memory, which is newer than the disk. */
 void worker__give_up_commit_waits(struct worker *w);
 
 /* Starts accepting on worker 0, which assigns connections round robin. On failure it logs why

@@ -15,7 +15,8 @@
  *
  * A WAL is stuck if the disk has no space for records that it has accepted. Read-only commands then
  * stop waiting for it, except under `appendfsync always`. Under that policy a full disk does not
- * lift the cut either: a reply that shows a write beyond the cut waits, as if this WAL were stuck. */
+ * lift the cut either: a reply that shows a write beyond the cut waits, as if this WAL were stuck.
+ * And a WAL that has failed permanently is stuck for as long as that policy is set. */
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/replay.h"
 #include "shard/exec/shard.h"
@@ -153,11 +154,11 @@ static bool waits_for_cut(const struct shard *s)
     return s->tail.unfinished && !s->wal_failed;
 }
 
-/* True if a full disk may keep a transaction incomplete, and no reply may show it meanwhile. A node
+/* True if a disk fault may keep a transaction incomplete, and no reply may show it meanwhile. A node
  * that stops has closed its WAL, and shows it under no policy. */
 static bool cut_is_stuck(const struct shard *s)
 {
-    return unlikely(s->tail.unfinished) && s->wal_failed && s->shared->refuse_rc != RC_IO &&
+    return unlikely(s->tail.unfinished) && s->wal_failed &&
            (s->journal == NULL || journal_policy(s->journal) == JOURNAL_ALWAYS);
 }
 

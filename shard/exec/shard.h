@@ -371,7 +371,7 @@ bool shard_watch_changed(struct shard *s, uint64_t watcher, int64_t now_ms);
 /* Returns the WAL position that a reply must wait for if it may show anything in the shard's
  * current state, or 0. The caller must hold the shard. */
 uint64_t shard_commit_lsn(const struct shard *s);
-/* True if the disk has no space for this WAL's records or, under `always`, for their other parts. */
+/* True if this WAL is stuck or, under `always`, a disk fault holds up one of its transactions. */
 bool shard_wal_is_stuck(const struct shard *s);
 /* True if reads do not wait for those records. Under `appendfsync always` they do. */
 bool shard_reads_past_wal(const struct shard *s);

@@ -194,13 +194,14 @@ void journal_set_fsync(struct journal *j, enum journal_fsync fsync)
 
 bool journal_makes_wait(const struct journal *j)
 {
-    return !j->failed && (j->fsync == JOURNAL_ALWAYS || j->written != j->sealed ||
-                          j->ready == NULL || journal__overflows(j));
+    if (j->fsync == JOURNAL_ALWAYS) return true;
+    return !j->failed && (j->written != j->sealed || j->ready == NULL || journal__overflows(j));
 }
 
 bool journal_is_stuck(const struct journal *j)
 {
-    return j->refusing && !j->failed && (j->write_stalled || j->sealed > journal__prepared_end(j));
+    if (j->failed) return j->fsync == JOURNAL_ALWAYS;
+    return j->refusing && (j->write_stalled || j->sealed > journal__prepared_end(j));
 }
 
 enum journal_fsync journal_policy(const struct journal *j)

@@ -202,10 +202,10 @@ uint64_t journal_generation(const struct journal *j);
 void journal_set_fsync(struct journal *j, enum journal_fsync fsync);
 /* Returns true if replies that depend on this log must wait for journal_safe_lsn(). That is the
  * case under `always`; while sealed frames are unwritten, as just after a switch away from
- * `always`; and while the prepared segments may be too small for this iteration. It is false
- * once the log has failed. */
+ * `always`; and while the prepared segments may be too small for this iteration. Once the log
+ * has failed, it is true only under `always`. */
 bool journal_makes_wait(const struct journal *j);
-/* Returns true if sealed frames cannot be written until the disk has space again. */
+/* Returns true if sealed frames wait for disk space or, under `always`, if the log has failed. */
 bool journal_is_stuck(const struct journal *j);
 enum journal_fsync journal_policy(const struct journal *j);
 /* Records that the published durable cut (track.h) reaches `lsn` in this log. Later frames store

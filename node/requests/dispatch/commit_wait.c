@@ -43,6 +43,12 @@ static bool is_reached(const struct worker *w, uint32_t shard, uint64_t lsn)
     return node.track == NULL || journal_track_cut(journal_track_shared(node.track), shard) >= lsn;
 }
 
+/* True if some WAL has failed permanently, so that waiting is of no use. */
+static bool disk_has_failed(void)
+{
+    return node.shared.refuse_rc == RC_IO;
+}
+
 /* True if a reply should stop waiting and fail. A full disk may recover, so a reply waits a while
  * for that WAL. But while any WAL is broken, the cut may never advance. The worker handles failures
  * of its own WAL (commit_wait_fail()). */
@@ -54,7 +60,7 @@ static bool is_hopeless(const struct worker *w, const struct commit_mark *m)
         node.track != NULL ? journal_track_broken(journal_track_shared(node.track)) : 0;
     uint64_t others = m->shards & ~shard_bit(w->index);
     return unlikely(broken != 0) &&
-           ((others & m->cut) != 0 || ((others & broken) != 0 && node.shared.refuse_rc == RC_IO));
+           ((others & m->cut) != 0 || ((others & broken) != 0 && disk_has_failed()));
 }
 
 static uint64_t unreached(const struct worker *w, const struct commit_mark *m)
@@ -65,7 +71,7 @@ static uint64_t unreached(const struct worker *w, const struct commit_mark *m)
     return shards;
 }
 
-/* ---- A WAL that is stuck on a full disk */
+/* ---- A WAL that is stuck on a full or failed disk */
 
 void commit_wait_watch_wal(struct worker *w)
 {
@@ -79,7 +85,8 @@ void commit_wait_watch_wal(struct worker *w)
     } else if (journal_is_stuck(j)) {
         uint64_t now_ms = reactor_mono_ms(&w->shard.reactor);
         if (*due_ms == 0) *due_ms = now_ms + STUCK_PATIENCE_MS;
-        if (now_ms < *due_ms || (atomic_fetch_or(&given_up, bit) & bit) != 0) return;
+        if (now_ms < *due_ms && !disk_has_failed()) return;
+        if ((atomic_fetch_or(&given_up, bit) & bit) != 0) return;
         EACH_SHARD (i, shards_all())
             reactor_wake(&node.workers[i]->shard.reactor);
     }
@@ -91,11 +98,14 @@ bool commit_wait_spares_refusal(const struct shard *s, struct bytes reply)
            (bytes_begins(reply, "-MISCONF") || bytes_begins(reply, "-EXECABORT"));
 }
 
-/* Returns the WAL position up to which push messages may leave. They wait as reads do. */
+/* Returns the WAL position up to which push messages may leave. They wait as reads do, but not for
+ * a failed disk, because they cannot become errors and would pile up. */
 static uint64_t released_for_pushes(const struct worker *w)
 {
-    bool passes = unlikely(w->refuses) && shard_reads_past_wal(&w->shard);
-    return passes ? UINT64_MAX : shard_released(&w->shard);
+    const struct shard *s = &w->shard;
+    bool passes = unlikely(w->refuses || s->wal_failed) &&
+                  (disk_has_failed() ? shard_wal_is_stuck(s) : shard_reads_past_wal(s));
+    return passes ? UINT64_MAX : shard_released(s);
 }
 
 /* ---- Beginning to wait */

@@ -70,6 +70,23 @@ def test_a_primary_and_raft_leader_whose_disk_hangs_gives_way(library, tmp_path,
         assert in_sync(cluster.group) == [replica, primary]
 
 
+def test_a_primary_whose_wal_fails_under_always_gives_way(library, tmp_path, monkeypatch):
+    order = tmp_path / "order"
+    monkeypatch.setenv("MOON_FAULT", str(order))
+    monkeypatch.setenv("LD_PRELOAD", str(library))
+    monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
+    with pair(["--appendfsync", "always"], io="epoll") as cluster:
+        ask(cluster.group, "SET", "key", "acknowledged")
+        primary, replica = in_sync(cluster.group)
+        wal = next(folder for folder, _, names in os.walk(primary.folder) if any(name.startswith("log-0") for name in names))
+        order.write_text(f"fail {wal}/log-\n")
+        with primary.client() as writer:
+            writer.send(b"SET other undecided\r\n")
+            soon(lambda: is_primary(replica))
+        assert replica.call("SET", "new", 1) and replica.call("GET", "key") == b"acknowledged"
+        soon(lambda: not is_primary(primary))
+
+
 @pytest.mark.parametrize("at_once", [True, False])
 def test_primaries_serve_on_when_all_replicas_are_stopped(at_once):
     with start_cluster(3, 1, args=["--cluster-voter-timeout", "500"]) as cluster:

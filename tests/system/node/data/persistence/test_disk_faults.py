@@ -10,9 +10,9 @@ import time
 import pytest
 
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
-from moonlib.pair import has_reply
+from moonlib.pair import DEBUG, Pair, has_reply
 from moonlib.resp import encode, reply_end
-from moonlib.server import moon_binary, start_moon
+from moonlib.server import moon_binary, moonctl_binary, start_moon
 from moonlib.setups import IOS, crossing, meeting, usually
 from moonlib.slots import key_on
 from moonlib.together import let_pass, until, until_at_rest
@@ -310,6 +310,8 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
                     acknowledged[command[1]] = True
     assert reader.take(1) == [UNKNOWN]
     with f.node.client() as c:
+        assert c.call_raw("GET", keys[0]) == UNKNOWN
+        assert c.call("CONFIG", "SET", "appendfsync", "everysec") == b"OK"
         now = {key: c.call("GET", key) for key in keys}  # These reads are served from memory at once.
         assert now[keys[0]] != b"before"
         for key in keys:
@@ -367,10 +369,13 @@ def test_a_transaction_whose_part_cannot_be_written(faulty, shards, fsync):
     watch = Stopwatch(f.node.pid)
     with f.node.client() as c:
         for key in keys:
-            assert c.call("GET", key).rstrip(b"!") in (b"before", b"after")  # The read is served from memory.
+            if fsync == "always":
+                assert c.call_raw("GET", key) == UNKNOWN
+            else:
+                assert c.call("GET", key).rstrip(b"!") in (b"before", b"after")  # The read is served from memory.
             assert c.call_raw("SET", key, "x").startswith(b"-MISCONF")
         assert c.call_raw(*mset).startswith(b"-MISCONF")
-        assert len(c.call("MGET", *keys)) == shards
+        assert c.call_raw("MGET", *keys).startswith(UNKNOWN if fsync == "always" else b"*%d\r\n" % shards)
     assert watch.seconds() < 2
     f.heal()
     f.node.signal(signal.SIGTERM)
@@ -440,8 +445,39 @@ def test_replies_of_both_protocols(faulty):
     for asker in askers:
         replies = asker.take(len(commands))
         assert replies == [UNKNOWN] * len(commands)
-        asker.send(("GET", "k"))
-        assert asker.take(1) == [b"$1\r\nv\r\n"]
+        asker.send(("HGET", "h", "a"), ("GET", "k"))
+        assert asker.take(2) == [b"$1\r\n1\r\n", UNKNOWN]
+
+
+@pytest.mark.parametrize("lending", ["yes", "no"])
+def test_no_read_shows_what_a_failed_disk_lacks_until_the_policy_is_changed(faulty, lending, tmp_path):
+    f = faulty(2, "always", [*DEBUG, "--shard-lending", lending])
+    pair = Pair(f.node)
+    clients, listener = [pair.on(0), pair.on(1)], pair.on(0)
+    listener.call("SUBSCRIBE", "news")
+    clients[0].call("MSET", pair.a, "old", pair.b, "old", pair.a2, "untouched", pair.b2, "untouched")
+    until_prepared(f.node, 2)
+    until_at_rest(f.node.pid)
+    f.tell("fail", log=0)
+    assert clients[0].call_raw("MSET", pair.a, "new", pair.b, "new") == UNKNOWN
+    for c in clients:
+        for key in pair.a, pair.b:
+            for read in ("GET", key), ("MGET", key, pair.b2), ("EVAL_RO", "return redis.call('GET', KEYS[1])", 1, key), ("KEYS", "*"):
+                assert c.call_raw(*read) == UNKNOWN, read
+            assert [c.call_raw(*words) for words in (["MULTI"], ["GET", key], ["EXEC"])][-1] == UNKNOWN
+            assert c.call_raw("APPEND", key, 1).startswith(b"-MISCONF")
+        assert c.call("GET", pair.a2) == c.call("GET", pair.b2) == b"untouched"
+        assert c.call("PING") == b"PONG" and facts(c)["journal_memory_newer_than_disk"] == "1"
+        assert c.call("PUBLISH", "news", "heard") == 1 and listener.read_raw().endswith(b"heard\r\n")
+    assert clients[0].call("CONFIG", "SET", "appendfsync", "everysec") == b"OK"
+    assert all(c.call("MGET", pair.a, pair.b) == [b"new", b"new"] for c in clients)
+    subprocess.run([moonctl_binary(), "export", "rdb", tmp_path / "out.rdb", "-p", str(f.node.port)], check=True, timeout=60)
+    assert (tmp_path / "out.rdb").read_bytes().count(b"untouched") == 2
+    f.node.kill()
+    f.heal()
+    pair.close()
+    with f.start() as again, again.client() as c:
+        assert c.call("MGET", pair.a, pair.b) == [b"old", b"old"]
 
 
 # ---- no space while the node starts or saves
