@@ -1,0 +1,35 @@
+"""Imitates a container's limit on resident memory, without a cgroup.
+
+    with start_process(prefix=in_container(160 << 20)) as node:
+        ...
+        assert peak_bytes(node) < 160 << 20
+
+The node finds the limit in a mock of the cgroup files, which only its own mount namespace shows. Nothing enforces it, so a test takes a
+higher peak for a kill. A real container would also count the kernel's memory for sockets.
+"""
+import re
+import subprocess
+import unittest
+from pathlib import Path
+
+from moonlib.server import is_sanitized
+
+MOCK = """mount -t tmpfs mock /sys/fs/cgroup && mkdir /sys/fs/cgroup/memory &&
+echo "$0" > /sys/fs/cgroup/memory.max && echo "$0" > /sys/fs/cgroup/memory/memory.limit_in_bytes && exec "$@" """
+
+
+def in_container(limit_bytes):
+    """Returns the prefix of a command that believes in this limit."""
+    if is_sanitized():
+        raise unittest.SkipTest("a sanitizer keeps freed memory resident")
+    prefix = ["unshare", "--map-root-user", "--mount", "--propagation", "private", "sh", "-c", MOCK, str(limit_bytes)]
+    if subprocess.run([*prefix, "true"], check=False).returncode != 0:
+        raise unittest.SkipTest("this user may not make a mount namespace")
+    return prefix
+
+
+def peak_bytes(server):
+    """Returns the kernel's record of the most resident memory that a running server has had, without the pages of its files."""
+    status = Path(f"/proc/{server.pid}/status").read_text("ascii")
+    peak, of_files = (int(re.search(rf"{name}:\s*(\d+)", status)[1]) for name in ("VmHWM", "RssFile"))
+    return (peak - of_files) << 10
