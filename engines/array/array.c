@@ -29,7 +29,7 @@ static array_word try_make_word(struct array *a, struct bytes text)
         if (t == NULL) return 0;
         t->len = (uint32_t)text.len;
         memcpy(t->data, text.data, text.len);
-        a->bytes += sizeof *t + text.len;
+        a->bytes += mem_good_size(sizeof *t + text.len);
         word = (uintptr_t)t;
     }
     a->text_bytes += text.len;
@@ -42,7 +42,7 @@ static void free_word(struct array *a, array_word word)
     size_t len = text_of(&word).len;
     a->text_bytes -= len;
     if (word & 1) return;
-    a->bytes -= sizeof(struct long_text) + len;
+    a->bytes -= mem_good_size(sizeof(struct long_text) + len);
     mem_free(MEM_ENGINE, (void *)(uintptr_t)word, sizeof(struct long_text) + len);
 }
 

@@ -44,7 +44,7 @@ static void count_bytes(struct history *h, const struct chain *c, uint64_t bytes
 static void count_entry(struct history *h, const struct chain *c, const struct entry *e,
                         int64_t sign)
 {
-    count_bytes(h, c, (uint64_t)sign * entry_bytes(e->args_bytes));
+    count_bytes(h, c, (uint64_t)sign * mem_good_size(entry_bytes(e->args_bytes)));
     stat_bump(&h->stats.entries, (uint64_t)sign);
     if (unlikely(c->key_len > USUAL_NAME_BYTES))
         workspace_count_history(h->shard, name_of(c), sign * (int64_t)name_excess(c->key_len));
