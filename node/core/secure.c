@@ -13,9 +13,8 @@
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
 
-#define PIECE_BYTES (64u << 10)   /* The most plaintext that is encrypted in one step. */
-#define STEPS_US_MAX 1000u        /* Time for handshakes in one loop iteration. */
-#define SESSION_BYTES (24u << 10) /* Approximate memory that OpenSSL uses per connection. */
+#define PIECE_BYTES (64u << 10) /* The most plaintext that is encrypted in one step. */
+#define STEPS_US_MAX 1000u      /* Time for handshakes in one loop iteration. */
 #define KEEP_BYTES 512u
 #define COMPLAIN_MS 1000 /* Minimum time between two server-log lines about TLS failures. */
 
@@ -411,10 +410,10 @@ static void close_late(struct worker *w, int64_t now_ms)
     }
 }
 
-static size_t conn_bytes(const struct conn *c)
+size_t secure_bytes(const struct conn *c)
 {
     const struct secure *s = secure_of(c);
-    return s == NULL ? 0 : sizeof *s + s->wire.cap + s->early.cap + SESSION_BYTES;
+    return s == NULL ? 0 : sizeof *s + s->wire.cap + s->early.cap + tls_bytes(s->tls);
 }
 
 static bool conn_may_move(struct conn *c)
@@ -431,6 +430,6 @@ const struct worker_module secure_module = {.on_demand = true,
                                             .cron = close_late,
                                             .conn_closed = on_closed,
                                             .conn_may_move = conn_may_move,
-                                            .conn_bytes = conn_bytes,
+                                            .conn_bytes = secure_bytes,
                                             .init = secure_load,
                                             .stop = certificates_stop};

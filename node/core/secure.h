@@ -18,6 +18,8 @@ bool secure_load(void);
 bool secure_seconds_left(int64_t *out);
 /* Like secure_seconds_left(), for the CA that signed the certificate. */
 bool secure_ca_seconds_left(int64_t *out);
+/* Returns the memory that TLS takes for c, or 0 if it has none. */
+size_t secure_bytes(const struct conn *c);
 
 /* ---- Functions that conn.c calls for connections with CONN_TLS */
 

@@ -11,7 +11,9 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <malloc.h>
 #include <openssl/bio.h>
+#include <openssl/buffer.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
@@ -28,6 +30,7 @@
 #include "shard/base/xxh3.h"
 
 #define PIECE_BYTES 16384 /* the most plaintext that a TLS record holds */
+#define KEPT_BYTES 1024u  /* An empty BIO keeps a buffer of up to this size. */
 #define PEM_BYTES_MAX (64u << 20)
 #define CHAIN_DEPTH_MAX 100  /* as in OpenSSL */
 #define LIST_EDGE "CRL-----" /* It ends the first and the last line of a revocation list. */
@@ -48,8 +51,39 @@ struct tls {
     SSL *ssl;
     X509 *known;
     BIO *in, *out; /* `ssl` owns both BIOs. */
+    int64_t bytes; /* What OpenSSL has allocated for it. */
     char why[160];
 };
+
+/* ---- Measuring the memory of OpenSSL */
+
+static _Thread_local int64_t allocated; /* By this thread, less what it has freed. */
+
+static void *counted_realloc(void *p, size_t bytes, const char *file, int line)
+{
+    (void)file, (void)line;
+    int64_t before = (int64_t)malloc_usable_size(p);
+    void *moved = bytes > 0 ? realloc(p, bytes) : NULL;
+    if (bytes == 0) free(p);
+    if (moved != NULL || bytes == 0) allocated += (int64_t)malloc_usable_size(moved) - before;
+    return moved;
+}
+
+static void *counted_malloc(size_t bytes, const char *file, int line)
+{
+    return counted_realloc(NULL, bytes, file, line);
+}
+
+static void counted_free(void *p, const char *file, int line)
+{
+    (void)counted_realloc(p, 0, file, line);
+}
+
+/* OpenSSL accepts these only before its first allocation. */
+__attribute__((constructor)) static void count_allocations(void)
+{
+    (void)CRYPTO_set_mem_functions(counted_malloc, counted_realloc, counted_free);
+}
 
 /* ---- Contexts */
 
@@ -704,6 +738,7 @@ struct tls *tls_new(struct tls_context *c, bool server)
 {
     struct tls *t = mem_try_zalloc(MEM_RT, sizeof *t);
     if (t == NULL) return NULL;
+    int64_t before = allocated;
     (void)pthread_rwlock_rdlock(&replacing);
     t->ssl = SSL_new(server ? c->server : c->client);
     if (t->ssl != NULL && c->known != NULL && X509_up_ref(c->known) == 1) t->known = c->known;
@@ -719,6 +754,7 @@ struct tls *tls_new(struct tls_context *c, bool server)
         SSL_set_accept_state(t->ssl);
     else
         SSL_set_connect_state(t->ssl);
+    t->bytes = allocated - before;
     return t;
 out_free:
     SSL_free(t->ssl);
@@ -743,6 +779,22 @@ void tls_free(struct tls *t)
     SSL_free(t->ssl);
     X509_free(t->known);
     mem_free(MEM_RT, t, sizeof *t);
+}
+
+size_t tls_bytes(const struct tls *t)
+{
+    return t != NULL ? sizeof *t + (size_t)(t->bytes > 0 ? t->bytes : 0) : 0;
+}
+
+/* A memory BIO would keep the largest buffer that it has ever needed. */
+static void shrink(BIO *bio)
+{
+    BUF_MEM *buffer = NULL;
+    if (BIO_ctrl_pending(bio) > 0 || BIO_get_mem_ptr(bio, &buffer) <= 0 ||
+        buffer->max <= KEPT_BYTES)
+        return;
+    buffer = BUF_MEM_new();
+    if (buffer != NULL) (void)BIO_set_mem_buf(bio, buffer, BIO_CLOSE);
 }
 
 bool tls_ready(const struct tls *t)
@@ -783,19 +835,24 @@ enum rc tls_receive(struct tls *t, struct bytes in, bool (*plain)(void *ctx, str
 {
     uint8_t piece[PIECE_BYTES / 2]; /* No stack frame of ours may exceed 16 KiB. */
     assert(in.len <= INT32_MAX);
+    int64_t before = allocated;
     if (in.len > 0 && BIO_write(t->in, in.data, (int)in.len) != (int)in.len) return RC_NOMEM;
     enum rc rc = shake(t, why_out);
     while (rc == RC_OK && tls_ready(t)) {
         ERR_clear_error();
         int n = SSL_read(t->ssl, piece, sizeof piece);
         if (n > 0) {
+            t->bytes += allocated - before;
             if (!plain(ctx, bytes_view(piece, (size_t)n))) return RC_OK;
+            before = allocated;
             continue;
         }
         int error = SSL_get_error(t->ssl, n);
         if (only_waits(error)) break;
         rc = session_over(t, error, why_out);
     }
+    shrink(t->in);
+    t->bytes += allocated - before;
     return rc;
 }
 
@@ -807,12 +864,14 @@ static bool drain(struct tls *t, struct buf *out)
     int n = BIO_read(t->out, out->data + out->len, (int)waits);
     assert(n == (int)waits);
     out->len += waits;
+    shrink(t->out);
     return true;
 }
 
 enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char **why_out)
 {
     assert(text.len <= INT32_MAX);
+    int64_t before = allocated;
     enum rc rc = text.len == 0 ? shake(t, why_out) : RC_OK;
     if (text.len > 0) {
         assert(tls_ready(t));
@@ -821,7 +880,9 @@ enum rc tls_send(struct tls *t, struct bytes text, struct buf *out, const char *
         /* A write to a memory BIO is never partial, so a short count is an error. */
         if (n != (int)text.len) rc = session_over(t, SSL_get_error(t->ssl, n), why_out);
     }
-    return drain(t, out) ? rc : RC_NOMEM;
+    if (!drain(t, out)) rc = RC_NOMEM;
+    t->bytes += allocated - before;
+    return rc;
 }
 
 void tls_end(struct tls *t)

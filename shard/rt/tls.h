@@ -86,6 +86,8 @@ MUST_CHECK enum rc tls_receive(struct tls *t, struct bytes in,
  * given only once tls_ready() is true. RC_INVALID is as for tls_receive(). */
 MUST_CHECK enum rc tls_send(struct tls *t, struct bytes text, struct buf *out,
                             const char **why_out);
+/* Returns the memory that the session takes, or 0 for NULL. */
+size_t tls_bytes(const struct tls *t);
 /* True once the handshake is done and the peer's certificate, if one was requested, is verified. */
 bool tls_ready(const struct tls *t);
 /* Ends the sending side of a ready session. The next tls_send() produces the close notification. */
