@@ -15,7 +15,8 @@
 
 #define VIEWS_MAX 2u /* The most views of an index on one shard. Queries for further times wait. */
 #define IDLE_MS 300000
-#define RESERVE_BYTES (8u << 20) /* What views leave free of the process's memory. */
+#define RESERVE_BYTES (8u << 20)  /* What views leave free of the process's memory. */
+#define UNCHECKED_BYTES (4 << 10) /* It is small, because each index has views on each shard. */
 #define FREED_AT_ONCE 256u
 
 struct copy {
@@ -31,9 +32,12 @@ struct view {
     struct index *index;
     struct table copies;
     uint64_t copies_bytes;
-    int64_t bytes; /* What building the view has allocated, and how much of that was checked. */
+    int64_t bytes; /* What the view has allocated, and how much of that was checked. */
     int64_t checked_bytes;
-    struct work_memory memory; /* It is used in a workspace with a quota. */
+    /* In a workspace with a quota, the view is work, and takes nothing from maxmemory. */
+    bool is_work;
+    int64_t work_bytes;
+    struct work_memory memory;
     enum { VIEW_READS_KEYS, VIEW_READS_HISTORY, VIEW_READY } stage;
     uint64_t cursor;
     int64_t at_ms;
@@ -149,6 +153,32 @@ static void on_idle(struct timer *t)
     if (v->users == 0) drop_view(v);
 }
 
+static void count_as_work(struct view *v, int64_t bytes)
+{
+    if (!v->is_work) return;
+    budget_count_as_work(bytes - v->work_bytes);
+    v->work_bytes = bytes;
+}
+
+static bool may_grow(void *view, int64_t grown)
+{
+    struct view *v = view;
+    int64_t bytes = v->bytes + grown;
+    count_as_work(v, bytes);
+    if (v->live == NULL || bytes - v->checked_bytes < UNCHECKED_BYTES) return true;
+    v->checked_bytes = bytes;
+    v->lacks_memory |= !headroom_has(RESERVE_BYTES) ||
+                       (v->is_work && !work_memory_change_idle(&v->memory, (size_t)bytes));
+    return !v->lacks_memory;
+}
+
+/* Ends the allowance under which the view has grown or shrunk. */
+static void settle(struct view *v)
+{
+    v->bytes += allowance_end();
+    (void)may_grow(v, 0);
+}
+
 static struct view *view_new(struct engine_state *e, const struct index *live, int64_t at_ms)
 {
     struct view *v = mem_alloc(MEM_ENGINE, sizeof *v);
@@ -156,11 +186,14 @@ static struct view *view_new(struct engine_state *e, const struct index *live, i
                        .engine = e,
                        .live = live,
                        .memory = work_memory_for(live->def->name),
-                       .index = index_new(e->host, definition_copy(live->def), NULL),
                        .at_ms = at_ms,
                        .oldest_ms = at_ms,
                        .watch = temporal_watch_past(shard_of(e), at_ms),
                        .idle.fire = on_idle};
+    v->is_work = account_quota(v->memory.tenant) != 0;
+    allowance_begin(may_grow, v);
+    v->index = index_new(e->host, definition_copy(live->def), NULL);
+    settle(v);
     v->slots_version = temporal_slots_version(shard_of(e));
     v->index->view = v;
     if (v->index->text != NULL) text_use_synonyms(v->index->text, &live->synonyms);
@@ -207,18 +240,6 @@ static bool is_too_large(const struct view *v)
     return max != 0 && all_copies_bytes > max / 2;
 }
 
-static bool may_grow(void *view, int64_t grown)
-{
-    struct view *v = view;
-    int64_t bytes = v->bytes + grown;
-    if (bytes - v->checked_bytes < (int64_t)WORK_STEP_BYTES) return true;
-    v->checked_bytes = bytes;
-    v->lacks_memory |=
-        !headroom_has(RESERVE_BYTES) ||
-        (account_quota(v->memory.tenant) != 0 && !work_memory_resize(&v->memory, (size_t)bytes));
-    return !v->lacks_memory;
-}
-
 /* Does one step of building a view. Live keys are scanned before histories, so a key that is
  * deleted during the first scan is found by the second. */
 static void build_step(struct view *v)
@@ -229,8 +250,7 @@ static void build_step(struct view *v)
         v->cursor = engine_scan(v->engine->host, db, v->cursor, update_record, v);
     else
         v->cursor = temporal_scan(shard_of(v->engine), db, v->cursor, update_key, v);
-    v->bytes += allowance_end();
-    (void)may_grow(v, 0);
+    settle(v);
     if (v->cursor == 0 && ++v->stage == VIEW_READY) v->oldest_ms = v->at_ms;
 }
 
@@ -353,10 +373,24 @@ static void free_some(struct view **link)
 {
     struct view *v = *link;
     if (timer_armed(&v->idle)) timer_cancel(shard_of(v->engine)->reactor.timers, &v->idle);
-    if (table_drain(&v->copies, FREED_AT_ONCE, free_copy, v) || index_free_some(v->index)) return;
+    allowance_begin(may_grow, v);
+    bool has_more =
+        table_drain(&v->copies, FREED_AT_ONCE, free_copy, v) || index_free_some(v->index);
+    settle(v);
+    if (has_more) return;
     *link = v->next;
-    work_memory_release(&v->memory);
+    count_as_work(v, 0);
+    work_memory_release_idle(&v->memory);
     mem_free(MEM_ENGINE, v, sizeof *v);
+}
+
+static bool work_on(struct view *v, uint32_t budget_us)
+{
+    allowance_begin(may_grow, v);
+    bool has_more = index_work(v->index, budget_us);
+    settle(v);
+    if (v->lacks_memory && v->live != NULL && v->users == 0) drop_view(v);
+    return has_more;
 }
 
 bool past_work(struct engine_state *e, uint32_t budget_us)
@@ -367,7 +401,7 @@ bool past_work(struct engine_state *e, uint32_t budget_us)
         if (v->live == NULL && v->users == 0) {
             free_some(link);
             if (slice_over(until)) return true;
-        } else if (index_work(v->index, budget_us)) {
+        } else if (work_on(v, budget_us)) {
             return true;
         } else {
             link = &v->next;
