@@ -1,6 +1,7 @@
 #include "engines/queue/queue.h"
 
 #include "engines/queue/effects.h"
+#include "shard/base/compact.h"
 #include "shard/types/section.h"
 
 const struct queue_settings queue_defaults = {
@@ -230,6 +231,25 @@ static size_t bytes(const struct engine_value *v)
     return sum;
 }
 
+static void repoint(struct idtree *t, struct stream_id key, struct message *m)
+{
+    idtree_at(idtree_from(t, key))->item = m;
+}
+
+/* Moves one message in each call. at[0] is the least id that is still to come. */
+static bool compact(struct engine_value **v, uint64_t at[static 2])
+{
+    struct queue *q = queue_of(*v);
+    struct message *m = queue_message_from(q, at[0]);
+    if (m == NULL) return false;
+    m = slab_move(m, message_bytes(m->len));
+    bool is_fresh = m->head.state == MESSAGE_FRESH;
+    repoint(is_fresh ? &q->fresh : &q->timed, id_key(m->head.id), m);
+    if (!is_fresh) repoint(&q->by_due[m->head.state], due_key(m->head), m);
+    at[0] = m->head.id + 1;
+    return m->head.id < q->last_id;
+}
+
 static bool check(const struct engine_value *v)
 {
     const struct queue *q = (const void *)v;
@@ -255,6 +275,7 @@ const struct engine_type queue_type = {
     .aside_bytes = QUEUE_ALARM_BYTES,
     .create = create,
     .free_slice = free_slice,
+    .compact = compact,
     .apply = queue_apply,
     .as_json = queue_as_json,
     .save = queue_save,

@@ -141,8 +141,7 @@ bool history_has_room(const struct history *h, const struct record *value)
 
 static const char *refuse_images(const struct shard *s, struct bytes scope, struct images all)
 {
-    if (all.growth > 0 && !workspace_has_history_room(s, scope, (int64_t)all.growth))
-        return ERR_FAR_OVER;
+    if (all.growth > 0 && !workspace_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     return all.bytes == 0 || fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 
@@ -249,7 +248,7 @@ static bool outgrows_workspace(const struct history *h, const struct request *rq
     bool grows = db_tier(h->shard->ks) != NULL
                      ? writes_retained_key(h, rq)
                      : !(spec->key_flags & KEY_RM) && chain_at(h, &rq->key) != NULL;
-    return grows && !workspace_has_history_room(h->shard, scope_of(rq->key.name), 0);
+    return grows && !workspace_may_exceed(h->shard, scope_of(rq->key.name), 0);
 }
 
 const char *history_refusal(struct engine_state *e, const struct request *rq)

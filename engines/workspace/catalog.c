@@ -103,6 +103,7 @@ void workspace_release_totals(struct workspace_totals *t)
     if (--t->references == 0) {
         (void)list_find(&all_totals, scope_bytes(&t->scope), &at);
         list_remove(&all_totals, at);
+        workspace__set_quota(t, 0);
         mem_free(MEM_ENGINE, t, sizeof *t);
     }
     (void)pthread_mutex_unlock(&totals_lock);
@@ -186,8 +187,9 @@ static void define(struct engine_state *e, const struct workspace_definition *de
 {
     struct workspace *ws = workspace__get(e, scope_bytes(&def->scope));
     ws->def = *def;
-    budget_set_quota(scope_bytes(&def->scope),
-                     state == WORKSPACE_ACTIVE ? (uint64_t)def->quota[QUOTA_BYTES] : 0);
+    int64_t quota = state == WORKSPACE_ACTIVE ? def->quota[QUOTA_BYTES] : 0;
+    budget_set_quota(scope_bytes(&def->scope), (uint64_t)quota);
+    workspace__set_quota(ws->totals, quota);
     ws->state = state;
     ws->empty_s = 0;
     e->has_inactive |= state != WORKSPACE_ACTIVE;

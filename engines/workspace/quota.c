@@ -1,14 +1,12 @@
 /* Checks whether a workspace may grow. Its totals are shared by all shards, so any shard can
  * check. */
-#include "engines/workspace/workspace.h"
-#include "shard/base/account.h"
+#include "engines/workspace/workspace_priv.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/resp/reply.h"
 
-/* An index can be built although it takes a workspace over its quota: by a quarter, and by up to
- * this much more while the node is below maxmemory. */
-#define INDEX_ALLOWANCE_BYTES (8 << 20)
+/* A workspace can exceed its quota by a quarter, and by this much more of unclaimed memory. */
+#define ALLOWANCE_BYTES (8 << 20)
 
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
@@ -54,47 +52,32 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
            workspace_admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
 }
 
-static int64_t unused_quotas(const struct shard *s)
+/* An eighth of maxmemory stays free for the writes of clients without a quota. */
+static bool is_unclaimed(int64_t bytes)
 {
-    int64_t sum = 0;
-    const struct workspace *ws;
-    for (uint32_t i = 0; (ws = workspace_at(s, i)) != NULL; i++) {
-        int64_t unused = ws->def.quota[QUOTA_BYTES] - ws->totals->bytes;
-        if (ws->state != WORKSPACE_DROPPED && unused > 0 &&
-            __builtin_add_overflow(sum, unused, &sum))
-            return INT64_MAX;
-    }
-    return sum;
+    int64_t max = (int64_t)memory_budget.maxmemory, excess = memory_budget.excess;
+    if (max == 0) return true;
+    int64_t used = (int64_t)budget_use().lasting + (excess < max / 8 ? excess : max / 8);
+    return workspace__unused_quotas() <= max - max / 8 - used - bytes;
 }
 
-static bool has_room_above(const struct shard *s, const struct workspace *ws, int64_t bytes,
-                           bool is_lasting)
+static bool may_exceed(const struct workspace_totals *t, int64_t quota, int64_t bytes)
 {
-    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
-    if (quota == 0) return true;
-    int64_t over = ws->totals->bytes + bytes - quota, max = (int64_t)memory_budget.maxmemory;
-    if (over <= quota / 4) return true;
-    /* The history of a dropped workspace is the operator's, so it may take whatever is free. An
-     * eighth of maxmemory stays free for the neighbours' writes. */
-    return (over - quota / 4 <= INDEX_ALLOWANCE_BYTES ||
-            (ws->state == WORKSPACE_DROPPED && headroom_has((size_t)bytes + headroom_reserve()))) &&
-           (max == 0 || (is_lasting ? unused_quotas(s) : 0) <=
-                            max - max / 8 - (int64_t)budget_use().lasting - bytes);
+    int64_t over = t->bytes + bytes - quota;
+    return quota == 0 || over <= quota / 4 ||
+           (over - quota / 4 <= ALLOWANCE_BYTES && is_unclaimed(bytes));
 }
 
-bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes)
+bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes)
 {
-    return has_room_above(s, workspace_find(s, scope), bytes, false);
+    return may_exceed(t, t->quota, bytes);
 }
 
-bool workspace_totals_have_index_room(struct workspace_totals *t, int64_t bytes)
+bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
 {
-    const struct workspace ws = {.def.quota[QUOTA_BYTES] = (int64_t)account_quota(t->tenant),
-                                 .totals = t};
-    return has_room_above(NULL, &ws, bytes, false);
-}
-
-bool workspace_has_history_room(const struct shard *s, struct bytes scope, int64_t bytes)
-{
-    return has_room_above(s, workspace_find(s, scope), bytes, true);
+    const struct workspace *ws = workspace_find(s, scope);
+    if (ws == NULL || may_exceed(ws->totals, ws->def.quota[QUOTA_BYTES], bytes)) return true;
+    /* The history of a dropped workspace is the operator's, so it may take whatever is free. */
+    return ws->state == WORKSPACE_DROPPED && headroom_has((size_t)bytes + headroom_reserve()) &&
+           is_unclaimed(bytes);
 }

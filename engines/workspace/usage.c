@@ -1,12 +1,57 @@
 /* Counts the keys and bytes of each workspace. Usage is never logged: it is derived from the key
  * names on every write, including in replay and on replicas. */
 #include "engines/workspace/workspace_priv.h"
+#include "shard/base/budget.h"
 #include "shard/base/limits.h"
 #include "shard/db/upkeep.h"
+#include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/shard.h"
 #include "shard/types/cold.h"
+
+/* The sums over all workspaces move in these steps, so that few writes touch them. */
+#define STEP_BYTES (16 << 10)
+#define UNUSED_BYTES_MAX (INT64_C(1) << 42) /* Of one quota, so that the sum cannot overflow. */
+
+static _Atomic int64_t unused_quotas;
+
+static int64_t lower(int64_t a, int64_t b)
+{
+    return a < b ? a : b;
+}
+
+static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes)
+{
+    bytes = bytes > 0 ? bytes - bytes % STEP_BYTES : 0;
+    if (bytes != *part) *sum += bytes - atomic_exchange(part, bytes);
+}
+
+/* Keys beyond the quota are no part of the excess, because a full node evicts them first. */
+static void add_bytes(struct workspace_totals *t, int64_t bytes)
+{
+    int64_t quota = t->quota, used = t->bytes += bytes;
+    int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
+    set_part(&unused_quotas, &t->unused, lower(-over, UNUSED_BYTES_MAX));
+    set_part(&memory_budget.excess, &t->excess, lower(over, t->index_bytes + t->history_bytes));
+}
+
+static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
+{
+    if (bytes < 0) t->stranded_bytes -= bytes;
+    add_bytes(t, bytes);
+}
+
+void workspace__set_quota(struct workspace_totals *t, int64_t bytes)
+{
+    t->quota = bytes;
+    add_bytes(t, 0);
+}
+
+int64_t workspace__unused_quotas(void)
+{
+    return unused_quotas;
+}
 
 static struct database_usage usage_in(const struct workspace *ws, uint32_t db)
 {
@@ -32,7 +77,7 @@ static void set_usage(struct workspace *ws, uint32_t db, struct database_usage n
     }
     ws->usage[db] = now;
     if (now.keys != was.keys) ws->totals->keys += now.keys - was.keys;
-    ws->totals->bytes += now.bytes - was.bytes + now.tables_bytes - was.tables_bytes;
+    add_bytes(ws->totals, now.bytes - was.bytes + now.tables_bytes - was.tables_bytes);
 }
 
 /* Returns true if the workspace is over its byte quota. A write whose size is not known in advance
@@ -46,11 +91,6 @@ static bool is_overdrawn(const struct workspace *ws)
 static bool is_scope_overdrawn(const struct shard *s, struct bytes scope)
 {
     return is_overdrawn(workspace_find(s, scope));
-}
-
-static int64_t lower(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
 }
 
 /* The tables of database 0 are the node's. Those of another are shared out by the number of keys.
@@ -87,6 +127,13 @@ void workspace__resized(struct engine_state *e, const struct db_key *key, int64_
     add_usage(e, key->name, key->db, 0, bytes, false);
 }
 
+/* Compaction moves only parts of streams and of the values of engines. */
+static bool leaves_holes(const struct engine_change *c)
+{
+    return c->bytes < c->bytes_before &&
+           (c->type_before >= VALUE_STREAM || !compaction_settings.enabled);
+}
+
 __attribute__((noinline)) static void count_change(struct engine_state *e,
                                                    const struct engine_change *c)
 {
@@ -95,6 +142,9 @@ __attribute__((noinline)) static void count_change(struct engine_state *e,
     int64_t keys = (c->record != NULL) - (c->type_before != VALUE_NONE);
     add_usage(e, key->name, key->db, keys, (int64_t)c->bytes - (int64_t)c->bytes_before,
               keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
+    if (leaves_holes(c))
+        workspace__get(e, scope_of(key->name))->totals->stranded_bytes +=
+            (int64_t)(c->bytes_before - c->bytes);
     if (keys < 0) shard_release_tables(s, key);
 }
 
@@ -108,8 +158,8 @@ void workspace_count_history(const struct shard *s, struct bytes key, int64_t by
     struct bytes scope = scope_of(key);
     if (scope.len == 0) return;
     struct workspace *ws = workspace__get(engine_state_on(s, &workspace_engine), scope);
-    ws->totals->bytes += bytes;
     ws->totals->history_bytes += bytes;
+    add_unmovable_bytes(ws->totals, bytes);
 }
 
 void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes)
@@ -122,8 +172,8 @@ void workspace_count_index(const struct shard *s, struct bytes name, int64_t byt
 
 void workspace_totals_count_index(struct workspace_totals *t, int64_t bytes)
 {
-    t->bytes += bytes;
     t->index_bytes += bytes;
+    add_unmovable_bytes(t, bytes);
 }
 
 /* ---- many keys at once */

@@ -40,12 +40,17 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t history_bytes, index_bytes; /* Both are included in `bytes`. */
     /* The ops rate limit: past operations have used up the quota until this time. */
     _Atomic uint64_t ops_until_ns;
-    _Atomic int64_t connections;
+    _Atomic int64_t connections, connections_bytes; /* What they took when they were bound. */
+    _Atomic int64_t quota;                          /* BYTES, or 0 unless it is active. */
+    /* Its parts of workspace__unused_quotas() and of memory_budget.excess. */
+    _Atomic int64_t unused, excess;
+    /* All that it has ever freed where compaction cannot close the holes. */
+    _Atomic int64_t stranded_bytes;
     struct shortage {
-        atomic_bool has_begun;    /* It has written while the process was short of memory. */
-        _Atomic int64_t headroom; /* The most headroom that such a write has met. */
-        /* How much its usage has risen since, and the usage from which the next rise counts. */
-        _Atomic int64_t risen, low;
+        atomic_bool has_begun;       /* It has written while the process was tight. */
+        _Atomic int64_t most, least; /* The headroom that such writes have met. */
+        /* Its `bytes` plus `stranded_bytes` at the least, and its part of the fall to there. */
+        _Atomic int64_t size, taken;
     } shortage;
     /* The workspace's slow commands have used up its share of worker time until this time. */
     _Atomic uint64_t paid_until_ns;
@@ -140,12 +145,10 @@ bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
 bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
                         struct reply *reply);
 
-/* Returns true if the indexes of a workspace may take `bytes` more. `scope` may be empty. */
-bool workspace_has_index_room(const struct shard *s, struct bytes scope, int64_t bytes);
-bool workspace_totals_have_index_room(struct workspace_totals *t, int64_t bytes);
-/* The same for history, dead letters and the excess of one write. These cannot give way later, so they
- * leave alone what other quotas promise. */
-bool workspace_has_history_room(const struct shard *s, struct bytes scope, int64_t bytes);
+/* Returns true if a workspace may keep `bytes` more of what can exceed its quota: indexes, history,
+ * dead letters and the result of one write. `scope` may be empty. */
+bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
+bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
 
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,

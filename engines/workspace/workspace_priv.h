@@ -22,6 +22,9 @@ struct workspace *workspace__at(const struct engine_state *e, uint32_t i);
 struct workspace *workspace__get(struct engine_state *e, struct bytes scope);
 
 /* ---- usage.c */
+void workspace__set_quota(struct workspace_totals *t, int64_t bytes);
+/* Returns about how much the BYTES quotas promise beyond what is used. */
+int64_t workspace__unused_quotas(void);
 void workspace__count_all(struct engine_state *e);
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes);
 void workspace__on_change(struct engine_state *e, const struct engine_change *c);

@@ -17,6 +17,7 @@
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/offload/stats.h"
 #include "shard/rt/sock.h"
@@ -25,6 +26,7 @@
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
 #define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
 /* A larger `held` buffer is compacted once most of it has been sent. */
+#define TIGHT_KEEP_BYTES (32u << 10)
 #define HELD_TIDY_BYTES (64u << 10)
 #define PIECE_BYTES_MIN (256u << 10)
 /* Output of this size is sent without waiting for further answers. */
@@ -322,6 +324,13 @@ static inline void add(const struct conn *c, struct buf *b, const void *data, si
 {
     if (unlikely(b->cap - b->len < len)) grow(c, b, len);
     buf_add(b, data, len);
+}
+
+/* In a tight process, a workspace must not be refused for the buffers of requests that are done. */
+static inline bool is_too_large_to_keep(const struct conn *c, const struct buf *empty, size_t most)
+{
+    return unlikely(empty->cap > TIGHT_KEEP_BYTES) &&
+           (empty->cap > most || (c->unread.tenant != 0 && headroom_is_tight()));
 }
 
 static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest);
@@ -702,7 +711,7 @@ void conn__settle(struct conn *c)
     c->parsed = c->consumed = 0;
     c->waits &= ~(uint32_t)WAIT_TURN;
     c->iteration_bytes = c->iteration_commands = 0;
-    if (c->in.len == 0 && c->in.cap > FREE_SLICE_BYTES) buf_shrink(&c->in, 0);
+    if (c->in.len == 0 && is_too_large_to_keep(c, &c->in, FREE_SLICE_BYTES)) buf_shrink(&c->in, 0);
     if (c->in.len > 0) bind_for_input(c);
     if (unlikely(c->owes_input)) charge_input(c);
 }
@@ -1095,7 +1104,7 @@ static void on_sent(struct io_stream *s, int32_t err)
     if (err != 0 && !outlasts_socket(c)) return;
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
     if (unlikely(c->on_sent != NULL)) c->on_sent(c);
-    if (c->sending.cap > OUT_RESUME_BYTES) buf_shrink(&c->sending, 0);
+    if (is_too_large_to_keep(c, &c->sending, OUT_RESUME_BYTES)) buf_shrink(&c->sending, 0);
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (unlikely(c->returned_count > 0))
         dispatch_resend(c);

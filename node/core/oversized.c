@@ -52,7 +52,9 @@ static bool fits_process(struct conn *c, size_t more)
     const struct resp_parser *p = &c->parser;
     size_t has = c->in.len - c->in_done, announced = (size_t)p->args_left * RESP_ARG_BYTES_MIN;
     size_t bytes = p->bytes_wanted > has + announced ? p->bytes_wanted - announced : has;
-    if (!headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES)) return false;
+    if (!headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES) &&
+        !account_is_modest(c->unread.tenant, bytes))
+        return false;
     /* A workspace pays for the whole argument at once, so that its next request finds the room
      * taken. The slack is for input that arrives before the next argument is parsed. */
     if (account_quota(c->unread.tenant) != 0)

@@ -15,9 +15,7 @@
 #define OVERRUN_LIMITS 6
 #define FLOODED_LIMITS 8
 #define FREE_BYTES (2 << 20)
-#define LEAST_FREE_BYTES (384 << 10)
-#define HEAVY_MAX 32u
-#define FEW_HEAVY 4u
+#define LEAST_FREE_BYTES (64 << 10)
 #define MODEST_PARTS 64
 #define STEP_BYTES (256 << 10)
 
@@ -27,7 +25,12 @@ static struct account {
     /* The workspace's use when it was last compared with the process's headroom, their sum, and
      * the working memory of all others. */
     _Atomic int64_t used_then, room, others;
+    /* The most that it has held, and the most of that which it has given back. */
+    _Atomic int64_t peak, returned;
+    atomic_bool is_heavy; /* It holds more than the least grant. */
 } accounts[ACCOUNTS];
+static _Atomic int32_t heavy_count;
+static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
 _Thread_local uint64_t account__payer;
@@ -50,6 +53,7 @@ static struct account *open_account(uint64_t tenant)
         struct account *a = &accounts[(tenant + i) % ACCOUNTS];
         if (a->quota != 0 || a->bytes != 0) continue;
         a->tenant = tenant;
+        a->peak = a->returned = 0;
         return a;
     }
     return NULL;
@@ -70,10 +74,35 @@ uint64_t account_quota(uint64_t tenant)
     return a != NULL ? a->quota : 0;
 }
 
-_Atomic int64_t *account__counter(uint64_t tenant)
+struct account *account__of(uint64_t tenant)
 {
     struct account *a = find(tenant);
-    return a != NULL && a->quota != 0 ? &a->bytes : NULL;
+    return a != NULL && a->quota != 0 ? a : NULL;
+}
+
+static bool holds_much(const struct account *a)
+{
+    return a->bytes > LEAST_FREE_BYTES || budget__held_by(a->tenant) > LEAST_FREE_BYTES;
+}
+
+void account__charge(struct account *a, int64_t bytes)
+{
+    if (a == NULL || a == &nobodys) return;
+    int64_t now = a->bytes += bytes, peak = a->peak;
+    if (now > peak) a->peak = now;
+    if (peak - now > a->returned) a->returned = peak - now;
+    for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)
+        heavy_count += is_heavy - atomic_exchange(&a->is_heavy, is_heavy);
+}
+
+struct account *account__nobodys(void)
+{
+    return &nobodys;
+}
+
+void account__note_held(uint64_t tenant)
+{
+    account__charge(find(tenant), 0);
 }
 
 uint64_t account_limit(uint64_t tenant)
@@ -118,33 +147,21 @@ static bool is_within_room(struct account *a, int64_t used, double wanted, doubl
     return fits_room(a, wanted, limits);
 }
 
-/* Returns how many workspaces take more than the least grant, with `a`, which is remembered. */
-static uint32_t count_heavy(struct account *a)
+static uint64_t equal_grant(void)
 {
-    static struct account *_Atomic heavy[HEAVY_MAX];
-    uint32_t count = 1, own = HEAVY_MAX, unused = HEAVY_MAX;
-    for (uint32_t i = 0; i < HEAVY_MAX; i++) {
-        const struct account *other = heavy[i];
-        if (other == a)
-            own = i;
-        else if (other != NULL && other->bytes > LEAST_FREE_BYTES)
-            count++;
-        else
-            unused = i;
-    }
-    if (own == HEAVY_MAX && unused < HEAVY_MAX) heavy[unused] = a;
-    return count;
+    if (likely(!headroom_is_tight())) return FREE_BYTES;
+    int32_t heavy = heavy_count;
+    uint64_t part = headroom_gap() / 2 / (uint64_t)(heavy > 1 ? heavy : 1);
+    return part > FREE_BYTES ? FREE_BYTES : part > LEAST_FREE_BYTES ? part : LEAST_FREE_BYTES;
 }
 
-/* Returns what a workspace gets whatever its room. Many such grants would take the last of the
- * process's memory, so they then shrink with the reserve. */
-static double granted_bytes(struct account *a)
+/* A workspace that gives memory back may have that much again, so it is served among many that keep
+ * theirs. */
+static uint64_t grant_of(const struct account *a)
 {
-    double reserve = (double)headroom_reserve(), left = (double)headroom_lately();
-    if (likely(left >= 2 * reserve) || count_heavy(a) <= FEW_HEAVY || left >= reserve)
-        return FREE_BYTES;
-    double bytes = FREE_BYTES * left / (reserve + 1);
-    return bytes > LEAST_FREE_BYTES ? bytes : LEAST_FREE_BYTES;
+    uint64_t grant = equal_grant(), again = (uint64_t)a->returned;
+    if (again <= grant || headroom_gap() < headroom_reserve() / 4) return grant;
+    return again < FREE_BYTES ? again : FREE_BYTES;
 }
 
 /* Returns true if the workspace stays within so many times its limit with `more` bytes. Its part of
@@ -156,7 +173,7 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     int64_t used = a->bytes - budget__held_by(tenant);
     double wanted = (double)used + (double)more;
     if (likely(wanted <= LEAST_FREE_BYTES)) return true;
-    double granted = granted_bytes(a);
+    double granted = (double)grant_of(a);
     /* The steps beyond exhaustion stay apart in a full process too. */
     if (wanted <= granted || wanted <= granted * limits / EXHAUSTED_LIMITS) return true;
     return wanted <= limits * (double)account_limit(tenant) &&
@@ -166,6 +183,33 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
 bool account_has_room(uint64_t tenant, int64_t more)
 {
     return is_within(tenant, more, 1);
+}
+
+uint64_t account_grant(uint64_t tenant)
+{
+    const struct account *a = account__of(tenant);
+    return a != NULL ? grant_of(a) : equal_grant();
+}
+
+bool account_is_modest(uint64_t tenant, size_t more)
+{
+    const struct account *a = account__of(tenant);
+    return a != NULL && (uint64_t)a->bytes + more <= 2 * grant_of(a);
+}
+
+bool account_takes_reply(size_t more)
+{
+    return account__of(account__payer) == NULL ||
+           headroom_left() >= more + headroom_reserve() / 2 ||
+           account_is_modest(account__payer, more);
+}
+
+bool account_crowds_others(uint64_t tenant)
+{
+    const struct account *a = account__of(tenant);
+    uint64_t grant = equal_grant();
+    return a != NULL && grant < FREE_BYTES && heavy_count > 1 &&
+           (a->bytes > (int64_t)grant / 2 || budget__held_by(tenant) > (int64_t)grant / 2);
 }
 
 bool account_has_spare(uint64_t tenant)

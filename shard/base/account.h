@@ -46,6 +46,16 @@ uint64_t account_quota(uint64_t tenant);
 /* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own.
  * They shrink when the process has little memory left, so that a workspace never takes over half of that. */
 
+/* Returns what a workspace gets however little room it has: 2 MiB, or less if those that hold memory
+ * must share half of headroom_gap(). */
+uint64_t account_grant(uint64_t tenant);
+/* True if a request or reply of `more` bytes keeps the workspace within the last step of its grant. */
+bool account_is_modest(uint64_t tenant, size_t more);
+/* True if the reply of a read may grow by `more` bytes for the workspace that the thread works for. A
+ * process that is short of memory takes only modest ones. */
+bool account_takes_reply(size_t more);
+/* True if the grant has shrunk, and the workspace holds over half of it. */
+bool account_crowds_others(uint64_t tenant);
 /* True if the workspace stays within its limit with `more` bytes, which may be negative. */
 bool account_has_room(uint64_t tenant, int64_t more);
 /* True if half of the limit is free. It is for memory that the caller can do without. */
@@ -69,7 +79,11 @@ bool account_is_flooded(uint64_t tenant);
 /* ---- For the allocator */
 
 extern _Atomic bool account__is_in_use; /* Some workspace has had a quota. */
-/* Returns the counter of the workspace's bytes, or NULL. It stays valid. */
-_Atomic int64_t *account__counter(uint64_t tenant);
+/* Returns the workspace's account, or NULL. It stays valid. */
+struct account *account__of(uint64_t tenant);
+struct account *account__nobodys(void);                 /* The account of disowned blocks. */
+void account__charge(struct account *a, int64_t bytes); /* `a` may be NULL. */
+/* The work budget calls this when the workspace's part of it has changed. */
+void account__note_held(uint64_t tenant);
 
 #endif

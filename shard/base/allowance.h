@@ -39,8 +39,8 @@ bool allowance_takes_effects(uint64_t tenant);
     "OOM this MULTI or script has written and published too much at once for its workspace. Its "  \
     "earlier commands have run. Split it, or have the quota raised with WS QUOTA id BYTES n"
 
-/* Like work_memory_change() and work_memory_release() (budget.h), for the TXN of a workspace, whose
- * client may never end it. All of them together leave a quarter of the budget to other work. */
+/* Like work_memory_change() and work_memory_release() (budget.h), for the TXN or AS_OF view of a
+ * workspace, which may stay idle for long. All of them together leave a quarter of the budget to other work. */
 struct work_memory;
 bool work_memory_change_idle(struct work_memory *m, size_t bytes);
 void work_memory_release_idle(struct work_memory *m);

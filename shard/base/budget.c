@@ -27,7 +27,7 @@ struct budget memory_budget;
 static struct tenant {
     _Atomic int64_t held;
 } tenants[TENANTS];
-static _Atomic int64_t idle_held; /* The part of memory_budget.held that is in workspaces' TXNs. */
+static _Atomic int64_t idle_held; /* The part of memory_budget.held that may stay idle. */
 
 static uint64_t lower(uint64_t a, uint64_t b)
 {
@@ -41,7 +41,10 @@ static uint64_t higher(uint64_t a, uint64_t b)
 
 struct memory_use budget_use(void)
 {
-    int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work, lasting = -work;
+    int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work,
+                                      excess = memory_budget.excess;
+    if (unlikely(excess > 0)) work += (int64_t)lower((uint64_t)excess, memory_budget.maxmemory / 8);
+    int64_t lasting = -work;
     mem__read_live(live);
     for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
         if (!(UNCOUNTED_TAGS >> i & 1)) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
@@ -138,7 +141,8 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
                     (tenant == 0 || tenant_has_room(tenant, bytes, limit));
     bool takes = (is_of_data || has_room) &&
                  (process == 0 || use.lasting + use.work + buffer_bytes / 2 <= process / 16 * 15) &&
-                 (tenant == 0 || headroom_has(buffer_bytes / 2 + bytes + headroom_reserve() / 4));
+                 (tenant == 0 || headroom_has(buffer_bytes / 2 + bytes + headroom_reserve() / 4) ||
+                  account_is_modest(tenant, bytes));
     memory_budget.refusals += !takes;
     return takes || planted(REPLIES_FREE);
 }
@@ -163,6 +167,7 @@ static void hold(struct work_memory *m, size_t bytes)
     if (m->tenant != 0) tenants[m->tenant % TENANTS].held += (int64_t)bytes - (int64_t)m->held;
     memory_budget.held += (int64_t)bytes - (int64_t)m->held;
     m->held = bytes;
+    account__note_held(m->tenant);
 }
 
 /* Raises the memory that `m` holds to `bytes`. Fails if all work on the node together would then
@@ -179,21 +184,22 @@ static bool grow(struct work_memory *m, size_t bytes, uint64_t most, uint64_t li
     return true;
 }
 
+/* The budget knows nothing of connections and the WAL. So the requests of a workspace share half
+ * of its grant, and beyond it they leave half of the process's reserve. */
+static bool would_crowd_process(const struct work_memory *m, size_t more)
+{
+    return m->tenant != 0 && more <= PTRDIFF_MAX &&
+           (uint64_t)budget__held_by(m->tenant) + more > account_grant(m->tenant) / 2 &&
+           !headroom_has(more + headroom_reserve() / 2);
+}
+
 /* Work that may stay idle for long leaves half of the budget to the requests that run. */
 bool work_memory_keep(struct work_memory *m, size_t bytes)
 {
     uint64_t limit = budget_limit(budget_use());
     if (bytes <= m->held) hold(m, bytes);
-    return grow(m, bytes, limit / 2, limit);
-}
-
-/* The budget knows nothing of connections and the WAL. So the requests of a workspace share their
- * first megabyte, and beyond it they leave half of the process's reserve. */
-static bool would_crowd_process(const struct work_memory *m, size_t more)
-{
-    return m->tenant != 0 && more <= PTRDIFF_MAX &&
-           (uint64_t)budget__held_by(m->tenant) + more > OWN_BYTES &&
-           !headroom_has(more + headroom_reserve() / 2);
+    bool crowds = bytes > m->held && would_crowd_process(m, bytes - m->held);
+    return grow(m, bytes, crowds ? 0 : limit / 2, limit);
 }
 
 /* Small decreases are not returned to the budget, so work whose size fluctuates need not ask again.
@@ -219,12 +225,12 @@ void work_memory_release(struct work_memory *m)
     if (m->held != 0) hold(m, 0);
 }
 
-/* ---- The open TXNs of workspaces */
+/* ---- The open TXNs and AS_OF views of workspaces */
 
 bool work_memory_change_idle(struct work_memory *m, size_t bytes)
 {
     size_t was = m->held, more = bytes > was ? bytes - was : 0;
-    if (more > 0 && (uint64_t)budget__held_by(m->tenant) + more > OWN_BYTES &&
+    if (more > 0 && (uint64_t)budget__held_by(m->tenant) + more > account_grant(m->tenant) / 2 &&
         (uint64_t)idle_held + more > budget_limit(budget_use()) / 4 * IDLE_QUARTERS) {
         memory_budget.refusals++;
         return false;

@@ -12,7 +12,10 @@
 #define LARGE_BACKLOG_BYTES (16u << 20)
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
 #define WATCH_NS UINT64_C(4000000)
+#define LAST_PART 64u /* No write may take this part of the limit. */
 
+_Atomic uint64_t headroom_has_ceiling;
+static _Atomic uint64_t gap = PTRDIFF_MAX;
 static _Atomic uint64_t granted, live_at_look, waste, watched_ns;
 static _Atomic int64_t left_at_look = INT64_MAX;
 static _Atomic bool counts_mappings;
@@ -40,12 +43,6 @@ static uint64_t usable_bytes(void)
     return memory_budget.process_bytes / 16 * 15;
 }
 
-uint64_t headroom_ceiling(void)
-{
-    uint64_t limit = memory_budget.process_bytes, wasted = waste;
-    return 1 + minus(limit / 8 * 7, wasted < limit / 2 ? wasted : limit / 2);
-}
-
 /* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
  * They do not count under a cgroup's limit. */
 static void look(void)
@@ -65,10 +62,7 @@ static void look(void)
     waste = minus(pages.resident, live);
     live_at_look = live;
     left_at_look = granted == 0 ? INT64_MAX : (int64_t)usable_bytes() - (int64_t)(live + waste);
-    /* Fast writers can fill the process between two ticks of the node. */
-    uint64_t ceiling = memory_budget.ceiling;
-    if (ceiling != 0 && granted != 0)
-        atomic_compare_exchange_strong(&memory_budget.ceiling, &ceiling, headroom_ceiling());
+    gap = granted == 0 ? PTRDIFF_MAX : minus(limit - limit / LAST_PART, pages.resident);
 }
 
 void headroom_set_limit(uint64_t granted_bytes)
@@ -109,10 +103,22 @@ bool headroom_has(size_t more)
     return is_within_limit(live + waste + more);
 }
 
+int64_t headroom_below_ceiling(void)
+{
+    uint64_t live = read_live(), limit = memory_budget.process_bytes, wasted = waste;
+    return (int64_t)(limit / 8 * 7 - (wasted < limit / 2 ? wasted : limit / 2)) - (int64_t)live;
+}
+
 uint64_t headroom_reserve(void)
 {
     uint64_t part = memory_budget.process_bytes / 8;
     return part < BURST_BYTES ? part : BURST_BYTES;
+}
+
+/* With a ceiling, workspaces must stop before the writes of all clients do. */
+static int64_t left_for_workspaces(void)
+{
+    return left_at_look - (headroom_has_ceiling ? (int64_t)memory_budget.process_bytes / 16 : 0);
 }
 
 /* Blocks that are freed and allocated in turn make the process grow, although the counters stand
@@ -124,12 +130,44 @@ void headroom_watch(uint64_t now_ns)
     if (headroom_left() >= 2 * headroom_reserve()) return;
     look();
     /* This gives freed pages back to the kernel before the process counts as short. */
-    (void)headroom_has(headroom_reserve() / 2);
+    if (!headroom_is_short(left_for_workspaces())) return;
+    mem__release();
+    look();
 }
 
 int64_t headroom_lately(void)
 {
     return left_at_look;
+}
+
+uint64_t headroom_gap(void)
+{
+    return gap;
+}
+
+bool headroom_is_tight(void)
+{
+    return left_for_workspaces() < (int64_t)headroom_reserve();
+}
+
+static bool was_share(int64_t bytes)
+{
+    return bytes <= left_for_workspaces() || bytes <= (int64_t)(gap / 16);
+}
+
+bool headroom_is_share(int64_t bytes)
+{
+    if (likely(was_share(bytes))) return true;
+    look(); /* The last reading may date from the peak of a request that has ended. */
+    return was_share(bytes);
+}
+
+bool headroom_is_gone(void)
+{
+    if (likely(gap > 0)) return false;
+    mem__release();
+    look();
+    return gap == 0;
 }
 
 bool headroom_is_short(int64_t left)

@@ -23,13 +23,27 @@ uint64_t headroom_left(void);
 /* Returns the headroom that tenants and backlogs leave alone, because all threads together may
  * allocate that much before they next ask. */
 uint64_t headroom_reserve(void);
-/* Returns the allocated bytes at which seven eighths of the limit are resident. It is never 0. */
-uint64_t headroom_ceiling(void);
-/* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it in each
- * loop iteration. */
+/* True if no maxmemory lies below the limit. All writes then stop at the ceiling, where seven eighths
+ * of the limit are resident. */
+extern _Atomic uint64_t headroom_has_ceiling; /* It is tested in one step with maxmemory. */
+/* Returns what may be allocated until then, which can be negative. It costs as much as
+ * headroom_has(). */
+int64_t headroom_below_ceiling(void);
+/* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it each
+ * millisecond. */
 void headroom_watch(uint64_t now_ns);
 /* Returns the headroom at the last reading, which can be negative. It is cheap. */
 int64_t headroom_lately(void);
+/* Returns what could still become resident at the last reading, up to the last sixty-fourth of the
+ * limit. It is cheap, and so are the next three while the process has room. */
+uint64_t headroom_gap(void);
+/* Returns true if that gap is used up. */
+bool headroom_is_gone(void);
+/* Returns true if the process has begun to use its reserve. */
+bool headroom_is_tight(void);
+/* Returns true if one workspace may take `bytes` that no quota bounds: no more than it leaves, or a
+ * sixteenth of the gap. So no number of workspaces takes all, and the largest stop first. */
+bool headroom_is_share(int64_t bytes);
 /* Returns true if a process with so much headroom has used up half of its reserve. */
 bool headroom_is_short(int64_t left);
 /* Returns true if a backlog of `bytes` for replicas is large, and the process is so near its limit

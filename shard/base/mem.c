@@ -470,10 +470,10 @@ static void *count_new(enum mem_tag tag, void *p, size_t class_bytes)
 
 /* ---- Blocks that are charged to a workspace (account.h)
  *
- * Such a block has the address of its account's counter behind the bytes of its size class, and so
+ * Such a block has the address of its account behind the bytes of its size class, and so
  * it lies in a larger class. That tells it from other blocks, which need no header. */
 
-typedef _Atomic int64_t *charge;
+typedef struct account *charge;
 
 static inline bool may_be_charged(enum mem_tag tag)
 {
@@ -485,20 +485,20 @@ static charge charge_of(void *p, size_t bytes)
 {
     charge to = NULL;
     if (p != NULL && malloc_usable_size(p) > mem__class_bytes(bytes))
-        memcpy(&to, (uint8_t *)p + mem__class_bytes(bytes), sizeof to);
+        memcpy(&to, (uint8_t *)p + mem__class_bytes(bytes), sizeof(struct account *));
     return to;
 }
 
 static size_t block_bytes(size_t bytes, charge to)
 {
-    return to != NULL ? mem__class_bytes(bytes) + sizeof to : bytes + (bytes == 0);
+    return to != NULL ? mem__class_bytes(bytes) + sizeof(struct account *) : bytes + (bytes == 0);
 }
 
 static void count_block(enum mem_tag tag, size_t bytes, charge to, int64_t sign)
 {
     int64_t change = sign * (int64_t)mem__class_bytes(block_bytes(bytes, to));
     mem__count(tag, change);
-    if (to != NULL) *to += change;
+    if (to != NULL) account__charge(to, change);
 }
 
 /* Allocates or resizes a block. From now on it is charged to the workspace that the thread works
@@ -507,12 +507,13 @@ static USES_THREAD_COUNTERS void *resize_charged(enum mem_tag tag, void *p, size
                                                  size_t bytes)
 {
     if (bytes > PTRDIFF_MAX / 2) return NULL;
-    charge from = charge_of(p, old_bytes), to = account__counter(account__payer);
+    charge from = charge_of(p, old_bytes), to = account__of(account__payer);
     void *moved = p == NULL ? heap_alloc(block_bytes(bytes, to))
                             : heap_resize(p, mem__class_bytes(block_bytes(old_bytes, from)),
                                           block_bytes(bytes, to));
     if (moved == NULL) return NULL;
-    if (to != NULL) memcpy((uint8_t *)moved + mem__class_bytes(bytes), &to, sizeof to);
+    if (to != NULL)
+        memcpy((uint8_t *)moved + mem__class_bytes(bytes), &to, sizeof(struct account *));
     if (p != NULL) count_block(tag, old_bytes, from, -1);
     count_block(tag, bytes, to, 1);
     return moved;
@@ -533,11 +534,10 @@ static USES_THREAD_COUNTERS void free_charged(enum mem_tag tag, void *p, size_t 
 
 void account_disown(void *p, size_t bytes)
 {
-    static _Atomic int64_t nobodys;
-    charge from = account__is_in_use ? charge_of(p, bytes) : NULL, to = &nobodys;
+    charge from = account__is_in_use ? charge_of(p, bytes) : NULL, to = account__nobodys();
     if (from == NULL || from == to) return;
-    *from -= (int64_t)mem__class_bytes(block_bytes(bytes, from));
-    memcpy((uint8_t *)p + mem__class_bytes(bytes), &to, sizeof to);
+    account__charge(from, -(int64_t)mem__class_bytes(block_bytes(bytes, from)));
+    memcpy((uint8_t *)p + mem__class_bytes(bytes), &to, sizeof(struct account *));
 }
 
 /* ---- All blocks */

@@ -6,17 +6,17 @@
 
 void pin_add(struct pin *p, uint64_t tenant, size_t bytes)
 {
-    if (p->bytes == 0) p->account = account__counter(tenant);
+    if (p->bytes == 0) p->account = account__of(tenant);
     if (p->account == NULL) return;
     p->bytes += bytes;
-    *p->account += (int64_t)bytes;
+    account__charge(p->account, (int64_t)bytes);
     budget_count_as_work((int64_t)bytes);
 }
 
 void pin_release(struct pin *p)
 {
     if (p->bytes == 0) return;
-    *p->account -= (int64_t)p->bytes;
+    account__charge(p->account, -(int64_t)p->bytes);
     budget_count_as_work(-(int64_t)p->bytes);
     p->bytes = 0;
 }

@@ -8,7 +8,7 @@
 #include <stdint.h>
 
 struct pin { /* A zeroed struct holds nothing. */
-    _Atomic int64_t *account;
+    struct account *account;
     size_t bytes;
 };
 void pin_add(struct pin *p, uint64_t tenant, size_t bytes);

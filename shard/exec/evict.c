@@ -146,20 +146,22 @@ static int64_t bytes_over(struct shard *s)
     return is_due || over > FORGIVEN_BYTES ? over : 0;
 }
 
-/* True if memory use exceeds the ceiling derived from the container's limit. The counters are
- * read at most once a millisecond. */
-static bool is_at_ceiling(struct shard *s)
+/* Working memory refuses no write while half of the margin above the ceiling is left. */
+static bool is_at_ceiling(const struct shard *s)
+{
+    int64_t over = -headroom_below_ceiling() - s->shared->freeing;
+    return over > 0 && ((uint64_t)over > memory_budget.process_bytes / 16 ||
+                        (uint64_t)over > budget_use().work);
+}
+
+/* True if the kernel's limit leaves no room for writes. It is judged at most once a millisecond. */
+static bool is_process_full(struct shard *s)
 {
     struct evict *e = s->evict;
     if (s->reactor.mono_ns >= e->ceiling_ns) {
-        (void)headroom_left(); /* This renews a ceiling that was derived at a passing peak. */
-        uint64_t ceiling = memory_budget.ceiling;
         e->ceiling_ns = s->reactor.mono_ns + CEILING_LOOK_NS;
-        int64_t over = (int64_t)mem_live_bytes_all() - s->shared->freeing - (int64_t)ceiling;
-        /* Working memory refuses no write while half of the margin above the ceiling is left. */
-        e->at_ceiling = ceiling != 0 && over > 0 &&
-                        ((uint64_t)over > memory_budget.process_bytes / 16 ||
-                         (uint64_t)over > budget_use().work);
+        headroom_watch(s->reactor.mono_ns);
+        e->at_ceiling = (headroom_has_ceiling && is_at_ceiling(s)) || headroom_is_gone();
     }
     return e->at_ceiling;
 }
@@ -187,8 +189,7 @@ static void weigh(struct shard *s)
     if (over <= 0 && e->starved) e->starved = false;
     s->pressure = PRESSURE_NONE;
     e->over = 0;
-    if (over <= 0 && e->started && memory_budget.ceiling != 0 && is_at_ceiling(s))
-        s->pressure = PRESSURE_FULL;
+    if (is_process_full(s) && over <= 0 && e->started) s->pressure = PRESSURE_FULL;
     /* Nothing is evicted or refused during startup: existing data is loaded in full, whatever the
      * limit. */
     if (over <= 0 || !e->started) return;
@@ -627,7 +628,6 @@ void shard__weigh(struct shard *s)
 {
     if (s->origin != NULL) return; /* A TXN's sandbox has no eviction state. */
     compaction_poll(s);
-    headroom_watch(s->reactor.mono_ns);
     weigh(s);
     if (s->pressure == PRESSURE_EVICTS && may_evict(s) && s->evict->over > 0)
         task_wake(&s->reactor.tasks, &s->evict->task);

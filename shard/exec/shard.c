@@ -4,7 +4,7 @@
 
 #include <stdlib.h>
 
-#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -299,7 +299,7 @@ void shard_begin_iteration(struct shard *s)
     s->ticks = clock_ticks();
     s->pressure = PRESSURE_NONE;
     if (unlikely((atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed) |
-                  atomic_load_explicit(&memory_budget.ceiling, memory_order_relaxed)) != 0))
+                  atomic_load_explicit(&headroom_has_ceiling, memory_order_relaxed)) != 0))
         shard__weigh(s);
     s->wal_failed = s->tail.track != NULL && unlikely(journal_track_broken(s->tail.shared) != 0);
     init_exec(s, &s->run, NULL);

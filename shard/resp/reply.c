@@ -6,6 +6,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
@@ -27,6 +28,12 @@ static bool dropped(const struct reply *r)
     return unlikely(r->muted) || unlikely(r->out == NULL);
 }
 
+static bool refuse(struct reply *r)
+{
+    r->too_large = r->muted = r->errored = true;
+    return false;
+}
+
 /* Grows the buffer. Returns false if the work budget refuses the reply, which is muted from then
  * on. */
 static COLD bool grow_within_budget(struct reply *r, size_t more)
@@ -36,15 +43,16 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
     bool is_of_write = !r->may_refuse && r == budget_reply_of_write;
     if (is_of_write ? need - r->start < ASKS_FROM_BYTES
                     : !r->may_refuse || need < ASKS_FROM_BYTES) {
+        if (r->may_refuse && need - r->start > SMALL_OUTPUT_BYTES &&
+            !account_takes_reply(need - out->cap))
+            return refuse(r);
         (void)buf_grow(out, more);
         return true;
     }
     bool takes = is_of_write ? budget_takes_reply_of_write(need - r->start)
                              : budget_takes_reply(budget_earlier_replies + need - r->start,
                                                   need > 2 * out->cap ? 2 * need : 2 * out->cap);
-    if (takes && buf_try_room(out, more)) return true;
-    r->too_large = r->muted = r->errored = true;
-    return false;
+    return (takes && buf_try_room(out, more)) || refuse(r);
 }
 
 HOT_INLINE bool has_room(struct reply *r, size_t more)

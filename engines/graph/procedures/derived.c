@@ -89,7 +89,7 @@ void gderived_charge(struct gderived *d, uint64_t tenant)
 
 static bool fits_quota(const struct gderived *d, size_t more)
 {
-    return d->payer == NULL || workspace_totals_have_index_room(d->payer, (int64_t)more);
+    return d->payer == NULL || workspace_totals_may_exceed(d->payer, (int64_t)more);
 }
 
 bool gderived_refuse(struct gctx *c)

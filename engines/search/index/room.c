@@ -27,11 +27,12 @@
 #define COSTLY_PART (4 * EXPANSION)
 /* An index that reads less than this part of what another reads is not to blame. */
 #define LIGHT_PART 16u
+#define MODEST_PARTS 4
 #define YIELD_MS_MAX 2000u
 
 static bool fits_workspace(const struct index *ix, int64_t more)
 {
-    return workspace_has_index_room(engine_shard(ix->host), ix->def->scope, more);
+    return workspace_may_exceed(engine_shard(ix->host), ix->def->scope, more);
 }
 
 /* Indexes also leave room for what each shard's WAL and checkpoint may have to write, up to an eighth of
@@ -44,12 +45,19 @@ static size_t reserve_bytes(const struct engine_state *e)
     return RESERVE_BYTES + (logs < most ? logs : most);
 }
 
+/* The small indexes of a workspace are not suspended because others have filled the process. */
+static bool is_modest(const struct index *ix, int64_t grown)
+{
+    const struct workspace *ws = workspace_find(engine_shard(ix->host), ix->def->scope);
+    return ws != NULL && headroom_is_share(MODEST_PARTS * (ws->totals->index_bytes + grown));
+}
+
 static bool may_grow(void *index, int64_t grown)
 {
     struct index *ix = index;
     if (!fits_workspace(ix, grown))
         ix->suspension.cause = OVER_QUOTA;
-    else if (!headroom_has(reserve_bytes(ix->engine)))
+    else if (!headroom_has(reserve_bytes(ix->engine)) && !is_modest(ix, grown))
         ix->suspension.cause = OVER_MEMORY;
     return !room_is_suspended(ix);
 }

@@ -7,16 +7,17 @@
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
+#include "node/core/secure.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/account.h"
 #include "shard/base/headroom.h"
+#include "shard/base/log.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
-/* About what OpenSSL keeps for a connection. No account sees that memory. */
-#define TLS_BYTES (32 << 10)
-#define FEW_CONNECTIONS 32
+#define STALLED_MS 1000
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 #define EXHAUSTED                                                                                  \
     "OOM the connections of this workspace take too much memory. Read their replies or close "     \
@@ -39,13 +40,6 @@ static bool has_too_many(const struct workspace *ws)
            (int64_t)node.clients > most - (most + 4) / 5;
 }
 
-/* While the process is short of memory, a workspace's connections may take only as much as is left. */
-static bool lacks_room_for_tls(const struct workspace *ws)
-{
-    int64_t left = headroom_lately(), count = ws->totals->connections;
-    return headroom_is_short(left) && count >= FEW_CONNECTIONS && count * TLS_BYTES > left;
-}
-
 const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
@@ -60,13 +54,16 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
         c->flags & (CONN_PEER | CONN_UNIX) ? NULL : workspace_find(&c->worker->shard, scope);
     if (ws != NULL && has_too_many(ws))
         return "ERR max number of clients reached: this workspace has half of maxclients";
-    if (ws != NULL && (c->flags & CONN_TLS) && lacks_room_for_tls(ws)) {
+    if (ws != NULL && !headroom_is_share(ws->totals->connections_bytes)) {
         conn_close_after_reply(c);
         return "OOM the node has no memory for more connections of this workspace. Close some";
     }
     struct binding *b = c->module[CONN_MODULE(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
-    b->is_counted = ws != NULL;
-    if (ws != NULL) ws->totals->connections++;
+    if (ws != NULL) {
+        b->counted_bytes = (int64_t)(mem_good_size(sizeof *c) + sizeof *b + secure_bytes(c));
+        ws->totals->connections++;
+        ws->totals->connections_bytes += b->counted_bytes;
+    }
     b->scope = scope_copy(scope);
     b->traffic = workspace__traffic(c);
     c->unread = work_memory_for(scope);
@@ -237,10 +234,27 @@ static void close_if_orphaned(struct conn *c, void *shard)
         conn_close_now(c);
 }
 
+/* Refusals alone would leave the memory with the workspaces that came first. Empty buffers are no
+ * reason to close a connection, because they are freed anyway. */
+static void close_if_hoarding(struct conn *c, void *now_ms)
+{
+    if (conn_is_peer(c) || *(int64_t *)now_ms - c->active_ms < STALLED_MS ||
+        !account_crowds_others(c->unread.tenant))
+        return;
+    size_t spare = secure_bytes(c) + (conn_input(c).len == 0 ? c->in.cap : 0) +
+                   (conn_output_bytes(c) == 0 ? c->out.cap + c->sending.cap : 0);
+    if (conn_memory_bytes(c) - spare <= SMALL_OUTPUT_BYTES) return;
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: it is idle, and holds memory "
+                "that other workspaces need. Give the node more memory",
+                (unsigned long long)c->id, c->peer);
+    conn_close_now(c);
+}
+
 static void cron(struct worker *w, int64_t now_ms)
 {
     struct workspace_worker *p = module_state(w, workspace);
-    (void)now_ms;
+    if (headroom_is_tight()) worker_each_conn(w, close_if_hoarding, &now_ms);
     if (!workspaces_sweep(&w->shard)) return;
     worker_each_conn(w, close_if_orphaned, &w->shard);
     p->purge_at = 0;
@@ -274,7 +288,10 @@ static void conn_closed(struct conn *c)
 {
     if (!workspace_is_bound(c)) return;
     const struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
-    if (ws != NULL && workspace__binding(c)->is_counted) ws->totals->connections--;
+    if (ws != NULL && workspace__binding(c)->counted_bytes > 0) {
+        ws->totals->connections--;
+        ws->totals->connections_bytes -= workspace__binding(c)->counted_bytes;
+    }
     workspace__stop_waiting(c);
     workspace__flush_closed(c);
     mem_free(MEM_CONN, c->module[CONN_MODULE(workspace)], sizeof(struct binding));

@@ -20,7 +20,6 @@
 #define SPARED_MAX 2048u /* A command with more arguments than this never causes eviction. */
 /* The most that an element takes in a value beyond its bytes, for each of its arguments. */
 #define ARGUMENT_BYTES 32
-#define SWING_BYTES (512 << 10)
 #define SECOND_NS UINT64_C(1000000000)
 
 /* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
@@ -183,8 +182,8 @@ static bool is_over_quota(const struct workspace *ws)
 static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t bytes)
 {
     if (likely(x->argc <= SPARED_MAX) ||
-        workspace_has_history_room(x->shard, scope_bytes(&ws->def.scope),
-                                   bytes + (int64_t)x->argc * ARGUMENT_BYTES))
+        workspace_may_exceed(x->shard, scope_bytes(&ws->def.scope),
+                             bytes + (int64_t)x->argc * ARGUMENT_BYTES))
         return true;
     ws->totals->refusals++;
     reply_errorf(x->reply,
@@ -194,42 +193,44 @@ static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t by
     return false;
 }
 
-/* Returns how much the workspace has risen in this shortage, with a write of `bytes`. Deletions give
- * nothing back, because they may leave holes in pages that stay resident. Small swings do not count. */
-static int64_t rise_of(struct workspace_totals *t, int64_t left, int64_t bytes)
+static int64_t lower(int64_t a, int64_t b)
 {
-    struct shortage *s = &t->shortage;
-    int64_t used = t->bytes;
-    if (!s->has_begun) {
-        s->risen = 0;
-        s->low = used;
-    }
-    if (!s->has_begun || left > s->headroom) s->headroom = left;
-    s->has_begun = true;
-    int64_t low = s->low;
-    if ((used < low || used - low > SWING_BYTES) &&
-        atomic_compare_exchange_strong(&s->low, &low, used) && used > low)
-        s->risen += used - low;
-    return s->risen + (bytes > SWING_BYTES ? bytes : 0);
+    return a < b ? a : b;
 }
 
-/* Neither a quota nor maxmemory counts holes and buffers. So while the process is short of memory, a
- * workspace may take only as much as it leaves, and is blamed for no more than the process has grown. */
-static bool fits_process(struct exec *x, const struct workspace *ws, int64_t bytes)
+/* Returns what the workspace has taken since the process became tight. Whenever the process reaches a
+ * new size, it is blamed for that as far as it has grown or left holes meanwhile. */
+static int64_t taken_by(struct workspace_totals *t)
+{
+    struct shortage *s = &t->shortage;
+    int64_t size = t->bytes + t->stranded_bytes, left = headroom_lately();
+    if (!s->has_begun) {
+        s->most = s->least = left;
+        s->size = size;
+        s->taken = 0;
+        s->has_begun = true;
+    }
+    int64_t least = s->least;
+    if (left > s->most) s->most = left;
+    if (left < least && atomic_compare_exchange_strong(&s->least, &least, left)) {
+        int64_t taken = s->taken + lower(size - atomic_exchange(&s->size, size), least - left);
+        s->taken = taken > 0 ? taken : 0;
+    }
+    return lower(s->taken, s->most - left);
+}
+
+/* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
+static bool fits_process(const struct workspace *ws, struct reply *reply)
 {
     struct workspace_totals *t = ws->totals;
-    int64_t left = headroom_lately();
-    if (likely(!headroom_is_short(left))) {
-        /* A shortage ends only when the whole reserve is free again. */
-        if (unlikely(t->shortage.has_begun) && !headroom_is_short(left / 2))
-            t->shortage.has_begun = false;
+    if (likely(!headroom_is_tight())) {
+        if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
         return true;
     }
-    int64_t risen = rise_of(t, left, bytes), grown = t->shortage.headroom - left + bytes;
-    if (risen == 0 || risen <= left || grown <= left) return true;
+    if (headroom_is_share(taken_by(t))) return true;
     t->refusals++;
-    reply_error(x->reply, "OOM the node is nearly out of memory, so this workspace cannot grow. "
-                          "Delete data, retry later, or give the node more memory");
+    reply_error(reply, "OOM the node is nearly out of memory, so this workspace cannot grow. "
+                       "Delete data, retry later, or give the node more memory");
     return false;
 }
 
@@ -248,7 +249,7 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     int64_t companions = companions_of(x);
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
-    if (!fits_process(x, ws, growth.bytes)) return false;
+    if (!fits_process(ws, x->reply)) return false;
     /* Most writes fit even if all their keys are new. */
     if (workspace_exceeded(ws, growth) == QUOTAS) return fits_at_worst(x, ws, growth.bytes);
     look_at_keys(x, at, &growth);
@@ -281,7 +282,8 @@ bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int6
         x.shard->run.cross = cross;
     }
     (void)slab_use(own);
-    return ws == NULL || workspace_admits(ws, growth, reply);
+    return ws == NULL ||
+           (workspace_admits(ws, growth, reply) && (bytes <= 0 || fits_process(ws, reply)));
 }
 
 /* The indexes of a graph can take a workspace over its quota, and only a statement drops them. */
@@ -321,7 +323,8 @@ void workspace__run_unless_far_over(struct exec *x)
         !workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, x->reply))
         return;
     /* These commands run where other writes are refused, but must not take the process's last pages. */
-    if (!headroom_has(headroom_reserve() / 4)) {
+    if (ws != NULL && !fits_process(ws, x->reply)) return;
+    if (!headroom_has(0) && headroom_is_gone()) {
         reply_error(x->reply, ERR_BUDGET);
         return;
     }

@@ -164,7 +164,7 @@ static bool may_grow_aside(const struct cmd_spec *spec)
 void workspace__init_rules(void)
 {
     assert(commands_count() <= COUNT_OF(confined));
-    store_has_room = workspace_has_history_room;
+    store_has_room = workspace_may_exceed;
     for (uint32_t id = 0; id < commands_count(); id++) {
         const struct cmd_spec *spec = commands_by_id(id);
         struct cmd_spec *p = &confined[id];

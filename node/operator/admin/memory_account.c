@@ -59,24 +59,24 @@ void memory_account_read(struct memory_account *out)
 
 /* ---- Watching the memory limits that the kernel imposes */
 
-/* Sets the ceiling at which writes are refused: when seven eighths of the container's memory are
+/* Decides whether writes are refused when seven eighths of the container's memory are
  * resident. The rest is for replies, queries and the kernel. */
 static void look_at_limits(int64_t now_ms)
 {
     static bool warned;
     uint64_t granted = process_memory_bytes(now_ms), max = node.shared.maxmemory;
     headroom_set_limit(granted);
-    uint64_t limit = memory_budget.process_bytes, ceiling = headroom_ceiling();
-    uint64_t live = mem_live_bytes_all();
+    uint64_t limit = memory_budget.process_bytes;
+    int64_t left = headroom_below_ceiling();
     bool applies = granted < machine_memory_bytes() && (max == 0 || max >= limit);
-    memory_budget.ceiling = applies ? ceiling : 0;
-    if (applies && live > ceiling && !warned)
+    headroom_has_ceiling = applies;
+    if (applies && left < 0 && !warned)
         log_warning("memory",
                     "writes are refused: the process is near its limit of %llu{limit_mib} MiB. "
                     "Delete keys, "
                     "raise the limit, or set maxmemory below it with a policy that evicts",
                     (unsigned long long)limit >> 20);
-    warned = applies && live > ceiling / 8 * 7 && (warned || live > ceiling);
+    warned = applies && left < (warned ? (int64_t)limit / 8 : 0);
 }
 
 static bool init(void)

@@ -1,12 +1,11 @@
 """Neither quotas nor maxmemory count holes, buffers and TLS. When those fill the process, the tenants that cause them are stopped."""
 import contextlib
-import itertools
 import struct
 
 import pytest
 
 from moonlib.certs import Certificates
-from moonlib.resp import Client, Disconnected, ReplyError, encode
+from moonlib.resp import Client, Disconnected, encode
 from moonlib.server import free_port, start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -33,21 +32,6 @@ def node_with_room(megabytes, *args, space=200, **options):
         assert neighbour.pipeline([("SET", "new", 1), ("GET", "kept")]) == [b"OK", b"1"]
 
 
-def test_a_queue_that_leaves_holes_stops_growing():
-    with node_with_room(45) as node:
-        c = Workspace(node, "BYTES", "8mb").client()
-        c.call("MQ", "CREATE", "q", "LEASE", 10**7)
-        for size in itertools.islice(itertools.cycle([int(300 * 1.2**i) for i in range(20)]), 100):
-            ids = [r for _ in range(16) for r in c.pipeline([("MQ", "PUSH", "q", "f", "x" * size)] * (250_000 // size))]
-            if isinstance(ids[-1], ReplyError):
-                break
-            while c.call("MQ", "POP", "q", "COUNT", 20):
-                pass
-            c.pipeline([("MQ", "ACK", "q", one) for i, one in enumerate(ids) if i % max(4, 16_000 // size)])
-        assert "nearly out of memory" in str(ids[-1])
-        assert c.call("DEL", "q") == 1
-
-
 def test_many_small_workspaces_do_not_take_the_last_memory():
     with node_with_room(45) as node, contextlib.ExitStack() as leaked:
         for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(15)]:
@@ -64,7 +48,7 @@ def test_leaked_tls_connections_are_turned_away(tmp_path):
     args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
     with contextlib.ExitStack() as leaked, node_with_room(40, *args) as node:
         tenant, context = Workspace(node, "BYTES", "1mb"), certs.context()
-        for _ in range(1500):
+        for _ in range(2500):
             c = leaked.enter_context(Client(port, tls=context))
             if (reply := c.call_raw("WS", "AUTH", tenant.id)) != b"+OK\r\n":
                 break

@@ -1,0 +1,176 @@
+"""Careless tenants on a nearly full node in a container. It stays within its limit, and serves a modest neighbour."""
+import contextlib
+import itertools
+import select
+import time
+
+import pytest
+
+from moonlib.certs import Certificates
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container, peak_bytes
+from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError, encode
+from moonlib.server import free_port, start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+pytestmark = pytest.mark.full
+MIB = 1 << 20
+LIMIT = 160 * MIB
+SIZES = [int(300 * 1.2**i) for i in range(20)]
+SETTINGS = ["--maxmemory", "128mb", "--workspace-time-share", 100]
+MODEST = [("SET", "large", "x" * 600_000), ("RENAME", "large", "other"), ("DEL", "other"), ("MGET", *range(1000))]
+
+
+def figure(client, name):
+    return int(client.call("INFO", "memory").split(f"\n{name}:".encode())[1].split()[0])
+
+
+def errors(replies):
+    flat = [one for reply in replies for one in (reply if isinstance(reply, list) else [reply])]
+    return [str(one) for one in flat if isinstance(one, ReplyError)]
+
+
+def fill(admin, megabytes):
+    for i in range(megabytes - figure(admin, "used_memory") // MIB):
+        admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(128)])
+
+
+@contextlib.contextmanager
+def full_node(megabytes=100, *args, shards=2):
+    with start_process(shards=shards, args=[*SETTINGS, *args], prefix=in_container(LIMIT)) as node:
+        neighbour = Workspace(node, "BYTES", "2mb").client()
+        for command in [*[("SET", i, "x" * 1000) for i in range(1000)], *MODEST]:
+            neighbour.call(*command)
+        fill(node.client(), megabytes)
+        yield node
+        for command in MODEST:
+            neighbour.call(*command)
+        assert peak_bytes(node) < LIMIT
+
+
+FORMS = {
+    "plain": lambda commands: commands,
+    "MULTI": lambda commands: [("MULTI",), *commands, ("EXEC",)],
+    "script": lambda commands: [("EVAL", "return redis.call(ARGV[1], KEYS[1], unpack(ARGV, 2))", 1, key, name, *rest) for name, key, *rest in commands],
+    "TXN": lambda commands: [("TXN", "BEGIN"), *commands, ("TXN", "COMMIT")],
+}
+
+
+def leave_holes(c, form="plain"):
+    """Keeps one value in each few pages, of ever other sizes. Returns the first error."""
+    names = (f"{{a}}{i}" for i in itertools.count())
+    for size in SIZES * 3:
+        keys = list(itertools.islice(names, 4_000_000 // size))
+        for at in range(0, len(keys), 20):
+            if refused := errors(c.pipeline(FORMS[form]([("SET", key, "x" * size) for key in keys[at:at + 20]]))):
+                return refused[0]
+        c.call("DEL", *[key for i, key in enumerate(keys) if i % max(4, 16_000 // size)])
+    return "no error"
+
+
+@pytest.mark.parametrize(("form", "shards"), [*[(form, 2) for form in FORMS], ("plain", 16)])
+def test_a_workspace_that_leaves_holes_is_stopped_until_it_deletes_them(form, shards):
+    with full_node(100, "--activedefrag", "no", shards=shards) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "20mb").client()
+        assert "nearly out of memory" in leave_holes(c, form)
+        assert not errors(Workspace(node, "BYTES", "1mb").client().pipeline(FORMS[form]([("SET", "k", "x" * 100_000)])))
+        c.call("FLUSHALL")
+        until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
+
+
+def test_forwarded_writes_are_stopped_where_they_leave_holes():
+    with start_cluster(1, args=[*SETTINGS, "--activedefrag", "no"], prefix=in_container(LIMIT)) as cluster:
+        owner, front = cluster.primaries[0].server, cluster.add().server
+        cluster.wait_ok()
+        neighbour, c = (Workspace(front, "BYTES", quota).client() for quota in ("2mb", "20mb"))
+        neighbour.pipeline([("SET", i, "x" * 1000) for i in range(1000)])
+        fill(owner.client(), 100)
+        assert "nearly out of memory" in leave_holes(c)
+        for command in MODEST:
+            neighbour.call(*command)
+        assert peak_bytes(owner) < LIMIT
+
+
+def test_holes_outside_workspaces_stop_writes_before_the_limit():
+    with start_process(args=[*SETTINGS, "--activedefrag", "no"], prefix=in_container(LIMIT)) as node, node.client() as c:
+        fill(c, 100)
+        assert "OOM" in leave_holes(c)
+        assert peak_bytes(node) < LIMIT
+
+
+def test_the_holes_of_a_queue_are_closed():
+    with start_process(args=["--active-defrag-ignore-bytes", "1mb", "--enable-debug-command", "yes"], prefix=in_container(LIMIT)) as node:
+        c = node.client()
+        c.call("MQ", "CREATE", "q", "LEASE", 10**7)
+        ids = [one for _ in range(60) for one in c.pipeline([("MQ", "PUSH", "q", "f", "x" * 900)] * 1000)]
+        for _ in range(590):
+            c.call("MQ", "POP", "q", "COUNT", 100)
+        before = figure(c, "used_memory_rss")
+        c.pipeline([("MQ", "ACK", "q", one) for i, one in enumerate(ids[:59_000]) if i % 20])
+        until(lambda: figure(c, "used_memory_rss") < before - 30 * MIB)
+        assert c.call("DEBUG", "CHECK") == b"OK"
+        assert len(c.call("MQ", "POP", "q", "COUNT", 100)) == 100
+
+
+@pytest.mark.parametrize("leak", ["request", "TXN"])
+def test_many_workspaces_give_up_what_their_idle_connections_hold(leak):
+    with full_node() as node:
+        for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(60)]:
+            for i in range(8):
+                with contextlib.suppress(Disconnected, OSError):
+                    c = node.client()
+                    c.pipeline([("WS", "AUTH", tenant.id)])
+                    writes = [("TXN", "BEGIN"), *[("SET", f"{i}:{j}", "x" * 20_000) for j in range(10)]]
+                    c.socket.sendall(b"".join(map(encode, writes)) if leak == "TXN" else encode(("SET", "k", "x" * 200_000))[:-9])
+                    tenant.info()
+        admin = node.client()
+        until(lambda: "holds memory that other workspaces need" in node.log_tail() and figure(admin, "used_memory_rss") < 150 * MIB)
+
+
+def test_one_unread_reply_of_each_workspace_does_not_fill_the_process():
+    with full_node() as node:
+        clients = [Workspace(node, "BYTES", "1mb").client() for _ in range(40)]
+        for c in clients:
+            c.call("SET", "k", "x" * 100_000)
+        for c in clients:
+            c.socket.sendall(encode(("MGET", *["k"] * 30)) * 3)
+        for c in clients:
+            select.select([c.socket], [], [], HANG_SECONDS)
+        for c in clients:
+            c.close()
+        admin = node.client()
+        until(lambda: figure(admin, "used_memory_rss") < 135 * MIB)
+
+
+def test_views_of_the_past_take_nothing_from_maxmemory():
+    with full_node(120) as node:
+        c = Workspace(node, "BYTES", "4mb").client()
+        c.pipeline([("FT.CREATE", i, "TEMPORAL", "RETAIN", 10**8, "SCHEMA", "t", "TAG") for i in range(60)])
+        c.pipeline([("HSET", i, "t", "a", "body", "x" * 5000) for i in range(40)])
+        replies = [c.call_raw("FT.SEARCH", i, "*", "NOCONTENT", "AS_OF", int(time.time() * 1000) + 1) for i in range(60)]
+        assert replies[0].startswith(b"*") and any(reply.startswith(b"-OOM no room for copies") for reply in replies)
+
+
+def test_history_above_a_quota_takes_nothing_from_maxmemory():
+    with full_node(100) as node:
+        tenant = Workspace(node, "BYTES", "24mb")
+        c, keys = tenant.client(), range(1, 24_000)
+        c.call("SADD", 0, *range(500))
+        c.pipeline([("COPY", 0, key) for key in keys])
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        for at in range(0, len(keys), 500):
+            c.pipeline([("DEL", key) for key in keys[at:at + 500]])
+        assert tenant.info()["bytes"] > 29 * MIB
+
+
+def test_tls_keeps_no_buffers_of_finished_requests(tmp_path):
+    certs, port = Certificates(tmp_path), free_port()
+    args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
+    with contextlib.ExitStack() as pool, full_node(110, *args) as node:
+        tenant, context, admin = Workspace(node, "BYTES", "1mb"), certs.context(), node.client()
+        clients = [pool.enter_context(Client(port, tls=context)) for _ in range(100)]
+        before = figure(admin, "allocator_allocated")
+        for c in clients:
+            c.pipeline([("WS", "AUTH", tenant.id), ("ECHO", "x" * 100_000)])
+        until(lambda: figure(admin, "allocator_allocated") < before + 4 * MIB)
