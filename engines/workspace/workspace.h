@@ -49,7 +49,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     struct shortage {
         atomic_bool has_begun;       /* It has written while the process was tight. */
         _Atomic int64_t most, least; /* The headroom that such writes have met. */
-        /* Its `bytes` plus `stranded_bytes` at the least, and its part of the fall to there. */
+        /* Its `bytes` plus `stranded_bytes` as far as they are judged, and what it is blamed for. */
         _Atomic int64_t size, taken;
     } shortage;
     /* The workspace's slow commands have used up its share of worker time until this time. */

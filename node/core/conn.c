@@ -430,6 +430,8 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
 {
     if (bytes <= SMALL_INPUT_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
         return true;
+    if (awaits_large_request(c) && bytes <= c->in.cap)
+        return true; /* It was admitted, and is paid for. */
     close_for_memory(c, "waiting requests");
     return false;
 }

@@ -118,7 +118,8 @@ uint64_t headroom_reserve(void)
 /* With a ceiling, workspaces must stop before the writes of all clients do. */
 static int64_t left_for_workspaces(void)
 {
-    return left_at_look - (headroom_has_ceiling ? (int64_t)memory_budget.process_bytes / 16 : 0);
+    if (!headroom_has_ceiling) return left_at_look;
+    return left_at_look - (int64_t)(memory_budget.process_bytes / 16 + headroom_reserve() / 4);
 }
 
 /* Blocks that are freed and allocated in turn make the process grow, although the counters stand
@@ -142,7 +143,7 @@ int64_t headroom_lately(void)
 
 uint64_t headroom_gap(void)
 {
-    return gap;
+    return minus(gap, headroom_has_ceiling ? memory_budget.process_bytes / 16 : 0);
 }
 
 bool headroom_is_tight(void)
@@ -152,7 +153,7 @@ bool headroom_is_tight(void)
 
 static bool was_share(int64_t bytes)
 {
-    return bytes <= left_for_workspaces() || bytes <= (int64_t)(gap / 16);
+    return bytes <= left_for_workspaces() || bytes <= (int64_t)(headroom_gap() / 16);
 }
 
 bool headroom_is_share(int64_t bytes)

@@ -35,9 +35,9 @@ void headroom_watch(uint64_t now_ns);
 /* Returns the headroom at the last reading, which can be negative. It is cheap. */
 int64_t headroom_lately(void);
 /* Returns what could still become resident at the last reading, up to the last sixty-fourth of the
- * limit. It is cheap, and so are the next three while the process has room. */
+ * limit. With a ceiling, it ends a sixteenth lower. It is cheap, and so are the next three while the process has room. */
 uint64_t headroom_gap(void);
-/* Returns true if that gap is used up. */
+/* Returns true if only the last sixty-fourth is left. */
 bool headroom_is_gone(void);
 /* Returns true if the process has begun to use its reserve. */
 bool headroom_is_tight(void);

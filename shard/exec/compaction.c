@@ -22,6 +22,7 @@
 
 #include "shard/base/budget.h"
 #include "shard/base/compact.h"
+#include "shard/base/headroom.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/neighbours.h"
@@ -99,11 +100,12 @@ static uint32_t percent_between(double value, double low, double high)
 
 /* Returns the wasted memory as a fraction of the waste that a full node can afford. That allowance
  * is a quarter of maxmemory, minus the program's size and the work budget, which queries may
- * slightly exceed. Returns 0 below maxmemory. */
+ * slightly exceed. Below maxmemory, only a process near its own limit has such an allowance. */
 static double waste_share(const struct shard *s, struct resident r)
 {
     uint64_t max = s->shared->maxmemory;
-    if (max == 0 || r.bytes <= max) return 0;
+    if (max == 0 || r.bytes <= max)
+        return headroom_is_tight() ? (double)r.wasted / (double)(headroom_reserve() / 2 + 1) : 0;
     uint64_t taken = PROGRAM_BYTES + budget_limit((struct memory_use){.lasting = max}) / 4 * 5;
     taken += MARGIN_BYTES;
     uint64_t least = max / 18 > 6u << 20 ? max / 18 : 6u << 20;

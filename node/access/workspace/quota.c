@@ -213,8 +213,10 @@ static int64_t taken_by(struct workspace_totals *t)
     int64_t least = s->least;
     if (left > s->most) s->most = left;
     if (left < least && atomic_compare_exchange_strong(&s->least, &least, left)) {
-        int64_t taken = s->taken + lower(size - atomic_exchange(&s->size, size), least - left);
-        s->taken = taken > 0 ? taken : 0;
+        int64_t risen = size - s->size, blame = lower(risen, least - left);
+        s->taken = s->taken + blame > 0 ? s->taken + blame : 0;
+        /* A passing peak hides the growth behind it, so some of the rest counts next time. */
+        s->size = size - lower(risen - blame, (int64_t)headroom_reserve() / 4);
     }
     return lower(s->taken, s->most - left);
 }
