@@ -473,28 +473,26 @@ static void *count_new(enum mem_tag tag, void *p, size_t class_bytes)
  * Such a block has the address of its account behind the bytes of its size class, and so
  * it lies in a larger class. That tells it from other blocks, which need no header. */
 
-typedef struct account *charge;
-
 static inline bool may_be_charged(enum mem_tag tag)
 {
     return unlikely(atomic_load_explicit(&account__is_in_use, memory_order_relaxed)) &&
            (tag == MEM_CONN || tag == MEM_REPLY || tag == MEM_EXEC);
 }
 
-static charge charge_of(void *p, size_t bytes)
+static struct account *charge_of(void *p, size_t bytes)
 {
-    charge to = NULL;
+    struct account *to = NULL;
     if (p != NULL && malloc_usable_size(p) > mem__class_bytes(bytes))
         memcpy(&to, (uint8_t *)p + mem__class_bytes(bytes), sizeof(struct account *));
     return to;
 }
 
-static size_t block_bytes(size_t bytes, charge to)
+static size_t block_bytes(size_t bytes, struct account *to)
 {
     return to != NULL ? mem__class_bytes(bytes) + sizeof(struct account *) : bytes + (bytes == 0);
 }
 
-static void count_block(enum mem_tag tag, size_t bytes, charge to, int64_t sign)
+static void count_block(enum mem_tag tag, size_t bytes, struct account *to, int64_t sign)
 {
     int64_t change = sign * (int64_t)mem__class_bytes(block_bytes(bytes, to));
     mem__count(tag, change);
@@ -507,7 +505,7 @@ static USES_THREAD_COUNTERS void *resize_charged(enum mem_tag tag, void *p, size
                                                  size_t bytes)
 {
     if (bytes > PTRDIFF_MAX / 2) return NULL;
-    charge from = charge_of(p, old_bytes), to = account__of(account__payer);
+    struct account *from = charge_of(p, old_bytes), *to = account__of(account__payer);
     void *moved = p == NULL ? heap_alloc(block_bytes(bytes, to))
                             : heap_resize(p, mem__class_bytes(block_bytes(old_bytes, from)),
                                           block_bytes(bytes, to));
@@ -527,14 +525,15 @@ static USES_THREAD_COUNTERS void *zalloc_charged(enum mem_tag tag, size_t bytes)
 
 static USES_THREAD_COUNTERS void free_charged(enum mem_tag tag, void *p, size_t bytes)
 {
-    charge from = charge_of(p, bytes);
+    struct account *from = charge_of(p, bytes);
     count_block(tag, bytes, from, -1);
     heap_free(p, block_bytes(bytes, from));
 }
 
 void account_disown(void *p, size_t bytes)
 {
-    charge from = account__is_in_use ? charge_of(p, bytes) : NULL, to = account__nobodys();
+    struct account *from = account__is_in_use ? charge_of(p, bytes) : NULL,
+                   *to = account__nobodys();
     if (from == NULL || from == to) return;
     account__charge(from, -(int64_t)mem__class_bytes(block_bytes(bytes, from)));
     memcpy((uint8_t *)p + mem__class_bytes(bytes), &to, sizeof(struct account *));

@@ -122,7 +122,10 @@ static struct resident resident_now(const struct shard *s)
         struct resident r = mem_resident();
         bytes = r.bytes;
         wasted = r.wasted;
-        if (waste_share(s, r) > SHARE_TO_RELEASE) mem_release_soon();
+        /* A process near its own limit releases pages in headroom_watch(). It may lack the address
+         * space for another thread. */
+        uint64_t max = s->shared->maxmemory;
+        if (max != 0 && r.bytes > max && waste_share(s, r) > SHARE_TO_RELEASE) mem_release_soon();
     }
     return (struct resident){bytes, wasted};
 }

@@ -63,8 +63,8 @@ static void *counted_realloc(void *p, size_t bytes, const char *file, int line)
 {
     (void)file, (void)line;
     int64_t before = (int64_t)malloc_usable_size(p);
-    void *moved = bytes > 0 ? realloc(p, bytes) : NULL;
-    if (bytes == 0) free(p);
+    void *moved = bytes > 0 ? realloc(p, bytes) : NULL; /* lint: allow banned-calls, OpenSSL's */
+    if (bytes == 0) free(p);                            /* lint: allow banned-calls, OpenSSL's */
     if (moved != NULL || bytes == 0) allocated += (int64_t)malloc_usable_size(moved) - before;
     return moved;
 }

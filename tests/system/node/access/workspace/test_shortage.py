@@ -66,6 +66,8 @@ def test_a_large_reply_leaves_room_for_its_copy():
 
 def test_a_checkpoint_writes_less_ahead_in_a_full_process():
     with node_with_room(45, "--auto-aof-rewrite-percentage", 0, space=300, shards=4, appendonly="yes") as node, node.client() as admin:
+        # What the checkpoint maps lowers the process's limit. Below maxmemory, the ceiling for all writes would apply.
+        admin.call("CONFIG", "SET", "maxmemory", figure(admin, "used_memory") + 4 * MIB)
         before = most = figure(admin, "resident_wal")
         admin.call("BGREWRITEAOF")
         while "MB written" not in node.log_tail():
