@@ -30,7 +30,7 @@ static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes)
 /* Keys beyond the quota are no part of the excess, because a full node evicts them first. */
 static void add_bytes(struct workspace_totals *t, int64_t bytes)
 {
-    int64_t quota = t->quota, used = t->bytes += bytes;
+    int64_t quota = t->quota, used = atomic_fetch_add(&t->bytes, bytes) + bytes;
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
     set_part(&unused_quotas, &t->unused, lower(-over, UNUSED_BYTES_MAX));
     set_part(&memory_budget.excess, &t->excess, lower(over, t->index_bytes + t->history_bytes));

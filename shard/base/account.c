@@ -88,7 +88,7 @@ static bool holds_much(const struct account *a)
 void account__charge(struct account *a, int64_t bytes)
 {
     if (a == NULL || a == &nobodys) return;
-    int64_t now = a->bytes += bytes, peak = a->peak;
+    int64_t now = atomic_fetch_add(&a->bytes, bytes) + bytes, peak = a->peak;
     if (now > peak) a->peak = now;
     if (peak - now > a->returned) a->returned = peak - now;
     for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)

@@ -105,7 +105,7 @@ static double waste_share(const struct shard *s, struct resident r)
 {
     uint64_t max = s->shared->maxmemory;
     if (max == 0 || r.bytes <= max)
-        return headroom_is_tight() ? (double)r.wasted / (double)(headroom_reserve() / 2 + 1) : 0;
+        return headroom_is_tight() ? (double)r.wasted / ((double)headroom_reserve() / 2 + 1) : 0;
     uint64_t taken = PROGRAM_BYTES + budget_limit((struct memory_use){.lasting = max}) / 4 * 5;
     taken += MARGIN_BYTES;
     uint64_t least = max / 18 > 6u << 20 ? max / 18 : 6u << 20;
