@@ -25,8 +25,8 @@
 /* Reading from the socket pauses when this much input is waiting to run. */
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
 #define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
-/* A larger `held` buffer is compacted once most of it has been sent. */
 #define TIGHT_KEEP_BYTES (32u << 10)
+/* A larger `held` buffer is compacted once most of it has been sent. */
 #define HELD_TIDY_BYTES (64u << 10)
 #define PIECE_BYTES_MIN (256u << 10)
 /* Output of this size is sent without waiting for further answers. */
