@@ -28,6 +28,7 @@
 
 #define LOG_FOLLOW_S 10
 #define SAVE_PATIENCE_US 30000000u
+#define SHARD_STACK_BYTES (8u << 20) /* Scripts and queries recurse, however short memory is. */
 
 struct node node;
 static pthread_t main_thread;
@@ -167,7 +168,8 @@ static bool start_shards(cpu_set_t *cpus)
             .worker = node.workers[i], .made = &made, .checked = &checked, .go = &go};
         char name[24];
         (void)snprintf(name, sizeof name, "shard-%u", i);
-        if (thread_start(name, worker_main, &starts[i], &node.workers[i]->thread) != 0) {
+        if (thread_start_with(name, worker_main, &starts[i], &node.workers[i]->thread,
+                              (struct thread_opts){.stack_bytes = SHARD_STACK_BYTES}) != 0) {
             log_warning("start", "cannot create thread %u of %u{shards}", i, node.shards);
             exit(1); /* The started threads would wait at the barrier forever. */
         }

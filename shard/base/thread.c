@@ -7,10 +7,12 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/sandbox.h"
 
 #define URGENT_NICE (-5)
+#define SMALL_STACK_BYTES (1u << 20)
 
 /* The arguments of a new thread. They are allocated with malloc() and not mem_alloc(), because
  * mem.c itself starts a thread. */
@@ -65,6 +67,15 @@ static void block_signals(sigset_t *before_out)
     (void)pthread_sigmask(SIG_SETMASK, &blocked, before_out);
 }
 
+/* A limit on address space counts all of a stack, even after its thread has ended. The default of
+ * usually 8 MiB must not take the reserve from allocations that cannot fail. */
+static size_t affordable_stack_bytes(const pthread_attr_t *defaults)
+{
+    size_t bytes = SMALL_STACK_BYTES;
+    (void)pthread_attr_getstacksize(defaults, &bytes);
+    return headroom_may_map(bytes + 2 * headroom_reserve()) ? bytes : SMALL_STACK_BYTES;
+}
+
 int thread_start_with(const char *name, void *(*run)(void *), void *arg, pthread_t *joinable_out,
                       struct thread_opts opts)
 {
@@ -79,7 +90,8 @@ int thread_start_with(const char *name, void *(*run)(void *), void *arg, pthread
     if (opts.priority != THREAD_NORMAL && sandbox_allows(SANDBOX_SCHEDULING))
         s->priority = opts.priority;
     (void)pthread_attr_init(&attributes);
-    if (opts.stack_bytes != 0) (void)pthread_attr_setstacksize(&attributes, opts.stack_bytes);
+    if (opts.stack_bytes == 0) opts.stack_bytes = affordable_stack_bytes(&attributes);
+    (void)pthread_attr_setstacksize(&attributes, opts.stack_bytes);
     if (joinable_out == NULL)
         (void)pthread_attr_setdetachstate(&attributes, PTHREAD_CREATE_DETACHED);
     if (is_pinned(getpid(), &all) && sandbox_allows(SANDBOX_SCHEDULING))

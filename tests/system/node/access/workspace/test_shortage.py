@@ -1,6 +1,8 @@
 """Neither quotas nor maxmemory count holes, buffers and TLS. When those fill the process, the tenants that cause them are stopped."""
 import contextlib
+import re
 import struct
+from pathlib import Path
 
 import pytest
 
@@ -73,6 +75,8 @@ def test_a_checkpoint_writes_less_ahead_in_a_full_process():
         while "MB written" not in node.log_tail():
             most = max(most, figure(admin, "resident_wal"))
         assert most < before + 14 * MIB
+        # The stacks of the threads that it starts count too.
+        assert int(re.search(r"VmPeak:\s*(\d+)", Path(f"/proc/{node.pid}/status").read_text("ascii"))[1]) << 10 < 290 * MIB
 
 
 def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
