@@ -2,6 +2,7 @@
  * names on every write, including in replay and on replicas. */
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/compaction.h"
@@ -127,11 +128,21 @@ void workspace__resized(struct engine_state *e, const struct db_key *key, int64_
     add_usage(e, key->name, key->db, 0, bytes, false);
 }
 
+#define OWN_PAGES_BYTES (64u << 10) /* So large a string shares no page with another. */
+
+/* Holes can fill the last room below the ceiling for all writes before compaction closes them. */
+static bool is_near_ceiling(void)
+{
+    return headroom_has_ceiling &&
+           headroom_is_short(headroom_lately() - (int64_t)(memory_budget.process_bytes / 16));
+}
+
 /* Compaction moves only parts of streams and of the values of engines. */
 static bool leaves_holes(const struct engine_change *c)
 {
-    return c->bytes < c->bytes_before &&
-           (c->type_before >= VALUE_STREAM || !compaction_settings.enabled);
+    if (c->bytes >= c->bytes_before) return false;
+    if (c->type_before == VALUE_STRING && c->bytes_before >= OWN_PAGES_BYTES) return false;
+    return c->type_before >= VALUE_STREAM || !compaction_settings.enabled || is_near_ceiling();
 }
 
 __attribute__((noinline)) static void count_change(struct engine_state *e,

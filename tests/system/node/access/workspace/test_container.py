@@ -79,6 +79,21 @@ def test_a_workspace_that_leaves_holes_is_stopped_until_it_deletes_them(form, sh
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
 
 
+@pytest.mark.parametrize(("compacts", "megabytes"), [("no", 112), ("yes", 123)])
+def test_without_maxmemory_churn_is_stopped_before_a_neighbour(compacts, megabytes):
+    with start_process(shards=2, args=["--workspace-time-share", 100, "--activedefrag", compacts], prefix=in_container(LIMIT)) as node:
+        neighbour, *tenants = (Workspace(node, "BYTES", "8mb").client() for _ in range(4))
+        fill(node.client(), megabytes)
+        names, refused = itertools.count(), set()
+        for size, c in itertools.product(SIZES[6:] * 3, tenants):
+            keys = list(itertools.islice(names, 500_000 // size))
+            for at in range(0, len(keys), 20):
+                refused.update(errors(c.pipeline([("SET", key, "x" * size) for key in keys[at:at + 20]])))
+            assert not errors(neighbour.pipeline([("SET", "k", "x" * 300_000), ("DEL", "k")]))
+            c.call("DEL", *[key for key in keys if key % max(8, 30_000 // size)])
+        assert any("nearly out of memory" in error for error in refused)
+
+
 def test_forwarded_writes_are_stopped_where_they_leave_holes():
     with start_cluster(1, args=[*SETTINGS, "--activedefrag", "no"], prefix=in_container(LIMIT)) as cluster:
         owner, front = cluster.primaries[0].server, cluster.add().server
