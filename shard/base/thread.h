@@ -17,7 +17,7 @@ enum thread_priority {
 };
 
 struct thread_opts {
-    size_t stack_bytes; /* 0 is the system's default. */
+    size_t stack_bytes; /* 0 is the system's default, or 1 MiB if address space is short. */
     enum thread_priority priority;
 };
 
