@@ -161,7 +161,8 @@ static const char *replay_entry(struct exec *x, struct bytes key, struct db_key 
         bytes += pairs[i].len + pairs[i + 1].len + 10;
     }
     if (!exec_try_reserve(x, bytes))
-        return "OOM out of memory: the allocator refused to buffer this write for the WAL";
+        return "OOM out of memory: the allocator refused to buffer this write for the WAL. "
+               "Write less at once, or retry later";
     struct queue_edit e;
     bool opened = queue_open_existing(&e, x, key);
     assert(opened); /* The caller has checked the key. */

@@ -834,13 +834,13 @@ __attribute__((noinline)) void exec__reply_refused(struct reply *reply, enum rc 
 {
     if (rc == RC_NOMEM)
         reply_error(reply,
-                    "OOM out of memory: the allocator refused to buffer this write for the WAL");
+                    "OOM out of memory: the allocator refused to buffer this write for the WAL. "
+                    "Write less at once, or retry later");
     else
-        reply_errorf(
-            reply,
-            "MISCONF Errors writing to the log: %s. Writes are refused until it works again; "
-            "see INFO persistence",
-            rc_text(rc));
+        reply_errorf(reply,
+                     "MISCONF Errors writing to the log: %s. Writes are refused until %s; see INFO "
+                     "persistence",
+                     rc_text(rc), rc == RC_IO ? "the node is restarted" : "it works again");
 }
 
 void exec_reply_nomem(struct exec *x)

@@ -254,7 +254,8 @@ static bool read_number(struct parser *p, double *out)
 
 static struct node *make(struct parser *p, enum node_kind kind, struct args fields)
 {
-    if (++p->parts > QUERY_PARTS_MAX) return refuse(p, "Query has too many parts");
+    if (++p->parts > QUERY_PARTS_MAX)
+        return refuse(p, "Query has too many parts: split it into several");
     if (intake_is_refused(&p->intake)) return refuse(p, ERR_BUDGET);
     struct node *n = arena_alloc(p->arena, sizeof *n);
     *n = (struct node){.kind = kind, .fields = fields, .weight = 1, .slop = -1};

@@ -315,7 +315,7 @@ def test_held_replies_become_errors_and_gates_are_lifted(faulty, shards):
         now = {key: c.call("GET", key) for key in keys}  # These reads are served from memory at once.
         assert now[keys[0]] != b"before"
         for key in keys:
-            assert c.call_raw("SET", key, "x").startswith(b"-MISCONF Errors writing to the log: input/output error")
+            assert c.call_raw("SET", key, "x").startswith(b"-MISCONF Errors writing to the log: input/output error. Writes are refused until the node is restarted")
         seen = facts(c)
         assert seen["journal_memory_newer_than_disk"] == "1" and seen["aof_last_write_status"] == "err"
         assert seen["journal_refusing_shards"] == "1"
