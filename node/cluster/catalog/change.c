@@ -7,6 +7,7 @@
 #include "node/cluster/member/handover.h"
 #include "node/core/commands.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/budget.h"
 #include "shard/base/scope.h"
 
 /* How long a change may wait while no change of this node commits. A long queue that advances, such
@@ -19,6 +20,11 @@
  * settings and the cluster's own items. */
 #define DATA_COUNT_MAX (TOPOLOGY_ITEMS_MAX - 8192u)
 #define DATA_BYTES_MAX (TOPOLOGY_ITEMS_BYTES_MAX / 4 * 3)
+/* Every member holds a definition about six times, in the Raft log, its snapshots and the lists.
+ * No quota counts those copies, so the definitions of workspaces get this part of the process. */
+#define MEMORY_PARTS 64u
+#define HEAD_BYTES 64 /* What a copy takes beside the value. */
+#define MODEST_BYTES (16 << 10)
 
 struct pending {
     struct pending *next;
@@ -128,14 +134,21 @@ static void run_planner(struct pending *c, planner *run)
     c->destroys |= p.destroys;
 }
 
-/* Returns true if a workspace's change would exceed the catalog capacity allowed for that
- * workspace, or for all workspaces together. */
-static bool passes_share(const struct pending *c, int64_t more, int64_t more_bytes)
+/* A workspace may take as much as it leaves for the others, and a modest amount in any case. */
+static bool fits_memory(int64_t own_bytes, int64_t all_bytes)
+{
+    int64_t room = (int64_t)(memory_budget.process_bytes / MEMORY_PARTS);
+    return room == 0 || own_bytes <= MODEST_BYTES || own_bytes <= room - all_bytes;
+}
+
+/* Returns an error if a workspace's change would exceed the memory or the catalog capacity allowed
+ * for that workspace, or for all workspaces together. */
+static const char *share_fault(const struct pending *c, int64_t more, int64_t more_bytes)
 {
     const struct defs *base = catalog__wanted;
     struct bytes scope = scope_of(c->argc > 1 ? c->argv[1] : BYTES_LIT(""));
     int64_t own = more, own_bytes = more_bytes, all = more, all_bytes = more_bytes;
-    if (scope.len == 0 || !c->kind->is_data || (more <= 0 && more_bytes <= 0)) return false;
+    if (scope.len == 0 || !c->kind->is_data || (more <= 0 && more_bytes <= 0)) return NULL;
     for (uint32_t i = 0; i < base->count; i++) {
         const struct def *d = base->at[i];
         if (def_kind(d) == DEF_DROPPED || scope_of(def_word(d, 0)).len == 0) continue;
@@ -145,9 +158,16 @@ static bool passes_share(const struct pending *c, int64_t more, int64_t more_byt
         own += is_own;
         own_bytes += is_own ? (int64_t)d->value.len : 0;
     }
-    return (more > 0 && (own > DATA_COUNT_MAX / 8 || all > DATA_COUNT_MAX / 8 * 7)) ||
-           (more_bytes > 0 &&
-            (own_bytes > DATA_BYTES_MAX / 8 || all_bytes > DATA_BYTES_MAX / 8 * 7));
+    if (c->has_quota && !fits_memory(own_bytes + own * HEAD_BYTES, all_bytes + all * HEAD_BYTES))
+        return "OOM the definitions of this workspace take too much memory on the cluster's nodes. "
+               "Drop dictionaries, aliases or indexes, or give the nodes more memory";
+    bool passes =
+        (more > 0 && (own > DATA_COUNT_MAX / 8 || all > DATA_COUNT_MAX / 8 * 7)) ||
+        (more_bytes > 0 && (own_bytes > DATA_BYTES_MAX / 8 || all_bytes > DATA_BYTES_MAX / 8 * 7));
+    return passes ? "ERR a workspace may have an eighth of the cluster's definitions (7,168, of 24 "
+                    "MiB "
+                    "in all), and all workspaces together seven eighths. Drop some first"
+                  : NULL;
 }
 
 static const char *size_fault(const struct pending *c)
@@ -163,9 +183,8 @@ static const char *size_fault(const struct pending *c)
         more += (d->count > 0) - (old != NULL);
         more_bytes += (int64_t)d->value.len - (old != NULL ? (int64_t)old->value.len : 0);
     }
-    if (passes_share(c, more, more_bytes))
-        return "ERR a workspace may have an eighth of the cluster's definitions (7,168, of 24 MiB "
-               "in all), and all workspaces together seven eighths. Drop some first";
+    const char *fault = share_fault(c, more, more_bytes);
+    if (fault != NULL) return fault;
     bool full = (more > 0 && base->count + more > DATA_COUNT_MAX) ||
                 (more_bytes > 0 && base->bytes + (uint64_t)more_bytes > DATA_BYTES_MAX);
     return full && c->kind->is_data ? "ERR the cluster has no room for more definitions (57,344, "

@@ -179,6 +179,20 @@ def test_history_above_a_quota_takes_nothing_from_maxmemory():
         assert tenant.info()["bytes"] > 29 * MIB
 
 
+def test_the_definitions_of_a_tenant_leave_a_member_its_memory():
+    with start_cluster(1, args=SETTINGS, prefix=in_container(LIMIT)) as cluster:
+        node = cluster.nodes[0]
+        fill(node.client(), 70)
+        c = Workspace(node, "BYTES", "24mb").client()
+        for i in itertools.count():
+            if refused := errors(c.pipeline([("FT.DICTADD", i, *[f"{j:0100}" for j in range(2000)])])):
+                break
+        assert i > 0 and refused[0].startswith("OOM the definitions of this workspace")
+        assert c.call("FT.DICTDEL", 0, f"{0:0100}") == 1
+        Workspace(node, "BYTES", "1mb").client().call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        assert peak_bytes(node.server) < LIMIT
+
+
 def test_tls_keeps_no_buffers_of_finished_requests(tmp_path):
     certs, port = Certificates(tmp_path), free_port()
     args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
