@@ -57,14 +57,18 @@ static bool load(struct rdb_in *in, struct rdb_loading l)
     return true;
 }
 
-static void save(struct buf *out, const struct engine_value *v, struct bytes key)
+/* `at` has the index after the last element that was saved. */
+static bool save_piece(struct buf *out, const struct engine_value *v, struct bytes key,
+                       uint64_t *at, size_t end)
 {
     (void)key;
     const struct array *a = array_of(v);
-    rdb_add_length(out, a->count);
-    rdb_add_length(out, a->next != 0);
-    if (a->next != 0) rdb_add_length(out, a->next - 1);
-    for (struct array_walk w = array_walk(a, 0, ARRAY_INDEX_MAX); array_next(&w);) {
+    if (*at == 0) {
+        rdb_add_length(out, a->count);
+        rdb_add_length(out, a->next != 0);
+        if (a->next != 0) rdb_add_length(out, a->next - 1);
+    }
+    for (struct array_walk w = array_walk(a, *at, ARRAY_INDEX_MAX); array_next(&w);) {
         int64_t whole;
         rdb_add_length(out, w.index);
         if (num_parse_i64(w.text, &whole) && whole > INT32_MIN && whole < INT32_MAX) {
@@ -74,10 +78,18 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
             rdb_add_length(out, w.text.len < 8 ? RDB_ELEMENT_SHORT_TEXT : RDB_ELEMENT_TEXT);
             rdb_add_text(out, w.text);
         }
+        *at = w.index + 1;
+        if (out->len >= end && w.index < ARRAY_INDEX_MAX) return true;
     }
+    return false;
 }
 
-const struct rdb_form array_form = {.load = load, .save = save};
+static void save(struct buf *out, const struct engine_value *v, struct bytes key)
+{
+    (void)save_piece(out, v, key, &(uint64_t){0}, SIZE_MAX);
+}
+
+const struct rdb_form array_form = {.load = load, .save = save, .save_piece = save_piece};
 
 /* ---- Translation to Redis's commands. */
 

@@ -4,11 +4,13 @@
 #include "engines/json/text.h"
 #include "shard/base/num.h"
 #include "shard/base/veto.h"
+#include "shard/rdb/rdb.h"
 
 #define VERSION_WITH_INDEX 2u
 #define VERSION_TEXT 3u
 #define VERSION_CBOR 4u
 #define VALUES_PER_COMMAND 500u
+#define MEASURED_BYTES (16u << 10)
 
 /* ---- The form in RDB files. */
 
@@ -62,15 +64,37 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
     buf_free(&text);
 }
 
+static uint64_t measure_text(json_ref v)
+{
+    struct buf piece = {.tag = MEM_EXEC};
+    uint64_t at[JSON_DEPTH_MAX + 1] = {0}, len = 0;
+    for (bool more = true; more; piece.len = 0) {
+        more = json_print_piece(&piece, v, at, MEASURED_BYTES);
+        len += piece.len;
+    }
+    buf_free(&piece);
+    return len;
+}
+
+static_assert(JSON_DEPTH_MAX + 2 <= RDB_FORM_PLACES, "the length, and the printer's position");
+
+static bool save_piece(struct buf *out, const struct engine_value *v, struct bytes key,
+                       uint64_t *at, size_t end)
+{
+    (void)key;
+    if (at[0] == 0) {
+        at[0] = measure_text(json_root(v));
+        buf_add_byte(out, RDB_FIELD_TEXT);
+        rdb_add_length(out, at[0]);
+    }
+    return json_print_piece(out, json_root(v), at + 1, end);
+}
+
 /* Returns true if the value's JSON text is short enough to be parsed again. A byte in memory prints
  * as at most six bytes, so small values need no trial. */
 static bool text_fits(json_ref v)
 {
-    struct buf text = {.tag = MEM_EXEC};
-    bool fits = json_memory(v) <= JSON_BYTES_MAX / 8 ||
-                (json_print(&text, v, NULL, 0) && text.len <= JSON_BYTES_MAX);
-    buf_free(&text);
-    return fits;
+    return json_memory(v) <= JSON_BYTES_MAX / 8 || measure_text(v) <= JSON_BYTES_MAX;
 }
 
 static bool fits(const struct engine_value *v)
@@ -85,6 +109,7 @@ const struct rdb_form json_form = {
     .written = VERSION_TEXT,
     .load = load,
     .save = save,
+    .save_piece = save_piece,
     .fits = fits,
 };
 

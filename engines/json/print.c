@@ -174,3 +174,63 @@ bool json_print(struct buf *out, json_ref v, const struct json_layout *layout, u
     }
     return print_container(out, v, layout, level);
 }
+
+/* ---- pieces. A snapshot may print them within any command, so their memory is never refused. */
+
+static void add_characters(struct buf *out, const uint8_t *from, size_t len)
+{
+    uint8_t *to = buf_room(out, ESCAPE_BYTES_MAX * len);
+    out->len += (size_t)(put_characters(to, from, from + len) - to);
+}
+
+/* `at` counts the bytes of the string that are printed. */
+static bool print_string_piece(struct buf *out, struct bytes text, uint64_t *at, size_t end)
+{
+    if (*at == 0) buf_add_byte(out, '"');
+    while (*at < text.len) {
+        size_t len = text.len - *at < STRING_PIECE ? text.len - *at : STRING_PIECE;
+        add_characters(out, text.data + *at, len);
+        *at += len;
+        if (*at < text.len && out->len >= end) return true;
+    }
+    buf_add_byte(out, '"');
+    *at = 0;
+    return false;
+}
+
+static void print_item_head(struct buf *out, const struct json_iter *it)
+{
+    if (it->index > 0) buf_add_byte(out, ',');
+    if (it->name.data == NULL) return;
+    (void)print_string_piece(out, it->name, &(uint64_t){0}, SIZE_MAX);
+    buf_add_byte(out, ':');
+}
+
+/* `at` counts the items that are begun. A piece ends within the last of them. */
+static bool print_container_piece(struct buf *out, json_ref v, uint64_t *at, size_t end)
+{
+    bool is_object = json_kind(v) == KIND_OBJECT;
+    struct json_iter it;
+    if (*at == 0) buf_add_byte(out, is_object ? '{' : '[');
+    for (json_begin(&it, v, *at > 0 ? (uint32_t)*at - 1 : 0); json_next(&it);) {
+        if (it.index == *at) {
+            print_item_head(out, &it);
+            ++*at;
+            if (out->len >= end) return true;
+        }
+        if (json_print_piece(out, it.value, at + 1, end)) return true;
+    }
+    buf_add_byte(out, is_object ? '}' : ']');
+    *at = 0;
+    return false;
+}
+
+bool json_print_piece(struct buf *out, json_ref v, uint64_t *at, size_t end)
+{
+    if (json_is_container(v)) return print_container_piece(out, v, at, end);
+    if (json_kind(v) == KIND_STRING) return print_string_piece(out, json_string_of(v), at, end);
+    (void)buf_room(out, JSON_NUMBER_TEXT_MAX);
+    bool had_room = json_print(out, v, NULL, 0);
+    assert(had_room);
+    return false;
+}

@@ -35,6 +35,9 @@ struct json_layout {
 #define JSON_TEXT_MAX (UINT64_C(2) << 30)
 MUST_CHECK bool json_print(struct buf *out, json_ref v, const struct json_layout *layout,
                            uint32_t level);
+/* Prints the next piece of a value without white space, until `out` has about `end` bytes. Returns
+ * true if more remains. `at` has JSON_DEPTH_MAX + 1 numbers for the position, which start at zero. */
+bool json_print_piece(struct buf *out, json_ref v, uint64_t *at, size_t end);
 /* Prints a newline and the indentation for `level`. */
 MUST_CHECK bool json_print_break(struct buf *out, const struct json_layout *layout, uint32_t level);
 MUST_CHECK bool json_print_string(struct buf *out, struct bytes text);

@@ -304,12 +304,8 @@ static void save_head(struct buf *out, const struct series *s, struct bytes key)
         rdb_module_add_text(out, text);
 }
 
-static void save(struct buf *out, const struct engine_value *v, struct bytes key)
+static void save_rules(struct buf *out, const struct series *s)
 {
-    const struct series *s = series_of(v);
-    const struct coder none = coder_new(s->settings.raw);
-    struct buf text = {.tag = MEM_EXEC};
-    save_head(out, s, key);
     rdb_module_add_unsigned(out, s->rules_count);
     for (uint32_t i = 0; i < s->rules_count; i++) {
         const struct rule_state *r = &s->rules[i].state;
@@ -320,12 +316,34 @@ static void save(struct buf *out, const struct engine_value *v, struct bytes key
         rdb_module_add_signed(out, !r->is_open ? -1 : r->open > 0 ? r->open : 0);
         save_bucket(out, r);
     }
-    /* Redis always has at least one chunk. */
-    rdb_module_add_unsigned(out, s->chunks_count > 0 ? s->chunks_count : 1);
-    if (s->chunks_count == 0) save_chunk(out, none.last, &none, NULL, &text);
-    for (uint32_t i = 0; i < s->chunks_count; i++)
+}
+
+/* `at` counts the chunks that are saved. */
+static bool save_piece(struct buf *out, const struct engine_value *v, struct bytes key,
+                       uint64_t *at, size_t end)
+{
+    const struct series *s = series_of(v);
+    const struct coder none = coder_new(s->settings.raw);
+    struct buf text = {.tag = MEM_EXEC};
+    if (*at == 0) {
+        save_head(out, s, key);
+        save_rules(out, s);
+        /* Redis always has at least one chunk. */
+        rdb_module_add_unsigned(out, s->chunks_count > 0 ? s->chunks_count : 1);
+        if (s->chunks_count == 0) save_chunk(out, none.last, &none, NULL, &text);
+    }
+    while (*at < s->chunks_count) {
+        uint64_t i = (*at)++;
         save_chunk(out, s->chunks[i]->first, &s->chunks[i]->coder, s->chunks[i]->data, &text);
+        if (out->len >= end) break;
+    }
     buf_free(&text);
+    return *at < s->chunks_count;
+}
+
+static void save(struct buf *out, const struct engine_value *v, struct bytes key)
+{
+    (void)save_piece(out, v, key, &(uint64_t){0}, SIZE_MAX);
 }
 
 /* Returns true if the series can be saved in Redis's format. The format version that Moon writes
@@ -344,4 +362,5 @@ const struct rdb_form series_form = {.module = "TSDB-TYPE",
                                      .written = 8,
                                      .load = load,
                                      .save = save,
+                                     .save_piece = save_piece,
                                      .fits = fits};

@@ -33,6 +33,11 @@ struct rdb_form {
     /* Saves the whole value at once, and is called again for each long text of
      * rdb_module_add_own_text(). It is NULL if this form is only read. */
     void (*save)(struct buf *out, const struct engine_value *v, struct bytes key);
+    /* If set, a snapshot calls this instead of `save` for a large value, which does not change
+     * meanwhile. It appends until `out` has about `end` bytes, and returns true if more remains.
+     * `at` has RDB_FORM_PLACES numbers for its position, which start at zero. */
+    bool (*save_piece)(struct buf *out, const struct engine_value *v, struct bytes key,
+                       uint64_t *at, size_t end);
     /* Returns false if saving and loading would not reproduce this value. Such a value is written
      * as effects, which only Moon reads. If this hook is NULL, all values fit. */
     bool (*fits)(const struct engine_value *v);

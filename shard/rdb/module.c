@@ -3,6 +3,7 @@
 #include "shard/rdb/module.h"
 
 #include "shard/rdb/rdb.h"
+#include "shard/types/value.h"
 
 /* A 64-bit module ID encodes a name of 9 characters from this alphabet, and a version. */
 static const char letters[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
@@ -149,9 +150,35 @@ static struct bytes save_stretch(struct buf *out, const struct record *r, uint32
     return stretch.text;
 }
 
+/* Returns true if the value's form will write it in pieces. The first piece is only the module ID,
+ * because a snapshot asks for it twice. */
+static bool begin_pieces(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
+{
+    const struct rdb_form *form = engine_value_of(r)->type->forms;
+    p->at.module.form = NULL;
+    if (end == SIZE_MAX || form == NULL || form->save_piece == NULL ||
+        value_bytes(r) <= PACKED_BYTES_MAX || rdb_form_of(r) == NULL)
+        return false;
+    p->at.module.form = form;
+    memset(p->at.module.places, 0, sizeof p->at.module.places);
+    if (form->module != NULL) rdb_module_add_name(out, form->module, form->written);
+    return true;
+}
+
+static bool next_piece(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
+{
+    const struct rdb_form *form = p->at.module.form;
+    if (form->save_piece(out, engine_value_of(r), record_key(r), p->at.module.places, end))
+        return true;
+    if (form->module != NULL) rdb_save_module_end(out);
+    return false;
+}
+
 bool rdb_save_module(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
     struct bytes *rest = &p->at.module.rest;
+    if (!p->begun && begin_pieces(out, r, p, end)) return true;
+    if (p->at.module.form != NULL) return next_piece(out, r, p, end);
     if (!p->begun) {
         p->at.module.texts = 0;
         *rest = save_stretch(out, r, 0);

@@ -68,6 +68,8 @@ MUST_CHECK bool rdb_skip_stream(struct rdb_in *in, uint8_t type);
 MUST_CHECK bool rdb_save_stream(struct buf *out, const struct stream *s, struct idtree_cursor *at,
                                 bool begun, size_t end);
 
+#define RDB_FORM_PLACES 130u /* The position in a nested value has a number for each level. */
+
 /* Whether long strings are compressed. Only the thread that owns the settings changes it. */
 extern bool rdb_compression;
 extern _Thread_local size_t rdb_plain_below; /* Shorter strings are not compressed, to save time. */
@@ -88,6 +90,9 @@ struct rdb_pieces {
         struct {
             struct bytes rest; /* the unwritten part of the current long string */
             uint32_t texts;    /* how many long strings were started */
+            /* The form that writes the value in pieces, or NULL, and its position. */
+            const struct rdb_form *form;
+            uint64_t places[RDB_FORM_PLACES];
         } module;
     } at;
     int64_t first_ms; /* the earliest expiry time of a field, or -1 if no field expires */

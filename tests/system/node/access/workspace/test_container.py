@@ -1,6 +1,8 @@
 """Careless tenants on a nearly full node in a container. It stays within its limit, and serves a modest neighbour."""
 import contextlib
 import itertools
+import json
+import os
 import select
 import time
 
@@ -203,3 +205,34 @@ def test_tls_keeps_no_buffers_of_finished_requests(tmp_path):
         for c in clients:
             c.pipeline([("WS", "AUTH", tenant.id), ("ECHO", "x" * 100_000)])
         until(lambda: figure(admin, "allocator_allocated") < before + 4 * MIB)
+
+
+def draw_document():
+    return json.dumps({"text": os.urandom(100_000).hex() + '\n"é', 'a"b': [{"": [], "n": i / 4, "o": {}, "s": "", "t": None} for i in range(500)]})
+
+
+ADD_SAMPLES = "for i = 1, 20000 do redis.call('TS.ADD', KEYS[1], ARGV[1] * 20000 + i, math.random()) end"
+LARGE_VALUES = {
+    "JSON": lambda i: ("JSON.ARRAPPEND", "k", "$", draw_document()) if i else ("JSON.SET", "k", "$", "[" * 128 + f'"{"x" * 50_000}"' + "]" * 128),
+    "array": lambda i: ("ARSET", "k", i * 1000, i, *[os.urandom(1000) for _ in range(200)]),
+    "series": lambda i: ("EVAL", ADD_SAMPLES, 1, "k", i) if i else ("TS.CREATE", "k", "ENCODING", "UNCOMPRESSED"),
+}
+
+
+@pytest.mark.parametrize("changes", [False, True])
+@pytest.mark.parametrize("kind", LARGE_VALUES)
+def test_a_large_value_goes_into_an_rdb_file_without_a_copy(kind, changes, tmp_path):
+    debug = ["--enable-debug-command", "yes", "--save", ""]
+    with start_process(args=[*SETTINGS, *debug], folder=str(tmp_path), prefix=in_container(LIMIT)) as node:
+        c, commands = node.client(), map(LARGE_VALUES[kind], itertools.count())
+        while figure(c, "used_memory") < 90 * MIB:
+            c.call(*next(commands))
+        digest = c.call("DEBUG", "DIGEST-VALUE", "k")
+        c.call("BGSAVE")
+        if changes:
+            until(lambda: any(file.stat().st_size > MIB for file in tmp_path.iterdir()))
+            c.call(*next(commands))
+        until(lambda: b"rdb_bgsave_in_progress:0" in c.call("INFO", "persistence"))
+        assert peak_bytes(node) < LIMIT
+    with start_process(args=debug, folder=str(tmp_path)) as node:
+        assert node.client().call("DEBUG", "DIGEST-VALUE", "k") == digest
