@@ -1,5 +1,7 @@
 #include "shard/snapshot/walk.h"
 
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 
@@ -8,16 +10,27 @@
  * list. */
 #define LEFT_MIN 1000u
 
-/* Moves `at` to a copy of the list. Returns NULL if the record is no list, or if writing the rest
- * is cheaper. */
+/* A copy leaves as much of the work budget and of the process as it takes. */
+static bool has_room_for_copy(size_t bytes)
+{
+    struct memory_use use = budget_use();
+    return use.work + 2 * bytes <= budget_limit(use) && headroom_has(2 * bytes);
+}
+
+/* Moves `at` to a copy of the list, which counts as work so that it evicts nothing. Returns NULL if
+ * the record is no list, if writing the rest is cheaper, or if there is no room. */
 static struct record *copy_list(struct keyspace *ks, const struct record *r, struct list_iter *at)
 {
     if (record_type(r) != VALUE_LIST || !record_is_full(r)) return NULL;
     uint64_t len = list_len(r), index = at->index;
     if (len - index < LEFT_MIN || len / 16 > len - index) return NULL;
+    size_t bytes = value_bytes(r);
+    if (!has_room_for_copy(bytes)) return NULL;
+    budget_count_as_work((int64_t)bytes);
     int64_t before = mem_thread_data_bytes();
     struct record *copy = value_try_copy(r, record_key(r));
     db_grew_beside(ks, mem_thread_data_bytes() - before);
+    budget_count_as_work((copy != NULL ? (int64_t)value_bytes(copy) : 0) - (int64_t)bytes);
     if (copy == NULL) return NULL;
     bool there = list_iter_start(copy, (int64_t)index, 1, at);
     assert(there);
@@ -27,9 +40,10 @@ static struct record *copy_list(struct keyspace *ks, const struct record *r, str
 static void free_copy(struct keyspace *ks, struct record *copy)
 {
     if (copy == NULL) return;
-    int64_t before = mem_thread_data_bytes();
+    int64_t before = mem_thread_data_bytes(), bytes = (int64_t)value_bytes(copy);
     while (!value_free_slice(copy, UINT32_MAX))
         continue;
+    budget_count_as_work(-bytes);
     db_grew_beside(ks, mem_thread_data_bytes() - before);
 }
 

@@ -236,3 +236,32 @@ def test_a_large_value_goes_into_an_rdb_file_without_a_copy(kind, changes, tmp_p
         assert peak_bytes(node) < LIMIT
     with start_process(args=debug, folder=str(tmp_path)) as node:
         assert node.client().call("DEBUG", "DIGEST-VALUE", "k") == digest
+
+
+BACKLOGS = {
+    "list": lambda: ("RPUSH", "k", *[os.urandom(1000) for _ in range(20)]),
+    "stream": lambda: ("XADD", "k", "*", "f", os.urandom(20_000)),
+}
+
+
+@pytest.mark.parametrize("kind, encrypts", [("list", False), ("stream", False), ("stream", True)])
+def test_a_backlog_that_changes_during_a_checkpoint_is_not_held_twice(kind, encrypts, tmp_path):
+    key_file = tmp_path / "key"
+    key_file.touch(0o600)
+    key_file.write_text(os.urandom(32).hex() + "\n")
+    args = [*SETTINGS, "--enable-debug-command", "yes", "--save", "", "--maxmemory-policy", "allkeys-lru", "--auto-aof-rewrite-percentage", 0,
+            *(["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key_file] if encrypts else [])]
+    options = {"args": args, "appendonly": "yes", "folder": str(tmp_path), "prefix": in_container(LIMIT)}
+    with start_process(**options) as node:
+        admin, c = node.client(), Workspace(node, "BYTES", "94mb").client()
+        admin.pipeline([("SET", i, i) for i in range(1000)])
+        while figure(admin, "used_memory") < 90 * MIB:
+            c.pipeline([BACKLOGS[kind]() for _ in range(10)])
+        admin.call("BGREWRITEAOF")
+        c.call(*BACKLOGS[kind]())
+        until(lambda: b"aof_rewrite_in_progress:0" in admin.call("INFO", "persistence"))
+        assert b"aof_last_bgrewrite_status:ok" in admin.call("INFO", "persistence")
+        assert admin.call("DBSIZE") == 1001 and peak_bytes(node) < LIMIT
+        digest = admin.call("DEBUG", "DIGEST")
+    with start_process(**options) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest
