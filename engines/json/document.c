@@ -9,6 +9,7 @@
 #define GROWTH_MAX 6u /* One byte of an effect takes at most this much memory. */
 #define COMPACT_STEP_BYTES 8192
 #define PIECE_BYTES (ENGINE_PIECE_BYTES / 2)
+#define LONG_STRING_BYTES (1u << 20)
 
 struct frozen {
     uint8_t root[JSON_PACKED_MAX];
@@ -19,7 +20,7 @@ struct frozen {
         json_ref container;
         uint32_t next;
         size_t place_len;
-    } levels[JSON_DEPTH_MAX];
+    } levels[JSON_DEPTH_MAX + 1]; /* The last one in use can be a long string. */
 };
 
 /* A document takes 64 bytes, and the root of a small one is stored within them. */
@@ -181,15 +182,25 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
 
 /* ---- Saving a document. */
 
-/* Adds a value to the saved output. A container too large for one piece is written empty, and later
+static void add_string(struct buf *out, struct bytes text)
+{
+    uint8_t head[JSON_HEAD_MAX];
+    buf_add(out, head, (size_t)(json_put_string_head(head, text.len) - head));
+    buf_add_bytes(out, text);
+}
+
+/* Adds a value to the saved output. A large container or a long string is written empty, and later
  * pieces fill it; the function returns true in that case. */
 static bool add_or_enter(struct frozen *f, json_ref v, struct buf *out)
 {
-    if (!json_is_container(v) || json_memory(v) <= PIECE_BYTES) {
+    if (json_memory(v) <= (json_is_container(v) ? PIECE_BYTES : LONG_STRING_BYTES)) {
         json_flatten(out, v);
         return false;
     }
-    json_close(out, json_open(out), json_kind(v) == KIND_ARRAY ? TAG_ARRAY : TAG_OBJECT, 0);
+    if (json_kind(v) == KIND_STRING)
+        add_string(out, BYTES_LIT(""));
+    else
+        json_close(out, json_open(out), json_kind(v) == KIND_ARRAY ? TAG_ARRAY : TAG_OBJECT, 0);
     f->levels[f->depth++] = (struct level){.container = v};
     return true;
 }
@@ -214,6 +225,19 @@ static void save_items(struct frozen *f, struct level *level, struct buf *out)
     level[1].place_len = f->place.len;
 }
 
+/* Each piece ends with a whole UTF-8 character. */
+static void save_characters(struct frozen *f, struct level *level, struct buf *out)
+{
+    struct bytes text = json_string_of(level->container);
+    size_t end = text.len - level->next > PIECE_BYTES ? level->next + PIECE_BYTES : text.len;
+    while (end < text.len && (text.data[end] & 0xc0) == 0x80)
+        end++;
+    json_add_edit_head(out, &(struct json_edit){EDIT_APPEND, buf_bytes(&f->place), NULL, 0, 0});
+    add_string(out, bytes_view(text.data + level->next, end - level->next));
+    level->next = (uint32_t)end;
+    if (end == text.len) f->depth--;
+}
+
 static bool save_frozen(struct frozen *f, struct buf *out)
 {
     if (!f->begun) {
@@ -223,7 +247,9 @@ static bool save_frozen(struct frozen *f, struct buf *out)
     }
     struct level *level = &f->levels[f->depth - 1];
     f->place.len = level->place_len;
-    if (level->next < json_count(level->container))
+    if (json_kind(level->container) == KIND_STRING)
+        save_characters(f, level, out);
+    else if (level->next < json_count(level->container))
         save_items(f, level, out);
     else
         f->depth--;

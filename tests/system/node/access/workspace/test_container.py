@@ -225,7 +225,7 @@ def test_a_large_value_goes_into_an_rdb_file_without_a_copy(kind, changes, tmp_p
     debug = ["--enable-debug-command", "yes", "--save", ""]
     with start_process(args=[*SETTINGS, *debug], folder=str(tmp_path), prefix=in_container(LIMIT)) as node:
         c, commands = node.client(), map(LARGE_VALUES[kind], itertools.count())
-        while figure(c, "used_memory") < 90 * MIB:
+        while figure(c, "used_memory") < 115 * MIB:
             c.call(*next(commands))
         digest = c.call("DEBUG", "DIGEST-VALUE", "k")
         c.call("BGSAVE")
@@ -265,3 +265,21 @@ def test_a_backlog_that_changes_during_a_checkpoint_is_not_held_twice(kind, encr
         digest = admin.call("DEBUG", "DIGEST")
     with start_process(**options) as node:
         assert node.client().call("DEBUG", "DIGEST") == digest
+
+
+def test_a_long_json_string_goes_into_a_checkpoint_in_pieces(tmp_path):
+    args = [*SETTINGS, "--enable-debug-command", "yes", "--save", "", "--auto-aof-rewrite-percentage", 0]
+    options = {"args": args, "appendonly": "yes", "folder": str(tmp_path), "prefix": in_container(LIMIT)}
+    with start_process(**options) as node:
+        c = node.client()
+        for depth in (0, 128):
+            c.call("JSON.SET", depth, "$", "[" * depth + f'"{"€" * 500_000}"' + "]" * depth)
+        c.call("JSON.SET", "k", "$", '{"before": 1, "log": "", "after": 2}')
+        for _ in range(280):
+            c.call("JSON.STRAPPEND", "k", "$.log", f'"{"a€é€" * 22_222}"')
+        c.call("BGREWRITEAOF")
+        until(lambda: b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
+        assert peak_bytes(node) < LIMIT
+        digest = c.call("DEBUG", "DIGEST")
+    with start_process(**options) as node:
+        assert peak_bytes(node) < LIMIT and node.client().call("DEBUG", "DIGEST") == digest
