@@ -11,6 +11,8 @@ bool json_may_apply(size_t effect_bytes);
 /* Returns false if the edits end in a damaged one. Those before it are applied. */
 bool json_apply_edits(struct engine_value *document, struct json_edits all);
 
+/* Reads the text into an empty document. On failure `in` has the cause. */
+MUST_CHECK bool json_load(struct rdb_in *in, struct rdb_text text, struct engine_value *document);
 extern const struct rdb_form json_form;
 bool json_as_commands(struct bytes effect, struct engine_commands *to);
 

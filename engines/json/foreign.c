@@ -14,34 +14,23 @@
 
 /* ---- The form in RDB files. */
 
-static bool load_text(struct rdb_in *in, struct bytes text, struct engine_value *document)
+static bool load_cbor(struct rdb_in *in, struct engine_value *document)
 {
-    struct arena arena;
-    arena_init(&arena);
-    struct json_parsed parsed = json_parse(text, &arena);
-    if (parsed.value != NULL)
-        json_apply_edits(document,
-                         (struct json_edits){.next = {.verb = EDIT_SET, .value = parsed.value},
-                                             .is_trusted = true});
-    else
-        (void)rdb_fail(in, parsed.error == json_no_memory ? RC_NOMEM : RC_CORRUPT,
-                       "a JSON document cannot be read: %s", parsed.error);
-    arena_free(&arena);
-    return parsed.value != NULL;
+    struct buf text = {.tag = MEM_EXEC};
+    struct bytes cbor;
+    bool ok = rdb_module_take_text(in, RDB_PASSING, &cbor) && json_text_of_cbor(cbor, &text) &&
+              json_load(in, (struct rdb_text){.piece = buf_bytes(&text)}, document);
+    buf_free(&text);
+    return ok;
 }
 
 static bool load(struct rdb_in *in, struct rdb_loading l)
 {
-    struct buf converted = {.tag = MEM_EXEC};
+    struct rdb_text pieces;
     struct bytes text;
     uint64_t indexed = 0;
-    bool ok = rdb_module_take_text(in, RDB_PASSING, &text);
-    if (ok && l.version == VERSION_CBOR) {
-        ok = json_text_of_cbor(text, &converted);
-        text = buf_bytes(&converted);
-    }
-    ok = ok && load_text(in, text, l.value);
-    buf_free(&converted);
+    if (l.version == VERSION_CBOR) return load_cbor(in, l.value);
+    bool ok = rdb_module_begin_text(in, &pieces) && json_load(in, pieces, l.value);
     if (ok && l.version == VERSION_WITH_INDEX) ok = rdb_module_take_unsigned(in, &indexed);
     for (uint32_t i = 0; ok && indexed != 0 && i < 2; i++)
         ok = rdb_module_take_text(in, RDB_PASSING, &text);

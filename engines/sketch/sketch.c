@@ -183,11 +183,10 @@ bool sketch_loaded(struct rdb_in *in, enum rc rc)
 
 bool sketch_load_plane(struct rdb_in *in, struct sketch *s)
 {
-    struct bytes text;
-    if (!rdb_module_take_text(in, RDB_PASSING, &text)) return false;
-    if (!sketch_loaded(in, sketch_add_plane(s, NULL, text.len))) return false;
-    memcpy(s->planes[s->planes_count - 1].data, text.data, text.len);
-    return true;
+    struct rdb_text text;
+    if (!rdb_module_begin_text(in, &text)) return false;
+    if (!sketch_loaded(in, sketch_add_plane(s, NULL, text.piece.len + text.left))) return false;
+    return rdb_text_copy(in, &text, s->planes[s->planes_count - 1].data);
 }
 
 /* ---- the key types */

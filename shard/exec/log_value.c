@@ -167,7 +167,7 @@ static bool log_zset(struct chunk *k, const struct record *r, struct value_piece
     return true;
 }
 
-static void log_expiry(struct exec *x, const struct change *c)
+void exec_log_value_expiry(struct exec *x, const struct change *c)
 {
     char when[NUM_I64_TEXT_MAX];
     int64_t expire_ms = record_expire_ms(c->e.record);
@@ -230,7 +230,7 @@ bool exec_log_piece(struct exec *x, const struct change *c, struct value_pieces 
     chunk_flush(&k);
     arena_rewind(x->scratch, mark);
     p->begun = true;
-    if (!more) log_expiry(x, c);
+    if (!more) exec_log_value_expiry(x, c);
     return more;
 }
 

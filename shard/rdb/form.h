@@ -71,6 +71,7 @@ MUST_CHECK bool rdb_module_skip_part(struct rdb_in *in);
 MUST_CHECK bool rdb_module_take_unsigned(struct rdb_in *in, uint64_t *out);
 MUST_CHECK bool rdb_module_take_double(struct rdb_in *in, double *out);
 MUST_CHECK bool rdb_module_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out);
+MUST_CHECK bool rdb_module_begin_text(struct rdb_in *in, struct rdb_text *t);
 void rdb_module_add_unsigned(struct buf *out, uint64_t v);
 void rdb_module_add_signed(struct buf *out, int64_t v);
 void rdb_module_add_double(struct buf *out, double v);

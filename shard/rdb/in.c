@@ -4,8 +4,11 @@
 #include <stdio.h>
 
 #include "shard/base/crc.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/num.h"
+
+#define PIECE_BYTES (256u << 10)
 
 void rdb_in_init(struct rdb_in *in, struct bytes all)
 {
@@ -196,13 +199,63 @@ static bool take_int(struct rdb_in *in, uint64_t form, enum rdb_place place, str
     return true;
 }
 
-static bool take_packed(struct rdb_in *in, enum rdb_place place, struct bytes *out)
+static size_t least(uint64_t a, uint64_t b)
+{
+    return (size_t)(a < b ? a : b);
+}
+
+/* Returns true if a string is read in pieces. One with impossible lengths is left to be refused. */
+static bool is_long(const struct rdb_in *in, uint64_t len, uint64_t stored_len)
+{
+    return len > PIECE_BYTES && in->more != NULL && len <= STRING_BYTES_MAX &&
+           stored_len <= in->size - rdb_offset(in) && len <= stored_len * RDB_PACKED_RATIO_MAX;
+}
+
+static bool next_packed(struct rdb_in *in, struct rdb_text *t)
+{
+    struct buf *text = &in->text[RDB_PASSING];
+    size_t kept = least(text->len, RDB_PACKED_REACH),
+           offered = least(t->packed_left, PIECE_BYTES / 8);
+    if (!rdb_need(in, offered)) return false;
+    if (text->len > kept) buf_consume(text, text->len - kept);
+    if (!buf_try_room(text, PIECE_BYTES)) return rdb_fail(in, RC_NOMEM, "no memory for a string");
+    struct bytes packed = bytes_view(in->at, offered);
+    text->len = rdb_unpack_some(&packed, text->data, kept, kept + least(t->left, PIECE_BYTES));
+    in->at = packed.data;
+    t->piece = bytes_view(text->data + kept, text->len - kept);
+    t->left -= t->piece.len;
+    t->packed_left -= offered - packed.len;
+    return (t->piece.len > 0 && (t->left == 0) == (t->packed_left == 0)) ||
+           rdb_fail(in, RC_CORRUPT, "a packed string is damaged");
+}
+
+bool rdb_text_next(struct rdb_in *in, struct rdb_text *t)
+{
+    if (t->packed_left > 0) return next_packed(in, t);
+    size_t len = least(t->left, PIECE_BYTES);
+    t->left -= len;
+    return rdb_take(in, len, &t->piece);
+}
+
+static bool begin_pieces(struct rdb_in *in, struct rdb_text *t, uint64_t len, uint64_t packed_len)
+{
+    *t = (struct rdb_text){.left = len, .packed_left = packed_len};
+    in->text[RDB_PASSING].len = 0;
+    return rdb_text_next(in, t);
+}
+
+static bool take_packed(struct rdb_in *in, enum rdb_place place, struct bytes *out,
+                        struct rdb_text *pieces)
 {
     uint64_t packed_len, len, from = rdb_offset(in);
     struct bytes packed;
-    if (!rdb_take_length(in, &packed_len) || !rdb_take_length(in, &len) ||
-        !rdb_take(in, packed_len, &packed))
-        return false;
+    if (!rdb_take_length(in, &packed_len) || !rdb_take_length(in, &len)) return false;
+    if (is_long(in, len, packed_len)) {
+        if (len > packed_len && !headroom_has((pieces != NULL ? len : 2 * len) - packed_len))
+            return rdb_fail_at(in, from, RC_NOMEM, "no memory for a string");
+        if (pieces != NULL) return begin_pieces(in, pieces, len, packed_len);
+    }
+    if (!rdb_take(in, packed_len, &packed)) return false;
     struct buf *text = &in->text[place];
     text->len = 0;
     if (len > packed_len * RDB_PACKED_RATIO_MAX || len > STRING_BYTES_MAX)
@@ -230,15 +283,40 @@ static bool take_raw(struct rdb_in *in, uint64_t len, enum rdb_place place, stru
     return true;
 }
 
-bool rdb_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out)
+/* `pieces` is NULL if the caller needs the whole string. */
+HOT_INLINE bool take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out,
+                          struct rdb_text *pieces)
 {
     bool special;
     uint64_t len, from = rdb_offset(in);
     if (!take_length(in, &len, &special)) return false;
+    if (pieces != NULL && is_long(in, len, len)) return begin_pieces(in, pieces, len, 0);
     if (likely(!special)) return take_raw(in, len, place, out);
     if (len <= INT32) return take_int(in, len, place, out);
-    if (len == PACKED) return take_packed(in, place, out);
+    if (len == PACKED) return take_packed(in, place, out, pieces);
     return rdb_fail_at(in, from, RC_CORRUPT, "no string is of form %llu", (unsigned long long)len);
+}
+
+bool rdb_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out)
+{
+    return take_text(in, place, out, NULL);
+}
+
+bool rdb_text_begin(struct rdb_in *in, struct rdb_text *t)
+{
+    *t = (struct rdb_text){.left = 0};
+    return take_text(in, RDB_PASSING, &t->piece, t);
+}
+
+bool rdb_text_copy(struct rdb_in *in, struct rdb_text *t, uint8_t *to)
+{
+    in->fills = true;
+    do {
+        memcpy(to, t->piece.data, t->piece.len);
+        to += t->piece.len;
+    } while (t->left > 0 && rdb_text_next(in, t));
+    in->fills = false;
+    return in->rc == RC_OK;
 }
 
 bool rdb_skip_text(struct rdb_in *in)

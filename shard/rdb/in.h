@@ -22,6 +22,8 @@ struct rdb_in {
     bool (*more)(struct rdb_in *in, size_t need);
     /* Skipped bytes need not be read from the file, because `more` can seek to end_offset. */
     bool may_seek;
+    /* The bytes go to memory that is allocated already, so reading them takes no more. */
+    bool fills;
     bool sums; /* Whether to compute `crc`, the crc64 of all bytes consumed. */
     /* Whether omitted data is reported in the server log. A file that is read several times sets
      * this for one pass only. */
@@ -82,9 +84,25 @@ MUST_CHECK bool rdb_take_length(struct rdb_in *in, uint64_t *out);
 MUST_CHECK bool rdb_take_text(struct rdb_in *in, enum rdb_place place, struct bytes *out);
 MUST_CHECK bool rdb_skip_text(struct rdb_in *in);
 
+/* A string that is read piece by piece, so that a long one is never in memory as a whole. */
+struct rdb_text {
+    struct bytes piece;   /* valid until the next read */
+    uint64_t left;        /* how many bytes of the string follow the piece */
+    uint64_t packed_left; /* the same in compressed form, or 0 if the string is plain */
+};
+/* Reads the first piece. That is the whole string if it is short, or if all input is in memory. */
+MUST_CHECK bool rdb_text_begin(struct rdb_in *in, struct rdb_text *t);
+MUST_CHECK bool rdb_text_next(struct rdb_in *in, struct rdb_text *t); /* `left` must not be 0. */
+/* Copies the current piece and all later ones to `to`. */
+MUST_CHECK bool rdb_text_copy(struct rdb_in *in, struct rdb_text *t, uint8_t *to);
+
 /* Decompresses LZF, which Redis uses for strings. Returns false unless the input expands to exactly
  * out_len bytes. */
 MUST_CHECK bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len);
+/* Decompresses the first runs of *packed, as far as they are whole and fit, and removes them from it.
+ * `out` has `done` bytes of earlier output. Returns its new length. */
+size_t rdb_unpack_some(struct bytes *packed, uint8_t *out, size_t done, size_t cap);
+#define RDB_PACKED_REACH 8192u /* A run refers back by at most this many bytes. */
 /* LZF's highest compression ratio: three bytes expand to at most 264. */
 #define RDB_PACKED_RATIO_MAX 88u
 /* Compresses with LZF. Returns the compressed length, or 0 if it exceeds `cap`. The text must be

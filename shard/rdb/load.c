@@ -86,10 +86,14 @@ static bool add_to_zset(struct build *b, struct bytes member, double score)
 
 static bool load_string(struct build *b)
 {
-    struct bytes text;
-    if (!rdb_take_text(b->in, RDB_PASSING, &text)) return false;
-    b->r = str_try_new(b->key, text, b->expire_ms);
-    return b->r != NULL || no_memory(b);
+    struct rdb_text text;
+    if (!rdb_text_begin(b->in, &text)) return false;
+    b->r = str_try_new(b->key, text.left == 0 ? text.piece : BYTES_LIT(""), b->expire_ms);
+    if (b->r == NULL) return no_memory(b);
+    if (likely(text.left == 0)) return true;
+    size_t len = text.piece.len + text.left;
+    uint8_t *to = str_try_resize(&b->r, len) ? str_try_edit(&b->r, len) : NULL;
+    return to != NULL ? rdb_text_copy(b->in, &text, to) : no_memory(b);
 }
 
 static bool load_list(struct build *b)

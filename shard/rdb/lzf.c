@@ -4,14 +4,14 @@
  * - 1. The referenced bytes may overlap the output. */
 #include "shard/rdb/in.h"
 
-bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len)
+size_t rdb_unpack_some(struct bytes *packed, uint8_t *out, size_t done, size_t cap)
 {
-    const uint8_t *p = packed.data, *end = packed.data + packed.len;
-    uint8_t *to = out, *out_end = out + out_len;
-    while (p < end) {
+    const uint8_t *p = packed->data, *run = p, *end = p + packed->len;
+    uint8_t *to = out + done, *out_end = out + cap;
+    for (; p < end; run = p) {
         size_t head = *p++, len = head + 1;
         if (head < 32) {
-            if ((size_t)(end - p) < len || (size_t)(out_end - to) < len) return false;
+            if ((size_t)(end - p) < len || (size_t)(out_end - to) < len) break;
             memcpy(to, p, len);
             p += len;
             to += len;
@@ -19,21 +19,26 @@ bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len)
         }
         len = head >> 5;
         if (len == 7) {
-            if (p == end) return false;
+            if (p == end) break;
             len += *p++;
         }
         len += 2;
-        if (p == end) return false;
+        if (p == end) break;
         size_t back = ((head & 31) << 8 | *p++) + 1;
-        if ((size_t)(to - out) < back || (size_t)(out_end - to) < len) return false;
+        if ((size_t)(to - out) < back || (size_t)(out_end - to) < len) break;
         for (const uint8_t *from = to - back; len > 0; len--)
             *to++ = *from++;
     }
-    return to == out_end;
+    *packed = bytes_view(run, (size_t)(end - run));
+    return (size_t)(to - out);
+}
+
+bool rdb_unpack(struct bytes packed, uint8_t *out, size_t out_len)
+{
+    return rdb_unpack_some(&packed, out, 0, out_len) == out_len && packed.len == 0;
 }
 
 #define SLOTS_LOG2 11
-#define NEAREST_MAX 8192u
 #define SAME_MIN 3u
 #define SAME_MAX 264u
 #define LITERALS_MAX 32u
@@ -81,7 +86,8 @@ size_t rdb_pack(struct bytes text, uint8_t *out, size_t cap)
         uint32_t slot = slot_of(from + at);
         size_t was = last[slot], back = at + 1 - was, len = SAME_MIN;
         last[slot] = (uint32_t)at + 1;
-        if (was == 0 || back > NEAREST_MAX || memcmp(from + was - 1, from + at, SAME_MIN) != 0) {
+        if (was == 0 || back > RDB_PACKED_REACH ||
+            memcmp(from + was - 1, from + at, SAME_MIN) != 0) {
             at++;
             continue;
         }

@@ -223,6 +223,11 @@ bool rdb_module_take_text(struct rdb_in *in, enum rdb_place place, struct bytes 
     return take_kind(in, RDB_FIELD_TEXT) && rdb_take_text(in, place, out);
 }
 
+bool rdb_module_begin_text(struct rdb_in *in, struct rdb_text *t)
+{
+    return take_kind(in, RDB_FIELD_TEXT) && rdb_text_begin(in, t);
+}
+
 static void spell(uint64_t id, char name_out[static NAME_LETTERS + 1])
 {
     id >>= VERSION_BITS;

@@ -20,6 +20,7 @@
 #include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
+#include "shard/exec/arrival.h"
 #include "shard/exec/engines.h"
 #include "shard/journal/scrub.h"
 #include "shard/script/script.h"
@@ -163,6 +164,8 @@ static enum rc cut_logs(struct worker *leader)
 {
     (void)leader;
     assert(run.left == 0);
+    atomic_store(&run.scheduled, arrival_is_under_way());
+    if (arrival_is_under_way()) return RC_AGAIN;
     if (node.journal_set == NULL) late_log_begin();
     enum rc rc = journal_checkpoint_begin(node.journal_set, &run.cp);
     if (rc != RC_OK) return rc;
@@ -188,6 +191,10 @@ static enum rc cut_logs(struct worker *leader)
 
 static void cannot_begin(enum rc rc)
 {
+    if (rc == RC_AGAIN) {
+        saving_over();
+        return;
+    }
     if (rc != RC_CLOSED) log_warning("checkpoint", "cannot begin: %s{error}", rc_text(rc));
     note_end(false);
 }
@@ -200,10 +207,7 @@ const char *checkpoint_ask(struct worker *w, bool *scheduled_out)
     for (const struct engine *const *e = engines; *e != NULL; e++)
         if ((*e)->apply != NULL && (*e)->restate == NULL)
             return "ERR cannot rewrite the WAL: an engine in use does not support checkpoints";
-    if (saving_begin(w, &checkpoint)) {
-        atomic_store(&run.scheduled, false);
-        return NULL;
-    }
+    if (saving_begin(w, &checkpoint)) return NULL;
     if (saving_now() == &checkpoint)
         return "ERR Background append only file rewriting already in progress";
     *scheduled_out = true;

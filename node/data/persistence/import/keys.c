@@ -7,6 +7,7 @@
 #include "node/data/persistence/import/import_priv.h"
 #include "node/data/persistence/load.h"
 #include "shard/base/dead_name.h"
+#include "shard/exec/arrival.h"
 #include "shard/exec/replay.h"
 
 #define SLICE_KEYS 64u
@@ -17,6 +18,7 @@ struct build {
     struct import_file file;
     struct rdb_file rdb;
     struct tag_rules rules; /* Those of the file's writer. */
+    struct arrival arrival;
     int64_t now_ms;
     uint64_t turned_ns;
     bool has_bad_key;
@@ -46,6 +48,24 @@ static enum rc wait_for_log(struct build *b)
     return rc;
 }
 
+/* Takes ownership of r. */
+static enum rc store(struct build *b, const struct db_key *key, struct record *r)
+{
+    struct shard *s = &b->worker->shard;
+    enum rc rc = wait_for_log(b);
+    if (rc != RC_OK || !arrival_begin(&b->arrival, s, key, r)) {
+        if (rc == RC_OK) rc = shard_put(s, key, r);
+        if (rc != RC_OK && rc != RC_NOMEM) record_free(r);
+        return rc;
+    }
+    while ((rc = arrival_step(&b->arrival)) == RC_AGAIN) {
+        if (wait_for_log(b) == RC_OK) continue;
+        arrival_cancel(&b->arrival);
+        return RC_CLOSED;
+    }
+    return rc;
+}
+
 static enum rc put(struct build *b, const struct db_key *key, struct record *r)
 {
     struct shard *s = &b->worker->shard;
@@ -54,11 +74,9 @@ static enum rc put(struct build *b, const struct db_key *key, struct record *r)
     db_touch(r, now_ms, &s->rng);
     if (f->idle_s >= 0) db_set_idle(r, (uint64_t)f->idle_s * 1000, now_ms);
     if (f->frequency >= 0) db_set_frequency(r, (uint8_t)f->frequency, now_ms);
-    enum rc rc = wait_for_log(b);
-    if (rc == RC_OK) rc = shard_put(s, key, r);
+    enum rc rc = store(b, key, r);
     b->built++;
     if (rc == RC_OK) return RC_OK;
-    if (rc != RC_NOMEM) record_free(r);
     if (rc != RC_CLOSED)
         (void)rdb_fail_at(&b->file.in, f->key_offset, rc, "a key cannot be stored: %s",
                           rc_text(rc));
@@ -206,7 +224,8 @@ enum rc import__keys(struct worker *w, struct buf *why)
     if (rc != RC_OK && rc != RC_CLOSED) rc = import__explain(&b.file, why);
     if (b.has_bad_key) {
         import__name_key(&b.rdb, why);
-        buf_addf(why, "; " IMPORT_NEXT_STEP);
+        buf_addf(why, "; %s",
+                 b.file.in.rc == RC_NOMEM ? "give this node more memory" : IMPORT_NEXT_STEP);
     }
     import__close(&b.file);
     return rc;

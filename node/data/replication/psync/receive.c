@@ -14,12 +14,15 @@
 #include "node/data/replication/psync/staging.h"
 #include "node/data/replication/psync/upstream.h"
 #include "node/operator/config/config.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/exec/arrival.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 
 #define BATCH_BYTES (96u << 10)
 #define BATCHES_PER_SHARD 16u
+#define GROWTH 4u /* A value commonly takes up to this many times its size in the snapshot. */
 #define UNKNOWN_SIZE (UINT64_MAX / 2)
 
 struct receiver {
@@ -30,6 +33,7 @@ struct receiver {
     char mark[REPL_ID_LEN];
     struct staging_load load;
     struct staged_batch *batch[SHARDS_MAX];
+    struct staged_batch *filling; /* The batch whose value is being read, or NULL. */
     /* Function libraries and engine records, kept as RDB strings until the new data replaces the
      * old. */
     struct buf libraries, records;
@@ -43,28 +47,43 @@ struct receiver {
 
 /* ---- Reading the snapshot from the socket. */
 
-/* Sends an empty line each second, which tells the primary that the load is still going on. It
- * also checks that the data still fits in memory. */
-static bool keep_alive(struct upstream *u)
+/* Sends an empty line each second, which tells the primary that the load is still going on. With
+ * `checks`, it also checks that the data still fits in memory. */
+static bool keep_alive(struct upstream *u, bool checks)
 {
     assert(worker_is_self(NULL));
     int64_t now_ms = replication_now_ms();
     if (now_ms - u->spoke_ms < 1000) return true;
     u->spoke_ms = now_ms;
     buf_add_byte(&u->link.out, '\n');
-    if (!replication_memory_fits(0)) return upstream_fail(u, "its data does not fit into memory");
+    if (checks && !replication_memory_fits(0)) return upstream_fail(u, STAGING_NO_MEMORY);
     return link_send(&u->link) || upstream_fail(u, "%s", u->link.error);
+}
+
+/* Moves what has been read of a long value out of the link's input: whole blocks, or with `all` the rest too. */
+static bool move_to_blocks(struct receiver *r, bool all)
+{
+    for (;;) {
+        const uint8_t *from = upstream_unread(r->u).data;
+        size_t len = (size_t)(r->in.at - from);
+        if (len < (all ? 1 : STAGING_BLOCK_BYTES)) return true;
+        if (len > STAGING_BLOCK_BYTES) len = STAGING_BLOCK_BYTES;
+        if (!staging_add_block(r->filling, bytes_view(from, len)))
+            return upstream_fail(r->u, STAGING_NO_MEMORY);
+        r->u->link.used += len;
+    }
 }
 
 static bool read_more(struct rdb_in *in, size_t need)
 {
-    struct upstream *u = container_of(in, struct receiver, in)->u;
+    struct receiver *r = container_of(in, struct receiver, in);
+    struct upstream *u = r->u;
+    bool ok = r->filling == NULL || move_to_blocks(r, false);
     uint64_t offset = rdb_offset(in);
     size_t kept = (size_t)(in->at - upstream_unread(u).data);
-    bool ok = true;
     rdb_sum(in);
     while (ok && upstream_unread(u).len - kept < need)
-        ok = keep_alive(u) && upstream_receive(u);
+        ok = keep_alive(u, true) && upstream_receive(u);
     uint64_t have = upstream_unread(u).len - kept;
     /* Do not read beyond the snapshot: the bytes after it are the command stream. */
     if (have > in->size - offset) have = in->size - offset;
@@ -115,10 +134,12 @@ static bool wait_for_shards(struct receiver *r, uint32_t batches_max)
     assert(worker_is_self(NULL));
     bool ok = true;
     while (atomic_load(&r->load.batches) > batches_max) {
-        ok = ok && keep_alive(r->u);
+        /* A long string counts twice while it is filled from its blocks, but is resident once. */
+        ok = ok && keep_alive(r->u, batches_max > 0);
         (void)usleep(1000);
     }
     enum rc rc = (enum rc)atomic_load(&r->load.rc);
+    if (rc == RC_NOMEM) return upstream_fail(r->u, STAGING_NO_MEMORY);
     return rc == RC_OK ? ok : upstream_fail(r->u, "a key cannot be stored: %s", rc_text(rc));
 }
 
@@ -132,6 +153,17 @@ static bool refuse_key(struct receiver *r)
         r->in.rc == RC_UNSUPPORTED && r->file.type == RDB_MODULE ? "; " IMPORT_NEXT_STEP : "");
     buf_free(&name);
     return false;
+}
+
+static bool send_batch(struct receiver *r, uint32_t shard)
+{
+    struct staged_batch *b = r->batch[shard];
+    size_t bytes = b->bytes.len + b->block_bytes;
+    bool large = bytes > (size_t)BATCH_BYTES * BATCHES_PER_SHARD;
+    bool is_tight = b->is_tight = large && !headroom_has(bytes * GROWTH * node.shards);
+    r->batch[shard] = NULL;
+    staging_send(shard, b);
+    return wait_for_shards(r, is_tight ? 0 : node.shards * (large ? 1 : BATCHES_PER_SHARD));
 }
 
 static bool take_key(struct receiver *r)
@@ -150,9 +182,12 @@ static bool take_key(struct receiver *r)
     buf_add_bytes(&b->bytes, f->key);
     drop_read(r);
     struct bytes rewritten = {0};
+    if (f->type != RDB_HASH_ID && f->type != RDB_HASH_ID_LISTPACK) r->filling = b;
     if (!(f->type == RDB_MODULE ? import_skip_value(&r->in, f->type)
                                 : rdb_pass_value(&r->file, &rewritten)))
         return refuse_key(r);
+    if (b->block_bytes > 0 && !move_to_blocks(r, true)) return false;
+    r->filling = NULL;
     const uint8_t *value = rewritten.data != NULL ? rewritten.data : upstream_unread(r->u).data;
     k.value_len = rewritten.data != NULL ? rewritten.len : (size_t)(r->in.at - value);
     if (rewritten.data != NULL) k.type = RDB_HASH;
@@ -160,11 +195,8 @@ static bool take_key(struct receiver *r)
     buf_add(&b->bytes, value, k.value_len);
     buf_add(&b->keys, &k, sizeof k);
     r->keys++;
-    if (b->bytes.len + b->keys.len < BATCH_BYTES) return true;
-    bool large = b->bytes.len > (size_t)BATCH_BYTES * BATCHES_PER_SHARD;
-    r->batch[shard] = NULL;
-    staging_send(shard, b);
-    return wait_for_shards(r, node.shards * (large ? 1 : BATCHES_PER_SHARD));
+    return (b->block_bytes == 0 && b->bytes.len + b->keys.len < BATCH_BYTES) ||
+           send_batch(r, shard);
 }
 
 static void take_record(struct receiver *r, struct bytes field)
@@ -211,7 +243,8 @@ static bool take_all(struct receiver *r)
 static enum job_result begin(struct worker *w, struct upstream *u, void *arg)
 {
     (void)arg;
-    if (!apply_has_room()) return JOB_LATER;
+    /* A cancelled load may still have to delete the beginning of a value from the WAL. */
+    if (!apply_has_room() || arrival_is_under_way()) return JOB_LATER;
     if (staging_begin(w) != RC_OK) (void)upstream_fail(u, "the old data cannot be dropped");
     return JOB_DONE;
 }

@@ -12,18 +12,23 @@
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/operator/config/config.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/db/reserved.h"
+#include "shard/exec/arrival.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/replay.h"
 #include "shard/rdb/rdb.h"
 #include "shard/resp/fields.h"
 #include "shard/script/library.h"
+#include "shard/types/value.h"
 
 /* This file tells the next startup that keys in databases from STAGING_FIRST_DB on are left over
  * from a full sync, and are not user data from a run with more databases. */
 #define MARKER_FILE "REPLICA"
 #define LOG_WAIT_MS 2u
+#define PURGE_BLOCKS 8u
+#define LARGE_BYTES (1u << 20)
 
 static struct builder {
     _Alignas(64) struct inbox inbox;
@@ -31,6 +36,7 @@ static struct builder {
     struct shard *shard;
     struct task task;
     struct timer timer;
+    struct arrival arrival;
 } builders[SHARDS_MAX];
 static atomic_bool needs_sweep;
 
@@ -69,7 +75,62 @@ struct staged_batch *staging_batch_new(struct staging_load *load)
     b->load = load;
     buf_init(&b->keys, MEM_JOURNAL);
     buf_init(&b->bytes, MEM_JOURNAL);
+    buf_init(&b->blocks, MEM_JOURNAL);
     return b;
+}
+
+bool staging_add_block(struct staged_batch *b, struct bytes part)
+{
+    struct buf block = {.tag = MEM_JOURNAL};
+    if (!headroom_has(part.len) || !buf_try_room(&block, part.len)) return false;
+    buf_add_bytes(&block, part);
+    buf_add(&b->blocks, &block, sizeof block);
+    b->block_bytes += part.len;
+    return true;
+}
+
+static struct buf *next_block(struct staged_batch *b)
+{
+    if (b->blocks_done * sizeof(struct buf) == b->blocks.len) return NULL;
+    return (struct buf *)(void *)b->blocks.data + b->blocks_done++;
+}
+
+static void free_batch(struct staged_batch *b)
+{
+    for (struct buf *block; (block = next_block(b)) != NULL;)
+        buf_free(block);
+    buf_free(&b->blocks);
+    buf_free(&b->keys);
+    buf_free(&b->bytes);
+    mem_free(MEM_JOURNAL, b, sizeof *b);
+}
+
+struct reader {
+    struct rdb_in in;
+    struct staged_batch *batch;
+    struct buf window;
+};
+
+static bool read_blocks(struct rdb_in *in, size_t need)
+{
+    struct reader *r = container_of(in, struct reader, in);
+    struct buf window = {.tag = MEM_JOURNAL};
+    if ((!in->fills && !headroom_has(need)) || !buf_try_room(&window, need + STAGING_BLOCK_BYTES))
+        return rdb_fail(in, RC_NOMEM, "no memory for a value");
+    buf_add(&window, in->at, (size_t)(in->end - in->at));
+    buf_free(&r->window);
+    while (window.len < need) {
+        struct buf *block = next_block(r->batch);
+        assert(block != NULL);
+        buf_add_bytes(&window, buf_bytes(block));
+        in->end_offset += block->len;
+        buf_free(block);
+        if (r->batch->is_tight && r->batch->blocks_done % PURGE_BLOCKS == 0) mem_purge();
+    }
+    r->window = window;
+    in->at = window.data;
+    in->end = window.data + window.len;
+    return true;
 }
 
 void staging_send(uint32_t shard, struct staged_batch *b)
@@ -89,9 +150,9 @@ static bool skip_key(const struct staged_key *k, struct rdb_in *in)
     }
     struct buf name = {.tag = MEM_NODE};
     import_add_name(&name, k->key.name);
-    log_warning("replication",
-                "the key %.*s{key} of the primary is refused: %s{error}; " IMPORT_NEXT_STEP,
-                (int)name.len, (const char *)name.data, in->bad);
+    log_warning("replication", "the key %.*s{key} of the primary is refused: %s{error}; %s{advice}",
+                (int)name.len, (const char *)name.data, in->bad,
+                in->rc == RC_NOMEM ? "give this node more memory" : IMPORT_NEXT_STEP);
     buf_free(&name);
     return false;
 }
@@ -112,6 +173,11 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
     db_touch(r, now_ms, &s->rng);
     if (k->idle_s >= 0) db_set_idle(r, (uint64_t)k->idle_s * 1000, now_ms);
     if (k->frequency >= 0) db_set_frequency(r, (uint8_t)k->frequency, now_ms);
+    if (!is_in_place() && arrival_begin(&builders[s->index].arrival, s, &k->key, r)) return RC_OK;
+    if (s->journal != NULL && value_bytes(r) > LARGE_BYTES && !headroom_has(2 * value_bytes(r))) {
+        record_free(r);
+        return RC_NOMEM;
+    }
     enum rc rc = shard_put(s, &k->key, r);
     if (rc != RC_OK && rc != RC_NOMEM) record_free(r);
     return rc;
@@ -128,21 +194,30 @@ static enum rc build_some(struct shard *s, struct staged_batch *b)
     size_t left = b->keys.len / sizeof *keys - b->keys_done;
     uint32_t count = left < EXEC_KEYS_AHEAD ? (uint32_t)left : EXEC_KEYS_AHEAD;
     if (atomic_load(b->load->cancelled) || atomic_load(&node.stopping)) return RC_CLOSED;
-    if (count == 0 || atomic_load(&b->load->rc) != RC_OK) return RC_NOTFOUND;
+    struct arrival *arrival = &builders[s->index].arrival;
+    if ((count == 0 && arrival->shard == NULL) || atomic_load(&b->load->rc) != RC_OK)
+        return RC_NOTFOUND;
     if (s->journal != NULL && journal_behind(s->journal)) return RC_AGAIN;
+    if (arrival->shard != NULL) {
+        enum rc rc = arrival_step(arrival);
+        return rc == RC_AGAIN ? RC_OK : rc;
+    }
     for (uint32_t i = 0; i < count; i++)
         ahead[i] = keys[i].key;
     exec_load(s->ks, ahead, count, true);
-    struct rdb_in in;
+    struct reader r = {.batch = b, .window.tag = MEM_JOURNAL};
     enum rc rc = RC_OK;
-    rdb_in_init(&in, bytes_view(b->bytes.data + b->bytes_done, b->bytes.len - b->bytes_done));
-    for (uint32_t i = 0; i < count; i++) {
-        rc = build_key(s, &keys[i], &in);
+    rdb_in_init(&r.in, bytes_view(b->bytes.data + b->bytes_done, b->bytes.len - b->bytes_done));
+    r.in.more = read_blocks;
+    for (uint32_t i = 0; i < count && arrival->shard == NULL; i++) {
+        if (i + 1 == left) r.in.size += b->block_bytes;
+        rc = build_key(s, &keys[i], &r.in);
         if (rc != RC_OK) break;
         b->bytes_done += keys[i].key.name.len + keys[i].value_len;
         b->keys_done++;
     }
-    rdb_in_free(&in);
+    rdb_in_free(&r.in);
+    buf_free(&r.window);
     return rc;
 }
 
@@ -157,6 +232,7 @@ static bool build(struct task *t, uint32_t budget_us)
         assert(atomic_load(&b->load->batches) > 0);
         feed_mute(true);
         enum rc rc = build_some(x->shard, b);
+        if (rc != RC_OK && rc != RC_AGAIN && x->arrival.shard != NULL) arrival_cancel(&x->arrival);
         feed_mute(false);
         if (rc == RC_AGAIN) {
             reactor_arm(&x->shard->reactor, &x->timer, LOG_WAIT_MS);
@@ -166,9 +242,7 @@ static bool build(struct task *t, uint32_t budget_us)
         if (rc != RC_NOTFOUND) atomic_store(&b->load->rc, rc);
         atomic_fetch_sub(&b->load->batches, 1);
         x->taken = b->link.next;
-        buf_free(&b->keys);
-        buf_free(&b->bytes);
-        mem_free(MEM_JOURNAL, b, sizeof *b);
+        free_batch(b);
     } while (clock_mono_ns(&clock_real) < until_ns);
     return true;
 }

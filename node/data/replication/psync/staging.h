@@ -7,6 +7,9 @@
 
 #include "node/core/worker.h"
 
+#define STAGING_BLOCK_BYTES (256u << 10)
+#define STAGING_NO_MEMORY "its data does not fit into memory: give this node more memory"
+
 struct staged_key {
     struct db_key key; /* key.name.data is not set until the key is built. */
     size_t value_len;
@@ -25,6 +28,11 @@ struct staged_batch {
     struct buf keys;  /* Array of struct staged_key. */
     struct buf bytes; /* The name and RDB value of each key. */
     size_t keys_done, bytes_done;
+    /* A long value is the last of its batch, and lies in these blocks instead of `bytes`. The shard
+     * frees each as soon as it has read it. */
+    struct buf blocks; /* Array of struct buf. */
+    size_t blocks_done, block_bytes;
+    bool is_tight; /* Memory is short, so freed blocks go back to the kernel at once. */
 };
 
 /* ---- These functions run on the thread that talks to the primary (upstream.h). */
@@ -33,6 +41,8 @@ struct staged_batch {
 MUST_CHECK bool staging_claim(void);
 uint8_t staging_db(uint8_t db);
 struct staged_batch *staging_batch_new(struct staging_load *load);
+/* Adds a copy of the next part of a long value. Returns false if memory is short. */
+MUST_CHECK bool staging_add_block(struct staged_batch *b, struct bytes part);
 /* Hands the batch to a shard, which frees it. */
 void staging_send(uint32_t shard, struct staged_batch *b);
 
