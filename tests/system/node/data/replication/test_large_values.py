@@ -95,6 +95,21 @@ def test_a_value_that_does_not_fit_fails_only_the_sync(command, tmp_path):
         assert c.call("GET", "old") == b"1" and peak_bytes(replica) < limit
 
 
+@pytest.mark.parametrize("kind", ["JSON", "list"])
+def test_a_cancelled_sync_leaves_no_part_of_a_value(kind, tmp_path):
+    options = {"args": [*SETTINGS, "--auto-aof-rewrite-percentage", 0], "appendonly": "yes", "folder": str(tmp_path)}
+    with start_process(args=SETTINGS) as primary, start_process(**options) as replica:
+        grow(primary.client(), GROW[kind], 60)
+        c = replica.client()
+        c.call("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: int(c.call("INFO", "persistence").split(b"aof_current_size:")[1].split()[0]) > MIB)
+        c.call("REPLICAOF", "NO", "ONE")
+        primary.client().pipeline([("DEL", "k"), ("SET", "other", 1)])
+        follow(replica, primary)
+    with start_process(**options) as node:
+        assert node.client().call("KEYS", "*") == [b"other"]
+
+
 def draw_json(rng, size):
     """Returns a text with white space, names that occur twice, and brackets in strings."""
     if size < 30 or (size < 100_000 and rng.random() < 0.1):
