@@ -34,15 +34,27 @@ extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp"
 /* The stack is only reserved address space; a typical query touches a few pages. It is several
  * times what the worst case needs: PLAN_OPERATORS_MAX nested operators plus an expression of
  * CYPHER_HEIGHT_MAX. */
-#define STACK_BYTES ((size_t)32 << 20)
-static _Atomic size_t stacks;   /* How many are mapped. */
+#define LARGE_STACK_BYTES ((size_t)32 << 20)
+/* A script that nests 200 calls of string.gsub, and then JSON or a pattern to its limit, takes
+ * 650 KiB, or 1,100 KiB under AddressSanitizer. */
+#if defined(MOON_SANITIZE) || !defined(__OPTIMIZE__)
+#define SMALL_STACK_BYTES ((size_t)2 << 20)
+#else
+#define SMALL_STACK_BYTES ((size_t)1 << 20)
+#endif
 #define IDLE_HEADROOM_STACKS 8u /* Idle stacks leave this many times their size free. */
 #define GUARD_BYTES ((size_t)64 << 10)
+
+static struct stacks {
+    size_t bytes;         /* The size of each. */
+    _Atomic size_t count; /* How many are mapped. */
+} large = {.bytes = LARGE_STACK_BYTES}, small = {.bytes = SMALL_STACK_BYTES};
 
 struct fiber {
     jmp_buf inside, outside;
     void (*main)(void *arg);
     void *arg, *stack;
+    struct stacks *kind;
     bool started;
     /* For AddressSanitizer. */
     void *inside_frames, *outside_frames;
@@ -53,41 +65,57 @@ struct fiber {
 
 static _Thread_local struct fiber *starting; /* makecontext() cannot pass pointers. */
 
-struct fiber *fiber_new(void (*main)(void *arg), void *arg)
+static struct fiber *new_of(struct stacks *kind, void (*main)(void *arg), void *arg)
 {
     /* Under a limit on address space, the stacks leave as much free as they take. */
-    if (!headroom_may_map((1 + stacks) * STACK_BYTES)) return NULL;
-    void *stack = mmap(NULL, STACK_BYTES, PROT_READ | PROT_WRITE,
+    if (!headroom_may_map((1 + kind->count) * kind->bytes)) return NULL;
+    void *stack = mmap(NULL, kind->bytes, PROT_READ | PROT_WRITE,
                        MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_STACK, -1, 0);
     if (stack == MAP_FAILED) return NULL;
     if (mprotect(stack, GUARD_BYTES, PROT_NONE) != 0) {
-        munmap(stack, STACK_BYTES);
+        munmap(stack, kind->bytes);
         return NULL;
     }
-    stacks++;
-    madvise(stack, STACK_BYTES, MADV_NOHUGEPAGE);
+    kind->count++;
+    madvise(stack, kind->bytes, MADV_NOHUGEPAGE);
     struct fiber *f = mem_alloc(MEM_EXEC, sizeof *f);
-    *f = (struct fiber){.main = main, .arg = arg, .stack = stack};
+    *f = (struct fiber){.main = main, .arg = arg, .stack = stack, .kind = kind};
     TSAN(f->inside_context = __tsan_create_fiber(0));
     return f;
 }
 
+struct fiber *fiber_new(void (*main)(void *arg), void *arg)
+{
+    return new_of(&large, main, arg);
+}
+
+struct fiber *fiber_new_small(void (*main)(void *arg), void *arg)
+{
+    return new_of(&small, main, arg);
+}
+
+bool fiber_has_room_for_small(size_t more)
+{
+    return headroom_may_map((small.count + 2 * more) * small.bytes);
+}
+
 bool fiber_has_spare(void)
 {
-    return headroom_may_map((4 + stacks) * STACK_BYTES);
+    return headroom_may_map((4 + large.count) * large.bytes);
 }
 
 bool fiber_may_idle(void)
 {
-    return headroom_may_map(IDLE_HEADROOM_STACKS * stacks * STACK_BYTES);
+    return headroom_may_map(IDLE_HEADROOM_STACKS *
+                            (large.count * large.bytes + small.count * small.bytes));
 }
 
 void fiber_free(struct fiber *f)
 {
     if (f == NULL) return;
     TSAN(__tsan_destroy_fiber(f->inside_context));
-    munmap(f->stack, STACK_BYTES);
-    stacks--;
+    munmap(f->stack, f->kind->bytes);
+    f->kind->count--;
     mem_free(MEM_EXEC, f, sizeof *f);
 }
 
@@ -103,7 +131,7 @@ static COLD __attribute__((no_sanitize_address)) void start(struct fiber *f)
 {
     ucontext_t context;
     getcontext(&context);
-    context.uc_stack = (stack_t){.ss_sp = f->stack, .ss_size = STACK_BYTES};
+    context.uc_stack = (stack_t){.ss_sp = f->stack, .ss_size = f->kind->bytes};
     context.uc_link = NULL;
     makecontext(&context, enter, 0);
     f->started = true;
@@ -114,7 +142,7 @@ static COLD __attribute__((no_sanitize_address)) void start(struct fiber *f)
 void fiber_resume(struct fiber *f)
 {
     if (_setjmp(f->outside) == 0) {
-        LEAVING(&f->outside_frames, f->stack, STACK_BYTES);
+        LEAVING(&f->outside_frames, f->stack, f->kind->bytes);
         TSAN(f->outside_context = __tsan_get_current_fiber());
         TSAN(__tsan_switch_to_fiber(f->inside_context, 0));
         if (!f->started) start(f);

@@ -4,6 +4,7 @@
 #define MOON_PACED_FIBER_H
 
 #include <stdbool.h>
+#include <stddef.h>
 
 struct fiber;
 
@@ -11,6 +12,10 @@ struct fiber;
 struct fiber *fiber_new(void (*main)(void *arg), void *arg);
 /* False if a limit on address space has so little room that one more fiber might be the last. */
 bool fiber_has_spare(void);
+/* Like fiber_new(), with a stack that is enough for a script, but not for a graph query. */
+struct fiber *fiber_new_small(void (*main)(void *arg), void *arg);
+/* False if a limit on address space has no room for so many more of those. */
+bool fiber_has_room_for_small(size_t more);
 /* False if an idle fiber should be freed, because a limit on address space leaves little room. */
 bool fiber_may_idle(void);
 /* Frees the fiber without unwinding its stack. */

@@ -313,7 +313,8 @@ struct attempt {
 };
 #define EACH_MEMBER(m, a) for (struct member *m = (a)->members; m != NULL; m = m->next)
 #define EACH_REQUEST(of, batch) for (struct attempt *of = batch; of != NULL; of = of->next_in_batch)
-#define ACROSS_OOM_ERROR "OOM out of memory: too many requests across nodes are under way"
+#define ACROSS_OOM_ERROR                                                                           \
+    "OOM out of memory: too many requests across nodes are under way. Retry with fewer at once"
 #define ACROSS_TOO_LARGE                                                                           \
     "ERR transaction too large: one node's share is over txn-max-bytes. Split it, or raise that "  \
     "setting"

@@ -9,6 +9,7 @@
 #define SPARE_RUNNERS_MAX 64u
 /* The most fibers of a node. Each takes two of the process's memory mappings. */
 #define RUNNERS_MAX 20000u
+#define LEFT_FOR_EACH 8u
 
 struct runner {
     struct runner *next;
@@ -28,6 +29,7 @@ struct across_worker {
 
 struct across_stats across_stats;
 static _Atomic uint32_t runners;
+static _Atomic uint16_t attempts_of[1 << 16]; /* For each workspace, by the low bits of its hash. */
 
 struct across_conn *across__conn(struct conn *c)
 {
@@ -53,8 +55,13 @@ static void runner_main(void *runner)
     }
 }
 
-static struct runner *take_runner(struct across_worker *aw)
+/* Once half of the possible fibers are taken, a workspace must leave LEFT_FOR_EACH free for each one
+ * that it has. So those with the most are refused first. */
+static struct runner *take_runner(struct across_worker *aw, uint64_t tenant)
 {
+    uint32_t left = tenant == 0 ? 0 : LEFT_FOR_EACH * attempts_of[(uint16_t)tenant];
+    if (left > runners) left = runners;
+    if (left > 0 && (runners + left >= RUNNERS_MAX || !fiber_has_room_for_small(left))) return NULL;
     struct runner *r = aw->spare;
     if (r != NULL) {
         aw->spare = r->next;
@@ -62,7 +69,7 @@ static struct runner *take_runner(struct across_worker *aw)
         return r;
     }
     r = mem_zalloc(MEM_CONN, sizeof *r);
-    if (++runners <= RUNNERS_MAX && (r->fiber = fiber_new(runner_main, r)) != NULL) return r;
+    if (++runners <= RUNNERS_MAX && (r->fiber = fiber_new_small(runner_main, r)) != NULL) return r;
     runners--;
     mem_free(MEM_CONN, r, sizeof *r);
     return NULL;
@@ -126,7 +133,7 @@ static void on_timer(struct timer *t)
 
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
 {
-    struct runner *runner = take_runner(module_state(c->worker, across));
+    struct runner *runner = take_runner(module_state(c->worker, across), c->unread.tenant);
     if (runner == NULL) return NULL;
     struct attempt *a = runner->attempt = mem_alloc(MEM_CONN, sizeof *a);
     const struct buf empty = {.tag = MEM_CONN};
@@ -136,6 +143,7 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     a->began_ticks = clock_ticks();
     arena_init(&a->arena);
     a->memory.tenant = c->unread.tenant;
+    if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]++;
     (void)proxy__client(c);
     module_use(MODULE_across);
     attempt__wake(across__conn(c)->attempt = a);
@@ -146,6 +154,7 @@ static void end(struct attempt *a)
 {
     struct across_worker *aw = module_state(a->worker, across);
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
+    if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]--;
     if (aw->spare_count < SPARE_RUNNERS_MAX && fiber_may_idle()) {
         a->runner->next = aw->spare;
         aw->spare = a->runner;
