@@ -362,6 +362,7 @@ bool batch__join(struct attempt *a);
 void batch__hand_over(struct attempt *a);
 /* Returns true if the owner of one of its hot keys has run the request. */
 bool batch__ask_owner(struct attempt *a);
+bool batch__may_send_to(const struct slotmap *m, uint16_t group);
 /* Any thread may call these two. The first counts a refusal, and returns true if the key is hot. */
 bool batch__count_refusal(const struct db_key *key, uint64_t now_ms);
 void batch__note_hot(struct bytes name, uint64_t now_ms);

@@ -112,6 +112,13 @@ static void close_line(struct line *l)
     mem_free(MEM_CONN, l, sizeof *l);
 }
 
+/* No successor can tell how a commit has ended that the owner was coordinating. The sync modes
+ * promise more of a failover than that. */
+bool batch__may_send_to(const struct slotmap *m, uint16_t group)
+{
+    return !inquiry__has_successor(m, group) || m->groups[group].mode == TOPO_ASYNC;
+}
+
 /* Returns the slot of the request's first hot key, if the request is to go there, or else NO_SLOT. */
 static uint16_t hot_slot(struct attempt *a)
 {
@@ -122,7 +129,8 @@ static uint16_t hot_slot(struct attempt *a)
         const struct heat *h = &heats[own.hash[k] % COUNT_OF(heats)];
         struct whereabouts key = {.slot = h->slot};
         if (h->hash == own.hash[k] && h->refusals >= HOT_REFUSALS &&
-            h->refused_ms + HOT_MS > attempt__now_ms(a))
+            h->refused_ms + HOT_MS > attempt__now_ms(a) &&
+            batch__may_send_to(a->worker->map, a->worker->map->group_of[key.slot]))
             return route__is_local(a->conn, key, true) ? NO_SLOT : key.slot;
     }
     return NO_SLOT;

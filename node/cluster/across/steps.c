@@ -229,7 +229,7 @@ static bool waits_after_all(struct attempt *a, const struct member *m, int32_t h
     if (said.status != STATUS_BUSY || a->peeks || a->is_in_txn) return false;
     if (wire__take_chunk(&said.chunks, &hot)) {
         batch__note_hot(hot, attempt__now_ms(a));
-        if (a->may_go_to_owner &&
+        if (a->may_go_to_owner && batch__may_send_to(a->map, m->group) &&
             !topo_id_equal(m->node, a->worker->map->nodes[a->worker->map_me].info.id))
             return false;
     }

@@ -6,7 +6,7 @@ import pytest
 
 from moonlib.across import PROXY, apart, counter, is_idle, slot_of
 from moonlib.cluster import soon, start_cluster
-from moonlib.groups import group_info, groups_of, hand_over, in_sync
+from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
 from moonlib.resp import encode, value_of
 from moonlib.together import until
 from system.node.cluster.across.test_faults import hold_at
@@ -216,6 +216,25 @@ def test_requests_for_a_hot_key_go_to_its_owner(cluster, front):
         return counter(owner, "commits") > commits
 
     soon(commits_at_the_owner)
+
+
+@pytest.mark.parametrize("mode", ["sync", pytest.param("sync-fsync", marks=pytest.mark.full)])
+def test_writes_to_a_hot_key_survive_its_owner_in_a_sync_mode(mode):
+    script, (hot, other, _) = "redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])", new_keys()
+    with start_cluster(primaries=3, appendonly="yes", args=PROXY) as cluster:
+        owner, *fronts = cluster.primaries
+        group = [owner, cluster.add(owner)]
+        cluster.settle()
+        set_mode(group, mode)
+        soon(lambda: all(f"has mode {mode}" in node.log() for node in fronts))
+        owner.call("DEBUG", "LOCK-KEY", hot, 1)
+        clients = [node.client() for node in fronts]
+        for earlier, client in enumerate(clients):  # The second refusal makes the key hot.
+            client.send(encode(["EVAL", script, 2, hot, other]))
+            until(lambda earlier=earlier: counter(owner, "waits") > earlier)
+        owner.kill()
+        assert sorted(client.read_raw() for client in clients) == [b":1\r\n", b":2\r\n"]
+        assert fronts[0].call("MGET", hot, other) == [b"2", b"2"]
 
 
 def send_to_hot_key(cluster, hot, clients, requests):
