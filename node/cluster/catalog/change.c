@@ -164,10 +164,9 @@ static const char *share_fault(const struct pending *c, int64_t more, int64_t mo
     bool passes =
         (more > 0 && (own > DATA_COUNT_MAX / 8 || all > DATA_COUNT_MAX / 8 * 7)) ||
         (more_bytes > 0 && (own_bytes > DATA_BYTES_MAX / 8 || all_bytes > DATA_BYTES_MAX / 8 * 7));
-    return passes ? "ERR a workspace may have an eighth of the cluster's definitions (7,168, of 24 "
-                    "MiB "
-                    "in all), and all workspaces together seven eighths. Drop some first"
-                  : NULL;
+    if (!passes) return NULL;
+    return "ERR a workspace may have an eighth of the cluster's definitions (7,168, of 24 MiB "
+           "in all), and all workspaces together seven eighths. Drop some first";
 }
 
 static const char *size_fault(const struct pending *c)
