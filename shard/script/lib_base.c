@@ -93,6 +93,29 @@ static int protected_call(lua_State *l)
     return 2;
 }
 
+/* Implements xpcall(). The handler runs after the stack is unwound. Lua would run it on top of the
+ * function that has failed, so that the deep recursions of cjson or patterns could add up. */
+static int handled_call(lua_State *l)
+{
+    enum { HANDLER_CALLS_MAX = 200 }; /* A handler also gets its own errors. */
+    luaL_checktype(l, 2, LUA_TFUNCTION);
+    lua_pushboolean(l, true);
+    lua_pushvalue(l, 1);
+    lua_rotate(l, 3, 2);
+    int rc = lua_pcall(l, lua_gettop(l) - 4, LUA_MULTRET, 0);
+    if (rc == LUA_OK) return lua_gettop(l) - 2;
+    for (int i = 0; rc == LUA_ERRRUN && i < HANDLER_CALLS_MAX; i++) {
+        script__look_at_clock(l);
+        lua_pushvalue(l, 2);
+        lua_insert(l, -2);
+        rc = lua_pcall(l, 1, 1, 0);
+    }
+    if (rc == LUA_ERRRUN) lua_pushliteral(l, "error in error handling");
+    lua_pushboolean(l, false);
+    lua_insert(l, -2);
+    return 2;
+}
+
 /* ---- Tables */
 
 static int next_pair(lua_State *l)
@@ -293,6 +316,7 @@ static const luaL_Reg functions[] = {{"tostring", to_string},
                                      {"tonumber", to_number},
                                      {"error", raise_error},
                                      {"pcall", protected_call},
+                                     {"xpcall", handled_call},
                                      {"next", next_pair},
                                      {"pairs", all_pairs},
                                      {"ipairs", all_items},

@@ -169,6 +169,7 @@ TOO_MUCH_IN_LUA = [
     ("string.format('%999999999d', 1)", b"invalid format"), ("cjson.decode(string.rep('[', 1e5))", b"too many nested"),
     ("cmsgpack.unpack(string.char(0xdd, 255, 255, 255, 255))", b"Missing bytes"), ("struct.unpack('c9999999999', 'x')", b"overflow"),
     ("(function() local t = {} for i = 1, 1e5 do t = {t} end return cjson.encode(t) end)()", b"excessive nesting"),
+    ("(function() local t = {} t.a = t local function f() cjson.encode(t) end assert(xpcall(f, f)) end)()", b"error in error handling"),
     ("(function() local function f() return f() + 1 end return f() end)()", b"stack overflow"), ("(" * 300 + "1" + ")" * 300, b"stack overflow"),
 ]
 
