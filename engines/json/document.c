@@ -5,6 +5,7 @@
 #include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
 #include "shard/types/section.h"
+#include "shard/types/value_walk.h"
 
 #define GROWTH_MAX 6u /* One byte of an effect takes at most this much memory. */
 #define COMPACT_STEP_BYTES 8192
@@ -158,9 +159,22 @@ bool json_may_apply(size_t effect_bytes)
     return json_can_allocate(2 * effect_bytes);
 }
 
+/* An edit copies the nodes that it shares with a snapshot, which can be the whole document. If there
+ * is no room for that, the snapshot takes the rest now. */
+static void make_room_to_edit(struct engine_value *document)
+{
+    struct value_walk *walk = document->activity != NULL ? document->activity->walk : NULL;
+    if (likely(walk == NULL)) return;
+    const struct frozen *f = document->activity->frozen;
+    if (!f->has_root || value_walk_may_copy(tree_bytes_below(f->root))) return;
+    while (value_walk_step(walk, 1))
+        continue;
+}
+
 bool json_apply_edits(struct engine_value *document, struct json_edits all)
 {
     uint8_t root[JSON_PACKED_MAX];
+    make_room_to_edit(document);
     for (size_t len; (len = json_edits_apply(json_root(document), &all, root)) > 0;)
         set_root(document_of(document), bytes_view(root, len));
     return !all.is_damaged;

@@ -3,15 +3,13 @@
  *
  * Memory: the walk pauses while more than AHEAD_BYTES have not reached the kernel. Keys that are
  * about to change are still saved. If that goes on for long, write commands wait for this log as
- * they do for the WAL (journal_behind). One large value cannot wait, so near the limit of the
- * process its records go through a file (spill.h).
+ * they do for the WAL (journal_behind).
  *
  * While the shard serves many requests, the task pauses after each slice (pace.h). */
 #include "shard/snapshot/checkpoint.h"
 
 #include "shard/base/headroom.h"
 #include "shard/journal/ship.h"
-#include "shard/snapshot/spill.h"
 
 #define AHEAD_BYTES (4u << 20)
 #define AHEAD_BYTES_MIN (256u << 10)
@@ -29,22 +27,11 @@ static uint64_t ahead_bytes(const struct snap_checkpoint *c)
                                     : AHEAD_BYTES_MIN;
 }
 
-static bool lacks_memory(const struct snap_checkpoint *c)
-{
-    return unlikely(journal_lsn(c->log) - c->sent_lsn >= AHEAD_BYTES) &&
-           headroom_left() < 2 * headroom_reserve();
-}
-
 static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                         const struct bytes *args, uint32_t argc)
 {
-    struct snap_checkpoint *c = container_of(t, struct snap_checkpoint, walk.out);
     (void)joined;
-    if (c->spill == NULL && lacks_memory(c)) c->spill = spill_new();
-    if (unlikely(c->spill != NULL))
-        spill_add(c->spill, head, args, argc);
-    else
-        journal_append(c->log, head, args, argc);
+    journal_append(container_of(t, struct snap_checkpoint, walk.out)->log, head, args, argc);
 }
 
 /* ---- the task */
@@ -69,7 +56,7 @@ static void close_log(struct snap_checkpoint *c)
     }
     c->log = NULL;
     if (c->shard->journal != NULL) journal_beside(c->shard->journal, NULL);
-    c->over(c, c->spill_rc != RC_OK ? c->spill_rc : rc);
+    c->over(c, c->walk.rc != RC_OK ? c->walk.rc : rc);
 }
 
 /* One slice can save megabytes, so none may run until the disk has caught up. */
@@ -79,25 +66,10 @@ static bool is_disk_behind(struct snap_checkpoint *c)
            journal_checkpoint_write(c->log, c->shard->reactor.wall_us) >= ahead_bytes(c);
 }
 
-/* Returns true if there is more to save. The walk rests while spilled records wait. */
-static bool save_slice(struct snap_checkpoint *c, uint32_t budget_us)
-{
-    if (c->spill == NULL) return snap_effects_step(&c->walk, budget_us) || c->spill != NULL;
-    enum rc rc = c->gives_up ? RC_OK : spill_move(c->spill, c->log);
-    if (rc == RC_AGAIN) return true;
-    spill_free(c->spill);
-    c->spill = NULL;
-    if (rc != RC_OK) {
-        c->spill_rc = rc;
-        c->gives_up = true;
-    }
-    return true;
-}
-
 static bool run(struct task *t, uint32_t budget_us)
 {
     struct snap_checkpoint *c = container_of(t, struct snap_checkpoint, task);
-    c->gives_up = c->gives_up || journal_checkpoint_fault(c->log) != RC_OK ||
+    c->gives_up = c->gives_up || c->walk.rc != RC_OK || journal_checkpoint_fault(c->log) != RC_OK ||
                   atomic_load_explicit(c->stops, memory_order_relaxed);
     if (c->walked) {
         close_log(c);
@@ -108,7 +80,7 @@ static bool run(struct task *t, uint32_t budget_us)
         return false;
     }
     if (c->gives_up) snap_effects_give_up(&c->walk);
-    bool more = save_slice(c, snap_pace_slice_us(&c->pace, budget_us));
+    bool more = snap_effects_step(&c->walk, snap_pace_slice_us(&c->pace, budget_us));
     uint64_t lsn = journal_lsn(c->log), ahead = 0;
     uint64_t most = ahead_bytes(c);
     struct snap_progress at = snap_progress_of(c->shard, lsn - c->first_lsn);
@@ -144,8 +116,6 @@ void snap_checkpoint_begin(struct snap_checkpoint *c, struct journal_checkpoint 
     assert(c->log == NULL);
     c->cp = cp;
     c->walked = c->gives_up = false;
-    c->spill = NULL;
-    c->spill_rc = RC_OK;
     c->log = journal_checkpoint_log(cp, s->journal, s->io, s->reactor.timers);
     /* It replaces the frames of the WAL, so it must not look older. */
     journal_not_before(c->log, journal_newest_us(s->journal));

@@ -27,9 +27,6 @@ struct snap_checkpoint {
     struct task task;
     struct timer tick; /* armed while the checkpoint waits for the disk */
     struct snap_effects walk;
-    /* The records that wait for the log outside memory, or NULL, and the error that has lost some. */
-    struct spill *spill;
-    enum rc spill_rc;
     bool walked, gives_up;
     struct snap_pace pace;
     /* The end of the checkpoint's log at the start, and when it was last written. */

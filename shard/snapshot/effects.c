@@ -2,6 +2,7 @@
 
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
+#include "shard/snapshot/spill.h"
 #include "shard/types/str.h"
 
 /* At most this many large values are read in steps. Further ones are read all at once. */
@@ -13,13 +14,28 @@
 /* Each record repeats the key. With a longer key, records are joined until they outweigh it. */
 #define USUAL_KEY_BYTES 512u
 
+/* The receiver slows the steps down, but not the commands that make the walk save values early. */
+static void pass_on(struct shard_tap *t, const struct journal_head *head, bool joined,
+                    const struct bytes *args, uint32_t argc)
+{
+    struct snap_effects *c = container_of(t, struct snap_effects, in);
+    if (c->spill == NULL && spill_is_due(c->burst_bytes)) c->spill = spill_new();
+    if (unlikely(c->spill != NULL)) {
+        spill_add(c->spill, head, args, argc);
+        return;
+    }
+    for (uint32_t i = 0; i < argc; i++)
+        c->burst_bytes += args[i].len + 1;
+    c->out.record(&c->out, head, joined, args, argc);
+}
+
 /* ---- keys */
 
 static void save_record(const struct snap_held *h, enum opcode op, const struct bytes *args,
                         uint32_t argc)
 {
     const struct journal_head head = {.opcode = op, .slot = h->slot, .db = h->db};
-    struct shard_tap *out = &container_of(h->owner, struct snap_effects, walk)->out;
+    struct shard_tap *out = &container_of(h->owner, struct snap_effects, walk)->in;
     out->record(out, &head, false, args, argc);
 }
 
@@ -126,7 +142,7 @@ static bool save_piece(struct snap_held *h)
 {
     struct snap_effects *c = container_of(h->owner, struct snap_effects, walk);
     if (h->walks) return save_walked(h, WALK_BUCKETS);
-    return shard_save_piece(c->shard, &c->out, h->db, h->slot, h->held.record, &h->pieces);
+    return shard_save_piece(c->shard, &c->in, h->db, h->slot, h->held.record, &h->pieces);
 }
 
 static struct snap_held *hold(struct snap_effects *c, uint8_t db, uint16_t slot,
@@ -150,7 +166,7 @@ static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const 
     struct value_pieces at; /* The struct is not zeroed, because its iterators are large. */
     at.begun = at.in_times = false;
     for (uint32_t i = 0; i < PIECES_AT_ONCE || c->walk.held_count == HELD_MAX; i++)
-        if (!shard_save_piece(c->shard, &c->out, db, slot, r, &at)) return;
+        if (!shard_save_piece(c->shard, &c->in, db, slot, r, &at)) return;
     struct snap_held *h = hold(c, db, slot, r);
     h->pieces = at;
     h->list_at = &h->pieces.at.list;
@@ -171,7 +187,7 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     /* The fast path for the most common key, a small string: one SET, without the state for saving
      * in pieces. */
     const struct journal_head head = {.opcode = OP_SET, .slot = slot, .db = db};
-    c->out.record(&c->out, &head, false, (struct bytes[]){record_key(r), str_view(r, digits)}, 2);
+    c->in.record(&c->in, &head, false, (struct bytes[]){record_key(r), str_view(r, digits)}, 2);
 }
 
 /* ---- steps */
@@ -184,12 +200,41 @@ static void save_engine_record(void *tap, uint8_t engine, const struct engine_re
     out->record(out, &head, false, u->args, u->argc);
 }
 
+static void drop_spill(struct snap_effects *c)
+{
+    if (c->spill != NULL) spill_free(c->spill);
+    c->spill = NULL;
+}
+
+/* The walk rests while spilled effects wait. */
+bool snap_effects_step(struct snap_effects *c, uint32_t budget_us)
+{
+    c->burst_bytes = 0;
+    if (c->spill == NULL) return snap_walk_step(&c->walk, budget_us) || c->spill != NULL;
+    enum rc rc = spill_move(c->spill, &c->out);
+    if (rc == RC_OK)
+        drop_spill(c);
+    else if (rc != RC_AGAIN)
+        c->rc = rc;
+    return true;
+}
+
+void snap_effects_give_up(struct snap_effects *c)
+{
+    snap_walk_give_up(&c->walk);
+    drop_spill(c);
+}
+
 void snap_effects_begin(struct snap_effects *c)
 {
+    assert(c->spill == NULL);
+    c->in.record = pass_on;
+    c->burst_bytes = 0;
+    c->rc = RC_OK;
     c->walk = (struct snap_walk){.shard = c->shard,
                                  .piece = save_piece,
                                  .engine_record = c->with_engines ? save_engine_record : NULL,
-                                 .engine_to = &c->out};
+                                 .engine_to = &c->in};
     stat_set(&c->keys, 0);
     stat_set(&c->keys_total, snap_walk_begin(&c->walk, save_key, c));
     db_walk_only(c->shard->ks, c->slots);

@@ -16,12 +16,17 @@ struct snap_effects {
     bool with_engines;     /* Whether engines_save() is called too. */
 
     struct snap_walk walk;
+    struct shard_tap in;  /* Takes the walk's effects, for `out` or for the spill. */
+    uint64_t burst_bytes; /* What `out` has got since the last step began. */
+    struct spill *spill;  /* The effects that wait outside memory, or NULL. */
+    enum rc rc;           /* The error that has lost effects. */
     /* the keys saved so far and the keys at the start, which other threads read with stat_get() */
     uint64_t keys, keys_total;
 };
 /* Starts the walk. Call it while all shards are paused, after setting the fields above `walk`. */
 void snap_effects_begin(struct snap_effects *c);
-#define snap_effects_step(c, budget_us) snap_walk_step(&(c)->walk, budget_us)
-#define snap_effects_give_up(c) snap_walk_give_up(&(c)->walk)
+/* Returns true if there is more to do. If it sets `rc`, the caller must discard the output and give up. */
+bool snap_effects_step(struct snap_effects *c, uint32_t budget_us);
+void snap_effects_give_up(struct snap_effects *c);
 
 #endif

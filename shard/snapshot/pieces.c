@@ -7,6 +7,7 @@
 #include "shard/base/budget.h"
 #include "shard/db/reserved.h"
 #include "shard/rdb/form.h"
+#include "shard/snapshot/spill.h"
 
 #define PIECE_BYTES (256u << 10)
 #define AHEAD_BYTES (8u << 20)
@@ -75,6 +76,8 @@ static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count
 {
     struct snap_held *h = container_of(w, struct snap_held, walk);
     owner_of(h)->out->elements(&h->bytes, w, nodes, count);
+    /* A value that is deleted or rewritten comes here faster than its pieces are taken. */
+    if (spill_is_due(h->bytes.len)) give(owner_of(h), &h->bytes, h, true);
 }
 
 /* ---- Starting and running a snapshot. */
@@ -131,7 +134,8 @@ static void save_engine_record(void *pieces, uint8_t engine, const struct engine
 static bool is_ahead(const struct snap_pieces *p)
 {
     const _Atomic uint64_t *waiting = p->walk.held != NULL ? &p->held_waiting : p->waiting;
-    return atomic_load_explicit(waiting, memory_order_relaxed) >= AHEAD_BYTES;
+    uint64_t bytes = atomic_load_explicit(waiting, memory_order_relaxed);
+    return bytes >= AHEAD_BYTES || spill_is_due(bytes + PIECE_BYTES);
 }
 
 static uint32_t pause_ms(struct snap_pieces *p)

@@ -1,5 +1,5 @@
 /* The file has blocks that each follow their length and checksum. The newest block is in memory.
- * A block has whole records: the head, the number of arguments, and each argument after its length. */
+ * A block of the queue has whole records: the head, the number of arguments, and each argument after its length. */
 #include "shard/snapshot/spill.h"
 
 #include <errno.h>
@@ -20,7 +20,7 @@ struct block_head {
 struct spill {
     int fd;
     enum rc rc;
-    off_t begin, end; /* The part of the file that is yet to be read. */
+    struct spill_range unread;
     struct buf newest;
 };
 
@@ -50,25 +50,26 @@ void spill_free(struct spill *s)
 static void write_bytes(struct spill *s, const void *from, size_t len)
 {
     if (s->rc != RC_OK) return;
-    ssize_t done = pwrite(s->fd, from, len, s->end);
+    ssize_t done = pwrite(s->fd, from, len, s->unread.end);
     if (done != (ssize_t)len) fail(s, done < 0 ? errno : ENOSPC);
-    s->end += (off_t)len;
+    s->unread.end += (off_t)len;
 }
 
-static void write_block(struct spill *s)
+enum rc spill_write(struct spill *s, struct bytes block, struct spill_range *out)
 {
     struct buf sealed = {.tag = MEM_JOURNAL};
-    struct bytes block = buf_bytes(&s->newest);
     if (cipher_writes()) {
         (void)buf_room(&sealed, block.len + CIPHER_BYTES);
         if (!cipher_seal(&sealed, block)) s->rc = RC_NOMEM;
         block = buf_bytes(&sealed);
     }
     const struct block_head head = {block.len, xxh3(block)};
+    out->begin = s->unread.end;
     write_bytes(s, &head, sizeof head);
     write_bytes(s, block.data, block.len);
+    out->end = s->unread.end;
     buf_free(&sealed);
-    s->newest.len = 0;
+    return s->rc;
 }
 
 void spill_add(struct spill *s, const struct journal_head *head, const struct bytes *args,
@@ -81,25 +82,27 @@ void spill_add(struct spill *s, const struct journal_head *head, const struct by
         buf_add(&s->newest, &args[i].len, sizeof args[i].len);
         buf_add_bytes(&s->newest, args[i]);
     }
-    if (s->newest.len >= SPILL_BLOCK_BYTES) write_block(s);
+    if (s->newest.len < SPILL_BLOCK_BYTES) return;
+    s->rc = spill_write(s, buf_bytes(&s->newest), &(struct spill_range){0});
+    s->newest.len = 0;
 }
 
 /* ---- Reading */
 
-static bool read_bytes(struct spill *s, void *into, size_t len)
+static bool read_bytes(const struct spill *s, struct spill_range *from, void *into, size_t len)
 {
-    if (pread(s->fd, into, len, s->begin) != (ssize_t)len) return false;
-    s->begin += (off_t)len;
+    if (pread(s->fd, into, len, from->begin) != (ssize_t)len) return false;
+    from->begin += (off_t)len;
     return true;
 }
 
-static enum rc read_block(struct spill *s, struct buf *out)
+enum rc spill_read(const struct spill *s, struct spill_range *from, struct buf *out)
 {
     struct buf sealed = {.tag = MEM_JOURNAL}, *stored = cipher_writes() ? &sealed : out;
     struct block_head head;
-    if (!read_bytes(s, &head, sizeof head) || head.len > (uint64_t)(s->end - s->begin))
+    if (!read_bytes(s, from, &head, sizeof head) || head.len > (uint64_t)(from->end - from->begin))
         return RC_IO;
-    enum rc rc = read_bytes(s, buf_room(stored, head.len), head.len) ? RC_OK : RC_IO;
+    enum rc rc = read_bytes(s, from, buf_room(stored, head.len), head.len) ? RC_OK : RC_IO;
     stored->len = head.len;
     if (rc == RC_OK && xxh3(buf_bytes(stored)) != head.sum) rc = RC_CORRUPT;
     if (rc == RC_OK && stored != out) rc = cipher_unseal(out, buf_bytes(&sealed));
@@ -114,7 +117,7 @@ static void take(const struct buf *block, size_t *at, void *into, size_t len)
     *at += len;
 }
 
-static void append_block(struct journal *log, const struct buf *block)
+static void pass_block(struct shard_tap *to, const struct buf *block)
 {
     struct buf args = {.tag = MEM_JOURNAL};
     for (size_t at = 0; at < block->len; args.len = 0) {
@@ -129,22 +132,22 @@ static void append_block(struct journal *log, const struct buf *block)
             at += arg.len;
             buf_add(&args, &arg, sizeof arg);
         }
-        journal_append(log, &head, (const void *)args.data, argc);
+        to->record(to, &head, false, (const void *)args.data, argc);
     }
     buf_free(&args);
 }
 
-enum rc spill_move(struct spill *s, struct journal *log)
+enum rc spill_move(struct spill *s, struct shard_tap *to)
 {
     struct buf block = {.tag = MEM_JOURNAL};
     if (s->rc != RC_OK) return s->rc;
-    if (s->begin == s->end) {
-        append_block(log, &s->newest);
+    if (s->unread.begin == s->unread.end) {
+        pass_block(to, &s->newest);
         s->newest.len = 0;
         return RC_OK;
     }
-    s->rc = read_block(s, &block);
-    if (s->rc == RC_OK) append_block(log, &block);
+    s->rc = spill_read(s, &s->unread, &block);
+    if (s->rc == RC_OK) pass_block(to, &block);
     buf_free(&block);
     return s->rc == RC_OK ? RC_AGAIN : s->rc;
 }

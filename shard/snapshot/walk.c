@@ -1,7 +1,6 @@
 #include "shard/snapshot/walk.h"
 
 #include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 
@@ -9,13 +8,6 @@
 /* If fewer elements than this remain to be saved, saving them at once is faster than copying the
  * list. */
 #define LEFT_MIN 1000u
-
-/* A copy leaves as much of the work budget and of the process as it takes. */
-static bool has_room_for_copy(size_t bytes)
-{
-    struct memory_use use = budget_use();
-    return use.work + 2 * bytes <= budget_limit(use) && headroom_has(2 * bytes);
-}
 
 /* Moves `at` to a copy of the list, which counts as work so that it evicts nothing. Returns NULL if
  * the record is no list, if writing the rest is cheaper, or if there is no room. */
@@ -25,7 +17,7 @@ static struct record *copy_list(struct keyspace *ks, const struct record *r, str
     uint64_t len = list_len(r), index = at->index;
     if (len - index < LEFT_MIN || len / 16 > len - index) return NULL;
     size_t bytes = value_bytes(r);
-    if (!has_room_for_copy(bytes)) return NULL;
+    if (!value_walk_may_copy(bytes)) return NULL;
     budget_count_as_work((int64_t)bytes);
     int64_t before = mem_thread_data_bytes();
     struct record *copy = value_try_copy(r, record_key(r));

@@ -2,6 +2,8 @@
 
 #include <pthread.h>
 
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/types/hash_priv.h"
 #include "shard/types/set.h"
 #include "shard/types/types_priv.h"
@@ -130,6 +132,13 @@ bool value_walk_step(struct value_walk *w, uint32_t buckets)
     if (w->bucket < w->table->buckets) return true;
     end(w);
     return false;
+}
+
+/* A copy leaves as much of the work budget and of the process as it takes. */
+bool value_walk_may_copy(size_t bytes)
+{
+    struct memory_use use = budget_use();
+    return use.work + 2 * bytes <= budget_limit(use) && headroom_has(2 * bytes);
 }
 
 bool value_walk_lets_go(const struct record *r, uint32_t max)

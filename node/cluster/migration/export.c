@@ -142,7 +142,10 @@ static void step_lane(struct worker *w)
     assert(worker_is_self(w) && lane->tapped && (!lane->walks || walks_left > 0));
     if (lane->walks) {
         if (slot_export.stage == EXPORT_OVER) snap_effects_give_up(&lane->walk);
-        if (snap_effects_step(&lane->walk, WALK_US)) return;
+        bool more = snap_effects_step(&lane->walk, WALK_US);
+        if (lane->walk.rc != RC_OK)
+            interrupt("the source has neither memory nor disk space for the values that change");
+        if (more) return;
         lane->walks = false;
         if (atomic_fetch_sub(&walks_left, 1) == 1) saving_over();
     } else {

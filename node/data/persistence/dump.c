@@ -37,6 +37,7 @@
 #include "shard/script/script.h"
 #include "shard/snapshot/dump.h"
 #include "shard/snapshot/pieces.h"
+#include "shard/snapshot/spill.h"
 
 #define SYNC_EVERY_BYTES (32u << 20) /* Syncing at this interval keeps the final sync short. */
 #define WRITE_BACK_BYTES (1u << 20)
@@ -49,6 +50,11 @@ struct piece {
     struct piece *next;
     struct snap_piece p;
     _Atomic uint64_t *waiting; /* The backpressure counter that includes this piece's bytes. */
+    size_t len;
+    /* If `spill` is set, the bytes are in that file. `rc` is the error that has lost them. */
+    const struct spill *spill;
+    struct spill_range range;
+    enum rc rc;
 };
 struct dump_waiter {
     struct dump_waiter *next;
@@ -73,6 +79,7 @@ static struct {
     _Atomic uint64_t waiting; /* Bytes in the queue. */
     atomic_bool stops;
     struct snap_dump out[SHARDS_MAX];
+    struct spill *spills[SHARDS_MAX]; /* Each shard makes its own, and the writer frees them. */
     /* Encoded function libraries and engine state, written before the keys. */
     struct buf libraries;
     uint64_t begin_dirty;
@@ -126,12 +133,25 @@ static void push(struct piece *p)
     (void)pthread_mutex_unlock(&run.mutex);
 }
 
+/* Without a usable disk the piece stays in memory, for as long as there is any. */
+static void spill_piece(struct spill **spill, struct piece *p)
+{
+    if (*spill == NULL) *spill = spill_new();
+    enum rc rc = spill_write(*spill, buf_bytes(&p->p.bytes), &p->range);
+    if (rc != RC_OK && headroom_has(headroom_reserve() / 2)) return;
+    p->spill = *spill;
+    p->rc = rc;
+    buf_free(&p->p.bytes);
+}
+
 static void on_piece(struct snap_pieces *d, const struct snap_piece *piece)
 {
     struct piece *p = mem_alloc(MEM_EXEC, sizeof *p);
     *p = (struct piece){.p = *piece,
+                        .len = piece->bytes.len,
                         .waiting = piece->key != NULL ? &d->held_waiting : &run.waiting};
-    atomic_fetch_add(p->waiting, piece->bytes.len);
+    if (p->len > 0 && spill_is_due(atomic_fetch_add(p->waiting, p->len)))
+        spill_piece(&run.spills[d->shard->index], p);
     push(p);
 }
 
@@ -222,6 +242,28 @@ static void sync_dir(struct file *f)
     if (dir >= 0) (void)close(dir);
 }
 
+static void write_piece(struct file *f, struct piece *p)
+{
+    if (p->spill != NULL && p->rc == RC_OK) p->rc = spill_read(p->spill, &p->range, &p->p.bytes);
+    if (p->rc == RC_OK) {
+        write_out(f, buf_bytes(&p->p.bytes), true);
+        return;
+    }
+    log_warning("dump",
+                "memory is short, and a temporary file has failed: %s{error}; check the disk of "
+                "the data directory",
+                rc_text(p->rc));
+    fail(f, p->rc == RC_NOSPACE ? ENOSPC : EIO);
+}
+
+static void free_spills(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        if (run.spills[i] != NULL) spill_free(run.spills[i]);
+        run.spills[i] = NULL;
+    }
+}
+
 static void write_all(struct file *f)
 {
     struct buf around;
@@ -233,11 +275,12 @@ static void write_all(struct file *f)
     for (struct buf bypassed; bypass_take(&bypassed); buf_free(&bypassed))
         write_out(f, buf_bytes(&bypassed), true);
     for (struct piece *p = next_piece(); p != NULL; p = next_piece()) {
-        if (!atomic_load(&run.stops)) write_out(f, buf_bytes(&p->p.bytes), true);
-        atomic_fetch_sub(p->waiting, p->p.bytes.len);
+        if (!atomic_load(&run.stops)) write_piece(f, p);
+        atomic_fetch_sub(p->waiting, p->len);
         buf_free(&p->p.bytes);
         mem_free(MEM_EXEC, p, sizeof *p);
     }
+    free_spills();
     around.len = 0;
     rdb_save_end(&around, f->sum);
     write_out(f, buf_bytes(&around), false);

@@ -219,6 +219,9 @@ static void send_lane(struct flow_worker *fw, struct flow_feed *feed)
     if (flow__lane_streams(feed, lane) && lane->sent < backlog->begin)
         flow__lane_drop(fw, feed,
                         "the replica is further behind than client-output-buffer-limit allows");
+    if (source_of(fw)->walk_for == lane && source_of(fw)->walk.rc != RC_OK)
+        flow__lane_drop(fw, feed,
+                        "the primary has neither memory nor disk space for the values that change");
     if (lane->link == NULL || flow_link_busy(lane->link)) return;
     /* The replica's heartbeats begin a round of comparison, and a timer paces the rest of it. */
     bool compares = lane->ping != 0 || fw->compare_is_due;

@@ -283,3 +283,67 @@ def test_a_long_json_string_goes_into_a_checkpoint_in_pieces(tmp_path):
         digest = c.call("DEBUG", "DIGEST")
     with start_process(**options) as node:
         assert peak_bytes(node) < LIMIT and node.client().call("DEBUG", "DIGEST") == digest
+
+
+def test_a_long_json_string_that_grows_during_a_checkpoint_evicts_nothing(tmp_path):
+    args = [*SETTINGS, "--enable-debug-command", "yes", "--save", "", "--maxmemory-policy", "allkeys-lru", "--auto-aof-rewrite-percentage", 0]
+    options = {"args": args, "appendonly": "yes", "folder": str(tmp_path), "prefix": in_container(LIMIT)}
+    with start_process(**options) as node:
+        c = node.client()
+        c.pipeline([("JSON.SET", "k", "$", '""'), ("EXPIRE", "k", 100_000)])
+        for _ in range(280):
+            c.call("JSON.STRAPPEND", "k", "$", f'"{os.urandom(100_000).hex()}"')
+        fill(c, 90)
+        keys = c.call("DBSIZE")
+        c.call("BGREWRITEAOF")
+        until(lambda: c.call("JSON.STRAPPEND", "k", "$", '"x"') and b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
+        assert c.call("DBSIZE") == keys and peak_bytes(node) < LIMIT
+        digest = c.call("DEBUG", "DIGEST")
+    with start_process(**options) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest
+
+
+def grow_backlog(c, kind):
+    while figure(c, "used_memory") < 105 * MIB:
+        c.pipeline([BACKLOGS[kind]() for _ in range(10)])
+
+
+@pytest.mark.parametrize("migrates", [False, True])
+def test_a_backlog_that_changes_on_its_way_to_another_member_is_not_held_twice(migrates):
+    args = ["--enable-debug-command", "yes", "--save", "", "--auto-aof-rewrite-percentage", 0]
+    with start_cluster(1, args=[*SETTINGS, *args], prefix=in_container(LIMIT)) as cluster:
+        source, target = cluster.nodes[0], cluster.add(args=args, prefix=[])
+        cluster.wait_ok()
+        c = source.client()
+        grow_backlog(c, "list")
+        rewrite, digest = ("LSET", "k", 0, c.call("LINDEX", "k", 0)), c.call("DEBUG", "DIGEST")
+        target.call("CLUSTER", *(("MIGRATION", "IMPORT", 0, 16_000) if migrates else ("REPLICATE", source.id)))
+        until(lambda: c.pipeline([rewrite] * 100) and figure(target, "used_memory") > 90 * MIB)
+        until(lambda: target.client().pipeline([("DEBUG", "DIGEST")]) == [digest])
+        assert peak_bytes(source.server) < LIMIT
+
+
+@pytest.mark.parametrize("encrypts", [False, True])
+def test_a_snapshot_that_its_replica_does_not_read_waits_outside_memory(encrypts, tmp_path):
+    key_file = tmp_path / "key"
+    key_file.touch(0o600)
+    key_file.write_text(os.urandom(32).hex() + "\n")
+    args = ["--enable-debug-command", "yes", "--save", "", "--repl-diskless-sync-delay", 0]
+    cipher = ["--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key_file] if encrypts else []
+    with start_process(args=[*SETTINGS, *args, *cipher], prefix=in_container(LIMIT)) as node:
+        c, replica = node.client(), node.client()
+        grow_backlog(c, "stream")
+        digest = c.call("DEBUG", "DIGEST")
+        replica.call("REPLCONF", "capa", "eof")
+        replica.socket.settimeout(HANG_SECONDS)
+        replica.socket.sendall(encode(("PSYNC", "?", -1)))
+        with replica.socket.makefile("rb") as link:
+            mark, rdb = next(line for line in link if line.startswith(b"$EOF:"))[5:45], bytearray()
+            c.call(*BACKLOGS["stream"]())
+            while not rdb.endswith(mark):
+                rdb += (piece := link.read1(MIB))
+                assert piece
+        assert peak_bytes(node) < LIMIT
+    (tmp_path / "dump.rdb").write_bytes(rdb[:-len(mark)])
+    with start_process(args=args, folder=str(tmp_path)) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest
