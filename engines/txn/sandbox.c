@@ -1,6 +1,7 @@
 /* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no
  * WAL. The transaction's copies of the command's keys are *mounted* (inserted) there for that one
  * command, and a tap collects the effects that it would have logged. */
+#include "engines/json/json.h"
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/exec/cross.h"
@@ -8,6 +9,7 @@
 #include "shard/exec/long_names.h"
 #include "shard/exec/rename.h"
 #include "shard/exec/tap.h"
+#include "shard/types/value_walk.h"
 
 /* A value up to this size is copied whole on first use. That takes a few µs and makes reads of it
  * repeatable. */
@@ -267,6 +269,18 @@ static void watch(struct txn_key *k, const struct record *stored)
     if (stored != NULL) k->due_ms = draft__due_ms(stored, k->overlay->shard->run.now_ms);
 }
 
+/* A JSON edit can copy all that its document shares with the stored one. Without room for that, the
+ * limits are checked before the command as well as after it. Returns false after an error reply. */
+static bool may_edit_shared(const struct command *c, const struct txn_key *k,
+                            const struct record *stored)
+{
+    const struct cmd_spec *spec = c->rq->spec;
+    bool forks = k->kind == COPY_NONE && record_type(stored) == json_type.id &&
+                 spec->group != NULL && strcmp(spec->group, "json") == 0;
+    return !forks || c->draft->has_no_limit || value_walk_may_copy(value_bytes(stored)) ||
+           draft__fits(c->draft, value_bytes(stored), c->reply);
+}
+
 /* Copies as much as the command needs, or begins a loan. Returns false after an error reply. */
 static bool copy(const struct command *c, struct txn_key *k, const struct record *stored)
 {
@@ -281,6 +295,7 @@ static bool copy(const struct command *c, struct txn_key *k, const struct record
     if (stored == NULL || (value_bytes(stored) <= SMALL_BYTES && !needs_none))
         return copy_whole(c, k, stored);
     if (k->kind == COPY_NONE && (c->rq->spec->flags & CMD_READONLY)) return true;
+    if (!may_edit_shared(c, k, stored)) return false;
     struct shard *home = c->sandboxes->home;
     if (partial__prepare(c->draft, k, stored, c->rq, home->run.now_ms)) return true;
     if (!loan__prepare(c->draft, k, stored, c->rq, home->run.now_ms))

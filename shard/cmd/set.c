@@ -1,6 +1,7 @@
 /* The commands that add, remove, test, sample and scan the members of one set, and SMOVE. Unions
  * and the like are in set_algebra.c. */
 #include "shard/types/set.h"
+#include "shard/base/headroom.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
@@ -256,17 +257,26 @@ static void draw_distinct(struct exec *x, const struct record *r, uint64_t count
 }
 
 #define POP_CHUNK 256u
+#define POP_BYTES_NEVER_REFUSED (1u << 20)
 
 struct popped {
     struct buf members; /* Each member is preceded by its length, a size_t. */
     bool nomem;
 };
 
+/* The key is open, so no veto applies. The members will also be in the reply and in the WAL. */
+static bool make_room(struct buf *members, size_t more)
+{
+    size_t need = members->len + more;
+    return (need <= members->cap || need <= POP_BYTES_NEVER_REFUSED || headroom_has(3 * need)) &&
+           buf_try_room(members, more);
+}
+
 static void keep_popped(struct exec *x, struct bytes member, void *ctx)
 {
     struct popped *p = ctx;
     (void)x;
-    p->nomem = p->nomem || !buf_try_room(&p->members, sizeof member.len + member.len);
+    p->nomem = p->nomem || !make_room(&p->members, sizeof member.len + member.len);
     if (p->nomem) return;
     buf_add(&p->members, &member.len, sizeof member.len);
     buf_add_bytes(&p->members, member);

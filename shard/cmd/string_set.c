@@ -6,6 +6,8 @@
 #include "shard/exec/meter.h"
 #include "shard/types/str.h"
 
+#define BYTES_NEVER_REFUSED (1u << 20)
+
 /* ---- options */
 
 enum set_flag {
@@ -229,11 +231,17 @@ static bool in_the_past(const struct exec *x, int64_t expire_ms)
     return expire_ms >= 0 && expire_ms <= exec_passed_ms(x);
 }
 
-/* Replies with an open key's value as GET does, with its keymiss event. */
-static void reply_open(struct exec *x, const struct change *c)
+/* Replies with an open key's value as GET does, with its keymiss event. Returns false if the reply is
+ * refused for its size. The command must then change nothing. */
+static bool reply_open(struct exec *x, const struct change *c)
 {
     if (c->e.record == NULL) exec_notify(x, &c->key, NOTIFY_KEY_MISS, "keymiss");
+    x->reply->may_refuse = c->e.record != NULL && str_len(c->e.record) > BYTES_NEVER_REFUSED;
     string_reply(x, c->e.record);
+    bool is_refused = x->reply->too_large;
+    if (is_refused) reply_refuse_large(x->reply);
+    x->reply->may_refuse = false;
+    return !is_refused;
 }
 
 static void delete_open(struct exec *x, struct change *c)
@@ -251,7 +259,7 @@ static void set_general(struct exec *x, struct bytes key, struct bytes value, st
     exec_open_unvetoed(x, key, &c);
     const struct record *old = c.e.record;
     if (!judge(x, o, old, &holds)) return;
-    if (o->flags & SET_GET) reply_open(x, &c);
+    if ((o->flags & SET_GET) && !reply_open(x, &c)) return;
     if (!holds) {
         if (!(o->flags & SET_GET)) reply_null(x->reply);
         return;
@@ -319,7 +327,7 @@ void string_run_getset(struct exec *x)
 {
     struct change c;
     if (!exec_open_as(x, x->argv[1], VALUE_STRING, &c)) return;
-    reply_open(x, &c);
+    if (!reply_open(x, &c)) return;
     if (!store(x, &c, x->argv[2], -1)) return;
     log_set(x, &c, x->argv[2], -1);
 }
@@ -328,7 +336,7 @@ void string_run_getdel(struct exec *x)
 {
     struct change c;
     if (!exec_open_as(x, x->argv[1], VALUE_STRING, &c)) return;
-    reply_open(x, &c);
+    if (!reply_open(x, &c)) return;
     delete_open(x, &c);
 }
 
@@ -340,11 +348,10 @@ void string_run_getex(struct exec *x)
     struct change c;
     if (!exec_open_as(x, x->argv[1], VALUE_STRING, &c)) return;
     if (c.e.record == NULL) {
-        reply_open(x, &c);
+        (void)reply_open(x, &c);
         return;
     }
-    if (!read_time(x, &o)) return;
-    string_reply(x, c.e.record);
+    if (!read_time(x, &o) || !reply_open(x, &c)) return;
     if (in_the_past(x, o.expire_ms)) {
         delete_open(x, &c);
         return;

@@ -54,7 +54,7 @@ struct value_element value_walk_element(const struct value_walk *w, const void *
  * that walk by about `max`. */
 bool value_walk_lets_go(const struct record *r, uint32_t max);
 
-/* Returns true if a snapshot may hold a value of this size a second time. */
+/* Returns true if there is room to hold a value of this size a second time. */
 bool value_walk_may_copy(size_t bytes);
 
 #endif

@@ -347,3 +347,25 @@ def test_a_snapshot_that_its_replica_does_not_read_waits_outside_memory(encrypts
     (tmp_path / "dump.rdb").write_bytes(rdb[:-len(mark)])
     with start_process(args=args, folder=str(tmp_path)) as node:
         assert node.client().call("DEBUG", "DIGEST") == digest
+
+
+COSTLY_WRITES = {
+    "string": (lambda i: ("APPEND", "k", "x" * 200_000), [("GETEX", "k", "EX", 999), ("GETSET", "k", 1), ("SET", "k", 1, "GET"), ("GETDEL", "k")]),
+    "set": (lambda i: ("SADD", "k", *[os.urandom(1000) for _ in range(200)]), [("SPOP", "k", count) for count in (79_000, 60_000, 40_000)]),
+    "JSON": (lambda i: ("JSON.ARRAPPEND", "k", "$", *[json.dumps({"n": 1, "a": "x" * 400})] * 450) if i else ("JSON.SET", "k", "$", "[]"),
+             FORMS["TXN"]([("JSON.NUMINCRBY", "k", "$[::4].n", 1)])),
+}
+
+
+@pytest.mark.parametrize("kind", COSTLY_WRITES)
+def test_a_small_write_that_would_copy_a_large_value_is_refused(kind):
+    grow, commands = COSTLY_WRITES[kind]
+    with start_process(args=[*SETTINGS, "--enable-debug-command", "yes"], prefix=in_container(LIMIT)) as node:
+        admin, c = node.client(), Workspace(node, "BYTES", "94mb").client()
+        for i in range(400):
+            c.call(*grow(i))
+        fill(admin, 95)
+        digest = admin.call("DEBUG", "DIGEST")
+        assert errors(c.pipeline(commands))
+        assert peak_bytes(node) < LIMIT and admin.call("DEBUG", "DIGEST") == digest
+        assert not errors(c.pipeline(FORMS["TXN"]([("DEL", "k")])))
