@@ -3,6 +3,7 @@
 #include <math.h>
 
 #include "engines/json/call.h"
+#include "shard/base/headroom.h"
 #include "shard/exec/foreign.h"
 
 struct update {
@@ -331,6 +332,15 @@ static uint32_t clamp(int64_t index, int64_t count)
  * this tag. */
 static const uint8_t nothing_popped[] = {TAG_LARGE_ARRAY};
 
+/* A popped element is flattened, kept, printed and sent, in buffers that double. The key is open, so
+ * no veto applies. */
+static bool has_room_to_pop(const struct exec *x, json_ref element)
+{
+    size_t bytes = json_memory(element);
+    return bytes < WORK_STEP_BYTES || exec_meter(x)->is_unlimited || exec_is_foreign(x) ||
+           headroom_has(5 * bytes);
+}
+
 static bool plan_pop(struct json_call *c, struct json_match *m, const struct update *u)
 {
     struct buf flat = {.tag = MEM_EXEC};
@@ -343,7 +353,7 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
     /* Matches may contain each other, so the popped elements together can be far larger than the
      * document. */
     if ((m != c->matches && !exec_take_memory(c->x, 3 * json_memory(element))) ||
-        !json_can_allocate(3 * json_memory(element)))
+        !has_room_to_pop(c->x, element) || !json_can_allocate(3 * json_memory(element)))
         return exec_refuse(c->x, ERR_BUDGET);
     json_flatten(&flat, element);
     m->answer = json__keep(c->x, &flat);

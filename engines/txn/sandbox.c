@@ -276,7 +276,7 @@ static bool may_edit_shared(const struct command *c, const struct txn_key *k,
 {
     const struct cmd_spec *spec = c->rq->spec;
     bool forks = k->kind == COPY_NONE && record_type(stored) == json_type.id &&
-                 spec->group != NULL && strcmp(spec->group, "json") == 0;
+                 !(spec->flags & CMD_NO_VALUE);
     return !forks || c->draft->has_no_limit || value_walk_may_copy(value_bytes(stored)) ||
            draft__fits(c->draft, value_bytes(stored), c->reply);
 }

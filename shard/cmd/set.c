@@ -6,6 +6,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/inverse.h"
 #include "shard/exec/meter.h"
 
 /* ---- adding and removing */
@@ -195,6 +196,7 @@ static void pop_one(struct exec *x, struct change *c)
 static void pop_all(struct exec *x, struct change *c)
 {
     uint64_t popped = set_len(c->e.record);
+    if (!inverse_affords_removal(x, c->e.record, popped)) return;
     reply_members(x, c->e.record);
     struct bytes name = c->key.name;
     exec_log(x, c, OP_DEL, &name, 1);

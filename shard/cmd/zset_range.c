@@ -10,6 +10,7 @@
 #include "shard/cmd/store.h"
 #include "shard/cmd/zset_reply.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/inverse.h"
 
 enum range_by { BY_RANK, BY_SCORE, BY_LEX };
 
@@ -316,6 +317,7 @@ static void remove_generic(struct exec *x, enum range_by by, const char *event)
     struct run run = {0};
     if (c.e.record != NULL) run = find_run(c.e.record, &q);
     if (run.count > 0) {
+        if (!inverse_affords_removal(x, c.e.record, run.count)) return;
         log_removed(x, &c, &run);
         if (run.count == zset_len(c.e.record)) {
             exec_notify(x, &c.key, NOTIFY_ZSET, event);

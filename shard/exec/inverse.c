@@ -2,6 +2,7 @@
 #include "shard/exec/inverse.h"
 
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/exec/shard.h"
 #include "shard/types/hash.h"
 #include "shard/types/set.h"
@@ -188,8 +189,23 @@ static int64_t count_trimmed(const struct request *rq, int64_t len)
     return first <= last ? len - (last - first + 1) : len;
 }
 
-/* Most notes take no more than their request or the element that goes, but a list packs short
- * elements. Any number among the arguments of a pop or move may be its count. */
+/* Estimates the notes about `count` elements from their average size. */
+static size_t note_bytes(const struct record *r, uint64_t count)
+{
+    return count == 0 ? 0 : count * (sizeof(struct note_end) + value_bytes(r) / value_len(r));
+}
+
+/* The buffer of the notes doubles as it grows. */
+bool inverse_affords_removal(struct exec *x, const struct record *r, uint64_t count)
+{
+    if (likely(inverse_for(r) == NULL) || x->replay) return true;
+    size_t bytes = note_bytes(r, count);
+    if (bytes < WORK_STEP_BYTES || headroom_has(3 * bytes)) return true;
+    reply_error(x->reply, ERR_BUDGET);
+    return false;
+}
+
+/* This covers lists. Any number among the arguments of a pop or move may be its count. */
 static size_t most_bytes(const struct request *rq, const struct record *r)
 {
     uint32_t op = rq->spec->opcode;
@@ -199,10 +215,10 @@ static size_t most_bytes(const struct request *rq, const struct record *r)
     int64_t len = (int64_t)list_len(r), reach = 0, count;
     if (op == OP_LREM || op == OP_LINSERT)
         return (size_t)len * sizeof(struct note_end) + value_bytes(r);
-    if (op == OP_LTRIM) return (size_t)count_trimmed(rq, len) * sizeof(struct note_end);
+    if (op == OP_LTRIM) return note_bytes(r, (uint64_t)count_trimmed(rq, len));
     for (uint32_t i = 2; i < rq->argc; i++)
         if (num_parse_i64(rq->argv[i], &count) && count > reach) reach = count;
-    return (size_t)(reach < len ? reach : len) * sizeof(struct note_end);
+    return note_bytes(r, (uint64_t)(reach < len ? reach : len));
 }
 
 /* The buffer of the notes may be twice their size. */

@@ -9,6 +9,7 @@
 #include "node/cluster/member/fence.h"
 #include "node/data/persistence/saving.h"
 #include "node/data/replication/group/flow.h"
+#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/base/thread.h"
 #include "shard/db/reserved.h"
@@ -19,6 +20,8 @@
 #define SNAPSHOT_AHEAD_BYTES (4u << 20)
 /* The migration is aborted if one shard has more than this many bytes of unsent changes. */
 #define CHANGES_BYTES_MAX (1u << 30)
+/* Beyond this many, it is also aborted if the process is near its limit. */
+#define CHANGES_BYTES_FREE (1u << 20)
 
 struct slot_export slot_export;
 static _Atomic uint32_t walks_left;
@@ -73,6 +76,15 @@ static void on_restated(void *tap, uint8_t engine, const struct engine_record *u
     on_saved(tap, &head, false, u->args, u->argc);
 }
 
+static bool has_too_many_changes(const struct export_lane *lane)
+{
+    uint64_t all = 0;
+    if (slot_export.interrupted || lane->changes.unsent < CHANGES_BYTES_FREE) return false;
+    for (uint32_t i = 0; i < node.shards; i++)
+        all += export__lane(i)->changes.unsent;
+    return lane->changes.unsent > CHANGES_BYTES_MAX || headroom_lacks_for_backlog(all);
+}
+
 static void on_effect(struct shard_tap *t, const struct journal_head *head, bool joined,
                       const struct bytes *args, uint32_t argc)
 {
@@ -82,7 +94,7 @@ static void on_effect(struct shard_tap *t, const struct journal_head *head, bool
     if (planted(SNAPSHOT_ONLY)) return;
     if (head->engine == 0 && head->opcode != OP_TX && head->slot == JOURNAL_SLOT_ALL)
         interrupt("the source was flushed");
-    else if (lane->changes.unsent > CHANGES_BYTES_MAX)
+    else if (has_too_many_changes(lane))
         interrupt("the slots are written faster than the target takes them");
     else if (is_exported(head))
         enqueue(lane, &lane->changes, head, args, argc);

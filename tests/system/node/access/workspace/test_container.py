@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import select
+import signal
 import time
 
 import pytest
@@ -354,6 +355,11 @@ COSTLY_WRITES = {
     "set": (lambda i: ("SADD", "k", *[os.urandom(1000) for _ in range(200)]), [("SPOP", "k", count) for count in (79_000, 60_000, 40_000)]),
     "JSON": (lambda i: ("JSON.ARRAPPEND", "k", "$", *[json.dumps({"n": 1, "a": "x" * 400})] * 450) if i else ("JSON.SET", "k", "$", "[]"),
              FORMS["TXN"]([("JSON.NUMINCRBY", "k", "$[::4].n", 1)])),
+    "JSON pop": (lambda i: ("JSON.ARRAPPEND", "k", "$[0]", json.dumps(["x" * 980] * 190)) if i else ("JSON.SET", "k", "$", "[[]]"), [("JSON.ARRPOP", "k")]),
+    "list in TXN": (lambda i: ("RPUSH", "k", *["x" * 1000] * 200), FORMS["TXN"]([("LTRIM", "k", 0, 9)])),
+    "set in TXN": (lambda i: ("SADD", "k", *[os.urandom(1000) for _ in range(200)]), FORMS["TXN"]([("SPOP", "k", 80_000)])),
+    "zset in TXN": (lambda i: ("ZADD", "k", *[word for _ in range(200) for word in (i, os.urandom(1000))]),
+                    FORMS["TXN"]([("ZREMRANGEBYSCORE", "k", 1, 999)])),
 }
 
 
@@ -369,3 +375,22 @@ def test_a_small_write_that_would_copy_a_large_value_is_refused(kind):
         assert errors(c.pipeline(commands))
         assert peak_bytes(node) < LIMIT and admin.call("DEBUG", "DIGEST") == digest
         assert not errors(c.pipeline(FORMS["TXN"]([("DEL", "k")])))
+
+
+def test_a_migration_to_a_frozen_target_fails_before_its_changes_fill_the_source():
+    with start_cluster(1, args=[*SETTINGS, "--save", ""], prefix=in_container(LIMIT)) as cluster:
+        source, target = cluster.nodes[0], cluster.add(args=[], prefix=[])
+        cluster.wait_ok()
+        c, watcher = source.client(), target.client()
+        fill(c, 90)
+        target.call("CLUSTER", "MIGRATION", "IMPORT", 0, 16_000)
+        while figure(watcher, "used_memory") < 10 * MIB:
+            pass
+        target.signal(signal.SIGSTOP)
+        try:
+            for _ in range(500):
+                c.call("SET", "k", "x" * 200_000)
+        finally:
+            target.signal(signal.SIGCONT)
+        until(lambda: "written faster than the target takes them" in source.log())
+        assert peak_bytes(source.server) < LIMIT
