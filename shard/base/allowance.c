@@ -42,6 +42,13 @@ bool allowance_is_spent(void)
     return current.is_spent = !current.judge(current.ctx, grown);
 }
 
+bool allowance_refuses(size_t more)
+{
+    if (current.judge == NULL || current.is_spent) return current.is_spent;
+    return current.is_spent =
+               !current.judge(current.ctx, thread_bytes() - current.began + (int64_t)more);
+}
+
 int64_t allowance_end(void)
 {
     current.judge = NULL;

@@ -15,6 +15,8 @@ typedef bool allowance_judge(void *ctx, int64_t grown);
 void allowance_begin(allowance_judge *judge, void *ctx);
 /* Once true, it stays true until allowance_end(). It is false outside an allowance. */
 bool allowance_is_spent(void);
+/* Like allowance_is_spent(), as if the work had already allocated `more` bytes. */
+bool allowance_refuses(size_t more);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 

@@ -69,8 +69,9 @@ static struct value take_all(struct making *m, const struct record *r)
     struct taking t = {{.kind = VALUE_ITEMS}, &m->row_arena};
     t.all.items = arena_alloc(t.arena, 2 * document_count_all(r) * sizeof *t.all.items + 1);
     jmp_buf *exit = guard_suspend(&m->guard);
-    document_show_all(r, m->a.find.dialect, take_pair, &t);
+    bool fits = document_show_all(r, m->a.find.dialect, take_pair, &t);
     guard_resume(&m->guard, exit);
+    if (!fits) guard_fail(&m->guard, ERR_BUDGET);
     return t.all;
 }
 
@@ -98,6 +99,7 @@ static struct value load(struct making *m, const struct column *c, const struct 
                              &m->row_arena, &m->paths);
     guard_resume(&m->guard, exit);
     if (text.data == document_misfit.data) guard_fail(&m->guard, DOCUMENT_TOO_COSTLY);
+    if (text.data == document_no_room.data) guard_fail(&m->guard, ERR_BUDGET);
     if (text.data == NULL) return (struct value){0};
     if (c->lowers) {
         m->folded.len = 0;

@@ -10,6 +10,7 @@
 #include "engines/json/text.h"
 #include "engines/search/vector/blob.h"
 #include "shard/base/allowance.h"
+#include "shard/base/headroom.h"
 #include "shard/types/hash.h"
 
 #define JOINT 0xff
@@ -24,8 +25,9 @@
 #define SHOWN_FIELDS_WORTH 16u
 
 static const struct bytes absent;
-static const uint8_t marks[2];
-const struct bytes document_misfit = {&marks[0], 0}, document_spared = {&marks[1], 0};
+static const uint8_t marks[3];
+const struct bytes document_misfit = {&marks[0], 0}, document_spared = {&marks[1], 0},
+                   document_no_room = {&marks[2], 0};
 
 bool document_is_type(enum value_type type)
 {
@@ -125,10 +127,23 @@ static bool add_vector(struct gathering *g, json_ref v)
     return ok;
 }
 
+/* The buffer doubles, and is then copied. If the process has no room for that, the allowance is asked
+ * beforehand, and suspends the index. */
+static bool may_add(const struct gathering *g, json_ref v)
+{
+    size_t more = g->f->kind == FIELD_VECTOR    ? vector_bytes(g->f)
+                  : json_kind(v) == KIND_STRING ? json_string_of(v).len
+                                                : NUM_DOUBLE_TEXT_MAX;
+    size_t need = g->all.len + more + 1;
+    return likely(need <= LARGE_FIELD_BYTES) || need <= g->all.cap || headroom_has(4 * need) ||
+           !allowance_refuses(2 * need);
+}
+
 static bool add_one(struct gathering *g, json_ref v)
 {
     enum field_kind kind = g->f->kind;
     if (*v == TAG_NULL) return true;
+    if (!may_add(g, v)) return false;
     if (kind == FIELD_VECTOR) return add_vector(g, v);
     if (g->count++ > 0) buf_add_byte(&g->all, JOINT);
     if (kind == FIELD_NUMERIC && json_is_number(v))
@@ -310,14 +325,25 @@ struct showing {
     uint32_t count;
     bool as_list;
     bool keeps_scalars; /* If the first match is a scalar, it is shown bare, even in a list. */
-    bool failed;
+    bool failed, lacks_room;
     struct json_meter *meter;
 };
+
+/* The text is printed into a buffer that doubles, and is copied before the reply's limit applies. */
+static bool has_room_to_show(const struct buf *text, json_ref v)
+{
+    size_t need = text->len + json_memory(v);
+    return likely(need <= LARGE_FIELD_BYTES) || need <= text->cap || headroom_has(3 * need);
+}
 
 static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
 {
     struct showing *s = ctx;
     (void)trail;
+    if (s->meter != NULL && !has_room_to_show(&s->text, v)) {
+        s->failed = s->lacks_room = true;
+        return false;
+    }
     if (s->count == 0 && s->keeps_scalars && !json_is_container(v)) s->as_list = false;
     if (s->as_list) buf_add_byte(&s->text, s->count == 0 ? '[' : ',');
     s->count += s->as_list || *v != TAG_NULL;
@@ -342,7 +368,7 @@ static struct bytes show_json(json_ref root, const struct json_path *path, struc
     if (root == NULL) return absent;
     if (!json_path_select(path, root, arena, s.meter, show_match, &s) || s.failed) {
         buf_free(&s.text);
-        return document_misfit;
+        return s.lacks_room ? document_no_room : document_misfit;
     }
     if (s.as_list) buf_add_byte(&s.text, ']');
     struct bytes text = keep_and_free(&s.text, arena);
@@ -366,7 +392,7 @@ struct bytes document_show(const struct definition *d, const struct record *r, s
     return is_path ? show_json(json_of_record(r), &path, s, arena) : absent;
 }
 
-void document_show_all(const struct record *r, uint32_t dialect,
+bool document_show_all(const struct record *r, uint32_t dialect,
                        void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx)
 {
     char a[NUM_I64_TEXT_MAX], b[NUM_I64_TEXT_MAX];
@@ -375,14 +401,16 @@ void document_show_all(const struct record *r, uint32_t dialect,
     if (record_type(r) == VALUE_HASH) {
         for (hash_iter_start(r, &it); hash_iter_next(&it, a, b, &name, &value);)
             each(ctx, name, value.data == NULL ? BYTES_LIT("") : value);
-        return;
+        return true;
     }
     struct buf text = {.tag = MEM_ENGINE};
+    if (json_of_record(r) != NULL && !has_room_to_show(&text, json_of_record(r))) return false;
     if (dialect >= 3) buf_add_byte(&text, '[');
     bool whole = json_of_record(r) != NULL && json_print(&text, json_of_record(r), NULL, 0);
     if (dialect >= 3) buf_add_byte(&text, ']');
     if (whole) each(ctx, BYTES_LIT("$"), buf_bytes(&text));
     buf_free(&text);
+    return true;
 }
 
 uint64_t document_count_all(const struct record *r)

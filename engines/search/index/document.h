@@ -48,9 +48,12 @@ struct bytes document_vector(const struct field *f, const struct record *r, uint
     "ERR a path takes too many steps, or selects far more than its document holds: use fewer `..`"
 struct bytes document_show(const struct definition *d, const struct record *r, struct bytes name,
                            uint32_t dialect, struct arena *arena, struct json_meter *meter);
-/* Calls `each` for every field of a hash, or once for a whole JSON document, under the name `$`. */
-void document_show_all(const struct record *r, uint32_t dialect,
-                       void (*each)(void *ctx, struct bytes name, struct bytes value), void *ctx);
+/* With a meter, document_show() returns this marker if the process has no room for the text. */
+extern const struct bytes document_no_room;
+/* Calls `each` for every field of a hash, or once for a whole JSON document, under the name `$`. Returns false if the process has no room for that text. */
+MUST_CHECK bool document_show_all(const struct record *r, uint32_t dialect,
+                                  void (*each)(void *ctx, struct bytes name, struct bytes value),
+                                  void *ctx);
 uint64_t document_count_all(const struct record *r);
 
 /* Returns 1 if the path has a match in r, 0 if not, and -1 if it takes too many steps. */

@@ -208,7 +208,7 @@ static void write_all(struct showing *w, const struct record *r)
         all = by != NULL ? document_field(by, r, &w->work->arena) : bytes_view(NULL, 0);
     if (by != NULL && by->kind != FIELD_VECTOR && document_next(by, &all, &first))
         write_any(w, by->name, first);
-    document_show_all(r, find->dialect, write_any, w);
+    if (!document_show_all(r, find->dialect, write_any, w)) refuse_fields(w);
 }
 
 static void write_returned(struct showing *w, const struct record *r, struct buf *out)
@@ -223,7 +223,8 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
             document_show(w->def, r, s.name, work->find.dialect, &work->arena, &w->paths);
         if (value.data == document_misfit.data)
             buf_addf(&work->why, "%s", DOCUMENT_TOO_COSTLY);
-        else if (!work_memory_resize(&memory, 3 * out->len) || intake_is_refused(&paths))
+        else if (value.data == document_no_room.data ||
+                 !work_memory_resize(&memory, 3 * out->len) || intake_is_refused(&paths))
             buf_addf(&work->why, "%s", ERR_BUDGET);
         count_shown(w, s.as.len);
         write_bytes(out, s.as);

@@ -394,3 +394,31 @@ def test_a_migration_to_a_frozen_target_fails_before_its_changes_fill_the_source
             target.signal(signal.SIGCONT)
         until(lambda: "written faster than the target takes them" in source.log())
         assert peak_bytes(source.server) < LIMIT
+
+
+@pytest.mark.parametrize("empty, append", [("[]", "JSON.ARRAPPEND"), ('""', "JSON.STRAPPEND")])
+def test_an_index_is_suspended_before_it_copies_a_large_document(empty, append, tmp_path):
+    options = {"args": [*SETTINGS, "--save", ""], "appendonly": "yes", "folder": str(tmp_path), "prefix": in_container(LIMIT)}
+    for is_restart in (False, True):
+        with start_process(**options) as node:
+            c = node.client()
+            if not is_restart:
+                c.call("JSON.SET", "k", "$", f'{{"a":{empty}}}')
+                for _ in range(300):
+                    c.call(append, "k", "$.a", f'"{"x" * 200_000}"')
+                c.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$.a", "AS", "a", "TAG")
+            until(lambda c=c: b"suspended" in c.call_raw("FT.SEARCH", "i", "*", "NOCONTENT"))
+            assert peak_bytes(node) < LIMIT
+
+
+def test_a_search_is_refused_before_it_prints_a_large_document():
+    with start_process(args=SETTINGS, prefix=in_container(LIMIT)) as node:
+        c = Workspace(node, "BYTES", "94mb").client()
+        c.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$.n", "AS", "n", "NUMERIC")
+        c.call("JSON.SET", "k", "$", '{"n":1,"a":[]}')
+        for _ in range(300):
+            c.call("JSON.ARRAPPEND", "k", "$.a", f'"{"x" * 200_000}"')
+        for query in ("FT.SEARCH i *", "FT.SEARCH i * RETURN 1 $.a", "FT.AGGREGATE i * LOAD *", "FT.AGGREGATE i * LOAD 1 $.a"):
+            assert c.call_raw(*query.split())[:4] == b"-OOM"
+        assert c.call("FT.SEARCH", "i", "*", "RETURN", 1, "n") == [1, b"k", [b"n", b"1"]]
+        assert peak_bytes(node) < LIMIT
