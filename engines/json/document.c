@@ -11,6 +11,7 @@
 #define COMPACT_STEP_BYTES 8192
 #define PIECE_BYTES (ENGINE_PIECE_BYTES / 2)
 #define LONG_STRING_BYTES (1u << 20)
+#define STRING_PIECES_MAX 32u
 
 struct frozen {
     uint8_t root[JSON_PACKED_MAX];
@@ -203,11 +204,20 @@ static void add_string(struct buf *out, struct bytes text)
     buf_add_bytes(out, text);
 }
 
+/* A load indexes a string again for each of its pieces, so it is cut only if there is no room for
+ * the copies of one record, and then into few pieces. */
+static bool is_saved_whole(json_ref v)
+{
+    size_t bytes = json_memory(v);
+    if (json_is_container(v)) return bytes <= PIECE_BYTES;
+    return bytes <= LONG_STRING_BYTES || value_walk_may_copy(2 * bytes);
+}
+
 /* Adds a value to the saved output. A large container or a long string is written empty, and later
  * pieces fill it; the function returns true in that case. */
 static bool add_or_enter(struct frozen *f, json_ref v, struct buf *out)
 {
-    if (json_memory(v) <= (json_is_container(v) ? PIECE_BYTES : LONG_STRING_BYTES)) {
+    if (is_saved_whole(v)) {
         json_flatten(out, v);
         return false;
     }
@@ -243,7 +253,9 @@ static void save_items(struct frozen *f, struct level *level, struct buf *out)
 static void save_characters(struct frozen *f, struct level *level, struct buf *out)
 {
     struct bytes text = json_string_of(level->container);
-    size_t end = text.len - level->next > PIECE_BYTES ? level->next + PIECE_BYTES : text.len;
+    size_t piece = text.len / STRING_PIECES_MAX;
+    if (piece < LONG_STRING_BYTES) piece = LONG_STRING_BYTES;
+    size_t end = text.len - level->next > piece ? level->next + piece : text.len;
     while (end < text.len && (text.data[end] & 0xc0) == 0x80)
         end++;
     json_add_edit_head(out, &(struct json_edit){EDIT_APPEND, buf_bytes(&f->place), NULL, 0, 0});

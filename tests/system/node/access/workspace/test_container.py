@@ -6,6 +6,7 @@ import os
 import select
 import signal
 import time
+from pathlib import Path
 
 import pytest
 
@@ -278,6 +279,7 @@ def test_a_long_json_string_goes_into_a_checkpoint_in_pieces(tmp_path):
         c.call("JSON.SET", "k", "$", '{"before": 1, "log": "", "after": 2}')
         for _ in range(280):
             c.call("JSON.STRAPPEND", "k", "$.log", f'"{"a€é€" * 22_222}"')
+        c.call("CONFIG", "SET", "maxmemory-work", "4mb")
         c.call("BGREWRITEAOF")
         until(lambda: b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
         assert peak_bytes(node) < LIMIT
@@ -422,3 +424,20 @@ def test_a_search_is_refused_before_it_prints_a_large_document():
             assert c.call_raw(*query.split())[:4] == b"-OOM"
         assert c.call("FT.SEARCH", "i", "*", "RETURN", 1, "n") == [1, b"k", [b"n", b"1"]]
         assert peak_bytes(node) < LIMIT
+
+
+def test_a_start_indexes_a_long_json_string_once(tmp_path):
+    def count_ticks(node):
+        return int(Path(f"/proc/{node.pid}/stat").read_text("ascii").split()[13])
+
+    options = {"args": ["--search-save-words", "no"], "appendonly": "yes", "folder": str(tmp_path)}
+    with start_process(**options) as node:
+        c = node.client()
+        c.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$.a", "AS", "a", "TEXT")
+        c.call("JSON.SET", "k", "$", json.dumps({"a": os.urandom(600_000).hex(" ", 2)}))
+        c.call("BGREWRITEAOF")
+        until(lambda: b"aof_rewrite_in_progress:0" in c.call("INFO", "persistence"))
+        first = count_ticks(node)
+    with start_process(**options) as node:
+        assert node.client().call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"k"]
+        assert count_ticks(node) < 5 * first + 20
