@@ -99,6 +99,9 @@ static void add_clock(struct group_copy *whole, const struct group_copy *added)
         struct bytes line = fields_cut(&rest, '\n');
         int64_t us;
         if (!num_parse_i64(fields_cut(&line, ' '), &us)) continue;
+        /* The piece has shifted all offsets by the clock's present skew. One that has ended is better
+         * known from the time when it held. */
+        if (us <= whole->until_us && rest.len > 0) continue;
         if (us <= whole->until_us) us = whole->until_us + 1;
         if (part_time_of(whole, us) != part_time_of(added, us))
             buf_addf(&whole->clock, "%lld %.*s\n", (long long)us, BYTES_ARG(line));

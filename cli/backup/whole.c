@@ -57,6 +57,21 @@ static int64_t stamp_of(const struct wal *w, int64_t time_us)
     return w->staged->part != NULL ? part_stamp_of(w->staged->part, time_us) : time_us;
 }
 
+/* Returns a stamp that is at least so much earlier, even if the clock was set forward in between. */
+static int64_t stamp_before(const struct wal *w, int64_t stamp_us, int64_t by_us)
+{
+    int64_t by_time_us = stamp_of(w, time_of(w, stamp_us) - by_us);
+    return by_time_us < stamp_us - by_us ? by_time_us : stamp_us - by_us;
+}
+
+/* True if the clock was set between that stamp and the wanted cut. The stamp's time is then in doubt. */
+static bool precedes_jump(const struct wal *w, int64_t stamp_us)
+{
+    int64_t passed_us = time_of(w, w->wanted_us) - time_of(w, stamp_us);
+    return stamp_us != 0 && stamp_us <= w->wanted_us &&
+           llabs(w->wanted_us - stamp_us - passed_us) > SKEW_US;
+}
+
 /* ---- Listing the steps */
 
 static int by_place(const void *one, const void *other)
@@ -96,7 +111,7 @@ static enum cli_exit collect_steps(struct cutting *c)
     for (uint32_t i = 0; i < COUNT_IN(struct wal, &c->wals); i++) {
         struct wal *w = wal_at(c, i);
         bool is_all = w->wanted_us == INT64_MAX;
-        w->since_us = is_all ? INT64_MAX : stamp_of(w, c->earliest_us) - WINDOW_US;
+        w->since_us = is_all ? INT64_MAX : stamp_before(w, stamp_of(w, c->earliest_us), WINDOW_US);
         if (w->since_us < 1) w->since_us = 1;
         w->listed_us = is_all ? INT64_MAX : w->wanted_us + 2 * SKEW_US;
         enum cli_exit code = list_steps(c, w, w->listed_us);
@@ -169,8 +184,9 @@ static enum standing standing_of_unlisted(const struct cutting *c, uint16_t slot
     const struct wal *w = wal_of_slot(c, slot), *other = wal_at(c, known->wal);
     if (w == NULL) return IS_LEFT_OUT;
     int64_t stamp_us = stamp_of(w, time_of_step(c, known));
-    if (stamp_us < w->wanted_us - SKEW_US) return HAS_WRITES_ANYWAY;
-    struct bytes then = owners_line(&w->staged->part->slots, stamp_us - SKEW_US);
+    if (stamp_us < stamp_before(w, w->wanted_us, SKEW_US)) return HAS_WRITES_ANYWAY;
+    if (precedes_jump(other, known->is.stamp_us)) return IS_UNKNOWN;
+    struct bytes then = owners_line(&w->staged->part->slots, stamp_before(w, stamp_us, SKEW_US));
     struct slot_set owned = owners_owned(then);
     bool has_arrived = then.len > 0 && !slot_set_has(&owned, slot);
     if (stamp_us >= w->staged->from_us + SKEW_US && !has_arrived) return HAS_NOTHING;

@@ -13,7 +13,7 @@ import time
 import pytest
 
 from moonlib.across import PROXY, is_idle
-from moonlib.clocks import fixture_new_clock  # noqa: F401 (a fixture)
+from moonlib.clocks import HOUR, fixture_new_clock  # noqa: F401 (a fixture)
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import Running, ctl, done, now
 from moonlib.resp import encode
@@ -25,8 +25,8 @@ from system.node.cluster.across.test_faults import KEYS, Bank, check_outcome, co
 from system.node.data.cdc.test_cdc_cluster import checkpoint
 
 
-@pytest.fixture(scope="module", name="skewed")
-def fixture_skewed(new_clock):
+@contextlib.contextmanager
+def skewed_cluster(new_clock):
     """Three primaries with clocks of their own, and a node without slots that coordinates."""
     with Cluster(shards=2, appendonly="yes", args=PROXY) as cluster:
         cluster.clocks = [new_clock() for _ in range(3)]
@@ -37,6 +37,12 @@ def fixture_skewed(new_clock):
         cluster.front = cluster.add()
         cluster.settle()
         cluster.wait_ok()
+        yield cluster
+
+
+@pytest.fixture(scope="module", name="skewed")
+def fixture_skewed(new_clock):
+    with skewed_cluster(new_clock) as cluster:
         yield cluster
 
 
@@ -91,6 +97,30 @@ def test_a_commit_that_only_a_checkpoint_has_is_not_halved(skewed, tmp_path):
         assert code == 5 and client.call("DBSIZE") == 0, err
         assert "halves a transaction" in err or after - before > 0.5, err
     assert restored_count(tmp_path / "store", "--at", moment_at(after + 0.4)) == 6
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("jumps", [(HOUR, -HOUR, 2 * HOUR), (-HOUR, HOUR, 0), (0, HOUR, -HOUR)], ids=str)
+def test_clocks_that_are_set_during_an_outage_do_not_halve_the_last_commit(new_clock, tmp_path, jumps):
+    store = tmp_path / "store"
+    with skewed_cluster(new_clock) as cluster:
+        set_all(cluster, 5)
+        with Running(tmp_path / "run.log", "backup", "run", store, "--interval", "100ms", "--prove-every", 0, "-p", cluster.front.port) as archiver:
+            await_archive(store, moment_at(time.time() + 3))
+            archiver.process.send_signal(signal.SIGSTOP)
+            set_all(cluster, 6)
+            for node, clock, jump in zip(cluster.primaries, cluster.clocks, jumps):
+                node.kill()
+                clock.set(jump)
+            let_pass(1, "all clocks pass the last write")
+            moments = [now()]
+            for node in cluster.primaries:
+                node.start()
+            cluster.wait_ok()
+            archiver.process.send_signal(signal.SIGCONT)
+            moments.append(now())
+            await_archive(store, moments[-1])
+    assert [restored_count(store, "--at", moment) for moment in reversed(moments)] == [6, 6]
 
 
 @pytest.mark.full
