@@ -8,24 +8,13 @@
  * While the shard serves many requests, the task pauses after each slice (pace.h). */
 #include "shard/snapshot/checkpoint.h"
 
-#include "shard/base/headroom.h"
 #include "shard/journal/ship.h"
 
 #define AHEAD_BYTES (4u << 20)
-#define AHEAD_BYTES_MIN (256u << 10)
 #define TICK_MS 1u
 /* While the shard serves clients, each write has at least this size, because it wakes two threads. */
 #define WRITE_BYTES_MIN (64u << 10)
 #define SLICES_PER_MS 1u
-
-/* Near the limit of the process, all shards together take a quarter of what is left. */
-static uint64_t ahead_bytes(const struct snap_checkpoint *c)
-{
-    int64_t part = headroom_lately() / 4 / c->shard->count;
-    return part > AHEAD_BYTES       ? AHEAD_BYTES
-           : part > AHEAD_BYTES_MIN ? (uint64_t)part
-                                    : AHEAD_BYTES_MIN;
-}
 
 static void save_record(struct shard_tap *t, const struct journal_head *head, bool joined,
                         const struct bytes *args, uint32_t argc)
@@ -63,7 +52,8 @@ static void close_log(struct snap_checkpoint *c)
 static bool is_disk_behind(struct snap_checkpoint *c)
 {
     return journal_lsn(c->log) - c->sent_lsn >= WRITE_BYTES_MIN &&
-           journal_checkpoint_write(c->log, c->shard->reactor.wall_us) >= ahead_bytes(c);
+           journal_checkpoint_write(c->log, c->shard->reactor.wall_us) >=
+               snap_effects_ahead_bytes(&c->walk, AHEAD_BYTES);
 }
 
 static bool run(struct task *t, uint32_t budget_us)
@@ -82,7 +72,7 @@ static bool run(struct task *t, uint32_t budget_us)
     if (c->gives_up) snap_effects_give_up(&c->walk);
     bool more = snap_effects_step(&c->walk, snap_pace_slice_us(&c->pace, budget_us));
     uint64_t lsn = journal_lsn(c->log), ahead = 0;
-    uint64_t most = ahead_bytes(c);
+    uint64_t most = snap_effects_ahead_bytes(&c->walk, AHEAD_BYTES);
     struct snap_progress at = snap_progress_of(c->shard, lsn - c->first_lsn);
     uint32_t pause_ms = snap_pace_pause_ms(&c->pace, at);
     if (!c->has_time()) pause_ms = 0;

@@ -13,6 +13,7 @@
 #define PIECES_AT_ONCE 4u
 /* Each record repeats the key. With a longer key, records are joined until they outweigh it. */
 #define USUAL_KEY_BYTES 512u
+#define AHEAD_BYTES_MIN (256u << 10)
 
 /* The receiver slows the steps down, but not the commands that make the walk save values early. */
 static void pass_on(struct shard_tap *t, const struct journal_head *head, bool joined,
@@ -198,6 +199,25 @@ static void save_engine_record(void *tap, uint8_t engine, const struct engine_re
     const struct journal_head head = {
         .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
     out->record(out, &head, false, u->args, u->argc);
+}
+
+/* All shards save their definitions at once. */
+static void save_definition(void *effects, uint8_t engine, const struct engine_record *u)
+{
+    struct snap_effects *c = effects;
+    if (c->spill == NULL && spill_is_due(c->burst_bytes * c->shard->count)) c->spill = spill_new();
+    save_engine_record(&c->in, engine, u);
+}
+
+void snap_effects_restate(struct snap_effects *c)
+{
+    engines_restate(c->shard, save_definition, c);
+}
+
+uint64_t snap_effects_ahead_bytes(const struct snap_effects *c, uint64_t most)
+{
+    int64_t part = headroom_lately() / 4 / c->shard->count;
+    return part > (int64_t)most ? most : part > AHEAD_BYTES_MIN ? (uint64_t)part : AHEAD_BYTES_MIN;
 }
 
 static void drop_spill(struct snap_effects *c)

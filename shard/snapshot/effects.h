@@ -25,6 +25,11 @@ struct snap_effects {
 };
 /* Starts the walk. Call it while all shards are paused, after setting the fields above `walk`. */
 void snap_effects_begin(struct snap_effects *c);
+/* Saves the engines' definitions. Call it after snap_effects_begin(), in the same pause. */
+void snap_effects_restate(struct snap_effects *c);
+/* Returns how much output may wait for the receiver before the walk pauses. That is `most`, but near
+ * the limit of the process all shards together take a quarter of what is left. */
+uint64_t snap_effects_ahead_bytes(const struct snap_effects *c, uint64_t most);
 /* Returns true if there is more to do. If it sets `rc`, the caller must discard the output and give up. */
 bool snap_effects_step(struct snap_effects *c, uint32_t budget_us);
 void snap_effects_give_up(struct snap_effects *c);

@@ -151,3 +151,62 @@ enum rc spill_move(struct spill *s, struct shard_tap *to)
     buf_free(&block);
     return s->rc == RC_OK ? RC_AGAIN : s->rc;
 }
+
+/* ---- Blocks that stay in memory while there is room */
+
+void spill_blocks_init(struct spill_blocks *b, enum mem_tag tag)
+{
+    *b = (struct spill_blocks){.open.tag = tag, .kept.tag = tag};
+}
+
+static size_t count_kept(const struct spill_blocks *b)
+{
+    return b->kept.len / sizeof(struct buf);
+}
+
+static struct buf *next_kept(struct spill_blocks *b)
+{
+    return b->taken < count_kept(b) ? (struct buf *)(void *)b->kept.data + b->taken++ : NULL;
+}
+
+void spill_blocks_cut(struct spill_blocks *b)
+{
+    /* The last item should fit without the buffer doubling. */
+    if (b->open.len < SPILL_BLOCK_BYTES / 8 * 7) return;
+    if (b->file == NULL && spill_is_due(count_kept(b) * SPILL_BLOCK_BYTES)) b->file = spill_new();
+    if (b->file != NULL) {
+        b->file->rc = spill_write(b->file, buf_bytes(&b->open), &(struct spill_range){0});
+        b->open.len = 0;
+        return;
+    }
+    buf_add(&b->kept, &b->open, sizeof b->open);
+    buf_init(&b->open, b->open.tag);
+}
+
+enum rc spill_blocks_take(struct spill_blocks *b, struct buf *out)
+{
+    struct spill *s = b->file;
+    buf_init(out, b->open.tag);
+    if (s != NULL && s->rc != RC_OK) return s->rc;
+    const struct buf *kept = next_kept(b);
+    if (kept != NULL) {
+        *out = *kept;
+        return RC_AGAIN;
+    }
+    if (s != NULL && s->unread.begin < s->unread.end) {
+        s->rc = spill_read(s, &s->unread, out);
+        return s->rc == RC_OK ? RC_AGAIN : s->rc;
+    }
+    *out = b->open;
+    buf_init(&b->open, out->tag);
+    return RC_OK;
+}
+
+void spill_blocks_free(struct spill_blocks *b)
+{
+    for (struct buf *kept; (kept = next_kept(b)) != NULL;)
+        buf_free(kept);
+    buf_free(&b->kept);
+    buf_free(&b->open);
+    if (b->file != NULL) spill_free(b->file);
+}

@@ -33,4 +33,19 @@ MUST_CHECK enum rc spill_write(struct spill *s, struct bytes block, struct spill
 /* Reads the first block of `from` into an empty buffer, and removes it from that range. */
 MUST_CHECK enum rc spill_read(const struct spill *s, struct spill_range *from, struct buf *out);
 
+/* Bytes that are all written before any is read. Near the limit of the process, the later ones wait
+ * in a file. Any one thread at a time may use it. */
+struct spill_blocks {
+    struct buf open; /* The writer appends here, and calls spill_blocks_cut() between its items. */
+    struct buf kept; /* The oldest blocks, each a struct buf. */
+    size_t taken;
+    struct spill *file;
+};
+void spill_blocks_init(struct spill_blocks *b, enum mem_tag tag);
+void spill_blocks_cut(struct spill_blocks *b);
+/* Hands the oldest block to the caller, who frees it whatever the result. Returns RC_AGAIN if more
+ * remain, and RC_OK if none does. Any other result means that bytes are lost. */
+MUST_CHECK enum rc spill_blocks_take(struct spill_blocks *b, struct buf *out);
+void spill_blocks_free(struct spill_blocks *b);
+
 #endif

@@ -138,7 +138,8 @@ static bool lane_has_work(const struct worker *w)
     const struct export_lane *lane = module_state(w, migration_export);
     return unlikely(lane->tapped) &&
            (slot_export.stage == EXPORT_OVER ||
-            (lane->walks && lane->snapshot.unsent < SNAPSHOT_AHEAD_BYTES));
+            (lane->walks &&
+             lane->snapshot.unsent < snap_effects_ahead_bytes(&lane->walk, SNAPSHOT_AHEAD_BYTES)));
 }
 
 static void clear(struct export_queue *q)

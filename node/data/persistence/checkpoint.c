@@ -21,7 +21,6 @@
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/exec/arrival.h"
-#include "shard/exec/engines.h"
 #include "shard/journal/scrub.h"
 #include "shard/script/script.h"
 #include "shard/snapshot/checkpoint.h"
@@ -153,13 +152,6 @@ static void save_library(void *log, struct bytes text)
     journal_append(log, &head, &text, 1);
 }
 
-static void save_record(void *log, uint8_t engine, const struct engine_record *u)
-{
-    const struct journal_head head = {
-        .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
-    journal_append(log, &head, u->args, u->argc);
-}
-
 static enum rc cut_logs(struct worker *leader)
 {
     (void)leader;
@@ -182,7 +174,7 @@ static enum rc cut_logs(struct worker *leader)
         search_note_checkpoint(&w->shard);
         FOR_MODULES(p, checkpoint)
         p->checkpoint(w, part_of(w)->log);
-        engines_restate(&w->shard, save_record, part_of(w)->log);
+        snap_effects_restate(&part_of(w)->walk);
     }
     script_each_library(save_library, part_of(node.workers[0])->log);
     run.cut_bytes = log_bytes();

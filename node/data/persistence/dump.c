@@ -81,7 +81,7 @@ static struct {
     struct snap_dump out[SHARDS_MAX];
     struct spill *spills[SHARDS_MAX]; /* Each shard makes its own, and the writer frees them. */
     /* Encoded function libraries and engine state, written before the keys. */
-    struct buf libraries;
+    struct spill_blocks definitions;
     uint64_t begin_dirty;
     bool has_wal;
     const struct dump_sink *sink; /* NULL when writing the dump file. */
@@ -242,18 +242,36 @@ static void sync_dir(struct file *f)
     if (dir >= 0) (void)close(dir);
 }
 
-static void write_piece(struct file *f, struct piece *p)
+static void fail_for_spill(struct file *f, enum rc rc)
 {
-    if (p->spill != NULL && p->rc == RC_OK) p->rc = spill_read(p->spill, &p->range, &p->p.bytes);
-    if (p->rc == RC_OK) {
-        write_out(f, buf_bytes(&p->p.bytes), true);
-        return;
-    }
     log_warning("dump",
                 "memory is short, and a temporary file has failed: %s{error}; check the disk of "
                 "the data directory",
-                rc_text(p->rc));
-    fail(f, p->rc == RC_NOSPACE ? ENOSPC : EIO);
+                rc_text(rc));
+    fail(f, rc == RC_NOSPACE ? ENOSPC : EIO);
+}
+
+static void write_piece(struct file *f, struct piece *p)
+{
+    if (p->spill != NULL && p->rc == RC_OK) p->rc = spill_read(p->spill, &p->range, &p->p.bytes);
+    if (p->rc == RC_OK)
+        write_out(f, buf_bytes(&p->p.bytes), true);
+    else
+        fail_for_spill(f, p->rc);
+}
+
+static void write_definitions(struct file *f)
+{
+    for (enum rc rc = RC_AGAIN; rc == RC_AGAIN;) {
+        struct buf block;
+        rc = spill_blocks_take(&run.definitions, &block);
+        if (rc == RC_OK || rc == RC_AGAIN)
+            write_out(f, buf_bytes(&block), true);
+        else
+            fail_for_spill(f, rc);
+        buf_free(&block);
+    }
+    spill_blocks_free(&run.definitions);
 }
 
 static void free_spills(void)
@@ -270,8 +288,7 @@ static void write_all(struct file *f)
     buf_init(&around, MEM_EXEC);
     rdb_save_head(&around, REDIS_VERSION_SPOKEN, clock_wall_us(&clock_real) / 1000000);
     write_out(f, buf_bytes(&around), true);
-    write_out(f, buf_bytes(&run.libraries), true);
-    buf_free(&run.libraries);
+    write_definitions(f);
     for (struct buf bypassed; bypass_take(&bypassed); buf_free(&bypassed))
         write_out(f, buf_bytes(&bypassed), true);
     for (struct piece *p = next_piece(); p != NULL; p = next_piece()) {
@@ -356,6 +373,13 @@ static bool is_data(uint8_t db, const struct record *r)
     return db < STAGING_FIRST_DB || !node.load.stages;
 }
 
+static void save_definition(void *blocks, uint8_t engine, const struct engine_record *u)
+{
+    struct spill_blocks *b = blocks;
+    dump_record_write(&b->open, engine, u);
+    spill_blocks_cut(b);
+}
+
 static enum rc begin_walks(struct worker *leader)
 {
     if (rules_are_torn()) return RC_AGAIN;
@@ -365,12 +389,12 @@ static enum rc begin_walks(struct worker *leader)
     run.begin_dirty = dirty();
     run.has_wal = config.appendonly;
     atomic_store(&run.stops, false);
-    buf_init(&run.libraries, MEM_EXEC);
+    spill_blocks_init(&run.definitions, MEM_EXEC);
     if (slot_rules()->len > 0)
-        rdb_save_about(&run.libraries, RDB_TAG_RULES, tag_rules_text(slot_rules()));
-    script_save_libraries(&run.libraries);
+        rdb_save_about(&run.definitions.open, RDB_TAG_RULES, tag_rules_text(slot_rules()));
+    script_save_libraries(&run.definitions.open);
     /* This state is the same on all shards, so one shard's copy suffices. */
-    engines_restate(&leader->shard, dump_record_write, &run.libraries);
+    engines_restate(&leader->shard, save_definition, &run.definitions);
     int64_t now_ms = reactor_now_ms(&leader->shard.reactor);
     for (uint32_t i = 0; i < node.shards; i++) {
         snap_dump_init(&run.out[i], now_ms);
@@ -378,7 +402,7 @@ static enum rc begin_walks(struct worker *leader)
         run.out[i].out.engine_record = dump_record_write;
     }
     bool keeps_expired = run.sink != NULL || temporal_is_on(&leader->shard);
-    bool with_words = run.sink == NULL || run.sink->begin(&run.libraries, run.out);
+    bool with_words = run.sink == NULL || run.sink->begin(&run.definitions.open, run.out);
     for (uint32_t i = 0; i < node.shards; i++) {
         snap_pieces_begin(part_of(node.workers[i]), &run.out[i].out, keeps_expired ? 0 : now_ms);
         if (!with_words) search_leave_out_words(&node.workers[i]->shard);

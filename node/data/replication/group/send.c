@@ -5,7 +5,6 @@
 #include "node/data/replication/group/primary.h"
 #include "node/operator/config/config.h"
 #include "shard/base/headroom.h"
-#include "shard/exec/engines.h"
 #include "shard/script/script.h"
 
 #define SEND_BYTES (512u << 10)          /* The size at which a send buffer is full. */
@@ -59,13 +58,6 @@ static void save_record(struct shard_tap *t, const struct journal_head *head, bo
     if (lane != NULL) flow_backlog_add(&lane->snapshot, head, false, args, argc);
 }
 
-static void save_engine_record(void *snapshot, uint8_t engine, const struct engine_record *u)
-{
-    const struct journal_head head = {
-        .opcode = u->kind, .slot = u->slot, .db = u->db, .engine = engine};
-    flow_backlog_add(snapshot, &head, false, u->args, u->argc);
-}
-
 static void save_library(void *snapshot, struct bytes text)
 {
     flow_backlog_add(snapshot, &(struct journal_head){.opcode = OP_FUNCTION_LOAD}, false, &text, 1);
@@ -82,7 +74,6 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         struct flow_source *source = &flow_primary.sources[i];
         struct flow_lane *lane = &feed->lanes[i];
         assert(!source->walks && !lane->snapshot_due);
-        if (plan->kind == FLOW_FULL) engines_restate(s, save_engine_record, &lane->snapshot);
         lane->snapshot_due = true;
         /* Let the backlog grow by the size of the data. Dropping the replica sooner would only
          * cause a full sync that is larger than the backlog. */
@@ -94,6 +85,7 @@ void flow__snapshot_begin(struct flow_feed *feed, const struct flow_plan *plan)
         source->walk_for = lane;
         source->walks = true;
         snap_effects_begin(&source->walk);
+        if (plan->kind == FLOW_FULL) snap_effects_restate(&source->walk);
     }
 }
 
@@ -124,7 +116,9 @@ static bool may_walk(const struct flow_source *source)
     if (!source->walks || lane == NULL) return source->walks;
     assert(lane->snapshot_due && lane->snapshot_sent <= lane->snapshot.end);
     return lane->snapshot.end - lane->snapshot_sent <
-           (yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_AHEAD_BYTES);
+           (yields_to_clients(source)
+                ? SHORT_SEND_BYTES
+                : snap_effects_ahead_bytes(&source->walk, SNAPSHOT_AHEAD_BYTES));
 }
 
 /* Returns the time that the snapshot may use in this event-loop iteration. A slice delays both

@@ -9,6 +9,7 @@
 #include "node/data/persistence/dump_record.h"
 #include "node/data/persistence/notes.h"
 #include "node/data/replication/hooks.h"
+#include "node/data/replication/options.h"
 #include "node/data/replication/psync/apply.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/data/replication/psync/staging.h"
@@ -19,6 +20,7 @@
 #include "shard/exec/arrival.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
+#include "shard/snapshot/spill.h"
 
 #define BATCH_BYTES (96u << 10)
 #define BATCHES_PER_SHARD 16u
@@ -36,7 +38,10 @@ struct receiver {
     struct staged_batch *filling; /* The batch whose value is being read, or NULL. */
     /* Function libraries and engine records, kept as RDB strings until the new data replaces the
      * old. */
-    struct buf libraries, records;
+    struct buf libraries;
+    struct spill_blocks records;
+    size_t logged_bytes;  /* About how much the records add to the WALs of all shards. */
+    bool has_dropped_old; /* The old data has made room for the records. */
     /* The words that the primary saved for its search indexes. They bypass the WAL. */
     struct segment *words;
     /* The commands of RDB_COMMANDS entries (index definitions), kept until the new data replaces
@@ -208,9 +213,12 @@ static void take_record(struct receiver *r, struct bytes field)
         const struct engine_record u = {
             .kind = record.opcode, .db = record.db, .args = args, .argc = record.argc};
         are_words = search_collect_words(&r->words, record.engine, &u);
+        if (!are_words)
+            r->logged_bytes += field.len * (record.slot == JOURNAL_SLOT_ALL ? node.shards : 1);
         mem_free(MEM_NODE, args, record.argc * sizeof *args + 1);
     }
-    if (!are_words) rdb_add_text(&r->records, field);
+    if (!are_words) rdb_add_text(&r->records.open, field);
+    spill_blocks_cut(&r->records);
 }
 
 static bool take_about(struct receiver *r)
@@ -286,6 +294,62 @@ static bool load_each(struct worker *w, const struct buf *texts,
     return ok;
 }
 
+/* Loads the next block of records. Returns RC_AGAIN if more remain. */
+static enum rc load_block(struct worker *w, struct receiver *r)
+{
+    struct buf block;
+    enum rc rc = spill_blocks_take(&r->records, &block);
+    if (rc != RC_OK && rc != RC_AGAIN) {
+        (void)upstream_fail(r->u,
+                            "memory is short, and a temporary file has failed: %s; check the disk "
+                            "of the data directory",
+                            rc_text(rc));
+    } else if (!load_each(w, &block, wal_load_record)) {
+        rc = RC_NOMEM;
+    }
+    buf_free(&block);
+    return rc;
+}
+
+static bool load_records(struct worker *w, struct receiver *r)
+{
+    enum rc rc = RC_AGAIN;
+    while (rc == RC_AGAIN)
+        rc = load_block(w, r);
+    return rc == RC_OK;
+}
+
+/* A transaction stays in memory until it ends. If there is no room for that, the old data goes first,
+ * and each block of records is a transaction. Returns RC_AGAIN if more remain. */
+static enum rc load_block_alone(struct worker *w, struct receiver *r)
+{
+    enum rc rc = RC_NOMEM;
+    cross_tx_begin(&w->cross, node_txid(w));
+    if (!r->has_dropped_old) {
+        r->has_dropped_old = true;
+        staging_stop_serving();
+        if (staging_drop_old(w) == RC_OK) rc = RC_AGAIN;
+    } else if (headroom_has(0) || !headroom_is_gone()) {
+        rc = load_block(w, r);
+    }
+    cross_tx_end(&w->cross);
+    return rc;
+}
+
+static enum job_result load_early(struct worker *w, struct upstream *u, void *arg)
+{
+    if (!apply_has_room()) return JOB_LATER;
+    enum rc rc = load_block_alone(w, arg);
+    if (rc == RC_NOMEM) (void)upstream_fail(u, STAGING_NO_MEMORY);
+    return rc == RC_AGAIN ? JOB_MORE : JOB_DONE;
+}
+
+static bool fits_one_transaction(const struct receiver *r)
+{
+    return r->logged_bytes < BATCH_BYTES || replication_opts.load == LOAD_SWAPDB ||
+           headroom_has(GROWTH * r->logged_bytes);
+}
+
 /* Runs the commands that recreate the primary's indexes. A refused index is logged and counted
  * but does not fail the sync. */
 static bool load_commands(struct worker *w, struct bytes commands)
@@ -323,7 +387,7 @@ static enum job_result finish(struct worker *w, struct upstream *u, void *arg)
     assert(node.load.syncs && backlog.relays);
     feed_switch(true);
     cross_tx_begin(&w->cross, node_txid(w));
-    bool ok = staging_drop_old(w) == RC_OK && load_each(w, &r->records, wal_load_record) &&
+    bool ok = (r->has_dropped_old || (staging_drop_old(w) == RC_OK && load_records(w, r))) &&
               load_each(w, &r->libraries, load_library) && staging_swap_in(w) == RC_OK &&
               load_commands(w, buf_bytes(&r->commands));
     if (ok && r->words != NULL) offer_words(w, r);
@@ -374,7 +438,7 @@ bool upstream_load(struct upstream *u)
     if (!staging_claim())
         return upstream_fail(u, "the data directory cannot be written: %s", strerror(errno));
     buf_init(&r.libraries, MEM_NODE);
-    buf_init(&r.records, MEM_NODE);
+    spill_blocks_init(&r.records, MEM_NODE);
     buf_init(&r.commands, MEM_NODE);
     u->db = 0;
     atomic_store(&u->sync_bytes, 0);
@@ -387,7 +451,8 @@ bool upstream_load(struct upstream *u)
     if (!ok) atomic_store(&r.load.rc, RC_CLOSED);
     for (uint32_t i = 0; i < node.shards; i++)
         if (r.batch[i] != NULL) staging_send(i, r.batch[i]);
-    ok = wait_for_shards(&r, 0) && upstream_call(u, finish, &r);
+    ok = wait_for_shards(&r, 0) && (fits_one_transaction(&r) || upstream_call(u, load_early, &r)) &&
+         upstream_call(u, finish, &r);
     if (ok) settle_aside(r.keys);
     if (ok) note_set(NOTE_COPIED, clock_wall_us(&clock_real));
     if (ok)
@@ -397,7 +462,7 @@ bool upstream_load(struct upstream *u)
     assert(atomic_load(&r.load.batches) == 0);
     rdb_in_free(&r.in);
     buf_free(&r.libraries);
-    buf_free(&r.records);
+    spill_blocks_free(&r.records);
     search_discard_words(&r.words);
     buf_free(&r.commands);
     return ok;

@@ -333,16 +333,21 @@ static bool keeps_old_data(void)
     return any && replication_memory_fits(old) && (limit == 0 || 2 * old <= limit);
 }
 
+void staging_stop_serving(void)
+{
+    role_set_limit(ROLE_LOADING, true);
+    backlog_lock();
+    backlog_restart(NULL, 0);
+    backlog_unlock();
+}
+
 enum rc staging_begin(struct worker *w)
 {
     assert(workers_are_paused() && role_is_replica() && !node.load.syncs);
     atomic_store(&node.load.syncs, true);
     atomic_store(&needs_sweep, false);
     if (keeps_old_data()) return flush(w, STAGING_FIRST_DB, DATABASES_MAX);
-    role_set_limit(ROLE_LOADING, true);
-    backlog_lock();
-    backlog_restart(NULL, 0);
-    backlog_unlock();
+    staging_stop_serving();
     return flush(w, 0, DATABASES_MAX);
 }
 

@@ -48,6 +48,7 @@ void staging_send(uint32_t shard, struct staged_batch *b);
 
 /* ---- Functions for worker 0, with all shards paused. Errors are as in apply.h. */
 enum rc staging_begin(struct worker *w);
+void staging_stop_serving(void);            /* Clients get LOADING until the load ends. */
 enum rc staging_drop_old(struct worker *w); /* Drops the old keys, indexes and functions. */
 enum rc staging_swap_in(struct worker *w);
 /* Abandons the current load; worker 0 deletes its keys later. Call it under the barrier. */
