@@ -7,6 +7,7 @@
 
 #include "engines/engines.h"
 #include "node/core/commands.h"
+#include "node/core/conn_memory.h"
 #include "node/core/push.h"
 #include "node/core/worker_priv.h"
 #include "node/operator/config/config.h"
@@ -477,12 +478,28 @@ static void measure_iterations(struct reactor *r)
         r->iteration_cpu_every = (uint32_t)every;
 }
 
+#define RECEIVE_BUFFER_BYTES (16u << 10)
+#define RECEIVE_BUFFERS_MAX 256u
+#define RECEIVE_BUFFERS_MIN 32u
+
+/* Every buffer becomes resident in time, so those of all shards get a sixteenth of the memory. */
+static uint32_t count_receive_buffers(void)
+{
+    uint64_t part = process_memory_bytes(clock_wall_us(&clock_real) / 1000) / 16 / node.shards;
+    uint32_t count = RECEIVE_BUFFERS_MAX;
+    while (count > RECEIVE_BUFFERS_MIN && count * RECEIVE_BUFFER_BYTES > part)
+        count /= 2;
+    return count;
+}
+
 static bool start(struct worker *w)
 {
     const char *why_not_uring = NULL;
     struct io *io;
-    struct io_opts io_opts = {
-        .kind = config.io, .entries = 1024, .buffers = 256, .buffer_bytes = 16384};
+    struct io_opts io_opts = {.kind = config.io,
+                              .entries = 1024,
+                              .buffers = count_receive_buffers(),
+                              .buffer_bytes = RECEIVE_BUFFER_BYTES};
     enum rc rc = io_open(&io_opts, &io, &why_not_uring);
     if (rc != RC_OK) {
         log_warning("start",

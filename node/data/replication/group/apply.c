@@ -15,6 +15,7 @@
 #include "node/requests/dispatch/ask.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/hold.h"
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
@@ -24,6 +25,7 @@
 /* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
 #define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
+#define QUEUE_BYTES (4u << 20)
 /* While a shard waits for an offloaded value, it also starts reading the values for this many later
  * record groups. */
 #define READ_AHEAD_GROUPS 1024u
@@ -100,6 +102,16 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
     flow__wake(in->layout.readers & ~(UINT64_C(1) << worker_self()->index));
 }
 
+/* In a small process, the queues of all flows together get a sixteenth of the memory. A queue keeps
+ * its newest block, so it must have room for more than one. */
+uint64_t flow__queue_bytes_max(void)
+{
+    uint64_t process = memory_budget.process_bytes;
+    uint64_t part = process / 16 / (flows.count > 0 ? flows.count : 1);
+    if (process == 0 || part > QUEUE_BYTES) return QUEUE_BYTES;
+    return part > 2 * FLOW_BODY_MAX ? part : 2 * FLOW_BODY_MAX;
+}
+
 static void leave_block(struct reader *r, uint32_t flow)
 {
     struct flow_block *b = r->block;
@@ -109,7 +121,7 @@ static void leave_block(struct reader *r, uint32_t flow)
     if (atomic_fetch_sub(&b->readers, 1) > 1) return;
     assert(flow_replica.inlets[flow].queued_bytes >= sizeof *b + b->bytes.len);
     if (atomic_fetch_sub(&flow_replica.inlets[flow].queued_bytes, sizeof *b + b->bytes.len) >
-        FLOW_QUEUE_BYTES)
+        flow__queue_bytes_max())
         flow__wake(UINT64_C(1) << flow % node.shards);
     buf_free(&b->bytes);
     mem_free(MEM_JOURNAL, b, sizeof *b);

@@ -8,7 +8,7 @@
 #include "node/data/replication/group/flow_priv.h"
 
 /* Backpressure: above this queue size, the replication stream's socket is not read. */
-#define FLOW_QUEUE_BYTES (4u << 20)
+uint64_t flow__queue_bytes_max(void);
 
 enum replica_stage {
     REPLICA_IDLE,
