@@ -204,7 +204,7 @@ static void add_string(struct buf *out, struct bytes text)
     buf_add_bytes(out, text);
 }
 
-/* A load indexes a string again for each of its pieces, so it is cut only if there is no room for
+/* A load copies a string again for each of its pieces, so it is cut only if there is no room for
  * the copies of one record, and then into few pieces. */
 static bool is_saved_whole(json_ref v)
 {

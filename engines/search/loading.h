@@ -16,6 +16,9 @@ struct shard_shared;
  * lists wait. */
 void search_set_loading(struct shard *s, bool on);
 
+/* Reports that slots may have stopped being hidden, so their large documents are whole. */
+void search_note_arrival(struct shard *s);
+
 /* Leaves the posting lists out of the snapshot that has just begun, for a reader that cannot use
  * them. */
 void search_leave_out_words(struct shard *s);

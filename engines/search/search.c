@@ -4,6 +4,7 @@
 #include "engines/engines.h"
 #include "engines/search/index/emptying.h"
 #include "engines/search/index/stand_ins.h"
+#include "engines/search/loading.h"
 #include "engines/search/records.h"
 
 #include "engines/search/index/past.h"
@@ -18,6 +19,7 @@
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
 #include "shard/db/cold.h"
+#include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/types/cold.h"
 #include "shard/types/value.h"
@@ -26,6 +28,7 @@
 #define COLD_EXPANSION 255u /* A value can be this many times larger in memory than on disk. */
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
+#define DEFERRED_BYTES (64u << 10) /* A smaller document is indexed again for each piece. */
 #define SAVED_KEEP_BYTES (64u << 10)
 #define SAVED_FREE_BYTES (1u << 20) /* More old values than this need room. */
 
@@ -205,6 +208,34 @@ bool search_find_idle(struct shard *s, uint32_t skipped, struct idle_index *out)
     return false;
 }
 
+/* True while a load or a migration fills the slot. No query sees its documents meanwhile. */
+static bool is_arriving(const struct engine_state *e, uint16_t slot)
+{
+    return e->loads || db_is_hidden(engine_shard(e->host)->ks, slot);
+}
+
+static bool is_piece(const struct engine_state *e, const struct engine_change *c)
+{
+    return unlikely(c->bytes_before >= DEFERRED_BYTES) && is_document(c->record) &&
+           is_arriving(e, c->key->slot);
+}
+
+static void defer(struct index *ix, const struct engine_change *c)
+{
+    if (!document_fits(ix->def, c->record) || docs_find(&ix->deferred, c->key) != NULL) return;
+    (void)docs_add(&ix->deferred, c->key);
+    search_give_work(ix->engine, ix);
+}
+
+void search_note_arrival(struct shard *s)
+{
+    struct engine_state *e = engine_state_on(s, &search_engine);
+    for (struct index *ix = e != NULL ? e->indexes : NULL; ix != NULL; ix = ix->next) {
+        ix->next_deferred = 0;
+        if (ix->deferred.end > 0) search_give_work(e, ix);
+    }
+}
+
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     const struct saved *s = NULL;
@@ -215,6 +246,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     if (!is_document(c->record) && !document_is_type(c->type_before)) return;
     /* Another shard may have read the saved postings of this key. */
     if (unlikely(e->loads)) segments_notice(e, NOTICE_IN_CHANGE);
+    bool defers = is_piece(e, c);
     for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
          by = by->next) {
         struct index *ix = by->index;
@@ -224,7 +256,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         }
         bool had = docs_find(&ix->docs, c->key) != NULL, spares = false;
         if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
-        bool covered = is_document(c->record) && index_wants(ix, c->key->db, c->record);
+        if (defers) defer(ix, c);
+        bool covered = !defers && is_document(c->record) && index_wants(ix, c->key->db, c->record);
         if (!had && !covered) continue;
         if (!had && !room_for_document(ix)) {
             room_blame(ix, c->key, c->record);
@@ -317,7 +350,8 @@ bool search_is_building(struct shard *s, const struct request *rq)
 {
     const struct index *ix = index_asked(s, rq);
     cmd_run_conn *run = rq->spec->run_conn;
-    return ix != NULL && ix->scans && run != search__run_info && run != search__run_explain;
+    return ix != NULL && index_is_building(ix) && run != search__run_info &&
+           run != search__run_explain;
 }
 
 void search_show_uncommitted(struct shard *s, const struct request *rq, const struct db_key *key,
@@ -474,7 +508,7 @@ static bool next_are_resident(struct scan *s)
     return !s->is_cold;
 }
 
-bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
+static bool restore_and_scan(struct engine_state *e, struct index *ix, uint64_t until)
 {
     struct scan s = {.e = e, .ix = ix};
     if (!ix->scans || room_is_suspended(ix)) return true;
@@ -503,6 +537,31 @@ bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
     } while (ix->scans && !slice_over(until));
     count_docs(e, ix);
     return !ix->scans;
+}
+
+/* Indexes the deferred documents that are whole by now. Returns false if the time has run out. */
+static bool index_deferred(struct engine_state *e, struct index *ix, uint64_t until)
+{
+    while (ix->next_deferred < ix->deferred.end && !ix->dropped) {
+        struct doc *doc = docs_at(&ix->deferred, ix->next_deferred++);
+        if (doc == NULL || is_arriving(e, doc->slot)) continue;
+        struct db_key key = db_key(ix->def->db, doc_key(doc));
+        search_index_key(ix, &key);
+        if (ix->dropped) break;
+        docs_remove(&ix->deferred, doc);
+        if (ix->deferred.count == 0 && !docs_free_some(&ix->deferred, UINT32_MAX))
+            ix->next_deferred = 0;
+        ix->changes++;
+        count_docs(e, ix);
+        search_give_work(e, ix);
+        if (slice_over(until)) return !index_is_building(ix);
+    }
+    return true;
+}
+
+bool search_build(struct engine_state *e, struct index *ix, uint64_t until)
+{
+    return restore_and_scan(e, ix, until) && index_deferred(e, ix, until);
 }
 
 /* Returns true if there is more to do. */
@@ -542,7 +601,7 @@ void search_free_dropped(struct engine_state *e, uint64_t first_turn)
 static bool work_on(struct engine_state *e, struct index *ix, uint64_t until, uint32_t budget_us)
 {
     if (restore_waits(ix)) return false;
-    bool scanned = ix->scans, more = !search_build(e, ix, until);
+    bool scanned = index_is_building(ix), more = !search_build(e, ix, until);
     if (ix->dropped) return false;
     /* Ask for one more slice after a scan ends, since saved vector links may be waiting for
      * that. */
@@ -708,7 +767,8 @@ static bool check(const struct engine_state *e, struct buf *why)
         next = ix->next;
         struct checking c = {{.e = ix->engine, .ix = ix}, why};
         check_documents(e, ix, why);
-        if (ix->scans || ix->emptying != NULL || room_is_suspended(ix)) continue;
+        if (ix->scans || ix->deferred.count > 0 || ix->emptying != NULL || room_is_suspended(ix))
+            continue;
         uint64_t cursor = 0;
         do
             cursor = engine_scan(e->host, ix->def->db, cursor, check_key, &c);

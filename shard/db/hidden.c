@@ -7,6 +7,11 @@ void db_hide_slots(struct keyspace *ks, const bool *by_slot)
     ks->hidden = by_slot;
 }
 
+bool db_is_hidden(const struct keyspace *ks, uint16_t slot)
+{
+    return ks->hidden != NULL && ks->hidden[slot];
+}
+
 uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot)
 {
     uint64_t keys = 0;

@@ -328,7 +328,9 @@ static void free_failures(struct index *ix)
 bool index_free_some(struct index *ix)
 {
     assert(ix->readings == NULL);
-    if (restore_free_some(ix) || docs_free_some(&ix->failed, FREED_DOCS)) return true;
+    if (restore_free_some(ix) || docs_free_some(&ix->failed, FREED_DOCS) ||
+        docs_free_some(&ix->deferred, FREED_DOCS))
+        return true;
     if (ix->text != NULL) {
         if (!text_free_some(ix->text)) ix->text = NULL;
         return true;
@@ -800,7 +802,8 @@ uint64_t index_idle_ms(const struct index *ix)
 uint64_t index_bytes(const struct index *ix)
 {
     uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
-    bytes += docs_bytes(&ix->failed) + failures_bytes(ix) + stand_ins_bytes(ix);
+    bytes += docs_bytes(&ix->failed) + docs_bytes(&ix->deferred) + failures_bytes(ix) +
+             stand_ins_bytes(ix);
     bytes += arena_bytes(&ix->vectors[0]) + arena_bytes(&ix->vectors[1]);
     bytes += lexicon_bytes(&ix->synonyms.by_word) + lexicon_bytes(&ix->synonyms.by_group);
     if (ix->text != NULL) bytes += text_bytes(ix->text);

@@ -87,6 +87,10 @@ struct index {
     struct failures *field_failures; /* Indexing failures by field, or NULL if there were none. */
     /* The keys that have failed while `scans` is set. The scan does not count them again. */
     struct docs failed;
+    /* The keys of large documents that arrive in pieces, and are indexed once they are whole. Those
+     * below `next_deferred` were still arriving at the last look. */
+    struct docs deferred;
+    uint32_t next_deferred;
     uint64_t uses;
     uint64_t indexings,
         indexing_ns;  /* The number of calls of index_change(), and their estimated total time. */
@@ -175,6 +179,11 @@ const struct doc *index_add_without_words(struct index *ix, const struct db_key 
 struct text *index_renew_text(struct index *ix);
 /* Sets the text index's language to that of a document with these values. */
 void index_use_language(struct index *ix, const struct values *v);
+/* True if the index lacks documents that search_build() would add. */
+static inline bool index_is_building(const struct index *ix)
+{
+    return ix->scans || ix->next_deferred < ix->deferred.end;
+}
 /* True if the document has changed since the index had that stamp. */
 static inline bool index_changed_since(const struct index *ix, const struct doc *doc,
                                        uint32_t stamp)

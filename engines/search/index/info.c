@@ -118,7 +118,7 @@ static void write_info(const struct index *ix, struct buf *out)
         [COUNT_TEXT_BYTES] = ix->text != NULL ? text_bytes(ix->text) : 0,
         [COUNT_VECTOR_BYTES] = vector_bytes(ix),
         [COUNT_FAILURES] = ix->failures + room_is_suspended(ix),
-        [COUNT_SCANS] = ix->scans || index_backlog(ix) > 0,
+        [COUNT_SCANS] = index_is_building(ix) || index_backlog(ix) > 0,
         [COUNT_USES] = ix->uses,
     };
     buf_add_byte(out, '+');

@@ -161,6 +161,7 @@ void search_set_loading(struct shard *s, bool on)
     if (!on) segments_notice(e, NOTICE_LAST);
     e->loads = on;
     if (on) return;
+    search_note_arrival(s);
     for (struct index *ix = e->indexes, *next; ix != NULL; ix = next) {
         next = ix->next;
         if (restore_waits(ix)) start(ix, &budget_bytes);

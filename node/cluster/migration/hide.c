@@ -4,6 +4,7 @@
  * Workers adopt a new map at different times, and a scan may repeat a key but must not miss one.
  * The target therefore shows a slot from the freeze on, and the source hides it only after all
  * requests admitted under an older map have run. */
+#include "engines/search/loading.h"
 #include "node/cluster/migration/migration_priv.h"
 #include "shard/db/hidden.h"
 
@@ -29,6 +30,7 @@ void migration__hide_staged(struct worker *w)
         s->hidden[slot] = s->state[slot] == SLOT_STAGED || (s->hidden[slot] && is_foreign(s, slot));
     s->hide_due = true;
     set_hiding(w);
+    search_note_arrival(&w->shard);
 }
 
 void migration__hide_departed(struct worker *w)
