@@ -4,14 +4,16 @@
 #include <fcntl.h>
 
 #include "node/data/persistence/import/import_priv.h"
+#include "shard/base/headroom.h"
 
-#define WINDOW_BYTES (1u << 20)
+#define WINDOW_BYTES (256u << 10) /* Every shard has one. */
+#define KEPT_WINDOW_BYTES (4u << 20)
 
 /* Moves the `have` unread bytes to the front of a buffer that can hold `need` bytes. */
 static bool make_room(struct import_file *f, size_t need, size_t have)
 {
     size_t cap = need > WINDOW_BYTES ? need : WINDOW_BYTES;
-    if (f->cap >= cap && (f->cap == cap || f->cap <= 4 * (size_t)WINDOW_BYTES)) {
+    if (f->cap >= cap && (f->cap == cap || f->cap <= KEPT_WINDOW_BYTES)) {
         memmove(f->data, f->in.at, have);
         return true;
     }
@@ -29,6 +31,8 @@ static bool more(struct rdb_in *in, size_t need)
     struct import_file *f = container_of(in, struct import_file, in);
     rdb_sum(in);
     size_t have = (size_t)(in->end - in->at);
+    if (!headroom_has(0) && headroom_is_gone())
+        return rdb_fail(in, RC_NOMEM, "the data does not fit into memory");
     if (!make_room(f, need, have)) return rdb_fail(in, RC_NOMEM, "no memory for %zu bytes", need);
     in->at = in->summed = f->data;
     in->end = f->data + have;

@@ -222,11 +222,9 @@ enum rc import__keys(struct worker *w, struct buf *why)
     b.file.in.may_seek = true;
     rc = take_keys(&b);
     if (rc != RC_OK && rc != RC_CLOSED) rc = import__explain(&b.file, why);
-    if (b.has_bad_key) {
-        import__name_key(&b.rdb, why);
-        buf_addf(why, "; %s",
-                 b.file.in.rc == RC_NOMEM ? "give this node more memory" : IMPORT_NEXT_STEP);
-    }
+    if (b.has_bad_key) import__name_key(&b.rdb, why);
+    if (b.has_bad_key || rc == RC_NOMEM)
+        buf_addf(why, "; %s", rc == RC_NOMEM ? "give this node more memory" : IMPORT_NEXT_STEP);
     import__close(&b.file);
     return rc;
 }
