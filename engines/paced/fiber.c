@@ -5,6 +5,7 @@
 #include <setjmp.h>
 #include <sys/mman.h>
 #include <ucontext.h>
+#include <unistd.h>
 
 #include "shard/base/assert.h"
 #include "shard/base/headroom.h"
@@ -43,6 +44,7 @@ extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp"
 #define SMALL_STACK_BYTES ((size_t)1 << 20)
 #endif
 #define IDLE_HEADROOM_STACKS 8u /* Idle stacks leave this many times their size free. */
+#define PROBED_PAGES 16u        /* No frame leaves so many pages untouched. */
 #define GUARD_BYTES ((size_t)64 << 10)
 
 static struct stacks {
@@ -55,6 +57,7 @@ struct fiber {
     void (*main)(void *arg);
     void *arg, *stack;
     struct stacks *kind;
+    size_t touched_bytes; /* How far down from its top the stack is known to be resident. */
     bool started;
     /* For AddressSanitizer. */
     void *inside_frames, *outside_frames;
@@ -108,6 +111,21 @@ bool fiber_may_idle(void)
 {
     return headroom_may_map(IDLE_HEADROOM_STACKS *
                             (large.count * large.bytes + small.count * small.bytes));
+}
+
+size_t fiber_touched_bytes(struct fiber *f)
+{
+    size_t page = (size_t)getpagesize(), span = PROBED_PAGES * page;
+    uint8_t *top = (uint8_t *)f->stack + f->kind->bytes, resident[PROBED_PAGES];
+    while (f->touched_bytes + span <= f->kind->bytes &&
+           mincore(top - f->touched_bytes - span, span, resident) == 0) {
+        size_t lowest = 0;
+        while (lowest < PROBED_PAGES && !(resident[lowest] & 1))
+            lowest++;
+        if (lowest == PROBED_PAGES) break;
+        f->touched_bytes += span - lowest * page;
+    }
+    return f->touched_bytes;
 }
 
 void fiber_free(struct fiber *f)

@@ -18,6 +18,8 @@ struct fiber *fiber_new_small(void (*main)(void *arg), void *arg);
 bool fiber_has_room_for_small(size_t more);
 /* False if an idle fiber should be freed, because a limit on address space leaves little room. */
 bool fiber_may_idle(void);
+/* Returns about how much of the stack is resident. It takes a system call. */
+size_t fiber_touched_bytes(struct fiber *f);
 /* Frees the fiber without unwinding its stack. */
 void fiber_free(struct fiber *f);
 /* Runs the fiber until it calls fiber_suspend(). */

@@ -17,6 +17,7 @@
 #define TEXT_BYTES_MAX ((size_t)1 << 30) /* Offsets in the text have 32 bits. */
 /* After a plan with more operators, the stack's memory is returned to the system. */
 #define SHALLOW_OPERATORS_MAX 500
+#define SHALLOW_STACK_BYTES (128u << 10) /* The same holds for a stack that was measured. */
 
 struct gquery_cache {
     struct statement_cache statements;
@@ -28,6 +29,7 @@ struct gquery {
     struct gctx c;
     struct gquery_cache *cache;
     struct fiber *fiber;
+    struct work_memory stack; /* What the fiber has touched, if it runs for a workspace. */
     struct gquery_options options;
     struct bytes text;
     struct parameters parameters;
@@ -41,9 +43,21 @@ struct gquery {
     uint32_t budget_us;
 };
 
+/* The queries that each workspace has under way, by its hash. */
+static _Atomic uint32_t queries_of[TENANTS];
+
 static uint64_t microseconds_between(uint64_t from, uint64_t to)
 {
     return to > from ? clock_ticks_to_ns(to - from) / 1000 : 0;
+}
+
+/* The allocator does not see a stack, so a workspace pays for it before its query waits. */
+static bool pay_for_stack(struct gquery *q)
+{
+    if (q->stack.tenant == 0) return true;
+    size_t bytes = fiber_touched_bytes(q->fiber);
+    return bytes == q->stack.held || work_memory_change(&q->stack, bytes) ||
+           gctx_fail(&q->c, "%s", ERR_BUDGET);
 }
 
 static void suspend(struct gquery *q, enum gquery_state state)
@@ -74,7 +88,8 @@ static bool refuel(struct gctx *c)
     gquery_check_timeout(q, now);
     if (q->options.is_killed != NULL && q->options.is_killed(q->options.arg))
         gctx_fail(c, "The query was cancelled by QUERY KILL");
-    if (q->budget_us > 0 && microseconds_between(q->slice_started, now) >= q->budget_us)
+    if (q->budget_us > 0 && microseconds_between(q->slice_started, now) >= q->budget_us &&
+        pay_for_stack(q))
         suspend(q, GQUERY_SUSPENDED);
     c->fuel = c->failed ? 0 : WORK_BETWEEN_CLOCKS;
     return !c->failed;
@@ -148,6 +163,7 @@ static bool execute(struct gquery *q)
 static void run_to_end(struct gquery *q)
 {
     if (!q->options.no_statement && !parse(q)) return;
+    if (queries_of[q->stack.tenant % TENANTS] > 1 && !pay_for_stack(q)) return;
     suspend(q, GQUERY_PARSED);
     if (!q->c.failed && !q->options.no_statement) execute(q);
     if (!q->c.failed && q->options.finish != NULL) q->options.finish(q->options.arg, &q->c);
@@ -167,9 +183,6 @@ static void fiber_main(void *arg)
         suspend(q, q->c.failed ? GQUERY_FAILED : GQUERY_DONE);
     }
 }
-
-/* The queries that each workspace has under way, by its hash. */
-static _Atomic uint32_t queries_of[TENANTS];
 
 /* A workspace that runs a query already leaves the last stack to its neighbours. */
 static struct fiber *fiber_for(struct gquery *q, uint64_t tenant)
@@ -197,6 +210,7 @@ struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
               .random = options->seed},
         .cache = cache,
         .fiber = fiber,
+        .stack = {.tenant = options->memory.tenant},
     };
     q->options = *options;
     q->started = clock_ticks();
@@ -241,7 +255,9 @@ void gquery_free(struct gquery *q)
         gquery_step(q, 0);
     }
     if (q->options.memory.tenant != 0) queries_of[q->options.memory.tenant % TENANTS]--;
-    bool deep = q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX;
+    bool deep = q->stack.held > SHALLOW_STACK_BYTES ||
+                (q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX);
+    work_memory_release(&q->stack);
     gpool_free(&q->c, &q->c.scratch);
     work_memory_release(&q->c.memory);
     budget_count_as_work(-(int64_t)q->c.fresh_counted);
