@@ -1,0 +1,191 @@
+"""Starts, checkpoints and full syncs of a nearly full node in a container. What it has stored is loaded again within its limit."""
+import itertools
+import json
+import os
+import select
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container, peak_bytes
+from moonlib.resp import HANG_SECONDS, encode
+from moonlib.server import free_port, moon_binary, start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+pytestmark = pytest.mark.full
+MIB = 1 << 20
+LIMIT = 160 * MIB
+SETTINGS = ["--maxmemory", "128mb", "--workspace-time-share", 100, "--enable-debug-command", "yes", "--save", "",
+            "--auto-aof-rewrite-percentage", 0]
+
+
+def limited(folder, shards, *args):
+    folder.mkdir(exist_ok=True)
+    return start_process(shards=shards, args=[*SETTINGS, *args], appendonly="yes", folder=str(folder), prefix=in_container(LIMIT))
+
+
+def used(client):
+    return int(client.call("INFO", "memory").split(b"\nused_memory:")[1].split()[0])
+
+
+def checkpoint(client):
+    client.call("BGREWRITEAOF")
+    until(lambda: b"aof_rewrite_in_progress:0" in client.call("INFO", "persistence"))
+    assert b"aof_last_bgrewrite_status:ok" in client.call("INFO", "persistence")
+
+
+def wait_for_sync(replica):
+    c = replica.client()
+    until(lambda: b"master_link_status:up" in c.call("INFO", "replication"))
+
+
+def draw_words():
+    return [os.urandom(60).hex() for _ in range(200)]
+
+
+DEFINITIONS = {
+    "dictionaries": (lambda i: ("FT.DICTADD", i // 10, *draw_words()), lambda i: ("FT.DICTDUMP", i // 10)),
+    "synonyms": (lambda i: ("FT.SYNUPDATE", i // 10, i, *draw_words()), lambda i: ("FT.SYNDUMP", i // 10)),
+}
+
+
+@pytest.mark.parametrize("kind, shards", [("dictionaries", 1), ("dictionaries", 16), ("synonyms", 4)])
+def test_large_definitions_are_saved_and_loaded_without_a_copy(kind, shards, tmp_path):
+    add, dump = DEFINITIONS[kind]
+    with limited(tmp_path / "primary", shards) as node:
+        admin, tenant = node.client(), Workspace(node, "BYTES", "120mb")
+        c, count = tenant.client(), 0
+        admin.call("SET", "k", 1)
+        while used(admin) < 105 * MIB:
+            if kind == "synonyms" and count % 10 == 0:
+                c.call("FT.CREATE", count // 10, "SCHEMA", "t", "TEXT")
+            c.call(*add(count))
+            count += 1
+
+        def read(server):
+            with server.client() as reader:
+                reader.call("WS", "AUTH", tenant.id)
+                return [hash(reader.call_raw(*dump(i))) for i in range(count - 1, 0, -100)]
+
+        stored = read(node)
+        checkpoint(admin)
+        assert peak_bytes(node) < LIMIT
+        for _ in range(2):
+            with limited(tmp_path / "replica", shards, "--replicaof", "127.0.0.1", node.port) as replica:
+                wait_for_sync(replica)
+                assert read(replica) == stored and replica.client().call("GET", "k") == b"1"
+                assert max(peak_bytes(node), peak_bytes(replica)) < LIMIT
+    for folder in ("primary", "replica"):
+        with limited(tmp_path / folder, shards) as node:
+            assert read(node) == stored and peak_bytes(node) < LIMIT
+
+
+def test_a_long_history_reaches_a_replica_without_a_copy(tmp_path):
+    with limited(tmp_path / "primary", 4) as node:
+        c = node.client()
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        while used(c) < 90 * MIB:
+            c.pipeline([("SET", i, os.urandom(5000)) for i in range(100)])
+        for _ in range(2):
+            with limited(tmp_path / "replica", 4, "--replicaof", "127.0.0.1", node.port) as replica:
+                wait_for_sync(replica)
+                for command in (("DEBUG", "DIGEST"), ("TEMPORAL.HISTORY", 7)):
+                    assert replica.client().call(*command) == c.call(*command)
+                assert max(peak_bytes(node), peak_bytes(replica)) < LIMIT
+
+
+def test_the_queues_of_a_full_sync_on_many_shards_stay_within_the_limit():
+    with start_cluster(1, shards=16, args=SETTINGS, prefix=in_container(LIMIT)) as cluster:
+        primary, replica = cluster.nodes[0], cluster.add()
+        cluster.wait_ok()
+        c, names = primary.client(), itertools.count()
+        while used(c) < 110 * MIB:
+            c.pipeline([("SADD", next(names), *[os.urandom(400) for _ in range(20)]) for _ in range(100)])
+        digest = c.call("DEBUG", "DIGEST")
+        replica.call("CLUSTER", "REPLICATE", primary.id)
+        until(lambda: replica.client().pipeline([("DBSIZE",)]) == [c.call("DBSIZE")])
+        until(lambda: replica.client().pipeline([("DEBUG", "DIGEST")]) == [digest])
+        assert max(peak_bytes(primary.server), peak_bytes(replica.server)) < LIMIT
+
+
+def count_ticks(server):
+    return int(Path(f"/proc/{server.pid}/stat").read_text("ascii").split()[13])
+
+
+def store_array(c):
+    c.call("JSON.SET", "k", "$", json.dumps([os.urandom(100).hex() for _ in range(20_000)] + ["last"]))
+    return ("FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$[*]", "AS", "a", "TAG")
+
+
+def store_hash(c):
+    c.call("HSET", "k", "a", os.urandom(4 * MIB).hex(",", 50) + ",last")
+    for i in range(30):
+        c.call("HSET", "k", *[word for j in range(1000) for word in (f"{i}:{j}", "x" * 1000)])
+    return ("FT.CREATE", "i", "SCHEMA", "a", "TAG")
+
+
+FIND_LAST = ("FT.SEARCH", "i", "@a:{last}", "NOCONTENT")
+
+
+@pytest.mark.parametrize("store", [store_array, store_hash])
+def test_a_start_indexes_a_large_document_once(store, tmp_path):
+    options = {"args": SETTINGS, "appendonly": "yes", "folder": str(tmp_path)}
+    with start_process(**options) as node:
+        c = node.client()
+        c.call(*store(c))
+        assert c.call(*FIND_LAST) == [1, b"k"]
+        checkpoint(c)
+        first = count_ticks(node)
+    with start_process(**options) as node:
+        c = node.client()
+        until(lambda: b"search_documents:1\r" in c.call("INFO", "search"))
+        assert c.call(*FIND_LAST) == [1, b"k"] and c.call("DEBUG", "CHECK") == b"OK"
+        assert count_ticks(node) < 3 * first + 20
+
+
+@pytest.mark.parametrize("migrates", [False, True])
+def test_another_member_indexes_a_large_document_once(migrates):
+    with start_cluster(1, args=SETTINGS) as cluster:
+        source, target = cluster.nodes[0], cluster.add()
+        cluster.wait_ok()
+        c, watcher = source.client(), target.client()
+        c.call(*store_array(c))
+        assert c.call(*FIND_LAST) == [1, b"k"]
+        first, before = count_ticks(source.server), count_ticks(target.server)
+        target.call("CLUSTER", *(("MIGRATION", "IMPORT", 0, 16_383) if migrates else ("REPLICATE", source.id)))
+        until(lambda: watcher.pipeline([("DBSIZE",)]) == [1] and b"search_documents:1\r" in watcher.call("INFO", "search"), pause=0.05)
+        until(lambda: watcher.pipeline([("READONLY",), FIND_LAST])[1] == [1, b"k"], pause=0.05)
+        assert count_ticks(target.server) - before < 3 * first + 50
+
+
+@pytest.mark.parametrize("keys", [1, 200])
+def test_a_dump_that_cannot_fit_stops_the_start(keys, tmp_path):
+    with start_process(args=["--rdbcompression", "no"], folder=str(tmp_path)) as node:
+        for i in range(200):
+            node.client().call("RPUSH", i % keys, *[os.urandom(1000) for _ in range(1000)])
+    argv = [*in_container(LIMIT), moon_binary(), "--port", str(free_port()), "--bind", "127.0.0.1", "--admin-port", "0",
+            "--dir", str(tmp_path), "--appendonly", "no", "--shards", "2"]
+    ended = subprocess.run(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=HANG_SECONDS, check=False)
+    assert ended.returncode == 1 and b"give this node more memory" in ended.stdout
+
+
+def test_a_workspace_pays_for_the_stacks_of_its_graph_queries(tmp_path):
+    deep = "MATCH (a), (b), (c) WHERE id(a) + id(b) + id(c)" + "-1" * 900 + " < -999 RETURN count(*)"
+    with limited(tmp_path, 1) as node:
+        admin, tenant, neighbour = node.client(), Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "4mb").client()
+        while used(admin) < 85 * MIB:
+            admin.pipeline([("SET", os.urandom(8), "x" * 8000) for _ in range(128)])
+        tenant.client().call("GRAPH.QUERY", "g", "UNWIND range(1, 5000) AS i CREATE ()")
+        clients = [tenant.client() for _ in range(900)]
+        for client in clients:
+            client.send(encode(["GRAPH.RO_QUERY", "g", deep]))
+            admin.call("PING")
+        refused = until(lambda: select.select([client.socket for client in clients], [], [], 0)[0])
+        assert refused[0].recv(100).startswith(b"-OOM")
+        assert neighbour.call("GRAPH.QUERY", "g", "UNWIND range(1, 30000) AS i RETURN count(i + 1)")[1] == [[30000]]
+        assert peak_bytes(node) < LIMIT
+        for client in clients:
+            client.close()
