@@ -2,6 +2,7 @@
  * module ID, which gives the phase in which it is loaded. */
 #include "shard/rdb/module.h"
 
+#include "shard/rdb/outlet.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/value.h"
 
@@ -143,6 +144,7 @@ static struct bytes save_stretch(struct buf *out, const struct record *r, uint32
 {
     size_t start = out->len;
     stretch = (struct stretch){.wanted = wanted, .from = start};
+    rdb_outlet.out = NULL; /* The offsets into `out` must stay valid. */
     save_outline(out, r);
     size_t len = (stretch.text.len > 0 ? stretch.to : out->len) - stretch.from;
     if (stretch.from > start) memmove(out->data + start, out->data + stretch.from, len);

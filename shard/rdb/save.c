@@ -4,6 +4,7 @@
 #include "shard/base/crc.h"
 #include "shard/base/slot.h"
 #include "shard/rdb/module.h"
+#include "shard/rdb/outlet.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
 #include "shard/types/hash.h"
@@ -53,12 +54,14 @@ static void add_int(struct buf *out, int32_t v)
 
 bool rdb_compression = true;
 _Thread_local size_t rdb_plain_below;
+_Thread_local struct rdb_outlet rdb_outlet;
 
 /* Shorter strings are not compressed, because they would not shrink. */
 #define PACK_BYTES_MIN 21u
 #define PACK_GAIN_MIN 4u
 /* The longest string that is compressed, which takes about a millisecond. */
 #define PACK_BYTES_MAX (256u << 10)
+#define LONG_ELEMENT_BYTES (1u << 20)
 #define PACK_HEAD_MAX (1 + 2 * LENGTH_BYTES_MAX)
 
 /* Returns false if compression does not shorten the string. */
@@ -76,9 +79,25 @@ static bool add_packed(struct buf *out, struct bytes v)
     return true;
 }
 
+/* The last part is a full one and stays in the buffer, so the caller ends its piece there. */
+static void add_in_parts(struct buf *out, struct bytes v)
+{
+    size_t at = v.len % PACK_BYTES_MAX;
+    rdb_add_length(out, v.len);
+    buf_add(out, v.data, at);
+    for (; at < v.len; at += PACK_BYTES_MAX) {
+        rdb_outlet.take(rdb_outlet.ctx);
+        buf_add(out, v.data + at, PACK_BYTES_MAX);
+    }
+}
+
 void rdb_add_text(struct buf *out, struct bytes v)
 {
     int64_t number;
+    if (unlikely(v.len > LONG_ELEMENT_BYTES) && out == rdb_outlet.out) {
+        add_in_parts(out, v);
+        return;
+    }
     if (v.len <= INT32_TEXT_MAX && num_parse_i64(v, &number) && number == (int32_t)number) {
         add_int(out, (int32_t)number);
         return;

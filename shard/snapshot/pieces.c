@@ -7,7 +7,9 @@
 #include "shard/base/budget.h"
 #include "shard/db/reserved.h"
 #include "shard/rdb/form.h"
+#include "shard/rdb/outlet.h"
 #include "shard/snapshot/spill.h"
+#include "shard/types/value.h"
 
 #define PIECE_BYTES (256u << 10)
 #define AHEAD_BYTES (8u << 20)
@@ -56,15 +58,30 @@ static void wait_for_writer(struct snap_pieces *p)
     }
 }
 
+static void give_part(void *held)
+{
+    struct snap_held *h = held;
+    give(owner_of(h), &h->bytes, h, true);
+}
+
+static bool write_piece(struct snap_held *h)
+{
+    struct snap_out *out = owner_of(h)->out;
+    int32_t db = -1;
+    /* Refresh the pointer, because a list may have been replaced by its copy. */
+    h->key.record = h->held.record;
+    rdb_outlet = (struct rdb_outlet){&h->bytes, give_part, h};
+    h->is_written = !out->piece(out, &h->bytes, &db, &h->key);
+    rdb_outlet.out = NULL;
+    return !h->is_written;
+}
+
 /* Returns false once the whole value is written. */
 static bool take_piece(struct snap_held *h)
 {
     struct snap_pieces *p = owner_of(h);
-    int32_t db = -1;
-    /* Refresh the pointer, because a list may have been replaced by its copy. */
-    if (!h->walks) h->key.record = h->held.record;
-    bool more = h->walks ? value_walk_step(&h->walk, WALK_BUCKETS)
-                         : p->out->piece(p->out, &h->bytes, &db, &h->key);
+    if (h->is_written) return false;
+    bool more = h->walks ? value_walk_step(&h->walk, WALK_BUCKETS) : write_piece(h);
     if (h->walks && h->walk.quiet) return more;
     if (more && h->bytes.len < PIECE_BYTES) return true;
     give(p, &h->bytes, h, more);
@@ -75,9 +92,11 @@ static bool take_piece(struct snap_held *h)
 static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count)
 {
     struct snap_held *h = container_of(w, struct snap_held, walk);
+    rdb_outlet = (struct rdb_outlet){&h->bytes, give_part, h};
     owner_of(h)->out->elements(&h->bytes, w, nodes, count);
+    rdb_outlet.out = NULL;
     /* A value that is deleted or rewritten comes here faster than its pieces are taken. */
-    if (spill_is_due(h->bytes.len)) give(owner_of(h), &h->bytes, h, true);
+    if (spill_is_due(h->bytes.len)) give_part(h);
 }
 
 /* ---- Starting and running a snapshot. */
@@ -86,7 +105,6 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
 {
     struct snap_pieces *p = ctx;
     struct snap_key k; /* This is not zeroed, because its iterators are large. */
-    struct buf large;
     stat_bump(&p->keys, 1);
     if (key_is_reserved(db, record_key(r))) return;
     if (record_expired(r, p->now_ms) && !p->out->keeps_expired) return;
@@ -104,20 +122,17 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
     k.at.rdb.begun = false;
     size_t before = p->bytes.len;
     int32_t db_before = p->db;
-    if (p->out->piece(p->out, &p->bytes, &p->db, &k)) {
-        /* The value needs more than one piece. Undo what was appended, and start it again in a
+    if (value_bytes(r) > PIECE_BYTES || p->out->piece(p->out, &p->bytes, &p->db, &k)) {
+        /* The value may need more than one piece. Undo what was appended, and start it again in a
          * separate buffer, which selects the database itself. */
-        buf_init(&large, MEM_EXEC);
         p->bytes.len = before;
         p->db = db_before;
-        db_before = -1;
         k.at.rdb.begun = false;
-        bool more = p->out->piece(p->out, &large, &db_before, &k);
-        assert(more);
         struct snap_held *h = snap_hold(&p->walk, r);
         h->key = k;
         h->list_at = &h->key.at.rdb.at.list;
-        h->bytes = large;
+        buf_init(&h->bytes, MEM_EXEC);
+        (void)take_piece(h);
     }
     if (p->bytes.len >= PIECE_BYTES) give_gathered(p);
 }

@@ -56,7 +56,7 @@ static void on_changes(struct db_held *held)
     struct snap_held *h = (struct snap_held *)held;
     h->detached = true;
     if (h->walks) return;
-    h->copy = copy_list(h->owner->shard->ks, held->record, h->list_at);
+    if (!h->is_written) h->copy = copy_list(h->owner->shard->ks, held->record, h->list_at);
     if (h->copy != NULL) {
         held->record = h->copy;
         return;
@@ -74,7 +74,7 @@ struct snap_held *snap_hold(struct snap_walk *w, const struct record *r)
     h->next = NULL;
     h->link = w->held_end;
     h->owner = w;
-    h->walks = h->detached = false;
+    h->walks = h->detached = h->is_written = false;
     h->copy = NULL;
     buf_init(&h->bytes, MEM_JOURNAL);
     buf_init(&h->joined, MEM_JOURNAL);

@@ -19,6 +19,7 @@ struct snap_held {
     bool walks;
     /* A command has changed or deleted the record. A list continues to be saved from `copy`. */
     bool detached;
+    bool is_written; /* The first piece was also the last. */
     struct record *copy;
     struct list_iter *list_at;
 
