@@ -1,11 +1,12 @@
 /* Builds a document from the text in an RDB file, on the thread of its shard. A long text is cut into
- * runs of items, which are parsed and appended one after another. A container that is too long for
- * a run is appended empty, and then filled in the same way. */
+ * runs of items, which are parsed and appended one after another. A container or a string that is too
+ * long for a run is appended empty, and then filled in the same way. */
 #include "engines/json/document.h"
 #include "engines/json/text.h"
 #include "shard/base/headroom.h"
 
 #define RUN_BYTES (32u << 10)
+#define STRING_RUN_BYTES (1u << 20)
 #define RUN_COPIES 3u /* A run is held as text, as a flat value, and in the document. */
 
 struct loader {
@@ -55,10 +56,10 @@ static bool opens(int c)
 
 static uint8_t closer_of(int opener)
 {
-    return opener == '[' ? ']' : '}';
+    return opener == '[' ? ']' : opener == '{' ? '}' : '"';
 }
 
-/* Ends the run with an empty container in place of the one that opens at `at`. */
+/* Ends the run with an empty container or string in place of the one that opens at `at`. */
 static int cut_at(struct loader *l, size_t at)
 {
     while (l->run.len > at + 1)
@@ -67,11 +68,11 @@ static int cut_at(struct loader *l, size_t at)
     return l->run.data[at];
 }
 
-/* Collects a run, and returns what ended it: a comma, a closing bracket, the opening bracket of a
- * last item that is still to be filled, or -1. */
+/* Collects a run, and returns what ended it: a comma, a closing bracket, the opening bracket or quote
+ * of a last item that is still to be filled, or -1. */
 static int take_run(struct loader *l)
 {
-    bool in_string = false, is_escaped = false;
+    bool in_string = false, is_escaped = false, is_name = l->run.data[0] == '{';
     size_t depth = 0, opened = 0;
     for (int c; (c = take(l)) >= 0;) {
         if (in_string) {
@@ -85,9 +86,13 @@ static int take_run(struct loader *l)
             return c;
         } else {
             in_string = c == '"';
+            if (depth == 0 && in_string) opened = l->run.len;
+            if (depth == 0 && (c == ',' || c == ':')) is_name = c == ',' && l->run.data[0] == '{';
         }
         buf_add_byte(&l->run, (uint8_t)c);
         if (depth > 0 && l->run.len - opened > RUN_BYTES) return cut_at(l, opened);
+        if (in_string && !is_name && l->run.len - opened > STRING_RUN_BYTES)
+            return cut_at(l, opened);
     }
     return -1;
 }
@@ -113,7 +118,7 @@ static bool enter_last(struct loader *l, uint32_t count)
         return true;
     }
     struct arena arena;
-    size_t at = find_last_name(buf_bytes(&l->run));
+    size_t at = find_last_name(bytes_view(l->run.data, l->run.len - strlen("[]}")));
     arena_init(&arena);
     struct json_parsed name =
         json_parse_first(bytes_view(l->run.data + at, l->run.len - at), &arena);
@@ -123,28 +128,59 @@ static bool enter_last(struct loader *l, uint32_t count)
     return name.value != NULL || refuse(l, name.error);
 }
 
-/* Sets the root if `count` is NULL. Otherwise it appends items to the container at the place, which
- * has `above` containers around it, and counts them. */
+/* Sets the root if `count` is NULL. Otherwise it appends to the string or container at the place,
+ * which has `above` containers around it, and counts the items. */
 static bool apply(struct loader *l, struct bytes text, uint32_t above, uint32_t *count)
 {
     struct arena arena;
     arena_init(&arena);
     struct json_parsed p = json_parse(text, &arena);
     if (p.error == NULL && above + p.depth > JSON_DEPTH_MAX) p.error = "recursion limit exceeded";
-    if (p.error == NULL && count != NULL && json_count(p.value) == 0) p.error = "expected value";
+    bool has_items = p.error == NULL && count != NULL && json_is_container(p.value);
+    if (has_items && json_count(p.value) == 0) p.error = "expected value";
     if (p.error == NULL) {
         struct json_edit e = {.verb = count != NULL ? EDIT_APPEND : EDIT_SET,
                               .place = buf_bytes(&l->place),
                               .value = p.value};
         json_apply_edits(l->document, (struct json_edits){.next = e, .is_trusted = true});
-        if (count != NULL) *count += json_count(p.value);
+        if (has_items) *count += json_count(p.value);
     }
     arena_free(&arena);
     return p.error == NULL || refuse(l, p.error);
 }
 
+/* True if the byte after this text begins a character, and the text ends neither inside a \\u escape
+ * nor between the two of a surrogate pair. */
+static bool may_cut_string(struct bytes text, int next)
+{
+    if ((next & 0xc0) == 0x80) return false;
+    const uint8_t *last = text.data + text.len - 6;
+    if (memmem(last + 1, 5, "\\u", 2) != NULL) return false;
+    return memcmp(last, "\\u", 2) != 0 || (last[2] | 0x20) != 'd' || !strchr("89abAB", last[3]);
+}
+
+static bool fill_string(struct loader *l)
+{
+    bool is_escaped = false;
+    uint32_t unused;
+    l->run.len = 0;
+    buf_add_byte(&l->run, '"');
+    for (int c; (c = take(l)) >= 0; is_escaped = !is_escaped && c == '\\') {
+        if (!is_escaped && (c == '"' || (l->run.len > STRING_RUN_BYTES &&
+                                         may_cut_string(buf_bytes(&l->run), c)))) {
+            buf_add_byte(&l->run, '"');
+            if (!apply(l, buf_bytes(&l->run), 0, &unused)) return false;
+            if (c == '"') return true;
+            l->run.len = 1;
+        }
+        buf_add_byte(&l->run, (uint8_t)c);
+    }
+    return refuse(l, "EOF while parsing a string");
+}
+
 static bool fill(struct loader *l, int opener, uint32_t above)
 {
+    if (opener == '"') return fill_string(l);
     size_t place_len = l->place.len;
     uint32_t count = 0;
     int c = take_visible(l);
@@ -157,7 +193,7 @@ static bool fill(struct loader *l, int opener, uint32_t above)
         if ((c = take_run(l)) < 0) break;
         buf_add_byte(&l->run, closer_of(opener));
         if (!apply(l, buf_bytes(&l->run), above, &count)) return false;
-        if (!opens(c)) continue;
+        if (!opens(c) && c != '"') continue;
         if (!enter_last(l, count) || !fill(l, c, above + 1)) return false;
         l->place.len = place_len;
         c = take_visible(l);
@@ -168,8 +204,9 @@ static bool fill(struct loader *l, int opener, uint32_t above)
 static bool load_long(struct loader *l)
 {
     int c = take_visible(l);
-    if (opens(c))
-        return apply(l, bytes_of(c == '[' ? "[]" : "{}"), 0, NULL) && fill(l, c, 0) &&
+    const uint8_t empty[] = {(uint8_t)c, closer_of(c)};
+    if (opens(c) || c == '"')
+        return apply(l, bytes_view(empty, sizeof empty), 0, NULL) && fill(l, c, 0) &&
                (take_visible(l) < 0 || refuse(l, "trailing characters"));
     for (; c >= 0; c = take(l))
         buf_add_byte(&l->run, (uint8_t)c);
