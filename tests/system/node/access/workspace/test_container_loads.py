@@ -111,6 +111,28 @@ def test_the_queues_of_a_full_sync_on_many_shards_stay_within_the_limit():
         assert max(peak_bytes(primary.server), peak_bytes(replica.server)) < LIMIT
 
 
+LONG_ELEMENTS = {
+    "list": lambda: [("RPUSH", "k", os.urandom(12 * MIB)) for _ in range(6)],
+    "hash": lambda: [("HSET", "k", "f", os.urandom(38 * MIB))],
+    "JSON": lambda: [("JSON.SET", "k", "$", '{"a":1,"log":"","z":[""]}'),
+                     *[("JSON.STRAPPEND", "k", "$.log", json.dumps('a€"\\\x01😀' * 20_000)) for _ in range(300)]],
+}
+
+
+@pytest.mark.parametrize("kind", LONG_ELEMENTS)
+def test_long_elements_reach_a_replica(kind, tmp_path):
+    with limited(tmp_path / "primary", 1) as node:
+        c = node.client()
+        for command in LONG_ELEMENTS[kind]():
+            c.call(*command)
+        while used(c) < 112 * MIB:
+            c.pipeline([("SET", os.urandom(8), "x" * 8000) for _ in range(128)])
+        with limited(tmp_path / "replica", 1, "--replicaof", "127.0.0.1", node.port) as replica:
+            wait_for_sync(replica)
+            assert max(peak_bytes(node), peak_bytes(replica)) < LIMIT
+            assert replica.client().call("DEBUG", "DIGEST") == c.call("DEBUG", "DIGEST")
+
+
 def count_ticks(server):
     return int(Path(f"/proc/{server.pid}/stat").read_text("ascii").split()[13])
 
@@ -173,11 +195,9 @@ def test_a_dump_that_cannot_fit_stops_the_start(keys, tmp_path):
 
 
 def test_a_workspace_pays_for_the_stacks_of_its_graph_queries(tmp_path):
-    deep = "MATCH (a), (b), (c) WHERE id(a) + id(b) + id(c)" + "-1" * 900 + " < -999 RETURN count(*)"
+    deep = "MATCH (a), (b), (c) WHERE id(a) + id(b) + id(c)" + "-1" * 600 + " < -999 RETURN count(*)"
     with limited(tmp_path, 1) as node:
         admin, tenant, neighbour = node.client(), Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "4mb").client()
-        while used(admin) < 85 * MIB:
-            admin.pipeline([("SET", os.urandom(8), "x" * 8000) for _ in range(128)])
         tenant.client().call("GRAPH.QUERY", "g", "UNWIND range(1, 5000) AS i CREATE ()")
         clients = [tenant.client() for _ in range(900)]
         for client in clients:
@@ -186,6 +206,6 @@ def test_a_workspace_pays_for_the_stacks_of_its_graph_queries(tmp_path):
         refused = until(lambda: select.select([client.socket for client in clients], [], [], 0)[0])
         assert refused[0].recv(100).startswith(b"-OOM")
         assert neighbour.call("GRAPH.QUERY", "g", "UNWIND range(1, 30000) AS i RETURN count(i + 1)")[1] == [[30000]]
-        assert peak_bytes(node) < LIMIT
+        assert peak_bytes(node) < 64 * MIB  # All of their stacks would take more.
         for client in clients:
             client.close()
