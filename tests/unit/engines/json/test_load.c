@@ -89,9 +89,34 @@ static void test_pieces_give_what_the_whole_gives(void **state)
     }
 }
 
+static void test_a_long_string_is_cut_between_characters(void **state)
+{
+    (void)state;
+    static const char characters[] = "\\ud83d\\ude00\\\\u\\u0001\\\"€a";
+    static const char *const around[][2] = {{"", ""}, {"[1,", ",2]"}, {"{\"a\":1,\"b\":", "}"}};
+    for (uint32_t shift = 0; shift < sizeof characters; shift++) {
+        struct buf text = {.tag = MEM_EXEC}, stored = text;
+        const char *const *ends = around[shift % COUNT_OF(around)];
+        buf_addf(&text, "%s\"%*s", ends[0], (int)shift, "");
+        while (text.len < 3u << 19)
+            buf_add_bytes(&text, bytes_of(characters));
+        buf_addf(&text, "\"%s", ends[1]);
+        rdb_compression = false;
+        rdb_add_text(&stored, buf_bytes(&text));
+        struct buf whole = reprint(buf_bytes(&stored), false);
+        struct buf pieces = reprint(buf_bytes(&stored), true);
+        assert_true(whole.len > 0 && bytes_equal(buf_bytes(&whole), buf_bytes(&pieces)));
+        struct buf *all[] = {&text, &stored, &whole, &pieces};
+        for (size_t i = 0; i < COUNT_OF(all); i++)
+            buf_free(all[i]);
+    }
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_pieces_give_what_the_whole_gives)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(test_pieces_give_what_the_whole_gives),
+        cmocka_unit_test(test_a_long_string_is_cut_between_characters)};
     (void)slab_use(slab_new());
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
