@@ -13,6 +13,9 @@
 
 /* The sums over all workspaces move in these steps, so that few writes touch them. */
 #define STEP_BYTES (16 << 10)
+/* A key's place in its slot's table. The real size depends on the table's past, which differs between
+ * copies, so every key counts the usual one. */
+#define KEY_PLACE_BYTES 16
 #define UNUSED_BYTES_MAX (INT64_C(1) << 42) /* Of one quota, so that the sum cannot overflow. */
 
 static _Atomic int64_t unused_quotas;
@@ -113,7 +116,7 @@ static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int
     struct workspace *ws = workspace__get(e, scope);
     struct database_usage u = usage_in(ws, db);
     u.keys += keys;
-    u.bytes += bytes;
+    u.bytes += bytes + keys * KEY_PLACE_BYTES;
     if (keys != 0 && db != 0 && !scope_is_tagged(scope))
         u.tables_bytes = tables_bytes_of(engine_shard(e->host)->ks, (uint8_t)db, u, opens_slot);
     /* Reset the usage when the last key is deleted. The byte count can drift, because a command
