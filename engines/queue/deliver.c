@@ -2,6 +2,7 @@
 #include "engines/queue/dead_letters.h"
 #include "engines/queue/edit.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/reply_room.h"
 
 #define ERR_LEASE_EXPIRED                                                                          \
     "LEASEEXPIRED the lease of %.*s has expired, so nothing was changed: leave that message to "   \
@@ -9,6 +10,8 @@
     "repeat the call for any others; POP with a longer LEASE, or EXTEND sooner"
 
 /* ---- POP, PEEK */
+
+#define MESSAGE_HEAD_BYTES 160u /* The most that a message takes in a reply beside its body. */
 
 static void reply_message(struct reply *r, const struct message *m, bool with_receipt)
 {
@@ -46,6 +49,17 @@ static void reply_batch(struct reply *r, struct batch b, bool with_receipts)
         reply_message(r, b.messages[i], with_receipts);
 }
 
+/* Makes room for the reply. Returns false after an error reply. */
+static bool afford_batch(struct exec *x, struct batch b)
+{
+    size_t bytes = (size_t)b.count * MESSAGE_HEAD_BYTES;
+    for (uint32_t i = 0; i < b.count; i++)
+        for (struct bytes word, words = message_body(b.messages[i]);
+             queue_words_next(&words, &word);)
+            bytes += reply_bulk_bytes(word.len);
+    return exec_afford_reply(x, bytes);
+}
+
 /* Returns how many messages were leased, which is fewer if memory runs out. */
 static uint32_t lease_batch(struct queue_edit *e, struct batch b, int64_t lease_ms)
 {
@@ -77,7 +91,8 @@ void queue_run_pop(struct exec *x)
             reply_array(x->reply, 0);
         else if (!exec_wait_in_line(x, (enum value_type)queue_type.id, 2))
             reply_null_array(x->reply);
-    } else if (exec_reserve(x, x->argv[2].len + (size_t)b.count * QUEUE_EFFECT_BYTES) &&
+    } else if (afford_batch(x, b) &&
+               exec_reserve(x, x->argv[2].len + (size_t)b.count * QUEUE_EFFECT_BYTES) &&
                exec_take_reply(x)) {
         b.count = lease_batch(&e, b, lease_ms);
         if (b.count > 0)

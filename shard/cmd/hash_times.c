@@ -6,6 +6,7 @@
 #include "shard/exec/exec.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 #include "shard/exec/tap.h"
 #include "shard/types/hash.h"
 
@@ -415,11 +416,24 @@ static void reply_value(struct done *d, struct bytes field)
         reply_null(d->x->reply);
 }
 
+/* Makes room for the fields' values in the reply. Returns false after an error reply. */
+static bool afford_values(const struct done *d, const struct fields *f)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes value;
+    const struct record *r = d->c.e.record;
+    size_t bytes = 0;
+    if (r == NULL || exec_affords_any_reply(d->x, r)) return true;
+    for (uint32_t i = 0; i < f->count; i++)
+        bytes += reply_bulk_bytes(hash_get(r, field_at(d->x, f, i), tmp, &value) ? value.len : 0);
+    return exec_afford_reply(d->x, bytes);
+}
+
 static void run_hgetdel(struct exec *x)
 {
     struct fields f;
     struct done d = {.x = x};
-    if (!exec_open_fields(x, &d.c) || !parse_plain(x, &f)) return;
+    if (!exec_open_fields(x, &d.c) || !parse_plain(x, &f) || !afford_values(&d, &f)) return;
     begin(&d, &f);
     reply_array(x->reply, f.count);
     for (uint32_t i = 0; i < f.count; i++) {
@@ -453,7 +467,8 @@ static void run_hgetex(struct exec *x)
     struct fields f = {.time_ms = -1};
     struct done d = {.x = x};
     if (!exec_open_fields(x, &d.c) || !parse(x, &form, &f) || !afford_time(&d, &f) ||
-        !exec_afford_repeats(x, x->argv + f.first, f.count, cost_of_field, d.c.e.record))
+        !exec_afford_repeats(x, x->argv + f.first, f.count, cost_of_field, d.c.e.record) ||
+        !afford_values(&d, &f))
         return;
     bool past = is_past(x, f.time_ms);
     begin(&d, &f);

@@ -7,8 +7,7 @@
 #include "shard/cmd/mpop_args.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/foreign.h"
-
-#define POPS_NEVER_REFUSED 4096u
+#include "shard/exec/reply_room.h"
 
 static const char *push_event(enum list_end end)
 {
@@ -93,29 +92,33 @@ static void run_rpushx(struct exec *x)
     push(x, LIST_TAIL, true);
 }
 
-static void reply_end(struct exec *x, const struct record *r, enum list_end end)
+static struct bytes element_at(const struct record *r, enum list_end end,
+                               char tmp[NUM_I64_TEXT_MAX])
 {
-    char tmp[NUM_I64_TEXT_MAX];
     struct bytes element;
     bool any = list_peek(r, end, tmp, &element);
     assert(any);
-    reply_bulk(x->reply, element);
+    return element;
 }
 
-/* Replies with the elements that are about to be popped. Short ones take far more memory in a reply than
- * in the list, so it may be refused. Then this puts the key back and returns false. */
-static bool reply_popped(struct exec *x, struct change *c, enum list_end end, uint64_t count)
+/* Makes room for a reply with the key's name and `count` elements. Returns false after an error reply. */
+static bool afford_popped(struct exec *x, const struct change *c, enum list_end end, uint64_t count)
 {
-    x->reply->may_refuse = count > POPS_NEVER_REFUSED;
+    struct list_iter it;
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes element;
+    size_t bytes = c->key.name.len;
+    if (exec_affords_any_reply(x, c->e.record)) return true;
+    bool ok = list_iter_start(c->e.record, end == LIST_HEAD ? 0 : -(int64_t)count, 1, &it);
+    for (; ok && count > 0 && list_iter_next(&it, tmp, &element); count--)
+        bytes += reply_bulk_bytes(element.len);
+    return exec_afford_reply(x, bytes);
+}
+
+static void reply_popped(struct exec *x, const struct record *r, enum list_end end, uint64_t count)
+{
     reply_array(x->reply, (int64_t)count);
-    reply_elements(x, c->e.record, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, count);
-    bool is_refused = x->reply->too_large;
-    if (is_refused) {
-        reply_refuse_large(x->reply);
-        exec_put_back(x, c);
-    }
-    x->reply->may_refuse = false;
-    return !is_refused;
+    reply_elements(x, r, end == LIST_HEAD ? 0 : -1, end == LIST_HEAD ? 1 : -1, count);
 }
 
 static void pop(struct exec *x, enum list_end end)
@@ -138,12 +141,16 @@ static void pop(struct exec *x, enum list_end end)
     }
     uint64_t len = list_len(c.e.record), n = (uint64_t)count < len ? (uint64_t)count : len;
     if (!counted) {
-        reply_end(x, c.e.record, end);
+        char tmp[NUM_I64_TEXT_MAX];
+        struct bytes element = element_at(c.e.record, end, tmp);
+        if (!exec_afford_reply(x, element.len)) return;
+        reply_bulk(x->reply, element);
     } else if (n == 0) {
         reply_array(x->reply, 0);
         return;
-    } else if (!reply_popped(x, &c, end, n)) {
-        return;
+    } else {
+        if (!afford_popped(x, &c, end, n)) return;
+        reply_popped(x, c.e.record, end, n);
     }
     list_drop(&c.e.record, end, n);
     exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
@@ -168,9 +175,10 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     exec_open(x, x->argv[place], &c);
     uint64_t len = list_len(c.e.record), n = args->count < len ? args->count : len;
     enum list_end end = args->other_end ? LIST_TAIL : LIST_HEAD;
+    if (!afford_popped(x, &c, end, n)) return;
     reply_array(x->reply, 2);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
-    if (!reply_popped(x, &c, end, n)) return;
+    reply_popped(x, c.e.record, end, n);
     list_drop(&c.e.record, end, n);
     exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
     changes_were(x, n);
@@ -213,9 +221,12 @@ static void block_pop(struct exec *x, enum list_end end)
         return;
     if (!exec_take_reply(x)) return;
     exec_open(x, x->argv[place], &c);
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes element = element_at(c.e.record, end, tmp);
+    if (!exec_afford_reply(x, c.key.name.len + element.len)) return;
     reply_array(x->reply, 2);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
-    reply_end(x, c.e.record, end);
+    reply_bulk(x->reply, element);
     list_drop(&c.e.record, end, 1);
     exec_commit(x, &c, NOTIFY_LIST, pop_event(end)); /* The key exists, so this cannot fail. */
     exec_log(x, &c, end == LIST_HEAD ? OP_LPOP : OP_RPOP, &x->argv[place], 1);
@@ -493,10 +504,8 @@ static void move_between(struct exec *x, const struct record *source, enum list_
 {
     struct change s, t;
     char tmp[NUM_I64_TEXT_MAX];
-    struct bytes element;
-    bool any = list_peek(source, from, tmp, &element);
-    assert(any);
-    if (!reserve_move(x, element)) return;
+    struct bytes element = element_at(source, from, tmp);
+    if (!exec_afford_reply(x, element.len) || !reserve_move(x, element)) return;
     exec_open(x, x->argv[2], &t);
     if (t.e.record == NULL) t.e.record = list_try_new(t.key.name, -1);
     if (t.e.record == NULL || !list_try_push(&t.e.record, to, element)) {
@@ -504,8 +513,7 @@ static void move_between(struct exec *x, const struct record *source, enum list_
         return;
     }
     if (!exec_commit(x, &t, NOTIFY_LIST, push_event(to))) return;
-    any = list_peek(t.e.record, to, tmp, &element);
-    assert(any);
+    element = element_at(t.e.record, to, tmp);
     reply_bulk(x->reply, element);
     exec_open(x, x->argv[1], &s);
     log_move(x, &s, from, &t, to, element);
@@ -535,9 +543,8 @@ static void move_round(struct exec *x, enum list_end from, enum list_end to)
     struct change c;
     exec_open(x, x->argv[1], &c);
     char tmp[NUM_I64_TEXT_MAX];
-    struct bytes element;
-    bool any = list_peek(c.e.record, from, tmp, &element);
-    assert(any);
+    struct bytes element = element_at(c.e.record, from, tmp);
+    if (!exec_afford_reply(x, element.len)) return;
     bool stays = from == to || list_len(c.e.record) == 1;
     if (!stays) {
         if (!reserve_move(x, element)) return;

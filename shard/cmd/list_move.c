@@ -3,6 +3,7 @@
 #include "shard/cmd/cmd.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 #include "shard/types/list.h"
 
 #define RECORD_ELEMENTS 128u
@@ -14,6 +15,7 @@ struct move {
     bool exactly, in_bulk;
     /* Copies of the elements, in the order that they will have in the target. */
     struct bytes *elements;
+    size_t reply_bytes;
 };
 
 /* ---- arguments */
@@ -65,6 +67,7 @@ static size_t copy_elements(struct exec *x, const struct record *source, struct 
         if (element.len > 0) memcpy(copy, element.data, element.len);
         m->elements[reverses ? m->count - 1 - i : i] = bytes_view(copy, element.len);
         bytes += element.len + ELEMENT_LOG_BYTES;
+        m->reply_bytes += reply_bulk_bytes(element.len);
     }
     return bytes + (m->count / RECORD_ELEMENTS + 2) * (x->argv[1].len + x->argv[2].len + 64);
 }
@@ -167,7 +170,8 @@ static void move(struct exec *x, struct move *m)
         return;
     }
     if (m->count > list_len(source)) m->count = list_len(source);
-    if (!exec_reserve(x, copy_elements(x, source, m))) return;
+    size_t log_bytes = copy_elements(x, source, m);
+    if (!exec_afford_reply(x, m->reply_bytes) || !exec_reserve(x, log_bytes)) return;
     if (source == target ? !move_round(x, m, list_len(source)) : !move_between(x, m)) return;
     reply_array(x->reply, (int64_t)m->count);
     for (uint64_t i = 0; i < m->count; i++)

@@ -1,13 +1,13 @@
 /* The commands that add, remove, test, sample and scan the members of one set, and SMOVE. Unions
  * and the like are in set_algebra.c. */
 #include "shard/types/set.h"
-#include "shard/base/headroom.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/inverse.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 
 /* ---- adding and removing */
 
@@ -184,7 +184,7 @@ static void pop_one(struct exec *x, struct change *c)
 {
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes member = set_random(c->e.record, x->rng, tmp);
-    if (!exec_reserve(x, member.len + c->key.name.len)) return;
+    if (!exec_afford_reply(x, member.len) || !exec_reserve(x, member.len + c->key.name.len)) return;
     reply_bulk(x->reply, member);
     struct bytes args[2] = {c->key.name, member};
     log_popped(x, c, args, 2);
@@ -192,11 +192,24 @@ static void pop_one(struct exec *x, struct change *c)
     (void)exec_commit(x, c, NOTIFY_SET, "spop");
 }
 
+static bool afford_members(struct exec *x, const struct record *r)
+{
+    struct set_iter it;
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes member;
+    size_t bytes = 0;
+    if (exec_affords_any_reply(x, r)) return true;
+    for (set_iter_start(r, &it); set_iter_next(&it, tmp, &member);)
+        bytes += reply_bulk_bytes(member.len);
+    return exec_afford_reply(x, bytes);
+}
+
 /* Pops all members, which deletes the key. */
 static void pop_all(struct exec *x, struct change *c)
 {
     uint64_t popped = set_len(c->e.record);
     if (!inverse_affords_removal(x, c->e.record, popped)) return;
+    if (!afford_members(x, c->e.record)) return;
     reply_members(x, c->e.record);
     struct bytes name = c->key.name;
     exec_log(x, c, OP_DEL, &name, 1);
@@ -259,29 +272,36 @@ static void draw_distinct(struct exec *x, const struct record *r, uint64_t count
 }
 
 #define POP_CHUNK 256u
-#define POP_BYTES_NEVER_REFUSED (1u << 20)
 
 struct popped {
     struct buf members; /* Each member is preceded by its length, a size_t. */
-    bool nomem;
+    size_t reply_bytes;
+    size_t room; /* Beyond a reply of this size, the members are only measured. */
 };
-
-/* The key is open, so no veto applies. The members will also be in the reply and in the WAL. */
-static bool make_room(struct buf *members, size_t more)
-{
-    size_t need = members->len + more;
-    return (need <= members->cap || need <= POP_BYTES_NEVER_REFUSED || headroom_has(3 * need)) &&
-           buf_try_room(members, more);
-}
 
 static void keep_popped(struct exec *x, struct bytes member, void *ctx)
 {
     struct popped *p = ctx;
     (void)x;
-    p->nomem = p->nomem || !make_room(&p->members, sizeof member.len + member.len);
-    if (p->nomem) return;
+    p->reply_bytes += reply_bulk_bytes(member.len);
+    if (p->reply_bytes > p->room) return;
     buf_add(&p->members, &member.len, sizeof member.len);
     buf_add_bytes(&p->members, member);
+}
+
+/* Copies `count` random members. If they are large, the same ones are drawn again once there is room
+ * for them. Returns false after an error reply. */
+static bool draw_popped(struct exec *x, const struct record *r, uint64_t count, struct popped *p)
+{
+    const struct rng first = *x->rng;
+    for (p->room = SMALL_REPLY_BYTES;; *x->rng = first) {
+        p->members.len = p->reply_bytes = 0;
+        draw_distinct(x, r, count, keep_popped, p);
+        if (p->reply_bytes <= p->room) return true;
+        p->room = p->reply_bytes;
+        if (!exec_afford_reply(x, p->room)) return false;
+        if (!buf_try_room(&p->members, p->room)) return exec_refuse(x, ERR_BUDGET);
+    }
 }
 
 /* Removes the members, and logs them in records of at most POP_CHUNK members. */
@@ -307,10 +327,8 @@ static void remove_popped(struct exec *x, struct change *c, struct bytes members
 static void pop_some(struct exec *x, struct change *c, uint64_t count)
 {
     struct popped p = {.members.tag = MEM_EXEC};
-    draw_distinct(x, c->e.record, count, keep_popped, &p);
-    if (p.nomem) {
-        exec_reply_nomem(x);
-    } else if (exec_reserve(x, p.members.len + (count / POP_CHUNK + 1) * (c->key.name.len + 64))) {
+    if (draw_popped(x, c->e.record, count, &p) &&
+        exec_reserve(x, p.members.len + (count / POP_CHUNK + 1) * (c->key.name.len + 64))) {
         reply_set(x->reply, (int64_t)count);
         remove_popped(x, c, buf_bytes(&p.members));
         (void)exec_commit(x, c, NOTIFY_SET, "spop");

@@ -5,6 +5,7 @@
 #include "shard/exec/log_stream.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 
 struct claim {
     struct exec *x;
@@ -110,6 +111,14 @@ static void reply_taken(const struct claim *k)
 static bool is_idle(const struct claim *k, const struct stream_nack *n)
 {
     return k->min_idle == 0 || k->x->now_ms - n->delivered_ms >= k->min_idle;
+}
+
+/* Returns the most that an entry adds to the reply. `n` is NULL if it is not pending. */
+static size_t reply_bytes_of(const struct claim *k, const struct stream_nack *n,
+                             struct stream_id id)
+{
+    bool shows_pairs = !k->ids_only && (n == NULL ? k->by_force : is_idle(k, n));
+    return ENTRY_HEAD_BYTES + (shows_pairs ? stream_pairs_reply_bytes_of(k->stream, id) : 0);
 }
 
 static void forget(struct claim *k, struct stream_id id)
@@ -239,19 +248,10 @@ static void replay_claims(struct exec *x)
 
 static uint64_t cost_of_entry(struct exec *x, struct bytes id_bytes, const void *stream)
 {
-    char field_tmp[NUM_I64_TEXT_MAX], value_tmp[NUM_I64_TEXT_MAX];
-    struct bytes field, value;
     struct stream_id id;
-    struct stream_iter it;
-    uint64_t bytes = 0;
     (void)x;
     memcpy(&id, id_bytes.data, sizeof id);
-    stream_iter_start(stream, id, id, false, &it);
-    for (uint64_t left = stream_iter_next(&it) ? it.pairs : 0; left > 0; left--) {
-        stream_iter_pair(&it, field_tmp, value_tmp, &field, &value);
-        bytes += 16 + field.len + value.len;
-    }
-    return COPY_STEPS(bytes);
+    return COPY_STEPS(stream_pairs_reply_bytes_of(stream, id));
 }
 
 /* Charges work for repeated IDs, since an entry appears in the reply as often as it is named. */
@@ -266,6 +266,16 @@ static bool afford_ids(const struct claim *k, const struct claim_options *o)
                                stream_of(exec_peek(k->x, &key)));
 }
 
+/* Makes room for a workspace's reply. Returns false after an error reply. */
+static bool afford_claimed(const struct claim *k, const struct claim_options *o)
+{
+    if (!(k->x->access & ACCESS_SCOPED)) return true;
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < o->count; i++)
+        bytes += reply_bytes_of(k, idtree_find(&k->group->pending, o->ids[i]), o->ids[i]);
+    return exec_afford_reply(k->x, bytes);
+}
+
 static void run_xclaim(struct exec *x)
 {
     struct claim k = {.x = x, .when_ms = -1, .deliveries = -1};
@@ -275,7 +285,8 @@ static void run_xclaim(struct exec *x)
         return;
     }
     if (!find_group(&k) || !read_min_idle(&k, "ERR Invalid min-idle-time argument for XCLAIM") ||
-        !read_claim(&k, &o) || !afford_ids(&k, &o) || !begin(&k, o.count, false))
+        !read_claim(&k, &o) || !afford_ids(&k, &o) || !afford_claimed(&k, &o) ||
+        !begin(&k, o.count, false))
         return;
     advance_group(&k, o.last);
     for (uint32_t i = 0; i < o.count; i++)
@@ -307,11 +318,33 @@ static bool read_autoclaim(struct claim *k, struct stream_id *start, int64_t *co
     return true;
 }
 
+static uint64_t looks_for(uint64_t count)
+{
+    return count > UINT64_MAX / STREAM_LOOKS_PER_CLAIM ? UINT64_MAX
+                                                       : count * STREAM_LOOKS_PER_CLAIM;
+}
+
+/* Makes room for a workspace's reply. Returns false after an error reply. */
+static bool afford_claimed_from(const struct claim *k, struct stream_id start, uint64_t count)
+{
+    if (!(k->x->access & ACCESS_SCOPED)) return true;
+    size_t bytes = 0;
+    struct idtree_cursor at = idtree_from(&k->group->pending, start);
+    for (uint64_t looks = looks_for(count); at.leaf != NULL && looks > 0 && count > 0; looks--) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        if (is_idle(k, n) || !stream_has(k->stream, n->id)) {
+            bytes += reply_bytes_of(k, n, n->id);
+            count--;
+        }
+        idtree_step(&at, false);
+    }
+    return exec_afford_reply(k->x, bytes);
+}
+
 /* Returns the ID at which the next call continues, or 0-0 at the end. */
 static struct stream_id claim_from(struct claim *k, struct stream_id start, uint64_t count)
 {
-    uint64_t looks =
-        count > UINT64_MAX / STREAM_LOOKS_PER_CLAIM ? UINT64_MAX : count * STREAM_LOOKS_PER_CLAIM;
+    uint64_t looks = looks_for(count);
     struct idtree_cursor at = idtree_from(&k->group->pending, start);
     for (; at.leaf != NULL && looks > 0 && count > 0; looks--) {
         struct stream_nack *n = idtree_at(at)->item;
@@ -340,7 +373,9 @@ static void run_xautoclaim(struct exec *x)
     int64_t count = 100;
     if (!read_autoclaim(&k, &start, &count) || !find_group(&k)) return;
     uint64_t pending = k.group->pending.count, most = (uint64_t)count;
-    if (!begin(&k, most < pending ? most : pending, k.min_idle <= 0)) return;
+    if (!afford_claimed_from(&k, start, most) ||
+        !begin(&k, most < pending ? most : pending, k.min_idle <= 0))
+        return;
     struct stream_id next = claim_from(&k, start, most);
     reply_array(x->reply, 3);
     stream_reply_id(x->reply, next);

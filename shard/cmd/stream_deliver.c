@@ -2,6 +2,7 @@
 
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
+#include "shard/exec/reply_room.h"
 
 /* ---- Logging. The WAL record holds only the number of delivered entries, since a replay finds the
  * same ones. */
@@ -160,6 +161,27 @@ void stream_deliver_again(struct stream_delivery *d, struct stream_id after)
      * rdb_changes_since_last_save. */
     exec_commit_uncounted(d->x, &d->c);
     log_delivery(d, count, "HISTORY", &after);
+}
+
+/* ---- The size of a reply */
+
+size_t stream_pairs_reply_bytes(struct stream_iter *it)
+{
+    char field_tmp[NUM_I64_TEXT_MAX], value_tmp[NUM_I64_TEXT_MAX];
+    struct bytes field, value;
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < it->pairs; i++) {
+        stream_iter_pair(it, field_tmp, value_tmp, &field, &value);
+        bytes += reply_bulk_bytes(field.len) + reply_bulk_bytes(value.len);
+    }
+    return bytes;
+}
+
+size_t stream_pairs_reply_bytes_of(const struct stream *s, struct stream_id id)
+{
+    struct stream_iter it;
+    stream_iter_start(s, id, id, false, &it);
+    return stream_iter_next(&it) ? stream_pairs_reply_bytes(&it) : 0;
 }
 
 /* ---- consumers */

@@ -44,6 +44,13 @@ void stream_deliver_again(struct stream_delivery *d, struct stream_id after);
 /* Replays a WAL record of stream_deliver_new() or stream_deliver_again(). */
 void stream_redeliver(struct exec *x);
 
+/* The most that an entry takes in a reply, apart from its fields and values. */
+#define ENTRY_HEAD_BYTES 112u
+/* Returns the most that the fields and values of the iterator's entry take in a reply. It reads them. */
+size_t stream_pairs_reply_bytes(struct stream_iter *it);
+/* The same for the entry `id`, or 0 if it is gone. */
+size_t stream_pairs_reply_bytes_of(const struct stream *s, struct stream_id id);
+
 /* Returns NULL after an error reply if memory runs out. */
 struct stream_consumer *stream_make_consumer(struct exec *x, struct bytes key,
                                              struct stream_group *g, struct bytes name);

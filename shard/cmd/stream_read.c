@@ -15,11 +15,12 @@
 #include "shard/exec/block.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/long_names.h"
+#include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 
 #define ENTRY_REPLY_BYTES_MIN 29u
 #define PENDING_BYTES                                                                              \
     112u /* A pending entry, with its places in the trees of its group and consumer. */
-#include "shard/exec/meter.h"
 
 struct reading {
     /* The index in argv of the first key, and the number of keys. One ID for each key follows the
@@ -391,6 +392,85 @@ static bool afford_pending(struct exec *x, const struct reading *a, const struct
     return true;
 }
 
+/* The size of a reply that is yet to be written. */
+struct tally {
+    size_t bytes;
+    uint64_t stream_entries_left; /* What remains of COUNT. */
+    uint64_t entries_left;        /* What remains of MAXCOUNT. */
+    size_t size_left;             /* At least what remains of MAXSIZE. */
+};
+
+static bool takes_more(const struct tally *t)
+{
+    return t->stream_entries_left > 0 && t->entries_left > 0 && t->size_left > 0;
+}
+
+static void add_entry(struct tally *t, size_t pairs_bytes)
+{
+    size_t least = pairs_bytes / 4 * 3 + 1; /* An empty string takes 6 bytes, and counts as 8. */
+    t->bytes += ENTRY_HEAD_BYTES + pairs_bytes;
+    t->stream_entries_left--;
+    t->entries_left--;
+    t->size_left -= least < t->size_left ? least : t->size_left;
+}
+
+/* Adds the pending entries from `at` on, until one was delivered after until_ms. */
+static void add_pending(struct tally *t, const struct stream *s, struct idtree_cursor at,
+                        int64_t until_ms)
+{
+    for (; at.leaf != NULL && takes_more(t); idtree_step(&at, false)) {
+        const struct stream_nack *n = idtree_at(at)->item;
+        if (n->delivered_ms > until_ms) break;
+        add_entry(t, stream_pairs_reply_bytes_of(s, n->id));
+    }
+}
+
+/* Moves the group past the entries, because a stream that is named twice goes on from there. */
+static void add_new(struct tally *t, const struct source *s)
+{
+    struct stream_iter it;
+    if (!stream_has_after(s->stream, s->group->last)) return;
+    stream_iter_start(s->stream, stream_id_next(s->group->last), STREAM_ID_MAX, false, &it);
+    while (takes_more(t) && stream_iter_next(&it)) {
+        add_entry(t, stream_pairs_reply_bytes(&it));
+        s->group->last = it.id;
+    }
+}
+
+static void add_source(struct tally *t, const struct exec *x, const struct reading *a,
+                       const struct source *s)
+{
+    t->stream_entries_left = a->max != 0 ? a->max : UINT64_MAX;
+    if (!s->history) {
+        if (a->idle >= 0)
+            add_pending(t, s->stream, idtree_from(&s->group->times, STREAM_ID_MIN),
+                        x->now_ms - a->idle);
+        add_new(t, s);
+    } else if (s->consumer != NULL) {
+        add_pending(t, s->stream, idtree_from(&s->consumer->pending, stream_id_next(s->after)),
+                    INT64_MAX);
+    }
+}
+
+/* Makes room for a workspace's reply. Returns false after an error reply. */
+static bool afford_entries(struct exec *x, const struct reading *a, const struct source *s)
+{
+    if (!(x->access & ACCESS_SCOPED)) return true;
+    struct stream_id *last = arena_alloc(x->scratch, a->keys * sizeof *last);
+    struct tally t = {.entries_left = a->budget != NULL ? a->budget->entries : UINT64_MAX,
+                      .size_left =
+                          a->budget != NULL ? a->budget->until - x->reply->start : SIZE_MAX};
+    for (uint32_t i = a->from; i < a->until; i++) {
+        last[i] = s[i].group->last;
+        if (!s[i].serves) continue;
+        t.bytes += ENTRY_HEAD_BYTES + x->argv[a->first + i].len;
+        add_source(&t, x, a, &s[i]);
+    }
+    for (uint32_t i = a->until; i-- > a->from;)
+        s[i].group->last = last[i];
+    return exec_afford_reply(x, t.bytes);
+}
+
 /* Reserves WAL space for every stream's records. The request's own reservation covers only one. */
 static bool reserve(struct exec *x, const struct reading *a, const struct source *s)
 {
@@ -496,7 +576,7 @@ static void run_xreadgroup(struct exec *x)
     if (!parse(x, &a) || !exec_afford_keys(x, a.first, a.keys)) return;
     struct source *s = arena_alloc(x->scratch, a.keys * sizeof *s);
     if (!find_group_sources(x, &a, s, &serving) || !afford_names(x, &a, s) ||
-        !afford_pending(x, &a, s))
+        !afford_pending(x, &a, s) || !afford_entries(x, &a, s))
         return;
     bool several = a.until - a.from > 1 || a.idle >= 0 || s[a.from].consumer == NULL;
     if (several && !reserve(x, &a, s)) return;

@@ -4,9 +4,8 @@
 #include "shard/base/xxh3.h"
 #include "shard/cmd/string_run.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 #include "shard/types/str.h"
-
-#define BYTES_NEVER_REFUSED (1u << 20)
 
 /* ---- options */
 
@@ -235,13 +234,12 @@ static bool in_the_past(const struct exec *x, int64_t expire_ms)
  * refused for its size. The command must then change nothing. */
 static bool reply_open(struct exec *x, const struct change *c)
 {
-    if (c->e.record == NULL) exec_notify(x, &c->key, NOTIFY_KEY_MISS, "keymiss");
-    x->reply->may_refuse = c->e.record != NULL && str_len(c->e.record) > BYTES_NEVER_REFUSED;
+    if (c->e.record == NULL)
+        exec_notify(x, &c->key, NOTIFY_KEY_MISS, "keymiss");
+    else if (!exec_afford_reply(x, str_len(c->e.record)))
+        return false;
     string_reply(x, c->e.record);
-    bool is_refused = x->reply->too_large;
-    if (is_refused) reply_refuse_large(x->reply);
-    x->reply->may_refuse = false;
-    return !is_refused;
+    return true;
 }
 
 static void delete_open(struct exec *x, struct change *c)

@@ -13,6 +13,7 @@
 #include "shard/cmd/zset_reply.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/meter.h"
+#include "shard/exec/reply_room.h"
 
 static bool read_zset(struct exec *x, struct record **record_out)
 {
@@ -295,7 +296,8 @@ static void run_zrevrank(struct exec *x)
 
 /* ---- ZPOPMIN and ZPOPMAX */
 
-#define POP_CHUNK 128u /* The most members in one WAL record. */
+#define POP_CHUNK 128u        /* The most members in one WAL record. */
+#define SCORE_REPLY_BYTES 40u /* The longest score, with the header of its pair. */
 
 /* Replies `n` members from the lowest (or highest) end and logs them as removed. */
 static void report_popped(struct exec *x, const struct change *c, bool highest, uint32_t n,
@@ -339,19 +341,21 @@ static void pop_members(struct exec *x, struct change *c, bool highest, uint64_t
     changes_were(x, count);
 }
 
-/* Returns the WAL space for popping `count` members from one end. */
-static size_t pop_log_bytes(const struct change *c, bool highest, uint64_t count)
+/* Makes room in the reply and in the WAL for popping `count` members from one end. Returns false after
+ * an error reply. */
+static bool afford_pop(struct exec *x, const struct change *c, bool highest, uint64_t count)
 {
     const struct record *r = c->e.record;
     struct zset_iter it;
     struct bytes member;
     double score;
     char tmp[NUM_I64_TEXT_MAX];
-    size_t bytes = (size_t)(count / POP_CHUNK + 1) * (c->key.name.len + 32);
+    size_t bytes = 0, names = (size_t)(count / POP_CHUNK + 1) * (c->key.name.len + 32);
     zset_iter_start(r, highest ? zset_len(r) - 1 : 0, highest ? -1 : 1, &it);
-    for (; count > 0 && zset_iter_next(&it, tmp, &member, &score); count--)
-        bytes += member.len + 8;
-    return bytes;
+    for (uint64_t i = 0; i < count && zset_iter_next(&it, tmp, &member, &score); i++)
+        bytes += reply_bulk_bytes(member.len);
+    return exec_afford_reply(x, c->key.name.len + bytes + count * SCORE_REPLY_BYTES) &&
+           exec_reserve(x, names + bytes);
 }
 
 static void pop_generic(struct exec *x, bool highest)
@@ -371,7 +375,7 @@ static void pop_generic(struct exec *x, bool highest)
         return;
     }
     uint64_t len = zset_len(c.e.record), n = (uint64_t)count < len ? (uint64_t)count : len;
-    if (!exec_reserve(x, pop_log_bytes(&c, highest, n))) return;
+    if (!afford_pop(x, &c, highest, n)) return;
     /* Without a count, the reply is flat in RESP3 too. */
     bool pairs = x->reply->proto > 2 && x->argc == 3;
     reply_array(x->reply, (int64_t)(pairs ? n : 2 * n));
@@ -395,7 +399,7 @@ static void pop_counted(struct exec *x, uint32_t place, const struct mpop_args *
     struct change c;
     exec_open(x, x->argv[place], &c);
     uint64_t len = zset_len(c.e.record), n = args->count < len ? args->count : len;
-    if (!exec_reserve(x, pop_log_bytes(&c, args->other_end, n)) || !exec_take_reply(x)) return;
+    if (!afford_pop(x, &c, args->other_end, n) || !exec_take_reply(x)) return;
     reply_array(x->reply, 2);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
     reply_array(x->reply, (int64_t)n);
@@ -433,7 +437,7 @@ static void block_pop(struct exec *x, bool highest)
     if (!exec_arg_timeout(x, x->argc - 1) || !mpop_find_or_wait(x, &args, VALUE_ZSET, &place))
         return;
     exec_open(x, x->argv[place], &c);
-    if (!exec_reserve(x, pop_log_bytes(&c, highest, 1)) || !exec_take_reply(x)) return;
+    if (!afford_pop(x, &c, highest, 1) || !exec_take_reply(x)) return;
     reply_array(x->reply, 3);
     reply_bulk(x->reply, exec_shown(x, c.key.name));
     pop_members(x, &c, highest, 1, false);

@@ -75,13 +75,13 @@ def test_a_list_stays_whole_if_its_elements_do_not_fit_into_the_reply():
         assert c.pipeline([("LLEN", "k"), ("LPOP", "k", 5000)]) == [count, [b"100"] * 5000]
 
 
-def test_a_write_whose_reply_is_far_too_large_says_that_it_has_run():
+def test_a_delivery_whose_reply_is_far_too_large_is_refused():
     with start_process(args=["--stream-node-max-bytes", 0, "--stream-node-max-entries", 0]) as node:
         c = Workspace(node, "BYTES", "1mb").client()
         c.pipeline([("XADD", "s", f"{i}-0", "f" * 100_000, 1) for i in range(1, 1501)] + [("XGROUP", "CREATE", "s", "g", 0)])
-        with pytest.raises(ReplyError, match="IOERR the command has run"):
+        with pytest.raises(ReplyError, match=NO_MEMORY):
             c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
-        assert c.call("XPENDING", "s", "g")[0] == 1500
+        assert c.call("XPENDING", "s", "g")[0] == 0
 
 
 def test_the_working_memory_of_many_workspaces_refuses_no_write_on_a_nearly_full_node():

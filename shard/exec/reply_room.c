@@ -1,0 +1,53 @@
+/* A reply that gets its room here must also reach its client. So the limits lie below those at which a
+ * finished reply is dropped (node/core/conn.c) and a script is ended (shard/script/state.c). */
+#include "shard/exec/reply_room.h"
+
+#include "shard/base/allowance.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
+#include "shard/base/limits.h"
+#include "shard/types/value.h"
+
+#define HEADERS_BYTES 256u
+#define LARGE_BYTES (1u << 20)
+#define SENT_COPIES 2u   /* A reply may be copied once before it is sent. */
+#define SCRIPT_COPIES 5u /* A script also holds it as Lua values, and in its own reply. */
+/* Short elements take several times their memory in a reply, and several times that in a script. */
+#define AMPLE_FACTOR 64
+
+bool exec_affords_any_reply(const struct exec *x, const struct record *r)
+{
+    return !(x->access & ACCESS_SCOPED) &&
+           (int64_t)value_bytes(r) < headroom_lately() / AMPLE_FACTOR;
+}
+
+static bool process_takes(const struct exec *x, size_t bytes)
+{
+    if (bytes < LARGE_BYTES) return true;
+    if (!x->in_script) return headroom_has(SENT_COPIES * bytes);
+    return bytes < SCRIPT_STATE_BYTES_MAX &&
+           headroom_has(SCRIPT_COPIES * bytes + headroom_reserve() / 4);
+}
+
+/* The workspace that the thread works for gets as much as for a read. */
+static bool workspace_takes(const struct buf *out, size_t bytes)
+{
+    size_t need = out->len + bytes, growth = need > out->cap ? need - out->cap : 0;
+    if (bytes < LARGE_BYTES) return growth == 0 || account_takes_reply(growth);
+    if (growth > 0 && account_would_exhaust(account_payer(), growth)) return false;
+    return budget_takes_reply(budget_earlier_replies + bytes, SENT_COPIES * need);
+}
+
+bool exec__afford_large_reply(struct exec *x, size_t bytes)
+{
+    struct buf *out = x->reply->out;
+    if (out == NULL || x->reply->muted || x->replay || (x->access & ACCESS_FOREIGN)) return true;
+    bool is_scoped = x->access & ACCESS_SCOPED;
+    /* A blocked command may be served while the thread works for another client. */
+    uint64_t payer =
+        account_work_for(is_scoped ? work_memory_for(x->key.name).tenant : account_payer());
+    bool has_room = process_takes(x, bytes) && (!is_scoped || workspace_takes(out, bytes)) &&
+                    buf_try_room(out, bytes + HEADERS_BYTES);
+    (void)account_work_for(payer);
+    return has_room || exec_refuse(x, ERR_BUDGET);
+}
