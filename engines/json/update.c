@@ -3,8 +3,8 @@
 #include <math.h>
 
 #include "engines/json/call.h"
-#include "shard/base/headroom.h"
 #include "shard/exec/foreign.h"
+#include "shard/exec/reply_room.h"
 
 struct update {
     /* Sets the edit and the reply value of one match. A match of the wrong JSON type is left
@@ -15,6 +15,8 @@ struct update {
     json_ref value;
     uint32_t depth; /* The nesting depth of the value. */
     int64_t first, last;
+    /* If set, it replies while the document is unchanged. Returns false after an error reply. */
+    bool (*reply_first)(const struct json_call *c, const struct json_match *last);
 };
 
 static bool plan_insert(struct json_call *c, struct json_match *m, const struct update *u);
@@ -47,13 +49,15 @@ static bool apply(struct json_call *c, const struct update *u, const struct json
     }
     if (*last_out == NULL && c->path.is_legacy && u->ending != NULL)
         return json__refuse_path(c, u->ending);
-    return json__add_edits(c, json__order(c, false)) && json__commit(c, u->event, 0);
+    if (!json__add_edits(c, json__order(c, false))) return false;
+    if (u->reply_first != NULL && !u->reply_first(c, *last_out)) return json__give_up(c);
+    return json__commit(c, u->event, 0);
 }
 
 static void reply_each(const struct json_call *c, void (*reply)(struct exec *x, json_ref v))
 {
     reply_array(c->x->reply, c->count);
-    for (uint32_t i = 0; i < c->count; i++) {
+    for (uint32_t i = 0; i < c->count && !c->x->reply->errored; i++) {
         if (c->matches[i].answer != NULL)
             reply(c->x, c->matches[i].answer);
         else
@@ -328,22 +332,11 @@ static uint32_t clamp(int64_t index, int64_t count)
     return (uint32_t)(index < 0 ? 0 : index < count ? index : count - 1);
 }
 
-/* A sentinel result for "nothing was popped". Real results are flat values, which never begin with
- * this tag. */
+/* The result for "nothing was popped". Only its address matters. */
 static const uint8_t nothing_popped[] = {TAG_LARGE_ARRAY};
-
-/* A popped element is flattened, kept, printed and sent, in buffers that double. The key is open, so
- * no veto applies. */
-static bool has_room_to_pop(const struct exec *x, json_ref element)
-{
-    size_t bytes = json_memory(element);
-    return bytes < WORK_STEP_BYTES || exec_meter(x)->is_unlimited || exec_is_foreign(x) ||
-           headroom_has(5 * bytes);
-}
 
 static bool plan_pop(struct json_call *c, struct json_match *m, const struct update *u)
 {
-    struct buf flat = {.tag = MEM_EXEC};
     if (json_kind(m->value) != KIND_ARRAY) return true;
     m->answer = nothing_popped;
     if (json_count(m->value) == 0) return true;
@@ -352,11 +345,9 @@ static bool plan_pop(struct json_call *c, struct json_match *m, const struct upd
     json_ref element = json_element(m->value, m->edit.from);
     /* Matches may contain each other, so the popped elements together can be far larger than the
      * document. */
-    if ((m != c->matches && !exec_take_memory(c->x, 3 * json_memory(element))) ||
-        !has_room_to_pop(c->x, element) || !json_can_allocate(3 * json_memory(element)))
+    if (m != c->matches && !exec_take_memory(c->x, 3 * json_memory(element)))
         return exec_refuse(c->x, ERR_BUDGET);
-    json_flatten(&flat, element);
-    m->answer = json__keep(c->x, &flat);
+    m->answer = element;
     return true;
 }
 
@@ -378,6 +369,46 @@ static void reply_popped(struct exec *x, json_ref v)
                                     : reply_text)(x, v);
 }
 
+#define TEXT_BYTES_PER_BYTE 8u /* The most text for one byte of a stored value. */
+
+/* Returns the length of the value's text, or a bound on it if that is small. */
+static size_t text_bytes(json_ref v)
+{
+    size_t bytes = TEXT_BYTES_PER_BYTE * json_memory(v);
+    if (bytes <= SMALL_REPLY_BYTES) return bytes;
+    struct buf piece = {.tag = MEM_EXEC};
+    uint64_t at[JSON_DEPTH_MAX + 1] = {0};
+    bytes = 0;
+    for (bool has_more = true; has_more; piece.len = 0) {
+        has_more = json_print_piece(&piece, v, at, SMALL_REPLY_BYTES);
+        bytes += piece.len;
+    }
+    buf_free(&piece);
+    return bytes;
+}
+
+/* An expanded value takes up to twice as much as its text. */
+static bool afford_popped(const struct json_call *c)
+{
+    size_t bytes = 0;
+    if (exec_affords_any_reply(c->x, c->key.change.e.record)) return true;
+    for (uint32_t i = 0; i < c->count; i++) {
+        json_ref v = c->matches[i].answer;
+        bytes += reply_bulk_bytes(v != NULL && v != nothing_popped ? text_bytes(v) : 0);
+    }
+    return exec_afford_reply(c->x, format_of_pop(c->x) == FORMAT_EXPAND ? 2 * bytes : bytes);
+}
+
+static bool reply_all_popped(const struct json_call *c, const struct json_match *last)
+{
+    if (!afford_popped(c)) return false;
+    if (c->path.is_legacy)
+        reply_popped(c->x, last->answer);
+    else
+        reply_each(c, reply_popped);
+    return !c->x->reply->errored;
+}
+
 static const char *refusal_of_format(const struct exec *x)
 {
     if (x->argc < 5 || !bytes_is(x->argv[2], "FORMAT")) return NULL;
@@ -391,8 +422,10 @@ static const char *refusal_of_format(const struct exec *x)
 
 void json__run_arrpop(struct exec *x)
 {
-    struct update u = {plan_pop, "json.arrpop", NOT_AN_ARRAY, .first = -1};
+    struct update u = {plan_pop, "json.arrpop", NOT_AN_ARRAY, .first = -1,
+                       .reply_first = reply_all_popped};
     struct json_call c;
+    const struct json_match *last;
     uint32_t path = format_of_pop(x) != FORMAT_NONE ? 4 : 2;
     const char *error = refusal_of_format(x);
     if (error != NULL)
@@ -401,7 +434,7 @@ void json__run_arrpop(struct exec *x)
         exec_reply_arity(x);
     else if (json__begin(&c, x, path) &&
              (x->argc < path + 2 || exec_arg_i64(x, path + 1, &u.first)))
-        run(&c, &u, reply_popped);
+        (void)apply(&c, &u, &last);
 }
 
 static bool plan_trim(struct json_call *c, struct json_match *m, const struct update *u)
