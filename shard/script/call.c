@@ -343,6 +343,7 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
         if (!begin_writing(s, &rq, &reply)) return NULL;
     }
     run_placed(s, &rq, &reply);
+    if ((rq.spec->flags & CMD_WRITE) && s->inner.len > r->handed_out) r->handed_out = s->inner.len;
     return NULL;
 }
 

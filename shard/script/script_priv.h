@@ -177,6 +177,7 @@ struct run {
     bool committed;   /* The script has done something that cannot be repeated. */
     /* The script ends without a reply, and its caller runs it again. */
     bool again;
+    size_t handed_out;           /* The size of the largest reply to one of its writes. */
     bool has_undo;               /* The host keeps an undo list (script_host.undo_begins). */
     bool own_group;              /* This run opened the current atomic group in the WAL. */
     uint64_t start_ns, limit_ns; /* A limit of 0 means no limit. */

@@ -3,6 +3,7 @@
  * state is never left inconsistent. */
 #include "shard/base/account.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/script/script_priv.h"
@@ -12,6 +13,7 @@
  * Lua instruction should. */
 #define LARGE_BYTES 4096u
 #define SPARE_STEP ((size_t)16)
+#define HANDED_OUT_FACTOR 8u /* Short elements take so many times their reply as Lua values. */
 #define SPARE_BYTES_MAX (16u << 10)
 /* What the compiled scripts of all workspaces may take on a node, and at least on each shard. */
 #define TENANTS_BYTES_MAX (16u << 20)
@@ -20,6 +22,13 @@
 size_t script__bytes_max = SCRIPT_STATE_BYTES_MAX;
 
 /* ---- Memory */
+
+/* A pop was given room for its Lua values and for the script's reply (exec/reply_room.h). The data
+ * that it removed may have been all that the node had. */
+static bool fits_handed_out(const struct script *s, size_t bytes, size_t more)
+{
+    return bytes / HANDED_OUT_FACTOR <= s->run->handed_out && headroom_has(more);
+}
 
 /* Aborting a script that has written would lose the data that it has removed. So such a script may
  * exceed the work budget, as long as its size is in proportion to the data set. */
@@ -30,7 +39,8 @@ bool script__fits_budget(struct script *s, size_t more)
         work_memory_resize(&s->memory, bytes - s->bytes_before))
         return true;
     uint64_t before = account_work_for(s->memory.tenant);
-    bool fits = s->run->wrote && budget_takes_reply(bytes / 4, 4 * more);
+    bool fits = s->run->wrote &&
+                (fits_handed_out(s, bytes, more) || budget_takes_reply(bytes / 4, 4 * more));
     (void)account_work_for(before);
     if (fits) {
         s->bytes_before = bytes > s->memory.held ? bytes - s->memory.held : 0;
