@@ -1,5 +1,5 @@
-/* A reply that gets its room here must also reach its client. So the limits lie below those at which a
- * finished reply is dropped (node/core/conn.c) and a script is ended (shard/script/state.c). */
+/* A reply that gets its room here must also reach its client. So the limits leave room for its copies
+ * on the way, and lie below those at which a script is ended (shard/script/state.c). */
 #include "shard/exec/reply_room.h"
 
 #include "shard/base/allowance.h"

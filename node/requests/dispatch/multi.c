@@ -702,7 +702,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
     struct buf out = {.tag = MEM_REPLY};
     struct reply apart = {.out = &out, .proto = reply->proto};
     size_t start = reply->out->len;
-    bool joins = b->count > b->data_count;
+    bool joins = b->count > b->data_count, writes = b->flags & MAY_WRITE;
     run_body(c, m, joins ? &apart : reply);
     /* With connection commands to follow, the reply is not written yet, and the receipt lacks it. */
     receipt_issue(receipt_ticket(c, b->flags),
@@ -718,7 +718,9 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
         /* Writing the WALs usually ends the commit wait. */
         borrow__give_back(w);
         j->awaits_commit = (shards & ~shard_bit(w->index)) != 0;
-        join_replies(c, conn_pend(c), j, buf_bytes(&out));
+        uint32_t number = conn_pend(c);
+        conn_pend_at(c, number)->is_of_write = writes;
+        join_replies(c, number, j, buf_bytes(&out));
     } else if (joins) {
         if (j != NULL) join_free(j);
         reply_raw(reply, buf_bytes(&out));
@@ -765,6 +767,7 @@ uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
     struct multi *m = multi_of(c);
     const struct body *b = body_of(&m->queue);
     uint32_t number = conn_pend(c);
+    conn_pend_at(c, number)->is_of_write = b->flags & MAY_WRITE;
     fill_in(c, m);
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         const struct entry *e = entry_at(&m->queue, at);
