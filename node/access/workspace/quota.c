@@ -218,7 +218,8 @@ static int64_t taken_by(struct workspace_totals *t)
         /* A passing peak hides the growth behind it, so some of the rest counts next time. */
         s->size = size - lower(risen - blame, (int64_t)headroom_reserve() / 4);
     }
-    return lower(s->taken, s->most - left);
+    int64_t given_back = size < s->size ? s->size - size : 0;
+    return lower(s->taken - given_back, s->most - left);
 }
 
 /* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
