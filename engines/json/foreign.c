@@ -39,17 +39,21 @@ static bool load(struct rdb_in *in, struct rdb_loading l)
 
 static void print(struct buf *out, json_ref v)
 {
+    veto_begin_exemption();
     if (!json_print(out, v, NULL, 0)) mem_die(out->len);
+    veto_end_exemption();
 }
 
 static void save(struct buf *out, const struct engine_value *v, struct bytes key)
 {
     struct buf text = {.tag = MEM_EXEC};
     (void)key;
-    /* A DUMP that is refused memory fails as a whole. */
+    veto_begin_exemption();
+    /* A DUMP that the veto refuses memory fails as a whole. */
     if (!json_print(&text, json_root(v), NULL, 0) && veto_error() == NULL) mem_die(text.len);
     if (buf_try_room(out, text.len) || veto_error() == NULL)
         rdb_module_add_text(out, buf_bytes(&text));
+    veto_end_exemption();
     buf_free(&text);
 }
 

@@ -4,6 +4,7 @@
 #include "engines/txn/draft_priv.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
+#include "shard/base/veto.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/images.h"
 #include "shard/exec/replay.h"
@@ -88,7 +89,9 @@ static bool push_all(const struct overlay *o, const struct cmd_spec *spec)
                              .argc = p->argc,
                              .wire_bytes = (uint32_t)p->bytes,
                              .key = p->key->key};
+        veto_begin_exemption();
         shard_run_admitted(o->shard, &rq, &reply);
+        veto_end_exemption();
     }
     return !reply.errored;
 }

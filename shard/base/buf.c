@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/headroom.h"
 
 #define BUF_BYTES_MIN 64u
 
@@ -16,13 +17,14 @@ void buf_free(struct buf *b)
 }
 
 /* Returns the new capacity: double the old one, or more if `more` needs it. Returns 0 if the size
- * overflows. */
+ * overflows. Near the process's limit a large buffer takes only the next size class that holds `more`,
+ * because capacity counts against that limit even if it is never used. */
 static size_t cap_for(const struct buf *b, size_t more)
 {
     size_t need;
     if (__builtin_add_overflow(b->len, more, &need) || need > PTRDIFF_MAX) return 0;
     size_t doubled = b->cap > PTRDIFF_MAX / 2 ? need : b->cap * 2;
-    size_t want = need > doubled ? need : doubled;
+    size_t want = need > doubled || !headroom_has_copies(2, b->cap) ? need : doubled;
     return mem_good_size(want < BUF_BYTES_MIN ? BUF_BYTES_MIN : want);
 }
 

@@ -11,6 +11,7 @@
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
 #define LARGE_BACKLOG_BYTES (16u << 20)
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
+#define UNASKED_BYTES (256u << 10)
 #define WATCH_NS UINT64_C(4000000)
 #define LAST_PART 64u /* No write may take this part of the limit. */
 
@@ -101,6 +102,30 @@ bool headroom_has(size_t more)
     mem__release();
     look();
     return is_within_limit(live + waste + more);
+}
+
+bool headroom_has_copies(size_t copies, size_t bytes)
+{
+    return likely(bytes <= UNASKED_BYTES) || headroom_has(copies * bytes);
+}
+
+bool headroom_fits_pages(size_t more)
+{
+    if (more <= headroom_left()) return true;
+    look();
+    if (more <= gap) return true;
+    mem__release();
+    look();
+    return more <= gap;
+}
+
+/* Under a limit on address space, the gap already leaves out what is not yet touched. */
+bool headroom_fits_block(size_t more)
+{
+    uint64_t limit = granted;
+    return limit == 0 ||
+           ((counts_mappings || mem_live_bytes_all() + more <= limit - limit / LAST_PART) &&
+            headroom_fits_pages(more));
 }
 
 int64_t headroom_below_ceiling(void)

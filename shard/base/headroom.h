@@ -18,6 +18,13 @@ void headroom_set_limit(uint64_t granted_bytes);
 /* Returns true if the process could allocate `more` bytes and stay below fifteen sixteenths of its
  * limit. It sums the counters of all threads, so it is not for each request. */
 bool headroom_has(size_t more);
+/* Like headroom_has() for so many copies of `bytes`, which an allocator that aborts is about to make.
+ * Small ones always fit, at no cost. */
+bool headroom_has_copies(size_t copies, size_t bytes);
+/* These return true if `more` bytes stay below the last sixty-fourth of the limit. The first counts only
+ * resident memory, and the second also what is allocated and not yet touched. */
+bool headroom_fits_pages(size_t more);
+bool headroom_fits_block(size_t more);
 /* Returns about how much headroom_has() would grant, at the same cost. */
 uint64_t headroom_left(void);
 /* Returns the headroom that tenants and backlogs leave alone, because all threads together may

@@ -603,6 +603,7 @@ USES_THREAD_COUNTERS void *mem_try_alloc(enum mem_tag tag, size_t bytes)
 {
     if (unlikely(mem__fault()) || veto__refuses(tag, bytes)) return NULL;
     void *p = mem__alloc(tag, bytes);
+    veto__settle(bytes);
     return likely(p != NULL) || !veto__is_undoing() ? p : resize_or_die(tag, NULL, 0, bytes);
 }
 
@@ -610,6 +611,7 @@ USES_THREAD_COUNTERS void *mem_try_zalloc(enum mem_tag tag, size_t bytes)
 {
     if (unlikely(mem__fault()) || veto__refuses(tag, bytes)) return NULL;
     void *p = zalloc_raw(tag, bytes);
+    veto__settle(bytes);
     return likely(p != NULL) || !veto__is_undoing() ? p : mem_zalloc(tag, bytes);
 }
 
@@ -654,10 +656,10 @@ void *mem_resize(enum mem_tag tag, void *p, size_t old_bytes, size_t new_bytes)
 USES_THREAD_COUNTERS void *mem_try_resize(enum mem_tag tag, void *p, size_t old_bytes,
                                           size_t new_bytes)
 {
-    if (unlikely(mem__fault()) ||
-        (new_bytes > old_bytes && veto__refuses(tag, new_bytes - old_bytes)))
-        return NULL;
+    size_t more = new_bytes > old_bytes ? new_bytes - old_bytes : 0;
+    if (unlikely(mem__fault()) || (more > 0 && veto__refuses(tag, more))) return NULL;
     void *moved = resize_raw(tag, p, old_bytes, new_bytes);
+    veto__settle(more);
     return likely(moved != NULL) || !veto__is_undoing()
                ? moved
                : resize_or_die(tag, p, old_bytes, new_bytes);

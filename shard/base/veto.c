@@ -97,6 +97,79 @@ bool veto_refuses_scratch(size_t more)
     return veto__tags != 0 && !veto.owns_blocks && refuses(MEM_EXEC, more);
 }
 
+/* ---- The process's limit */
+
+#define CREDIT_BYTES (128u << 10)
+/* Small blocks of other kinds are bounded by their owners, and a node needs them to delete keys and to
+ * stay in its cluster. */
+#define SUMMED_TAGS (VALUE_TAGS | 1u << MEM_EXEC)
+static_assert(CREDIT_BYTES < VETO__LARGE_BYTES, "every large block is judged");
+
+_Thread_local size_t veto__credit;
+static _Thread_local uint32_t exemptions;
+static _Thread_local bool takes_turns;
+static _Thread_local size_t turn_bytes, claim;
+static _Atomic size_t all_claims;
+
+/* These are not inlined, for the same reason as veto_end(). */
+__attribute__((noinline)) void veto_begin_exemption(void)
+{
+    exemptions++;
+}
+
+__attribute__((noinline)) void veto_end_exemption(void)
+{
+    assert(exemptions > 0);
+    exemptions--;
+}
+
+void veto__drop_claim(void)
+{
+    all_claims -= claim;
+    claim = 0;
+}
+
+/* A workspace that takes much leaves the last sixteenth to the others. */
+static bool fits_block(size_t bytes, size_t claimed)
+{
+    uint64_t tenant = account_payer();
+    return tenant == 0 || account_is_modest(tenant, bytes) ? headroom_fits_block(bytes + claimed)
+                                                           : headroom_has(bytes + claimed);
+}
+
+/* A block that cannot fit makes no claim, which could refuse a block of another thread. */
+static bool claim_block(size_t bytes)
+{
+    if (bytes > PTRDIFF_MAX / 2 || !fits_block(bytes, 0)) return false;
+    claim = bytes;
+    if (fits_block(bytes, atomic_fetch_add(&all_claims, bytes))) return true;
+    veto__drop_claim();
+    return false;
+}
+
+void veto_begin_turn(void)
+{
+    takes_turns = true;
+    turn_bytes = 0;
+}
+
+/* Only work that keeps asking is refused, so deletions and small requests never are. */
+static bool fits_small_block(enum mem_tag tag, size_t bytes)
+{
+    turn_bytes += CREDIT_BYTES + bytes;
+    return !takes_turns || turn_bytes <= FREE_BYTES || !(SUMMED_TAGS >> tag & 1) ||
+           headroom_fits_pages(bytes);
+}
+
+bool veto__judge_process(enum mem_tag tag, size_t more)
+{
+    veto__credit = CREDIT_BYTES;
+    if (exemptions > 0 || undos > 0) return false;
+    bool fits = more >= VETO__LARGE_BYTES ? claim_block(more) : fits_small_block(tag, more);
+    if (!fits) memory_budget.refusals++;
+    return !fits;
+}
+
 /* ---- Taking changes back */
 
 void veto_begin_undo(void)

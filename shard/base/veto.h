@@ -1,8 +1,9 @@
-/* shard/base/veto.h: the allocator refuses memory to a command that has not yet changed anything.
+/* shard/base/veto.h: when the allocator refuses memory that the kernel would grant.
  *
- * While a thread is under the veto, mem_try_…() and slab_try_alloc() fail once the command's workspace
- * or the process has no room, exactly as if the heap were full. Code that handles that failure needs
- * no check of its own. The veto ends when the command opens a key to change it. */
+ * mem_try_…() and slab_try_alloc() then fail exactly as if the heap were full, so code that handles that
+ * failure needs no check of its own. They fail on any thread before the process passes its memory limit.
+ * While a command is under the veto, they fail earlier, once its workspace or the process's reserve has no
+ * room. The veto ends when the command opens a key to change it. */
 #ifndef MOON_BASE_VETO_H
 #define MOON_BASE_VETO_H
 
@@ -37,6 +38,15 @@ static inline void veto_resume(uint32_t tags)
  * mem_try_…() that it would have to free. */
 bool veto_refuses_scratch(size_t more);
 
+/* A shard calls this between requests, at most once a millisecond. The process's limit refuses it small
+ * blocks only when they have added up to a megabyte since then. */
+void veto_begin_turn(void);
+
+/* Between these calls the process's limit refuses this thread nothing. They enclose work whose outcome is
+ * already decided, such as a replay, and may be nested. */
+void veto_begin_exemption(void);
+void veto_end_exemption(void);
+
 /* Between these calls no allocation of this thread fails, because it takes changes back and must not
  * stop halfway. If the kernel refuses even after all free pages were returned, the process ends, as
  * in mem_alloc(). */
@@ -47,9 +57,26 @@ void veto_end_undo(void);
 
 bool veto__is_undoing(void);
 bool veto__judge(enum mem_tag tag, size_t more);
+/* What this thread may still ask for before the process's limit is looked at. */
+extern _Thread_local size_t veto__credit __attribute__((tls_model("initial-exec")));
+COLD bool veto__judge_process(enum mem_tag tag, size_t more);
+
+/* After a false result, the caller allocates. For a block that may be large, it then calls
+ * veto__settle(). */
 static inline bool veto__refuses(enum mem_tag tag, size_t more)
 {
-    return unlikely(veto__tags >> tag & 1) && veto__judge(tag, more);
+    return (unlikely(veto__tags >> tag & 1) && veto__judge(tag, more)) ||
+           (unlikely(__builtin_sub_overflow(veto__credit, more, &veto__credit)) &&
+            veto__judge_process(tag, more));
+}
+
+/* Other threads count a large block from the moment it is granted. This ends that claim, once the
+ * block is in the counters. */
+#define VETO__LARGE_BYTES (512u << 10)
+COLD void veto__drop_claim(void);
+static inline void veto__settle(size_t more)
+{
+    if (unlikely(more >= VETO__LARGE_BYTES)) veto__drop_claim();
 }
 
 #endif

@@ -149,7 +149,9 @@ struct record *db_peek(const struct keyspace *ks, const struct db_key *key)
 COLD static void load_value(const struct keyspace *ks, const struct db_key *key, struct record *r)
 {
     uint32_t veto = veto_lift();
+    veto_begin_exemption();
     ks->tier->load(ks->tier, key, r);
+    veto_end_exemption();
     veto_resume(veto);
 }
 

@@ -10,6 +10,7 @@
 
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
+#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/ask_hints.h"
 #include "shard/exec/engine_key.h"
@@ -230,8 +231,10 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
         change.why = m->from->db == m->to->db ? ENGINE_RENAMED : ENGINE_MOVED;
         change.other = change.record == NULL ? m->to : m->from;
     }
+    veto_begin_exemption(); /* The change is made, so indexes and history must follow it. */
     /* A key that one command created and removed again is not reported. */
     if (change.record != NULL || before->type != VALUE_NONE) report_change(x->shard, &change);
+    veto_end_exemption();
     /* The open key may be changed and committed again, so update its `before` state. */
     before->type = change.record != NULL ? record_type(change.record) : VALUE_NONE;
     before->expire_ms = change.record != NULL ? record_expire_ms(change.record) : -1;

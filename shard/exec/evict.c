@@ -33,6 +33,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
+#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/compaction.h"
@@ -160,6 +161,7 @@ static bool is_process_full(struct shard *s)
     struct evict *e = s->evict;
     if (s->reactor.mono_ns >= e->ceiling_ns) {
         e->ceiling_ns = s->reactor.mono_ns + CEILING_LOOK_NS;
+        veto_begin_turn();
         headroom_watch(s->reactor.mono_ns);
         e->at_ceiling = (headroom_has_ceiling && is_at_ceiling(s)) || headroom_is_gone();
     }

@@ -7,6 +7,7 @@
  * u16, { log u16, logs u16 } … }, names the WALs that those slots came from. */
 #include "shard/exec/replay.h"
 
+#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
@@ -125,6 +126,14 @@ static const char *set_record(struct run *r, struct journal_record *u, struct by
     return NULL;
 }
 
+/* A record has already taken effect elsewhere. If it were refused halfway, this copy would differ. */
+static void run_exempt(struct exec *x)
+{
+    veto_begin_exemption();
+    x->spec->run(x);
+    veto_end_exemption();
+}
+
 static bool run_record(struct shard *s, struct journal_record u, uint8_t how)
 {
     struct buf none = {.tag = MEM_EXEC};
@@ -134,7 +143,7 @@ static bool run_record(struct shard *s, struct journal_record u, uint8_t how)
     begin(s, &r, &reply, how);
     bool known =
         set_record(&r, &u, arena_alloc(&s->scratch, (u.argc + 1) * sizeof *u.args)) == NULL;
-    if (known) r.x.spec->run(&r.x);
+    if (known) run_exempt(&r.x);
     arena_rewind(&s->scratch, mark);
     return known && !reply.errored;
 }
@@ -173,7 +182,7 @@ static enum rc explain(struct exec *x, const struct journal_record *u, struct bu
     struct reply reply = {.out = &text, .proto = 2};
     buf_init(&text, MEM_EXEC);
     x->reply = &reply;
-    x->spec->run(x);
+    run_exempt(x);
     struct bytes said = buf_bytes(&text);
     enum rc rc = RC_CORRUPT;
     if (said.len > 4 && memcmp(said.data, "-OOM", 4) == 0) rc = RC_NOMEM;
@@ -216,7 +225,7 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_reco
     if (u->slot == JOURNAL_SLOT_ALL && !means(x, false)) return RC_OK;
     enum rc rc = may_run(s, x, bytes);
     if (rc != RC_OK) return rc;
-    x->spec->run(x);
+    run_exempt(x);
     if (unlikely(x->reply->errored)) return explain(x, u, why);
     if (unlikely(x->events != NULL)) exec__publish_events(x);
     if (unlikely(s->waits)) shard__note_commit_wait(s, x->spec);
@@ -236,7 +245,10 @@ static enum rc apply_engine(struct shard *s, const struct journal_record *u, str
     if (rc != RC_OK && !s->tx.admitted) return rc;
     bool known = u->slot != JOURNAL_SLOT_ALL || u->logs == s->count;
     if (known && u->slot == JOURNAL_SLOT_ALL && u->log != s->index) return RC_OK;
-    if (!known || !engine_apply(s, u, &bad)) {
+    veto_begin_exemption();
+    known = known && engine_apply(s, u, &bad);
+    veto_end_exemption();
+    if (!known) {
         buf_addf(why, "%s: engine %u, kind %u", bad, u->engine, u->opcode);
         return RC_UNSUPPORTED;
     }
@@ -338,7 +350,9 @@ static bool put(struct shard *s, const struct db_key *key, struct record *r)
     x.replay = REPLAY_RECORD | REPLAY_UNSTAMPED;
     x.now_ms = 0;
     struct arena_mark mark = arena_mark(&s->scratch);
+    veto_begin_exemption();
     bool ok = exec_put_value(&x, *key, r, NOTIFY_GENERIC, NULL);
+    veto_end_exemption();
     arena_rewind(&s->scratch, mark);
     return ok;
 }
@@ -462,7 +476,9 @@ enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us, bool *more
                           struct buf *why)
 {
     slot_use_own_rules(&p->rules);
+    veto_begin_exemption();
     enum rc rc = journal_replay_step(p->log, budget_us, more_out, why);
+    veto_end_exemption();
     if (rc == RC_CORRUPT && p->bad != NULL)
         buf_addf(why, " (%s: opcode %u)", p->bad, p->bad_opcode);
     return rc;

@@ -43,7 +43,9 @@ void *gheap_try_alloc(struct gheap *h, size_t bytes)
 
 void *gheap_alloc(struct gheap *h, size_t bytes)
 {
+    veto_begin_exemption();
     void *block = gheap_try_alloc(h, bytes);
+    veto_end_exemption();
     if (block == NULL) mem_die(bytes);
     return block;
 }

@@ -55,9 +55,11 @@ void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
     if (!gctx_fits(c, size, "ask for less at once")) return NULL;
     veto_end(); /* The budget has admitted the block, and an index cannot bear a failure. */
     bool reuse = size == BLOCK_BYTES && c->spare != NULL;
+    veto_begin_exemption();
     struct gpool_block *b = reuse                          ? c->spare
                             : bytes < ALLOCATION_BYTES_MAX ? mem_try_alloc(MEM_EXEC, size)
                                                            : NULL;
+    veto_end_exemption();
     if (b == NULL) {
         gctx_fail(c, "%s", ERR_BUDGET);
         return NULL;
