@@ -9,6 +9,7 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"
+#include "shard/base/veto.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/links.h"
 #include "shard/exec/replay.h"
@@ -93,7 +94,9 @@ static void run_on_its_shard(struct worker *w, const struct request *rq, int64_t
     }
     all->home_ms = all->others_ms = now_ms;
     s->ticks = w->shard.ticks;
+    veto_begin_exemption();
     cross_run_on(all, s->index, rq, reply, false);
+    veto_end_exemption();
     w->shard.ticks = s->ticks;
     all->home_ms = all->others_ms = s->run.now_ms = own_ms;
 }
