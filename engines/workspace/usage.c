@@ -4,6 +4,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
+#include "shard/base/minmax.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
@@ -20,11 +21,6 @@
 
 static _Atomic int64_t unused_quotas;
 
-static int64_t lower(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
 static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes)
 {
     bytes = bytes > 0 ? bytes - bytes % STEP_BYTES : 0;
@@ -36,8 +32,8 @@ static void add_bytes(struct workspace_totals *t, int64_t bytes)
 {
     int64_t quota = t->quota, used = atomic_fetch_add(&t->bytes, bytes) + bytes;
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
-    set_part(&unused_quotas, &t->unused, lower(-over, UNUSED_BYTES_MAX));
-    set_part(&memory_budget.excess, &t->excess, lower(over, t->index_bytes + t->history_bytes));
+    set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX));
+    set_part(&memory_budget.excess, &t->excess, min_i64(over, t->index_bytes + t->history_bytes));
 }
 
 static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
@@ -103,8 +99,9 @@ static int64_t tables_bytes_of(const struct keyspace *ks, uint8_t db, struct dat
                                bool may_rise)
 {
     int64_t all = (int64_t)db_count(ks, db), bytes = (int64_t)db_tables_bytes(ks, db);
-    int64_t part = lower(all > u.keys ? bytes * u.keys / all : bytes, u.keys * DB_KEY_TABLES_BYTES);
-    return lower(part, u.tables_bytes + (may_rise ? DB_KEY_TABLES_BYTES : 0));
+    int64_t part =
+        min_i64(all > u.keys ? bytes * u.keys / all : bytes, u.keys * DB_KEY_TABLES_BYTES);
+    return min_i64(part, u.tables_bytes + (may_rise ? DB_KEY_TABLES_BYTES : 0));
 }
 
 /* `opens_slot` says that the key came to a slot that had none. */

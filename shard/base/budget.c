@@ -9,6 +9,7 @@
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/minmax.h"
 #include "shard/base/planted.h"
 #include "shard/base/scope.h"
 
@@ -29,21 +30,12 @@ static struct tenant {
 } tenants[TENANTS];
 static _Atomic int64_t idle_held; /* The part of memory_budget.held that may stay idle. */
 
-static uint64_t lower(uint64_t a, uint64_t b)
-{
-    return a < b ? a : b;
-}
-
-static uint64_t higher(uint64_t a, uint64_t b)
-{
-    return a > b ? a : b;
-}
-
 struct memory_use budget_use(void)
 {
     int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work,
                                       excess = memory_budget.excess;
-    if (unlikely(excess > 0)) work += (int64_t)lower((uint64_t)excess, memory_budget.maxmemory / 8);
+    if (unlikely(excess > 0))
+        work += (int64_t)min_u64((uint64_t)excess, memory_budget.maxmemory / 8);
     int64_t lasting = -work;
     mem__read_live(live);
     for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
@@ -54,7 +46,7 @@ struct memory_use budget_use(void)
 
 uint64_t budget_resting_work(struct memory_use use, uint32_t shards)
 {
-    return lower(use.work, RESTING_BYTES_MAX + (uint64_t)shards * RESTING_SHARD_BYTES_MAX);
+    return min_u64(use.work, RESTING_BYTES_MAX + (uint64_t)shards * RESTING_SHARD_BYTES_MAX);
 }
 
 /* Returns the size of the work budget: maxmemory-work if it is set. Otherwise it is a sixteenth of
@@ -65,13 +57,13 @@ uint64_t budget_limit(struct memory_use use)
     uint64_t max = memory_budget.maxmemory, process = memory_budget.process_bytes,
              limit = UINT64_MAX;
     if (memory_budget.work_max != 0) return memory_budget.work_max;
-    if (max != 0) limit = max / 16 + (max - lower(use.lasting, max));
+    if (max != 0) limit = max / 16 + (max - min_u64(use.lasting, max));
     if (process != 0) {
         uint64_t top = process / 100 * 85;
-        limit =
-            lower(limit, lower(process / 4, higher(process / 32, top - lower(use.lasting, top))));
+        limit = min_u64(
+            limit, min_u64(process / 4, max_u64(process / 32, top - min_u64(use.lasting, top))));
     }
-    return higher(limit, LIMIT_MIN_BYTES);
+    return max_u64(limit, LIMIT_MIN_BYTES);
 }
 
 /* A large block is plausible if it could hold a copy of the data or of a request, plus what the
@@ -79,7 +71,7 @@ uint64_t budget_limit(struct memory_use use)
 bool budget__explains(size_t old_bytes, size_t bytes)
 {
     struct memory_use use = budget_use();
-    uint64_t live = use.lasting + use.work, others = live - lower(live, old_bytes);
+    uint64_t live = use.lasting + use.work, others = live - min_u64(live, old_bytes);
     return bytes / 2 <= others || bytes / 2 - others <= budget_limit(use);
 }
 
@@ -109,7 +101,7 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 {
     const struct tenant *t = &tenants[tenant % TENANTS];
     uint64_t limit = node_limit / 2, quota = account_quota(tenant);
-    if (quota != 0) limit = lower(limit, higher(quota, ACCOUNT_LIMIT_MIN_BYTES));
+    if (quota != 0) limit = min_u64(limit, max_u64(quota, ACCOUNT_LIMIT_MIN_BYTES));
     return (uint64_t)t->held + more <= limit;
 }
 
@@ -118,7 +110,7 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 static uint64_t held_within(uint64_t most)
 {
     int64_t idle = idle_held,
-            excess = idle - (int64_t)lower((uint64_t)idle, most / 4 * IDLE_QUARTERS);
+            excess = idle - (int64_t)min_u64((uint64_t)idle, most / 4 * IDLE_QUARTERS);
     int64_t held = memory_budget.held - excess;
     return held > 0 ? (uint64_t)held : 0;
 }
@@ -136,7 +128,7 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
     uint64_t tenant = budget_reply_tenant != 0 ? budget_reply_tenant : account_payer();
     uint64_t process = memory_budget.process_bytes, limit = budget_limit(use),
              quota = account_quota(tenant);
-    bool is_of_data = bytes <= 2 * (quota != 0 ? lower(quota, use.lasting) : use.lasting);
+    bool is_of_data = bytes <= 2 * (quota != 0 ? min_u64(quota, use.lasting) : use.lasting);
     bool has_room = held_within(limit) + 2 * bytes <= limit &&
                     (tenant == 0 || tenant_has_room(tenant, bytes, limit));
     bool takes = (is_of_data || has_room) &&

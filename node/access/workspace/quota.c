@@ -6,6 +6,7 @@
 #include "node/core/commands.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/base/veto.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
@@ -193,11 +194,6 @@ static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t by
     return false;
 }
 
-static int64_t lower(int64_t a, int64_t b)
-{
-    return a < b ? a : b;
-}
-
 /* Returns what the workspace has taken since the process became tight. Whenever the process reaches a
  * new size, it is blamed for that as far as it has grown or left holes meanwhile. */
 static int64_t taken_by(struct workspace_totals *t)
@@ -213,13 +209,13 @@ static int64_t taken_by(struct workspace_totals *t)
     int64_t least = s->least;
     if (left > s->most) s->most = left;
     if (left < least && atomic_compare_exchange_strong(&s->least, &least, left)) {
-        int64_t risen = size - s->size, blame = lower(risen, least - left);
+        int64_t risen = size - s->size, blame = min_i64(risen, least - left);
         s->taken = s->taken + blame > 0 ? s->taken + blame : 0;
         /* A passing peak hides the growth behind it, so some of the rest counts next time. */
-        s->size = size - lower(risen - blame, (int64_t)headroom_reserve() / 4);
+        s->size = size - min_i64(risen - blame, (int64_t)headroom_reserve() / 4);
     }
     int64_t given_back = size < s->size ? s->size - size : 0;
-    return lower(s->taken - given_back, s->most - left);
+    return min_i64(s->taken - given_back, s->most - left);
 }
 
 /* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
