@@ -365,6 +365,7 @@ const struct engine_type json_type = {
     .dump_name = "moon-json",
     .id = VALUE_JSON,
     .may_be_offloaded = true,
+    .edit_may_copy_all = true,
     .create = create,
     .free_slice = free_slice,
     .apply = apply,

@@ -1,7 +1,6 @@
 /* A command of a transaction runs, unchanged, in a sandbox: a shard with an empty keyspace and no
  * WAL. The transaction's copies of the command's keys are *mounted* (inserted) there for that one
  * command, and a tap collects the effects that it would have logged. */
-#include "engines/json/json.h"
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/exec/cross.h"
@@ -9,6 +8,7 @@
 #include "shard/exec/long_names.h"
 #include "shard/exec/rename.h"
 #include "shard/exec/tap.h"
+#include "shard/types/engine_value.h"
 #include "shard/types/value_walk.h"
 
 /* A value up to this size is copied whole on first use. That takes a few µs and makes reads of it
@@ -269,13 +269,14 @@ static void watch(struct txn_key *k, const struct record *stored)
     if (stored != NULL) k->due_ms = draft__due_ms(stored, k->overlay->shard->run.now_ms);
 }
 
-/* A JSON edit can copy all that its document shares with the stored one. Without room for that, the
+/* Some edits can copy all that their value shares with the stored one. Without room for that, the
  * limits are checked before the command as well as after it. Returns false after an error reply. */
 static bool may_edit_shared(const struct command *c, const struct txn_key *k,
                             const struct record *stored)
 {
     const struct cmd_spec *spec = c->rq->spec;
-    bool forks = k->kind == COPY_NONE && record_type(stored) == json_type.id &&
+    const struct engine_type *type = engine_type_by_id(record_type(stored));
+    bool forks = k->kind == COPY_NONE && type != NULL && type->edit_may_copy_all &&
                  !(spec->flags & CMD_NO_VALUE);
     return !forks || c->draft->has_no_limit || value_walk_may_copy(value_bytes(stored)) ||
            draft__fits(c->draft, value_bytes(stored), c->reply);

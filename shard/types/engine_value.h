@@ -74,6 +74,8 @@ struct engine_type {
     /* Values may be offloaded to disk. The type must have no `work` hook, and nothing may point to
      * its values unless it has `stand_in`. */
     bool may_be_offloaded;
+    /* One edit of a copy-on-write copy can duplicate all that it shares with the original. */
+    bool edit_may_copy_all;
     /* For the `committed` hook: whether it keeps a copy of the key, and how much more it allocates.
      * `bytes` covers neither, but a workspace pays for both (value_stored_bytes()). */
     bool copies_key;
