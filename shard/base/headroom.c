@@ -11,7 +11,7 @@
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
 #define LARGE_BACKLOG_BYTES (16u << 20)
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
-#define UNASKED_BYTES (256u << 10)
+#define UNASKED_BYTES (512u << 10)
 #define WATCH_NS UINT64_C(4000000)
 #define LAST_PART 64u /* No write may take this part of the limit. */
 
@@ -124,7 +124,7 @@ bool headroom_fits_block(size_t more)
 {
     uint64_t limit = granted;
     return limit == 0 ||
-           ((counts_mappings || mem_live_bytes_all() + more <= limit - limit / LAST_PART) &&
+           ((counts_mappings || mem_limited_bytes() + more <= limit - limit / LAST_PART) &&
             headroom_fits_pages(more));
 }
 

@@ -129,12 +129,12 @@ void veto__drop_claim(void)
     claim = 0;
 }
 
-/* A workspace that takes much leaves the last sixteenth to the others. */
+/* A workspace that takes much leaves half of the reserve to the others. */
 static bool fits_block(size_t bytes, size_t claimed)
 {
     uint64_t tenant = account_payer();
-    return tenant == 0 || account_is_modest(tenant, bytes) ? headroom_fits_block(bytes + claimed)
-                                                           : headroom_has(bytes + claimed);
+    bool is_modest = tenant == 0 || account_is_modest(tenant, bytes);
+    return headroom_fits_block(bytes + claimed + (is_modest ? 0 : headroom_reserve() / 2));
 }
 
 /* A block that cannot fit makes no claim, which could refuse a block of another thread. */
@@ -164,7 +164,8 @@ static bool fits_small_block(enum mem_tag tag, size_t bytes)
 bool veto__judge_process(enum mem_tag tag, size_t more)
 {
     veto__credit = CREDIT_BYTES;
-    if (exemptions > 0 || undos > 0) return false;
+    /* The WAL reserves several times what it will touch, and a write asks for room before that. */
+    if (exemptions > 0 || undos > 0 || tag == MEM_JOURNAL) return false;
     bool fits = more >= VETO__LARGE_BYTES ? claim_block(more) : fits_small_block(tag, more);
     if (!fits) memory_budget.refusals++;
     return !fits;

@@ -800,7 +800,7 @@ static bool lacks_room_to_log(const struct exec *x, size_t bytes)
     for (const struct shard_tap *t = s->taps.first; t != NULL && (x->access & ACCESS_SCOPED);
          t = t->next)
         copies += t->precede != NULL ? 6 : 3;
-    if (!(x->access & ACCESS_SCOPED)) return !headroom_has(copies * bytes);
+    if (!(x->access & ACCESS_SCOPED)) return !headroom_has_copies(copies, bytes);
     /* Each shard that the command holds reserves its own buffers. */
     if (x->cross != NULL) copies += 2 * (size_t)(__builtin_popcountll(x->cross->mask) - 1);
     return !headroom_has(copies * bytes + headroom_reserve());

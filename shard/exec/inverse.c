@@ -199,8 +199,7 @@ static size_t note_bytes(const struct record *r, uint64_t count)
 bool inverse_affords_removal(struct exec *x, const struct record *r, uint64_t count)
 {
     if (likely(inverse_for(r) == NULL) || x->replay) return true;
-    size_t bytes = note_bytes(r, count);
-    if (bytes < WORK_STEP_BYTES || headroom_has(3 * bytes)) return true;
+    if (headroom_has_copies(3, note_bytes(r, count))) return true;
     reply_error(x->reply, ERR_BUDGET);
     return false;
 }

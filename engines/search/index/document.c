@@ -135,8 +135,7 @@ static bool may_add(const struct gathering *g, json_ref v)
                   : json_kind(v) == KIND_STRING ? json_string_of(v).len
                                                 : NUM_DOUBLE_TEXT_MAX;
     size_t need = g->all.len + more + 1;
-    return likely(need <= LARGE_FIELD_BYTES) || need <= g->all.cap || headroom_has(4 * need) ||
-           !allowance_refuses(2 * need);
+    return need <= g->all.cap || headroom_has_copies(4, need) || !allowance_refuses(2 * need);
 }
 
 static bool add_one(struct gathering *g, json_ref v)
@@ -333,7 +332,7 @@ struct showing {
 static bool has_room_to_show(const struct buf *text, json_ref v)
 {
     size_t need = text->len + json_memory(v);
-    return likely(need <= LARGE_FIELD_BYTES) || need <= text->cap || headroom_has(3 * need);
+    return need <= text->cap || headroom_has_copies(3, need);
 }
 
 static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
