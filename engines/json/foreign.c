@@ -14,11 +14,19 @@
 
 /* ---- The form in RDB files. */
 
+/* The conversion does not say why it has failed. If the text cannot grow, that was for lack of memory. */
+static bool convert_cbor(struct rdb_in *in, struct bytes cbor, struct buf *text)
+{
+    if (json_text_of_cbor(cbor, text)) return true;
+    if (buf_try_room(text, cbor.len + JSON_NUMBER_TEXT_MAX)) return false;
+    return rdb_fail(in, RC_NOMEM, "no memory for a JSON document");
+}
+
 static bool load_cbor(struct rdb_in *in, struct engine_value *document)
 {
     struct buf text = {.tag = MEM_EXEC};
     struct bytes cbor;
-    bool ok = rdb_module_take_text(in, RDB_PASSING, &cbor) && json_text_of_cbor(cbor, &text) &&
+    bool ok = rdb_module_take_text(in, RDB_PASSING, &cbor) && convert_cbor(in, cbor, &text) &&
               json_load(in, (struct rdb_text){.piece = buf_bytes(&text)}, document);
     buf_free(&text);
     return ok;
