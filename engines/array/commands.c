@@ -182,16 +182,20 @@ static uint64_t before(uint64_t index, uint64_t len)
 }
 
 /* Rearranges an array that is used as a ring buffer for a new size. The newest elements, back to
- * the first gap, move to the front, oldest first. Returns how many were kept. */
-static uint64_t unroll_ring(struct edit *e, uint64_t len, uint64_t size)
+ * the first gap, move to the front, oldest first. Returns false if memory runs out. */
+static bool unroll_ring(struct edit *e, uint64_t len, uint64_t size, uint64_t *kept_out)
 {
     uint64_t next = e->array->next, kept = 0;
     uint64_t oldest = next == 0 ? 0 : (next - 1) % len + 1;
     for (; kept < lower(size, len) && array_get(e->array, before(oldest, len)).data != NULL; kept++)
         oldest = before(oldest, len);
-    for (uint64_t i = 0; i < kept; i++, oldest = oldest + 1 == len ? 0 : oldest + 1)
-        array_effect_set(&e->effect, i, array_get(e->array, oldest));
-    return kept;
+    for (uint64_t i = 0; i < kept; i++, oldest = oldest + 1 == len ? 0 : oldest + 1) {
+        struct bytes text = array_get(e->array, oldest);
+        if (!buf_try_room(&e->effect, ARRAY_SET_HEAD_BYTES + text.len)) return false;
+        array_effect_set(&e->effect, i, text);
+    }
+    *kept_out = kept;
+    return true;
 }
 
 static void run_ring(struct exec *x)
@@ -207,7 +211,14 @@ static void run_ring(struct exec *x)
     uint64_t size = (uint64_t)given, len = array_len(e.array), filled = len;
     uint64_t next = e.array != NULL ? e.array->next : 0;
     bool has_wrapped = next > 0 && next < len;
-    if (len > size || (has_wrapped && len < size)) filled = next = unroll_ring(&e, len, size);
+    if (len > size || (has_wrapped && len < size)) {
+        if (!unroll_ring(&e, len, size, &filled)) {
+            buf_free(&e.effect);
+            exec_reply_nomem(x);
+            return;
+        }
+        next = filled;
+    }
     for (uint32_t i = 3; i < x->argc; i++) {
         next = next % size + 1;
         array_effect_set(&e.effect, next - 1, x->argv[i]);

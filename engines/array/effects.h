@@ -14,6 +14,7 @@ struct array_effect {
     struct bytes text; /* The element that SET stores. */
 };
 /* Each array_effect_*() function appends one encoded effect to `out`. */
+#define ARRAY_SET_HEAD_BYTES 21u /* The most that a SET takes beside its text. */
 void array_effect_set(struct buf *out, uint64_t index, struct bytes text);
 void array_effect_delete(struct buf *out, uint64_t low, uint64_t high);
 void array_effect_seek(struct buf *out, uint64_t next);
