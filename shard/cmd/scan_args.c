@@ -1,5 +1,7 @@
 #include "shard/cmd/scan_args.h"
 
+#include "shard/base/budget.h"
+
 bool scan_parse_cursor(struct exec *x, uint32_t i, uint64_t *cursor_out)
 {
     if (num_parse_u64(x->argv[i], cursor_out)) return true;
@@ -50,6 +52,25 @@ void scan_reply_cursor(struct exec *x, uint64_t cursor)
     char text[NUM_I64_TEXT_MAX];
     reply_array(x->reply, 2);
     reply_bulk(x->reply, bytes_view(text, num_format_u64(text, cursor)));
+}
+
+struct reply scan_collect(const struct exec *x, struct buf *buffer)
+{
+    buf_init(buffer, MEM_REPLY);
+    return (struct reply){
+        .out = buffer, .proto = x->reply->proto, .muted = x->reply->muted, .may_refuse = true};
+}
+
+void scan_reply_collected(struct exec *x, uint64_t cursor, int64_t count, struct reply *collected)
+{
+    if (collected->too_large) {
+        reply_error(x->reply, ERR_BUDGET);
+    } else {
+        scan_reply_cursor(x, cursor);
+        reply_array(x->reply, count);
+        reply_raw(x->reply, buf_bytes(collected->out));
+    }
+    buf_free(collected->out);
 }
 
 void scan_reply_empty(struct exec *x)

@@ -39,6 +39,10 @@ static inline uint64_t scan_steps_max(const struct scan_args *a)
 }
 /* Begins a reply: an array of two, and the cursor. The elements follow. */
 void scan_reply_cursor(struct exec *x, uint64_t cursor);
+/* The cursor precedes the elements in a reply, so they are collected in a reply of their own, which may
+ * be refused. scan_reply_collected() sends its `count` elements, and frees `buffer`. */
+struct reply scan_collect(const struct exec *x, struct buf *buffer);
+void scan_reply_collected(struct exec *x, uint64_t cursor, int64_t count, struct reply *collected);
 /* Replies with ["0", []]. */
 void scan_reply_empty(struct exec *x);
 

@@ -454,10 +454,8 @@ static void run_sscan(struct exec *x)
         return;
     }
     if (!scan_parse_options(x, 3, 0, &args)) return;
-    /* The cursor precedes the members in the reply, so they are collected in a buffer first. */
     struct buf members;
-    buf_init(&members, MEM_REPLY);
-    struct reply inner = {.out = &members, .proto = x->reply->proto, .muted = x->reply->muted};
+    struct reply inner = scan_collect(x, &members);
     struct reply *outer = x->reply;
     struct sscan s = {.x = x, .args = &args};
     x->reply = &inner;
@@ -467,10 +465,7 @@ static void run_sscan(struct exec *x)
         position = set_scan(r, position, sscan_each, &s);
     } while (position != 0 && --steps > 0 && s.seen < (uint64_t)args.count);
     x->reply = outer;
-    scan_reply_cursor(x, cursor_mirror(position));
-    reply_array(outer, s.found);
-    reply_raw(outer, buf_bytes(&members));
-    buf_free(&members);
+    scan_reply_collected(x, cursor_mirror(position), s.found, &inner);
 }
 
 /* ---- Command specs. */

@@ -626,10 +626,8 @@ static void run_zscan(struct exec *x)
         return;
     }
     if (!scan_parse_options(x, 3, SCAN_NOSCORES, &args)) return;
-    /* The cursor precedes the members in the reply, so they are collected in a buffer first. */
     struct buf members;
-    buf_init(&members, MEM_REPLY);
-    struct reply inner = {.out = &members, .proto = x->reply->proto, .muted = x->reply->muted};
+    struct reply inner = scan_collect(x, &members);
     struct reply *outer = x->reply;
     struct zscan s = {.x = x, .args = &args, .packed = record_encoding(r) == ENC_LISTPACK};
     x->reply = &inner;
@@ -639,10 +637,8 @@ static void run_zscan(struct exec *x)
         position = zset_scan(r, position, zscan_each, &s);
     } while (position != 0 && --steps > 0 && s.seen < (uint64_t)args.count);
     x->reply = outer;
-    scan_reply_cursor(x, cursor_mirror(position));
-    reply_array(outer, args.no_values ? s.found : 2 * s.found);
-    reply_raw(outer, buf_bytes(&members));
-    buf_free(&members);
+    scan_reply_collected(x, cursor_mirror(position), args.no_values ? s.found : 2 * s.found,
+                         &inner);
 }
 
 /* ---- Command specs. */
