@@ -317,7 +317,7 @@ static void remove_generic(struct exec *x, enum range_by by, const char *event)
     struct run run = {0};
     if (c.e.record != NULL) run = find_run(c.e.record, &q);
     if (run.count > 0) {
-        if (!inverse_affords_removal(x, c.e.record, run.count)) return;
+        if (!inverse_affords_ranks(x, c.e.record, run.first_rank, run.count)) return;
         log_removed(x, &c, &run);
         if (run.count == zset_len(c.e.record)) {
             exec_notify(x, &c.key, NOTIFY_ZSET, event);

@@ -3,6 +3,7 @@
 
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/exec/shard.h"
 #include "shard/types/hash.h"
 #include "shard/types/set.h"
@@ -81,14 +82,18 @@ static void end_changes(const struct record *r, enum list_end end, uint64_t coun
     if (v != NULL) inverse_of_end(v, r, end, count);
 }
 
-static void index_changes(const struct record *r, int64_t index)
+static void note_index(struct inverse *v, const struct record *r, int64_t index)
 {
     char tmp[NUM_I64_TEXT_MAX], text[NUM_I64_TEXT_MAX];
-    struct inverse *v = inverse_for(r);
     struct bytes args[2] = {bytes_view(text, num_format_i64(text, index))};
     struct list_iter it;
     if (v != NULL && list_iter_start(r, index, 1, &it) && list_iter_next(&it, tmp, &args[1]))
         v->note(v, OP_LSET, args, 2);
+}
+
+static void index_changes(const struct record *r, int64_t index)
+{
+    note_index(inverse_for(r), r, index);
 }
 
 static void element_changes(const struct record *r, struct bytes name)
@@ -105,16 +110,20 @@ static void time_changes(const struct record *r, struct bytes field)
         v->note(v, OP_HPERSIST, (struct bytes[]){BYTES_LIT("FIELDS"), BYTES_LIT("1"), field}, 3);
 }
 
-static void ranks_go(const struct record *r, uint64_t first, uint64_t count)
+static void note_ranks(struct inverse *v, const struct record *r, uint64_t first, uint64_t count)
 {
     char tmp[NUM_I64_TEXT_MAX];
-    struct inverse *v = inverse_for(r);
     struct zset_iter it;
     struct bytes member;
     double score;
     zset_iter_start(r, first, 1, &it);
     while (v != NULL && count-- > 0 && zset_iter_next(&it, tmp, &member, &score))
         note_score(v, member, score);
+}
+
+static void ranks_go(const struct record *r, uint64_t first, uint64_t count)
+{
+    note_ranks(inverse_for(r), r, first, count);
 }
 
 static void bytes_change(const struct record *r, uint64_t first, uint64_t count)
@@ -180,44 +189,98 @@ struct note_end {
     uint16_t opcode, argc;
 };
 
-static int64_t count_trimmed(const struct request *rq, int64_t len)
+/* Adds up the size of notes, instead of keeping them. */
+struct measure {
+    struct inverse inverse;
+    size_t bytes;
+};
+
+static void measure_note(struct inverse *v, enum opcode op, const struct bytes *args, uint32_t argc)
 {
-    int64_t first, last;
-    if (!num_parse_i64(rq->argv[2], &first) || !num_parse_i64(rq->argv[3], &last)) return 0;
-    first = first < -len ? 0 : first < 0 ? first + len : first;
-    last = last < 0 ? last + len : last < len ? last : len - 1;
-    return first <= last ? len - (last - first + 1) : len;
+    struct measure *m = container_of(v, struct measure, inverse);
+    (void)op;
+    m->bytes += sizeof(struct note_end);
+    for (uint32_t i = 0; i < argc; i++)
+        m->bytes += args[i].len;
 }
 
-/* Estimates the notes about `count` elements from their average size. */
-static size_t note_bytes(const struct record *r, uint64_t count)
+static size_t bytes_of_end(const struct record *r, enum list_end end, int64_t count)
 {
-    return count == 0 ? 0 : count * (sizeof(struct note_end) + value_bytes(r) / value_len(r));
+    struct measure m = {.inverse.note = measure_note};
+    inverse_of_end(&m.inverse, r, end, (uint64_t)count);
+    return m.bytes;
+}
+
+static size_t bytes_of_whole(const struct record *r)
+{
+    return value_len(r) * sizeof(struct note_end) + value_bytes(r);
 }
 
 /* The buffer of the notes doubles as it grows. */
-bool inverse_affords_removal(struct exec *x, const struct record *r, uint64_t count)
+static bool affords(struct exec *x, size_t bytes)
 {
-    if (likely(inverse_for(r) == NULL) || x->replay) return true;
-    if (headroom_has_copies(3, note_bytes(r, count))) return true;
+    if (headroom_has_copies(3, bytes)) return true;
     reply_error(x->reply, ERR_BUDGET);
     return false;
 }
 
-/* This covers lists. Any number among the arguments of a pop or move may be its count. */
-static size_t most_bytes(const struct request *rq, const struct record *r)
+bool inverse_affords_removal(struct exec *x, const struct record *r, uint64_t count)
 {
-    uint32_t op = rq->spec->opcode;
-    if (r == NULL || record_type(r) != VALUE_LIST || !(rq->spec->flags & CMD_WRITE) ||
-        rq->spec->copy == COPIES_LENGTH || op == OP_LSET)
-        return 0;
-    int64_t len = (int64_t)list_len(r), reach = 0, count;
-    if (op == OP_LREM || op == OP_LINSERT)
-        return (size_t)len * sizeof(struct note_end) + value_bytes(r);
-    if (op == OP_LTRIM) return note_bytes(r, (uint64_t)count_trimmed(rq, len));
+    return likely(inverse_for(r) == NULL) || x->replay ||
+           affords(x, count * (bytes_of_whole(r) / value_len(r)));
+}
+
+bool inverse_affords_ranks(struct exec *x, const struct record *r, uint64_t first, uint64_t count)
+{
+    if (likely(inverse_for(r) == NULL) || x->replay) return true;
+    struct measure m = {.inverse.note = measure_note};
+    note_ranks(&m.inverse, r, first, count);
+    return affords(x, m.bytes);
+}
+
+static size_t bytes_of_trim(const struct request *rq, const struct record *r)
+{
+    int64_t len = (int64_t)list_len(r), first, last;
+    if (!num_parse_i64(rq->argv[2], &first) || !num_parse_i64(rq->argv[3], &last)) return 0;
+    first = first < -len ? 0 : first < 0 ? first + len : first;
+    last = last < 0 ? last + len : last < len ? last : len - 1;
+    if (first > last) return bytes_of_whole(r);
+    return bytes_of_end(r, LIST_HEAD, first) + bytes_of_end(r, LIST_TAIL, len - 1 - last);
+}
+
+/* Any number among the arguments of a pop or move may be its count, and it may mean either end. */
+static size_t bytes_of_pop(const struct request *rq, const struct record *r)
+{
+    int64_t reach = 1, count;
     for (uint32_t i = 2; i < rq->argc; i++)
         if (num_parse_i64(rq->argv[i], &count) && count > reach) reach = count;
-    return note_bytes(r, (uint64_t)(reach < len ? reach : len));
+    if ((uint64_t)reach >= list_len(r)) return bytes_of_whole(r);
+    return max_u64(bytes_of_end(r, LIST_HEAD, reach), bytes_of_end(r, LIST_TAIL, reach));
+}
+
+static size_t bytes_of_list(const struct request *rq, const struct record *r)
+{
+    struct measure m = {.inverse.note = measure_note};
+    uint32_t op = rq->spec->opcode;
+    int64_t index;
+    if (rq->spec->copy == COPIES_LENGTH) return 0;
+    if (op == OP_LREM || op == OP_LINSERT) return bytes_of_whole(r);
+    if (op == OP_LTRIM) return bytes_of_trim(rq, r);
+    if (op != OP_LSET) return bytes_of_pop(rq, r);
+    if (num_parse_i64(rq->argv[2], &index)) note_index(&m.inverse, r, index);
+    return m.bytes;
+}
+
+/* Returns the size of the notes that the request's own size does not bound. Any argument may name a
+ * field of a hash. */
+static size_t most_bytes(const struct request *rq, const struct record *r)
+{
+    struct measure m = {.inverse.note = measure_note};
+    if (r == NULL || !(rq->spec->flags & CMD_WRITE)) return 0;
+    if (record_type(r) == VALUE_LIST) return bytes_of_list(rq, r);
+    for (uint32_t i = 2; record_type(r) == VALUE_HASH && i < rq->argc; i++)
+        inverse_of_element(&m.inverse, r, rq->argv[i]);
+    return m.bytes;
 }
 
 /* The buffer of the notes may be twice their size. */

@@ -37,6 +37,9 @@ bool inverse_is_affordable(const struct request *rq, const struct record *r, siz
 /* A command asks this before it removes `count` members of a set or sorted set that it does not log by
  * name. Returns false after an error reply if notes are kept, and the process has no room for them. */
 MUST_CHECK bool inverse_affords_removal(struct exec *x, const struct record *r, uint64_t count);
+/* The same for a run of a sorted set, whose size is measured instead of estimated. */
+MUST_CHECK bool inverse_affords_ranks(struct exec *x, const struct record *r, uint64_t first,
+                                      uint64_t count);
 /* Keeps notes about this thread's changes of the key, whose value is r or NULL, until inverse_stop().
  * The struct and the key's name must stay in place. The caller frees v->notes. */
 void inverse_begin(struct inverse *v, const struct db_key *key, const struct record *r);
