@@ -96,6 +96,18 @@ static bool save(struct engine_value *v, struct engine_cursor *cursor, struct bu
     return true;
 }
 
+static size_t longest_save(const struct engine_value *v)
+{
+    uint64_t slice = 0, bytes = 0, longest = 0;
+    for (struct array_walk w = array_walk(array_of(v), 0, ARRAY_INDEX_MAX); array_next(&w);) {
+        if (w.index / ARRAY_SLICE != slice) bytes = 0;
+        slice = w.index / ARRAY_SLICE;
+        bytes += ARRAY_SET_HEAD_BYTES + w.text.len;
+        longest = higher(longest, bytes);
+    }
+    return longest;
+}
+
 static void freeze(struct engine_value *v, bool on)
 {
     struct array *a = array_of(v);
@@ -219,6 +231,7 @@ const struct engine_type array_type = {
     .len = count_elements,
     .bytes = memory_bytes,
     .saved_bytes = saved_bytes,
+    .longest_save = longest_save,
     .digest = digest,
     .digest_section = digest_section,
     .check = array_check,

@@ -117,6 +117,16 @@ bool queue_save(struct engine_value *v, struct engine_cursor *cursor, struct buf
     return true;
 }
 
+size_t queue_longest_save(const struct engine_value *v)
+{
+    struct queue *q = queue_of((struct engine_value *)(uintptr_t)v);
+    size_t longest = 0;
+    for (struct message *m = queue_message_from(q, 0); m != NULL;
+         m = queue_message_from(q, m->head.id + 1))
+        if (m->len > longest) longest = m->len;
+    return longest + (size_t)8 * QUEUE_EFFECT_BYTES; /* The header comes with the first message. */
+}
+
 /* Saves the header, m and d for the snapshot before they change. m and d may be NULL. */
 static void save_early(struct queue *q, struct message *m, struct dedup *d)
 {

@@ -33,6 +33,7 @@ uint32_t queue_words_count(struct bytes words);
 enum rc queue_apply(struct engine_value *v, struct bytes effects);
 bool queue_as_json(struct bytes effects, struct buf *out);
 bool queue_save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out);
+size_t queue_longest_save(const struct engine_value *v);
 void queue_freeze(struct engine_value *v, bool on);
 uint64_t queue_digest(const struct engine_value *v);
 

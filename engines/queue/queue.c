@@ -284,6 +284,7 @@ const struct engine_type queue_type = {
     .len = len,
     .bytes = bytes,
     .saved_bytes = bytes,
+    .longest_save = queue_longest_save,
     .digest = queue_digest,
     .digest_section = value_section_of_saved,
     .check = check,

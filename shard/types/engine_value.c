@@ -95,6 +95,8 @@ void engine_value_dequeue(struct engine_value *v)
 
 /* ---- Saving a value. */
 
+#define USUAL_SAVE_BYTES (1u << 20)
+
 bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
                        void *ctx)
 {
@@ -112,6 +114,16 @@ bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct by
     }
     buf_free(&piece);
     return ok;
+}
+
+bool engine_value_can_save(const struct engine_value *v, size_t more)
+{
+    size_t longest = v->type->longest_save != NULL ? v->type->longest_save(v) : 0;
+    if (longest <= USUAL_SAVE_BYTES) return true;
+    size_t bytes = mem_good_size(ENGINE_PIECE_BYTES + longest) + more;
+    void *probe = mem_try_alloc(MEM_EXEC, bytes);
+    mem_free(MEM_EXEC, probe, bytes);
+    return probe != NULL;
 }
 
 size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead)
@@ -194,6 +206,7 @@ static void *full_try_copy(const void *full)
 {
     /* Casting away const is safe, because the value is only read. */
     struct engine_value *v = (struct engine_value *)(uintptr_t)full;
+    if (!engine_value_can_save(v, v->type->bytes(v))) return NULL;
     struct engine_value *copy = create(v->type);
     if (engine_value_save(v, apply_to_copy, copy)) return copy;
     while (!full_free_slice(copy, UINT32_MAX))

@@ -146,6 +146,10 @@ struct engine_type {
     /* Returns an upper bound of all that `save` appends. */
     size_t (*saved_bytes)(const struct engine_value *v);
 
+    /* Optional, for types whose elements can be large. Returns an upper bound of what one call of
+     * `save` appends, and may look at every element. */
+    size_t (*longest_save)(const struct engine_value *v);
+
     /* Returns a hash of the content, which is the same on any node. */
     uint64_t (*digest)(const struct engine_value *v);
     /* Adds the content from p->at on to a section (section.h), and advances that position, which means
@@ -191,6 +195,8 @@ MUST_CHECK enum rc engine_value_apply(struct engine_value *v,
  * ENGINE_PIECE_BYTES. Returns false if `each` does. */
 bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct bytes effect),
                        void *ctx);
+/* Returns true if there is memory for the pieces of engine_value_save(), beside `more` bytes. */
+bool engine_value_can_save(const struct engine_value *v, size_t more);
 /* Returns an upper bound on the total size of the pieces that engine_value_save() produces, with
  * `overhead` bytes for each. */
 size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead);
