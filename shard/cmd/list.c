@@ -2,11 +2,14 @@
  * lists. */
 #include "shard/types/list.h"
 
+#include "shard/base/headroom.h"
+#include "shard/base/veto.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/mpop_args.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/foreign.h"
+#include "shard/exec/meter.h"
 #include "shard/exec/reply_room.h"
 
 static const char *push_event(enum list_end end)
@@ -522,18 +525,14 @@ static void move_between(struct exec *x, const struct record *source, enum list_
     changes_were(x, 0); /* A move counts as one change, not two. */
 }
 
-/* Puts a popped element back when there was no memory to push it. It normally fits into the space
- * that it just left. If that fails too, the element is lost, and the pop is logged. */
+/* Puts a popped element back when there was no memory to push it. */
 static void undo_pop(struct exec *x, struct change *c, enum list_end from, struct bytes element)
 {
-    if (list_try_push(&c->e.record, from, element)) {
-        exec_abandon(x, c);
-        return;
-    }
-    struct bytes name = c->key.name;
-    exec_log(x, c, from == LIST_HEAD ? OP_LPOP : OP_RPOP, &name, 1);
-    exec_commit(x, c, NOTIFY_LIST, pop_event(from));
-    exec_reply_nomem(x);
+    veto_begin_undo();
+    bool is_back = list_try_push(&c->e.record, from, element);
+    veto_end_undo();
+    assert(is_back);
+    exec_abandon(x, c);
 }
 
 /* Moves an element within one list. It is popped before it is pushed, as in a replay of the WAL.
@@ -548,6 +547,10 @@ static void move_round(struct exec *x, enum list_end from, enum list_end to)
     bool stays = from == to || list_len(c.e.record) == 1;
     if (!stays) {
         if (!reserve_move(x, element)) return;
+        if (!exec_meter(x)->is_unlimited && !headroom_has_copies(1, element.len)) {
+            exec_reply_nomem(x);
+            return;
+        }
         uint8_t *copy = arena_alloc(x->scratch, element.len);
         if (element.len > 0) memcpy(copy, element.data, element.len);
         element.data = copy;
