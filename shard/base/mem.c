@@ -27,6 +27,7 @@
 #include "shard/base/account.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/mem_priv.h"
 #include "shard/base/thread.h"
@@ -559,6 +560,8 @@ static USES_THREAD_COUNTERS void *zalloc_raw(enum mem_tag tag, size_t bytes)
 static COLD void check_large(enum mem_tag tag, size_t old_bytes, size_t bytes)
 {
     static atomic_bool has_warned;
+    /* Near the limit, this returns freed pages to the kernel first. */
+    if (bytes > old_bytes) (void)headroom_has(bytes - old_bytes);
     if (tag == MEM_JOURNAL || budget__explains(old_bytes, bytes)) return;
     if (!atomic_exchange(&has_warned, true))
         log_warning("memory",
