@@ -171,6 +171,13 @@ bool veto__judge_process(enum mem_tag tag, size_t more)
     return !fits;
 }
 
+bool veto_would_grant(enum mem_tag tag, size_t bytes)
+{
+    if (veto__refuses(tag, bytes)) return false;
+    veto__settle(bytes);
+    return true;
+}
+
 /* ---- Taking changes back */
 
 void veto_begin_undo(void)

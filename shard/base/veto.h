@@ -38,6 +38,10 @@ static inline void veto_resume(uint32_t tags)
  * mem_try_…() that it would have to free. */
 bool veto_refuses_scratch(size_t more);
 
+/* Returns true if mem_try_alloc() would not be refused `bytes`. It is for code that is about to take
+ * that much in ways that cannot fail. */
+bool veto_would_grant(enum mem_tag tag, size_t bytes);
+
 /* A shard calls this between requests, at most once a millisecond. The process's limit refuses it small
  * blocks only when they have added up to a megabyte since then. */
 void veto_begin_turn(void);

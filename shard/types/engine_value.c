@@ -2,6 +2,7 @@
  * value (value_walk.h). */
 #include "shard/types/engine_value.h"
 
+#include "shard/base/veto.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/value_walk.h"
 
@@ -119,11 +120,8 @@ bool engine_value_save(struct engine_value *v, bool (*each)(void *ctx, struct by
 bool engine_value_can_save(const struct engine_value *v, size_t more)
 {
     size_t longest = v->type->longest_save != NULL ? v->type->longest_save(v) : 0;
-    if (longest <= USUAL_SAVE_BYTES) return true;
-    size_t bytes = mem_good_size(ENGINE_PIECE_BYTES + longest) + more;
-    void *probe = mem_try_alloc(MEM_EXEC, bytes);
-    mem_free(MEM_EXEC, probe, bytes);
-    return probe != NULL;
+    return longest + more <= USUAL_SAVE_BYTES ||
+           veto_would_grant(MEM_ENGINE, mem_good_size(ENGINE_PIECE_BYTES + longest) + more);
 }
 
 size_t engine_value_saved_bytes(const struct engine_value *v, size_t overhead)

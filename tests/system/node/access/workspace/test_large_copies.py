@@ -13,7 +13,7 @@ pytestmark = pytest.mark.full
 MIB = 1 << 20
 LIMIT = 160 * MIB
 SETTINGS = ["--maxmemory", "128mb", "--workspace-time-share", 100, "--save", "", "--enable-debug-command", "yes"]
-LARGE = object()  # It stands for an element of 39 MiB.
+LARGE = object()  # It stands for a very large element.
 
 
 def in_txn(*command):
@@ -33,11 +33,11 @@ def cap_of(kind):
 
 
 @contextlib.contextmanager
-def node_with(cap, commands, megabytes):
+def node_with(cap, commands, megabytes, large_megabytes=39):
     """Yields a tenant's client and an operator's. The operator builds the value, because a tenant may not send that much at once."""
-    with start_process(shards=2, args=SETTINGS, prefix=cap_of(cap)) as node:
+    with start_process(args=SETTINGS, prefix=cap_of(cap)) as node:
         tenant, neighbour, admin = Workspace(node, "BYTES", "120mb"), Workspace(node, "BYTES", "2mb").client(), node.client()
-        words = {"k": tenant.prefix + b"k", LARGE: os.urandom(39 * MIB)}
+        words = {"k": tenant.prefix + b"k", LARGE: os.urandom(large_megabytes * MIB)}
         for command in commands:
             admin.call(*[words.get(word, word) for word in command])
         admin.call("SET", "{f}", "x" * 500_000)
@@ -50,7 +50,6 @@ def node_with(cap, commands, megabytes):
 
 SMALL = [word for i in range(2000) for word in (i + 2, i)]
 HASH, LIST, ZSET = [("HSET", "k", "f", LARGE, *SMALL)], [("RPUSH", "k", LARGE, *SMALL)], [("ZADD", "k", 1, LARGE, *SMALL)]
-ARRAY, QUEUE = [("ARSET", "k", 0, LARGE, "b")], [("MQ", "CREATE", "k"), ("MQ", "PUSH", "k", "f", LARGE)]
 # For each case, what builds the value, the megabytes of all data, and the requests.
 CASES = {
     "HINCRBYFLOAT in a TXN": (HASH, 122, in_txn("HINCRBYFLOAT", "k", "f", 1)),
@@ -61,9 +60,8 @@ CASES = {
     "SSCAN": ([("SADD", "k", LARGE)], 122, [("SSCAN", "k", 0)]),
     "ZSCAN": (ZSET, 122, [("ZSCAN", "k", 0, "COUNT", 10_000)]),
     "ARRING": ([("ARSET", "k", 0, "a", "b", LARGE)], 122, [("ARRING", "k", 2, "c")]),
-    "COPY of an array": (ARRAY, 122, [("COPY", "k", "to")]),
-    "COPY of a queue": (QUEUE, 100, [("COPY", "k", "to")]),
-    "DUMP of a queue": (QUEUE, 92, [("DUMP", "k")]),
+    "COPY of an array": ([("ARSET", "k", 0, LARGE, "b")], 122, [("COPY", "k", "to")]),
+    "COPY of a document": ([("JSON.SET", "k", "$", "[]"), *[("JSON.ARRAPPEND", "k", "$", *[f'"{"x" * 200}"'] * 2000)] * 100], 124, [("COPY", "k", "to")]),
 }
 
 
@@ -78,6 +76,18 @@ def test_a_copy_without_room_is_refused(case, cap):
             assert errors[0].startswith(("OOM", "ERR transaction too large", "ERR hash value is not a float"))
             assert admin.call("DEBUG", "DIGEST") == digest
         c.call("DEL", "k", "to")
+
+
+def test_a_list_keeps_an_element_that_there_is_no_room_to_rotate():
+    with node_with("container", LIST, 122) as (c, _):
+        assert c.call_raw("LMOVE", "k", "k", "LEFT", "RIGHT").startswith(b"-OOM")
+        assert c.call("LLEN", "k") == 1 + len(SMALL)
+
+
+@pytest.mark.parametrize("command", [("COPY", "q", "to"), ("DUMP", "q")])
+def test_a_large_message_is_not_saved_without_room(command):
+    with node_with("container", [("MQ", "CREATE", "q"), ("MQ", "PUSH", "q", "f", LARGE)], 104, 28) as (_, admin):
+        assert admin.call_raw(*command).startswith(b"-OOM")
 
 
 def test_small_blocks_outside_a_workspace_are_refused_when_they_add_up():
