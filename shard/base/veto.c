@@ -129,12 +129,14 @@ void veto__drop_claim(void)
     claim = 0;
 }
 
-/* A workspace that takes much leaves half of the reserve to the others. */
+/* A workspace that takes much leaves half of the reserve, and room for all capacity that is not yet
+ * touched. Much of that never is, so it refuses nobody else. */
 static bool fits_block(size_t bytes, size_t claimed)
 {
     uint64_t tenant = account_payer();
-    bool is_modest = tenant == 0 || account_is_modest(tenant, bytes);
-    return headroom_fits_block(bytes + claimed + (is_modest ? 0 : headroom_reserve() / 2));
+    if (tenant == 0 || account_is_modest(tenant, bytes))
+        return headroom_fits_pages(bytes + claimed);
+    return headroom_fits_block(bytes + claimed + headroom_reserve() / 2);
 }
 
 /* A block that cannot fit makes no claim, which could refuse a block of another thread. */

@@ -139,6 +139,22 @@ static void test_in_a_full_process_requests_wait_before_those_under_way_fail(voi
     mem_free(MEM_REPLY, reply, 2u << 20);
 }
 
+static void test_the_limit_of_the_process_refuses_all_but_exempt_work(void **state)
+{
+    (void)state;
+    headroom_set_limit(LIMIT_BYTES);
+    assert_true(is_granted(MEM_DATA, 1u << 20));
+    assert_false(is_granted(MEM_DATA, LIMIT_BYTES));
+    assert_true(is_granted(MEM_DATA, 1u << 20));
+    veto_begin_exemption();
+    assert_true(is_granted(MEM_DATA, LIMIT_BYTES));
+    veto_end_exemption();
+    veto_begin_undo();
+    assert_true(is_granted(MEM_DATA, LIMIT_BYTES));
+    veto_end_undo();
+    headroom_set_limit(0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -149,6 +165,7 @@ int main(void)
         cmocka_unit_test(test_the_grants_of_many_workspaces_fit_the_gap),
         cmocka_unit_test(test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte),
         cmocka_unit_test(test_in_a_full_process_requests_wait_before_those_under_way_fail),
+        cmocka_unit_test(test_the_limit_of_the_process_refuses_all_but_exempt_work),
     };
     account_set_quota(TENANT, 1);
     return cmocka_run_group_tests(tests, NULL, NULL);

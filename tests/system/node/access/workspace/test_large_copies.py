@@ -97,7 +97,10 @@ def test_small_blocks_outside_a_workspace_are_refused_when_they_add_up():
         assert admin.call("EXISTS", "to") == 0 and admin.call("DEL", "set") == 1
 
 
-def test_a_write_that_fits_is_not_refused_for_what_the_wal_reserves():
-    with start_process(args=SETTINGS, appendonly="yes", prefix=in_container(LIMIT)) as node:
-        assert node.client().call("RPUSH", "k", os.urandom(36 * MIB)) == 1
+@pytest.mark.parametrize(("appendonly", "command", "megabytes"), [("yes", ("RPUSH", "k"), 36), ("no", ("MQ", "PUSH", "q", "f"), 39)])
+def test_a_write_that_fits_is_not_refused_for_untouched_buffers(appendonly, command, megabytes):
+    with start_process(args=SETTINGS, appendonly=appendonly, prefix=in_container(LIMIT)) as node:
+        c = node.client()
+        c.call("MQ", "CREATE", "q")
+        c.call(*command, os.urandom(megabytes * MIB))
         assert peak_bytes(node) < LIMIT
