@@ -101,8 +101,8 @@ bool veto_refuses_scratch(size_t more)
 
 #define CREDIT_BYTES (128u << 10)
 /* Small blocks of other kinds are bounded by their owners, and a node needs them to delete keys and to
- * stay in its cluster. */
-#define SUMMED_TAGS (VALUE_TAGS | 1u << MEM_EXEC)
+ * stay in its cluster. A table grows only with its items, and many of its users cannot bear a failure. */
+#define SUMMED_TAGS (1u << MEM_DATA | 1u << MEM_ENGINE | 1u << MEM_EXEC)
 static_assert(CREDIT_BYTES < VETO__LARGE_BYTES, "every large block is judged");
 
 _Thread_local size_t veto__credit;

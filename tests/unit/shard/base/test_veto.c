@@ -155,6 +155,23 @@ static void test_the_limit_of_the_process_refuses_all_but_exempt_work(void **sta
     headroom_set_limit(0);
 }
 
+static bool grants_many_blocks(enum mem_tag tag)
+{
+    veto_begin_turn();
+    for (uint32_t i = 0; i < 1000; i++)
+        if (!is_granted(tag, 4096)) return false;
+    return true;
+}
+
+static void test_in_a_full_process_values_stop_growing_but_tables_do_not(void **state)
+{
+    (void)state;
+    headroom_set_limit(4096);
+    assert_false(grants_many_blocks(MEM_DATA));
+    assert_true(grants_many_blocks(MEM_TABLE));
+    headroom_set_limit(0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -166,6 +183,7 @@ int main(void)
         cmocka_unit_test(test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte),
         cmocka_unit_test(test_in_a_full_process_requests_wait_before_those_under_way_fail),
         cmocka_unit_test(test_the_limit_of_the_process_refuses_all_but_exempt_work),
+        cmocka_unit_test(test_in_a_full_process_values_stop_growing_but_tables_do_not),
     };
     account_set_quota(TENANT, 1);
     return cmocka_run_group_tests(tests, NULL, NULL);
