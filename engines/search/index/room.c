@@ -12,6 +12,7 @@
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/base/stat.h"
+#include "shard/base/veto.h"
 #include "shard/exec/engines.h"
 
 /* The process's memory is checked after this much growth of a shard's indexes. */
@@ -111,8 +112,10 @@ static COLD void suspend(struct index *ix)
     workspace_count_index(s, ix->def->name, (int64_t)ix->unfreed_bytes);
 }
 
+/* An index cannot bear a failed allocation. It is suspended between two of them instead. */
 void room_begin(struct index *ix)
 {
+    veto_begin_exemption();
     allowance_begin(may_grow, ix);
 }
 
@@ -120,6 +123,7 @@ bool room_end(struct index *ix)
 {
     struct engine_state *e = ix->engine;
     int64_t grown = allowance_end();
+    veto_end_exemption();
     if (ix->def->scope.len > 0) search_count_bytes(e, ix);
     if (grown > 0 && !room_is_suspended(ix)) {
         e->unchecked_bytes += grown;
@@ -160,14 +164,20 @@ bool room_for_document(struct index *ix)
     return false;
 }
 
-bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
+/* A buffer doubles as it grows, and a copy of a hash may replace an older one. */
+bool room_for_copy(struct index *ix, size_t bytes)
 {
-    if (bytes <= OLD_VALUES_BYTES_MIN + OLD_VALUES_COPIES * document_bytes) return true;
-    /* The buffer doubles as it grows. */
-    if (may_grow(ix, (int64_t)bytes) && headroom_has(2 * bytes)) return true;
+    if (bytes <= UNCHECKED_BYTES || (may_grow(ix, (int64_t)bytes) && headroom_has(2 * bytes)))
+        return true;
     if (!room_is_suspended(ix)) ix->suspension.cause = OVER_MEMORY;
     suspend(ix);
     return false;
+}
+
+bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
+{
+    return bytes <= OLD_VALUES_BYTES_MIN + OLD_VALUES_COPIES * document_bytes ||
+           room_for_copy(ix, bytes);
 }
 
 /* ---- A costly document. Copies reach the limit in different indexes, because they index in another

@@ -22,6 +22,8 @@ bool room_end(struct index *ix);
 bool room_for_document(struct index *ix);
 /* Reads the fields of a document into the engine's `now`. Returns false if that has suspended the index. */
 MUST_CHECK bool room_to_read(struct index *ix, const struct record *r);
+/* Returns true if the index may copy `bytes` of a document. Otherwise it suspends `ix`, like room_end(). */
+bool room_for_copy(struct index *ix, size_t bytes);
 /* Returns true if the old values of a document of `document_bytes` may take `bytes` while it
  * changes, for all its indexes so far. Otherwise it suspends `ix`, like room_end(). */
 bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes);

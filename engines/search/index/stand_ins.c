@@ -169,10 +169,13 @@ void stand_ins_watch(struct index *ix, const struct db_key *key, const struct re
     note_due(ix->stand_ins, doc->number, record_due_ms(r));
 }
 
-static void expire_doc(struct index *ix, const struct doc *doc, int64_t now_ms)
+/* Returns false if the index is suspended. */
+static bool expire_doc(struct index *ix, const struct doc *doc, int64_t now_ms)
 {
     struct db_key key = db_key(ix->def->db, doc_key(doc));
     const struct record *was = index_record(ix, &key);
+    if (!room_for_copy(ix, value_bytes(was))) return false;
+    room_begin(ix);
     numbers_remove(ix->stand_ins->due_ms, doc->number);
     struct record *now = value_try_copy(was, key.name);
     if (now == NULL) mem_die(value_bytes(was));
@@ -185,6 +188,7 @@ static void expire_doc(struct index *ix, const struct doc *doc, int64_t now_ms)
     if (older != NULL) record_free(older);
     if (record_due_ms(now) > now_ms) stand_ins_watch(ix, &s->key, now);
     if (docs_find(&ix->docs, &s->key) == NULL) remove_key(ix->stand_ins, &s->key);
+    return room_end(ix);
 }
 
 /* Removes the expired fields of one window's documents from the index. Returns false if the
@@ -200,9 +204,7 @@ static bool expire_window(struct index *ix, uint32_t window, int64_t now_ms, uin
             note_due(all, number, (int64_t)due_ms);
             continue;
         }
-        room_begin(ix);
-        expire_doc(ix, docs_at(&ix->docs, number), now_ms);
-        if (!room_end(ix)) return false;
+        if (!expire_doc(ix, docs_at(&ix->docs, number), now_ms)) return false;
         if (!slice_over(until)) continue;
         *soonest_in(all, window) = now_ms;
         return false;

@@ -413,6 +413,23 @@ def test_an_index_is_suspended_before_it_copies_a_large_document(empty, append, 
             assert peak_bytes(node) < LIMIT
 
 
+@pytest.mark.parametrize("quota, neighbours", [("70mb", 0), ("200mb", 120)])
+def test_an_index_is_suspended_before_it_copies_a_large_hash_with_an_expired_field(quota, neighbours):
+    with start_process(args=[*SETTINGS, "--enable-debug-command", "yes"], prefix=in_container(LIMIT)) as node:
+        admin, c = node.client(), Workspace(node, "BYTES", quota).client()
+        admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        c.call("HSET", "k", "n", 1, "brief", 1)
+        for i in range(300):
+            c.call("HSET", "k", i, "x" * 200_000)
+        fill(admin, neighbours)
+        c.call("HPEXPIRE", "k", 1, "FIELDS", 1, "brief")
+        until(lambda: b"suspended" in c.call_raw("FT.SEARCH", "i", "*", "NOCONTENT"))
+        assert peak_bytes(node) < LIMIT
+        c.call("HDEL", "k", *range(300))
+        until(lambda: c.call_raw("FT.SEARCH", "i", "*", "NOCONTENT") == b"*2\r\n:1\r\n$1\r\nk\r\n")
+
+
 def test_a_search_is_refused_before_it_prints_a_large_document():
     with start_process(args=SETTINGS, prefix=in_container(LIMIT)) as node:
         c = Workspace(node, "BYTES", "94mb").client()
