@@ -10,6 +10,7 @@
 #include "shard/exec/log_value.h"
 #include "shard/exec/long_names.h"
 #include "shard/types/cold.h"
+#include "shard/types/hash.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
@@ -164,6 +165,21 @@ static const struct record *value_without_image(const struct history *h, const s
                                                                                              : NULL;
 }
 
+/* A change of a hash keeps the former values of its fields. Any argument may name one. */
+static void add_former_fields(struct images *to, const struct history *h, const struct db_key *key,
+                              const struct request *rq)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes former;
+    h = history_at(h, key->slot);
+    const struct record *value = h != NULL ? db_peek(h->shard->ks, key) : NULL;
+    if (value == NULL || record_type(value) != VALUE_HASH || value_bytes(value) < LARGE_BYTES ||
+        (chain_find(h, key) == NULL && !history_lacks_image(h, key)))
+        return;
+    for (uint32_t i = 2; i < rq->argc; i++)
+        if (hash_get(value, rq->argv[i], tmp, &former)) to->bytes += former.len;
+}
+
 /* Judges the images of a command's keys together. If the keys have different roles, it takes the
  * first and the last. A transaction meets this only in a workspace. */
 static const char *refuse_images_of(const struct history *h, const struct request *rq)
@@ -188,6 +204,8 @@ static const char *refuse_images_of(const struct history *h, const struct reques
             value_without_image(h, &key, is_bound || count > 1 ? 0 : LARGE_BYTES / 8);
         if (value != NULL && !undo_is_certain(spec, rq->argc, value))
             add_image(&all, value, flags & (KEY_RM | KEY_OW));
+        else if (spec->temporal == HISTORY_FIELDS || spec->temporal == HISTORY_FIELD_PAIRS)
+            add_former_fields(&all, h, &key, rq);
     }
     arena_rewind(scratch, mark);
     return all.bytes == 0 ? NULL : refuse_images(h->shard, scope, all);

@@ -78,6 +78,14 @@ def test_a_copy_without_room_is_refused(case, cap):
         c.call("DEL", "k", "to")
 
 
+@pytest.mark.parametrize("command", [("HSET", "k", "f", 1), ("HDEL", "k", "f")])
+def test_history_keeps_no_large_field_without_room(command):
+    with node_with("container", HASH, 124) as (c, _):
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        assert c.call_raw(*command).startswith(b"-OOM")
+        assert c.call("HSTRLEN", "k", "f") == 39 * MIB
+
+
 def test_a_list_keeps_an_element_that_there_is_no_room_to_rotate():
     with node_with("container", LIST, 122) as (c, _):
         assert c.call_raw("LMOVE", "k", "k", "LEFT", "RIGHT").startswith(b"-OOM")
