@@ -29,6 +29,7 @@ struct array {
     struct idtree slices; /* The slices, by their first index. */
     uint64_t count;
     uint64_t next, frozen_next; /* The cursor, at which ARINSERT puts its next element. */
+    uint64_t frozen_from;       /* The running snapshot has all elements below this index. */
     /* The memory of slices and texts, and the total length of the elements. */
     size_t bytes, text_bytes;
     uint32_t epoch; /* Incremented each time a snapshot freezes the array. */

@@ -71,17 +71,27 @@ bool array_take_effect(struct bytes *in, struct array_effect *out)
 
 /* ---- Saving an array as effects. */
 
-static void add_slice(struct buf *out, const struct array *a, uint64_t first)
+/* Adds the elements of the slice at `first`, from *from on, until a piece is full. Returns true if the
+ * slice has more, and then sets *from to the next. */
+static bool add_piece(struct buf *out, const struct array *a, uint64_t first, uint64_t *from)
 {
-    for (struct array_walk w = array_walk(a, first, first + ARRAY_SLICE - 1); array_next(&w);)
+    size_t end = out->len + ENGINE_PIECE_BYTES;
+    for (struct array_walk w = array_walk(a, higher(first, *from), first + ARRAY_SLICE - 1);
+         array_next(&w);) {
+        if (out->len >= end) {
+            *from = w.index;
+            return true;
+        }
         array_effect_set(out, w.index, w.text);
+    }
+    return false;
 }
 
-/* Saves one slice in each call. The insert cursor is saved last, because the command that sets it
+/* Saves at most one slice in each call. The insert cursor is saved last, because the command that sets it
  * needs an existing key. */
 static bool save(struct engine_value *v, struct engine_cursor *cursor, struct buf *out)
 {
-    const struct array *a = array_of(v);
+    struct array *a = array_of(v);
     struct idtree_cursor c =
         idtree_from(&a->slices, (struct stream_id){cursor->at[0], cursor->at[1]});
     if (c.leaf == NULL) {
@@ -90,22 +100,20 @@ static bool save(struct engine_value *v, struct engine_cursor *cursor, struct bu
     }
     struct array_slice *s = idtree_at(c)->item;
     cursor->at[0] = idtree_at(c)->id.ms;
-    cursor->at[1] = 1;
-    if (!cursor->frozen || s->epoch != a->epoch) add_slice(out, a, cursor->at[0]);
-    if (cursor->frozen) s->epoch = a->epoch;
+    bool has_more = (!cursor->frozen || s->epoch != a->epoch) &&
+                    add_piece(out, a, cursor->at[0], &cursor->at[2]);
+    cursor->at[1] = !has_more;
+    if (cursor->frozen) a->frozen_from = cursor->at[2];
+    if (cursor->frozen && !has_more) s->epoch = a->epoch;
     return true;
 }
 
 static size_t longest_save(const struct engine_value *v)
 {
-    uint64_t slice = 0, bytes = 0, longest = 0;
-    for (struct array_walk w = array_walk(array_of(v), 0, ARRAY_INDEX_MAX); array_next(&w);) {
-        if (w.index / ARRAY_SLICE != slice) bytes = 0;
-        slice = w.index / ARRAY_SLICE;
-        bytes += ARRAY_SET_HEAD_BYTES + w.text.len;
-        longest = higher(longest, bytes);
-    }
-    return longest;
+    uint64_t longest = 0;
+    for (struct array_walk w = array_walk(array_of(v), 0, ARRAY_INDEX_MAX); array_next(&w);)
+        longest = higher(longest, w.text.len);
+    return ENGINE_PIECE_BYTES + ARRAY_SET_HEAD_BYTES + longest;
 }
 
 static void freeze(struct engine_value *v, bool on)
@@ -113,6 +121,7 @@ static void freeze(struct engine_value *v, bool on)
     struct array *a = array_of(v);
     a->frozen = on;
     a->frozen_next = a->next;
+    a->frozen_from = 0;
     a->epoch += on;
 }
 
@@ -122,8 +131,11 @@ void array_save_before_change(struct array *a, const struct idtree_entry *slice)
     if (!a->frozen || s->epoch == a->epoch) return;
     s->epoch = a->epoch;
     struct buf effect = {.tag = MEM_EXEC};
-    add_slice(&effect, a, slice->id.ms);
-    engine_value_save_early(&a->value, buf_bytes(&effect));
+    uint64_t from = a->frozen_from;
+    for (bool has_more = true; has_more; effect.len = 0) {
+        has_more = add_piece(&effect, a, slice->id.ms, &from);
+        engine_value_save_early(&a->value, buf_bytes(&effect));
+    }
     buf_free(&effect);
 }
 

@@ -133,6 +133,20 @@ def test_long_elements_reach_a_replica(kind, tmp_path):
             assert replica.client().call("DEBUG", "DIGEST") == c.call("DEBUG", "DIGEST")
 
 
+def test_long_neighbours_in_an_array_are_saved_apart(tmp_path):
+    with limited(tmp_path, 1) as node:
+        c, admin = Workspace(node, "BYTES", "110mb").client(), node.client()
+        for i in range(64):
+            c.call("ARSET", "k", i, os.urandom(1_400_000))
+        admin.call("BGREWRITEAOF")
+        c.call("ARSET", "k", 63, "changed")
+        until(lambda: b"aof_rewrite_in_progress:0" in admin.call("INFO", "persistence"))
+        digest = admin.call("DEBUG", "DIGEST")
+        assert peak_bytes(node) < LIMIT
+    with limited(tmp_path, 1) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
+
+
 def count_ticks(server):
     return int(Path(f"/proc/{server.pid}/stat").read_text("ascii").split()[13])
 
