@@ -7,6 +7,7 @@
 
 #include "shard/base/budget.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/minmax.h"
 
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
 #define LARGE_BACKLOG_BYTES (16u << 20)
@@ -204,6 +205,11 @@ bool headroom_is_short(int64_t left)
 bool headroom_lacks_for_backlog(uint64_t bytes)
 {
     return unlikely(bytes >= LARGE_BACKLOG_BYTES) && !headroom_has(headroom_reserve());
+}
+
+size_t headroom_element_max(void)
+{
+    return granted == 0 ? PTRDIFF_MAX : max_u64(granted / 16, ELEMENT_MAX_LEAST);
 }
 
 bool headroom_may_map(size_t bytes)

@@ -56,6 +56,12 @@ bool headroom_is_short(int64_t left);
 /* Returns true if a backlog of `bytes` for replicas is large, and the process is so near its limit
  * that it must let them go. It is as costly as headroom_has() only for a large one. */
 bool headroom_lacks_for_backlog(uint64_t bytes);
+/* Returns the size of the largest element that a workspace with a BYTES quota may store. */
+size_t headroom_element_max(void);
+#define ELEMENT_MAX_LEAST (4u << 20)
+#define ERR_ELEMENT                                                                                \
+    "ERR an element of %zu bytes is too large: it cannot be saved in pieces, so this workspace's " \
+    "limit is %zu. Split it, store it as a string, or give the node more memory"
 /* Returns true if `bytes` may be mapped that will hardly be touched, such as a stack. */
 bool headroom_may_map(size_t bytes);
 

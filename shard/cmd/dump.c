@@ -144,7 +144,7 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
     struct db_key key = exec_key(x, x->argv[1]);
     enum value_type was = exec_peek_type(x, &key), now = record_type(r);
     if (!links_are_allowed(x, r, key.name) || !exec_afford_key_of(x, r, key.name) ||
-        !store_fits_quota(x, value_bytes(r), key.name, &key) ||
+        !store_fits_value(x, r, &key) ||
         !exec_reserve(x, exec_value_log_bytes(r) + 2 * key.name.len)) {
         exec_free_record(x, r);
         return;

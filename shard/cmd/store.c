@@ -8,6 +8,7 @@
 #define SLACK_BYTES (1u << 20)
 
 bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
+bool (*store_takes_value)(struct exec *x, const struct record *r, const struct db_key *key);
 
 static bool has_room(struct exec *x, uint64_t bytes, struct bytes key,
                      const struct db_key *replaced)
@@ -33,6 +34,13 @@ bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key,
     return false;
 }
 
+bool store_fits_value(struct exec *x, const struct record *r, const struct db_key *key)
+{
+    return store_fits_quota(x, value_bytes(r), key->name, key) &&
+           (!(x->access & ACCESS_SCOPED) || store_takes_value == NULL ||
+            store_takes_value(x, r, key));
+}
+
 void store_nothing(struct exec *x, struct bytes key)
 {
     struct change to;
@@ -52,7 +60,7 @@ static void replace(struct exec *x, struct bytes key, struct record *fresh, enum
     enum value_type was = exec_peek_type(x, &to);
     /* Reserve WAL space for the value, for a DEL of the destination, and for another DEL in case
      * the destination has expired. */
-    if (!store_fits_quota(x, value_bytes(fresh), key, &to) ||
+    if (!store_fits_value(x, fresh, &to) ||
         !exec_reserve(x, exec_value_log_bytes(fresh) + 2 * key.len + 64)) {
         exec_free_record(x, fresh);
         return;

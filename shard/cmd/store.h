@@ -16,6 +16,11 @@ void store_nothing(struct exec *x, struct bytes key);
  * workspace far above it. They replace the value of `replaced`, unless that is NULL. */
 MUST_CHECK bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key,
                                  const struct db_key *replaced);
+/* Like store_fits_quota() for a whole value that the command has built. It also refuses an element that
+ * is too large. */
+MUST_CHECK bool store_fits_value(struct exec *x, const struct record *r, const struct db_key *key);
+/* Returns false after an error reply if a workspace may not store an element of r. The node sets it. */
+extern bool (*store_takes_value)(struct exec *x, const struct record *r, const struct db_key *key);
 /* Returns true if a workspace may exceed its quota by taking `bytes` more. The node sets it. */
 extern bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
 

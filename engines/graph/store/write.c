@@ -1,7 +1,9 @@
 /* Changes of names, nodes and edges. A change that fails may be left half done, so its transaction
  * must be rolled back. */
 #include "engines/graph/store/store_priv.h"
+#include "shard/base/account.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 #include "shard/base/xxh3.h"
 
 bool graph_name_add(struct gctx *c, enum graph_names kind, struct bytes name, uint32_t *id_out)
@@ -61,6 +63,20 @@ static void retire_record(struct graph_txn *t, struct grecord *r)
     if (r != NULL) gheap_retire(&t->heap, &r->head, grecord_bytes(r));
 }
 
+/* An entity is saved in one piece. One that is too large already may still shrink. */
+static bool fits_one_piece(struct gctx *c, bool edge, uint32_t id)
+{
+    const struct graph_txn *t = c->txn;
+    size_t bytes = t->draft.values.len;
+    if (likely(bytes <= ELEMENT_MAX_LEAST) || bytes <= headroom_element_max() ||
+        account_quota(t->tenant) == 0)
+        return true;
+    const union gslot *slot = gslots_find(&t->now.entities[edge], id);
+    const struct grecord *old = slot != NULL ? graph__slot_record(slot, edge) : NULL;
+    return (old != NULL && bytes + t->draft.fields.len < grecord_bytes(old)) ||
+           gctx_fail(c, ERR_ELEMENT, bytes, headroom_element_max());
+}
+
 /* Replaces the entity's record by the one being built (the draft). */
 static bool replace_record(struct gctx *c, struct gvalue entity)
 {
@@ -68,7 +84,7 @@ static bool replace_record(struct gctx *c, struct gvalue entity)
     bool edge = entity.type == GV_EDGE;
     struct grecord *r = NULL;
     if (!edge || t->draft.fields.len > 0) {
-        r = grecord_build(c, &t->heap, &t->draft);
+        r = fits_one_piece(c, edge, entity.id) ? grecord_build(c, &t->heap, &t->draft) : NULL;
         if (r == NULL) return false;
     }
     union gslot *slot = gslots_open(&t->heap, &t->now.entities[edge], entity.id);

@@ -245,6 +245,8 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     for (uint32_t i = 1; i < x->argc; i++)
         growth.bytes += (int64_t)x->argv[i].len;
     if (ws == NULL) return true;
+    if (unlikely(growth.bytes > ELEMENT_MAX_LEAST) && !workspace__takes_arguments(x, ws))
+        return false;
     int64_t companions = companions_of(x);
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
@@ -321,6 +323,14 @@ void workspace__run_unless_far_over(struct exec *x)
     if (quota > 0 && ws->totals->bytes + bytes - quota > quota / 4 + OVER_BYTES &&
         !workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, x->reply))
         return;
+    /* They may store the name of a key or a consumer, but never that of a field. */
+    const char *refusal = ws != NULL && !(x->spec->acl & ACL_HASH)
+                              ? workspace__refuse_elements(ws, x->argv + 2, x->argc - 2)
+                              : NULL;
+    if (refusal != NULL) {
+        reply_error(x->reply, refusal);
+        return;
+    }
     /* These commands run where other writes are refused, but must not take the process's last pages. */
     if (ws != NULL && !fits_process(ws, x->reply)) return;
     if (!headroom_has(0) && headroom_is_gone()) {
@@ -394,9 +404,9 @@ const char *workspace_refuse_definition(const struct shard *s, const struct cmd_
     if (ws != NULL && ws->def.quota[QUOTA_BYTES] > 0 && has_long_name(spec, argv))
         return "ERR in a workspace with a quota, the name of an index or a dictionary has at most "
                "256 bytes";
-    if (ws == NULL || workspace_exceeded(ws, (struct workspace_usage){
-                                                 .bytes = asked_bytes(spec, argv, argc)}) == QUOTAS)
-        return NULL;
+    if (ws == NULL) return NULL;
+    struct workspace_usage growth = {.bytes = asked_bytes(spec, argv, argc)};
+    if (workspace_exceeded(ws, growth) == QUOTAS) return workspace__refuse_elements(ws, argv, argc);
     ws->totals->refusals++;
     (void)snprintf(refusal, sizeof refusal,
                    "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "

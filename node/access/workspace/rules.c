@@ -165,6 +165,7 @@ void workspace__init_rules(void)
 {
     assert(commands_count() <= COUNT_OF(confined));
     store_has_room = workspace_may_exceed;
+    store_takes_value = workspace__takes_value;
     for (uint32_t id = 0; id < commands_count(); id++) {
         const struct cmd_spec *spec = commands_by_id(id);
         struct cmd_spec *p = &confined[id];

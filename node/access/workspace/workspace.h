@@ -29,6 +29,9 @@ static inline bool workspace_is_definition(const struct cmd_spec *spec)
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc);
 
+/* Returns the error text if the workspace may not store the message of this MQ PUBLISH. */
+const char *workspace_refuse_message(const struct shard *s, const struct request *rq);
+
 /* This many fields at the end of WS INFO are summed over a cluster. */
 #define WORKSPACE_INFO_SUMS 3
 

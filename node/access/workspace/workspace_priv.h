@@ -89,6 +89,15 @@ cmd_run workspace__run_definition;
 /* Checks the quota for a command that adds only to key history, and then runs it. */
 cmd_run workspace__run_if_history_fits;
 
+/* ---- The limit on one element (elements.c) */
+/* Returns NULL, or the error text if one of the elements is too large. */
+const char *workspace__refuse_elements(const struct workspace *ws, const struct bytes *elements,
+                                       uint32_t count);
+/* These return false after an error reply, if the command's arguments or a value that it has built
+ * would store too large an element. */
+bool workspace__takes_arguments(struct exec *x, const struct workspace *ws);
+bool workspace__takes_value(struct exec *x, const struct record *r, const struct db_key *key);
+
 admit_step workspace__add_id;
 /* Returns false if rq is a flush that must be admitted again later. One slice of the flush may
  * have run by then. */

@@ -189,8 +189,10 @@ static void command_step(struct step *s, struct worker *w, struct reply *reply)
 static void push_step(struct step *s, struct worker *w, struct reply *reply)
 {
     struct transaction *t = (struct transaction *)s;
-    (void)w;
-    t->step_ok = draft_keep_push(&t->draft, &t->rq, reply);
+    const char *refusal =
+        t->draft.scope.len > 0 ? workspace_refuse_message(&w->shard, &t->rq) : NULL;
+    if (refusal != NULL) reply_error(reply, refusal);
+    t->step_ok = refusal == NULL && draft_keep_push(&t->draft, &t->rq, reply);
 }
 
 static void message_step(struct step *s, struct worker *w, struct reply *reply)

@@ -1,0 +1,103 @@
+"""Under a BYTES quota, an element that cannot be saved in pieces may take a sixteenth of the process's memory."""
+import pytest
+
+from moonlib.container import in_container
+from moonlib.server import start_process
+from moonlib.workspaces import Workspace, refusal
+
+MIB = 1 << 20
+LIMIT = 160 * MIB
+MOST = LIMIT // 16
+SETTINGS = ["--maxmemory-work", "120mb", "--workspace-time-share", 100, "--save", "", "--enable-debug-command", "yes"]
+LARGE, HALF = b"x" * (MOST + 1), b"y" * (MOST // 2 + 1)
+TOO_LARGE = "cannot be saved in pieces"
+GROW = "reduce(s = '{}', i IN range(1, {}) | s + s)"
+
+
+@pytest.fixture(scope="module")
+def node():
+    with start_process(shards=2, args=SETTINGS, appendonly="no", prefix=in_container(LIMIT)) as server:
+        yield server
+
+
+@pytest.fixture
+def ws(node):
+    workspace = Workspace(node, "BYTES", "60mb")
+    yield workspace
+    workspace.admin.call("FLUSHALL", "SYNC")
+
+
+WRITES = {
+    "field": ("HSET", "k", "a", 1, LARGE, 1),
+    "list": ("RPUSH", "k", "a", LARGE),
+    "set": ("SADD", "k", LARGE),
+    "sorted set": ("ZADD", "k", 1, LARGE),
+    "array": ("ARSET", "k", 0, LARGE),
+    "key": ("MSET", "a", 1, LARGE, 1),
+    "new name": ("RENAME", "s", LARGE),
+    "consumer": ("XREADGROUP", "GROUP", "g", LARGE, "STREAMS", "s", ">"),
+    "entry": ("XADD", "s", "*", "a", HALF, "b", HALF),
+    "message": ("MQ", "PUSH", "q", "a", HALF, "b", HALF),
+    "attributes": ("VADD", "k", "VALUES", 1, 1, "e", "SETATTR", b'{"a":"%s"}' % LARGE),
+    "labels": ("TS.CREATE", "k", "LABELS", "a", HALF, "b", HALF),
+    "JSON name": ("JSON.SET", "k", "$", b'{"a\\"":1,"%s" :1}' % LARGE),
+    "script": ("EVAL", f"return redis.call('HSET', KEYS[1], 'f', string.rep('x', {MOST + 1}))", 1, "k"),
+    "graph": ("GRAPH.QUERY", "k", f"CREATE ({{a: {GROW.format('x' * 11, 20)}}})"),
+}
+
+
+@pytest.mark.parametrize("kind", WRITES)
+def test_too_large_an_element_is_refused(ws, kind):
+    c = ws.client()
+    c.pipeline([("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM"), ("MQ", "CREATE", "q")])
+    digest = ws.admin.call("DEBUG", "DIGEST")
+    assert TOO_LARGE in refusal(c, *WRITES[kind])
+    assert ws.admin.call("DEBUG", "DIGEST") == digest
+
+
+@pytest.mark.parametrize("command", [WRITES["list"], ("MQ", "PUBLISH", "q", "a", HALF, "b", HALF)], ids=["RPUSH", "PUBLISH"])
+def test_a_txn_stores_no_such_element(ws, command):
+    c = ws.client()
+    c.pipeline([("MQ", "CREATE", "q"), ("TXN", "BEGIN")])
+    assert TOO_LARGE in refusal(c, *command)
+
+
+@pytest.mark.parametrize("command", [("SET", "k", LARGE), ("RPUSH", "k", LARGE[1:]), ("LPUSH", "k", HALF, HALF), ("ARSET", "k", 0, HALF, HALF)],
+                         ids=lambda command: command[0])
+def test_a_large_value_of_smaller_pieces_is_stored_and_restored(ws, command):
+    c = ws.client()
+    c.call(*command)
+    payload = c.call("DUMP", "k")
+    assert c.pipeline([("DEL", "k"), ("RESTORE", "k", 0, payload)]) == [1, b"OK"]
+
+
+def test_a_long_string_in_a_document_is_no_element(ws):
+    c = ws.client()
+    assert TOO_LARGE.encode() not in c.call_raw("JSON.SET", "k", "$", b'{"a":"%s","b":1}' % LARGE)
+
+
+def test_a_string_does_not_become_an_element(ws):
+    c = ws.client()
+    c.pipeline([("SET", "s1", LARGE), ("RPUSH", "l", 1)])
+    assert TOO_LARGE in refusal(c, "SORT", "l", "GET", "s*", "STORE", "to")
+
+
+@pytest.mark.parametrize("write", [("HSET", "k", "f"), ("RPUSH", "k"), ("XADD", "k", "*", "f"), ("ARSET", "k", 0)], ids=lambda write: write[0])
+def test_an_older_element_can_be_read_but_not_restored(ws, write):
+    c = ws.client()
+    ws.quota("BYTES", 0)
+    c.call(*write, LARGE + bytes(MIB))
+    ws.quota("BYTES", "60mb")
+    assert TOO_LARGE in refusal(c, "RESTORE", "to", 0, c.call("DUMP", "k"))
+    assert c.call("DEL", "k", "to") == 1
+
+
+def test_the_properties_of_a_node_count_together(ws):
+    c, half = ws.client(), GROW.format("x" * 11, 19)
+    c.call("GRAPH.QUERY", "g", f"CREATE ({{a: {half}}})")
+    assert TOO_LARGE in refusal(c, "GRAPH.QUERY", "g", "MATCH (n) SET n.b = n.a")
+    ws.quota("BYTES", 0)
+    c.call("GRAPH.QUERY", "g", "MATCH (n) SET n.b = n.a, n.c = 1")
+    ws.quota("BYTES", "60mb")
+    c.call("GRAPH.QUERY", "g", "MATCH (n) REMOVE n.c")
+    c.call("GRAPH.QUERY", "g", "MATCH (n) DELETE n")
