@@ -4,7 +4,6 @@
 #ifndef MOON_CLUSTER_AGENT_PLAN_H
 #define MOON_CLUSTER_AGENT_PLAN_H
 
-#include "cluster/agent/size.h"
 #include "cluster/agent/view.h"
 #include "shard/base/limits.h"
 
@@ -59,7 +58,7 @@ void agent_step_entry(const struct agent_view *v, const struct agent_step *step,
 /* Builds the entry for a slot move from the real sizes of the source's slots, skipping those that
  * do not fit into the target. Returns false if no useful move is possible. */
 MUST_CHECK bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_step *step,
-                                         const struct slot_size *sizes, struct topo_id fresh,
+                                         const uint64_t *slot_bytes, struct topo_id fresh,
                                          struct agent_entry *out);
 
 #endif

@@ -181,13 +181,11 @@ static void plan_migration(const struct topology *t, const struct agent_step *s,
                                .target_epoch = target->epoch};
 }
 
-/* Returns true if the slots fit into every member of the target, also while they arrive. */
-static bool fits(const struct agent_group *target, struct move_size move)
+/* Returns true if the slots fit into every member of the target. */
+static bool fits(const struct agent_group *target, uint64_t bytes)
 {
     EACH_MEMBER_OF (m, target) {
-        if (m->gone || m->room_bytes == UINT64_MAX) continue;
-        uint64_t peak_room = m->room_bytes + m->vitals->memory_max_bytes / 20;
-        if (move.bytes > m->room_bytes || move.bytes + move.transit > peak_room) return false;
+        if (!m->gone && bytes > m->room_bytes) return false;
     }
     return true;
 }
@@ -205,24 +203,24 @@ static double bytes_allowed(const struct agent_step *s)
 }
 
 bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_step *s,
-                              const struct slot_size *sizes, struct topo_id fresh,
+                              const uint64_t *slot_bytes, struct topo_id fresh,
                               struct agent_entry *e)
 {
     const struct topo_group *source = topology_group_find(v->topology, s->source->id);
-    struct move_size move = {0};
+    uint64_t bytes = 0;
     uint32_t count = 0, used = 0;
     plan_migration(v->topology, s, fresh, e);
     /* The slots are picked from last to first, so the ranges are filled in from the end of the
      * array. */
     struct topo_range *end = e->ranges + TOPOLOGY_RANGES_MAX;
     for (uint16_t slot = SLOT_COUNT; slot-- > 0 && count < s->slots;) {
-        struct move_size more = move_size_with(move, sizes[slot]);
+        uint64_t more = bytes + slot_bytes[slot];
         if (topology_owner(v->topology, slot) != source || !fits(s->group, more) ||
-            (double)more.bytes > bytes_allowed(s))
+            (double)more > bytes_allowed(s))
             continue;
         if (used == 0 || (end - used)->first != slot + 1) (end - ++used)->last = slot;
         (end - used)->first = slot;
-        move = more;
+        bytes = more;
         count++;
     }
     e->body.move.ranges = end - used;
@@ -231,7 +229,7 @@ bool agent_step_weighed_entry(const struct agent_view *v, const struct agent_ste
      * not improve the balance. */
     bool by_load = s->source->load_per_slot * s->source->slots >= AGENT_LOAD_THAT_COUNTS;
     bool of_use = s->action != AGENT_MOVE_LOAD || by_load ||
-                  (double)move.bytes >= s->source->bytes_per_slot * s->slots / 10;
+                  (double)bytes >= s->source->bytes_per_slot * s->slots / 10;
     return count > 0 && of_use;
 }
 

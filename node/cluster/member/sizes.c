@@ -4,9 +4,7 @@
 #include "node/cluster/member/cluster_priv.h"
 
 static _Atomic uint64_t asked, answered[SHARDS_MAX];
-static struct {
-    _Atomic uint64_t bytes, keys;
-} sizes[SLOT_COUNT];
+static _Atomic uint64_t sizes[SLOT_COUNT];
 
 uint64_t sizes_ask(void)
 {
@@ -25,17 +23,16 @@ void sizes__measure(struct worker *w)
         struct db_slot_stats stats;
         if (slot_shard((uint16_t)slot, node.shards) != w->index) continue;
         db_slot_stats(w->shard.ks, (uint16_t)slot, &stats);
-        atomic_store_explicit(&sizes[slot].bytes, stats.bytes, memory_order_relaxed);
-        atomic_store_explicit(&sizes[slot].keys, stats.keys, memory_order_relaxed);
+        atomic_store_explicit(&sizes[slot], stats.bytes, memory_order_relaxed);
     }
     answered[w->index] = ticket;
 }
 
-bool sizes_read(uint64_t ticket, struct slot_size *out)
+bool sizes_read(uint64_t ticket, uint64_t *bytes_out)
 {
     for (uint32_t i = 0; i < node.shards; i++)
         if (answered[i] < ticket) return false;
     for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
-        out[slot] = (struct slot_size){.bytes = sizes[slot].bytes, .keys = sizes[slot].keys};
+        bytes_out[slot] = sizes[slot];
     return true;
 }

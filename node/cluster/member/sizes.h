@@ -2,14 +2,13 @@
 #ifndef MOON_NODE_CLUSTER_MEMBER_SIZES_H
 #define MOON_NODE_CLUSTER_MEMBER_SIZES_H
 
-#include "cluster/agent/size.h"
 #include "node/core/worker.h"
 
 /* Any thread may call these functions. sizes_ask() requests a measurement and returns a ticket.
  * With that ticket, sizes_read() fills in SLOT_COUNT sizes, or returns false while some shard has
  * not measured its slots since the request. */
 uint64_t sizes_ask(void);
-MUST_CHECK bool sizes_read(uint64_t ticket, struct slot_size *out);
+MUST_CHECK bool sizes_read(uint64_t ticket, uint64_t *bytes_out);
 
 /* Each worker calls this when cluster_map_version has changed. */
 void sizes__measure(struct worker *w);

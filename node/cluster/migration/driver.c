@@ -196,18 +196,18 @@ static bool sync_target(struct driver *d)
 /* Asks the target whether the slots fit into its memory, before it gets any of them. */
 static bool ask_for_room(struct driver *d)
 {
-    struct slot_size *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);
-    struct move_size move = {0};
+    uint64_t *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);
+    uint64_t total = 0;
     char bytes[NUM_I64_TEXT_MAX];
     bool measured = true;
     for (uint64_t ticket = sizes_ask(); measured && !sizes_read(ticket, sizes);)
         measured = nap(d);
     EACH_SLOT (slot, d->migration) {
-        if (measured) move = move_size_with(move, sizes[slot]);
+        if (measured) total += sizes[slot];
     }
     mem_free(MEM_CLUSTER, sizes, SLOT_COUNT * sizeof *sizes);
     if (!measured) return false;
-    add_import(d, "ROOM", bytes_view(bytes, num_format_u64(bytes, move.bytes + move.transit)));
+    add_import(d, "ROOM", bytes_view(bytes, num_format_u64(bytes, total)));
     d->unanswered++;
     return await_replies(d, 0);
 }

@@ -12,13 +12,15 @@
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/lives.h"
 #include "node/data/replication/group/flow.h"
+#include "shard/base/headroom.h"
 #include "shard/db/cold.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 #include "shard/journal/ship.h"
 
 #define PURGE_SLICE_NS 300000u
-#define MARGIN_SHARE 32u /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
+#define DELIVERY_COPIES 3u /* Records are copied for the shards, into values and into the WAL. */
+#define MARGIN_SHARE 32u   /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
 
 /* Checks the argument count. Most effects have the same arguments as their commands; opcode.def
  * describes the exceptions. */
@@ -232,6 +234,9 @@ void migration__run_import(struct call *c)
     } else if (!migration__ready(number) || (d.sync && fence_is_up()) ||
                (d.sync && (cluster_definitions.pending || !flow_may_write(call_conn(c)->worker)))) {
         reply_error(c->reply, "TRYAGAIN This node is not ready for that step of the migration");
+    } else if (!headroom_has_copies(DELIVERY_COPIES, c->argv[4].len)) {
+        reply_error(c->reply, "OOM An element of the slots is too large for the memory that is "
+                              "left. Split it, or give the target more memory");
     } else if (d.sync || has_room(c, c->argv[4].len)) {
         if (!d.sync) buf_add_bytes(&d.records, c->argv[4]);
         worker_everywhere(c, deliver, delivered,

@@ -48,7 +48,7 @@ static void proposed(struct ctl_call *call, const struct ctl_result *result)
 }
 
 static void propose(struct loop *l, const struct agent_view *v, const struct agent_step *step,
-                    const struct agent_job *job, const struct slot_size *sizes)
+                    const struct agent_job *job, const uint64_t *sizes)
 {
     struct agent_entry *entry = mem_alloc(MEM_CLUSTER, sizeof *entry);
     const char *why;
@@ -69,7 +69,7 @@ static void propose(struct loop *l, const struct agent_view *v, const struct age
  * differ from the leader's until gossip has brought it the same information. */
 static void try_move(struct loop *l, const struct agent_job *job)
 {
-    struct slot_size *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);
+    uint64_t *sizes = mem_alloc(MEM_CLUSTER, SLOT_COUNT * sizeof *sizes);
     if (sizes_read(move.ticket, sizes)) {
         struct agent_view view;
         agent_look(l, NULL, &view);

@@ -147,6 +147,18 @@ def test_long_neighbours_in_an_array_are_saved_apart(tmp_path):
         assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
 
 
+@pytest.mark.parametrize("elements, megabytes, fits", [(60, 1, True), (1, 36, False)])
+def test_a_lone_large_key_migrates_if_its_pieces_fit(elements, megabytes, fits):
+    with start_cluster(1, args=SETTINGS) as cluster:
+        source, target = cluster.nodes[0], cluster.add(prefix=in_container(LIMIT))
+        cluster.wait_ok()
+        for _ in range(elements):
+            source.call("RPUSH", "k", os.urandom(megabytes * MIB))
+        target.call("CLUSTER", "MIGRATION", "IMPORT", 0, 16_000)
+        until(lambda: any(end in str(source.call("CLUSTER", "MIGRATION", "STATUS", "ALL")) for end in ("completed", "failed")))
+        assert (target if fits else source).call("DBSIZE") == 1 and peak_bytes(target.server) < LIMIT
+
+
 def count_ticks(server):
     return int(Path(f"/proc/{server.pid}/stat").read_text("ascii").split()[13])
 
