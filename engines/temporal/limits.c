@@ -180,6 +180,22 @@ static void add_former_fields(struct images *to, const struct history *h, const 
         if (hash_get(value, rq->argv[i], tmp, &former)) to->bytes += former.len;
 }
 
+/* MOVE logs no value, but the history of its destination needs an image. */
+static void add_moved_image(struct images *to, const struct history *h, const struct request *rq)
+{
+    uint64_t db;
+    if (!num_parse_u64(rq->argv[2], &db) || db >= DATABASES_MAX || db == rq->key.db) return;
+    struct db_key from = db_key(rq->key.db, rq->argv[1]), target = db_key((uint8_t)db, from.name);
+    h = history_at(h, from.slot);
+    const struct record *value = h != NULL ? db_peek(h->shard->ks, &from) : NULL;
+    if (value == NULL || !temporal_records(h->shard, &target)) return;
+    struct images one = {.bytes = 0};
+    add_image(&one, value, false);
+    to->bytes += one.bytes;
+    to->growth += one.bytes;
+    to->may_grow = true;
+}
+
 /* Judges the images of a command's keys together. If the keys have different roles, it takes the
  * first and the last. A transaction meets this only in a workspace. */
 static const char *refuse_images_of(const struct history *h, const struct request *rq)
@@ -207,6 +223,7 @@ static const char *refuse_images_of(const struct history *h, const struct reques
         else if (spec->temporal == HISTORY_FIELDS || spec->temporal == HISTORY_FIELD_PAIRS)
             add_former_fields(&all, h, &key, rq);
     }
+    if (spec->opcode == OP_MOVE) add_moved_image(&all, h, rq);
     arena_rewind(scratch, mark);
     return all.bytes == 0 ? NULL : refuse_images(h->shard, scope, all);
 }

@@ -98,6 +98,17 @@ def test_without_maxmemory_churn_is_stopped_before_a_neighbour(compacts, megabyt
         assert any("nearly out of memory" in error for error in refused)
 
 
+@pytest.mark.parametrize("form", ["plain", "MULTI", "script"])
+def test_the_image_of_a_moved_key_needs_room(form):
+    with start_process(args=[*SETTINGS, "--save", ""], appendonly="yes", prefix=in_container(LIMIT)) as node:
+        c = Workspace(node, "BYTES", "120mb").client()
+        for _ in range(180):
+            c.call("RPUSH", "k", *["x" * 200] * 1000)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        refused = [errors(c.pipeline([("SELECT", i % 2), *FORMS[form]([("MOVE", "k", 1 - i % 2)])])) for i in range(6)]
+        assert "no room for the copy" in str(refused) and peak_bytes(node) < LIMIT
+
+
 def test_forwarded_writes_are_stopped_where_they_leave_holes():
     with start_cluster(1, args=[*SETTINGS, "--activedefrag", "no"], prefix=in_container(LIMIT)) as cluster:
         owner, front = cluster.primaries[0].server, cluster.add().server
