@@ -185,8 +185,10 @@ bool sketch_load_plane(struct rdb_in *in, struct sketch *s)
 {
     struct rdb_text text;
     if (!rdb_module_begin_text(in, &text)) return false;
-    if (!sketch_loaded(in, sketch_add_plane(s, NULL, text.piece.len + text.left))) return false;
-    return rdb_text_copy(in, &text, s->planes[s->planes_count - 1].data);
+    rdb_begin_text_room(in);
+    enum rc rc = sketch_add_plane(s, NULL, text.piece.len + text.left);
+    rdb_end_text_room(in);
+    return sketch_loaded(in, rc) && rdb_text_copy(in, &text, s->planes[s->planes_count - 1].data);
 }
 
 /* ---- the key types */

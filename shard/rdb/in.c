@@ -7,6 +7,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/num.h"
+#include "shard/base/veto.h"
 
 #define PIECE_BYTES (256u << 10)
 
@@ -306,6 +307,16 @@ bool rdb_text_begin(struct rdb_in *in, struct rdb_text *t)
 {
     *t = (struct rdb_text){.left = 0};
     return take_text(in, RDB_PASSING, &t->piece, t);
+}
+
+void rdb_begin_text_room(const struct rdb_in *in)
+{
+    if (in->frees_input) veto_begin_exemption();
+}
+
+void rdb_end_text_room(const struct rdb_in *in)
+{
+    if (in->frees_input) veto_end_exemption();
 }
 
 bool rdb_text_copy(struct rdb_in *in, struct rdb_text *t, uint8_t *to)

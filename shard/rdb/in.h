@@ -24,7 +24,8 @@ struct rdb_in {
     bool may_seek;
     /* The bytes go to memory that is allocated already, so reading them takes no more. */
     bool fills;
-    bool sums; /* Whether to compute `crc`, the crc64 of all bytes consumed. */
+    bool frees_input; /* `more` frees what was read, which takes memory until then. */
+    bool sums;        /* Whether to compute `crc`, the crc64 of all bytes consumed. */
     /* Whether omitted data is reported in the server log. A file that is read several times sets
      * this for one pass only. */
     bool reports;
@@ -93,6 +94,10 @@ struct rdb_text {
 /* Reads the first piece. That is the whole string if it is short, or if all input is in memory. */
 MUST_CHECK bool rdb_text_begin(struct rdb_in *in, struct rdb_text *t);
 MUST_CHECK bool rdb_text_next(struct rdb_in *in, struct rdb_text *t); /* `left` must not be 0. */
+/* These enclose the allocation of what rdb_text_copy() will fill. If that memory only takes the place of
+ * the input, the process's limit does not refuse it. */
+void rdb_begin_text_room(const struct rdb_in *in);
+void rdb_end_text_room(const struct rdb_in *in);
 /* Copies the current piece and all later ones to `to`. */
 MUST_CHECK bool rdb_text_copy(struct rdb_in *in, struct rdb_text *t, uint8_t *to);
 

@@ -92,7 +92,9 @@ static bool load_string(struct build *b)
     if (b->r == NULL) return no_memory(b);
     if (likely(text.left == 0)) return true;
     size_t len = text.piece.len + text.left;
+    rdb_begin_text_room(b->in);
     uint8_t *to = str_try_resize(&b->r, len) ? str_try_edit(&b->r, len) : NULL;
+    rdb_end_text_room(b->in);
     return to != NULL ? rdb_text_copy(b->in, &text, to) : no_memory(b);
 }
 

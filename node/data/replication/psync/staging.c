@@ -209,6 +209,7 @@ static enum rc build_some(struct shard *s, struct staged_batch *b)
     enum rc rc = RC_OK;
     rdb_in_init(&r.in, bytes_view(b->bytes.data + b->bytes_done, b->bytes.len - b->bytes_done));
     r.in.more = read_blocks;
+    r.in.frees_input = true;
     for (uint32_t i = 0; i < count && arrival->shard == NULL; i++) {
         if (i + 1 == left) r.in.size += b->block_bytes;
         rc = build_key(s, &keys[i], &r.in);

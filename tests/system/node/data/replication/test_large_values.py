@@ -71,6 +71,15 @@ def test_a_large_value_is_loaded_within_the_limit(kind, tmp_path_factory):
             assert peak_bytes(node) < LIMIT and describe(node) == expected
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("command", [lambda: ("SET", "k", os.urandom(90 * MIB)), lambda: ("CMS.INITBYDIM", "k", 5_500_000, 4)], ids=["string", "sketch"])
+def test_one_block_of_over_half_the_limit_reaches_a_replica(command):
+    with start_process(args=[*SETTINGS, "--rdbcompression", "no"]) as primary, start_process(args=SETTINGS, prefix=in_container(LIMIT)) as replica:
+        primary.client().call(*command())
+        follow(replica, primary)
+        assert peak_bytes(replica) < LIMIT and describe(replica) == describe(primary)
+
+
 @pytest.mark.parametrize("kind", ["JSON", "list", *GROW_SLOWLY])
 def test_checkpoints_during_a_full_sync_lose_no_part_of_a_value(kind, tmp_path):
     options = {"args": [*SETTINGS, "--repl-diskless-load", "swapdb"], "appendonly": "yes", "folder": str(tmp_path)}
