@@ -912,7 +912,7 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     assert(!p->is_ready);
     if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
     if (unlikely(c->unread.tenant != 0) && wire.len > SMALL_OUTPUT_BYTES && !p->muted &&
-        !p->is_of_write && !conn_is_peer(c) && account_is_flooded(c->unread.tenant))
+        !p->is_never_dropped && !conn_is_peer(c) && account_is_flooded(c->unread.tenant))
         wire = BYTES_LIT(ERR_REPLY_DROPPED);
     p->is_ready = true;
     if (p->muted) wire.len = 0;

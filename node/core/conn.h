@@ -33,8 +33,9 @@ struct pend {
     bool muted; /* CLIENT REPLY OFF or SKIP was in force, so the answer is dropped. */
     /* The reply depends on a WAL that has failed, so OUTCOME_UNKNOWN takes its place. */
     bool failed;
-    /* The request may have removed what its reply holds, so a lack of memory never drops that. */
-    bool is_of_write;
+    /* A lack of memory must not drop the reply, because the request may have removed what it holds, or
+     * because its beginning has been sent. */
+    bool is_never_dropped;
     /* Assembles the reply of an EXEC that includes commands that run on the connection, such as
      * SELECT (dispatch/multi.c). */
     struct join *join;

@@ -300,7 +300,7 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
         add_call(a, &own, c->session.proto, NULL);
         a->is_blocking = route__may_block(rq);
         a->pend = conn_pend(c);
-        conn_pend_at(c, a->pend)->is_of_write = !(rq->spec->flags & CMD_READONLY);
+        conn_pend_at(c, a->pend)->is_never_dropped = !(rq->spec->flags & CMD_READONLY);
     }
     a->has_socket = true;
     a->replies_early = !a->is_blocking && conn_pend_at(c, a->pend)->join == NULL;

@@ -729,6 +729,7 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);
     f->reply.len = f->merged = 1;
+    conn_pend_at(c, j->pend)->is_never_dropped = true;
 }
 
 void jobs__advance(struct proxy_client *p)

@@ -183,7 +183,7 @@ void answer__send(struct worker *w, const struct queued *q)
                            .lsn = commit_wait_of_reply(&w->shard, w->shard.commit_lsn, out, 0)};
     if (unlikely(out->len >= COUNTED_BYTES_MIN)) {
         count_answer(&w->peers[q->from], q, out->len);
-        a.is_of_write = !(q->rq.spec->flags & CMD_READONLY);
+        a.is_never_dropped = !(q->rq.spec->flags & CMD_READONLY);
     }
     if (!fits_ring(w, q->from, &a)) {
         a.block = out->data;
@@ -271,7 +271,7 @@ static void take_reply(struct conn *c, uint32_t from, const struct msg_answer *a
     const uint8_t *reply = a->block != NULL ? a->block : (const uint8_t *)(a + 1);
     if (unlikely(a->len >= COUNTED_BYTES_MIN)) {
         count_taken(c, from, a->len);
-        conn_pend_at(c, a->pend)->is_of_write = a->is_of_write;
+        conn_pend_at(c, a->pend)->is_never_dropped = a->is_never_dropped;
     }
     if (unlikely(a->lsn != 0)) commit_wait_begin(c, c->out.len, from, a->lsn);
     conn_answer(c, a->pend, bytes_view(reply, a->len));

@@ -719,7 +719,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
         borrow__give_back(w);
         j->awaits_commit = (shards & ~shard_bit(w->index)) != 0;
         uint32_t number = conn_pend(c);
-        conn_pend_at(c, number)->is_of_write = writes;
+        conn_pend_at(c, number)->is_never_dropped = writes;
         join_replies(c, number, j, buf_bytes(&out));
     } else if (joins) {
         if (j != NULL) join_free(j);
@@ -767,7 +767,7 @@ uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
     struct multi *m = multi_of(c);
     const struct body *b = body_of(&m->queue);
     uint32_t number = conn_pend(c);
-    conn_pend_at(c, number)->is_of_write = b->flags & MAY_WRITE;
+    conn_pend_at(c, number)->is_never_dropped = b->flags & MAY_WRITE;
     fill_in(c, m);
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         const struct entry *e = entry_at(&m->queue, at);
