@@ -60,6 +60,7 @@
 /* Reads allocate too, for statistics and the slow log. Exceeding maxmemory by up to this much
  * causes no eviction until the next write. */
 #define FORGIVEN_BYTES (256 << 10)
+#define GRACE_PART 128u /* Data may grow by this part of the limit above the ceiling. */
 #define CEILING_LOOK_NS UINT64_C(1000000)
 /* The maximum number of keys sampled to find keys of a workspace that is spread over all slots. */
 #define SCOPE_SAMPLES_MAX 2048u
@@ -147,12 +148,17 @@ static int64_t bytes_over(struct shard *s)
     return is_due || over > FORGIVEN_BYTES ? over : 0;
 }
 
-/* Working memory refuses no write while half of the margin above the ceiling is left. */
+/* While half of the margin above the ceiling is left, only growing data refuse writes. Working memory
+ * does not, and neither do the WAL's buffers and the freed pages of another client's burst. */
 static bool is_at_ceiling(const struct shard *s)
 {
+    static _Atomic uint64_t lasting_when_below;
     int64_t over = -headroom_below_ceiling() - s->shared->freeing;
-    return over > 0 && ((uint64_t)over > memory_budget.process_bytes / 16 ||
-                        (uint64_t)over > budget_use().work);
+    uint64_t limit = memory_budget.process_bytes;
+    struct memory_use use = budget_use();
+    if (over > (int64_t)(limit / 16)) return true;
+    if (over <= (int64_t)use.work) lasting_when_below = use.lasting;
+    return use.lasting > lasting_when_below + limit / GRACE_PART;
 }
 
 /* True if the kernel's limit leaves no room for writes. It is judged at most once a millisecond. */

@@ -207,7 +207,7 @@ static int64_t taken_by(struct workspace_totals *t)
         s->has_begun = true;
     }
     int64_t least = s->least;
-    if (left > s->most) s->most = left;
+    if (left > s->most) s->most = s->least = least = left;
     if (left < least && atomic_compare_exchange_strong(&s->least, &least, left)) {
         int64_t risen = size - s->size, blame = min_i64(risen, least - left);
         s->taken = s->taken + blame > 0 ? s->taken + blame : 0;

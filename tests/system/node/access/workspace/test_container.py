@@ -109,6 +109,20 @@ def test_the_image_of_a_moved_key_needs_room(form):
         assert "no room for the copy" in str(refused) and peak_bytes(node) < LIMIT
 
 
+def test_without_maxmemory_a_burst_near_the_ceiling_refuses_no_neighbour():
+    with start_process(shards=2, appendonly="yes", args=["--workspace-time-share", 100, "--save", ""], prefix=in_container(LIMIT)) as node:
+        admin, (neighbour, c) = node.client(), (Workspace(node, "BYTES", "8mb").client() for _ in range(2))
+        full = next(i for i in itertools.count() if errors(admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(32)])))
+        admin.call("DEL", *[f"{full - i}:{j}" for i in range(12) for j in range(32)])
+        until(lambda: neighbour.call_raw("SET", "k", 1) == b"+OK\r\n")
+        for i in range(60):
+            c.pipeline([("SET", key % 5, "x" * 100_000) for key in range(60)])
+            assert neighbour.call("SET", "k", "x" * 1000) == b"OK"
+            c.pipeline([("SET", "k", "x" * (1_500_000 + i * 10_000)), ("DEL", "k")])
+            assert neighbour.call("SET", "k", "x" * 1000) == b"OK"
+        assert peak_bytes(node) < LIMIT
+
+
 def test_forwarded_writes_are_stopped_where_they_leave_holes():
     with start_cluster(1, args=[*SETTINGS, "--activedefrag", "no"], prefix=in_container(LIMIT)) as cluster:
         owner, front = cluster.primaries[0].server, cluster.add().server
@@ -120,6 +134,30 @@ def test_forwarded_writes_are_stopped_where_they_leave_holes():
         for command in MODEST:
             neighbour.call(*command)
         assert peak_bytes(owner) < LIMIT
+
+
+def test_a_reply_that_is_passed_on_is_not_ended_by_an_error():
+    with start_cluster(2, args=SETTINGS, prefix=in_container(LIMIT)) as cluster:
+        owner, front = (node.server for node in cluster.primaries)
+        tenant = Workspace(owner, "SPREAD", "BYTES", "100mb")
+        if owner.client().call("CLUSTER", "KEYSLOT", "k") >= 8192:
+            owner, front = front, owner
+        until(lambda: all(node.client().call_raw("WS", "AUTH", tenant.id) == b"+OK\r\n" for node in (owner, front)))
+        c, admin, request = tenant.client(owner), front.client(), ("XRANGE", "{k}", "-", "+")
+        for _ in range(100):
+            c.pipeline([("XADD", "{k}", "*", "f", "x" * 2000)] * 100)
+        tag = next(i for i in itertools.count() if admin.call_raw("GET", i) == b"$-1\r\n")
+        for i in range(95):
+            admin.pipeline([("SET", f"{{{tag}}}{i}:{j}", "x" * 10_000) for j in range(100)])
+        whole = c.call_raw(*request)
+        for _ in range(6):
+            with tenant.client(front) as slow:
+                slow.send(encode(request))
+                at = 0
+                while at < len(whole) and (part := slow.socket.recv(65536)) and not (at == 0 and part.startswith(b"-")):
+                    assert whole.startswith(part, at), part[-200:]
+                    at += len(part)
+                    time.sleep(0.004)
 
 
 def test_holes_outside_workspaces_stop_writes_before_the_limit():
