@@ -241,3 +241,10 @@ bool account_is_flooded(uint64_t tenant)
 {
     return !is_within(tenant, 0, FLOODED_LIMITS);
 }
+
+bool account_keeps_replies_of_writes(uint64_t tenant)
+{
+    const struct account *a = account__of(tenant);
+    return a == NULL || ((uint64_t)a->bytes / FLOODED_LIMITS <= account_limit(tenant) &&
+                         headroom_has(headroom_reserve() / 4));
+}

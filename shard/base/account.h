@@ -73,6 +73,9 @@ bool account_is_overrun(uint64_t tenant);
     "have its quota raised with WS QUOTA id BYTES n"
 /* True beyond eight times the limit, which only the replies of commands that have run can reach. */
 bool account_is_flooded(uint64_t tenant);
+/* True if the replies of writes that have run may be kept: up to eight times the full limit, as long as the
+ * process has room. It is as costly as headroom_has(). */
+bool account_keeps_replies_of_writes(uint64_t tenant);
 /* A connection with this little output is spared when its workspace takes too much memory. */
 #define SMALL_OUTPUT_BYTES (16u << 10)
 

@@ -690,6 +690,8 @@ static void answer(struct conn *c, struct proxy_job *j)
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
         across.takes_parted(c, j))
         return;
+    if (!(j->flags & JOB_READS) && j->scatter == NULL)
+        conn_pend_at(c, j->pend)->is_never_dropped = true;
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
         if (unlikely(j->flags & JOB_EXEC)) transaction__explain(&f->reply);

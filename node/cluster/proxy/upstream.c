@@ -286,7 +286,8 @@ static void end_value(struct upstream *u)
 }
 
 /* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
- * for that. The parts of a search go soonest, because merging copies them. */
+ * for that. The parts of a search go soonest, because merging copies them. The reply of a write goes
+ * last, because it may hold popped elements. */
 static void limit_reply(struct upstream *u, struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
@@ -295,7 +296,8 @@ static void limit_reply(struct upstream *u, struct conn *c)
         buf_free(u->value);
         buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
         u->value = NULL;
-    } else if (account_is_flooded(c->unread.tenant)) {
+    } else if (account_is_flooded(c->unread.tenant) &&
+               !account_keeps_replies_of_writes(c->unread.tenant)) {
         u->lost = true;
         conn_close_now(c);
     }

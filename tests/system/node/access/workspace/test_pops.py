@@ -1,6 +1,7 @@
 """A write whose reply hands out stored data is refused, and changes nothing, if there is no memory for that reply."""
 import contextlib
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -152,6 +153,27 @@ def test_the_unread_replies_of_other_connections_cost_no_popped_element():
                     for _ in range(30):
                         received += poppers[key].read_raw().startswith(b"$20000")
                 assert received + admin.call("LLEN", tenant.prefix + b"list%d" % key) == 30
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("count", [6, 20])
+def test_a_nearly_full_node_passes_on_what_another_has_popped(count):
+    with start_cluster(2, args=[*SETTINGS, "--maxmemory", "128mb"], prefix=in_container(160 * MIB)) as cluster:
+        tenant = Workspace(cluster.nodes[0].server, "BYTES", "100mb")
+        c = tenant.client()
+        for i in range(12 * count):
+            c.call("RPUSH", "k", element(i, 100_000))
+        front = next(node.server for node in cluster.nodes if b"db0" not in node.call("INFO", "keyspace"))
+        admin = front.client()
+        tag = next(i for i in range(99) if admin.call_raw("GET", i) == b"$-1\r\n")
+        for i in range(108):
+            admin.pipeline([("SET", f"{{{tag}}}{i}:{j}", "x" * 10_000) for j in range(100)])
+        poppers = [tenant.client(front) for _ in range(12)]
+        for popper in poppers:
+            popper.send(encode(["LPOP", "k", count]))
+        with ThreadPoolExecutor(len(poppers)) as threads:
+            received = sum(threads.map(lambda popper: popper.read_raw().count(b"$100000"), poppers))
+        assert received + c.call("LLEN", "k") == 12 * count and peak_bytes(front) < 160 * MIB
 
 
 def test_a_script_returns_the_last_data_of_the_node():
