@@ -12,6 +12,7 @@
 #include "node/core/commands.h"
 #include "node/requests/pubsub/tracking.h"
 #include "node/requests/queue/trigger.h"
+#include "shard/base/account.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
 
@@ -717,16 +718,24 @@ static void follow_flush(struct proxy_job *j)
     job__send(j);
 }
 
+/* The reply of a write is not given up, so it must not pile up where memory is short. */
+static bool is_long(const struct conn *c, const struct proxy_job *j)
+{
+    size_t len = j->fragments->reply.len;
+    return len >= MUX_CREDIT_BYTES || (len > SMALL_OUTPUT_BYTES && !(j->flags & JOB_READS) &&
+                                       !account_has_spare(c->unread.tenant));
+}
+
 /* Passes a long reply on while it arrives, so that only the client's own limits on output apply. Its
  * first byte stays, to show that it is no error. */
 static void pass_on(struct conn *c, const struct proxy_job *j)
 {
     struct fragment *f = j->fragments;
     if (j->count != 1 || f->state != FRAGMENT_SENT ||
-        f->reply.len < (f->merged > 0 ? 2 : MUX_CREDIT_BYTES) || f->reply.data[0] == '-' ||
-        j->merge != replies__first || (j->flags & (JOB_BLOCKS | JOB_FLUSHES)) ||
-        j->deliver != NULL || f->inquires || !conn_is_next(c, j->pend) ||
-        conn_pend_at(c, j->pend)->join != NULL || !conn__try_room(c, &c->out, f->reply.len))
+        !(f->merged > 0 ? f->reply.len > 1 : is_long(c, j)) || f->reply.data[0] == '-' ||
+        j->merge != replies__first || (j->flags & JOB_FLUSHES) || j->deliver != NULL ||
+        f->inquires || !conn_is_next(c, j->pend) || conn_pend_at(c, j->pend)->join != NULL ||
+        !conn__try_room(c, &c->out, f->reply.len))
         return;
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);
@@ -759,10 +768,11 @@ void jobs__advance(struct proxy_client *p)
     if ((p->jobs != NULL || unlikely(p->batch.claim != NULL)) && pipeline__advance(p)) send_run(p);
 }
 
+/* A client no longer waits once its reply is being passed on, so no message may be sent at once. */
 static bool awaits(const struct proxy_client *p, uint32_t kinds)
 {
     return p != NULL && p->jobs != NULL && (p->jobs->flags & kinds) &&
-           p->jobs->done < p->jobs->count;
+           p->jobs->done < p->jobs->count && p->jobs->fragments->merged == 0;
 }
 
 bool proxy_blocks(const struct conn *c)

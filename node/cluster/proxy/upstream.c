@@ -303,8 +303,8 @@ static void limit_reply(struct upstream *u, struct conn *c)
     }
 }
 
-/* A reply counts for the client's workspace while it arrives. One that is being passed on is bounded by
- * credit. A request across nodes has its own budget, but that sees a reply only once it is whole. */
+/* A reply counts for the client's workspace while it arrives. A read that is being passed on is bounded
+ * by credit. A request across nodes has its own budget, but that sees a reply only once it is whole. */
 static void add_to_value(struct upstream *u, struct bytes more)
 {
     struct conn *c = u->client->conn;
@@ -312,8 +312,8 @@ static void add_to_value(struct upstream *u, struct bytes more)
     buf_add_bytes(u->value, more);
     (void)account_work_for(before);
     if (unlikely(c->unread.tenant != 0) && u->value != &u->push &&
-        u->value->len > SMALL_OUTPUT_BYTES && u->sent->merged == 0 && !u->sent->inquires &&
-        !conn_is_peer(c))
+        u->value->len > SMALL_OUTPUT_BYTES && !u->sent->inquires && !conn_is_peer(c) &&
+        (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);
 }
 

@@ -156,8 +156,8 @@ def test_the_unread_replies_of_other_connections_cost_no_popped_element():
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("count", [6, 20])
-def test_a_nearly_full_node_passes_on_what_another_has_popped(count):
+@pytest.mark.parametrize("count, pop", [(6, ("LPOP", "k")), (20, ("LPOP", "k")), (20, ("BLMPOP", 0.1, 1, "k", "LEFT", "COUNT"))])
+def test_a_nearly_full_node_passes_on_what_another_has_popped(count, pop):
     with start_cluster(2, args=[*SETTINGS, "--maxmemory", "128mb"], prefix=in_container(160 * MIB)) as cluster:
         tenant = Workspace(cluster.nodes[0].server, "BYTES", "100mb")
         c = tenant.client()
@@ -170,7 +170,7 @@ def test_a_nearly_full_node_passes_on_what_another_has_popped(count):
             admin.pipeline([("SET", f"{{{tag}}}{i}:{j}", "x" * 10_000) for j in range(100)])
         poppers = [tenant.client(front) for _ in range(12)]
         for popper in poppers:
-            popper.send(encode(["LPOP", "k", count]))
+            popper.send(encode([*pop, count]))
         with ThreadPoolExecutor(len(poppers)) as threads:
             received = sum(threads.map(lambda popper: popper.read_raw().count(b"$100000"), poppers))
         assert received + c.call("LLEN", "k") == 12 * count and peak_bytes(front) < 160 * MIB
