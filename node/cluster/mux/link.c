@@ -235,16 +235,17 @@ bool link__is_unused(const struct mux_link *l)
     return l->free_channels.len / sizeof(uint32_t) == channels_count(l);
 }
 
-void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to)
+void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_t window)
 {
     struct mux_link *l = link_to(w, to);
     uint32_t number = link__take_channel(l, ch);
     *ch = (struct mux_channel){.link = l,
                                .number = number,
                                .has_credit = w->map->level >= LEVEL_0_3,
+                               .window = window,
                                .name = l->first_channel + 2 * (uint64_t)number,
                                .serial = &l->serial};
-    link__signal(l, number, FRAME_OPEN, ch->has_credit ? MUX_CREDIT_BYTES : 0);
+    link__signal(l, number, FRAME_OPEN, ch->has_credit ? window : 0);
 }
 
 void mux_close(struct mux_channel *ch)
@@ -265,9 +266,11 @@ void mux_await(struct mux_channel *ch, bool is_quick)
     watch__await(ch->link);
 }
 
-void mux_give_credit(struct mux_channel *ch)
+void mux_give_credit(struct mux_channel *ch, size_t window)
 {
-    link__signal(ch->link, ch->number, FRAME_CREDIT, ch->heard);
+    size_t left = ch->window > ch->heard ? ch->window - ch->heard : 0;
+    if (window > left) link__signal(ch->link, ch->number, FRAME_CREDIT, window - left);
+    ch->window = window > left ? window : left;
     ch->heard = 0;
 }
 

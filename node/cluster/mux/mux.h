@@ -11,7 +11,8 @@
 struct mux_channel {
     struct mux_link *link; /* NULL once the channel is lost. */
     uint32_t number;
-    bool has_credit; /* The other node sends no more than MUX_CREDIT_BYTES ahead. */
+    bool has_credit; /* The other node sends no more than `window` bytes ahead. */
+    size_t window;   /* At most MUX_CREDIT_BYTES. */
     size_t heard;    /* The bytes for which it has not been given new credit yet. */
     /* A random name, which a later channel of the link may get again. To keep their messages apart,
      * the channels of a link share the counter *serial. */
@@ -33,14 +34,15 @@ extern struct mux_hooks { /* node/cluster/proxy sets these functions. */
 } mux_hooks;
 
 /* Opens a channel to that member, which may be this node. It can be written at once. */
-void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to);
+void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_t window);
 void mux_close(
     struct mux_channel *ch); /* The channel may be lost. For the others it must not be. */
 void mux_write(struct mux_channel *ch, struct bytes data);
 /* Notes that an answer is due, so that silence counts. A request that `is_quick` may wait a moment,
  * to share its write with others. */
 void mux_await(struct mux_channel *ch, bool is_quick);
-void mux_give_credit(struct mux_channel *ch); /* Lets the other node send `heard` more bytes. */
+/* Lets the other node send up to `window` more bytes, unless it may still send more than that. */
+void mux_give_credit(struct mux_channel *ch, size_t window);
 void mux_unblock(struct mux_channel *ch, bool by_error);
 /* Returns true if a new channel would take a better way. */
 bool mux_is_outdated(const struct mux_channel *ch);

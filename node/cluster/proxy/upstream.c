@@ -5,6 +5,8 @@
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/account.h"
+#include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/base/sha.h"
 #include "shard/resp/value.h"
 #include "shard/script/script.h"
@@ -13,6 +15,7 @@
  * declares a node failed. */
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
+#define LEAST_WINDOW_BYTES (64u << 10)
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
@@ -29,6 +32,11 @@ static bool is_open(const struct upstream *u)
 }
 
 /* Returns the channel to that node, and opens one if there is none. */
+static bool has_quota(const struct conn *c)
+{
+    return c != NULL && account_quota(c->unread.tenant) != 0;
+}
+
 static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
 {
     struct proxy_worker *pw = module_state(p->worker, proxy);
@@ -44,7 +52,8 @@ static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
                            .scripts.tag = MEM_CONN,
                            .sent_tail = &u->sent};
     p->upstreams = u;
-    mux_open(p->worker, &u->channel, id);
+    mux_open(p->worker, &u->channel, id,
+             has_quota(p->conn) ? LEAST_WINDOW_BYTES : MUX_CREDIT_BYTES);
     return u;
 }
 
@@ -373,13 +382,25 @@ static bool must_wait(const struct upstream *u)
     return true;
 }
 
+/* All connections of a workspace may use their credit at once, and the replies of writes cannot be
+ * refused. So its windows start small, and grow only while there is memory to spare. */
+static size_t next_window(const struct conn *c, const struct mux_channel *ch)
+{
+    if (likely(!has_quota(c))) return MUX_CREDIT_BYTES;
+    if (headroom_is_tight() || !account_has_spare(c->unread.tenant)) return LEAST_WINDOW_BYTES;
+    return min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES);
+}
+
 void upstreams__give_credit(struct proxy_client *p)
 {
     for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
         struct mux_channel *ch = &u->channel;
-        if (unlikely(ch->heard >= MUX_CREDIT_BYTES / 4) && ch->has_credit && is_open(u) &&
-            !must_wait(u))
-            mux_give_credit(ch);
+        if (likely(ch->heard < ch->window / 4) || !ch->has_credit || !is_open(u)) continue;
+        /* A pipeline that has claimed keys counts on a full window, whether or not its client reads. */
+        if (p->batch.claim != NULL && ch->window < MUX_CREDIT_BYTES)
+            mux_give_credit(ch, MUX_CREDIT_BYTES);
+        else if (!must_wait(u))
+            mux_give_credit(ch, next_window(p->conn, ch));
     }
 }
 
@@ -432,7 +453,7 @@ void upstreams__cron(struct proxy_client *p)
     upstreams__move(p);
     jobs__limit_bad_way(p);
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
-        bool lacks_credit = u->channel.has_credit && u->channel.heard >= MUX_CREDIT_BYTES;
+        bool lacks_credit = u->channel.has_credit && u->channel.heard >= u->channel.window;
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
         if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);

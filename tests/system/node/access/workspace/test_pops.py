@@ -166,7 +166,7 @@ def test_a_nearly_full_node_passes_on_what_another_has_popped(count, pop):
         front = next(node.server for node in cluster.nodes if b"db0" not in node.call("INFO", "keyspace"))
         admin = front.client()
         tag = next(i for i in range(99) if admin.call_raw("GET", i) == b"$-1\r\n")
-        for i in range(108):
+        for i in range(118):
             admin.pipeline([("SET", f"{{{tag}}}{i}:{j}", "x" * 10_000) for j in range(100)])
         poppers = [tenant.client(front) for _ in range(12)]
         for popper in poppers:
