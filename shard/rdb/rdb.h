@@ -63,10 +63,15 @@ struct stream;
 /* The stream must be empty. */
 MUST_CHECK bool rdb_load_stream(struct rdb_in *in, uint8_t type, struct stream *s);
 MUST_CHECK bool rdb_skip_stream(struct rdb_in *in, uint8_t type);
+struct rdb_stream_place {
+    enum { RDB_AT_NODES, RDB_AT_GROUP, RDB_AT_PENDING, RDB_AT_CONSUMER, RDB_AT_OWNED } part;
+    struct idtree_cursor item; /* The next node or pending entry. */
+    uint64_t group, consumer;
+};
 /* Appends the stream from *at on, or from its start unless `begun`, until `out` has `end` bytes.
  * Returns true if more remains. */
-MUST_CHECK bool rdb_save_stream(struct buf *out, const struct stream *s, struct idtree_cursor *at,
-                                bool begun, size_t end);
+MUST_CHECK bool rdb_save_stream(struct buf *out, const struct stream *s,
+                                struct rdb_stream_place *at, bool begun, size_t end);
 
 #define RDB_FORM_PLACES 130u /* The position in a nested value has a number for each level. */
 
@@ -86,7 +91,7 @@ struct rdb_pieces {
         struct set_iter set;
         struct hash_iter hash;
         struct zset_iter zset;
-        struct idtree_cursor stream;
+        struct rdb_stream_place stream;
         struct {
             struct bytes rest; /* the unwritten part of the current long string */
             uint32_t texts;    /* how many long strings were started */

@@ -12,14 +12,9 @@
 #include "shard/rdb/packed.h"
 #include "shard/rdb/rdb.h"
 #include "shard/rdb/types.h"
+#include "shard/types/stream_load.h"
 
 #define ID_BYTES 16u
-
-struct pending {
-    struct stream_id id;
-    int64_t when_ms;
-    uint64_t deliveries;
-};
 
 static bool damaged(struct rdb_in *in, const char *what)
 {
@@ -133,59 +128,40 @@ static bool load_counters(struct rdb_in *in, uint8_t type, struct stream *s)
 
 /* ---- groups */
 
-static bool load_pending(struct rdb_in *in, struct buf *out, uint64_t *count_out)
+static bool load_pending(struct rdb_in *in, struct stream *s, struct stream_group *g)
 {
-    uint64_t count;
-    out->len = 0;
+    uint64_t count, deliveries;
+    struct stream_id id, last = STREAM_ID_MIN;
+    int64_t when_ms;
     if (!rdb_take_length(in, &count)) return false;
-    *count_out = count;
-    for (; count > 0; count--) {
-        struct pending p;
-        if (!take_raw_id(in, &p.id) || !take_time(in, &p.when_ms) ||
-            !rdb_take_length(in, &p.deliveries))
+    for (; count > 0; count--, last = id) {
+        if (!take_raw_id(in, &id) || !take_time(in, &when_ms) || !rdb_take_length(in, &deliveries))
             return false;
-        if (!buf_try_room(out, sizeof p)) return no_memory(in);
-        buf_add(out, &p, sizeof p);
+        if (g->pending.count > 0 && stream_id_compare(id, last) <= 0)
+            return damaged(in, "what is pending");
+        struct stream_nack *n = stream_try_list_pending(s, g, id, when_ms);
+        if (n == NULL) return no_memory(in);
+        n->deliveries = deliveries;
     }
     return true;
 }
 
-static const struct pending *find_pending(const struct buf *all, struct stream_id id)
-{
-    const struct pending *at = (const struct pending *)(const void *)all->data;
-    size_t low = 0, high = all->len / sizeof *at;
-    while (low < high) {
-        size_t middle = (low + high) / 2;
-        int order = stream_id_compare(at[middle].id, id);
-        if (order == 0) return &at[middle];
-        if (order < 0)
-            low = middle + 1;
-        else
-            high = middle;
-    }
-    return NULL;
-}
-
 static bool load_owned(struct rdb_in *in, struct stream *s, struct stream_group *g,
-                       struct stream_consumer *c, const struct buf *all)
+                       struct stream_consumer *c)
 {
     uint64_t count;
     struct stream_id id;
     if (!rdb_take_length(in, &count)) return false;
     for (; count > 0; count--) {
         if (!take_raw_id(in, &id)) return false;
-        const struct pending *p = find_pending(all, id);
-        if (p == NULL || idtree_find(&g->pending, id) != NULL)
-            return damaged(in, "what is pending");
-        struct stream_nack *n = stream_try_pend(s, g, c, id, p->when_ms);
-        if (n == NULL) return no_memory(in);
-        n->deliveries = p->deliveries;
+        struct stream_nack *n = idtree_find(&g->pending, id);
+        if (n == NULL || n->consumer != NULL) return damaged(in, "what is pending");
+        if (!stream_try_own_pending(s, g, c, n)) return no_memory(in);
     }
     return true;
 }
 
-static bool load_consumer(struct rdb_in *in, uint8_t type, struct stream *s, struct stream_group *g,
-                          const struct buf *all)
+static bool load_consumer(struct rdb_in *in, uint8_t type, struct stream *s, struct stream_group *g)
 {
     struct bytes name;
     int64_t seen_ms, active_ms;
@@ -196,28 +172,27 @@ static bool load_consumer(struct rdb_in *in, uint8_t type, struct stream *s, str
     struct stream_consumer *c = stream_consumer_try_new(s, g, name, seen_ms);
     if (c == NULL) return no_memory(in);
     c->active_ms = active_ms;
-    return load_owned(in, s, g, c, all);
+    return load_owned(in, s, g, c);
 }
 
 /* Loads the pending entries that XNACK has released. They belong to the nameless consumer
  * (stream_nobody()). */
-static bool load_released(struct rdb_in *in, struct stream *s, struct stream_group *g,
-                          const struct buf *all)
+static bool load_released(struct rdb_in *in, struct stream *s, struct stream_group *g)
 {
     struct stream_consumer *c = stream_consumer_find(g, BYTES_LIT(""));
     bool is_new = c == NULL;
     if (is_new) c = stream_consumer_try_new(s, g, BYTES_LIT(""), -1);
     if (c == NULL) return no_memory(in);
-    if (!load_owned(in, s, g, c, all)) return false;
+    if (!load_owned(in, s, g, c)) return false;
     if (is_new && c->pending.count == 0) stream_consumer_remove(s, g, c);
     return true;
 }
 
-static bool load_group(struct rdb_in *in, uint8_t type, struct stream *s, struct buf *all)
+static bool load_group(struct rdb_in *in, uint8_t type, struct stream *s)
 {
     struct bytes name;
     struct stream_id last;
-    uint64_t read, pending, consumers;
+    uint64_t read, consumers;
     if (!rdb_take_text(in, RDB_KEPT, &name) || !take_id(in, &last)) return false;
     if (type == RDB_STREAM_1)
         read = (uint64_t)stream_read_at(s, last);
@@ -226,11 +201,11 @@ static bool load_group(struct rdb_in *in, uint8_t type, struct stream *s, struct
     if (stream_group_find(s, name) != NULL) return damaged(in, "a group");
     struct stream_group *g = stream_group_try_new(s, name, last, (int64_t)read);
     if (g == NULL) return no_memory(in);
-    if (!load_pending(in, all, &pending) || !rdb_take_length(in, &consumers)) return false;
+    if (!load_pending(in, s, g) || !rdb_take_length(in, &consumers)) return false;
     for (; consumers > 0; consumers--)
-        if (!load_consumer(in, type, s, g, all)) return false;
-    if (type >= RDB_STREAM_5 && !load_released(in, s, g, all)) return false;
-    return g->pending.count == pending || damaged(in, "what is pending");
+        if (!load_consumer(in, type, s, g)) return false;
+    if (type >= RDB_STREAM_5 && !load_released(in, s, g)) return false;
+    return g->times.count == g->pending.count || damaged(in, "what is pending");
 }
 
 /* ---- Idempotent producers, which are skipped if `s` is NULL. The layout is: duration | size |
@@ -275,15 +250,11 @@ static bool take_producers(struct rdb_in *in, struct stream *s)
 bool rdb_load_stream(struct rdb_in *in, uint8_t type, struct stream *s)
 {
     uint64_t groups;
-    struct buf all;
     if (!load_entries(in, s) || !load_counters(in, type, s) || !rdb_take_length(in, &groups))
         return false;
-    buf_init(&all, MEM_EXEC);
-    bool ok = true;
-    for (; groups > 0 && ok; groups--)
-        ok = load_group(in, type, s, &all);
-    buf_free(&all);
-    return ok && (type < RDB_STREAM_4 || take_producers(in, s));
+    for (; groups > 0; groups--)
+        if (!load_group(in, type, s)) return false;
+    return type < RDB_STREAM_4 || take_producers(in, s);
 }
 
 /* ---- Skipping a stream. */
@@ -365,50 +336,86 @@ static void save_nodes(struct buf *out, struct idtree_cursor *at, size_t end)
     buf_free(&blob);
 }
 
-static void save_pending(struct buf *out, const struct idtree *pending, bool all)
+static void save_counters(struct buf *out, const struct stream *s)
 {
-    rdb_add_length(out, pending->count);
-    struct idtree_cursor at = idtree_from(pending, STREAM_ID_MIN);
-    for (; at.leaf != NULL; idtree_step(&at, false)) {
-        const struct stream_nack *n = idtree_at(at)->item;
-        add_raw_id(out, n->id);
-        if (!all) continue;
-        buf_add(out, &n->delivered_ms, sizeof n->delivered_ms);
-        rdb_add_length(out, n->deliveries);
-    }
-}
-
-static void save_group(struct buf *out, const struct stream_group *g)
-{
-    rdb_add_text(out, stream_group_name(g));
-    add_id(out, g->last);
-    rdb_add_length(out, (uint64_t)g->read);
-    save_pending(out, &g->pending, true);
-    rdb_add_length(out, g->consumers.count);
-    for (uint64_t i = 0; i < g->consumers.count; i++) {
-        const struct stream_consumer *c = stream_names_at(&g->consumers, i);
-        rdb_add_text(out, stream_consumer_name(c));
-        buf_add(out, &c->seen_ms, sizeof c->seen_ms);
-        save_pending(out, &c->pending, false);
-    }
-}
-
-bool rdb_save_stream(struct buf *out, const struct stream *s, struct idtree_cursor *at, bool begun,
-                     size_t end)
-{
-    if (!begun) {
-        *at = idtree_from(&s->blocks, STREAM_ID_MIN);
-        rdb_add_length(out, s->blocks.count);
-    }
-    save_nodes(out, at, end);
-    if (at->leaf != NULL) return true;
     rdb_add_length(out, s->count);
     add_id(out, s->last);
     add_id(out, s->first);
     add_id(out, s->max_deleted);
     rdb_add_length(out, s->added);
     rdb_add_length(out, s->groups.count);
-    for (uint64_t i = 0; i < s->groups.count; i++)
-        save_group(out, stream_names_at(&s->groups, i));
-    return false;
+}
+
+static void begin_pending(struct buf *out, const struct idtree *pending,
+                          struct rdb_stream_place *at)
+{
+    rdb_add_length(out, pending->count);
+    at->item = idtree_from(pending, STREAM_ID_MIN);
+}
+
+/* Returns true if more remain. A consumer's list has only the IDs. */
+static bool save_pending(struct buf *out, struct rdb_stream_place *at, size_t end)
+{
+    for (; at->item.leaf != NULL && out->len < end; idtree_step(&at->item, false)) {
+        const struct stream_nack *n = idtree_at(at->item)->item;
+        add_raw_id(out, n->id);
+        if (at->part == RDB_AT_OWNED) continue;
+        buf_add(out, &n->delivered_ms, sizeof n->delivered_ms);
+        rdb_add_length(out, n->deliveries);
+    }
+    return at->item.leaf != NULL;
+}
+
+static void begin_group(struct buf *out, const struct stream_group *g, struct rdb_stream_place *at)
+{
+    rdb_add_text(out, stream_group_name(g));
+    add_id(out, g->last);
+    rdb_add_length(out, (uint64_t)g->read);
+    begin_pending(out, &g->pending, at);
+    at->part = RDB_AT_PENDING;
+    at->consumer = 0;
+}
+
+static void begin_consumer(struct buf *out, const struct stream_consumer *c,
+                           struct rdb_stream_place *at)
+{
+    rdb_add_text(out, stream_consumer_name(c));
+    buf_add(out, &c->seen_ms, sizeof c->seen_ms);
+    begin_pending(out, &c->pending, at);
+    at->part = RDB_AT_OWNED;
+}
+
+static void save_part_of_group(struct buf *out, const struct stream_group *g,
+                               struct rdb_stream_place *at, size_t end)
+{
+    if (at->part == RDB_AT_GROUP) {
+        begin_group(out, g, at);
+    } else if (at->part != RDB_AT_CONSUMER) {
+        if (save_pending(out, at, end)) return;
+        if (at->part == RDB_AT_PENDING) rdb_add_length(out, g->consumers.count);
+        at->part = RDB_AT_CONSUMER;
+    } else if (at->consumer < g->consumers.count) {
+        begin_consumer(out, stream_names_at(&g->consumers, at->consumer++), at);
+    } else {
+        at->part = RDB_AT_GROUP;
+        at->group++;
+    }
+}
+
+bool rdb_save_stream(struct buf *out, const struct stream *s, struct rdb_stream_place *at,
+                     bool begun, size_t end)
+{
+    if (!begun) {
+        *at = (struct rdb_stream_place){.item = idtree_from(&s->blocks, STREAM_ID_MIN)};
+        rdb_add_length(out, s->blocks.count);
+    }
+    if (at->part == RDB_AT_NODES) {
+        save_nodes(out, &at->item, end);
+        if (at->item.leaf != NULL) return true;
+        save_counters(out, s);
+        at->part = RDB_AT_GROUP;
+    }
+    while (at->group < s->groups.count && out->len < end)
+        save_part_of_group(out, stream_names_at(&s->groups, at->group), at, end);
+    return at->group < s->groups.count;
 }

@@ -1,6 +1,7 @@
 /* Consumer groups. An entry that was delivered and not acknowledged (a nack) is in two trees, the
  * group's and its consumer's, under the entry's ID. The entry itself may have been deleted. */
 #include "shard/base/assert.h"
+#include "shard/types/stream_load.h"
 #include "shard/types/stream_priv.h"
 
 /* ---- trees of names */
@@ -251,23 +252,53 @@ static void drop_nack(struct stream_group *g, struct stream_nack *n)
     nack_free(g, n);
 }
 
-static struct stream_nack *nack_try_new(struct stream_group *g, struct stream_consumer *c,
-                                        struct stream_id id, int64_t when_ms)
+static struct stream_nack *nack_try_list(struct stream_group *g, struct stream_id id,
+                                         int64_t when_ms)
 {
     struct stream_nack *n = slab_try_alloc(sizeof *n);
     if (n == NULL) return NULL;
-    *n = (struct stream_nack){
-        .consumer = c, .id = id, .delivered_ms = when_ms, .order = g->orders++};
+    *n = (struct stream_nack){.id = id, .delivered_ms = when_ms};
     g->bytes += nack_bytes();
-    if (!pend_try_add(g, &g->pending, id, n)) goto out;
-    if (!pend_try_add(g, &c->pending, id, n)) goto out_group;
-    if (pend_try_add(g, &g->times, time_key(n), n)) return n;
-    (void)pend_remove(g, &c->pending, id);
-out_group:
-    (void)pend_remove(g, &g->pending, id);
-out:
+    if (pend_try_add(g, &g->pending, id, n)) return n;
     nack_free(g, n);
     return NULL;
+}
+
+static bool nack_try_own(struct stream_group *g, struct stream_consumer *c, struct stream_nack *n)
+{
+    n->consumer = c;
+    n->order = g->orders++;
+    if (!pend_try_add(g, &c->pending, n->id, n)) return false;
+    if (pend_try_add(g, &g->times, time_key(n), n)) return true;
+    (void)pend_remove(g, &c->pending, n->id);
+    return false;
+}
+
+static struct stream_nack *nack_try_new(struct stream_group *g, struct stream_consumer *c,
+                                        struct stream_id id, int64_t when_ms)
+{
+    struct stream_nack *n = nack_try_list(g, id, when_ms);
+    if (n == NULL || nack_try_own(g, c, n)) return n;
+    nack_free(g, pend_remove(g, &g->pending, id));
+    return NULL;
+}
+
+struct stream_nack *stream_try_list_pending(struct stream *s, struct stream_group *g,
+                                            struct stream_id id, int64_t when_ms)
+{
+    uint64_t before = g->bytes;
+    struct stream_nack *n = nack_try_list(g, id, when_ms);
+    count_since(s, g, before);
+    return n;
+}
+
+bool stream_try_own_pending(struct stream *s, struct stream_group *g, struct stream_consumer *c,
+                            struct stream_nack *n)
+{
+    uint64_t before = g->bytes;
+    bool ok = nack_try_own(g, c, n);
+    count_since(s, g, before);
+    return ok;
 }
 
 /* Moves a pending entry to another consumer, or records a new delivery. */
