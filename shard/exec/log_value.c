@@ -13,6 +13,7 @@
 #define CHUNK_BYTES (64u << 10)
 #define STRING_PIECE_BYTES (256u << 10)
 #define KEY_BYTES_PER_ARG 8u
+#define SKIPS_PER_ARG 4u
 
 /* Each record repeats the key, so the records of a long key are larger than `usual`. */
 static size_t piece_size(size_t usual, size_t for_key)
@@ -105,17 +106,40 @@ static bool log_set(struct chunk *k, const struct record *r, struct value_pieces
     return true;
 }
 
+/* A field of a full hash moves when it gets a time. If all got theirs at the end, a replay would
+ * leave as many holes as the hash has fields, so those that expire are left to log_times(). */
 static bool log_hash(struct chunk *k, const struct record *r, struct value_pieces *p)
 {
     char tmp_f[NUM_I64_TEXT_MAX], tmp_v[NUM_I64_TEXT_MAX];
     struct bytes f, v;
+    uint64_t later = record_is_full(r) ? hash_times(r) : 0;
+    if (unlikely(later > 0) && later == hash_len(r)) return false;
     if (!p->begun) hash_iter_start(r, &p->at.hash);
-    while (!chunk_full(k)) {
+    for (uint32_t skipped = 0; !chunk_full(k) && skipped < k->args_max * SKIPS_PER_ARG;) {
         if (!hash_iter_next(&p->at.hash, tmp_f, tmp_v, &f, &v)) return false;
+        if (unlikely(later > 0) && hash_time(r, f) >= 0) {
+            skipped++;
+            continue;
+        }
         chunk_add(k, f, in_tmp(f, tmp_f));
         chunk_add(k, v, in_tmp(v, tmp_v));
     }
     return true;
+}
+
+static void log_expiring_values(struct chunk *k, const struct record *r, struct value_times *t)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct bytes f, v;
+    int64_t time_ms;
+    k->op = OP_HSET;
+    for (; !chunk_full(k) && hash_times_next(&t->values, &f, &time_ms); t->ahead++) {
+        bool is_found = hash_get(r, f, tmp, &v);
+        assert(is_found);
+        chunk_add(k, f, false);
+        chunk_add(k, v, false);
+    }
+    chunk_flush(k);
 }
 
 /* Logs the next hash fields that share one expiry time, as one WAL record. */
@@ -125,14 +149,17 @@ static bool log_times(struct chunk *k, const struct record *r, struct value_piec
     char when[NUM_I64_TEXT_MAX], many[NUM_I64_TEXT_MAX];
     if (!p->in_times) {
         hash_times_start(r, &t->it);
+        t->values = t->it;
+        t->ahead = record_is_full(r) ? 0 : hash_times(r);
         t->more = hash_times_next(&t->it, &t->field, &t->time_ms);
         p->in_times = true;
     }
     if (!t->more) return false;
+    if (t->ahead == 0) log_expiring_values(k, r, t);
     int64_t time_ms = t->time_ms;
     k->op = OP_HPEXPIREAT;
     k->argc = 4;
-    while (t->more && t->time_ms == time_ms && !chunk_full(k)) {
+    for (; t->ahead > 0 && t->time_ms == time_ms && !chunk_full(k); t->ahead--) {
         chunk_add(k, t->field, in_tmp(t->field, t->it.tmp));
         t->more = hash_times_next(&t->it, &t->field, &t->time_ms);
     }
@@ -307,9 +334,10 @@ size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
      * and the expiry. */
     size_t records = elements / (piece_size(CHUNK_ARGS, key.len / KEY_BYTES_PER_ARG) / 2) +
                      bytes / piece_size(CHUNK_BYTES, key.len) + 3;
-    /* Each expiry time may need its own record, which repeats the field's name. */
+    /* Each expiry time may need its own record, which repeats the field's name. Such fields also
+     * split the records of the others. */
     if (record_type(r) == VALUE_HASH && hash_times(r) > 0) {
-        records += hash_times(r);
+        records += hash_times(r) + 1 + elements / (CHUNK_ARGS * SKIPS_PER_ARG);
         bytes *= 2;
     }
     /* As text, an element takes at most its stored bytes plus a number's digits and a length

@@ -13,9 +13,10 @@
 
 struct shard_tap;
 
-/* Position in the expiry times of a hash's fields, which are logged after the fields. */
+/* Position in the fields of a hash that expire, which are logged after the others. */
 struct value_times {
-    struct hash_times_iter it;
+    struct hash_times_iter it, values;
+    uint64_t ahead; /* So many fields are logged, and their times are not. */
     struct bytes field;
     int64_t time_ms;
     bool more;
