@@ -163,6 +163,23 @@ static bool is_locked(void *shard, const struct record *r)
     return key_locks_any(&s->locks) && key_locks_has(&s->locks, hash_bytes(record_key(r)));
 }
 
+static bool has_waste_grown(struct compaction *c, struct resident r, uint64_t by)
+{
+    if (r.wasted < c->waste_left) c->waste_left = r.wasted;
+    return r.wasted > c->waste_left + c->waste_left / 16 + by;
+}
+
+static void begin_cycle(struct compaction *c)
+{
+    c->phase = PLANS;
+    if (!c->is_in_lap) {
+        c->lap = (struct db_lap){.is_held = is_locked, .ctx = c->shard};
+        c->moved_bytes = 0;
+    }
+    c->is_in_lap = c->has_rested = true;
+    c->debt_ns = c->other_ns = c->cycle_bytes = 0;
+}
+
 void compaction_poll(struct shard *s)
 {
     struct compaction *c = s->compaction;
@@ -171,17 +188,10 @@ void compaction_poll(struct shard *s)
     c->look_ns = now_ns + LOOK_NS;
     struct resident r = resident_now(s);
     uint32_t percent = urgency(s, r);
-    if (r.wasted < c->waste_left) c->waste_left = r.wasted;
-    bool has_grown = r.wasted > c->waste_left + c->waste_left / 16 + (1u << 20);
+    bool has_grown = has_waste_grown(c, r, 1u << 20);
     if (percent == 0 || (now_ns < c->wait_until_ns && !has_grown)) return;
-    c->phase = PLANS;
-    if (!c->is_in_lap) {
-        c->lap = (struct db_lap){.is_held = is_locked, .ctx = s};
-        c->moved_bytes = 0;
-    }
-    c->is_in_lap = c->has_rested = true;
+    begin_cycle(c);
     c->is_cache = is_full_cache(s, r);
-    c->debt_ns = c->other_ns = c->cycle_bytes = 0;
     stat_set(&c->stats.percent, percent);
     task_wake(&s->reactor.tasks, &c->task);
 }
@@ -388,6 +398,27 @@ static bool run(struct task *t, uint32_t budget_us)
     c->debt_ns %= MS_NS;
     c->has_rested = true;
     return false;
+}
+
+static bool crowds_load(struct compaction *c)
+{
+    uint64_t limit = memory_budget.process_bytes, reserve = headroom_reserve();
+    if (limit == 0 || !compaction_settings.enabled) return false;
+    struct resident r = mem_resident();
+    return has_waste_grown(c, r, reserve / 4) && r.bytes + reserve > limit / 16 * 15;
+}
+
+bool compaction_catch_up(struct shard *s)
+{
+    struct compaction *c = s->compaction;
+    if (c->phase == RESTS) {
+        if (!crowds_load(c)) return false;
+        begin_cycle(c);
+        mem_begin_moves(false);
+    }
+    (void)run_slice(c, MS_NS);
+    c->look_ns = UINT64_MAX; /* The task stays off until the load has ended. */
+    return c->phase != RESTS;
 }
 
 static void on_rested(struct timer *t)

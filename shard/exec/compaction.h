@@ -27,6 +27,9 @@ const struct compaction_stats *compaction_stats(const struct shard *s);
 /* Starts a cycle if one is due. The thread that holds the shard calls it once a second, and in
  * every loop iteration if maxmemory is set. */
 void compaction_poll(struct shard *s);
+/* For a shard that is still loading. Near the limit of the process, it runs a slice of a cycle. While
+ * it returns true, the load must wait and call it again. */
+bool compaction_catch_up(struct shard *s);
 /* Moves the given keys off sparsely used pages, outside of any compaction cycle. Keys that were
  * deleted meanwhile are skipped. */
 void compaction_move(struct shard *s, const struct candidate *keys, uint32_t count);

@@ -37,6 +37,7 @@
 #include "node/operator/config/config.h"
 #include "shard/base/log.h"
 #include "shard/db/reserved.h"
+#include "shard/exec/compaction.h"
 #include "shard/exec/links.h"
 #include "shard/journal/checkpoint.h"
 #include "shard/journal/ship.h"
@@ -376,6 +377,13 @@ void load_pause(struct worker *w, uint64_t records)
     timer_cancel(p.reactor->timers, &p.tick);
 }
 
+/* The WAL repeats the changes that left holes, but not the compaction that closed them. */
+static void close_holes(struct shard *s)
+{
+    while (compaction_catch_up(s))
+        reactor_turn(&s->reactor, false);
+}
+
 static bool wait_for_other_shards(struct shard *s)
 {
     struct pause p = {.tick = {.fire = on_pause_tick}, .reactor = &s->reactor};
@@ -394,6 +402,7 @@ static enum rc replay_all(struct worker *w, struct shard_replay *p, struct buf *
         rc = shard_replay_step(p, SLICE_US, &more, why);
         atomic_store_explicit(&w->replayed_bytes, shard_replay_bytes(p), memory_order_relaxed);
         reactor_turn(&w->shard.reactor, false);
+        close_holes(&w->shard);
         load_pause(w, shard_replay_records(p) - records);
     }
     return rc;
@@ -452,6 +461,8 @@ static void follow(struct worker *w, struct loading *l)
         bool ok = replay(w);
         if (atomic_load(&node.stopping)) return;
         report(ok);
+        while (node.load.phase == NODE_REPLAYS && wait_for_other_shards(&w->shard))
+            close_holes(&w->shard);
     }
     if (!await(w, NODE_OPENS)) return;
     bool ok = worker__open_log(w);

@@ -133,6 +133,62 @@ def test_long_elements_reach_a_replica(kind, tmp_path):
             assert replica.client().call("DEBUG", "DIGEST") == c.call("DEBUG", "DIGEST")
 
 
+def store_pending(c, entries, groups):
+    c.call("XGROUP", "CREATE", "k", "idle", 0, "MKSTREAM")
+    for _ in range(entries // 10_000):
+        c.call("EVAL", "for i = 1, 10000 do redis.call('XADD', 'k', '*', 'a', 'b') end", 1, "k")
+    for group in range(groups):
+        c.call("XGROUP", "CREATE", "k", group, 0)
+        for turn in range(entries // 5000):
+            c.call_raw("XREADGROUP", "GROUP", group, turn % 3, "COUNT", 5000, "STREAMS", "k", ">")
+
+
+def store_consumers(c):
+    c.call("XGROUP", "CREATE", "k", "g", 0, "MKSTREAM")
+    for _ in range(125):
+        c.pipeline([("XGROUP", "CREATECONSUMER", "k", "g", os.urandom(4000)) for _ in range(200)])
+
+
+def store_expiring_fields(c):
+    c.call("HSET", "k", "lasting", 1)
+    for i in range(3500):
+        c.call("HSETEX", "k", "EX", 10_000 + i % 7, "FIELDS", 200, *[word for _ in range(200) for word in (os.urandom(100), "v")])
+
+
+LARGE_PARTS = {"groups": lambda c: store_pending(c, 20_000, 40), "one group": lambda c: store_pending(c, 800_000, 1),
+               "consumers": store_consumers, "expiring fields": store_expiring_fields}
+
+
+@pytest.mark.parametrize("kind", LARGE_PARTS)
+def test_the_parts_of_a_large_value_are_saved_and_loaded_without_a_copy(kind, tmp_path):
+    with limited(tmp_path / "primary", 1) as node:
+        c = node.client()
+        LARGE_PARTS[kind](c)
+        digest = c.call("DEBUG", "DIGEST")
+        assert c.call_raw("DUMP", "k").startswith(b"-OOM") or kind.endswith("group")
+        checkpoint(c)
+        with limited(tmp_path / "replica", 1, "--replicaof", "127.0.0.1", node.port) as replica:
+            wait_for_sync(replica)
+            assert replica.client().call("DEBUG", "DIGEST") == digest
+            assert max(peak_bytes(node), peak_bytes(replica)) < LIMIT
+    with limited(tmp_path / "primary", 1, "--activedefrag", "no") as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
+
+
+def test_a_start_closes_the_holes_that_its_wal_leaves(tmp_path):
+    with start_process(shards=2, args=SETTINGS, appendonly="yes", folder=str(tmp_path)) as node:
+        c = node.client()
+        for size in (200, 300, 400):
+            names = [f"{size}:{i}" for i in range(80 * MIB // size)]
+            for at in range(0, len(names), 1000):
+                c.call("MSET", *[word for name in names[at:at + 1000] for word in (name, "x" * (size - 30))])
+            for at in range(0, len(names), 1000):
+                c.call("DEL", *[name for i, name in enumerate(names[at:at + 1000]) if i % 10])
+        digest = c.call("DEBUG", "DIGEST")
+    with limited(tmp_path, 2) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
+
+
 def test_long_neighbours_in_an_array_are_saved_apart(tmp_path):
     with limited(tmp_path, 1) as node:
         c, admin = Workspace(node, "BYTES", "110mb").client(), node.client()
