@@ -4,6 +4,8 @@
 #include "engines/sketch/commands.h"
 #include "engines/sketch/edit.h"
 #include "engines/sketch/topk.h"
+#include "shard/base/minmax.h"
+#include "shard/exec/element.h"
 #include "shard/exec/foreign.h"
 
 #define ERR_MISSING "TopK: key does not exist"
@@ -24,12 +26,21 @@ static bool take_dimensions(struct exec *x, int64_t *width, int64_t *depth, doub
             exec_refuse(x, "TopK: invalid decay value. must be '<= 1' & '> 0'"));
 }
 
+/* The leaders and their names are saved together, as one element. */
+static bool takes_leaders(struct exec *x, uint64_t k, uint64_t names_bytes)
+{
+    const char *refusal =
+        element_refusal(x, x->argv[1], k * sizeof(struct topk_leader) + names_bytes);
+    return refusal == NULL || exec_refuse(x, refusal);
+}
+
 void topk_reserve(struct exec *x)
 {
     int64_t k, width = 8, depth = 7;
     double decay = 0.9;
     if (!exec_arg_range(x, 2, 1, TOPK_K_MAX, "TopK: invalid k", &k)) return;
     if (x->argc > 3 && !take_dimensions(x, &width, &depth, &decay)) return;
+    if (!takes_leaders(x, (uint64_t)k, 0)) return;
     const struct topk_shape shape = {(uint32_t)k, (uint32_t)width, (uint32_t)depth, decay};
     edit_create(x, TYPE_TOPK, PAYLOAD(shape), "TopK: key already exists", "topk.reserve");
 }
@@ -60,6 +71,17 @@ static struct counted *take_items(struct exec *x, uint32_t step, uint32_t count)
     return all;
 }
 
+static bool takes_names(struct exec *x, const struct topk *t, const struct counted *all,
+                        uint32_t count)
+{
+    uint64_t sum = 0, longest = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        sum += all[i].item.len;
+        longest = max_u64(longest, all[i].item.len);
+    }
+    return takes_leaders(x, t->shape.k, t->names_bytes + min_u64(sum, t->shape.k * longest));
+}
+
 /* If memory runs out, the error ends the reply, and later items are not counted. */
 static void count_items(struct exec *x, struct counted *all, uint32_t count, const char *event)
 {
@@ -69,6 +91,7 @@ static void count_items(struct exec *x, struct counted *all, uint32_t count, con
     for (uint32_t i = 0; i < count; i++)
         if (!sketch_afford(x, 1, topk_steps((struct topk *)e.s, all[i].inc.by))) return;
     if (!sketch_afford_hashes(x, ((struct topk *)e.s)->shape.depth)) return;
+    if (!takes_names(x, (struct topk *)e.s, all, count)) return;
     for (struct counted *c = all; done < count; c++, done++) {
         if (topk_increase((struct topk *)e.s, c->item, c->inc, x->scratch, &c->expelled) != RC_OK)
             break;

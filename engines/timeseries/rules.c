@@ -5,6 +5,7 @@
 #include "engines/timeseries/commands.h"
 #include "engines/timeseries/undo.h"
 #include "shard/base/scope.h"
+#include "shard/exec/element.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/shard.h"
 
@@ -458,6 +459,15 @@ const char *rules_link(struct exec *x, struct bytes from, struct bytes to,
                          "ts.createrule:dest");
 }
 
+/* The labels and the rules of a series are saved together, as one element. */
+static size_t bytes_of_head(const struct series *s)
+{
+    size_t bytes = s->labels.len;
+    for (uint32_t i = 0; i < s->rules_count; i++)
+        bytes += s->rules[i].destination.len;
+    return bytes;
+}
+
 void ts_createrule(struct exec *x)
 {
     struct rule_state rule = {.is_open = false};
@@ -472,6 +482,7 @@ void ts_createrule(struct exec *x)
     if (error == NULL && (destination == NULL || !exec_reserve(x, 2 * (from.len + to.len) + 512)))
         return;
     if (error == NULL) error = refusal_of_rule(x, source, destination);
+    if (error == NULL) error = element_refusal(x, from, bytes_of_head(source) + to.len);
     exec_log_group_begin(x);
     if (error == NULL) error = rules_link(x, from, to, &rule);
     exec_log_group_end(x);

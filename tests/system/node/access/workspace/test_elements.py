@@ -41,6 +41,7 @@ WRITES = {
     "attributes": ("VADD", "k", "VALUES", 1, 1, "e", "SETATTR", b'{"a":"%s"}' % LARGE),
     "labels": ("TS.CREATE", "k", "LABELS", "a", HALF, "b", HALF),
     "JSON name": ("JSON.SET", "k", "$", b'{"a\\"":1,"%s" :1}' % LARGE),
+    "top-k": ("TOPK.RESERVE", "k", 500_000),
     "script": ("EVAL", f"return redis.call('HSET', KEYS[1], 'f', string.rep('x', {MOST + 1}))", 1, "k"),
     "graph": ("GRAPH.QUERY", "k", f"CREATE ({{a: {GROW.format('x' * 11, 20)}}})"),
 }
@@ -101,3 +102,20 @@ def test_the_properties_of_a_node_count_together(ws):
     ws.quota("BYTES", "60mb")
     c.call("GRAPH.QUERY", "g", "MATCH (n) REMOVE n.c")
     c.call("GRAPH.QUERY", "g", "MATCH (n) DELETE n")
+
+
+def test_the_names_of_a_top_k_list_count_together(ws):
+    c, names = ws.client(), [b"%03d" % i * 20_000 for i in range(200)]
+    c.pipeline([("TOPK.RESERVE", "k", 1000, 5000, 3, 0.9), ("TOPK.RESERVE", "short", 5)])
+    c.call("TOPK.ADD", "k", *names[:100])
+    assert TOO_LARGE in refusal(c, "TOPK.ADD", "k", *names[100:])
+    assert len(c.call("TOPK.LIST", "k")) == 100
+    c.call("TOPK.ADD", "short", *names)
+
+
+def test_the_destinations_of_a_series_count_together(ws):
+    c, names = ws.client(), [b"{k}%d" % i + b"x" * (3 * MIB) for i in range(4)]
+    c.pipeline([("TS.CREATE", name) for name in ("k", *names)])
+    for name in names[:3]:
+        c.call("TS.CREATERULE", "k", name, "AGGREGATION", "sum", 10)
+    assert TOO_LARGE in refusal(c, "TS.CREATERULE", "k", names[3], "AGGREGATION", "sum", 10)
