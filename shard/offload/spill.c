@@ -3,6 +3,9 @@
  * nothing is left, and it writes values in the order in which a snapshot will read them. */
 #include <stdlib.h>
 
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
 
@@ -86,11 +89,19 @@ static void go_on_writing(struct tier *t)
 
 /* ---- Choosing the values to offload. */
 
-static bool may_go(const struct record *r)
+/* A snapshot or a start has one cold value of each shard in memory, so under a BYTES quota those must
+ * fit together. */
+static bool is_too_large(const struct tier *t, const struct record *r, size_t bytes)
+{
+    return unlikely(bytes > headroom_element_max() / t->shard->count) && !tier__takes_large &&
+           account_quota(work_memory_for(record_key(r)).tenant) != 0;
+}
+
+static bool may_go(const struct tier *t, const struct record *r)
 {
     if (!codec_takes(r) || record_key(r).len > ENTRY_KEY_BYTES_MAX) return false;
-    return (record_is_full(r) ? value_bytes(r) : record_blob(r).len) >=
-           tier_settings.min_value_bytes;
+    size_t bytes = record_is_full(r) ? value_bytes(r) : record_blob(r).len;
+    return bytes >= tier_settings.min_value_bytes && !is_too_large(t, r, bytes);
 }
 
 /* True if the value must stay in memory for now. That includes the key opened last while data is
@@ -120,7 +131,7 @@ static void take_victim(struct tier *t)
     s->pool.len -= sizeof c;
     memcpy(&c, s->pool.data + s->pool.len, sizeof c);
     if (--s->victims == 0) s->pool.len = 0;
-    if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(c.record)) return;
+    if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(t, c.record)) return;
     /* Skip a key that was used after it was selected. */
     if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return;
     struct bytes name = record_key(c.record);
@@ -142,7 +153,7 @@ static void offer(void *ctx, uint16_t slot, struct record *r)
     struct tier *t = ctx;
     struct spill *s = &t->spill;
     s->lap.keys++;
-    if (!may_go(r)) return;
+    if (!may_go(t, r)) return;
     s->lap.candidates++;
     struct candidate c = {r, hash_bytes(record_key(r)), disuse_of(t, r), slot, (uint8_t)s->hand.db};
     buf_add(&s->pool, &c, sizeof c);

@@ -22,6 +22,8 @@
 #define HURRY_FACTOR 10u
 /* While data is being loaded, memory is checked after this much growth. */
 #define KEEP_UP_BYTES (128 << 10)
+/* Writes stop within about this part of maxmemory above it. */
+#define OVERSHOOT_PART 64u
 /* The disk-full warning is logged again only after this long without a full disk. */
 #define WARN_AGAIN_MS (600 * 1000)
 
@@ -30,6 +32,8 @@ static _Atomic uint64_t full_shards, drained_shards;
 static _Atomic int64_t last_full_ms;
 /* Totals over all shards; see tier__add_transient() and tier__add_missed(). */
 static _Atomic int64_t transient_bytes, missed_bytes;
+
+_Atomic bool tier__takes_large;
 
 static uint64_t bit_of(const struct tier *t)
 {
@@ -201,6 +205,15 @@ static bool run(struct task *task, uint32_t budget_us)
     return true;
 }
 
+static void take_large_if_overfull(struct tier *t)
+{
+    int64_t overshoot = (int64_t)(t->shard->shared->maxmemory / OVERSHOOT_PART);
+    if (t->loaded_now || !tier_settings.enabled || tier_is_behind(t) ||
+        t->over_limit <= overshoot || atomic_exchange(&tier__takes_large, true))
+        return;
+    atomic_store(&drained_shards, 0);
+}
+
 /* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
  * added, and blocks on the disk if necessary. */
 static void keep_up(struct db_tier *plug, size_t built_bytes)
@@ -211,6 +224,7 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     if (grown >= 0 && grown < KEEP_UP_BYTES) return;
     t->kept_up_to += grown;
     weigh(t);
+    take_large_if_overfull(t);
     if (!tier_is_behind(t)) return;
     struct slab *own = slab_use(t->shard->slab);
     int64_t goal = t->over_limit - 2 * grown;

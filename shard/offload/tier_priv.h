@@ -114,6 +114,8 @@ static inline bool tier__takes_all(void)
 }
 
 /* ---- Memory accounting (tier.c) */
+/* Set for good once a load has more data than fit unless values of any size are offloaded. */
+extern _Atomic bool tier__takes_large;
 /* Marks that this shard has offloaded all that it can, and the node is still over maxmemory. */
 void tier__set_drained(struct tier *t);
 /* Adds to the count of bytes of values that are in memory only for a request or a snapshot. */

@@ -35,7 +35,9 @@
 #include "node/data/persistence/log_copy.h"
 #include "node/data/persistence/renames.h"
 #include "node/operator/config/config.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/db/cold.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/compaction.h"
 #include "shard/exec/links.h"
@@ -43,7 +45,8 @@
 #include "shard/journal/ship.h"
 #include "shard/rt/notify.h"
 
-#define QUIET_MS 100   /* Clients are not accepted during a load shorter than this. */
+#define QUIET_MS 100 /* Clients are not accepted during a load shorter than this. */
+#define OFFLOAD_WAIT_MS 20u
 #define SLICE_US 1000  /* Replay time between two event-loop iterations. */
 #define REPORT_MS 1000 /* Interval between progress lines in the server log. */
 #define TICK_MS 2      /* Timer interval while a worker waits for key-load-delay. */
@@ -384,6 +387,16 @@ static void close_holes(struct shard *s)
         reactor_turn(&s->reactor, false);
 }
 
+/* Other shards may have the values that must go to disk. This one sleeps, or it would offload the
+ * value that it is building. */
+static void let_others_offload(const struct shard *s)
+{
+    for (uint32_t ms = 0; ms < OFFLOAD_WAIT_MS; ms++) {
+        if (!db_is_behind(s->ks) || headroom_has(headroom_reserve() / 4)) return;
+        (void)usleep(1000);
+    }
+}
+
 static bool wait_for_other_shards(struct shard *s)
 {
     struct pause p = {.tick = {.fire = on_pause_tick}, .reactor = &s->reactor};
@@ -403,6 +416,7 @@ static enum rc replay_all(struct worker *w, struct shard_replay *p, struct buf *
         atomic_store_explicit(&w->replayed_bytes, shard_replay_bytes(p), memory_order_relaxed);
         reactor_turn(&w->shard.reactor, false);
         close_holes(&w->shard);
+        let_others_offload(&w->shard);
         load_pause(w, shard_replay_records(p) - records);
     }
     return rc;

@@ -189,6 +189,37 @@ def test_a_start_closes_the_holes_that_its_wal_leaves(tmp_path):
         assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
 
 
+def push_backlogs(c, count, megabytes):
+    for name in range(count):
+        for _ in range(4 * megabytes):
+            if c.call_raw("RPUSH", name, *[os.urandom(4000) for _ in range(64)]).startswith(b"-OOM"):
+                return
+
+
+def test_a_snapshot_and_a_start_have_room_for_offloaded_values(tmp_path):
+    with limited(tmp_path, 4, "--disk-offload", "yes") as node:
+        admin, tenant = node.client(), Workspace(node, "SPREAD", "BYTES", "1gb")
+        push_backlogs(tenant.client(), 2, 50)
+        for batch in range(140):
+            admin.pipeline([("SET", f"{batch}:{i}", os.urandom(8000)) for i in range(100)])
+        push_backlogs(tenant.client(), 5, 40)
+        checkpoint(admin)
+        assert peak_bytes(node) < LIMIT
+        lengths = tenant.client().pipeline([("LLEN", name) for name in range(5)])
+    with limited(tmp_path, 4, "--disk-offload", "yes") as node:
+        assert peak_bytes(node) < LIMIT
+        assert tenant.client(node).pipeline([("LLEN", name) for name in range(5)]) == lengths
+        checkpoint(node.client())
+        assert peak_bytes(node) < LIMIT
+
+
+def test_large_values_that_were_offloaded_under_no_limit_start_again(tmp_path):
+    with start_process(shards=2, args=[*SETTINGS, "--disk-offload", "yes"], appendonly="yes", folder=str(tmp_path)) as node:
+        push_backlogs(Workspace(node, "SPREAD", "BYTES", "1gb").client(), 40, 6)
+    with limited(tmp_path, 2, "--disk-offload", "yes") as node:
+        assert node.client().call("DBSIZE") == 40 and peak_bytes(node) < LIMIT
+
+
 def test_long_neighbours_in_an_array_are_saved_apart(tmp_path):
     with limited(tmp_path, 1) as node:
         c, admin = Workspace(node, "BYTES", "110mb").client(), node.client()
