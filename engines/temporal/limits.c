@@ -180,6 +180,21 @@ static void add_former_fields(struct images *to, const struct history *h, const 
         if (hash_get(value, rq->argv[i], tmp, &former)) to->bytes += former.len;
 }
 
+/* A write first deletes a value that has expired, whatever else it does. */
+static bool has_expired(const struct shard *s, const struct record *value)
+{
+    return record_expired(value, reactor_now_ms(&s->reactor));
+}
+
+/* Returns the database of a command's last key. */
+static uint8_t database_of_target(const struct request *rq)
+{
+    uint64_t db = rq->key.db;
+    for (uint32_t i = 3; (rq->spec->traits & TRAIT_DB_OPTION) && i + 1 < rq->argc; i++)
+        if (bytes_is(rq->argv[i], "DB") && !num_parse_u64(rq->argv[++i], &db)) return rq->key.db;
+    return db < DATABASES_MAX ? (uint8_t)db : rq->key.db;
+}
+
 /* MOVE logs no value, but the history of its destination needs an image. */
 static void add_moved_image(struct images *to, const struct history *h, const struct request *rq)
 {
@@ -189,6 +204,8 @@ static void add_moved_image(struct images *to, const struct history *h, const st
     h = history_at(h, from.slot);
     const struct record *value = h != NULL ? db_peek(h->shard->ks, &from) : NULL;
     if (value == NULL || !temporal_records(h->shard, &target)) return;
+    const struct record *former = value_without_image(h, &target, 0);
+    if (former != NULL && has_expired(h->shard, former)) add_image(to, former, true);
     struct images one = {.bytes = 0};
     add_image(&one, value, false);
     to->bytes += one.bytes;
@@ -215,11 +232,12 @@ static const char *refuse_images_of(const struct history *h, const struct reques
         uint32_t flags = spec_key_spec_at(spec, i == 0 ? 0 : roles - 1).flags;
         if ((flags & KEY_RO) || (roles > 1 && i > 0 && i < count - 1)) continue;
         flags = spec_call_key_flags(spec, flags, rq->argv, rq->argc);
-        struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
+        struct db_key key = db_key(i > 0 ? database_of_target(rq) : rq->key.db, rq->argv[at[i]]);
         const struct record *value =
             value_without_image(h, &key, is_bound || count > 1 ? 0 : LARGE_BYTES / 8);
-        if (value != NULL && !undo_is_certain(spec, rq->argc, value))
-            add_image(&all, value, flags & (KEY_RM | KEY_OW));
+        bool is_gone = value != NULL && has_expired(h->shard, value);
+        if (is_gone || (value != NULL && !undo_is_certain(spec, rq->argc, value)))
+            add_image(&all, value, is_gone || (flags & (KEY_RM | KEY_OW)));
         else if (spec->temporal == HISTORY_FIELDS || spec->temporal == HISTORY_FIELD_PAIRS)
             add_former_fields(&all, h, &key, rq);
     }
@@ -234,8 +252,10 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
     if (s->engines == NULL || !temporal_is_on(s) || !history_may_log(history_of(s))) return;
     const struct cmd_spec *spec = opcode < s->opcodes ? s->by_opcode[opcode] : NULL;
     const struct record *value = value_without_image(history_of(s), key, 0);
-    if (value != NULL && (spec == NULL || !undo_is_certain(spec, argc + 1, value)))
-        add_image(to, value, opcode == OP_DEL || opcode == OP_SET);
+    if (value == NULL) return;
+    bool is_gone = has_expired(s, value);
+    if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
+        add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
 }
 
 const struct image_judge history_image_judge = {add_image_of_effect, refuse_images};

@@ -189,6 +189,24 @@ def test_a_start_closes_the_holes_that_its_wal_leaves(tmp_path):
         assert node.client().call("DEBUG", "DIGEST") == digest and peak_bytes(node) < LIMIT
 
 
+@pytest.mark.parametrize("expires", [False, True])
+def test_a_write_that_ends_a_retained_value_needs_room_for_its_image(expires, tmp_path):
+    with limited(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "115mb")
+        c, other = tenant.client(), tenant.client()
+        other.pipeline([("SELECT", 1), ("SET", "k", 1)])
+        push_backlogs(c, 1, 80)
+        other.call("SET", 0, 1)
+        c.pipeline([("PEXPIRE", 0, 1000 if expires else 10**9), ("TEMPORAL.RETAIN", "", 10**9)])
+        assert b"no room for the copy" in other.call_raw("COPY", "k", 0, "DB", 0, "REPLACE")
+        if expires:
+            until(lambda: c.call("EXISTS", 0) == 0)
+            assert b"no room for the copy" in other.call_raw("MOVE", 0, 0)
+            for form in ([("RPUSH", 0, 1)], [("MULTI",), ("RPUSH", 0, 1), ("EXEC",)], [("TXN", "BEGIN"), ("RPUSH", 0, 1), ("TXN", "COMMIT")]):
+                assert b"no room for the copy" in b"".join(c.pipeline_raw(form))
+        assert peak_bytes(node) < LIMIT
+
+
 def push_backlogs(c, count, megabytes):
     for name in range(count):
         for _ in range(4 * megabytes):
