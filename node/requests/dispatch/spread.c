@@ -1,9 +1,11 @@
 /* Runs a data command on held shards, according to its spread. A command about all keys, such as
  * KEYS, runs on each shard in turn, and its results are merged here. */
 #include "node/requests/dispatch/dispatch_priv.h"
+#include "shard/base/budget.h"
 #include "shard/db/cursor.h"
 
 #define COUNT_PRESET 10 /* The default COUNT of SCAN, as in shard/cmd/scan_args.c. */
+#define HEAD_BYTES 128u /* Room for a cursor and the lengths of arrays. */
 
 size_t dispatch_wire_head(struct bytes wire, int64_t *count_out)
 {
@@ -13,6 +15,16 @@ size_t dispatch_wire_head(struct bytes wire, int64_t *count_out)
     return len;
 }
 
+/* The shards' replies were judged one by one, but not the copy that joins them. */
+static bool takes_copy(struct reply *reply, size_t bytes)
+{
+    if (bytes <= WORK_STEP_BYTES || reply->muted || reply->out == NULL ||
+        buf_try_room(reply->out, bytes + HEAD_BYTES))
+        return true;
+    reply_error(reply, ERR_BUDGET);
+    return false;
+}
+
 /* ---- Commands about all keys */
 
 /* Adds the shards' integers, or concatenates their arrays. */
@@ -20,10 +32,13 @@ static void merge_counted(const struct buf *answer, uint32_t count, struct reply
 {
     assert_slow(count > 0 && answer[0].len > 2);
     int64_t total = 0, one;
+    size_t bytes = 0;
     for (uint32_t i = 0; i < count; i++) {
         (void)dispatch_wire_head(buf_bytes(&answer[i]), &one);
         total += one;
+        bytes += answer[i].len;
     }
+    if (!takes_copy(reply, bytes)) return;
     if (answer[0].data[0] == ':')
         reply_i64(reply, total);
     else
@@ -152,6 +167,11 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
         answer.len = 0;
         cross_run_on(s, shard, &next, &one, next.argc > rq->argc);
         if (one.errored) break;
+        if (!buf_try_room(&keys, answer.len)) {
+            answer.len = 0;
+            reply_error(&one, ERR_BUDGET);
+            break;
+        }
         found += take_keys(buf_bytes(&answer), &cursor, &keys);
         argv[1] = bytes_view(cursor_text, num_format_u64(cursor_text, cursor));
         uint32_t then = shard_of_cursor(cursor);
@@ -161,13 +181,14 @@ static void run_scan(struct cross *s, const struct request *rq, struct reply *re
     }
     /* After an error the keys found so far are returned. The cursor leads to the failed shard. */
     reply->errored = one.errored && found == 0;
-    if (!reply->errored) {
+    if (reply->errored) reply_raw(reply, buf_bytes(&answer));
+    buf_free(&answer);
+    if (!reply->errored && takes_copy(reply, keys.len)) {
         reply_array(reply, 2);
         reply_bulk(reply, argv[1]);
         reply_array(reply, found);
+        reply_raw(reply, buf_bytes(&keys));
     }
-    reply_raw(reply, buf_bytes(reply->errored ? &answer : &keys));
-    buf_free(&answer);
     buf_free(&keys);
     arena_rewind(&s->home->scratch, mark);
 }
