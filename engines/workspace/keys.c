@@ -1,14 +1,19 @@
 /* Commands on all keys of one workspace on one shard. A TAGGED workspace has all its keys in one
  * slot; for a SPREAD one, all slots are searched. */
 #include "engines/workspace/workspace.h"
+#include "shard/base/headroom.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
-#define DEL_RECORD_BYTES 48u /* A DEL takes this much in the WAL, besides its key. */
-#define SLICE_BUCKETS 256u   /* One slice of a flush covers about 1,000 keys. */
+#define DEL_RECORD_BYTES 48u     /* A DEL takes this much in the WAL, besides its key. */
+#define SLICE_BUCKETS 256u       /* One slice of a flush covers about 1,000 keys. */
+#define SLICE_BYTES (256u << 10) /* It ends sooner if their names are long. */
+#define NAME_COPIES 3u /* A flush has each name in scratch memory and in the WAL's buffers. */
+#define ERR_ONE_STEP                                                                               \
+    "OOM there is no memory to delete so many keys in one step: flush outside MULTI and scripts"
 
 struct walk {
     struct exec *x;
@@ -158,9 +163,17 @@ static const char *refuse_history(const struct walk *w)
     return judge->refusal(w->x->shard, w->scope, all);
 }
 
-static void add_image(struct walk *w, const struct record *r)
+bool workspace_may_flush_at_once(size_t names_bytes)
+{
+    return names_bytes <= SLICE_BYTES ||
+           headroom_has(NAME_COPIES * names_bytes + headroom_reserve());
+}
+
+static void measure(struct walk *w, const struct record *r)
 {
     const struct image_judge *judge = image_judge;
+    w->log_bytes += record_key(r).len + DEL_RECORD_BYTES;
+    if (judge == NULL) return;
     struct db_key key = db_key(w->db, record_key(r));
     judge->add(w->x->shard, &key, OP_DEL, 1, &w->images);
 }
@@ -173,19 +186,22 @@ static void walk_databases(struct walk *w, uint32_t from, uint32_t until)
     }
 }
 
-/* Judges the history of a flush on all shards, which this thread holds. */
+/* Judges the names and the history of a flush on all shards, which this thread holds. */
 static const char *refuse_flush(const struct exec *x, uint32_t from, uint32_t until)
 {
     const struct image_judge *judge = image_judge;
-    if (judge == NULL) return NULL;
     struct exec on = *x;
-    struct walk w = walk_new(&on, add_image);
+    struct walk w = walk_new(&on, measure);
+    const struct workspace *ws = workspace_find(x->shard, w.scope);
+    if (judge == NULL && (ws == NULL || workspace_may_flush_at_once((size_t)ws->totals->bytes)))
+        return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
         on.shard = x->shard->shared->shards[i];
         on.ks = on.shard->ks;
         walk_databases(&w, from, until);
     }
-    return judge->refusal(x->shard, w.scope, w.images);
+    if (!workspace_may_flush_at_once(w.log_bytes)) return ERR_ONE_STEP;
+    return judge != NULL ? judge->refusal(x->shard, w.scope, w.images) : NULL;
 }
 
 static void delete_and_reply(struct walk *w, const char *error)
@@ -229,7 +245,8 @@ void workspace_run_flush_slice(struct exec *x)
         struct flush_position *at = &ws->flushed_to;
         if (at->flush != ws->totals->flushes)
             *at = (struct flush_position){.flush = ws->totals->flushes, .db = from};
-        for (uint32_t i = 0; i < SLICE_BUCKETS && at->db < until; i++) {
+        for (uint32_t i = 0; i < SLICE_BUCKETS && at->db < until && w.log_bytes < SLICE_BYTES;
+             i++) {
             w.db = (uint8_t)at->db;
             at->cursor = workspace_keys_in(ws, at->db) > 0 ? step(&w, at->cursor) : 0;
             at->db += at->cursor == 0;
@@ -246,9 +263,10 @@ bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
     for (uint32_t db = 0; db < ws->databases && buckets > 0; db++) {
         if (workspace_keys_in(ws, db) == 0) continue;
         w.db = (uint8_t)db;
-        do
+        do {
             ws->purge_cursor = step(&w, ws->purge_cursor);
-        while (--buckets > 0 && ws->purge_cursor != 0);
+            buckets = w.log_bytes < SLICE_BYTES ? buckets - 1 : 0;
+        } while (buckets > 0 && ws->purge_cursor != 0);
     }
     bool has_room = w.log_bytes == 0 || exec_try_reserve(x, w.log_bytes);
     /* A workspace that is created again must start empty, whatever that costs. */

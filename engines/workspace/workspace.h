@@ -153,7 +153,9 @@ bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;
-/* Deletes a dropped workspace's keys from the next `buckets` hash buckets, except those whose
+/* Returns true if the process has room to delete keys with names of this total size in one step. */
+bool workspace_may_flush_at_once(size_t names_bytes);
+/* Deletes a dropped workspace's keys from up to `buckets` hash buckets, except those whose
  * history does not fit. Returns true to be called again. */
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);
 

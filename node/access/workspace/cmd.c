@@ -57,7 +57,11 @@ enum admission workspace__add_id(struct conn *c, struct request *rq)
 static void finish_drop(struct exec *x, struct workspace *ws)
 {
     ws->purge_cursor = 0;
-    (void)workspace_purge(x, ws, UINT32_MAX);
+    for (bool more = true; more;) {
+        struct arena_mark mark = arena_mark(x->scratch);
+        more = workspace_purge(x, ws, UINT32_MAX);
+        arena_rewind(x->scratch, mark);
+    }
 }
 
 static void run_create(struct exec *x)

@@ -64,7 +64,8 @@ static bool is_large(const struct shard *s, const struct workspace *ws)
     uint64_t searched = 0;
     for (uint32_t db = 0; ws->def.spread && db < s->databases; db++)
         searched += db_count(s->ks, (uint8_t)db);
-    return ws->totals->keys > (searched > ONE_STEP_KEYS ? 0 : ONE_STEP_KEYS);
+    return ws->totals->keys > (searched > ONE_STEP_KEYS ? 0 : ONE_STEP_KEYS) ||
+           !workspace_may_flush_at_once((size_t)ws->totals->bytes);
 }
 
 struct census {

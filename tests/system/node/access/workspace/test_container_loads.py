@@ -207,6 +207,45 @@ def test_a_write_that_ends_a_retained_value_needs_room_for_its_image(expires, tm
         assert peak_bytes(node) < LIMIT
 
 
+def store_long_names(c, length):
+    for i in range(103 * MIB // (length * 9 // 8)):
+        c.call("SET", b"%08d" % i + b"x" * length, 1)
+    return c.call("DBSIZE")
+
+
+@pytest.mark.parametrize("how", ["flush", "drop"])
+@pytest.mark.parametrize("mode, shards, length", [("TAGGED", 1, 20_000), ("SPREAD", 4, 200_000)])
+def test_keys_with_long_names_are_deleted_in_slices(mode, shards, length, how, tmp_path):
+    with limited(tmp_path, shards) as node:
+        admin, tenant = node.client(), Workspace(node, mode, "BYTES", "120mb")
+        c = tenant.client()
+        count = store_long_names(c, length)
+        if how == "flush":
+            assert b"in one step" in c.pipeline_raw([("MULTI",), ("FLUSHALL",), ("EXEC",)])[2]
+            assert c.pipeline([("DBSIZE",), ("FLUSHALL",), ("DBSIZE",)]) == [count, b"OK", 0]
+        else:
+            admin.call("WS", "DROP", tenant.id)
+            until(lambda: admin.call("DBSIZE") == 0)
+        assert peak_bytes(node) < LIMIT
+
+
+def test_a_workspace_that_is_created_again_has_none_of_its_long_names():
+    with start_process(shards=2) as node:
+        admin, tenant = node.client(), Workspace(node, "SPREAD")
+        tenant.client().pipeline([("SET", b"%d" % i + b"x" * 100_000, 1) for i in range(200)])
+        admin.pipeline([("WS", "DROP", tenant.id), ("WS", "CREATE", "again", "SPREAD", "ID", tenant.id)])
+        assert admin.call("DBSIZE") == 0
+
+
+def test_listing_long_names_ends_no_node():
+    with start_process(shards=4, args=SETTINGS, prefix=["prlimit", "--core=0", f"--as={368 * MIB}"]) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "120mb").client()
+        count = store_long_names(c, 200_000)
+        for command in (("SCAN", 0, "COUNT", 1000), ("KEYS", "*"), ("SCAN", 0, "COUNT", 100)):
+            assert c.call_raw(*command).startswith((b"*", b"-OOM"))
+        assert c.call("DBSIZE") == count
+
+
 def push_backlogs(c, count, megabytes):
     for name in range(count):
         for _ in range(4 * megabytes):
