@@ -131,7 +131,7 @@ static void delete_doomed(const struct walk *w, bool is_tight)
     const struct db_key *keys = (const void *)w->doomed.data;
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++) {
         struct change c;
-        if (is_tight && images_delay_expiry(w->x->shard, &keys[i], true)) continue;
+        if (is_tight && images_delay_change(w->x->shard, &keys[i], true)) continue;
         exec_open_at(w->x, keys[i], &c);
         if (c.e.record == NULL) continue;
         exec_log(w->x, &c, OP_DEL, &keys[i].name, 1);

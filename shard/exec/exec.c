@@ -226,7 +226,7 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
     bool expired = record_expired(r, x->now_ms);
     bool has_log = x->shard->origin == NULL;
     if (must_stay(x, key->hash) || (undone_may_follow && has_log && expired) ||
-        images_delay_expiry(x->shard, key, expired) || !exec_try_reserve(x, key->name.len + 64))
+        images_delay_change(x->shard, key, expired) || !exec_try_reserve(x, key->name.len + 64))
         return expired || has_no_field_left(x, r) ? NULL : r;
     undone_may_follow &= !has_log;
     struct change c = {.key = *key};

@@ -21,7 +21,8 @@ extern const struct image_judge {
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
 } * _Atomic image_judge;
 
-/* Returns true if a key that is due must stay for now, because its image does not fit. */
-bool images_delay_expiry(const struct shard *s, const struct db_key *key, bool is_whole);
+/* Returns true if expiry or other upkeep must leave a key alone for now, because its image does not
+ * fit, or the WAL is still busy with earlier ones. `is_whole` says that the key would be deleted. */
+bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole);
 
 #endif

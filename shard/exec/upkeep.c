@@ -41,13 +41,14 @@ struct expire_step {
 
 const struct image_judge *_Atomic image_judge;
 
-bool images_delay_expiry(const struct shard *s, const struct db_key *key, bool is_whole)
+bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole)
 {
     const struct image_judge *judge = image_judge;
     struct images one = {.bytes = 0};
     if (likely(judge == NULL)) return false;
     judge->add(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, 1, &one);
-    return judge->refusal(s, scope_of(key->name), one) != NULL;
+    return (one.bytes > 0 && s->journal != NULL && journal_behind(s->journal)) ||
+           judge->refusal(s, scope_of(key->name), one) != NULL;
 }
 
 static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
@@ -64,7 +65,7 @@ static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
     }
     struct change change = {
         .key = {.name = name, .hash = hash_bytes(name), .slot = slot, .db = db}};
-    if (images_delay_expiry(sh, &change.key, record_expired(r, s->x.now_ms))) {
+    if (images_delay_change(sh, &change.key, record_expired(r, s->x.now_ms))) {
         s->has_delayed = true;
         return;
     }

@@ -9,6 +9,7 @@
 #include "node/data/site/site.h"
 #include "node/requests/queue/trigger.h"
 #include "shard/db/cold.h"
+#include "shard/exec/images.h"
 
 /* Retry delay while the queue may not be changed, or its trigger is still running. */
 #define RETRY_MS 50
@@ -111,21 +112,28 @@ static void forget_old_ids(struct queue_edit *e)
     }
 }
 
+/* Like a client's writes, the moves wait while the WAL lags, or history has no room. */
+static bool may_add_dead_letters(struct exec *x)
+{
+    const struct shard *s = x->shard;
+    struct db_key dead;
+    return (s->journal == NULL || !journal_behind(s->journal)) &&
+           queue_dead_key(x, x->key.name, &dead) && !images_delay_change(s, &dead, false);
+}
+
 /* Removes old deduplication ids, fires the trigger and moves dead letters. If that changes the
  * queue, committing the change arms the timer for the remaining work. */
 static void sweep(struct exec *x)
 {
     struct queue_edit e;
-    if (!may_change(x) ||
+    if (!may_change(x) || images_delay_change(x->shard, &x->key, false) ||
         !exec_reserve(x, x->key.name.len + (size_t)ITEMS_PER_STEP * QUEUE_EFFECT_BYTES) ||
         !queue_open_existing(&e, x, x->key.name))
         return;
     forget_old_ids(&e);
     if (e.q->trigger_due_ms <= x->now_ms) queue_trigger_fire(&e);
     queue_close(&e, NULL);
-    /* Like a client's writes, the moves wait while the WAL lags. */
-    if (x->shard->journal == NULL || !journal_behind(x->shard->journal))
-        queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
+    if (may_add_dead_letters(x)) queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
 }
 
 /* Returns true, and starts the read, if dead letters are due and their stream is on disk. */

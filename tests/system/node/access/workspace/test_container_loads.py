@@ -4,6 +4,7 @@ import json
 import os
 import select
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -205,6 +206,33 @@ def test_a_write_that_ends_a_retained_value_needs_room_for_its_image(expires, tm
             for form in ([("RPUSH", 0, 1)], [("MULTI",), ("RPUSH", 0, 1), ("EXEC",)], [("TXN", "BEGIN"), ("RPUSH", 0, 1), ("TXN", "COMMIT")]):
                 assert b"no room for the copy" in b"".join(c.pipeline_raw(form))
         assert peak_bytes(node) < LIMIT
+
+
+def lease_from_large_queue(c):
+    c.call("MQ", "CREATE", "k", "MAXDELIVERY", 1, "LEASE", 1000)
+    for _ in range(90):
+        c.pipeline([("MQ", "PUSH", "k", "f", "x" * 10_000)] * 100)
+    c.call("MQ", "POP", "k", "COUNT", 50)
+    return lambda: c.call("MQ", "DLQLEN", "k") == 50
+
+
+def expire_many_strings(c):
+    for i in range(900):
+        c.call("SET", i, "x" * 100_000)
+    c.pipeline([("PEXPIREAT", i, at) for at in [int(time.time() * 1000) + 1000] for i in range(900)])
+    return lambda: c.call("DBSIZE") == 0
+
+
+@pytest.mark.parametrize("prepare", [lease_from_large_queue, expire_many_strings])
+def test_upkeep_waits_for_room_in_history(prepare, tmp_path):
+    with limited(tmp_path, 1) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        is_done = prepare(c)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        time.sleep(2.5)  # What must not happen has no event.
+        assert peak_bytes(node) < LIMIT
+        c.call("TEMPORAL.RETAIN", "", 0)
+        until(is_done)
 
 
 def store_long_names(c, length):
