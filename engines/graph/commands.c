@@ -9,7 +9,7 @@
 #define KEYS(first, last) .keys = {first, last, 1}, .spread = SPREAD_KEY, OF_GRAPH
 #define JOB(key) .keys = {key, key, 1}, .spread = SPREAD_JOB, OF_GRAPH
 #define READS .flags = CMD_READONLY, .key_flags = KEY_RO | KEY_ACCESS
-#define WRITES .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE
+#define WRITES .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, .traits = TRAIT_NO_ELEMENTS
 #define DELETES .flags = CMD_WRITE | CMD_SHRINKS, .key_flags = KEY_RW | KEY_DELETE
 static const struct cmd_spec rows[] = {
     {.name = "GRAPH.ADDEDGE", .run = graph__run_addedge, .arity = -5, WRITES, JOB(1), .preset = PRESET_DATA, .copy = COPIES_NOTHING,

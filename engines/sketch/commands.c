@@ -12,7 +12,7 @@ static const struct cmd_key_spec merge_specs[] = {
 };
 #define OF(family, version) .keys = {1, 1, 1}, .spread = SPREAD_KEY, .preset = PRESET_DATA, .group = family, .since = version
 #define READS(more) .flags = CMD_READONLY | (more), .key_flags = KEY_RO | KEY_ACCESS
-#define ADDS(more) .flags = CMD_WRITE | CMD_DENYOOM | (more), .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE
+#define ADDS(more) .flags = CMD_WRITE | CMD_DENYOOM | (more), .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, .traits = TRAIT_NO_ELEMENTS
 #define REMOVES(more) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | KEY_DELETE, .temporal = HISTORY_GROWS
 #define FORKS .copy = COPIES_NOTHING
 #define MERGES .flags = CMD_WRITE | CMD_DENYOOM | CMD_MOVABLE_KEYS, .key_specs = merge_specs, .key_specs_count = COUNT_OF(merge_specs)

@@ -26,7 +26,7 @@ static const struct cmd_key_spec named_keys[] = {{.flags = KEY_RO | KEY_ACCESS, 
 #define OF(version) .group = "timeseries", .since = version
 #define ON_KEYS .spread = SPREAD_KEY, .preset = PRESET_DATA, .copy = COPIES_NOTHING
 #define WRITES(more) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, ON_KEYS
-#define ADDS(more) WRITES(CMD_DENYOOM | (more)), .keys = {1, 1, 1}
+#define ADDS(more) WRITES(CMD_DENYOOM | (more)), .keys = {1, 1, 1}, .traits = TRAIT_ONE_ELEMENT
 #define REMOVES WRITES(CMD_LINKED), .keys = {1, 1, 1}, .temporal = HISTORY_GROWS
 #define READS(more) .flags = CMD_READONLY | CMD_LINKED | (more), .key_flags = KEY_RO | KEY_ACCESS, .keys = {1, 1, 1}, ON_KEYS
 #define NAMES_KEYS .flags = CMD_READONLY | CMD_LINKED | CMD_MOVABLE_KEYS, .key_specs = named_keys, .key_specs_count = 1, ON_KEYS

@@ -275,7 +275,7 @@ static void run_vrange(struct exec *x)
 #define READS(more) .flags = CMD_READONLY | (more), .key_flags = KEY_RO | KEY_ACCESS
 static const struct cmd_spec rows[] = {
     {.name = "VADD", .run = vset__run_vadd, .arity = -5, .flags = CMD_WRITE | CMD_DENYOOM, .key_flags = KEY_RW | KEY_UPDATE, OF_VSET("8.0.0"), .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
-     .complexity = "O(log N), N the elements", .summary = "Adds an element to a vector set, or gives it another vector.",
+     .traits = TRAIT_ONE_ELEMENT, .complexity = "O(log N), N the elements", .summary = "Adds an element to a vector set, or gives it another vector.",
      .syntax = "key [REDUCE dim] <FP32 blob | VALUES count value [value ...]> element [CAS] [NOQUANT | Q8 | BIN] [EF effort] [SETATTR attributes] [M links]"},
     {.name = "VCARD", .run = run_vcard, .arity = 2, READS(CMD_FAST), OF_VSET("8.0.0"), .preset = PRESET_DATA, .copy = COPIES_LENGTH,
      .complexity = "O(1)", .summary = "Returns the number of elements of a vector set.", .syntax = "key"},
@@ -298,7 +298,7 @@ static const struct cmd_spec rows[] = {
     {.name = "VREM", .run = run_vrem, .arity = 3, .flags = CMD_WRITE | CMD_SHRINKS, .key_flags = KEY_RW | KEY_DELETE, OF_VSET("8.0.0"), .preset = PRESET_DATA, .temporal = HISTORY_RECORDED, .copy = COPIES_ELEMENTS,
      .complexity = "O(log N), N the elements", .summary = "Removes an element from a vector set.", .syntax = "key element"},
     {.name = "VSETATTR", .run = run_vsetattr, .arity = 4, .flags = CMD_WRITE | CMD_DENYOOM | CMD_FAST, .key_flags = KEY_RW | KEY_UPDATE, OF_VSET("8.0.0"), .preset = PRESET_DATA, .copy = COPIES_ELEMENTS,
-     .complexity = "O(log N), N the elements", .summary = "Sets or removes the JSON attributes of an element.", .syntax = "key element attributes"},
+     .traits = TRAIT_ONE_ELEMENT, .complexity = "O(log N), N the elements", .summary = "Sets or removes the JSON attributes of an element.", .syntax = "key element attributes"},
     {.name = "VSIM", .run = vset__run_vsim, .arity = -4, READS(0), .keys = {1, 1, 1}, .spread = SPREAD_JOB, .group = "vector_set", .since = "8.0.0", .preset = PRESET_DATA,
      .complexity = "O(log N), N the elements; O(N) with TRUTH or a filter that few pass", .summary = "Returns the elements that are most similar to a vector or an element.",
      .syntax = "key <ELE element | FP32 blob | VALUES count value [value ...]> [WITHSCORES] [WITHATTRIBS] [COUNT count] [EPSILON distance] "

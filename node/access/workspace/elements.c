@@ -38,24 +38,17 @@ static bool passes(struct exec *x, const char *refusal)
 
 /* ---- Elements that a command's arguments make */
 
-static bool is_of(const struct cmd_spec *spec, const char *group)
-{
-    return strcmp(spec->group, group) == 0;
-}
-
 /* True if the arguments make one entry, message, vector or set of labels. */
 static bool stores_one_element(const struct cmd_spec *spec)
 {
-    return (spec->acl & ACL_STREAM) || is_of(spec, "vector_set") ||
-           (is_of(spec, "timeseries") && spec->keys.first == spec->keys.last);
+    return (spec->acl & ACL_STREAM) || (spec->traits & TRAIT_ONE_ELEMENT);
 }
 
 /* True if only the keys are stored as they are. The rest is saved in pieces, or is checked later. */
 static bool has_divisible_arguments(const struct cmd_spec *spec)
 {
-    return (spec->traits & TRAIT_RESTORES) || is_of(spec, "string") || is_of(spec, "json") ||
-           is_of(spec, "graph") || is_of(spec, "bf") || is_of(spec, "cf") ||
-           is_of(spec, "hyperloglog");
+    return (spec->traits & (TRAIT_RESTORES | TRAIT_NO_ELEMENTS)) ||
+           (spec->acl & (ACL_STRING | ACL_HYPERLOGLOG));
 }
 
 static size_t longest_json_name(struct bytes text)
@@ -87,8 +80,8 @@ static size_t longest_element(const struct exec *x)
         longest = max_u64(longest, x->argv[at[n]].len);
     uint32_t key = (uint32_t)spec->keys.first;
     if (stores_one_element(spec)) return max_u64(longest, bytes_after(key, x->argv, x->argc));
-    bool is_json = is_of(spec, "json");
-    if (has_divisible_arguments(spec) && !is_json) return longest;
+    if (has_divisible_arguments(spec)) return longest;
+    bool is_json = spec->traits & TRAIT_STORES_JSON;
     for (uint32_t i = key + 1; i < x->argc; i++)
         longest = max_u64(longest, is_json ? longest_json_name(x->argv[i]) : x->argv[i].len);
     return longest;
