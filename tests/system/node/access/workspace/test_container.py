@@ -15,7 +15,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError, encode
 from moonlib.server import free_port, start_process
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
 pytestmark = pytest.mark.full
@@ -157,7 +157,7 @@ def test_a_reply_that_is_passed_on_is_not_ended_by_an_error():
                 while at < len(whole) and (part := slow.socket.recv(65536)) and not (at == 0 and part.startswith(b"-")):
                     assert whole.startswith(part, at), part[-200:]
                     at += len(part)
-                    time.sleep(0.004)
+                    let_pass(0.004, "the client reads slowly")
 
 
 def test_holes_outside_workspaces_stop_writes_before_the_limit():
