@@ -32,7 +32,8 @@ static void run_drop(struct exec *x)
     int64_t force = 0;
     struct queue_edit e;
     if (!queue_options(x, 3, &(struct queue_option){"FORCE", &force, 0, 0}, 1) ||
-        (force && !queue_dead_are_here(x, x->argv[2])) || !queue_open_existing(&e, x, x->argv[2]))
+        (force && !(queue_dead_are_here(x, x->argv[2]) && queue_dead_may_change(x, x->argv[2]))) ||
+        !queue_open_existing(&e, x, x->argv[2]))
         return;
     if (!force && queue_len(e.q) > 0) {
         reply_errorf(x->reply,

@@ -7,6 +7,7 @@
 #include "shard/base/dead_name.h"
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/exec/images.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/long_names.h"
 
@@ -61,6 +62,14 @@ bool queue_dead_are_here(struct exec *x, struct bytes key)
     const char *doubt = doubt_of(x, key);
     if (doubt != NULL) reply_error(x->reply, doubt);
     return doubt == NULL;
+}
+
+bool queue_dead_may_change(struct exec *x, struct bytes key)
+{
+    struct db_key dead;
+    struct images image = {.bytes = 0};
+    if (queue_dead_key(x, key, &dead)) images_add(x, &dead, &image);
+    return images_admit(x, scope_of(key), image);
 }
 
 uint64_t queue_dead_count(struct exec *x, struct bytes key)
@@ -118,6 +127,7 @@ static bool move_first(struct exec *x, struct bytes key, const struct queue *q)
     const struct message *m = queue_first(&q->by_due[MESSAGE_LAST_LEASE]);
     struct db_key dead;
     if (m == NULL || m->head.due_ms > x->now_ms || !queue_dead_key(x, key, &dead) ||
+        images_delay_change(x->shard, &dead, false) ||
         !exec_try_reserve(x, m->len + 3 * key.len + MOVE_LOG_SLACK))
         return false;
     uint64_t id = m->head.id;
@@ -184,7 +194,7 @@ static const char *replay_entry(struct exec *x, struct bytes key, struct db_key 
 static void replay(struct exec *x, struct bytes key, int64_t count)
 {
     struct engine_value *queue;
-    if (!engine_key_read(x, key, &queue_type, &queue)) return;
+    if (!engine_key_read(x, key, &queue_type, &queue) || !queue_dead_may_change(x, key)) return;
     struct db_key dead;
     const struct stream *s = find_stream(x, key, &dead);
     const char *error = queue == NULL ? ERR_NOQUEUE : NULL;

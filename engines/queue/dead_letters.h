@@ -13,6 +13,8 @@ const char *queue_dead_refusal(struct exec *x, struct bytes key);
 /* Replies with an error and returns false if the stream may be on another node, or have another
  * name. */
 MUST_CHECK bool queue_dead_are_here(struct exec *x, struct bytes key);
+/* Returns false after an error reply if history has no room for a copy of the dead letters. */
+MUST_CHECK bool queue_dead_may_change(struct exec *x, struct bytes key);
 uint64_t queue_dead_count(struct exec *x, struct bytes key);
 /* Moves up to `max` messages without a reply, and returns true if any moved. No key may be open.
  * Messages that cannot move now stay in the queue. */

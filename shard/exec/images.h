@@ -21,6 +21,11 @@ extern const struct image_judge {
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
 } * _Atomic image_judge;
 
+/* For a command that changes keys which its arguments do not name. The first adds the image that a
+ * deletion of one needs. The second returns false after an error reply if they do not fit. */
+void images_add(const struct exec *x, const struct db_key *key, struct images *to);
+MUST_CHECK bool images_admit(struct exec *x, struct bytes scope, struct images all);
+
 /* Returns true if expiry or other upkeep must leave a key alone for now, because its image does not
  * fit, or the WAL is still busy with earlier ones. `is_whole` says that the key would be deleted. */
 bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole);

@@ -41,6 +41,18 @@ struct expire_step {
 
 const struct image_judge *_Atomic image_judge;
 
+void images_add(const struct exec *x, const struct db_key *key, struct images *to)
+{
+    const struct image_judge *judge = image_judge;
+    if (judge != NULL && !x->replay) judge->add(x->shard, key, OP_DEL, 1, to);
+}
+
+bool images_admit(struct exec *x, struct bytes scope, struct images all)
+{
+    const char *refusal = all.bytes > 0 ? image_judge->refusal(x->shard, scope, all) : NULL;
+    return refusal == NULL || exec_refuse(x, refusal);
+}
+
 bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole)
 {
     const struct image_judge *judge = image_judge;

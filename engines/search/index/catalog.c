@@ -16,6 +16,7 @@
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/images.h"
 #include "shard/exec/long_names.h"
 
 /* ---- Looking up indexes. */
@@ -581,6 +582,37 @@ static struct doomed list_documents(struct index *ix)
     return d;
 }
 
+static void add_images(const struct exec *x, struct index *ix, struct images *to)
+{
+    struct buf keys = list_documents(ix).keys;
+    uint32_t len;
+    for (size_t at = 0; at < keys.len; at += sizeof len + len) {
+        memcpy(&len, keys.data + at, sizeof len);
+        struct db_key key = db_key(ix->def->db, bytes_view(keys.data + at + sizeof len, len));
+        images_add(x, &key, to);
+    }
+    buf_free(&keys);
+}
+
+/* One thread drops an index on all shards in their order. The first measures the history of all, so
+ * that all or none refuse. */
+static bool has_room_in_history(struct exec *x, struct bytes scope)
+{
+    static _Thread_local const char *refusal;
+    struct images all = {.bytes = 0};
+    struct exec on = *x;
+    if (image_judge == NULL || x->replay) return true;
+    for (uint32_t i = 0; x->shard->index == 0 && i < x->shard->count; i++) {
+        on.shard = x->shard->shared->shards[i];
+        struct index *ix =
+            catalog_look(engine_state_on(on.shard, &search_engine), x->key.db, x->argv[1]);
+        for (; ix != NULL; ix = emptying_original(ix))
+            add_images(&on, ix, &all);
+    }
+    if (x->shard->index == 0) refusal = image_judge->refusal(x->shard, scope, all);
+    return refusal == NULL || exec_refuse(x, refusal);
+}
+
 /* Drops the index and deletes its keys on this shard. The index is dropped first, because removing
  * each document from it would cost more than deleting the keys. Returns false, with nothing
  * changed, after replying with an error. */
@@ -625,6 +657,7 @@ static void run_drop(struct exec *x, bool deletes)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
+    if (deletes && !has_room_in_history(x, scope_of(x->argv[1]))) return;
     if (ix == NULL) {
         reply_done_already(x, "Unknown Index name");
         return;

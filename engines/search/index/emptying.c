@@ -5,6 +5,7 @@
 #include "engines/search/version.h"
 #include "shard/base/stat.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/images.h"
 
 #define SLICE_DOCS 256u
 /* A shard with at most this many documents deletes them in the final command, without slices. */
@@ -35,6 +36,11 @@ void emptying_end(struct index *ix)
     index_end_reading(ix->host, y->old, &y->reading);
     mem_free(MEM_ENGINE, y, sizeof *y);
     ix->emptying = NULL;
+}
+
+struct index *emptying_original(const struct index *ix)
+{
+    return ix->emptying != NULL ? ix->emptying->old : NULL;
 }
 
 bool emptying_goes_on(struct index *ix)
@@ -107,9 +113,14 @@ static bool delete_some(struct exec *x, struct index *ix, uint32_t most)
     const struct doc *doc = doc_from(docs, y->next);
     size_t bytes = 0;
     uint32_t count = 0;
-    for (; doc != NULL && count < most; doc = doc_from(docs, doc->number + 1), count++)
+    struct images images = {.bytes = 0};
+    for (; doc != NULL && count < most; doc = doc_from(docs, doc->number + 1), count++) {
+        struct db_key key = db_key(ix->def->db, doc_key(doc));
+        images_add(x, &key, &images);
         bytes += doc->len + DEL_RECORD_BYTES;
-    if (count > 0 && !exec_reserve(x, bytes)) return false;
+    }
+    if (!images_admit(x, ix->def->scope, images) || (count > 0 && !exec_reserve(x, bytes)))
+        return false;
     for (; count > 0; count--) {
         doc = doc_from(docs, y->next);
         y->next = doc->number + 1;

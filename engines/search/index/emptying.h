@@ -13,6 +13,8 @@
 bool emptying_goes_on(struct index *ix);
 /* Deletes the keys that remain after the slices. Returns false after replying with an error. */
 MUST_CHECK bool emptying_finish(struct exec *x, struct index *ix);
+/* Returns the index whose documents are being deleted in the place of this one, or NULL. */
+struct index *emptying_original(const struct index *ix);
 void emptying_end(struct index *ix); /* Does nothing if the index is not being emptied. */
 
 #endif

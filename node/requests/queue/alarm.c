@@ -112,15 +112,6 @@ static void forget_old_ids(struct queue_edit *e)
     }
 }
 
-/* Like a client's writes, the moves wait while the WAL lags, or history has no room. */
-static bool may_add_dead_letters(struct exec *x)
-{
-    const struct shard *s = x->shard;
-    struct db_key dead;
-    return (s->journal == NULL || !journal_behind(s->journal)) &&
-           queue_dead_key(x, x->key.name, &dead) && !images_delay_change(s, &dead, false);
-}
-
 /* Removes old deduplication ids, fires the trigger and moves dead letters. If that changes the
  * queue, committing the change arms the timer for the remaining work. */
 static void sweep(struct exec *x)
@@ -133,7 +124,9 @@ static void sweep(struct exec *x)
     forget_old_ids(&e);
     if (e.q->trigger_due_ms <= x->now_ms) queue_trigger_fire(&e);
     queue_close(&e, NULL);
-    if (may_add_dead_letters(x)) queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
+    /* Like a client's writes, the moves wait while the WAL lags. */
+    if (x->shard->journal == NULL || !journal_behind(x->shard->journal))
+        queue_move_dead(x, x->key.name, e.q, ITEMS_PER_STEP);
 }
 
 /* Returns true, and starts the read, if dead letters are due and their stream is on disk. */

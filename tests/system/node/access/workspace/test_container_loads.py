@@ -235,6 +235,38 @@ def test_upkeep_waits_for_room_in_history(prepare, tmp_path):
         until(is_done)
 
 
+def test_large_dead_letters_stay_as_they_are_without_room_in_history(tmp_path):
+    with limited(tmp_path, 2) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        for _ in range(90):
+            c.pipeline([("XADD", "{k}::mq:dlq", "*", "f", "x" * 10_000)] * 100)
+        c.pipeline([("MQ", "CREATE", "k", "MAXDELIVERY", 1), ("MQ", "PUSH", "k", 1, 1)])
+        receipt = c.call("MQ", "POP", "k")[0][0]
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        assert c.call("MQ", "NACK", "k", receipt) == 1
+        for command in (("MQ", "DLQ", "REPLAY", "k"), ("MQ", "DROP", "k", "FORCE")):
+            assert b"no room for the copy" in c.call_raw(*command)
+        assert peak_bytes(node) < LIMIT
+        c.call("TEMPORAL.RETAIN", "", 0)
+        until(lambda: c.call("MQ", "DLQLEN", "k") == 9001)
+
+
+@pytest.mark.parametrize("others", [0, 5000])
+def test_dropping_an_index_with_its_documents_needs_room_in_history(others, tmp_path):
+    with limited(tmp_path, 2) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "NUMERIC")
+        for i in range(800):
+            c.call("HSET", "k", i, "x" * 100_000)
+        for i in range(others):
+            c.call("HSET", i, "t", 1)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        assert b"no room for the copy" in c.call_raw("FT.DROPINDEX", "i", "DD")
+        assert c.call("HLEN", "k") == 800 and peak_bytes(node) < LIMIT
+        c.call("TEMPORAL.RETAIN", "", 0)
+        assert c.pipeline([("FT.DROPINDEX", "i", "DD"), ("DBSIZE",), ("FT._LIST",)]) == [b"OK", 0, []]
+
+
 def store_long_names(c, length):
     for i in range(103 * MIB // (length * 9 // 8)):
         c.call("SET", b"%08d" % i + b"x" * length, 1)
