@@ -16,9 +16,11 @@
  * A client that waits for keys of several nodes cannot be served here. It is woken with a baton: an
  * element is set aside for it, so the waiters behind it are served only from what else the key has.
  * A stream's consumers wait until the baton is passed on. A baton locks nothing. */
+#include "shard/base/scope.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/images.h"
 #include "shard/exec/job.h"
 #include "shard/exec/meter.h"
 #include "shard/types/list.h"
@@ -134,6 +136,16 @@ static bool may_write(struct shard *s, const struct request *rq)
     return journal_reserve(s->journal, shard_log_bytes(rq)) == RC_OK;
 }
 
+/* The destination of a move may have come to be retained while the command waited. */
+static bool has_room_in_history(struct exec *x)
+{
+    struct images image = {.bytes = 0};
+    if (likely(image_judge == NULL) || x->spec->spread != SPREAD_WAIT_MOVE) return true;
+    struct db_key to = db_key(x->key.db, x->argv[2]);
+    images_add(x, &to, &image);
+    return images_admit(x, scope_of(to.name), image);
+}
+
 enum outcome { ANSWERED, WAITS, ALL_WAIT };
 
 /* Runs p's command again, with only the key at argv[place] unless `on_all_keys`. Another thread may
@@ -157,7 +169,7 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
     x->key.name = rq->argv[place];
     x->access = rq->access;
     x->wait = &run;
-    if (!exec__refuses_waiter(rq, x->key.name, &reply)) rq->spec->run(x);
+    if (!exec__refuses_waiter(rq, x->key.name, &reply) && has_room_in_history(x)) rq->spec->run(x);
     exec_meter_end();
     exec__close_run(x, &run);
     if (unlikely(x->events != NULL)) exec__publish_events(x);

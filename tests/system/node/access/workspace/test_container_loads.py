@@ -267,6 +267,18 @@ def test_dropping_an_index_with_its_documents_needs_room_in_history(others, tmp_
         assert c.pipeline([("FT.DROPINDEX", "i", "DD"), ("DBSIZE",), ("FT._LIST",)]) == [b"OK", 0, []]
 
 
+def test_a_move_that_has_waited_needs_room_in_history(tmp_path):
+    with limited(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "115mb")
+        c, mover = tenant.client(), tenant.client()
+        push_backlogs(c, 1, 80)
+        mover.send(encode(("BLMOVE", "from", 0, "LEFT", "LEFT", 0)))
+        until(lambda: b"blocked_clients:1" in tenant.admin.call("INFO", "clients"))
+        c.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("RPUSH", "from", 1)])
+        assert b"no room for the copy" in mover.read_raw()
+        assert c.call("LLEN", "from") == 1 and peak_bytes(node) < LIMIT
+
+
 def store_long_names(c, length):
     for i in range(103 * MIB // (length * 9 // 8)):
         c.call("SET", b"%08d" % i + b"x" * length, 1)
