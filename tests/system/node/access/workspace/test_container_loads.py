@@ -13,7 +13,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import HANG_SECONDS, encode
 from moonlib.server import free_port, moon_binary, start_process
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
 pytestmark = pytest.mark.full
@@ -229,7 +229,7 @@ def test_upkeep_waits_for_room_in_history(prepare, tmp_path):
         c = Workspace(node, "BYTES", "115mb").client()
         is_done = prepare(c)
         c.call("TEMPORAL.RETAIN", "", 10**9)
-        time.sleep(2.5)  # What must not happen has no event.
+        let_pass(2.5, "what must not happen has no event")
         assert peak_bytes(node) < LIMIT
         c.call("TEMPORAL.RETAIN", "", 0)
         until(is_done)
