@@ -187,6 +187,12 @@ void journal_cut_known(struct journal *j, uint64_t lsn)
     (void)lsn;
 }
 
+bool journal_behind(const struct journal *j)
+{
+    (void)j;
+    return false;
+}
+
 bool journal_is_stuck(const struct journal *j)
 {
     (void)j;
