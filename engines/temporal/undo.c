@@ -54,13 +54,23 @@ static bool is_key_too_long(const struct record *value, uint32_t argc)
     return key_len > USUAL_KEY_BYTES && key_len * (argc - 2) > value_bytes(value);
 }
 
+/* Undo entries cannot restore a key that the command deletes entirely, nor the TTLs of hash fields. */
+static bool has_undo_by_element(const struct cmd_spec *spec, uint32_t argc,
+                                const struct record *value)
+{
+    uint8_t how = spec->temporal;
+    return how >= HISTORY_FIELDS && (how < HISTORY_POP_HEAD || argc == 2) &&
+           namings[how].type == record_type(value) &&
+           !(value->flags & (RECORD_TIMED | RECORD_COLD)) && value_len(value) > argc &&
+           !is_key_too_long(value, argc);
+}
+
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
 {
     if (is_sketch(value))
         return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec) &&
                sketch_may_be_noted(engine_value_of(value), argc);
-    return spec->temporal >= HISTORY_FIELDS && (spec->temporal < HISTORY_POP_HEAD || argc == 2) &&
-           !(value->flags & RECORD_TIMED) && !is_key_too_long(value, argc);
+    return has_undo_by_element(spec, argc, value);
 }
 
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)
@@ -120,17 +130,11 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
     if (is_sketch(value)) return begin_sketch_undo(x, value);
     if (record_is_engine(value)) return add_series_undo(to, x, value);
     if (record_type(value) == VALUE_STREAM) return recording_add_stream_undo(to, x, value);
-    /* Undo entries cannot restore a key that the command or expiry deletes entirely, nor the TTLs
-     * of hash fields. */
-    if (value_len(value) <= x->argc || (value->flags & RECORD_TIMED) ||
-        is_key_too_long(value, x->argc))
-        return false;
+    if (!has_undo_by_element(x->spec, x->argc, value)) return false;
     uint8_t how = x->spec->temporal;
     const struct naming *naming = &namings[how];
     bool pops = how >= HISTORY_POP_HEAD,
          is_head = how == HISTORY_PUSH_HEAD || how == HISTORY_POP_HEAD;
-    if (how < HISTORY_FIELDS || naming->type != record_type(value) || (pops && x->argc != 2))
-        return false;
     if (naming->type == VALUE_LIST)
         inverse_of_end(&u.inverse, value, is_head ? LIST_HEAD : LIST_TAIL, pops);
     else

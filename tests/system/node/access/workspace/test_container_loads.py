@@ -279,6 +279,17 @@ def test_a_move_that_has_waited_needs_room_in_history(tmp_path):
         assert c.call("LLEN", "from") == 1 and peak_bytes(node) < LIMIT
 
 
+def test_a_write_without_undo_entries_needs_room_in_history(tmp_path):
+    with limited(tmp_path, 1) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        for _ in range(80):
+            c.call("RPUSH", "k", bytes(MIB))
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        for command in (("HSET", "k", "of another", "type"), ("RPUSH", "k", *range(100))):
+            assert b"would add to the history" in c.call_raw(*command)
+        assert c.call("RPUSH", "k", 1) == 81 and peak_bytes(node) < LIMIT
+
+
 def store_long_names(c, length):
     for i in range(103 * MIB // (length * 9 // 8)):
         c.call("SET", b"%08d" % i + b"x" * length, 1)
