@@ -14,6 +14,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/base/clock.h"
+#include "shard/exec/images.h"
 
 #define FIRST_SLICE_US 250u
 #define COSTLY_US 40u /* A read that takes longer than this is worth handing to another thread. */
@@ -276,12 +277,21 @@ static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
            workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
 }
 
+/* The graph may have come to be retained while the query ran. */
+static bool fits_history(struct exec *x, struct bytes name)
+{
+    struct db_key key = exec_key(x, name);
+    struct images image = {.bytes = 0};
+    if (exec_deferred(x) != NULL) images_add(x, &key, &image);
+    return images_admit(x, scope_of(name), image);
+}
+
 /* Returns NULL after an error reply. */
 static struct graph_value *commit(struct exec *x, struct gjob *j)
 {
     struct bytes key = x->argv[x->spec->keys.first], effect = graph_effect(j->txn);
     struct engine_key k;
-    if (!exec_job_may_write(x) || !fits_quota(x, j, key) ||
+    if (!exec_job_may_write(x) || !fits_quota(x, j, key) || !fits_history(x, key) ||
         !exec_reserve(x, key.len + effect.len) || !engine_key_open(x, key, &graph_type, &k) ||
         !engine_key_create(x, &k))
         return NULL;

@@ -7,7 +7,7 @@
 #include "shard/base/scope.h"
 #include "shard/exec/element.h"
 #include "shard/exec/foreign.h"
-#include "shard/exec/shard.h"
+#include "shard/exec/images.h"
 
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
@@ -99,11 +99,24 @@ const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes othe
     return "TRYAGAIN a compaction rule was made while this request was in progress: send it again";
 }
 
+/* Like refusal_to_reach(), and adds what the history of the linked series needs to `all`. */
+static const char *refusal_to_change(struct exec *x, struct bytes key, struct bytes other,
+                                     struct images *all)
+{
+    const char *error = refusal_to_reach(x, key, other);
+    if (error != NULL || likely(image_judge == NULL) || exec_is_foreign(x)) return error;
+    struct db_key address = exec_key(x, other);
+    if (exec_peek_type(x, &address) == series_type.id) images_add(x, &address, all);
+    return images_refusal(x, scope_of(key), *all);
+}
+
 static const char *refusal_of_destinations(struct exec *x, struct bytes key, const struct series *s)
 {
+    struct images all = {.bytes = 0};
     const char *error = NULL;
     for (uint32_t i = 0; error == NULL && i < s->rules_count; i++)
-        error = refusal_to_reach(x, key, linked_key(x->scratch, key, s->rules[i].destination));
+        error =
+            refusal_to_change(x, key, linked_key(x->scratch, key, s->rules[i].destination), &all);
     return error;
 }
 
@@ -373,7 +386,8 @@ const char *rules_may_rename(struct exec *x, const struct engine_value *v, struc
     bool has_links = s->has_source || s->rules_count > 0;
     const char *error = has_links ? refusal_to_join(x, key, x->argv[2]) : NULL;
     if (error == NULL && s->has_source)
-        error = refusal_to_reach(x, key, linked_key(x->scratch, key, s->source));
+        error =
+            refusal_to_change(x, key, linked_key(x->scratch, key, s->source), &(struct images){0});
     return error != NULL ? error : refusal_of_destinations(x, key, s);
 }
 
@@ -500,6 +514,7 @@ void ts_deleterule(struct exec *x)
         series_rule(source, name) == NULL ? ERR_TSDB "compaction rule does not exist" : NULL;
     bool unlinks = error == NULL && links_reach(x, from, to) == LINK_REACHED &&
                    rule_between(source, from, series_peek(x, to), to) != NULL;
+    if (unlinks) error = refusal_to_change(x, from, to, &(struct images){0});
     exec_log_group_begin(x);
     if (error == NULL)
         error = series_change(x, from, SERIES_DROP_RULE, NO_BYTES, name, "ts.deleterule:src");

@@ -22,8 +22,10 @@ extern const struct image_judge {
 } * _Atomic image_judge;
 
 /* For a command that changes keys which its arguments do not name. The first adds the image that a
- * deletion of one needs. The second returns false after an error reply if they do not fit. */
+ * deletion of one needs. If they do not fit, the second returns the error, and the third replies it
+ * and returns false. */
 void images_add(const struct exec *x, const struct db_key *key, struct images *to);
+const char *images_refusal(const struct exec *x, struct bytes scope, struct images all);
 MUST_CHECK bool images_admit(struct exec *x, struct bytes scope, struct images all);
 
 /* Returns true if expiry or other upkeep must leave a key alone for now, because its image does not

@@ -136,14 +136,19 @@ static bool may_write(struct shard *s, const struct request *rq)
     return journal_reserve(s->journal, shard_log_bytes(rq)) == RC_OK;
 }
 
-/* The destination of a move may have come to be retained while the command waited. */
+/* A key may have come to be retained while the command waited. A job asks when it writes. */
 static bool has_room_in_history(struct exec *x)
 {
-    struct images image = {.bytes = 0};
-    if (likely(image_judge == NULL) || x->spec->spread != SPREAD_WAIT_MOVE) return true;
-    struct db_key to = db_key(x->key.db, x->argv[2]);
-    images_add(x, &to, &image);
-    return images_admit(x, scope_of(to.name), image);
+    struct images all = {.bytes = 0};
+    if (likely(image_judge == NULL) || !(x->spec->flags & CMD_WRITE) ||
+        x->spec->spread == SPREAD_JOB)
+        return true;
+    images_add(x, &x->key, &all);
+    if (x->spec->spread == SPREAD_WAIT_MOVE && !bytes_equal(x->argv[2], x->key.name)) {
+        struct db_key to = db_key(x->key.db, x->argv[2]);
+        images_add(x, &to, &all);
+    }
+    return images_admit(x, scope_of(x->key.name), all);
 }
 
 enum outcome { ANSWERED, WAITS, ALL_WAIT };

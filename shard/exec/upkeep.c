@@ -47,9 +47,14 @@ void images_add(const struct exec *x, const struct db_key *key, struct images *t
     if (judge != NULL && !x->replay) judge->add(x->shard, key, OP_DEL, 1, to);
 }
 
+const char *images_refusal(const struct exec *x, struct bytes scope, struct images all)
+{
+    return all.bytes > 0 ? image_judge->refusal(x->shard, scope, all) : NULL;
+}
+
 bool images_admit(struct exec *x, struct bytes scope, struct images all)
 {
-    const char *refusal = all.bytes > 0 ? image_judge->refusal(x->shard, scope, all) : NULL;
+    const char *refusal = images_refusal(x, scope, all);
     return refusal == NULL || exec_refuse(x, refusal);
 }
 

@@ -290,6 +290,46 @@ def test_a_write_without_undo_entries_needs_room_in_history(tmp_path):
         assert c.call("RPUSH", "k", 1) == 81 and peak_bytes(node) < LIMIT
 
 
+def test_a_pop_that_has_waited_needs_room_in_history(tmp_path):
+    with limited(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "115mb")
+        c, consumer = tenant.client(), tenant.client()
+        c.call("MQ", "CREATE", "k")
+        for _ in range(90):
+            c.pipeline([("MQ", "PUSH", "k", "f", "x" * 10_000, "DELAY", 10**6)] * 100)
+        consumer.send(encode(("MQ", "POP", "k", "BLOCK", 0)))
+        until(lambda: b"blocked_clients:1" in tenant.admin.call("INFO", "clients"))
+        c.pipeline([("MULTI",), ("MQ", "PUSH", "k", "f", 1), ("TEMPORAL.RETAIN", "", 10**9), ("EXEC",)])
+        assert b"no room for the copy" in consumer.read_raw()
+        assert peak_bytes(node) < LIMIT
+
+
+def test_a_query_that_has_run_long_needs_room_in_history(tmp_path):
+    with limited(tmp_path, 1) as node:
+        tenant = Workspace(node, "BYTES", "115mb")
+        c, writer = tenant.client(), tenant.client()
+        for _ in range(300):
+            c.call("GRAPH.ADDNODE", "k", "L", "p", os.urandom(125_000).hex())
+        writer.send(encode(("GRAPH.QUERY", "k", "MATCH (a), (b), (c) WHERE id(a) + id(b) + id(c) < 0 WITH count(*) AS n CREATE ()")))
+        until(lambda: c.call("QUERY", "LIST"))
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        assert b"no room for the copy" in writer.read_raw()
+        assert peak_bytes(node) < LIMIT
+
+
+def test_linked_series_need_room_in_history(tmp_path):
+    with limited(tmp_path, 2) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "115mb").client()
+        c.call("TS.CREATE", "from")
+        for i in range(90):
+            c.call("TS.CREATE", f"to{i}", "LABELS", "a", os.urandom(320_000).hex())
+            c.call("TS.CREATERULE", "from", f"to{i}", "AGGREGATION", "sum", 10)
+        c.pipeline([("TS.ADD", "from", 1, 1), ("TEMPORAL.RETAIN", "to", 10**9)])
+        for command in (("RENAME", "from", "other"), ("TS.ADD", "from", 100, 1)):
+            assert b"no room for the copy" in c.call_raw(*command)
+        assert c.call("TS.GET", "from")[0] == 1 and peak_bytes(node) < LIMIT
+
+
 def store_long_names(c, length):
     for i in range(103 * MIB // (length * 9 // 8)):
         c.call("SET", b"%08d" % i + b"x" * length, 1)
