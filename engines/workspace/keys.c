@@ -187,12 +187,13 @@ static void walk_databases(struct walk *w, uint32_t from, uint32_t until)
 }
 
 /* Judges the names and the history of a flush on all shards, which this thread holds. */
-static const char *refuse_flush(const struct exec *x, uint32_t from, uint32_t until)
+static const char *refuse_flush(const struct exec *x, struct bytes scope, uint32_t from,
+                                uint32_t until)
 {
     const struct image_judge *judge = image_judge;
     struct exec on = *x;
-    struct walk w = walk_new(&on, measure);
-    const struct workspace *ws = workspace_find(x->shard, w.scope);
+    struct walk w = {.x = &on, .scope = scope, .visit = measure};
+    const struct workspace *ws = workspace_find(x->shard, scope);
     if (judge == NULL && (ws == NULL || workspace_may_flush_at_once((size_t)ws->totals->bytes)))
         return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
@@ -224,8 +225,8 @@ void workspace_run_flush(struct exec *x)
     static _Thread_local const char *refusal;
     uint32_t from, until;
     if (!parse_flush(x, &from, &until)) return;
-    if (x->shard->index == 0) refusal = refuse_flush(x, from, until);
     struct walk w = walk_new(x, doom);
+    if (x->shard->index == 0) refusal = refuse_flush(x, w.scope, from, until);
     if (refusal == NULL) {
         if (!engines_flush_request(x, x->spec->opcode == OP_FLUSHALL ? -1 : x->key.db)) return;
         walk_databases(&w, from, until);
@@ -256,6 +257,16 @@ void workspace_run_flush_slice(struct exec *x)
     delete_and_reply(&w, refuse_history(&w));
 }
 
+bool workspace_may_purge_at_once(const struct exec *x, struct bytes scope)
+{
+    static _Thread_local bool may;
+    const struct workspace *ws = workspace_find(x->shard, scope);
+    if (x->shard->index == 0)
+        may = ws == NULL || ws->state != WORKSPACE_DROPPED ||
+              refuse_flush(x, scope, 0, ws->databases) == NULL;
+    return may;
+}
+
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
 {
     struct walk w = {
@@ -269,7 +280,7 @@ bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
         } while (buckets > 0 && ws->purge_cursor != 0);
     }
     bool has_room = w.log_bytes == 0 || exec_try_reserve(x, w.log_bytes);
-    /* A workspace that is created again must start empty, whatever that costs. */
+    /* A workspace that is created again must start empty, and has asked for the room before. */
     bool is_tight = ws->state == WORKSPACE_DROPPED && refuse_history(&w) != NULL;
     if (has_room) delete_doomed(&w, is_tight);
     buf_free(&w.doomed);

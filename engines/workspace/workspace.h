@@ -155,6 +155,9 @@ cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, works
     workspace_run_flush_slice;
 /* Returns true if the process has room to delete keys with names of this total size in one step. */
 bool workspace_may_flush_at_once(size_t names_bytes);
+/* Returns false if the workspace is dropped, and there is no room to delete its rest in one step. It is for a
+ * command that runs on all shards in their order, of which the first decides. */
+bool workspace_may_purge_at_once(const struct exec *x, struct bytes scope);
 /* Deletes a dropped workspace's keys from up to `buckets` hash buckets, except those whose
  * history does not fit. Returns true to be called again. */
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets);

@@ -9,6 +9,10 @@
 #define RECORDS_BYTES 512u /* WAL space for one change of the workspace catalog. */
 /* Hash buckets purged before WS DROP replies: about 10,000 keys per shard. */
 #define DROP_FIRST_BUCKETS 2048u
+#define ERR_STILL_DROPPING                                                                         \
+    "OOM this workspace is still being dropped, and there is no memory to delete its other keys "  \
+    "in "                                                                                          \
+    "one step. Try again when WS INFO no longer finds it, or use another id"
 
 /* Finds a workspace by id. Returns NULL after replying an error. */
 static struct workspace *find(const struct shard *s, struct bytes id, bool or_purging,
@@ -70,6 +74,8 @@ static void run_create(struct exec *x)
     const char *error = workspace_parse(x->argv + 2, x->argc - 2, &def);
     if (error != NULL || def.scope.len == 0) {
         reply_error(x->reply, error != NULL ? error : WORKSPACE_BAD_ID);
+    } else if (!workspace_may_purge_at_once(x, scope_bytes(&def.scope))) {
+        reply_error(x->reply, ERR_STILL_DROPPING);
     } else if (exec_reserve(x, RECORDS_BYTES)) {
         struct workspace *was = workspace_find(x->shard, scope_bytes(&def.scope));
         bool was_dropped = was != NULL && was->state == WORKSPACE_DROPPED;

@@ -352,6 +352,16 @@ def test_keys_with_long_names_are_deleted_in_slices(mode, shards, length, how, t
         assert peak_bytes(node) < LIMIT
 
 
+def test_a_workspace_is_not_created_again_without_room_to_delete_its_keys(tmp_path):
+    with limited(tmp_path, 4) as node:
+        admin, tenant = node.client(), Workspace(node, "SPREAD", "BYTES", "120mb")
+        store_long_names(tenant.client(), 20_000)
+        create = ("WS", "CREATE", "again", "SPREAD", "ID", tenant.id)
+        assert b"still being dropped" in admin.pipeline_raw([("MULTI",), ("WS", "DROP", tenant.id), create, ("EXEC",)])[3]
+        until(lambda: not admin.call_raw(*create).startswith(b"-OOM"))
+        assert admin.call("DBSIZE") == 0 and tenant.client().call("SET", "k", 1) == b"OK" and peak_bytes(node) < LIMIT
+
+
 def test_a_workspace_that_is_created_again_has_none_of_its_long_names():
     with start_process(shards=2) as node:
         admin, tenant = node.client(), Workspace(node, "SPREAD")
