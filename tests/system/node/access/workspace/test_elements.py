@@ -93,6 +93,15 @@ def test_an_older_element_can_be_read_but_not_restored(ws, write):
     assert c.call("DEL", "k", "to") == 1
 
 
+def test_a_document_with_too_long_a_name_is_not_restored(ws):
+    """Parsing the name takes more working memory than a workspace gets."""
+    ws.admin.call("JSON.SET", "k", "$", b'{"%s":1}' % LARGE)
+    payload = ws.admin.call("DUMP", "k")
+    ws.admin.call("DEL", "k")
+    c = ws.client()
+    assert "more working memory" in refusal(c, "RESTORE", "k", 0, payload) and c.call("EXISTS", "k") == 0
+
+
 def test_the_properties_of_a_node_count_together(ws):
     c, half = ws.client(), GROW.format("x" * 11, 19)
     c.call("GRAPH.QUERY", "g", f"CREATE ({{a: {half}}})")
