@@ -168,6 +168,15 @@ static bool apply_overlay(const struct overlay *o, bool announces)
     return ok;
 }
 
+static void add_images(const struct shard *s, const struct saved_args *first, struct images *to)
+{
+    for (const struct saved_args *e = first; e != NULL; e = e->next) {
+        uint64_t before = to->bytes;
+        if (!e->key->needs_image) image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
+        e->key->needs_image |= to->bytes > before;
+    }
+}
+
 /* Returns false after an error reply if the copies that history needs of the keys do not fit. */
 static bool fits_history(const struct draft *d, struct reply *reply)
 {
@@ -177,12 +186,8 @@ static bool fits_history(const struct draft *d, struct reply *reply)
     EACH_SHARD (i, d->written) {
         for (struct txn_key *k = d->overlay[i]->keys; k != NULL; k = k->next)
             k->needs_image = false;
-        for (const struct saved_args *e = d->overlay[i]->effects.first; e != NULL; e = e->next) {
-            uint64_t before = all.bytes;
-            if (!e->key->needs_image)
-                judge->add(d->shard[i], &e->key->key, e->opcode, e->argc, &all);
-            e->key->needs_image |= all.bytes > before;
-        }
+        add_images(d->shard[i], d->overlay[i]->effects.first, &all);
+        add_images(d->shard[i], d->overlay[i]->pushes.first, &all);
     }
     const char *error =
         judge->refusal(d->shard[__builtin_ctzll(d->written)], scope_bytes(&d->scope), all);

@@ -304,6 +304,17 @@ def test_a_pop_that_has_waited_needs_room_in_history(tmp_path):
         assert peak_bytes(node) < LIMIT
 
 
+def test_a_deferred_message_needs_room_in_history(tmp_path):
+    with limited(tmp_path, 2) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        c.call("MQ", "CREATE", "k")
+        for _ in range(90):
+            c.pipeline([("MQ", "PUSH", "k", "f", "x" * 10_000)] * 100)
+        c.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("TXN", "BEGIN"), ("MQ", "PUBLISH", "k", "f", 1)])
+        assert b"no room for the copy" in c.call_raw("TXN", "COMMIT")
+        assert peak_bytes(node) < LIMIT
+
+
 def test_a_query_that_has_run_long_needs_room_in_history(tmp_path):
     with limited(tmp_path, 1) as node:
         tenant = Workspace(node, "BYTES", "115mb")
