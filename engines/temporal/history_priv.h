@@ -9,6 +9,8 @@
 
 #define NEVER INT64_MAX /* The horizon of a key that no rule covers, or whose slot is moving. */
 
+#define LARGE_BYTES (1u << 20) /* Images of this size ask for room in the process. */
+
 /* The history of a key, oldest first and never empty. The key did not exist before the first entry,
  * unless that entry is ENTRY_BACKWARD. As long as a chain exists, every change of its key is added
  * to it. */
@@ -70,8 +72,9 @@ struct history {
     int64_t pass_us;
     /* The bytes logged in the current event-loop iteration, which pass_us identifies. */
     size_t iteration_bytes;
-    struct shard *sandbox; /* The shard in which values are rebuilt. */
-    struct chain **sweep;  /* Where garbage collection continues, or NULL while it rests. */
+    _Atomic uint64_t *claim; /* The memory that is set aside for this shard's next images. */
+    struct shard *sandbox;   /* The shard in which values are rebuilt. */
+    struct chain **sweep;    /* Where garbage collection continues, or NULL while it rests. */
     struct timer sweep_timer;
     /* The progress of a snapshot of the history. No history is freed while a snapshot runs. */
     struct history_save {
@@ -197,6 +200,8 @@ void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uin
 /* ---- limits.c */
 /* Returns true if the process has the memory for an image of the value. */
 bool history_has_room(const struct history *h, const struct record *value);
+/* Gives back the memory that the last judgement has set aside. */
+void history_end_claim(struct history *h);
 /* Returns true if the key's history is retained and its next change must first record a full copy
  * (image) or undo entries. */
 bool history_lacks_image(const struct history *h, const struct db_key *key);

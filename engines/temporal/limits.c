@@ -18,7 +18,6 @@
 #define ELEMENT_BYTES 8u        /* What an element takes in an image beyond its bytes in a value. */
 #define DENSE_ELEMENT_BYTES 24u /* A value whose elements take more is no larger as an image. */
 #define CHAIN_BYTES 144u        /* A chain, and the entries around an image. */
-#define LARGE_BYTES (1u << 20)
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
 
@@ -120,6 +119,33 @@ static void add_image(struct images *to, const struct record *value, bool is_del
         to->growth += bytes;
 }
 
+/* What each thread is about to take for images. Without it, shards that judge at the same moment
+ * would all count on the same free memory. */
+static _Atomic uint64_t claims[SHARDS_MAX];
+
+void history_end_claim(struct history *h)
+{
+    if (h->claim != NULL) *h->claim = 0;
+    h->claim = NULL;
+}
+
+/* The claim ends when a large value has been opened, or else with the collector's next turn. */
+static bool claim_room(struct history *h, uint64_t bytes)
+{
+    uint64_t all = headroom_reserve() / 2;
+    history_end_claim(h);
+    h->claim = &claims[reactor_core() % SHARDS_MAX];
+    *h->claim = bytes;
+    for (uint32_t i = 0; i < SHARDS_MAX; i++)
+        all += claims[i];
+    if (!headroom_has(all)) {
+        history_end_claim(h);
+        return false;
+    }
+    engine_wake(h->host);
+    return true;
+}
+
 static bool fits_node(const struct history *h, struct images all)
 {
     uint64_t limit = h->shard->shared->maxmemory;
@@ -130,7 +156,7 @@ static bool fits_node(const struct history *h, struct images all)
         return false;
     /* The WAL's buffers hold the images too, and so do those of another tap, which double. */
     size_t copies = h->tap.next != NULL || h->shard->taps.first != &h->tap ? 5 : 2;
-    return headroom_has(copies * all.bytes + headroom_reserve() / 2);
+    return claim_room(history_of(h->shard), copies * all.bytes);
 }
 
 bool history_has_room(const struct history *h, const struct record *value)

@@ -315,6 +315,17 @@ def test_a_deferred_message_needs_room_in_history(tmp_path):
         assert peak_bytes(node) < LIMIT
 
 
+def test_shards_do_not_count_on_the_same_room_for_history(tmp_path):
+    with limited(tmp_path, 8) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "115mb").client()
+        push_backlogs(c, 6, 13)
+        at = int(time.time() * 1000) + 1500
+        c.pipeline([*[("PEXPIREAT", name, at) for name in range(6)], ("TEMPORAL.RETAIN", "", 10**9)])
+        until(lambda: c.call("DBSIZE") < 6)
+        let_pass(1, "what must not happen has no event")
+        assert peak_bytes(node) < LIMIT
+
+
 def test_a_query_that_has_run_long_needs_room_in_history(tmp_path):
     with limited(tmp_path, 1) as node:
         tenant = Workspace(node, "BYTES", "115mb")
