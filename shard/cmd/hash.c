@@ -3,10 +3,12 @@
 
 #include <math.h>
 
+#include "shard/base/scope.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/images.h"
 #include "shard/exec/meter.h"
 
 /* Opens the hash at argv[1], or creates an empty one in c->e.record. Returns false after an error
@@ -237,11 +239,35 @@ static void run_hmget(struct exec *x)
         reply_field(x, r, x->argv[i]);
 }
 
+/* Returns the number of unexpired fields, which reply_walk() will return. */
+static int64_t live_fields(const struct exec *x, const struct record *r)
+{
+    struct hash_times_iter it;
+    struct bytes field;
+    int64_t time_ms, count = r == NULL ? 0 : (int64_t)hash_len(r);
+    if (likely(r == NULL || !record_is_due(r, x->now_ms))) return count;
+    hash_times_start(r, &it);
+    while (hash_times_next(&it, &field, &time_ms) && time_ms <= x->now_ms)
+        count--;
+    return count;
+}
+
+/* Returns the reason if expired fields must stay, because their history has no room. */
+static const char *why_expired_fields_stay(const struct exec *x, const struct record *r)
+{
+    struct images image = {.bytes = 0};
+    if (likely(r == NULL || !record_is_due(r, x->now_ms) || image_judge == NULL)) return NULL;
+    struct db_key key = exec_key(x, x->argv[1]);
+    image_judge->add(x->shard, &key, OP_HPEXPIREAT, 1, &image);
+    return images_refusal(x, scope_of(key.name), image);
+}
+
 static void run_hlen(struct exec *x)
 {
     struct record *r;
     if (!read_hash(x, &r)) return;
-    reply_i64(x->reply, r == NULL ? 0 : (int64_t)hash_len(r));
+    bool counts_all = r != NULL && why_expired_fields_stay(x, r) == NULL;
+    reply_i64(x->reply, counts_all ? (int64_t)hash_len(r) : live_fields(x, r));
 }
 
 static void run_hexists(struct exec *x)
@@ -261,19 +287,6 @@ static void run_hstrlen(struct exec *x)
     bool found = r != NULL && hash_get(r, x->argv[2], tmp, &value) &&
                  !hash_is_expired(r, x->argv[2], x->now_ms);
     reply_i64(x->reply, found ? (int64_t)value.len : 0);
-}
-
-/* Returns the number of unexpired fields, which reply_walk() will return. */
-static int64_t live_fields(const struct exec *x, const struct record *r)
-{
-    struct hash_times_iter it;
-    struct bytes field;
-    int64_t time_ms, count = r == NULL ? 0 : (int64_t)hash_len(r);
-    if (likely(r == NULL || !record_is_due(r, x->now_ms))) return count;
-    hash_times_start(r, &it);
-    while (hash_times_next(&it, &field, &time_ms) && time_ms <= x->now_ms)
-        count--;
-    return count;
 }
 
 static void reply_walk(struct exec *x, const struct record *r, bool fields, bool values)
@@ -419,10 +432,18 @@ static void draw(struct draws *d, int64_t count)
         draw_walking(d);
 }
 
+/* Returns false after an error reply. A draw cannot pass over expired fields. */
+static bool read_for_draws(struct exec *x, struct record **record_out)
+{
+    if (!read_hash(x, record_out)) return false;
+    const char *refusal = why_expired_fields_stay(x, *record_out);
+    return refusal == NULL || exec_refuse(x, refusal);
+}
+
 static void run_hrandfield_one(struct exec *x)
 {
     struct record *r;
-    if (!read_hash(x, &r)) return;
+    if (!read_for_draws(x, &r)) return;
     if (r == NULL) {
         reply_null(x->reply);
         return;
@@ -459,7 +480,7 @@ static void run_hrandfield(struct exec *x)
     int64_t count;
     struct draws d = {.x = x};
     struct record *r;
-    if (!parse_draws(x, &count, &d.with_values) || !read_hash(x, &r)) return;
+    if (!parse_draws(x, &count, &d.with_values) || !read_for_draws(x, &r)) return;
     if (r == NULL || count == 0) {
         reply_array(x->reply, 0);
         return;

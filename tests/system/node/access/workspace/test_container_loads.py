@@ -235,6 +235,17 @@ def test_upkeep_waits_for_room_in_history(prepare, tmp_path):
         until(is_done)
 
 
+def test_expired_fields_that_wait_for_room_in_history_are_not_seen(tmp_path):
+    with limited(tmp_path, 1) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        for i in range(800):
+            c.call("HSET", "k", i, "x" * 100_000)
+        c.pipeline([("HPEXPIRE", "k", 500, "FIELDS", 799, *range(799)), ("TEMPORAL.RETAIN", "", 10**9)])
+        until(lambda: c.call("HKEYS", "k") == [b"799"])
+        assert c.call("HLEN", "k") == 1
+        assert all(b"history" in reply for reply in c.pipeline_raw([("HRANDFIELD", "k"), ("HRANDFIELD", "k", 5)]))
+
+
 def test_large_dead_letters_stay_as_they_are_without_room_in_history(tmp_path):
     with limited(tmp_path, 2) as node:
         c = Workspace(node, "BYTES", "115mb").client()
