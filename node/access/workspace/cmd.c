@@ -11,8 +11,7 @@
 #define DROP_FIRST_BUCKETS 2048u
 #define ERR_STILL_DROPPING                                                                         \
     "OOM this workspace is still being dropped, and there is no memory to delete its other keys "  \
-    "in "                                                                                          \
-    "one step. Try again when WS INFO no longer finds it, or use another id"
+    "in one step. Try again when WS INFO no longer finds it, or use another id"
 
 /* Finds a workspace by id. Returns NULL after replying an error. */
 static struct workspace *find(const struct shard *s, struct bytes id, bool or_purging,
