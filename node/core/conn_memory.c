@@ -135,6 +135,19 @@ bool shards_fit_memory(uint32_t shards)
 
 /* ---- The memory of connections */
 
+#define RECEIVE_BUFFERS_MAX 256u
+#define RECEIVE_BUFFERS_MIN 32u
+
+/* Every buffer becomes resident in time, so those of all shards get a sixteenth of the memory. */
+uint32_t receive_buffers_for_memory(void)
+{
+    uint64_t part = read_memory_bytes() / 16 / node.shards;
+    uint32_t count = RECEIVE_BUFFERS_MAX;
+    while (count > RECEIVE_BUFFERS_MIN && count * RECEIVE_BUFFER_BYTES > part)
+        count /= 2;
+    return count;
+}
+
 /* The limits are reread because they can change while the process runs. */
 uint64_t process_memory_bytes(int64_t now_ms)
 {

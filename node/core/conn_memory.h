@@ -14,6 +14,9 @@ uint64_t process_memory_bytes(int64_t now_ms);
 uint32_t shards_for_memory(uint32_t cpus);
 /* Returns false, and logs why, if so many shards would leave the process too little to work with. */
 bool shards_fit_memory(uint32_t shards);
+#define RECEIVE_BUFFER_BYTES (16u << 10)
+/* Returns how many buffers each worker gets for the input of its connections. */
+uint32_t receive_buffers_for_memory(void);
 
 struct conn;
 /* A workspace pays for its input, so its connections must not receive megabytes in one iteration. Call

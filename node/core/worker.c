@@ -478,27 +478,13 @@ static void measure_iterations(struct reactor *r)
         r->iteration_cpu_every = (uint32_t)every;
 }
 
-#define RECEIVE_BUFFER_BYTES (16u << 10)
-#define RECEIVE_BUFFERS_MAX 256u
-#define RECEIVE_BUFFERS_MIN 32u
-
-/* Every buffer becomes resident in time, so those of all shards get a sixteenth of the memory. */
-static uint32_t count_receive_buffers(void)
-{
-    uint64_t part = process_memory_bytes(clock_wall_us(&clock_real) / 1000) / 16 / node.shards;
-    uint32_t count = RECEIVE_BUFFERS_MAX;
-    while (count > RECEIVE_BUFFERS_MIN && count * RECEIVE_BUFFER_BYTES > part)
-        count /= 2;
-    return count;
-}
-
 static bool start(struct worker *w)
 {
     const char *why_not_uring = NULL;
     struct io *io;
     struct io_opts io_opts = {.kind = config.io,
                               .entries = 1024,
-                              .buffers = count_receive_buffers(),
+                              .buffers = receive_buffers_for_memory(),
                               .buffer_bytes = RECEIVE_BUFFER_BYTES};
     enum rc rc = io_open(&io_opts, &io, &why_not_uring);
     if (rc != RC_OK) {
