@@ -193,17 +193,18 @@ static const struct record *value_without_image(const struct history *h, const s
 
 /* A change of a hash keeps the former values of its fields. Any argument may name one. */
 static void add_former_fields(struct images *to, const struct history *h, const struct db_key *key,
-                              const struct request *rq)
+                              const struct cmd_spec *spec, const struct bytes *args, uint32_t argc)
 {
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes former;
+    if (spec->temporal != HISTORY_FIELDS && spec->temporal != HISTORY_FIELD_PAIRS) return;
     h = history_at(h, key->slot);
     const struct record *value = h != NULL ? db_peek(h->shard->ks, key) : NULL;
     if (value == NULL || record_type(value) != VALUE_HASH || value_bytes(value) < LARGE_BYTES ||
         (chain_find(h, key) == NULL && !history_lacks_image(h, key)))
         return;
-    for (uint32_t i = 2; i < rq->argc; i++)
-        if (hash_get(value, rq->argv[i], tmp, &former)) to->bytes += former.len;
+    for (uint32_t i = 0; i < argc; i++)
+        if (hash_get(value, args[i], tmp, &former)) to->bytes += former.len;
 }
 
 /* A write first deletes a value that has expired, whatever else it does. */
@@ -264,19 +265,29 @@ static const char *refuse_images_of(const struct history *h, const struct reques
         bool is_gone = value != NULL && has_expired(h->shard, value);
         if (is_gone || (value != NULL && !undo_is_certain(spec, rq->argc, value)))
             add_image(&all, value, is_gone || (flags & (KEY_RM | KEY_OW)));
-        else if (spec->temporal == HISTORY_FIELDS || spec->temporal == HISTORY_FIELD_PAIRS)
-            add_former_fields(&all, h, &key, rq);
+        else
+            add_former_fields(&all, h, &key, spec, rq->argv + 2, rq->argc - 2);
     }
     if (spec->opcode == OP_MOVE) add_moved_image(&all, h, rq);
     arena_rewind(scratch, mark);
     return all.bytes == 0 ? NULL : refuse_images(h->shard, scope, all);
 }
 
+static bool is_recording(const struct shard *s)
+{
+    return s->engines != NULL && temporal_is_on(s) && history_may_log(history_of(s));
+}
+
+static const struct cmd_spec *spec_of_effect(const struct shard *s, uint32_t opcode)
+{
+    return opcode < s->opcodes ? s->by_opcode[opcode] : NULL;
+}
+
 static void add_image_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
                                 uint32_t argc, struct images *to)
 {
-    if (s->engines == NULL || !temporal_is_on(s) || !history_may_log(history_of(s))) return;
-    const struct cmd_spec *spec = opcode < s->opcodes ? s->by_opcode[opcode] : NULL;
+    if (!is_recording(s)) return;
+    const struct cmd_spec *spec = spec_of_effect(s, opcode);
     const struct record *value = value_without_image(history_of(s), key, 0);
     if (value == NULL) return;
     bool is_gone = has_expired(s, value);
@@ -284,7 +295,16 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
         add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
 }
 
-const struct image_judge history_image_judge = {add_image_of_effect, refuse_images};
+static void add_undo_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
+                               const struct bytes *args, uint32_t argc, struct images *to)
+{
+    const struct cmd_spec *spec = spec_of_effect(s, opcode);
+    if (spec != NULL && is_recording(s) && history_lacks_image(history_of(s), key))
+        add_former_fields(to, history_of(s), key, spec, args, argc);
+}
+
+const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect,
+                                                refuse_images};
 
 /* ---- Other refusals */
 

@@ -7,6 +7,8 @@
 #include "shard/base/veto.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/images.h"
+#include "shard/exec/log_value.h"
+#include "shard/exec/rename.h"
 #include "shard/exec/replay.h"
 #include "shard/types/cold.h"
 
@@ -171,9 +173,12 @@ static bool apply_overlay(const struct overlay *o, bool announces)
 static void add_images(const struct shard *s, const struct saved_args *first, struct images *to)
 {
     for (const struct saved_args *e = first; e != NULL; e = e->next) {
+        if (e->key->needs_image) continue;
         uint64_t before = to->bytes;
-        if (!e->key->needs_image) image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
-        e->key->needs_image |= to->bytes > before;
+        image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
+        e->key->needs_image = to->bytes > before;
+        if (!e->key->needs_image)
+            image_judge->add_undo(s, &e->key->key, e->opcode, e->argv + 1, e->argc - 1, to);
     }
 }
 
@@ -193,6 +198,37 @@ static bool fits_history(const struct draft *d, struct reply *reply)
         judge->refusal(d->shard[__builtin_ctzll(d->written)], scope_bytes(&d->scope), all);
     if (error != NULL) reply_error(reply, error);
     return error == NULL;
+}
+
+/* Returns the size of the value if the effect is a RENAME that must log it, and otherwise 0. */
+static size_t renamed_log_bytes(const struct shard *s, const struct saved_args *e)
+{
+    if (e->opcode != OP_RENAME) return 0;
+    struct db_key to = db_key(e->key->key.db, e->argv[1]);
+    const struct record *r = db_peek(s->ks, &e->key->key);
+    if (r == NULL ||
+        (rename_host.may_log_names != NULL && rename_host.may_log_names(s, &e->key->key, &to)))
+        return 0;
+    return record_is_cold(r) ? e->key->stored_bytes : exec_value_log_bytes_as(r, to.name);
+}
+
+/* A draft's RENAME has only the names, so it asks for room here as the command would. */
+static bool affords_renames(const struct draft *d, struct reply *reply)
+{
+    struct reply muted = {.muted = true};
+    size_t bytes = 0;
+    EACH_SHARD (i, d->written) {
+        struct shard *s = d->shard[i];
+        struct exec x = {.shard = s, .reply = &muted, .access = ACCESS_SCOPED};
+        size_t before = bytes;
+        for (const struct saved_args *e = d->overlay[i]->effects.first; e != NULL; e = e->next)
+            bytes += renamed_log_bytes(s, e);
+        if (bytes > before && !exec_reserve(&x, bytes)) {
+            shard_reply_refused(reply, RC_NOMEM);
+            return false;
+        }
+    }
+    return true;
 }
 
 /* The effects load the values that have been offloaded since the commands ran. */
@@ -219,7 +255,8 @@ static bool may_commit(struct draft *d, struct reply *reply)
     EACH_SHARD (i, d->written)
         for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
             if (!sandbox__may_push(d, p, reply)) return false;
-    return affords_loads(d, reply) && (d->scope.len == 0 || fits_history(d, reply));
+    return affords_loads(d, reply) &&
+           (d->scope.len == 0 || (affords_renames(d, reply) && fits_history(d, reply)));
 }
 
 bool draft_may_commit(struct draft *d, struct reply *reply)

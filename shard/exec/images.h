@@ -17,6 +17,9 @@ extern const struct image_judge {
     /* Adds the image that an effect with `argc` arguments needs, if any. */
     void (*add)(const struct shard *s, const struct db_key *key, uint32_t opcode, uint32_t argc,
                 struct images *to);
+    /* Adds what an effect without an image keeps instead. `args` are those after the key. */
+    void (*add_undo)(const struct shard *s, const struct db_key *key, uint32_t opcode,
+                     const struct bytes *args, uint32_t argc, struct images *to);
     /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
 } * _Atomic image_judge;

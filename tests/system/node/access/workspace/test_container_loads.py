@@ -326,6 +326,30 @@ def test_a_deferred_message_needs_room_in_history(tmp_path):
         assert peak_bytes(node) < LIMIT
 
 
+def test_a_commit_needs_room_for_the_fields_that_it_deletes(tmp_path):
+    with limited(tmp_path, 2) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        for i in range(1600):
+            c.call("HSET", "k", i, "x" * 50_000)
+        c.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("TXN", "BEGIN"), *[("HDEL", "k", *range(i, i + 50)) for i in range(0, 1500, 50)]])
+        assert b"no room for the copy" in c.call_raw("TXN", "COMMIT")
+        assert c.call("HLEN", "k") == 1600 and peak_bytes(node) < LIMIT
+
+
+@pytest.mark.parametrize("reader", ["history", "CDC", None])
+def test_a_commit_needs_room_to_log_a_renamed_value(reader, tmp_path):
+    with limited(tmp_path, 2) as node:
+        c = Workspace(node, "BYTES", "115mb").client()
+        push_backlogs(c, 1, 90)
+        if reader == "history":
+            c.call("TEMPORAL.RETAIN", "to", 10**9)
+        elif reader == "CDC":
+            node.client().call("CDC.SLOT", "CREATE", "s")
+        reply = c.pipeline_raw([("TXN", "BEGIN"), ("RENAME", 0, "to"), ("TXN", "COMMIT")])[2]
+        assert reply.startswith(b"-OOM" if reader else b"+OK")
+        assert c.call("EXISTS", 0 if reader else "to") == 1 and peak_bytes(node) < LIMIT
+
+
 def test_shards_do_not_count_on_the_same_room_for_history(tmp_path):
     with limited(tmp_path, 8) as node:
         c = Workspace(node, "SPREAD", "BYTES", "115mb").client()
