@@ -60,6 +60,9 @@ static void take_pair(void *taking, struct bytes name, struct bytes value)
 {
     struct taking *t = taking;
     struct value n = value_text(name), v = value_text(value);
+    /* The guard is suspended, so its arena refuses nothing. */
+    guard_expect(t->arena, name.len + value.len);
+    if (guard_of(t->arena)->why != NULL) return;
     t->all.items[t->all.count++] = value_copy(&n, t->arena);
     t->all.items[t->all.count++] = value_copy(&v, t->arena);
 }
