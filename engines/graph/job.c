@@ -346,19 +346,20 @@ static bool advance(struct exec *x, struct gjob *j, struct graph_value *v, bool 
 /* Returns a reference to the graph as it was at that time, or NULL after an error reply. */
 static struct graph *read_past(struct exec *x, int64_t at_ms)
 {
-    struct record *r;
+    struct past_value past;
     struct graph *g = NULL;
     if (account_is_exhausted(payer_of(x))) {
         reply_error(x->reply, ERR_BUDGET);
         return NULL;
     }
-    if (!temporal_read(x, x->argv[1], at_ms, &r)) return NULL;
+    if (!temporal_read(x, x->argv[1], at_ms, &past)) return NULL;
+    struct record *r = past.record;
     if (r != NULL && record_type(r) == graph_type.id)
         graph_retain(g = graph_of(engine_value_of(r)));
     else
         reply_error(x->reply, r == NULL ? ERR_NO_GRAPH : ERR_WRONGTYPE);
     if (g != NULL) graph_charge_unkeyed(g, payer_of(x));
-    if (r != NULL) exec_free_record(x, r);
+    temporal_free(x, &past);
     return g;
 }
 

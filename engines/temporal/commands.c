@@ -1,7 +1,12 @@
 /* TEMPORAL.RETAIN, RULES, GET and HISTORY, and the table of commands. */
 #include "engines/temporal/history_priv.h"
+#include "shard/base/account.h"
+#include "shard/base/allowance.h"
+#include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/types/hash.h"
+
+#define UNCOUNTED_BYTES (64 << 10) /* A small value is never refused. */
 
 const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t *ms_out)
 {
@@ -78,7 +83,42 @@ static bool reaches(struct exec *x, const struct db_key *key, int64_t *from_ms)
     return false;
 }
 
-bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms, struct record **out)
+/* Counts the value ahead of its growth, because other shards weigh the node meanwhile. */
+static bool may_grow(void *value, int64_t grown)
+{
+    struct past_value *v = value;
+    if (grown <= v->work_bytes + UNCOUNTED_BYTES) return true;
+    int64_t more = grown + WORK_STEP_BYTES - v->work_bytes;
+    if (account_would_exhaust(v->tenant, (size_t)grown) || !account_takes_work(0, (size_t)more))
+        return false;
+    budget_count_as_work(more);
+    v->work_bytes += more;
+    return true;
+}
+
+void temporal_free(struct exec *x, struct past_value *v)
+{
+    if (v->record != NULL) exec_free_record(x, v->record);
+    if (v->work_bytes != 0) budget_count_as_work(-v->work_bytes);
+    *v = (struct past_value){0};
+}
+
+static bool rebuild(struct exec *x, const struct db_key *key, int64_t at_ms, struct past_value *v)
+{
+    *v = (struct past_value){.tenant =
+                                 x->access & ACCESS_SCOPED ? work_memory_for(key->name).tenant : 0};
+    allowance_begin(may_grow, v);
+    bool ok = temporal_copy(x->shard, key, at_ms, &v->record);
+    if (!ok && allowance_is_spent())
+        reply_error(x->reply, ERR_BUDGET);
+    else if (!ok)
+        exec_reply_nomem(x);
+    (void)allowance_end();
+    if (!ok || (v->record != NULL && !temporal_outlives(v->record, at_ms))) temporal_free(x, v);
+    return ok;
+}
+
+bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms, struct past_value *out)
 {
     struct db_key key = exec_key(x, name);
     struct buf why = {.tag = MEM_EXEC};
@@ -90,15 +130,7 @@ bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms, struct reco
     }
     if (!reaches(x, &key, &at_ms)) return false;
     int64_t now_ms = temporal_now_ms(x->shard);
-    if (at_ms > now_ms) at_ms = now_ms;
-    if (!temporal_copy(x->shard, &key, at_ms, out)) {
-        exec_reply_nomem(x);
-        return false;
-    }
-    if (*out == NULL || temporal_outlives(*out, at_ms)) return true;
-    exec_free_record(x, *out);
-    *out = NULL;
-    return true;
+    return rebuild(x, &key, at_ms < now_ms ? at_ms : now_ms, out);
 }
 
 bool temporal_outlives(struct record *r, int64_t at_ms)
@@ -112,7 +144,7 @@ bool temporal_outlives(struct record *r, int64_t at_ms)
 static void run_get(struct exec *x)
 {
     bool dump = x->argc == 5 && bytes_is(x->argv[4], "DUMP");
-    struct record *r;
+    struct past_value v;
     int64_t at_ms;
     if (!bytes_is(x->argv[2], "AS_OF") || (x->argc > 4 && !dump)) {
         reply_error(x->reply,
@@ -120,14 +152,13 @@ static void run_get(struct exec *x)
         return;
     }
     if (!exec_arg_range(x, 3, 0, INT64_MAX, ERR_AS_OF, &at_ms) ||
-        !temporal_read(x, x->argv[1], at_ms, &r))
+        !temporal_read(x, x->argv[1], at_ms, &v))
         return;
-    if (r == NULL) {
+    if (v.record == NULL)
         reply_null(x->reply);
-        return;
-    }
-    history_reply_value(x, r, dump);
-    exec_free_record(x, r);
+    else
+        history_reply_value(x, v.record, dump);
+    temporal_free(x, &v);
 }
 
 /* ---- TEMPORAL.HISTORY */

@@ -210,6 +210,8 @@ extern const struct image_judge history_image_judge;
 
 /* ---- rebuild.c */
 void history_free_sandbox(struct history *h);
+/* Copies a value for a rebuild. Returns NULL if memory runs out, or the allowance refuses it. */
+MUST_CHECK struct record *history_try_copy(const struct record *value);
 
 /* ---- collect.c */
 void history_collect_now(struct history *h);

@@ -3,6 +3,7 @@
  * same code that recovery uses. */
 #include "engines/sketch/sketch.h"
 #include "engines/temporal/history_priv.h"
+#include "shard/base/allowance.h"
 #include "shard/exec/replay.h"
 #include "shard/types/stream.h"
 
@@ -45,6 +46,7 @@ static bool run_entry(struct rebuild *r, const struct entry *e)
 {
     struct bytes arg = r->key.name;
     uint32_t at = 0;
+    if (allowance_refuses(e->args_bytes)) return false;
     r->args.len = 0;
     do
         buf_add(&r->args, &arg, sizeof arg);
@@ -68,9 +70,14 @@ static struct record *exchange(const struct rebuild *r, struct record *value)
     return db_commit(r->sandbox->ks, &r->key, &entry) ? old : value;
 }
 
+struct record *history_try_copy(const struct record *value)
+{
+    return allowance_refuses(value_bytes(value)) ? NULL : value_try_copy(value, record_key(value));
+}
+
 static bool copy_value(const struct record *value, struct record **out)
 {
-    *out = value != NULL ? value_try_copy(value, record_key(value)) : NULL;
+    *out = value != NULL ? history_try_copy(value) : NULL;
     return value == NULL || *out != NULL;
 }
 

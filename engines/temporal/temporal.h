@@ -82,10 +82,17 @@ bool temporal_may_append(const struct shard *s, const struct engine_record *u);
 
 /* ---- for other engines */
 
-/* Gives a command a copy of what the key held at that time, or NULL; exec_free_record() frees it.
- * Returns false after an error reply. */
+/* A copy of what a key once held. It counts as work, so it evicts no key and refuses no write. */
+struct past_value {
+    struct record *record; /* NULL if there was none. */
+    uint64_t tenant;
+    int64_t work_bytes;
+};
+/* Gives a command the key's value at that time, for temporal_free(). Returns false after an error
+ * reply. */
 MUST_CHECK bool temporal_read(struct exec *x, struct bytes name, int64_t at_ms,
-                              struct record **out);
+                              struct past_value *out);
+void temporal_free(struct exec *x, struct past_value *v);
 
 /* Checks that there is capacity for new rules with these prefixes. Returns false after an error
  * reply. */
@@ -109,7 +116,7 @@ int64_t temporal_now_ms(const struct shard *s);
  * that the key has no history, so its value then was the current one. */
 uint64_t temporal_version(const struct shard *s, const struct db_key *key, int64_t at_ms);
 /* Gives the value at a time not before the horizon, or NULL if there was none. The caller frees it
- * and checks its expiry. Returns false if memory runs out. */
+ * and checks its expiry. Returns false if memory runs out, or the caller's allowance is spent. */
 MUST_CHECK bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
                               struct record **out);
 /* Removes the fields of a past value that had expired by at_ms. Returns false if the whole value

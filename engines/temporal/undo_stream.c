@@ -412,7 +412,7 @@ bool rewind_stream(struct record *value, const struct entry *counters, uint32_t 
     struct counters c;
     if (!copy_argument(counters, &at, &c, sizeof c)) return false;
     /* Entries can only be appended, so the stream is emptied and filled again. Its groups stay. */
-    struct record *copy = value_try_copy(value, record_key(value));
+    struct record *copy = history_try_copy(value);
     if (copy == NULL) return false;
     (void)stream_trim(s, &(struct stream_trim){.max_len = 0}, &rest);
     if (rest != NULL) record_free(rest);

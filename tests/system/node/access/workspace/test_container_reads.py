@@ -2,6 +2,7 @@
 import pytest
 
 from moonlib.container import in_container, peak_bytes
+from moonlib.resp import encode, value_of
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
@@ -29,3 +30,36 @@ def test_an_aggregation_stops_copying_a_hash_when_its_budget_is_spent():
         until(lambda: c.call("FT.SEARCH", "ix", "*", "NOCONTENT")[0] == 1)
         assert refusal(c, "FT.AGGREGATE", "ix", "*", "LOAD", "*").startswith("OOM")
         assert peak_bytes(node) < LIMIT
+
+
+def retain_a_list(c, elements):
+    for _ in range(elements // 100):
+        c.call("RPUSH", "k", *[bytes(1000)] * 100)
+    c.call("TEMPORAL.RETAIN", "", 10**9)
+    then = c.call("TEMPORAL.SNAPSHOT_AT")
+    c.call("RPUSH", "k", "a")
+    return then
+
+
+def test_a_past_value_refuses_no_neighbour():
+    with start_process(shards=2, args=SETTINGS) as node:
+        admin, c = node.client(), Workspace(node, "BYTES", "16mb").client()
+        then = retain_a_list(c, 12_000)
+        admin.call("CONFIG", "SET", "maxmemory", used(admin) + 3 * MIB, "maxmemory-work", "64mb")
+        for key in range(32):
+            with node.client() as neighbour:
+                c.send(encode(["TEMPORAL.GET", "k", "AS_OF", then]))
+                for _ in range(100):
+                    assert neighbour.call("SET", key, 1) == b"OK"
+                assert len(value_of(c.read_raw())) == 12_000
+        assert admin.call("CONFIG", "SET", "maxmemory", used(admin) - 6 * MIB) == b"OK"
+        until(lambda: admin.call_raw("SET", "k", 1).startswith(b"-OOM"))
+
+
+def test_a_past_value_that_cannot_fit_is_not_begun():
+    with limited() as node:
+        c = Workspace(node, "BYTES", "108mb").client()
+        then = retain_a_list(c, 90_000)
+        before = peak_bytes(node)
+        assert refusal(c, "TEMPORAL.GET", "k", "AS_OF", then).startswith("OOM")
+        assert peak_bytes(node) < before + 8 * MIB
