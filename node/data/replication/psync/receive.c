@@ -50,6 +50,12 @@ struct receiver {
     uint64_t keys;
 };
 
+static bool fail_for_memory(struct upstream *u)
+{
+    staging_note_no_memory();
+    return upstream_fail(u, "its data does not fit into memory: give this node more memory");
+}
+
 /* ---- Reading the snapshot from the socket. */
 
 /* Sends an empty line each second, which tells the primary that the load is still going on. With
@@ -61,7 +67,7 @@ static bool keep_alive(struct upstream *u, bool checks)
     if (now_ms - u->spoke_ms < 1000) return true;
     u->spoke_ms = now_ms;
     buf_add_byte(&u->link.out, '\n');
-    if (checks && !replication_memory_fits(0)) return upstream_fail(u, STAGING_NO_MEMORY);
+    if (checks && !replication_memory_fits(0)) return fail_for_memory(u);
     return link_send(&u->link) || upstream_fail(u, "%s", u->link.error);
 }
 
@@ -73,8 +79,7 @@ static bool move_to_blocks(struct receiver *r, bool all)
         size_t len = (size_t)(r->in.at - from);
         if (len < (all ? 1 : STAGING_BLOCK_BYTES)) return true;
         if (len > STAGING_BLOCK_BYTES) len = STAGING_BLOCK_BYTES;
-        if (!staging_add_block(r->filling, bytes_view(from, len)))
-            return upstream_fail(r->u, STAGING_NO_MEMORY);
+        if (!staging_add_block(r->filling, bytes_view(from, len))) return fail_for_memory(r->u);
         r->u->link.used += len;
     }
 }
@@ -144,7 +149,7 @@ static bool wait_for_shards(struct receiver *r, uint32_t batches_max)
         (void)usleep(1000);
     }
     enum rc rc = (enum rc)atomic_load(&r->load.rc);
-    if (rc == RC_NOMEM) return upstream_fail(r->u, STAGING_NO_MEMORY);
+    if (rc == RC_NOMEM) return fail_for_memory(r->u);
     return rc == RC_OK ? ok : upstream_fail(r->u, "a key cannot be stored: %s", rc_text(rc));
 }
 
@@ -340,7 +345,7 @@ static enum job_result load_early(struct worker *w, struct upstream *u, void *ar
 {
     if (!apply_has_room()) return JOB_LATER;
     enum rc rc = load_block_alone(w, arg);
-    if (rc == RC_NOMEM) (void)upstream_fail(u, STAGING_NO_MEMORY);
+    if (rc == RC_NOMEM) (void)fail_for_memory(u);
     return rc == RC_AGAIN ? JOB_MORE : JOB_DONE;
 }
 

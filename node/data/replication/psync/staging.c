@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 
+#include "node/core/conn_memory.h"
 #include "node/data/persistence/import/import.h"
 #include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
@@ -29,6 +30,7 @@
 #define LOG_WAIT_MS 2u
 #define PURGE_BLOCKS 8u
 #define LARGE_BYTES (1u << 20)
+#define KEPT_PART 16u /* Old data up to this part of the memory is too little to make room. */
 
 static struct builder {
     _Alignas(64) struct inbox inbox;
@@ -39,6 +41,8 @@ static struct builder {
     struct arrival arrival;
 } builders[SHARDS_MAX];
 static atomic_bool needs_sweep;
+/* The last load has kept much old data, and it has run out of memory. */
+static atomic_bool kept_much, lacked_memory;
 
 static bool is_in_place(void)
 {
@@ -202,6 +206,8 @@ static enum rc build_some(struct shard *s, struct staged_batch *b)
         enum rc rc = arrival_step(arrival);
         return rc == RC_AGAIN ? RC_OK : rc;
     }
+    /* The allocator refuses small values only when many come without a pause. */
+    if (b->keys_done == 0 && !headroom_fits_pages(b->bytes.len)) return RC_NOMEM;
     for (uint32_t i = 0; i < count; i++)
         ahead[i] = keys[i].key;
     exec_load(s->ks, ahead, count, true);
@@ -322,16 +328,23 @@ enum rc staging_drop_old(struct worker *w)
 }
 
 /* Returns true if the old data can be served during the load. The memory check assumes that the
- * new data is as large as the old. */
+ * new data is as large as the old, unless the last load has shown that it is larger. */
 static bool keeps_old_data(void)
 {
     uint64_t old = mem_limited_bytes(), limit = atomic_load(&node.shared.maxmemory);
     bool any = false;
     if (is_in_place()) return false;
     if (replication_opts.load == LOAD_SWAPDB) return true;
+    if (kept_much && lacked_memory) return false;
     for (uint32_t db = 0; db < config.databases; db++)
         any |= has_keys(db);
-    return any && replication_memory_fits(old) && (limit == 0 || 2 * old <= limit);
+    return any && replication_memory_fits(old) && headroom_has(old) &&
+           (limit == 0 || 2 * old <= limit);
+}
+
+void staging_note_no_memory(void)
+{
+    lacked_memory = true;
 }
 
 void staging_stop_serving(void)
@@ -347,7 +360,11 @@ enum rc staging_begin(struct worker *w)
     assert(workers_are_paused() && role_is_replica() && !node.load.syncs);
     atomic_store(&node.load.syncs, true);
     atomic_store(&needs_sweep, false);
-    if (keeps_old_data()) return flush(w, STAGING_FIRST_DB, DATABASES_MAX);
+    bool keeps = keeps_old_data();
+    uint64_t most = process_memory_bytes(clock_wall_us(&clock_real) / 1000);
+    kept_much = keeps && mem_live_bytes(MEM_DATA) > most / KEPT_PART;
+    lacked_memory = false;
+    if (keeps) return flush(w, STAGING_FIRST_DB, DATABASES_MAX);
     staging_stop_serving();
     return flush(w, 0, DATABASES_MAX);
 }

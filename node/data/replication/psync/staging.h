@@ -8,7 +8,6 @@
 #include "node/core/worker.h"
 
 #define STAGING_BLOCK_BYTES (256u << 10)
-#define STAGING_NO_MEMORY "its data does not fit into memory: give this node more memory"
 
 struct staged_key {
     struct db_key key; /* key.name.data is not set until the key is built. */
@@ -43,6 +42,8 @@ uint8_t staging_db(uint8_t db);
 struct staged_batch *staging_batch_new(struct staging_load *load);
 /* Adds a copy of the next part of a long value. Returns false if memory is short. */
 MUST_CHECK bool staging_add_block(struct staged_batch *b, struct bytes part);
+/* Makes the next load drop the old data first, if that has taken much of the memory. */
+void staging_note_no_memory(void);
 /* Hands the batch to a shard, which frees it. */
 void staging_send(uint32_t shard, struct staged_batch *b);
 
