@@ -212,23 +212,20 @@ static size_t renamed_log_bytes(const struct shard *s, const struct saved_args *
     return record_is_cold(r) ? e->key->stored_bytes : exec_value_log_bytes_as(r, to.name);
 }
 
-/* A draft's RENAME has only the names, so it asks for room here as the command would. */
-static bool affords_renames(const struct draft *d, struct reply *reply)
+/* Asks for the room to log all effects, as one command of the workspace would. */
+static bool affords_logging(const struct draft *d, struct reply *reply)
 {
-    struct reply muted = {.muted = true};
+    struct exec x = {.access = ACCESS_SCOPED};
     size_t bytes = 0;
     EACH_SHARD (i, d->written) {
-        struct shard *s = d->shard[i];
-        struct exec x = {.shard = s, .reply = &muted, .access = ACCESS_SCOPED};
-        size_t before = bytes;
+        x.shard = d->shard[i];
+        bytes += d->overlay[i]->log_bytes;
         for (const struct saved_args *e = d->overlay[i]->effects.first; e != NULL; e = e->next)
-            bytes += renamed_log_bytes(s, e);
-        if (bytes > before && !exec_reserve(&x, bytes)) {
-            shard_reply_refused(reply, RC_NOMEM);
-            return false;
-        }
+            bytes += renamed_log_bytes(x.shard, e);
     }
-    return true;
+    if (bytes == 0 || !exec_lacks_room_to_log(&x, bytes)) return true;
+    shard_reply_refused(reply, RC_NOMEM);
+    return false;
 }
 
 /* The effects load the values that have been offloaded since the commands ran. */
@@ -245,6 +242,7 @@ static bool affords_loads(const struct draft *d, struct reply *reply)
 static bool may_commit(struct draft *d, struct reply *reply)
 {
     draft_catch_up(d);
+    if (d->scope.len > 0 && !affords_logging(d, reply)) return false;
     EACH_SHARD (i, d->written) {
         (void)slab_use(d->shard[i]->slab);
         if (!shard_admit(d->shard[i], d->flags | CMD_WRITE, d->overlay[i]->log_bytes, reply))
@@ -255,8 +253,7 @@ static bool may_commit(struct draft *d, struct reply *reply)
     EACH_SHARD (i, d->written)
         for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
             if (!sandbox__may_push(d, p, reply)) return false;
-    return affords_loads(d, reply) &&
-           (d->scope.len == 0 || (affords_renames(d, reply) && fits_history(d, reply)));
+    return affords_loads(d, reply) && (d->scope.len == 0 || fits_history(d, reply));
 }
 
 bool draft_may_commit(struct draft *d, struct reply *reply)

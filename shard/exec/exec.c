@@ -14,6 +14,7 @@
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
+#include "shard/exec/log_value.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
@@ -791,7 +792,7 @@ bool exec_owns_slot(const struct exec *x, uint16_t slot)
 /* The WAL's buffers may stay half empty. A tap, such as that of the replicas, collects the records in
  * a buffer that doubles, and then copies them. One that precedes them logs as much again.
  * `bytes` may be several times too high, so only workspaces must have room for all that. */
-static bool lacks_room_to_log(const struct exec *x, size_t bytes)
+HOT_INLINE bool lacks_room_to_log(const struct exec *x, size_t bytes)
 {
     if (likely(bytes <= UNASKED_LOG_BYTES) || x->replay || !shard_has_effects(x->shard))
         return false;
@@ -804,6 +805,11 @@ static bool lacks_room_to_log(const struct exec *x, size_t bytes)
     /* Each shard that the command holds reserves its own buffers. */
     if (x->cross != NULL) copies += 2 * (size_t)(__builtin_popcountll(x->cross->mask) - 1);
     return !headroom_has(copies * bytes + headroom_reserve());
+}
+
+bool exec_lacks_room_to_log(const struct exec *x, size_t bytes)
+{
+    return lacks_room_to_log(x, bytes);
 }
 
 static enum rc reserve(struct exec *x, size_t bytes)

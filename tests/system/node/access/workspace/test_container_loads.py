@@ -336,6 +336,18 @@ def test_a_commit_needs_room_for_the_fields_that_it_deletes(tmp_path):
         assert c.call("HLEN", "k") == 1600 and peak_bytes(node) < LIMIT
 
 
+@pytest.mark.parametrize("retain_ms, others", [(10**9, 850), (0, 1000)])
+def test_a_commit_needs_room_to_log_its_effects(retain_ms, others, tmp_path):
+    with limited(tmp_path, 1, "--maxmemory-work", "100mb") as node:
+        admin, c = node.client(), Workspace(node, "BYTES", "115mb").client()
+        c.pipeline([("TEMPORAL.RETAIN", "", retain_ms), ("TXN", "BEGIN")])
+        for client, count in ((c, 150), (admin, others)):
+            for i in range(count):
+                client.call("SET", i, bytes(100_000))
+        assert c.call_raw("TXN", "COMMIT").startswith(b"-OOM")
+        assert c.call("DBSIZE") == 0 and peak_bytes(node) < LIMIT
+
+
 @pytest.mark.parametrize("reader", ["history", "CDC", None])
 def test_a_commit_needs_room_to_log_a_renamed_value(reader, tmp_path):
     with limited(tmp_path, 2) as node:
