@@ -12,6 +12,7 @@
 /* A shrinking blob moves back inline only below this size. Otherwise a packed collection near the
  * limit would move in and out with every other command. */
 #define INLINE_AGAIN_MAX (RECORD_INLINE_MAX * 3 / 4)
+#define LARGE_BLOB_BYTES (256u << 10)
 
 static uint8_t *value_at(const struct record *r)
 {
@@ -43,12 +44,13 @@ void record_blob_free(void *ptr, uint32_t cap)
     if (ptr != NULL) slab_free(ptr, cap);
 }
 
-/* A blob grows by half, so that repeated appends copy each byte a bounded number of times. */
+/* A blob grows by half, so that repeated appends copy each byte a bounded number of times. For a
+ * large one, whose spare room counts toward quotas and maxmemory, the next size class does that. */
 static uint32_t grown_cap(uint32_t cap, uint32_t len)
 {
-    uint64_t grown = (uint64_t)cap + cap / 2;
-    if (grown > STRING_BYTES_MAX) grown = STRING_BYTES_MAX;
-    return grown > len ? (uint32_t)grown : len;
+    if (len > LARGE_BLOB_BYTES) return len;
+    uint32_t grown = cap + cap / 2;
+    return grown > len ? grown : len;
 }
 
 static bool blob_move(struct record_out *o, uint32_t room, uint32_t len)

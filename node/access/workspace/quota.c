@@ -118,10 +118,29 @@ static int64_t last_bit_of(const struct exec *x)
     return last;
 }
 
-/* Returns the zero padding that SETRANGE, SETBIT or BITFIELD would add, which may be far larger
- * than the arguments. */
+/* Returns the block of a string that has one of its own in memory, or NULL. */
+static const struct record_out *block_of(const struct record *r)
+{
+    bool has_one = r != NULL && record_type(r) == VALUE_STRING && (r->flags & RECORD_OUT) &&
+                   !record_is_cold(r);
+    return has_one ? record_out(r) : NULL;
+}
+
+/* Returns the spare room that a string gets if a write up to `end` outgrows its block. */
+static int64_t spare_room(const struct record_out *block, size_t end)
+{
+    if (block == NULL || end <= block->cap || end > STRING_BYTES_MAX) return 0;
+    return (int64_t)(slab_good_size(end) - end);
+}
+
+/* Returns the spare room and the zero padding that APPEND, SETRANGE, SETBIT or BITFIELD would add,
+ * which may be far larger than the arguments. */
 static int64_t padding_of(struct exec *x)
 {
+    if (x->spec->opcode == OP_APPEND) {
+        const struct record_out *block = block_of(exec_peek(x, &x->key));
+        return block != NULL ? spare_room(block, block->len + x->argv[2].len) : 0;
+    }
     int64_t offset = 0;
     bool is_field = x->spec->opcode == OP_BITFIELD,
          bits = is_field || (x->spec->traits & TRAIT_BIT_OFFSET);
@@ -132,9 +151,10 @@ static int64_t padding_of(struct exec *x)
         return 0;
     if (offset < 0 || offset > INT64_MAX / 2) return 0;
     const struct record *r = exec_peek(x, &x->key);
-    int64_t padding =
-        (bits ? offset / 8 : offset) - (r != NULL ? (int64_t)value_stored_bytes(r) : 0);
-    return padding > 0 ? padding : 0;
+    if (bits) offset /= 8;
+    int64_t padding = offset - (r != NULL ? (int64_t)value_stored_bytes(r) : 0);
+    size_t end = (size_t)offset + (bits ? 1 : x->argv[3].len);
+    return (padding > 0 ? padding : 0) + spare_room(block_of(r), end);
 }
 
 /* Returns true if the workspace may evict one of its own keys for a write. Under an eviction policy
