@@ -25,6 +25,14 @@ static _Thread_local struct veto {
     bool owns_blocks;
 } veto;
 static _Thread_local uint32_t undos;
+static _Thread_local int64_t value_as_work;
+
+/* A value that is built aside is no data until its command ends, so it evicts and refuses nobody. */
+static void count_value_as_work(int64_t bytes)
+{
+    budget_count_as_work(bytes - value_as_work);
+    value_as_work = bytes;
+}
 
 void veto_begin(uint64_t tenant)
 {
@@ -51,6 +59,7 @@ __attribute__((noinline)) void veto_end(void)
 {
     veto__tags = 0;
     veto.error = NULL;
+    if (unlikely(value_as_work != 0)) count_value_as_work(0);
 }
 
 const char *veto_error(void)
@@ -63,7 +72,9 @@ static const char *judge_value(size_t more)
     double bytes = (double)(thread_value_bytes() - veto.data_before) + (double)more;
     uint64_t limit = account_limit(veto.tenant);
     if (limit != 0 && bytes > VALUE_LIMITS * (double)limit) return ERR_VALUE;
-    return headroom_has(more + headroom_reserve() / 2) ? NULL : ERR_BUDGET;
+    if (!headroom_has(more + headroom_reserve() / 2)) return ERR_BUDGET;
+    count_value_as_work(bytes > 0 ? (int64_t)bytes : 0);
+    return NULL;
 }
 
 static const char *judge_work(size_t more)

@@ -1,9 +1,13 @@
 """The memory that a write takes beyond its result exceeds no quota, and refuses no neighbour."""
 import itertools
+import os
+import select
 
 import pytest
 
+from moonlib.resp import encode
 from moonlib.server import start_process
+from moonlib.together import until
 from moonlib.workspaces import Workspace
 
 MIB = 1 << 20
@@ -23,3 +27,30 @@ def test_a_growing_string_stays_within_the_quota(command):
         replies = (c.call_raw(*GROW[command](i)) for i in itertools.count())
         assert next(reply for reply in replies if reply.startswith(b"-")).startswith(b"-ERR workspace quota")
         assert tenant.info()["bytes"] <= 13 * MIB and c.call("STRLEN", "k") > 11 * MIB
+
+
+def used(client):
+    return int(client.call("INFO", "memory").split(b"\nused_memory:")[1].split()[0])
+
+
+def check_that_no_neighbour_is_refused(node, c, command):
+    admin = node.client()
+    admin.call("CONFIG", "SET", "maxmemory", used(admin) + 3 * MIB, "maxmemory-work", "64mb")
+    for key in range(32):
+        with node.client() as neighbour:
+            c.send(encode(command))
+            while not select.select([c.socket], [], [], 0)[0]:
+                assert neighbour.call("SET", key, 1) == b"OK"
+            assert not c.read_raw().startswith(b"-")
+    admin.call("CONFIG", "SET", "maxmemory", 10 * MIB)
+    until(lambda: admin.call_raw("SET", "k", 1).startswith(b"-OOM"))
+
+
+@pytest.mark.full
+def test_a_value_that_is_built_to_replace_another_refuses_no_neighbour():
+    with start_process(shards=2, args=["--workspace-time-share", 100]) as node:
+        c = Workspace(node, "BYTES", "24mb").client()
+        for _ in range(100):
+            c.call("SADD", "k", *[os.urandom(90) for _ in range(700)])
+        c.call("COPY", "k", "z")
+        check_that_no_neighbour_is_refused(node, c, ("COPY", "k", "z", "REPLACE"))
