@@ -362,7 +362,7 @@ static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
 static struct bytes show_json(json_ref root, const struct json_path *path, struct showing s,
                               struct arena *arena)
 {
-    s.text.tag = MEM_ENGINE;
+    s.text.tag = s.meter != NULL ? MEM_EXEC : MEM_ENGINE; /* Only a query has a meter. */
     s.root = root;
     if (root == NULL) return absent;
     if (!json_path_select(path, root, arena, s.meter, show_match, &s) || s.failed) {
@@ -402,14 +402,15 @@ bool document_show_all(const struct record *r, uint32_t dialect,
             each(ctx, name, value.data == NULL ? BYTES_LIT("") : value);
         return true;
     }
-    struct buf text = {.tag = MEM_ENGINE};
-    if (json_of_record(r) != NULL && !has_room_to_show(&text, json_of_record(r))) return false;
+    struct buf text = {.tag = MEM_EXEC};
+    if (json_of_record(r) == NULL) return true;
+    if (!has_room_to_show(&text, json_of_record(r))) return false;
     if (dialect >= 3) buf_add_byte(&text, '[');
-    bool whole = json_of_record(r) != NULL && json_print(&text, json_of_record(r), NULL, 0);
-    if (dialect >= 3) buf_add_byte(&text, ']');
+    bool whole = json_print(&text, json_of_record(r), NULL, 0);
+    if (whole && dialect >= 3) buf_add_byte(&text, ']');
     if (whole) each(ctx, BYTES_LIT("$"), buf_bytes(&text));
     buf_free(&text);
-    return true;
+    return whole;
 }
 
 uint64_t document_count_all(const struct record *r)

@@ -54,3 +54,16 @@ def test_a_value_that_is_built_to_replace_another_refuses_no_neighbour():
             c.call("SADD", "k", *[os.urandom(90) for _ in range(700)])
         c.call("COPY", "k", "z")
         check_that_no_neighbour_is_refused(node, c, ("COPY", "k", "z", "REPLACE"))
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("options", [(), ("RETURN", 1, "$.a")])
+def test_a_document_that_a_search_prints_refuses_no_neighbour(options):
+    with start_process(shards=2, args=["--workspace-time-share", 100]) as node:
+        c = Workspace(node, "BYTES", "24mb").client()
+        c.call("JSON.SET", "k", "$", '{"n":1,"a":[]}')
+        for _ in range(100):
+            c.call("JSON.ARRAPPEND", "k", "$.a", "[" + ",".join([f'"{"x" * 100}"'] * 1000) + "]")
+        c.call("FT.CREATE", "ix", "ON", "JSON", "SCHEMA", "$.n", "AS", "n", "NUMERIC")
+        until(lambda: c.call("FT.SEARCH", "ix", "*", "NOCONTENT")[0] == 1)
+        check_that_no_neighbour_is_refused(node, c, ("FT.SEARCH", "ix", "*", *options))
