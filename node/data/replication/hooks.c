@@ -77,6 +77,7 @@ __attribute__((noinline)) static void see_to_due(struct worker *w)
     uint32_t due = atomic_exchange(due_of(w), 0);
     if (due & WAKE_DEMOTED) on_demoted(w);
     if (due & (WAKE_DEMOTED | WAKE_WAITERS)) wait_check(w);
+    if ((due & WAKE_SYNC) && w->shard.journal != NULL) journal_sync_now(w->shard.journal);
     if (due & WAKE_POSITIONS) role_site.begin_positions(w);
     if (due & WAKE_STAGING) staging_wake(w);
     if (due & WAKE_CONTROL) control_step(w);

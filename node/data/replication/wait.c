@@ -110,6 +110,9 @@ static void on_timer(struct timer *t)
 {
     const struct wait *x = container_of(t, struct wait, timer);
     assert(worker_is_self(x->conn->worker));
+    /* Under `appendfsync no` a client waits, as in Redis. The source of a migration must not. */
+    if (x->logs > 0 && x->conn->session.user == ACL_PEER && config.appendfsync == JOURNAL_NO)
+        replication_wake(UINT64_MAX, WAKE_SYNC);
     replication_wake(UINT64_C(1) << x->conn->worker->index, WAKE_WAITERS);
 }
 
