@@ -19,6 +19,7 @@
 #include "shard/journal/ship.h"
 
 #define PURGE_SLICE_NS 300000u
+#define PURGE_SLICE_BYTES (256u << 10) /* A slice ends sooner if the names of its keys are long. */
 #define DELIVERY_COPIES 3u /* Records are copied for the shards, into values and into the WAL. */
 #define MARGIN_SHARE 32u   /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
 
@@ -294,18 +295,27 @@ bool migration__may_purge(const struct worker *w)
            (w->shard.journal == NULL || !journal_behind(w->shard.journal));
 }
 
-static void add_name(void *names, struct record *r)
+struct doomed {
+    struct buf names;
+    size_t bytes; /* The size of all names of this slice. */
+};
+
+static void add_name(void *doomed, struct record *r)
 {
+    struct doomed *d = doomed;
     struct bytes key = record_key(r);
+    if (d->bytes >= PURGE_SLICE_BYTES) return;
+    d->bytes += key.len;
     key.data = memcpy(arena_alloc(&worker_self()->args, key.len + 1), key.data, key.len);
-    buf_add(names, &key, sizeof key);
+    buf_add(&d->names, &key, sizeof key);
 }
 
 void migration__purge(struct worker *w)
 {
     struct migration_worker *sw = migration__of(w);
     struct shard *s = &w->shard;
-    struct buf names = {.tag = MEM_CLUSTER}, why = {.tag = MEM_CLUSTER};
+    struct doomed d = {.names.tag = MEM_CLUSTER};
+    struct buf why = {.tag = MEM_CLUSTER};
     struct arena_mark mark = arena_mark(&w->args);
     uint64_t until_ns = clock_mono_ns(s->reactor.clock) + PURGE_SLICE_NS;
     assert(worker_is_self(w) && sw->primary && !sw->map->unconfirmed);
@@ -325,18 +335,20 @@ void migration__purge(struct worker *w)
         uint8_t db = 0;
         while (db_slot_count(s->ks, db, slot) == 0)
             db++;
-        names.len = 0;
+        d.names.len = 0;
         /* The purge may delete imported keys. Reset the count of imported bytes, which would
          * otherwise delay the next checkpoint. */
         checkpoint_imported_bytes = 0;
         if (db_scan_slot(sw->purge_cursor) != slot) sw->purge_cursor = db_scan_from_slot(slot);
-        sw->purge_cursor = db_scan(s->ks, db, sw->purge_cursor, add_name, &names);
-        if (names.len > 0 && apply(s, OP_DEL, db, slot, &names, &why) != RC_OK) break;
+        uint64_t next = db_scan(s->ks, db, sw->purge_cursor, add_name, &d);
+        if (d.names.len > 0 && apply(s, OP_DEL, db, slot, &d.names, &why) != RC_OK) break;
+        if (d.bytes >= PURGE_SLICE_BYTES) break; /* The next slice takes the rest of the bucket. */
+        sw->purge_cursor = next;
         if (clock_mono_ns(s->reactor.clock) > until_ns) break;
     }
     shard_tx_end(s);
     arena_rewind(&w->args, mark);
-    buf_free(&names);
+    buf_free(&d.names);
     buf_free(&why);
     publish(sw);
 }
