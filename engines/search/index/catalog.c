@@ -15,6 +15,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"
 #include "shard/exec/long_names.h"
@@ -538,24 +539,45 @@ void search__run_alter(struct exec *x)
     }
 }
 
+#define DEL_RECORD_BYTES 36u /* A DEL takes this much in the WAL, besides its key. */
+#define NAME_COPIES 3u       /* Each name is in a list and in the WAL's buffers. */
+#define ERR_NAMES                                                                                  \
+    "OOM there is no memory to delete all documents in one step: drop the index without DD, and "  \
+    "delete its keys with DEL"
+
+/* A walk over the keys that are dropped with an index. */
 struct doomed {
     struct index *ix;
+    void (*each)(struct doomed *d, struct bytes key);
+    const struct exec *x;
+    struct images images;
     struct buf keys;
-    uint32_t count;
+    size_t log_bytes;
 };
 
-static void doom(struct doomed *d, struct bytes key)
+static void measure_name(struct doomed *d, struct bytes key)
+{
+    d->log_bytes += key.len + DEL_RECORD_BYTES;
+}
+
+static void list_name(struct doomed *d, struct bytes key)
 {
     uint32_t len = (uint32_t)key.len;
     buf_add(&d->keys, &len, sizeof len);
     buf_add_bytes(&d->keys, key);
-    d->count++;
+    measure_name(d, key);
+}
+
+static void add_image(struct doomed *d, struct bytes name)
+{
+    struct db_key key = db_key(d->ix->def->db, name);
+    images_add(d->x, &key, &d->images);
 }
 
 static void doom_if_wanted(void *doomed, struct record *r)
 {
     struct doomed *d = doomed;
-    if (index_wants(d->ix, d->ix->def->db, r)) doom(d, record_key(r));
+    if (index_wants(d->ix, d->ix->def->db, r)) d->each(d, record_key(r));
 }
 
 static void doom_if_covered(void *doomed, struct record *r)
@@ -565,51 +587,60 @@ static void doom_if_covered(void *doomed, struct record *r)
         engine_with_value(ix->host, r, doom_if_wanted, doomed);
 }
 
-/* Lists the keys of an index's documents. A suspended index has none, so the keys are scanned. */
-static struct doomed list_documents(struct index *ix)
+/* Visits the keys of an index's documents. A suspended index has none, so the keys are scanned. */
+static void walk_documents(struct doomed *d, struct index *ix)
 {
-    struct doomed d = {.ix = ix, .keys.tag = MEM_ENGINE};
     uint64_t cursor = 0;
+    d->ix = ix;
     while (room_is_suspended(ix) &&
-           (cursor = engine_scan(ix->host, ix->def->db, cursor, doom_if_covered, &d)) != 0)
+           (cursor = engine_scan(ix->host, ix->def->db, cursor, doom_if_covered, d)) != 0)
         continue;
     for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
          base = docs_next(&ix->docs, base + WINDOW_DOCS))
         for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
             const struct doc *doc = docs_at(&ix->docs, base + i);
-            if (doc != NULL) doom(&d, doc_key(doc));
+            if (doc != NULL) d->each(d, doc_key(doc));
         }
-    return d;
 }
 
-static void add_images(const struct exec *x, struct index *ix, struct images *to)
+static struct index *index_on(const struct exec *x, const struct shard *s)
 {
-    struct buf keys = list_documents(ix).keys;
-    uint32_t len;
-    for (size_t at = 0; at < keys.len; at += sizeof len + len) {
-        memcpy(&len, keys.data + at, sizeof len);
-        struct db_key key = db_key(ix->def->db, bytes_view(keys.data + at + sizeof len, len));
-        images_add(x, &key, to);
-    }
-    buf_free(&keys);
+    return catalog_look(engine_state_on(s, &search_engine), x->key.db, x->argv[1]);
 }
 
-/* One thread drops an index on all shards in their order. The first measures the history of all, so
- * that all or none refuse. */
-static bool has_room_in_history(struct exec *x, struct bytes scope)
+static const char *refuse_history(const struct exec *x)
+{
+    struct exec on = *x;
+    struct doomed d = {.each = add_image, .x = &on};
+    if (image_judge == NULL) return NULL;
+    for (uint32_t i = 0; i < x->shard->count; i++) {
+        on.shard = x->shard->shared->shards[i];
+        for (struct index *ix = index_on(x, on.shard); ix != NULL; ix = emptying_original(ix))
+            walk_documents(&d, ix);
+    }
+    return image_judge->refusal(x->shard, scope_of(x->argv[1]), d.images);
+}
+
+/* Judges the names that the shards `from` to `until` have to list and log. */
+static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t until)
+{
+    struct doomed d = {.each = measure_name};
+    if (x->replay || headroom_has_copies(NAME_COPIES, mem_limited_bytes())) return NULL;
+    for (uint32_t i = from; i < until; i++) {
+        struct index *ix = index_on(x, x->shard->shared->shards[i]);
+        if (ix != NULL) walk_documents(&d, ix);
+    }
+    return headroom_has_copies(NAME_COPIES, d.log_bytes) ? NULL : ERR_NAMES;
+}
+
+/* One thread drops an index on all shards in their order. The first measures for all, so that all or
+ * none refuse. */
+static bool has_room_to_delete(struct exec *x)
 {
     static _Thread_local const char *refusal;
-    struct images all = {.bytes = 0};
-    struct exec on = *x;
-    if (image_judge == NULL || x->replay) return true;
-    for (uint32_t i = 0; x->shard->index == 0 && i < x->shard->count; i++) {
-        on.shard = x->shard->shared->shards[i];
-        struct index *ix =
-            catalog_look(engine_state_on(on.shard, &search_engine), x->key.db, x->argv[1]);
-        for (; ix != NULL; ix = emptying_original(ix))
-            add_images(&on, ix, &all);
-    }
-    if (x->shard->index == 0) refusal = image_judge->refusal(x->shard, scope, all);
+    if (x->replay) return true;
+    if (x->shard->index == 0 && (refusal = refuse_history(x)) == NULL)
+        refusal = refuse_names(x, 0, x->shard->count);
     return refusal == NULL || exec_refuse(x, refusal);
 }
 
@@ -618,9 +649,13 @@ static bool has_room_in_history(struct exec *x, struct bytes scope)
  * changed, after replying with an error. */
 static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index *ix)
 {
-    struct doomed d = list_documents(ix);
+    /* An index that was still being built has only now got all its documents. */
+    const char *refusal = refuse_names(x, x->shard->index, x->shard->index + 1);
+    if (refusal != NULL) return exec_refuse(x, refusal);
+    struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC};
+    walk_documents(&d, ix);
     struct buf keys = d.keys;
-    bool ok = exec_reserve(x, keys.len + (size_t)d.count * 32);
+    bool ok = exec_reserve(x, d.log_bytes);
     if (ok) drop_index(e, ix->def->db, ix->def->name);
     for (size_t at = 0; ok && at < keys.len;) {
         uint32_t len;
@@ -657,7 +692,7 @@ static void run_drop(struct exec *x, bool deletes)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
-    if (deletes && !has_room_in_history(x, scope_of(x->argv[1]))) return;
+    if (deletes && !has_room_to_delete(x)) return;
     if (ix == NULL) {
         reply_done_already(x, "Unknown Index name");
         return;

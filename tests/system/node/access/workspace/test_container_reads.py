@@ -1,4 +1,4 @@
-"""Reads that copy a large value. The copy takes no node past its limit, and refuses no neighbour."""
+"""Commands that copy a large value or many names. The copy takes no node past its limit, and refuses no neighbour."""
 import pytest
 
 from moonlib.container import in_container, peak_bytes
@@ -13,8 +13,8 @@ LIMIT = 160 * MIB
 SETTINGS = ["--workspace-time-share", 100, "--save", ""]
 
 
-def limited():
-    return start_process(shards=2, args=[*SETTINGS, "--maxmemory", "128mb"], prefix=in_container(LIMIT))
+def limited(**options):
+    return start_process(shards=2, args=[*SETTINGS, "--maxmemory", "128mb"], prefix=in_container(LIMIT), **options)
 
 
 def used(client):
@@ -63,3 +63,14 @@ def test_a_past_value_that_cannot_fit_is_not_begun():
         before = peak_bytes(node)
         assert refusal(c, "TEMPORAL.GET", "k", "AS_OF", then).startswith("OOM")
         assert peak_bytes(node) < before + 8 * MIB
+
+
+def test_an_index_is_not_dropped_with_more_names_than_can_be_listed():
+    with limited(appendonly="yes") as node:
+        c = Workspace(node, "BYTES", "108mb").client()
+        c.call("FT.CREATE", "ix", "SCHEMA", "a", "TAG")
+        for i in range(3000):
+            c.call("HSET", f"{i}" + "k" * 30_000, "a", "b")
+        assert "without DD" in refusal(c, "FT.DROPINDEX", "ix", "DD")
+        assert c.pipeline([("DBSIZE",), ("FT._LIST",)]) == [3000, [b"ix"]] and peak_bytes(node) < LIMIT
+        assert c.call("FT.DROPINDEX", "ix") == b"OK"
