@@ -84,11 +84,13 @@ static const struct cmd_spec rows[] = {
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
-/* Answers this shard's part of a request to all shards. GRAPH.LIST sends one byte, the database
- * number. A longer request comes from a search that follows a graph's edges. */
+/* Answers this shard's part of a request to all shards. It comes from GRAPH.LIST, or from a search
+ * that follows a graph's edges. */
 static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
-    return (a->question.len == 1 ? graph__answer_list : graph__answer_linked)(e, a, budget_us);
+    size_t len = strlen(LIST_QUESTION);
+    bool lists = a->question.len > len && memcmp(a->question.data, LIST_QUESTION, len) == 0;
+    return (lists ? graph__answer_list : graph__answer_linked)(e, a, budget_us);
 }
 
 static void init(void)

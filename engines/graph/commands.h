@@ -36,6 +36,8 @@ cmd_run graph__run_create, graph__run_delete, graph__run_copy, graph__run_info, 
     graph__run_slowlog;
 cmd_run_conn graph__run_list, graph__run_config;
 bool graph__answer_linked(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
+/* The question of GRAPH.LIST begins with this. That of a search begins with a database's number. */
+#define LIST_QUESTION "LIST"
 bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
 /* DUMP and COPY of large graphs (transfer.c). The next two functions are hooks of the key type. */

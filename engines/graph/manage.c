@@ -88,10 +88,14 @@ void graph__run_memory(struct exec *x)
 }
 
 /* ---- GRAPH.LIST. Each shard scans its keys in slices, and returns names that are each preceded by
- * their length. */
+ * their length. The question is LIST_QUESTION, the database's number and the workspace's prefix. An
+ * answer begins with a plus, or is an error that begins with a minus. */
+
+#define LIST_SLICE_BYTES (256u << 10) /* The memory of an answer is judged between its slices. */
 
 struct listing {
     struct buf *out;
+    struct bytes scope;
     int64_t now_ms;
     uint64_t cursor;
 };
@@ -100,36 +104,49 @@ static void list_record(void *ctx, struct record *r)
 {
     const struct listing *l = ctx;
     struct bytes name = record_key(r);
-    if (record_type(r) != graph_type.id || record_expired(r, l->now_ms)) return;
+    if (record_type(r) != graph_type.id || record_expired(r, l->now_ms) ||
+        !scope_holds(l->scope, name))
+        return;
     buf_add(l->out, &name.len, sizeof name.len);
     buf_add_bytes(l->out, name);
 }
 
 bool graph__answer_list(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
-    if (a->job == NULL) a->job = mem_zalloc(MEM_EXEC, sizeof(struct listing));
+    const uint8_t *db = a->question.data + strlen(LIST_QUESTION);
+    if (a->job == NULL) {
+        a->job = mem_zalloc(MEM_EXEC, sizeof(struct listing));
+        buf_add_byte(a->out, '+');
+    }
     struct listing *l = a->job;
     l->out = a->out;
+    l->scope = bytes_view(db + 1, a->question.len - strlen(LIST_QUESTION) - 1);
     l->now_ms = engine_now_ms(e->host);
+    size_t before = a->out->len;
     for (uint32_t buckets = 0; !a->cancelled; buckets++) {
-        if (buckets > 2 * budget_us) return true;
-        l->cursor = engine_scan(e->host, a->question.data[0], l->cursor, list_record, l);
+        if (buckets > 2 * budget_us || a->out->len - before > LIST_SLICE_BYTES) return true;
+        l->cursor = engine_scan(e->host, *db, l->cursor, list_record, l);
         if (l->cursor == 0) break;
+    }
+    if (a->cancelled) {
+        a->out->len = 0;
+        buf_add_bytes(a->out, BYTES_LIT("-" ERR_CANCELLED));
     }
     mem_free(MEM_EXEC, l, sizeof *l);
     return false;
 }
 
-static void join_list(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+static void reply_list(struct call *c, struct bytes scope, const struct bytes *parts,
+                       uint32_t count)
 {
     struct buf found;
-    struct bytes name, scope = scope_bytes(arg);
+    struct bytes name;
     buf_init(&found, MEM_EXEC);
     for (uint32_t i = 0; i < count; i++)
-        for (size_t at = 0; at < parts[i].len; at += sizeof name.len + name.len) {
+        for (size_t at = 1; at < parts[i].len; at += sizeof name.len + name.len) {
             memcpy(&name.len, parts[i].data + at, sizeof name.len);
             name.data = parts[i].data + at + sizeof name.len;
-            if (scope_holds(scope, name)) buf_add(&found, &name, sizeof name);
+            buf_add(&found, &name, sizeof name);
         }
     struct bytes *names = (void *)found.data;
     size_t total = found.len / sizeof name, distinct = 0;
@@ -140,6 +157,17 @@ static void join_list(struct call *c, void *arg, const struct bytes *parts, uint
     for (size_t i = 0; i < distinct; i++)
         reply_bulk(c->reply, scope_remove(scope, names[i]));
     buf_free(&found);
+}
+
+static void join_list(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
+{
+    uint32_t i = 0;
+    while (i < count && (parts[i].len == 0 || parts[i].data[0] != '-'))
+        i++;
+    if (i < count)
+        reply_errorf(c->reply, "%.*s", (int)parts[i].len - 1, (const char *)parts[i].data + 1);
+    else
+        reply_list(c, scope_bytes(arg), parts, count);
     mem_free(MEM_EXEC, arg, sizeof(struct scope));
 }
 
@@ -148,7 +176,12 @@ void graph__run_list(struct call *c)
     struct scope *scope = mem_zalloc(MEM_EXEC, sizeof *scope);
     /* node/access/workspace appends this argument, which names the workspace. */
     if (c->argc > 1) *scope = scope_copy(c->argv[1]);
-    engine_ask(c, &graph_engine, bytes_view(&c->db, 1), join_list, scope);
+    struct buf question = {.tag = MEM_EXEC};
+    buf_add_bytes(&question, BYTES_LIT(LIST_QUESTION));
+    buf_add_byte(&question, c->db);
+    buf_add_bytes(&question, scope_bytes(scope));
+    engine_ask(c, &graph_engine, buf_bytes(&question), join_list, scope);
+    buf_free(&question);
 }
 
 /* ---- GRAPH.CONFIG: the settings of node/operator/config/graph.c by FalkorDB's names */

@@ -10,7 +10,7 @@ from moonlib.workspaces import Workspace, refusal
 pytestmark = pytest.mark.full
 MIB = 1 << 20
 LIMIT = 160 * MIB
-SETTINGS = ["--workspace-time-share", 100, "--save", ""]
+SETTINGS = ["--workspace-time-share", 100, "--save", "", "--enable-debug-command", "yes"]
 
 
 def limited(**options):
@@ -74,3 +74,13 @@ def test_an_index_is_not_dropped_with_more_names_than_can_be_listed():
         assert "without DD" in refusal(c, "FT.DROPINDEX", "ix", "DD")
         assert c.pipeline([("DBSIZE",), ("FT._LIST",)]) == [3000, [b"ix"]] and peak_bytes(node) < LIMIT
         assert c.call("FT.DROPINDEX", "ix") == b"OK"
+
+
+def test_a_list_of_graphs_is_complete_or_an_error():
+    with limited() as node:
+        c, neighbour = Workspace(node, "BYTES", "80mb").client(), Workspace(node, "BYTES", "1mb").client()
+        for i in range(640):
+            c.call("GRAPH.ADDNODE", f"{i}" + "k" * 100_000, "A")
+        neighbour.call("GRAPH.ADDNODE", "g", "A")
+        assert neighbour.call("GRAPH.LIST") == [b"g"]
+        assert refusal(c, "GRAPH.LIST").startswith("OOM") and peak_bytes(node) < LIMIT
