@@ -27,6 +27,7 @@
 #define FREE_AT_ONCE_MAX 64
 /* A command deletes at most this many expired fields, unless it needs them all gone. */
 #define FIELDS_AT_ONCE_MAX 256u
+#define FIELD_NAMES_BYTES_MAX (256u << 10)
 /* When this many bytes already wait to be freed in the background, exec_free_copy() frees its
  * record immediately instead. */
 #define FREEING_BYTES_MAX (8 << 20)
@@ -247,6 +248,11 @@ void exec__expire_open(struct exec *x, struct change *c)
     stat_bump(&x->shard->stats.expired, 1);
 }
 
+static bool wants_field_names(const struct shard *s)
+{
+    return (s->events & NOTIFY_FIELDS) || s->taps.first != NULL;
+}
+
 /* Collects the names of the expiring fields for events and taps. The WAL records only a time and
  * a count, because fields expire in the same order everywhere. */
 static void name_due_fields(struct exec *x, const struct record *r, int64_t due_ms, uint64_t max)
@@ -258,25 +264,40 @@ static void name_due_fields(struct exec *x, const struct record *r, int64_t due_
     all = arena_alloc(x->scratch, most * sizeof *all);
     hash_times_start(r, &it);
     while (n < most && hash_times_next(&it, &field, &time_ms) && time_ms <= due_ms) {
-        uint8_t *own = arena_alloc(x->scratch, field.len + 1);
-        if (field.len > 0) memcpy(own, field.data, field.len);
-        all[n++] = bytes_view(own, field.len);
+        /* An event outlives its fields, and a short name may lie in the iterator. */
+        if (field.len > 0 && ((x->shard->events & NOTIFY_FIELDS) || field.len <= NUM_I64_TEXT_MAX))
+            field.data = memcpy(arena_alloc(x->scratch, field.len), field.data, field.len);
+        all[n++] = field;
     }
     exec_name_fields(x, all, (uint32_t)n, 1);
 }
 
 uint64_t exec_drop_due_fields(struct exec *x, struct change *c, int64_t due_ms, uint64_t max)
 {
-    if (unlikely((x->shard->events & NOTIFY_FIELDS) || x->shard->taps.first != NULL))
-        name_due_fields(x, c->e.record, due_ms, max);
+    if (unlikely(wants_field_names(x->shard))) name_due_fields(x, c->e.record, due_ms, max);
     for (const struct shard_tap *t = x->shard->taps.first; t != NULL; t = t->next)
         if (t->fields_expire != NULL) t->fields_expire(&c->key, x->fields.first, x->fields.count);
+    if (!(x->shard->events & NOTIFY_FIELDS)) exec_name_fields(x, NULL, 0, 1);
     return hash_drop_due(c->e.record, due_ms, max);
+}
+
+/* Returns how many of the next `max` fields to expire make one step, by the size of their names. */
+static uint64_t fields_of_step(const struct record *r, uint64_t max)
+{
+    struct hash_times_iter it;
+    struct bytes field;
+    int64_t time_ms;
+    uint64_t n = 0, bytes = 0;
+    hash_times_start(r, &it);
+    for (; n < max && bytes < FIELD_NAMES_BYTES_MAX && hash_times_next(&it, &field, &time_ms); n++)
+        bytes += field.len;
+    return n;
 }
 
 void exec__expire_fields(struct exec *x, struct change *c, uint64_t max)
 {
     char when[NUM_I64_TEXT_MAX], many[NUM_I64_TEXT_MAX];
+    if (max != UINT64_MAX && wants_field_names(x->shard)) max = fields_of_step(c->e.record, max);
     uint64_t dropped = exec_drop_due_fields(x, c, x->now_ms, max);
     stat_bump(&x->shard->stats.expired_fields, dropped);
     struct bytes args[3] = {c->key.name, bytes_view(when, num_format_i64(when, x->now_ms)),

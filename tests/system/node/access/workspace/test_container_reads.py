@@ -1,4 +1,6 @@
 """Commands that copy a large value or many names. The copy takes no node past its limit, and refuses no neighbour."""
+import time
+
 import pytest
 
 from moonlib.container import in_container, peak_bytes
@@ -84,3 +86,24 @@ def test_a_list_of_graphs_is_complete_or_an_error():
         neighbour.call("GRAPH.ADDNODE", "g", "A")
         assert neighbour.call("GRAPH.LIST") == [b"g"]
         assert refusal(c, "GRAPH.LIST").startswith("OOM") and peak_bytes(node) < LIMIT
+
+
+@pytest.mark.parametrize("is_read", [False, True])
+def test_fields_with_long_names_expire_beside_a_replica(is_read):
+    with limited() as node, start_process(args=["--replicaof", "127.0.0.1", node.port]) as replica:
+        admin, c, copy = node.client(), Workspace(node, "BYTES", "108mb").client(), replica.client()
+        until(lambda: b"master_link_status:up" in copy.call("INFO", "replication"))
+        admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        for i in range(27):
+            until(lambda i=i: c.call_raw("HSET", "h", f"{i}" + "k" * 3_000_000, 1) == b":1\r\n")
+            admin.call("WAIT", 1, 0)
+        # No command may see a field expire before all have their times.
+        at_ms = int(time.time() * 1000) + 8000
+        for i in range(27):
+            c.call("HPEXPIREAT", "h", at_ms, "FIELDS", 1, f"{i}" + "k" * 3_000_000)
+            admin.call("WAIT", 1, 0)
+        until(lambda: time.time() * 1000 > at_ms, pause=0.05)
+        assert not is_read or c.call("HKEYS", "h") == []
+        admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+        until(lambda: admin.call("DBSIZE") == 0 and copy.call_raw("DBSIZE") == b":0\r\n")
+        assert peak_bytes(node) < LIMIT
