@@ -408,10 +408,13 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     return true;
 }
 
+#define DROP_BYTES (256u << 10) /* With long names, a bucket takes several steps. */
+
 static void collect_key(void *names, struct record *r)
 {
     struct bytes key = record_key(r);
     uint8_t length[10];
+    if (((struct buf *)names)->len >= DROP_BYTES) return;
     buf_add(names, length, (size_t)(varint_put(length, key.len) - length));
     buf_add_bytes(names, key);
 }
@@ -432,7 +435,8 @@ static bool drop_keys(struct shard *s)
     uint8_t db = 0;
     while (db_slot_count(s->ks, db, slot) == 0)
         db++;
-    a->drop_cursor = db_scan(s->ks, db, a->drop_cursor, collect_key, &names);
+    uint64_t next = db_scan(s->ks, db, a->drop_cursor, collect_key, &names);
+    if (names.len < DROP_BYTES) a->drop_cursor = next;
     const struct journal_record_raw del = {
         .opcode = OP_DEL, .slot = slot, .db = db, .args = buf_bytes(&names)};
     shard_tx_begin(s, 0, 0);
