@@ -13,7 +13,8 @@
 #define SLICE_BYTES (256u << 10) /* It ends sooner if their names are long. */
 #define NAME_COPIES 3u /* A flush has each name in scratch memory and in the WAL's buffers. */
 #define ERR_ONE_STEP                                                                               \
-    "OOM there is no memory to delete so many keys in one step: flush outside MULTI and scripts"
+    "OOM there is no memory to delete so many keys in one step: flush again outside MULTI and "    \
+    "scripts, or DEL some keys first"
 
 struct walk {
     struct exec *x;
