@@ -253,6 +253,13 @@ static bool fits_process(const struct workspace *ws, struct reply *reply)
     return false;
 }
 
+/* Padding makes no room for a write that will answer WRONGTYPE. */
+static bool may_be_padded(struct exec *x)
+{
+    enum value_type type = exec_peek_type(x, &x->key);
+    return type == VALUE_NONE || type == VALUE_STRING;
+}
+
 /* Returns true if the write fits the quotas. Sets *debtor_out to the workspace if it has to evict
  * keys after the write. */
 static bool fits(struct exec *x, const struct workspace **debtor_out)
@@ -260,6 +267,7 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
     struct workspace_usage growth = {.keys = spec_key_positions(x->spec, x->argv, x->argc, at),
                                      .bytes = padding_of(x)};
+    if (unlikely(growth.bytes > 0) && !may_be_padded(x)) growth.bytes = 0;
     const struct workspace *ws =
         growth.keys > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
     for (uint32_t i = 1; i < x->argc; i++)

@@ -68,6 +68,14 @@ def test_a_write_that_stores_nothing_evicts_nothing(quota):
         assert c.call("SET", "new", text) == b"OK" and c.call("DBSIZE") <= len(kept)
 
 
+def test_padding_a_value_of_another_type_evicts_nothing():
+    with start_moon(args=CACHE) as node:
+        c = Workspace(node, "BYTES", "100kb").client()
+        c.pipeline([*[("SET", i, "x" * 1000) for i in range(80)], ("RPUSH", "list", 1)])
+        for command in (("SETRANGE", "list", 60_000, "x"), ("SETBIT", "list", 480_000, 1)):
+            assert "WRONGTYPE" in refusal(c, *command) and c.call("DBSIZE") == 81
+
+
 @pytest.mark.heavy
 def test_a_workspace_pushes_out_only_its_own_scripts():
     def script(name, size):
