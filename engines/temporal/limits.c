@@ -273,6 +273,23 @@ static const char *refuse_images_of(const struct history *h, const struct reques
     return all.bytes == 0 ? NULL : refuse_images(h->shard, scope, all);
 }
 
+static void add_loaded_image(void *to, struct record *value)
+{
+    add_image(to, value, false);
+}
+
+/* An offloaded value may be compressed to almost nothing, so it is read to be measured. That stops
+ * once the images cannot fit anyway. */
+static void add_cold_image(struct images *to, const struct shard *s, const struct record *value)
+{
+    struct images one = {.bytes = 0};
+    if (to->bytes >= LARGE_BYTES && !headroom_has(to->bytes)) return;
+    db_with_value(s->ks, (struct record *)(uintptr_t)value, add_loaded_image, &one);
+    uint64_t own = value_stored_bytes(value);
+    to->bytes += one.bytes;
+    to->growth += one.bytes > own ? one.bytes - own : 0;
+}
+
 static bool is_recording(const struct shard *s)
 {
     return s->engines != NULL && temporal_is_on(s) && history_may_log(history_of(s));
@@ -291,7 +308,9 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
     const struct record *value = value_without_image(history_of(s), key, 0);
     if (value == NULL) return;
     bool is_gone = has_expired(s, value);
-    if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
+    if (record_is_cold(value))
+        add_cold_image(to, s, value);
+    else if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
         add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
 }
 

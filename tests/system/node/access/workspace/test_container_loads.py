@@ -399,6 +399,19 @@ def test_linked_series_need_room_in_history(tmp_path):
         assert c.call("TS.GET", "from")[0] == 1 and peak_bytes(node) < LIMIT
 
 
+@pytest.mark.parametrize("command", [("FLUSHALL",), ("FT.DROPINDEX", "i", "DD")], ids=lambda command: command[0])
+def test_compressed_values_are_measured_before_they_become_history(command, tmp_path):
+    with limited(tmp_path, 2, "--disk-offload", "yes", "--disk-offload-memory-percent", 0) as node:
+        c = Workspace(node, "BYTES", "2mb").client()
+        for i in range(250):
+            until(lambda i=i: c.call_raw("HSET", i, "a", "b", "v", "x" * 400_000).startswith(b":"))
+        until(lambda: c.call_raw("FT.CREATE", "i", "SCHEMA", "a", "TAG") == b"+OK\r\n")
+        until(lambda: c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [250])
+        node.client().call("TEMPORAL.RETAIN", "", 10**9)
+        assert b"history" in c.call_raw(*command)
+        assert c.call("DBSIZE") == 250 and peak_bytes(node) < LIMIT
+
+
 def store_long_names(c, length):
     for i in range(103 * MIB // (length * 9 // 8)):
         c.call("SET", b"%08d" % i + b"x" * length, 1)
