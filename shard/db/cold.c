@@ -3,6 +3,7 @@
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/veto.h"
 #include "shard/db/db_priv.h"
 #include "shard/types/cold.h"
 
@@ -59,10 +60,21 @@ void db_will_change(const struct keyspace *ks, const struct db_key *key)
     if (ks->tier != NULL) ks->tier->opened(ks->tier, key);
 }
 
+/* A load cannot fail, so nothing is refused to it. */
+static struct record *copy_from_disk(const struct keyspace *ks, const struct record *r)
+{
+    uint32_t veto = veto_lift();
+    veto_begin_exemption();
+    struct record *copy = ks->tier->copy(ks->tier, r);
+    veto_end_exemption();
+    veto_resume(veto);
+    return copy;
+}
+
 void db_with_value(const struct keyspace *ks, struct record *r,
                    void (*each)(void *ctx, struct record *r), void *ctx)
 {
-    struct record *shown = record_is_cold(r) ? ks->tier->copy(ks->tier, r) : r;
+    struct record *shown = record_is_cold(r) ? copy_from_disk(ks, r) : r;
     each(ctx, shown);
     if (shown != r) record_free(shown);
 }
