@@ -7,6 +7,7 @@
 #include "shard/exec/images.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
+#include "shard/types/cold.h"
 
 #define DEL_RECORD_BYTES 48u     /* A DEL takes this much in the WAL, besides its key. */
 #define SLICE_BUCKETS 256u       /* One slice of a flush covers about 1,000 keys. */
@@ -126,18 +127,31 @@ static void doom(struct walk *w, const struct record *r)
     w->log_bytes += name.len + DEL_RECORD_BYTES;
 }
 
-/* If `is_tight`, the keys whose history does not fit stay. */
-static void delete_doomed(const struct walk *w, bool is_tight)
+/* Judging such a key reads the disk, so a step that will be repeated must not judge many. */
+static bool is_read_for_history(const struct shard *s, const struct db_key *key)
 {
+    const struct record *r = image_judge != NULL ? db_peek(s->ks, key) : NULL;
+    return r != NULL && record_is_cold(r);
+}
+
+/* If `is_tight`, the keys whose history does not fit stay, and it returns false if any has. */
+static bool delete_doomed(const struct walk *w, bool is_tight)
+{
+    bool are_all_gone = true;
     const struct db_key *keys = (const void *)w->doomed.data;
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++) {
         struct change c;
-        if (is_tight && images_delay_change(w->x->shard, &keys[i], true)) continue;
+        if (is_tight && images_delay_change(w->x->shard, &keys[i], true)) {
+            if (is_read_for_history(w->x->shard, &keys[i])) return false;
+            are_all_gone = false;
+            continue;
+        }
         exec_open_at(w->x, keys[i], &c);
         if (c.e.record == NULL) continue;
         exec_log(w->x, &c, OP_DEL, &keys[i].name, 1);
         exec_delete(w->x, &c, NOTIFY_GENERIC, NULL);
     }
+    return are_all_gone;
 }
 
 /* Gives the databases of this FLUSHDB or FLUSHALL. Returns false after an error reply. */
@@ -212,7 +226,7 @@ static void delete_and_reply(struct walk *w, const char *error)
         reply_error(w->x->reply, error);
     } else if (exec_reserve(w->x, w->log_bytes)) {
         exec_log_group_begin(w->x);
-        delete_doomed(w, false);
+        (void)delete_doomed(w, false);
         exec_log_group_end(w->x);
         reply_ok(w->x->reply);
     }
@@ -268,6 +282,15 @@ bool workspace_may_purge_at_once(const struct exec *x, struct bytes scope)
     return may;
 }
 
+/* Returns true if the keys must be judged one by one. */
+static bool may_lack_history(const struct walk *w)
+{
+    const struct db_key *keys = (const void *)w->doomed.data;
+    for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++)
+        if (is_read_for_history(w->x->shard, &keys[i])) return true;
+    return refuse_history(w) != NULL;
+}
+
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
 {
     struct walk w = {
@@ -282,8 +305,8 @@ bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
     }
     bool has_room = w.log_bytes == 0 || exec_try_reserve(x, w.log_bytes);
     /* A workspace that is created again must start empty, and has asked for the room before. */
-    bool is_tight = ws->state == WORKSPACE_DROPPED && refuse_history(&w) != NULL;
-    if (has_room) delete_doomed(&w, is_tight);
+    bool is_tight = ws->state == WORKSPACE_DROPPED && may_lack_history(&w);
+    if (has_room) is_tight = !delete_doomed(&w, is_tight);
     buf_free(&w.doomed);
     return has_room && !is_tight && buckets == 0;
 }

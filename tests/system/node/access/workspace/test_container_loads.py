@@ -412,6 +412,24 @@ def test_compressed_values_are_measured_before_they_become_history(command, tmp_
         assert c.call("DBSIZE") == 250 and peak_bytes(node) < LIMIT
 
 
+def test_a_drop_that_waits_for_history_does_not_keep_reading_all_offloaded_values(tmp_path):
+    def loads():
+        return int(admin.call("INFO", "everything").split(b"blocking_loads:")[1].split()[0])
+
+    with limited(tmp_path, 2, "--disk-offload", "yes", "--disk-offload-memory-percent", 0) as node:
+        admin, tenant = node.client(), Workspace(node, "BYTES", "2mb")
+        c = tenant.client()
+        for i in range(250):
+            until(lambda i=i: c.call_raw("HSET", i, "v", "x" * 400_000).startswith(b":"))
+        admin.call("TEMPORAL.RETAIN", "", 10**9)
+        admin.call("WS", "DROP", tenant.id)
+        before = loads()
+        let_pass(1, "the purge tries again several times")
+        assert loads() - before < 250 and peak_bytes(node) < LIMIT
+        admin.call("TEMPORAL.RETAIN", "", 0)
+        until(lambda: admin.call("DBSIZE") == 0)
+
+
 def store_long_names(c, length):
     for i in range(103 * MIB // (length * 9 // 8)):
         c.call("SET", b"%08d" % i + b"x" * length, 1)
