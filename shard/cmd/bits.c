@@ -198,7 +198,7 @@ static void run_bitop(struct exec *x)
     size_t longest;
     const struct op *op = read_op(x, count);
     if (op == NULL || !exec_afford_keys(x, 3, count)) return;
-    const struct bytes *from = read_sources(x, count, &longest);
+    struct bytes *from = read_sources(x, count, &longest);
     if (from == NULL) return;
     if (longest == 0) {
         store_nothing(x, x->argv[2]);

@@ -119,7 +119,6 @@ static void and_in(uint8_t *restrict to, struct bytes s, const struct block *b)
     struct bytes p = part_of(s, b);
     for (size_t i = 0; i < p.len; i++)
         to[i] &= p.data[i];
-    memset(to + p.len, 0, b->len - p.len);
 }
 
 static void or_in(uint8_t *restrict to, struct bytes s, const struct block *b)
@@ -196,13 +195,33 @@ static void combine_block(enum bits_op op, const struct bytes *from, uint32_t co
     }
 }
 
-void bits_combine(enum bits_op op, const struct bytes *from, uint32_t count, uint8_t *out,
-                  size_t len)
+static size_t shortest_of(const struct bytes *from, uint32_t count)
+{
+    size_t shortest = from[0].len;
+    for (uint32_t k = 1; k < count; k++)
+        if (from[k].len < shortest) shortest = from[k].len;
+    return shortest;
+}
+
+/* Removes the sources that end before byte `at`, except the first, and returns how many are left. */
+static uint32_t drop_ended(struct bytes *from, uint32_t count, size_t at)
+{
+    uint32_t kept = 1;
+    for (uint32_t k = 1; k < count; k++)
+        if (from[k].len > at) from[kept++] = from[k];
+    return kept;
+}
+
+void bits_combine(enum bits_op op, struct bytes *from, uint32_t count, uint8_t *out, size_t len)
 {
     assert(count > 0);
+    /* Past its end a source is all zeros. That decides an AND, and changes no other result. */
+    size_t end = op == BITS_AND ? shortest_of(from, count) : len;
+    memset(out + end, 0, len - end);
     struct block b;
-    for (b.at = 0; b.at < len; b.at += b.len) {
-        b.len = len - b.at < BLOCK_BYTES_MAX ? len - b.at : BLOCK_BYTES_MAX;
+    for (b.at = 0; b.at < end; b.at += b.len) {
+        b.len = end - b.at < BLOCK_BYTES_MAX ? end - b.at : BLOCK_BYTES_MAX;
+        count = drop_ended(from, count, b.at);
         combine_block(op, from, count, out + b.at, &b);
     }
 }

@@ -28,8 +28,7 @@ enum bits_op {
     BITS_ONE,   /* The bits that are set in exactly one source. */
 };
 /* `out` must have space for `len` bytes, the length of the longest source, and must not overlap any
- * of them. */
-void bits_combine(enum bits_op op, const struct bytes *from, uint32_t count, uint8_t *out,
-                  size_t len);
+ * of them. The time grows with the sum of the sources' lengths. The array `from` is overwritten. */
+void bits_combine(enum bits_op op, struct bytes *from, uint32_t count, uint8_t *out, size_t len);
 
 #endif

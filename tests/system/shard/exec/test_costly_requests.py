@@ -232,6 +232,18 @@ def test_multiplied_work_is_refused(prepare, command):
         assert c.call("DUMP", "k") == before and c.call("DBSIZE") == 1
 
 
+@pytest.mark.speed
+@pytest.mark.parametrize("operation", ["AND", "OR", "XOR", "ONE", "DIFF"])
+def test_bitop_does_not_pay_for_the_longest_string_with_each_short_one(operation):
+    size, short = 16 << 20, range(100_000)
+    with start_moon(shards=1) as node, node.client(timeout=60) as c:
+        c.pipeline([("SETRANGE", "long", size - 1, "a"), ("MSET", *(word for key in short[::2] for word in (key, "b")))])
+        apart = seconds_of(c, [("BITOP", operation, "to", "long", 0), ("BITOP", operation, "to", *short)])
+        together = seconds_of(c, [("BITOP", operation, "to", "long", *short)])
+        assert c.call("GETRANGE", "to", size - 1, size) == (b"\0" if operation == "AND" else b"a")
+        assert together < 3 * apart + 0.05
+
+
 def test_a_replica_gets_long_names_once_for_many_stream_entries():
     key, group, consumer, ids = "k" * 5000, "g" * 5000, "c" * 5000, range(1, 1001)
     with start_moon() as node, start_moon() as replica, node.client() as c, replica.client() as r:

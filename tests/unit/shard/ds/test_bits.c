@@ -108,13 +108,13 @@ static void test_combine(void **state)
     for (uint32_t round = 0; round < 400; round++) {
         enum bits_op op = (enum bits_op)(round % 8);
         uint32_t count = op == BITS_NOT ? 1 : 2 + (uint32_t)rng_below(&rng, 4);
-        struct bytes from[5];
-        size_t longest = 0, most = round % 50 == 0 ? BYTES_MAX : 100;
+        struct bytes from[5], spent[5];
+        size_t longest = 0, most = round % 25 == 0 ? BYTES_MAX : 100;
         for (uint32_t k = 0; k < count; k++) {
-            from[k] = draw(&rng, room[k], rng_below(&rng, most + 1));
+            spent[k] = from[k] = draw(&rng, room[k], rng_below(&rng, most + 1));
             if (from[k].len > longest) longest = from[k].len;
         }
-        bits_combine(op, from, count, out, longest);
+        bits_combine(op, spent, count, out, longest);
         for (uint64_t at = 0; at < longest * 8; at++) {
             bool bit[5];
             for (uint32_t k = 0; k < count; k++)
