@@ -9,10 +9,8 @@
 #include "shard/exec/shard.h"
 #include "shard/types/cold.h"
 
-#define DEL_RECORD_BYTES 48u     /* A DEL takes this much in the WAL, besides its key. */
 #define SLICE_BUCKETS 256u       /* One slice of a flush covers about 1,000 keys. */
 #define SLICE_BYTES (256u << 10) /* It ends sooner if their names are long. */
-#define NAME_COPIES 3u /* A flush has each name in scratch memory and in the WAL's buffers. */
 #define ERR_ONE_STEP                                                                               \
     "OOM there is no memory to delete so many keys in one step: flush again outside MULTI and "    \
     "scripts, or DEL some keys first"
@@ -181,7 +179,7 @@ static const char *refuse_history(const struct walk *w)
 bool workspace_may_flush_at_once(size_t names_bytes)
 {
     return names_bytes <= SLICE_BYTES ||
-           headroom_has(NAME_COPIES * names_bytes + headroom_reserve());
+           headroom_has(DEL_NAME_COPIES * names_bytes + headroom_reserve());
 }
 
 static void measure(struct walk *w, const struct record *r)

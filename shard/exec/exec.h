@@ -335,6 +335,10 @@ void exec_log_all(struct exec *x, uint8_t db, enum opcode op, const struct bytes
 /* Reserves more WAL space than the request's size implies. Returns false after replying an
  * error, and the command must then change nothing. */
 MUST_CHECK bool exec_reserve(struct exec *x, size_t bytes);
+/* A command that deletes many keys reserves this much for each, besides its name. */
+#define DEL_RECORD_BYTES 48u
+/* It has each name in memory this often: in its own list, and in the WAL's buffers. */
+#define DEL_NAME_COPIES 3u
 /* Reserves WAL space for a side effect of a read, on the shard of the key last accessed. If it
  * returns false, skip the side effect; nothing was replied. */
 MUST_CHECK bool exec_try_reserve(struct exec *x, size_t bytes);

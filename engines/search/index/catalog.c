@@ -539,8 +539,6 @@ void search__run_alter(struct exec *x)
     }
 }
 
-#define DEL_RECORD_BYTES 36u /* A DEL takes this much in the WAL, besides its key. */
-#define NAME_COPIES 3u       /* Each name is in a list and in the WAL's buffers. */
 #define ERR_NAMES                                                                                  \
     "OOM there is no memory to delete all documents in one step: drop the index without DD, and "  \
     "delete its keys with DEL"
@@ -625,12 +623,12 @@ static const char *refuse_history(const struct exec *x)
 static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t until)
 {
     struct doomed d = {.each = measure_name};
-    if (x->replay || headroom_has_copies(NAME_COPIES, mem_limited_bytes())) return NULL;
+    if (x->replay || headroom_has_copies(DEL_NAME_COPIES, mem_limited_bytes())) return NULL;
     for (uint32_t i = from; i < until; i++) {
         struct index *ix = index_on(x, x->shard->shared->shards[i]);
         if (ix != NULL) walk_documents(&d, ix);
     }
-    return headroom_has_copies(NAME_COPIES, d.log_bytes) ? NULL : ERR_NAMES;
+    return headroom_has_copies(DEL_NAME_COPIES, d.log_bytes) ? NULL : ERR_NAMES;
 }
 
 /* One thread drops an index on all shards in their order. The first measures for all, so that all or

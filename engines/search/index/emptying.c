@@ -12,7 +12,6 @@
 #define ONE_STEP_DOCS 1024u
 #define SCAN_US 500u
 #define PATIENCE_US 2000000u
-#define DEL_RECORD_BYTES 48u /* The WAL size of a DEL record, not counting its key. */
 
 struct emptying {
     struct index *old;

@@ -7,7 +7,6 @@
 #include "shard/exec/exec.h"
 
 #define ERR_SLOT "ERR Invalid or out of range slot"
-#define DEL_RECORD_BYTES 32u /* The WAL bytes of a DEL record, apart from its key. */
 
 struct choice {
     bool slot[SLOT_COUNT];
