@@ -7,15 +7,17 @@ import struct
 
 import pytest
 
-from moonlib.resp import Disconnected, encode
+from moonlib.resp import HANG_SECONDS, Disconnected, encode
 from moonlib.server import start_process
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 QUOTA, ADDRESS_SPACE, ALL = 20 << 20, 260 << 20, 2 ** 30
 WIDE = 20_000  # The elements that one request adds.
 NAME = "f" * 2000
+CROWDED = b"Read their replies or close them, or have its quota raised with WS QUOTA id BYTES n\r\n"
+PING_PAUSE = 0.05
 
 
 def numbers(i):
@@ -106,14 +108,21 @@ def fill(tenant, client, kind):
 
 
 def send_and_drop(client, commands):
-    """Reads the replies without parsing them, which would take far longer than the commands."""
-    client.send(b"".join(map(encode, commands)) + encode(["PING", "the end"]))
-    first = tail = client.socket.recv(80)
-    while not tail.endswith(b"the end\r\n"):
-        more = client.socket.recv(1 << 20)
-        assert more, "the connection was closed"
-        tail = tail[-10:] + more[-10:]
-    return first
+    """Reads the replies without parsing them, which would take far longer than the commands. A PING marks their end. It is refused too
+    while another connection of the tenant has a huge reply unread, and is then sent again with another text."""
+    client.send(b"".join(map(encode, commands)))
+    first = b""
+    for attempt in range(int(HANG_SECONDS / PING_PAUSE)):
+        mark, tail = b"the end %d" % attempt, b""
+        client.send(encode(["PING", mark]))
+        while not tail.endswith((mark + b"\r\n", CROWDED)):
+            more = client.socket.recv(1 << 20)
+            assert more, "the connection was closed"
+            first, tail = first or more[:80], tail[-200:] + more[-200:]
+        if not tail.endswith(CROWDED):
+            return first
+        let_pass(PING_PAUSE, "the other connection reads its reply")
+    raise AssertionError("the tenant stays refused")
 
 
 @pytest.mark.timeout(600)
