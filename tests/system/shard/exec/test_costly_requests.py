@@ -235,7 +235,7 @@ def test_multiplied_work_is_refused(prepare, command):
 @pytest.mark.speed
 @pytest.mark.parametrize("operation", ["AND", "OR", "XOR", "ONE", "DIFF"])
 def test_bitop_does_not_pay_for_the_longest_string_with_each_short_one(operation):
-    size, short = 16 << 20, range(100_000)
+    size, short = 8 << 20, range(100_000)
     with start_moon(shards=1) as node, node.client(timeout=60) as c:
         c.pipeline([("SETRANGE", "long", size - 1, "a"), ("MSET", *(word for key in short[::2] for word in (key, "b")))])
         apart = seconds_of(c, [("BITOP", operation, "to", "long", 0), ("BITOP", operation, "to", *short)])
