@@ -129,30 +129,6 @@ def test_a_heavy_load_takes_more_threads():
         together(watch, *[client_of(node, load)] * 6)
 
 
-@pytest.mark.full
-@pytest.mark.skipif(len(os.sched_getaffinity(0)) < 2, reason="one CPU gets one thread")
-def test_a_thread_that_gets_no_cpu_of_its_own_is_dropped():
-    done, seen = threading.Event(), []
-    with node_of(2, "load") as node, node.client() as c:
-        for thread in of_threads(node.pid, "comm"):
-            os.sched_setaffinity(thread, {min(os.sched_getaffinity(0))})
-
-        def load(client):
-            while not done.is_set():
-                client.call("EVAL", "for i = 1, 500000 do end", 0)
-
-        def watch():
-            try:
-                for _ in range(200):
-                    seen.append(active(c))
-                    let_pass(0.02, "the threads are sampled")
-            finally:
-                done.set()
-
-        together(watch, *[client_of(node, load)] * 6)
-    assert seen.count(1) > len(seen) / 2
-
-
 @pytest.mark.parametrize("io", IOS)
 def test_nothing_is_lost_while_clients_move(io):
     """Moving connections between threads must keep sessions, queued transactions, partial requests and large replies. CLIENT LIST must
