@@ -231,16 +231,18 @@ static const struct topo_item *newest_batch(const struct topology *t, uint32_t *
     return newest;
 }
 
-static void drop_pending_until(uint64_t wall_ms)
+/* Returns how many bytes of the pending events a batch replaces. Only another node's batch is judged
+ * by its time, because an event that follows a batch need not have a later one. */
+static size_t bytes_replaced_by(const struct topo_item *batch)
 {
     struct bytes rest = buf_bytes(&pending), after = rest;
     uint64_t at_ms;
-    while (num_parse_u64(fields_cut(&after, '\t'), &at_ms) && at_ms <= wall_ms) {
+    if (bytes_has_prefix(rest, batch->value)) return batch->value.len;
+    while (num_parse_u64(fields_cut(&after, '\t'), &at_ms) && at_ms <= batch->hlc / 1000) {
         (void)fields_cut(&after, '\n');
         rest = after;
     }
-    if (rest.len > 0) memmove(pending.data, rest.data, rest.len);
-    pending.len = rest.len;
+    return pending.len - rest.len;
 }
 
 static void stored(struct ctl_call *call, const struct ctl_result *result)
@@ -256,7 +258,7 @@ static void store(struct loop *l)
     const char *why;
     if (newest != NULL && newest->version != batch_version) {
         batch_version = newest->version;
-        drop_pending_until(newest->hlc / 1000);
+        buf_consume(&pending, bytes_replaced_by(newest));
     }
     if (pending.len == 0 || storing || !agent_leads(l) || loop_now_ms(l) - stored_ms < STORE_MS)
         return;
