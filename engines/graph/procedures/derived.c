@@ -13,6 +13,7 @@
 #include <stdio.h>
 
 #include "engines/workspace/workspace.h"
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
@@ -26,7 +27,6 @@
 #define RESERVE_BYTES (8u << 20)
 #define STACKS_BYTES                                                                               \
     (72u << 20) /* Address space for the stack of a query, which may drop the index. */
-#define TEXT_EXPANSION 16u
 #define NO_ROOM "OOM the index does not fit "
 #define OVER_QUOTA                                                                                 \
     NO_ROOM "the BYTES quota of its workspace. Drop indexes of its graphs, or have the quota "     \
@@ -38,6 +38,9 @@ struct entry {
         uint64_t hash; /* The hash of the vector. */
     };
     uint32_t len, doc; /* `len` is 0 if the entity is not in the index. */
+    /* If a text did not fit, the bytes that it wanted for each of its own, or else 0. It is not tried
+     * again without that much room. */
+    float expansion;
     bool pending;
 };
 
@@ -97,17 +100,35 @@ bool gderived_refuse(struct gctx *c)
     return gctx_fail(c, OVER_QUOTA);
 }
 
-/* Returns NULL if a value of `bytes` may be indexed, or else the error. */
-static const char *why_no_room(const struct gderived *d, size_t bytes)
+/* Returns NULL if an entry may take `bytes`, of which some are `allocated` and charged already, or
+ * else the error. The process needs room for twice as much, because arrays double. */
+static const char *why_no_room(const struct gderived *d, size_t bytes, size_t allocated)
 {
     static _Thread_local size_t unchecked_bytes;
-    if (!fits_quota(d, bytes)) return OVER_QUOTA;
+    if (!fits_quota(d, bytes - allocated)) return OVER_QUOTA;
     if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return NULL;
-    if (!headroom_has(RESERVE_BYTES + TEXT_EXPANSION * bytes) ||
-        !headroom_may_map(STACKS_BYTES + TEXT_EXPANSION * bytes))
+    size_t more = 2 * bytes - allocated;
+    if (!headroom_has(RESERVE_BYTES + more) || !headroom_may_map(STACKS_BYTES + more))
         return NO_ROOM "the memory of the node. Drop indexes, or give the node more memory";
     unchecked_bytes = 0;
     return NULL;
+}
+
+struct growth {
+    struct gderived *index;
+    size_t wanted_bytes;
+    const char *error;
+};
+
+/* A text is charged as it grows, so that other shards see whose memory it is. Its postings are written
+ * later, and take about an eighth more. */
+static bool may_grow(void *growth, int64_t grown)
+{
+    struct growth *g = growth;
+    gderived_charge(g->index, g->index->tenant);
+    g->wanted_bytes = (size_t)(grown + grown / 8);
+    g->error = why_no_room(g->index, g->wanted_bytes, (size_t)grown);
+    return g->error == NULL;
 }
 
 /* ---- options */
@@ -299,6 +320,7 @@ bool gderived_changed(struct gderived *d, uint32_t id)
     size_t before = d->entry_bytes;
     d->viewer = 0;
     mark_pending(d, id);
+    entry_of(d, id)->expansion = 0;
     if (d->entry_bytes == before) return true;
     gderived_charge(d, d->tenant);
     return fits_quota(d, 0);
@@ -317,19 +339,36 @@ struct gvalue gderived__value(struct gctx *c, const struct gderived *d, uint32_t
                : gv_null();
 }
 
-static void put_text(struct gderived *d, uint32_t id, struct bytes text)
+static void free_text(struct gderived *d, struct entry *e)
+{
+    mem_free(MEM_ENGINE, e->text, e->len);
+    d->entry_bytes -= e->len;
+    e->text = NULL;
+    e->len = 0;
+}
+
+/* Returns NULL, or the error if the text does not fit. The entity is then not in the index. */
+static const char *put_text(struct gderived *d, uint32_t id, struct bytes text)
 {
     struct entry *e = entry_of(d, id);
+    struct growth g = {.index = d};
     if (e->len > 0) text_remove(d->text, e->doc, 0, bytes_view(e->text, e->len));
-    mem_free(MEM_ENGINE, e->text, e->len);
-    d->entry_bytes += text.len - e->len;
-    e->text = NULL;
+    free_text(d, e);
+    e->expansion = 0;
+    if (text.len == 0) return NULL;
+    allowance_begin(may_grow, &g);
     e->len = (uint32_t)text.len;
-    if (text.len == 0) return;
+    d->entry_bytes += text.len;
     e->text = memcpy(mem_alloc(MEM_ENGINE, text.len), text.data, text.len);
     e->doc = (uint32_t)(d->owners.len / sizeof id);
     buf_add(&d->owners, &id, sizeof id);
     text_put(d->text, e->doc, 0, text);
+    (void)allowance_end();
+    if (g.error == NULL) return NULL;
+    text_take_back(d->text);
+    free_text(d, e);
+    e->expansion = (float)g.wanted_bytes / (float)text.len;
+    return g.error;
 }
 
 static void put_vector(struct gderived *d, uint32_t id, struct bytes blob)
@@ -357,6 +396,21 @@ static bool has_value(const struct gderived *d, uint32_t id, struct gvalue v)
                            : e->hash == hash_bytes(value);
 }
 
+/* Returns NULL, or the error if the value does not fit. */
+static const char *put_value(struct gderived *d, uint32_t id, struct bytes value)
+{
+    size_t bytes = value.len + (size_t)((float)value.len * entry_of(d, id)->expansion);
+    const char *error = bytes > 0 ? why_no_room(d, bytes, 0) : NULL;
+    if (error != NULL) return error;
+    if (d->text != NULL)
+        error = put_text(d, id, value);
+    else
+        put_vector(d, id, value);
+    gderived_charge(d, d->tenant);
+    log_entry(d, id, true);
+    return error;
+}
+
 static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
 {
     struct gpool mark = c->scratch;
@@ -366,14 +420,8 @@ static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
     /* Mark the id again: if reading its value suspended the query, background work may have cleared
      * the mark. */
     mark_pending(d, id);
-    if (!has_value(d, id, v)) {
-        struct bytes value = bytes_of_value(d, v);
-        const char *why = value.len > 0 ? why_no_room(d, value.len) : NULL;
-        if (why != NULL) return gctx_fail(c, "%s", why);
-        (d->text != NULL ? put_text : put_vector)(d, id, value);
-        gderived_charge(d, d->tenant);
-        log_entry(d, id, true);
-    }
+    const char *error = has_value(d, id, v) ? NULL : put_value(d, id, bytes_of_value(d, v));
+    if (error != NULL) return gctx_fail(c, "%s", error);
     gpool_rewind(c, &c->scratch, mark);
     return gctx_work(c, 20 + v.len);
 }

@@ -60,6 +60,15 @@ struct text *text_new(const struct text_opts *opts)
     return t;
 }
 
+static void free_open(struct text *t)
+{
+    struct open_doc *o = &t->open;
+    mem_free(MEM_ENGINE, o->entries, o->entries_cap * sizeof *o->entries);
+    mem_free(MEM_ENGINE, o->places, o->places_cap * sizeof *o->places);
+    t->bytes -= o->entries_cap * sizeof *o->entries + o->places_cap * sizeof *o->places;
+    *o = (struct open_doc){.doc = NO_DOC};
+}
+
 void text_free(struct text *t)
 {
     while (text_free_some(t)) {
@@ -73,8 +82,7 @@ bool text_free_some(struct text *t)
     for (uint32_t i = 0; i < t->chunks_count; i++)
         mem_free(MEM_ENGINE, t->chunks[i], sizeof *t->chunks[i]);
     mem_free(MEM_ENGINE, t->chunks, t->chunks_count * sizeof *t->chunks);
-    mem_free(MEM_ENGINE, t->open.entries, t->open.entries_cap * sizeof *t->open.entries);
-    mem_free(MEM_ENGINE, t->open.places, t->open.places_cap * sizeof *t->open.places);
+    free_open(t);
     mem_free(MEM_ENGINE, t->dirty, t->dirty_cap * sizeof(struct term *));
     text__free_recent(t);
     text__free_languages(t);
@@ -474,6 +482,22 @@ static bool clean_step(struct text *t)
     term->in = t->fresh;
     t->fresh = (struct postings){.blocks = NULL};
     return true;
+}
+
+void text_take_back(struct text *t)
+{
+    struct open_doc *o = &t->open;
+    uint32_t dirty_before = t->dirty_count;
+    for (uint32_t k = 0; k < o->entries_count; k++) {
+        struct term *term = o->entries[k].term;
+        term->entry = 0;
+        if (term->live == 0) text__mark_dirty(t, term);
+    }
+    assert(t->foreign == NULL); /* Otherwise some of the places would be those of stems. */
+    t->figures.places -= o->places_count;
+    free_open(t);
+    while (t->dirty_count > dirty_before && clean_step(t))
+        continue;
 }
 
 bool text_work(struct text *t, uint32_t budget_us)

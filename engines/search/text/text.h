@@ -51,6 +51,9 @@ void text_put(struct text *t, uint32_t doc, uint32_t field, struct bytes value);
 /* Like text_put(), for one of several values of a field. Its word positions start at `at`. Returns
  * the position after its last word. */
 uint32_t text_put_at(struct text *t, uint32_t doc, uint32_t field, struct bytes value, uint32_t at);
+/* Takes back the document that is being added, and frees the words that only it has. It is for one
+ * in the index's own language whose allowance (allowance.h) was spent. */
+void text_take_back(struct text *t);
 /* Removes a document; call it for each of its fields in turn. `was` is the value that was put,
  * which keeps the counts exact. To change one field, remove the document and put it under a new
  * number. */

@@ -659,6 +659,35 @@ def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota)
         until(lambda: c.call_raw("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('A', 'word') YIELD node RETURN 1")[:1] == b"*")
 
 
+@pytest.mark.parametrize("remedy", ["a shorter text", "a larger quota"])
+def test_a_text_that_outgrows_the_index_of_a_graph_is_taken_out_again(tmp_path, remedy):
+    quota, text = 4 << 20, "running " + " ".join(f"{i:x}ing" for i in range(200_000))
+    search = "GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('A', 'run') YIELD node RETURN count(node)"
+
+    def check(server):
+        c = tenant.client(server)
+        assert "OOM the index does not fit" in refusal(c, *search)
+        assert tenant.info(server)["bytes"] < quota and is_unharmed(neighbour.client(server))
+        return c
+
+    with start_moon(folder=tmp_path, appendonly="yes", args=CACHE, prefix=CAPPED) as node:
+        tenant, neighbour = Workspace(node, "BYTES", quota), Workspace(node, "BYTES", "4mb")
+        neighbour.client().pipeline([("SET", i, "x" * 1000) for i in range(1000)])
+        c = tenant.client()
+        c.call("GRAPH.QUERY", "g", "CREATE FULLTEXT INDEX FOR (n:A) ON (n.t)")
+        c.call("GRAPH.QUERY", "g", "CREATE (:A {t: 'runs'})")
+        c.call("GRAPH.ADDNODE", "g", "A", "t", text)
+        check(node)
+        node.stop()
+    with start_moon(folder=tmp_path, appendonly="yes", args=CACHE, prefix=CAPPED) as node:
+        c = check(node)
+        if remedy == "a shorter text":
+            c.call("GRAPH.QUERY", "g", "MATCH (n) SET n.t = left(n.t, 1000)")
+        else:
+            node.client().pipeline([("CONFIG", "SET", "maxmemory", 0), ("WS", "QUOTA", tenant.id, "BYTES", "200mb")])
+        assert c.call(*search)[1] == [[2]]
+
+
 @pytest.mark.parametrize("drop", [("GRAPH.QUERY", "g", "DROP FULLTEXT INDEX FOR (n:A) ON (n.t)"), ("DEL", "g")], ids=lambda c: c[0])
 def test_the_indexes_of_a_graph_count_toward_the_quota(drop):
     with start_moon() as node:

@@ -305,6 +305,13 @@ static void put(struct world *w, struct rng *rng)
     }
 }
 
+static void take_back_last(struct world *w)
+{
+    struct document *d = &w->docs[w->count - 1];
+    text_take_back(w->shards[d->shard]);
+    d->live = false;
+}
+
 static void take(struct world *w, struct document *d)
 {
     if (!d->live) return;
@@ -409,8 +416,10 @@ static void test_random(void **state)
         struct world *w = world_new(1 + seed % SHARDS_MAX);
         for (uint32_t round = 0; round < draws_usual_or_full(5, 12); round++) {
             uint32_t puts = (uint32_t)rng_below(&rng, 300);
-            for (uint32_t i = 0; i < puts; i++)
+            for (uint32_t i = 0; i < puts; i++) {
                 put(w, &rng);
+                if (rng_below(&rng, 8) == 0) take_back_last(w);
+            }
             uint32_t takes = (uint32_t)rng_below(&rng, round % 4 == 3 ? 1000 : 50);
             for (uint32_t i = 0; i < takes && w->count != 0; i++)
                 take(w, &w->docs[rng_below(&rng, w->count)]);
