@@ -121,7 +121,7 @@ struct growth {
 };
 
 /* A text is charged as it grows, so that other shards see whose memory it is. Its postings are written
- * later, and take about an eighth more. */
+ * last, and take about an eighth more. */
 static bool may_grow(void *growth, int64_t grown)
 {
     struct growth *g = growth;
@@ -364,7 +364,11 @@ static const char *put_text(struct gderived *d, uint32_t id, struct bytes text)
     buf_add(&d->owners, &id, sizeof id);
     text_put(d->text, e->doc, 0, text);
     (void)allowance_end();
-    if (g.error == NULL) return NULL;
+    if (g.error == NULL) {
+        (void)text_work(d->text,
+                        0); /* This writes the postings, so that they are charged at once. */
+        return NULL;
+    }
     text_take_back(d->text);
     free_text(d, e);
     e->expansion = (float)g.wanted_bytes / (float)text.len;

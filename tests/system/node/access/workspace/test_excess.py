@@ -13,7 +13,7 @@ from moonlib.cluster import start_cluster
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until
 from moonlib.workspaces import MODES, Workspace, refusal
 
 CAPPED = ["prlimit", f"--as={500 << 20}", "--core=0"]
@@ -699,6 +699,19 @@ def test_the_indexes_of_a_graph_count_toward_the_quota(drop):
         assert "quota" in refusal(c, "SET", "k", 1)
         c.call(*drop)
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
+
+
+def test_the_indexes_of_many_small_graphs_stop_at_the_limit():
+    quota = 16 << 20
+    with start_moon(args=CACHE) as node:
+        tenant = Workspace(node, "BYTES", quota)
+        Workspace(node, "BYTES", "12mb")  # It claims the memory that indexes could otherwise borrow.
+        c = tenant.client()
+        c.pipeline([("GRAPH.QUERY", "g", "CREATE FULLTEXT INDEX FOR (n:A) ON (n.t)"), ("GRAPH.QUERY", "g", "CREATE (:A {t: 'word'})")])
+        assert is_refused(c.pipeline([("MULTI",), *[("COPY", "g", i) for i in range(5000)], ("EXEC",)])[-1][-1], "quota")
+        until(lambda: tenant.info()["bytes"] > quota * 1.2)
+        let_pass(0.5, "the indexes may not grow further")
+        assert tenant.info()["bytes"] < quota * 1.25 + (1 << 18)
 
 
 def test_many_nodes_under_many_indexes_of_a_graph_are_refused():
