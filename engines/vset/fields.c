@@ -139,10 +139,12 @@ void vset_fields_change(struct vset_fields *f, uint32_t number, struct bytes att
         struct json_value value;
         if (field == NULL || (seen >> (field - f->at) & 1) != 0) continue;
         seen |= UINT64_C(1) << (field - f->at);
-        if (!json_read(&value_reader, &value)) continue;
+        struct arena_mark mark = arena_mark(&arena);
         f->tree_bytes -= field->entries.bytes;
-        change_value((struct change){field, number, add}, &value);
+        if (json_read(&value_reader, &value))
+            change_value((struct change){field, number, add}, &value);
         f->tree_bytes += field->entries.bytes;
+        arena_rewind(&arena, mark);
     }
     arena_free(&arena);
 }

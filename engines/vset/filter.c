@@ -155,27 +155,38 @@ static double combine(enum op op, const struct json_value *a, const struct json_
     // clang-format on
 }
 
-static bool run(struct vset_filter *f, struct bytes attributes)
+/* Replaces the name of a field by its value. Returns false if the element lacks the field. */
+static bool resolve(struct vset_filter *f, struct bytes attributes, struct step *operand)
 {
-    struct json_value *top = f->stack; /* Points at the first free stack entry. */
+    return operand->op == LITERAL ||
+           json_field(attributes, operand->value.string, f->arena, &operand->value);
+}
+
+/* A field is decoded only for the operator that takes it, so at most two are in memory at once. */
+static bool run(struct vset_filter *f, struct bytes attributes, struct arena_mark mark)
+{
+    struct step *top = f->stack; /* Points at the first free stack entry. */
     for (const struct step *s = f->steps; s < f->steps + f->count; s++) {
-        if (s->op == LITERAL) {
-            *top++ = s->value;
-        } else if (s->op == FIELD) {
-            if (!json_field(attributes, s->value.string, f->arena, top++)) return false;
-        } else {
-            top -= s->op == NOT ? 1 : 2;
-            double result = s->op == NOT ? !is_true(top) : combine(s->op, top, top + 1);
-            *top++ = (struct json_value){.kind = JSON_NUMBER, .number = result};
+        if (s->op == LITERAL || s->op == FIELD) {
+            *top++ = *s;
+            continue;
         }
+        bool is_binary = s->op != NOT;
+        top -= 1 + is_binary;
+        if (!resolve(f, attributes, top) || (is_binary && !resolve(f, attributes, top + 1)))
+            return false;
+        double result =
+            is_binary ? combine(s->op, &top[0].value, &top[1].value) : !is_true(&top->value);
+        *top++ = (struct step){LITERAL, {.kind = JSON_NUMBER, .number = result}};
+        arena_rewind(f->arena, mark);
     }
-    return is_true(f->stack);
+    return resolve(f, attributes, f->stack) && is_true(&f->stack->value);
 }
 
 bool vset_filter_passes(struct vset_filter *f, struct bytes attributes)
 {
     struct arena_mark mark = arena_mark(f->arena);
-    bool passes = attributes.len > 0 && run(f, attributes);
+    bool passes = attributes.len > 0 && run(f, attributes, mark);
     arena_rewind(f->arena, mark);
     return passes;
 }

@@ -15,7 +15,7 @@ struct step {
 };
 struct vset_filter {
     struct arena *arena;
-    struct json_value *stack;
+    struct step *stack; /* The operands, each a LITERAL or a FIELD. */
     uint32_t count;
     struct step steps[];
 };

@@ -89,6 +89,16 @@ def test_a_request_that_multiplies_its_memory_is_refused(case):
         assert is_unharmed(neighbour)
 
 
+@pytest.mark.parametrize("value", [f'"\\n{LONG}"', str([0] * 20_000)], ids=["a string with an escape", "a list"])
+@pytest.mark.parametrize("expression", [" and ".join([".t"] * 400), ".t and (" * 400 + "1" + ")" * 400], ids=["flat", "nested"])
+def test_a_filter_of_vectors_may_name_a_long_attribute_often(value, expression):
+    with start_process(args=CACHE, prefix=CAPPED) as node:
+        c = Workspace(node, "BYTES", "1mb").client()
+        c.call("VADD", "k", "VALUES", 1, 1, "a", "SETATTR", f'{{"t": {value}}}')
+        assert c.call("VSIM", "k", "ELE", "a", "FILTER", expression) == [b"a"]
+        assert peak_bytes(node) < PEAK_BYTES
+
+
 def test_a_query_may_have_thousands_of_words():
     with start_process() as node:
         c, text = Workspace(node, "BYTES", "1mb").client(), " ".join(f"w{i}" for i in range(4096))
