@@ -4,6 +4,7 @@
 #include "engines/queue/dead_letters.h"
 
 #include "engines/workspace/workspace.h"
+#include "shard/base/budget.h"
 #include "shard/base/dead_name.h"
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
@@ -91,12 +92,14 @@ void queue_delete_dead(struct exec *x, struct bytes key)
 /* ---- Moving messages to the stream. */
 
 /* Appends a message to the dead-letter stream. The entry gets the message's id, unless the stream's
- * last id is already past it. */
-static bool append(struct exec *x, struct db_key dead, const struct message *m)
+ * last id is already past it. The caller frees `room`, because a command's scratch memory would keep
+ * the words of all messages. */
+static bool append(struct exec *x, struct db_key dead, const struct message *m, struct buf *room)
 {
     struct bytes words = message_body(m);
     uint32_t count = queue_words_count(words);
-    struct bytes *args = arena_alloc(x->scratch, (2 + (size_t)count) * sizeof *args);
+    if (!buf_try_room(room, (2 + (size_t)count) * sizeof(struct bytes))) return false;
+    struct bytes *args = (void *)room->data;
     for (uint32_t i = 0; i < count; i++)
         queue_words_next(&words, &args[2 + i]);
     /* A message only moves, but a new stream takes more memory. */
@@ -132,8 +135,10 @@ static bool move_first(struct exec *x, struct bytes key, const struct queue *q)
         return false;
     uint64_t id = m->head.id;
     struct queue_edit e;
+    struct buf room = {.tag = MEM_EXEC};
     exec_log_group_begin(x);
-    bool moved = append(x, dead, m) && queue_open_existing(&e, x, key);
+    bool moved = append(x, dead, m, &room) && queue_open_existing(&e, x, key);
+    buf_free(&room);
     if (moved) {
         queue_change(&e, QUEUE_REMOVE, &id);
         queue_close(&e, "mq-dead");
@@ -160,11 +165,12 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
 /* Moves one stream entry back to the queue. Returns NULL, or the reason why the entry stays in the
  * stream. */
 static const char *replay_entry(struct exec *x, struct bytes key, struct db_key dead,
-                                struct stream_iter *it)
+                                struct stream_iter *it, struct buf *room)
 {
     uint32_t count = 2 * it->pairs;
-    struct bytes *pairs = arena_alloc(x->scratch, count * sizeof *pairs);
-    char(*numbers)[NUM_I64_TEXT_MAX] = arena_alloc(x->scratch, count * sizeof *numbers);
+    if (!buf_try_room(room, count * (sizeof(struct bytes) + NUM_I64_TEXT_MAX))) return ERR_BUDGET;
+    struct bytes *pairs = (void *)room->data;
+    char(*numbers)[NUM_I64_TEXT_MAX] = (void *)(pairs + count);
     size_t bytes = 2 * key.len + MOVE_LOG_SLACK;
     for (uint32_t i = 0; i < count; i += 2) {
         stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);
@@ -199,13 +205,15 @@ static void replay(struct exec *x, struct bytes key, int64_t count)
     const struct stream *s = find_stream(x, key, &dead);
     const char *error = queue == NULL ? ERR_NOQUEUE : NULL;
     int64_t moved = 0;
+    struct buf room = {.tag = MEM_EXEC};
     while (s != NULL && error == NULL && moved < count) {
         struct stream_iter it;
         stream_iter_start(s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
         if (!stream_iter_next(&it)) break;
-        error = replay_entry(x, key, dead, &it);
+        error = replay_entry(x, key, dead, &it, &room);
         moved += error == NULL;
     }
+    buf_free(&room);
     if (moved == 0 && error != NULL)
         reply_error(x->reply, error);
     else
