@@ -3,6 +3,7 @@
 #include <math.h>
 
 #include "engines/json/path_priv.h"
+#include "shard/base/allowance.h"
 
 /* A numeric subexpression is cached only if it cost more steps than this. */
 #define FIGURE_STEPS_MIN 32
@@ -15,7 +16,8 @@ static const struct json_list nothing;
 static void take_memory(struct json_search *s, size_t bytes)
 {
     s->bytes += bytes;
-    if (!json_can_allocate(bytes) || (s->is_charged && !work_memory_resize(&s->memory, s->bytes)))
+    if (!allowance_has_copies(2, bytes) || !json_can_allocate(bytes) ||
+        (s->is_charged && !work_memory_resize(&s->memory, s->bytes)))
         s->steps_left = -1;
 }
 

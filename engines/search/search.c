@@ -130,11 +130,12 @@ static void save(struct engine_state *e, const struct db_key *key, const struct 
         struct index *ix = c->index;
         if (docs_find(&ix->docs, key) == NULL) continue;
         if (s == NULL) s = begin_saved(e, key);
+        if (ix->def->on_json) room_begin_reading(ix);
         if (!ix->def->on_json || opener == NULL || ix->stand_ins != NULL ||
             !values_read_before(&e->was, ix->def, r, opener))
             values_read(&e->was, ix->def,
                         likely(ix->stand_ins == NULL) ? r : stand_ins_choose(ix, key, r));
-        save_values(s, ix, &e->was, r);
+        if (!ix->def->on_json || room_end_reading(ix)) save_values(s, ix, &e->was, r);
     }
 }
 
@@ -257,8 +258,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         bool had = docs_find(&ix->docs, c->key) != NULL, spares = false;
         if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
         if (defers) defer(ix, c);
-        bool covered = !defers && is_document(c->record) && index_wants(ix, c->key->db, c->record);
-        if (!had && !covered) continue;
+        bool covered = !defers && is_document(c->record) && room_wants(ix, c->key->db, c->record);
+        if (!covered && (!had || room_is_suspended(ix))) continue;
         if (!had && !room_for_document(ix)) {
             room_blame(ix, c->key, c->record);
             continue;
@@ -430,7 +431,7 @@ static void index_scanned(void *ctx, struct record *r)
 {
     const struct scan *s = ctx;
     const struct definition *def = s->ix->def;
-    if (room_is_suspended(s->ix) || !index_wants(s->ix, def->db, r)) return;
+    if (room_is_suspended(s->ix) || !room_wants(s->ix, def->db, r)) return;
     struct db_key key = db_key(def->db, record_key(r));
     if (!room_for_document(s->ix) || !room_to_read(s->ix, r)) {
         room_blame(s->ix, &key, r);

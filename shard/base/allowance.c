@@ -49,6 +49,11 @@ bool allowance_refuses(size_t more)
                !current.judge(current.ctx, thread_bytes() - current.began + (int64_t)more);
 }
 
+bool allowance_has_copies(size_t copies, size_t bytes)
+{
+    return headroom_has_copies(copies, bytes) || !allowance_refuses(copies * bytes);
+}
+
 int64_t allowance_end(void)
 {
     current.judge = NULL;

@@ -17,6 +17,9 @@ void allowance_begin(allowance_judge *judge, void *ctx);
 bool allowance_is_spent(void);
 /* Like allowance_is_spent(), as if the work had already allocated `more` bytes. */
 bool allowance_refuses(size_t more);
+/* Like headroom_has_copies(), for work whose result must not depend on memory. It returns false only
+ * if the allowance is then spent, so that its owner knows. */
+bool allowance_has_copies(size_t copies, size_t bytes);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 

@@ -4,6 +4,7 @@
 
 #include <math.h>
 
+#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/num.h"
 
@@ -417,14 +418,15 @@ bool expr_may_make(size_t bytes, struct buf *why)
 {
     if (meter.is_of_row) return true;
     meter.bytes += bytes;
-    if (!expr_has_made_too_much()) return true;
+    if (!expr_has_made_too_much()) return allowance_has_copies(1, meter.bytes + 2 * bytes);
     buf_addf(why, "the functions of FILTER return far more than the document holds");
     return false;
 }
 
 static bool may_read(const struct value *v, struct buf *why)
 {
-    if (!meter.is_of_row || v->kind != VALUE_TEXT) return true;
+    if (v->kind != VALUE_TEXT) return true;
+    if (!meter.is_of_row) return allowance_has_copies(3, v->text.len);
     meter.bytes += v->text.len;
     if (v->text.len > meter.longest) meter.longest = v->text.len;
     if (meter.bytes <= ROW_BYTES_FREE + ROW_PASSES_MAX * meter.longest) return true;

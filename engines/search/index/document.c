@@ -135,7 +135,7 @@ static bool may_add(const struct gathering *g, json_ref v)
                   : json_kind(v) == KIND_STRING ? json_string_of(v).len
                                                 : NUM_DOUBLE_TEXT_MAX;
     size_t need = g->all.len + more + 1;
-    return need <= g->all.cap || headroom_has_copies(4, need) || !allowance_refuses(2 * need);
+    return need <= g->all.cap || allowance_has_copies(4, need);
 }
 
 static bool add_one(struct gathering *g, json_ref v)
@@ -339,7 +339,8 @@ static bool show_match(void *ctx, json_ref v, const struct json_trail *trail)
 {
     struct showing *s = ctx;
     (void)trail;
-    if (s->meter != NULL && !has_room_to_show(&s->text, v)) {
+    if (!has_room_to_show(&s->text, v) &&
+        (s->meter != NULL || !allowance_has_copies(3, s->text.len + json_memory(v)))) {
         s->failed = s->lacks_room = true;
         return false;
     }

@@ -141,19 +141,48 @@ bool room_end(struct index *ix)
 static bool may_read_on(void *index, int64_t grown)
 {
     struct index *ix = index;
-    if (may_grow(ix, grown) && !headroom_has(2 * (size_t)grown)) ix->suspension.cause = OVER_MEMORY;
+    if (grown > 0 && !headroom_has(2 * (size_t)grown)) ix->suspension.cause = OVER_MEMORY;
     return !room_is_suspended(ix);
+}
+
+static bool may_read_to_add(void *index, int64_t grown)
+{
+    return may_read_on(index, grown) && may_grow(index, grown);
+}
+
+static void begin_reading(struct index *ix, allowance_judge *judge)
+{
+    veto_begin_exemption();
+    allowance_begin(judge, ix);
+}
+
+void room_begin_reading(struct index *ix)
+{
+    begin_reading(ix, may_read_on);
+}
+
+bool room_end_reading(struct index *ix)
+{
+    (void)allowance_end();
+    veto_end_exemption();
+    if (likely(!room_is_suspended(ix))) return true;
+    suspend(ix);
+    return false;
+}
+
+bool room_wants(struct index *ix, uint8_t db, const struct record *r)
+{
+    if (likely(ix->def->filter == NULL)) return index_wants(ix, db, r);
+    room_begin_reading(ix);
+    bool wants = index_wants(ix, db, r);
+    return room_end_reading(ix) && wants;
 }
 
 bool room_to_read(struct index *ix, const struct record *r)
 {
-    if (ix->def->on_json) allowance_begin(may_read_on, ix);
+    if (ix->def->on_json) begin_reading(ix, may_read_to_add);
     values_read(&ix->engine->now, ix->def, r);
-    if (!ix->def->on_json) return true;
-    (void)allowance_end();
-    if (likely(!room_is_suspended(ix))) return true;
-    suspend(ix);
-    return false;
+    return !ix->def->on_json || room_end_reading(ix);
 }
 
 bool room_for_document(struct index *ix)

@@ -20,6 +20,12 @@ bool room_end(struct index *ix);
 /* Returns true if a document may be added. If the workspace has no room at all, it suspends `ix`, like
  * room_end(). Otherwise each of many indexes would take its first step beyond the limit. */
 bool room_for_document(struct index *ix);
+/* Like room_begin() and room_end(), for work that only reads a document. A lack of memory must not
+ * pass for a fault of the document, which the index would then silently lack. */
+void room_begin_reading(struct index *ix);
+MUST_CHECK bool room_end_reading(struct index *ix);
+/* Like index_wants(). It also returns false if the FILTER has lacked memory, which suspends `ix`. */
+bool room_wants(struct index *ix, uint8_t db, const struct record *r);
 /* Reads the fields of a document into the engine's `now`. Returns false if that has suspended the index. */
 MUST_CHECK bool room_to_read(struct index *ix, const struct record *r);
 /* Returns true if the index may copy `bytes` of a document. Otherwise it suspends `ix`, like room_end(). */

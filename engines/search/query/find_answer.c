@@ -9,10 +9,12 @@
 #include "engines/search/text/words.h"
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
+#include "shard/base/arena_steps.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 
 #define EXPECTED_BYTES_MAX (64u << 20)
+#define UNJUDGED_BYTES (1u << 20)
 #define LOADS_AT_ONCE 64u /* This many documents are loaded between two reads of the clock. */
 
 /* ---- Parsing the request, which is the same for count, find and load */
@@ -162,13 +164,18 @@ static void count_shown(struct showing *w, size_t bytes)
         refuse_fields(w);
 }
 
+static void write_counted(struct showing *w, struct bytes text, struct buf *out)
+{
+    count_shown(w, text.len);
+    if (w->work->why.len == 0) write_bytes(out, text);
+}
+
 static void write_value(struct showing *w, struct bytes name, struct bytes value, struct buf *out)
 {
     if (w->work->why.len > 0) return;
     if (!show_value(&w->work->find.show, w->words, w->def, name, &value, &w->shown))
         refuse_fields(w);
-    count_shown(w, value.len);
-    write_bytes(out, value);
+    write_counted(w, value, out);
 }
 
 static bool has_payloads(const struct showing *w)
@@ -182,7 +189,7 @@ static void write_payload(struct showing *w, const struct record *r, struct buf 
     struct bytes value = document_show(NULL, r, w->def->payload_field, 2, &w->work->arena, NULL);
     if (value.data == NULL) return;
     write_bytes(out, bytes_view(NULL, 0));
-    write_bytes(out, value);
+    write_counted(w, value, out);
 }
 
 static void write_any(void *showing, struct bytes name, struct bytes value)
@@ -192,7 +199,7 @@ static void write_any(void *showing, struct bytes name, struct bytes value)
     if (w->def != NULL && w->def->language_field.data != NULL &&
         bytes_equal(name, w->def->language_field))
         return;
-    write_bytes(&w->fields, name);
+    write_counted(w, name, &w->fields);
     write_value(w, name, value, &w->fields);
 }
 
@@ -226,8 +233,7 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
         else if (value.data == document_no_room.data ||
                  !work_memory_resize(&memory, 3 * out->len) || intake_is_refused(&paths))
             buf_addf(&work->why, "%s", ERR_BUDGET);
-        count_shown(w, s.as.len);
-        write_bytes(out, s.as);
+        write_counted(w, s.as, out);
         write_value(w, s.name, value, out);
     }
     work_memory_release(&memory);
@@ -245,7 +251,7 @@ static struct bytes fields_of(struct showing *w, const struct record *r)
     else if (!find->no_content)
         write_all(w, r);
     arena_rewind(&w->work->arena, mark);
-    return w->fields.len > 0 ? buf_bytes(&w->fields) : BYTES_LIT("");
+    return w->fields.len > 0 && w->work->why.len == 0 ? buf_bytes(&w->fields) : BYTES_LIT("");
 }
 
 /* ---- Finding matches. */
@@ -285,6 +291,7 @@ struct finding {
     struct versions versions;
     uint32_t yields;
     struct buf text;
+    size_t unjudged_bytes; /* The size of the keys and sort texts since may_keep() last asked. */
     struct awaited awaited;
     enum find_mode mode;
     struct showing show;
@@ -295,12 +302,35 @@ struct finding {
     struct buf *out;
 };
 
+/* Returns false, and fails the search, if there is no room for one more key or sort text. All that are
+ * kept are copied into the answer, whose buffer doubles. */
+HOT_INLINE bool may_keep(struct finding *f, size_t bytes)
+{
+    if (likely((f->unjudged_bytes += bytes) < UNJUDGED_BYTES)) return true;
+    if (f->w.why.len > 0) return false;
+    size_t more = bytes + 2 * (bytes + arena_bytes(&f->hits.texts[f->hits.texts_at]));
+    if (more >= UNJUDGED_BYTES && !account_takes_work(account_payer(), more)) {
+        buf_addf(&f->w.why, "%s", ERR_BUDGET);
+        return false;
+    }
+    f->unjudged_bytes = 0;
+    return true;
+}
+
+static bool may_read(void *finding, int64_t grown)
+{
+    return grown <= 0 || may_keep(finding, (size_t)grown);
+}
+
 /* Returns the document's value of the SORTBY field. Its data is NULL if there is none. */
 static struct bytes sort_value(struct finding *f, const struct doc *doc)
 {
     const struct labels *labels = index_labels(f->ix, f->sorting.field);
     if (labels != NULL) return labels_get(labels, doc->number);
-    struct bytes first, all = document_field(f->sorting.field, index_hash(f->ix, doc), &f->w.arena);
+    const struct record *r = index_hash(f->ix, doc);
+    if (f->ix->def->on_json) allowance_begin(may_read, f);
+    struct bytes first, all = document_field(f->sorting.field, r, &f->w.arena);
+    if (f->ix->def->on_json) (void)allowance_end();
     (void)document_next(f->sorting.field, &all, &first);
     return first;
 }
@@ -311,6 +341,7 @@ static struct bytes text_of(struct finding *f, const struct doc *doc)
     const struct field *by = f->sorting.field;
     struct arena_mark mark = arena_mark(&f->w.arena);
     struct bytes v = sort_value(f, doc);
+    if (!may_keep(f, v.len)) v.len = 0;
     f->text.len = 0;
     if (!by->sortable || by->keeps_case || v.len == 0)
         buf_add_bytes(&f->text, v);
@@ -377,6 +408,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     struct finding *f = ctx;
     f->total++;
     struct hit one = hit_of(f, doc, score, distance);
+    if (!may_keep(f, one.key.len)) return;
     if (unlikely(f->mode == FIND_FIELDS) && hits_want(&f->hits, &one))
         one.fields = fields_of_match(f, doc);
     hits_add(&f->hits, &one);
@@ -462,7 +494,7 @@ static void write_found(void *finding)
     write_total(f->out, f->total + match_skipped(f->match), f->is_partial);
     write_u32(f->out, match_metric(f->match));
     buf_add_byte(f->out, (uint8_t)f->sorting.order.by);
-    hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
+    if (f->w.why.len == 0) hits_write(&f->hits, f->mode != FIND_KEYS, f->out);
     write_u64(f->out, f->versions.began);
     write_u64(f->out, f->versions.ended);
     paced_discard(f->hits.v, f->hits.cap * sizeof *f->hits.v);
@@ -536,9 +568,10 @@ bool answer_find(struct engine_state *e, struct engine_answer *a, uint32_t budge
     /* An index that was dropped or replaced is no longer updated, so start again with the current
      * one. */
     if (unlikely(f->ix->dropped) && !f->matched && !paced_is_running(&f->paced)) {
+        bool has_failed = f->w.why.len > 0;
         end_finding(f, a->out);
         a->job = NULL;
-        return true;
+        return !has_failed;
     }
     f->out = a->out;
     bool more = find_some(f, !a->is_borrowed, until);

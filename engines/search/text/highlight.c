@@ -8,6 +8,7 @@
 
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
+#include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/buf.h"
 
@@ -180,24 +181,30 @@ struct texture { /* A value, split into words. */
     uint32_t passages_count, passages_cap;
 };
 
-static void *room(void *items, uint32_t count, uint32_t *cap, size_t size)
+/* Returns the array with room for one more item, or NULL if that is refused. */
+static void *try_room(void *items, uint32_t count, uint32_t *cap, size_t size)
 {
     if (count < *cap) return items;
     uint32_t new_cap = *cap == 0 ? 32 : *cap * 2;
+    if (new_cap * size > WORK_STEP_BYTES && !account_takes_work(account_payer(), new_cap * size))
+        return NULL;
     items = mem_resize(MEM_EXEC, items, *cap * size, new_cap * size);
     *cap = new_cap;
     return items;
 }
 
-static void read_words(const struct highlighter *h, struct bytes value, struct texture *x)
+static bool read_words(const struct highlighter *h, struct bytes value, struct texture *x)
 {
     UNINITIALIZED struct words words;
     struct word word;
     words_begin(&words, value, WORDS_OF_DOCUMENT);
     while (words_next(&words, &word)) {
-        x->words = room(x->words, x->count, &x->cap, sizeof *x->words);
+        struct seen *all = try_room(x->words, x->count, &x->cap, sizeof *all);
+        if (all == NULL) return false;
+        x->words = all;
         x->words[x->count++] = (struct seen){word.at, word.at + word.len, meant(h, word.text)};
     }
+    return true;
 }
 
 /* Returns a query word's weight for ranking a passage. Rare words weigh more, and a word that
@@ -212,20 +219,23 @@ static double worth(const struct highlighter *h, const struct texture *x, const 
     return log(2 + (double)h->text->docs / (1 + term->live));
 }
 
-static void find_passages(const struct highlighter *h, struct texture *x, uint32_t words)
+static bool find_passages(const struct highlighter *h, struct texture *x, uint32_t words)
 {
     struct passage *p = NULL;
     for (uint32_t i = 0; i < x->count; i++) {
         if (x->words[i].meant == NULL) continue;
         if (p == NULL || i - p->last > words / 4 + 1 || i - p->first >= words) {
-            x->passages =
-                room(x->passages, x->passages_count, &x->passages_cap, sizeof *x->passages);
+            struct passage *all =
+                try_room(x->passages, x->passages_count, &x->passages_cap, sizeof *all);
+            if (all == NULL) return false;
+            x->passages = all;
             p = &x->passages[x->passages_count++];
             *p = (struct passage){.first = i};
         }
         p->worth += worth(h, x, p, i);
         p->last = i;
     }
+    return true;
 }
 
 static int compare_worth(const void *a, const void *b)
@@ -270,11 +280,11 @@ bool summarize(const struct highlighter *h, struct bytes value, const struct sum
     struct result result = {.text = out};
     struct texture x = {.count = 0};
     uint32_t words = how->words == 0 ? 1 : how->words;
-    read_words(h, value, &x);
-    find_passages(h, &x, words);
+    result.is_refused = !read_words(h, value, &x) || !find_passages(h, &x, words);
+    if (result.is_refused) x.passages_count = 0;
     uint32_t count = x.passages_count < how->passages ? x.passages_count : how->passages;
     if (x.passages_count == 0) {
-        buf_add_bytes(out, value);
+        add(&result, value);
     } else {
         qsort(x.passages, x.passages_count, sizeof *x.passages, compare_worth);
         qsort(x.passages, count, sizeof *x.passages, compare_first);

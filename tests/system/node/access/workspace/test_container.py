@@ -507,3 +507,62 @@ def test_a_start_indexes_a_long_json_string_once(tmp_path):
     with start_process(**options) as node:
         assert node.client().call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"k"]
         assert count_ticks(node) < 5 * first + 20
+
+
+@pytest.mark.parametrize("documents, options", [(2, "SUMMARIZE"), (2, "NOCONTENT SORTBY t"), (200, "NOCONTENT SORTBY t LIMIT 0 200")])
+def test_a_search_is_refused_before_it_copies_long_texts(documents, options):
+    with full_node(0) as node:
+        c = Workspace(node, "BYTES", "32mb").client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        for i in range(documents):
+            c.call("HSET", i, "t", "b " + "a " * (10_000_000 // documents))
+        fill(node.client(), 120)
+        assert c.call_raw("FT.SEARCH", "i", "b", *options.split()).startswith(b"-OOM")
+        assert c.call("FT.SEARCH", "i", "b", "LIMIT", 0, 0) == [documents]
+
+
+NUMBERS = [("JSON.SET", "d", "$", '[{"t": "old", "a": [[2]]}]'), *[("JSON.ARRAPPEND", "d", "$[0].a", str([1] * 200_000))] * 12]
+BY_PATH = "FT.CREATE", "i", "ON", "JSON", "SCHEMA", "$[?(@.a[*][*]==2)].t", "AS", "t", "TAG"
+BY_FILTER = "FT.CREATE", "i", "FILTER", 'lower(@a) != upper(@a) && lower(@a) != ""', "SCHEMA", "t", "TAG"
+# For each case: the state, and the write that leaves a document with the tag `new`.
+COSTLY_READS = {
+    "a path": ([*NUMBERS, ("JSON.SET", "d", "$[0].t", '"new"')], BY_PATH),
+    "a path, for the old values": ([*NUMBERS, BY_PATH, ("FT.SEARCH", "i", "*", "NOCONTENT")], ("JSON.SET", "d", "$", '[{"t": "new", "a": [[2]]}]')),
+    "a filter": ([("HSET", "d", "t", "new", "a", "x" * 10_000_000)], BY_FILTER),
+}
+
+
+@pytest.mark.parametrize("case", COSTLY_READS)
+def test_an_index_that_lacks_memory_to_read_a_document_gives_no_wrong_answer(case):
+    state, write = COSTLY_READS[case]
+    with full_node(0) as node:
+        c, admin = Workspace(node, "BYTES", "16mb").client(), node.client()
+        for command in state:
+            c.call(*command)
+        fill(admin, 120)
+        c.call(*write)
+        found, search = b"*2\r\n:1\r\n$1\r\nd\r\n", ("FT.SEARCH", "i", "@t:{new}", "NOCONTENT")
+        assert c.call_raw(*search).startswith((found, b"-OOM the index is suspended"))
+        admin.call("DEL", *admin.call("KEYS", "?:*"), *admin.call("KEYS", "??:*"))
+        until(lambda: c.call_raw(*search) == found)
+        assert c.call("FT.SEARCH", "i", "@t:{old}", "NOCONTENT") == [0]
+
+
+def test_dead_letters_with_many_fields_move_in_little_memory():
+    with full_node(0) as node:
+        c = Workspace(node, "BYTES", "32mb").client()
+        c.call("MQ", "CREATE", "q", "MAXDELIVERY", 1, "LEASE", 1)
+        for _ in range(150):
+            c.pipeline_raw([("MQ", "PUSH", "q", *["a", ""] * 20_000), ("MQ", "POP", "q")])
+        until(lambda: c.call("MQ", "DLQLEN", "q") == 150)
+        fill(node.client(), 100)
+        assert c.call("MQ", "DLQ", "REPLAY", "q", "COUNT", 150) == 150
+
+
+def test_the_lists_in_the_attributes_of_a_vector_are_read_one_by_one():
+    with full_node(100) as node:
+        attributes = json.dumps({i: [0] * 60_000 for i in range(32)}, separators=(",", ":"))
+        c = Workspace(node, "BYTES", "16mb").client()
+        c.pipeline([("VADD", "k", "VALUES", 1, 1, i, "SETATTR", '{"0": 1}') for i in range(3000)])
+        c.call("VSIM", "k", "ELE", 0, "FILTER", ".0 == 2")
+        assert c.call("VSETATTR", "k", 0, attributes) == 1
