@@ -659,6 +659,8 @@ static bool work(struct engine_state *e, uint32_t budget_us)
     if (e->builds != builds) e->builds = builds;
     if (e->views != NULL) more |= past_work(e, budget_us);
     more |= free_dropped(e, 0, until);
+    values_release(&e->was);
+    values_release(&e->now);
     stat_set(&e->bytes, e->index_bytes + past_bytes(e));
     return more;
 }

@@ -365,8 +365,8 @@ static const char *put_text(struct gderived *d, uint32_t id, struct bytes text)
     text_put(d->text, e->doc, 0, text);
     (void)allowance_end();
     if (g.error == NULL) {
-        (void)text_work(d->text,
-                        0); /* This writes the postings, so that they are charged at once. */
+        /* This writes the postings, so that they are charged at once. */
+        (void)text_work(d->text, 0);
         return NULL;
     }
     text_take_back(d->text);

@@ -98,8 +98,10 @@ static struct bytes read_name(struct parser *p)
 
 static struct expr *read_text(struct parser *p, uint8_t quote)
 {
-    uint8_t *to = arena_alloc(p->arena, p->len - p->at);
-    size_t len = 0;
+    size_t end = p->at + 1, len = 0;
+    while (end < p->len && p->data[end] != quote)
+        end += p->data[end] == '\\' ? 2 : 1;
+    uint8_t *to = arena_alloc(p->arena, end - p->at);
     for (p->at++; p->at < p->len && p->data[p->at] != quote; p->at++) {
         if (p->data[p->at] == '\\' && p->at + 1 < p->len) p->at++;
         to[len++] = p->data[p->at];

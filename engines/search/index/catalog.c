@@ -551,6 +551,7 @@ struct doomed {
     struct images images;
     struct buf keys;
     size_t log_bytes;
+    bool is_replay, lacks_memory; /* A replay may not be refused, whatever the FILTER takes. */
 };
 
 static void measure_name(struct doomed *d, struct bytes key)
@@ -575,7 +576,11 @@ static void add_image(struct doomed *d, struct bytes name)
 static void doom_if_wanted(void *doomed, struct record *r)
 {
     struct doomed *d = doomed;
-    if (index_wants(d->ix, d->ix->def->db, r)) d->each(d, record_key(r));
+    enum filtered result = room_filter(d->ix, r);
+    if (result == FILTER_LACKS_MEMORY && d->is_replay)
+        result = index_wants(d->ix, d->ix->def->db, r) ? FILTER_WANTS : FILTER_REJECTS;
+    d->lacks_memory |= result == FILTER_LACKS_MEMORY;
+    if (result == FILTER_WANTS) d->each(d, record_key(r));
 }
 
 static void doom_if_covered(void *doomed, struct record *r)
@@ -623,11 +628,14 @@ static const char *refuse_history(const struct exec *x)
 static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t until)
 {
     struct doomed d = {.each = measure_name};
-    if (x->replay || headroom_has_copies(DEL_NAME_COPIES, mem_limited_bytes())) return NULL;
+    if (x->replay) return NULL;
+    bool all_fit = headroom_has_copies(DEL_NAME_COPIES, mem_limited_bytes());
     for (uint32_t i = from; i < until; i++) {
         struct index *ix = index_on(x, x->shard->shared->shards[i]);
-        if (ix != NULL) walk_documents(&d, ix);
+        if (ix != NULL && (!all_fit || (room_is_suspended(ix) && ix->def->filter != NULL)))
+            walk_documents(&d, ix);
     }
+    if (d.lacks_memory) return ERR_FILTER_MEMORY;
     return headroom_has_copies(DEL_NAME_COPIES, d.log_bytes) ? NULL : ERR_NAMES;
 }
 
@@ -650,10 +658,10 @@ static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index 
     /* An index that was still being built has only now got all its documents. */
     const char *refusal = refuse_names(x, x->shard->index, x->shard->index + 1);
     if (refusal != NULL) return exec_refuse(x, refusal);
-    struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC};
+    struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC, .is_replay = x->replay};
     walk_documents(&d, ix);
     struct buf keys = d.keys;
-    bool ok = exec_reserve(x, d.log_bytes);
+    bool ok = d.lacks_memory ? exec_refuse(x, ERR_FILTER_MEMORY) : exec_reserve(x, d.log_bytes);
     if (ok) drop_index(e, ix->def->db, ix->def->name);
     for (size_t at = 0; ok && at < keys.len;) {
         uint32_t len;

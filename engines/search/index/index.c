@@ -19,6 +19,7 @@
 
 #define FREED_DOCS 256u /* The number of documents freed at a time. */
 #define FREED_NODES 1024u
+#define VALUES_KEEP_BYTES (256u << 10)
 /* After this many changes, only one in TIMED_ONE_IN is timed, to save clock reads. */
 #define TIMED_CHANGES 1024u
 #define TIMED_ONE_IN 31u
@@ -41,6 +42,11 @@ void values_free(struct values *v)
     mem_free(MEM_ENGINE, v->v, v->cap * sizeof *v->v);
     arena_free(&v->arena);
     *v = (struct values){0};
+}
+
+void values_release(struct values *v)
+{
+    if (arena_bytes(&v->arena) > VALUES_KEEP_BYTES) arena_free(&v->arena);
 }
 
 void values_read(struct values *v, const struct definition *def, const struct record *r)

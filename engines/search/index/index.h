@@ -141,6 +141,8 @@ struct values {
 };
 void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
+/* Frees what was read from the last document, if that is much. */
+void values_release(struct values *v);
 void values_read(struct values *v, const struct definition *def, const struct record *r);
 /* Reads only the fields that the command `opener` may change, with document_touched_fields(). */
 struct exec;

@@ -178,6 +178,24 @@ bool room_wants(struct index *ix, uint8_t db, const struct record *r)
     return room_end_reading(ix) && wants;
 }
 
+static bool cut_short(void *is_cut, int64_t grown)
+{
+    (void)grown;
+    *(bool *)is_cut = true;
+    return false;
+}
+
+enum filtered room_filter(struct index *ix, const struct record *r)
+{
+    bool is_cut = false;
+    veto_begin_exemption();
+    allowance_begin(cut_short, &is_cut);
+    bool wants = index_wants(ix, ix->def->db, r);
+    (void)allowance_end();
+    veto_end_exemption();
+    return is_cut ? FILTER_LACKS_MEMORY : wants ? FILTER_WANTS : FILTER_REJECTS;
+}
+
 bool room_to_read(struct index *ix, const struct record *r)
 {
     if (ix->def->on_json) begin_reading(ix, may_read_to_add);
@@ -212,19 +230,12 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
 /* ---- A costly document. Copies reach the limit in different indexes, because they index in another
  * order. So all that read much of the document are suspended, and they resume together. */
 
-static bool cut_short(void *is_cut, int64_t grown)
-{
-    (void)grown;
-    *(bool *)is_cut = true;
-    return false;
-}
-
 /* A field is read no further than the size of its document, and then counts as that much. */
 static size_t bytes_read(struct index *ix, const struct index *failed, const struct record *r)
 {
     struct values *v = &ix->engine->now;
     size_t bytes = 0;
-    if (!bytes_equal(ix->def->scope, failed->def->scope) || !index_wants(ix, ix->def->db, r))
+    if (!bytes_equal(ix->def->scope, failed->def->scope) || room_filter(ix, r) == FILTER_REJECTS)
         return 0;
     bool is_cut = false;
     allowance_begin(cut_short, &is_cut);

@@ -1,4 +1,5 @@
 """One request of a tenant whose text, parameters or rules multiply its memory, on a node with little of it."""
+import json
 import socket
 import struct
 from pathlib import Path
@@ -129,6 +130,43 @@ def test_a_filter_that_multiplies_a_document_is_a_failure_of_that_document(tmp_p
             c.pipeline(writes)
             assert node.client().call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"short"]
             assert b"far more than the document holds" in c.call_raw("FT.INFO", "i")
+
+
+def test_the_texts_of_a_filter_take_their_own_size():
+    with start_process(args=CACHE) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c, texts = tenant.client(), [f'{i}"{LONG[:200]}' for i in range(200)]
+        c.call("FT.CREATE", "i", "FILTER", "||".join(f"@t=={json.dumps(text)}" for text in texts), "SCHEMA", "t", "TAG")
+        c.pipeline([("HSET", "in", "t", texts[7]), ("HSET", "out", "t", 7)])
+        assert c.call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"in"] and tenant.info()["bytes"] < 1 << 20
+
+
+@pytest.mark.skipif(not CAPPED, reason="the filter fits a node without a cap")
+def test_a_filter_that_lacks_memory_ends_neither_a_start_nor_a_drop(tmp_path):
+    names = [f"a{i}" for i in range(30)]
+    fields = [word for name in names for word in (f'$["t","{name}"]', "AS", name, "TAG")]
+    with start_process(shards=2, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        c.call("JSON.SET", "d", "$", json.dumps({"t": "", "w": " ".join(f"{i:x}" for i in range(400_000))}))
+        for _ in range(3):
+            c.call("JSON.STRAPPEND", "d", "$.t", json.dumps("x" * 3_000_000))
+        c.call("FT.CREATE", "filtered", "ON", "JSON", "FILTER", "&&".join(f'@{name}!="a"' for name in names), "SCHEMA", *fields)
+        c.call("FT.CREATE", "words", "ON", "JSON", "SCHEMA", "$.w", "TEXT")
+        node.stop()
+    with start_process(shards=2, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+        c = tenant.client(node)
+        assert all("is suspended" in refusal(c, "FT.SEARCH", name, "*", "NOCONTENT") for name in ("filtered", "words"))
+        assert "without DD" in refusal(c, "FT.DROPINDEX", "filtered", "DD")
+        assert c.pipeline([("FT.DROPINDEX", "filtered"), ("EXISTS", "d")]) == [b"OK", 1]
+
+
+def test_an_index_keeps_no_copy_of_the_last_document():
+    with start_process() as node:
+        c = node.client()
+        c.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", *[word for i in range(12) for word in ("$.t", "AS", i, "TEXT", "NOINDEX")])
+        c.call("JSON.SET", "d", "$", json.dumps({"t": "x" * 2_000_000}))
+        until(lambda: int(c.call("INFO", "memory").split(b"\nresident_work:")[1].split()[0]) < 16 << 20)
 
 
 def test_an_index_keeps_no_copy_of_a_querys_tag():
