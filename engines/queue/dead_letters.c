@@ -6,6 +6,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
 #include "shard/base/dead_name.h"
+#include "shard/base/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/images.h"
@@ -15,6 +16,12 @@
 /* Extra WAL space for a move: the headers of two records, ids and small effects. */
 #define MOVE_LOG_SLACK 512u
 #define BATCH_EXCESS_BYTES (1u << 20)
+#define MOVE_COPIES 4u /* The new value, its effect, the WAL and the backlog for replicas. */
+
+static bool try_reserve_move(struct exec *x, size_t bytes)
+{
+    return headroom_has_copies(MOVE_COPIES, bytes) && exec_try_reserve(x, bytes);
+}
 
 /* Returns how many of `wanted` messages may move at once. The log repeats the key for each. */
 static uint64_t batch_of(struct bytes key, uint64_t wanted)
@@ -131,7 +138,7 @@ static bool move_first(struct exec *x, struct bytes key, const struct queue *q)
     struct db_key dead;
     if (m == NULL || m->head.due_ms > x->now_ms || !queue_dead_key(x, key, &dead) ||
         images_delay_change(x->shard, &dead, false) ||
-        !exec_try_reserve(x, m->len + 3 * key.len + MOVE_LOG_SLACK))
+        !try_reserve_move(x, m->len + 3 * key.len + MOVE_LOG_SLACK))
         return false;
     uint64_t id = m->head.id;
     struct queue_edit e;
@@ -176,7 +183,7 @@ static const char *replay_entry(struct exec *x, struct bytes key, struct db_key 
         stream_iter_pair(it, numbers[i], numbers[i + 1], &pairs[i], &pairs[i + 1]);
         bytes += pairs[i].len + pairs[i + 1].len + 10;
     }
-    if (!exec_try_reserve(x, bytes))
+    if (!try_reserve_move(x, bytes))
         return "OOM out of memory: the allocator refused to buffer this write for the WAL. "
                "Write less at once, or retry later";
     struct queue_edit e;
