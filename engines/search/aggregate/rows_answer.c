@@ -168,12 +168,17 @@ static struct value matched_terms(struct making *m, const struct record *r)
     const struct definition *d = m->ix->def;
     struct value items[MATCHED_TERMS_MAX];
     struct taking t = {{.kind = VALUE_ITEMS, .items = items}, &m->row_arena};
+    /* A field of JSON is collected in a buffer that doubles, and is then copied. */
+    if (d->on_json && r != NULL) guard_expect(t.arena, 3 * value_bytes(r));
     jmp_buf *exit = guard_suspend(&m->guard);
     for (const struct field *f = d->fields; m->words != NULL && f < d->fields + d->fields_count;
          f++) {
         if (f->kind != FIELD_TEXT || f->unindexed) continue;
-        for (struct bytes all = document_field(f, r, t.arena), one; document_next(f, &all, &one);)
+        struct arena texts;
+        arena_init(&texts);
+        for (struct bytes all = document_field(f, r, &texts), one; document_next(f, &all, &one);)
             highlighter_each(m->words, one, take_term, &t);
+        arena_free(&texts);
     }
     guard_resume(&m->guard, exit);
     t.all.items = memcpy(arena_alloc(t.arena, t.all.count * sizeof *items + 1), items,

@@ -551,7 +551,6 @@ struct doomed {
     struct images images;
     struct buf keys;
     size_t log_bytes;
-    bool is_replay, lacks_memory; /* A replay may not be refused, whatever the FILTER takes. */
 };
 
 static void measure_name(struct doomed *d, struct bytes key)
@@ -576,11 +575,9 @@ static void add_image(struct doomed *d, struct bytes name)
 static void doom_if_wanted(void *doomed, struct record *r)
 {
     struct doomed *d = doomed;
-    enum filtered result = room_filter(d->ix, r);
-    if (result == FILTER_LACKS_MEMORY && d->is_replay)
-        result = index_wants(d->ix, d->ix->def->db, r) ? FILTER_WANTS : FILTER_REJECTS;
-    d->lacks_memory |= result == FILTER_LACKS_MEMORY;
-    if (result == FILTER_WANTS) d->each(d, record_key(r));
+    if (room_try_wants(d->ix, r) && room_try_to_read(d->ix, r) &&
+        values_suit(&d->ix->engine->now, d->ix->def))
+        d->each(d, record_key(r));
 }
 
 static void doom_if_covered(void *doomed, struct record *r)
@@ -590,12 +587,13 @@ static void doom_if_covered(void *doomed, struct record *r)
         engine_with_value(ix->host, r, doom_if_wanted, doomed);
 }
 
-/* Visits the keys of an index's documents. A suspended index has none, so the keys are scanned. */
+/* Visits the keys of an index's documents. A suspended index has none, so the keys are scanned for
+ * those that it would surely have. A doubtful key stays, because a cluster's drop cannot be refused. */
 static void walk_documents(struct doomed *d, struct index *ix)
 {
     uint64_t cursor = 0;
     d->ix = ix;
-    while (room_is_suspended(ix) &&
+    while (room_is_suspended(ix) && !ix->def->skips_scan &&
            (cursor = engine_scan(ix->host, ix->def->db, cursor, doom_if_covered, d)) != 0)
         continue;
     for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
@@ -628,14 +626,11 @@ static const char *refuse_history(const struct exec *x)
 static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t until)
 {
     struct doomed d = {.each = measure_name};
-    if (x->replay) return NULL;
-    bool all_fit = headroom_has_copies(DEL_NAME_COPIES, mem_limited_bytes());
+    if (x->replay || headroom_has_copies(DEL_NAME_COPIES, mem_limited_bytes())) return NULL;
     for (uint32_t i = from; i < until; i++) {
         struct index *ix = index_on(x, x->shard->shared->shards[i]);
-        if (ix != NULL && (!all_fit || (room_is_suspended(ix) && ix->def->filter != NULL)))
-            walk_documents(&d, ix);
+        if (ix != NULL) walk_documents(&d, ix);
     }
-    if (d.lacks_memory) return ERR_FILTER_MEMORY;
     return headroom_has_copies(DEL_NAME_COPIES, d.log_bytes) ? NULL : ERR_NAMES;
 }
 
@@ -658,10 +653,10 @@ static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index 
     /* An index that was still being built has only now got all its documents. */
     const char *refusal = refuse_names(x, x->shard->index, x->shard->index + 1);
     if (refusal != NULL) return exec_refuse(x, refusal);
-    struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC, .is_replay = x->replay};
+    struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC};
     walk_documents(&d, ix);
     struct buf keys = d.keys;
-    bool ok = d.lacks_memory ? exec_refuse(x, ERR_FILTER_MEMORY) : exec_reserve(x, d.log_bytes);
+    bool ok = exec_reserve(x, d.log_bytes);
     if (ok) drop_index(e, ix->def->db, ix->def->name);
     for (size_t at = 0; ok && at < keys.len;) {
         uint32_t len;

@@ -245,7 +245,8 @@ void document_fields(const struct definition *d, const struct record *r, struct 
                                    : document_field(f, r, arena);
         if (f->json == NULL || out[i].len == 0) continue;
         is_full =
-            is_too_much(bytes += out[i].len, DOCUMENT_FIELDS_WORTH, json_of_record(r), &content);
+            is_too_much(bytes += out[i].len, DOCUMENT_FIELDS_WORTH, json_of_record(r), &content) ||
+            !allowance_has_copies(1, bytes);
     }
 }
 

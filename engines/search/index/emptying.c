@@ -65,35 +65,33 @@ static struct index *begin(struct engine_state *e, struct index *old)
 
 struct judged {
     struct index *ix;
-    enum filtered result;
+    bool is_wanted;
 };
 
 static void judge(void *judged, struct record *r)
 {
     struct judged *j = judged;
-    j->result = room_filter(j->ix, r);
+    j->is_wanted = room_try_wants(j->ix, r);
 }
 
 /* Deletes a document's key, unless the key has since been overwritten by a value that the index
- * does not cover. Returns false after replying an error. */
-static bool delete_doc(struct exec *x, struct index *ix, const struct doc *doc)
+ * does not cover. */
+static void delete_doc(struct exec *x, struct index *ix, const struct doc *doc)
 {
     struct db_key key = db_key(ix->def->db, doc_key(doc));
     const struct record *r = engine_peek(ix->host, &key);
-    struct judged j = {ix, r != NULL && document_fits(ix->def, r) ? FILTER_WANTS : FILTER_REJECTS};
-    if (j.result == FILTER_WANTS && ix->def->filter != NULL)
+    struct judged j = {ix, r != NULL && document_fits(ix->def, r)};
+    if (j.is_wanted && ix->def->filter != NULL)
         engine_with_value(ix->host, (struct record *)(uintptr_t)r, judge, &j);
-    if (j.result != FILTER_WANTS)
-        return j.result == FILTER_REJECTS || exec_refuse(x, ERR_FILTER_MEMORY);
+    if (!j.is_wanted) return;
     struct change c;
     exec_open(x, key.name, &c);
     if (c.e.record == NULL) {
         exec_put_back(x, &c);
-        return true;
+        return;
     }
     exec_log(x, &c, OP_DEL, &key.name, 1);
     exec_delete(x, &c, NOTIFY_GENERIC, "del");
-    return true;
 }
 
 /* Returns the first document from `number` on, or NULL. */
@@ -124,8 +122,8 @@ static bool delete_some(struct exec *x, struct index *ix, uint32_t most)
         return false;
     for (; count > 0; count--) {
         doc = doc_from(docs, y->next);
-        if (!delete_doc(x, ix, doc)) return false;
         y->next = doc->number + 1;
+        delete_doc(x, ix, doc);
     }
     return true;
 }

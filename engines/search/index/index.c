@@ -474,6 +474,57 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
     return true;
 }
 
+static bool is_vector(const struct vector_opts *o, struct bytes v)
+{
+    double *numbers = mem_alloc(MEM_ENGINE, o->dim * sizeof *numbers), norm;
+    enum rc rc = blob_read(o->type, o->dim, v, numbers, &norm);
+    mem_free(MEM_ENGINE, numbers, o->dim * sizeof *numbers);
+    return rc == RC_OK;
+}
+
+static bool is_shape(const struct field *f, struct bytes v)
+{
+    struct shapes *trial = shapes_new(!f->planar);
+    const char *error = shapes_put(trial, 0, v);
+    while (shapes_free_some(trial))
+        continue;
+    return error == NULL;
+}
+
+/* Returns what put_one() would, without an index. */
+static bool suits(const struct field *f, struct bytes v)
+{
+    double a, b;
+    switch (f->kind) {
+    case FIELD_TEXT:
+    case FIELD_TAG:
+        return true;
+    case FIELD_NUMERIC:
+        return f->is_hidden || num_parse_double(v, &a);
+    case FIELD_GEO:
+        return read_place(v, &a, &b);
+    case FIELD_VECTOR:
+        return is_vector(&f->vector, v);
+    case FIELD_SPARSE:
+        return sparse_is_valid(v, f->vector.dim);
+    case FIELD_SHAPE:
+        return is_shape(f, v);
+    }
+    return false;
+}
+
+bool values_suit(const struct values *v, const struct definition *def)
+{
+    for (uint32_t i = 0; i < def->fields_count; i++) {
+        const struct field *f = &def->fields[i];
+        if (f->unindexed) continue;
+        if (v->v[i].data == document_misfit.data) return false;
+        for (struct bytes rest = v->v[i], one; document_next(f, &rest, &one);)
+            if (!suits(f, one)) return false;
+    }
+    return true;
+}
+
 /* ---- Indexing one document. */
 
 void index_use_language(struct index *ix, const struct values *v)

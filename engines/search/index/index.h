@@ -141,6 +141,8 @@ struct values {
 };
 void values_room(struct values *v, uint32_t fields);
 void values_free(struct values *v);
+/* True if a document with these values would be indexed without a failure. */
+bool values_suit(const struct values *v, const struct definition *def);
 /* Frees what was read from the last document, if that is much. */
 void values_release(struct values *v);
 void values_read(struct values *v, const struct definition *def, const struct record *r);

@@ -150,21 +150,26 @@ static bool may_read_to_add(void *index, int64_t grown)
     return may_read_on(index, grown) && may_grow(index, grown);
 }
 
-static void begin_reading(struct index *ix, allowance_judge *judge)
+static void begin_reading(allowance_judge *judge, void *ctx)
 {
     veto_begin_exemption();
-    allowance_begin(judge, ix);
+    allowance_begin(judge, ctx);
+}
+
+static void end_reading(void)
+{
+    (void)allowance_end();
+    veto_end_exemption();
 }
 
 void room_begin_reading(struct index *ix)
 {
-    begin_reading(ix, may_read_on);
+    begin_reading(may_read_on, ix);
 }
 
 bool room_end_reading(struct index *ix)
 {
-    (void)allowance_end();
-    veto_end_exemption();
+    end_reading();
     if (likely(!room_is_suspended(ix))) return true;
     suspend(ix);
     return false;
@@ -185,20 +190,27 @@ static bool cut_short(void *is_cut, int64_t grown)
     return false;
 }
 
-enum filtered room_filter(struct index *ix, const struct record *r)
+bool room_try_wants(struct index *ix, const struct record *r)
 {
     bool is_cut = false;
-    veto_begin_exemption();
-    allowance_begin(cut_short, &is_cut);
+    begin_reading(cut_short, &is_cut);
     bool wants = index_wants(ix, ix->def->db, r);
-    (void)allowance_end();
-    veto_end_exemption();
-    return is_cut ? FILTER_LACKS_MEMORY : wants ? FILTER_WANTS : FILTER_REJECTS;
+    end_reading();
+    return wants && !is_cut;
+}
+
+bool room_try_to_read(struct index *ix, const struct record *r)
+{
+    bool is_cut = false;
+    begin_reading(cut_short, &is_cut);
+    values_read(&ix->engine->now, ix->def, r);
+    end_reading();
+    return !is_cut;
 }
 
 bool room_to_read(struct index *ix, const struct record *r)
 {
-    if (ix->def->on_json) begin_reading(ix, may_read_to_add);
+    if (ix->def->on_json) begin_reading(may_read_to_add, ix);
     values_read(&ix->engine->now, ix->def, r);
     return !ix->def->on_json || room_end_reading(ix);
 }
@@ -235,12 +247,8 @@ static size_t bytes_read(struct index *ix, const struct index *failed, const str
 {
     struct values *v = &ix->engine->now;
     size_t bytes = 0;
-    if (!bytes_equal(ix->def->scope, failed->def->scope) || room_filter(ix, r) == FILTER_REJECTS)
-        return 0;
-    bool is_cut = false;
-    allowance_begin(cut_short, &is_cut);
-    values_read(v, ix->def, r);
-    (void)allowance_end();
+    if (!bytes_equal(ix->def->scope, failed->def->scope) || !room_try_wants(ix, r)) return 0;
+    bool is_cut = !room_try_to_read(ix, r);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         bytes += v->v[i].len;
     return is_cut ? bytes + value_bytes(r) : bytes;

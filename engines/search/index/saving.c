@@ -4,6 +4,7 @@
  * The index keeps changing meanwhile. The terms are written first. Then follows the list of the
  * documents that have kept their numbers since saving began. A document whose text changes gets a
  * new number, so all postings of the listed documents have been written. */
+#include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/loading.h"
 #include "engines/search/records.h"
@@ -141,7 +142,7 @@ static void write_doc(struct index *ix, const struct doc *doc, const struct db_k
     struct text_length length;
     if (!document_fits(ix->def, r) || record_is_cold(r) || stand_ins_choose(ix, key, r) != r)
         return;
-    values_read(v, ix->def, r);
+    if (!room_try_to_read(ix, r)) return;
     index_use_language(ix, v);
     if (!text_length_of(ix->text, doc->number, &length)) return;
     const uint64_t numbers[] = {doc->number, (uint64_t)doc->written_us, length.words, length.most,

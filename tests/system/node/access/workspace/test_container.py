@@ -559,6 +559,18 @@ def test_dead_letters_with_many_fields_move_in_little_memory():
         assert c.call("MQ", "DLQ", "REPLAY", "q", "COUNT", 150) == 150
 
 
+def test_a_large_dead_letter_moves_only_with_room_for_its_copies():
+    with full_node(0) as node:
+        c, admin = Workspace(node, "BYTES", "16mb").client(), node.client()
+        c.call("MQ", "CREATE", "q", "MAXDELIVERY", 1, "LEASE", 1)
+        c.pipeline([("MQ", "PUSH", "q", "a", "x" * 10_000_000), ("MQ", "POP", "q")])
+        until(lambda: c.call("MQ", "DLQLEN", "q") == 1)
+        fill(admin, 108)
+        assert c.call_raw("MQ", "DLQ", "REPLAY", "q").startswith(b"-OOM")
+        admin.call("DEL", *admin.call("KEYS", "??:*"))
+        until(lambda: c.call_raw("MQ", "DLQ", "REPLAY", "q") == b":1\r\n")
+
+
 def test_the_lists_in_the_attributes_of_a_vector_are_read_one_by_one():
     with full_node(100) as node:
         attributes = json.dumps({i: [0] * 60_000 for i in range(32)}, separators=(",", ":"))
@@ -566,3 +578,18 @@ def test_the_lists_in_the_attributes_of_a_vector_are_read_one_by_one():
         c.pipeline([("VADD", "k", "VALUES", 1, 1, i, "SETATTR", '{"0": 1}') for i in range(3000)])
         c.call("VSIM", "k", "ELE", 0, "FILTER", ".0 == 2")
         assert c.call("VSETATTR", "k", 0, attributes) == 1
+
+
+@pytest.mark.parametrize("reader", ["a snapshot", "matched_terms"])
+def test_a_text_under_many_names_is_not_read_beyond_the_limit(reader):
+    with full_node(0) as node:
+        c, admin = Workspace(node, "BYTES", "16mb").client(), node.client()
+        c.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", *[word for i in range(12) for word in ("$.t", "AS", i, "TEXT")])
+        c.call("JSON.SET", "d", "$", json.dumps({"t": "b " + "x" * 3_500_000}))
+        until(lambda: c.call_raw("JSON.SET", "short", "$", '{"t": "c"}') == b"+OK\r\n")
+        until(lambda: c.pipeline([("FT.SEARCH", "i", "b", "NOCONTENT")]) == [[1, b"d"]])  # The tenant pays for the copies until they are freed.
+        fill(admin, 120)
+        if reader == "a snapshot":
+            admin.call("SAVE")
+        else:
+            assert c.call_raw("FT.AGGREGATE", "i", "b", "APPLY", "matched_terms()", "AS", "m").startswith((b"*", b"-OOM"))

@@ -747,6 +747,20 @@ def test_indexes_that_are_built_later_stop_at_the_limit_and_resume_with_more_roo
         until(lambda: tenant.info()["bytes"] == 0)
 
 
+@pytest.mark.parametrize("options", [(), ("SKIPINITIALSCAN",)], ids=["scanned", "not scanned"])
+def test_dropping_a_suspended_index_with_dd_deletes_no_other_key(options):
+    good = {"n": 1, "g": "1,1", "s": "POINT(1 1)", "v": b"\1\1\1\1"}
+    with start_moon(shards=2) as node:
+        c = Workspace(node, "BYTES", "4mb").client()
+        c.call("HSET", "old", *[word for pair in good.items() for word in pair])
+        c.call("FT.CREATE", "i", *options, "SCHEMA", "t", "TEXT", "n", "NUMERIC", "g", "GEO", "s", "GEOSHAPE",
+               "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
+        c.pipeline([*[("HSET", field, field, "wrong") for field in good], ("HSET", "long", "t", words(200_000))])
+        assert "suspended" in refusal(c, "FT.SEARCH", "i", "*")
+        c.call("FT.DROPINDEX", "i", "DD")
+        assert c.pipeline([("EXISTS", *good), ("EXISTS", "old")]) == [len(good), len(options)]
+
+
 def test_dropping_a_suspended_index_with_dd_deletes_its_documents():
     with start_moon(shards=2) as node:
         c = Workspace(node, "SPREAD", "BYTES", "2mb").client()

@@ -151,14 +151,13 @@ def test_a_filter_that_lacks_memory_ends_neither_a_start_nor_a_drop(tmp_path):
         c.call("JSON.SET", "d", "$", json.dumps({"t": "", "w": " ".join(f"{i:x}" for i in range(400_000))}))
         for _ in range(3):
             c.call("JSON.STRAPPEND", "d", "$.t", json.dumps("x" * 3_000_000))
-        c.call("FT.CREATE", "filtered", "ON", "JSON", "FILTER", "&&".join(f'@{name}!="a"' for name in names), "SCHEMA", *fields)
+        c.call("FT.CREATE", "filtered", "ON", "JSON", "FILTER", "||".join(f'@{name}=="a"' for name in names), "SCHEMA", *fields)
         c.call("FT.CREATE", "words", "ON", "JSON", "SCHEMA", "$.w", "TEXT")
         node.stop()
     with start_process(shards=2, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
         c = tenant.client(node)
         assert all("is suspended" in refusal(c, "FT.SEARCH", name, "*", "NOCONTENT") for name in ("filtered", "words"))
-        assert "without DD" in refusal(c, "FT.DROPINDEX", "filtered", "DD")
-        assert c.pipeline([("FT.DROPINDEX", "filtered"), ("EXISTS", "d")]) == [b"OK", 1]
+        assert c.pipeline([("FT.DROPINDEX", "filtered", "DD"), ("EXISTS", "d")]) == [b"OK", 1]
 
 
 def test_an_index_keeps_no_copy_of_the_last_document():
