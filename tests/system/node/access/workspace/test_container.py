@@ -542,7 +542,9 @@ def test_an_index_that_lacks_memory_to_read_a_document_gives_no_wrong_answer(cas
         fill(admin, 120)
         c.call(*write)
         found, search = b"*2\r\n:1\r\n$1\r\nd\r\n", ("FT.SEARCH", "i", "@t:{new}", "NOCONTENT")
-        assert c.call_raw(*search).startswith((found, b"-OOM the index is suspended"))
+        # While the document is being read, the search itself may lack memory.
+        answer = until(lambda: b"more working memory" not in (reply := c.call_raw(*search)) and reply)
+        assert answer.startswith((found, b"-OOM the index is suspended"))
         admin.call("DEL", *admin.call("KEYS", "?:*"), *admin.call("KEYS", "??:*"))
         until(lambda: c.call_raw(*search) == found)
         assert c.call("FT.SEARCH", "i", "@t:{old}", "NOCONTENT") == [0]

@@ -156,7 +156,8 @@ def test_a_filter_that_lacks_memory_ends_neither_a_start_nor_a_drop(tmp_path):
         node.stop()
     with start_process(shards=2, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
         c = tenant.client(node)
-        assert all("is suspended" in refusal(c, "FT.SEARCH", name, "*", "NOCONTENT") for name in ("filtered", "words"))
+        # While the document is being read, the search itself may be refused for memory.
+        until(lambda: all("is suspended" in refusal(c, "FT.SEARCH", name, "*", "NOCONTENT") for name in ("filtered", "words")))
         assert c.pipeline([("FT.DROPINDEX", "filtered", "DD"), ("EXISTS", "d")]) == [b"OK", 1]
 
 
