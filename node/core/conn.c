@@ -326,11 +326,13 @@ static inline void add(const struct conn *c, struct buf *b, const void *data, si
     buf_add(b, data, len);
 }
 
-/* In a tight process, a workspace must not be refused for the buffers of requests that are done. */
+/* A workspace must not wait, or be refused, for the buffers of requests that are done. */
 static inline bool is_too_large_to_keep(const struct conn *c, const struct buf *empty, size_t most)
 {
-    return unlikely(empty->cap > TIGHT_KEEP_BYTES) &&
-           (empty->cap > most || (c->unread.tenant != 0 && headroom_is_tight()));
+    if (unlikely(empty->cap > most)) return true;
+    if (likely(c->unread.tenant == 0) || empty->cap <= IDLE_KEEP_BYTES) return false;
+    return (empty->cap > TIGHT_KEEP_BYTES && headroom_is_tight()) ||
+           !account_has_spare(c->unread.tenant);
 }
 
 static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest);

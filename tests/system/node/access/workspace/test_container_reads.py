@@ -107,3 +107,22 @@ def test_fields_with_long_names_expire_beside_a_replica(is_read):
         admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
         until(lambda: admin.call("DBSIZE") == 0 and copy.call_raw("DBSIZE") == b":0\r\n")
         assert peak_bytes(node) < LIMIT
+
+
+def test_a_publisher_does_not_wait_for_the_emptied_buffers_of_its_subscribers():
+    with limited() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c, subscribers = tenant.client(), [tenant.client() for _ in range(600)]
+        for i, subscriber in enumerate(subscribers):
+            subscriber.call("SUBSCRIBE", i % 10)
+        neighbour = Workspace(node, "BYTES", "120mb").client()
+        for i in range(105):
+            neighbour.call("SET", i, bytes(1_000_000))
+        waits = 0
+        for channel in [*range(10)] * 8:
+            began = time.monotonic()
+            assert c.call("PUBLISH", channel, bytes(10_000)) == 60
+            waits += time.monotonic() - began > 0.9  # Idle buffers are freed after a second.
+            for subscriber in subscribers[channel::10]:
+                subscriber.read_raw()
+        assert waits < 5
