@@ -39,6 +39,10 @@ bool search_has_altered(const struct definition *d, const struct args *a);
 /* Reads the options of FT.DROPINDEX, FT.DROP and their variants. */
 const char *search_drop_fault(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
                               bool *deletes_out);
+/* The reply of a drop with DD that has dropped the index, but has not deleted all its keys. */
+#define ERR_DOCUMENTS_KEPT                                                                         \
+    "ERR the index is dropped, but there was no memory to find and delete all its documents. "     \
+    "Delete the rest with SCAN and DEL"
 /* True for FT._CREATEIFNX and similar variants, which reply OK if their work is already done. */
 bool search_may_repeat(const struct cmd_spec *spec);
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);

@@ -551,6 +551,7 @@ struct doomed {
     struct images images;
     struct buf keys;
     size_t log_bytes;
+    bool keeps; /* The walk has left out a key that may be a document. */
 };
 
 static void measure_name(struct doomed *d, struct bytes key)
@@ -575,8 +576,10 @@ static void add_image(struct doomed *d, struct bytes name)
 static void doom_if_wanted(void *doomed, struct record *r)
 {
     struct doomed *d = doomed;
-    if (room_try_wants(d->ix, r) && room_try_to_read(d->ix, r) &&
-        values_suit(&d->ix->engine->now, d->ix->def))
+    if (!room_try_wants(d->ix, r, &d->keeps)) return;
+    if (d->ix->def->skips_scan || !room_try_to_read(d->ix, r))
+        d->keeps = true;
+    else if (values_suit(&d->ix->engine->now, d->ix->def))
         d->each(d, record_key(r));
 }
 
@@ -588,12 +591,12 @@ static void doom_if_covered(void *doomed, struct record *r)
 }
 
 /* Visits the keys of an index's documents. A suspended index has none, so the keys are scanned for
- * those that it would surely have. A doubtful key stays, because a cluster's drop cannot be refused. */
+ * those that it would surely have. With SKIPINITIALSCAN, any key may be older than the index. */
 static void walk_documents(struct doomed *d, struct index *ix)
 {
     uint64_t cursor = 0;
     d->ix = ix;
-    while (room_is_suspended(ix) && !ix->def->skips_scan &&
+    while (room_is_suspended(ix) && !(ix->def->skips_scan && d->keeps) &&
            (cursor = engine_scan(ix->host, ix->def->db, cursor, doom_if_covered, d)) != 0)
         continue;
     for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
@@ -636,25 +639,27 @@ static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t un
 
 /* One thread drops an index on all shards in their order. The first measures for all, so that all or
  * none refuse. */
-static bool has_room_to_delete(struct exec *x)
+static const char *refuse_deletion(const struct exec *x)
 {
     static _Thread_local const char *refusal;
-    if (x->replay) return true;
+    if (x->replay) return NULL;
     if (x->shard->index == 0 && (refusal = refuse_history(x)) == NULL)
         refusal = refuse_names(x, 0, x->shard->count);
-    return refusal == NULL || exec_refuse(x, refusal);
+    return refusal;
 }
 
 /* Drops the index and deletes its keys on this shard. The index is dropped first, because removing
- * each document from it would cost more than deleting the keys. Returns false, with nothing
- * changed, after replying with an error. */
-static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index *ix)
+ * each document from it would cost more than deleting the keys. Sets *keeps if documents may stay.
+ * Returns false, with the index still there, after replying with an error. */
+static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index *ix, bool *keeps)
 {
-    /* An index that was still being built has only now got all its documents. */
-    const char *refusal = refuse_names(x, x->shard->index, x->shard->index + 1);
-    if (refusal != NULL) return exec_refuse(x, refusal);
+    if (ix->emptying != NULL && !emptying_finish(x, ix, keeps)) return false;
     struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC};
-    walk_documents(&d, ix);
+    /* An index that was still being built has only now got all its documents. It is too late to
+     * refuse, because earlier shards have dropped it. */
+    d.keeps = refuse_names(x, x->shard->index, x->shard->index + 1) != NULL;
+    if (!d.keeps) walk_documents(&d, ix);
+    *keeps |= d.keeps;
     struct buf keys = d.keys;
     bool ok = exec_reserve(x, d.log_bytes);
     if (ok) drop_index(e, ix->def->db, ix->def->name);
@@ -693,7 +698,14 @@ static void run_drop(struct exec *x, bool deletes)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
-    if (deletes && !has_room_to_delete(x)) return;
+    const char *refusal = deletes ? refuse_deletion(x) : NULL;
+    bool keeps = refusal != NULL;
+    /* A cluster has committed the drop already, so only the deletion can fail. */
+    if (keeps && !search_settings.in_cluster) {
+        reply_error(x->reply, refusal);
+        return;
+    }
+    if (keeps) deletes = false;
     if (ix == NULL) {
         reply_done_already(x, "Unknown Index name");
         return;
@@ -701,13 +713,15 @@ static void run_drop(struct exec *x, bool deletes)
     if (deletes && ix->emptying == NULL) (void)search_build(e, ix, UINT64_MAX);
     ix = catalog_look(e, x->key.db, x->argv[1]); /* Building may have suspended the index. */
     exec_log_group_begin(x);
-    if (!deletes ||
-        ((ix->emptying == NULL || emptying_finish(x, ix)) && drop_with_keys(e, x, ix))) {
+    if (!deletes || drop_with_keys(e, x, ix, &keeps)) {
         log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
         past_retain(x, ix->def, false);
         if (!deletes) drop_index(e, ix->def->db, ix->def->name);
         listen(e);
-        reply_ok(x->reply);
+        if (keeps && !x->replay)
+            reply_error(x->reply, ERR_DOCUMENTS_KEPT);
+        else
+            reply_ok(x->reply);
     }
     exec_log_group_end(x);
 }

@@ -19,6 +19,7 @@ struct emptying {
     struct reading reading;
     uint32_t next; /* The document of `old` with which the next slice begins. */
     uint64_t give_up_ns;
+    bool keeps;
 };
 
 static _Atomic uint64_t unfinished_slices;
@@ -71,7 +72,7 @@ struct judged {
 static void judge(void *judged, struct record *r)
 {
     struct judged *j = judged;
-    j->is_wanted = room_try_wants(j->ix, r);
+    j->is_wanted = room_try_wants(j->ix, r, &j->ix->emptying->keeps);
 }
 
 /* Deletes a document's key, unless the key has since been overwritten by a value that the index
@@ -128,9 +129,10 @@ static bool delete_some(struct exec *x, struct index *ix, uint32_t most)
     return true;
 }
 
-bool emptying_finish(struct exec *x, struct index *ix)
+bool emptying_finish(struct exec *x, struct index *ix, bool *keeps)
 {
     if (!delete_some(x, ix, UINT32_MAX)) return false;
+    *keeps |= ix->emptying->keeps;
     emptying_end(ix);
     ix->scans = false;
     return true;

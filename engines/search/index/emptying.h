@@ -11,8 +11,9 @@
 /* True while the index's keys are being deleted. If no slice has run for a while, the deletion is
  * abandoned, and the remaining keys are indexed again. */
 bool emptying_goes_on(struct index *ix);
-/* Deletes the keys that remain after the slices. Returns false after replying with an error. */
-MUST_CHECK bool emptying_finish(struct exec *x, struct index *ix);
+/* Deletes the keys that remain after the slices. Sets *keeps if a key has stayed because the FILTER
+ * lacked memory. Returns false after replying with an error. */
+MUST_CHECK bool emptying_finish(struct exec *x, struct index *ix, bool *keeps);
 /* Returns the index whose documents are being deleted in the place of this one, or NULL. */
 struct index *emptying_original(const struct index *ix);
 void emptying_end(struct index *ix); /* Does nothing if the index is not being emptied. */

@@ -138,10 +138,15 @@ bool room_end(struct index *ix)
 }
 
 /* The text is collected in a buffer that doubles, and is then copied. */
+static bool has_room_to_read(int64_t grown)
+{
+    return grown <= 0 || headroom_has(2 * (size_t)grown);
+}
+
 static bool may_read_on(void *index, int64_t grown)
 {
     struct index *ix = index;
-    if (grown > 0 && !headroom_has(2 * (size_t)grown)) ix->suspension.cause = OVER_MEMORY;
+    if (!has_room_to_read(grown)) ix->suspension.cause = OVER_MEMORY;
     return !room_is_suspended(ix);
 }
 
@@ -190,22 +195,33 @@ static bool cut_short(void *is_cut, int64_t grown)
     return false;
 }
 
-bool room_try_wants(struct index *ix, const struct record *r)
+static bool cut_without_room(void *is_cut, int64_t grown)
+{
+    return has_room_to_read(grown) || cut_short(is_cut, grown);
+}
+
+bool room_try_wants(struct index *ix, const struct record *r, bool *lacks_memory)
 {
     bool is_cut = false;
-    begin_reading(cut_short, &is_cut);
+    begin_reading(cut_without_room, &is_cut);
     bool wants = index_wants(ix, ix->def->db, r);
     end_reading();
+    *lacks_memory |= is_cut;
     return wants && !is_cut;
+}
+
+static bool read_unless_cut(struct index *ix, const struct record *r, allowance_judge *cut)
+{
+    bool is_cut = false;
+    begin_reading(cut, &is_cut);
+    values_read(&ix->engine->now, ix->def, r);
+    end_reading();
+    return !is_cut;
 }
 
 bool room_try_to_read(struct index *ix, const struct record *r)
 {
-    bool is_cut = false;
-    begin_reading(cut_short, &is_cut);
-    values_read(&ix->engine->now, ix->def, r);
-    end_reading();
-    return !is_cut;
+    return read_unless_cut(ix, r, cut_without_room);
 }
 
 bool room_to_read(struct index *ix, const struct record *r)
@@ -247,8 +263,10 @@ static size_t bytes_read(struct index *ix, const struct index *failed, const str
 {
     struct values *v = &ix->engine->now;
     size_t bytes = 0;
-    if (!bytes_equal(ix->def->scope, failed->def->scope) || !room_try_wants(ix, r)) return 0;
-    bool is_cut = !room_try_to_read(ix, r);
+    bool is_cut = false;
+    if (!bytes_equal(ix->def->scope, failed->def->scope) || !room_try_wants(ix, r, &is_cut))
+        return 0;
+    is_cut = !read_unless_cut(ix, r, cut_short);
     for (uint32_t i = 0; i < ix->def->fields_count; i++)
         bytes += v->v[i].len;
     return is_cut ? bytes + value_bytes(r) : bytes;

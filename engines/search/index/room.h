@@ -26,8 +26,9 @@ void room_begin_reading(struct index *ix);
 MUST_CHECK bool room_end_reading(struct index *ix);
 /* Like index_wants(). It also returns false if the FILTER has lacked memory, which suspends `ix`. */
 bool room_wants(struct index *ix, uint8_t db, const struct record *r);
-/* Like room_wants() and room_to_read(), but a lack of memory only makes them return false. */
-bool room_try_wants(struct index *ix, const struct record *r);
+/* Like room_wants() and room_to_read(), but a lack of memory only makes them return false. The first
+ * then also sets *lacks_memory. */
+bool room_try_wants(struct index *ix, const struct record *r, bool *lacks_memory);
 MUST_CHECK bool room_try_to_read(struct index *ix, const struct record *r);
 /* Reads the fields of a document into the engine's `now`. Returns false if that has suspended the index. */
 MUST_CHECK bool room_to_read(struct index *ix, const struct record *r);

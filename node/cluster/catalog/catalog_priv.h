@@ -114,6 +114,7 @@ struct proposal {
     /* The result, which is valid once `ended` is set. */
     enum { PROPOSAL_APPLIED, PROPOSAL_AGAIN, PROPOSAL_FAILED } outcome;
     uint64_t generation;
+    bool has_kept; /* A primary has left documents at this generation or a later one. */
     char error[400];
     atomic_bool ended;
 };
@@ -124,6 +125,7 @@ MUST_CHECK bool log__propose(struct proposal *p);
 struct progress {
     struct topo_cluster_id cluster;
     uint64_t node, data;
+    uint64_t kept; /* The last generation at which a drop with DD has left documents. */
     bool data_failed;
     bool data_follows; /* The node is a replica, so its primary applies the data definitions. */
     /* The node cannot apply data at present: it may not write, or its own definitions are yet to be

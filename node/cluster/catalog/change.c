@@ -2,6 +2,7 @@
  * change is planned against the current definitions and proposed on the condition that they have
  * not changed. If they have, it is planned again. The reply is sent once the reachable nodes
  * have applied it. */
+#include "engines/search/records.h"
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/cluster/member/handover.h"
@@ -297,6 +298,8 @@ static bool take_answer(struct pending *c)
     assert(proposal.entry.items_count <= c->unsent);
     c->unsent -= proposal.entry.items_count;
     if (c->unsent > 0) return true;
+    if (proposal.has_kept && c->destroys && c->kind->plan == indexes__drop)
+        set_error(c, ERR_DOCUMENTS_KEPT);
     const char *why = c->ask != NULL && c->kind->is_data ? data__progress(&progress) : NULL;
     if (why != NULL) {
         c->reply.len = 0;

@@ -10,6 +10,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "engines/search/records.h"
 #include "node/cluster/catalog/catalog_priv.h"
 #include "node/data/replication/group/client.h"
 #include "node/data/replication/group/flow.h"
@@ -31,6 +32,7 @@ static struct {
     struct defs *have; /* The node's current definitions; NULL if they must be listed again. */
     enum { MERGE_DONE, MERGE_DUE, MERGE_RUNS } merge;
     uint64_t reached; /* The generation that has been applied. */
+    uint64_t kept;    /* See struct progress. */
     uint32_t rounds;  /* Consecutive rounds that did not reach their target. */
     uint64_t retry_at_ms, role_ms;
     char error[200];
@@ -163,14 +165,25 @@ static void send_next_part(void)
     buf_free(&commands.wire);
 }
 
+static void take_error(struct bytes text)
+{
+    if (bytes_equal(text, BYTES_LIT(ERR_DOCUMENTS_KEPT))) {
+        data.kept = data.target->generation;
+        log_warning(
+            "catalog",
+            "an index was dropped with DD, but there was no memory to delete all its documents");
+    } else if (data.is_exact) {
+        note_error(text);
+    }
+}
+
 static void read_replies(void)
 {
     struct buf *in = &data.link->in;
     size_t at = 0;
     for (int64_t len; at < in->len && (len = resp_value_skip(in->data + at, in->len - at)) > 0;
          at += (size_t)len) {
-        if (in->data[at] == '-' && data.is_exact)
-            note_error(bytes_view(in->data + at + 1, (size_t)len - 3));
+        if (in->data[at] == '-') take_error(bytes_view(in->data + at + 1, (size_t)len - 3));
         data.replies_due--;
     }
     if (at > 0) buf_consume(in, at);
@@ -253,7 +266,7 @@ static void take_role(const struct worker *w)
     enum role role = role_of(w);
     bool same_cluster = topo_cluster_equal(data.cluster, catalog__wanted->cluster);
     if (role == data.role && same_cluster) return;
-    if (!same_cluster) data.reached = 0;
+    if (!same_cluster) data.reached = data.kept = 0;
     data.role = role;
     data.role_ms = catalog__now_ms();
     is_current = false;
@@ -287,6 +300,7 @@ void data__go_on(struct worker *w)
 const char *data__progress(struct progress *progress)
 {
     bool fails = data.rounds >= ROUNDS_AT_ONCE;
+    progress->kept = data.kept;
     progress->data_follows = data.role == ROLE_FOLLOWS;
     progress->data_waits = data.role == ROLE_WAITS || data.merge != MERGE_DONE;
     progress->data_failed = fails || data.role == ROLE_IS_LOADING;

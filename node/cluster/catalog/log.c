@@ -92,7 +92,9 @@ enum answer {
     ANSWER_APPLIED,
     /* The node is loading, failing or not answering. It will apply the data definitions later. */
     ANSWER_UNABLE,
-    ANSWER_FOLLOWS /* The node is a replica, so its primary applies the data definitions. */
+    ANSWER_FOLLOWS, /* The node is a replica, so its primary applies the data definitions. */
+    /* Applied, but a drop with DD has left documents. Release 0.2 takes this for ANSWER_UNABLE. */
+    ANSWER_KEPT
 };
 
 static struct progress own;
@@ -124,10 +126,11 @@ static bool may_confirm(struct loop *l, uint64_t generation, bool is_data)
     return has_applied(generation, is_data) && (is_data || ctl_store(loop_ctl(l), generation));
 }
 
-static enum answer own_answer(void)
+static enum answer own_answer(uint64_t generation)
 {
     if (own.data_follows) return ANSWER_FOLLOWS;
-    return own.data_failed ? ANSWER_UNABLE : ANSWER_APPLIED;
+    if (own.data_failed) return ANSWER_UNABLE;
+    return own.kept >= generation ? ANSWER_KEPT : ANSWER_APPLIED;
 }
 
 static bool is_applying(struct loop *l, uint64_t generation, bool is_data)
@@ -152,7 +155,7 @@ static void answer_questions(struct loop *l)
     for (size_t i = 0; i < questions.len / sizeof *all; i++) {
         if (may_confirm(l, all[i].generation, all[i].is_data))
             send_message(l, all[i].node, META_HAS_APPLIED, all[i].generation,
-                         (uint8_t)own_answer());
+                         (uint8_t)own_answer(all[i].generation));
         else
             all[kept++] = all[i];
     }
@@ -216,7 +219,9 @@ static bool is_reachable(struct loop *l, struct topo_id id)
 static void stop_awaiting(size_t place, enum answer answer)
 {
     struct topo_id *all = (void *)run.awaited.data;
-    if (answer == ANSWER_APPLIED) buf_add(&run.appliers, &all[place], sizeof *all);
+    run.proposal->has_kept |= answer == ANSWER_KEPT;
+    if (answer == ANSWER_APPLIED || answer == ANSWER_KEPT)
+        buf_add(&run.appliers, &all[place], sizeof *all);
     if (answer == ANSWER_FOLLOWS) buf_add(&run.followers, &all[place], sizeof *all);
     run.awaited.len -= sizeof *all;
     all[place] = all[run.awaited.len / sizeof *all];
@@ -271,7 +276,8 @@ static void confirm(struct loop *l)
 {
     struct proposal *p = run.proposal;
     if (loop_now_ms(l) >= run.ask_at_ms) ask_nodes(l);
-    if (may_confirm(l, p->generation, p->is_data)) take_answer(ctl_me(loop_ctl(l)), own_answer());
+    if (may_confirm(l, p->generation, p->is_data))
+        take_answer(ctl_me(loop_ctl(l)), own_answer(p->generation));
     if (p->is_data) await_promoted(ctl_topology(loop_ctl(l)));
     if (run.awaited.len > 0) return;
     const struct topo_group *missing =

@@ -109,7 +109,7 @@ static void go_on(struct worker *w)
         buf_consume(in, (size_t)len);
         sweep.replies_due--;
     }
-    if (has_failed || sweep.link->broken != NULL) {
+    if ((has_failed && !sweep.drops) || sweep.link->broken != NULL) {
         end_round();
     } else if (sweep.replies_due > 0) {
         flow_link_flush(sweep.link);
@@ -117,7 +117,7 @@ static void go_on(struct worker *w)
         sweep.drops = true;
         send_command("FT.DROPINDEX", buf_bytes(&sweep.name), "DD");
     } else {
-        sweep.kept += !sweep.drops;
+        sweep.kept += !sweep.drops || has_failed;
         ask_about_next(w);
     }
 }

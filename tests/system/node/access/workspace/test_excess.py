@@ -757,7 +757,7 @@ def test_dropping_a_suspended_index_with_dd_deletes_no_other_key(options):
                "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 1, "DISTANCE_METRIC", "L2")
         c.pipeline([*[("HSET", field, field, "wrong") for field in good], ("HSET", "long", "t", words(200_000))])
         assert "suspended" in refusal(c, "FT.SEARCH", "i", "*")
-        c.call("FT.DROPINDEX", "i", "DD")
+        assert c.call_raw("FT.DROPINDEX", "i", "DD").startswith(b"-ERR the index is dropped, but" if options else b"+OK")
         assert c.pipeline([("EXISTS", *good), ("EXISTS", "old")]) == [len(good), len(options)]
 
 

@@ -158,7 +158,8 @@ def test_a_filter_that_lacks_memory_ends_neither_a_start_nor_a_drop(tmp_path):
         c = tenant.client(node)
         # While the document is being read, the search itself may be refused for memory.
         until(lambda: all("is suspended" in refusal(c, "FT.SEARCH", name, "*", "NOCONTENT") for name in ("filtered", "words")))
-        assert c.pipeline([("FT.DROPINDEX", "filtered", "DD"), ("EXISTS", "d")]) == [b"OK", 1]
+        assert "is dropped, but" in refusal(c, "FT.DROPINDEX", "filtered", "DD")
+        assert c.pipeline([("FT._LIST",), ("EXISTS", "d")]) == [[b"words"], 1]
 
 
 def test_an_index_keeps_no_copy_of_the_last_document():

@@ -1,0 +1,83 @@
+"""FT.DROPINDEX with DD deletes all documents or says that it has not, and holds up nobody else."""
+import json
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container
+from moonlib.server import start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace, refusal
+
+KEPT = "the index is dropped, but"
+MANY_WORDS = " ".join(f"w{i * 7919:x}" for i in range(200_000))
+
+
+def limited():
+    return {"shards": 2, "args": ["--maxmemory", "128mb", "--workspace-time-share", 100], "prefix": in_container(160 << 20)}
+
+
+def suspend_an_index_that_has_not_scanned(c):
+    c.call("FT.CREATE", "i", "SKIPINITIALSCAN", "SCHEMA", "t", "TEXT")
+    c.call("HSET", "k", "t", MANY_WORDS)
+    assert "suspended" in refusal(c, "FT.SEARCH", "i", "*")
+
+
+def retain_more_than_history_can_take(c, *options):
+    for i in range(800):
+        c.call("HSET", "k", i, "x" * 100_000)
+    c.call("TEMPORAL.RETAIN", "", 10**9)
+    c.call("FT.CREATE", "i", *options, "SCHEMA", "t", "NUMERIC")
+    assert c.call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"k"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(("prepare", "quota"), [(suspend_an_index_that_has_not_scanned, "4mb"), (retain_more_than_history_can_take, "115mb")])
+def test_a_cluster_reports_the_documents_that_stay_and_is_ready(prepare, quota):
+    with start_cluster(primaries=1, replicas=1, **limited()) as cluster:
+        primary, replica = (member.server for member in cluster.nodes)
+        tenant = Workspace(primary, "BYTES", quota)
+        c = tenant.client()
+        prepare(c)
+        assert KEPT in refusal(tenant.client(replica), "FT.DROPINDEX", "i", "DD")
+        assert c.pipeline([("FT._LIST",), ("EXISTS", "k")]) == [[], 1]
+        assert b"cluster_definitions:pending" not in cluster.nodes[0].call("CLUSTER", "INFO")
+        c.call("FT.CREATE", "i", "PREFIX", 1, "none:", "SCHEMA", "t", "TAG")
+        assert c.call("FT.DROPINDEX", "i", "DD") == b"OK"
+
+
+@pytest.mark.parametrize("in_multi", [False, True])
+def test_an_index_whose_documents_stay_is_gone_from_all_shards_and_copies(in_multi, tmp_path):
+    options = {"shards": 16, "folder": tmp_path, "appendonly": "yes"}
+    with start_process(**options) as node, start_process() as replica:
+        replica.client().call("REPLICAOF", "127.0.0.1", node.port)
+        tenant = Workspace(node, "BYTES", "4mb")
+        c, drop = tenant.client(), ("FT.DROPINDEX", "i", "DD")
+        suspend_an_index_that_has_not_scanned(c)
+        until(lambda: replica.client().call("DBSIZE") == 1)
+        assert KEPT in str(c.pipeline([("MULTI",), drop, ("EXEC",)] if in_multi else [drop]))
+        until(lambda: tenant.client(replica).call("FT._LIST") == [])
+        node.stop()
+    with start_process(**options) as node:
+        until(lambda: tenant.info(node)["bytes"] < 4 << 20)
+        assert tenant.client(node).pipeline([("EXISTS", "k"), ("FT.CREATE", "i", "SCHEMA", "n", "TAG")]) == [1, b"OK"]
+
+
+def test_a_field_that_is_larger_than_its_document_does_not_keep_it():
+    with start_process() as node:
+        c = Workspace(node, "BYTES", "4mb").client()
+        c.call("JSON.SET", "k", "$", json.dumps({"t": MANY_WORDS}))
+        c.call("FT.CREATE", "i", "ON", "JSON", "SCHEMA", '$["t","t"]', "AS", "t", "TEXT")
+        until(lambda: b"suspended" in c.call_raw("FT.SEARCH", "i", "*", "NOCONTENT"))
+        assert c.pipeline([("FT.DROPINDEX", "i", "DD"), ("DBSIZE",)]) == [b"OK", 0]
+
+
+@pytest.mark.full
+def test_a_temporary_index_that_cannot_be_dropped_keeps_no_other():
+    with start_process(**limited()) as node:
+        c, neighbour = Workspace(node, "BYTES", "115mb").client(), Workspace(node, "BYTES", "1mb").client()
+        neighbour.call("FT.CREATE", "older", "TEMPORARY", 3, "SCHEMA", "t", "TAG")
+        retain_more_than_history_can_take(c, "TEMPORARY", 1)
+        neighbour.call("FT.CREATE", "newer", "TEMPORARY", 3, "SCHEMA", "t", "TAG")
+        until(lambda: neighbour.call("FT._LIST") == [])
+        assert c.pipeline([("FT._LIST",), ("EXISTS", "k")]) == [[b"i"], 1]
