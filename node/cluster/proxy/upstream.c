@@ -447,9 +447,11 @@ static bool is_hopeless(const struct upstream *u)
 void upstreams__cron(struct proxy_client *p)
 {
     /* As on a single node, cancel a search one second after its client has closed its sending
-     * side. A recalled request gets as long for its answer. */
-    bool cancelled = p->saw_eof && p->jobs != NULL && (p->jobs->flags & (JOB_ASKS | JOB_UNBLOCKED));
+     * side. A recalled request gets as long for its answer. Each request has its own second. */
+    struct proxy_job *j = p->jobs;
+    bool cancelled = j != NULL && j->saw_eof && (j->flags & (JOB_ASKS | JOB_UNBLOCKED));
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
+    if (j != NULL) j->saw_eof = p->saw_eof;
     upstreams__move(p);
     jobs__limit_bad_way(p);
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {

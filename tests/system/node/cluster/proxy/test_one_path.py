@@ -415,6 +415,18 @@ def test_what_has_arrived_runs(nodes, commands, resets):
     soon(lambda: nodes[1].call("MGET", NEAR, FAR) == [b"30", b"30"])
 
 
+@pytest.mark.parametrize("command", [("BLPOP", FAR, 0), ("BLPOP", NEAR, FAR, 0), ("FT.SEARCH", "i", "*")], ids=["pop", "pop of two nodes", "search"])
+def test_what_has_arrived_runs_however_long_the_pipeline_takes(nodes, command):
+    c, far = nodes[0].client(), nodes[1].client()
+    c.pipeline([("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("RPUSH", FAR, *range(150))])
+    c.send((encode(command) + encode(["INCR", f"{NEAR}n"])) * 150)
+    c.socket.shutdown(socket.SHUT_WR)
+    slow_until = time.monotonic() + 2.2  # Timeouts are checked once a second.
+    while time.monotonic() < slow_until:
+        far.pipeline([("EVAL", "for i = 1, 4000000 do end", 1, FAR)] * 2)
+    assert [reply for reply in (c.read_raw() for _ in range(300)) if reply.startswith(b"-")] == []
+
+
 @pytest.mark.parametrize("keys", [[FAR], [NEAR, FAR]])
 def test_a_client_that_has_left_ends_where_it_blocks(nodes, keys):
     with socket.create_connection(("127.0.0.1", nodes[0].port)) as sender:
