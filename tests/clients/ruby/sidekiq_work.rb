@@ -52,10 +52,11 @@ begin
   # The client library of Debian is older than what Sidekiq 8 sends.
   check("what_sidekiq_8_sends") do
     redis do |c|
-      c.zadd("schedule", [[1, "a"], [2, "b"], [9, "c"]])
+      # The worker would pop these entries from the real "schedule".
+      c.zadd("due", [[1, "a"], [2, "b"], [9, "c"]])
       pop = "local jobs = redis.call('zrange', KEYS[1], '-inf', ARGV[1], 'byscore', 'limit', 0, 1); " \
             "if jobs[1] then redis.call('zrem', KEYS[1], jobs[1]); return jobs[1] end"
-      same(c.evalsha(c.script(:load, pop), ["schedule"], [2]), "a")
+      same(c.evalsha(c.script(:load, pop), ["due"], [2]), "a")
       c.set("stat", 1)
       same([c.call([:expire, "stat", 60, "nx"]), c.call([:expire, "stat", 60, "nx"])], [1, 0])
       same(c.call([:bitfield, "hist", "overflow", "sat", "incrby", "u16", "#3", 5]), [5])
