@@ -238,9 +238,10 @@ static size_t bytes_replaced_by(const struct topo_item *batch)
     struct bytes rest = buf_bytes(&pending), after = rest;
     uint64_t at_ms;
     if (bytes_has_prefix(rest, batch->value)) return batch->value.len;
-    while (num_parse_u64(fields_cut(&after, '\t'), &at_ms) && at_ms <= batch->hlc / 1000) {
+    while (num_parse_u64(fields_cut(&after, '\t'), &at_ms)) {
         (void)fields_cut(&after, '\n');
-        rest = after;
+        /* This also covers earlier events with a later time, from before a clock was set back. */
+        if (at_ms <= batch->hlc / 1000) rest = after;
     }
     return pending.len - rest.len;
 }

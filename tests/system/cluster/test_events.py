@@ -1,4 +1,4 @@
-"""CLUSTER EVENTS loses no event (node/operator/agent/events.c)."""
+"""CLUSTER EVENTS shows each event once (node/operator/agent/events.c)."""
 import time
 
 from moonlib.clocks import HOUR, fixture_new_clock  # noqa: F401 (a fixture)
@@ -10,6 +10,10 @@ BATCHES, BATCH_SECONDS = 5, 1
 def news_of_rules(node):
     texts = (word.decode() for row in node.call("CLUSTER", "EVENTS") for word in row if isinstance(word, bytes))
     return [text.split(",")[0] for text in texts if text.startswith("the tag rule")]
+
+
+def has_only_true_times(node):
+    return all(abs(row[1] / 1000 - time.time()) < 600 for row in node.call("CLUSTER", "EVENTS"))
 
 
 def test_an_event_is_kept_that_happens_while_earlier_ones_are_being_stored(new_clock):
@@ -26,3 +30,16 @@ def test_an_event_is_kept_that_happens_while_earlier_ones_are_being_stored(new_c
                 assert cluster.nodes[0].call("CLUSTER", "TAGRULES", verb, rule) == b"OK"
                 wanted.append(f"the tag rule {rule} is {result}")
         soon(lambda: all(news_of_rules(node) == wanted for node in cluster.nodes))
+
+
+def test_a_member_whose_clock_was_ahead_shows_each_event_once(new_clock):
+    clock = new_clock()
+    with start_cluster(primaries=3, shards=1) as cluster:  # A single node might let the new member lead.
+        first, member = cluster.nodes[0], cluster.add(prefix=clock.prefix)
+        cluster.wait_ok()
+        clock.set(HOUR)
+        first.call("CLUSTER", "TAGRULES", "ADD", "job:")
+        soon(lambda: len(news_of_rules(member)) > 0)
+        clock.set(-HOUR)
+        first.call("CLUSTER", "TAGRULES", "DEL", "job:")
+        soon(lambda: len(news_of_rules(member)) == 2 and has_only_true_times(member))
