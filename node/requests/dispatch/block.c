@@ -35,6 +35,8 @@
 #include "shard/base/account.h"
 #include "shard/exec/job.h"
 
+#define AFTER_EOF_MS 1000u
+
 struct block_note {
     struct inbox_link link;
     struct block_note *next; /* Links block_work.served_head or block_work.parked. */
@@ -64,6 +66,7 @@ struct blocked {
     uint64_t conn_id;
     uint32_t conn_index, home, pend;
     uint16_t user;
+    uint16_t eof_checks; /* After EOF, a command that is under way is checked each millisecond. */
     struct ticket ticket;
     struct timer timer;
     /* The keys in argv that are still to be tried. Only the shard that is being tried uses these
@@ -359,14 +362,31 @@ static void on_eof_timeout(struct timer *t)
     conn_close_now(container_of(t, struct blocked, timer)->conn);
 }
 
+static void check_eof_again(struct timer *t)
+{
+    conn__close_if_drained(container_of(t, struct blocked, timer)->conn);
+}
+
+bool block_is_under_way(const struct conn *c)
+{
+    const struct blocked *b = blocked_of(c);
+    return b != NULL && b->waiter.rq.spec->spread != SPREAD_JOB && !block_shown(c);
+}
+
 /* A closed socket looks the same as a half-closed one whose client still reads. So after EOF, a
- * running job (such as GRAPH.QUERY) gets another second to finish. */
+ * running job (such as GRAPH.QUERY) gets another second to finish, and a pop to try its keys. */
 bool block_outlasts_eof(struct conn *c)
 {
     struct blocked *b = blocked_of(c);
+    if (block_is_under_way(c) && b->eof_checks++ < AFTER_EOF_MS) {
+        if (timer_armed(&b->timer)) timer_cancel(c->worker->shard.reactor.timers, &b->timer);
+        b->timer.fire = check_eof_again;
+        reactor_arm(&c->worker->shard.reactor, &b->timer, 1);
+        return true;
+    }
     if (b == NULL || b->waiter.rq.spec->spread != SPREAD_JOB) return false;
     b->timer.fire = on_eof_timeout;
-    if (!timer_armed(&b->timer)) reactor_arm(&c->worker->shard.reactor, &b->timer, 1000);
+    if (!timer_armed(&b->timer)) reactor_arm(&c->worker->shard.reactor, &b->timer, AFTER_EOF_MS);
     return true;
 }
 

@@ -33,13 +33,15 @@ bool block_may_wait(const struct request *rq);
 /* Runs a command that may block, or blocks c. Its spread is SPREAD_WAIT, SPREAD_WAIT_MOVE,
  * SPREAD_JOB, or SPREAD_WAIT_READ with BLOCK. */
 void block__place(struct worker *w, struct conn *c, struct request *rq);
+/* True if c seems blocked only because other shards are trying its keys, or its answer is on its way. */
+bool block_is_under_way(const struct conn *c);
 /* Unblocks c with the reply `wire`, which may be empty. Returns false if c is not blocked, or if
  * its answer is already on the way. */
 bool block_let_go(struct conn *c, struct bytes wire);
 /* Passes on the baton that c's last blocking command has got, if it has one (shard/exec/serve.c). */
 void block_pass_baton(struct conn *c);
-/* Handles EOF from the client. Returns true if the client waits for a job. The connection is then
- * closed if the job takes another second. */
+/* Handles EOF from the client. Returns true if its command is a job or is still under way. The
+ * connection is then closed if the command takes another second, or has to wait for an element. */
 bool block_outlasts_eof(struct conn *c);
 bool block_shown(const struct conn *c); /* True if CLIENT LIST shows c with the flag "b". */
 /* True if c is blocked and no thread has begun to answer it. */

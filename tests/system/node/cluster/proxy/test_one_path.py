@@ -427,6 +427,17 @@ def test_what_has_arrived_runs_however_long_the_pipeline_takes(nodes, command):
     assert [reply for reply in (c.read_raw() for _ in range(300)) if reply.startswith(b"-")] == []
 
 
+def test_the_pops_of_a_closed_client_try_the_keys_of_other_shards():
+    with start_moon(shards=4, args=["--shard-threads", "all"]) as node:
+        c, keys = node.client(), range(500)
+        c.pipeline([("RPUSH", key, "x") for key in keys])
+        busy = node.client()
+        busy.send(b"".join(encode(["EVAL", "for i = 1, 100000 do end", 1, key]) for key in keys))
+        c.send(b"".join(encode(["BLPOP", key, 0]) for key in keys))
+        c.socket.shutdown(socket.SHUT_WR)
+        assert [value_of(c.read_raw()) for _ in keys] == [[b"%d" % key, b"x"] for key in keys]
+
+
 @pytest.mark.parametrize("keys", [[FAR], [NEAR, FAR]])
 def test_a_client_that_has_left_ends_where_it_blocks(nodes, keys):
     with socket.create_connection(("127.0.0.1", nodes[0].port)) as sender:
