@@ -42,7 +42,7 @@ const char *search_drop_fault(const struct cmd_spec *spec, const struct bytes *a
 /* The reply of a drop with DD that has dropped the index, but has not deleted all its keys. */
 #define ERR_DOCUMENTS_KEPT                                                                         \
     "ERR the index is dropped, but there was no memory to find and delete all its documents. "     \
-    "Delete the rest with SCAN and DEL"
+    "Find the rest with SCAN, and check each key before you delete it: some may not be documents"
 /* True for FT._CREATEIFNX and similar variants, which reply OK if their work is already done. */
 bool search_may_repeat(const struct cmd_spec *spec);
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);

@@ -19,7 +19,7 @@ struct emptying {
     struct reading reading;
     uint32_t next; /* The document of `old` with which the next slice begins. */
     uint64_t give_up_ns;
-    bool keeps;
+    bool keeps; /* A slice has left out a key that may be a document. */
 };
 
 static _Atomic uint64_t unfinished_slices;

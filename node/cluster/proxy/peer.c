@@ -96,8 +96,8 @@ static void note_input(struct conn *c)
 void peer__try_unblock(struct proxy_client *p)
 {
     struct conn *c = p->conn;
-    bool is_under_way = c->pends_count > 0 || conn_input(c).len > 0;
-    if (!is_under_way || (!block_is_under_way(c) && client_unblock(c, p->peer.unblocks_by_error)))
+    bool has_request = c->pends_count > 0 || conn_input(c).len > 0;
+    if (!has_request || (!block_is_under_way(c) && client_unblock(c, p->peer.unblocks_by_error)))
         p->peer.unblocks = false;
     else if (!timer_armed(&p->retry))
         reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
