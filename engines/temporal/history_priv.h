@@ -4,6 +4,7 @@
 
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
+#include "engines/workspace/workspace.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 
@@ -72,9 +73,10 @@ struct history {
     int64_t pass_us;
     /* The bytes logged in the current event-loop iteration, which pass_us identifies. */
     size_t iteration_bytes;
-    _Atomic uint64_t *claim; /* The memory that is set aside for this shard's next images. */
-    struct shard *sandbox;   /* The shard in which values are rebuilt. */
-    struct chain **sweep;    /* Where garbage collection continues, or NULL while it rests. */
+    _Atomic uint64_t *claim;        /* The memory that is set aside for this shard's next images. */
+    struct image_pause image_pause; /* For the keys outside workspaces. */
+    struct shard *sandbox;          /* The shard in which values are rebuilt. */
+    struct chain **sweep; /* Where garbage collection continues, or NULL while it rests. */
     struct timer sweep_timer;
     /* The progress of a snapshot of the history. No history is freed while a snapshot runs. */
     struct history_save {

@@ -20,6 +20,7 @@
 #define CHAIN_BYTES 144u        /* A chain, and the entries around an image. */
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
+#define IMAGE_PAUSE_MS 1000u
 
 #define ERR_FAR_OVER                                                                               \
     "ERR workspace quota exceeded by far, and this would add to the history of keys. Shorten "     \
@@ -322,8 +323,41 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
         add_former_fields(to, history_of(s), key, spec, args, argc);
 }
 
+static bool log_is_behind(const struct shard *s)
+{
+    return s->journal != NULL && journal_behind(s->journal);
+}
+
+/* Measuring an offloaded value blocks the shard, and upkeep asks again and again for the same keys. */
+static bool delays_cold_change(const struct shard *s, const struct record *value)
+{
+    struct bytes scope = scope_of(record_key(value));
+    struct workspace *ws = workspace_find(s, scope);
+    struct image_pause *pause = ws != NULL ? &ws->image_pause : &history_of(s)->image_pause;
+    uint64_t now_ms = reactor_mono_ms(&s->reactor), disk_bytes = cold_disk_bytes(value);
+    if (log_is_behind(s) || (now_ms < pause->until_ms && disk_bytes >= pause->disk_bytes))
+        return true;
+    struct images one = {.bytes = 0};
+    add_cold_image(&one, s, value);
+    if (refuse_images(s, scope, one) == NULL) return false;
+    *pause = (struct image_pause){now_ms + IMAGE_PAUSE_MS, disk_bytes / 2};
+    return true;
+}
+
+static bool delays_change(const struct shard *s, const struct db_key *key, bool is_whole)
+{
+    const struct record *value =
+        is_recording(s) ? value_without_image(history_of(s), key, 0) : NULL;
+    if (value == NULL) return false;
+    if (record_is_cold(value)) return delays_cold_change(s, value);
+    struct images one = {.bytes = 0};
+    add_image_of_effect(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, 1, &one);
+    return (one.bytes > 0 && log_is_behind(s)) ||
+           refuse_images(s, scope_of(key->name), one) != NULL;
+}
+
 const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect,
-                                                refuse_images};
+                                                refuse_images, delays_change};
 
 /* ---- Other refusals */
 

@@ -75,6 +75,12 @@ enum workspace_state {
     WORKSPACE_DROPPED,
 };
 
+/* After the history of an offloaded value did not fit, upkeep reads no such value for a while. */
+struct image_pause {
+    uint64_t until_ms;
+    uint64_t disk_bytes; /* Smaller values are still read. */
+};
+
 struct workspace { /* A workspace on one shard. */
     struct workspace_definition def;
     enum workspace_state state;
@@ -92,6 +98,7 @@ struct workspace { /* A workspace on one shard. */
         uint32_t flush, db;
         uint64_t cursor;
     } flushed_to;
+    struct image_pause image_pause;
 };
 
 extern const struct engine workspace_engine;

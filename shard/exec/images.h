@@ -22,6 +22,8 @@ extern const struct image_judge {
                      const struct bytes *args, uint32_t argc, struct images *to);
     /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
+    /* Implements images_delay_change(). */
+    bool (*delays)(const struct shard *s, const struct db_key *key, bool is_whole);
 } * _Atomic image_judge;
 
 /* For a command that changes keys which its arguments do not name. The first adds the image that a

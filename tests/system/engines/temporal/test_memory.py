@@ -1,10 +1,11 @@
 """History under maxmemory, quotas and disk offload."""
 import random
+import time
 
 import pytest
 
 from moonlib.offload import ON, chill, number
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
 
@@ -87,3 +88,22 @@ def test_a_disk_full_of_values_is_not_copied_into_memory(c):
         assert "TEMPORAL.RULES" in refusal(c, *command.split())
     assert "TEMPORAL.RULES" in refusal(c, "EVAL", "return redis.call('FLUSHALL')", 0)
     assert c.pipeline([("DBSIZE",), ("SWAPDB", 1, 2), ("FT.DROPINDEX", "ix"), ("FLUSHALL",)]) == [len(keys), b"OK", b"OK", b"OK"]
+
+
+def test_expired_values_whose_history_does_not_fit_are_seldom_read():
+    with start_process(shards=1, args=ON) as node:
+        admin, space, keys = node.client(), Workspace(node, "BYTES", "4mb"), range(60)
+        tenant = space.client()
+        admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        for key in keys:
+            tenant.call("SET", key, "x" * 700_000)
+            chill(admin, space.prefix + b"%d" % key)
+        tenant.pipeline([("MULTI",), *[("PEXPIRE", key, 1) for key in keys], ("TEMPORAL.RETAIN", "", DAY), ("EXEC",)])
+        start, loads = time.monotonic(), number(admin, "offload_blocking_loads")
+        admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
+        time.sleep(2)
+        loads, expired = number(admin, "offload_blocking_loads") - loads, len(keys) - space.info()["keys"]
+        assert 0 < expired < len(keys)
+        assert loads <= 2 * expired + 2 + time.monotonic() - start
+        space.quota("BYTES", "100mb")
+        until(lambda: space.info()["keys"] == 0)
