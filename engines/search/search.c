@@ -253,10 +253,14 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         struct index *ix = by->index;
         if (unlikely(room_is_suspended(ix))) {
             room_note_change(ix, c);
+            search_keep_alive(ix);
             continue;
         }
         bool had = docs_find(&ix->docs, c->key) != NULL, spares = false;
-        if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) continue;
+        if (unlikely(ix->restore != NULL) && !had && restore_defers(ix, c->key)) {
+            search_keep_alive(ix);
+            continue;
+        }
         if (defers) defer(ix, c);
         bool covered = !defers && is_document(c->record) && room_wants(ix, c->key->db, c->record);
         if (!covered && (!had || room_is_suspended(ix))) continue;

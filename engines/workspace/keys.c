@@ -5,6 +5,7 @@
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"
+#include "shard/exec/log_value.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/types/cold.h"
@@ -176,10 +177,11 @@ static const char *refuse_history(const struct walk *w)
     return judge->refusal(w->x->shard, w->scope, all);
 }
 
-bool workspace_may_flush_at_once(size_t names_bytes)
+/* The names are listed once, and then logged. */
+bool workspace_may_flush_at_once(const struct shard *s, size_t names_bytes)
 {
     return names_bytes <= SLICE_BYTES ||
-           headroom_has(DEL_NAME_COPIES * names_bytes + headroom_reserve());
+           headroom_has((1 + shard_log_copies(s)) * names_bytes + headroom_reserve());
 }
 
 static void measure(struct walk *w, const struct record *r)
@@ -207,14 +209,15 @@ static const char *refuse_flush(const struct exec *x, struct bytes scope, uint32
     struct exec on = *x;
     struct walk w = {.x = &on, .scope = scope, .visit = measure};
     const struct workspace *ws = workspace_find(x->shard, scope);
-    if (judge == NULL && (ws == NULL || workspace_may_flush_at_once((size_t)ws->totals->bytes)))
+    if (judge == NULL &&
+        (ws == NULL || workspace_may_flush_at_once(x->shard, (size_t)ws->totals->bytes)))
         return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
         on.shard = x->shard->shared->shards[i];
         on.ks = on.shard->ks;
         walk_databases(&w, from, until);
     }
-    if (!workspace_may_flush_at_once(w.log_bytes)) return ERR_ONE_STEP;
+    if (!workspace_may_flush_at_once(x->shard, w.log_bytes)) return ERR_ONE_STEP;
     return judge != NULL ? judge->refusal(x->shard, w.scope, w.images) : NULL;
 }
 

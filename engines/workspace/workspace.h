@@ -161,7 +161,7 @@ bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;
 /* Returns true if the process has room to delete keys with names of this total size in one step. */
-bool workspace_may_flush_at_once(size_t names_bytes);
+bool workspace_may_flush_at_once(const struct shard *s, size_t names_bytes);
 /* Returns false if the workspace is dropped, and there is no room to delete its rest in one step. It is for a
  * command that runs on all shards in their order, of which the first decides. */
 bool workspace_may_purge_at_once(const struct exec *x, struct bytes scope);

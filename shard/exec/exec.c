@@ -811,18 +811,22 @@ bool exec_owns_slot(const struct exec *x, uint16_t slot)
 }
 
 /* The WAL's buffers may stay half empty. A tap, such as that of the replicas, collects the records in
- * a buffer that doubles, and then copies them. One that precedes them logs as much again.
- * `bytes` may be several times too high, so only workspaces must have room for all that. */
+ * a buffer that doubles, and then copies them. One that precedes them logs as much again. */
+size_t shard_log_copies(const struct shard *s)
+{
+    size_t copies = 2;
+    for (const struct shard_tap *t = s->taps.first; t != NULL; t = t->next)
+        copies += t->precede != NULL ? 6 : 3;
+    return copies;
+}
+
+/* `bytes` may be several times too high, so only workspaces must have room for all copies. */
 HOT_INLINE bool lacks_room_to_log(const struct exec *x, size_t bytes)
 {
     if (likely(bytes <= UNASKED_LOG_BYTES) || x->replay || !shard_has_effects(x->shard))
         return false;
-    const struct shard *s = x->shard->origin != NULL ? x->shard->origin : x->shard;
-    size_t copies = 2;
-    for (const struct shard_tap *t = s->taps.first; t != NULL && (x->access & ACCESS_SCOPED);
-         t = t->next)
-        copies += t->precede != NULL ? 6 : 3;
-    if (!(x->access & ACCESS_SCOPED)) return !headroom_has_copies(copies, bytes);
+    if (!(x->access & ACCESS_SCOPED)) return !headroom_has_copies(2, bytes);
+    size_t copies = shard_log_copies(x->shard->origin != NULL ? x->shard->origin : x->shard);
     /* Each shard that the command holds reserves its own buffers. */
     if (x->cross != NULL) copies += 2 * (size_t)(__builtin_popcountll(x->cross->mask) - 1);
     return !headroom_has(copies * bytes + headroom_reserve());
@@ -870,12 +874,17 @@ __attribute__((noinline)) void exec__reply_refused(struct reply *reply, enum rc 
                      rc_text(rc), rc == RC_IO ? "the node is restarted" : "it works again");
 }
 
-void exec_reply_nomem(struct exec *x)
+void exec_replace_reply(struct exec *x, const char *error)
 {
     drop_reply(x);
+    reply_error(x->reply, error);
+}
+
+void exec_reply_nomem(struct exec *x)
+{
     const char *why = veto_error();
-    reply_error(x->reply,
-                why != NULL ? why : "OOM out of memory: the allocator refused this value");
+    exec_replace_reply(x,
+                       why != NULL ? why : "OOM out of memory: the allocator refused this value");
 }
 
 /* ---- Parsing arguments */

@@ -342,6 +342,8 @@ MUST_CHECK bool exec_reserve(struct exec *x, size_t bytes);
 /* Reserves WAL space for a side effect of a read, on the shard of the key last accessed. If it
  * returns false, skip the side effect; nothing was replied. */
 MUST_CHECK bool exec_try_reserve(struct exec *x, size_t bytes);
+/* Replies an error in place of what the command has replied so far. */
+void exec_replace_reply(struct exec *x, const char *error);
 /* Replies an OOM error after an allocation failed. It replaces any partial reply. */
 void exec_reply_nomem(struct exec *x);
 

@@ -45,6 +45,8 @@ void exec_log_value_expiry(struct exec *x, const struct change *c);
  * taps. It may be called inside or outside a command. */
 MUST_CHECK bool shard_save_piece(struct shard *s, struct shard_tap *to, uint8_t db, uint16_t slot,
                                  const struct record *r, struct value_pieces *p);
+/* Returns how often a record can be in memory while the shard logs it. */
+size_t shard_log_copies(const struct shard *s);
 /* Returns true if exec_reserve() would find no room in the process for all copies of `bytes`. */
 bool exec_lacks_room_to_log(const struct exec *x, size_t bytes);
 

@@ -625,16 +625,32 @@ static const char *refuse_history(const struct exec *x)
     return image_judge->refusal(x->shard, scope_of(x->argv[1]), d.images);
 }
 
-/* Judges the names that the shards `from` to `until` have to list and log. */
-static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t until)
+static bool names_fit(const struct exec *x, size_t bytes)
+{
+    return x->access & ACCESS_SCOPED ? workspace_may_flush_at_once(x->shard, bytes)
+                                     : headroom_has_copies(DEL_NAME_COPIES, bytes);
+}
+
+/* Judges the names that all shards have to list and log. */
+static const char *refuse_names(const struct exec *x)
 {
     struct doomed d = {.each = measure_name};
-    if (x->replay || headroom_has_copies(DEL_NAME_COPIES, mem_limited_bytes())) return NULL;
-    for (uint32_t i = from; i < until; i++) {
+    if (names_fit(x, mem_limited_bytes())) return NULL;
+    for (uint32_t i = 0; i < x->shard->count; i++) {
         struct index *ix = index_on(x, x->shard->shared->shards[i]);
         if (ix != NULL) walk_documents(&d, ix);
     }
-    return headroom_has_copies(DEL_NAME_COPIES, d.log_bytes) ? NULL : ERR_NAMES;
+    return names_fit(x, d.log_bytes) ? NULL : ERR_NAMES;
+}
+
+/* An index knows its documents only once it is built. Building may suspend it, which replaces it. */
+static void finish_building(const struct exec *x, struct shard *s)
+{
+    struct index *ix = index_on(x, s);
+    if (ix == NULL || ix->emptying != NULL) return;
+    struct slab *own = slab_use(s->slab);
+    (void)search_build(ix->engine, ix, UINT64_MAX);
+    (void)slab_use(own);
 }
 
 /* One thread drops an index on all shards in their order. The first measures for all, so that all or
@@ -642,9 +658,10 @@ static const char *refuse_names(const struct exec *x, uint32_t from, uint32_t un
 static const char *refuse_deletion(const struct exec *x)
 {
     static _Thread_local const char *refusal;
-    if (x->replay) return NULL;
-    if (x->shard->index == 0 && (refusal = refuse_history(x)) == NULL)
-        refusal = refuse_names(x, 0, x->shard->count);
+    if (x->shard->index > 0) return refusal;
+    for (uint32_t i = 0; i < x->shard->count; i++)
+        finish_building(x, x->shard->shared->shards[i]);
+    if ((refusal = refuse_history(x)) == NULL) refusal = refuse_names(x);
     return refusal;
 }
 
@@ -655,10 +672,7 @@ static bool drop_with_keys(struct engine_state *e, struct exec *x, struct index 
 {
     if (ix->emptying != NULL && !emptying_finish(x, ix, keeps)) return false;
     struct doomed d = {.each = list_name, .keys.tag = MEM_EXEC};
-    /* An index that was still being built has only now got all its documents. It is too late to
-     * refuse, because earlier shards have dropped it. */
-    d.keeps = refuse_names(x, x->shard->index, x->shard->index + 1) != NULL;
-    if (!d.keeps) walk_documents(&d, ix);
+    walk_documents(&d, ix);
     *keeps |= d.keeps;
     struct buf keys = d.keys;
     bool ok = exec_reserve(x, d.log_bytes);
@@ -697,8 +711,9 @@ const char *search_drop_fault(const struct cmd_spec *spec, const struct bytes *a
 static void run_drop(struct exec *x, bool deletes)
 {
     struct engine_state *e = engine_state_of(x, &search_engine);
-    struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
-    const char *refusal = deletes ? refuse_deletion(x) : NULL;
+    if (deletes && x->replay) finish_building(x, x->shard);
+    const char *refusal = deletes && !x->replay ? refuse_deletion(x) : NULL;
+    struct index *ix = index_on(x, x->shard);
     bool keeps = refusal != NULL;
     /* A cluster has committed the drop already, so only the deletion can fail. */
     if (keeps && !search_settings.in_cluster) {
@@ -710,20 +725,18 @@ static void run_drop(struct exec *x, bool deletes)
         reply_done_already(x, "Unknown Index name");
         return;
     }
-    if (deletes && ix->emptying == NULL) (void)search_build(e, ix, UINT64_MAX);
-    ix = catalog_look(e, x->key.db, x->argv[1]); /* Building may have suspended the index. */
     exec_log_group_begin(x);
-    if (!deletes || drop_with_keys(e, x, ix, &keeps)) {
-        log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
-        past_retain(x, ix->def, false);
-        if (!deletes) drop_index(e, ix->def->db, ix->def->name);
-        listen(e);
-        if (keeps && !x->replay)
-            reply_error(x->reply, ERR_DOCUMENTS_KEPT);
-        else
-            reply_ok(x->reply);
-    }
+    /* If the deletion fails now, the index must go all the same, as it does on the other shards. */
+    bool has_failed = deletes && !drop_with_keys(e, x, ix, &keeps);
+    log_change(e, RECORD_DROP, ix->def->db, &ix->def->name, 1);
+    past_retain(x, ix->def, false);
+    if (!deletes || has_failed) drop_index(e, ix->def->db, ix->def->name);
+    listen(e);
     exec_log_group_end(x);
+    if (has_failed || (keeps && !x->replay))
+        exec_replace_reply(x, ERR_DOCUMENTS_KEPT);
+    else
+        reply_ok(x->reply);
 }
 
 void search__run_drop(struct exec *x)

@@ -65,7 +65,7 @@ static bool is_large(const struct shard *s, const struct workspace *ws)
     for (uint32_t db = 0; ws->def.spread && db < s->databases; db++)
         searched += db_count(s->ks, (uint8_t)db);
     return ws->totals->keys > (searched > ONE_STEP_KEYS ? 0 : ONE_STEP_KEYS) ||
-           !workspace_may_flush_at_once((size_t)ws->totals->bytes);
+           !workspace_may_flush_at_once(s, (size_t)ws->totals->bytes);
 }
 
 struct census {

@@ -1,13 +1,15 @@
 """FT.DROPINDEX with DD deletes all documents or says that it has not, and holds up nobody else."""
 import json
+import time
 
 import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container
+from moonlib.offload import ON, chill
 from moonlib.server import start_process
 from moonlib.together import until
-from moonlib.workspaces import Workspace, refusal
+from moonlib.workspaces import MODES, Workspace, refusal
 
 KEPT = "the index is dropped, but"
 MANY_WORDS = " ".join(f"w{i * 7919:x}" for i in range(200_000))
@@ -81,3 +83,43 @@ def test_a_temporary_index_that_cannot_be_dropped_keeps_no_other():
         neighbour.call("FT.CREATE", "newer", "TEMPORARY", 3, "SCHEMA", "t", "TAG")
         until(lambda: neighbour.call("FT._LIST") == [])
         assert c.pipeline([("FT._LIST",), ("EXISTS", "k")]) == [[b"i"], 1]
+
+
+def test_writes_keep_a_suspended_temporary_index_alive():
+    with start_process(shards=2) as node:
+        c = Workspace(node, "BYTES", "4mb").client()
+        c.call("HSET", "k", "t", MANY_WORDS)
+        c.call("FT.CREATE", "i", "TEMPORARY", 3, "SCHEMA", "t", "TEXT")
+        until(lambda: b"suspended" in c.call_raw("FT.SEARCH", "i", "*", "NOCONTENT"))
+        until(lambda: c.call_raw("HSET", "other", "t", "a") == b":1\r\n")  # The quota is full until the index is freed.
+        for i in range(50):
+            c.call("HSET", "other", "t", i)
+            time.sleep(0.1)
+        assert c.pipeline([("FT._LIST",), ("DBSIZE",)]) == [[b"i"], 2]
+
+
+@pytest.mark.parametrize("mode", MODES)
+def test_history_is_judged_for_an_index_that_is_not_built_yet(mode):
+    with start_process(shards=4, args=ON) as node:
+        c = Workspace(node, mode, "BYTES", "4mb").client()
+        for key in range(30):
+            c.call("HSET", key, "t", "a", "body", "x" * 700_000)
+            chill(node.client(), *node.client().call("KEYS", f"*:{key}"))
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        replies = c.pipeline([("MULTI",), ("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("FT.DROPINDEX", "i", "DD"), ("EXEC",)])
+        assert "Shorten TEMPORAL.RETAIN" in str(replies)
+        assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [30]
+
+
+@pytest.mark.parametrize("deletion", ["FT.DROPINDEX i DD", "FLUSHALL"])
+def test_a_deletion_that_cannot_be_logged_changes_no_shard(deletion):
+    with start_process(appendonly="yes", **limited()) as node:
+        c, neighbour = Workspace(node, "BYTES", "32mb").client(), node.client()
+        c.call("TEMPORAL.RETAIN", "other", 10**9)
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+        c.pipeline([("HSET", f"{key:01000}", "t", "a") for key in range(8000)])
+        for key in range(700):
+            neighbour.call("SET", key, bytes(100_000))
+        assert "in one step" in str(c.pipeline([("MULTI",), deletion.split(), ("EXEC",)]))
+        assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [8000]
+        assert c.pipeline([deletion.split(), ("DBSIZE",)]) == [b"OK", 0]
