@@ -11,6 +11,11 @@
 #include "shard/base/num.h"
 #include "shard/resp/value.h"
 
+/* A refused drop may have read all documents from disk while it held the shards. So the next sweep
+ * waits this many times as long as such drops took. */
+#define REST_FACTOR 100u
+#define REST_MS_MAX 60000u
+
 static struct {
     struct flow_link *link; /* The connection to this node; NULL between sweeps. */
     /* The number of seemingly idle indexes in this sweep that were not dropped. */
@@ -20,6 +25,7 @@ static struct {
     bool drops, has_news;
     struct buf name;
     uint64_t idle_ms_max;
+    uint64_t drop_sent_ms, rest_ms;
     /* For how many seconds this node has been responsible for dropping idle indexes. */
     uint64_t responsible_s;
 } sweep = {.name.tag = MEM_NODE};
@@ -100,6 +106,7 @@ static void go_on(struct worker *w)
 {
     if (w->index != 0 || likely(!sweep.has_news)) return;
     struct buf *in = &sweep.link->in;
+    uint64_t now_ms = clock_mono_ns(&clock_real) / 1000000;
     bool is_idle = false, has_failed = false;
     sweep.has_news = false;
     for (int64_t len;
@@ -115,8 +122,11 @@ static void go_on(struct worker *w)
         flow_link_flush(sweep.link);
     } else if (is_idle) {
         sweep.drops = true;
+        sweep.drop_sent_ms = now_ms;
         send_command("FT.DROPINDEX", buf_bytes(&sweep.name), "DD");
     } else {
+        if (has_failed) sweep.rest_ms += REST_FACTOR * (now_ms - sweep.drop_sent_ms);
+        if (sweep.rest_ms > REST_MS_MAX) sweep.rest_ms = REST_MS_MAX;
         sweep.kept += !sweep.drops || has_failed;
         ask_about_next(w);
     }
@@ -133,6 +143,8 @@ static void cron(struct worker *w, int64_t now_ms)
     if (w->index != 0) return;
     sweep.responsible_s = is_responsible(w) ? sweep.responsible_s + 1 : 0;
     if (sweep.link != NULL) return;
+    sweep.rest_ms = sweep.rest_ms > 1000 ? sweep.rest_ms - 1000 : 0;
+    if (sweep.rest_ms > 0) return;
     sweep.kept = sweep.replies_due = sweep.db = 0;
     ask_about_next(w);
 }

@@ -1,5 +1,6 @@
 """FT.DROPINDEX with DD deletes all documents or says that it has not, and holds up nobody else."""
 import json
+import re
 import time
 
 import pytest
@@ -98,14 +99,35 @@ def test_writes_keep_a_suspended_temporary_index_alive():
         assert c.pipeline([("FT._LIST",), ("DBSIZE",)]) == [[b"i"], 2]
 
 
+def retain_offloaded_documents(admin, c, count):
+    for key in range(count):
+        c.call("HSET", key, "t", "a", "body", "x" * 700_000)
+        chill(admin, *admin.call("KEYS", f"*:{key}"))
+    c.call("TEMPORAL.RETAIN", "", 10**9)
+
+
+def drops(admin):
+    return re.search(rb"ft.dropindex:calls=(?P<calls>\d+),usec=(?P<usec>\d+)", admin.call("INFO", "commandstats").lower())
+
+
+@pytest.mark.full
+def test_a_temporary_index_that_cannot_be_dropped_is_not_read_every_second():
+    with start_process(shards=1, args=ON) as node:
+        admin, c = node.client(), Workspace(node, "BYTES", "16mb").client()
+        retain_offloaded_documents(admin, c, 200)
+        c.call("FT.CREATE", "i", "TEMPORARY", 1, "SCHEMA", "t", "TAG")
+        until(lambda: drops(admin))
+        start, seconds = time.monotonic(), int(drops(admin)["usec"]) / 1e6
+        time.sleep(5)
+        assert int(drops(admin)["calls"]) <= 1 + (time.monotonic() - start) / min(25 * seconds, 30)
+        assert c.call("DBSIZE") == 200
+
+
 @pytest.mark.parametrize("mode", MODES)
 def test_history_is_judged_for_an_index_that_is_not_built_yet(mode):
     with start_process(shards=4, args=ON) as node:
         c = Workspace(node, mode, "BYTES", "4mb").client()
-        for key in range(30):
-            c.call("HSET", key, "t", "a", "body", "x" * 700_000)
-            chill(node.client(), *node.client().call("KEYS", f"*:{key}"))
-        c.call("TEMPORAL.RETAIN", "", 10**9)
+        retain_offloaded_documents(node.client(), c, 30)
         replies = c.pipeline([("MULTI",), ("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("FT.DROPINDEX", "i", "DD"), ("EXEC",)])
         assert "Shorten TEMPORAL.RETAIN" in str(replies)
         assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [30]
