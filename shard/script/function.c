@@ -90,6 +90,13 @@ static struct library *make_javascript_library(struct bytes text, bool replace, 
     return NULL;
 }
 
+/* A library that the WAL or the cluster has accepted must load, however slow this node is. The cluster
+ * applies it with a spec that `maxmemory` does not refuse either (catalog/requests.c). */
+static bool is_accepted(const struct exec *x)
+{
+    return x->replay != 0 || (x->spec != NULL && !(x->spec->flags & CMD_DENYOOM));
+}
+
 /* Builds a library from its source. Returns NULL with the error in *why. */
 static struct library *make_library(struct exec *x, struct bytes text, bool replace,
                                     struct buf *why)
@@ -109,7 +116,7 @@ static struct library *make_library(struct exec *x, struct bytes text, bool repl
     else
         l = library_new(buf_bytes(&name), text, skip);
     buf_free(&name);
-    if (l == NULL || script__load_library(s, l, x->replay == 0, why)) return l;
+    if (l == NULL || script__load_library(s, l, !is_accepted(x), why)) return l;
     library_drop(l);
     return NULL;
 }

@@ -624,3 +624,26 @@ def test_a_rolling_restart_rotates_the_password():
             soon(lambda fresh=fresh, expected=expected: is_ready(fresh) and valid(a, fresh) == expected)
         a.call("CONFIG", "SET", "requirepass", "three")
         assert valid(a, b, c) == ["three"] and (a.info()["definitions_awaited"], a.info()["definitions_aside"]) == ("0", "0")
+
+
+@pytest.mark.full
+def test_a_slow_primary_loads_a_library_that_the_cluster_has_accepted():
+    code = "#!lua name=slow\nfor _ = 1, 12000000 do end\nredis.register_function('slow', function() return 1 end)"
+    with start_cluster(primaries=3, replicas=0, shards=1, args=["--cluster-lease-time", 30000, "--cluster-node-timeout", 120000]) as cluster:
+        fast, _, slow = cluster.nodes
+        key, done = key_of(slow), threading.Event()
+
+        def throttle():
+            while not done.wait(0.008):
+                os.kill(slow.server.pid, signal.SIGSTOP)
+                done.wait(0.3)
+                os.kill(slow.server.pid, signal.SIGCONT)
+
+        def load():
+            try:
+                until(lambda: not fast.error("FUNCTION", "LOAD", code))  # A busy machine can make this node slow too.
+                until(lambda: not slow.error("FCALL", "slow", 1, key))
+            finally:
+                done.set()
+
+        together(throttle, load)
