@@ -116,6 +116,7 @@ static bool next_option(struct format *f, size_t at, struct option *out)
 
 static void put_int(struct format *f, struct buf *out, uint64_t n, size_t size)
 {
+    if (size == 0) return; /* The buffer may have no memory yet. */
     uint8_t *to = script__room(f->l, out, size);
     for (size_t i = 0; i < size; i++, n = n >> 8)
         to[f->big ? size - 1 - i : i] = (uint8_t)n;
