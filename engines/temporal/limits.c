@@ -169,7 +169,10 @@ bool history_has_room(const struct history *h, const struct record *value)
 
 static const char *refuse_images(const struct shard *s, struct bytes scope, struct images all)
 {
-    if (all.growth > 0 && !workspace_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
+    /* With offload even a deletion counts: the value may just have been loaded, and history stays in
+     * memory. */
+    bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
+    if (grows && !workspace_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     return all.bytes == 0 || fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 

@@ -239,6 +239,10 @@ bool exec_afford_load(struct exec *x, struct bytes name)
     if (r == NULL || !record_is_cold(r) ||
         !(spec_reads_values(x->spec, x->argv, x->argc) || engines_need_value(s, &key)))
         return true;
+    /* To a read, an expired key is absent. */
+    if (!(x->spec->flags & CMD_WRITE) && !(x->access & ACCESS_EXPIRED) &&
+        record_expired(r, x->now_ms))
+        return true;
     if (!allowance_takes_effects(exec_meter(x)->memory.tenant)) return false;
     (void)db_find(s->ks, &key);
     return true;

@@ -90,14 +90,19 @@ def test_a_disk_full_of_values_is_not_copied_into_memory(c):
     assert c.pipeline([("DBSIZE",), ("SWAPDB", 1, 2), ("FT.DROPINDEX", "ix"), ("FLUSHALL",)]) == [len(keys), b"OK", b"OK", b"OK"]
 
 
+def store_on_disk(admin, space, keys):
+    with space.client() as tenant:
+        for key in keys:
+            tenant.call("HSET", key, "f", "x" * 700_000)
+            chill(admin, space.prefix + b"%d" % key)
+
+
 def test_expired_values_whose_history_does_not_fit_are_seldom_read():
     with start_process(shards=1, args=ON) as node:
         admin, space, keys = node.client(), Workspace(node, "BYTES", "4mb"), range(60)
         tenant = space.client()
         admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
-        for key in keys:
-            tenant.call("SET", key, "x" * 700_000)
-            chill(admin, space.prefix + b"%d" % key)
+        store_on_disk(admin, space, keys)
         tenant.pipeline([("MULTI",), *[("PEXPIRE", key, 1) for key in keys], ("TEMPORAL.RETAIN", "", DAY), ("EXEC",)])
         start, loads = time.monotonic(), number(admin, "offload_blocking_loads")
         admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
@@ -107,3 +112,29 @@ def test_expired_values_whose_history_does_not_fit_are_seldom_read():
         assert loads <= 2 * expired + 2 + time.monotonic() - start
         space.quota("BYTES", "100mb")
         until(lambda: space.info()["keys"] == 0)
+
+
+@pytest.mark.parametrize("removal", ["FT.DROPINDEX # DD", "MULTI; DEL # none; EXEC"])
+def test_values_that_were_loaded_become_no_more_history_than_the_quota_allows(removal):
+    with start_process(shards=1, args=ON) as node:
+        admin, space, keys = node.client(), Workspace(node, "BYTES", "4mb"), range(10, 50)
+        tenant = space.client()
+        tenant.pipeline([("FT.CREATE", key, "PREFIX", 1, key, "SCHEMA", "n", "NUMERIC") for key in keys])
+        store_on_disk(admin, space, keys)
+        tenant.call("TEMPORAL.RETAIN", "", DAY)
+        admin.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
+        for key in keys:
+            tenant.pipeline([("HSTRLEN", key, "f"), *map(str.split, removal.replace("#", str(key)).split(";"))])
+        assert 0 < (len(keys) - space.info()["keys"]) * 700_000 <= 14 << 20
+
+
+def test_a_read_of_several_keys_loads_none_that_has_expired():
+    with start_process(shards=1, args=ON) as node:
+        admin, space, keys = node.client(), Workspace(node, "BYTES", "4mb"), range(3)
+        tenant = space.client()
+        admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
+        store_on_disk(admin, space, keys)
+        tenant.pipeline([("PEXPIRE", key, 1) for key in keys])
+        time.sleep(0.01)
+        assert tenant.call("MGET", *keys) == [None] * 3
+        assert number(admin, "offload_blocking_loads") == 0
