@@ -23,6 +23,8 @@ struct emptying {
 };
 
 static _Atomic uint64_t unfinished_slices;
+/* How many indexes are being emptied, on all shards. No shard counts their documents any more. */
+static _Atomic uint32_t emptyings;
 
 uint64_t search_unfinished_slices(void)
 {
@@ -36,6 +38,7 @@ void emptying_end(struct index *ix)
     index_end_reading(ix->host, y->old, &y->reading);
     mem_free(MEM_ENGINE, y, sizeof *y);
     ix->emptying = NULL;
+    emptyings--;
 }
 
 struct index *emptying_original(const struct index *ix)
@@ -61,6 +64,7 @@ static struct index *begin(struct engine_state *e, struct index *old)
         link = &(*link)->next;
     catalog_restart(e, link);
     (*link)->emptying = y;
+    emptyings++;
     return *link;
 }
 
@@ -163,7 +167,8 @@ void search_run_drop_slice(struct exec *x)
 
 bool search_may_have_many(const struct shard *s)
 {
-    return stat_get(&engine_state_on(s, &search_engine)->docs_count) > ONE_STEP_DOCS;
+    return emptyings > 0 ||
+           stat_get(&engine_state_on(s, &search_engine)->docs_count) > ONE_STEP_DOCS;
 }
 
 bool search_drops_keys(const struct request *rq)

@@ -145,3 +145,14 @@ def test_a_deletion_that_cannot_be_logged_changes_no_shard(deletion):
         assert "in one step" in str(c.pipeline([("MULTI",), deletion.split(), ("EXEC",)]))
         assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [8000]
         assert c.pipeline([deletion.split(), ("DBSIZE",)]) == [b"OK", 0]
+
+
+def test_slices_go_on_whichever_shard_has_the_documents():
+    with start_process(shards=2) as node:
+        c = node.client()
+        for tag in "ab":
+            c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
+            c.pipeline([("HSET", f"{{{tag}}}{key}", "t", "a") for key in range(2560)])
+            c.call("CONFIG", "RESETSTAT")
+            assert c.pipeline([("FT.DROPINDEX", "i", "DD"), ("DBSIZE",)]) == [b"OK", 0]
+            assert int(drops(c)["calls"]) >= 10
