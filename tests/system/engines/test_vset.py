@@ -299,8 +299,9 @@ def test_links_come_back(tmp_path, way):
     sample, appendonly = range(2, 2400), "yes" if way == "checkpoint" else "no"
     with start_moon(shards=2, folder=str(tmp_path), appendonly=appendonly) as node, node.client() as c:
         for numbers in range(2400), random.Random(1).sample(range(2400), 1800):
-            c.pipeline([("VADD", HERE, "FP32", blob(n + len(numbers), 8), n, "M", 4, "EF", 10) for n in numbers])
-        until_at_rest(node.pid)
+            # Repairs between the replacements would leave a thin graph, in which a load mends many links.
+            c.pipeline([("MULTI",), *[("VADD", HERE, "FP32", blob(n + len(numbers), 8), n, "M", 4, "EF", 10) for n in numbers], ("EXEC",)])
+            until_at_rest(node.pid)
         was = links_of(c, HERE, sample)
         if way == "sync":
             with start_moon() as other, other.client() as replica:
