@@ -52,6 +52,7 @@ def fixture_full(request):
         c.call("GRAPH.QUERY", "g", "UNWIND range(1, 1000) AS i CREATE (:N {i: i})")
         for start in range(0, 30000, 100):
             c.pipeline([("SET", i, "x" * 1000, "EX", 9999) for i in range(start, start + 100)])
+        c.call("DEL", *range(29950, 30000))  # Within a few kilobytes of the limit, the last writes can still evict a second later.
         used_at_rest(c)
         assert figures(c)["evicted_keys"] > 0
         yield node
