@@ -6,7 +6,7 @@ import pytest
 
 from moonlib.offload import ON, chill, number
 from moonlib.server import start_moon, start_process
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace, refusal
 
 DAY = 86400000
@@ -106,7 +106,7 @@ def test_expired_values_whose_history_does_not_fit_are_seldom_read():
         tenant.pipeline([("MULTI",), *[("PEXPIRE", key, 1) for key in keys], ("TEMPORAL.RETAIN", "", DAY), ("EXEC",)])
         start, loads = time.monotonic(), number(admin, "offload_blocking_loads")
         admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 1)
-        time.sleep(2)
+        let_pass(2, "expiry tries again and again")
         loads, expired = number(admin, "offload_blocking_loads") - loads, len(keys) - space.info()["keys"]
         assert 0 < expired < len(keys)
         assert loads <= 2 * expired + 2 + time.monotonic() - start
@@ -135,6 +135,6 @@ def test_a_read_of_several_keys_loads_none_that_has_expired():
         admin.call("DEBUG", "SET-ACTIVE-EXPIRE", 0)
         store_on_disk(admin, space, keys)
         tenant.pipeline([("PEXPIRE", key, 1) for key in keys])
-        time.sleep(0.01)
+        let_pass(0.01, "the keys expire")
         assert tenant.call("MGET", *keys) == [None] * 3
         assert number(admin, "offload_blocking_loads") == 0

@@ -9,7 +9,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container
 from moonlib.offload import ON, chill
 from moonlib.server import start_process
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import MODES, Workspace, refusal
 
 KEPT = "the index is dropped, but"
@@ -95,7 +95,7 @@ def test_writes_keep_a_suspended_temporary_index_alive():
         until(lambda: c.call_raw("HSET", "other", "t", "a") == b":1\r\n")  # The quota is full until the index is freed.
         for i in range(50):
             c.call("HSET", "other", "t", i)
-            time.sleep(0.1)
+            let_pass(0.1, "the writes outlast the timeout")
         assert c.pipeline([("FT._LIST",), ("DBSIZE",)]) == [[b"i"], 2]
 
 
@@ -118,7 +118,7 @@ def test_a_temporary_index_that_cannot_be_dropped_is_not_read_every_second():
         c.call("FT.CREATE", "i", "TEMPORARY", 1, "SCHEMA", "t", "TAG")
         until(lambda: drops(admin))
         start, seconds = time.monotonic(), int(drops(admin)["usec"]) / 1e6
-        time.sleep(5)
+        let_pass(5, "the drop must not be repeated soon")
         assert int(drops(admin)["calls"]) <= 1 + (time.monotonic() - start) / min(25 * seconds, 30)
         assert c.call("DBSIZE") == 200
 
