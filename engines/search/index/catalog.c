@@ -143,6 +143,8 @@ static void enter(struct engine_state *e, struct index **link, struct definition
     ix->suspension = suspension;
     ix->born_turn = engine_shard(e->host)->reactor.turns;
     if (old != NULL) {
+        ix->may_have_skipped_keys =
+            def->skips_scan && (room_is_suspended(old) || old->may_have_skipped_keys);
         ix->synonyms = old->synonyms;
         old->synonyms = (struct synonyms){0};
         if (def->version != old->def->version) restore_inherit(ix, old);
@@ -599,6 +601,10 @@ static void walk_documents(struct doomed *d, struct index *ix)
     while (room_is_suspended(ix) && !(ix->def->skips_scan && d->keeps) &&
            (cursor = engine_scan(ix->host, ix->def->db, cursor, doom_if_covered, d)) != 0)
         continue;
+    if (ix->may_have_skipped_keys) {
+        d->keeps |= ix->docs.count > 0;
+        return;
+    }
     for (uint32_t base = docs_next(&ix->docs, 0); base != NO_DOC;
          base = docs_next(&ix->docs, base + WINDOW_DOCS))
         for (uint32_t i = 0; i < WINDOW_DOCS; i++) {

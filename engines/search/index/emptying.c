@@ -147,7 +147,8 @@ static bool run_slice(struct exec *x, struct engine_state *e, struct index *ix)
 {
     if (ix->emptying == NULL) {
         if (!search_build(e, ix, slice_until(SCAN_US))) return true;
-        if (room_is_suspended(ix) || ix->docs.count <= ONE_STEP_DOCS) return false;
+        if (room_is_suspended(ix) || ix->may_have_skipped_keys || ix->docs.count <= ONE_STEP_DOCS)
+            return false;
         ix = begin(e, ix);
     }
     ix->emptying->give_up_ns = slice_until(PATIENCE_US);

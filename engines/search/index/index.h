@@ -125,6 +125,8 @@ struct index {
     bool loads;
     bool dropped;
     struct suspension suspension;
+    /* It has SKIPINITIALSCAN, but a suspension has made it scan the keys. */
+    bool may_have_skipped_keys;
     uint64_t unfreed_bytes; /* What the workspace pays for this dropped index until it is freed. */
     int64_t freeing_bytes;  /* What this dropped index has added to shared->freeing. */
     /* Progress of freeing the index: the stores already freed, and the vectors freed in the next

@@ -34,6 +34,18 @@ def retain_more_than_history_can_take(c, *options):
     assert c.call("FT.SEARCH", "i", "*", "NOCONTENT") == [1, b"k"]
 
 
+@pytest.mark.parametrize("count", [1, 3000], ids=["in one step", "in slices"])
+def test_a_suspension_does_not_make_dd_delete_the_keys_that_the_index_skipped(count):
+    with start_process(shards=1) as node:
+        c = Workspace(node, "BYTES", "4mb").client()
+        c.pipeline([("HSET", i, "t", "old") for i in range(count)])
+        suspend_an_index_that_has_not_scanned(c)
+        c.call("DEL", "k")
+        until(lambda: c.call_raw("FT.SEARCH", "i", "*").startswith(b"*"))
+        assert KEPT in refusal(c, "FT.DROPINDEX", "i", "DD")
+        assert c.pipeline([("FT._LIST",), ("DBSIZE",)]) == [[], count]
+
+
 @pytest.mark.full
 @pytest.mark.parametrize(("prepare", "quota"), [(suspend_an_index_that_has_not_scanned, "4mb"), (retain_more_than_history_can_take, "115mb")])
 def test_a_cluster_reports_the_documents_that_stay_and_is_ready(prepare, quota):
