@@ -27,6 +27,24 @@ static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes)
     if (bytes != *part) *sum += bytes - atomic_exchange(part, bytes);
 }
 
+static bool has_surplus(const struct shard *s, struct bytes scope)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    return ws != NULL && ws->totals->surplus > 0;
+}
+
+/* Offloading frees at most the last sixteenth of a quota. */
+static void set_surplus(struct workspace_totals *t, int64_t bytes)
+{
+    int64_t quota = t->quota;
+    bytes = min_i64(bytes, t->bytes - (quota - quota / 16));
+    if (quota == 0 || bytes < 0) bytes = 0;
+    int64_t was = atomic_exchange(&t->surplus, bytes);
+    if (bytes > was) surpluses.has_one = has_surplus;
+    if ((bytes > 0) != (was > 0)) surpluses.count += bytes > 0 ? 1 : -1;
+    if (bytes > was) surpluses.rises++;
+}
+
 /* Keys beyond the quota are no part of the excess, because a full node evicts them first. */
 static void add_bytes(struct workspace_totals *t, int64_t bytes)
 {
@@ -34,6 +52,11 @@ static void add_bytes(struct workspace_totals *t, int64_t bytes)
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
     set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX));
     set_part(&memory_budget.excess, &t->excess, min_i64(over, t->index_bytes + t->history_bytes));
+    /* Ordinary writes stop short of this, but a start or a full sync loads all values. */
+    if (unlikely(over > quota / 32 + STEP_BYTES))
+        set_surplus(t, INT64_MAX);
+    else if (unlikely(t->surplus > 0))
+        set_surplus(t, t->surplus);
 }
 
 static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
@@ -123,9 +146,15 @@ static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int
         shard_note_overdrawn(engine_shard(e->host), scope, is_scope_overdrawn);
 }
 
+/* What loading adds to a nearly full workspace is a surplus, so reads use up no room for writes. */
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes)
 {
+    struct bytes scope = scope_of(key->name);
+    if (scope.len == 0) return;
+    struct workspace_totals *t = workspace__get(e, scope)->totals;
+    if (bytes < 0) set_surplus(t, t->surplus + bytes);
     add_usage(e, key->name, key->db, 0, bytes, false);
+    if (bytes > 0) set_surplus(t, t->surplus + bytes);
 }
 
 #define OWN_PAGES_BYTES (64u << 10) /* So large a string shares no page with another. */

@@ -44,6 +44,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t quota;                          /* BYTES, or 0 unless it is active. */
     /* Its parts of workspace__unused_quotas() and of memory_budget.excess. */
     _Atomic int64_t unused, excess;
+    _Atomic int64_t surplus; /* See shard/exec/evict.h. */
     /* All that it has ever freed where compaction cannot close the holes. */
     _Atomic int64_t stranded_bytes;
     struct shortage {

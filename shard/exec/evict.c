@@ -95,6 +95,8 @@ struct evict {
     struct candidate pool[POOL_MAX]; /* Sorted with the least useful key last. */
 };
 
+struct surpluses surpluses;
+
 /* A write took the node above maxmemory, and the node is still above it. */
 static atomic_bool write_is_unpaid;
 

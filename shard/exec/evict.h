@@ -19,6 +19,15 @@ bool shard_can_evict_from(struct shard *s, struct bytes scope, const struct byte
 typedef bool shard_overdrawn(const struct shard *s, struct bytes scope);
 void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *still);
 
+/* An offloaded value counts toward a quota with its size on disk, so loading it makes its workspace
+ * grow. A surplus is what offloading should take off a workspace even while the node has memory to
+ * spare. engines/workspace keeps this record, and shard/offload reads it. */
+extern struct surpluses {
+    _Atomic int64_t count;  /* The workspaces that have one. */
+    _Atomic uint64_t rises; /* How often one has grown. */
+    shard_overdrawn *_Atomic has_one;
+} surpluses;
+
 /* Marks the start and end of a write by a workspace that has a quota. The workspace may have to pay
  * for the write by evicting its own keys, so other shards do not evict theirs for it yet. */
 void shard_note_tenant_write(struct shard *s, bool runs);

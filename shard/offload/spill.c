@@ -6,6 +6,8 @@
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/scope.h"
+#include "shard/exec/evict.h"
 #include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
 
@@ -104,6 +106,19 @@ static bool may_go(const struct tier *t, const struct record *r)
     return bytes >= tier_settings.min_value_bytes && !is_too_large(t, r, bytes);
 }
 
+static bool is_of_surplus(const struct tier *t, const struct record *r)
+{
+    if (likely(surpluses.count <= 0)) return false;
+    struct bytes scope = scope_of(record_key(r));
+    return scope.len > 0 && surpluses.has_one(t->shard, scope);
+}
+
+bool spill__may_find_surplus(const struct tier *t)
+{
+    return surpluses.count > 0 && surpluses.rises != t->spill.settled_rises &&
+           reactor_mono_ms(&t->shard->reactor) >= t->spill.surplus_rest_until_ms;
+}
+
 /* True if the value must stay in memory for now. That includes the key opened last while data is
  * being loaded, because many consecutive WAL records may be building its value. */
 static bool is_in_use(const struct tier *t, const struct candidate *c)
@@ -132,6 +147,7 @@ static void take_victim(struct tier *t)
     memcpy(&c, s->pool.data + s->pool.len, sizeof c);
     if (--s->victims == 0) s->pool.len = 0;
     if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(t, c.record)) return;
+    if (!tier__is_over_threshold(t) && !is_of_surplus(t, c.record)) return;
     /* Skip a key that was used after it was selected. */
     if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return;
     struct bytes name = record_key(c.record);
@@ -155,6 +171,10 @@ static void offer(void *ctx, uint16_t slot, struct record *r)
     s->lap.keys++;
     if (!may_go(t, r)) return;
     s->lap.candidates++;
+    if (is_of_surplus(t, r))
+        s->lap.met_surplus = true;
+    else if (!tier__is_over_threshold(t))
+        return;
     struct candidate c = {r, hash_bytes(record_key(r)), disuse_of(t, r), slot, (uint8_t)s->hand.db};
     buf_add(&s->pool, &c, sizeof c);
 }
@@ -169,7 +189,8 @@ static void sweep(struct tier *t)
 {
     struct spill *s = &t->spill;
     if (!s->lap.is_open) {
-        s->lap = (struct lap){.is_open = true, .missed_before = t->missed_bytes};
+        s->lap = (struct lap){
+            .is_open = true, .missed_before = t->missed_bytes, .rises = surpluses.rises};
         s->may_find = false;
         if (t->over_limit > 0 && s->laps_over < LAST_LAP) s->laps_over++;
     }
@@ -193,6 +214,8 @@ static void end_lap(struct tier *t)
         s->rest_until_ms = now_ms + s->lap.keys / POOR_LAP_KEYS;
     else if (s->lap.met_busy)
         s->rest_until_ms = now_ms + 1;
+    if (!s->lap.met_surplus) s->settled_rises = s->lap.rises;
+    s->surplus_rest_until_ms = now_ms + 1 + s->lap.keys / POOR_LAP_KEYS;
     if (tier_settings.threshold == 0) store_flush(&t->store);
     s->lap = (struct lap){.is_open = false};
 }

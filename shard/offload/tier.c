@@ -2,7 +2,8 @@
  *
  * Above the threshold every shard offloads in the background. Above maxmemory, clients' writes wait
  * for that. The policy evicts or refuses only when no shard can offload any more, because its disk
- * is full or it has nothing left to offload.
+ * is full or it has nothing left to offload. Below the threshold, only workspaces with a surplus
+ * (shard/exec/evict.h) lose values to the disk.
  *
  * Only lasting memory counts toward making writes wait and toward the policy. Evicting a cold key
  * frees so little that one large reply, or the values that a few readers have pinned, would
@@ -153,7 +154,7 @@ static bool wants_to_spill(const struct tier *t)
     const struct spill *s = &t->spill;
     if (s->record != NULL) return true;
     if (!tier_settings.enabled) return false;
-    if (t->over_threshold <= 0 && tier_settings.threshold != 0) return false;
+    if (!tier__is_over_threshold(t)) return spill__may_find_surplus(t);
     bool drained = (atomic_load(&drained_shards) & bit_of(t)) && t->missed_bytes == 0;
     if (t->over_limit > 0 && !drained) return true;
     return s->lap.is_open ||

@@ -32,13 +32,16 @@ struct spill {
     struct lap {
         uint64_t keys, candidates;
         int64_t missed_before;
-        bool met_busy, is_open, is_swept;
+        uint64_t rises; /* surpluses.rises when the lap began. */
+        bool met_busy, met_surplus, is_open, is_swept;
     } lap;
     uint32_t laps_over; /* Sweeps over all keys begun since the node was last under maxmemory. */
     /* Another sweep may find values to offload: something has changed since the last empty sweep
      * began. */
     bool may_find;
-    uint64_t rest_until_ms;
+    uint64_t rest_until_ms, surplus_rest_until_ms;
+    /* lap.rises of the last lap that found no value of a workspace with a surplus. */
+    uint64_t settled_rises;
     /* The following fields describe the value that is being written to disk. */
     struct record *record; /* NULL if no value is being written. */
     struct db_key key;
@@ -113,6 +116,11 @@ static inline bool tier__takes_all(void)
     return tier_settings.enabled && tier_settings.threshold == 0;
 }
 
+static inline bool tier__is_over_threshold(const struct tier *t)
+{
+    return t->over_threshold > 0 || tier_settings.threshold == 0;
+}
+
 /* ---- Memory accounting (tier.c) */
 /* Set for good once a load has more data than fit unless values of any size are offloaded. */
 extern _Atomic bool tier__takes_large;
@@ -148,6 +156,7 @@ void fetch__opened(struct tier *t, uint64_t hash);
 /* ---- Offloading values (spill.c). A step appends at most one entry; the caller must have checked
  * that there is space. */
 void spill__init(struct spill *s);
+bool spill__may_find_surplus(const struct tier *t);
 void spill__step(struct tier *t);
 /* Stops offloading the current value, which stays in memory. */
 void spill__abandon(struct spill *s);
