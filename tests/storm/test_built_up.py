@@ -12,9 +12,10 @@ from pathlib import Path
 import pytest
 
 from amplifier import LIBRARY, SPARKS, STATES
+from moonlib.container import in_container, peak_bytes
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.setups import FULL
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace
@@ -114,6 +115,34 @@ def test_no_state_of_a_tenant_harms_a_node(tmp_path, kind, first):
         print(f"seed {SEED + turn}: {names}")
         (tmp_path / str(turn)).mkdir()
         try_states(tmp_path / str(turn), rng, names, kind)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("state", STATES)
+def test_nor_after_a_neighbour_has_filled_the_node(tmp_path, state):
+    """The state was admitted while there was memory to spare."""
+    def start():
+        return start_process(shards=2, folder=tmp_path, appendonly="yes", args=["--maxmemory", "128mb"], prefix=in_container(limit))
+
+    rng, limit = random.Random(f"{SEED}/{state}"), 160 << 20
+    with start() as node:
+        tenant, neighbour = Workspace(node, rng.choice(MODES), "BYTES", "16mb"), Workspace(node, "SPREAD", "BYTES", "104mb")
+        quiet, keeper = neighbour.client(), tenant.client(resp=3)
+        tenant.admin.call("FUNCTION", "LOAD", LIBRARY)
+        run(keeper, STATES[state](rng))
+        for first in range(0, 24_000, 100):
+            assert quiet.pipeline([("SET", first + i, bytes(4000)) for i in range(100)]) == [b"OK"] * 100
+        for spark in rng.sample(SPARKS, len(SPARKS)):
+            with tenant.client(resp=3) as c:
+                try:
+                    run(c, spark(rng))
+                except Disconnected:  # What the keeper holds can be six times the limit that is left.
+                    until(lambda: "requests of its workspace take too much memory" in node.log_tail())
+            assert quiet.call("SET", 0, "x") == b"OK"
+        assert peak_bytes(node) < limit
+    with start() as node:
+        assert neighbour.client(node).pipeline([("SET", 0, "y"), ("DBSIZE",)]) == [b"OK", 24_000]
+        assert peak_bytes(node) < limit
 
 
 @pytest.mark.full
