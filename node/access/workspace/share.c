@@ -234,6 +234,13 @@ static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
     return b->exhausted_ns != 0 && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
 }
 
+/* Only a request that has found room ends the wait. Its own admission may be what takes that room,
+ * and then it would begin to wait again for ever. */
+static bool waits_on_for_memory(const struct conn *c, uint64_t now_ns)
+{
+    return account_is_exhausted(c->unread.tenant) && waits_for_memory(c, now_ns);
+}
+
 static bool is_within_turn(const struct shard *s, struct workspace *ws)
 {
     if (ws->pass != s->reactor.turns) {
@@ -291,7 +298,7 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         const struct workspace *ws =
             bytes < ITERATION_BYTES ? workspace_find(own->shard, workspace_scope(c)) : NULL;
         if (bytes >= ITERATION_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns)) ||
-            waits_for_memory(c, r->mono_ns)) {
+            waits_on_for_memory(c, r->mono_ns)) {
             more |= bytes >= ITERATION_BYTES;
             waiting[kept++] = c;
             continue;

@@ -94,3 +94,17 @@ def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
         admin.call("HSET", tenant.prefix + b"{a}new", "v", vector)
         until(lambda: tenant.info()["bytes"] < 6 * MIB)
         assert data() < 10 * MIB
+
+
+def test_a_request_whose_admission_takes_the_last_room_does_not_wait_for_ever():
+    """HIMPORT SET gets a copy of its fields before it asks for its turn, and loses the copy while it waits."""
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        clients = [tenant.client(timeout=30) for _ in range(300)]
+        fields = [f"{i:020000}" for i in range(150)]
+        clients[0].call("HIMPORT", "PREPARE", "set", *fields)
+        for c in clients[1:]:
+            c.call("HIMPORT", "PREPARE", "set", *fields[:11])
+            if clients[0].call_raw("HIMPORT", "SET", "k", "set", 1).startswith(b"-OOM the connections"):
+                return
+        pytest.fail("the connections never ran out of room")

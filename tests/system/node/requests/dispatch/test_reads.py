@@ -495,7 +495,7 @@ def read_copies(c, expected, count):
     while left := len(expected) * count - at:
         begin = at % len(expected)
         got = c.socket.recv_into(room, min(left, len(room), len(repeated) - begin))
-        assert got and repeated.startswith(room[:got], begin), f"another reply at {at}"
+        assert got and repeated.startswith(room[:got], begin), f"another reply at {at}: {bytes(room[:min(got, 200)]) + c.socket.recv(200 if got < 200 else 0)!r}"
         at += got
 
 
