@@ -542,10 +542,20 @@ void account_disown(void *p, size_t bytes)
 
 /* ---- All blocks */
 
+#define LARGE_DATA_BYTES (1u << 20)
+_Thread_local void (*mem_before_large_data)(size_t bytes);
+
+static inline void announce(enum mem_tag tag, size_t bytes)
+{
+    if (unlikely(bytes >= LARGE_DATA_BYTES) && tag == MEM_DATA && mem_before_large_data != NULL)
+        mem_before_large_data(bytes);
+}
+
 USES_THREAD_COUNTERS void *mem__alloc(enum mem_tag tag, size_t bytes)
 {
     if (may_be_charged(tag) && account__payer != 0) return resize_charged(tag, NULL, 0, bytes);
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
+    announce(tag, bytes);
     return count_new(tag, heap_alloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
 
@@ -553,6 +563,7 @@ static USES_THREAD_COUNTERS void *zalloc_raw(enum mem_tag tag, size_t bytes)
 {
     if (may_be_charged(tag) && account__payer != 0) return zalloc_charged(tag, bytes);
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
+    announce(tag, bytes);
     return count_new(tag, heap_zalloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
 
@@ -643,6 +654,7 @@ static USES_THREAD_COUNTERS void *resize_raw(enum mem_tag tag, void *p, size_t o
 #else
     if (old_class == new_class) return p;
 #endif
+    if (new_class > old_class) announce(tag, new_class - old_class);
     void *moved = heap_resize(p, old_class, new_bytes + (new_bytes == 0));
     if (unlikely(moved == NULL)) return NULL;
     mem__count(tag, (int64_t)new_class - (int64_t)old_class);

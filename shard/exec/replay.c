@@ -406,6 +406,7 @@ struct shard_replay {
     struct reply reply;
     const char *bad; /* Why a WAL record was rejected. */
     uint32_t bad_opcode;
+    bool lacks_memory;
     struct bytes *argv;
     uint32_t argv_cap;
     uint64_t records;
@@ -439,6 +440,7 @@ static bool replay_record(void *ctx, const struct journal_record *record)
     struct arena_mark mark = arena_mark(&s->scratch);
     p->reply.errored = false;
     p->run.x.spec->run(&p->run.x);
+    if (unlikely(p->reply.errored)) p->lacks_memory = explain(&p->run.x, &u, &p->sink) == RC_NOMEM;
     arena_rewind(&s->scratch, mark);
     db_keep_up(s->ks, 0);
     p->records++;
@@ -479,6 +481,10 @@ enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us, bool *more
     veto_begin_exemption();
     enum rc rc = journal_replay_step(p->log, budget_us, more_out, why);
     veto_end_exemption();
+    if (p->lacks_memory) {
+        buf_addf(why, ". The WAL is sound: give this node more memory");
+        return RC_NOMEM;
+    }
     if (rc == RC_CORRUPT && p->bad != NULL)
         buf_addf(why, " (%s: opcode %u)", p->bad, p->bad_opcode);
     return rc;

@@ -33,6 +33,7 @@
 #include "node/data/persistence/lives.h"
 #include "node/data/persistence/log_check.h"
 #include "node/data/persistence/log_copy.h"
+#include "node/data/persistence/pace.h"
 #include "node/data/persistence/renames.h"
 #include "node/operator/config/config.h"
 #include "shard/base/headroom.h"
@@ -406,6 +407,19 @@ static bool wait_for_other_shards(struct shard *s)
     return !atomic_load(&node.stopping) && !atomic_load(&node.load.failed);
 }
 
+static bool wait_for_renamed_value(struct shard *s)
+{
+    pace_note_blocked(s);
+    return wait_for_other_shards(s);
+}
+
+static bool wait_and_close_holes(struct shard *s)
+{
+    bool goes_on = wait_for_other_shards(s);
+    if (goes_on) close_holes(s);
+    return goes_on;
+}
+
 static enum rc replay_all(struct worker *w, struct shard_replay *p, struct buf *why)
 {
     enum rc rc = RC_OK;
@@ -430,9 +444,11 @@ static bool replay(struct worker *w)
     buf_init(&why, MEM_NODE);
     enum rc rc = shard_replay_begin(&w->shard, node.journal_set, &p);
     if (rc == RC_OK) {
+        if (!bypass_is_on) pace_begin(&w->shard, p, wait_and_close_holes);
         rc = bypass_begin(w, p, &why);
         if (rc == RC_OK) rc = replay_all(w, p, &why);
         bypass_end(w);
+        pace_end(&w->shard);
         atomic_fetch_add(&node.load.records, shard_replay_records(p));
         shard_replay_end(p);
     }
@@ -475,8 +491,8 @@ static void follow(struct worker *w, struct loading *l)
         bool ok = replay(w);
         if (atomic_load(&node.stopping)) return;
         report(ok);
-        while (node.load.phase == NODE_REPLAYS && wait_for_other_shards(&w->shard))
-            close_holes(&w->shard);
+        while (node.load.phase == NODE_REPLAYS && wait_and_close_holes(&w->shard))
+            continue;
     }
     if (!await(w, NODE_OPENS)) return;
     bool ok = worker__open_log(w);
@@ -510,8 +526,8 @@ static int run_tool(struct io *io)
 static bool init(void)
 {
     links_need_one_slot = &config.cluster_enabled;
-    rename_host =
-        (struct rename_host){.may_log_names = renames_may_log_names, .wait = wait_for_other_shards};
+    rename_host = (struct rename_host){.may_log_names = renames_may_log_names,
+                                       .wait = wait_for_renamed_value};
     return true;
 }
 

@@ -1,0 +1,107 @@
+/* Shards replay their logs side by side. Left alone, they could hold keys together that never existed
+ * at the same time, and need several times the memory that the node ever had. So a shard that has
+ * grown by a step waits until all others have reached its time in the WAL. The earliest shard never
+ * waits. All steps together are a small part of the node's memory. */
+#include "node/data/persistence/pace.h"
+
+#include <unistd.h>
+
+#include "node/core/node.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
+#include "shard/base/limits.h"
+#include "shard/exec/replay.h"
+#include "shard/journal/checkpoint.h"
+
+#define STEPS_PART 32u
+#define STEP_BYTES_MIN (256 << 10)
+#define FREEING_WAITS_MAX 200u
+
+static struct pace {
+    /* The time of the record that is being replayed. It is 0 in a checkpoint, which is one moment,
+     * and in the logs of another number of shards, which are not read in the order of time. */
+    _Alignas(64) _Atomic int64_t at_ms;
+    atomic_bool is_blocked;
+    struct shard *shard;
+    struct shard_replay *replay;
+    pace_wait *wait;
+    uint64_t checkpoint_bytes;
+    int64_t step_bytes;
+    int64_t least_bytes; /* The least that the shard has held since it last waited. */
+} paces[SHARDS_MAX];
+
+static _Thread_local struct pace *own;
+
+static bool is_ahead(const struct pace *p, bool of_blocked)
+{
+    for (const struct pace *other = paces; other < paces + node.shards; other++)
+        if (other->at_ms < p->at_ms && (of_blocked || !other->is_blocked)) return true;
+    return false;
+}
+
+/* A blocked shard may need a later record of this one, so it is waited for only once. */
+static void wait_if_grown(struct pace *p, size_t more, pace_wait *wait)
+{
+    int64_t bytes = mem_thread_data_bytes();
+    if (bytes < p->least_bytes) p->least_bytes = bytes;
+    if (likely(bytes + (int64_t)more - p->least_bytes < p->step_bytes)) return;
+    p->least_bytes = bytes;
+    for (bool is_first = true; is_ahead(p, is_first); is_first = false)
+        if (!wait(p->shard)) return;
+    /* What the others have deleted may not be free yet. */
+    for (uint32_t i = 0; i < FREEING_WAITS_MAX; i++)
+        if (headroom_has(more + headroom_reserve()) || p->shard->shared->freeing < p->step_bytes ||
+            !wait(p->shard))
+            return;
+}
+
+static bool before_record(void *pace, const struct journal_record *u)
+{
+    struct pace *p = pace;
+    bool is_in_order =
+        u->logs == node.shards && shard_replay_bytes(p->replay) >= p->checkpoint_bytes;
+    atomic_store_explicit(&p->at_ms, is_in_order ? u->wall_ms : 0, memory_order_relaxed);
+    atomic_store_explicit(&p->is_blocked, false, memory_order_relaxed);
+    wait_if_grown(p, 0, p->wait);
+    return false;
+}
+
+static bool sleep_in_command(struct shard *s)
+{
+    (void)s;
+    (void)usleep(1000);
+    return !node.stopping && !node.load.failed;
+}
+
+/* One short record, such as a SETBIT, can take many steps at once. */
+static void before_large_block(size_t bytes)
+{
+    wait_if_grown(own, bytes, sleep_in_command);
+}
+
+void pace_begin(struct shard *s, struct shard_replay *replay, pace_wait *wait)
+{
+    uint64_t limit = memory_budget.process_bytes, max = s->shared->maxmemory;
+    if (max != 0 && (limit == 0 || max < limit)) limit = max;
+    if (limit == 0 || node.shards == 1) return;
+    own = &paces[s->index];
+    own->shard = s;
+    own->replay = replay;
+    own->wait = wait;
+    own->checkpoint_bytes = journal_checkpoint_bytes(node.journal_set);
+    own->step_bytes = (int64_t)(limit / STEPS_PART / node.shards);
+    if (own->step_bytes < STEP_BYTES_MIN) own->step_bytes = STEP_BYTES_MIN;
+    shard_replay_divert(replay, before_record, own);
+    mem_before_large_data = before_large_block;
+}
+
+void pace_end(const struct shard *s)
+{
+    mem_before_large_data = NULL;
+    paces[s->index].at_ms = INT64_MAX;
+}
+
+void pace_note_blocked(const struct shard *s)
+{
+    paces[s->index].is_blocked = true;
+}
