@@ -53,7 +53,8 @@ struct engine_change {
     int64_t expire_before_ms;    /* -1 if the key had no expiry time. */
     /* value_stored_bytes() before and after the change, or 0 if the key was absent. */
     size_t bytes_before, bytes;
-    int64_t now_ms; /* 0 during WAL replay. */
+    int64_t now_ms;   /* 0 during WAL replay. */
+    bool is_replayed; /* It comes from the WAL, a snapshot or another node. */
 };
 
 struct engine_write {

@@ -231,6 +231,9 @@ static enum rc apply(struct engine_state *e, const struct engine_record *u)
         if (workspace_parse(u->args, u->argc, &def) != NULL || def.scope.len == 0)
             return RC_CORRUPT;
         define(e, &def, u->kind == WORKSPACE_RECORD_DEFINE ? WORKSPACE_ACTIVE : WORKSPACE_DROPPED);
+        /* A full sync may have loaded the keys first. */
+        workspace__note_growth(engine_shard(e->host),
+                               workspace__get(e, scope_bytes(&def.scope))->totals, true);
         return RC_OK;
     case WORKSPACE_RECORD_COUNT:
         if (!e->counts) workspace__count_all(e);

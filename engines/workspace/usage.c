@@ -5,6 +5,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/minmax.h"
+#include "shard/db/cold.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
@@ -41,8 +42,28 @@ static void set_surplus(struct workspace_totals *t, int64_t bytes)
     if (quota == 0 || bytes < 0) bytes = 0;
     int64_t was = atomic_exchange(&t->surplus, bytes);
     if (bytes > was) surpluses.has_one = has_surplus;
-    if ((bytes > 0) != (was > 0)) surpluses.count += bytes > 0 ? 1 : -1;
+    if (bytes != was) surpluses.bytes += bytes - was;
     if (bytes > was) surpluses.rises++;
+}
+
+/* A start or a full sync loads all values. But if a tenant's own write made room by exceeding the
+ * quota, it could go on writing without end. */
+void workspace__note_growth(const struct shard *s, struct workspace_totals *t, bool is_replayed)
+{
+    if (likely(db_tier(s->ks) == NULL)) return;
+    int64_t quota = t->quota;
+    bool overflows =
+        is_replayed && quota > 0 && (t->overflows || t->bytes - quota > quota / 32 + STEP_BYTES);
+    if (overflows != t->overflows) t->overflows = overflows;
+    if (overflows) set_surplus(t, INT64_MAX);
+}
+
+int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope)
+{
+    if (!has_surplus(s, scope)) return 0;
+    const struct workspace_totals *t = workspace_find(s, scope)->totals;
+    int64_t over = t->bytes - t->index_bytes - t->history_bytes - t->quota;
+    return over > 0 ? min_i64(over, t->surplus) : 0;
 }
 
 /* Keys beyond the quota are no part of the excess, because a full node evicts them first. */
@@ -52,17 +73,14 @@ static void add_bytes(struct workspace_totals *t, int64_t bytes)
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
     set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX));
     set_part(&memory_budget.excess, &t->excess, min_i64(over, t->index_bytes + t->history_bytes));
-    /* Ordinary writes stop short of this, but a start or a full sync loads all values. */
-    if (unlikely(over > quota / 32 + STEP_BYTES))
-        set_surplus(t, INT64_MAX);
-    else if (unlikely(t->surplus > 0))
-        set_surplus(t, t->surplus);
+    if (unlikely(t->surplus > 0)) set_surplus(t, t->surplus);
 }
 
 static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
 {
     if (bytes < 0) t->stranded_bytes -= bytes;
     add_bytes(t, bytes);
+    if (unlikely(t->overflows)) set_surplus(t, INT64_MAX);
 }
 
 void workspace__set_quota(struct workspace_totals *t, int64_t bytes)
@@ -127,12 +145,11 @@ static int64_t tables_bytes_of(const struct keyspace *ks, uint8_t db, struct dat
     return min_i64(part, u.tables_bytes + (may_rise ? DB_KEY_TABLES_BYTES : 0));
 }
 
-/* `opens_slot` says that the key came to a slot that had none. */
-static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int64_t keys,
-                      int64_t bytes, bool opens_slot)
+/* The key must be a workspace's. `opens_slot` says that it came to a slot that had none. */
+static struct workspace_totals *add_usage(struct engine_state *e, struct bytes key, uint32_t db,
+                                          int64_t keys, int64_t bytes, bool opens_slot)
 {
     struct bytes scope = scope_of(key);
-    if (scope.len == 0) return;
     struct workspace *ws = workspace__get(e, scope);
     struct database_usage u = usage_in(ws, db);
     u.keys += keys;
@@ -144,6 +161,7 @@ static void add_usage(struct engine_state *e, struct bytes key, uint32_t db, int
     set_usage(ws, db, u.keys > 0 ? u : (struct database_usage){0});
     if (bytes > 0 && is_overdrawn(ws))
         shard_note_overdrawn(engine_shard(e->host), scope, is_scope_overdrawn);
+    return ws->totals;
 }
 
 /* What loading adds to a nearly full workspace is a surplus, so reads use up no room for writes. */
@@ -180,11 +198,11 @@ __attribute__((noinline)) static void count_change(struct engine_state *e,
     struct shard *s = engine_shard(e->host);
     const struct db_key *key = c->key;
     int64_t keys = (c->record != NULL) - (c->type_before != VALUE_NONE);
-    add_usage(e, key->name, key->db, keys, (int64_t)c->bytes - (int64_t)c->bytes_before,
-              keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
-    if (leaves_holes(c))
-        workspace__get(e, scope_of(key->name))->totals->stranded_bytes +=
-            (int64_t)(c->bytes_before - c->bytes);
+    struct workspace_totals *t =
+        add_usage(e, key->name, key->db, keys, (int64_t)c->bytes - (int64_t)c->bytes_before,
+                  keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
+    if (c->bytes > c->bytes_before) workspace__note_growth(s, t, c->is_replayed);
+    if (leaves_holes(c)) t->stranded_bytes += (int64_t)(c->bytes_before - c->bytes);
     if (keys < 0) shard_release_tables(s, key);
 }
 

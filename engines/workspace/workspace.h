@@ -45,6 +45,8 @@ struct workspace_totals { /* All shards of the node share these totals. */
     /* Its parts of workspace__unused_quotas() and of memory_budget.excess. */
     _Atomic int64_t unused, excess;
     _Atomic int64_t surplus; /* See shard/exec/evict.h. */
+    atomic_bool
+        overflows; /* A replay took it above its quota, and no client has made it grow since. */
     /* All that it has ever freed where compaction cannot close the holes. */
     _Atomic int64_t stranded_bytes;
     struct shortage {
@@ -157,6 +159,8 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
  * dead letters and the result of one write. `scope` may be empty. */
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
+/* Returns the bytes of its values that lie above the quota until they are offloaded. */
+int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope);
 
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,

@@ -23,7 +23,7 @@ void shard_note_overdrawn(struct shard *s, struct bytes scope, shard_overdrawn *
  * grow. A surplus is what offloading should take off a workspace even while the node has memory to
  * spare. engines/workspace keeps this record, and shard/offload reads it. */
 extern struct surpluses {
-    _Atomic int64_t count;  /* The workspaces that have one. */
+    _Atomic int64_t bytes;  /* The sum over all workspaces. */
     _Atomic uint64_t rises; /* How often one has grown. */
     shard_overdrawn *_Atomic has_one;
 } surpluses;

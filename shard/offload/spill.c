@@ -108,15 +108,16 @@ static bool may_go(const struct tier *t, const struct record *r)
 
 static bool is_of_surplus(const struct tier *t, const struct record *r)
 {
-    if (likely(surpluses.count <= 0)) return false;
+    if (likely(surpluses.bytes <= 0)) return false;
     struct bytes scope = scope_of(record_key(r));
     return scope.len > 0 && surpluses.has_one(t->shard, scope);
 }
 
 bool spill__may_find_surplus(const struct tier *t)
 {
-    return surpluses.count > 0 && surpluses.rises != t->spill.settled_rises &&
-           reactor_mono_ms(&t->shard->reactor) >= t->spill.surplus_rest_until_ms;
+    return surpluses.bytes > 0 && t->shard->shared->maxmemory != 0 &&
+           surpluses.rises != t->spill.settled_rises &&
+           (t->keeps_up || reactor_mono_ms(&t->shard->reactor) >= t->spill.surplus_rest_until_ms);
 }
 
 /* True if the value must stay in memory for now. That includes the key opened last while data is

@@ -13,7 +13,9 @@
 #include <unistd.h>
 
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/exec/evict.h"
 #include "shard/offload/tier_priv.h"
 
 #define TICK_MS 100u
@@ -25,6 +27,8 @@
 #define KEEP_UP_BYTES (128 << 10)
 /* Writes stop within about this part of maxmemory above it. */
 #define OVERSHOOT_PART 64u
+/* Surpluses are offloaded in a hurry once they take this part of maxmemory. */
+#define SURPLUS_PART 32u
 /* The disk-full warning is logged again only after this long without a full disk. */
 #define WARN_AGAIN_MS (600 * 1000)
 
@@ -183,11 +187,17 @@ static bool step(struct tier *t)
     return compacts || spills;
 }
 
+static bool is_large_surplus(const struct tier *t, int64_t bytes)
+{
+    return bytes > (int64_t)(t->shard->shared->maxmemory / SURPLUS_PART);
+}
+
 /* The nearer memory is to its limit, the longer the slice. */
 static uint64_t slice_ns(const struct tier *t, uint32_t budget_us)
 {
     int64_t factor = 1;
-    if (t->is_tight || t->over_limit >= 0)
+    if (t->is_tight || t->over_limit >= 0 ||
+        (t->spill.victims > 0 && is_large_surplus(t, surpluses.bytes)))
         factor = HURRY_FACTOR;
     else if (t->over_threshold > 0)
         factor += HURRY_FACTOR * t->over_threshold / (t->over_threshold - t->over_limit);
@@ -215,20 +225,11 @@ static void take_large_if_overfull(struct tier *t)
     atomic_store(&drained_shards, 0);
 }
 
-/* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
- * added, and blocks on the disk if necessary. */
-static void keep_up(struct db_tier *plug, size_t built_bytes)
+/* Frees about so many bytes, as far as two laps find them. */
+static void spill_now(struct tier *t, int64_t bytes)
 {
-    struct tier *t = tier__of(plug);
-    t->kept_up_to -= (int64_t)built_bytes;
-    int64_t grown = db_grown_bytes(t->shard->ks) - t->kept_up_to;
-    if (grown >= 0 && grown < KEEP_UP_BYTES) return;
-    t->kept_up_to += grown;
-    weigh(t);
-    take_large_if_overfull(t);
-    if (!tier_is_behind(t)) return;
     struct slab *own = slab_use(t->shard->slab);
-    int64_t goal = t->over_limit - 2 * grown;
+    int64_t goal = t->over_limit - bytes;
     t->keeps_up = true;
     for (uint32_t laps = 0; t->over_limit > goal && laps < 2;) {
         while (compact__can_step(t))
@@ -239,6 +240,37 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     }
     t->keeps_up = false;
     (void)slab_use(own);
+}
+
+/* A surplus that waited for maxmemory would push the neighbours' values to disk, and those could
+ * fill it. */
+static void keep_up_with_surplus(struct tier *t)
+{
+    int64_t bytes = surpluses.bytes;
+    if (bytes < t->surplus_left) t->surplus_left = bytes;
+    if (!is_large_surplus(t, bytes - t->surplus_left)) return;
+    spill_now(t, bytes);
+    t->surplus_left = surpluses.bytes;
+}
+
+/* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
+ * added, and blocks on the disk if necessary. */
+static void keep_up(struct db_tier *plug, size_t built_bytes)
+{
+    struct tier *t = tier__of(plug);
+    t->kept_up_to -= (int64_t)built_bytes;
+    int64_t grown = db_grown_bytes(t->shard->ks) - t->kept_up_to;
+    if (grown >= 0 && grown < KEEP_UP_BYTES) return;
+    t->kept_up_to += grown;
+    weigh(t);
+    keep_up_with_surplus(t);
+    take_large_if_overfull(t);
+    /* Blocks can take a fifth more pages than they count, so the process may fill before maxmemory. */
+    int64_t lacking = t->shard->shared->maxmemory != 0 && !headroom_has(headroom_reserve() / 2)
+                          ? (int64_t)(headroom_reserve() / 2 - headroom_left())
+                          : 0;
+    if (lacking > 0 && t->over_threshold < lacking) t->over_threshold = lacking;
+    if (tier_is_behind(t) || lacking > 0) spill_now(t, 2 * grown + lacking);
 }
 
 /* Wakes the other shards, which may be asleep while they hold the values that should be

@@ -33,7 +33,10 @@
 
 static bool fits_workspace(const struct index *ix, int64_t more)
 {
-    return workspace_may_exceed(engine_shard(ix->host), ix->def->scope, more);
+    const struct shard *s = engine_shard(ix->host);
+    struct bytes scope = ix->def->scope;
+    return workspace_may_exceed(s, scope, more) ||
+           workspace_may_exceed(s, scope, more - workspace_leaving_bytes(s, scope));
 }
 
 /* Indexes also leave room for what each shard's WAL and checkpoint may have to write, up to an eighth of

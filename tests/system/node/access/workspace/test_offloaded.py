@@ -1,7 +1,10 @@
 """An offloaded value counts with its size on disk. Loading it must not leave its workspace above the quota."""
+import os
+
 import pytest
 
-from moonlib.offload import ON, chill, count
+from moonlib.container import in_container, peak_bytes
+from moonlib.offload import ON, chill, count, number
 from moonlib.server import start_process
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
@@ -41,10 +44,15 @@ def test_reads_leave_room_for_writes(mode, shards):
 
 
 @pytest.mark.parametrize(("mode", "shards"), LAYOUTS)
-def test_a_restart_leaves_room_for_writes(mode, shards, tmp_path):
-    with start(shards, appendonly="yes", folder=tmp_path) as node:
+@pytest.mark.parametrize("source", ["WAL", "checkpoint", "dump"])
+def test_a_restart_leaves_room_for_writes(mode, shards, source, tmp_path):
+    options = {"appendonly": "no" if source == "dump" else "yes", "folder": tmp_path}
+    with start(shards, **options) as node:
         tenant = store_three_quotas(node, mode)
-    with start(shards, appendonly="yes", folder=tmp_path) as node:
+        if source != "WAL":
+            tenant.admin.call("SAVE" if source == "dump" else "BGREWRITEAOF")
+            until(lambda: number(tenant.admin, "aof_rewrite_in_progress") == 0)
+    with start(shards, **options) as node:
         check_that_only_the_tenant_pays(tenant, node)
 
 
@@ -63,3 +71,65 @@ def test_writes_up_to_the_quota_offload_nothing():
         assert b"quota" in [c.call_raw("SET", i, VALUE) for i in range(200)][-1]
         let_pass(0.3, "offloading would begin within a tick")
         assert count(node.client(), "spills") == 0
+
+
+def test_exceeding_the_quota_once_makes_no_room_for_more():
+    with start(2) as node:
+        c = Workspace(node, "BYTES", QUOTA).client()
+        c.call("SET", "large", VALUE * 100)
+        c.call("COPY", "large", "copy")
+        let_pass(0.3, "offloading would begin within a tick")
+        assert b"quota" in c.call_raw("COPY", "large", "another")
+
+
+def test_a_start_leaves_the_disk_to_the_values_that_need_it(tmp_path):
+    """The neighbour's values would fill the offload file, and the tenant's take three times maxmemory."""
+    def start_small():
+        return start_process(shards=2, appendonly="yes", folder=tmp_path, args=[*ON, "--maxmemory", "64mb", "--disk-offload-max-size", "12mb"])
+
+    with start_small() as node:
+        tenant = Workspace(node, "BYTES", "8mb")
+        c = tenant.client()
+        for i in range(200):
+            c.call("SETBIT", i, 8 << 20, 1)
+            chill(tenant.admin, b"%s%d" % (tenant.prefix, i))
+        tenant.admin.pipeline([("SET", i, os.urandom(4000)) for i in range(5000)])
+        c.pipeline([("SETBIT", i, 0, 1) for i in range(200)])
+    with start_small() as node:
+        until(lambda: tenant.info(node)["bytes"] <= 8 << 20)
+        assert count(node.client(), "cold_keys") <= 200
+        assert node.client().call("SET", "new", 1) == b"OK"
+
+
+def test_loaded_documents_do_not_suspend_a_small_index(tmp_path):
+    with start(2, appendonly="yes", folder=tmp_path) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        c = tenant.client()
+        c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        for i in range(30):
+            c.call("HSET", i, "n", i, "body", VALUE * 50)
+            chill(tenant.admin, b"%s%d" % (tenant.prefix, i))
+    with start(2, appendonly="yes", folder=tmp_path) as node:
+        assert tenant.client(node).call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [30]
+        assert "suspended" not in node.log_tail()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("way", ["start", "full sync"])
+def test_values_of_many_blocks_are_loaded_within_the_limit(tmp_path, way):
+    def start_limited(*args, **more):
+        return start_process(shards=2, appendonly="yes", args=[*ON, "--maxmemory", "128mb", *args], prefix=in_container(160 << 20), **more)
+
+    with start_limited(folder=tmp_path) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        c.pipeline([("XADD", "first", "*", "t", "x" * 20_000)] * 100)
+        for i in range(150):
+            c.call("COPY", "first", i)
+            chill(tenant.admin, b"%s%d" % (tenant.prefix, i))
+        if way == "start":
+            node.stop()
+        with start_limited(folder=tmp_path) if way == "start" else start_limited("--replicaof", "127.0.0.1", node.port) as copy:
+            until(lambda: copy.client().call_raw("DBSIZE") == b":151\r\n" or "memory;" in copy.log_tail(), pause=0.1)
+            assert "give this node more memory" not in copy.log_tail()
+            assert peak_bytes(copy) < 160 << 20
