@@ -74,6 +74,8 @@ def check_object(pair, command, oracle_raw, moon_raw):
     word = encode_one(command[1]).upper() if len(command) == 3 else b""
     if word in (b"REFCOUNT", b"IDLETIME") and pair.o.call("OBJECT", "ENCODING", command[2]) == b"int":
         return None if known("small integer", oracle, moon) else "replies differ"
+    if word == b"IDLETIME" and oracle.kind == moon.kind == ":" and 0 <= moon.held < oracle.held:
+        return None  # Moon's can be lower (docs/reference/compatibility/keys.md), which shows only in a slow run.
     if word != b"ENCODING" or oracle.kind != "$" or moon.kind != "$" or None in (oracle.held, moon.held):
         return "replies differ"
     type_name = pair.o.call("TYPE", command[2]).decode()

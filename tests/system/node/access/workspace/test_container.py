@@ -574,7 +574,7 @@ def test_a_large_dead_letter_moves_only_with_room_for_its_copies():
 
 
 def test_the_lists_in_the_attributes_of_a_vector_are_read_one_by_one():
-    with full_node(100) as node:
+    with full_node(96) as node:
         attributes = json.dumps({i: [0] * 60_000 for i in range(32)}, separators=(",", ":"))
         c = Workspace(node, "BYTES", "16mb").client()
         c.pipeline([("VADD", "k", "VALUES", 1, 1, i, "SETATTR", '{"0": 1}') for i in range(3000)])
