@@ -225,7 +225,7 @@ void engine__changed(struct exec *x, struct change *c, enum engine_why why,
                                    .expire_before_ms = before->expire_ms,
                                    .bytes_before = before->bytes,
                                    .now_ms = x->now_ms,
-                                   .is_replayed = x->replay};
+                                   .is_replayed = x->replay && !(x->replay & REPLAY_COMMIT)};
     before->bytes = change.bytes = change.record != NULL ? value_stored_bytes(change.record) : 0;
     if (why == ENGINE_WRITTEN && x->move != NULL) {
         const struct exec_move *m = x->move;

@@ -225,8 +225,8 @@ static void take_large_if_overfull(struct tier *t)
     atomic_store(&drained_shards, 0);
 }
 
-/* Frees about so many bytes, as far as two laps find them. */
-static void spill_now(struct tier *t, int64_t bytes)
+/* Frees about so many bytes. Returns false if two laps do not find them. */
+static bool spill_now(struct tier *t, int64_t bytes)
 {
     struct slab *own = slab_use(t->shard->slab);
     int64_t goal = t->over_limit - bytes;
@@ -240,17 +240,17 @@ static void spill_now(struct tier *t, int64_t bytes)
     }
     t->keeps_up = false;
     (void)slab_use(own);
+    return t->over_limit <= goal;
 }
 
 /* A surplus that waited for maxmemory would push the neighbours' values to disk, and those could
  * fill it. */
-static void keep_up_with_surplus(struct tier *t)
+static void keep_up_with_surplus(struct tier *t, int64_t grown)
 {
     int64_t bytes = surpluses.bytes;
     if (bytes < t->surplus_left) t->surplus_left = bytes;
-    if (!is_large_surplus(t, bytes - t->surplus_left)) return;
-    spill_now(t, bytes);
-    t->surplus_left = surpluses.bytes;
+    if (is_large_surplus(t, bytes - t->surplus_left) && !spill_now(t, 2 * grown))
+        t->surplus_left = surpluses.bytes;
 }
 
 /* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
@@ -263,14 +263,12 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     if (grown >= 0 && grown < KEEP_UP_BYTES) return;
     t->kept_up_to += grown;
     weigh(t);
-    keep_up_with_surplus(t);
+    keep_up_with_surplus(t, grown);
     take_large_if_overfull(t);
     /* Blocks can take a fifth more pages than they count, so the process may fill before maxmemory. */
-    int64_t lacking = t->shard->shared->maxmemory != 0 && !headroom_has(headroom_reserve() / 2)
-                          ? (int64_t)(headroom_reserve() / 2 - headroom_left())
-                          : 0;
-    if (lacking > 0 && t->over_threshold < lacking) t->over_threshold = lacking;
-    if (tier_is_behind(t) || lacking > 0) spill_now(t, 2 * grown + lacking);
+    bool is_short = t->shard->shared->maxmemory != 0 && !headroom_has(headroom_reserve() / 2);
+    if (is_short && t->over_threshold < 2 * grown) t->over_threshold = 2 * grown;
+    if (is_short || tier_is_behind(t)) (void)spill_now(t, 2 * grown);
 }
 
 /* Wakes the other shards, which may be asleep while they hold the values that should be

@@ -93,8 +93,7 @@ struct tier {
     bool is_tight;        /* The total memory is over maxmemory. */
     int64_t missed_bytes; /* See tier__add_missed(). */
     int64_t kept_up_to;   /* The last value of db_grown_bytes(). */
-    int64_t
-        surplus_left; /* The least of surpluses.bytes since keep_up() last offloaded for them. */
+    int64_t surplus_left; /* The part of surpluses.bytes that keep_up() has given up on. */
     uint64_t last_opened; /* The hash of the key that was opened last. */
     /* The value of tier_settings.min_value_bytes at the last timer tick. */
     uint64_t min_value_bytes;

@@ -133,3 +133,16 @@ def test_values_of_many_blocks_are_loaded_within_the_limit(tmp_path, way):
             until(lambda: copy.client().call_raw("DBSIZE") == b":151\r\n" or "memory;" in copy.log_tail(), pause=0.1)
             assert "give this node more memory" not in copy.log_tail()
             assert peak_bytes(copy) < 160 << 20
+
+
+def test_commits_after_a_restart_stop_at_the_quota(tmp_path):
+    with start(2, appendonly="yes", folder=tmp_path) as node:
+        tenant = store_three_quotas(node, "TAGGED")
+    with start(2, appendonly="yes", folder=tmp_path) as node:
+        c, stored = tenant.client(node), 0
+        until(lambda: tenant.info(node)["bytes"] <= QUOTA * 15 // 16)
+        for i in range(20):
+            c.pipeline([("TXN", "BEGIN"), ("SET", f"new{i}", VALUE), ("TXN", "COMMIT"), ("TXN", "ABORT")])
+            stored += c.call("EXISTS", f"new{i}")
+            let_pass(0.01, "offloading would make room meanwhile")
+        assert 0 < stored < 20
