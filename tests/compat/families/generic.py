@@ -67,6 +67,15 @@ def check_randomkey(pair, _, oracle_raw, moon_raw):
     return drawn_from([moon.held], pair.o.call("KEYS", "*"), True)
 
 
+def check_idle_time(pair, oracle_s, moon_s):
+    """Allows the two differences of docs/reference/compatibility/keys.md. They show only in a slow run, so they are not in DIFFERENCES."""
+    [offload, policy] = pair.m.pipeline_raw([("CONFIG", "GET", name) for name in ("disk-offload", "maxmemory-policy")])
+    if b"yes" in offload:
+        return None if 0 <= moon_s < oracle_s else "Moon's key has been idle for longer"
+    records_times = b"-lru" in policy or b"-lrm" in policy
+    return None if moon_s == 0 and not records_times else "idle times differ"
+
+
 def check_object(pair, command, oracle_raw, moon_raw):
     if same_reply("OBJECT", oracle_raw, moon_raw):
         return None
@@ -74,8 +83,8 @@ def check_object(pair, command, oracle_raw, moon_raw):
     word = encode_one(command[1]).upper() if len(command) == 3 else b""
     if word in (b"REFCOUNT", b"IDLETIME") and pair.o.call("OBJECT", "ENCODING", command[2]) == b"int":
         return None if known("small integer", oracle, moon) else "replies differ"
-    if word == b"IDLETIME" and oracle.kind == moon.kind == ":" and 0 <= moon.held < oracle.held:
-        return None  # Moon's can be lower (docs/reference/compatibility/keys.md), which shows only in a slow run.
+    if word == b"IDLETIME" and oracle.kind == moon.kind == ":":
+        return check_idle_time(pair, oracle.held, moon.held)
     if word != b"ENCODING" or oracle.kind != "$" or moon.kind != "$" or None in (oracle.held, moon.held):
         return "replies differ"
     type_name = pair.o.call("TYPE", command[2]).decode()
