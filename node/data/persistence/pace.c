@@ -1,7 +1,10 @@
 /* Shards replay their logs side by side. Left alone, they could hold keys together that never existed
  * at the same time, and need several times the memory that the node ever had. So a shard that has
  * grown by a step waits until all others have reached its time in the WAL. The earliest shard never
- * waits. All steps together are a small part of the node's memory. */
+ * waits. All steps together are a small part of the node's memory.
+ *
+ * The logs of another number of shards must be replayed one after another, because the engines'
+ * catalogs rely on that order. If they outgrow the memory, the start stops and names the way out. */
 #include "node/data/persistence/pace.h"
 
 #include <unistd.h>
@@ -10,6 +13,8 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
+#include "shard/base/log.h"
+#include "shard/db/cold.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/checkpoint.h"
 
@@ -26,6 +31,9 @@ static struct pace {
     struct shard_replay *replay;
     pace_wait *wait;
     uint64_t checkpoint_bytes;
+    uint64_t most_bytes; /* The most that a running node holds. */
+    uint32_t
+        other_shards; /* The shards that wrote this part of the WAL, if their number differs. */
     int64_t step_bytes;
     int64_t least_bytes; /* The least that the shard has held since it last waited. */
 } paces[SHARDS_MAX];
@@ -39,6 +47,26 @@ static bool is_ahead(const struct pace *p, bool of_blocked)
     return false;
 }
 
+/* It exits, because a command cannot be stopped halfway. The replay has changed no file. */
+static void stop_if_outgrown(const struct pace *p, size_t more)
+{
+    if (p->other_shards == 0 || db_tier(p->shard->ks) != NULL) return;
+    if (mem_limited_bytes() + more <= p->most_bytes || headroom_has(more)) return;
+    log_warning(
+        "recovery",
+        "the WAL of %u{logs} shards does not fit into memory with shards %u{shards}, which "
+        "can load keys together that never existed at the same time. Nothing is lost: start "
+        "with shards %u, run BGREWRITEAOF and then change it, or give this node more memory",
+        p->other_shards, node.shards, p->other_shards);
+    _exit(1);
+}
+
+/* What has been deleted may not be free yet. */
+static bool needs_freeing(const struct pace *p, size_t more)
+{
+    return !headroom_has(more + headroom_reserve()) && p->shard->shared->freeing >= p->step_bytes;
+}
+
 /* A blocked shard may need a later record of this one, so it is waited for only once. */
 static void wait_if_grown(struct pace *p, size_t more, pace_wait *wait)
 {
@@ -48,18 +76,17 @@ static void wait_if_grown(struct pace *p, size_t more, pace_wait *wait)
     p->least_bytes = bytes;
     for (bool is_first = true; is_ahead(p, is_first); is_first = false)
         if (!wait(p->shard)) return;
-    /* What the others have deleted may not be free yet. */
-    for (uint32_t i = 0; i < FREEING_WAITS_MAX; i++)
-        if (headroom_has(more + headroom_reserve()) || p->shard->shared->freeing < p->step_bytes ||
-            !wait(p->shard))
-            return;
+    for (uint32_t i = 0; i < FREEING_WAITS_MAX && needs_freeing(p, more); i++)
+        if (!wait(p->shard)) return;
+    stop_if_outgrown(p, more);
 }
 
 static bool before_record(void *pace, const struct journal_record *u)
 {
     struct pace *p = pace;
-    bool is_in_order =
-        u->logs == node.shards && shard_replay_bytes(p->replay) >= p->checkpoint_bytes;
+    bool is_in_wal = shard_replay_bytes(p->replay) >= p->checkpoint_bytes;
+    bool is_in_order = is_in_wal && u->logs == node.shards;
+    p->other_shards = is_in_wal && !is_in_order ? u->logs : 0;
     atomic_store_explicit(&p->at_ms, is_in_order ? u->wall_ms : 0, memory_order_relaxed);
     atomic_store_explicit(&p->is_blocked, false, memory_order_relaxed);
     wait_if_grown(p, 0, p->wait);
@@ -83,12 +110,13 @@ void pace_begin(struct shard *s, struct shard_replay *replay, pace_wait *wait)
 {
     uint64_t limit = memory_budget.process_bytes, max = s->shared->maxmemory;
     if (max != 0 && (limit == 0 || max < limit)) limit = max;
-    if (limit == 0 || node.shards == 1) return;
+    if (limit == 0) return;
     own = &paces[s->index];
     own->shard = s;
     own->replay = replay;
     own->wait = wait;
     own->checkpoint_bytes = journal_checkpoint_bytes(node.journal_set);
+    own->most_bytes = limit == max ? max : limit / 8 * 7;
     own->step_bytes = (int64_t)(limit / STEPS_PART / node.shards);
     if (own->step_bytes < STEP_BYTES_MIN) own->step_bytes = STEP_BYTES_MIN;
     shard_replay_divert(replay, before_record, own);
