@@ -11,6 +11,8 @@
 
 #define FIELDSETS_MAX 4096u
 #define FIELDSETS_BYTES_MAX (16u << 20)
+/* Copies of lists live as long as the batch. After so many bytes, a connection waits for the next. */
+#define BATCH_COPIES_BYTES (128u << 10)
 /* Begins an encoded field list. Each field follows as a u32 length and its bytes. */
 #define LIST_MARK BYTES_LIT("\xff fields ")
 
@@ -40,6 +42,8 @@ static bool take_text(struct bytes *row, struct bytes *out)
 struct fieldsets {
     struct buf row;
     uint32_t count;
+    uint64_t batch_id;
+    size_t copied_bytes; /* in that batch */
 };
 
 static struct fieldsets *fieldsets_of(const struct conn *c)
@@ -134,11 +138,22 @@ static void run_discardall(struct call *call)
 
 /* ---- HIMPORT SET */
 
+static bool may_copy(const struct conn *c, size_t bytes)
+{
+    struct fieldsets *all = fieldsets_of(c);
+    if (all->batch_id != c->worker->batch_id) all->copied_bytes = 0;
+    if (all->copied_bytes >= BATCH_COPIES_BYTES && (c->flags & CONN_READY)) return false;
+    all->batch_id = c->worker->batch_id;
+    all->copied_bytes += bytes;
+    return true;
+}
+
 static enum admission add_fields(struct conn *c, struct request *rq)
 {
     struct arena *arena = &c->worker->args;
     struct bytes list;
     if (rq->argc < 4 || !find_list(c, rq->argv[3], &list)) return ADMISSION_RUN;
+    if (!may_copy(c, list.len)) return conn_postpone(c, WAIT_TURN);
     struct bytes *argv = arena_alloc(arena, rq->argc * sizeof *argv);
     rq->argv = memcpy(argv, rq->argv, rq->argc * sizeof *argv);
     argv[3] = bytes_view(memcpy(arena_alloc(arena, list.len), list.data, list.len), list.len);

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from moonlib.container import in_container, peak_bytes
 from moonlib.psync import assert_equal, follow
 from moonlib.resp import encode
-from moonlib.server import ROOT, start_moon
+from moonlib.server import ROOT, start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
 
@@ -124,3 +125,13 @@ def test_every_command_of_redis_and_valkey_exists_or_the_manual_says_why_not(c):
     page = Path(ROOT, "docs/reference/compatibility/README.md").read_text().split("## Commands that Moon lacks")[1].split("\n## ")[0]
     excused = {name for names in re.findall(r"^\| ([A-Z ,]+) \| .{20,} \|$", page, re.M) for name in names.split(", ")}
     assert len(theirs) > 580 and missing == excused
+
+
+@pytest.mark.parametrize("begin", [("PING",), ("TXN", "BEGIN")])
+def test_a_pipeline_of_himport_does_not_keep_a_copy_of_its_fields_for_each(begin):
+    with start_process(shards=2, prefix=in_container(160 << 20)) as node, node.client() as c:
+        c.call("HIMPORT", "PREPARE", "set", *[f"{i:020000}" for i in range(100)])
+        c.call(*begin)
+        replies = c.pipeline_raw([("HIMPORT", "SET", "k", "set", 1)] * 200 + [("HIMPORT", "SET", "k", "set", *range(100)), ("HLEN", "k")])
+        assert replies == [b"-ERR value count does not match fieldset field count\r\n"] * 200 + [b"+OK\r\n", b":100\r\n"]
+        assert peak_bytes(node) < 80 << 20
