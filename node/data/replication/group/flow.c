@@ -241,6 +241,7 @@ static void while_paused(struct worker *w)
     flow__tap_shards();
     assert(!flows.leads || (flows.stream != 0 && !flows.loading && flows.count == node.shards));
     (void)pthread_mutex_unlock(&flows.lock);
+    flow__align_paused(w);
     role_set_limit(ROLE_LINK_DOWN, role_is_replica() && flow_replica.stage != REPLICA_STREAMS);
     following = flow_replica.stage == REPLICA_STREAMS && !flows.loading;
     memset(flow_alone, 0, sizeof flow_alone);

@@ -66,6 +66,10 @@ extern struct flow_primary {
     uint32_t feeds_count;
 } flow_primary;
 
+/* ---- Keeping a replica's flows near each other (align.c). */
+void flow__align_if_shrunk(const struct flow_worker *fw);
+void flow__align_paused(struct worker *w);
+
 /* ---- The list of replicas and their handshakes (primary.c). */
 /* Applies new instructions from the control thread. Call it while the workers are paused. */
 void flow__primary_obey(const struct group_orders *before);

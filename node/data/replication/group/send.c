@@ -305,8 +305,11 @@ bool flow__primary_output(struct flow_worker *fw, uint32_t budget_us)
     for (uint32_t i = 0; i < flow_primary.feeds_count; i++)
         send_lane(fw, flow_primary.feeds[i]);
     fw->compare_is_due = false;
-    if (flows.leads) trim_backlog(fw);
-    if (flows.leads) gather_if_dense(fw);
+    if (flows.leads) {
+        trim_backlog(fw);
+        gather_if_dense(fw);
+        flow__align_if_shrunk(fw);
+    }
     return may_walk(source);
 }
 
