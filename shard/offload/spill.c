@@ -113,6 +113,11 @@ static bool is_of_surplus(const struct tier *t, const struct record *r)
     return scope.len > 0 && surpluses.has_one(t->shard, scope);
 }
 
+static bool takes_any_owner(const struct tier *t)
+{
+    return tier__is_over_threshold(t) && !t->takes_only_surplus;
+}
+
 bool spill__may_find_surplus(const struct tier *t)
 {
     return surpluses.bytes > 0 && t->shard->shared->maxmemory != 0 &&
@@ -148,7 +153,8 @@ static void take_victim(struct tier *t)
     memcpy(&c, s->pool.data + s->pool.len, sizeof c);
     if (--s->victims == 0) s->pool.len = 0;
     if (!db_holds(t->shard->ks, c.db, c.slot, c.hash, c.record) || !may_go(t, c.record)) return;
-    if (!tier__is_over_threshold(t) && !is_of_surplus(t, c.record)) return;
+    s->is_surplus = is_of_surplus(t, c.record);
+    if (!takes_any_owner(t) && !s->is_surplus) return;
     /* Skip a key that was used after it was selected. */
     if (!takes_all(s) && disuse_of(t, c.record) < c.disuse) return;
     struct bytes name = record_key(c.record);
@@ -174,7 +180,7 @@ static void offer(void *ctx, uint16_t slot, struct record *r)
     s->lap.candidates++;
     if (is_of_surplus(t, r))
         s->lap.met_surplus = true;
-    else if (!tier__is_over_threshold(t))
+    else if (!takes_any_owner(t))
         return;
     struct candidate c = {r, hash_bytes(record_key(r)), disuse_of(t, r), slot, (uint8_t)s->hand.db};
     buf_add(&s->pool, &c, sizeof c);
@@ -206,7 +212,7 @@ static void end_lap(struct tier *t)
 {
     struct spill *s = &t->spill;
     uint64_t now_ms = reactor_mono_ms(&t->shard->reactor);
-    if (s->laps_over >= LAST_LAP) {
+    if (s->laps_over >= LAST_LAP && !s->lap.is_partial) {
         tier__add_missed(t, -s->lap.missed_before);
         if (t->over_limit > 0) tier__set_drained(t);
     }
@@ -232,4 +238,5 @@ void spill__step(struct tier *t)
         end_lap(t);
     else
         sweep(t);
+    t->spill.lap.is_partial |= t->takes_only_surplus;
 }

@@ -160,12 +160,14 @@ bool store_has_file(struct store *s)
     return true;
 }
 
-static bool file_system_has_room(const struct store *s)
+/* Returns true if one `part` of the space for the WAL is free. */
+static bool file_system_has_room(const struct store *s, uint32_t part)
 {
     struct statvfs fs;
     /* If the free space is unknown, let the write find out. */
     if (fstatvfs(s->fd, &fs) != 0) return true;
-    return fs.f_bavail >= fs.f_blocks / 20 || fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX;
+    return fs.f_bavail >= fs.f_blocks / 20 / part ||
+           fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX / part;
 }
 
 static uint64_t blocks_max(const struct store *s)
@@ -174,10 +176,14 @@ static uint64_t blocks_max(const struct store *s)
     return max == 0 ? UINT32_MAX : max / s->shards / STORE_BLOCK_BYTES;
 }
 
-static bool grow(struct store *s)
+static bool may_grow(struct store *s)
 {
-    if (s->blocks >= blocks_max(s) || s->failed_count > 0) return false;
-    if (!store_has_file(s) || !file_system_has_room(s)) return false;
+    return s->blocks < blocks_max(s) && s->failed_count == 0 && store_has_file(s) &&
+           file_system_has_room(s, 1);
+}
+
+static void grow(struct store *s)
+{
     struct block *b = s->holes;
     if (b == NULL) {
         b = mem_alloc(MEM_EXEC, sizeof *b);
@@ -188,7 +194,6 @@ static bool grow(struct store *s)
     s->blocks++;
     stat_bump(&s->stats->file_bytes, STORE_BLOCK_BYTES);
     list_by_use(b);
-    return true;
 }
 
 static void shrink(struct store *s);
@@ -225,9 +230,27 @@ static void shrink(struct store *s)
 
 bool store_has_free(struct store *s, uint32_t blocks)
 {
+    while (s->free_count < blocks && may_grow(s))
+        grow(s);
+    return s->free_count >= blocks && s->failed_count < FAILED_MAX;
+}
+
+bool store_overdraw(struct store *s, uint32_t blocks)
+{
+    if (store_has_free(s, blocks)) return true;
+    if (s->failed_count > 0 || !store_has_file(s) || !file_system_has_room(s, 2)) return false;
+    if (!s->has_overdrawn) s->granted_blocks = s->blocks;
+    s->has_overdrawn = true;
     while (s->free_count < blocks)
-        if (!grow(s)) return false;
-    return s->failed_count < FAILED_MAX;
+        grow(s);
+    return true;
+}
+
+bool store_has_granted(struct store *s, uint32_t blocks)
+{
+    if (unlikely(s->has_overdrawn) && may_grow(s)) s->has_overdrawn = false;
+    if (s->has_overdrawn && s->blocks - s->free_count + blocks > s->granted_blocks) return false;
+    return store_has_free(s, blocks);
 }
 
 /* ---- Writing blocks. */

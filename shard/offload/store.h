@@ -65,6 +65,8 @@ struct store {
     struct block *newest;
     struct store_scrub scrub;
     bool lacks_holes; /* The file system cannot punch holes. */
+    bool has_overdrawn;
+    uint32_t granted_blocks; /* The size of the file before it was overdrawn. */
     /* The encryption state, used by entry.c. */
     struct cipher *encrypts, *decrypts;
     uint8_t cipher_head[CIPHER_HEAD_BYTES];
@@ -88,6 +90,10 @@ COLD bool store_mend(struct extent at, uint8_t *out);
 
 /* True if at least `blocks` blocks are free. Grows the file for that if the limits allow. */
 bool store_has_free(struct store *s, uint32_t blocks);
+/* The same without the size limit, and with half of the space that is left for the WAL. */
+bool store_overdraw(struct store *s, uint32_t blocks);
+/* Like store_has_free(), but it leaves out the blocks that store_overdraw() has added. */
+bool store_has_granted(struct store *s, uint32_t blocks);
 /* True if the maximum number of writes is in flight, so that one more would block. */
 bool store_is_busy(const struct store *s);
 /* Returns space for an entry, which the caller must fill at once. The caller must have checked that

@@ -64,11 +64,6 @@ static void set_full(struct tier *t, bool full)
     if (!full) return;
     tier__add_missed(t, -t->missed_bytes);
     t->spill.lap.missed_before = 0;
-    /* The value being written did not fit in the remaining disk space, so do not retry at once. */
-    if (t->spill.record != NULL)
-        t->spill.rest_until_ms =
-            reactor_mono_ms(&t->shard->reactor) + (uint64_t)TICK_MS * RETRY_TICKS;
-    spill__abandon(&t->spill);
     int64_t now_ms = reactor_now_ms(&t->shard->reactor);
     if (now_ms - atomic_exchange(&last_full_ms, now_ms) < WARN_AGAIN_MS) return;
     log_warning(
@@ -158,11 +153,30 @@ static bool wants_to_spill(const struct tier *t)
     const struct spill *s = &t->spill;
     if (s->record != NULL) return true;
     if (!tier_settings.enabled) return false;
-    if (!tier__is_over_threshold(t)) return spill__may_find_surplus(t);
+    if (spill__may_find_surplus(t)) return true;
+    if (!tier__is_over_threshold(t)) return false;
     bool drained = (atomic_load(&drained_shards) & bit_of(t)) && t->missed_bytes == 0;
     if (t->over_limit > 0 && !drained) return true;
     return s->lap.is_open ||
            (s->may_find && reactor_mono_ms(&t->shard->reactor) >= s->rest_until_ms);
+}
+
+/* A surplus was on disk before it was loaded, and a load cannot refuse a value. If they had to stay in
+ * memory, they would take the neighbours' room or end the process. */
+static bool may_overdraw(struct tier *t)
+{
+    if (t->is_short) return true;
+    return !compact__is_due(t) &&
+           (t->spill.record != NULL ? t->spill.is_surplus : spill__may_find_surplus(t));
+}
+
+/* The value being written did not fit in the remaining disk space, so do not retry at once. */
+static void give_up_value(struct tier *t)
+{
+    if (t->spill.record == NULL) return;
+    t->spill.rest_until_ms = reactor_mono_ms(&t->shard->reactor) + (uint64_t)TICK_MS * RETRY_TICKS;
+    if (t->spill.is_surplus) t->spill.surplus_rest_until_ms = t->spill.rest_until_ms;
+    spill__abandon(&t->spill);
 }
 
 /* True if a value should and can be offloaded now. That needs two free blocks, since one is kept
@@ -170,9 +184,13 @@ static bool wants_to_spill(const struct tier *t)
 static bool can_spill(struct tier *t)
 {
     if (!wants_to_spill(t)) return false;
-    bool room = store_has_free(&t->store, 2);
-    if (room || (t->store.writing == 0 && !compact__is_due(t))) set_full(t, !room);
-    return room;
+    bool room = store_has_granted(&t->store, 2);
+    bool is_full = !room && t->store.writing == 0 && !compact__is_due(t);
+    if (room || is_full) set_full(t, is_full);
+    t->takes_only_surplus = !room && !t->is_short;
+    if (room || (may_overdraw(t) && store_overdraw(&t->store, 2))) return true;
+    if (is_full) give_up_value(t);
+    return false;
 }
 
 /* Runs one step of compaction and offloading. Returns false if there is nothing to do, or the disk
@@ -266,9 +284,10 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     keep_up_with_surplus(t, grown);
     take_large_if_overfull(t);
     /* Blocks can take a fifth more pages than they count, so the process may fill before maxmemory. */
-    bool is_short = t->shard->shared->maxmemory != 0 && !headroom_has(headroom_reserve() / 2);
-    if (is_short && t->over_threshold < 2 * grown) t->over_threshold = 2 * grown;
-    if (is_short || tier_is_behind(t)) (void)spill_now(t, 2 * grown);
+    t->is_short = t->shard->shared->maxmemory != 0 && !headroom_has(headroom_reserve() / 2);
+    if (t->is_short && t->over_threshold < 2 * grown) t->over_threshold = 2 * grown;
+    if (t->is_short || tier_is_behind(t)) (void)spill_now(t, 2 * grown);
+    t->is_short = false;
 }
 
 /* Wakes the other shards, which may be asleep while they hold the values that should be
@@ -335,7 +354,7 @@ static void on_tick(struct timer *timer)
     reactor_arm(&t->shard->reactor, timer, TICK_MS);
     if (++t->ticks % RETRY_TICKS == 0) store_tend(&t->store);
     if (tier_settings.enabled) (void)store_has_file(&t->store);
-    if (tier_disk_is_full() && store_has_free(&t->store, 2)) set_full(t, false);
+    if (tier_disk_is_full() && store_has_granted(&t->store, 2)) set_full(t, false);
     if (t->min_value_bytes != tier_settings.min_value_bytes) tier__may_find(t);
     t->min_value_bytes = tier_settings.min_value_bytes;
 }

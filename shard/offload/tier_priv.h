@@ -34,6 +34,7 @@ struct spill {
         int64_t missed_before;
         uint64_t rises; /* surpluses.rises when the lap began. */
         bool met_busy, met_surplus, is_open, is_swept;
+        bool is_partial; /* For a while it took only surpluses, because the disk was full. */
     } lap;
     uint32_t laps_over; /* Sweeps over all keys begun since the node was last under maxmemory. */
     /* Another sweep may find values to offload: something has changed since the last empty sweep
@@ -46,6 +47,7 @@ struct spill {
     struct record *record; /* NULL if no value is being written. */
     struct db_key key;
     int64_t record_bytes;
+    bool is_surplus;
     struct encoder encoder;
     struct buf chunk, extents;
 };
@@ -97,8 +99,10 @@ struct tier {
     uint64_t last_opened; /* The hash of the key that was opened last. */
     /* The value of tier_settings.min_value_bytes at the last timer tick. */
     uint64_t min_value_bytes;
-    bool loaded_now; /* tier__load_now() has run since the last poll. */
-    bool keeps_up;   /* keep_up() is running. */
+    bool loaded_now;         /* tier__load_now() has run since the last poll. */
+    bool keeps_up;           /* keep_up() is running. */
+    bool is_short;           /* It has found the process near its limit. */
+    bool takes_only_surplus; /* The disk is full for all other values. */
     struct fetches fetches;
     struct spill spill;
     struct compaction compaction;

@@ -146,3 +146,46 @@ def test_commits_after_a_restart_stop_at_the_quota(tmp_path):
             stored += c.call("EXISTS", f"new{i}")
             let_pass(0.01, "offloading would make room meanwhile")
         assert 0 < stored < 20
+
+
+def start_with_small_file(folder):
+    return start_process(shards=2, appendonly="yes", folder=folder, prefix=in_container(160 << 20),
+                         args=[*ON, "--maxmemory", "128mb", "--disk-offload-max-size", "8mb", "--auto-aof-rewrite-percentage", 0])
+
+
+def store_bitmaps_and_fill_the_file(node, c):
+    """The bitmaps of `c` take 250 MB in memory. They are in database 1, so a checkpoint has them last."""
+    admin = node.client()
+    admin.call("CONFIG", "SET", "disk-offload-memory-percent", 1)
+    c.call("SELECT", 1)
+    for i in range(500):
+        until(lambda i=i: c.call_raw("SETBIT", i, 4_000_000, 1) == b":0\r\n")
+    until(lambda: count(admin, "cold_keys") == 500)
+    admin.pipeline([("SET", i, os.urandom(4000)) for i in range(5000)])
+    until(lambda: count(admin, "disk_full") == 1)
+    admin.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
+
+
+@pytest.mark.parametrize("command", [("BITCOUNT",), pytest.param(("EVAL", "return redis.call('BITCOUNT', KEYS[1])", 1), marks=pytest.mark.full)])
+def test_a_surplus_returns_to_a_full_file(tmp_path, command):
+    with start_with_small_file(tmp_path) as node:
+        tenant = Workspace(node, "BYTES", "8mb")
+        c = tenant.client()
+        store_bitmaps_and_fill_the_file(node, c)
+        assert {c.call(*command, i * 7 % 500) for i in range(500)} == {1}
+        until(lambda: tenant.info()["bytes"] <= 8 << 20)
+        assert count(tenant.admin, "file_bytes") <= 16 << 20
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("has_quota", [True, False])
+def test_a_node_with_a_full_file_starts_again(tmp_path, has_quota):
+    with start_with_small_file(tmp_path) as node, node.client() as admin:
+        store_bitmaps_and_fill_the_file(node, Workspace(node, "BYTES", "8mb").client() if has_quota else node.client())
+        assert admin.pipeline_raw([("SET", i, os.urandom(4000)) for i in range(5000, 36_000)])[-1].startswith(b"-OOM")
+        admin.call("BGREWRITEAOF")
+        until(lambda: number(admin, "aof_rewrite_in_progress") == 0)
+        keys = admin.call("INFO", "keyspace")
+    with start_with_small_file(tmp_path) as node:
+        assert node.client().call("INFO", "keyspace") == keys
+        assert peak_bytes(node) < 160 << 20
