@@ -61,6 +61,19 @@ void history_collect_now(struct history *h)
     if (h->started) engine_wake(h->host);
 }
 
+/* The clock alone would free too much, because a later record may lengthen a rule. */
+void temporal_collect_replayed(struct shard *s, int64_t at_ms)
+{
+    if (!temporal_is_on(s)) return;
+    struct history *h = history_of(s);
+    assert(!h->started && !h->save.on);
+    int64_t now_ms = history_now_ms(h);
+    rules_advance_to(h, at_ms < now_ms ? at_ms : now_ms);
+    for (h->sweep = &h->chains; *h->sweep != NULL;)
+        sweep_step(h);
+    h->sweep = NULL;
+}
+
 static void on_rested(struct timer *t)
 {
     struct history *h = container_of(t, struct history, sweep_timer);

@@ -145,6 +145,7 @@ MUST_CHECK bool rule_decode(const struct engine_record *u, struct rule *r);
 void rules_change(struct exec *x, struct rule like);
 void rules_free(struct history *h);
 void rules_advance(struct history *h); /* Moves the horizons with the clock. */
+void rules_advance_to(struct history *h, int64_t now_ms);
 int64_t rules_horizon(const struct history *h, const struct db_key *key);
 void rules_restate(const struct history *h, engine_put *put, void *to);
 

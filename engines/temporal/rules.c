@@ -77,7 +77,12 @@ static int64_t horizon_at(const struct rule *r, int64_t now_ms)
 
 void rules_advance(struct history *h)
 {
-    int64_t now_ms = history_now_ms(h), earliest_ms = 0;
+    rules_advance_to(h, history_now_ms(h));
+}
+
+void rules_advance_to(struct history *h, int64_t now_ms)
+{
+    int64_t earliest_ms = 0;
     for (struct rule *r = h->rules; r != NULL; r = r->next) {
         r->horizon_ms = horizon_at(r, now_ms);
         if (r == h->rules || r->horizon_ms < earliest_ms) earliest_ms = r->horizon_ms;

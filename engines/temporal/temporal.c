@@ -27,6 +27,11 @@ bool temporal_is_on(const struct shard *s)
     return h != NULL && h->on;
 }
 
+uint64_t temporal_bytes(const struct shard *s)
+{
+    return temporal_is_on(s) ? history_of(s)->stats.bytes : 0;
+}
+
 void temporal_set_replica(bool replica)
 {
     atomic_store(&is_replica, replica);

@@ -33,6 +33,9 @@ bool temporal_records(const struct shard *s, const struct db_key *key);
 void temporal_fix_time(int64_t ms);
 /* Starts recording changes. Call it once the data is loaded. */
 void temporal_start(struct shard *s);
+/* Frees, during a start, the history that had expired when the WAL reached `at_ms`. */
+void temporal_collect_replayed(struct shard *s, int64_t at_ms);
+uint64_t temporal_bytes(const struct shard *s);
 /* Call it before the WAL is replayed once more, and temporal_start() afterwards. */
 void temporal_reset(struct shard *s);
 /* Sets whether this node is a replica, which records nothing and receives its primary's history

@@ -9,11 +9,13 @@
 
 #include <unistd.h>
 
+#include "engines/temporal/temporal.h"
 #include "node/core/node.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/base/steady.h"
 #include "shard/db/cold.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/checkpoint.h"
@@ -36,8 +38,11 @@ static struct pace {
         other_shards; /* The shards that wrote this part of the WAL, if their number differs. */
     int64_t step_bytes;
     int64_t least_bytes; /* The least that the shard has held since it last waited. */
+    int64_t history_bytes;
+    uint64_t collected_steps; /* The value of `steps` when its history was last collected. */
 } paces[SHARDS_MAX];
 
+static _Atomic uint64_t steps; /* How many all shards together have taken. */
 static _Thread_local struct pace *own;
 
 static bool is_ahead(const struct pace *p, bool of_blocked)
@@ -50,8 +55,12 @@ static bool is_ahead(const struct pace *p, bool of_blocked)
 /* It exits, because a command cannot be stopped halfway. The replay has changed no file. */
 static void stop_if_outgrown(const struct pace *p, size_t more)
 {
-    if (p->other_shards == 0 || db_tier(p->shard->ks) != NULL) return;
-    if (mem_limited_bytes() + more <= p->most_bytes || headroom_has(more)) return;
+    if (p->other_shards == 0 || mem_limited_bytes() + more <= p->most_bytes || headroom_has(more))
+        return;
+    /* Offloading may still catch up. */
+    if (db_tier(p->shard->ks) != NULL &&
+        headroom_fits_block(more + (size_t)p->step_bytes * node.shards))
+        return;
     log_warning(
         "recovery",
         "the WAL of %u{logs} shards does not fit into memory with shards %u{shards}, which "
@@ -67,18 +76,37 @@ static bool needs_freeing(const struct pace *p, size_t more)
     return !headroom_has(more + headroom_reserve()) && p->shard->shared->freeing >= p->step_bytes;
 }
 
+static int64_t held_bytes(const struct pace *p)
+{
+    return mem_thread_data_bytes() + p->history_bytes;
+}
+
 /* A blocked shard may need a later record of this one, so it is waited for only once. */
 static void wait_if_grown(struct pace *p, size_t more, pace_wait *wait)
 {
-    int64_t bytes = mem_thread_data_bytes();
+    int64_t bytes = held_bytes(p);
     if (bytes < p->least_bytes) p->least_bytes = bytes;
     if (likely(bytes + (int64_t)more - p->least_bytes < p->step_bytes)) return;
     p->least_bytes = bytes;
+    steps++;
     for (bool is_first = true; is_ahead(p, is_first); is_first = false)
         if (!wait(p->shard)) return;
     for (uint32_t i = 0; i < FREEING_WAITS_MAX && needs_freeing(p, more); i++)
         if (!wait(p->shard)) return;
     stop_if_outgrown(p, more);
+}
+
+/* The WAL has every entry of the history, but not their expiry. A shard catches up with that before
+ * each of its steps, and while the others take theirs. */
+static void collect_history(struct pace *p, int64_t stamp_ms)
+{
+    if (held_bytes(p) - p->least_bytes < p->step_bytes && steps - p->collected_steps <= node.shards)
+        return;
+    int64_t before = p->history_bytes;
+    temporal_collect_replayed(p->shard, steady_time_of(stamp_ms * 1000) / 1000);
+    p->history_bytes = (int64_t)temporal_bytes(p->shard);
+    p->least_bytes -= before - p->history_bytes;
+    p->collected_steps = steps;
 }
 
 static bool before_record(void *pace, const struct journal_record *u)
@@ -87,6 +115,8 @@ static bool before_record(void *pace, const struct journal_record *u)
     bool is_in_wal = shard_replay_bytes(p->replay) >= p->checkpoint_bytes;
     bool is_in_order = is_in_wal && u->logs == node.shards;
     p->other_shards = is_in_wal && !is_in_order ? u->logs : 0;
+    if (unlikely(u->engine != 0)) p->history_bytes = (int64_t)temporal_bytes(p->shard);
+    if (unlikely(p->history_bytes > 0) && is_in_wal) collect_history(p, u->wall_ms);
     atomic_store_explicit(&p->at_ms, is_in_order ? u->wall_ms : 0, memory_order_relaxed);
     atomic_store_explicit(&p->is_blocked, false, memory_order_relaxed);
     wait_if_grown(p, 0, p->wait);
@@ -126,6 +156,7 @@ void pace_begin(struct shard *s, struct shard_replay *replay, pace_wait *wait)
 void pace_end(const struct shard *s)
 {
     mem_before_large_data = NULL;
+    if (own != NULL) temporal_collect_replayed(own->shard, INT64_MAX);
     paces[s->index].at_ms = INT64_MAX;
 }
 

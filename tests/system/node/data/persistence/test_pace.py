@@ -9,13 +9,14 @@ LIMIT = 160 << 20
 FILLS = {
     "many values": lambda tag: [("SETBIT", f"{tag}{i % 1500}", 400_000 - i, 1) for i in range(9000)],
     "one value": lambda tag: [("SETBIT", tag, (75 << 23) - i, 1) for i in range(9000)],
+    "sketches": lambda tag: [("CMS.INITBYDIM", f"{tag}{i}", 250_000, 5) for i in range(16)],
     "copies": lambda tag: [("SADD", tag, *[f"{i:0200}" for i in range(8000)]), *[("COPY", tag, f"{tag}{i}") for i in range(35)]],
 }
 
 
-def start(folder, shards):
+def start(folder, shards, *args):
     return start_process(shards=shards, appendonly="yes", folder=folder, prefix=in_container(LIMIT),
-                         args=["--maxmemory", "128mb", "--auto-aof-rewrite-percentage", 0])
+                         args=["--maxmemory", "128mb", "--auto-aof-rewrite-percentage", 0, *args])
 
 
 def fill_in_turn(c, fill, tags):
@@ -59,6 +60,40 @@ def test_a_full_node_starts_with_another_number_of_shards(tmp_path, shards):
         assert c.pipeline_raw([("SETBIT", i, 400_000, 1) for i in range(3000)])[-1].startswith(b"-OOM")
         keys = sorted(c.call("KEYS", "*"))
     check_start(tmp_path, shards, keys)
+
+
+def test_values_that_cannot_be_offloaded_stop_it_too(tmp_path):
+    with start(tmp_path, 4) as node:
+        fill_in_turn(node.client(), "sketches", "abcd")
+    with pytest.raises(StartFailed, match="start with shards 4"):
+        start(tmp_path, 1, "--disk-offload", "yes").kill()
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("names", [10, 10_000])
+def test_history_that_had_expired_is_not_loaded(tmp_path, names):
+    with start(tmp_path, 2) as node, node.client() as c:
+        c.call("TEMPORAL.RETAIN", "k", 100)
+        c.pipeline([("SETBIT", i, 400_000, 1) for i in range(1500)])
+        for at in range(0, 1200, 20):
+            assert set(c.pipeline([("SET", f"k{i % names}", "v" * 100_000) for i in range(at, at + 20)])) == {b"OK"}
+            c.call("DEL", *[f"k{i % names}" for i in range(at, at + 20)])
+            let_pass(0.04, "history expires")
+        keys = sorted(c.call("KEYS", "*"))
+    check_start(tmp_path, 2, keys)
+
+
+@pytest.mark.parametrize("shards", [2, 3])
+def test_history_outlasts_a_short_rule_that_was_lengthened(tmp_path, shards):
+    keys = [f"k{i}" for i in range(16)]
+    with start(tmp_path, 2) as node, node.client() as c:
+        c.call("TEMPORAL.RETAIN", "k", 3000)
+        c.pipeline([("SET", key, "first") for key in keys])
+        then = c.call("TEMPORAL.SNAPSHOT_AT")
+        c.pipeline([*[("SET", key, "v" * 300_000) for key in keys * 2], ("TEMPORAL.RETAIN", "k", 3_600_000)])
+        let_pass(3, "the short rule would let the first values go")
+    with start(tmp_path, shards) as node:
+        assert node.client().pipeline([("TEMPORAL.GET", key, "AS_OF", then) for key in keys]) == [b"first"] * len(keys)
 
 
 def test_a_record_that_lacks_memory_is_not_called_damaged(tmp_path):
