@@ -311,6 +311,14 @@ static bool expecting(void *ctx)
     return w->outstanding > 0 || w->shard.tail.unfinished;
 }
 
+/* Timers and tasks have effects too, such as the DEL of an expired key. The PSYNC stream must have
+ * them before a borrower can write the same keys. */
+static void lend_shard(struct io_rest *rest)
+{
+    dispatch_flush_feed();
+    reactor_give(container_of(rest, struct reactor, rest), TOKEN_FREE);
+}
+
 /* ---- Reacting to events of the WAL */
 
 static void on_durable(void *ctx, uint64_t lsn)
@@ -509,6 +517,7 @@ static bool start(struct worker *w)
         w->shard_of_block[i] = (uint8_t)slot_shard((uint16_t)(i * SLOT_BLOCK), node.shards);
     shard_init(&w->shard, &opts, io, &clock_real, handler);
     w->shard.reactor.lendable = node.shards > 1;
+    w->shard.reactor.rest.leave = lend_shard;
     measure_iterations(&w->shard.reactor);
     w->shard.reactor.spin_us = config.io_busy_poll_us > 50 ? config.io_busy_poll_us : 50;
     return modules_open(w);

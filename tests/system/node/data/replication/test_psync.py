@@ -396,3 +396,18 @@ def test_from_the_start_over_tls_as_a_user_until_the_primary_stops(tmp_path):
             replica.kill()
     with start_moon(shards=3, appendonly="yes", folder=str(tmp_path), args=["--config", conf]) as again:
         assert again.client().pipeline([("DBSIZE",), ("SET", "k", 1)]) == [20002, b"OK"]
+
+
+@pytest.mark.parametrize("io", [None, pytest.param("epoll", marks=pytest.mark.full)])
+def test_a_write_does_not_overtake_the_expiry_of_its_key(io):
+    """A shard expires keys in the background, and the thread of the client takes it between two slices."""
+    with start_moon(shards=4, io=io) as primary, start_moon() as replica, primary.client() as p, replica.client() as r:
+        follow(r, primary.port)
+        keys = 20_000
+        for _ in range(10 if FULL else 3):
+            p.call("EVAL", "for i = 0, ARGV[1] - 1 do redis.call('SET', i, 'old', 'PX', 1) end", 0, keys)
+            until(lambda: p.call("DBSIZE") < keys, pause=0)
+            for first in range(0, keys, 500):
+                p.call("MSET", *[word for i in range(first, first + 500) for word in (i, "new")])
+            catch_up(p, r)
+            assert r.call("DBSIZE") == keys + 1
