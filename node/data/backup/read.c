@@ -280,6 +280,11 @@ static bool init(void)
     return true;
 }
 
+static void close_files(struct worker *w)
+{
+    if (w->index == 0) notes_flush();
+}
+
 const struct worker_module backup_module = {.on_demand = true,
                                             .state_bytes = sizeof(struct backup_work),
                                             .run_tool = recovery_run,
@@ -287,7 +292,8 @@ const struct worker_module backup_module = {.on_demand = true,
                                             .go_on = go_on,
                                             .pending = has_work,
                                             .has_pending_work = backup_digest_runs,
-                                            .release_log = release_log};
+                                            .release_log = release_log,
+                                            .close_files = close_files};
 const struct worker_module timeline_module = {.cluster_only = true,
                                               .enter_cluster = timeline_enter_cluster,
                                               .iteration_begin = timeline_follow};

@@ -14,12 +14,14 @@
 #include "shard/resp/fields.h"
 
 #define PATH_BYTES 1100u
+#define FLUSH_MS 5000u
 
 static const char *const names[NOTES] = {"copied",      "backup",    "archived",   "unlogged",
                                          "proven",      "disproven", "gap",        "restoring",
                                          "copied-tick", "lead",      "lead-since", "doubt-from",
                                          "doubt-until", "promoted",  "demoted"};
 static _Atomic int64_t notes[NOTES];
+static _Atomic uint32_t saves_running;
 
 void notes_load(const char *dir)
 {
@@ -55,13 +57,27 @@ static void *save(void *unused)
     if ((f != NULL && fclose(f) != 0) || !ok || rename(fresh, path) != 0)
         log_verbose("notes", "%s{path} cannot be written", path);
     (void)pthread_mutex_unlock(&lock);
+    saves_running--;
     return unused;
 }
 
 void note_set(enum note which, int64_t us)
 {
-    if (atomic_exchange(&notes[which], us) != us && thread_start("notes", save, NULL, NULL) != 0)
-        log_verbose("notes", "the notes are not written: their thread did not start");
+    if (atomic_exchange(&notes[which], us) == us) return;
+    saves_running++;
+    if (thread_start("notes", save, NULL, NULL) == 0) return;
+    saves_running--;
+    log_verbose("notes", "the notes are not written: their thread did not start");
+}
+
+void notes_flush(void)
+{
+    for (uint64_t begin_ms = clock_now_ms(); saves_running > 0; (void)usleep(1000)) {
+        if (clock_now_ms() - begin_ms < FLUSH_MS) continue;
+        log_warning("notes", "stopping without the last change of `notes`, because the disk does "
+                             "not answer. Check the disk");
+        return;
+    }
 }
 
 bool note_unlogged(bool has_data)

@@ -19,8 +19,7 @@ enum note {
     /* The last tick (position marker) of the group's change stream when this node last finished
      * copying data from another node. */
     NOTE_COPIED_TICK,
-    /* The next four notes store the fields of struct steady_memory
-                       * (shard/base/steady.h). */
+    /* The next four notes store the fields of struct steady_memory (shard/base/steady.h). */
     NOTE_LEAD,
     NOTE_LEAD_SINCE,
     NOTE_DOUBT_FROM,
@@ -36,6 +35,8 @@ void notes_load(const char *dir);
 int64_t note_get(enum note which);
 /* Does not block: a background thread writes the file. */
 void note_set(enum note which, int64_t us);
+/* Waits until the file has all changes, for a few seconds at most. */
+void notes_flush(void);
 /* Updates NOTE_UNLOGGED, and returns true if it is set. A node that last ran with `appendonly no`
  * has not lost a WAL, since it had none. So the note stays set until its first WAL holds the
  * group's data. */
