@@ -311,14 +311,6 @@ static bool expecting(void *ctx)
     return w->outstanding > 0 || w->shard.tail.unfinished;
 }
 
-/* Timers and tasks have effects too, such as the DEL of an expired key. The PSYNC stream must have
- * them before a borrower can write the same keys. */
-static void lend_shard(struct io_rest *rest)
-{
-    dispatch_flush_feed();
-    reactor_give(container_of(rest, struct reactor, rest), TOKEN_FREE);
-}
-
 /* ---- Reacting to events of the WAL */
 
 static void on_durable(void *ctx, uint64_t lsn)
@@ -511,13 +503,17 @@ static bool start(struct worker *w)
                               .opcodes = commands_opcodes(),
                               .cmd_count = commands_count(),
                               .engines = engines};
-    struct reactor_handler handler = {
-        .ctx = w, .pass = pass, .pending = pending, .expecting = expecting};
+    /* Timers and tasks have effects too, such as the DEL of an expired key. The PSYNC stream must have
+     * them before a borrower can write the same keys. */
+    struct reactor_handler handler = {.ctx = w,
+                                      .pass = pass,
+                                      .pending = pending,
+                                      .expecting = expecting,
+                                      .before_lending = dispatch_flush_feed};
     for (uint32_t i = 0; i < COUNT_OF(w->shard_of_block); i++)
         w->shard_of_block[i] = (uint8_t)slot_shard((uint16_t)(i * SLOT_BLOCK), node.shards);
     shard_init(&w->shard, &opts, io, &clock_real, handler);
     w->shard.reactor.lendable = node.shards > 1;
-    w->shard.reactor.rest.leave = lend_shard;
     measure_iterations(&w->shard.reactor);
     w->shard.reactor.spin_us = config.io_busy_poll_us > 50 ? config.io_busy_poll_us : 50;
     return modules_open(w);

@@ -71,7 +71,9 @@ void reactor_pause(uint32_t *spins)
 
 static void leave(struct io_rest *rest)
 {
-    reactor_give(container_of(rest, struct reactor, rest), TOKEN_FREE);
+    struct reactor *r = container_of(rest, struct reactor, rest);
+    if (r->handler.before_lending != NULL) r->handler.before_lending();
+    reactor_give(r, TOKEN_FREE);
 }
 
 void reactor_reclaim(struct reactor *r, enum reactor_token from)

@@ -24,6 +24,8 @@ struct reactor_handler {
     /* Returns true while answers from other threads are outstanding. The reactor then spins for up
      * to spin_us before sleeping. */
     bool (*expecting)(void *ctx);
+    /* Optional. Called after the timers and tasks, before another thread may take the run token. */
+    void (*before_lending)(void);
 };
 /* The run token says which thread may work on a reactor's data. HELD: the owning thread has it, or
  * a thread that took it. FREE: the owning thread is in the kernel, between two iterations. PAUSED:
