@@ -160,14 +160,14 @@ bool store_has_file(struct store *s)
     return true;
 }
 
-/* Returns true if one `part` of the space for the WAL is free. */
-static bool file_system_has_room(const struct store *s, uint32_t part)
+/* Returns true if the space that is left for the WAL, divided by `divisor`, is free. */
+static bool file_system_has_room(const struct store *s, uint32_t divisor)
 {
     struct statvfs fs;
     /* If the free space is unknown, let the write find out. */
     if (fstatvfs(s->fd, &fs) != 0) return true;
-    return fs.f_bavail >= fs.f_blocks / 20 / part ||
-           fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX / part;
+    return fs.f_bavail >= fs.f_blocks / 20 / divisor ||
+           fs.f_bavail * fs.f_frsize >= SPARE_BYTES_MAX / divisor;
 }
 
 static uint64_t blocks_max(const struct store *s)

@@ -34,8 +34,8 @@ static struct pace {
     pace_wait *wait;
     uint64_t checkpoint_bytes;
     uint64_t most_bytes; /* The most that a running node holds. */
-    uint32_t
-        other_shards; /* The shards that wrote this part of the WAL, if their number differs. */
+    /* The shards that wrote this part of the WAL, if their number differs. */
+    uint32_t other_shards;
     int64_t step_bytes;
     int64_t least_bytes; /* The least that the shard has held since it last waited. */
     int64_t history_bytes;
