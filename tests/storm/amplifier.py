@@ -131,6 +131,10 @@ STATES = {
     "tracked names": lambda rng: [("CLIENT", "TRACKING", "ON"), *long_names(["GET"])],
     "short elements": lambda rng: [("RPUSH", "l", *[-4000] * 30_000), *[("COPY", "l", i) for i in range(30)], ("TEMPORAL.RETAIN", "", 10 ** 9)],
     "variables of a library": lambda rng: long_names(["FCALL", "remember", 1, "k"], 120),
+    "field sets": lambda rng: [("HIMPORT", "PREPARE", i, *[f"{field:020000}" for field in range(25)]) for i in range(80)],
+    "expired history": lambda rng: [("TEMPORAL.RETAIN", "k", 1), *[("SETRANGE", f"k{i % 4}", 100_000, i) for i in range(1500)]],
+    "deleted values": lambda rng: pairs(lambda tag: (*[("SETBIT", f"{{{tag}}}{i}", 3_000_000, 1) for i in range(36)],
+                                                     (rng.choice(("DEL", "UNLINK")), *[f"{{{tag}}}{i}" for i in range(36)])), 16),
     "long keys": lambda rng: [*[("SET", i, 1) for i in range(80)], *[("RENAME", i, f"{i}" + "n" * 500_000) for i in range(80)]],
 }
 # Small requests that such a state multiplies.

@@ -12,7 +12,9 @@ from pathlib import Path
 import pytest
 
 from amplifier import LIBRARY, SPARKS, STATES
+from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
+from moonlib.groups import hand_over, in_sync
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_process
@@ -30,6 +32,7 @@ WAL_SPARE_BYTES = 2 * 2 * (5 << 18)  # Each of the two shards keeps two spare bu
 USED_MAX = STORED_MAX + (16 << 20) + WAL_SPARE_BYTES
 SETTINGS = ["--maxmemory", "40mb", "--maxmemory-policy", "allkeys-lru", "--save", "", "--enable-debug-command", "yes"]
 ADDRESS_SPACE, RESIDENT = 600 << 20, 256 << 20
+TIGHT, FILLING_KEYS = 160 << 20, 24_000  # The least limit that docs/operating/sizing.md allows for `maxmemory 128mb`.
 CGROUP = os.environ.get("MOON_TEST_CGROUP")  # A cgroup with the memory controller, in which the tests may make their own.
 NEEDS_CGROUP = pytest.mark.skipif(not CGROUP, reason="MOON_TEST_CGROUP names no cgroup in which the tests may make their own")
 
@@ -117,20 +120,14 @@ def test_no_state_of_a_tenant_harms_a_node(tmp_path, kind, first):
         try_states(tmp_path / str(turn), rng, names, kind)
 
 
-@pytest.mark.full
-@pytest.mark.parametrize("state", STATES)
-def test_nor_after_a_neighbour_has_filled_the_node(tmp_path, state):
-    """The state was admitted while there was memory to spare."""
-    def start():
-        return start_process(shards=2, folder=tmp_path, appendonly="yes", args=["--maxmemory", "128mb"], prefix=in_container(limit))
-
-    rng, limit = random.Random(f"{SEED}/{state}"), 160 << 20
-    with start() as node:
-        tenant, neighbour = Workspace(node, rng.choice(MODES), "BYTES", "16mb"), Workspace(node, "SPREAD", "BYTES", "104mb")
-        quiet, keeper = neighbour.client(), tenant.client(resp=3)
-        tenant.admin.call("FUNCTION", "LOAD", LIBRARY)
+def fill_behind(node, state):
+    """Builds the state while there is memory to spare, lets a neighbour fill the node, and sends the sparks. Returns the neighbour."""
+    rng = random.Random(f"{SEED}/{state}")
+    tenant, neighbour = Workspace(node, rng.choice(MODES), "BYTES", "16mb"), Workspace(node, "SPREAD", "BYTES", "104mb")
+    tenant.admin.call("FUNCTION", "LOAD", LIBRARY)
+    with neighbour.client() as quiet, tenant.client(resp=3) as keeper:
         run(keeper, STATES[state](rng))
-        for first in range(0, 24_000, 100):
+        for first in range(0, FILLING_KEYS, 100):
             assert quiet.pipeline([("SET", first + i, bytes(4000)) for i in range(100)]) == [b"OK"] * 100
         for spark in rng.sample(SPARKS, len(SPARKS)):
             with tenant.client(resp=3) as c:
@@ -139,10 +136,43 @@ def test_nor_after_a_neighbour_has_filled_the_node(tmp_path, state):
                 except Disconnected:  # What the keeper holds can be six times the limit that is left.
                     until(lambda: "requests of its workspace take too much memory" in node.log_tail())
             assert quiet.call("SET", 0, "x") == b"OK"
-        assert peak_bytes(node) < limit
+    assert peak_bytes(node) < TIGHT
+    return neighbour
+
+
+def check_filled(node, neighbour):
+    assert neighbour.client(node).pipeline([("SET", 0, "y"), ("DBSIZE",)]) == [b"OK", FILLING_KEYS]
+    assert peak_bytes(node) < TIGHT
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("state", STATES)
+@pytest.mark.parametrize("offload", ["no", "yes"])
+def test_nor_after_a_neighbour_has_filled_the_node(tmp_path, offload, state):
+    def start():
+        return start_process(shards=2, folder=tmp_path, appendonly="yes", prefix=in_container(TIGHT),
+                             args=["--maxmemory", "128mb", "--disk-offload", offload, "--disk-offload-max-size", "2mb"])
+
     with start() as node:
-        assert neighbour.client(node).pipeline([("SET", 0, "y"), ("DBSIZE",)]) == [b"OK", 24_000]
-        assert peak_bytes(node) < limit
+        neighbour = fill_behind(node, state)
+    with start() as node:
+        check_filled(node, neighbour)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("state", STATES)
+def test_nor_a_replica_that_catches_up_and_takes_over(state):
+    with start_cluster(1, 2, shards=2, appendonly="yes", prefix=in_container(TIGHT), args=["--maxmemory", "128mb"]) as cluster:
+        primary, *replicas = in_sync(cluster.nodes)
+        late = next(node for node in replicas if node is not cluster.leader())
+        late.kill()
+        neighbour = fill_behind(primary.server, state)
+        late.start()
+        in_sync(cluster.nodes)
+        hand_over(late)
+        until(lambda: in_sync(cluster.nodes)[0] is late)
+        check_filled(late.server, neighbour)
+        assert max(peak_bytes(node.server) for node in cluster.nodes) < TIGHT
 
 
 @pytest.mark.full
