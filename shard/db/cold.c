@@ -7,7 +7,6 @@
 #include "shard/db/db_priv.h"
 #include "shard/types/cold.h"
 
-#define EXPANSION_MAX 255u /* A value takes up to so many times its size on disk. */
 #define WAVE_FREE_BYTES (4u << 20)
 #define WAVE_PARTS 4u /* A wave takes one of so many parts of the process's free memory. */
 
@@ -46,7 +45,8 @@ bool db_prefetch_in_wave(const struct keyspace *ks, const struct db_key *key, si
     const struct record *r = ks->tier != NULL ? db_peek(ks, key) : NULL;
     if (r == NULL) return true;
     if (record_is_cold(r) && is_wave_full(key, *wave_bytes)) return false;
-    *wave_bytes += record_is_cold(r) ? (size_t)EXPANSION_MAX * cold_disk_bytes(r) : value_bytes(r);
+    *wave_bytes +=
+        record_is_cold(r) ? (size_t)DB_EXPANSION_MAX * cold_disk_bytes(r) : value_bytes(r);
     return db_prefetch_value(ks, key);
 }
 

@@ -39,12 +39,13 @@ struct db_tier {
 /* The snapshot walk pauses when this many cold records are queued. The longer the queue, the more
  * of them are adjacent on disk. */
 #define DB_UNSAVED_MAX 32768u
+#define DB_EXPANSION_MAX 255u /* A value takes up to so many times its size on disk. */
 
 void db_set_tier(struct keyspace *ks, struct db_tier *t);
 struct db_tier *db_tier(const struct keyspace *ks); /* Returns NULL if the keyspace has none. */
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 
-/* Returns false if the key's value is on disk, and starts reading it. The value then stays in
+/* Returns false if the key's value is on disk, and reads it once memory allows. It then stays in
  * memory as long as the caller asks again every few milliseconds, so a caller that waits for many
  * keys eventually has all of them at once. */
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key);

@@ -2,6 +2,8 @@
  * from its own copy of the key's stub (the reference to the bytes on disk). The key may be
  * overwritten, deleted or moved on disk meanwhile, so the result is used only if the key still
  * points to the same bytes. */
+#include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/offload/tier_priv.h"
 
 #define READING_MAX 128u /* The maximum number of fetches per shard with reads in flight. */
@@ -11,6 +13,8 @@
 #define CHAINS_MIN 256u
 #define POLL_NS 200000u
 #define LINGER_MS 50u
+#define BACKGROUND_PART 4
+#define BACKGROUND_BYTES_MIN (4 << 20)
 
 struct tier_fetch {
     struct tier_fetch *next, *queue_next;
@@ -84,8 +88,11 @@ bool fetch__is_pinned(const struct tier *t, uint64_t hash)
 
 void fetch__opened(struct tier *t, uint64_t hash)
 {
-    for (struct tier_fetch *f = first_near(&t->fetches, hash); f != NULL; f = f->next)
-        if (f->key.hash == hash) f->unchanged = NULL;
+    for (struct tier_fetch *f = first_near(&t->fetches, hash); f != NULL; f = f->next) {
+        if (f->key.hash != hash) continue;
+        f->unchanged = NULL;
+        t->fetches.has_changed = true;
+    }
 }
 
 /* ---- Reading values from disk. */
@@ -152,8 +159,11 @@ bool tier_pending(const struct tier *t)
     return t->fetches.steppable.first != NULL;
 }
 
+static void release_changed(struct tier *t);
+
 void fetch__poll(struct tier *t)
 {
+    if (unlikely(t->fetches.has_put_off) && t->fetches.has_changed) release_changed(t);
     if (!tier_pending(t)) return;
     const struct clock *clock = t->shard->reactor.clock;
     uint64_t until_ns = clock_mono_ns(clock) + POLL_NS;
@@ -237,11 +247,31 @@ void tier_unpin(struct tier *t, struct tier_pin *p)
 }
 
 /* ---- Fetches for background work. The work asks again in each slice, and the value stays pinned
- * until it stops asking. */
+ * until it stops asking. The pinned values get a share of the free memory, and further reads are put off. */
+
+struct background_pin {
+    struct tier_pin pin;
+    int64_t bytes; /* Until the value is loaded, this is the most that it can take. */
+};
+
+static void count_pin(struct fetches *all, struct tier_pin *p, int64_t bytes)
+{
+    struct background_pin *b = container_of(p, struct background_pin, pin);
+    all->background_bytes += bytes - b->bytes;
+    b->bytes = bytes;
+}
+
+static int64_t background_share(const struct tier *t)
+{
+    return max_i64(headroom_lately() / BACKGROUND_PART, BACKGROUND_BYTES_MIN) / t->shard->count;
+}
 
 static void linger(struct tier_pin *p)
 {
     struct tier *t = p->fetch->tier;
+    count_pin(&t->fetches, p, p->fetch->transient_bytes);
+    t->fetches.background_reads--;
+    t->fetches.has_loaded = true;
     p->fetch->is_wanted = true;
     p->next = t->fetches.lingering;
     t->fetches.lingering = p;
@@ -249,36 +279,74 @@ static void linger(struct tier_pin *p)
         reactor_arm(&t->shard->reactor, &t->fetches.sweep, LINGER_MS);
 }
 
-/* Returns false if the key's value is on disk, and starts loading it. The caller may be another
- * shard's thread. */
+/* Implements db_prefetch_value(). The caller may be another shard's thread. */
 bool fetch__in_background(struct db_tier *plug, const struct db_key *key)
 {
     struct tier *t = tier__of(plug);
-    struct tier_fetch *f = find(&t->fetches, key);
+    struct fetches *all = &t->fetches;
+    struct tier_fetch *f = find(all, key);
     const struct record *r = db_peek(t->shard->ks, key);
     if (f != NULL) f->is_wanted = true;
     if (r == NULL || !record_is_cold(r)) return true;
     if (f != NULL && f->waiting != NULL) return false;
-    struct tier_pin *p = mem_alloc(MEM_EXEC, sizeof *p);
-    p->ready = linger;
-    tier_pin(t, key, p);
+    if (all->background_bytes - all->extra_bytes >= background_share(t)) {
+        if (!all->has_put_off || all->has_changed) reactor_wake(&t->shard->reactor);
+        all->has_put_off = true;
+        return false;
+    }
+    struct background_pin *b = mem_alloc(MEM_EXEC, sizeof *b);
+    *b = (struct background_pin){.pin.ready = linger};
+    count_pin(all, &b->pin, (int64_t)DB_EXPANSION_MAX * (int64_t)cold_disk_bytes(r));
+    all->background_reads++;
+    tier_pin(t, key, &b->pin);
     reactor_wake(&t->shard->reactor);
     return false;
+}
+
+static bool is_unwanted(const struct tier_fetch *f)
+{
+    return !f->is_wanted;
+}
+
+static bool is_changed(const struct tier_fetch *f)
+{
+    return f->unchanged == NULL;
+}
+
+static void release_pins(struct tier *t, bool (*is_done)(const struct tier_fetch *f))
+{
+    for (struct tier_pin **link = &t->fetches.lingering, *p; (p = *link) != NULL;) {
+        if (!is_done(p->fetch)) {
+            link = &p->next;
+            continue;
+        }
+        *link = p->next;
+        count_pin(&t->fetches, p, 0);
+        t->fetches.extra_bytes = 0;
+        tier_unpin(t, p);
+        mem_free(MEM_EXEC, p, sizeof(struct background_pin));
+    }
+}
+
+/* A replica is done with a value once it has changed it, so its next reads need not wait for a sweep. */
+static void release_changed(struct tier *t)
+{
+    t->fetches.has_changed = false;
+    release_pins(t, is_changed);
 }
 
 void fetch__sweep(struct timer *timer)
 {
     struct tier *t = container_of(timer, struct tier, fetches.sweep);
-    for (struct tier_pin **link = &t->fetches.lingering, *p; (p = *link) != NULL;) {
-        if (p->fetch->is_wanted) {
-            link = &p->next;
-            continue;
-        }
-        *link = p->next;
-        tier_unpin(t, p);
-        mem_free(MEM_EXEC, p, sizeof *p);
-    }
-    for (struct tier_pin *p = t->fetches.lingering; p != NULL; p = p->next)
+    struct fetches *all = &t->fetches;
+    int64_t before = all->background_bytes;
+    release_pins(t, is_unwanted);
+    /* Work that kept asking for all its values, and got no new one, needs more of them at once. */
+    if (all->has_put_off && all->background_reads == 0 && !all->has_loaded &&
+        all->background_bytes == before)
+        all->extra_bytes = before;
+    all->has_put_off = all->has_loaded = false;
+    for (struct tier_pin *p = all->lingering; p != NULL; p = p->next)
         p->fetch->is_wanted = false;
-    if (t->fetches.lingering != NULL) reactor_arm(&t->shard->reactor, timer, LINGER_MS);
+    if (all->lingering != NULL) reactor_arm(&t->shard->reactor, timer, LINGER_MS);
 }

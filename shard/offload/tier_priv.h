@@ -22,6 +22,12 @@ struct fetches {
     /* The pins from fetch__in_background() whose values have been loaded. */
     struct tier_pin *lingering;
     struct timer sweep;
+    /* What the values of background work take or may take, and how far that may exceed its share. */
+    int64_t background_bytes, extra_bytes;
+    uint32_t background_reads;
+    /* Since the last sweep, a background read has been put off, and one has ended. */
+    bool has_put_off, has_loaded;
+    bool has_changed; /* A pinned value has been opened for a change. */
 };
 
 struct spill {
