@@ -3,6 +3,7 @@
 
 #include "engines/json/tree.h"
 #include "shard/base/compact.h"
+#include "shard/base/minmax.h"
 #include "shard/base/xxh3.h"
 #include "shard/types/section.h"
 #include "shard/types/value_walk.h"
@@ -16,6 +17,8 @@
 struct frozen {
     uint8_t root[JSON_PACKED_MAX];
     bool has_root, begun;
+    bool
+        is_kept; /* The pieces stay in memory, so they are large, and long strings are always cut. */
     struct buf place; /* The encoded path of the innermost container that is being saved. */
     uint32_t depth;
     struct level {
@@ -204,12 +207,18 @@ static void add_string(struct buf *out, struct bytes text)
     buf_add_bytes(out, text);
 }
 
+/* Each piece repeats its place, so it must outweigh that. */
+static size_t piece_bytes(const struct frozen *f)
+{
+    return f->is_kept ? LONG_STRING_BYTES + 16 * f->place.len : PIECE_BYTES;
+}
+
 /* A load copies a string again for each of its pieces, so it is cut only if there is no room for
  * the copies of one record, and then into few pieces. */
-static bool is_saved_whole(json_ref v)
+static bool is_saved_whole(const struct frozen *f, json_ref v)
 {
     size_t bytes = json_memory(v);
-    if (json_is_container(v)) return bytes <= PIECE_BYTES;
+    if (json_is_container(v) || f->is_kept) return bytes <= piece_bytes(f);
     return bytes <= LONG_STRING_BYTES || value_walk_may_copy(2 * bytes);
 }
 
@@ -217,7 +226,7 @@ static bool is_saved_whole(json_ref v)
  * pieces fill it; the function returns true in that case. */
 static bool add_or_enter(struct frozen *f, json_ref v, struct buf *out)
 {
-    if (is_saved_whole(v)) {
+    if (is_saved_whole(f, v)) {
         json_flatten(out, v);
         return false;
     }
@@ -237,7 +246,7 @@ static void save_items(struct frozen *f, struct level *level, struct buf *out)
     json_add_edit_head(out, &(struct json_edit){EDIT_APPEND, buf_bytes(&f->place), NULL, 0, 0});
     size_t opened = json_open(out);
     json_begin(&it, level->container, first);
-    while (!entered && out->len - opened < PIECE_BYTES && json_next(&it)) {
+    while (!entered && out->len - opened < piece_bytes(f) && json_next(&it)) {
         if (it.name.data != NULL) json_add_name(out, it.name);
         entered = add_or_enter(f, it.value, out);
         level->next++;
@@ -254,7 +263,7 @@ static void save_characters(struct frozen *f, struct level *level, struct buf *o
 {
     struct bytes text = json_string_of(level->container);
     size_t piece = text.len / STRING_PIECES_MAX;
-    if (piece < LONG_STRING_BYTES) piece = LONG_STRING_BYTES;
+    piece = max_u64(piece, max_u64(LONG_STRING_BYTES, piece_bytes(f)));
     size_t end = text.len - level->next > piece ? level->next + piece : text.len;
     while (end < text.len && (text.data[end] & 0xc0) == 0x80)
         end++;
@@ -291,6 +300,21 @@ static bool save(struct engine_value *v, struct engine_cursor *cursor, struct bu
     if (json_root(v) != NULL)
         json_add_edit(out, &(struct json_edit){.verb = EDIT_SET, .value = json_root(v)});
     return false;
+}
+
+void json_save_in_pieces(const struct engine_value *document,
+                         void (*each)(void *ctx, struct bytes effect), void *ctx)
+{
+    struct frozen f = {.is_kept = true, .place.tag = MEM_ENGINE};
+    struct buf piece = {.tag = MEM_ENGINE};
+    json_ref root = json_root(document);
+    memcpy(f.root, root, json_bytes(root).len);
+    for (bool more = true; more; piece.len = 0) {
+        more = save_frozen(&f, &piece);
+        if (piece.len > 0) each(ctx, buf_bytes(&piece));
+    }
+    buf_free(&piece);
+    buf_free(&f.place);
 }
 
 /* ---- Sizes, the digest and checks. */

@@ -19,5 +19,8 @@ static inline json_ref json_of_record(const struct record *r)
 /* Makes the empty document `to` a copy-on-write copy of `from`. Both must belong to the same
  * shard. */
 void json_fork(struct engine_value *to, const struct engine_value *from);
+/* Passes on effects of about a megabyte each, which together create the document. */
+void json_save_in_pieces(const struct engine_value *document,
+                         void (*each)(void *ctx, struct bytes effect), void *ctx);
 
 #endif

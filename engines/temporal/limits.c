@@ -3,6 +3,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 #include "shard/exec/cross.h"
@@ -11,13 +12,16 @@
 #include "shard/exec/long_names.h"
 #include "shard/types/cold.h"
 #include "shard/types/hash.h"
+#include "shard/types/stream.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
 #define PREFIX_BYTES_MAX 4096u
-#define ELEMENT_BYTES 8u        /* What an element takes in an image beyond its bytes in a value. */
-#define DENSE_ELEMENT_BYTES 24u /* A value whose elements take more is no larger as an image. */
-#define CHAIN_BYTES 144u        /* A chain, and the entries around an image. */
+#define NUMBER_BYTES 16u     /* What a number takes in an image beyond its packed form. */
+#define DENSE_ITEM_BYTES 24u /* A value whose items take more is hardly larger as an image. */
+#define TIME_BYTES 48u
+#define SHORT_NAMES_BYTES 256u
+#define CHAIN_BYTES 144u                 /* A chain, and the entries around an image. */
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
 #define IMAGE_PAUSE_MS 1000u
@@ -100,21 +104,42 @@ static bool copies_from_disk(const struct history *h, const struct request *rq)
 
 /* ---- The images that one command adds to history */
 
-static void add_image(struct images *to, const struct record *value, bool is_deleted)
+/* Each record of a pending entry, a consumer or a producer's ID repeats its names. */
+static bool repeats_long_names(const struct record *value)
+{
+    return record_type(value) == VALUE_STREAM && !record_is_cold(value) &&
+           record_key(value).len + 2 * (size_t)stream_of(value)->longest_name > SHORT_NAMES_BYTES;
+}
+
+static uint64_t count_times(const struct record *value)
+{
+    return record_type(value) == VALUE_HASH && !record_is_cold(value) ? hash_times(value) : 0;
+}
+
+static uint64_t image_bytes(const struct record *value)
 {
     uint64_t own = value_bytes(value), bytes = own;
-    if (record_is_cold(value)) /* It takes at least that, and is measured afterwards. */
-        bytes += 2 * (uint64_t)cold_disk_bytes(value);
-    else if (record_is_engine(value))
-        bytes = exec_value_log_bytes(value);
-    else if (record_type(value) != VALUE_STRING && own < DENSE_ELEMENT_BYTES * value_len(value))
-        bytes += ELEMENT_BYTES * value_len(value);
-    bytes += CHAIN_BYTES;
+    enum value_type type = record_type(value);
+    /* An offloaded value takes at least that, and is measured afterwards. */
+    if (record_is_cold(value)) return own + 2 * (uint64_t)cold_disk_bytes(value);
+    if (record_is_engine(value) || repeats_long_names(value)) return exec_value_log_bytes(value);
+    if (type == VALUE_STRING || type == VALUE_STREAM) return own;
+    /* Packed numbers are written out. */
+    uint64_t items = value_len(value) * (type == VALUE_HASH || type == VALUE_ZSET ? 2 : 1);
+    if (own < DENSE_ITEM_BYTES * items) bytes += min_u64(4 * own, NUMBER_BYTES * items);
+    /* Each time can have an entry of its own, which repeats the field. */
+    uint64_t times = count_times(value);
+    return times == 0 ? bytes : bytes + times * (TIME_BYTES + own / value_len(value));
+}
+
+static void add_image(struct images *to, const struct record *value, bool is_deleted)
+{
+    uint64_t own = value_bytes(value), bytes = image_bytes(value) + CHAIN_BYTES;
     /* An image is logged in pieces, and each repeats the key. */
-    to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES);
+    to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES + count_times(value));
     /* What takes little more as history than it did as data can always be deleted. Most changes of
      * streams and of engines' values turn out to need no image. */
-    if (is_deleted)
+    if (is_deleted || repeats_long_names(value))
         to->growth += bytes > own + own / 8 ? bytes - own : 0;
     else if (!record_is_engine(value) && record_type(value) != VALUE_STREAM)
         to->growth += bytes;
@@ -164,7 +189,8 @@ bool history_has_room(const struct history *h, const struct record *value)
 {
     struct images one = {.bytes = 0};
     add_image(&one, value, false);
-    return fits_node(h, one);
+    return workspace_may_exceed(h->shard, scope_of(record_key(value)), (int64_t)one.bytes) &&
+           fits_node(h, one);
 }
 
 static const char *refuse_images(const struct shard *s, struct bytes scope, struct images all)

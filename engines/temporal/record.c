@@ -2,7 +2,9 @@
  * copy) of the value, or undo entries (undo.c). After that it stores each effect with its time.
  * Entries are logged in one record group with their effect, so recovery and replicas have both or
  * neither. */
+#include "engines/json/json.h"
 #include "engines/temporal/history_priv.h"
+#include "shard/base/headroom.h"
 #include "shard/base/steady.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"
@@ -101,6 +103,25 @@ static void add_piece(struct shard_tap *t, const struct journal_head *head, bool
     recording_add(r, head->opcode, args + 1, argc - 1);
 }
 
+static void add_json_piece(void *recording, struct bytes effect)
+{
+    struct recording *r = recording;
+    const struct bytes args[] = {r->key.name, bytes_view(&(uint8_t){VALUE_JSON}, 1), effect};
+    add_piece(&r->pieces, &(struct journal_head){.opcode = OP_EFFECT}, false, args, COUNT_OF(args));
+}
+
+/* The WAL gets a document as one effect. An entry of that size would have to be copied whole by each
+ * snapshot. Returns false if the value is no large document. */
+static bool record_large_json(struct recording *r, const struct record *value)
+{
+    char digits[NUM_I64_TEXT_MAX];
+    if (json_of_record(value) == NULL || value_bytes(value) <= ELEMENT_MAX_LEAST) return false;
+    json_save_in_pieces(engine_value_of(value), add_json_piece, r);
+    struct bytes when = bytes_view(digits, num_format_i64(digits, record_expire_ms(value)));
+    if (record_expire_ms(value) >= 0) recording_add(r, OP_PEXPIREAT, &when, 1);
+    return true;
+}
+
 /* Records an image of the whole value. NULL records that the key does not exist. */
 static void record_value(struct recording *r, const struct record *value)
 {
@@ -109,9 +130,8 @@ static void record_value(struct recording *r, const struct record *value)
     r->pieces.record = add_piece;
     r->has_base = is_absent(r->chain);
     if (value == NULL && !r->has_base) recording_add(r, OP_DEL, NULL, 0);
-    while (value != NULL &&
-           shard_save_piece(r->history->shard, &r->pieces, r->key.db, r->key.slot, value, &at))
-        continue;
+    for (bool more = value != NULL && !record_large_json(r, value); more;)
+        more = shard_save_piece(r->history->shard, &r->pieces, r->key.db, r->key.slot, value, &at);
     log_since(r, serial);
 }
 

@@ -32,7 +32,12 @@ struct stream {
     /* What a transaction's partial copy lacks, for the commands that report counts. The `omitted`
      * fields here and below are 0 in every other stream. */
     uint32_t omitted_blocks, omitted_nodes, omitted_groups;
+    uint32_t longest_name; /* Of all groups, consumers and producers that it has had. */
 };
+static inline void stream_note_name(struct stream *s, struct bytes name)
+{
+    if (name.len > s->longest_name) s->longest_name = (uint32_t)name.len;
+}
 static inline struct stream *stream_of(const struct record *r)
 {
     return record_out(r)->ptr;

@@ -100,6 +100,7 @@ static void *full_try_copy(const void *full)
     struct stream *s = slab_try_alloc(sizeof *s);
     if (s == NULL) return NULL;
     *s = (struct stream){.count = from->count,
+                         .longest_name = from->longest_name,
                          .added = from->added,
                          .first = from->first,
                          .last = from->last,

@@ -120,6 +120,7 @@ struct stream_group *stream_group_try_new(struct stream *s, struct bytes name,
         slab_free(g, group_bytes(g));
         return NULL;
     }
+    stream_note_name(s, name);
     g->bytes = group_bytes(g);
     s->bytes += g->bytes;
     return g;
@@ -214,6 +215,7 @@ struct stream_consumer *stream_consumer_try_new(struct stream *s, struct stream_
         slab_free(c, consumer_bytes(c));
         return NULL;
     }
+    stream_note_name(s, name);
     g->bytes += consumer_bytes(c);
     count_since(s, g, before);
     return c;

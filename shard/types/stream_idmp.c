@@ -86,6 +86,7 @@ static struct stream_producer *try_take_producer(struct stream *s, struct bytes 
     if (p != NULL) return p;
     p = slab_try_alloc(producer_bytes(name.len));
     if (p == NULL) return NULL;
+    stream_note_name(s, name);
     *p = (struct stream_producer){.name_len = (uint32_t)name.len};
     if (name.len > 0) memcpy(p->name, name.data, name.len);
     if (!stream__name_try_add(&s->idmp->producers, p, producer_key, &s->bytes)) {
