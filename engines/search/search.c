@@ -286,10 +286,10 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         /* When a key is reloaded, a document that had already failed to index is not counted as a
          * failure again. */
         ix->hides_failures = ix->loads && !had && document_is_type(c->type_before);
-        if (covered) room_begin(ix);
+        covered ? room_begin(ix) : room_begin_reading(ix);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
-        if (covered && !room_end(ix)) {
+        if (!(covered ? room_end(ix) : room_end_reading(ix))) {
             room_blame(ix, c->key, c->record);
             continue;
         }
@@ -385,6 +385,8 @@ void search_entered(struct engine_state *e, struct index *ix, bool scans)
 {
     ix->scans = scans && !room_is_suspended(ix);
     search_keep_alive(ix);
+    if (e->loads)
+        search_count_bytes(e, ix); /* Eviction begins before the index gets its first turn. */
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) + 1);
     if (!room_is_suspended(ix)) search_give_work(e, ix);
 }

@@ -8,6 +8,7 @@
 #include "shard/base/mem_priv.h"
 
 #define STEP_BYTES (64 << 10)
+#define UNCLAIMED_BYTES (512u << 10)
 /* Rewriting all its data takes a workspace's quota once for the WAL, and twice for its replicas. */
 #define EFFECTS_LIMITS 4
 #define FREE_EFFECTS_BYTES (256 << 10)
@@ -16,8 +17,10 @@ static _Thread_local struct allowance {
     allowance_judge *judge;
     void *ctx;
     int64_t began, judged;
-    bool is_spent;
+    size_t claimed;
+    bool is_spent, lacks_memory;
 } current;
+static _Atomic size_t all_claimed;
 
 static int64_t thread_bytes(void)
 {
@@ -51,11 +54,23 @@ bool allowance_refuses(size_t more)
 
 bool allowance_has_copies(size_t copies, size_t bytes)
 {
-    return headroom_has_copies(copies, bytes) || !allowance_refuses(copies * bytes);
+    if (likely(bytes <= UNCLAIMED_BYTES) || current.judge == NULL) return true;
+    all_claimed += copies * bytes - current.claimed;
+    current.claimed = copies * bytes;
+    current.lacks_memory = !headroom_has(all_claimed);
+    bool has = !current.lacks_memory || !allowance_refuses(current.claimed);
+    current.lacks_memory = false;
+    return has;
+}
+
+bool allowance_lacks_memory(void)
+{
+    return current.lacks_memory;
 }
 
 int64_t allowance_end(void)
 {
+    if (unlikely(current.claimed > 0)) all_claimed -= current.claimed;
     current.judge = NULL;
     current.is_spent = false;
     return thread_bytes() - current.began;

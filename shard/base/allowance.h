@@ -18,8 +18,11 @@ bool allowance_is_spent(void);
 /* Like allowance_is_spent(), as if the work had already allocated `more` bytes. */
 bool allowance_refuses(size_t more);
 /* Like headroom_has_copies(), for work whose result must not depend on memory. It returns false only
- * if the allowance is then spent, so that its owner knows. */
+ * if the allowance is then spent, so that its owner knows. Other threads leave the memory alone until
+ * allowance_end(). */
 bool allowance_has_copies(size_t copies, size_t bytes);
+/* True while the judge is asked because there is no memory for those copies. */
+bool allowance_lacks_memory(void);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 

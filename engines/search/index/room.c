@@ -59,9 +59,10 @@ static bool is_modest(const struct index *ix, int64_t grown)
 static bool may_grow(void *index, int64_t grown)
 {
     struct index *ix = index;
-    if (!fits_workspace(ix, grown))
+    bool lacks_memory = allowance_lacks_memory();
+    if (!lacks_memory && !fits_workspace(ix, grown))
         ix->suspension.cause = OVER_QUOTA;
-    else if (!headroom_has(reserve_bytes(ix->engine)) && !is_modest(ix, grown))
+    else if (lacks_memory || (!headroom_has(reserve_bytes(ix->engine)) && !is_modest(ix, grown)))
         ix->suspension.cause = OVER_MEMORY;
     return !room_is_suspended(ix);
 }
@@ -143,7 +144,7 @@ bool room_end(struct index *ix)
 /* The text is collected in a buffer that doubles, and is then copied. */
 static bool has_room_to_read(int64_t grown)
 {
-    return grown <= 0 || headroom_has(2 * (size_t)grown);
+    return !allowance_lacks_memory() && (grown <= 0 || headroom_has(2 * (size_t)grown));
 }
 
 static bool may_read_on(void *index, int64_t grown)

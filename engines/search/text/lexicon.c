@@ -117,10 +117,12 @@ static void new_start(struct lexicon *l, uint32_t i)
     l->roots[i].start = start_of(word_at(l->roots[i].leaf, 0));
 }
 
-/* Splits leaf i, moving its upper half into a new leaf. */
-static void split(struct lexicon *l, uint32_t i)
+/* Splits leaf i, and returns the leaf for the word. The upper half moves, unless the word comes after all
+ * others: snapshots list words in order, which would leave each leaf half empty. */
+static uint32_t split(struct lexicon *l, uint32_t i, struct bytes word)
 {
     struct lexicon_leaf *new = insert_leaf(l, i + 1), *old = l->roots[i].leaf;
+    if (i + 2 == l->count && place_in(old, 0, word) == old->used) return i + 1;
     uint32_t at = 0;
     while (at < old->used / 2)
         at += size_at(old, at);
@@ -128,6 +130,7 @@ static void split(struct lexicon *l, uint32_t i)
     memcpy(new->words, old->words + at, new->used);
     old->used = at;
     new_start(l, i + 1);
+    return leaf_of(l, word);
 }
 
 void lexicon_add(struct lexicon *l, struct bytes word, void *item)
@@ -137,10 +140,8 @@ void lexicon_add(struct lexicon *l, struct bytes word, void *item)
     uint32_t size = HEAD_BYTES + (uint32_t)word.len;
     if (l->count == 0) (void)insert_leaf(l, 0);
     uint32_t i = leaf_of(l, word);
-    if (l->roots[i].leaf->used + size + START_BYTES > sizeof l->roots[i].leaf->words) {
-        split(l, i);
-        i = leaf_of(l, word);
-    }
+    if (l->roots[i].leaf->used + size + START_BYTES > sizeof l->roots[i].leaf->words)
+        i = split(l, i, word);
     struct lexicon_leaf *leaf = l->roots[i].leaf;
     uint32_t at = place_in(leaf, 0, word);
     uint8_t *to = leaf->words + at;
