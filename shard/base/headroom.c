@@ -14,7 +14,8 @@
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
 #define UNASKED_BYTES (512u << 10)
 #define WATCH_NS UINT64_C(4000000)
-#define LAST_PART 64u /* No write may take this part of the limit. */
+#define ELEMENT_PART 32u /* Three copies of an element must fit beside a full node's data. */
+#define LAST_PART 64u    /* No write may take this part of the limit. */
 
 _Atomic uint64_t headroom_has_ceiling;
 static _Atomic uint64_t gap = PTRDIFF_MAX;
@@ -209,7 +210,7 @@ bool headroom_lacks_for_backlog(uint64_t bytes)
 
 size_t headroom_element_max(void)
 {
-    return granted == 0 ? PTRDIFF_MAX : max_u64(granted / 16, ELEMENT_MAX_LEAST);
+    return granted == 0 ? PTRDIFF_MAX : max_u64(granted / ELEMENT_PART, ELEMENT_MAX_LEAST);
 }
 
 bool headroom_may_map(size_t bytes)

@@ -80,7 +80,10 @@ void journal__chunks_free(struct journal *j)
 
 void journal__chunks_trim(struct journal *j)
 {
-    while (j->spare_count > SPARE_KEPT) {
+    /* A process near its limit keeps only the chunk that a reservation counts on. */
+    uint32_t least = j->background ? 0 : 1;
+    while (j->spare_count > SPARE_KEPT ||
+           (j->spare_count > least && headroom_is_short(headroom_lately()))) {
         struct journal__chunk *c = j->spare;
         j->spare = c->next;
         j->spare_count--;

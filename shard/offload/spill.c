@@ -95,7 +95,7 @@ static void go_on_writing(struct tier *t)
  * fit together. */
 static bool is_too_large(const struct tier *t, const struct record *r, size_t bytes)
 {
-    return unlikely(bytes > headroom_element_max() / t->shard->count) && !tier__takes_large &&
+    return unlikely(bytes / 2 > headroom_element_max() / t->shard->count) && !tier__takes_large &&
            account_quota(work_memory_for(record_key(r)).tenant) != 0;
 }
 

@@ -1,11 +1,12 @@
 #include "shard/snapshot/effects.h"
 
+#include "shard/base/minmax.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/snapshot/spill.h"
 #include "shard/types/str.h"
 
-/* At most this many large values are read in steps. Further ones are read all at once. */
+/* While so many values are read in steps, further ones below LARGE_BYTES are read at once. */
 #define HELD_MAX 16u
 #define WALK_BUCKETS 16u /* how many buckets of a value one step reads */
 #define RECORD_BYTES (64u << 10)
@@ -14,19 +15,70 @@
 /* Each record repeats the key. With a longer key, records are joined until they outweigh it. */
 #define USUAL_KEY_BYTES 512u
 #define AHEAD_BYTES_MIN (256u << 10)
+#define LARGE_BYTES (512u << 10)
+
+/* ---- An element is copied whole. Near the limit of the process, shards take turns with large ones. */
+
+static _Atomic uint64_t claimed_bytes;
+
+/* Claims room to build and pass on an element. The first claim is always granted. */
+static bool claim(struct snap_effects *c, size_t element_bytes)
+{
+    if (element_bytes < LARGE_BYTES) return true;
+    uint64_t bytes = 2 * min_u64(element_bytes, headroom_element_max());
+    if (bytes <= c->claim_bytes) return true;
+    uint64_t more = bytes - c->claim_bytes, all = atomic_fetch_add(&claimed_bytes, more) + more;
+    if (all > bytes && all > headroom_left() / 2) {
+        claimed_bytes -= more;
+        return false;
+    }
+    c->claim_bytes = bytes;
+    return true;
+}
+
+static void end_claim(struct snap_effects *c)
+{
+    if (likely(c->claim_bytes == 0)) return;
+    /* This returns the freed pages, if the next shard needs them. */
+    if (c->burst_bytes >= LARGE_BYTES) (void)headroom_fits_pages(c->claim_bytes);
+    claimed_bytes -= c->claim_bytes;
+    c->claim_bytes = 0;
+}
+
+static void on_rested(struct timer *t)
+{
+    (void)t;
+}
+
+static bool claim_or_rest(struct snap_effects *c, size_t element_bytes)
+{
+    if (claim(c, element_bytes)) return true;
+    reactor_arm(&c->shard->reactor, &c->rest, 1);
+    return false;
+}
+
+static bool has_room(struct snap_held *h)
+{
+    struct snap_effects *c = container_of(h->owner, struct snap_effects, walk);
+    if (h->walks && h->walk.quiet) return true;
+    return c->burst_bytes < LARGE_BYTES && c->spill == NULL && claim_or_rest(c, h->value_bytes);
+}
 
 /* The receiver slows the steps down, but not the commands that make the walk save values early. */
 static void pass_on(struct shard_tap *t, const struct journal_head *head, bool joined,
                     const struct bytes *args, uint32_t argc)
 {
     struct snap_effects *c = container_of(t, struct snap_effects, in);
-    if (c->spill == NULL && spill_is_due(c->burst_bytes)) c->spill = spill_new();
+    size_t bytes = argc;
+    for (uint32_t i = 0; i < argc; i++)
+        bytes += args[i].len;
+    if (c->spill == NULL && (spill_is_due(c->burst_bytes) || !claim(c, bytes)))
+        c->spill = spill_new();
     if (unlikely(c->spill != NULL)) {
         spill_add(c->spill, head, args, argc);
         return;
     }
-    for (uint32_t i = 0; i < argc; i++)
-        c->burst_bytes += args[i].len + 1;
+    c->burst_bytes += bytes;
     c->out.record(&c->out, head, joined, args, argc);
 }
 
@@ -166,7 +218,9 @@ static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const 
     }
     struct value_pieces at; /* The struct is not zeroed, because its iterators are large. */
     at.begun = at.in_times = false;
-    for (uint32_t i = 0; i < PIECES_AT_ONCE || c->walk.held_count == HELD_MAX; i++)
+    at.at.list.index = 0;
+    bool is_large = value_bytes(r) >= LARGE_BYTES; /* Even its first piece may need a claim. */
+    for (uint32_t i = 0; !is_large && (i < PIECES_AT_ONCE || c->walk.held_count >= HELD_MAX); i++)
         if (!shard_save_piece(c->shard, &c->in, db, slot, r, &at)) return;
     struct snap_held *h = hold(c, db, slot, r);
     h->pieces = at;
@@ -216,8 +270,9 @@ void snap_effects_restate(struct snap_effects *c)
 
 uint64_t snap_effects_ahead_bytes(const struct snap_effects *c, uint64_t most)
 {
+    if (timer_armed(&c->rest)) return 0;
     int64_t part = headroom_lately() / 4 / c->shard->count;
-    return part > (int64_t)most ? most : part > AHEAD_BYTES_MIN ? (uint64_t)part : AHEAD_BYTES_MIN;
+    return min_u64(most, (uint64_t)max_i64(part, AHEAD_BYTES_MIN));
 }
 
 static void drop_spill(struct snap_effects *c)
@@ -226,33 +281,50 @@ static void drop_spill(struct snap_effects *c)
     c->spill = NULL;
 }
 
-/* The walk rests while spilled effects wait. */
-bool snap_effects_step(struct snap_effects *c, uint32_t budget_us)
+static void move_spilled(struct snap_effects *c)
 {
-    c->burst_bytes = 0;
-    if (c->spill == NULL) return snap_walk_step(&c->walk, budget_us) || c->spill != NULL;
+    if (!claim_or_rest(c, spill_next_bytes(c->spill))) return;
+    c->burst_bytes = spill_next_bytes(c->spill);
     enum rc rc = spill_move(c->spill, &c->out);
     if (rc == RC_OK)
         drop_spill(c);
     else if (rc != RC_AGAIN)
         c->rc = rc;
-    return true;
+}
+
+/* The walk pauses while spilled effects wait. A claim that was used lasts until the next step, when the
+ * receiver has taken the element. */
+bool snap_effects_step(struct snap_effects *c, uint32_t budget_us)
+{
+    timer_cancel(c->shard->reactor.timers, &c->rest);
+    end_claim(c);
+    c->burst_bytes = 0;
+    bool more = true;
+    if (c->spill != NULL)
+        move_spilled(c);
+    else
+        more = snap_walk_step(&c->walk, budget_us);
+    if (c->burst_bytes < LARGE_BYTES) end_claim(c);
+    return more || c->spill != NULL || c->claim_bytes > 0;
 }
 
 void snap_effects_give_up(struct snap_effects *c)
 {
     snap_walk_give_up(&c->walk);
     drop_spill(c);
+    end_claim(c);
 }
 
 void snap_effects_begin(struct snap_effects *c)
 {
-    assert(c->spill == NULL);
+    assert(c->spill == NULL && c->claim_bytes == 0);
+    c->rest.fire = on_rested;
     c->in.record = pass_on;
     c->burst_bytes = 0;
     c->rc = RC_OK;
     c->walk = (struct snap_walk){.shard = c->shard,
                                  .piece = save_piece,
+                                 .has_room = has_room,
                                  .engine_record = c->with_engines ? save_engine_record : NULL,
                                  .engine_to = &c->in};
     stat_set(&c->keys, 0);

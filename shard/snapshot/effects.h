@@ -19,6 +19,8 @@ struct snap_effects {
     struct shard_tap in;  /* Takes the walk's effects, for `out` or for the spill. */
     uint64_t burst_bytes; /* What `out` has got since the last step began. */
     struct spill *spill;  /* The effects that wait outside memory, or NULL. */
+    uint64_t claim_bytes; /* The memory that it has claimed for copies of a large element. */
+    struct timer rest;    /* It is armed while the walk waits for the claims of others. */
     enum rc rc;           /* The error that has lost effects. */
     /* the keys saved so far and the keys at the start, which other threads read with stat_get() */
     uint64_t keys, keys_total;
@@ -28,9 +30,11 @@ void snap_effects_begin(struct snap_effects *c);
 /* Saves the engines' definitions. Call it after snap_effects_begin(), in the same pause. */
 void snap_effects_restate(struct snap_effects *c);
 /* Returns how much output may wait for the receiver before the walk pauses. That is `most`, but near
- * the limit of the process all shards together take a quarter of what is left. */
+ * the limit of the process all shards together take a quarter of what is left. It is 0 while the walk
+ * rests, and a timer then wakes the thread. */
 uint64_t snap_effects_ahead_bytes(const struct snap_effects *c, uint64_t most);
-/* Returns true if there is more to do. If it sets `rc`, the caller must discard the output and give up. */
+/* Call it when less than that waits. Returns true if there is more to do.
+ * If it sets `rc`, the caller must discard the output and give up. */
 bool snap_effects_step(struct snap_effects *c, uint32_t budget_us);
 void snap_effects_give_up(struct snap_effects *c);
 

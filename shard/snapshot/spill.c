@@ -1,5 +1,6 @@
 /* The file has blocks that each follow their length and checksum. The newest block is in memory.
- * A block of the queue has whole records: the head, the number of arguments, and each argument after its length. */
+ * The queue consists of batches of one or more blocks. A batch has whole records:
+ * the head, the number of arguments, and each argument after its length. */
 #include "shard/snapshot/spill.h"
 
 #include <errno.h>
@@ -8,6 +9,7 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/minmax.h"
 #include "shard/base/xxh3.h"
 #include "shard/rt/cipher.h"
 
@@ -22,6 +24,8 @@ struct spill {
     enum rc rc;
     struct spill_range unread;
     struct buf newest;
+    struct buf batch_sizes; /* A size_t for each batch in the file. */
+    size_t batches_moved, open_bytes;
 };
 
 static void fail(struct spill *s, int error)
@@ -33,7 +37,10 @@ struct spill *spill_new(void)
 {
     char name[] = "spill-XXXXXX";
     struct spill *s = mem_alloc(MEM_JOURNAL, sizeof *s);
-    *s = (struct spill){.fd = mkostemp(name, O_CLOEXEC), .rc = RC_OK, .newest.tag = MEM_JOURNAL};
+    *s = (struct spill){.fd = mkostemp(name, O_CLOEXEC),
+                        .rc = RC_OK,
+                        .newest.tag = MEM_JOURNAL,
+                        .batch_sizes.tag = MEM_JOURNAL};
     if (s->fd < 0 || unlink(name) != 0) fail(s, errno);
     return s;
 }
@@ -42,6 +49,7 @@ void spill_free(struct spill *s)
 {
     if (s->fd >= 0) (void)close(s->fd);
     buf_free(&s->newest);
+    buf_free(&s->batch_sizes);
     mem_free(MEM_JOURNAL, s, sizeof *s);
 }
 
@@ -72,19 +80,36 @@ enum rc spill_write(struct spill *s, struct bytes block, struct spill_range *out
     return s->rc;
 }
 
+static void write_newest(struct spill *s)
+{
+    s->rc = spill_write(s, buf_bytes(&s->newest), &(struct spill_range){0});
+    s->newest.len = 0;
+}
+
+static void add_bytes(struct spill *s, const void *from, size_t len)
+{
+    s->open_bytes += len;
+    for (size_t at = 0, n; at < len; at += n) {
+        if (s->newest.len == SPILL_BLOCK_BYTES) write_newest(s);
+        n = min_u64(len - at, SPILL_BLOCK_BYTES - s->newest.len);
+        buf_add(&s->newest, (const uint8_t *)from + at, n);
+    }
+}
+
 void spill_add(struct spill *s, const struct journal_head *head, const struct bytes *args,
                uint32_t argc)
 {
     if (s->rc != RC_OK) return;
-    buf_add(&s->newest, head, sizeof *head);
-    buf_add(&s->newest, &argc, sizeof argc);
+    add_bytes(s, head, sizeof *head);
+    add_bytes(s, &argc, sizeof argc);
     for (uint32_t i = 0; i < argc; i++) {
-        buf_add(&s->newest, &args[i].len, sizeof args[i].len);
-        buf_add_bytes(&s->newest, args[i]);
+        add_bytes(s, &args[i].len, sizeof args[i].len);
+        add_bytes(s, args[i].data, args[i].len);
     }
-    if (s->newest.len < SPILL_BLOCK_BYTES) return;
-    s->rc = spill_write(s, buf_bytes(&s->newest), &(struct spill_range){0});
-    s->newest.len = 0;
+    if (s->open_bytes < SPILL_BLOCK_BYTES / 8 * 7) return;
+    write_newest(s);
+    buf_add(&s->batch_sizes, &s->open_bytes, sizeof s->open_bytes);
+    s->open_bytes = 0;
 }
 
 /* ---- Reading */
@@ -137,18 +162,39 @@ static void pass_block(struct shard_tap *to, const struct buf *block)
     buf_free(&args);
 }
 
-enum rc spill_move(struct spill *s, struct shard_tap *to)
+size_t spill_next_bytes(const struct spill *s)
+{
+    size_t bytes = s->open_bytes, at = s->batches_moved * sizeof bytes;
+    if (at < s->batch_sizes.len) take(&s->batch_sizes, &at, &bytes, sizeof bytes);
+    return bytes;
+}
+
+static enum rc read_batch(struct spill *s, struct buf *out)
 {
     struct buf block = {.tag = MEM_JOURNAL};
+    size_t bytes = spill_next_bytes(s);
+    enum rc rc = buf_try_room(out, bytes) ? RC_OK : RC_NOMEM;
+    for (; rc == RC_OK && out->len < bytes; block.len = 0) {
+        rc = spill_read(s, &s->unread, &block);
+        buf_add_bytes(out, buf_bytes(&block));
+    }
+    s->batches_moved++;
+    buf_free(&block);
+    return rc;
+}
+
+enum rc spill_move(struct spill *s, struct shard_tap *to)
+{
+    struct buf batch = {.tag = MEM_JOURNAL};
     if (s->rc != RC_OK) return s->rc;
     if (s->unread.begin == s->unread.end) {
         pass_block(to, &s->newest);
-        s->newest.len = 0;
+        s->newest.len = s->open_bytes = 0;
         return RC_OK;
     }
-    s->rc = spill_read(s, &s->unread, &block);
-    if (s->rc == RC_OK) pass_block(to, &block);
-    buf_free(&block);
+    s->rc = read_batch(s, &batch);
+    if (s->rc == RC_OK) pass_block(to, &batch);
+    buf_free(&batch);
     return s->rc == RC_OK ? RC_AGAIN : s->rc;
 }
 

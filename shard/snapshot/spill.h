@@ -20,6 +20,7 @@ struct spill;
 struct spill *spill_new(void);
 void spill_add(struct spill *s, const struct journal_head *head, const struct bytes *args,
                uint32_t argc);
+size_t spill_next_bytes(const struct spill *s); /* What the next spill_move() moves. */
 /* Moves the oldest records to `to`. Returns RC_AGAIN if more remain, and RC_OK if none does. Any
  * other result means that records are lost. */
 MUST_CHECK enum rc spill_move(struct spill *s, struct shard_tap *to);

@@ -75,6 +75,7 @@ struct snap_held *snap_hold(struct snap_walk *w, const struct record *r)
     h->link = w->held_end;
     h->owner = w;
     h->walks = h->detached = h->is_written = false;
+    h->value_bytes = value_bytes(r);
     h->copy = NULL;
     buf_init(&h->bytes, MEM_JOURNAL);
     buf_init(&h->joined, MEM_JOURNAL);
@@ -112,9 +113,11 @@ bool snap_walk_step(struct snap_walk *w, uint32_t budget_us)
 {
     const struct clock *clock = w->shard->reactor.clock;
     uint64_t until_ns = clock_mono_ns(clock) + (uint64_t)budget_us * 1000;
-    while (step(w))
-        if (clock_mono_ns(clock) >= until_ns) return true;
-    return false;
+    while (w->held == NULL || w->has_room == NULL || w->has_room(w->held)) {
+        if (!step(w)) return false;
+        if (clock_mono_ns(clock) >= until_ns) break;
+    }
+    return true;
 }
 
 struct snap_progress snap_progress_of(const struct shard *s, uint64_t saved_bytes)

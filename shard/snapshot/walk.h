@@ -20,6 +20,7 @@ struct snap_held {
     /* A command has changed or deleted the record. A list continues to be saved from `copy`. */
     bool detached;
     bool is_written; /* The first piece was also the last. */
+    size_t value_bytes;
     struct record *copy;
     struct list_iter *list_at;
 
@@ -40,6 +41,8 @@ struct snap_walk {
     struct shard *shard;
     /* Writes the next piece of a held value. Returns whether there is more. */
     bool (*piece)(struct snap_held *h);
+    /* Optional. If it returns false, the step ends before that piece. */
+    bool (*has_room)(struct snap_held *h);
     /* Receives the state that engines keep apart from the keys. If it is NULL, that state is left
      * out. */
     void (*engine_record)(void *to, uint8_t engine, const struct engine_record *u);

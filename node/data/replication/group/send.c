@@ -115,10 +115,8 @@ static bool may_walk(const struct flow_source *source)
     const struct flow_lane *lane = source->walk_for;
     if (!source->walks || lane == NULL) return source->walks;
     assert(lane->snapshot_due && lane->snapshot_sent <= lane->snapshot.end);
-    return lane->snapshot.end - lane->snapshot_sent <
-           (yields_to_clients(source)
-                ? SHORT_SEND_BYTES
-                : snap_effects_ahead_bytes(&source->walk, SNAPSHOT_AHEAD_BYTES));
+    uint64_t most = yields_to_clients(source) ? SHORT_SEND_BYTES : SNAPSHOT_AHEAD_BYTES;
+    return lane->snapshot.end - lane->snapshot_sent < snap_effects_ahead_bytes(&source->walk, most);
 }
 
 /* Returns the time that the snapshot may use in this event-loop iteration. A slice delays both

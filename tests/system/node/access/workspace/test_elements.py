@@ -1,4 +1,4 @@
-"""Under a BYTES quota, an element that cannot be saved in pieces may take a sixteenth of the process's memory."""
+"""Under a BYTES quota, an element that cannot be saved in pieces may take a thirty-second of the process's memory."""
 import pytest
 
 from moonlib.container import in_container
@@ -6,8 +6,8 @@ from moonlib.server import start_process
 from moonlib.workspaces import Workspace, refusal
 
 MIB = 1 << 20
-LIMIT = 160 * MIB
-MOST = LIMIT // 16
+LIMIT = 320 * MIB
+MOST = LIMIT // 32
 SETTINGS = ["--maxmemory-work", "120mb", "--workspace-time-share", 100, "--save", "", "--enable-debug-command", "yes"]
 LARGE, HALF = b"x" * (MOST + 1), b"y" * (MOST // 2 + 1)
 TOO_LARGE = "cannot be saved in pieces"

@@ -1,0 +1,94 @@
+"""What a tenant has stored within its limits can be saved and loaded after a neighbour has filled the node."""
+import json
+import os
+
+import pytest
+
+from moonlib.container import in_container, peak_bytes
+from moonlib.server import start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace, refusal
+from system.node.access.workspace.test_container_loads import checkpoint
+
+LIMIT, ELEMENT_BYTES = 160 << 20, (5 << 20) - 5000
+NAME = "n" * 900
+
+
+def start(folder, shards):
+    return start_process(shards=shards, appendonly="yes", folder=folder, prefix=in_container(LIMIT),
+                         args=["--maxmemory", "128mb", "--auto-aof-rewrite-percentage", 0, "--enable-debug-command", "yes"])
+
+
+def store_elements(tenant, write):
+    """The operator writes them, because the tenant would have to wait for memory in between."""
+    with tenant.server.client() as c:
+        for i in range(12):
+            name, key, *rest = write.format(i).split()
+            c.call(name, tenant.prefix + key.encode(), *rest, os.urandom(ELEMENT_BYTES // 2).hex())
+
+
+def fill_and_save(tenant):
+    """Returns the digest of the data."""
+    keys = ((122 << 20) - tenant.info()["bytes"]) >> 15
+    assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(keys)])) == {0}
+    checkpoint(tenant.admin)
+    assert peak_bytes(tenant.server) < LIMIT
+    return tenant.admin.call("DEBUG", "DIGEST")
+
+
+@pytest.mark.parametrize("write", ["RPUSH k{}", *(pytest.param(write, marks=pytest.mark.full) for write in ("HSET k f{}", "XADD k{} * f", "ARSET k{} 1"))])
+def test_shards_take_turns_with_large_elements(tmp_path, write):
+    with start(tmp_path, 5) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", "100mb")
+        store_elements(tenant, write)
+        digest = fill_and_save(tenant)
+    with start(tmp_path, 5) as node:
+        assert node.client().call("DEBUG", "DIGEST") == digest
+        assert peak_bytes(node) < LIMIT
+
+
+def test_an_index_of_long_tags_is_suspended_in_time(tmp_path):
+    with start(tmp_path, 5) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", "64mb")
+        store_elements(tenant, "HSET k{} tag")
+        fill_and_save(tenant)
+        c = tenant.client()
+        c.call("FT.CREATE", "tags", "SCHEMA", "tag", "TAG", "SORTABLE")
+        until(lambda: b"does not fit the memory" in c.call_raw("FT.SEARCH", "tags", "*", "NOCONTENT"))
+        assert peak_bytes(node) < LIMIT
+
+
+def test_a_large_document_enters_history_in_pieces(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "60mb")
+        c = tenant.client()
+        c.call("JSON.SET", "k", "$", "[]")
+        for _ in range(380):
+            c.call("JSON.ARRAPPEND", "k", "$", json.dumps("v" * 90_000))
+        assert c.pipeline([("TEMPORAL.RETAIN", "k", 10 ** 9), ("DEL", "k")]) == [b"OK", 1]
+        fill_and_save(tenant)
+
+
+def test_the_pieces_make_the_document(tmp_path):
+    document = {"text": "é" * 1_500_000, "deep": [{"items": [{"n": i, "s": "v" * 200} for i in range(12_000)]}], "last": 1}
+    with start(tmp_path, 2) as node, node.client() as c:
+        c.pipeline([("JSON.SET", "k", "$", json.dumps(document)), ("EXPIRE", "k", 9999), ("TEMPORAL.RETAIN", "k", 10 ** 9)])
+        then, _ = c.pipeline([("TEMPORAL.SNAPSHOT_AT",), ("DEL", "k")])
+    with start(tmp_path, 2) as node:
+        assert json.loads(node.client().call("TEMPORAL.GET", "k", "AS_OF", then)) == document
+
+
+SWELLING = {  # Each takes several times as much memory as history.
+    "numbers": lambda: [("RPUSH", "k", *[-2 ** 62] * 2000)] * 750,
+    "times": lambda: [("HSETEX", "k", "EX", 9999 + i, "FIELDS", 1, f"{i}{NAME}", 1) for i in range(15_000)],
+    "consumers": lambda: [("XGROUP", "CREATE", "k", NAME, 0, "MKSTREAM"), *[("XGROUP", "CREATECONSUMER", "k", NAME, i) for i in range(40_000)]],
+}
+
+
+@pytest.mark.parametrize("value", SWELLING)
+def test_a_deletion_is_refused_if_its_history_is_far_above_the_quota(tmp_path, value):
+    with start(tmp_path, 2) as node, Workspace(node, "BYTES", "16mb").client() as c:
+        assert not [reply for reply in c.pipeline_raw(SWELLING[value]()) if reply.startswith(b"-")]
+        c.call("TEMPORAL.RETAIN", "k", 10 ** 9)
+        assert "quota exceeded by far" in refusal(c, "DEL", "k")
+        assert c.pipeline([("TEMPORAL.RETAIN", "k", 0), ("DEL", "k")]) == [b"OK", 1]
