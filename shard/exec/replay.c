@@ -7,6 +7,8 @@
  * u16, { log u16, logs u16 } … }, names the WALs that those slots came from. */
 #include "shard/exec/replay.h"
 
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
@@ -185,7 +187,8 @@ static enum rc explain(struct exec *x, const struct journal_record *u, struct bu
     run_exempt(x);
     struct bytes said = buf_bytes(&text);
     enum rc rc = RC_CORRUPT;
-    if (said.len > 4 && memcmp(said.data, "-OOM", 4) == 0) rc = RC_NOMEM;
+    /* A command that succeeds the second time has lacked memory too. */
+    if (!reply.errored || (said.len > 4 && memcmp(said.data, "-OOM", 4) == 0)) rc = RC_NOMEM;
     if (rc == RC_CORRUPT)
         buf_addf(why, "%s at %llu is refused: %.*s", x->spec->name, (unsigned long long)u->lsn,
                  (int)said.len, (const char *)said.data);
@@ -287,6 +290,22 @@ bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u)
     if (slot_shard(key.slot, s->count) != s->index) return true;
     bool reads = spec == NULL || !(spec->flags & CMD_NO_VALUE) || engines_need_value(s, &key);
     return !reads || db_prefetch_value(s->ks, &key);
+}
+
+#define FREEING_PART 64u
+#define FREEING_WAIT_MS 3000u /* A cursor can keep a dropped index for much longer. */
+
+bool shard_awaits_freeing(const struct shard *s, uint64_t *since_ms)
+{
+    int64_t freeing = s->shared->freeing;
+    if (likely(freeing <= (int64_t)(memory_budget.process_bytes / FREEING_PART)) ||
+        (uint64_t)freeing + headroom_reserve() < headroom_left()) {
+        *since_ms = 0;
+        return false;
+    }
+    uint64_t now_ms = clock_mono_ns(s->reactor.clock) / 1000000;
+    if (*since_ms == 0) *since_ms = now_ms;
+    return now_ms < *since_ms + FREEING_WAIT_MS;
 }
 
 bool shard_apply_admitted(struct shard *s, struct journal_record u)
@@ -411,6 +430,7 @@ struct shard_replay {
     uint32_t argv_cap;
     uint64_t records;
     bool (*takes)(void *ctx, const struct journal_record *u);
+    replay_gathered *gathered;
     void *takes_ctx;
     struct tag_rules rules; /* The tag rules at the place that the replay has reached. */
 };
@@ -448,11 +468,20 @@ static bool replay_record(void *ctx, const struct journal_record *record)
     return p->bad == NULL;
 }
 
+static void on_gathered(void *ctx, const struct journal_record *u, size_t bytes)
+{
+    const struct shard_replay *p = ctx;
+    if (p->gathered != NULL) p->gathered(p->takes_ctx, u, bytes);
+}
+
 enum rc shard_replay_begin(struct shard *s, struct journal_set *set, struct shard_replay **out)
 {
     struct shard_replay *p = mem_zalloc(MEM_EXEC, sizeof *p);
-    struct journal_replay_opts opts = {
-        .shard = s->index, .shards = s->count, .apply = replay_record, .ctx = p};
+    struct journal_replay_opts opts = {.shard = s->index,
+                                       .shards = s->count,
+                                       .apply = replay_record,
+                                       .gathered = on_gathered,
+                                       .ctx = p};
     enum rc rc = journal_replay_open(set, s->io, &opts, &p->log);
     if (rc != RC_OK) {
         mem_free(MEM_EXEC, p, sizeof *p);
@@ -472,6 +501,11 @@ void shard_replay_divert(struct shard_replay *p,
 {
     p->takes = takes;
     p->takes_ctx = ctx;
+}
+
+void shard_replay_on_gathered(struct shard_replay *p, replay_gathered *gathered)
+{
+    p->gathered = gathered;
 }
 
 enum rc shard_replay_step(struct shard_replay *p, uint32_t budget_us, bool *more_out,

@@ -36,6 +36,10 @@ MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_record *u, 
  * reading that value. Ask again in a millisecond. */
 bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u);
 
+/* Returns true if a replica should first free what it has deleted. Its primary may have done so long
+ * before the next record. The caller keeps *since_ms, by which the wait is limited. */
+bool shard_awaits_freeing(const struct shard *s, uint64_t *since_ms);
+
 /* Replays one WAL record as recovery does, without logging it. Returns false if its command
  * fails. */
 MUST_CHECK bool shard_run_record(struct shard *s, struct journal_record u);
@@ -48,6 +52,9 @@ MUST_CHECK bool shard_apply_admitted(struct shard *s, struct journal_record u);
  * true is not replayed. */
 void shard_replay_divert(struct shard_replay *p,
                          bool (*takes)(void *ctx, const struct journal_record *u), void *ctx);
+/* Sets journal_replay_opts.gathered, which gets the context of shard_replay_divert(). */
+typedef void replay_gathered(void *ctx, const struct journal_record *u, size_t bytes);
+void shard_replay_on_gathered(struct shard_replay *p, replay_gathered *gathered);
 
 /* A fast path for loading a snapshot. Applies up to `max` encoded WAL records
  * (shard/journal/record.h), and stops at the first that is not a plain SET of a new key. It

@@ -98,6 +98,9 @@ struct journal_replay;
 struct journal_replay_opts {
     uint32_t shard, shards;
     bool (*apply)(void *ctx, const struct journal_record *u);
+    /* Optional. Called after each frame of a record group that spans frames, with the bytes that are
+     * now in memory. They are 0 once it is applied. Only the time and the logs of `u` are set. */
+    void (*gathered)(void *ctx, const struct journal_record *u, size_t bytes);
     void *ctx;
 };
 MUST_CHECK enum rc journal_replay_open(struct journal_set *set, struct io *io,

@@ -186,11 +186,15 @@ static enum rc replay_frame(struct journal_replay *r, struct buf *why)
 {
     struct journal__walk *w = &r->lanes[r->log].walk;
     uint64_t before = w->lsn;
+    uint16_t logs = r->set->manifest.generations[r->generation].logs;
+    bool had_chain = w->chain.len > 0;
     enum rc rc = journal__walk_frame(w);
-    if (rc == RC_OK)
-        rc = journal__walk_records(w, r->set->manifest.generations[r->generation].logs,
-                                   replay_record, r);
+    if (rc == RC_OK) rc = journal__walk_records(w, logs, replay_record, r);
     if (rc != RC_OK) return stopped(r, rc, why);
+    if (unlikely(had_chain || w->chain.len > 0) && r->opts.gathered != NULL) {
+        const struct journal_record u = {.wall_ms = w->chain_hlc_us / 1000, .logs = logs};
+        r->opts.gathered(r->opts.ctx, &u, w->lsn < r->apply_end ? w->chain.len : 0);
+    }
     r->done_bytes += w->lsn - before;
     return RC_OK;
 }

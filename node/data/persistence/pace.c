@@ -22,6 +22,7 @@
 
 #define STEPS_PART 32u
 #define STEP_BYTES_MIN (256 << 10)
+#define EXCESS_PART 16u
 #define FREEING_WAITS_MAX 200u
 
 static struct pace {
@@ -43,6 +44,7 @@ static struct pace {
 } paces[SHARDS_MAX];
 
 static _Atomic uint64_t steps; /* How many all shards together have taken. */
+static struct pace *_Atomic gathering;
 static _Thread_local struct pace *own;
 
 static bool is_ahead(const struct pace *p, bool of_blocked)
@@ -67,6 +69,21 @@ static void stop_if_outgrown(const struct pace *p, size_t more)
         "can load keys together that never existed at the same time. Nothing is lost: start "
         "with shards %u, run BGREWRITEAOF and then change it, or give this node more memory",
         p->other_shards, node.shards, p->other_shards);
+    _exit(1);
+}
+
+/* Each shard keeps a copy of all definitions, so more shards can take workspaces far above their quotas.
+ * The neighbours would pay for that. */
+static void stop_if_multiplied(const struct pace *p, uint32_t logs)
+{
+    if (memory_budget.excess <= (int64_t)(p->most_bytes / EXCESS_PART)) return;
+    bool is_full = db_tier(p->shard->ks) == NULL && budget_use().lasting > p->most_bytes;
+    if (!is_full && headroom_has(0)) return;
+    log_warning("recovery",
+                "the data of %u{logs} shards do not fit into memory with shards %u{shards}, "
+                "because each keeps all definitions of indexes, synonyms and dictionaries. "
+                "Nothing is lost: start with shards %u, or give this node more memory",
+                logs, node.shards, logs);
     _exit(1);
 }
 
@@ -109,9 +126,8 @@ static void collect_history(struct pace *p, int64_t stamp_ms)
     p->collected_steps = steps;
 }
 
-static bool before_record(void *pace, const struct journal_record *u)
+static void reach(struct pace *p, const struct journal_record *u)
 {
-    struct pace *p = pace;
     bool is_in_wal = shard_replay_bytes(p->replay) >= p->checkpoint_bytes;
     bool is_in_order = is_in_wal && u->logs == node.shards;
     p->other_shards = is_in_wal && !is_in_order ? u->logs : 0;
@@ -119,8 +135,43 @@ static bool before_record(void *pace, const struct journal_record *u)
     if (unlikely(p->history_bytes > 0) && is_in_wal) collect_history(p, u->wall_ms);
     atomic_store_explicit(&p->at_ms, is_in_order ? u->wall_ms : 0, memory_order_relaxed);
     atomic_store_explicit(&p->is_blocked, false, memory_order_relaxed);
+}
+
+static bool before_record(void *pace, const struct journal_record *u)
+{
+    struct pace *p = pace;
+    if (unlikely(u->logs < node.shards)) stop_if_multiplied(p, u->logs);
+    reach(p, u);
     wait_if_grown(p, 0, p->wait);
     return false;
+}
+
+/* A shard that is blocked or further on may be waiting for this one, so it loses its turn. */
+static bool take_turn(struct pace *p)
+{
+    struct pace *other = gathering;
+    return (other == NULL || other->is_blocked || other->at_ms > p->at_ms) &&
+           atomic_compare_exchange_strong(&gathering, &other, p);
+}
+
+static void end_turn(struct pace *p)
+{
+    (void)atomic_compare_exchange_strong(&gathering, &p, NULL);
+}
+
+/* A record group is read whole before it is applied. One shard at a time reads one that exceeds a step. */
+static void on_gathered(void *pace, const struct journal_record *u, size_t bytes)
+{
+    struct pace *p = pace;
+    if (bytes == 0 && gathering == p) {
+        (void)headroom_fits_pages(2 * headroom_reserve()); /* This returns the freed pages. */
+        end_turn(p);
+    }
+    if ((int64_t)bytes < p->step_bytes || gathering == p) return;
+    reach(p, u);
+    wait_if_grown(p, bytes, p->wait);
+    while (!take_turn(p) && p->wait(p->shard))
+        continue;
 }
 
 static bool sleep_in_command(struct shard *s)
@@ -150,6 +201,7 @@ void pace_begin(struct shard *s, struct shard_replay *replay, pace_wait *wait)
     own->step_bytes = (int64_t)(limit / STEPS_PART / node.shards);
     if (own->step_bytes < STEP_BYTES_MIN) own->step_bytes = STEP_BYTES_MIN;
     shard_replay_divert(replay, before_record, own);
+    shard_replay_on_gathered(replay, on_gathered);
     mem_before_large_data = before_large_block;
 }
 

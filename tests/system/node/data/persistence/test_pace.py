@@ -1,9 +1,14 @@
 """A start needs about as much memory as the node had, although each shard replays a log of its own."""
+import itertools
+import random
+
 import pytest
 
 from moonlib.container import in_container, peak_bytes
 from moonlib.server import StartFailed, start_process
 from moonlib.together import let_pass, until
+from moonlib.workspaces import Workspace
+from system.node.access.workspace.test_container_loads import checkpoint
 
 LIMIT = 160 << 20
 FILLS = {
@@ -94,6 +99,49 @@ def test_history_outlasts_a_short_rule_that_was_lengthened(tmp_path, shards):
         let_pass(3, "the short rule would let the first values go")
     with start(tmp_path, shards) as node:
         assert node.client().pipeline([("TEMPORAL.GET", key, "AS_OF", then) for key in keys]) == [b"first"] * len(keys)
+
+
+def test_large_records_are_not_read_together(tmp_path):
+    with start(tmp_path, 5) as node, node.client() as c:
+        old = [f"{{old}}{i}" for i in range(3600)]
+        assert set(c.pipeline([("SETBIT", key, 256_000 - bit, 1) for bit in range(10) for key in old])) == {0}
+        c.call("DEL", *old)
+        for i in range(9):
+            until(lambda i=i: c.call_raw("SET", i, bytes(10_000_000)) == b"+OK\r\n")
+            let_pass(0.05, "the records get different times")
+    check_start(tmp_path, 5, [b"%d" % i for i in range(9)])
+
+
+def fill_with_definitions(node, definition):
+    """Fills the quota of one workspace with definitions, and the rest of the node with 2,950 keys of another."""
+    tenant = Workspace(node, "BYTES", "16mb")
+    with tenant.client() as c:
+        assert "quota" in next(str(reply) for i in itertools.count() if (reply := c.call_raw(*definition(i))).startswith(b"-"))
+    assert set(Workspace(node, "SPREAD").client().pipeline([("SETBIT", i, 256_000, 1) for i in range(2950)])) == {0}
+    checkpoint(tenant.admin)
+    return tenant
+
+
+def test_definitions_on_more_shards_cost_the_neighbours_no_key(tmp_path):
+    with start(tmp_path, 2) as node:
+        fill_with_definitions(node, lambda i: ("FT.CREATE", i, "SCHEMA", "t", "TEXT"))
+    with pytest.raises(StartFailed, match="each keeps all definitions.* start with shards 2"):
+        start(tmp_path, 8).kill()
+    with start(tmp_path, 4, "--maxmemory-policy", "allkeys-lru") as node:
+        assert node.client().pipeline([("SET", "k", 1), ("DBSIZE",)]) == [b"OK", 2951]
+
+
+def test_a_dictionary_does_not_grow_at_a_start(tmp_path):
+    def words(seed):
+        rng = random.Random(seed)
+        return [rng.randbytes(30).hex() for _ in range(1000)]
+
+    with start(tmp_path, 2) as node:
+        tenant = fill_with_definitions(node, lambda i: ("FT.DICTADD", "words", *words(i)))
+        before = tenant.info()["bytes"]
+    with start(tmp_path, 2) as node:
+        assert tenant.info(node)["bytes"] <= before
+        assert tenant.client(node).call("FT.DICTDEL", "words", *words(7)) == 1000
 
 
 def test_a_record_that_lacks_memory_is_not_called_damaged(tmp_path):
