@@ -15,11 +15,16 @@ static struct level {
 } levels[SHARDS_MAX];
 static atomic_bool is_due;
 
+int64_t flow__step_bytes(void)
+{
+    return (int64_t)(memory_budget.process_bytes / STEPS_PART / node.shards);
+}
+
 void flow__align_if_shrunk(const struct flow_worker *fw)
 {
     const struct keyspace *ks = fw->worker->shard.ks;
     struct level *l = &levels[fw->worker->index];
-    int64_t step = (int64_t)(memory_budget.process_bytes / STEPS_PART / node.shards);
+    int64_t step = flow__step_bytes();
     if (step == 0 || node.shards == 1) return;
     int64_t grown = db_grown_bytes(ks), most = l->bytes + grown - l->grown;
     l->bytes = (int64_t)db_data_bytes(ks);

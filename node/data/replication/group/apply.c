@@ -16,6 +16,7 @@
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/hold.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
@@ -25,7 +26,10 @@
 /* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
 #define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
+#define BATCH_GROWTH_BYTES (512 << 10) /* After so much, offloading gets its turn. */
 #define QUEUE_BYTES (4u << 20)
+#define BLOCK_COPIES 6u /* A buffer that doubles, the value, and its reservation in the WAL. */
+#define NO_FLOW UINT32_MAX
 /* While a shard waits for an offloaded value, it also starts reading the values for this many later
  * record groups. */
 #define READ_AHEAD_GROUPS 1024u
@@ -56,7 +60,8 @@ static struct applier { /* The apply state of one shard. */
     uint32_t turn;
     /* The next slot to check while a repair deletes the old keys of its slots. */
     uint32_t drop_slot;
-    uint64_t drop_cursor;
+    uint64_t drop_cursor, freeing_since_ms;
+    int64_t grown_at_wait; /* db_grown_bytes() when it last waited for the other readers. */
     /* The shards of the last multi-shard apply, if it used up its time slice. */
     uint64_t busy_shards;
     struct buf args; /* Scratch array of struct bytes. */
@@ -73,6 +78,7 @@ static struct stop {
 /* The number of readers that have not reached the end of their snapshot. */
 static _Atomic uint32_t snapshots_left;
 static atomic_bool damaged;
+static _Atomic uint32_t large_block_flow = NO_FLOW;
 
 /* ---- The queue of received blocks. */
 
@@ -104,12 +110,32 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
 
 /* In a small process, the queues of all flows together get a sixteenth of the memory. A queue keeps
  * its newest block, so it must have room for more than one. */
-uint64_t flow__queue_bytes_max(void)
+static uint64_t queue_bytes_max(void)
 {
     uint64_t process = memory_budget.process_bytes;
     uint64_t part = process / 16 / (flows.count > 0 ? flows.count : 1);
     if (process == 0 || part > QUEUE_BYTES) return QUEUE_BYTES;
     return part > 2 * FLOW_BODY_MAX ? part : 2 * FLOW_BODY_MAX;
+}
+
+/* A block is received whole. Unless memory is plentiful, only one flow at a time takes one that exceeds
+ * its queue. A flow that has stopped at a transaction needs the others to go on, so it has no turn. */
+bool flow__may_receive(struct flow_worker *fw, uint32_t flow)
+{
+    const struct flow_inlet *in = &flow_replica.inlets[flow];
+    uint64_t most = queue_bytes_max();
+    uint32_t turn = large_block_flow;
+    if (in->queued_bytes > most) return false;
+    if (likely(in->partial.len <= most)) {
+        if (turn == flow) (void)atomic_compare_exchange_strong(&large_block_flow, &turn, NO_FLOW);
+        return true;
+    }
+    if (turn == flow || in->partial.len * BLOCK_COPIES * flows.count < headroom_left()) return true;
+    if (stops[flow].readers == 0 && (turn == NO_FLOW || stops[turn].readers != 0) &&
+        atomic_compare_exchange_strong(&large_block_flow, &turn, flow))
+        return true;
+    flow__retry(fw);
+    return false;
 }
 
 static void leave_block(struct reader *r, uint32_t flow)
@@ -121,7 +147,7 @@ static void leave_block(struct reader *r, uint32_t flow)
     if (atomic_fetch_sub(&b->readers, 1) > 1) return;
     assert(flow_replica.inlets[flow].queued_bytes >= sizeof *b + b->bytes.len);
     if (atomic_fetch_sub(&flow_replica.inlets[flow].queued_bytes, sizeof *b + b->bytes.len) >
-        flow__queue_bytes_max())
+        queue_bytes_max())
         flow__wake(UINT64_C(1) << flow % node.shards);
     buf_free(&b->bytes);
     mem_free(MEM_JOURNAL, b, sizeof *b);
@@ -369,6 +395,31 @@ static void apply_alone(struct flow_worker *fw, uint32_t flow, const struct flow
     pass_group(fw, flow, g);
 }
 
+static bool awaits_freeing(const struct shard *s)
+{
+    return unlikely(s->shared->freeing > 0 || appliers[s->index].freeing_since_ms != 0) &&
+           shard_awaits_freeing(s, &appliers[s->index].freeing_since_ms);
+}
+
+/* A primary with one shard logs no alignments (align.c). So each time that a shard has grown, it lets the
+ * other readers of that flow reach it. */
+static bool waits_for_other_readers(struct flow_worker *fw)
+{
+    const struct shard *s = &fw->worker->shard;
+    struct applier *a = &appliers[s->index];
+    if (likely(flows.count > 1) || flow__step_bytes() == 0) return false;
+    int64_t grown = db_grown_bytes(s->ks);
+    if (grown < a->grown_at_wait) a->grown_at_wait = grown;
+    if (grown - a->grown_at_wait < flow__step_bytes()) return false;
+    for (uint32_t i = 0; i < node.shards; i++) {
+        if (stat_get(&flow__worker(i)->applied[0]) >= fw->applied[0]) continue;
+        flow__retry(fw);
+        return true;
+    }
+    a->grown_at_wait = grown;
+    return false;
+}
+
 /* Applies one batch from a replication stream. Returns false if there was nothing to do. The batch
  * is a single record group in the local WAL, so shard_apply() never returns RC_AGAIN for it. */
 static bool apply_batch(struct flow_worker *fw, uint32_t flow)
@@ -379,6 +430,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     uint32_t count = 0;
     assert(appliers[s->index].drop_slot == SLOT_COUNT);
     if (!flow__reads(fw, flow) || r->stands || !has_records(r, flow)) return false;
+    if (r->block->type == FLOW_RECORDS && waits_for_other_readers(fw)) return false;
     if (r->block->type == FLOW_SNAPSHOT && load_strings(s, r)) return true;
     if (unlikely(r->block->type == FLOW_COMPARE)) {
         flow__compare_check(fw, flow, buf_bytes(&r->block->bytes));
@@ -402,9 +454,11 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     if (unlikely(db_tier(s->ks) != NULL)) count = count_resident(fw, flow, groups, count);
     if (count == 0) return false;
     shard_tx_begin(s, 0, 0);
-    for (uint32_t i = 0; i < count; i++)
+    int64_t grown_max = db_grown_bytes(s->ks) + BATCH_GROWTH_BYTES;
+    for (uint32_t i = 0; i < count && db_grown_bytes(s->ks) < grown_max && !awaits_freeing(s); i++)
         apply_alone(fw, flow, &groups[i]);
     shard_tx_end(s);
+    if (unlikely(db_grown_bytes(s->ks) >= grown_max)) db_keep_up(s->ks, 0);
     return true;
 }
 
@@ -459,7 +513,7 @@ static bool apply_some(struct flow_worker *fw)
 
 static bool is_keeping_up(const struct shard *s)
 {
-    return !key_locks_any(&s->locks) && !db_is_behind(s->ks) &&
+    return !key_locks_any(&s->locks) && !db_is_behind(s->ks) && !awaits_freeing(s) &&
            (s->journal == NULL || !journal_behind(s->journal));
 }
 
@@ -483,9 +537,10 @@ static bool may_apply(struct flow_worker *fw)
 struct held {
     /* Masks of the held shards, and of the further shards that their pending transactions need. */
     uint64_t shards, wanted;
-    uint64_t txid;  /* The id of the transaction in the local WALs. */
-    bool has_begun; /* The transaction in the local WALs is open. */
-    bool is_over;   /* No more records may be added to the local transaction. */
+    uint64_t txid;    /* The id of the transaction in the local WALs. */
+    bool has_begun;   /* The transaction in the local WALs is open. */
+    int64_t data_max; /* The value of mem_thread_data_bytes() at which it ends. */
+    bool is_over;     /* No more records may be added to the local transaction. */
 };
 
 static uint64_t readers_of(uint64_t of_flows)
@@ -508,6 +563,7 @@ static void begin_held(struct held *h)
 {
     if (h->has_begun) return;
     h->has_begun = true;
+    h->data_max = mem_thread_data_bytes() + BATCH_GROWTH_BYTES;
     bool several = (h->shards & (h->shards - 1)) != 0;
     EACH_SHARD (i, h->shards) {
         flow__worker(i)->applying = true;
@@ -522,6 +578,13 @@ static void end_held(const struct held *h)
         flow__worker(i)->applying = false;
     }
     (void)slab_use(worker_self()->shard.slab);
+}
+
+/* Neither offloading nor freeing can run while the shards are held. */
+static bool must_rest(struct held *h, const struct shard *s)
+{
+    return h->is_over |= awaits_freeing(s) || (db_tier(s->ks) != NULL && h->has_begun &&
+                                               mem_thread_data_bytes() > h->data_max);
 }
 
 static void prefetch_ahead(const struct shard *s, struct reader *r, uint32_t flow)
@@ -553,7 +616,7 @@ static bool advance_held(struct held *h, uint32_t shard, uint32_t flow)
             stand(shard, flow, &g);
             return true;
         }
-        if (goes_alone(&g)) break;
+        if (goes_alone(&g) || must_rest(h, s)) break;
         if (db_tier(s->ks) != NULL && !fetch_values(s, r->block->bytes.data + r->at, &g)) break;
         begin_held(h);
         (void)slab_use(s->slab);
@@ -605,7 +668,8 @@ static bool step_held(struct held *h)
         if ((flows.readers[i] & ~h->shards) != 0) continue;
         EACH_SHARD (shard, flows.readers[i])
             moved |= advance_held(h, shard, i);
-        moved |= apply_whole(h, i);
+        if (!must_rest(h, &node.workers[__builtin_ctzll(h->shards)]->shard))
+            moved |= apply_whole(h, i);
     }
     return moved;
 }
@@ -679,7 +743,7 @@ void flow__apply_iteration(struct flow_worker *fw)
     fw->applying = true;
     do
         more = apply_some(fw) && !damaged;
-    while (more && clock_mono_ns(s->reactor.clock) < until_ns);
+    while (more && is_keeping_up(s) && clock_mono_ns(s->reactor.clock) < until_ns);
     fw->applying = false;
     if (more || shard_has_ready(s)) flow__wake(UINT64_C(1) << s->index);
     if (!damaged) look_at_stops(fw);
@@ -825,6 +889,7 @@ bool flow__apply_drained(void)
 
 void flow__apply_end(void)
 {
+    large_block_flow = NO_FLOW;
     assert(workers_are_paused());
     for (uint32_t shard = 0; shard < node.shards; shard++) {
         for (uint32_t i = 0; i < flows.count; i++)

@@ -304,8 +304,8 @@ void flow__replica_iteration(struct flow_worker *fw)
         if (in->link != NULL && in->attempt != flow_replica.attempt) close_inlet(in);
         if (in->link != NULL) read_inlet(fw, in);
         if (in->link != NULL) {
-            flow_link_pause(in->link, in->queued_bytes > flow__queue_bytes_max() ||
-                                          flow_replica.stage == REPLICA_PLANNED);
+            flow_link_pause(in->link,
+                            !flow__may_receive(fw, i) || flow_replica.stage == REPLICA_PLANNED);
             if (!flow_link_busy(in->link) && (in->link->out.len > 0 || ack_is_due(in, &ack)))
                 flow__want_output(fw);
         } else if (streams && i < flows.count &&

@@ -7,9 +7,6 @@
 
 #include "node/data/replication/group/flow_priv.h"
 
-/* Backpressure: above this queue size, the replication stream's socket is not read. */
-uint64_t flow__queue_bytes_max(void);
-
 enum replica_stage {
     REPLICA_IDLE,
     REPLICA_DIALS,
@@ -76,6 +73,8 @@ void flow__apply_clear(struct worker *w); /* Drops all data. Call it with the wo
 /* Tells the search engine whether a full copy is being loaded. Call it with the workers paused. */
 void flow__apply_report_loading(bool on);
 void flow__apply_end(void); /* Frees the queues. Call it with the workers paused. */
+/* Backpressure: while it returns false, the flow's socket is not read. */
+bool flow__may_receive(struct flow_worker *fw, uint32_t flow);
 /* Moves in->partial into the queue as a block. */
 void flow__apply_queue(struct flow_inlet *in, enum flow_type type);
 void flow__apply_iteration(struct flow_worker *fw);

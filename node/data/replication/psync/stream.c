@@ -13,6 +13,7 @@
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 
+#define SLICE_DATA_BYTES (512 << 10)
 #define SLICE_NS 250000u
 /* The number of commands whose offloaded values are read from disk together. */
 #define READ_AHEAD_STEPS 512u
@@ -158,6 +159,14 @@ static bool skip_step(struct upstream *u, const struct step *s)
     return false;
 }
 
+/* Neither freeing nor offloading can run during a slice. */
+static bool awaits_memory(const struct worker *w, int64_t data_max)
+{
+    static uint64_t freeing_since_ms;
+    if (shard_awaits_freeing(&w->shard, &freeing_since_ms)) return true;
+    return unlikely(db_tier(w->shard.ks) != NULL) && mem_thread_data_bytes() > data_max;
+}
+
 static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg)
 {
     struct stream_reader *r = arg;
@@ -167,14 +176,15 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     bool lost = false;
     if (pause_on() || !apply_has_room()) return JOB_LATER;
     size_t ready = end_of_ready(w, r, count);
-    if (ready == r->done) return JOB_SOON;
+    int64_t data_max = mem_thread_data_bytes() + SLICE_DATA_BYTES;
+    if (ready == r->done || awaits_memory(w, data_max)) return JOB_SOON;
     do {
         assert(r->done < count);
         if (r->done % EXEC_KEYS_AHEAD == 0) prefetch(steps + r->done, count - r->done);
         const struct step *step = &steps[r->done++];
         enum rc rc = run_step(w, step);
         lost |= rc != RC_OK && (rc != RC_INVALID || !skip_step(u, step));
-    } while (w->cross.in_tx || (!lost && r->done < ready &&
+    } while (w->cross.in_tx || (!lost && r->done < ready && !awaits_memory(w, data_max) &&
                                 clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
     const struct step *last = &steps[r->done - 1];
     backlog_lock();

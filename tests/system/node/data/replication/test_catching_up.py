@@ -1,19 +1,48 @@
 """A replica that catches up needs about as much memory as its primary had, although it applies each flow on its own."""
+import contextlib
+import signal
+
 import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
+from moonlib.psync import follow
+from moonlib.server import start_process
 from moonlib.together import let_pass, until
 
 LIMIT = 160 << 20
 
 
-@pytest.mark.parametrize("delete", ["DEL", pytest.param("UNLINK", marks=pytest.mark.full)])
-def test_keys_that_followed_each_other_are_not_applied_together(delete):
-    with start_cluster(1, 2, shards=4, appendonly="yes", prefix=in_container(LIMIT), args=["--maxmemory", "128mb"]) as cluster:
+@contextlib.contextmanager
+def group(shards, *args):
+    """Yields a client of the primary, and a replica that the cluster can do without."""
+    with start_cluster(1, 2, shards=shards, appendonly="yes", prefix=in_container(LIMIT), args=["--maxmemory", "128mb", *args]) as cluster:
         c = cluster.nodes[0].client(timeout=60)
         replica = next(node for node in cluster.nodes[1:] if node is not cluster.leader())
-        assert c.pipeline([("SET", "last", 0), ("WAIT", 2, 30_000)]) == [b"OK", 2]
+        await_replicas(c)
+        yield c, replica
+
+
+@contextlib.contextmanager
+def pair():
+    """Like group(), for a replica by REPLICAOF."""
+    with start_process(shards=2) as primary, start_process(shards=2, prefix=in_container(LIMIT), args=["--maxmemory", "128mb"]) as replica:
+        follow(replica.client(), primary.port)
+        yield primary.client(timeout=60), replica
+
+
+def await_replicas(c, count=2):
+    c.call("INCR", "last")
+    until(lambda: c.call("WAIT", count, 1000) == count)
+
+
+@pytest.mark.parametrize(("flows", "delete"), [(4, "DEL"), pytest.param(4, "UNLINK", marks=pytest.mark.full), pytest.param(1, "DEL", marks=pytest.mark.full)])
+def test_keys_that_followed_each_other_are_not_applied_together(flows, delete):
+    with group(flows) as (c, replica):
+        if flows != 4:
+            replica.stop()
+            replica.start(shards=4)
+            await_replicas(c)
         for tags in "abcd", "":  # The second start replays the replica's own WAL.
             replica.kill()
             for tag in tags:
@@ -21,8 +50,58 @@ def test_keys_that_followed_each_other_are_not_applied_together(delete):
                 assert set(c.pipeline([("SETBIT", key, 400_000 - bit, 1) for bit in range(8) for key in keys])) == {0}
                 assert c.call(delete, *keys) == len(keys)
                 let_pass(0.3, "the values are freed in the background")
-            replica.start()
-            c.call("INCR", "last")
-            until(lambda: c.call("WAIT", 2, 1000) == 2)
+            replica.start(shards=4)
+            await_replicas(c)
             assert replica.call("KEYS", "*") == [b"last"]
             assert peak_bytes(replica.server) < LIMIT
+
+
+@pytest.mark.full
+def test_large_records_are_not_received_together():
+    with group(5) as (c, replica):
+        old = [f"{{old}}{i}" for i in range(3700)]
+        c.pipeline([("SETBIT", key, 256_000, 1) for key in old])
+        await_replicas(c)
+        replica.kill()
+        assert set(c.pipeline([("SETBIT", key, bit, 1) for bit in range(20) for key in old])) == {0}
+        c.call("DEL", *old)
+        let_pass(0.3, "the values are freed in the background")
+        for key in "abcdk":
+            until(lambda key=key: c.call_raw("SET", key, bytes(10_000_000)) == b"+OK\r\n")
+        replica.start()
+        await_replicas(c)
+        assert replica.call("DBSIZE") == 6
+        assert peak_bytes(replica.server) < LIMIT
+
+
+@pytest.mark.parametrize("together", [1, pytest.param(30, marks=pytest.mark.full)])
+def test_offloaded_values_are_not_all_read_ahead(together):
+    """A transaction needs more values at once than the replica reads ahead."""
+    with group(2, "--disk-offload", "yes") as (c, replica):
+        for bit in 4_000_000, 0:
+            for first in range(0, 600, together):
+                writes = [("SETBIT", f"{{{first}}}{i}", bit, 1) for i in range(together)]
+                assert c.pipeline([("MULTI",), *writes, ("EXEC",)])[-1] == [0] * together
+            if bit > 0:
+                await_replicas(c)
+                replica.kill()
+        replica.start()
+        await_replicas(c)
+        assert replica.client().pipeline([("READONLY",), ("BITCOUNT", "{570}0")]) == [b"OK", 2]
+        assert peak_bytes(replica.server) < LIMIT
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("in_group", [True, False])
+def test_a_deleted_value_is_freed_before_the_next_ones_come(in_group):
+    with group(2) if in_group else pair() as (c, replica):
+        for first in range(0, 1_000_000, 5000):
+            c.call("SADD", "old", *[f"{i:050}" for i in range(first, first + 5000)])
+        await_replicas(c, 1 + in_group)
+        replica.signal(signal.SIGSTOP)
+        c.call("UNLINK", "old")
+        until(lambda: b"lazyfree_pending_objects:0" in c.call("INFO", "memory"))
+        assert set(c.pipeline([("SETBIT", f"{{old}}{i}", 8_000_000, 1) for i in range(95)])) == {0}
+        replica.signal(signal.SIGCONT)
+        await_replicas(c, 1 + in_group)
+        assert peak_bytes(replica.server if in_group else replica) < LIMIT
