@@ -12,6 +12,7 @@
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/lives.h"
 #include "node/data/replication/group/flow.h"
+#include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/db/cold.h"
 #include "shard/exec/replay.h"
@@ -20,6 +21,7 @@
 
 #define PURGE_SLICE_NS 300000u
 #define PURGE_SLICE_BYTES (256u << 10) /* A slice ends sooner if the names of its keys are long. */
+#define GROWTH_STEP_BYTES (512 << 10)
 #define DELIVERY_COPIES 3u /* Records are copied for the shards, into values and into the WAL. */
 #define MARGIN_SHARE 32u   /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
 
@@ -135,6 +137,21 @@ static bool is_expected(const struct journal_record_raw *u, const uint8_t *state
            (staged || u->slot == JOURNAL_SLOT_ALL);
 }
 
+/* Short records can create or load large values, so memory is judged again as they are applied. */
+static enum rc keep_up(struct shard *s, int64_t *grown_max, struct buf *why)
+{
+    shard_tx_end(s);
+    db_keep_up(s->ks, 0);
+    shard_tx_begin(s, 0, 0);
+    *grown_max = db_grown_bytes(s->ks) + GROWTH_STEP_BYTES;
+    uint64_t limit = s->shared->maxmemory;
+    bool is_full = limit != 0 && db_tier(s->ks) == NULL && budget_use().lasting > limit;
+    if (!is_full && headroom_has(0)) return RC_OK;
+    buf_addf(why,
+             "The slots have outgrown the target's memory. Move fewer slots, or raise maxmemory");
+    return RC_NOMEM;
+}
+
 /* Every shard reads all the records and applies those of its own slots. */
 enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct bytes records,
                                  struct buf *why)
@@ -143,6 +160,7 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
     struct journal_record_raw u;
     enum rc rc = shard_may_run(s, CMD_WRITE | CMD_DENYOOM, records.len);
     if (rc != RC_OK) return rc;
+    int64_t grown_max = db_grown_bytes(s->ks) + GROWTH_STEP_BYTES;
     shard_tx_begin(s, 0, 0);
     for (size_t at = 0; at < records.len && rc == RC_OK; at += u.bytes) {
         if (journal_record_decode(records.data + at, records.len - at, &u) != RC_OK ||
@@ -162,6 +180,7 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
         else
             rc = u.engine != 0 ? apply_history(s, &u, &args)
                                : apply(s, u.opcode, u.db, u.slot, &args, why);
+        if (rc == RC_OK && db_grown_bytes(s->ks) >= grown_max) rc = keep_up(s, &grown_max, why);
     }
     shard_tx_end(s);
     buf_free(&args);
