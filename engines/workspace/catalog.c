@@ -190,6 +190,8 @@ static void define(struct engine_state *e, const struct workspace_definition *de
     int64_t quota = state == WORKSPACE_ACTIVE ? def->quota[QUOTA_BYTES] : 0;
     budget_set_quota(scope_bytes(&def->scope), (uint64_t)quota);
     workspace__set_quota(ws->totals, quota);
+    /* A full sync or a restore may have loaded the keys first. */
+    workspace__note_growth(engine_shard(e->host), ws->totals, true);
     ws->state = state;
     ws->empty_s = 0;
     e->has_inactive |= state != WORKSPACE_ACTIVE;
@@ -231,9 +233,6 @@ static enum rc apply(struct engine_state *e, const struct engine_record *u)
         if (workspace_parse(u->args, u->argc, &def) != NULL || def.scope.len == 0)
             return RC_CORRUPT;
         define(e, &def, u->kind == WORKSPACE_RECORD_DEFINE ? WORKSPACE_ACTIVE : WORKSPACE_DROPPED);
-        /* A full sync may have loaded the keys first. */
-        workspace__note_growth(engine_shard(e->host),
-                               workspace__get(e, scope_bytes(&def.scope))->totals, true);
         return RC_OK;
     case WORKSPACE_RECORD_COUNT:
         if (!e->counts) workspace__count_all(e);

@@ -4,6 +4,7 @@ import os
 import pytest
 
 from moonlib.container import in_container, peak_bytes
+from moonlib.copies import done
 from moonlib.offload import ON, chill, count, number
 from moonlib.server import start_process
 from moonlib.together import let_pass, until
@@ -189,3 +190,16 @@ def test_a_node_with_a_full_file_starts_again(tmp_path, has_quota):
     with start_with_small_file(tmp_path) as node:
         assert node.client().call("INFO", "keyspace") == keys
         assert peak_bytes(node) < 160 << 20
+
+
+def test_a_restored_workspace_returns_below_its_quota(tmp_path):
+    with start_process(shards=2, appendonly="yes", args=[*ON, "--maxmemory", "128mb", "--disk-offload-memory-percent", 1]) as node:
+        tenant = Workspace(node, "BYTES", "8mb")
+        c = tenant.client()
+        for i in range(60):
+            until(lambda i=i: c.call_raw("SETBIT", i, 4_000_000, 1) == b":0\r\n")
+        tenant.admin.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
+        done("backup", "create", tmp_path / "b", "-p", node.port)
+        done("restore", tmp_path / "b", "-p", node.port, "--workspace", "tenant", "--replace", "--yes")
+        until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
+        assert c.call("DBSIZE") == 61
