@@ -36,7 +36,7 @@ static void free_label(void *ctx, void *item)
 {
     struct labels *l = ctx;
     struct label *label = item;
-    l->bytes -= sizeof *label + label->len;
+    l->bytes -= mem_good_size(sizeof *label + label->len);
     mem_free(MEM_ENGINE, label, sizeof *label + label->len);
 }
 
@@ -65,7 +65,7 @@ static struct page *page_for(struct labels *l, uint32_t window)
             l->pages[l->cap++] = NULL;
     }
     if (l->pages[window] != NULL) return l->pages[window];
-    l->bytes += sizeof(struct page);
+    l->bytes += mem_good_size(sizeof(struct page));
     return l->pages[window] = mem_zalloc(MEM_ENGINE, sizeof(struct page));
 }
 
@@ -78,7 +78,7 @@ void labels_put(struct labels *l, uint32_t doc, struct bytes value)
         label->len = (uint32_t)value.len;
         memcpy(label->text, value.data, value.len);
         if (!table_insert(&l->by_text, hash, label, hash_of, NULL)) mem_die(sizeof *label);
-        l->bytes += sizeof *label + value.len;
+        l->bytes += mem_good_size(sizeof *label + value.len);
     }
     struct page *p = page_for(l, doc / WINDOW_DOCS);
     p->of[doc % WINDOW_DOCS] = label;
@@ -100,7 +100,7 @@ void labels_remove(struct labels *l, uint32_t doc)
     p->of[doc % WINDOW_DOCS] = NULL;
     if (--p->count == 0) {
         l->pages[doc / WINDOW_DOCS] = NULL;
-        l->bytes -= sizeof *p;
+        l->bytes -= mem_good_size(sizeof *p);
         mem_free(MEM_ENGINE, p, sizeof *p);
     }
     if (--label->docs > 0) return;

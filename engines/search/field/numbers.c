@@ -52,7 +52,7 @@ static void free_page(struct column *c, struct page *p)
 {
     for (uint32_t i = 0; p->further != NULL && i < WINDOW_DOCS; i++)
         free_further(c, p, i);
-    c->bytes -= sizeof *p + (p->further != NULL ? FURTHER_TABLE_BYTES : 0);
+    c->bytes -= mem_good_size(sizeof *p) + (p->further != NULL ? FURTHER_TABLE_BYTES : 0);
     mem_free(MEM_ENGINE, p->further, FURTHER_TABLE_BYTES);
     mem_free(MEM_ENGINE, p, sizeof *p);
 }
@@ -81,7 +81,7 @@ static struct page *make_page(struct column *c, uint32_t doc)
         c->cap = cap;
     }
     struct page *p = c->pages[at] = mem_alloc(MEM_ENGINE, sizeof *p);
-    c->bytes += sizeof *p;
+    c->bytes += mem_good_size(sizeof *p);
     p->count = 0;
     p->further = NULL;
     p->min = INFINITY;

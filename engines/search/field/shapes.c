@@ -50,7 +50,7 @@ const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt)
     }
     if (s->pages[at] == NULL) {
         s->pages[at] = mem_zalloc(MEM_ENGINE, sizeof(struct page));
-        s->bytes += sizeof(struct page);
+        s->bytes += mem_good_size(sizeof(struct page));
     }
     s->pages[at]->at[doc % WINDOW_DOCS] = shape;
     s->pages[at]->count++;
@@ -71,7 +71,7 @@ void shapes_remove(struct shapes *s, uint32_t doc)
     if (--p->count > 0) return;
     mem_free(MEM_ENGINE, p, sizeof *p);
     s->pages[doc / WINDOW_DOCS] = NULL;
-    s->bytes -= sizeof *p;
+    s->bytes -= mem_good_size(sizeof *p);
 }
 
 bool shapes_free_some(struct shapes *s)

@@ -83,7 +83,7 @@ static void free_tag(void *tags, void *item)
 {
     struct tags *t = tags;
     struct tag *tag = item;
-    t->bytes -= sizeof *tag + tag->len;
+    t->bytes -= mem_good_size(sizeof *tag + tag->len);
     t->name_bytes -= tag->len;
     t->changes++;
     docset_free(&tag->docs);
@@ -134,7 +134,7 @@ static struct tag *make(struct tags *t, struct bytes name)
     if (!bptree_try_insert(&t->tree, score_of(name), tag, name_of) ||
         !table_insert(&t->by_name, hash_bytes(name), tag, hash_of, NULL))
         mem_die(sizeof *tag);
-    t->bytes += sizeof *tag + name.len;
+    t->bytes += mem_good_size(sizeof *tag + name.len);
     t->name_bytes += name.len;
     t->changes++;
     return tag;

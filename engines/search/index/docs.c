@@ -42,7 +42,7 @@ static struct docs_page *make_page(struct docs *d, uint32_t number)
         d->bytes += (cap - d->pages_cap) * sizeof *d->pages;
         d->pages_cap = cap;
     }
-    d->bytes += sizeof **d->pages;
+    d->bytes += mem_good_size(sizeof **d->pages);
     d->pages[at] = mem_zalloc(MEM_ENGINE, sizeof **d->pages);
     d->pages[at]->soonest_ms = INT64_MAX;
     return d->pages[at];
@@ -70,7 +70,7 @@ static void leave(struct docs *d, uint32_t number)
     p->at[number % WINDOW_DOCS] = NULL;
     if (--p->used > 0) return;
     d->pages[number / WINDOW_DOCS] = NULL;
-    d->bytes -= sizeof *p;
+    d->bytes -= mem_good_size(sizeof *p);
     mem_free(MEM_ENGINE, p, sizeof *p);
 }
 

@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include "engines/search/loading.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
 #include "engines/workspace/workspace.h"
@@ -323,12 +324,13 @@ void room_note_drop(const struct index *dropped)
 
 /* ---- Giving way to keys */
 
-/* An index that waits for its saved words is still empty, but they take memory. */
+/* An index that waits for its saved words is still empty, but they take memory. So do the postings
+ * of deleted documents. */
 static struct index *largest_index(struct engine_state *e)
 {
     struct index *largest = NULL;
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
-        if (ix->docs.count == 0 && ix->restore == NULL) continue;
+        if (ix->docs.end == 0 && ix->restore == NULL) continue;
         search_count_bytes(e, ix);
         if (largest == NULL || ix->counted_bytes > largest->counted_bytes) largest = ix;
     }
@@ -341,7 +343,9 @@ static bool yield(struct engine_state *e, size_t bytes)
 {
     while (!headroom_has(bytes)) {
         struct index *ix = e->dropped == NULL ? largest_index(e) : NULL;
-        if (ix != NULL) {
+        if (ix != NULL && ix->docs.count == 0 && ix->restore == NULL && !ix->def->skips_scan) {
+            (void)catalog_replace(ix, (struct suspension){0});
+        } else if (ix != NULL) {
             ix->suspension.cause = OVER_MEMORY;
             suspend(ix);
         }
@@ -360,8 +364,17 @@ void room_yield_if_asked(struct engine_state *e)
     e->yield_bytes = 0;
 }
 
-/* Waits for the other shard, because keys are loaded faster than a busy machine may let it answer. This
- * thread may hold that shard, so the wait is limited, and is not repeated before it has answered. */
+bool (*search_holds_shard)(uint32_t index);
+
+static void yield_held(struct engine_state *other, size_t bytes)
+{
+    struct slab *own = slab_use(engine_shard(other->host)->slab);
+    (void)yield(other, bytes);
+    (void)slab_use(own);
+}
+
+/* Waits for the other shard, because keys are loaded faster than a busy machine may let it answer. That
+ * shard may be waiting for this one, so the wait is limited, and is not repeated before it has answered. */
 static void ask_to_yield(struct engine_state *e, struct engine_state *other, size_t bytes)
 {
     if (stat_get(&other->bytes) < UNCHECKED_BYTES || atomic_exchange(&other->yield_bytes, bytes))
@@ -385,7 +398,11 @@ void room_for_keys(struct engine_state *e, size_t bytes)
     for (uint32_t i = 0; i < s->count && !headroom_has(room); i++) {
         const struct shard *at = s->shared->shards[i];
         struct engine_state *other = at != NULL ? engine_state_on(at, &search_engine) : NULL;
-        if (other != NULL && other != e) ask_to_yield(e, other, room);
+        if (other == NULL || other == e) continue;
+        if (search_holds_shard != NULL && search_holds_shard(i))
+            yield_held(other, room);
+        else
+            ask_to_yield(e, other, room);
     }
 }
 

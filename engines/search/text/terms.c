@@ -29,7 +29,7 @@ static struct term *add(struct text *t, struct table *to, struct bytes key, uint
     term->len = (uint16_t)key.len;
     memcpy(term->text, key.data, key.len);
     if (!table_insert(to, hash, term, hash_of, NULL)) mem_die(sizeof *term);
-    t->bytes += sizeof *term + key.len;
+    t->bytes += mem_good_size(sizeof *term + key.len);
     return term;
 }
 
@@ -203,7 +203,7 @@ static void drop(struct text *t, struct table *from, struct term *term)
     assert(found == term);
     table_remove(from, &pos, hash_of);
     postings_free(&term->in, &t->bytes);
-    t->bytes -= sizeof *term + key.len;
+    t->bytes -= mem_good_size(sizeof *term + key.len);
     mem_free(MEM_ENGINE, term, sizeof *term + key.len);
 }
 
@@ -233,7 +233,7 @@ static void free_term(void *ctx, void *item)
     struct text *t = ctx;
     struct term *term = item;
     postings_free(&term->in, &t->bytes);
-    t->bytes -= sizeof *term + term->len;
+    t->bytes -= mem_good_size(sizeof *term + term->len);
     mem_free(MEM_ENGINE, term, sizeof *term + term->len);
 }
 

@@ -146,7 +146,7 @@ static struct chunk *chunk_of(struct text *t, uint32_t doc)
     }
     if (t->chunks[i] == NULL) {
         t->chunks[i] = mem_zalloc(MEM_ENGINE, sizeof *t->chunks[i]);
-        t->bytes += sizeof *t->chunks[i];
+        t->bytes += mem_good_size(sizeof *t->chunks[i]);
     }
     return t->chunks[i];
 }
@@ -404,7 +404,7 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
         if (--c->count == 0) {
             mem_free(MEM_ENGINE, c, sizeof *c);
             t->chunks[doc / WINDOW_DOCS] = NULL;
-            t->bytes -= sizeof *c;
+            t->bytes -= mem_good_size(sizeof *c);
         }
     }
     bool stems = (t->no_stem >> field & 1) == 0;

@@ -107,7 +107,7 @@ static uint8_t *room_for_page(struct store *s)
     last.data = mem_alloc_aligned(MEM_ENGINE, extent_align(last.bytes), last.bytes);
     if (last.bytes == EXTENT_BYTES) (void)madvise(last.data, last.bytes, MADV_HUGEPAGE);
     buf_add(&s->extents, &last, sizeof last);
-    s->bytes += last.bytes;
+    s->bytes += mem_good_size(last.bytes);
     s->extent_used = 0;
     return last.data;
 }
@@ -157,7 +157,7 @@ static struct doc_page *page_for(struct store *s, uint32_t doc)
     if (p == NULL) return NULL;
     p->count = 0;
     memset(p->nodes, 0xff, sizeof p->nodes);
-    s->bytes += sizeof *p;
+    s->bytes += mem_good_size(sizeof *p);
     return s->pages[page] = p;
 }
 
@@ -183,7 +183,7 @@ uint32_t store_forget(struct store *s, uint32_t doc)
     p->nodes[doc % PAGE_DOCS] = NO_NODE;
     if (--p->count > 0) return id;
     s->pages[doc / PAGE_DOCS] = NULL;
-    s->bytes -= sizeof *p;
+    s->bytes -= mem_good_size(sizeof *p);
     mem_free(MEM_ENGINE, p, sizeof *p);
     return id;
 }

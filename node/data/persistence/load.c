@@ -506,6 +506,11 @@ static void follow(struct worker *w, struct loading *l)
     report(!l->failed);
 }
 
+static bool holds_shard(uint32_t index)
+{
+    return worker_is_held(node.workers[index]);
+}
+
 static void load_shard(struct worker *w)
 {
     struct loading l = {.worker = w, .quiet = {.fire = on_quiet_over}};
@@ -525,6 +530,7 @@ static int run_tool(struct io *io)
 
 static bool init(void)
 {
+    search_holds_shard = holds_shard;
     links_need_one_slot = &config.cluster_enabled;
     rename_host = (struct rename_host){.may_log_names = renames_may_log_names,
                                        .wait = wait_for_renamed_value};
