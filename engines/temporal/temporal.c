@@ -1,5 +1,6 @@
 /* The temporal engine: start and stop, its records in the WAL and in snapshots, and INFO. */
 #include "engines/temporal/history_priv.h"
+#include "shard/base/headroom.h"
 
 #include <stdlib.h>
 
@@ -136,6 +137,16 @@ static void forget_all(struct history *h, const struct engine_record *u)
     history_collect_now(h);
 }
 
+/* The next records may need the memory, which the primary had freed by then. */
+static void forget_replicated(struct history *h, struct chain *c)
+{
+    bool is_urgent =
+        (int64_t)(h->stats.bytes * h->shard->count + headroom_reserve()) > headroom_lately();
+    chain_forget(h, c);
+    while (is_urgent && !h->save.on && chain_trim(h, c, c->end))
+        continue;
+}
+
 enum rc history_apply_to_chain(struct history *h, const struct engine_record *u)
 {
     if (u->argc != (u->kind == TEMPORAL_ENTRY ? 2 : 1)) return RC_CORRUPT;
@@ -143,7 +154,7 @@ enum rc history_apply_to_chain(struct history *h, const struct engine_record *u)
     struct chain *c = chain_find(h, &key);
     if (key.slot != u->slot) return RC_CORRUPT;
     if (u->kind == TEMPORAL_FORGET) {
-        if (c != NULL) chain_forget(h, c);
+        if (c != NULL) forget_replicated(h, c);
         return RC_OK;
     }
     struct entry *e = entry_decode(u->args[1]);

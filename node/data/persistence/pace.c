@@ -40,6 +40,7 @@ static struct pace {
     int64_t step_bytes;
     int64_t least_bytes; /* The least that the shard has held since it last waited. */
     int64_t history_bytes;
+    int64_t stamp_ms;         /* Like at_ms, but 0 only in a checkpoint. */
     uint64_t collected_steps; /* The value of `steps` when its history was last collected. */
 } paces[SHARDS_MAX];
 
@@ -98,32 +99,36 @@ static int64_t held_bytes(const struct pace *p)
     return mem_thread_data_bytes() + p->history_bytes;
 }
 
+/* The WAL has every entry of the history, but not their expiry. A shard catches up with that before
+ * each of its steps, and while the others take theirs. */
+static void collect_history(struct pace *p)
+{
+    if (likely(p->history_bytes == 0) || p->stamp_ms == 0) return;
+    temporal_collect_replayed(p->shard, steady_time_of(p->stamp_ms * 1000) / 1000);
+    p->history_bytes = (int64_t)temporal_bytes(p->shard);
+    p->collected_steps = steps;
+}
+
+static void follow_others(struct pace *p)
+{
+    if (unlikely(p->history_bytes > 0) && steps - p->collected_steps > node.shards)
+        collect_history(p);
+}
+
 /* A blocked shard may need a later record of this one, so it is waited for only once. */
 static void wait_if_grown(struct pace *p, size_t more, pace_wait *wait)
 {
     int64_t bytes = held_bytes(p);
     if (bytes < p->least_bytes) p->least_bytes = bytes;
     if (likely(bytes + (int64_t)more - p->least_bytes < p->step_bytes)) return;
-    p->least_bytes = bytes;
     steps++;
+    collect_history(p);
+    p->least_bytes = held_bytes(p);
     for (bool is_first = true; is_ahead(p, is_first); is_first = false)
         if (!wait(p->shard)) return;
     for (uint32_t i = 0; i < FREEING_WAITS_MAX && needs_freeing(p, more); i++)
         if (!wait(p->shard)) return;
     stop_if_outgrown(p, more);
-}
-
-/* The WAL has every entry of the history, but not their expiry. A shard catches up with that before
- * each of its steps, and while the others take theirs. */
-static void collect_history(struct pace *p, int64_t stamp_ms)
-{
-    if (held_bytes(p) - p->least_bytes < p->step_bytes && steps - p->collected_steps <= node.shards)
-        return;
-    int64_t before = p->history_bytes;
-    temporal_collect_replayed(p->shard, steady_time_of(stamp_ms * 1000) / 1000);
-    p->history_bytes = (int64_t)temporal_bytes(p->shard);
-    p->least_bytes -= before - p->history_bytes;
-    p->collected_steps = steps;
 }
 
 static void reach(struct pace *p, const struct journal_record *u)
@@ -132,7 +137,8 @@ static void reach(struct pace *p, const struct journal_record *u)
     bool is_in_order = is_in_wal && u->logs == node.shards;
     p->other_shards = is_in_wal && !is_in_order ? u->logs : 0;
     if (unlikely(u->engine != 0)) p->history_bytes = (int64_t)temporal_bytes(p->shard);
-    if (unlikely(p->history_bytes > 0) && is_in_wal) collect_history(p, u->wall_ms);
+    p->stamp_ms = is_in_wal ? u->wall_ms : 0;
+    follow_others(p);
     atomic_store_explicit(&p->at_ms, is_in_order ? u->wall_ms : 0, memory_order_relaxed);
     atomic_store_explicit(&p->is_blocked, false, memory_order_relaxed);
 }
@@ -215,4 +221,5 @@ void pace_end(const struct shard *s)
 void pace_note_blocked(const struct shard *s)
 {
     paces[s->index].is_blocked = true;
+    follow_others(&paces[s->index]);
 }

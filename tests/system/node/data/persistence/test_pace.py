@@ -8,7 +8,7 @@ from moonlib.container import in_container, peak_bytes
 from moonlib.server import StartFailed, start_process
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
-from system.node.access.workspace.test_container_loads import checkpoint
+from system.node.access.workspace.test_container_loads import checkpoint, used
 
 LIMIT = 160 << 20
 FILLS = {
@@ -99,6 +99,20 @@ def test_history_outlasts_a_short_rule_that_was_lengthened(tmp_path, shards):
         let_pass(3, "the short rule would let the first values go")
     with start(tmp_path, shards) as node:
         assert node.client().pipeline([("TEMPORAL.GET", key, "AS_OF", then) for key in keys]) == [b"first"] * len(keys)
+
+
+@pytest.mark.full
+def test_a_shard_that_waits_in_a_command_drops_its_history(tmp_path):
+    with start(tmp_path, 2) as node, node.client() as c:
+        c.call("TEMPORAL.RETAIN", "{a}h", 2000)
+        for i in range(500):
+            c.call("SET", f"{{a}}h{i % 10}", bytes(100_000))
+        until(lambda: used(c) < 20 << 20)
+        assert set(c.pipeline([("SETBIT", f"{{b}}{i}", 256_000, 1) for i in range(3600)])) == {0}
+        let_pass(0.01, "the last record gets a later time")
+        c.call("SETBIT", "{a}large", 30_000_000, 1)
+        keys = sorted(c.call("KEYS", "*"))
+    check_start(tmp_path, 2, keys)
 
 
 def test_large_records_are_not_read_together(tmp_path):

@@ -1,12 +1,13 @@
 """A replica that catches up needs about as much memory as its primary had, although it applies each flow on its own."""
 import contextlib
+import os
 import signal
 
 import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
-from moonlib.psync import follow
+from moonlib.psync import follow, info
 from moonlib.server import start_process
 from moonlib.together import let_pass, until
 
@@ -91,17 +92,26 @@ def test_offloaded_values_are_not_all_read_ahead(together):
         assert peak_bytes(replica.server) < LIMIT
 
 
+OLD = {  # What takes about 80 MB, and the command after which it is freed in the background.
+    "a set": (lambda: [("SADD", "old", *[f"{first}.{i:046}" for i in range(5000)]) for first in range(200)], ("UNLINK", "old")),
+    "history": (lambda: [("TEMPORAL.RETAIN", "k", 10 ** 9), *[("SET", f"k{i % 500}", "v" * 200) for i in range(300_000)]], ("TEMPORAL.RETAIN", "k", 0)),
+    "postings": (lambda: [*[("FT.CREATE", i, "SCHEMA", "t", "TEXT") for i in range(8)],
+                          *[("HSET", f"{{a}}{i}", "t", os.urandom(600).hex(" ", 3)) for i in range(350)]], ("DEL", *[f"{{a}}{i}" for i in range(350)])),
+}
+
+
 @pytest.mark.full
+@pytest.mark.parametrize("old", OLD)
 @pytest.mark.parametrize("in_group", [True, False])
-def test_a_deleted_value_is_freed_before_the_next_ones_come(in_group):
+def test_what_is_deleted_is_freed_before_the_next_values_come(in_group, old):
+    writes, deletion = OLD[old]
     with group(2) if in_group else pair() as (c, replica):
-        for first in range(0, 1_000_000, 5000):
-            c.call("SADD", "old", *[f"{i:050}" for i in range(first, first + 5000)])
+        assert not [reply for reply in c.pipeline_raw(writes()) if reply.startswith(b"-")]
         await_replicas(c, 1 + in_group)
         replica.signal(signal.SIGSTOP)
-        c.call("UNLINK", "old")
-        until(lambda: b"lazyfree_pending_objects:0" in c.call("INFO", "memory"))
-        assert set(c.pipeline([("SETBIT", f"{{old}}{i}", 8_000_000, 1) for i in range(95)])) == {0}
+        c.call(*deletion)
+        until(lambda: sum(int(info(c, "memory")[f"resident_{kind}"]) for kind in ("data", "indexes", "history", "fragmentation")) < 30 << 20)
+        assert set(c.pipeline([("SETBIT", f"{{b}}{i}", 8_000_000, 1) for i in range(90)])) == {0}
         replica.signal(signal.SIGCONT)
-        await_replicas(c, 1 + in_group)
+        assert c.call("WAIT", 1 + in_group, 10_000) == 1 + in_group
         assert peak_bytes(replica.server if in_group else replica) < LIMIT
