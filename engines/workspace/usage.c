@@ -58,6 +58,12 @@ void workspace__note_growth(const struct shard *s, struct workspace_totals *t, b
     if (overflows) set_surplus(t, INT64_MAX);
 }
 
+void workspace_note_arrival(const struct shard *s, struct bytes key)
+{
+    const struct workspace *ws = workspace_find(s, scope_of(key));
+    if (ws != NULL) workspace__note_growth(s, ws->totals, true);
+}
+
 int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope)
 {
     if (!has_surplus(s, scope)) return 0;
@@ -66,13 +72,14 @@ int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope)
     return over > 0 ? min_i64(over, t->surplus) : 0;
 }
 
-/* Keys beyond the quota are no part of the excess, because a full node evicts them first. */
+/* What is about to be offloaded is no part of the excess. */
 static void add_bytes(struct workspace_totals *t, int64_t bytes)
 {
     int64_t quota = t->quota, used = atomic_fetch_add(&t->bytes, bytes) + bytes;
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
     set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX));
-    set_part(&memory_budget.excess, &t->excess, min_i64(over, t->index_bytes + t->history_bytes));
+    set_part(&memory_budget.excess, &t->excess,
+             min_i64(over, max_i64(over - t->surplus, t->index_bytes + t->history_bytes)));
     if (unlikely(t->surplus > 0)) set_surplus(t, t->surplus);
 }
 

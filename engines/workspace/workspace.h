@@ -155,6 +155,8 @@ bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
 bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
                         struct reply *reply);
 
+/* Says that the key has been moved here. Its value may have been on disk, and may return there. */
+void workspace_note_arrival(const struct shard *s, struct bytes key);
 /* Returns true if a workspace may keep `bytes` more of what can exceed its quota: indexes, history,
  * dead letters and the result of one write. `scope` may be empty. */
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);

@@ -39,7 +39,7 @@ extern struct budget {
     /* The settings maxmemory and maxmemory-work, and the kernel's memory limit for the process. 0
      * means no limit. */
     _Atomic uint64_t maxmemory, work_max, process_bytes;
-    /* What the indexes and history of workspaces take beyond their quotas. Up to an eighth of
+    /* What workspaces take beyond their quotas. Up to an eighth of
      * maxmemory of it counts as work, so that it evicts and refuses no neighbour. */
     _Atomic int64_t excess;
     _Atomic int64_t held;            /* The memory that all pieces of work hold. */

@@ -5,6 +5,7 @@
 #include "shard/base/scope.h"
 #include "shard/types/cold.h"
 
+#define UNCHECKED_BYTES (256u << 10)
 #define SLACK_BYTES (1u << 20)
 
 bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
@@ -21,7 +22,7 @@ static bool has_room(struct exec *x, uint64_t bytes, struct bytes key,
 bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key,
                       const struct db_key *replaced)
 {
-    if (likely(bytes <= SLACK_BYTES || !(x->access & ACCESS_SCOPED))) return true;
+    if (likely(bytes <= UNCHECKED_BYTES || !(x->access & ACCESS_SCOPED))) return true;
     uint64_t quota = account_quota(work_memory_for(key).tenant);
     if (quota == 0) return true;
     bool is_alone = bytes > quota + SLACK_BYTES;

@@ -4,6 +4,7 @@ import pytest
 from moonlib.container import in_container
 from moonlib.server import start_process
 from moonlib.workspaces import Workspace
+from system.node.access.workspace.test_container_loads import used
 
 SHAPES = {
     "tiny strings": (40_000, lambda i: ("SET", i, 1)),
@@ -43,3 +44,23 @@ def test_a_workspace_that_deletes_what_it_took_from_a_tight_process_may_write_ag
         assert c.call("DEL", *range(count)) == count
         admin.call("MEMORY", "PURGE")
         assert c.call("SET", "k", 1) == b"OK"
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+def test_a_copy_above_the_quota_costs_a_later_neighbour_nothing(policy):
+    with start_process(shards=2, args=["--maxmemory", "128mb", "--maxmemory-policy", policy]) as node:
+        for _ in range(3):
+            assert Workspace(node, "BYTES", "6mb").client().pipeline([("SETBIT", "a", 41_000_000, 1), ("COPY", "a", "b")]) == [0, 1]
+        neighbour = Workspace(node, "BYTES", "106mb").client()
+        assert set(neighbour.pipeline_raw([("SETBIT", i, 256_000, 1) for i in range(3350)])) == {b":0\r\n"}
+        assert neighbour.call("DBSIZE") == 3350
+
+
+@pytest.mark.parametrize(("field", "value"), [(["NUMERIC"], 1), (["TAG", "SORTABLE"], "t" * 4200)], ids=["number", "tag"])
+def test_indexes_count_what_is_allocated(field, value):
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", "1gb")
+        c, before = tenant.client(), used(tenant.admin)
+        for i in range(300):
+            c.pipeline([("FT.CREATE", i, "PREFIX", 1, f"{i}:", "SCHEMA", "f", *field), ("HSET", f"{i}:", "f", value)])
+        assert used(tenant.admin) - before < 1.1 * tenant.info()["bytes"]
