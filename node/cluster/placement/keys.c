@@ -7,7 +7,9 @@
 #include "engines/engines.h"
 #include "engines/queue/dead_letters.h"
 #include "engines/temporal/temporal.h"
+#include "engines/workspace/workspace.h"
 #include "node/cluster/placement/placement_priv.h"
+#include "shard/base/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
@@ -17,6 +19,7 @@
 #include "shard/types/cold.h"
 
 #define SCAN_BUCKETS 2048u /* The hash buckets scanned in one event-loop iteration. */
+#define PACKED_COPIES 3u   /* A value is packed whole, in a buffer that doubles. */
 #define READ_AHEAD_KEYS 64u
 
 struct moving moving;
@@ -210,6 +213,11 @@ static void pack_key(const struct db_key *key, uint16_t group)
     struct value_pieces pieces = {.begun = false};
     struct arena_mark mark = arena_mark(&s->scratch);
     const struct record *r = db_find(s->ks, key);
+    if (r != NULL && !headroom_has_copies(PACKED_COPIES, value_bytes(r))) {
+        keys__refuse("OOM A node lacks the memory to move the key '%s'. Give it more first",
+                     keys__text(key->name).text);
+        return;
+    }
     if (r != NULL) {
         check_neighbours(s, key, r);
         parcels__add(group, &(struct journal_head){.opcode = OP_DEL, .db = key->db}, &key->name, 1);
@@ -301,6 +309,7 @@ void keys__end_writing(void)
     EACH_SHARD (i, writing.logs.mask) {
         node.workers[i]->shard.events = writing.events[i];
         temporal_pause(&node.workers[i]->shard, false);
+        db_keep_up(node.workers[i]->shard.ks, 0);
         reactor_wake(&node.workers[i]->shard.reactor);
     }
     (void)slab_use(writing.own);
@@ -334,6 +343,7 @@ bool keys__apply(uint8_t db, uint32_t opcode, const struct bytes *args, uint32_t
                                                               .log = (uint16_t)s->index,
                                                               .logs = (uint16_t)s->count});
     if (marks) cdc_mark_move(s, key.slot, false);
+    if (is_seen) workspace_note_arrival(s, args[0]);
     return ok;
 }
 

@@ -350,10 +350,21 @@ static void unpack(struct bytes name)
     buf_free(&args);
 }
 
+static bool is_log_behind(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++) {
+        const struct journal *log = node.workers[i]->shard.journal;
+        if (log != NULL && journal_behind(log)) return true;
+    }
+    return false;
+}
+
+/* A caller without a time limit runs no event loop, so it cannot wait for the WAL. */
 static bool take_parcels(bool are_own, uint64_t until_ns)
 {
     if (!in.is_listed) list_parcels(are_own);
-    if (in.done < in.names.len) {
+    if (in.done < in.names.len && (until_ns == UINT64_MAX || !is_log_behind())) {
+        int64_t data_max = mem_thread_data_bytes() + MESSAGE_BYTES; /* Offloading must keep up. */
         keys__begin_writing();
         do {
             const struct name *n = (const void *)(in.names.data + in.done);
@@ -361,7 +372,8 @@ static bool take_parcels(bool are_own, uint64_t until_ns)
             if (are_own) unpack(name);
             bool ok = keys__apply(RESERVED_DB, OP_DEL, &name, 1);
             assert(ok);
-        } while ((in.done += sizeof(struct name)) < in.names.len && !slice_is_over(until_ns));
+        } while ((in.done += sizeof(struct name)) < in.names.len && !slice_is_over(until_ns) &&
+                 mem_thread_data_bytes() < data_max);
         keys__end_writing();
     }
     if (in.done < in.names.len) return false;

@@ -3,6 +3,7 @@ import os
 
 import pytest
 
+from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.copies import done
 from moonlib.offload import ON, chill, count, number
@@ -203,3 +204,20 @@ def test_a_restored_workspace_returns_below_its_quota(tmp_path):
         done("restore", tmp_path / "b", "-p", node.port, "--workspace", "tenant", "--replace", "--yes")
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
         assert c.call("DBSIZE") == 61
+
+
+@pytest.mark.full
+def test_a_tag_rule_moves_more_values_than_fit_into_memory():
+    with start_cluster(1, 0, shards=2, appendonly="yes", prefix=in_container(160 << 20),
+                       args=[*ON, "--maxmemory", "128mb", "--disk-offload-memory-percent", 1]) as cluster:
+        node = cluster.nodes[0].server
+        tenant = Workspace(node, "SPREAD", "BYTES", "16mb")
+        c = tenant.client()
+        for i in range(700):
+            until(lambda i=i: c.call_raw("SETBIT", f"u:{i}", 4_000_000, 1) == b":0\r\n")
+        tenant.admin.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
+        assert tenant.admin.call_raw("CLUSTER", "TAGRULES", "ADD", tenant.prefix + b"u:").startswith((b"+OK", b"-TRYAGAIN"))
+        until(lambda: len({tenant.admin.call("CLUSTER", "KEYSLOT", tenant.prefix + key) for key in (b"u:1", b"u:2")}) == 1)
+        until(lambda: c.call_raw("SET", "u:new", 1) == b"+OK\r\n")
+        assert {c.call("BITCOUNT", f"u:{i}") for i in range(700)} == {1}
+        assert peak_bytes(node) < 160 << 20
