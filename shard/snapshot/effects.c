@@ -3,10 +3,11 @@
 #include "shard/base/minmax.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
+#include "shard/snapshot/claim.h"
 #include "shard/snapshot/spill.h"
 #include "shard/types/str.h"
 
-/* While so many values are read in steps, further ones below LARGE_BYTES are read at once. */
+/* While so many values are read in steps, further ones below SNAP_LARGE_BYTES are read at once. */
 #define HELD_MAX 16u
 #define WALK_BUCKETS 16u /* how many buckets of a value one step reads */
 #define RECORD_BYTES (64u << 10)
@@ -15,34 +16,10 @@
 /* Each record repeats the key. With a longer key, records are joined until they outweigh it. */
 #define USUAL_KEY_BYTES 512u
 #define AHEAD_BYTES_MIN (256u << 10)
-#define LARGE_BYTES (512u << 10)
-
-/* ---- An element is copied whole. Near the limit of the process, shards take turns with large ones. */
-
-static _Atomic uint64_t claimed_bytes;
-
-/* Claims room to build and pass on an element. The first claim is always granted. */
-static bool claim(struct snap_effects *c, size_t element_bytes)
-{
-    if (element_bytes < LARGE_BYTES) return true;
-    uint64_t bytes = 2 * min_u64(element_bytes, headroom_element_max());
-    if (bytes <= c->claim_bytes) return true;
-    uint64_t more = bytes - c->claim_bytes, all = atomic_fetch_add(&claimed_bytes, more) + more;
-    if (all > bytes && all > headroom_left() / 2) {
-        claimed_bytes -= more;
-        return false;
-    }
-    c->claim_bytes = bytes;
-    return true;
-}
 
 static void end_claim(struct snap_effects *c)
 {
-    if (likely(c->claim_bytes == 0)) return;
-    /* This returns the freed pages, if the next shard needs them. */
-    if (c->burst_bytes >= LARGE_BYTES) (void)headroom_fits_pages(c->claim_bytes);
-    claimed_bytes -= c->claim_bytes;
-    c->claim_bytes = 0;
+    snap_claim_end(&c->claim_bytes, c->burst_bytes >= SNAP_LARGE_BYTES);
 }
 
 static void on_rested(struct timer *t)
@@ -52,7 +29,7 @@ static void on_rested(struct timer *t)
 
 static bool claim_or_rest(struct snap_effects *c, size_t element_bytes)
 {
-    if (claim(c, element_bytes)) return true;
+    if (snap_claim(&c->claim_bytes, element_bytes)) return true;
     reactor_arm(&c->shard->reactor, &c->rest, 1);
     return false;
 }
@@ -61,7 +38,8 @@ static bool has_room(struct snap_held *h)
 {
     struct snap_effects *c = container_of(h->owner, struct snap_effects, walk);
     if (h->walks && h->walk.quiet) return true;
-    return c->burst_bytes < LARGE_BYTES && c->spill == NULL && claim_or_rest(c, h->value_bytes);
+    return c->burst_bytes < SNAP_LARGE_BYTES && c->spill == NULL &&
+           claim_or_rest(c, h->value_bytes);
 }
 
 /* The receiver slows the steps down, but not the commands that make the walk save values early. */
@@ -72,7 +50,7 @@ static void pass_on(struct shard_tap *t, const struct journal_head *head, bool j
     size_t bytes = argc;
     for (uint32_t i = 0; i < argc; i++)
         bytes += args[i].len;
-    if (c->spill == NULL && (spill_is_due(c->burst_bytes) || !claim(c, bytes)))
+    if (c->spill == NULL && (spill_is_due(c->burst_bytes) || !snap_claim(&c->claim_bytes, bytes)))
         c->spill = spill_new();
     if (unlikely(c->spill != NULL)) {
         spill_add(c->spill, head, args, argc);
@@ -219,7 +197,7 @@ static void save_value(struct snap_effects *c, uint8_t db, uint16_t slot, const 
     struct value_pieces at; /* The struct is not zeroed, because its iterators are large. */
     at.begun = at.in_times = false;
     at.at.list.index = 0;
-    bool is_large = value_bytes(r) >= LARGE_BYTES; /* Even its first piece may need a claim. */
+    bool is_large = value_bytes(r) >= SNAP_LARGE_BYTES; /* Even its first piece may need a claim. */
     for (uint32_t i = 0; !is_large && (i < PIECES_AT_ONCE || c->walk.held_count >= HELD_MAX); i++)
         if (!shard_save_piece(c->shard, &c->in, db, slot, r, &at)) return;
     struct snap_held *h = hold(c, db, slot, r);
@@ -304,7 +282,7 @@ bool snap_effects_step(struct snap_effects *c, uint32_t budget_us)
         move_spilled(c);
     else
         more = snap_walk_step(&c->walk, budget_us);
-    if (c->burst_bytes < LARGE_BYTES) end_claim(c);
+    if (c->burst_bytes < SNAP_LARGE_BYTES) end_claim(c);
     return more || c->spill != NULL || c->claim_bytes > 0;
 }
 

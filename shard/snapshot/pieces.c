@@ -8,6 +8,7 @@
 #include "shard/db/reserved.h"
 #include "shard/rdb/form.h"
 #include "shard/rdb/outlet.h"
+#include "shard/snapshot/claim.h"
 #include "shard/snapshot/spill.h"
 #include "shard/types/value.h"
 
@@ -89,6 +90,13 @@ static bool take_piece(struct snap_held *h)
     return more;
 }
 
+static bool has_room(struct snap_held *h)
+{
+    struct snap_pieces *p = owner_of(h);
+    p->lacks_claim = !snap_claim(&p->claim_bytes, h->value_bytes);
+    return !p->lacks_claim;
+}
+
 static void on_elements(struct value_walk *w, void *const *nodes, uint32_t count)
 {
     struct snap_held *h = container_of(w, struct snap_held, walk);
@@ -132,7 +140,8 @@ static void save_key(void *ctx, uint8_t db, uint16_t slot, const struct record *
         h->key = k;
         h->list_at = &h->key.at.rdb.at.list;
         buf_init(&h->bytes, MEM_EXEC);
-        (void)take_piece(h);
+        h->list_at->index = 0;
+        if (h->value_bytes < SNAP_LARGE_BYTES) (void)take_piece(h);
     }
     if (p->bytes.len >= PIECE_BYTES) give_gathered(p);
 }
@@ -155,7 +164,7 @@ static bool is_ahead(const struct snap_pieces *p)
 
 static uint32_t pause_ms(struct snap_pieces *p)
 {
-    if (is_ahead(p)) return TICK_MS;
+    if (p->lacks_claim || is_ahead(p)) return TICK_MS;
     if (!p->has_time()) return 0;
     /* Only small pieces keep the writer's turns on the CPU short, so each pause hands one over. */
     uint64_t saved = p->given_bytes + p->bytes.len;
@@ -169,7 +178,11 @@ static bool run(struct task *t, uint32_t budget_us)
     struct snap_pieces *p = container_of(t, struct snap_pieces, task);
     bool stops = atomic_load_explicit(p->stops, memory_order_relaxed);
     if (stops) snap_walk_give_up(&p->walk);
-    if (!snap_walk_step(&p->walk, budget_us)) {
+    uint64_t given_before = p->given_bytes;
+    p->lacks_claim = false;
+    bool more = snap_walk_step(&p->walk, budget_us);
+    snap_claim_end(&p->claim_bytes, p->given_bytes - given_before >= SNAP_LARGE_BYTES);
+    if (!more) {
         give_gathered(p);
         p->out = NULL;
         p->over(p);
@@ -207,6 +220,7 @@ void snap_pieces_begin(struct snap_pieces *p, struct snap_out *out, int64_t now_
     p->walk =
         (struct snap_walk){.shard = p->shard,
                            .piece = take_piece,
+                           .has_room = has_room,
                            .engine_record = out->engine_record != NULL ? save_engine_record : NULL,
                            .engine_to = p};
     stat_set(&p->keys, 0);

@@ -37,6 +37,9 @@ struct snap_pieces { /* The caller owns this struct, and keeps it for as long as
     bool writer_hangs;
     struct snap_pace pace;
     uint64_t given_bytes;
+    /* A claim (claim.h) lasts for one slice only, because the writer may be waiting for another shard. */
+    uint64_t claim_bytes;
+    bool lacks_claim;
     struct task task;
     struct timer tick; /* armed while the snapshot pauses or waits for the writer */
     /* the keys seen so far and the keys at the start, which other threads read with stat_get() */

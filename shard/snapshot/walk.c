@@ -113,7 +113,7 @@ bool snap_walk_step(struct snap_walk *w, uint32_t budget_us)
 {
     const struct clock *clock = w->shard->reactor.clock;
     uint64_t until_ns = clock_mono_ns(clock) + (uint64_t)budget_us * 1000;
-    while (w->held == NULL || w->has_room == NULL || w->has_room(w->held)) {
+    while (w->held == NULL || w->has_room(w->held)) {
         if (!step(w)) return false;
         if (clock_mono_ns(clock) >= until_ns) break;
     }

@@ -41,7 +41,7 @@ struct snap_walk {
     struct shard *shard;
     /* Writes the next piece of a held value. Returns whether there is more. */
     bool (*piece)(struct snap_held *h);
-    /* Optional. If it returns false, the step ends before that piece. */
+    /* If it returns false, the step ends before that piece. */
     bool (*has_room)(struct snap_held *h);
     /* Receives the state that engines keep apart from the keys. If it is NULL, that state is left
      * out. */

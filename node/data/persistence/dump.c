@@ -150,7 +150,7 @@ static void on_piece(struct snap_pieces *d, const struct snap_piece *piece)
     *p = (struct piece){.p = *piece,
                         .len = piece->bytes.len,
                         .waiting = piece->key != NULL ? &d->held_waiting : &run.waiting};
-    if (p->len > 0 && spill_is_due(atomic_fetch_add(p->waiting, p->len)))
+    if (p->len > 0 && spill_is_due(atomic_fetch_add(p->waiting, p->len) + p->len))
         spill_piece(&run.spills[d->shard->index], p);
     push(p);
 }

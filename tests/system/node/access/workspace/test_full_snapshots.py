@@ -32,11 +32,12 @@ def fill_and_save(tenant):
     keys = ((122 << 20) - tenant.info()["bytes"]) >> 15
     assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(keys)])) == {0}
     checkpoint(tenant.admin)
+    tenant.admin.call("SAVE")
     assert peak_bytes(tenant.server) < LIMIT
     return tenant.admin.call("DEBUG", "DIGEST")
 
 
-@pytest.mark.parametrize("write", ["RPUSH k{}", *(pytest.param(write, marks=pytest.mark.full) for write in ("HSET k f{}", "XADD k{} * f", "ARSET k{} 1"))])
+@pytest.mark.parametrize("write", ["RPUSH k{}", *(pytest.param(write, marks=pytest.mark.full) for write in ("HSET k f{}", "XADD k{} * f", "ARSET k{} 1", "GRAPH.ADDNODE k{} N a"))])
 def test_shards_take_turns_with_large_elements(tmp_path, write):
     with start(tmp_path, 5) as node:
         tenant = Workspace(node, "SPREAD", "BYTES", "100mb")
