@@ -39,8 +39,9 @@ bool script__fits_budget(struct script *s, size_t more)
         work_memory_resize(&s->memory, bytes - s->bytes_before))
         return true;
     uint64_t before = account_work_for(s->memory.tenant);
-    bool fits = s->run->wrote &&
-                (fits_handed_out(s, bytes, more) || budget_takes_reply(bytes / 4, 4 * more));
+    bool leaves_room = s->memory.tenant == 0 || headroom_has(more + headroom_reserve() / 4);
+    bool fits = s->run->wrote && (fits_handed_out(s, bytes, more) ||
+                                  (leaves_room && budget_takes_reply(bytes / 4, 4 * more)));
     (void)account_work_for(before);
     if (fits) {
         s->bytes_before = bytes > s->memory.held ? bytes - s->memory.held : 0;
