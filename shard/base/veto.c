@@ -134,6 +134,11 @@ __attribute__((noinline)) void veto_end_exemption(void)
     exemptions--;
 }
 
+__attribute__((noinline)) bool veto_is_exempt(void)
+{
+    return exemptions > 0;
+}
+
 void veto__drop_claim(void)
 {
     all_claims -= claim;

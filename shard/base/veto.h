@@ -50,6 +50,7 @@ void veto_begin_turn(void);
  * already decided, such as a replay, and may be nested. */
 void veto_begin_exemption(void);
 void veto_end_exemption(void);
+bool veto_is_exempt(void);
 
 /* Between these calls no allocation of this thread fails, because it takes changes back and must not
  * stop halfway. If the kernel refuses even after all free pages were returned, the process ends, as

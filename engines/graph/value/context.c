@@ -44,7 +44,9 @@ bool gctx_fits(struct gctx *c, size_t more, const char *advice)
                          "Query's mem consumption exceeded capacity (%zu bytes): %s, or raise "
                          "QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
                          c->bytes_max, advice);
-    return work_memory_resize(&c->memory, c->bytes + more) || gctx_fail(c, "%s", ERR_BUDGET);
+    /* Stored data must load, however much of the work budget is left. */
+    return work_memory_resize(&c->memory, c->bytes + more) || veto_is_exempt() ||
+           gctx_fail(c, "%s", ERR_BUDGET);
 }
 
 void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)

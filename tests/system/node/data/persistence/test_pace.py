@@ -158,6 +158,13 @@ def test_a_dictionary_does_not_grow_at_a_start(tmp_path):
         assert tenant.client(node).call("FT.DICTDEL", "words", *words(7)) == 1000
 
 
+def test_a_graph_loads_without_the_work_budget(tmp_path):
+    with start(tmp_path, 1) as node:
+        node.client().call("GRAPH.ADDNODE", "g", "N", "text", "v" * 4_000_000)
+    with start(tmp_path, 1, "--maxmemory-work", "1mb") as node:
+        assert node.client().call("MEMORY", "USAGE", "g") > 4_000_000
+
+
 def test_a_record_that_lacks_memory_is_not_called_damaged(tmp_path):
     in_container(LIMIT)  # This skips the test under a sanitizer, which needs more address space.
     with start_process(shards=1, appendonly="yes", folder=tmp_path) as node:
