@@ -186,6 +186,8 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
         lost |= rc != RC_OK && (rc != RC_INVALID || !skip_step(u, step));
     } while (w->cross.in_tx || (!lost && r->done < ready && !awaits_memory(w, data_max) &&
                                 clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
+    for (uint32_t i = 0; i < node.shards && mem_thread_data_bytes() > data_max; i++)
+        db_keep_up(node.workers[i]->shard.ks, 0);
     const struct step *last = &steps[r->done - 1];
     backlog_lock();
     assert(backlog.relays && u->offset == backlog.ring.end);
