@@ -139,7 +139,7 @@ static void add_image(struct images *to, const struct record *value, bool is_del
     to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES + count_times(value));
     /* What takes little more as history than it did as data can always be deleted. Most changes of
      * streams and of engines' values turn out to need no image. */
-    if (is_deleted || repeats_long_names(value))
+    if (is_deleted)
         to->growth += bytes > own + own / 8 ? bytes - own : 0;
     else if (!record_is_engine(value) && record_type(value) != VALUE_STREAM)
         to->growth += bytes;

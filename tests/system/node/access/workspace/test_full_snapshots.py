@@ -93,3 +93,9 @@ def test_a_deletion_is_refused_if_its_history_is_far_above_the_quota(tmp_path, v
         c.call("TEMPORAL.RETAIN", "k", 10 ** 9)
         assert "quota exceeded by far" in refusal(c, "DEL", "k")
         assert c.pipeline([("TEMPORAL.RETAIN", "k", 0), ("DEL", "k")]) == [b"OK", 1]
+
+
+def test_such_a_stream_still_takes_changes_that_need_no_image(tmp_path):
+    with start(tmp_path, 2) as node, Workspace(node, "BYTES", "16mb").client() as c:
+        c.pipeline([*SWELLING["consumers"](), ("TEMPORAL.RETAIN", "k", 10 ** 9)])
+        assert c.pipeline([("XADD", "k", "1-0", "f", 1), ("XACK", "k", NAME, "1-0")]) == [b"1-0", 0]
