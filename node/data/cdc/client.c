@@ -12,6 +12,7 @@
 #include "node/data/cdc/ticker.h"
 #include "node/data/persistence/renames.h"
 #include "node/data/replication/group/flow.h"
+#include "shard/base/headroom.h"
 #include "shard/base/xxh3.h"
 #include "shard/journal/follow.h"
 
@@ -20,6 +21,8 @@
 /* The limit on unacknowledged bytes. Even with one more batch, this stays below the output
  * limits of subscribers. */
 #define UNACKED_BYTES_MAX (3u << 20)
+#define UNCHECKED_BYTES                                                                            \
+    (4u << 20)       /* So many bytes of events are sent however full the process is. */
 #define LINGER_MS 2u /* Delay between batches for a subscriber that has caught up. */
 
 struct cdc_opts cdc_opts;
@@ -147,7 +150,7 @@ static const char *lost_right(const struct client *k, const struct cmd_spec *spe
     return "NOPERM this user may not read the change stream any more";
 }
 
-static void push_batch(struct client *k, const struct cdc_job *job, struct reply *r)
+static void push_batch(struct client *k, struct cdc_job *job, struct reply *r)
 {
     const char *error = job->error != NULL ? job->error : lost_right(k, k->subscribed);
     k->reading = NULL;
@@ -176,6 +179,7 @@ static void push_batch(struct client *k, const struct cdc_job *job, struct reply
         k->unacked.events += b.events;
         k->unacked.bytes += b.bytes;
         reply_raw(r, buf_bytes(&job->out));
+        buf_free(&job->out);
         conn_push_here(k->conn, buf_bytes(r->out));
     }
     if (job->events < (uint64_t)job->rq.limit)
@@ -263,7 +267,7 @@ static void stop_waiting(struct client *k)
     abandon(&k->asked);
 }
 
-static void answer(struct client *k, const struct cdc_job *job, struct reply *r)
+static void answer(struct client *k, struct cdc_job *job, struct reply *r)
 {
     if (job->error != NULL) {
         reply_error(r, job->error);
@@ -288,6 +292,7 @@ static void answer(struct client *k, const struct cdc_job *job, struct reply *r)
         else
             k->subscribed = NULL;
     }
+    buf_free(&job->out); /* The connection makes another copy. */
     stop_waiting(k);
     conn_answer(k->conn, k->pend, buf_bytes(r->out));
 }
@@ -299,6 +304,9 @@ static void on_done(struct worker *w, struct cdc_job *job)
         struct buf wire = {.tag = MEM_REPLY};
         if (job == k->asked && job->error == NULL && job->rq.block_ms >= 0)
             job->error = lost_right(k, k->asked_by);
+        /* Writes may have filled the process since the events were read. */
+        if (job->error == NULL && job->out.len > UNCHECKED_BYTES && !headroom_has(job->out.len))
+            job->error = "OOM there is no memory to send these events: try again";
         if (job->events > 0 && job->rq.route == CDC_OF_NODE) flow_commit_wait_output(job->conn);
         (job == k->asked ? answer : push_batch)(
             k, job, &(struct reply){.out = &wire, .proto = job->rq.view.proto});
