@@ -1,6 +1,7 @@
 #include "engines/search/vector/codec.h"
 
 #include <math.h>
+#include <pthread.h>
 #include <string.h>
 
 #include "engines/search/vector/blob.h"
@@ -65,9 +66,6 @@ static void make_signs(struct codec *c, uint64_t seed)
 {
     struct rng r;
     rng_seed(&r, seed);
-    for (c->power = CODEC_GROUP; c->power * 2 <= c->width;)
-        c->power *= 2;
-    c->rounds = c->power == c->width ? 2 : 4;
     c->signs = mem_alloc(MEM_ENGINE, sizeof *c->signs * c->rounds * c->width);
     float inner = 1 / sqrtf((float)c->power), mixed = c->rounds == 4 ? sqrtf(0.5f) : 1;
     for (uint32_t round = 0; round < c->rounds; round++) {
@@ -79,6 +77,52 @@ static void make_signs(struct codec *c, uint64_t seed)
             c->signs[round * c->width + i] = (bits >> i % 64 & 1) != 0 ? size : -size;
         }
     }
+}
+
+/* Equal rotations are shared. A shard that replaces its index starts a new graph for each field, while
+ * the other shards keep the old one. */
+static struct rotation {
+    struct rotation *next;
+    uint64_t seed;
+    uint32_t width, users;
+    float *signs;
+} * rotations;
+static pthread_mutex_t rotations_lock = PTHREAD_MUTEX_INITIALIZER;
+
+static void take_signs(struct codec *c, uint64_t seed)
+{
+    for (c->power = CODEC_GROUP; c->power * 2 <= c->width;)
+        c->power *= 2;
+    c->rounds = c->power == c->width ? 2 : 4;
+    pthread_mutex_lock(&rotations_lock);
+    struct rotation *r = rotations;
+    while (r != NULL && (r->seed != seed || r->width != c->width))
+        r = r->next;
+    if (r == NULL) {
+        make_signs(c, seed);
+        r = mem_alloc(MEM_ENGINE, sizeof *r);
+        *r = (struct rotation){
+            .next = rotations, .seed = seed, .width = c->width, .signs = c->signs};
+        rotations = r;
+    }
+    r->users++;
+    c->signs = r->signs;
+    pthread_mutex_unlock(&rotations_lock);
+}
+
+static void release_signs(const struct codec *c)
+{
+    struct rotation **link = &rotations;
+    pthread_mutex_lock(&rotations_lock);
+    while ((*link)->signs != c->signs)
+        link = &(*link)->next;
+    struct rotation *r = *link;
+    if (--r->users == 0) {
+        *link = r->next;
+        mem_free(MEM_ENGINE, r->signs, sizeof *r->signs * c->rounds * c->width);
+        mem_free(MEM_ENGINE, r, sizeof *r);
+    }
+    pthread_mutex_unlock(&rotations_lock);
 }
 
 /* ---- codes */
@@ -232,10 +276,10 @@ void codec_init(struct codec *c, uint32_t dim, uint8_t bits, uint64_t seed,
     c->bytes = bits == 0 ? c->width * (uint32_t)sizeof(float) : groups * 8 * c->bits;
     if (bits == 0) return;
     make_levels(c);
-    make_signs(c, seed);
+    take_signs(c, seed);
 }
 
 void codec_free(struct codec *c)
 {
-    mem_free(MEM_ENGINE, c->signs, sizeof *c->signs * c->rounds * c->width);
+    if (c->signs != NULL) release_signs(c);
 }
