@@ -45,13 +45,6 @@ static bool load(struct rdb_in *in, struct rdb_loading l)
     return ok;
 }
 
-static void print(struct buf *out, json_ref v)
-{
-    veto_begin_exemption();
-    if (!json_print(out, v, NULL, 0)) mem_die(out->len);
-    veto_end_exemption();
-}
-
 static void save(struct buf *out, const struct engine_value *v, struct bytes key)
 {
     struct buf text = {.tag = MEM_EXEC};
@@ -137,9 +130,20 @@ static void begin(struct command *c, struct bytes place)
     end_word(c);
 }
 
+/* Prints the value, or without one the name. A translation cannot fail, so nothing may refuse it memory. */
+static void print(struct buf *out, json_ref v, struct bytes name)
+{
+    uint32_t veto = veto_lift();
+    veto_begin_exemption();
+    if (!(v != NULL ? json_print(out, v, NULL, 0) : json_print_string(out, name)))
+        mem_die(out->len);
+    veto_end_exemption();
+    veto_resume(veto);
+}
+
 static void add_value(struct command *c, json_ref v)
 {
-    print(&c->text, v);
+    print(&c->text, v, BYTES_LIT(""));
     end_word(c);
 }
 
@@ -190,7 +194,7 @@ static void say_unset(struct command *c, struct bytes place)
 {
     begin(c, bytes_view(NULL, 0));
     buf_add_byte(&c->text, '{');
-    if (!json_print_string(&c->text, json_take_step(&place).name)) mem_die(c->text.len);
+    print(&c->text, NULL, json_take_step(&place).name);
     buf_add_bytes(&c->text, BYTES_LIT(":null}"));
     end_word(c);
     finish(c, "JSON.MERGE");

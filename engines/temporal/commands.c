@@ -4,6 +4,7 @@
 #include "shard/base/allowance.h"
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
+#include "shard/base/veto.h"
 #include "shard/types/hash.h"
 
 #define UNCOUNTED_BYTES (64 << 10) /* A small value is never refused. */
@@ -241,6 +242,8 @@ static void reply_entry(struct reply *out, const struct entry *e)
         reply_bulk(out, arg);
 }
 
+#define TEXT_BYTES_MAX 6u /* One byte of an engine's effect is shown as up to so many. */
+
 static void run_history(struct exec *x)
 {
     struct range r = {.from_ms = -1, .to_ms = INT64_MAX, .count = INT64_MAX};
@@ -254,6 +257,11 @@ static void run_history(struct exec *x)
     while (low < high && count < r.count) {
         const struct entry *e = c->entries[r.reversed ? --high : low++];
         if (e->flags & (ENTRY_IMAGE | ENTRY_UNDO)) continue;
+        if (e->opcode == OP_EFFECT &&
+            !veto_would_grant(MEM_EXEC, (size_t)TEXT_BYTES_MAX * e->args_bytes)) {
+            exec_reply_nomem(x);
+            return;
+        }
         int64_t commands = reply_as_commands(x->reply, e);
         if (commands == 0) reply_entry(x->reply, e);
         count += commands > 0 ? commands : 1;

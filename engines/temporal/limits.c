@@ -1,5 +1,6 @@
 /* Refuses commands whose history there is no memory to record. */
 #include "engines/temporal/history_priv.h"
+#include "engines/timeseries/undo.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
@@ -138,10 +139,10 @@ static void add_image(struct images *to, const struct record *value, bool is_del
     /* An image is logged in pieces, and each repeats the key. */
     to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES + count_times(value));
     /* What takes little more as history than it did as data can always be deleted. Most changes of
-     * streams and of engines' values turn out to need no image. */
+     * streams and of time series turn out to need no image. */
     if (is_deleted)
         to->growth += bytes > own + own / 8 ? bytes - own : 0;
-    else if (!record_is_engine(value) && record_type(value) != VALUE_STREAM)
+    else if (!series_may_undo(value) && record_type(value) != VALUE_STREAM)
         to->growth += bytes;
 }
 

@@ -35,6 +35,11 @@ static bool undo_put(const struct series *s, int64_t time, struct buf *out)
            put_back(s, series_floor(s), time - retention - 1, out);
 }
 
+bool series_may_undo(const struct record *r)
+{
+    return record_type(r) == series_type.id;
+}
+
 bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out)
 {
     const struct series *s = series_of(v);

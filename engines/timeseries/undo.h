@@ -12,6 +12,7 @@ struct series_operation {
 /* The operation for which a command is opening a series, while it does so. */
 extern _Thread_local struct series_operation series_next_operation;
 
+bool series_may_undo(const struct record *r); /* True for a time series. */
 /* Appends an effect that restores the value that `x` is opening, whether or not the change then
  * succeeds. Returns false if the value is no series, or there is no short effect. */
 bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out);

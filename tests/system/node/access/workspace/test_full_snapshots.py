@@ -8,7 +8,7 @@ from moonlib.container import in_container, peak_bytes
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
-from system.node.access.workspace.test_container_loads import checkpoint
+from system.node.access.workspace.test_container_loads import checkpoint, used
 
 LIMIT, ELEMENT_BYTES = 160 << 20, (5 << 20) - 5000
 NAME = "n" * 900
@@ -99,3 +99,29 @@ def test_such_a_stream_still_takes_changes_that_need_no_image(tmp_path):
     with start(tmp_path, 2) as node, Workspace(node, "BYTES", "16mb").client() as c:
         c.pipeline([*SWELLING["consumers"](), ("TEMPORAL.RETAIN", "k", 10 ** 9)])
         assert c.pipeline([("XADD", "k", "1-0", "f", 1), ("XACK", "k", NAME, "1-0")]) == [b"1-0", 0]
+
+
+def test_the_first_change_of_a_retained_queue_needs_room_for_its_image(tmp_path):
+    with start(tmp_path, 2) as node, Workspace(node, "BYTES", "24mb").client() as c:
+        c.pipeline([("MQ", "CREATE", "k"), *[("MQ", "PUSH", "k", "f", bytes(8000))] * 2700, ("TEMPORAL.RETAIN", "k", 10 ** 9)])
+        assert "quota exceeded by far" in refusal(c, "MQ", "POP", "k")
+
+
+def test_a_history_that_there_is_no_memory_to_show_is_refused(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "24mb")
+        c = tenant.client()
+        c.pipeline([("JSON.SET", "plain", "$", "[]"), *[("JSON.ARRAPPEND", "plain", "$", json.dumps("\1" * 40_000))] * 100])
+        assert c.pipeline([("TEMPORAL.RETAIN", "k", 10 ** 9), ("COPY", "plain", "k")]) == [b"OK", 1]
+        fill_and_save(tenant)
+        assert refusal(c, "TEMPORAL.HISTORY", "k").startswith("OOM")
+        assert c.call("PING") == b"PONG"
+
+
+def test_equal_vector_fields_share_their_rotation(tmp_path):
+    fields = [word for i in range(100) for word in (i, "VECTOR", "HNSW", 6, "TYPE", "FLOAT32", "DIM", 4000, "DISTANCE_METRIC", "L2")]
+    with start(tmp_path, 1) as node, node.client() as c:
+        c.call("SET", "k", 1)
+        before = used(c)
+        c.call("FT.CREATE", "wide", "SCHEMA", *fields)
+        assert used(c) - before < 2 << 20
