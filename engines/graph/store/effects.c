@@ -406,7 +406,7 @@ static void add_json(struct gctx *c, struct buf *out, struct gcodec_reader *r)
 
 bool graph_effect_as_json(struct bytes effect, struct buf *out)
 {
-    struct gctx c = {.txn = NULL};
+    struct gctx c = {.is_unlimited = true};
     struct gcodec_reader r = gcodec_reader(effect);
     for (; !r.bad && r.at != r.end; gpool_free(&c, &c.scratch))
         add_json(&c, out, &r);

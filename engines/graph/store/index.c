@@ -142,7 +142,7 @@ static void update(struct graph_txn *t, uint32_t index_id, uint32_t id, bool add
         t->outgrows_indexes |= !graph__derived_changed(t->graph, index->derived, id);
         return;
     }
-    struct gctx scratch = {.pool = NULL};
+    struct gctx scratch = {.is_unlimited = true};
     struct probe p = {.txn = t, .index = index, .scratch = &scratch};
     size_t before = net_bytes(t);
     aim_at_entity(&p, id);
@@ -169,7 +169,7 @@ void graph__reindex(struct graph_txn *t, struct gvalue entity, uint32_t label, u
 
 static bool has_duplicate(const struct graph_txn *t, uint32_t index_id, uint32_t id)
 {
-    struct gctx scratch = {.pool = NULL};
+    struct gctx scratch = {.is_unlimited = true};
     struct probe p = {.txn = t, .index = index_at(t, index_id), .scratch = &scratch};
     struct gtree_cursor at;
     bool same = false;
@@ -381,7 +381,7 @@ static bool span_open(struct gctx *c, struct graph_index_key index, struct gvalu
 {
     uint32_t id = find_by_key(c->txn, GRAPH_INDEX_RANGE, index);
     if (id == GRAPH_NONE) id = find_by_key(c->txn, GRAPH_UNIQUE, index);
-    s->scratch = (struct gctx){.pool = NULL};
+    s->scratch = (struct gctx){.is_unlimited = true};
     if (id == GRAPH_NONE)
         return gctx_fail(c, "SemanticError: the statement dropped an index that it reads");
     s->id = id;
@@ -481,7 +481,7 @@ uint64_t graph_index_count(struct gctx *c, struct graph_index_key index)
 
 bool graph__check_index(const struct graph_txn *t, uint32_t id)
 {
-    struct gctx scratch = {.pool = NULL};
+    struct gctx scratch = {.is_unlimited = true};
     struct probe p = {.txn = t, .index = index_at(t, id), .scratch = &scratch};
     struct gtree_cursor at;
     uint32_t entity, expected = 0, found = 0;

@@ -45,7 +45,7 @@ bool gctx_fits(struct gctx *c, size_t more, const char *advice)
                          "QUERY_MEM_CAPACITY with GRAPH.CONFIG SET",
                          c->bytes_max, advice);
     /* Stored data must load, however much of the work budget is left. */
-    return work_memory_resize(&c->memory, c->bytes + more) || veto_is_exempt() ||
+    return work_memory_resize(&c->memory, c->bytes + more) || c->is_unlimited || veto_is_exempt() ||
            gctx_fail(c, "%s", ERR_BUDGET);
 }
 
@@ -57,11 +57,13 @@ void *gpool_grow(struct gctx *c, struct gpool *p, size_t bytes)
     if (!gctx_fits(c, size, "ask for less at once")) return NULL;
     veto_end(); /* The budget has admitted the block, and an index cannot bear a failure. */
     bool reuse = size == BLOCK_BYTES && c->spare != NULL;
+    uint32_t veto = c->is_unlimited ? veto_lift() : 0;
     veto_begin_exemption();
     struct gpool_block *b = reuse                          ? c->spare
                             : bytes < ALLOCATION_BYTES_MAX ? mem_try_alloc(MEM_EXEC, size)
                                                            : NULL;
     veto_end_exemption();
+    if (veto != 0) veto_resume(veto);
     if (b == NULL) {
         gctx_fail(c, "%s", ERR_BUDGET);
         return NULL;

@@ -22,6 +22,7 @@ struct gctx {
     struct gpool scratch;      /* Per-row memory, which operators rewind after each row. */
     struct gpool_block *spare; /* Blocks that can be reused. */
     size_t bytes, bytes_max;   /* The bytes in pools now, and their cap (0 for none). */
+    bool is_unlimited;         /* Neither the work budget nor a veto refuses it memory. */
     /* The units of work left before `refuel` is called to check the clock. */
     int64_t fuel;
     bool (*refuel)(struct gctx *c);

@@ -1,4 +1,4 @@
-"""What a tenant has stored within its limits can be saved and loaded after a neighbour has filled the node."""
+"""What a tenant has stored within its limits can be saved, loaded, indexed and retained on a full node, or is refused in time."""
 import json
 import os
 
@@ -125,3 +125,12 @@ def test_equal_vector_fields_share_their_rotation(tmp_path):
         before = used(c)
         c.call("FT.CREATE", "wide", "SCHEMA", *fields)
         assert used(c) - before < 2 << 20
+
+
+def test_a_graph_index_compares_long_lists_without_the_work_budget(tmp_path):
+    with start(tmp_path, 1) as node, Workspace(node, "BYTES", "60mb").client() as c:
+        c.call("GRAPH.QUERY", "g", "CREATE INDEX FOR (n:N) ON (n.a)")
+        c.call("GRAPH.QUERY", "g", "CREATE (:N {a: range(0, 150000)})")
+        node.client().call("CONFIG", "SET", "maxmemory-work", "1mb")
+        c.call("GRAPH.QUERY", "g", "CREATE (:N {a: [0, 1]})")
+        assert c.call("GRAPH.QUERY", "g", "MATCH (n:N {a: [0, 1]}) RETURN count(n)")[1] == [[1]]
