@@ -13,6 +13,7 @@
 #include "shard/exec/long_names.h"
 #include "shard/types/cold.h"
 #include "shard/types/hash.h"
+#include "shard/types/list.h"
 #include "shard/types/stream.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
@@ -20,7 +21,9 @@
 #define PREFIX_BYTES_MAX 4096u
 #define NUMBER_BYTES 16u     /* What a number takes in an image beyond its packed form. */
 #define DENSE_ITEM_BYTES 24u /* A value whose items take more is hardly larger as an image. */
-#define TIME_BYTES 48u
+#define LENGTH_BYTES 4u
+#define TIME_BYTES 64u
+#define SAMPLES 16u
 #define SHORT_NAMES_BYTES 256u
 #define CHAIN_BYTES 144u                 /* A chain, and the entries around an image. */
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
@@ -117,6 +120,33 @@ static uint64_t count_times(const struct record *value)
     return record_type(value) == VALUE_HASH && !record_is_cold(value) ? hash_times(value) : 0;
 }
 
+/* A list packs numbers and short strings alike, so it is sampled in several places. */
+static uint64_t list_image_bytes(const struct record *list)
+{
+    char tmp[NUM_I64_TEXT_MAX];
+    struct list_iter it;
+    struct bytes item;
+    uint64_t len = list_len(list), count = 0, growth = 0;
+    for (uint64_t i = 0; i < SAMPLES && list_iter_start(list, (int64_t)(len * i / SAMPLES), 1, &it);
+         i++)
+        for (uint32_t n = 0; n < SAMPLES && list_iter_next(&it, tmp, &item); n++, count++)
+            growth += LENGTH_BYTES + ((const char *)item.data == tmp ? item.len * 2 / 3 : 0);
+    return value_bytes(list) + len * growth / max_u64(count, 1);
+}
+
+/* Each time can have an entry of its own, which repeats the field. */
+static uint64_t times_image_bytes(const struct record *hash)
+{
+    struct hash_times_iter it;
+    struct bytes field;
+    uint64_t count = 0, bytes = 0;
+    hash_times_start(hash, &it);
+    for (int64_t ms; count < (uint64_t)SAMPLES * SAMPLES && hash_times_next(&it, &field, &ms);
+         count++)
+        bytes += TIME_BYTES + field.len;
+    return hash_times(hash) * bytes / max_u64(count, 1);
+}
+
 static uint64_t image_bytes(const struct record *value)
 {
     uint64_t own = value_bytes(value), bytes = own;
@@ -125,12 +155,11 @@ static uint64_t image_bytes(const struct record *value)
     if (record_is_cold(value)) return own + 2 * (uint64_t)cold_disk_bytes(value);
     if (record_is_engine(value) || repeats_long_names(value)) return exec_value_log_bytes(value);
     if (type == VALUE_STRING || type == VALUE_STREAM) return own;
+    if (type == VALUE_LIST && own >= LARGE_BYTES) return list_image_bytes(value);
     /* Packed numbers are written out. */
     uint64_t items = value_len(value) * (type == VALUE_HASH || type == VALUE_ZSET ? 2 : 1);
     if (own < DENSE_ITEM_BYTES * items) bytes += min_u64(4 * own, NUMBER_BYTES * items);
-    /* Each time can have an entry of its own, which repeats the field. */
-    uint64_t times = count_times(value);
-    return times == 0 ? bytes : bytes + times * (TIME_BYTES + own / value_len(value));
+    return count_times(value) == 0 ? bytes : bytes + times_image_bytes(value);
 }
 
 static void add_image(struct images *to, const struct record *value, bool is_deleted)
