@@ -5,9 +5,6 @@
 #include "shard/base/headroom.h"
 #include "shard/resp/reply.h"
 
-/* A workspace can exceed its quota by a quarter, and by this much more of unclaimed memory. */
-#define ALLOWANCE_BYTES (8 << 20)
-
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
     const int64_t *quota = ws->def.quota;
@@ -55,7 +52,8 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
 /* An eighth of maxmemory stays free for the writes of clients without a quota. */
 static bool is_unclaimed(int64_t bytes)
 {
-    int64_t max = (int64_t)memory_budget.maxmemory, excess = memory_budget.excess;
+    int64_t max = (int64_t)memory_budget.maxmemory,
+            excess = memory_budget.excess + memory_budget.keys_excess;
     if (max == 0) return true;
     int64_t used = (int64_t)budget_use().lasting + (excess < max / 8 ? excess : max / 8);
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
@@ -65,7 +63,7 @@ static bool may_exceed(const struct workspace_totals *t, int64_t quota, int64_t 
 {
     int64_t over = t->bytes + bytes - quota;
     return quota == 0 || over <= quota / 4 ||
-           (over - quota / 4 <= ALLOWANCE_BYTES && is_unclaimed(bytes));
+           (over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && is_unclaimed(bytes));
 }
 
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes)

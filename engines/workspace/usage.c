@@ -72,14 +72,16 @@ int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope)
     return over > 0 ? min_i64(over, t->surplus) : 0;
 }
 
-/* What is about to be offloaded is no part of the excess. */
+/* Keys are an excess only as far as a write may take them, and not if they are about to be offloaded. */
 static void add_bytes(struct workspace_totals *t, int64_t bytes)
 {
     int64_t quota = t->quota, used = atomic_fetch_add(&t->bytes, bytes) + bytes;
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
     set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX));
-    set_part(&memory_budget.excess, &t->excess,
-             min_i64(over, max_i64(over - t->surplus, t->index_bytes + t->history_bytes)));
+    int64_t fixed = t->index_bytes + t->history_bytes, keys_over = over - fixed - t->surplus;
+    set_part(&memory_budget.excess, &t->excess, min_i64(over, fixed));
+    set_part(&memory_budget.keys_excess, &t->keys_excess,
+             keys_over <= quota / 4 + WORKSPACE_ALLOWANCE_BYTES ? keys_over : 0);
     if (unlikely(t->surplus > 0)) set_surplus(t, t->surplus);
 }
 

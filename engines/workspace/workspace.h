@@ -42,8 +42,8 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic uint64_t ops_until_ns;
     _Atomic int64_t connections, connections_bytes; /* What they took when they were bound. */
     _Atomic int64_t quota;                          /* BYTES, or 0 unless it is active. */
-    /* Its parts of workspace__unused_quotas() and of memory_budget.excess. */
-    _Atomic int64_t unused, excess;
+    /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
+    _Atomic int64_t unused, excess, keys_excess;
     _Atomic int64_t surplus; /* See shard/exec/evict.h. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */

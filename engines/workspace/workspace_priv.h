@@ -4,6 +4,9 @@
 
 #include "engines/workspace/workspace.h"
 
+/* A workspace can exceed its quota by a quarter, and by this much more of unclaimed memory. */
+#define WORKSPACE_ALLOWANCE_BYTES (8 << 20)
+
 struct engine_state {
     struct engine_host *host;
     struct buf workspaces; /* Pointers to the workspaces, sorted by id. */

@@ -34,6 +34,7 @@ struct memory_use budget_use(void)
 {
     int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work,
                                       excess = memory_budget.excess;
+    excess += min_i64(memory_budget.keys_excess, (int64_t)(memory_budget.maxmemory / 16));
     if (unlikely(excess > 0))
         work += (int64_t)min_u64((uint64_t)excess, memory_budget.maxmemory / 8);
     int64_t lasting = -work;

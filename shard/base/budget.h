@@ -39,9 +39,11 @@ extern struct budget {
     /* The settings maxmemory and maxmemory-work, and the kernel's memory limit for the process. 0
      * means no limit. */
     _Atomic uint64_t maxmemory, work_max, process_bytes;
-    /* What workspaces take beyond their quotas. Up to an eighth of
+    /* What the indexes and history of workspaces take beyond their quotas. Up to an eighth of
      * maxmemory of it counts as work, so that it evicts and refuses no neighbour. */
     _Atomic int64_t excess;
+    /* The same for keys. They get only half of that eighth, because a full cache can evict them. */
+    _Atomic int64_t keys_excess;
     _Atomic int64_t held;            /* The memory that all pieces of work hold. */
     _Atomic int64_t lasting_as_work; /* See budget_count_as_work(). */
     /* The work memory that is always in use, for idle connections and scratch buffers. It counts
