@@ -115,12 +115,23 @@ static void measure_record(struct shard_tap *t, const struct journal_head *head,
         m->longest = max_u64(m->longest, args[i].len);
 }
 
+static size_t longest_name_in(json_ref v)
+{
+    size_t longest = 0;
+    if (v == NULL || !json_is_container(v)) return 0;
+    JSON_EACH (it, v)
+        longest = max_u64(longest, max_u64(it.name.len, longest_name_in(it.value)));
+    return longest;
+}
+
 bool workspace__takes_value(struct exec *x, const struct record *r, const struct db_key *key)
 {
     const struct workspace *ws = workspace_find(x->shard, scope_of(key->name));
     bool has_slack = record_type(r) == VALUE_STREAM || record_is_engine(r);
     size_t most = headroom_element_max() + (has_slack ? PIECE_SLACK_BYTES : 0);
-    if (ws == NULL || value_bytes(r) <= most || record_type(r) == json_type.id) return true;
+    if (ws == NULL || value_bytes(r) <= headroom_element_max()) return true;
+    if (record_type(r) == json_type.id)
+        return passes(x, refuse(ws, longest_name_in(json_of_record(r))));
     struct measure m = {.tap.record = measure_record};
     struct value_pieces pieces = {.begun = false};
     while (shard_save_piece(x->shard, &m.tap, key->db, key->slot, r, &pieces))

@@ -94,12 +94,11 @@ def test_an_older_element_can_be_read_but_not_restored(ws, write):
 
 
 def test_a_document_with_too_long_a_name_is_not_restored(ws):
-    """Parsing the name takes more working memory than a workspace gets."""
     ws.admin.call("JSON.SET", "k", "$", b'{"%s":1}' % LARGE)
     payload = ws.admin.call("DUMP", "k")
     ws.admin.call("DEL", "k")
     c = ws.client()
-    assert "more working memory" in refusal(c, "RESTORE", "k", 0, payload) and c.call("EXISTS", "k") == 0
+    assert TOO_LARGE in refusal(c, "RESTORE", "k", 0, payload) and c.call("EXISTS", "k") == 0
 
 
 def test_the_properties_of_a_node_count_together(ws):
