@@ -1,5 +1,6 @@
 /* engines/search/field/tags.c: the index of a TAG field: the tags in byte order, each with the set
  * of its documents. */
+#include <ctype.h>
 #include <string.h>
 
 #include "engines/search/field/docset.h"
@@ -176,14 +177,32 @@ bool tags_split(struct bytes *rest, char separator, struct bytes *tag)
 }
 
 #define KEPT_FOLDED_BYTES 1024u
+#define PART_BYTES (64u << 10)
+#define PART_COPIES 3u /* A part is folded in a buffer that doubles, and its tags are stored. */
+
+/* Cuts a long value after a separator, unless folding could change that. */
+static struct bytes take_part(struct bytes *value, char separator)
+{
+    struct bytes part = *value;
+    bool may_cut = part.len > PART_BYTES && isascii(separator) && !isalpha(separator);
+    const uint8_t *end =
+        may_cut ? memchr(part.data + PART_BYTES, separator, part.len - PART_BYTES) : NULL;
+    if (end != NULL) part.len = (size_t)(end + 1 - part.data);
+    *value = bytes_view(value->data + part.len, value->len - part.len);
+    return part;
+}
 
 static void each_of(struct tags *t, uint32_t doc, struct bytes value,
                     void (*each)(struct tags *t, uint32_t doc, struct bytes tag))
 {
-    struct bytes rest = fold(t, value, &t->folded);
-    if (trim(rest).len == 0 && t->opts.keeps_empty) each(t, doc, BYTES_LIT(""));
-    for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag) && !allowance_is_spent();)
-        each(t, doc, tag);
+    if (trim(value).len == 0 && t->opts.keeps_empty) each(t, doc, BYTES_LIT(""));
+    while (value.len > 0) {
+        struct bytes part = take_part(&value, t->opts.separator);
+        if (!allowance_has_copies(PART_COPIES, part.len)) break;
+        struct bytes rest = fold(t, part, &t->folded);
+        for (struct bytes tag; tags_split(&rest, t->opts.separator, &tag) && !allowance_is_spent();)
+            each(t, doc, tag);
+    }
     if (t->folded.cap > KEPT_FOLDED_BYTES) buf_free(&t->folded);
 }
 

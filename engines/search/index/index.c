@@ -361,8 +361,6 @@ bool index_free_some(struct index *ix)
 
 /* ---- Indexing one field of a document */
 
-#define TAG_COPIES 3u /* A tag is folded in a buffer that doubles, and is then stored. */
-
 static struct bytes text_of(const struct field *f, struct bytes value)
 {
     return value.len == 0 && f->knows_empty ? EMPTY_TEXT : value;
@@ -382,7 +380,7 @@ static void remove_value(struct index *ix, uint32_t i, const struct doc *doc, st
             text_remove(ix->text, doc->number, f->text, text_of(f, one));
         return;
     case FIELD_TAG:
-        while (document_next(f, &was, &one) && allowance_has_copies(TAG_COPIES - 1, one.len))
+        while (document_next(f, &was, &one))
             tags_remove(ix->stores[i].tags, doc->number, one);
         return;
     case FIELD_NUMERIC:
@@ -466,9 +464,7 @@ static bool put_value(struct index *ix, uint32_t i, const struct doc *doc, struc
     }
     for (struct bytes rest = all, v; document_next(f, &rest, &v); p.which++) {
         if (p.which > 0 && allowance_is_spent()) return true;
-        if (f->kind == FIELD_TAG && !allowance_has_copies(TAG_COPIES + f->sortable, v.len))
-            return true;
-        if (p.which == 0 && index_labels(ix, f) != NULL)
+        if (p.which == 0 && index_labels(ix, f) != NULL && allowance_has_copies(1, v.len))
             labels_put(ix->stores[i].labels, doc->number, v);
         if (f->unindexed || put_one(ix, i, doc, v, &p)) continue;
         if (p.which > 0) remove_value(ix, i, doc, all);

@@ -59,6 +59,16 @@ def test_an_index_of_long_tags_is_suspended_in_time(tmp_path):
         assert peak_bytes(node) < LIMIT
 
 
+def test_a_long_field_of_short_tags_needs_no_copy(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "32mb")
+        c = tenant.client()
+        c.pipeline([("FT.CREATE", "tags", "SCHEMA", "t", "TAG"), ("HSET", "k", "t", ",".join(f"T{i:0999}" for i in range(4900)))])
+        assert sorted(c.call("FT.TAGVALS", "tags", "t")) == [b"t%0999d" % i for i in range(4900)]
+        fill_and_save(tenant)
+        assert c.pipeline([("DEL", "k"), ("FT.TAGVALS", "tags", "t")]) == [1, []]
+
+
 def test_a_large_document_enters_history_in_pieces(tmp_path):
     with start(tmp_path, 2) as node:
         tenant = Workspace(node, "BYTES", "60mb")
