@@ -30,7 +30,12 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes)
 
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key)
 {
-    return ks->tier == NULL || ks->tier->fetch(ks->tier, key);
+    return ks->tier == NULL || ks->tier->fetch(ks->tier, key, true);
+}
+
+bool db_read_ahead(const struct keyspace *ks, const struct db_key *key)
+{
+    return ks->tier == NULL || ks->tier->fetch(ks->tier, key, false);
 }
 
 static bool is_wave_full(const struct db_key *key, size_t bytes)

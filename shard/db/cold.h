@@ -15,7 +15,7 @@ struct db_tier {
     void (*load)(struct db_tier *t, const struct db_key *key, struct record *r);
     struct record *(*copy)(struct db_tier *t, const struct record *r);
     /* These two implement db_prefetch_value() and db_is_behind(). */
-    bool (*fetch)(struct db_tier *t, const struct db_key *key);
+    bool (*fetch)(struct db_tier *t, const struct db_key *key, bool is_needed);
     bool (*is_behind)(struct db_tier *t);
     /* Returns true if that record's value is being read from disk. The record must not move
      * meanwhile. */
@@ -49,6 +49,8 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes);
  * memory as long as the caller asks again every few milliseconds, so a caller that waits for many
  * keys eventually has all of them at once. */
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key);
+/* The same for a value that the caller can go on without. It never takes more than a share of the free memory. */
+bool db_read_ahead(const struct keyspace *ks, const struct db_key *key);
 /* Like db_prefetch_value(), for each key of one request in turn. `wave_bytes` begins at 0 and adds up
  * their values. Once those may be too much for the key's workspace or the process, no further one is read. */
 bool db_prefetch_in_wave(const struct keyspace *ks, const struct db_key *key, size_t *wave_bytes);

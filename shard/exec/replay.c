@@ -279,7 +279,7 @@ enum rc shard_apply(struct shard *s, const struct journal_record *record, struct
     return rc;
 }
 
-bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u)
+bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u, bool is_next)
 {
     struct bytes args = u->args, name;
     if (u->engine != 0 || u->slot == JOURNAL_SLOT_ALL || u->db >= s->databases ||
@@ -289,7 +289,7 @@ bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u)
     struct db_key key = db_key(u->db, name);
     if (slot_shard(key.slot, s->count) != s->index) return true;
     bool reads = spec == NULL || !(spec->flags & CMD_NO_VALUE) || engines_need_value(s, &key);
-    return !reads || db_prefetch_value(s->ks, &key);
+    return !reads || (is_next ? db_prefetch_value : db_read_ahead)(s->ks, &key);
 }
 
 #define FREEING_PART 64u

@@ -33,8 +33,8 @@ struct shard_replay;
 MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_record *u, struct buf *why);
 
 /* Returns false if applying the record would block on an offloaded value of this shard, and starts
- * reading that value. Ask again in a millisecond. */
-bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u);
+ * reading that value. Ask again in a millisecond. `is_next` says that no earlier transaction waits. */
+bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u, bool is_next);
 
 /* Returns true if a replica should first free what it has deleted. Its primary may have done so long
  * before the next record. The caller keeps *since_ms, by which the wait is limited. */

@@ -287,7 +287,7 @@ static void linger(struct tier_pin *p)
 }
 
 /* Implements db_prefetch_value(). The caller may be another shard's thread. */
-bool fetch__in_background(struct db_tier *plug, const struct db_key *key)
+bool fetch__in_background(struct db_tier *plug, const struct db_key *key, bool is_needed)
 {
     struct tier *t = tier__of(plug);
     struct fetches *all = &t->fetches;
@@ -296,9 +296,10 @@ bool fetch__in_background(struct db_tier *plug, const struct db_key *key)
     if (f != NULL) f->is_wanted = true;
     if (r == NULL || !record_is_cold(r)) return true;
     if (f != NULL && f->waiting != NULL) return false;
-    if (all->background_bytes - all->extra_bytes >= background_share(t)) {
+    if (all->background_bytes - (is_needed ? all->extra_bytes : 0) >= background_share(t)) {
         if (!all->has_put_off || all->has_changed) reactor_wake(&t->shard->reactor);
         all->has_put_off = true;
+        all->has_stalled |= is_needed;
         return false;
     }
     struct background_pin *b = mem_alloc(MEM_EXEC, sizeof *b);
@@ -349,10 +350,10 @@ void fetch__sweep(struct timer *timer)
     int64_t before = all->background_bytes;
     release_pins(t, is_unwanted);
     /* Work that kept asking for all its values, and got no new one, needs more of them at once. */
-    if (all->has_put_off && all->background_reads == 0 && !all->has_loaded &&
+    if (all->has_stalled && all->background_reads == 0 && !all->has_loaded &&
         all->background_bytes == before)
         all->extra_bytes = before;
-    all->has_put_off = all->has_loaded = false;
+    all->has_put_off = all->has_stalled = all->has_loaded = false;
     for (struct tier_pin *p = all->lingering; p != NULL; p = p->next)
         p->fetch->is_wanted = false;
     if (all->lingering != NULL) reactor_arm(&t->shard->reactor, timer, LINGER_MS);

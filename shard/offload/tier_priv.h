@@ -25,8 +25,8 @@ struct fetches {
     /* What the values of background work take or may take, and how far that may exceed its share. */
     int64_t background_bytes, extra_bytes;
     uint32_t background_reads;
-    /* Since the last sweep, a background read has been put off, and one has ended. */
-    bool has_put_off, has_loaded;
+    /* Since the last sweep, a background read has been put off, work has waited for such a one, and one has ended. */
+    bool has_put_off, has_stalled, has_loaded;
     bool has_changed; /* A pinned value has been opened for a change. */
 };
 
@@ -159,7 +159,7 @@ struct record *tier__copy_now(struct db_tier *plug, const struct record *r);
 
 /* ---- Loading values for requests (fetch.c) */
 void fetch__poll(struct tier *t);
-bool fetch__in_background(struct db_tier *plug, const struct db_key *key);
+bool fetch__in_background(struct db_tier *plug, const struct db_key *key, bool is_needed);
 void fetch__sweep(struct timer *timer);
 bool fetch__is_pinned(const struct tier *t, uint64_t hash);
 void fetch__opened(struct tier *t, uint64_t hash);

@@ -250,7 +250,7 @@ static void read_ahead(struct place p)
     struct db_key key;
     for (uint32_t n = 0; n < READ_AHEAD_KEYS && next_key(&p, &key); n++) {
         (void)slab_use(shard_of_key(&key)->slab);
-        (void)db_prefetch_value(shard_of_key(&key)->ks, &key);
+        (void)db_read_ahead(shard_of_key(&key)->ks, &key);
     }
 }
 

@@ -332,13 +332,14 @@ static void prefetch(const struct shard *s, const struct flow_group *groups, uin
 }
 
 /* Starts reading the offloaded values that a record group needs. Returns true if there are none. */
-static bool fetch_values(struct shard *s, const uint8_t *data, const struct flow_group *g)
+static bool fetch_values(struct shard *s, const uint8_t *data, const struct flow_group *g,
+                         bool is_next)
 {
     struct journal_record_raw u;
     bool resident = true;
     for (size_t at = 0; at < g->bytes && (g->shards >> s->index & 1); at += u.bytes) {
         if (journal_record_decode(data + at, g->bytes - at, &u) != RC_OK) break;
-        resident &= shard_prefetch_for(s, &u);
+        resident &= shard_prefetch_for(s, &u, is_next);
     }
     return resident;
 }
@@ -352,7 +353,7 @@ static void read_ahead(struct shard *s, struct reader r, uint32_t flow)
             continue;
         }
         if (!scan(&r, r.at, flow, &g)) return;
-        (void)fetch_values(s, r.block->bytes.data + r.at, &g);
+        (void)fetch_values(s, r.block->bytes.data + r.at, &g, false);
         r.at += g.bytes;
     }
 }
@@ -365,7 +366,8 @@ static uint32_t count_resident(struct flow_worker *fw, uint32_t flow,
     struct shard *s = &fw->worker->shard;
     const struct reader *r = &appliers[s->index].readers[flow];
     uint32_t n = 0;
-    for (size_t at = r->at; n < count && fetch_values(s, r->block->bytes.data + at, &groups[n]);)
+    for (size_t at = r->at;
+         n < count && fetch_values(s, r->block->bytes.data + at, &groups[n], true);)
         at += groups[n++].bytes;
     if (n > 0) return n;
     read_ahead(s, *r, flow);
@@ -617,7 +619,8 @@ static bool advance_held(struct held *h, uint32_t shard, uint32_t flow)
             return true;
         }
         if (goes_alone(&g) || must_rest(h, s)) break;
-        if (db_tier(s->ks) != NULL && !fetch_values(s, r->block->bytes.data + r->at, &g)) break;
+        if (db_tier(s->ks) != NULL && !fetch_values(s, r->block->bytes.data + r->at, &g, true))
+            break;
         begin_held(h);
         (void)slab_use(s->slab);
         apply_alone(fw, flow, &g);

@@ -85,13 +85,13 @@ static struct shard *shard_of(uint16_t slot)
 
 /* Starts reading the offloaded values that a parsed command (a step) needs. Returns true if there
  * are none. */
-static bool fetch_values(struct worker *w, const struct step *s)
+static bool fetch_values(struct worker *w, const struct step *s, bool is_next)
 {
     const struct request *rq = &s->rq;
     struct journal_record_raw u;
     if (s->kind == STEP_RECORD)
         return journal_record_decode(record_of(s).data, record_of(s).len, &u) != RC_OK ||
-               u.slot >= SLOT_COUNT || shard_prefetch_for(shard_of(u.slot), &u);
+               u.slot >= SLOT_COUNT || shard_prefetch_for(shard_of(u.slot), &u, is_next);
     if (s->kind != STEP_REQUEST || rq->spec == NULL) return true;
     struct arena_mark mark = arena_mark(&w->shard.scratch);
     uint32_t *at = arena_alloc(&w->shard.scratch, rq->argc * sizeof *at);
@@ -100,7 +100,7 @@ static bool fetch_values(struct worker *w, const struct step *s)
         struct db_key key = db_key(rq->key.db, rq->argv[at[i]]);
         const struct shard *owner = shard_of(key.slot);
         if (reads || engines_need_value(owner, &key))
-            resident &= db_prefetch_value(owner->ks, &key);
+            resident &= (is_next ? db_prefetch_value : db_read_ahead)(owner->ks, &key);
     }
     arena_rewind(&w->shard.scratch, mark);
     return resident;
@@ -112,12 +112,13 @@ static size_t end_of_ready(struct worker *w, const struct stream_reader *r, size
 {
     const struct step *steps = (const void *)r->steps.data;
     size_t end = r->done;
-    bool resident = true, in_multi = false;
+    bool resident = true, in_multi = false, is_next = true;
     if (likely(db_tier(w->shard.ks) == NULL)) return count;
     if (db_is_behind(w->shard.ks)) return end;
     for (size_t i = r->done; i < count && (in_multi || i < r->done + READ_AHEAD_STEPS); i++) {
         in_multi = steps[i].kind == STEP_MULTI || (in_multi && steps[i].kind != STEP_EXEC);
-        resident &= fetch_values(w, &steps[i]);
+        resident &= fetch_values(w, &steps[i], is_next);
+        is_next &= in_multi;
         if (resident && !in_multi) end = i + 1;
     }
     return end;

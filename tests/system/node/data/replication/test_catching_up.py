@@ -25,9 +25,9 @@ def group(shards, *args):
 
 
 @contextlib.contextmanager
-def pair():
+def pair(*args):
     """Like group(), for a replica by REPLICAOF."""
-    with start_process(shards=2) as primary, start_process(shards=2, prefix=in_container(LIMIT), args=["--maxmemory", "128mb"]) as replica:
+    with start_process(shards=2) as primary, start_process(shards=2, prefix=in_container(LIMIT), args=["--maxmemory", "128mb", *args]) as replica:
         follow(replica.client(), primary.port)
         yield primary.client(timeout=60), replica
 
@@ -90,6 +90,17 @@ def test_offloaded_values_are_not_all_read_ahead(together):
         await_replicas(c)
         assert replica.client().pipeline([("READONLY",), ("BITCOUNT", "{570}0")]) == [b"OK", 2]
         assert peak_bytes(replica.server) < LIMIT
+
+
+@pytest.mark.full
+def test_nor_on_a_shard_whose_changes_come_later():
+    with pair("--disk-offload", "yes") as (c, replica):
+        for bit in 16_000_000, 0:
+            replica.signal(signal.SIGSTOP)
+            assert set(c.pipeline([("SETBIT", f"{{{tag}}}{i}", bit, 1) for tag in "ab" for i in range(250)])) == {0}
+            replica.signal(signal.SIGCONT)
+            await_replicas(c, 1)
+        assert peak_bytes(replica) < LIMIT
 
 
 OLD = {  # What takes about 80 MB, and the command after which it is freed in the background.
