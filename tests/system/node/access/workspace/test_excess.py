@@ -631,7 +631,7 @@ def test_the_indexes_of_a_costly_document_resume_together(remedy):
         until(lambda: not suspended(c, names))
 
 
-@pytest.mark.parametrize("quota", ["2mb", 0], ids=["quota", "no quota"])
+@pytest.mark.parametrize("quota", ["3mb", 0], ids=["quota", "no quota"])
 def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota):
     labels, text, args = [f"L{i}" for i in range(200)], words(30_000), CACHE if quota else []
     capped = ["prlimit", f"--as={250 << 20}", "--core=0"]
