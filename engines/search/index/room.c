@@ -356,12 +356,20 @@ static bool yield(struct engine_state *e, size_t bytes)
     return true;
 }
 
+static _Atomic int32_t asked_shards;
+
+bool search_owes_memory(void)
+{
+    return asked_shards > 0;
+}
+
 void room_yield_if_asked(struct engine_state *e)
 {
     size_t bytes = e->yield_bytes;
     if (likely(bytes == 0)) return;
     (void)yield(e, bytes);
     e->yield_bytes = 0;
+    asked_shards--;
 }
 
 bool (*search_holds_shard)(uint32_t index);
@@ -379,6 +387,7 @@ static void ask_to_yield(struct engine_state *e, struct engine_state *other, siz
 {
     if (stat_get(&other->bytes) < UNCHECKED_BYTES || atomic_exchange(&other->yield_bytes, bytes))
         return;
+    asked_shards++;
     engine_wake_remote(other->host);
     for (uint32_t ms = 0; ms < YIELD_MS_MAX && other->yield_bytes != 0; ms++) {
         room_yield_if_asked(e);

@@ -158,6 +158,11 @@ void search_set_loading(struct shard *s, bool on)
     (void)s, (void)on;
 }
 
+bool search_owes_memory(void)
+{
+    return false;
+}
+
 /* Nor do they have tag rules. */
 struct rules_state rules_state;
 void rules_divide(struct shard *s)

@@ -399,6 +399,7 @@ static void apply_alone(struct flow_worker *fw, uint32_t flow, const struct flow
 
 static bool awaits_freeing(const struct shard *s)
 {
+    if (unlikely(search_owes_memory())) return true;
     return unlikely(s->shared->freeing > 0 || appliers[s->index].freeing_since_ms != 0) &&
            shard_awaits_freeing(s, &appliers[s->index].freeing_since_ms);
 }
