@@ -40,6 +40,16 @@ def fill(admin, megabytes):
         admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(128)])
 
 
+def stored_before_quota(node, quota, commands):
+    """Returns a client of a workspace whose elements may exceed the limit of one with a quota."""
+    tenant = Workspace(node)
+    with tenant.client() as c:
+        for command in commands:
+            c.call(*command)
+    tenant.quota("BYTES", quota)
+    return tenant.client()
+
+
 @contextlib.contextmanager
 def full_node(megabytes=100, *args, shards=2):
     with start_process(shards=shards, args=[*SETTINGS, *args], prefix=in_container(LIMIT)) as node:
@@ -512,10 +522,8 @@ def test_a_start_indexes_a_long_json_string_once(tmp_path):
 @pytest.mark.parametrize("documents, options", [(2, "SUMMARIZE"), (2, "NOCONTENT SORTBY t"), (200, "NOCONTENT SORTBY t LIMIT 0 200")])
 def test_a_search_is_refused_before_it_copies_long_texts(documents, options):
     with full_node(0) as node:
-        c = Workspace(node, "BYTES", "32mb").client()
-        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
-        for i in range(documents):
-            c.call("HSET", i, "t", "b " + "a " * (10_000_000 // documents))
+        texts = [("HSET", i, "t", "b " + "a " * (10_000_000 // documents)) for i in range(documents)]
+        c = stored_before_quota(node, "32mb", [("FT.CREATE", "i", "SCHEMA", "t", "TEXT"), *texts])
         fill(node.client(), 120)
         assert c.call_raw("FT.SEARCH", "i", "b", *options.split()).startswith(b"-OOM")
         assert c.call("FT.SEARCH", "i", "b", "LIMIT", 0, 0) == [documents]
@@ -536,9 +544,7 @@ COSTLY_READS = {
 def test_an_index_that_lacks_memory_to_read_a_document_gives_no_wrong_answer(case):
     state, write = COSTLY_READS[case]
     with full_node(0) as node:
-        c, admin = Workspace(node, "BYTES", "16mb").client(), node.client()
-        for command in state:
-            c.call(*command)
+        c, admin = stored_before_quota(node, "16mb", state), node.client()
         fill(admin, 120)
         c.call(*write)
         found, search = b"*2\r\n:1\r\n$1\r\nd\r\n", ("FT.SEARCH", "i", "@t:{new}", "NOCONTENT")
@@ -563,9 +569,9 @@ def test_dead_letters_with_many_fields_move_in_little_memory():
 
 def test_a_large_dead_letter_moves_only_with_room_for_its_copies():
     with full_node(0) as node:
-        c, admin = Workspace(node, "BYTES", "16mb").client(), node.client()
-        c.call("MQ", "CREATE", "q", "MAXDELIVERY", 1, "LEASE", 1)
-        c.pipeline([("MQ", "PUSH", "q", "a", "x" * 10_000_000), ("MQ", "POP", "q")])
+        queue = [("MQ", "CREATE", "q", "MAXDELIVERY", 1, "LEASE", 1), ("MQ", "PUSH", "q", "a", "x" * 10_000_000)]
+        c, admin = stored_before_quota(node, "16mb", queue), node.client()
+        c.call("MQ", "POP", "q")
         until(lambda: c.call("MQ", "DLQLEN", "q") == 1)
         fill(admin, 108)
         assert c.call_raw("MQ", "DLQ", "REPLAY", "q").startswith(b"-OOM")

@@ -317,7 +317,7 @@ def test_a_pop_that_has_waited_needs_room_in_history(tmp_path):
 
 def test_a_deferred_message_needs_room_in_history(tmp_path):
     with limited(tmp_path, 2) as node:
-        c = Workspace(node, "BYTES", "115mb").client()
+        c = Workspace(node, "BYTES", "200mb").client()  # The node refuses before the quota does.
         c.call("MQ", "CREATE", "k")
         for _ in range(90):
             c.pipeline([("MQ", "PUSH", "k", "f", "x" * 10_000)] * 100)
