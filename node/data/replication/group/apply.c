@@ -397,8 +397,10 @@ static void apply_alone(struct flow_worker *fw, uint32_t flow, const struct flow
     pass_group(fw, flow, g);
 }
 
+/* A session that drains has little time, and a promotion would lose what it has not applied. */
 static bool awaits_freeing(const struct shard *s)
 {
+    if (flow_replica.stage == REPLICA_DRAINS) return false;
     if (unlikely(search_owes_memory())) return true;
     return unlikely(s->shared->freeing > 0 || appliers[s->index].freeing_since_ms != 0) &&
            shard_awaits_freeing(s, &appliers[s->index].freeing_since_ms);
@@ -893,8 +895,8 @@ bool flow__apply_drained(void)
 
 void flow__apply_end(void)
 {
-    large_block_flow = NO_FLOW;
     assert(workers_are_paused());
+    large_block_flow = NO_FLOW;
     for (uint32_t shard = 0; shard < node.shards; shard++) {
         for (uint32_t i = 0; i < flows.count; i++)
             while (appliers[shard].readers[i].block != NULL)

@@ -239,7 +239,9 @@ void flow__compare_forget(const struct flow_slots *slots);
 
 /* ---- Reports for the control thread, ROLE, WAIT and INFO (report.c). */
 void flow__report_open(void);
-/* Returns how far the memory of one shard may run ahead of the others' on a replica, or 0 for no limit (align.c). */
+
+/* ---- Keeping a replica's shards near each other (align.c). */
+/* Returns how far the memory of one shard may run ahead, or 0 for no limit. */
 int64_t flow__step_bytes(void);
 
 #endif
