@@ -263,6 +263,7 @@ const struct engine_type vset_type = {
     .as_json = as_json,
     .save = save,
     .freeze = freeze,
+    .committed = vset_committed,
     .work = vset_work,
     .forms = &vset_form,
     .forms_count = 1,

@@ -3,7 +3,12 @@
 #include "engines/search/vector/saved.h"
 #include "engines/vset/links.h"
 #include "engines/vset/narrow.h"
+#include "shard/base/account.h"
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
+#include "shard/db/db.h"
 
 #define ELEMENTS_MAX (1u << VSET_NUMBER_BITS)
 /* A set of up to this many elements gets no index: scanning it costs no more than a search. */
@@ -18,6 +23,10 @@
 /* Caps on M and EF. A VADD may have to wait for one graph insertion, whose cost grows with both. */
 #define INDEX_M_MAX 128u
 #define INDEX_EF_MAX 1000u
+/* What an index takes for an element besides its code and links, and once for each dimension. */
+#define NODE_BYTES 96u
+#define DIMENSION_BYTES 24u
+#define SPARE_BYTES_MAX (2u << 20)
 
 static_assert(offsetof(struct vset, value) == 0, "vset_of()");
 static_assert(offsetof(struct vset_element, name) % 8 == 0, "vectors are aligned");
@@ -139,12 +148,29 @@ static bool free_old_index(struct vset *s, uint32_t max)
     return true;
 }
 
+void vset_committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
+{
+    (void)x;
+    vset_of(v)->has_quota = account_quota(work_memory_for(key->name).tenant) != 0;
+}
+
+/* Nearly equal vectors are also kept as floats, which no quota has counted yet. If the index may not
+ * grow, searches scan the rest, and the next change counts the set and tries again. */
+static bool may_grow(const struct vset *s)
+{
+    int64_t counted = s->value.counted;
+    return (!s->has_quota || s->index == NULL ||
+            (int64_t)vset_bytes(&s->value) <= counted + counted / 4) &&
+           headroom_fits_pages(SPARE_BYTES_MAX);
+}
+
 bool vset_work(struct engine_value *v, uint32_t budget_us)
 {
     struct vset *s = vset_of(v);
     uint32_t given = 0;
     if (s->old_index == NULL && is_shrunk(s)) renumber(s);
     if (!free_old_index(s, FREED_PER_SLICE)) return true;
+    if (s->slots_count > UNINDEXED_MAX && !may_grow(s)) return false;
     if (s->index != NULL && vectors_work(s->index, budget_us)) return true;
     while (given < PUTS_PER_SLICE && vset_index_next(s))
         given++;
@@ -352,12 +378,26 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
     return true;
 }
 
+/* A value is measured only when a command changes it. So what the background has yet to index counts in
+ * advance, with the spare pages that a small index gets by doubling. */
+static size_t index_bytes(const struct vset *s)
+{
+    size_t built = s->index != NULL ? vectors_bytes(s->index) : 0;
+    if (s->slots_count <= UNINDEXED_MAX || s->indexed == s->slots_count) return built;
+    size_t dim = s->shape.dim, links = 2 * min_u64(s->shape.m, INDEX_M_MAX);
+    size_t node = (dim < CODED_DIM_MIN ? dim * sizeof(float) : dim / 2) + links * sizeof(uint32_t) +
+                  NODE_BYTES;
+    size_t all = node * s->slots_count, waiting = node * (s->slots_count - s->indexed);
+    if (s->slots_count - s->indexed <= PUTS_PER_SLICE) return built + waiting;
+    return max_u64(built + waiting,
+                   all + min_u64(all, SPARE_BYTES_MAX) + dim * (links + DIMENSION_BYTES));
+}
+
 size_t vset_bytes(const struct engine_value *v)
 {
     const struct vset *s = vset_of(v);
     return sizeof *s + s->elements_bytes + s->names.bytes + s->slots_cap * sizeof *s->slots +
-           (s->index != NULL ? vectors_bytes(s->index) : 0) +
-           (s->fields != NULL ? sizeof *s->fields + s->fields->tree_bytes : 0);
+           index_bytes(s) + (s->fields != NULL ? sizeof *s->fields + s->fields->tree_bytes : 0);
 }
 
 bool vset_check(const struct engine_value *v)

@@ -48,6 +48,7 @@ struct vset {
     uint32_t indexed, index_freed;
     uint32_t epoch; /* Incremented each time a snapshot freezes the set. */
     bool frozen;
+    bool has_quota;        /* Its workspace had a BYTES quota at its last change. */
     uint32_t frozen_count; /* The number of elements when the set was frozen. */
     /* Loaded graph links, kept until their elements have arrived (links.h). */
     struct {
@@ -102,6 +103,7 @@ struct bytes vset_index_source(void *set, uint32_t number);
 /* Hooks of the key type. */
 struct engine_value *vset_create(void);
 bool vset_free_slice(struct engine_value *v, uint32_t max);
+void vset_committed(struct engine_value *v, const struct exec *x, const struct db_key *key);
 bool vset_work(struct engine_value *v, uint32_t budget_us);
 size_t vset_bytes(const struct engine_value *v);
 bool vset_check(const struct engine_value *v);

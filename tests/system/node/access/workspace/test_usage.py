@@ -1,8 +1,12 @@
 """What a workspace is charged is close to what the node allocates for it."""
+import random
+import struct
+
 import pytest
 
 from moonlib.container import in_container
 from moonlib.server import start_process
+from moonlib.together import until
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_container_loads import used
 
@@ -64,3 +68,15 @@ def test_indexes_count_what_is_allocated(field, value):
         for i in range(300):
             c.pipeline([("FT.CREATE", i, "PREFIX", 1, f"{i}:", "SCHEMA", "f", *field), ("HSET", f"{i}:", "f", value)])
         assert used(tenant.admin) - before < 1.1 * tenant.info()["bytes"]
+
+
+@pytest.mark.parametrize(("dimensions", "quantization"), [(1536, "BIN"), (128, "Q8")])
+def test_the_index_of_a_vector_set_counts_before_it_is_built(dimensions, quantization):
+    rng = random.Random(1)
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", "1gb")
+        c, before = tenant.client(), used(tenant.admin)
+        c.pipeline([("VADD", "v", "FP32", struct.pack(f"{dimensions}f", *(rng.random() - 0.5 for _ in range(dimensions))), i, quantization) for i in range(257)])
+        c.pipeline([("COPY", "v", i) for i in range(40)])
+        until(lambda: all(b"indexed\r\n:257\r" in reply for reply in c.pipeline_raw([("VINFO", i) for i in range(40)])))
+        assert 0.7 < (used(tenant.admin) - before) / tenant.info()["bytes"] < 1.2
