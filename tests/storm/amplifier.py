@@ -135,6 +135,7 @@ STATES = {
     "expired history": lambda rng: [("TEMPORAL.RETAIN", "k", 1), *[("SETRANGE", f"k{i % 4}", 100_000, i) for i in range(1500)]],
     "deleted values": lambda rng: pairs(lambda tag: (*[("SETBIT", f"{{{tag}}}{i}", 3_000_000, 1) for i in range(36)],
                                                      (rng.choice(("DEL", "UNLINK")), *[f"{{{tag}}}{i}" for i in range(36)])), 16),
+    "vector sets": lambda rng: [*[("VADD", "v", "VALUES", 256, *[rng.randint(-9, 9) for _ in range(256)], i, "BIN") for i in range(257)], *[("COPY", "v", i) for i in range(600)]],
     "long keys": lambda rng: [*[("SET", i, 1) for i in range(80)], *[("RENAME", i, f"{i}" + "n" * 500_000) for i in range(80)]],
 }
 # Small requests that such a state multiplies.

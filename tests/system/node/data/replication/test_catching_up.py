@@ -85,8 +85,8 @@ def test_offloaded_values_are_not_all_read_ahead(together):
                 assert c.pipeline([("MULTI",), *writes, ("EXEC",)])[-1] == [0] * together
             if bit > 0:
                 await_replicas(c)
-                replica.kill()
-        replica.start()
+                replica.signal(signal.SIGSTOP)
+        replica.signal(signal.SIGCONT)
         await_replicas(c)
         assert replica.client().pipeline([("READONLY",), ("BITCOUNT", "{570}0")]) == [b"OK", 2]
         assert peak_bytes(replica.server) < LIMIT
