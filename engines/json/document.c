@@ -17,8 +17,8 @@
 struct frozen {
     uint8_t root[JSON_PACKED_MAX];
     bool has_root, begun;
-    bool
-        is_kept; /* The pieces stay in memory, so they are large, and long strings are always cut. */
+    /* The pieces stay in memory, so they are large, and long strings are always cut. */
+    bool is_kept;
     struct buf place; /* The encoded path of the innermost container that is being saved. */
     uint32_t depth;
     struct level {

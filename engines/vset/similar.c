@@ -230,6 +230,19 @@ void vset_search_begin(struct vset_search *s, struct vset *set, const struct vse
         s->stage = SEARCH_NARROWS;
 }
 
+#define RESULT_BYTES 16u /* The array doubles. */
+#define CANDIDATE_BYTES 64u
+
+size_t vset_search_bytes(const struct vset_search *s)
+{
+    uint64_t candidates =
+        s->query->filter != NULL ? larger(effort_of(s), s->candidates) : s->candidates;
+    size_t bitmaps = s->set->slots_count / 4;
+    if (s->stage == SEARCH_SCANS) candidates = 0;
+    return (size_t)s->best.want * RESULT_BYTES +
+           smaller(candidates, s->set->names.count) * CANDIDATE_BYTES + bitmaps;
+}
+
 bool vset_search_step(struct vset_search *s, uint32_t budget_us)
 {
     uint64_t began = clock_ticks();

@@ -7,6 +7,7 @@
 #include "engines/search/query/trace.h"
 #include "engines/vset/commands.h"
 #include "engines/vset/similar.h"
+#include "shard/base/budget.h"
 #include "shard/exec/job.h"
 
 #define DEFAULT_COUNT 10
@@ -26,6 +27,7 @@ struct vsim {
 struct vsim_job {
     struct exec_job deferred; /* It must be the first field. */
     struct shared_job shared;
+    struct work_memory memory;
     struct vset_reader reader;
     struct arena arena;
     struct vsim vsim;
@@ -162,6 +164,7 @@ static void end_attempt(struct vsim_job *j)
 {
     shared_job_cancel(&j->shared);
     vset_search_end(&j->search);
+    work_memory_release(&j->memory);
     arena_free(&j->arena);
     arena_init(&j->arena);
     if (j->reader.link == NULL) return;
@@ -213,6 +216,19 @@ static void defer(struct exec *x, struct vsim_job *j, bool walks)
     exec_defer(x, &j->deferred);
 }
 
+#define UNCOUNTED_BYTES (16u << 10)
+
+/* Each connection can have a search under way, so even small ones count. */
+static bool take_memory(struct exec *x, struct vsim_job *j)
+{
+    size_t bytes = vset_search_bytes(&j->search);
+    if (bytes <= UNCOUNTED_BYTES) return true;
+    j->memory = work_memory_for(x->argv[1]);
+    if (work_memory_change(&j->memory, bytes)) return true;
+    if (exec_take_reply(x)) reply_error(x->reply, ERR_BUDGET);
+    return false;
+}
+
 /* Starts one attempt of the search. Returns false if it has already replied instead. */
 static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
 {
@@ -229,7 +245,7 @@ static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
     vector->data = keep(&j->arena, bytes_view(vector->data, embedding_bytes(&s->shape))).data;
     vset_search_begin(&j->search, s, &v->query);
     j->attempts++;
-    return true;
+    return take_memory(x, j);
 }
 
 /* Returns false if the job is deferred. */

@@ -1,10 +1,12 @@
 """What a tenant has stored within its limits can be saved, loaded, indexed and retained on a full node, or is refused in time."""
 import json
 import os
+import random
 
 import pytest
 
 from moonlib.container import in_container, peak_bytes
+from moonlib.resp import encode
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
@@ -151,3 +153,20 @@ def test_a_graph_index_compares_long_lists_without_the_work_budget(tmp_path):
         node.client().call("CONFIG", "SET", "maxmemory-work", "1mb")
         c.call("GRAPH.QUERY", "g", "CREATE (:N {a: [0, 1]})")
         assert c.call("GRAPH.QUERY", "g", "MATCH (n:N {a: [0, 1]}) RETURN count(n)")[1] == [[1]]
+
+
+@pytest.mark.full
+def test_a_crowd_of_large_vector_searches_stays_within_the_work_budget(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant, rng = Workspace(node, "BYTES", "16mb"), random.Random(1)
+        c = tenant.client()
+        c.pipeline([("VADD", "v", "VALUES", 2, rng.random(), rng.random(), i, "M", 4, "EF", 10) for i in range(50_000)])
+        fill_and_save(tenant)
+        crowd = [tenant.client() for _ in range(300)]
+        for client in crowd:
+            client.send(encode(("VSIM", "v", "ELE", 1, "COUNT", 1_000_000, "TRUTH")))
+        assert {client.socket.recv(1) for client in crowd} == {b"*", b"-"}
+        assert peak_bytes(node) < LIMIT
+        for client in crowd:
+            client.close()
+        until(lambda: c.call_raw("VSIM", "v", "ELE", 1).startswith(b"*10"))
