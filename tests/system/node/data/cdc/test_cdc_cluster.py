@@ -515,21 +515,21 @@ def test_a_deposed_primary_does_not_refuse_the_cursor_of_its_successor(lease):
 
 
 @pytest.mark.full
-def test_a_primary_that_was_frozen_goes_on_from_the_cursor_of_its_successor():
+@pytest.mark.parametrize("words", [("CDC.READ", "*"), ("CDC.SLOT", "ADVANCE", "copy")], ids=["read", "advance"])
+def test_a_primary_that_was_frozen_goes_on_from_the_cursor_of_its_successor(words):
     """The requests wait in its sockets, and race with the news of the failover."""
     with start_cluster(1, 1, **OPTIONS) as cluster, contextlib.ExitStack() as stack:
         members = in_sync(groups_of(cluster)[0])
         cluster.add()  # A failover needs a third voter.
         cluster.settle()
         members[0].call("CDC.SLOT", "CREATE", "copy", "$", "CLUSTER")
-        for words in ("CDC.READ", "*"), ("CDC.SLOT", "ADVANCE", "copy"):
-            old, new = in_sync(members)
-            client = stack.enter_context(old.client())
-            client.call("CDC.READ", "*", "@copy")
-            old.signal(signal.SIGSTOP)
-            client.send(encode([*words, read_after_a_write(serving([new]))]))
-            old.signal(signal.SIGCONT)
-            assert client.read_raw().startswith((b"*1", b"+OK", b"-TRYAGAIN"))
+        old, new = in_sync(members)
+        client = stack.enter_context(old.client())
+        client.call("CDC.READ", "*", "@copy")
+        old.signal(signal.SIGSTOP)
+        client.send(encode([*words, read_after_a_write(serving([new]))]))
+        old.signal(signal.SIGCONT)
+        assert client.read_raw().startswith((b"*1", b"+OK", b"-TRYAGAIN"))
 
 
 def test_a_member_that_cannot_open_its_wal_is_not_taken_to_lack_the_changes():
