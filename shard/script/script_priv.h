@@ -174,7 +174,10 @@ struct run {
     bool timed_out; /* Once this is set the script ends, even if it catches the error. */
     bool failed;
     bool over_budget; /* The node refused the script more memory. */
-    bool committed;   /* The script has done something that cannot be repeated. */
+    /* The block that was last refused more memory, and how often in a row. */
+    const void *refused;
+    uint32_t refusals;
+    bool committed; /* The script has done something that cannot be repeated. */
     /* The script ends without a reply, and its caller runs it again. */
     bool again;
     size_t handed_out;           /* The size of the largest reply to one of its writes. */

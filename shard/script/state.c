@@ -30,6 +30,11 @@ static bool fits_handed_out(const struct script *s, size_t bytes, size_t more)
     return bytes / HANDED_OUT_FACTOR <= s->run->handed_out && headroom_has(more);
 }
 
+static bool leaves_room(const struct script *s, size_t more)
+{
+    return s->memory.tenant == 0 || headroom_has(more + headroom_reserve() / 4);
+}
+
 /* Aborting a script that has written would lose the data that it has removed. So such a script may
  * exceed the work budget, as long as its size is in proportion to the data set. */
 bool script__fits_budget(struct script *s, size_t more)
@@ -39,9 +44,9 @@ bool script__fits_budget(struct script *s, size_t more)
         work_memory_resize(&s->memory, bytes - s->bytes_before))
         return true;
     uint64_t before = account_work_for(s->memory.tenant);
-    bool leaves_room = s->memory.tenant == 0 || headroom_has(more + headroom_reserve() / 4);
-    bool fits = s->run->wrote && (fits_handed_out(s, bytes, more) ||
-                                  (leaves_room && budget_takes_reply(bytes / 4, 4 * more)));
+    bool fits =
+        s->run->wrote && (fits_handed_out(s, bytes, more) ||
+                          (leaves_room(s, more) && budget_takes_reply(bytes / 4, 4 * more)));
     (void)account_work_for(before);
     if (fits) {
         s->bytes_before = bytes > s->memory.held ? bytes - s->memory.held : 0;
@@ -88,6 +93,25 @@ static void free_spares(struct script *s)
             mem_free(MEM_SCRIPT, take_block(s, (i + 1) * SPARE_STEP), (i + 1) * SPARE_STEP);
 }
 
+/* Lua asks twice for a block, with a full collection in between. If its table of strings cannot grow,
+ * it goes on and does that for each new string. So then the next string fails. */
+#define TRIES 2u
+
+static bool must_fail(struct script *s)
+{
+    if (s->run == NULL || likely(s->run->refusals < 2 * TRIES)) return false;
+    if (++s->run->refusals == 3 * TRIES) s->run->refusals = 0;
+    return true;
+}
+
+static COLD void *refuse(struct script *s, const void *block)
+{
+    if (s->run == NULL) return NULL;
+    s->run->refusals = block != NULL && block == s->run->refused ? s->run->refusals + 1 : 1;
+    s->run->refused = block;
+    return NULL;
+}
+
 static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
 {
     struct script *s = ctx;
@@ -103,10 +127,12 @@ static void *allocate(void *ctx, void *p, size_t old, size_t wanted)
     if (wanted <= old) {
         to = mem_resize(MEM_SCRIPT, p, old, wanted); /* Lua assumes that shrinking never fails. */
     } else {
+        if (must_fail(s)) return NULL;
         if (s->bytes + (wanted - old) > script__bytes_max || !script__fits_budget(s, wanted - old))
-            return NULL;
+            return refuse(s, p);
         to = p == NULL ? take_block(s, wanted) : mem_try_resize(MEM_SCRIPT, p, old, wanted);
-        if (to == NULL) return NULL;
+        if (to == NULL) return refuse(s, p);
+        if (p != NULL && s->run != NULL && p == s->run->refused) s->run->refusals = 0;
     }
     s->bytes += wanted - old; /* Unsigned wraparound makes this correct when the block shrinks. */
     if (wanted >= LARGE_BYTES) script__count_large(s, wanted);

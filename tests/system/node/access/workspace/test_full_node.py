@@ -9,6 +9,7 @@ from moonlib.container import in_container, peak_bytes
 from moonlib.resp import encode
 from moonlib.server import start_process
 from moonlib.together import until
+from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace, refusal
 from system.node.access.workspace.test_container_loads import checkpoint, used
 
@@ -170,3 +171,15 @@ def test_a_crowd_of_large_vector_searches_stays_within_the_work_budget(tmp_path)
         for client in crowd:
             client.close()
         until(lambda: c.call_raw("VSIM", "v", "ELE", 1).startswith(b"*10"))
+
+
+def test_a_script_whose_strings_outgrow_the_budget_fails_at_once():
+    """With some of these budgets, Lua's table of strings is the first thing that cannot grow."""
+    with start_process() as node, node.client() as c:
+        c.call("MSET", *[i // 2 for i in range(300_000)])
+        for kilobytes in range(4608, 6144, 256):
+            c.pipeline([("CONFIG", "SET", "maxmemory-work", kilobytes << 10), ("SCRIPT", "FLUSH")])
+            before = cpu_seconds(c)
+            assert refusal(c, "EVAL", "return #redis.call('KEYS', '*')", 0).startswith("OOM")
+            assert cpu_seconds(c) - before < 1.5
+            assert c.call("EVAL", "return 1", 0) == 1
