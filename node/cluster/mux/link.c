@@ -241,6 +241,7 @@ void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_
     uint32_t number = link__take_channel(l, ch);
     *ch = (struct mux_channel){.link = l,
                                .number = number,
+                               .is_late = l->peer_stops,
                                .has_credit = w->map->level >= LEVEL_0_3,
                                .window = window,
                                .name = l->first_channel + 2 * (uint64_t)number,
@@ -286,7 +287,7 @@ bool mux_is_outdated(const struct mux_channel *ch)
 
 static void lose(struct mux_channel *ch, bool was_delivered)
 {
-    struct mux_loss loss = {ch->link->was_up, was_delivered, ch->link->silent_ms};
+    struct mux_loss loss = {ch->link->was_up, was_delivered && !ch->is_late, ch->link->silent_ms};
     ch->link = NULL;
     mux_hooks.lose(ch, loss);
 }
@@ -332,6 +333,7 @@ static bool take_head(struct mux_link *l, struct frame_head head)
     if (l->kind == LINK_ACCEPTED)
         return carried__take_signal(l, head.channel, type, head.type_and_length & ~(15u << 28));
     if (type != FRAME_CLOSE && type != FRAME_REFUSE) return false;
+    l->peer_stops |= type == FRAME_REFUSE;
     if (*end != NULL) lose(*end, type == FRAME_CLOSE);
     *end = NULL;
     buf_add(&l->free_channels, &head.channel, sizeof head.channel);

@@ -46,6 +46,7 @@ struct mux_link {
     /* The link has no socket, and runs through a third node. `tunnel` is NULL once that has ended. */
     bool is_detour;
     struct tunnel *tunnel;
+    bool peer_stops; /* The other node has sent a REFUSE, and so refuses every later channel. */
     bool is_retired; /* New channels take another way: a detour, or the direct one again. */
     /* Since when an answer has been awaited without any input, or 0, when the node was probed, and
      * when this link was pinged. */
