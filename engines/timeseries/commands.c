@@ -98,4 +98,5 @@ const struct engine timeseries_engine = {
     .open = open_state,
     .close = close_state,
     .answer = ts_answer,
+    .first_args = ts_first_args,
 };

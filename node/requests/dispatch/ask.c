@@ -326,6 +326,11 @@ static void describe_for_peer(struct question *q, const struct cmd_spec *spec)
     query_facts_init(&q->running.facts, spec, args, count, 1);
 }
 
+static struct scope scope_of_whole(struct bytes word)
+{
+    return scope_copy(scope_strip(word).len == 0 ? word : BYTES_LIT(""));
+}
+
 static void list_query(struct question *q, const struct call *c)
 {
     const struct questions *all = module_state(worker_self(), questions);
@@ -339,6 +344,9 @@ static void list_query(struct question *q, const struct call *c)
             describe_for_peer(q, spec);
         else
             query_facts_init(&q->running.facts, spec, c->argv, c->argc, 1);
+        /* A query without an index or a key has its workspace's prefix as its last argument. */
+        if (q->running.facts.scope.len == 0 && c->argc > 0)
+            q->running.facts.scope = scope_of_whole(c->argv[c->argc - 1]);
         q->running.facts.client = conn->id;
     }
     if (q->running.facts.spec != NULL) running_begin(&q->running);

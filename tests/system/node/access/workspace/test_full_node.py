@@ -173,6 +173,30 @@ def test_a_crowd_of_large_vector_searches_stays_within_the_work_budget(tmp_path)
         until(lambda: c.call_raw("VSIM", "v", "ELE", 1).startswith(b"*10"))
 
 
+@pytest.mark.full
+def test_a_crowd_of_queries_by_labels_is_charged_to_its_workspace(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", "48mb")
+        tenant.client().pipeline([("TS.ADD", i, 1, 1, "LABELS", "a", "b", "c", i) for i in range(60_000)])
+        fill_and_save(tenant)
+        crowd = [tenant.client() for _ in range(500)]
+        for client in crowd:
+            client.send(encode(("TS.MGET", "WITHLABELS", "FILTER", "a=b")))
+        assert b"-" in {client.socket.recv(1) for client in crowd}
+        assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+def test_the_reply_of_a_search_that_ran_in_slices_can_be_refused(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant, attributes = Workspace(node, "SPREAD", "BYTES", "64mb"), json.dumps({"a": "v" * 800})
+        c = tenant.client()
+        c.pipeline([("VADD", "v", "VALUES", 2, 1, i, i, "M", 4, "EF", 10, "SETATTR", attributes) for i in range(55_000)])
+        assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(1800)])) == {0}
+        assert refusal(c, "VSIM", "v", "ELE", 1, "TRUTH", "COUNT", 55_000, "WITHATTRIBS", "FILTER", 'not ("w" in .a)').startswith("OOM")
+        assert peak_bytes(node) < LIMIT
+
+
 def test_a_script_whose_strings_outgrow_the_budget_fails_at_once():
     """With some of these budgets, Lua's table of strings is the first thing that cannot grow."""
     with start_process() as node, node.client() as c:
