@@ -7,6 +7,7 @@
 #include "engines/search/query/trace.h"
 #include "engines/vset/commands.h"
 #include "engines/vset/similar.h"
+#include "shard/base/arena_steps.h"
 #include "shard/base/budget.h"
 #include "shard/exec/job.h"
 
@@ -217,11 +218,12 @@ static void defer(struct exec *x, struct vsim_job *j, bool walks)
 }
 
 #define UNCOUNTED_BYTES (16u << 10)
+#define FILTER_BYTES 1024u /* What a short filter takes in the job's arena. */
 
 /* Each connection can have a search under way, so even small ones count. */
 static bool take_memory(struct exec *x, struct vsim_job *j)
 {
-    size_t bytes = vset_search_bytes(&j->search);
+    size_t bytes = vset_search_bytes(&j->search) + arena_bytes(&j->arena);
     if (bytes <= UNCOUNTED_BYTES) return true;
     j->memory = work_memory_for(x->argv[1]);
     if (work_memory_change(&j->memory, bytes)) return true;
@@ -236,6 +238,7 @@ static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
     struct embedding *vector = &v->query.vector;
     uint32_t at = 2;
     end_attempt(j);
+    if (s != NULL) arena_begin_small(&j->arena, embedding_bytes(&s->shape) + FILTER_BYTES);
     *v = (struct vsim){.query.count = DEFAULT_COUNT, .epsilon = 1, .arena = &j->arena};
     if (s != NULL && (!parse_target(x, s, &at, vector) || !parse_options(x, at, v))) return false;
     if (s == NULL || v->traces) {
