@@ -174,9 +174,8 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
     x->key.name = rq->argv[place];
     x->access = rq->access;
     x->wait = &run;
-    /* The reply of a workspace's job has the same limit as on its first run. */
-    reply.may_refuse = p->waiter->job != NULL && (rq->spec->flags & CMD_READONLY) &&
-                       exec_meter(x)->memory.tenant != 0;
+    /* The reply of a workspace's read has the same limit as on its first run. */
+    reply.may_refuse = (rq->spec->flags & CMD_READONLY) && exec_meter(x)->memory.tenant != 0;
     if (!exec__refuses_waiter(rq, x->key.name, &reply) && has_room_in_history(x)) rq->spec->run(x);
     exec_meter_end();
     if (unlikely(reply.too_large)) reply_refuse_large(&reply);

@@ -197,6 +197,37 @@ def test_the_reply_of_a_search_that_ran_in_slices_can_be_refused(tmp_path):
         assert peak_bytes(node) < LIMIT
 
 
+@pytest.mark.full
+def test_a_crowd_of_searches_is_charged_for_its_query_vectors(tmp_path):
+    with start(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "64mb")
+        c = tenant.client()
+        for i in range(300):
+            c.call("VADD", "v", "FP32", b"?" * (4 * 32768), i, "NOQUANT")
+        fill_and_save(tenant)
+        crowd = [tenant.client() for _ in range(800)]
+        for client in crowd:
+            client.send(encode(("VSIM", "v", "ELE", 1, "TRUTH")))
+        assert {client.socket.recv(1) for client in crowd} == {b"*", b"-"}
+        assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("read", ["XREAD BLOCK 0 STREAMS awaited 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS awaited >"])
+def test_the_reply_of_a_woken_read_stays_within_the_budget(tmp_path, read):
+    with start(tmp_path, 2) as node:
+        tenant = Workspace(node, "BYTES", "64mb")
+        c, reader = tenant.client(), tenant.client()
+        c.pipeline([("XGROUP", "CREATE", key, "g", 0, "MKSTREAM") for key in ("full", "awaited")])
+        c.pipeline([("XADD", "full", "*", "f", "v" * 2700)] * 16_000)
+        assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(2100)])) == {0}
+        reader.send(encode(read.split()))
+        until(lambda: b"blocked_clients:1" in tenant.admin.call("INFO", "clients"))
+        c.call("RENAME", "full", "awaited")
+        assert reader.socket.recv(1) in (b"*", b"-")
+        assert peak_bytes(node) < LIMIT
+
+
 def test_a_script_whose_strings_outgrow_the_budget_fails_at_once():
     """With some of these budgets, Lua's table of strings is the first thing that cannot grow."""
     with start_process() as node, node.client() as c:
