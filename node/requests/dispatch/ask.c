@@ -326,6 +326,7 @@ static void describe_for_peer(struct question *q, const struct cmd_spec *spec)
     query_facts_init(&q->running.facts, spec, args, count, 1);
 }
 
+/* Returns an empty scope unless the word is exactly a workspace's prefix. */
 static struct scope scope_of_whole(struct bytes word)
 {
     return scope_copy(scope_strip(word).len == 0 ? word : BYTES_LIT(""));
