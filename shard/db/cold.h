@@ -43,6 +43,8 @@ struct db_tier {
 
 void db_set_tier(struct keyspace *ks, struct db_tier *t);
 struct db_tier *db_tier(const struct keyspace *ks); /* Returns NULL if the keyspace has none. */
+/* A loop that applies records calls db_keep_up() each time that the data have grown by this much. */
+#define DB_KEEP_UP_BYTES (512 << 10)
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 
 /* Returns false if the key's value is on disk, and reads it once memory allows. It then stays in

@@ -21,7 +21,6 @@
 
 #define PURGE_SLICE_NS 300000u
 #define PURGE_SLICE_BYTES (256u << 10) /* A slice ends sooner if the names of its keys are long. */
-#define GROWTH_STEP_BYTES (512 << 10)
 #define DELIVERY_COPIES 3u /* Records are copied for the shards, into values and into the WAL. */
 #define MARGIN_SHARE 32u   /* An import leaves 1/MARGIN_SHARE of maxmemory free for clients. */
 
@@ -143,7 +142,7 @@ static enum rc keep_up(struct shard *s, int64_t *grown_max, struct buf *why)
     shard_tx_end(s);
     db_keep_up(s->ks, 0);
     shard_tx_begin(s, 0, 0);
-    *grown_max = db_grown_bytes(s->ks) + GROWTH_STEP_BYTES;
+    *grown_max = db_grown_bytes(s->ks) + DB_KEEP_UP_BYTES;
     uint64_t limit = s->shared->maxmemory;
     bool is_full = limit != 0 && db_tier(s->ks) == NULL && budget_use().lasting > limit;
     if (!is_full && headroom_has(0)) return RC_OK;
@@ -160,7 +159,7 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
     struct journal_record_raw u;
     enum rc rc = shard_may_run(s, CMD_WRITE | CMD_DENYOOM, records.len);
     if (rc != RC_OK) return rc;
-    int64_t grown_max = db_grown_bytes(s->ks) + GROWTH_STEP_BYTES;
+    int64_t grown_max = db_grown_bytes(s->ks) + DB_KEEP_UP_BYTES;
     shard_tx_begin(s, 0, 0);
     for (size_t at = 0; at < records.len && rc == RC_OK; at += u.bytes) {
         if (journal_record_decode(records.data + at, records.len - at, &u) != RC_OK ||

@@ -26,7 +26,6 @@
 /* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
 #define BATCH_GROUPS 32u
 #define BATCH_STRINGS 128u
-#define BATCH_GROWTH_BYTES (512 << 10) /* After so much, offloading gets its turn. */
 #define QUEUE_BYTES (4u << 20)
 #define BLOCK_COPIES 6u /* A buffer that doubles, the value, and its reservation in the WAL. */
 #define NO_FLOW UINT32_MAX
@@ -459,7 +458,7 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     if (unlikely(db_tier(s->ks) != NULL)) count = count_resident(fw, flow, groups, count);
     if (count == 0) return false;
     shard_tx_begin(s, 0, 0);
-    int64_t grown_max = db_grown_bytes(s->ks) + BATCH_GROWTH_BYTES;
+    int64_t grown_max = db_grown_bytes(s->ks) + DB_KEEP_UP_BYTES;
     for (uint32_t i = 0; i < count && db_grown_bytes(s->ks) < grown_max && !awaits_freeing(s); i++)
         apply_alone(fw, flow, &groups[i]);
     shard_tx_end(s);
@@ -568,7 +567,7 @@ static void begin_held(struct held *h)
 {
     if (h->has_begun) return;
     h->has_begun = true;
-    h->data_max = mem_thread_data_bytes() + BATCH_GROWTH_BYTES;
+    h->data_max = mem_thread_data_bytes() + DB_KEEP_UP_BYTES;
     bool several = (h->shards & (h->shards - 1)) != 0;
     EACH_SHARD (i, h->shards) {
         flow__worker(i)->applying = true;

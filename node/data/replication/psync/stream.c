@@ -13,7 +13,6 @@
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
 
-#define SLICE_DATA_BYTES (512 << 10)
 #define SLICE_NS 250000u
 /* The number of commands whose offloaded values are read from disk together. */
 #define READ_AHEAD_STEPS 512u
@@ -177,7 +176,7 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
     bool lost = false;
     if (pause_on() || !apply_has_room()) return JOB_LATER;
     size_t ready = end_of_ready(w, r, count);
-    int64_t data_max = mem_thread_data_bytes() + SLICE_DATA_BYTES;
+    int64_t data_max = mem_thread_data_bytes() + DB_KEEP_UP_BYTES;
     if (ready == r->done || awaits_memory(w, data_max)) return JOB_SOON;
     do {
         assert(r->done < count);
