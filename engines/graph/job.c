@@ -383,8 +383,9 @@ static void defer(struct exec *x, struct gjob *j)
     exec_defer(x, &j->deferred);
     if (j->state == GQUERY_SUSPENDED && gquery_needs_only_version(j->query)) {
         move_to(j, NULL);
-        j->shared = (struct shared_job){.step = step_shared_job, .done = end_shared_job};
-        shared_job_begin(x->shard, &j->shared, true);
+        j->shared = (struct shared_job){
+            .step = step_shared_job, .done = end_shared_job, .counts_itself = true};
+        shared_job_begin(x->shard, &j->deferred, &j->shared, true);
         return;
     }
     if (j->ring != ring) move_to(j, ring);

@@ -167,10 +167,7 @@ size_t gtransfer_bytes(const struct gsaving *s)
 static bool try_reserve_reply(struct transfer *t)
 {
     size_t bytes = t->saving->bytes + 64;
-    uint64_t tenant = t->saving->tenant, before = account_work_for(tenant);
-    bool has_room = account_takes_work(tenant, bytes) && buf_try_room(&t->wire, bytes);
-    (void)account_work_for(before);
-    return has_room;
+    return account_takes_work(t->saving->tenant, bytes) && buf_try_room(&t->wire, bytes);
 }
 
 /* Appends a piece to DUMP's reply. The reply begins with its length, so this starts only after the
@@ -346,14 +343,15 @@ static struct transfer *begin_job(struct exec *x, const struct record *source, u
         !((const struct graph_value *)engine_value_of(source))->is_large)
         return NULL;
     struct transfer *t = mem_alloc(MEM_EXEC, sizeof *t);
-    *t = (struct transfer){.deferred = {.release = release, .resume = resume},
-                           .shared = {.step = read_pieces, .done = on_all_read},
-                           .saving = begin_saving(x, source, place == 1),
-                           .wire.tag = MEM_REPLY};
+    *t = (struct transfer){
+        .deferred = {.release = release, .resume = resume},
+        .shared = {.step = read_pieces, .done = on_all_read, .counts_itself = true},
+        .saving = begin_saving(x, source, place == 1),
+        .wire.tag = MEM_REPLY};
     t->link = &t->saving->first;
     exec_build_for(x, x->argv[place]);
     t->engine = engine_state_of(x, &graph_engine);
-    shared_job_begin(x->shard, &t->shared, false);
+    shared_job_begin(x->shard, &t->deferred, &t->shared, false);
     exec_defer_on(x, &t->deferred, place);
     return t;
 }

@@ -5,8 +5,10 @@
 
 #include <pthread.h>
 
+#include "shard/base/account.h"
 #include "shard/base/cpu.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/job.h"
 #include "shard/exec/shard.h"
 
 /* A costly read that starts within this time after another ended is assumed to have been queued
@@ -57,6 +59,7 @@ static void end(struct shared_job *e)
     e->home->running--;
     e->home->shared -= e->may_move;
     e->home = NULL;
+    work_memory_release(&e->memory);
 }
 
 /* Wakes one shard that is not helping yet. Shards whose index is not below the number of CPUs are
@@ -93,11 +96,18 @@ static struct shared_job *choose(const struct engine_state *s)
 
 /* ---- On the job's home shard. */
 
-void shared_job_begin(struct shard *home, struct shared_job *e, bool may_move)
+void shared_job_begin(struct shard *home, struct exec_job *command, struct shared_job *e,
+                      bool may_move)
 {
     struct engine_state *s = engine_state_on(home, &paced_engine);
     assert(!shared_job_is_running(e));
-    *e = (struct shared_job){.step = e->step, .done = e->done, .home = s, .may_move = may_move};
+    *e = (struct shared_job){.step = e->step,
+                             .done = e->done,
+                             .home = s,
+                             .command = command,
+                             .counts_itself = e->counts_itself,
+                             .memory.tenant = account_payer(),
+                             .may_move = may_move};
     s->shared += may_move;
     pthread_mutex_lock(&lock);
     append(e);
@@ -132,6 +142,38 @@ void shared_jobs_note_costly(const struct shard *shard)
 
 /* ---- on any shard */
 
+static bool may_have_grown(struct shared_job *e)
+{
+    if (account_is_overrun(e->memory.tenant)) {
+        memory_budget.refusals++;
+        return false;
+    }
+    return e->counts_itself || e->grown_bytes <= 0 ||
+           work_memory_change(&e->memory, (size_t)e->grown_bytes);
+}
+
+/* Returns true if the job goes on. One that has stopped growing always does. */
+static bool step(struct shared_job *e, uint32_t budget_us)
+{
+    uint64_t before = account_work_for(e->memory.tenant);
+    int64_t began_bytes = mem_thread_bytes();
+    bool more = e->step(e, budget_us);
+    int64_t grown_bytes = mem_thread_bytes() - began_bytes;
+    (void)account_work_for(before);
+    e->grown_bytes += grown_bytes;
+    e->lacks_memory = more && grown_bytes > 0 && !may_have_grown(e);
+    return more && !e->lacks_memory;
+}
+
+static void finish(struct shared_job *e)
+{
+    e->command->lacks_memory = e->lacks_memory;
+    if (e->lacks_memory)
+        exec_job_wake(e->command);
+    else
+        e->done(e);
+}
+
 /* The lock is held before and after, but not during the slice. */
 static void run_slice(struct engine_state *s, struct shared_job *e, uint32_t budget_us)
 {
@@ -141,7 +183,7 @@ static void run_slice(struct engine_state *s, struct shared_job *e, uint32_t bud
     unlink_shared_job(e);
     append(e);
     pthread_mutex_unlock(&lock);
-    bool more = e->step(e, budget_us);
+    bool more = step(e, budget_us);
     pthread_mutex_lock(&lock);
     e->is_in_step = false;
     e->is_done |= !more;
@@ -157,7 +199,7 @@ bool shared_jobs__work(struct engine_state *s, uint32_t budget_us)
     bool ends = e != NULL && e->is_done && e->home == s;
     if (ends) end(e);
     pthread_mutex_unlock(&lock);
-    if (ends) e->done(e);
+    if (ends) finish(e);
     return e != NULL;
 }
 

@@ -1,25 +1,36 @@
 /* engines/paced/shared_job.h: background work of one command, which another shard's thread may do. That lets the reads of one key use
- * several cores. The shard that owns the key is the shared job's home. All these functions run on the thread that holds the home. */
+ * several cores. The shard that owns the key is the shared job's home. All these functions run on the thread that holds the home.
+ *
+ * The slices run for the command's workspace (account.h), and what they allocate is measured and added to the work budget. If either
+ * has no room, the command fails without a call of `done`. */
 #ifndef MOON_PACED_SHARED_JOB_H
 #define MOON_PACED_SHARED_JOB_H
 
+#include "shard/base/budget.h"
 #include "shard/engine.h"
 
+struct exec_job;
 struct shard;
 
-struct shared_job { /* It starts zeroed, except for the two functions. */
+struct shared_job { /* It starts zeroed, except for the first three fields. */
     /* Runs one slice. Returns true to be called again. */
     bool (*step)(struct shared_job *e, uint32_t budget_us);
     /* Called on the home shard, after the last slice. */
     void (*done)(struct shared_job *e);
+    bool
+        counts_itself; /* `step` asks for its memory, so that is not added to the work budget here. */
     struct engine_link link;
     struct engine_state *home, *runner; /* `home` is NULL unless the job is running. */
+    struct exec_job *command;
+    struct work_memory memory;
+    int64_t grown_bytes; /* What the slices have allocated, less what they have freed. */
     uint32_t slices;
-    bool may_move, is_in_step, is_done;
+    bool may_move, is_in_step, is_done, lacks_memory;
 };
 
 /* With `may_move`, any thread may call `step`, which then must not touch the shard, nor anything that changes meanwhile. */
-void shared_job_begin(struct shard *home, struct shared_job *e, bool may_move);
+void shared_job_begin(struct shard *home, struct exec_job *command, struct shared_job *e,
+                      bool may_move);
 static inline bool shared_job_is_running(const struct shared_job *e)
 {
     return e->home != NULL;

@@ -221,26 +221,13 @@ static void scan(struct vset_search *s)
 void vset_search_begin(struct vset_search *s, struct vset *set, const struct vset_query *q)
 {
     *s = (struct vset_search){.set = set, .query = q, .indexed = set->indexed};
-    s->room.tag = MEM_ENGINE;
+    s->room.tag = MEM_EXEC;
     s->best.want = (uint32_t)smaller((uint64_t)q->count, set->names.count);
     begin_round(s, first_candidates(s));
     if (q->filter != NULL && vset_narrow_plan(&s->allowed, set, q->filter) &&
         (s->stage == SEARCH_SCANS ||
          s->allowed.count <= larger(NARROW_SCAN_MAX, set->names.count / NARROW_SHARE)))
         s->stage = SEARCH_NARROWS;
-}
-
-#define RESULT_BYTES 16u /* The array doubles. */
-#define CANDIDATE_BYTES 64u
-
-size_t vset_search_bytes(const struct vset_search *s)
-{
-    uint64_t candidates =
-        s->query->filter != NULL ? larger(effort_of(s), s->candidates) : s->candidates;
-    size_t bitmaps = s->set->slots_count / 4;
-    if (s->stage == SEARCH_SCANS) candidates = 0;
-    return (size_t)s->best.want * RESULT_BYTES +
-           smaller(candidates, s->set->names.count) * CANDIDATE_BYTES + bitmaps;
 }
 
 bool vset_search_step(struct vset_search *s, uint32_t budget_us)

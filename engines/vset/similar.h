@@ -33,8 +33,6 @@ struct vset_search {
 
 /* The set may change between the calls, but must not be freed before vset_search_end(). */
 void vset_search_begin(struct vset_search *s, struct vset *set, const struct vset_query *q);
-/* Returns about the most that a search which has begun will allocate. */
-size_t vset_search_bytes(const struct vset_search *s);
 /* Returns true to be called again. */
 bool vset_search_step(struct vset_search *s, uint32_t budget_us);
 /* Tries to move the graph search off the shard; call it before the first step. If it returns true,

@@ -8,7 +8,6 @@
 #include "engines/vset/commands.h"
 #include "engines/vset/similar.h"
 #include "shard/base/arena_steps.h"
-#include "shard/base/budget.h"
 #include "shard/exec/job.h"
 
 #define DEFAULT_COUNT 10
@@ -28,7 +27,6 @@ struct vsim {
 struct vsim_job {
     struct exec_job deferred; /* It must be the first field. */
     struct shared_job shared;
-    struct work_memory memory;
     struct vset_reader reader;
     struct arena arena;
     struct vsim vsim;
@@ -149,7 +147,7 @@ static void reply_trace(struct exec *x, struct vset *s, const struct vset_query 
         return;
     }
     struct vector_trace trace = {.vectors = s->names.count, .m = s->shape.m};
-    struct buf room = {.tag = MEM_ENGINE};
+    struct buf room = {.tag = MEM_EXEC};
     uint32_t ef = q->ef > 0 ? (uint32_t)q->ef : TRACE_EF_PRESET;
     if (s->index == NULL ||
         vectors_trace(s->index, vset_index_blob(s, &q->vector, &room), ef, &trace) == RC_OK)
@@ -165,7 +163,6 @@ static void end_attempt(struct vsim_job *j)
 {
     shared_job_cancel(&j->shared);
     vset_search_end(&j->search);
-    work_memory_release(&j->memory);
     arena_free(&j->arena);
     arena_init(&j->arena);
     if (j->reader.link == NULL) return;
@@ -213,23 +210,11 @@ static void defer(struct exec *x, struct vsim_job *j, bool walks)
     }
     j->shared = (struct shared_job){.step = walks ? walk_anywhere : search_at_home,
                                     .done = on_shared_job_done};
-    shared_job_begin(x->shard, &j->shared, walks);
+    shared_job_begin(x->shard, &j->deferred, &j->shared, walks);
     exec_defer(x, &j->deferred);
 }
 
-#define UNCOUNTED_BYTES (16u << 10)
 #define FILTER_BYTES 1024u /* What a short filter takes in the job's arena. */
-
-/* Each connection can have a search under way, so even small ones count. */
-static bool take_memory(struct exec *x, struct vsim_job *j)
-{
-    size_t bytes = vset_search_bytes(&j->search) + arena_bytes(&j->arena);
-    if (bytes <= UNCOUNTED_BYTES) return true;
-    j->memory = work_memory_for(x->argv[1]);
-    if (work_memory_change(&j->memory, bytes)) return true;
-    if (exec_take_reply(x)) reply_error(x->reply, ERR_BUDGET);
-    return false;
-}
 
 /* Starts one attempt of the search. Returns false if it has already replied instead. */
 static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
@@ -248,7 +233,7 @@ static bool begin_attempt(struct exec *x, struct vsim_job *j, struct vset *s)
     vector->data = keep(&j->arena, bytes_view(vector->data, embedding_bytes(&s->shape))).data;
     vset_search_begin(&j->search, s, &v->query);
     j->attempts++;
-    return take_memory(x, j);
+    return true;
 }
 
 /* Returns false if the job is deferred. */

@@ -22,24 +22,16 @@ static _Thread_local struct allowance {
 } current;
 static _Atomic size_t all_claimed;
 
-static int64_t thread_bytes(void)
-{
-    int64_t sum = 0;
-    for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
-        sum += atomic_load_explicit(&mem__self.live[i], memory_order_relaxed);
-    return sum;
-}
-
 void allowance_begin(allowance_judge *judge, void *ctx)
 {
     assert(current.judge == NULL);
-    current = (struct allowance){.judge = judge, .ctx = ctx, .began = thread_bytes()};
+    current = (struct allowance){.judge = judge, .ctx = ctx, .began = mem_thread_bytes()};
 }
 
 bool allowance_is_spent(void)
 {
     if (current.judge == NULL || current.is_spent) return current.is_spent;
-    int64_t grown = thread_bytes() - current.began;
+    int64_t grown = mem_thread_bytes() - current.began;
     if (likely(grown - current.judged < STEP_BYTES)) return false;
     current.judged = grown;
     return current.is_spent = !current.judge(current.ctx, grown);
@@ -49,7 +41,7 @@ bool allowance_refuses(size_t more)
 {
     if (current.judge == NULL || current.is_spent) return current.is_spent;
     return current.is_spent =
-               !current.judge(current.ctx, thread_bytes() - current.began + (int64_t)more);
+               !current.judge(current.ctx, mem_thread_bytes() - current.began + (int64_t)more);
 }
 
 bool allowance_has_copies(size_t copies, size_t bytes)
@@ -73,19 +65,19 @@ int64_t allowance_end(void)
     if (unlikely(current.claimed > 0)) all_claimed -= current.claimed;
     current.judge = NULL;
     current.is_spent = false;
-    return thread_bytes() - current.began;
+    return mem_thread_bytes() - current.began;
 }
 
 /* ---- One step of a query */
 
 struct intake intake_begin(void)
 {
-    return (struct intake){thread_bytes()};
+    return (struct intake){mem_thread_bytes()};
 }
 
 bool intake_is_refused(struct intake *i)
 {
-    int64_t now = thread_bytes();
+    int64_t now = mem_thread_bytes();
     if (likely(now - i->judged < (int64_t)WORK_STEP_BYTES)) return false;
     if (account_takes_work(account_payer(), 0)) {
         i->judged = now;
@@ -107,7 +99,7 @@ static _Atomic uint32_t large_effects; /* The threads whose effects are being ju
 void allowance_begin_effects(void)
 {
     if (effects.depth++ > 0) return;
-    effects.began = thread_bytes();
+    effects.began = mem_thread_bytes();
     effects.judged = FREE_EFFECTS_BYTES;
 }
 
@@ -121,7 +113,7 @@ void allowance_end_effects(void)
 
 bool allowance_takes_effects(uint64_t tenant)
 {
-    int64_t grown = effects.depth > 0 ? thread_bytes() - effects.began : 0;
+    int64_t grown = effects.depth > 0 ? mem_thread_bytes() - effects.began : 0;
     if (likely(grown <= effects.judged)) return true;
     int64_t limit = (int64_t)account_limit(tenant);
     if (!effects.is_large) large_effects++;

@@ -391,6 +391,14 @@ uint64_t mem_limited_bytes(void)
     return live_sum_without(MEM_JOURNAL);
 }
 
+int64_t mem_thread_bytes(void)
+{
+    int64_t sum = 0;
+    for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
+        sum += atomic_load_explicit(&mem__self.live[i], memory_order_relaxed);
+    return sum;
+}
+
 int64_t mem_thread_data_bytes(void)
 {
     const struct mem__thread *t = &mem__self;

@@ -172,11 +172,15 @@ void exec__close_run(struct exec *x, struct block_run *run)
     x->wait = NULL;
 }
 
-/* A job may have begun to write, so it goes on. */
-bool exec__refuses_waiter(const struct request *rq, struct bytes key, struct reply *reply)
+/* A job that is under way may have begun to write, so only its own slices can end it. */
+bool exec__refuses_waiter(const struct request *rq, const struct waiter *waiter, struct bytes key,
+                          struct reply *reply)
 {
-    if (likely(!(rq->access & ACCESS_SCOPED)) || rq->spec->spread == SPREAD_JOB ||
-        !account_is_overrun(work_memory_for(key).tenant))
+    if (waiter != NULL && waiter->job != NULL) {
+        if (waiter->job->lacks_memory) reply_error(reply, ERR_BUDGET);
+        return waiter->job->lacks_memory;
+    }
+    if (likely(!(rq->access & ACCESS_SCOPED)) || !account_is_overrun(work_memory_for(key).tenant))
         return false;
     reply_error(reply, ERR_OVERRUN);
     return true;
@@ -186,7 +190,7 @@ void shard_run_waiter(struct shard *s, const struct request *rq, struct block_ru
                       struct reply *reply)
 {
     s->run.wait = run;
-    if (!exec__refuses_waiter(rq, rq->key.name, reply)) shard_run(s, rq, reply);
+    if (!exec__refuses_waiter(rq, run->waiter, rq->key.name, reply)) shard_run(s, rq, reply);
     exec__close_run(&s->run, run);
 }
 
@@ -198,7 +202,7 @@ void cross_run_waiter(struct cross *s, const struct request *rq, struct block_ru
     struct slab *slab = slab_use(s->home->slab);
     x->cross = s;
     x->wait = run;
-    if (!exec__refuses_waiter(rq, rq->key.name, reply)) cross_run(s, rq, reply);
+    if (!exec__refuses_waiter(rq, run->waiter, rq->key.name, reply)) cross_run(s, rq, reply);
     exec__close_run(x, run);
     x->cross = before;
     (void)slab_use(slab);

@@ -500,7 +500,7 @@ static bool run_answers(struct task *t, uint32_t budget_us)
     if (answer_slice(a, budget_us))
         push_answering(all, a);
     else
-        mem_free(MEM_ENGINE, a, sizeof *a);
+        mem_free(MEM_EXEC, a, sizeof *a);
     return all->asked != NULL;
 }
 
@@ -516,7 +516,7 @@ void engine_answer_begin(struct shard *s, const struct engine *engine, struct en
                               .tenant = account_payer()};
     assert(first.host != NULL);
     if (!answer_slice(&first, ANSWER_SLICE_US)) return;
-    struct answering *a = mem_alloc(MEM_ENGINE, sizeof *a);
+    struct answering *a = mem_alloc(MEM_EXEC, sizeof *a);
     *a = first;
     a->answer.is_borrowed = false;
     push_answering(s->engines, a);

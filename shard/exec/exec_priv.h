@@ -77,7 +77,9 @@ COLD void exec__switch_shard(struct exec *x, uint16_t slot);
 COLD enum rc exec__reserve_cross(struct exec *x, size_t bytes);
 /* Returns true after an error reply, if the blocked command's workspace has no memory left for its
  * reply. `key` is one of its keys. */
-bool exec__refuses_waiter(const struct request *rq, struct bytes key, struct reply *reply);
+struct waiter;
+bool exec__refuses_waiter(const struct request *rq, const struct waiter *waiter, struct bytes key,
+                          struct reply *reply);
 /* Ends a run of a blocking command. Unless the command blocks, this claims the right to answer the
  * client, or discards the reply if another thread has answered. */
 void exec__close_run(struct exec *x, struct block_run *run);

@@ -20,6 +20,8 @@ struct exec_job {
     struct db_key key;
     /* shard_keeps_keys() was true in the command's first run, as on a writable replica. */
     bool began_held;
+    /* If this is set, the command's next run is replaced by ERR_BUDGET. */
+    bool lacks_memory;
 };
 
 /* False inside EXEC or a script, where a command must finish in one run. */

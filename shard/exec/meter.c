@@ -257,7 +257,7 @@ static bool affords_loads(struct exec *x)
     return true;
 }
 
-__attribute__((noinline)) void exec_run_under_veto(struct exec *x, cmd_run *run)
+static void load_and_run(struct exec *x, cmd_run *run)
 {
     if (likely(db_tier(x->ks) == NULL) || x->spec->spread == SPREAD_SCRIPT) {
         run_vetoed(x, run);
@@ -269,6 +269,15 @@ __attribute__((noinline)) void exec_run_under_veto(struct exec *x, cmd_run *run)
     else
         reply_error(x->reply, ERR_BUDGET);
     allowance_end_effects();
+}
+
+/* The thread may be working for nobody, or for a writer that has woken this command. */
+__attribute__((noinline)) void exec_run_under_veto(struct exec *x, cmd_run *run)
+{
+    uint64_t tenant = exec_meter(x)->memory.tenant,
+             before = account_work_for(tenant != 0 ? tenant : account_payer());
+    load_and_run(x, run);
+    (void)account_work_for(before);
 }
 
 __attribute__((noinline)) void exec__meter_close(void)

@@ -31,7 +31,8 @@ struct exec_meter *exec_meter(const struct exec *x);
  * ends. */
 MUST_CHECK bool exec_spend(struct exec *x, uint64_t steps);
 MUST_CHECK bool exec_take_memory(struct exec *x, size_t bytes);
-/* Runs a command under the allocator's veto (veto.h), as is done for all commands of workspaces. If
+/* Runs a command for the workspace of its key (account.h), and under the allocator's veto (veto.h). Every
+ * run of a workspace's command goes through here, whichever way it took to its shard. If
  * x->scratch outgrows the limit, a command on collections is abandoned with ERR_BUDGET. So until such
  * a command opens a key, it may own no memory from mem_alloc(). */
 void exec_run_under_veto(struct exec *x, cmd_run *run);

@@ -151,6 +151,14 @@ static bool has_room_in_history(struct exec *x)
     return images_admit(x, scope_of(x->key.name), all);
 }
 
+static void run_again(struct exec *x)
+{
+    if (x->access & ACCESS_SCOPED)
+        exec_run_under_veto(x, x->spec->run);
+    else
+        x->spec->run(x);
+}
+
 enum outcome { ANSWERED, WAITS, ALL_WAIT };
 
 /* Runs p's command again, with only the key at argv[place] unless `on_all_keys`. Another thread may
@@ -176,7 +184,8 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
     x->wait = &run;
     /* The reply of a workspace's read has the same limit as on its first run. */
     reply.may_refuse = (rq->spec->flags & CMD_READONLY) && exec_meter(x)->memory.tenant != 0;
-    if (!exec__refuses_waiter(rq, x->key.name, &reply) && has_room_in_history(x)) rq->spec->run(x);
+    if (!exec__refuses_waiter(rq, p->waiter, x->key.name, &reply) && has_room_in_history(x))
+        run_again(x);
     exec_meter_end();
     if (unlikely(reply.too_large)) reply_refuse_large(&reply);
     exec__close_run(x, &run);

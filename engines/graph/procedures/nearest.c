@@ -2,7 +2,6 @@
 #include "engines/graph/procedures/derived_priv.h"
 #include "engines/graph/store/valid.h"
 
-#define HIT_BYTES 64u /* What a search of the index takes for each hit. */
 #define STEP_US 20
 #define STEP_WORK 1000
 
@@ -57,14 +56,10 @@ static bool find_shown(struct gctx *c, struct nearest_query *q, uint64_t k)
         struct vector_search *search = NULL;
         q->ranked = (struct gqueue){0};
         if (all == 0) return gderived__end_drift(c, q->indexes, &q->drift);
-        size_t bytes = (size_t)query.k * HIT_BYTES;
-        if (!gctx_fits(c, bytes, "ask for fewer neighbours")) return false;
         if (vector_search_new(q->d->vectors, &query, &search) != RC_OK)
             return gctx_fail(
                 c, "ArgumentError: the numbers of this vector are too large to search with");
-        c->bytes += bytes;
         bool ok = rank_hits(c, q, search);
-        c->bytes -= bytes;
         vector_search_free(search);
         bool drifts = q->drift.ids.count > 0;
         if (!ok || !(c->valid.on || drifts) || q->ranked.count >= k ||

@@ -194,8 +194,8 @@ struct field_search *field_search_new(union store *s, const struct vector_query 
     struct field_search own = {.store = s,
                                .query = *q,
                                .all.want = NEAREST_ALL,
-                               .hits.tag = MEM_ENGINE,
-                               .only.tag = MEM_ENGINE};
+                               .hits.tag = MEM_EXEC,
+                               .only.tag = MEM_EXEC};
     own.query.blob_of = index_vector;
     own.query.is_at_hand = index_may_be_offloaded(s->owner) ? vector_is_at_hand : NULL;
     own.query.prefetch =
@@ -203,7 +203,7 @@ struct field_search *field_search_new(union store *s, const struct vector_query 
     own.query.has_cheap_blobs = own.query.prefetch != NULL && !s->owner->def->on_json;
     own.query.ctx = s;
     if (vector_search_new(s->vectors, &own.query, &own.search) != RC_OK) return NULL;
-    return memcpy(mem_alloc(MEM_ENGINE, sizeof own), &own, sizeof own);
+    return memcpy(mem_alloc(MEM_EXEC, sizeof own), &own, sizeof own);
 }
 
 static struct vector_hit *hits_of(const struct field_search *f, uint32_t *count_out)
@@ -369,7 +369,7 @@ void field_search_free(struct field_search *f)
     docset_free(&f->picked);
     buf_free(&f->hits);
     buf_free(&f->only);
-    mem_free(MEM_ENGINE, f, sizeof *f);
+    mem_free(MEM_EXEC, f, sizeof *f);
 }
 
 float field_distance(const union store *s, const struct doc *doc, struct bytes query,

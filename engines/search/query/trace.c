@@ -148,7 +148,7 @@ void search__run_trace(struct call *c)
         return;
     }
     const struct bytes argv[ARGS] = {c->argv[0], c->argv[1], BYTES_LIT(""), c->argv[2], c->argv[3]};
-    struct buf question = {.tag = MEM_ENGINE};
+    struct buf question = {.tag = MEM_EXEC};
     question_write(&question, ASK_TAGS, c->db, argv, ARGS);
     write_u32(&question, ef);
     write_u32(&question, c->reply->proto);

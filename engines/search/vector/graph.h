@@ -19,6 +19,7 @@
 struct seen {
     uint64_t *bits;
     uint32_t words;
+    bool is_of_index; /* See scratch_tag(). */
 };
 
 struct walk {

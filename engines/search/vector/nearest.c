@@ -27,7 +27,7 @@ void nearest_push(struct nearest *n, uint64_t key)
     if (n->count == n->cap) {
         uint32_t cap = n->cap == 0 ? 64 : n->cap * 2;
         n->items =
-            mem_resize(MEM_ENGINE, n->items, sizeof *n->items * n->cap, sizeof *n->items * cap);
+            mem_resize(MEM_EXEC, n->items, sizeof *n->items * n->cap, sizeof *n->items * cap);
         n->cap = cap;
     }
     uint32_t at = n->count++;
@@ -60,7 +60,7 @@ void nearest_sort(struct nearest *n)
 
 void nearest_free(struct nearest *n)
 {
-    mem_free(MEM_ENGINE, n->items, sizeof *n->items * n->cap);
+    mem_free(MEM_EXEC, n->items, sizeof *n->items * n->cap);
 }
 
 /* ---- The beam of candidates. */
@@ -95,8 +95,8 @@ void beam_push(struct beam *b, float distance, uint32_t node, bool hidden)
     if (b->count == BEAM_MAX) drop_last(b);
     if (b->count == b->cap) {
         uint32_t cap = b->cap == 0 ? 128 : b->cap * 2;
-        b->items =
-            mem_resize(MEM_ENGINE, b->items, sizeof *b->items * b->cap, sizeof *b->items * cap);
+        b->items = mem_resize(scratch_tag(b->is_of_index), b->items, sizeof *b->items * b->cap,
+                              sizeof *b->items * cap);
         b->cap = cap;
     }
     uint32_t at = beam_place(b, key);
@@ -119,5 +119,5 @@ uint32_t beam_next(struct beam *b)
 
 void beam_free(struct beam *b)
 {
-    mem_free(MEM_ENGINE, b->items, sizeof *b->items * b->cap);
+    mem_free(scratch_tag(b->is_of_index), b->items, sizeof *b->items * b->cap);
 }

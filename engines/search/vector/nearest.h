@@ -7,7 +7,7 @@
 #ifndef MOON_SEARCH_VECTOR_NEAREST_H
 #define MOON_SEARCH_VECTOR_NEAREST_H
 
-#include "shard/base/attr.h"
+#include "shard/base/mem.h"
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -44,6 +44,13 @@ void nearest_sort(struct nearest *n);
  * if it must be called again. */
 bool nearest_sort_some(struct nearest *n, uint64_t *done, uint64_t steps);
 void nearest_free(struct nearest *n);
+
+/* What a search allocates is working memory, which its client pays for. What builds an index is part of that. */
+static inline enum mem_tag scratch_tag(bool is_of_index)
+{
+    return is_of_index ? MEM_ENGINE : MEM_EXEC;
+}
+
 #define BEAM_HIDDEN 1u /* The node may be traversed, but not returned as a result. */
 #define BEAM_WALKED 2u
 struct beam {
@@ -51,6 +58,7 @@ struct beam {
     uint32_t count, cap;
     uint32_t want, found; /* `found` counts the items that are not hidden. */
     uint32_t next;        /* All items before this index have been expanded. */
+    bool is_of_index;
 };
 void beam_begin(struct beam *b, uint32_t want); /* Empties the beam, and keeps its memory. */
 void beam_push(struct beam *b, float distance, uint32_t node, bool hidden);

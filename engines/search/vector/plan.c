@@ -288,7 +288,7 @@ bool vector_plan_step(struct vectors *v, struct vector_plan *p, uint32_t budget_
 bool vector_plan_detach(const struct vectors *v, struct vector_plan *p)
 {
     if (p->stage != PLAN_WALKS) return false;
-    p->guest = mem_alloc(MEM_ENGINE, sizeof *p->guest);
+    p->guest = mem_alloc(MEM_EXEC, sizeof *p->guest);
     *p->guest = (struct vectors){.opts = v->opts,
                                  .graph = v->graph,
                                  .codec = v->codec,
@@ -308,7 +308,7 @@ void vector_plan_stop_detached(struct vector_plan *p)
     if (p->guest == NULL) return;
     vector_plan_stop(p->guest, p);
     seen_free(&p->guest->spare);
-    mem_free(MEM_ENGINE, p->guest, sizeof *p->guest);
+    mem_free(MEM_EXEC, p->guest, sizeof *p->guest);
     p->guest = NULL;
 }
 

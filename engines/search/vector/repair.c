@@ -144,6 +144,7 @@ static void move_entry(struct vectors *v)
 
 static void begin_reach(struct vectors *v)
 {
+    v->graph->repair.reached.is_of_index = v->graph->repair.followed.is_of_index = true;
     seen_clear(&v->graph->repair.reached, v);
     seen_clear(&v->graph->repair.followed, v);
     seen_grow(&v->graph->repair.followed, v->graph->repair.reached.words);

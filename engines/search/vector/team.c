@@ -66,7 +66,7 @@ static struct vectors *member_new(struct graph *g, const struct vector_opts *opt
     v->is_centred = v->codec.bits == 0;
     v->few = FEW;
     v->insert.id = NO_NODE;
-    v->build.v = v;
+    v->build = (struct walk){.v = v, .beam.is_of_index = true, .seen.is_of_index = true};
     v->chores.tag = MEM_ENGINE;
     pthread_mutex_lock(&g->lock);
     g->members[seat] = v;

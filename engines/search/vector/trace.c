@@ -88,8 +88,8 @@ enum rc vectors_trace(struct vectors *v, struct bytes blob, uint32_t ef, struct 
 {
     size_t x_bytes = sizeof(double) * v->opts.dim,
            room_bytes = sizeof(float) * (v->floats_width + v->codec.width);
-    double norm, *x = mem_alloc(MEM_ENGINE, x_bytes);
-    float *room = mem_alloc(MEM_ENGINE, room_bytes);
+    double norm, *x = mem_alloc(MEM_EXEC, x_bytes);
+    float *room = mem_alloc(MEM_EXEC, room_bytes);
     enum rc rc = blob_read(v->opts.type, v->opts.dim, blob, x, &norm);
     struct graph *g = v->graph;
     uint32_t epoch = graph_enter(g), entry = g->entry;
@@ -102,7 +102,7 @@ enum rc vectors_trace(struct vectors *v, struct bytes blob, uint32_t ef, struct 
         walk_layers(&t, entry, ef);
     }
     graph_leave(g, epoch);
-    mem_free(MEM_ENGINE, room, room_bytes);
-    mem_free(MEM_ENGINE, x, x_bytes);
+    mem_free(MEM_EXEC, room, room_bytes);
+    mem_free(MEM_EXEC, x, x_bytes);
     return rc;
 }

@@ -22,7 +22,8 @@ struct probe graph_probe(const struct vectors *v, uint32_t node, uint32_t room)
 void seen_grow(struct seen *s, uint32_t words)
 {
     if (words <= s->words) return;
-    s->bits = mem_resize(MEM_ENGINE, s->bits, sizeof *s->bits * s->words, sizeof *s->bits * words);
+    s->bits = mem_resize(scratch_tag(s->is_of_index), s->bits, sizeof *s->bits * s->words,
+                         sizeof *s->bits * words);
     memset(s->bits + s->words, 0, sizeof *s->bits * (words - s->words));
     s->words = words;
 }
@@ -35,8 +36,8 @@ void seen_clear(struct seen *s, const struct vectors *v)
 
 void seen_free(struct seen *s)
 {
-    mem_free(MEM_ENGINE, s->bits, sizeof *s->bits * s->words);
-    *s = (struct seen){0};
+    mem_free(scratch_tag(s->is_of_index), s->bits, sizeof *s->bits * s->words);
+    *s = (struct seen){.is_of_index = s->is_of_index};
 }
 
 /* ---- Walking the graph. */

@@ -426,17 +426,6 @@ static void start(struct conn *c, struct blocked *b)
 
 /* ---- On the shard of a key that the command waits for */
 
-/* The thread may be working for a writer, or for nobody. One entry of a stream is copied for each
- * of its readers. */
-static void charge_reply(const struct blocked *b, struct buf *reply)
-{
-    uint64_t tenant = work_memory_for(b->waiter.rq.argv[b->end - 1]).tenant;
-    if (account_quota(tenant) == 0) return;
-    uint64_t before = account_work_for(tenant);
-    reply->data = mem_resize(reply->tag, reply->data, reply->cap, reply->cap);
-    (void)account_work_for(before);
-}
-
 /* Delivers the reply after this shard has won the right to answer the blocked command. The reply
  * waits until the current writes of `shards` are committed. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint64_t shards)
@@ -445,8 +434,6 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint6
     struct block_work *work = block_work(w);
     struct commit_wait wait UNINITIALIZED;
     wait.shards = 0;
-    if (reply->len > SMALL_OUTPUT_BYTES && (b->waiter.rq.access & ACCESS_SCOPED))
-        charge_reply(b, reply);
     if (shards != 0) receipt_issue(b->ticket, shards, reply, 0);
     EACH_SHARD (i, shards)
         commit_wait_add(&wait, &node.workers[i]->shard);
