@@ -98,5 +98,4 @@ const struct engine timeseries_engine = {
     .open = open_state,
     .close = close_state,
     .answer = ts_answer,
-    .first_args = ts_first_args,
 };

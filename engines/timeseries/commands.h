@@ -16,7 +16,6 @@ void ts_reply_labels(struct reply *reply, struct bytes labels);
 /* query.c */
 cmd_run_conn ts_mget, ts_mrange, ts_mrevrange, ts_queryindex, ts_querylabels;
 /* query_answer.c */
-uint32_t ts_first_args(struct bytes question, struct bytes *args_out, uint32_t count_max);
 bool ts_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);
 
 /* Tells whether the user of a query by labels may read a series. The node supplies it. */

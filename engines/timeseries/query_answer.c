@@ -226,21 +226,6 @@ static void finish(struct job *j, struct buf *out)
     mem_free(MEM_EXEC, j, sizeof *j);
 }
 
-/* A query by labels names nothing, so its workspace's prefix stands for the name. */
-uint32_t ts_first_args(struct bytes question, struct bytes *args_out, uint32_t count_max)
-{
-    struct arena arena;
-    struct query q;
-    assert(count_max >= 2);
-    arena_init(&arena);
-    args_out[0] = NO_BYTES;
-    args_out[1] = query_of_question(&q, question, &arena) == NULL && q.scope.len > 0
-                      ? q.scope
-                      : BYTES_LIT("");
-    arena_free(&arena);
-    return 2;
-}
-
 bool ts_answer(struct engine_state *e, struct engine_answer *a, uint32_t budget_us)
 {
     uint64_t began = clock_ticks();

@@ -12,6 +12,7 @@
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
+#include "shard/script/script.h"
 
 #define URGENT_WAIT_NS 100000000u
 /* On a replica, a search fails once this many pauses of replay have ended before it finished. */
@@ -31,6 +32,7 @@ struct question {
     /* Links of the list of queries that the connection's worker has in flight. */
     struct question *next, **link;
     const struct conn *conn; /* NULL once the connection has closed. */
+    uint64_t tenant;         /* The connection's workspace, which pays for all parts (account.h). */
     /* The global count of multi-document commits when the query started. */
     uint64_t commits;
     /* The global count of replay pauses that were cut short, when the query was first repeated. */
@@ -204,19 +206,15 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
     assert(worker_is_held(w));
     struct question *q = arg;
     bool hides = q->foreign != NULL && db_has_keys_in(w->shard.ks, q->foreign);
-    q->part[w->index] =
-        (struct asked_shard){.question = q,
-                             .ask = ask,
-                             .in_call = w->running != NULL,
-                             .memory = work_memory_for(scope_bytes(&q->running.facts.scope))};
+    q->part[w->index] = (struct asked_shard){
+        .question = q, .ask = ask, .in_call = w->running != NULL, .memory.tenant = q->tenant};
     const struct engine_answer answer = {.question = buf_bytes(&q->text),
                                          .hidden_slots = hides ? q->foreign : NULL,
                                          .out = worker_answer_out(w, ask),
                                          .plan = q->plan,
                                          .is_borrowed = !worker_is_self(w)};
-    if (account_is_overrun(q->part[w->index].memory.tenant))
-        q->running.killed = q->too_large = true;
-    uint64_t before = account_work_for(q->part[w->index].memory.tenant);
+    if (account_is_overrun(q->tenant)) q->running.killed = q->too_large = true;
+    uint64_t before = account_work_for(q->tenant);
     engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, slice_done,
                         &q->part[w->index]);
     (void)account_work_for(before);
@@ -326,12 +324,6 @@ static void describe_for_peer(struct question *q, const struct cmd_spec *spec)
     query_facts_init(&q->running.facts, spec, args, count, 1);
 }
 
-/* Returns an empty scope unless the word is exactly a workspace's prefix. */
-static struct scope scope_of_whole(struct bytes word)
-{
-    return scope_copy(scope_strip(word).len == 0 ? word : BYTES_LIT(""));
-}
-
 static void list_query(struct question *q, const struct call *c)
 {
     const struct questions *all = module_state(worker_self(), questions);
@@ -345,9 +337,8 @@ static void list_query(struct question *q, const struct call *c)
             describe_for_peer(q, spec);
         else
             query_facts_init(&q->running.facts, spec, c->argv, c->argc, 1);
-        /* A query without an index or a key has its workspace's prefix as its last argument. */
-        if (q->running.facts.scope.len == 0 && c->argc > 0)
-            q->running.facts.scope = scope_of_whole(c->argv[c->argc - 1]);
+        if (q->running.facts.scope.len == 0 && worker_self()->running == conn)
+            q->running.facts.scope = scope_copy(script_host.caller_scope());
         q->running.facts.client = conn->id;
     }
     if (q->running.facts.spec != NULL) running_begin(&q->running);
@@ -368,6 +359,7 @@ void dispatch_ask_engines(struct call *c, const struct engine *engine, struct by
                            .next = all->first,
                            .link = &all->first,
                            .conn = closed ? NULL : conn,
+                           .tenant = conn->unread.tenant,
                            .running.killed = closed};
     buf_init(&q->text, MEM_REPLY);
     buf_add_bytes(&q->text, question);

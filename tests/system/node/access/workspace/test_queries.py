@@ -11,6 +11,7 @@ from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.server import is_sanitized, start_process
 from moonlib.together import until
+from moonlib.watch import used_memory
 from moonlib.workspaces import Workspace, refusal
 
 CAPPED = [] if is_sanitized() else ["prlimit", f"--as={300 << 20}", "--core=0"]
@@ -546,3 +547,19 @@ def test_a_cluster_keeps_little_of_dropped_indexes():
             c.call("FT.DICTADD", LONG[:200_000], *range(500))
         # The entries are held twice: 8 MiB since the last snapshot, and 2 MiB from before it.
         until(lambda: int(node.text("INFO", "memory").split("resident_system:")[1].split()[0]) < 32 << 20)
+
+
+@pytest.mark.parametrize(("write", "count", "query"), [
+    (lambda i: ("TS.ADD", i, 1, 1, "LABELS", "a", "b", "c", i), 20_000, ("TS.MGET", "WITHLABELS", "FILTER", "a=b")),
+    (lambda i: ("VADD", "v", "VALUES", 2, 1, i, i, "M", 4, "EF", 4), 30_000, ("VSIM", "v", "ELE", 1, "COUNT", 10 ** 6, "TRUTH"))], ids=["series", "vectors"])
+def test_a_crowd_of_forwarded_queries_is_charged_where_they_run(write, count, query):
+    """No engine counts these, and together they would take several hundred megabytes."""
+    with start_cluster(2, shards=2, args=["--workspace-time-share", 100]) as cluster:
+        tenant = Workspace(cluster.nodes[0].server, "BYTES", "16mb")
+        tenant.client().pipeline([write(i) for i in range(count)])
+        entry, owner = sorted((node.server for node in cluster.nodes), key=lambda server: used_memory(server.client()))
+        before, crowd = peak_bytes(owner), [tenant.client(entry) for _ in range(800)]
+        for client in crowd:
+            client.send(encode(query))
+        assert b"-" in {client.socket.recv(1) for client in crowd}
+        assert peak_bytes(owner) - before < PEAK_BYTES
