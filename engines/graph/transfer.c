@@ -220,9 +220,12 @@ static void release(struct exec_job *deferred)
 {
     struct transfer *t = (struct transfer *)deferred;
     shared_job_cancel(&t->shared);
-    drop_saving(t->saving);
     pin_release(&t->unkeyed);
-    if (t->copy != NULL) gjob_drop_graph(t->engine, t->copy);
+    if (t->copy != NULL) { /* It is freed in slices, and must evict no key meanwhile. */
+        graph_charge_unkeyed(t->copy, t->saving->tenant);
+        gjob_drop_graph(t->engine, t->copy);
+    }
+    drop_saving(t->saving);
     buf_free(&t->wire);
     mem_free(MEM_EXEC, t, sizeof *t);
 }

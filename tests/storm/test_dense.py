@@ -7,13 +7,16 @@ import struct
 
 import pytest
 
+from moonlib.container import in_container, peak_bytes
 from moonlib.resp import HANG_SECONDS, Disconnected, encode
 from moonlib.server import start_process
 from moonlib.together import let_pass, together, until
+from moonlib.watch import used_at_rest
 from moonlib.workspaces import Workspace
 
 SEED = int(os.environ.get("MOON_STORM_SEED", "1"))
 QUOTA, ADDRESS_SPACE, ALL = 20 << 20, 260 << 20, 2 ** 30
+LIMIT, CROWD, NEIGHBOURS_KEYS = 160 << 20, 400, 2700
 WIDE = 20_000  # The elements that one request adds.
 NAME = "f" * 2000
 CROWDED = b"Read their replies or close them, or have its quota raised with WS QUOTA id BYTES n\r\n"
@@ -34,6 +37,8 @@ def script(body):
 
 SMALL_SETS = [f"s{i}" for i in range(6900)]
 FIFTY_SETS = "for s = ARGV[1] * 50, ARGV[1] * 50 + 49 do local t = {} for i = 1, 400 do t[i] = s * 400 + i end redis.call('SADD', 's' .. s, unpack(t)) end"
+DOCUMENT = "redis.call('HSET', i, 't', 'a w' .. i, 'g', 't' .. i, 'n', i, 'p', '1,1', 'v', struct.pack('<ff', i % 97, i))"
+VECTOR = ("PARAMS", 2, "v", "aaaaaaaa", "DIALECT", 2)
 COMMON = [("DUMP", "k"), ("COPY", "k", "to"), ("MEMORY", "USAGE", "k", "SAMPLES", 0), ("RENAME", "k", "to"), ("RENAME", "to", "k")]
 SORTS = [("SORT", "k", "ALPHA"), ("SORT", "k", "BY", "w*", "GET", "g*", "GET", "#"), ("SORT", "k", "BY", "nosort", "STORE", "to")]
 # For each kind, the i-th command that builds it, and the requests. Those that shrink the value come last.
@@ -73,6 +78,24 @@ KINDS = {
               [("GRAPH.COPY", "k", "to"), ("GRAPH.RO_QUERY", "k", "MATCH (a)-[r]->(b) RETURN a, r, b"), ("GRAPH.QUERY", "k", "CREATE INDEX FOR (a:N) ON (a.i)"),
                ("GRAPH.QUERY", "k", "CALL algo.pageRank(null, null) YIELD node RETURN count(node)"), ("GRAPH.QUERY", "k", "MATCH (a) DETACH DELETE a")]),
     "suggestions": (script("redis.call('FT.SUGADD', KEYS[1], 'a' .. i, 1)"), [("FT.SUGGET", "k", "a", "FUZZY", "MAX", ALL, "WITHSCORES")]),
+    "short vectors": (script("redis.call('VADD', KEYS[1], 'VALUES', 2, i % 97 + 1, i, i, 'EF', 4, 'M', 4, 'SETATTR', '{\"a\":1}')"),
+                      [("VSIM", "k", "ELE", 1, "COUNT", 10 ** 6, "WITHATTRIBS"), ("VSIM", "k", "ELE", 1, "COUNT", 3000, "EF", 4000, "FILTER", ".a < 2")]),
+    "documents": (lambda i: script(DOCUMENT)(i) if i else ("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG", "n", "NUMERIC", "p", "GEO", "v", "VECTOR", "HNSW", 10,
+                                                           "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2", "M", 4, "EF_CONSTRUCTION", 4),
+                  [("FT.SEARCH", "i", "a", "LIMIT", 0, 10_000), ("FT.SEARCH", "i", "w1*|*12*|@g:{t1*}", "SORTBY", "n", "LIMIT", 9990, 10),
+                   ("FT.SEARCH", "i", "@n:[0 inf] @p:[1 1 10 km]", "NOCONTENT"), ("FT.SEARCH", "i", "*=>[KNN 10000 @v $v]", *VECTOR, "NOCONTENT"),
+                   ("FT.SEARCH", "i", "a=>[KNN 10 @v $v EF_RUNTIME 4000]", *VECTOR), ("FT.SEARCH", "i", "@v:[VECTOR_RANGE 1e30 $v]", *VECTOR),
+                   ("FT.HYBRID", "i", "SEARCH", "a", "VSIM", "@v", "$v", "KNN", 2, "K", 5000, "PARAMS", 2, "v", "aaaaaaaa"),
+                   ("FT.AGGREGATE", "i", "*", "LOAD", "*", "SORTBY", 1, "@n", "MAX", 10 ** 6), ("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@g", "REDUCE", "TOLIST", 1, "@t"),
+                   ("FT.AGGREGATE", "i", "*", "LOAD", "*", "WITHCURSOR", "COUNT", 1), ("FT.TAGVALS", "i", "g"), ("FT.SPELLCHECK", "i", "w1x", "DISTANCE", 4),
+                   ("FT.PROFILE", "i", "SEARCH", "QUERY", "w1*"), ("FT.DROPINDEX", "i", "DD")]),
+    "many series": (script("redis.call('TS.ADD', i, 1, 1, 'LABELS', 'a', 1, 'b', i)"),
+                    [("TS.MGET", "WITHLABELS", "FILTER", "a=1"), ("TS.QUERYINDEX", "a=1"), ("TS.MRANGE", "-", "+", "FILTER", "a=1", "GROUPBY", "b", "REDUCE", "sum")]),
+    "graph of vectors": (lambda i: ("GRAPH.QUERY", "k", "UNWIND range(1, 2000) AS i CREATE (:N {t: 'a', v: vecf32([rand(), i])})" if i else
+                                    "CREATE VECTOR INDEX FOR (a:N) ON (a.v) OPTIONS {dimension: 2, similarityFunction: 'euclidean', M: 4, efConstruction: 4}"),
+                         [("GRAPH.RO_QUERY", "k", "CALL db.idx.vector.queryNodes('N', 'v', 1000000, vecf32([1, 2])) YIELD node RETURN count(node)"),
+                          ("GRAPH.QUERY", "k", "CALL db.idx.fulltext.createNodeIndex('N', 't')"),
+                          ("GRAPH.RO_QUERY", "k", "CALL db.idx.fulltext.queryNodes('N', 'a') YIELD node RETURN count(node)")]),
     "digest": (lambda i: ("TDIGEST.ADD", "k", *numbers(i)) if i else ("TDIGEST.CREATE", "k", "COMPRESSION", 100_000),
                [("TDIGEST.MERGE", "to", 3, "k", "k", "k"), ("TDIGEST.QUANTILE", "k", 0.5)]),
     "filter": (lambda i: ("BF.RESERVE", "k", 0.01, 11_000_000), [("BF.SCANDUMP", "k", 1), ("BF.MADD", "k", 1, 2)]),
@@ -81,6 +104,7 @@ KINDS = {
     "bitmap": (lambda i: ("SETBIT", "k", (i + 1) * 2 ** 23, 1),
                [("BITOP", "NOT", "to", "k"), ("LCS", "k", "k", "LEN"), ("GETEX", "k"), ("SET", "k", 1, "GET")]),
 }
+IN_SLICES = ["vectors", "short vectors", "documents", "many series", "graph", "graph of vectors"]  # Many of their requests are under way at once.
 STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300, "digest": 30, "filter": 1}
 WAYS = {
     "plain": lambda words: [words],
@@ -175,3 +199,35 @@ def test_no_restore_of_a_dense_value_harms_a_node(kind):
         clients = [Workspace(node, "BYTES", quota).client() for quota in ("1mb", "1mb", "1mb", "1mb", QUOTA, QUOTA)]
         together(*[lambda c=c: restore(c, payload) for c in clients])
         assert neighbour.call("SET", "k", 1) == b"OK"
+
+
+def send_at_once(tenant, neighbour, commands):
+    """A crowd sends the commands, and leaves soon without having read."""
+    with contextlib.ExitStack() as leaving:
+        for client in [leaving.enter_context(tenant.client()) for _ in range(CROWD)]:
+            client.socket.setblocking(False)
+            with contextlib.suppress(BlockingIOError, ConnectionError):
+                client.socket.send(b"".join(map(encode, commands)))
+        for _ in range(20):
+            assert neighbour.call("SET", 0, bytes(32_000)) == b"OK"
+            let_pass(0.02, "the requests of the crowd run")
+    until(lambda: int(tenant.admin.call("INFO", "clients").split(b"connected_clients:")[1].split()[0]) < 10)
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+@pytest.mark.parametrize("kind", IN_SLICES)
+def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
+    """The quotas leave the node no memory beyond their sum."""
+    args = ["--save", "", "--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru", "--workspace-time-share", 100]
+    with start_process(shards=2, appendonly="yes", args=args, prefix=in_container(LIMIT)) as node:
+        tenant, neighbour = Workspace(node, "SPREAD", "BYTES", QUOTA), Workspace(node, "SPREAD", "BYTES", "102mb").client()
+        fill(tenant, tenant.client(), kind)
+        assert set(neighbour.pipeline([("SETBIT", i, 256_000, 1) for i in range(NEIGHBOURS_KEYS)])) == {0}
+        full = used_at_rest(tenant.admin) + (2 << 20)
+        tenant.quota("BYTES", tenant.info()["bytes"] + (1 << 20))
+        tenant.admin.call("CONFIG", "SET", "maxmemory", full, "busy-reply-threshold", 50)
+        for words in [*COMMON[:2], *KINDS[kind][1]]:
+            send_at_once(tenant, neighbour, WAYS[list(WAYS)[(SEED - 1) % len(WAYS)]](words))
+            assert peak_bytes(node) < LIMIT, words
+            assert neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, words
