@@ -13,9 +13,11 @@
 #include <unistd.h>
 
 #include "node/core/worker.h"
+#include "shard/base/account.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
+#include "shard/rt/sock.h"
 
 #define CONNS_SHARE 4u
 #define LOOK_MS 1000
@@ -172,9 +174,15 @@ void conn_pace_early(struct conn *c)
     if (c->stream.fd >= 0) io_stream_pace(c->io, &c->stream);
 }
 
+/* A container is also charged for what waits in a socket, which can be megabytes. So a workspace's
+ * unread replies stay in the process, where they count toward its limit. */
 void conn_pace(struct conn *c)
 {
-    if (c->unread.tenant != 0) conn_pace_early(c);
+    if (c->unread.tenant == 0 || c->stream.fd < 0) return;
+    io_stream_pace(c->io, &c->stream);
+    if (account_quota(c->unread.tenant) != 0 &&
+        memory_budget.process_bytes < machine_memory_bytes())
+        sock_keep_little_unsent(c->stream.fd);
 }
 
 static bool has_just_read(const struct conn *c)

@@ -23,6 +23,7 @@
 #include "shard/base/sandbox.h"
 
 #define WAIT_STEP_MS 10u
+#define UNSENT_BYTES (16 << 10)
 
 static void set_int(int fd, int level, int name, int value)
 {
@@ -201,6 +202,11 @@ out_close:
 }
 
 /* ---- Socket options */
+
+void sock_keep_little_unsent(int fd)
+{
+    set_int(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES);
+}
 
 void sock_set_nodelay(int fd)
 {

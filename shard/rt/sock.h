@@ -35,6 +35,8 @@ void sock_resolve(const char *name, enum sock_family preferred,
 /* Creates two connected, non-blocking sockets. Returns 0 or -errno. */
 int sock_pair(int ends_out[2]);
 void sock_set_nodelay(int fd);
+/* Makes the kernel take little more output than it can send. What is in flight is not limited. */
+void sock_keep_little_unsent(int fd);
 /* 0 seconds turns keepalive off. The probe interval and count are the same as in Redis. */
 void sock_set_keepalive(int fd, uint32_t seconds);
 /* Formats the peer's address: "127.0.0.1:6379", "[::1]:6379", or "/path:0" for Unix. The result is
