@@ -261,7 +261,7 @@ static bool was_overtaken(const struct gjob *j, const struct graph_value *v)
 }
 
 /* Checks the workspace's quota, since a short statement can create much data. Deletions and small
- * changes always pass, so that a full workspace can free space. Returns false after an error
+ * changes pass, so that a full workspace can free space, unless others have used the room meanwhile. Returns false after an error
  * reply. */
 static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
 {
@@ -273,8 +273,11 @@ static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
     /* New pages are partly copies of old ones, which the commit frees. So cap the estimate by the
      * size of the WAL effect. */
     if (bytes > 8 * effect) bytes = 8 * effect;
-    return deletes || bytes < WORK_STEP_BYTES || !(x->access & ACCESS_SCOPED) ||
-           workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
+    if (deletes || !(x->access & ACCESS_SCOPED)) return true;
+    if (bytes >= WORK_STEP_BYTES)
+        return workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
+    return exec_deferred(x) == NULL ||
+           workspace_takes_late(x->shard, scope_of(key), j->is_new, x->reply);
 }
 
 /* The graph may have come to be retained while the query ran. */

@@ -15,6 +15,7 @@
 #include "shard/base/pin.h"
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
+#include "shard/types/cold.h"
 
 #define PIECE_BYTES 4096u /* The size of a piece. Applying one takes a fraction of a millisecond. */
 
@@ -303,11 +304,12 @@ static void commit_copy(struct exec *x, struct transfer *t, int64_t expire_ms)
 static bool may_put_copy(struct exec *x, const struct transfer *t)
 {
     struct db_key to = exec_key(x, x->argv[2]);
-    bool is_new = exec_peek_type(x, &to) == VALUE_NONE;
+    const struct record *old = exec_peek(x, &to);
+    int64_t bytes =
+        (int64_t)graph_own_bytes(t->copy) - (old != NULL ? (int64_t)value_stored_bytes(old) : 0);
     return exec_job_may_write(x) &&
-           (!(x->access & ACCESS_SCOPED) || !is_new ||
-            workspace_has_room(x->shard, scope_of(to.name), 1, (int64_t)graph_own_bytes(t->copy),
-                               x->reply));
+           (!(x->access & ACCESS_SCOPED) || (old != NULL && !t->replaces) ||
+            workspace_has_room(x->shard, scope_of(to.name), old == NULL, bytes, x->reply));
 }
 
 /* Returns false, with nothing done, if the copy is outdated. */

@@ -111,7 +111,7 @@ static bool append(struct exec *x, struct db_key dead, const struct message *m, 
         queue_words_next(&words, &args[2 + i]);
     /* A message only moves, but a new stream takes more memory. */
     if (exec_peek_type(x, &dead) == VALUE_NONE &&
-        !workspace_may_exceed(x->shard, scope_of(dead.name), (int64_t)dead.name.len))
+        !workspace_keys_may_exceed(x->shard, scope_of(dead.name), (int64_t)dead.name.len))
         return false;
     struct change c;
     exec_open_at(x, dead, &c);

@@ -575,6 +575,7 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         stayed &= leave(sandboxes.shard[i]);
     (void)slab_use(own);
     d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : grows;
+    d->has_moved_in |= d->allows_oom && writes && !(rq->spec->flags & CMD_SHRINKS);
     /* A small command can make a large copy. */
     bool fits =
         d->has_no_limit || (ran && writes ? draft__fits(d, 0, &(struct reply){.muted = true})

@@ -3,7 +3,11 @@
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/resp/reply.h"
+
+#define CREDIT_PARTS 64
+#define CREDIT_BYTES_MAX (256 << 10)
 
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
@@ -49,6 +53,17 @@ bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64
            workspace_admits(ws, (struct workspace_usage){.keys = keys, .bytes = bytes}, reply);
 }
 
+bool workspace_takes_late(struct shard *s, struct bytes scope, int64_t keys, struct reply *reply)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    if (ws == NULL) return true;
+    const int64_t *quota = ws->def.quota;
+    const struct workspace_usage growth = {
+        .keys = ws->totals->keys > quota[QUOTA_KEYS] + quota[QUOTA_KEYS] / 16 ? keys : 0,
+        .bytes = ws->totals->bytes > quota[QUOTA_BYTES] + quota[QUOTA_BYTES] / 16};
+    return (growth.keys == 0 && growth.bytes == 0) || workspace_admits(ws, growth, reply);
+}
+
 /* An eighth of maxmemory stays free for the writes of clients without a quota. */
 static bool is_unclaimed(int64_t bytes)
 {
@@ -59,11 +74,16 @@ static bool is_unclaimed(int64_t bytes)
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
 }
 
+/* What lies above quotas is left out of maxmemory up to a limit for all workspaces (budget.h). More
+ * would evict or refuse neighbours. */
 static bool may_exceed(const struct workspace_totals *t, int64_t quota, int64_t bytes)
 {
-    int64_t over = t->bytes + bytes - quota;
-    return quota == 0 || over <= quota / 4 ||
-           (over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && is_unclaimed(bytes));
+    int64_t over = t->bytes + bytes - quota, max = (int64_t)memory_budget.maxmemory;
+    if (quota == 0 || over <= 0) return true;
+    if (over <= quota / 4 &&
+        memory_budget.excess + memory_budget.keys_excess + min_i64(over, bytes) <= max / 8)
+        return true;
+    return over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && is_unclaimed(bytes);
 }
 
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes)
@@ -78,4 +98,36 @@ bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t byt
     /* The history of a dropped workspace is the operator's, so it may take whatever is free. */
     return ws->state == WORKSPACE_DROPPED && headroom_has((size_t)bytes + headroom_reserve()) &&
            is_unclaimed(bytes);
+}
+
+bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    if (ws == NULL || ws->def.quota[QUOTA_BYTES] == 0) return true;
+    int64_t over = ws->totals->bytes + bytes - ws->def.quota[QUOTA_BYTES];
+    return workspace_may_exceed(s, scope, bytes) &&
+           (over <= 0 ||
+            memory_budget.keys_excess + min_i64(over, bytes) <=
+                (int64_t)memory_budget.maxmemory / 16 ||
+            is_unclaimed(bytes));
+}
+
+/* ---- Credit. Indexes and loaded values grow without a write, and have limits of their own. */
+
+static int64_t written_bytes(const struct workspace_totals *t)
+{
+    return t->bytes - t->index_bytes - t->surplus;
+}
+
+void workspace_renew_credit(struct workspace_totals *t)
+{
+    atomic_store_explicit(&t->credit_base, written_bytes(t), memory_order_relaxed);
+}
+
+bool workspace_has_credit(struct workspace_totals *t, int64_t bytes)
+{
+    if (t->credit_base == 0 || written_bytes(t) < t->credit_base) workspace_renew_credit(t);
+    int64_t credit =
+        t->quota == 0 ? CREDIT_BYTES_MAX : min_i64(t->quota / CREDIT_PARTS, CREDIT_BYTES_MAX);
+    return written_bytes(t) + bytes - t->credit_base <= credit;
 }

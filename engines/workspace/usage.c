@@ -50,6 +50,7 @@ static void set_surplus(struct workspace_totals *t, int64_t bytes)
  * quota, it could go on writing without end. */
 void workspace__note_growth(const struct shard *s, struct workspace_totals *t, bool is_replayed)
 {
+    if (is_replayed && t->credit_base != 0) t->credit_base = 0;
     if (likely(db_tier(s->ks) == NULL)) return;
     int64_t quota = t->quota;
     bool overflows =
@@ -95,6 +96,7 @@ static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
 void workspace__set_quota(struct workspace_totals *t, int64_t bytes)
 {
     t->quota = bytes;
+    t->credit_base = 0;
     add_bytes(t, 0);
 }
 

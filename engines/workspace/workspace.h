@@ -47,6 +47,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t surplus; /* See shard/exec/evict.h. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
+    _Atomic int64_t credit_base; /* See workspace_has_credit(). It is 0 while it is unknown. */
     /* All that it has ever freed where compaction cannot close the holes. */
     _Atomic int64_t stranded_bytes;
     struct shortage {
@@ -154,13 +155,23 @@ bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
                       struct reply *reply);
 bool workspace_has_room(struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
                         struct reply *reply);
+/* The same for a small write that was admitted a while ago, perhaps with many others. A cache evicts only
+ * when it admits, so this leaves it a sixteenth of its quotas. */
+bool workspace_takes_late(struct shard *s, struct bytes scope, int64_t keys, struct reply *reply);
 
 /* Says that the key has been moved here. Its value may have been on disk, and may return there. */
 void workspace_note_arrival(const struct shard *s, struct bytes key);
-/* Returns true if a workspace may keep `bytes` more of what can exceed its quota: indexes, history,
- * dead letters and the result of one write. `scope` may be empty. */
+/* Returns true if a workspace may keep `bytes` more of what can exceed its quota: indexes and history.
+ * `scope` may be empty. */
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
+/* The same for keys: dead letters, pending entries and the result of one write. */
+bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
+/* A workspace that may not grow can still run writes that seldom make it grow, such as an overwrite or a
+ * lease. They are measured: they have credit until they have added a small part of the quota with these `bytes`, and
+ * deletions pay that back. A write that was allowed to grow renews the credit. */
+bool workspace_has_credit(struct workspace_totals *t, int64_t bytes);
+void workspace_renew_credit(struct workspace_totals *t);
 /* Returns the bytes of its values that lie above the quota until they are offloaded. */
 int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope);
 

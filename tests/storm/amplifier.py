@@ -136,6 +136,9 @@ STATES = {
     "deleted values": lambda rng: pairs(lambda tag: (*[("SETBIT", f"{{{tag}}}{i}", 3_000_000, 1) for i in range(36)],
                                                      (rng.choice(("DEL", "UNLINK")), *[f"{{{tag}}}{i}" for i in range(36)])), 16),
     "vector sets": lambda rng: [*[("VADD", "v", "VALUES", 256, *[rng.randint(-9, 9) for _ in range(256)], i, "BIN") for i in range(257)], *[("COPY", "v", i) for i in range(600)]],
+    "overwritten keys": lambda rng: [("SETRANGE", "from", 200_000, 1), *[("SET", i, "v" * 10_000) for i in range(200)], *[("COPY", "from", i, "REPLACE") for i in range(200)]],
+    "dead letters": lambda rng: [("MQ", "CREATE", "q"), *[("EVAL", "for i = 1, 5000 do redis.call('XADD', '{q}::mq:dlq', '*', 'a', 1) end", 0)] * 40,
+                                 *[("MQ", "DLQ", "REPLAY", "q"), ("MQ", "POP", "q", "COUNT", 10_000)] * 20],
     "long keys": lambda rng: [*[("SET", i, 1) for i in range(80)], *[("RENAME", i, f"{i}" + "n" * 500_000) for i in range(80)]],
 }
 # Small requests that such a state multiplies.

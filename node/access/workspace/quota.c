@@ -192,10 +192,15 @@ static bool may_pay_later(const struct exec *x, const struct workspace *ws,
            shard_can_evict_from(x->shard, scope_bytes(&ws->def.scope), x->argv, x->argc);
 }
 
+static bool is_over_bytes(const struct workspace *ws)
+{
+    return ws->def.quota[QUOTA_BYTES] > 0 && ws->totals->bytes > ws->def.quota[QUOTA_BYTES];
+}
+
 static bool is_over_quota(const struct workspace *ws)
 {
-    int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
-    return (bytes > 0 && ws->totals->bytes > bytes) || (keys > 0 && ws->totals->keys > keys);
+    int64_t keys = ws->def.quota[QUOTA_KEYS];
+    return is_over_bytes(ws) || (keys > 0 && ws->totals->keys > keys);
 }
 
 /* Short elements can take many times the bytes of their arguments. At worst, a write of many may
@@ -203,8 +208,8 @@ static bool is_over_quota(const struct workspace *ws)
 static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t bytes)
 {
     if (likely(x->argc <= SPARED_MAX) ||
-        workspace_may_exceed(x->shard, scope_bytes(&ws->def.scope),
-                             bytes + (int64_t)x->argc * ARGUMENT_BYTES))
+        workspace_keys_may_exceed(x->shard, scope_bytes(&ws->def.scope),
+                                  bytes + (int64_t)x->argc * ARGUMENT_BYTES))
         return true;
     ws->totals->refusals++;
     reply_errorf(x->reply,
@@ -239,15 +244,17 @@ static int64_t taken_by(struct workspace_totals *t)
 }
 
 /* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
+static bool is_within_share(struct workspace_totals *t)
+{
+    if (unlikely(headroom_is_tight())) return headroom_is_share(taken_by(t));
+    if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
+    return true;
+}
+
 static bool fits_process(const struct workspace *ws, struct reply *reply)
 {
-    struct workspace_totals *t = ws->totals;
-    if (likely(!headroom_is_tight())) {
-        if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
-        return true;
-    }
-    if (headroom_is_share(taken_by(t))) return true;
-    t->refusals++;
+    if (likely(is_within_share(ws->totals))) return true;
+    ws->totals->refusals++;
     reply_error(reply, "OOM the node is nearly out of memory, so this workspace cannot grow. "
                        "Delete data, retry later, or give the node more memory");
     return false;
@@ -260,9 +267,13 @@ static bool may_be_padded(struct exec *x)
     return type == VALUE_NONE || type == VALUE_STRING;
 }
 
-/* Returns true if the write fits the quotas. Sets *debtor_out to the workspace if it has to evict
- * keys after the write. */
-static bool fits(struct exec *x, const struct workspace **debtor_out)
+struct admitted {
+    const struct workspace *workspace; /* NULL if the write runs on credit. */
+    bool owes_keys;                    /* The workspace has to evict keys after the write. */
+};
+
+/* Returns true if the write fits the quotas. */
+static bool fits(struct exec *x, struct admitted *out)
 {
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
     struct workspace_usage growth = {.keys = spec_key_positions(x->spec, x->argv, x->argc, at),
@@ -279,12 +290,19 @@ static bool fits(struct exec *x, const struct workspace **debtor_out)
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
     if (!fits_process(ws, x->reply)) return false;
+    out->workspace = ws;
     /* Most writes fit even if all their keys are new. */
     if (workspace_exceeded(ws, growth) == QUOTAS) return fits_at_worst(x, ws, growth.bytes);
+    int64_t added_bytes = growth.bytes;
     look_at_keys(x, at, &growth);
     growth.keys += companions;
+    /* The old values make room only as far as the arguments tell what replaces them. */
+    if (growth.bytes < added_bytes && is_over_bytes(ws)) {
+        out->workspace = NULL;
+        if (!workspace_has_credit(ws->totals, 0)) growth.bytes = added_bytes;
+    }
     if (workspace_exceeded(ws, growth) != QUOTAS && may_pay_later(x, ws, growth)) {
-        *debtor_out = ws;
+        *out = (struct admitted){ws, true};
         return true;
     }
     while (workspace_exceeded(ws, growth) != QUOTAS && may_evict(x, ws, growth) &&
@@ -316,10 +334,10 @@ bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int6
 }
 
 /* The indexes of a graph can take a workspace over its quota, and only a statement drops them. */
-static bool drops_graph_index(const struct exec *x)
+static bool drops_graph_index(struct exec *x)
 {
     return x->argc > 2 && x->argv[2].len > 5 && bytes_is(bytes_view(x->argv[2].data, 5), "DROP ") &&
-           x->spec == commands_find(BYTES_LIT("GRAPH.QUERY"));
+           x->spec == commands_find(BYTES_LIT("GRAPH.QUERY")) && exec_peek(x, &x->key) != NULL;
 }
 
 void workspace__run_within_quota(struct exec *x)
@@ -327,15 +345,49 @@ void workspace__run_within_quota(struct exec *x)
     x->spec = commands_by_id(x->spec->id);
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
-    const struct workspace *debtor = NULL;
+    struct admitted a = {NULL, false};
     (void)veto_lift(); /* Keys may be evicted. */
-    if (!is_under_way && !drops_graph_index(x) && !fits(x, &debtor)) return;
+    if (!is_under_way && !drops_graph_index(x) && !fits(x, &a)) return;
     struct shard *s = x->shard;
     shard_note_tenant_write(s, true);
     exec_run_under_veto(x, x->spec->run);
     shard_note_tenant_write(s, false);
-    while (debtor != NULL && is_over_quota(debtor) && evict_own_key(x, debtor))
+    while (a.owes_keys && is_over_quota(a.workspace) && evict_own_key(x, a.workspace))
         continue;
+    if (a.workspace != NULL) workspace_renew_credit(a.workspace->totals);
+}
+
+static bool is_far_over(const struct shard *s, const struct workspace *ws, int64_t bytes)
+{
+    int64_t quota = ws->def.quota[QUOTA_BYTES], over = ws->totals->bytes + bytes - quota;
+    return quota > 0 && over > OVER_BYTES &&
+           (over - OVER_BYTES > quota / 4 ||
+            !workspace_keys_may_exceed(s, scope_bytes(&ws->def.scope), bytes));
+}
+
+/* On credit, consumers can always work off the backlog that has filled their workspace. */
+static bool fits_aside(const struct shard *s, const struct workspace *ws, int64_t bytes,
+                       struct reply *reply)
+{
+    bool is_far = is_far_over(s, ws, bytes);
+    if (likely(!is_far && is_within_share(ws->totals))) {
+        workspace_renew_credit(ws->totals);
+        return true;
+    }
+    return workspace_has_credit(ws->totals, bytes) ||
+           (is_far ? workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, reply)
+                   : fits_process(ws, reply));
+}
+
+bool workspace_takes_moved(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                           struct reply *reply)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    if (ws == NULL) return true;
+    int64_t most = ws->def.quota[QUOTA_KEYS] + ws->def.quota[QUOTA_KEYS] / 4 + 1;
+    return (ws->totals->keys + keys <= most ||
+            workspace_admits(ws, (struct workspace_usage){.keys = keys}, reply)) &&
+           (bytes <= 0 || ws->def.quota[QUOTA_BYTES] == 0 || fits_aside(s, ws, bytes, reply));
 }
 
 void workspace__run_unless_far_over(struct exec *x)
@@ -345,12 +397,10 @@ void workspace__run_unless_far_over(struct exec *x)
     const struct workspace *ws = spec_key_positions(x->spec, x->argv, x->argc, at) > 0
                                      ? workspace_find(x->shard, scope_of(x->argv[at[0]]))
                                      : NULL;
-    int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0, bytes = 0;
+    int64_t bytes = 0;
     for (uint32_t i = 1; i < x->argc; i++)
         bytes += (int64_t)x->argv[i].len;
-    if (quota > 0 && ws->totals->bytes + bytes - quota > quota / 4 + OVER_BYTES &&
-        !workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, x->reply))
-        return;
+    if (ws != NULL && !fits_aside(x->shard, ws, bytes, x->reply)) return;
     /* They may store the name of a key or a consumer, but never that of a field. */
     const char *refusal = ws != NULL && !(x->spec->acl & ACL_HASH)
                               ? workspace__refuse_elements(ws, x->argv + 2, x->argc - 2)
@@ -360,7 +410,6 @@ void workspace__run_unless_far_over(struct exec *x)
         return;
     }
     /* These commands run where other writes are refused, but must not take the process's last pages. */
-    if (ws != NULL && !fits_process(ws, x->reply)) return;
     if (!headroom_has(0) && headroom_is_gone()) {
         reply_error(x->reply, ERR_BUDGET);
         return;

@@ -149,22 +149,33 @@ static bool may_grow(const struct cmd_spec *spec)
            ((spec->flags & CMD_DENYOOM) || (spec->traits & TRAIT_ADDS_KEY));
 }
 
-/* True for the writes that maxmemory never refuses, although they can store pending entries,
- * consumers, the expiry times of fields or a longer name. */
+/* True for the writes that a full workspace needs to get smaller. At most they add a TTL to a key. */
+static bool never_grows(const struct cmd_spec *spec)
+{
+    // clang-format off
+    static const char *const names[] = {
+        "xack", "xackdel", "xdel", "xdelex", "xtrim", "xgroup|destroy", "xgroup|delconsumer", "mq|nack",
+        "mq|extend", "ts.deleterule", "cf.del", "cf.compact", "tdigest.reset", "getex", "persist", "hpersist"};
+    // clang-format on
+    for (size_t i = 0; i < COUNT_OF(names); i++)
+        if (strcmp(commands_full_name(spec), names[i]) == 0) return true;
+    /* HEXPIRE shrinks in time, but first adds a table of times. */
+    return (spec->flags & CMD_SHRINKS) &&
+           !((spec->acl & ACL_HASH) && spec->temporal == HISTORY_GROWS);
+}
+
+/* True for all other writes of keys, which maxmemory does not refuse. They may store leases, pending
+ * entries, a longer name or whatever else. */
 static bool may_grow_aside(const struct cmd_spec *spec)
 {
-    static const char *const names[] = {"XREADGROUP", "XCLAIM",     "XAUTOCLAIM", "XNACK",
-                                        "RENAME",     "RENAMENX",   "HEXPIRE",    "HEXPIREAT",
-                                        "HPEXPIRE",   "HPEXPIREAT", "HGETEX"};
-    for (size_t i = 0; i < COUNT_OF(names); i++)
-        if (spec == commands_find(bytes_of(names[i]))) return true;
-    return false;
+    return spec->run != NULL && spec->spread != SPREAD_SCRIPT && spec_key_specs(spec) > 0 &&
+           (spec->flags & CMD_WRITE) && !never_grows(spec);
 }
 
 void workspace__init_rules(void)
 {
     assert(commands_count() <= COUNT_OF(confined));
-    store_has_room = workspace_may_exceed;
+    store_has_room = workspace_keys_may_exceed;
     store_takes_value = workspace__takes_value;
     for (uint32_t id = 0; id < commands_count(); id++) {
         const struct cmd_spec *spec = commands_by_id(id);

@@ -43,5 +43,9 @@ extern bool (*workspace_is_defined)(struct bytes scope);
  * eviction policy it first evicts its own keys from these shards, which the caller holds. */
 bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
                          struct reply *reply);
+/* The same for what a command brings from another node, although on one node it would need no memory.
+ * That may exceed the quotas by a quarter, and evicts nothing. */
+bool workspace_takes_moved(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                           struct reply *reply);
 
 #endif
