@@ -5,7 +5,7 @@ import threading
 import time
 import traceback
 
-from moonlib.resp import HANG_SECONDS
+from moonlib.resp import HANG_SECONDS, ReplyError
 
 BEHIND = {}  # Maps the process id of a front (front.py) to those of its owners.
 
@@ -43,11 +43,22 @@ def callers():
     return " <- ".join(f"{pathlib.Path(f.filename).name}:{f.lineno}: {f.line}" for f in reversed(frames))
 
 
+def unless_loading(happens):
+    """Returns happens(), or False if a node answers LOADING, as a replica does during its first sync. Other errors are raised."""
+    try:
+        return happens()
+    except ReplyError as error:
+        if not error.text.startswith(b"LOADING "):
+            raise
+        return False
+
+
 def until(happens, seconds=HANG_SECONDS, pause=0.002, tell=None):
     """Polls until happens() is true, however busy the machine is. `seconds` only detects a hang, which tell() then describes, or else the
-    source text of the wait. The pause grows during a long wait, so that polling takes little CPU time."""
+    source text of the wait. The pause grows during a long wait, so that polling takes little CPU time. A node that answers LOADING is
+    asked again."""
     began = time.monotonic()
-    while not (found := happens()):
+    while not (found := unless_loading(happens)):
         waited = time.monotonic() - began
         assert waited < seconds, tell() if tell else f"it does not happen: {callers()}"
         time.sleep(max(pause, min(waited / 20, 0.025)))

@@ -74,7 +74,7 @@ def test_threads_that_start_later_live_in_that_service_too(tmp_path, monkeypatch
     with start_moon(appendonly="yes") as primary, start_moon() as replica, primary.client() as c, replica.client() as r:
         c.call("SET", "k", "v")
         r.call("REPLICAOF", "127.0.0.1", primary.port)
-        until(lambda: r.call_raw("EXISTS", "k") == b":1\r\n")  # The replica answers LOADING at first.
+        until(lambda: r.call("EXISTS", "k") == 1)
         subprocess.run([moonctl, "backup", "create", tmp_path / "backups", "-p", str(primary.port)], check=True, capture_output=True)
         assert c.call("CDC.READ", 0, 0)[1]
         assert (end(replica), end(primary)) == (0, 0)

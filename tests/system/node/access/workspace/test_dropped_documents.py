@@ -69,7 +69,7 @@ def test_an_index_whose_documents_stay_is_gone_from_all_shards_and_copies(in_mul
         tenant = Workspace(node, "BYTES", "4mb")
         c, drop = tenant.client(), ("FT.DROPINDEX", "i", "DD")
         suspend_an_index_that_has_not_scanned(c)
-        until(lambda: replica.client().call_raw("DBSIZE") == b":1\r\n")  # It answers LOADING during its first sync.
+        until(lambda: replica.client().call("DBSIZE") == 1)
         assert KEPT in str(c.pipeline([("MULTI",), drop, ("EXEC",)] if in_multi else [drop]))
         until(lambda: tenant.client(replica).call("FT._LIST") == [])
         node.stop()

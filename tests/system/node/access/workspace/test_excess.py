@@ -602,7 +602,7 @@ def test_one_document_under_many_indexes_suspends_them_on_every_copy(tmp_path, m
         assert c.pipeline([("FT.CREATE", name, "SCHEMA", "t", kind) for name in names]) == [b"OK"] * len(names)
         c.call("FT.CREATE", "light", "SCHEMA", "n", "NUMERIC")
         assert c.call("HSET", "d", "t", words(30_000, separator), "n", 1) == 2
-        until(lambda: replica.client().call_raw("DBSIZE") == b":1001\r\n")
+        until(lambda: replica.client().call("DBSIZE") == 1001)
         check(node)
         check(replica)
         assert is_unharmed(neighbour)

@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from moonlib.psync import info, is_up
-from moonlib.resp import encode
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_oracle
 from moonlib.setups import FULL
 from moonlib.together import until
@@ -135,6 +135,19 @@ def test_an_empty_replica_says_loading_and_can_be_called_off(c):
     until(lambda: c.call_raw("DBSIZE").startswith(b"-LOADING"))
     c.call("REPLICAOF", "NO", "ONE")
     until(lambda: c.pipeline([("DBSIZE",)]) == [0])
+
+
+def test_a_poll_outlasts_the_first_sync_but_no_other_error(c):
+    c.call("FLUSHALL")
+    primary = Primary(c)
+    primary.link.sendall(FULLRESYNC + b"$EOF:" + MARK + b"\r\n" + HEAD + MANY_KEYS)
+    until(lambda: c.call_raw("DBSIZE").startswith(b"-LOADING"))
+    with pytest.raises(AssertionError, match="it does not happen"):
+        until(lambda: c.call("DBSIZE") >= 0, seconds=0.02)
+    primary.link.sendall(END + MARK)
+    until(lambda: c.call("DBSIZE") == 20000)
+    with pytest.raises(ReplyError, match="READONLY"):
+        until(lambda: c.call("SET", "k", 1))
 
 
 def test_old_data_is_served_saved_and_recovered_while_new_data_loads(tmp_path):
