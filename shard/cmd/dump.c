@@ -1,6 +1,7 @@
 /* DUMP and RESTORE convert a value to and from Redis's serialization. BACKUP.LOAD is RESTORE for
  * many keys at once. The commands run on the shard of their keys. */
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/engine_key.h"
@@ -16,6 +17,8 @@
 /* An upper bound on the size of a SET's WAL record, apart from its arguments. */
 #define RECORD_HEAD_BYTES 64u
 #define GROWTH_FREE_BYTES (1u << 20)
+#define LARGE_LOG_BYTES (512u << 10)
+#define LOG_SLACK_BYTES 4096u
 
 static void run_dump(struct exec *x)
 {
@@ -184,6 +187,15 @@ static void run_restore(struct exec *x)
 
 enum loaded { LOADED, KEPT, REFUSED /* REFUSED: an error reply was sent. */ };
 
+/* The admission of the request has allocated WAL buffers of four times its size, and has not touched
+ * them. exec_reserve() would count them as used, so a large value is judged by resident memory. */
+static bool reserve_log(struct exec *x, size_t bytes)
+{
+    return (bytes > LARGE_LOG_BYTES && x->cross == NULL && headroom_fits_pages(2 * bytes) &&
+            exec_try_reserve(x, bytes + LOG_SLACK_BYTES)) ||
+           exec_reserve(x, bytes);
+}
+
 /* Most keys of a large database are plain strings, so they are loaded through SET's fast path. */
 static enum loaded load_plain_string(struct exec *x, struct db_key key, struct rdb_in *in)
 {
@@ -194,7 +206,7 @@ static enum loaded load_plain_string(struct exec *x, struct db_key key, struct r
         reply_error(x->reply, "ERR Bad data format");
         return REFUSED;
     }
-    if (!exec_reserve(x, args[0].len + args[1].len + RECORD_HEAD_BYTES)) return REFUSED;
+    if (!reserve_log(x, args[0].len + args[1].len + RECORD_HEAD_BYTES)) return REFUSED;
     exec_open_at(x, key, &c);
     if (c.e.record != NULL) {
         exec_put_back(x, &c);
@@ -230,7 +242,7 @@ static enum loaded load_key(struct exec *x, uint32_t arg, struct rdb_in *in)
     exec_build_for(x, key.name);
     struct record *r = build(x, in, value.data[0], key.name, expire_ms);
     if (r == NULL) return REFUSED;
-    if (exec_reserve(x, exec_value_log_bytes(r) + 2 * key.name.len))
+    if (reserve_log(x, exec_value_log_bytes(r) + 2 * key.name.len))
         return exec_put_value(x, key, r, NOTIFY_GENERIC, "restore") ? LOADED : REFUSED;
     exec_free_record(x, r);
     return REFUSED;
