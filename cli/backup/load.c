@@ -14,6 +14,7 @@
 
 #define TURN_KEYS 2048u
 #define TURN_BYTES (256u << 10)
+#define LARGE_BYTES (1u << 20)
 /* A key that expires later than this is assumed to outlast the restore. */
 #define SOON_MS (INT64_C(86400) * 1000)
 
@@ -92,7 +93,10 @@ static void take_key(struct load *l, const struct load_part *p, int64_t begun_ms
         scope_of(s->file.key).len == 0)
         report_of_crossing_rule(l, s);
     l->has_misnamed_letters |= dead_name_is_lost(&s->tag_rules, slot_rules(), s->file.key);
+    /* A large value goes alone, because the target needs several times its size for a moment. */
+    if (s->value.len > LARGE_BYTES) (void)sink_drain(l->sink);
     sink_load(l->sink, s, slot);
+    if (s->value.len > LARGE_BYTES) (void)sink_drain(l->sink);
     if (++l->sent % 4096 != 0) return;
     double rate = (double)l->sent / (cli_now_s() - l->begun_s);
     if (l->expected > l->sent)

@@ -1,5 +1,5 @@
 /* moonctl restore: chooses the backup, shows the plan, and downloads and checks all of it before
- * the target is touched. Then temporary scratch nodes (stage.h) replay the parts, a few at a time,
+ * the target is touched. If it deletes keys, it also checks that the data fits (room.h). Then temporary scratch nodes (stage.h) replay the parts, a few at a time,
  * and the data is written into the target (load.h). An existing key is kept, so after a failover or
  * a kill the data is simply sent again. */
 #include <errno.h>
@@ -9,6 +9,7 @@
 #include "cli/backup/doubts.h"
 #include "cli/backup/load.h"
 #include "cli/backup/owners.h"
+#include "cli/backup/room.h"
 #include "cli/backup/sealed.h"
 #include "cli/backup/stage.h"
 #include "cli/backup/target.h"
@@ -45,7 +46,7 @@ static const char epilogue[] = "URL is one backup, or the folder or s3://bucket/
 struct restore {
     struct peer node;
     const char *urls[URLS_MAX], *at, *prefix, *workspace, *work_dir;
-    bool replaces, merges, approximates, data_only, dry_run, yes;
+    bool replaces, merges, approximates, data_only, skips_room, dry_run, yes;
     size_t count; /* The number of URLs. */
     struct repository *repositories;
     struct choice choice;  /* The chosen backups in the first repository. */
@@ -80,6 +81,17 @@ static bool takes_named_keys(const struct restore *r)
 static bool takes_all(const struct restore *r)
 {
     return !takes_named_keys(r) && r->workspace == NULL;
+}
+
+/* The keys of a workspace are counted only once the backup has told its id. */
+static bool deletes_keys(const struct restore *r)
+{
+    return r->replaces && (r->live > 0 || r->workspace != NULL);
+}
+
+static bool checks_room(const struct restore *r)
+{
+    return (r->dry_run || deletes_keys(r)) && !r->skips_room;
 }
 
 /* ---- Choosing the backup. */
@@ -200,6 +212,7 @@ static void clear_target(struct restore *r, struct peer *scratch)
         (takes_named_keys(r) && count_wanted(r, scratch, &(bool){false}) == 0))
         return;
     (void)selection_scan(&r->selection, r->load.sink, r->load.prefix, always, NULL);
+    room_await(&r->load);
     if (sink_is_ok(r->load.sink)) r->live = 0;
 }
 
@@ -498,13 +511,12 @@ static enum cli_exit finish_transactions(struct restore *r, struct peer *scratch
 }
 
 /* Starts a scratch node for each of `count` parts. After a failure none of them is left running. */
-static enum cli_exit replay_batch(struct restore *r, size_t first, size_t count)
+static enum cli_exit replay_batch(struct restore *r, size_t first, size_t count, bool is_scanned)
 {
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
-    /* clear_target() scans the scratch node's keys. Finishing a transaction may change any key. */
-    bool is_scanned = (r->replaces && r->prefix != NULL) || selection_is_some(&r->selection);
     enum cli_exit code = CLI_OK;
     size_t started = 0;
+    /* Finishing a transaction may change any key. */
     for (; started < count && code == CLI_OK; started++)
         code = scratch_start(&scratch_nodes[started], folder_of(r, staged[started].folder).text,
                              staged[started].until_us, is_scanned || staged[started].must_finish);
@@ -523,7 +535,9 @@ static enum cli_exit load_batch(struct restore *r, size_t first, size_t count)
 {
     static struct load_part parts[JOBS_MAX];
     const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
-    enum cli_exit code = replay_batch(r, first, count);
+    /* clear_target() scans the scratch node's keys. */
+    bool is_scanned = (r->replaces && r->prefix != NULL) || selection_is_some(&r->selection);
+    enum cli_exit code = replay_batch(r, first, count, is_scanned);
     if (code != CLI_OK) return code;
     for (size_t i = 0; i < count; i++)
         parts[i] = (struct load_part){.scratch = &scratch_nodes[i].peer, .slots = &staged[i].slots};
@@ -558,6 +572,38 @@ static enum cli_exit load_keys(struct restore *r)
         }
     }
     return CLI_OK;
+}
+
+static enum cli_exit weigh_batch(struct restore *r, struct room *room, size_t first, size_t count)
+{
+    const struct staged *staged = (const struct staged *)(const void *)r->parts.data + first;
+    enum cli_exit code = replay_batch(r, first, count, true);
+    if (code != CLI_OK) return code;
+    if (first == 0 && r->workspace != NULL) code = find_workspace(r, &scratch_nodes[0].peer);
+    if (first == 0 && code == CLI_OK && !r->replaces)
+        selection_note_target(&r->selection, r->load.sink, r->load.prefix);
+    for (size_t i = 0; i < count && code == CLI_OK; i++)
+        code = room_weigh(room, &scratch_nodes[i].peer, &staged[i].slots);
+    stop_batch(count);
+    return code;
+}
+
+/* Refuses a restore that does not fit the target. This replays the backup one more time. */
+static enum cli_exit check_room(struct restore *r)
+{
+    struct room room;
+    enum cli_exit code = CLI_OK;
+    room_open(&room, &r->load);
+    for (size_t first = 0, count; first < COUNT_IN(struct staged, &r->parts) && code == CLI_OK;
+         first += count) {
+        count = batch_size(r, first);
+        code = weigh_batch(r, &room, first, count);
+    }
+    r->selection.existing.len = 0; /* begin() decides what counts as a conflict. */
+    while (code == CLI_OK && (code = room_check(&room)) == CLI_OK && !sink_is_ok(r->load.sink))
+        if (!goes_on(r)) code = peer_check(&r->load.sink->entry);
+    room_close(&room);
+    return code;
 }
 
 static enum cli_exit unseal(struct restore *r)
@@ -662,10 +708,12 @@ static enum cli_exit report(const struct load *l, const struct outcome *o)
 
 static void report_dry_run(const struct restore *r)
 {
-    output_begin("restore.dry-run");
-    output_fact("keys_in_backup", AS_NUMBER(r->load.sent));
-    output_fact("keys_in_conflict", AS_NUMBER(r->selection.conflicts));
-    output_end();
+    if (r->load.is_dry) {
+        output_begin("restore.dry-run");
+        output_fact("keys_in_backup", AS_NUMBER(r->load.sent));
+        output_fact("keys_in_conflict", AS_NUMBER(r->selection.conflicts));
+        output_end();
+    }
     fputs("Dry run: nothing was changed.\n", stderr);
 }
 
@@ -719,10 +767,11 @@ static enum cli_exit work(struct restore *r)
     if (code == CLI_OK && may_halve_transactions(r))
         code = whole_cut(&r->work, &r->parts, r->approximates, &r->committed);
     if (code == CLI_OK) put_furthest_first(&r->parts);
-    if (code == CLI_OK) code = load_all(r, &outcome);
+    if (code == CLI_OK && checks_room(r)) code = check_room(r);
+    if (code == CLI_OK && (!r->dry_run || r->load.is_dry)) code = load_all(r, &outcome);
     if (code == CLI_OK) selection_report(&r->selection, r->load.is_dry);
-    if (code == CLI_OK && r->load.is_dry) report_dry_run(r);
-    if (code == CLI_OK && !r->load.is_dry) code = report(&r->load, &outcome);
+    if (code == CLI_OK && r->dry_run) report_dry_run(r);
+    if (code == CLI_OK && !r->dry_run) code = report(&r->load, &outcome);
     if (r->target.marked_s != 0 && (code == CLI_OK || !r->has_begun))
         restore_target_unmark(&r->target);
     if (code != CLI_OK) report_state_of_target(r);
@@ -790,10 +839,9 @@ static enum cli_exit run(struct restore *r)
     code = unseal(r);
     if (code != CLI_OK) return code;
     show_plan(r);
-    if (r->dry_run) return r->load.is_dry ? work(r) : CLI_OK;
-    bool destroys = r->replaces && (r->live > 0 || r->workspace != NULL);
-    return r->yes || !destroys || cli_confirm("Delete those keys and restore?") ? work(r)
-                                                                                : CLI_REFUSED;
+    if (r->dry_run && !r->load.is_dry && !checks_room(r)) return CLI_OK;
+    bool asks = deletes_keys(r) && !r->dry_run && !r->yes;
+    return !asks || cli_confirm("Delete those keys and restore?") ? work(r) : CLI_REFUSED;
 }
 
 static const char *fault_of(struct restore *r)
@@ -829,6 +877,7 @@ enum cli_exit cli_restore(int argc, char **argv)
         {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or only the chosen keys"},
         {.name = "merge", .kind = ARGS_FLAG, .target = &r.merges, .help = "keep them, and add the keys that are missing"},
         {.name = "no-users", .kind = ARGS_FLAG, .target = &r.data_only, .help = "restore no users and no settings"},
+        {.name = "no-size-check", .kind = ARGS_FLAG, .target = &r.skips_room, .help = "do not check that the data fits the target"},
         {.name = "key-file", .kind = ARGS_TEXT, .target = &moon_key_file, .value = "FILE", .help = "keys of an encrypted backup (those of the target)"},
         {.name = "work-dir", .kind = ARGS_TEXT, .target = &r.work_dir, .value = "DIR", .help = "where the backup is unpacked (TMPDIR)"},
         {.name = "jobs", .kind = ARGS_U32, .target = &r.jobs, .min = 1, .max = JOBS_MAX, .help = "groups that are restored side by side (by CPUs and free memory)"},

@@ -134,15 +134,19 @@ static void name_key(const char *what, struct bytes key)
     buf_free(&text);
 }
 
+bool selection_is_conflict(const struct selection *s, uint32_t db, struct bytes key)
+{
+    return s->existing.len > 0 &&
+           bsearch(&(uint64_t){xxh3(key) + db}, s->existing.data, COUNT_IN(uint64_t, &s->existing),
+                   sizeof(uint64_t), by_number) != NULL;
+}
+
 void selection_note_key(struct selection *s, uint32_t db, struct bytes key, bool names_all)
 {
     struct listed *l = find_listed(s, key);
     char what[40] = "conflict";
     if (l != NULL) l->is_in_backup = true;
-    if (s->existing.len == 0 ||
-        bsearch(&(uint64_t){xxh3(key) + db}, s->existing.data, COUNT_IN(uint64_t, &s->existing),
-                sizeof(uint64_t), by_number) == NULL)
-        return;
+    if (!selection_is_conflict(s, db, key)) return;
     if (db != 0) snprintf(what, sizeof what, "conflict in database %u", db);
     if (s->conflicts++ < NAMED_MAX || names_all) name_key(what, key);
 }

@@ -24,6 +24,7 @@ uint64_t selection_scan(const struct selection *s, struct sink *sink, struct byt
 
 /* Remembers the target's keys, before any is restored. */
 void selection_note_target(struct selection *s, struct sink *target, struct bytes prefix);
+bool selection_is_conflict(const struct selection *s, uint32_t db, struct bytes key);
 /* Notes a key that the backup has, and names it if it is a conflict. Only the first hundred are
  * named, unless `names_all` is set. */
 void selection_note_key(struct selection *s, uint32_t db, struct bytes key, bool names_all);

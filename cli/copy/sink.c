@@ -146,12 +146,12 @@ static void read_replies(struct sink *s, struct lane *l, uint32_t left)
         struct bytes key = bytes_view(note + 2, note[1]);
         bool is_batch = note[0] != 0;
         l->keys_read += 2 + key.len;
-        uint64_t kept;
+        uint64_t number;
         if (!peer_read_bytes(l->peer, &reply))
             take_failure(s, l->peer);
-        else if (is_batch && reply.data[0] == ':' &&
-                 num_parse_u64(bytes_view(reply.data + 1, reply.len - 3), &kept))
-            s->kept += kept;
+        else if (reply.data[0] == ':' &&
+                 num_parse_u64(bytes_view(reply.data + 1, reply.len - 3), &number))
+            *(is_batch ? &s->kept : &l->sum) += number;
         else if (reply.data[0] == '-')
             take_error(s, bytes_view(reply.data + 1, reply.len - 3), key, is_batch);
     }

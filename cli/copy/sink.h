@@ -15,6 +15,7 @@ struct lane {
      * length, and the start of its key. */
     struct buf keys;
     size_t keys_read;
+    uint64_t sum; /* The sum of the numbers with which queued commands were answered. */
 };
 struct batch {       /* The keys of one slot and database that sink_load() has not sent yet. */
     struct buf text; /* The arguments of BACKUP.LOAD, in RESP. */

@@ -1,6 +1,7 @@
 /* node/operator/admin/data_info.c: the INFO fields about memory and keys. The calling thread reads the
  * figures of all shards in place. */
 #include <stdio.h>
+#include <sys/resource.h>
 
 #include "node/core/client_evict.h"
 #include "node/core/commands.h"
@@ -12,6 +13,13 @@
 #include "shard/base/budget.h"
 #include "shard/exec/compaction.h"
 #include "shard/script/script.h"
+
+/* Returns the limit of `ulimit -v`, or 0. Memory that is allocated and never touched counts there. */
+static uint64_t address_space_limit(void)
+{
+    struct rlimit l;
+    return getrlimit(RLIMIT_AS, &l) == 0 && l.rlim_cur != RLIM_INFINITY ? l.rlim_cur : 0;
+}
 
 static void account_info(struct info_writer *w)
 {
@@ -31,6 +39,7 @@ static void account_info(struct info_writer *w)
              mem_live_bytes(MEM_JOURNAL) + mem_live_bytes(MEM_RAFT) + mem_live_bytes(MEM_CLUSTER) +
                  (use.work > resting ? use.work - resting : 0));
     info_u64(w, "process_memory_limit", memory_budget.process_bytes);
+    info_u64(w, "process_address_space_limit", address_space_limit());
     info_u64(w, "work_memory_limit", budget_limit(use));
     info_i64(w, "work_memory_held", memory_budget.held);
     info_u64(w, "work_memory_refusals", memory_budget.refusals);
