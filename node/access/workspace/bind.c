@@ -235,11 +235,12 @@ static void close_if_orphaned(struct conn *c, void *shard)
 }
 
 /* Refusals alone would leave the memory with the workspaces that came first. Empty buffers are no
- * reason to close a connection, because they are freed anyway. */
+ * reason to close a connection, because they are freed anyway. Nor is a request that the node itself
+ * has kept waiting. */
 static void close_if_hoarding(struct conn *c, void *now_ms)
 {
     if (conn_is_peer(c) || *(int64_t *)now_ms - c->active_ms < STALLED_MS ||
-        !account_crowds_others(c->unread.tenant))
+        !account_crowds_others(c->unread.tenant) || workspace__binding(c)->waits_for_turn)
         return;
     size_t spare = secure_bytes(c) + (conn_input(c).len == 0 ? c->in.cap : 0) +
                    (conn_output_bytes(c) == 0 ? c->out.cap + c->sending.cap : 0);
