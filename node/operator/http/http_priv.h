@@ -9,6 +9,7 @@
 #include "node/operator/http/commands.h"
 #include "node/operator/http/http.h"
 #include "node/operator/http/request.h"
+#include "shard/base/budget.h"
 #include "shard/base/sha.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"
@@ -48,10 +49,12 @@ struct exchange {
     struct http_credentials who;
     json_ref json; /* The body of a POST, which is always an object. */
     struct arena json_arena;
-    struct link upstream;     /* The connection to a worker, logged in as `who`. */
-    int64_t deadline_ms;      /* The deadline for the worker's replies. */
-    struct buf headers, body; /* The response being built. */
-    size_t promised_bytes;    /* See http__affords(). */
+    struct link upstream;      /* The connection to a worker, logged in as `who`. */
+    int64_t deadline_ms;       /* The deadline for the worker's replies. */
+    struct buf headers, body;  /* The response being built. */
+    struct work_memory memory; /* See http__hold_input(). */
+    bool is_charged;           /* The user's workspace has a BYTES quota. */
+    size_t promised_bytes;     /* See http__affords(). */
     bool cacheable, streaming;
     bool keep_alive; /* The response was sent, and another request may follow. */
 };
@@ -115,6 +118,11 @@ bool http__refuse_large_reply(struct exchange *x);
 /* Returns true if the process has the memory for the replies that have arrived, for as many more, and
  * for their JSON. Call it after each http__upstream_pump(), and http__release() at the end. */
 MUST_CHECK bool http__affords(struct exchange *x);
+/* The same for so many bytes that the thread is about to allocate. A workspace's limit applies too. */
+MUST_CHECK bool http__may_allocate(struct exchange *x, size_t bytes);
+/* Returns true if the request may keep the input that it holds, and take more to parse it. A workspace with a
+ * quota pays for that, and any other user takes it from the work budget. */
+MUST_CHECK bool http__hold_input(struct exchange *x, size_t held_bytes, size_t more_bytes);
 void http__release(struct exchange *x);
 #define HTTP_NO_MEMORY "The node has no memory for these replies. Ask for less at once."
 /* The next three functions are for callers with their own poll loop. The first returns what to poll

@@ -163,6 +163,8 @@ static bool project(struct projection *p)
 {
     size_t sampled =
         SAMPLE_NUMBERS_MAX / p->dim < p->count ? SAMPLE_NUMBERS_MAX / p->dim : p->count;
+    if (!http__may_allocate(p->x, sampled * p->dim * sizeof(double)))
+        return http__refuse(p->x, 503, "%s.", ERR_BUDGET);
     p->vector = arena_alloc(&p->arena, p->dim * sizeof(double));
     p->sample = arena_alloc(&p->arena, sampled * p->dim * sizeof(double));
     if (!read_vectors(p, sampled, add_to_sample)) return false;

@@ -64,7 +64,6 @@ void http_request_free(struct http_request *r)
     buf_free(&r->headers);
     buf_free(&r->body);
     buf_free(&r->head);
-    work_memory_release(&r->memory);
 }
 
 /* Runs the strict checks (strict.h), and returns 0 or an HTTP status. Note that the parser
@@ -108,7 +107,6 @@ int http_request_parse(struct http_request *r, struct buf *in)
         r->progress = HTTP_IN_HEAD; /* No further request is read from this connection. */
         return status;
     }
-    if (!work_memory_resize(&r->memory, r->body.cap)) return 503;
     enum http_errno error = HTTP_PARSER_ERRNO(&r->parser);
     if (error == HPE_HEADER_OVERFLOW) return 431;
     if (error == HPE_CB_body) return 413;

@@ -5,7 +5,6 @@
 #include <http_parser.h>
 
 #include "node/operator/http/strict.h"
-#include "shard/base/budget.h"
 #include "shard/base/buf.h"
 
 #define HTTP_HEAD_BYTES_MAX (32u << 10)
@@ -18,8 +17,7 @@ struct http_request {
     struct buf target, headers, body; /* The headers are lines of the form "name:value". */
     struct buf head;                  /* The head exactly as it was received. */
     struct http_chunks chunks;
-    struct work_memory memory; /* Accounts for the body and its parsed JSON. */
-    const char *fault;         /* The reason, if a strict check has refused the request. */
+    const char *fault; /* The reason, if a strict check has refused the request. */
     size_t body_bytes_max;
     bool in_value, head_has_ended;
 };

@@ -3,6 +3,8 @@
  * client without credentials cannot make the node hold much memory. */
 #include "node/operator/http/http_priv.h"
 
+#include "shard/base/account.h"
+
 #define IDLE_MS 75000 /* This exceeds the usual scrape interval and the idle time of a proxy. */
 #define HEAD_MS 10000
 #define BODY_MS 60000
@@ -109,7 +111,7 @@ static bool read_until(struct exchange *x, enum http_progress goal, int64_t ms)
         if (status == 431)
             return http__refuse(x, 431, "The headers are larger than %u bytes.",
                                 HTTP_HEAD_BYTES_MAX);
-        if (status == 503) return refuse_for_memory(x);
+        if (!http__hold_input(x, x->request.body.cap, 0)) return refuse_for_memory(x);
         if (status != 0 && x->request.fault != NULL)
             return http__refuse(x, status, "The request is not valid HTTP/1.1: %s.",
                                 x->request.fault);
@@ -141,7 +143,7 @@ static bool read_body(struct exchange *x)
         return false;
     if (!read_until(x, HTTP_BODY_DONE, BODY_MS)) return false;
     if (!is_post) return true;
-    if (!work_memory_resize(&x->request.memory, r->body.cap + http_json_bytes(buf_bytes(&r->body))))
+    if (!http__hold_input(x, r->body.cap, http_json_bytes(buf_bytes(&r->body))))
         return refuse_for_memory(x);
     struct buf why = {.tag = MEM_CONN};
     x->json = http_json_parse(buf_bytes(&r->body), &x->json_arena, &why);
@@ -172,7 +174,10 @@ static void answer(struct exchange *x)
         x->request.body_bytes_max = PUBLIC_BODY_BYTES_MAX;
     else if (!http__log_in(x))
         return;
-    if (route == &no_route || read_body(x)) route->handler(x);
+    if (account_is_exhausted(account_payer()))
+        (void)refuse_for_memory(x);
+    else if (route == &no_route || read_body(x))
+        route->handler(x);
 }
 
 bool http__exchange(struct http_stream *s)
@@ -183,6 +188,7 @@ bool http__exchange(struct http_stream *s)
     http_request_init(&x.request);
     arena_init(&x.json_arena);
     link_init(&x.upstream, HTTP_COMMANDS_MS);
+    x.upstream.in.tag = x.upstream.out.tag = MEM_CONN;
     buf_init(&x.headers, MEM_CONN);
     buf_init(&x.body, MEM_CONN);
     answer(&x);
@@ -194,5 +200,7 @@ bool http__exchange(struct http_stream *s)
     link_close(&x.upstream);
     http__release(&x);
     http_request_free(&x.request);
+    work_memory_release(&x.memory);
+    (void)account_work_for(0);
     return x.keep_alive;
 }

@@ -1,13 +1,16 @@
 /* node/operator/http/upstream.c: a request reaches the data as an ordinary client. Its thread makes a
  * socket pair and hands one end to a worker. The worker opens a connection on it, logs it in,
- * and sends an enum http_admission as an integer. */
+ * and sends two integers: an enum http_admission, and the user's workspace (account.h). The thread then
+ * works for that workspace. */
 #include "node/operator/http/http_priv.h"
 
 #include <errno.h>
+#include <stdio.h>
 #include <unistd.h>
 
 #include "node/access/acl/acl.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/account.h"
 #include "shard/base/headroom.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
@@ -63,8 +66,12 @@ static void adopt(struct worker *w, const struct handover *h)
     memcpy(c->local, h->local, sizeof c->local);
     c->session.proto = 3;
     enum http_admission admission = log_in(c, h);
-    const char greeting[] = {':', (char)('0' + admission), '\r', '\n'};
-    sock_try_send(h->fd, greeting, sizeof greeting);
+    uint64_t tenant =
+        admission == HTTP_ADMITTED ? work_memory_for(acl_workspace(c->session.user)).tenant : 0;
+    char greeting[48];
+    int len = snprintf(greeting, sizeof greeting, "*2\r\n:%d\r\n:%lld\r\n", (int)admission,
+                       (long long)tenant);
+    sock_try_send(h->fd, greeting, (size_t)len);
     if (admission != HTTP_ADMITTED) conn_close_now(c);
 }
 
@@ -131,7 +138,11 @@ enum http_admission http__connect(struct exchange *x)
     inbox_add(module_state(w, http), &h->link);
     reactor_wake(&w->shard.reactor);
     struct resp_value greeting;
-    return http__reply(x, &greeting) ? (enum http_admission)greeting.integer : HTTP_UNAVAILABLE;
+    if (!http__reply(x, &greeting)) return HTTP_UNAVAILABLE;
+    uint64_t tenant = (uint64_t)greeting.items[1].integer;
+    x->is_charged = account_quota(tenant) != 0;
+    (void)account_work_for(tenant);
+    return (enum http_admission)greeting.items[0].integer;
 }
 
 struct pollfd http__upstream_events(const struct link *l)
@@ -146,6 +157,8 @@ bool http__upstream_pump(struct link *l)
     ssize_t n = l->out.len > 0 ? write(l->fd, l->out.data, l->out.len) : 0;
     if (n > 0) buf_consume(&l->out, (size_t)n);
     buf_consume(&l->in, l->used);
+    if (l->out.len == 0) buf_shrink(&l->out, READ_BYTES);
+    if (l->in.len == 0) buf_shrink(&l->in, 4 * READ_BYTES);
     l->used = 0;
     size_t before = l->in.len;
     struct pollfd more = {.fd = l->fd, .events = POLLIN};
@@ -193,17 +206,32 @@ static size_t promise(struct exchange *x, size_t bytes)
     return all;
 }
 
+/* A workspace gets little unasked, because it can have a hundred requests under way. */
+bool http__may_allocate(struct exchange *x, size_t bytes)
+{
+    size_t all = promise(x, bytes);
+    if (x->is_charged ? account_is_modest(account_payer(), all) : bytes < FREE_BYTES) return true;
+    if (bytes < SMALL_OUTPUT_BYTES ||
+        (!account_would_exhaust(account_payer(), bytes) && headroom_has(all + headroom_reserve())))
+        return true;
+    http__release(x);
+    return false;
+}
+
 bool http__affords(struct exchange *x)
 {
     struct bytes in = buf_bytes(&x->upstream.in);
     size_t text_bytes = x->body.len;
     for (size_t i = 0; i < in.len; i++)
         text_bytes += in.data[i] < ' ' ? ESCAPE_BYTES : 1;
-    size_t bytes = 2 * (in.len + text_bytes); /* Buffers grow by doubling. */
-    size_t all = promise(x, bytes);
-    if (bytes < FREE_BYTES || headroom_has(all + headroom_reserve())) return true;
-    http__release(x);
-    return false;
+    return http__may_allocate(x, 2 * (in.len + text_bytes)); /* Buffers grow by doubling. */
+}
+
+bool http__hold_input(struct exchange *x, size_t held_bytes, size_t more_bytes)
+{
+    if (!x->is_charged) return work_memory_resize(&x->memory, held_bytes + more_bytes);
+    return (held_bytes <= 4 * SMALL_OUTPUT_BYTES || !account_is_exhausted(account_payer())) &&
+           http__may_allocate(x, more_bytes);
 }
 
 void http__release(struct exchange *x)

@@ -119,7 +119,7 @@ static void read_node(struct websocket *ws)
 
 static void hold_memory(struct websocket *ws, size_t more)
 {
-    if (!work_memory_resize(&ws->x->request.memory, ws->message.cap + ws->x->stream->in.cap + more))
+    if (!http__hold_input(ws->x, ws->message.cap + ws->x->stream->in.cap, more))
         close_with(ws, TOO_BIG, "The node has no working memory left for this message.");
 }
 
@@ -176,9 +176,10 @@ static void take_frame(struct websocket *ws, const struct ws_frame *frame)
     }
 }
 
+/* Commands that the node does not read yet wait in the client's socket. */
 static bool has_room(const struct websocket *ws)
 {
-    return ws->count < QUEUE_MAX && ws->x->upstream.out.len < HTTP_BODY_BYTES_MAX;
+    return ws->count < QUEUE_MAX && ws->x->upstream.out.len < KEEP_BYTES;
 }
 
 static void take_frames(struct websocket *ws)

@@ -1,0 +1,54 @@
+"""What the admin port holds for the user of a workspace is charged to that workspace."""
+import contextlib
+import json
+import socket
+import struct
+
+import pytest
+
+from moonlib.admin import basic, start_with_admin
+from moonlib.container import in_container, peak_bytes
+from moonlib.together import let_pass, until
+from moonlib.workspaces import Workspace
+
+LIMIT, CROWD, NEIGHBOURS_KEYS = 160 << 20, 60, 3500
+LOGIN = f"Host: localhost\r\nAuthorization: {basic('u', 'p')['Authorization']}\r\n"
+UPGRADE = f"GET /api/v1/ws HTTP/1.1\r\n{LOGIN}Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {'A' * 22}==\r\n\r\n"
+
+
+def post(path, body):
+    text = json.dumps(body)
+    return f"POST /api/v1/{path} HTTP/1.1\r\n{LOGIN}Content-Type: application/json\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode()
+
+
+def frame(*words):
+    text = json.dumps({"command": words}).encode().ljust(1 << 16)
+    return b"\x81\xff" + struct.pack(">Q", len(text)) + bytes(4) + text
+
+
+REQUESTS = {
+    "unfinished bodies": lambda: post("command", {"command": ["SET", "k", "x" * 900_000]})[:-1],
+    "batches": lambda: post("batch", {"commands": [["BLPOP", "none", 0], *[["SADD", "k", *[1] * 10_000]] * 3]}),
+    "WebSockets": lambda: UPGRADE.encode() + frame("BLPOP", "none", 0) + frame("SET", "k", "x" * 100_000) * 20,
+    "projections": lambda: post("projection", {"index": "i"}),
+}
+
+
+@pytest.mark.parametrize("kind", REQUESTS)
+def test_a_crowd_of_requests_harms_neither_the_node_nor_a_neighbour(kind):
+    with start_with_admin(shards=2, args=["--maxmemory", "128mb", "--save", ""], prefix=in_container(LIMIT)) as node, contextlib.ExitStack() as closing:
+        tenant, neighbour = Workspace(node, "BYTES", "8mb"), Workspace(node, "SPREAD", "BYTES", "112mb").client()
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        tenant.client().pipeline([("FT.CREATE", "i", "SCHEMA", "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2048, "DISTANCE_METRIC", "L2"),
+                                  *[("HSET", i, "v", struct.pack("<2048f", *range(i, i + 2048))) for i in range(256)]])
+        assert set(neighbour.pipeline([("SETBIT", i, 256_000, 1) for i in range(NEIGHBOURS_KEYS)])) == {0}
+        unsent = {closing.enter_context(socket.create_connection(("127.0.0.1", node.admin.port))): memoryview(REQUESTS[kind]()) for _ in range(CROWD)}
+        for _ in range(25):
+            for client, rest in unsent.items():
+                with contextlib.suppress(BlockingIOError, ConnectionError):
+                    unsent[client] = rest[client.send(rest, socket.MSG_DONTWAIT):]
+            let_pass(0.02, "the node takes what it will")
+            assert neighbour.pipeline([("SET", 0, bytes(32_000)), ("EVAL", "return #string.rep('x', 300000)", 0)]) == [b"OK", 300_000]
+        assert peak_bytes(node) < LIMIT
+        closing.close()
+        until(lambda: node.admin.ask("/api/v1/command", {"command": ["EXISTS", 1]}, basic("u", "p")).status == 200, pause=0.1)
