@@ -1,6 +1,7 @@
 /* Leases: taking messages and giving them back. A message keeps its id; a receipt, "id/n", names its n-th delivery. */
 #include "engines/queue/dead_letters.h"
 #include "engines/queue/edit.h"
+#include "engines/workspace/workspace.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/reply_room.h"
 
@@ -60,6 +61,20 @@ static bool afford_batch(struct exec *x, struct batch b)
     return exec_afford_reply(x, bytes);
 }
 
+/* A message takes more memory from its first lease on. A workspace without room for that still gets
+ * the others. Returns false after an error reply. */
+static bool afford_leases(struct exec *x, struct batch *b)
+{
+    uint32_t timed = 0;
+    if (!(x->access & ACCESS_SCOPED)) return true;
+    while (timed < b->count && b->messages[timed]->head.state != MESSAGE_FRESH)
+        timed++;
+    struct reply *reply = timed == 0 ? x->reply : &(struct reply){.muted = true};
+    if (timed < b->count && !workspace_takes_leases(x->shard, scope_of(x->argv[2]), reply))
+        b->count = timed;
+    return b->count > 0;
+}
+
 /* Returns how many messages were leased, which is fewer if memory runs out. */
 static uint32_t lease_batch(struct queue_edit *e, struct batch b, int64_t lease_ms)
 {
@@ -91,7 +106,7 @@ void queue_run_pop(struct exec *x)
             reply_array(x->reply, 0);
         else if (!exec_wait_in_line(x, (enum value_type)queue_type.id, 2))
             reply_null_array(x->reply);
-    } else if (afford_batch(x, b) &&
+    } else if (afford_leases(x, &b) && afford_batch(x, b) &&
                exec_reserve(x, x->argv[2].len + (size_t)b.count * QUEUE_EFFECT_BYTES) &&
                exec_take_reply(x)) {
         b.count = lease_batch(&e, b, lease_ms);

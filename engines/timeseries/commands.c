@@ -55,7 +55,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Adds a sample whose value is less than the last by a number.", .syntax = "key number [TIMESTAMP timestamp] " MAKING IGNORE_AND_LABELS},
     {.name = "TS.DEL", .run = ts_del, .arity = 4, REMOVES, OF("1.6.0"), .complexity = "O(N), N the chunks in the range",
      .summary = "Deletes the samples of a range of time.", .syntax = "key from to"},
-    {.name = "TS.DELETERULE", .run = ts_deleterule, .arity = 3, REMOVES, OF("1.0.0"), .complexity = "O(R), R the rules",
+    {.name = "TS.DELETERULE", .run = ts_deleterule, .traits = TRAIT_RUNS_WHEN_FULL, .arity = 3, REMOVES, OF("1.0.0"), .complexity = "O(R), R the rules",
      .summary = "Deletes a compaction rule.", .syntax = "key destination"},
     {.name = "TS.GET", .run = ts_get, .arity = -2, READS(CMD_FAST), WITH_LATEST, OF("1.0.0"), .complexity = "O(1)",
      .summary = "Returns the last sample of a time series.", .syntax = "key [LATEST]"},

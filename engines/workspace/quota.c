@@ -9,6 +9,8 @@
 #define CREDIT_PARTS 64
 #define CREDIT_BYTES_MAX (256 << 10)
 
+bool (*workspace_takes_leases)(const struct shard *s, struct bytes scope, struct reply *reply);
+
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
     const int64_t *quota = ws->def.quota;

@@ -172,6 +172,10 @@ bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_
  * deletions pay that back. A write that was allowed to grow renews the credit. */
 bool workspace_has_credit(struct workspace_totals *t, int64_t bytes);
 void workspace_renew_credit(struct workspace_totals *t);
+/* Returns true if a bound connection may lease messages for the first time, and otherwise replies the
+ * error. The node supplies it. */
+extern bool (*workspace_takes_leases)(const struct shard *s, struct bytes scope,
+                                      struct reply *reply);
 /* Returns the bytes of its values that lie above the quota until they are offloaded. */
 int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope);
 

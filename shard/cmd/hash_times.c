@@ -620,7 +620,7 @@ static const struct cmd_spec rows[] = {
      .syntax = "key " FIELDS},
     {.name = "HGETEX", .run = run_hgetex, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_GROWS,
      .since = "8.0.0", .summary = "Returns the values of fields of a hash and sets or removes their expiration.", .syntax = "key [" TIMES " | PERSIST] " FIELDS},
-    {.name = "HPERSIST", .run = run_hpersist, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .opcode = OP_HPERSIST, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
+    {.name = "HPERSIST", .run = run_hpersist, .traits = TRAIT_RUNS_WHEN_FULL, .arity = -5, .flags = CMD_WRITE | CMD_FAST, OF_HASH, .opcode = OP_HPERSIST, .key_flags = KEY_RW | KEY_UPDATE, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .since = "7.4.0", .summary = "Removes the expiration of fields of a hash.", .syntax = "key " FIELDS},
     {.name = "HPEXPIRE", .run = run_hpexpire, EXPIRES, .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .summary = "Sets the TTL of hash fields in milliseconds.",
      .syntax = "key milliseconds [NX | XX | GT | LT] " FIELDS},

@@ -718,7 +718,7 @@ static const struct cmd_spec rows[] = {
      .summary = "Moves a key to another database unless it exists there.", .syntax = "key db"},
     {.name = "OBJECT", .arity = -2, .group = "generic", .since = "2.2.3", .complexity = "Depends on subcommand.", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN,
      .subs = object_rows, .subs_count = COUNT_OF(object_rows), .summary = "Container of commands that look inside a key.", .syntax = ""},
-    {.name = "PERSIST", .run = run_persist, .arity = 2, .flags = CMD_NO_VALUE | CMD_WRITE | CMD_FAST, .acl = ACL_KEYSPACE, ONE_KEY, .opcode = OP_PERSIST,
+    {.name = "PERSIST", .run = run_persist, .traits = TRAIT_RUNS_WHEN_FULL, .arity = 2, .flags = CMD_NO_VALUE | CMD_WRITE | CMD_FAST, .acl = ACL_KEYSPACE, ONE_KEY, .opcode = OP_PERSIST,
      .key_flags = KEY_RW | KEY_UPDATE, .group = "generic", .since = "2.2.0", .complexity = "O(1)", .preset = PRESET_DATA, .temporal = HISTORY_RECORDED, .copy = COPIES_NOTHING,
      .summary = "Takes the expiration of a key away.", .syntax = "key"},
     {.name = "PEXPIRE", .run = run_pexpire, .arity = -3, .flags = CMD_NO_VALUE | CMD_WRITE | CMD_FAST | CMD_SHRINKS, .acl = ACL_KEYSPACE, ONE_KEY,

@@ -176,10 +176,10 @@ static void run_xpending(struct exec *x)
 
 // clang-format off
 static const struct cmd_spec rows[] = {
-    {.name = "XACK", .run = run_xack, .copy = COPIES_IF_OPTIONS, .arity = -4, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACK, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
+    {.name = "XACK", .run = run_xack, .traits = TRAIT_RUNS_WHEN_FULL, .copy = COPIES_IF_OPTIONS, .arity = -4, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACK, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .key_flags = KEY_RW | KEY_UPDATE, .since = "5.0.0", .complexity = "O(log N) for each ID, N the number of pending entries",
      .summary = "Acknowledges entries: they are no longer pending in the group. Returns how many were.", .syntax = "key group id [id ...]"},
-    {.name = "XACKDEL", .run = run_xackdel, .copy = COPIES_IF_OPTIONS, .arity = -6, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACKDEL, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
+    {.name = "XACKDEL", .run = run_xackdel, .traits = TRAIT_RUNS_WHEN_FULL, .copy = COPIES_IF_OPTIONS, .arity = -6, .flags = CMD_WRITE | CMD_FAST, OF_GROUP, .opcode = OP_XACKDEL, .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .key_flags = KEY_RW | KEY_UPDATE | KEY_DELETE, .since = "8.2.0", .complexity = "O(log N) for each ID and group, N the number of pending entries",
      .summary = "Acknowledges entries and deletes them, as far as other groups are done with them.",
      .syntax = "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]"},

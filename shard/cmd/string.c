@@ -273,7 +273,7 @@ static const struct cmd_spec rows[] = {
      .key_flags = KEY_RW | KEY_ACCESS | KEY_DELETE, .group = "string", .since = "6.2.0", .complexity = "O(1)", .preset = PRESET_DATA, .temporal = HISTORY_RECORDED,
      .summary = "Returns the string value of a key and deletes the key.", .syntax = "key"},
     {.name = "GETEX", .run = string_run_getex, .arity = -2, .flags = CMD_WRITE | CMD_FAST, .acl = ACL_STRING, ONE_KEY,
-     .key_flags = RW_ACCESS, .group = "string", .since = "6.2.0", .complexity = "O(1)", .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .traits = TRAIT_TTL_OPTIONS,
+     .key_flags = RW_ACCESS, .group = "string", .since = "6.2.0", .complexity = "O(1)", .preset = PRESET_DATA, .temporal = HISTORY_GROWS, .traits = TRAIT_TTL_OPTIONS | TRAIT_RUNS_WHEN_FULL,
      .summary = "Returns the string value of a key and sets or removes its expiration.",
      .syntax = "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]"},
     {.name = "GETRANGE", .run = run_getrange, .arity = 4, .flags = CMD_READONLY, .acl = ACL_STRING, ONE_KEY, .preset = PRESET_DATA,

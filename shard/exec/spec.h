@@ -297,6 +297,8 @@ enum cmd_trait {
     TRAIT_ONE_ELEMENT = 1u << 26, /* All arguments after the key are stored together. */
     TRAIT_NO_ELEMENTS = 1u << 27, /* No argument after the key is stored as it is. */
     TRAIT_STORES_JSON = 1u << 28, /* Only the names of members in its JSON texts are elements. */
+    /* A full workspace may run this write, like one with CMD_SHRINKS. At most it adds a TTL, or it asks itself. */
+    TRAIT_RUNS_WHEN_FULL = 1u << 29,
     /* The command replies one element per key, so a proxy may split it like MGET. */
     TRAIT_REPLIES_BY_KEY = 1u << 30,
 };

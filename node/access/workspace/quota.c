@@ -375,8 +375,14 @@ static bool fits_aside(const struct shard *s, const struct workspace *ws, int64_
         return true;
     }
     return workspace_has_credit(ws->totals, bytes) ||
-           (is_far ? workspace_admits(ws, (struct workspace_usage){.bytes = bytes}, reply)
+           (is_far ? workspace_admits(ws, (struct workspace_usage){.bytes = bytes + 1}, reply)
                    : fits_process(ws, reply));
+}
+
+bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    return ws == NULL || ws->def.quota[QUOTA_BYTES] == 0 || fits_aside(s, ws, 0, reply);
 }
 
 bool workspace_takes_moved(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,

@@ -149,33 +149,28 @@ static bool may_grow(const struct cmd_spec *spec)
            ((spec->flags & CMD_DENYOOM) || (spec->traits & TRAIT_ADDS_KEY));
 }
 
-/* True for the writes that a full workspace needs to get smaller. At most they add a TTL to a key. */
-static bool never_grows(const struct cmd_spec *spec)
+/* True for the writes that a full workspace needs to get smaller. HEXPIRE shrinks a hash in time, but
+ * first adds a table of times. */
+static bool runs_when_full(const struct cmd_spec *spec)
 {
-    // clang-format off
-    static const char *const names[] = {
-        "xack", "xackdel", "xdel", "xdelex", "xtrim", "xgroup|destroy", "xgroup|delconsumer", "mq|nack",
-        "mq|extend", "ts.deleterule", "cf.del", "cf.compact", "tdigest.reset", "getex", "persist", "hpersist"};
-    // clang-format on
-    for (size_t i = 0; i < COUNT_OF(names); i++)
-        if (strcmp(commands_full_name(spec), names[i]) == 0) return true;
-    /* HEXPIRE shrinks in time, but first adds a table of times. */
-    return (spec->flags & CMD_SHRINKS) &&
-           !((spec->acl & ACL_HASH) && spec->temporal == HISTORY_GROWS);
+    return (spec->traits & TRAIT_RUNS_WHEN_FULL) ||
+           ((spec->flags & CMD_SHRINKS) &&
+            !((spec->acl & ACL_HASH) && spec->temporal == HISTORY_GROWS));
 }
 
-/* True for all other writes of keys, which maxmemory does not refuse. They may store leases, pending
+/* True for all other writes of keys, which maxmemory does not refuse. They may store pending
  * entries, a longer name or whatever else. */
 static bool may_grow_aside(const struct cmd_spec *spec)
 {
     return spec->run != NULL && spec->spread != SPREAD_SCRIPT && spec_key_specs(spec) > 0 &&
-           (spec->flags & CMD_WRITE) && !never_grows(spec);
+           (spec->flags & CMD_WRITE) && !runs_when_full(spec);
 }
 
 void workspace__init_rules(void)
 {
     assert(commands_count() <= COUNT_OF(confined));
     store_has_room = workspace_keys_may_exceed;
+    workspace_takes_leases = workspace__takes_leases;
     store_takes_value = workspace__takes_value;
     for (uint32_t id = 0; id < commands_count(); id++) {
         const struct cmd_spec *spec = commands_by_id(id);

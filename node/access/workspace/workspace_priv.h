@@ -33,6 +33,7 @@ static inline uint64_t workspace__traffic(const struct conn *c)
 /* Returns the workspace prefix of the connection whose request this worker is running, for commands
  * without keys. */
 struct bytes workspace__caller_scope(void);
+bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply);
 
 struct workspace_worker {
     struct task purge;

@@ -65,6 +65,18 @@ def test_leases_end_above_the_quota_but_the_queue_can_be_worked_off(node):
         assert c.call("MQ", "ACK", "q", *leased) == len(leased)
 
 
+def test_the_messages_of_a_crashed_consumer_are_delivered_again_without_credit(node):
+    tenant = Workspace(node, "BYTES", QUOTA)
+    c = tenant.client()
+    c.call("MQ", "CREATE", "q", "LEASE", 600_000)
+    until_refused(c, lambda _: ("EVAL", PUSH, 0))
+    first = c.call("MQ", "POP", "q")[0][0]
+    until_refused(c, lambda _: ("MQ", "POP", "q", "COUNT", 100))
+    assert c.call("MQ", "EXTEND", "q", first, "LEASE", 1) == 1
+    until(lambda: c.call("MQ", "PEEK", "q")[0][0] == first)
+    assert [message[0] for message in c.call("MQ", "POP", "q", "COUNT", 100)] == [first]
+
+
 def test_replayed_dead_letters_end_above_the_quota(node):
     tenant = Workspace(node, "BYTES", QUOTA)
     c = tenant.client()
