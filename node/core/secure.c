@@ -10,6 +10,7 @@
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
 #include "node/operator/config/tls.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/rt/tls.h"
 
@@ -21,10 +22,11 @@
 struct secure { /* TLS state of one connection. */
     struct conn *conn;
     struct tls *tls;
-    struct buf wire;  /* Ciphertext that the kernel is sending. */
-    size_t sealed;    /* Bytes of c->sending that are already encrypted. */
-    struct buf early; /* Received bytes that wait for the next handshake step. */
-    uint32_t heard;   /* Bytes received during the handshake. */
+    struct buf wire;         /* Ciphertext that the kernel is sending. */
+    size_t sealed;           /* Bytes of c->sending that are already encrypted. */
+    struct buf early;        /* Received bytes that wait for the next handshake step. */
+    uint32_t heard;          /* Bytes received during the handshake. */
+    int64_t anonymous_bytes; /* Its part of the sum of that name. */
     bool ready, over, waits;
     bool ended;                   /* The socket reached EOF after the bytes in `early`. */
     struct secure *next_step;     /* Links the connections that have bytes in `early`. */
@@ -117,6 +119,50 @@ static void leave_steps(struct secure *s)
     if (s->next_step == NULL) all->step_tail = link;
 }
 
+/* ---- Anonymous connections. No workspace pays for them, so together they get the share of one. */
+
+static _Atomic int64_t anonymous_bytes;
+
+static void count_anonymous(struct secure *s, size_t bytes)
+{
+    anonymous_bytes += (int64_t)bytes - s->anonymous_bytes;
+    s->anonymous_bytes = (int64_t)bytes;
+}
+
+/* Returns false, and stops counting the connection, once it has logged in and sent a request. */
+static bool stays_anonymous(struct secure *s)
+{
+    if (s->anonymous_bytes > 0 && s->conn->session.authenticated && s->conn->commands > 0)
+        count_anonymous(s, 0);
+    return s->anonymous_bytes > 0;
+}
+
+static void find_oldest_anonymous(struct conn *c, void *oldest)
+{
+    struct conn **found = oldest;
+    if (secure_of(c) != NULL && stays_anonymous(secure_of(c)) &&
+        (*found == NULL || c->id < (*found)->id))
+        *found = c;
+}
+
+static void complain(struct conn *c, const char *why);
+
+/* The oldest ones go, so that a client which logs in at once is served. */
+static void admit_anonymous(struct secure *s)
+{
+    count_anonymous(s, sizeof *s->conn + secure_bytes(s->conn));
+    while (unlikely(!headroom_is_share(anonymous_bytes))) {
+        struct conn *oldest = NULL;
+        worker_each_conn(s->conn->worker, find_oldest_anonymous, &oldest);
+        if (oldest == NULL || oldest == s->conn) return;
+        complain(oldest, "it has not logged in or sent a request, and the node is short of memory");
+        count_anonymous(secure_of(oldest), 0);
+        conn_close_now(oldest);
+    }
+}
+
+/* ---- Opening and closing */
+
 static struct secure *secure_new(struct conn *c, struct tls *tls)
 {
     struct secure *s = mem_zalloc(MEM_CONN, sizeof *s);
@@ -137,13 +183,17 @@ void secure_open(struct conn *c)
 {
     struct secure *s = secure_new(c, tls_new(certificates_of(CERTIFICATES_CLIENTS), true));
     join_waiting(s);
-    if (s->tls == NULL) conn_close_now(c);
+    if (s->tls == NULL)
+        conn_close_now(c);
+    else
+        admit_anonymous(s);
 }
 
 static void on_closed(struct conn *c)
 {
     struct secure *s = secure_of(c);
     if (s == NULL) return;
+    count_anonymous(s, 0);
     leave_waiting(s);
     if (s->early.len > 0) leave_steps(s);
 }
@@ -191,6 +241,7 @@ static bool seal(struct conn *c, struct secure *s)
 void secure_send(struct conn *c)
 {
     struct secure *s = secure_of(c);
+    (void)stays_anonymous(s);
     s->sealed = 0;
     (void)seal(c, s);
 }
@@ -368,6 +419,7 @@ static void step(struct secure *s)
     buf_free(&early);
     if (!s->ready && !s->over && !(c->flags & CONN_CLOSING) && s->heard > HANDSHAKE_BYTES_MAX)
         close_waiting(c, s, "its handshake is too long");
+    if (s->anonymous_bytes > 0) admit_anonymous(s);
     if (s->ended && !(c->flags & CONN_CLOSING)) conn__hear_end(c);
 }
 

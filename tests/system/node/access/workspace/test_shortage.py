@@ -57,6 +57,18 @@ def test_leaked_tls_connections_are_turned_away(tmp_path):
         assert reply.startswith(b"-OOM") and c.socket.recv(1) == b""
 
 
+def test_tls_connections_that_never_log_in_make_room_for_those_that_do(tmp_path):
+    certs, port = Certificates(tmp_path), free_port()
+    args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
+    with contextlib.ExitStack() as leaked, node_with_room(40, *args) as node:
+        context = certs.context()
+        working = leaked.enter_context(Client(port, tls=context))
+        working.call("WS", "AUTH", Workspace(node, "BYTES", "1mb").id)
+        silent = [leaked.enter_context(Client(port, tls=context)) for _ in range(2000)]
+        assert figure(node.client(), "connected_clients") < len(silent) * 3 // 4
+        assert working.call("SET", "k", 1) == b"OK" and silent[-1].call("PING") == b"PONG"
+
+
 def test_a_large_reply_leaves_room_for_its_copy():
     with node_with_room(70) as node:
         c = Workspace(node, "BYTES", "32mb").client()
