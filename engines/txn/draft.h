@@ -62,7 +62,7 @@ struct draft {
      * writes to commit. */
     uint64_t shards, written;
     uint32_t flags;     /* Includes CMD_DENYOOM if the commit may need memory. */
-    bool has_moved_in;  /* It has stored something for a command that needs no free memory. */
+    bool may_grow;      /* It has written more than deletions, perhaps without CMD_DENYOOM. */
     uint32_t documents; /* The number of written keys that an index covers. */
     int64_t keys, bytes;
     /* The offloaded values that its running command has loaded, or all commands of a part. */

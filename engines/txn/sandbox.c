@@ -3,6 +3,7 @@
  * command, and a tap collects the effects that it would have logged. */
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
+#include "engines/workspace/workspace.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/links.h"
 #include "shard/exec/long_names.h"
@@ -575,7 +576,7 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
         stayed &= leave(sandboxes.shard[i]);
     (void)slab_use(own);
     d->flags |= rq->spec->spread == SPREAD_SCRIPT ? CMD_DENYOOM : grows;
-    d->has_moved_in |= d->allows_oom && writes && !(rq->spec->flags & CMD_SHRINKS);
+    d->may_grow |= writes && !workspace_runs_when_full(rq->spec);
     /* A small command can make a large copy. */
     bool fits =
         d->has_no_limit || (ran && writes ? draft__fits(d, 0, &(struct reply){.muted = true})

@@ -114,6 +114,14 @@ bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_
             is_unclaimed(bytes));
 }
 
+/* HEXPIRE shrinks a hash in time, but first adds a table of times. */
+bool workspace_runs_when_full(const struct cmd_spec *spec)
+{
+    return (spec->traits & TRAIT_RUNS_WHEN_FULL) ||
+           ((spec->flags & CMD_SHRINKS) &&
+            !((spec->acl & ACL_HASH) && spec->temporal == HISTORY_GROWS));
+}
+
 /* ---- Credit. Indexes and loaded values grow without a write, and have limits of their own. */
 
 static int64_t written_bytes(const struct workspace_totals *t)

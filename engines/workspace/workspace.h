@@ -167,6 +167,8 @@ bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t byt
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
 /* The same for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
+/* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
+bool workspace_runs_when_full(const struct cmd_spec *spec);
 /* A workspace that may not grow can still run writes that seldom make it grow, such as an overwrite or a
  * lease. They are measured: they have credit until they have added a small part of the quota with these `bytes`, and
  * deletions pay that back. A write that was allowed to grow renews the credit. */

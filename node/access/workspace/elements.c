@@ -92,6 +92,19 @@ bool workspace__takes_arguments(struct exec *x, const struct workspace *ws)
     return passes(x, refuse(ws, longest_element(x)));
 }
 
+const char *workspace_refuse_part(const struct shard *s, const struct request *rq,
+                                  struct arena *scratch)
+{
+    if (rq->wire_bytes <= ELEMENT_MAX_LEAST || !(rq->access & ACCESS_SCOPED) ||
+        !request_has_key(rq) || !(rq->spec->flags & CMD_WRITE) ||
+        workspace_runs_when_full(rq->spec))
+        return NULL;
+    const struct workspace *ws = workspace_find(s, scope_of(rq->key.name));
+    const struct exec x = {
+        .spec = rq->spec, .argv = rq->argv, .argc = rq->argc, .scratch = scratch};
+    return ws != NULL ? refuse(ws, longest_element(&x)) : NULL;
+}
+
 const char *workspace_refuse_message(const struct shard *s, const struct request *rq)
 {
     uint32_t key = (uint32_t)rq->spec->keys.first;

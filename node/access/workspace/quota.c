@@ -385,8 +385,8 @@ bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct r
     return ws == NULL || ws->def.quota[QUOTA_BYTES] == 0 || fits_aside(s, ws, 0, reply);
 }
 
-bool workspace_takes_moved(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
-                           struct reply *reply)
+bool workspace_takes_commit(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                            struct reply *reply)
 {
     const struct workspace *ws = workspace_find(s, scope);
     if (ws == NULL) return true;

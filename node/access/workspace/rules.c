@@ -149,21 +149,12 @@ static bool may_grow(const struct cmd_spec *spec)
            ((spec->flags & CMD_DENYOOM) || (spec->traits & TRAIT_ADDS_KEY));
 }
 
-/* True for the writes that a full workspace needs to get smaller. HEXPIRE shrinks a hash in time, but
- * first adds a table of times. */
-static bool runs_when_full(const struct cmd_spec *spec)
-{
-    return (spec->traits & TRAIT_RUNS_WHEN_FULL) ||
-           ((spec->flags & CMD_SHRINKS) &&
-            !((spec->acl & ACL_HASH) && spec->temporal == HISTORY_GROWS));
-}
-
-/* True for all other writes of keys, which maxmemory does not refuse. They may store pending
+/* True for the other writes of keys, which maxmemory does not refuse. They may store pending
  * entries, a longer name or whatever else. */
 static bool may_grow_aside(const struct cmd_spec *spec)
 {
     return spec->run != NULL && spec->spread != SPREAD_SCRIPT && spec_key_specs(spec) > 0 &&
-           (spec->flags & CMD_WRITE) && !runs_when_full(spec);
+           (spec->flags & CMD_WRITE) && !workspace_runs_when_full(spec);
 }
 
 void workspace__init_rules(void)

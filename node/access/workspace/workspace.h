@@ -43,9 +43,13 @@ extern bool (*workspace_is_defined)(struct bytes scope);
  * eviction policy it first evicts its own keys from these shards, which the caller holds. */
 bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
                          struct reply *reply);
-/* The same for what a command brings from another node, although on one node it would need no memory.
+/* The same for a commit of writes that maxmemory does not refuse, such as a RENAME from another node.
  * That may exceed the quotas by a quarter, and evicts nothing. */
-bool workspace_takes_moved(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
-                           struct reply *reply);
+bool workspace_takes_commit(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
+                            struct reply *reply);
+/* Returns the error if a command of a transaction across nodes would store too large an element, or NULL.
+ * The quotas are checked when it commits. */
+const char *workspace_refuse_part(const struct shard *s, const struct request *rq,
+                                  struct arena *scratch);
 
 #endif

@@ -208,6 +208,8 @@ static void call(struct message *m, const struct item *item)
     if (error == NULL && (item->flags & ITEM_DECLARES_WRITES))
         error = role_script_refusal(true, false);
     if (error == NULL) error = module_steps.admit_call[CALL_ROLE](w, &rq, false);
+    if (error == NULL && !m->draft->is_helper)
+        error = workspace_refuse_part(&w->shard, &rq, &w->args);
     if (error != NULL) {
         refuse_with(m, error);
         return;

@@ -242,12 +242,12 @@ bool txn_fits_quota(const struct draft *d, struct reply *reply)
 {
     int64_t keys, bytes;
     bool grows = d->flags & CMD_DENYOOM;
-    if (d->scope.len == 0 || d->written == 0 || !(grows || d->has_moved_in)) return true;
+    if (d->scope.len == 0 || d->written == 0 || !(grows || d->may_grow)) return true;
     draft_growth(d, &keys, &bytes);
     struct bytes scope = scope_bytes(&d->scope);
     return grows ? workspace_make_room(d->shards, scope, keys, bytes, reply)
-                 : workspace_takes_moved(d->shard[__builtin_ctzll(d->written)], scope, keys, bytes,
-                                         reply);
+                 : workspace_takes_commit(d->shard[__builtin_ctzll(d->written)], scope, keys, bytes,
+                                          reply);
 }
 
 static void commit_step(struct step *s, struct worker *w, struct reply *reply)

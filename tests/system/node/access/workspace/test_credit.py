@@ -152,6 +152,19 @@ def test_what_moves_to_another_node_counts_there(move, quota):
         assert 20 <= moved <= 27 and c.pipeline([("EXISTS", "{a}"), ("DBSIZE",)]) == [1, moved + 1]
 
 
+@pytest.mark.parametrize("write", [lambda i: ("RENAME", f"{{b}}{i}", f"{{b}}{i}" + "n" * SOURCE_BYTES),
+                                   lambda i: ("XREADGROUP", "GROUP", i, "c", "STREAMS", "{b}s", ">")], ids=["RENAME", "XREADGROUP"])
+def test_a_multi_across_nodes_ends_above_the_quota(write):
+    with start_cluster(2, shards=2) as cluster:
+        tenant = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", QUOTA)
+        c = tenant.client()
+        until(lambda: all(c.call_raw("DEL", key) == b":0\r\n" for key in ("{a}", "{b}")))
+        c.pipeline([("XADD", "{b}s", "*", "a", 1)] * 1000 + [make for i in range(100) for make in (("SET", f"{{b}}{i}", 1), ("XGROUP", "CREATE", "{b}s", i, 0))])
+        replies = [c.pipeline([("MULTI",), ("GET", "{a}"), write(i), ("EXEC",)])[-1] for i in range(100)]
+        assert "quota" not in str(replies[0]) and "quota" in str(replies[-1])
+        assert tenant.info()["bytes"] < QUOTA * 1.4
+
+
 @pytest.mark.parametrize("grows", ["pending entries", "an index"])
 def test_a_quarter_above_a_large_quota_refuses_no_neighbour(grows):
     with start_process(shards=2, args=["--maxmemory", "16mb", "--workspace-time-share", 100]) as node:

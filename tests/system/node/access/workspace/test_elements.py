@@ -1,8 +1,10 @@
 """Under a BYTES quota, an element that cannot be saved in pieces may take a thirty-second of the process's memory."""
 import pytest
 
+from moonlib.cluster import start_cluster
 from moonlib.container import in_container
 from moonlib.server import start_process
+from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
 
 MIB = 1 << 20
@@ -127,3 +129,12 @@ def test_the_destinations_of_a_series_count_together(ws):
     for name in names[:3]:
         c.call("TS.CREATERULE", "k", name, "AGGREGATION", "sum", 10)
     assert TOO_LARGE in refusal(c, "TS.CREATERULE", "k", names[3], "AGGREGATION", "sum", 10)
+
+
+def test_a_multi_across_nodes_stores_no_such_element():
+    with start_cluster(2, shards=2, args=SETTINGS, prefix=in_container(LIMIT)) as cluster:
+        c = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "64mb").client()
+        until(lambda: all(c.call_raw("DEL", key) == b":0\r\n" for key in ("{a}", "{b}")))  # Each node must first learn of the workspace.
+        for key, other in (("{a}", "{b}"), ("{b}", "{a}")):
+            assert TOO_LARGE in str(c.pipeline([("MULTI",), ("GET", other), ("HSET", key, "f", LARGE), ("EXEC",)])[-1])[:200]
+        assert c.call("DBSIZE") == 0

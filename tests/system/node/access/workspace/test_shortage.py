@@ -65,7 +65,7 @@ def test_tls_connections_that_never_log_in_make_room_for_those_that_do(tmp_path)
         working = leaked.enter_context(Client(port, tls=context))
         working.call("WS", "AUTH", Workspace(node, "BYTES", "1mb").id)
         silent = [leaked.enter_context(Client(port, tls=context)) for _ in range(2000)]
-        assert figure(node.client(), "connected_clients") < len(silent) * 3 // 4
+        assert len(node.client().call("CLIENT", "LIST").splitlines()) < len(silent) * 3 // 4
         assert working.call("SET", "k", 1) == b"OK" and silent[-1].call("PING") == b"PONG"
 
 
