@@ -11,6 +11,7 @@
 #include "node/operator/admin/info.h"
 #include "node/operator/config/tls.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/rt/sock.h"
@@ -23,6 +24,7 @@
 #define HELD_MAX 224u
 #define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
+#define SPARE_STACKS 4u /* Under a limit on address space, requests leave these to probes. */
 /* How long to retry binding, because a node that was just killed may still hold the port. */
 #define BIND_WAIT_MS 2000u
 #define ACCEPT_PAUSE_MS 100 /* The pause when no file descriptor is left. */
@@ -70,6 +72,16 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms)
     return ready < 0 || all[0].revents != 0 ? -1 : ready > 0;
 }
 
+/* Under a limit on address space, the stacks leave as much free as they take. The first few always fit. */
+static bool has_room_for_stacks(uint32_t more)
+{
+    uint32_t running = 0;
+    for (uint32_t i = 0; i < CONNECTIONS_MAX; i++)
+        running += atomic_load(&server.connections[i].busy);
+    return running <= 2 * SPARE_STACKS ||
+           headroom_may_map((size_t)(running + more) * STACK_BYTES + headroom_reserve());
+}
+
 bool http__enter(struct http_stream *s, const char *user)
 {
     uint64_t holder = hash_bytes(bytes_of(user)) | 1;
@@ -80,7 +92,8 @@ bool http__enter(struct http_stream *s, const char *user)
         all += other != 0;
         own += other == holder;
     }
-    if (all > HELD_MAX || own > HELD_BY_ONE_MAX) {
+    if (all > HELD_MAX || own > HELD_BY_ONE_MAX ||
+        (all > SPARE_STACKS && !has_room_for_stacks(2 * SPARE_STACKS))) {
         s->holder = 0;
         return false;
     }
@@ -132,7 +145,7 @@ static struct connection *drop_longest_idle(void)
     int64_t oldest_ms = INT64_MAX;
     for (struct connection *c = server.connections; c < server.connections + CONNECTIONS_MAX; c++) {
         int64_t since_ms = c->stream.idle_since_ms;
-        if (since_ms == 0 || since_ms >= oldest_ms) continue;
+        if (since_ms == 0 || since_ms >= oldest_ms || !atomic_load(&c->busy)) continue;
         oldest = c;
         oldest_ms = since_ms;
     }
@@ -152,7 +165,7 @@ static struct connection *free_connection(void)
         join_connection(c);
         if (first == NULL) first = c;
     }
-    return first != NULL ? first : drop_longest_idle();
+    return first != NULL && has_room_for_stacks(1) ? first : drop_longest_idle();
 }
 
 static bool start_connection(int fd)

@@ -8,6 +8,7 @@ import pytest
 
 from moonlib.admin import basic, start_with_admin
 from moonlib.container import in_container, peak_bytes
+from moonlib.server import is_sanitized
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
@@ -52,3 +53,17 @@ def test_a_crowd_of_requests_harms_neither_the_node_nor_a_neighbour(kind):
         assert peak_bytes(node) < LIMIT
         closing.close()
         until(lambda: node.admin.ask("/api/v1/command", {"command": ["EXISTS", 1]}, basic("u", "p")).status == 200, pause=0.1)
+
+
+def test_the_stacks_of_many_requests_leave_address_space_for_the_rest():
+    if is_sanitized():
+        pytest.skip("a sanitizer needs unlimited address space")
+    with start_with_admin(shards=2, prefix=["prlimit", f"--as={300 << 20}", "--core=0"]) as node, contextlib.ExitStack() as closing:
+        tenant, neighbour = Workspace(node, "BYTES", "8mb"), Workspace(node, "BYTES", "32mb").client()
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        for _ in range(120):
+            with contextlib.suppress(ConnectionError):
+                closing.enter_context(socket.create_connection(("127.0.0.1", node.admin.port))).sendall(post("command", {"command": ["BLPOP", "none", 0]}))
+            assert neighbour.call("SET", "k", bytes(100_000)) == b"OK"
+        until(lambda: node.admin.ask("/healthz").status == 200)
+        assert set(neighbour.pipeline([("SET", i, bytes(100_000)) for i in range(100)])) == {b"OK"}
