@@ -215,6 +215,9 @@ static void call(struct message *m, const struct item *item)
         return;
     }
     if (!m->draft->is_helper) (void)module_steps.admit_call[CALL_TRACKING](w, &rq, false);
+    /* Other writes are measured when the part commits. */
+    if (!m->draft->is_helper && rq.spec->temporal == HISTORY_GROWS)
+        rq.spec = workspace_spec(m->conn, rq.spec);
     if (m->draft->is_helper && rq.spec->id == carry.id) rq.spec = &carry;
     m->follows_links |= (rq.spec->flags & CMD_LINKED) != 0;
     run(m, &rq, item->proto, true);

@@ -165,6 +165,17 @@ def test_a_multi_across_nodes_ends_above_the_quota(write):
         assert tenant.info()["bytes"] < QUOTA * 1.4
 
 
+def test_the_history_of_ttls_across_nodes_ends_at_the_quota():
+    with start_cluster(2, shards=2) as cluster:
+        tenant, key = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", QUOTA // 4), "{b}" + "k" * 2000
+        c = tenant.client()
+        until(lambda: all(c.call_raw("DEL", key) == b":0\r\n" for key in ("{a}", "{b}")))
+        c.pipeline([("TEMPORAL.RETAIN", "", 10 ** 9), ("SET", key, 1)])
+        script = "redis.call('GET', KEYS[1]) for i = 1, 10 do redis.call('PEXPIRE', KEYS[2], 1e6 + i) end"
+        until_refused(c, lambda _: ("EVAL", script, 2, "{a}", key), most=100)
+        assert tenant.info()["bytes"] < QUOTA // 4 * 1.25
+
+
 @pytest.mark.parametrize("grows", ["pending entries", "an index"])
 def test_a_quarter_above_a_large_quota_refuses_no_neighbour(grows):
     with start_process(shards=2, args=["--maxmemory", "16mb", "--workspace-time-share", 100]) as node:
