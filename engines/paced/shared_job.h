@@ -17,8 +17,8 @@ struct shared_job { /* It starts zeroed, except for the first three fields. */
     bool (*step)(struct shared_job *e, uint32_t budget_us);
     /* Called on the home shard, after the last slice. */
     void (*done)(struct shared_job *e);
-    bool
-        counts_itself; /* `step` asks for its memory, so that is not added to the work budget here. */
+    /* `step` asks for its memory, so that is not added to the work budget here. */
+    bool counts_itself;
     struct engine_link link;
     struct engine_state *home, *runner; /* `home` is NULL unless the job is running. */
     struct exec_job *command;

@@ -165,6 +165,16 @@ def test_a_multi_across_nodes_ends_above_the_quota(write):
         assert tenant.info()["bytes"] < QUOTA * 1.4
 
 
+def test_small_commits_do_not_renew_the_credit():
+    with start_cluster(2, shards=2) as cluster:
+        tenant = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", QUOTA // 4)
+        c = tenant.client()
+        until(lambda: all(c.call_raw("DEL", key) == b":0\r\n" for key in ("{a}", "{b}")))
+        for i in range(300):
+            c.pipeline([("SET", "{a}", bytes(4000)), ("RENAME", "{a}", f"{{b}}{i}")])
+        assert tenant.info()["bytes"] < QUOTA // 4 * 1.3
+
+
 def test_the_history_of_ttls_across_nodes_ends_at_the_quota():
     with start_cluster(2, shards=2) as cluster:
         tenant, key = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", QUOTA // 4), "{b}" + "k" * 2000
