@@ -447,13 +447,31 @@ static bool repeats_key_too_often(const struct history *h, const struct request 
     return false;
 }
 
+/* True for a pop that names several keys, or counts them, such as BLPOP and LMPOP. */
+static bool chooses_key(const struct cmd_spec *spec)
+{
+    return (spec->flags & CMD_SHRINKS) && (spec->flags & (CMD_BLOCKING | CMD_MOVABLE_KEYS));
+}
+
+static bool may_add_history(const struct history *h, const struct request *rq)
+{
+    struct arena *scratch = &h->shard->scratch;
+    struct arena_mark mark = arena_mark(scratch);
+    uint32_t *at = arena_alloc(scratch, rq->argc * sizeof *at);
+    bool may = spec_key_positions(rq->spec, rq->argv, rq->argc, at) == 0 ||
+               workspace_may_exceed(h->shard, scope_of(rq->argv[at[0]]), 0);
+    arena_rewind(scratch, mark);
+    return may;
+}
+
 /* Returns true if the command would remove a part of a retained value in a workspace that is far
  * above its quota. Such commands pass the quota, but their history can be far larger than the value. */
 static bool outgrows_workspace(const struct history *h, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
-    if (likely(!(rq->access & ACCESS_SCOPED)) || (rq->access & ACCESS_FOREIGN) ||
-        spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || !(spec->flags & CMD_WRITE) ||
+    if (likely(!(rq->access & ACCESS_SCOPED)) || (rq->access & ACCESS_FOREIGN)) return false;
+    if (chooses_key(spec)) return writes_retained_key(h, rq) && !may_add_history(h, rq);
+    if (spec->keys.first <= 0 || spec->temporal == HISTORY_NONE || !(spec->flags & CMD_WRITE) ||
         (spec->flags & CMD_DENYOOM) ||
         (h->shard->runs_to_end && spec->keys.last != spec->keys.first))
         return false;

@@ -5,6 +5,7 @@
 #include "engines/txn/draft_priv.h"
 #include "engines/workspace/workspace.h"
 #include "shard/exec/cross.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/links.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/rename.h"
@@ -597,11 +598,26 @@ bool sandbox__run_again(struct draft *d, const struct request *rq, const struct 
     return run(d, UINT64_C(1) << slot_shard(rq->key.slot, d->shard[0]->count), rq, origin, reply);
 }
 
+/* A sandbox has no history, and the commit measures only keys and images. So a workspace's removal of
+ * elements is judged by the stored history, as outside a transaction. */
+static bool outgrows_history(const struct draft *d, uint64_t shards, const struct request *rq,
+                             struct reply *reply)
+{
+    if (!(rq->access & ACCESS_SCOPED) ||
+        (rq->spec->flags & (CMD_WRITE | CMD_DENYOOM)) != CMD_WRITE ||
+        (rq->spec->acl & ACL_KEYSPACE) || spec_key_specs(rq->spec) == 0)
+        return false;
+    uint32_t own = request_has_key(rq) ? slot_shard(rq->key.slot, d->shard[0]->count) : 0;
+    const struct shard *s = d->shard[shards >> own & 1 ? own : (uint32_t)__builtin_ctzll(shards)];
+    return s->engines != NULL && engines_refuse(s, rq, reply);
+}
+
 /* A copy that others' writes have outdated is made anew first, if its commands can be run again. A
  * partial copy would be unusable otherwise. */
 bool draft_run(struct draft *d, uint64_t shards, const struct request *rq, struct reply *reply)
 {
     if (!d->is_part) d->loaded_bytes = 0;
+    if (shards != 0 && outgrows_history(d, shards, rq, reply)) return d->has_run = false;
     if (request_has_key(rq)) {
         struct db_key key = db_key(rq->key.db, rq->argv[rq->spec->keys.first]);
         struct txn_key *k = draft__find(d, &key);

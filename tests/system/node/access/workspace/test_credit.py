@@ -11,6 +11,7 @@ from moonlib.together import until, until_at_rest
 from moonlib.workspaces import Workspace, refusal
 
 QUOTA, SOURCE_BYTES = 2 << 20, 100_000
+LONG_KEY = "k" * 200
 PUSH = "for i = 1, 500 do redis.call('MQ', 'PUSH', 'q', 'a', 1) end"
 
 
@@ -184,6 +185,30 @@ def test_the_history_of_ttls_across_nodes_ends_at_the_quota():
         script = "redis.call('GET', KEYS[1]) for i = 1, 10 do redis.call('PEXPIRE', KEYS[2], 1e6 + i) end"
         until_refused(c, lambda _: ("EVAL", script, 2, "{a}", key), most=100)
         assert tenant.info()["bytes"] < QUOTA // 4 * 1.25
+
+
+@pytest.mark.parametrize("pops", [[("LMPOP", 1, LONG_KEY, "LEFT")] * 50, [("MULTI",), *[("BLPOP", LONG_KEY, 0)] * 50, ("EXEC",)],
+                                  [("TXN", "BEGIN"), *[("LPOP", LONG_KEY)] * 50, ("TXN", "COMMIT")]], ids=["LMPOP", "BLPOP", "TXN"])
+def test_the_history_of_any_pop_ends_above_the_quota(pops):
+    with start_process(shards=2, args=["--maxmemory", "40mb", "--workspace-time-share", 100]) as node:
+        tenant = Workspace(node, "BYTES", QUOTA // 4)
+        Workspace(node, "BYTES", "39mb")  # No memory is unclaimed.
+        c = tenant.client()
+        c.pipeline([("RPUSH", LONG_KEY, *range(1000))] * 10 + [("TEMPORAL.RETAIN", "", 10 ** 9)])
+        assert any("quota" in str(c.pipeline(pops)) for _ in range(190))
+        assert tenant.info()["bytes"] < QUOTA // 4 * 1.4
+
+
+def test_the_history_of_pops_across_nodes_ends_above_the_quota():
+    with start_cluster(2, shards=2, args=["--maxmemory", "40mb"]) as cluster:
+        tenant, key = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", QUOTA // 4), "{b}" + "k" * 200
+        Workspace(cluster.nodes[0].server, "BYTES", "39mb")  # No memory is unclaimed.
+        c = tenant.client()
+        until(lambda: all(c.call_raw("DEL", key) == b":0\r\n" for key in ("{a}", "{b}")))
+        c.pipeline([("RPUSH", key, *range(1000))] * 10 + [("TEMPORAL.RETAIN", "", 10 ** 9)])
+        script = "redis.call('GET', KEYS[1]) for i = 1, 50 do redis.call('LPOP', KEYS[2]) end"
+        until_refused(c, lambda _: ("EVAL", script, 2, "{a}", key), most=400)
+        assert tenant.info()["bytes"] < QUOTA // 4 * 1.4
 
 
 @pytest.mark.parametrize("grows", ["pending entries", "an index"])
