@@ -24,7 +24,8 @@
 #define HELD_MAX 224u
 #define HELD_BY_ONE_MAX 128u
 #define STACK_BYTES (2u << 20)
-#define SPARE_STACKS 4u /* Under a limit on address space, requests leave these to probes. */
+#define THREAD_BYTES (320u << 10) /* About what a connection with TLS keeps resident. */
+#define SPARE_THREADS 4u          /* When memory is short, requests leave these to probes. */
 /* How long to retry binding, because a node that was just killed may still hold the port. */
 #define BIND_WAIT_MS 2000u
 #define ACCEPT_PAUSE_MS 100 /* The pause when no file descriptor is left. */
@@ -72,14 +73,16 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms)
     return ready < 0 || all[0].revents != 0 ? -1 : ready > 0;
 }
 
-/* Under a limit on address space, the stacks leave as much free as they take. The first few always fit. */
-static bool has_room_for_stacks(uint32_t more)
+/* The threads leave as much free as they take, of address space and of resident memory. The first few
+ * always fit. */
+static bool has_room_for_threads(uint32_t more)
 {
     uint32_t running = 0;
     for (uint32_t i = 0; i < CONNECTIONS_MAX; i++)
         running += atomic_load(&server.connections[i].busy);
-    return running <= 2 * SPARE_STACKS ||
-           headroom_may_map((size_t)(running + more) * STACK_BYTES + headroom_reserve());
+    return running <= 2 * SPARE_THREADS ||
+           (headroom_may_map((size_t)(running + more) * STACK_BYTES + headroom_reserve()) &&
+            headroom_has((size_t)(running + more) * THREAD_BYTES + headroom_reserve() / 2));
 }
 
 bool http__enter(struct http_stream *s, const char *user)
@@ -93,7 +96,7 @@ bool http__enter(struct http_stream *s, const char *user)
         own += other == holder;
     }
     if (all > HELD_MAX || own > HELD_BY_ONE_MAX ||
-        (all > SPARE_STACKS && !has_room_for_stacks(2 * SPARE_STACKS))) {
+        (all > SPARE_THREADS && !has_room_for_threads(2 * SPARE_THREADS))) {
         s->holder = 0;
         return false;
     }
@@ -165,7 +168,7 @@ static struct connection *free_connection(void)
         join_connection(c);
         if (first == NULL) first = c;
     }
-    return first != NULL && has_room_for_stacks(1) ? first : drop_longest_idle();
+    return first != NULL && has_room_for_threads(1) ? first : drop_longest_idle();
 }
 
 static bool start_connection(int fd)

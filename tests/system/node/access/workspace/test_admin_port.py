@@ -7,6 +7,7 @@ import struct
 import pytest
 
 from moonlib.admin import basic, start_with_admin
+from moonlib.certs import Certificates
 from moonlib.container import in_container, peak_bytes
 from moonlib.server import is_sanitized
 from moonlib.together import let_pass, until
@@ -67,3 +68,17 @@ def test_the_stacks_of_many_requests_leave_address_space_for_the_rest():
             assert neighbour.call("SET", "k", bytes(100_000)) == b"OK"
         until(lambda: node.admin.ask("/healthz").status == 200)
         assert set(neighbour.pipeline([("SET", i, bytes(100_000)) for i in range(100)])) == {b"OK"}
+
+
+def test_idle_connections_with_tls_are_closed_before_they_fill_the_process(tmp_path):
+    certs = Certificates(tmp_path)
+    args = ["--maxmemory", "128mb", "--save", "", "--admin-tls", "yes", *certs.args(certs.make("node", "DNS:node"))]
+    with start_with_admin(shards=2, args=args, prefix=in_container(LIMIT)) as node, contextlib.ExitStack() as closing:
+        tenant, context = Workspace(node, "BYTES", "8mb"), certs.context()
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(NEIGHBOURS_KEYS)])) == {0}
+        for _ in range(200):
+            client = closing.enter_context(context.wrap_socket(socket.create_connection(("127.0.0.1", node.admin.port)), server_hostname="node"))
+            client.sendall(post("command", {"command": ["SET", "k", "x" * 30_000]}))
+            assert client.recv(12) == b"HTTP/1.1 200"
+        assert peak_bytes(node) < LIMIT
