@@ -136,6 +136,11 @@ static void respond_with_replies(struct exchange *x, const char *before, size_t 
                                  const char *after)
 {
     struct resp_value reply;
+    /* The commands are encoded. The body would count against them when the worker admits them. */
+    x->json = NULL;
+    arena_free(&x->json_arena);
+    arena_init(&x->json_arena);
+    buf_free(&x->request.body);
     buf_add_bytes(&x->body, bytes_of(before));
     for (size_t i = 0; i < count && x->body.len <= HTTP_REPLIES_BYTES_MAX; i++) {
         if (!http__reply(x, &reply)) return;

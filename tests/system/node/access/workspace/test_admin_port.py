@@ -82,3 +82,11 @@ def test_idle_connections_with_tls_are_closed_before_they_fill_the_process(tmp_p
             client.sendall(post("command", {"command": ["SET", "k", "x" * 30_000]}))
             assert client.recv(12) == b"HTTP/1.1 200"
         assert peak_bytes(node) < LIMIT
+
+
+def test_a_body_does_not_count_against_its_own_command():
+    with start_with_admin() as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        assert node.admin.ask("/api/v1/command", {"command": ["SET", "k", "x" * 4_000_000]}, basic("u", "p")).status == 200
+        assert tenant.client().call("STRLEN", "k") == 4_000_000
