@@ -1152,6 +1152,11 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
+    /* A socket that is not read reports no end, and a blocked command sends nothing that could fail. */
+    if ((c->flags & CONN_RECV_PAUSED) && is_blocked(c) && sock_is_broken(c->stream.fd)) {
+        conn_close_now(c);
+        return;
+    }
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
     if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&

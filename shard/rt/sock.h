@@ -34,6 +34,8 @@ void sock_resolve(const char *name, enum sock_family preferred,
                   void (*each)(void *ctx, const char *ip), void *ctx);
 /* Creates two connected, non-blocking sockets. Returns 0 or -errno. */
 int sock_pair(int ends_out[2]);
+/* True if the peer has reset the connection, or closed it in both directions. Input may be left unread. */
+bool sock_is_broken(int fd);
 void sock_set_nodelay(int fd);
 /* Makes the kernel take little more output than it can send. What is in flight is not limited. */
 void sock_keep_little_unsent(int fd);

@@ -9,6 +9,7 @@ import pytest
 from moonlib.admin import basic, start_with_admin
 from moonlib.certs import Certificates
 from moonlib.container import in_container, peak_bytes
+from moonlib.resp import encode
 from moonlib.server import is_sanitized
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
@@ -82,6 +83,17 @@ def test_idle_connections_with_tls_are_closed_before_they_fill_the_process(tmp_p
             client.sendall(post("command", {"command": ["SET", "k", "x" * 30_000]}))
             assert client.recv(12) == b"HTTP/1.1 200"
         assert peak_bytes(node) < LIMIT
+
+
+def test_a_blocked_client_whose_input_is_not_read_any_more_can_leave():
+    with start_with_admin() as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        with tenant.client() as c:
+            c.socket.settimeout(0.5)
+            with pytest.raises(TimeoutError):
+                c.socket.sendall(encode(("BLPOP", "none", 0)) + encode(("SET", "k", bytes(100_000))) * 400)
+            c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        until(lambda: b"blocked_clients:0" in tenant.admin.call("INFO", "clients"), pause=0.05)
 
 
 def test_a_body_does_not_count_against_its_own_command():
