@@ -20,6 +20,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/offload/stats.h"
+#include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
 
 /* Reading from the socket pauses when this much input is waiting to run. */
@@ -542,10 +543,12 @@ void conn__close_if_drained(struct conn *c)
 static bool outlasts_socket(struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
-    if ((conn_input(c).len > 0 || t.runs_elsewhere) && !t.replica && !t.change_feed)
-        c->flags |= CONN_GONE;
-    else
+    if ((conn_input(c).len == 0 && !t.runs_elsewhere) || t.replica || t.change_feed) {
         conn_close_now(c);
+        return false;
+    }
+    c->flags |= CONN_GONE;
+    io_stream_renew(c->io, &c->stream);
     return !(c->flags & CONN_CLOSING);
 }
 
@@ -1172,6 +1175,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
     }
     if (conn_output_bytes(c) > 0) conn__dirty(c); /* The flush checks the soft output limits. */
     if (idle_ms < 1000) return;
+    io_stream_renew(c->io, &c->stream);
     if (c->in.len == 0) buf_shrink(&c->in, IDLE_KEEP_BYTES);
     if (c->out.len == 0) buf_shrink(&c->out, IDLE_KEEP_BYTES);
     if (c->held.len == 0) buf_shrink(&c->held, IDLE_KEEP_BYTES);

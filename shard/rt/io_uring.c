@@ -55,7 +55,8 @@ enum stream_state {
     SEND_CANCELLED = 1 << 8,
     NEW = 1 << 9,       /* The stream has no entry in the fixed-file table yet. */
     PACED = 1 << 10,    /* Each receive takes one buffer. Otherwise it is multishot. */
-    OUTDATED = 1 << 11, /* The receive in the kernel began before that, and must be cancelled. */
+    OUTDATED = 1 << 11, /* The receive in the kernel must be replaced by a new one. */
+    RECEIVED = 1 << 12, /* The latest receive has delivered data. */
 };
 
 struct uring {
@@ -132,7 +133,7 @@ static bool start_recv(struct uring *u, struct io_stream *s)
     sqe_target(sqe, s);
     sqe->flags |= IOSQE_BUFFER_SELECT;
     sqe->buf_group = URING_GROUP;
-    s->state = (s->state | RECEIVING) & ~(uint32_t)(RECV_CANCELLED | OUTDATED);
+    s->state = (s->state | RECEIVING) & ~(uint32_t)(RECV_CANCELLED | OUTDATED | RECEIVED);
     return true;
 }
 
@@ -251,6 +252,7 @@ static void on_recv(struct uring *u, struct io_stream *s, int32_t res, uint32_t 
     }
     if (res > 0) {
         assert(data != NULL);
+        s->state |= RECEIVED;
         if (!(s->state & (CLOSING | ENDED))) s->events->on_data(s, data, (size_t)res);
         return;
     }
@@ -320,6 +322,13 @@ void io_stream_pace(struct io *io, struct io_stream *s)
     stream_queue(uring_of(io), s);
 }
 
+void io_stream_renew(struct io *io, struct io_stream *s)
+{
+    if (io->ops->kind != IO_URING || (~s->state & (RECEIVING | RECEIVED))) return;
+    s->state |= OUTDATED;
+    stream_queue(uring_of(io), s);
+}
+
 static void uring_stream_resume(struct io *io, struct io_stream *s)
 {
     s->state &= ~(uint32_t)PAUSED;
@@ -336,7 +345,8 @@ static void uring_stream_close(struct io *io, struct io_stream *s)
 static bool uring_stream_is_still(struct io *io, const struct io_stream *s)
 {
     (void)io;
-    return (s->state & ~(uint32_t)(RECV_CANCELLED | SEND_CANCELLED | PACED | OUTDATED)) == PAUSED;
+    const uint32_t marks = RECV_CANCELLED | SEND_CANCELLED | PACED | OUTDATED | RECEIVED;
+    return (s->state & ~marks) == PAUSED;
 }
 
 static void uring_stream_detach(struct io *io, struct io_stream *s)

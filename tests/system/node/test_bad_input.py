@@ -4,6 +4,7 @@ than before."""
 import contextlib
 import random
 import resource
+import signal
 import socket
 import struct
 import time
@@ -282,6 +283,28 @@ def test_resets_in_the_middle_of_commands(node):
         with contextlib.suppress(BlockingIOError):
             s.send(request[:draw.randrange(len(request))])
         s.close()
+
+
+@pytest.mark.parametrize("setup", SETUPS, ids=name_of)
+def test_a_reset_that_arrives_together_with_much_input(nodes, setup):
+    """io_uring's multishot receive misses such a reset. One client has a reply that fails, and the other has none."""
+    node = nodes.get(*setup)
+    unfinished = encode(["SET", "big", "x" * 700000])[:-10]
+    with node.client() as admin, many(node.port, 2) as clients:
+        for c in clients:
+            c.pipeline([("SET", "big", "x" * 4 * MB)] * 8)  # The socket's receive buffer grows.
+            c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            c.socket.setblocking(False)
+        node.signal(signal.SIGSTOP)
+        try:
+            for c, request in zip(clients, [unfinished, encode(["PING"]) + unfinished], strict=True):
+                c.socket.send(request)
+                let_pass(0.02, "the input reaches the node's socket")
+                c.close()
+        finally:
+            node.signal(signal.SIGCONT)
+        until(lambda: facts(admin)["connected_clients"] == "1", tell=lambda: admin.call("CLIENT", "LIST").decode())
+        admin.call("FLUSHALL")
 
 
 def test_half_closed_with_silenced_replies(node):
