@@ -6,6 +6,7 @@
 #include "shard/db/loan.h"
 #include "engines/txn/draft_priv.h"
 #include "shard/base/veto.h"
+#include "shard/exec/long_names.h"
 #include "shard/types/str.h"
 
 #define STRING_BYTES_MIN 1024u /* A shorter string may have an encoding that a change would lose. */
@@ -38,6 +39,8 @@ bool loan__prepare(struct draft *d, struct txn_key *k, const struct record *stor
 {
     bool only_reads = rq->spec->flags & CMD_READONLY;
     size_t bytes = value_bytes(stored);
+    /* The earlier effects may take any number of notes, and each costs a pass over the key. */
+    if (k->written && k->key.name.len > USUAL_NAME_BYTES) return false;
     if (k->partial.renamed != NULL || !is_reversible(stored, rq->spec) ||
         !inverse_is_affordable(rq, stored, k->partial.note_bytes) ||
         record_is_due(stored, k->overlay->shard->run.now_ms) || record_is_due(stored, now_ms))

@@ -4,6 +4,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
+#include "shard/exec/long_names.h"
 #include "shard/exec/shard.h"
 #include "shard/types/hash.h"
 #include "shard/types/set.h"
@@ -13,6 +14,7 @@
 #include "shard/types/zset.h"
 
 #define BATCH_ARGS_MAX 128u
+#define FEW_ARGS_MAX 16u
 
 /* ---- The inverse of each type */
 
@@ -283,9 +285,20 @@ static size_t most_bytes(const struct request *rq, const struct record *r)
     return m.bytes;
 }
 
-/* The buffer of the notes may be twice their size. */
+/* A write with no argument but its key pops one element. Others may go by a count or a range. */
+static bool takes_few_notes(const struct request *rq, const struct record *r)
+{
+    if (!(rq->spec->flags & CMD_WRITE) || rq->argc == 2) return true;
+    bool names_its_changes = record_type(r) == VALUE_HASH || record_type(r) == VALUE_STRING ||
+                             rq->spec->copy == COPIES_ELEMENTS || rq->spec->copy == COPIES_LENGTH;
+    return names_its_changes && rq->argc <= FEW_ARGS_MAX;
+}
+
+/* Each note compares the key when it is taken, and hashes and may log it when it is applied. The
+ * buffer of the notes may be twice their size. */
 bool inverse_is_affordable(const struct request *rq, const struct record *r, size_t earlier_bytes)
 {
+    if (r != NULL && record_key(r).len > USUAL_NAME_BYTES && !takes_few_notes(rq, r)) return false;
     struct work_memory memory = work_memory_for(r != NULL ? record_key(r) : BYTES_LIT(""));
     bool fits = work_memory_resize(&memory, 2 * (earlier_bytes + most_bytes(rq, r)));
     work_memory_release(&memory);

@@ -32,7 +32,8 @@ bool inverse_fits(const struct record *r);
 /* Returns true if the command changes nothing but elements, and so replaces no value. */
 bool inverse_exists(const struct cmd_spec *spec);
 struct request;
-/* Returns false if the notes of that request on r might not fit into the work budget beside others. */
+/* Returns false if the notes of that request on r might not fit into the work budget beside others,
+ * or if many of them might repeat a long key. */
 bool inverse_is_affordable(const struct request *rq, const struct record *r, size_t earlier_bytes);
 /* A command asks this before it removes `count` members of a set or sorted set that it does not log by
  * name. Returns false after an error reply if notes are kept, and the process has no room for them. */

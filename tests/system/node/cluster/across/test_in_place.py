@@ -10,6 +10,7 @@ from moonlib.groups import groups_of, in_sync
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon
 from moonlib.together import let_pass
+from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace
 
 A, B, C = apart()
@@ -204,3 +205,15 @@ def test_a_node_that_has_yet_to_join_refuses_a_script_like_a_command():
         c = node.client()
         for command in ["GET", "k"], ["EVAL", "return redis.call('GET', 'k')", 0]:
             assert c.call_raw(*command).startswith(b"-CLUSTERDOWN Hash slot not served")
+
+
+def test_an_undo_does_not_repeat_a_long_key_for_each_element(nodes):
+    key, fields = f"{{{B}}}" + "k" * 200_000, [f"field{i}" for i in range(2000)]
+    owner = nodes[1].connection
+    owner.call("HSET", key, *(word for field in fields for word in (field, "old")))
+    script = "for i = 1, 2000 do ARGV[2 * i], ARGV[2 * i + 1] = 'field' .. (i - 1), 'new' end " \
+             "redis.call('HSET', KEYS[1], unpack(ARGV, 2)) return redis.call('INCR', ARGV[1])"
+    undos, before = total(nodes, "undos"), cpu_seconds(owner)
+    assert owner.call("EVAL", script, 1, key, C) == 1
+    assert cpu_seconds(owner) - before < 0.2 and total(nodes, "undos") == undos + 1
+    assert set(owner.call("HVALS", key)) == {b"new"}

@@ -683,3 +683,23 @@ def test_an_abort_keeps_the_fields_that_have_expired_only_in_the_transaction(nod
         let_pass(0.01, "the fields expire")
         assert c.pipeline([("HSET", "timed", "new", 1), ("HGET", "timed", "field1"), ABORT]) == [1, None, b"OK"]
         assert c.call("DEBUG", "DIGEST-VALUE", "timed") == before
+
+
+NAMES = [f"name{i}" for i in range(3000)]
+PAIRS = [word for name in NAMES for word in (1, name)]
+FIELDS = [word for name in NAMES for word in (name, 1)]
+MANY_CHANGES = {
+    "TTLs of fields": (("HSET", *FIELDS), [("HPEXPIRE", 1_000_000, "FIELDS", len(NAMES), *NAMES)]),
+    "bit fields": (("SETRANGE", 100_000, "x"), [("BITFIELD", *[word for i in range(3000) for word in ("SET", "u8", 8 * i, 1)])]),
+    "a read after many changes": (("ZADD", *PAIRS), [("ZADD", *[word for name in NAMES for word in (2, name + "new")]), ("ZRANK", "name0")]),
+}
+
+
+@pytest.mark.parametrize("kind", MANY_CHANGES)
+def test_a_long_key_is_not_paid_for_each_element(a, kind):
+    key, (fill, commands) = "k" * 1_000_000, MANY_CHANGES[kind]
+    a.call(fill[0], key, *fill[1:])
+    digest, before = a.call("DEBUG", "DIGEST-VALUE", key), cpu_seconds(a)
+    replies = a.pipeline([BEGIN, *((name, key, *rest) for name, *rest in commands), ABORT])
+    assert cpu_seconds(a) - before < 0.5
+    assert not any(isinstance(reply, ReplyError) for reply in replies) and a.call("DEBUG", "DIGEST-VALUE", key) == digest
