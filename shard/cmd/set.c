@@ -1,6 +1,7 @@
 /* The commands that add, remove, test, sample and scan the members of one set, and SMOVE. Unions
  * and the like are in set_algebra.c. */
 #include "shard/types/set.h"
+#include "shard/base/minmax.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/scan_args.h"
@@ -272,6 +273,8 @@ static void draw_distinct(struct exec *x, const struct record *r, uint64_t count
 }
 
 #define POP_CHUNK 256u
+#define KEY_BYTES_PER_POPPED                                                                       \
+    16u /* Each record repeats the key, so a long key gets larger chunks. */
 
 struct popped {
     struct buf members; /* Each member is preceded by its length, a size_t. */
@@ -304,14 +307,15 @@ static bool draw_popped(struct exec *x, const struct record *r, uint64_t count, 
     }
 }
 
-/* Removes the members, and logs them in records of at most POP_CHUNK members. */
-static void remove_popped(struct exec *x, struct change *c, struct bytes members)
+/* Removes the members, and logs them in records of at most `chunk` members. */
+static void remove_popped(struct exec *x, struct change *c, struct bytes members, uint64_t chunk)
 {
-    struct bytes args[POP_CHUNK + 1] = {c->key.name};
+    struct bytes *args = arena_alloc(x->scratch, (chunk + 1) * sizeof *args);
+    args[0] = c->key.name;
     exec_log_group_begin(x);
     for (size_t at = 0; at < members.len;) {
         uint32_t n = 1;
-        for (; n <= POP_CHUNK && at < members.len; n++) {
+        for (; n <= chunk && at < members.len; n++) {
             memcpy(&args[n].len, members.data + at, sizeof args[n].len);
             args[n].data = members.data + at + sizeof args[n].len;
             at += sizeof args[n].len + args[n].len;
@@ -327,10 +331,11 @@ static void remove_popped(struct exec *x, struct change *c, struct bytes members
 static void pop_some(struct exec *x, struct change *c, uint64_t count)
 {
     struct popped p = {.members.tag = MEM_EXEC};
+    uint64_t chunk = min_u64(count, max_u64(POP_CHUNK, c->key.name.len / KEY_BYTES_PER_POPPED));
     if (draw_popped(x, c->e.record, count, &p) &&
-        exec_reserve(x, p.members.len + (count / POP_CHUNK + 1) * (c->key.name.len + 64))) {
+        exec_reserve(x, p.members.len + ((count - 1) / chunk + 1) * (c->key.name.len + 64))) {
         reply_set(x->reply, (int64_t)count);
-        remove_popped(x, c, buf_bytes(&p.members));
+        remove_popped(x, c, buf_bytes(&p.members), chunk);
         (void)exec_commit(x, c, NOTIFY_SET, "spop");
         changes_were(x, count);
     }

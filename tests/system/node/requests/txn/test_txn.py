@@ -691,6 +691,7 @@ FIELDS = [word for name in NAMES for word in (name, 1)]
 MANY_CHANGES = {
     "TTLs of fields": (("HSET", *FIELDS), [("HPEXPIRE", 1_000_000, "FIELDS", len(NAMES), *NAMES)]),
     "bit fields": (("SETRANGE", 100_000, "x"), [("BITFIELD", *[word for i in range(3000) for word in ("SET", "u8", 8 * i, 1)])]),
+    "a pop by chance": (("SADD", *range(100_000)), [("SPOP", 90_000)]),
     "a read after many changes": (("ZADD", *PAIRS), [("ZADD", *[word for name in NAMES for word in (2, name + "new")]), ("ZRANK", "name0")]),
 }
 
