@@ -46,7 +46,7 @@ static const char epilogue[] = "URL is one backup, or the folder or s3://bucket/
 struct restore {
     struct peer node;
     const char *urls[URLS_MAX], *at, *prefix, *workspace, *work_dir;
-    bool replaces, merges, approximates, data_only, skips_room, dry_run, yes;
+    bool replaces, merges, approximates, data_only, skips_room, dry_run, checks, yes;
     size_t count; /* The number of URLs. */
     struct repository *repositories;
     struct choice choice;  /* The chosen backups in the first repository. */
@@ -91,7 +91,13 @@ static bool deletes_keys(const struct restore *r)
 
 static bool checks_room(const struct restore *r)
 {
-    return (r->dry_run || deletes_keys(r)) && !r->skips_room;
+    return (r->dry_run ? r->checks : deletes_keys(r)) && !r->skips_room;
+}
+
+/* Only the backup's keys show what is in conflict. */
+static bool names_conflicts(const struct restore *r)
+{
+    return r->dry_run && (selection_is_some(&r->selection) || (r->merges && r->checks));
 }
 
 /* ---- Choosing the backup. */
@@ -807,8 +813,7 @@ static enum cli_exit run(struct restore *r)
     r->drops_definitions = r->replaces && takes_all(r);
     r->load = (struct load){.sink = r->target.sink,
                             .selection = &r->selection,
-                            /* Only the backup's keys show what is in conflict. */
-                            .is_dry = r->dry_run && (r->merges || selection_is_some(&r->selection)),
+                            .is_dry = names_conflicts(r),
                             .replaces = r->replaces,
                             .repeats = r->resumes,
                             .owns_rules = (r->target.mark & MARK_HAS_RULES) != 0,
@@ -858,6 +863,7 @@ static const char *fault_of(struct restore *r)
             (r->selection.list_file != NULL) >
         1)
         return "give only one of --match, --keys, --prefix and --workspace";
+    if (r->checks && r->skips_room) return "--check and --no-size-check exclude each other";
     return r->replaces && r->merges ? "--replace and --merge exclude each other" : NULL;
 }
 
@@ -877,7 +883,8 @@ enum cli_exit cli_restore(int argc, char **argv)
         {.name = "replace", .kind = ARGS_FLAG, .target = &r.replaces, .help = "first delete the target's keys, indexes and functions, or only the chosen keys"},
         {.name = "merge", .kind = ARGS_FLAG, .target = &r.merges, .help = "keep them, and add the keys that are missing"},
         {.name = "no-users", .kind = ARGS_FLAG, .target = &r.data_only, .help = "restore no users and no settings"},
-        {.name = "no-size-check", .kind = ARGS_FLAG, .target = &r.skips_room, .help = "do not check that the data fits the target"},
+        {.name = "check", .kind = ARGS_FLAG, .target = &r.checks, .help = "a dry run that also reads the backup, and checks that it fits the target"},
+        {.name = "no-size-check", .kind = ARGS_FLAG, .target = &r.skips_room, .help = "with --replace, do not check that the data fits the target"},
         {.name = "key-file", .kind = ARGS_TEXT, .target = &moon_key_file, .value = "FILE", .help = "keys of an encrypted backup (those of the target)"},
         {.name = "work-dir", .kind = ARGS_TEXT, .target = &r.work_dir, .value = "DIR", .help = "where the backup is unpacked (TMPDIR)"},
         {.name = "jobs", .kind = ARGS_U32, .target = &r.jobs, .min = 1, .max = JOBS_MAX, .help = "groups that are restored side by side (by CPUs and free memory)"},
@@ -887,6 +894,7 @@ enum cli_exit cli_restore(int argc, char **argv)
     struct args args = ARGS(USAGE, options, epilogue);
     enum cli_exit code;
     if (!args_read(&args, argc, argv, r.urls, URLS_MAX, &code)) return code;
+    r.dry_run |= r.checks;
     const char *fault = fault_of(&r);
     if (fault != NULL) return cli_fail(CLI_USAGE, NEXT_USAGE, "restore: %s", fault);
     char *key_file = moon_key_file != NULL ? realpath(moon_key_file, NULL) : NULL;

@@ -159,5 +159,5 @@ void selection_report(const struct selection *s, bool names_all)
             name_key("not in the backup", l->key);
     }
     if (!names_all && (s->conflicts > NAMED_MAX || missing > NAMED_MAX))
-        fputs("There are more: --dry-run names all.\n", stderr);
+        fputs("There are more: --check names all.\n", stderr);
 }

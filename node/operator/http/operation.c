@@ -226,8 +226,6 @@ static bool add_words(struct exchange *x, struct child *c, const struct action *
     if (is_plan && !(a->flags & ASKS))
         return http__refuse(x, 400, "The action \"%s\" has no dry run.", a->name);
     if (a->flags & ASKS) child_add(c, is_plan ? "--dry-run" : "--yes");
-    /* That check reads the whole backup, which outlasts a request. The restore itself makes it. */
-    if ((a->flags & BACKUP) && is_plan) child_add(c, "--no-size-check");
     if ((a->flags & BACKUP) && (a->flags & ASKS) && !add_restore_options(x, c)) return false;
     return add_target(x, c, a) && add_login(x, c);
 }

@@ -456,9 +456,9 @@ def test_a_backup_that_fails_its_trial_is_marked_and_replaced(tmp_path):
         with running(tmp_path, node, "--prove-every", "200ms") as run:
             soon(lambda: "proven:" in run.said() and age(node, "backup_proof_failed") == 0)
             assert run.stop() == 0 and "FAILED" in run.said() and os.path.exists(f"{bad}/DISPROVEN")
-        assert value_at(tmp_path / "b", target) == b"precious"
-        code, plan, _ = ctl("restore", bad, "--replace", "--dry-run", "-p", target.port)
-        assert code == 10 and "FAILED" in plan  # The dry run reads the backup, and finds the damage.
+        assert value_at(tmp_path / "b", target) == b"precious" and "FAILED" in done("restore", bad, "--replace", "--dry-run", "-p", target.port)
+        code, plan, _ = ctl("restore", bad, "--replace", "--check", "-p", target.port)
+        assert code == 10 and "FAILED" in plan
 
 
 def test_a_trial_that_cannot_run_raises_the_alert(tmp_path):

@@ -41,7 +41,7 @@ def replace(backup, node, *more):
 
 def assert_refused(backup, node, c, why, *more):
     c.call("SET", "a:mine", 1)
-    for dry in ((), ("--dry-run",)):
+    for dry in ((), ("--check",)):
         code, _, err = replace(backup, node, *more, *dry)
         assert c.call("GET", "a:mine") == b"1", err
         assert code == 5 and why in err and "The target is unchanged." in err, err
@@ -88,7 +88,7 @@ def test_only_the_deleted_keys_make_room(many):
         assert_refused(many, node, c, "its maxmemory is 22.0 MiB", "--prefix", "a:")
         assert_restored(many, node)
         assert_restored(many, node, "--prefix", "a:")
-        done("restore", many, "-p", node.port, "--merge", "--dry-run")
+        done("restore", many, "-p", node.port, "--merge", "--check")
 
 
 def test_keys_that_become_history_make_no_room(many):
@@ -103,10 +103,18 @@ def test_offload_and_eviction_make_room(many):
         assert_refused(many, node, c, "cannot evict or offload")
         for settings in (("maxmemory", "14mb"), ("maxmemory", "7mb", "maxmemory-policy", "allkeys-lru")):
             c.call("CONFIG", "SET", *settings)
-            code, _, err = replace(many, node, "--dry-run")
+            code, _, err = replace(many, node, "--check")
             assert code == 0 and "will evict keys" in err, err
         c.call("CONFIG", "SET", "maxmemory-policy", "noeviction", "disk-offload", "yes")
         assert_restored(many, node)
+
+
+@pytest.mark.parametrize("how", [(), ("--replace",), ("--merge",)], ids=str)
+def test_a_dry_run_only_shows_the_plan(how, tmp_path):
+    backup = backup_of(tmp_path, lambda c: c.call("SET", "k", os.urandom(MIB)))
+    max((path for path in backup.rglob("*") if path.is_file()), key=lambda path: path.stat().st_size).write_bytes(b"damaged")
+    with start_process() as node:
+        assert [ctl("restore", backup, "-p", node.port, *how, dry)[0] for dry in ("--dry-run", "--check")] == [0, 10]
 
 
 def test_each_primary_must_hold_its_part(many):
