@@ -20,7 +20,9 @@
 #define MAPPED_COPIES 5
 #define MAPPED_SLACK_BYTES (24u << 20) /* Measured: what the allocator maps beyond those. */
 #define OFFLOADED_KEY_BYTES 40         /* This stays in memory beside the name. */
-#define FREEING_S_MAX 60.0             /* Other clients may keep deleting. */
+#define OFFLOADED_NAME_BYTES_MAX 4096u
+#define OFFLOADED_ENGINE_BYTES_MAX (4u << 20)
+#define FREEING_S_MAX 60.0 /* Other clients may keep deleting. */
 #define NEXT_MEMORY "Give it more memory, add primaries, or restore fewer keys."
 
 /* One value, of those for which `need` is highest. */
@@ -123,10 +125,16 @@ static void weigh_large(struct scale *s, struct weight *slot)
                  bytes);
 }
 
+/* Mirrors what disk offload leaves alone (shard/offload/spill.c). */
 static bool stays_in_memory(const struct snapshot *v)
 {
-    return (v->type >= RDB_HASH_TIMES_1 && v->type <= RDB_HASH_LISTPACK_TIMES) ||
-           (v->type == RDB_MODULE && v->value.len > (4u << 20));
+    static const char *const modules[] = {"moongraph", "moonqueue", "moon-vset"};
+    for (size_t i = 0; i < COUNT_OF(modules); i++)
+        if (strcmp(v->module, modules[i]) == 0) return true;
+    if (v->file.key.len > OFFLOADED_NAME_BYTES_MAX) return true;
+    if (v->type == RDB_MODULE || v->type == RDB_ARRAY)
+        return v->value.len > OFFLOADED_ENGINE_BYTES_MAX;
+    return v->type >= RDB_HASH_TIMES_1 && v->type <= RDB_HASH_LISTPACK_TIMES;
 }
 
 static void weigh_key(struct scale *s, struct weight *slot)

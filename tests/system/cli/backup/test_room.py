@@ -109,6 +109,21 @@ def test_offload_and_eviction_make_room(many):
         assert_restored(many, node)
 
 
+NEVER_OFFLOADED = {
+    "queues": lambda i: [("MQ", "CREATE", i), ("MQ", "PUSH", i, "body", "v" * 500_000)],
+    "graphs": lambda i: [("GRAPH.QUERY", i, "CREATE (:N {text: '%s'})" % ("v" * 500_000))],
+    "vector sets": lambda i: [("VADD", i, "VALUES", 2, 1, 1, "e", "SETATTR", '{"text": "%s"}' % ("v" * 500_000))],
+    "long names": lambda i: [("SET", str(i) + "k" * 5000, "v" * 500_000)],
+}
+
+
+@pytest.mark.parametrize("kind", NEVER_OFFLOADED)
+def test_offload_makes_no_room_for_what_stays_in_memory(kind, tmp_path):
+    backup = backup_of(tmp_path, lambda c: [c.call(*command) for i in range(24) for command in NEVER_OFFLOADED[kind](i)])
+    with start_process(args=["--maxmemory", "7mb", "--disk-offload", "yes"]) as node, node.client() as c:
+        assert_refused(backup, node, c, "cannot evict or offload")
+
+
 @pytest.mark.parametrize("how", [(), ("--replace",), ("--merge",)], ids=str)
 def test_a_dry_run_only_shows_the_plan(how, tmp_path):
     backup = backup_of(tmp_path, lambda c: c.call("SET", "k", os.urandom(MIB)))
