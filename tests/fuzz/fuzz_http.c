@@ -52,7 +52,11 @@ static void as_command(struct bytes data, struct buf *wire)
     struct arena arena;
     arena_init(&arena);
     json_ref words = http_json_parse(data, &arena, NULL);
-    if (http_command_encode(words, true, wire, &command) == NULL)
+    struct http_pieces pieces = {.len = 0};
+    const char *why = http_command_encode(words, true, &pieces, &command);
+    for (struct buf piece = {.tag = MEM_CONN}; http_pieces_take(&pieces, &piece); buf_free(&piece))
+        buf_add_bytes(wire, buf_bytes(&piece));
+    if (why == NULL)
         assert(resp_value_skip(wire->data, wire->len) == (int64_t)wire->len);
     else
         assert(wire->len == 0);

@@ -4,9 +4,18 @@
 
 #include "node/core/commands.h"
 #include "shard/base/base64.h"
-#include "shard/resp/reply.h"
+#include "shard/base/minmax.h"
 
 #define BATCH_COMMANDS_MAX 10000u
+#define VALUE_GROWTH_BYTES 8u /* A parsed value is at most so much longer than its text. */
+
+size_t http_json_bytes(struct bytes text)
+{
+    size_t values = 1;
+    for (size_t i = 0; i < text.len; i++)
+        values += text.data[i] == ',' || text.data[i] == ':' || text.data[i] == '[';
+    return text.len + min_u64(text.len, VALUE_GROWTH_BYTES * values);
+}
 
 json_ref http_json_parse(struct bytes text, struct arena *arena, struct buf *why)
 {
@@ -27,20 +36,35 @@ bool http_json_is_true(json_ref object, const char *name)
     return member != NULL && *member == TAG_TRUE;
 }
 
-static bool read_argument(json_ref word, struct buf *out)
+/* Sets *out to a string in place, and to anything else in `scratch`. */
+static bool read_argument(json_ref word, struct buf *scratch, struct bytes *out)
 {
     char number[JSON_NUMBER_TEXT_MAX];
     json_ref encoded = json_get(word, "base64");
-    out->len = 0;
-    if (json_is(word, KIND_STRING))
-        buf_add_bytes(out, json_string_of(word));
-    else if (json_is(word, KIND_INTEGER))
-        buf_add(out, number, json_format_number(number, word));
+    bool ok = true;
+    scratch->len = 0;
+    if (json_is(word, KIND_INTEGER))
+        buf_add(scratch, number, json_format_number(number, word));
     else if (json_is(word, KIND_NUMBER))
-        buf_add(out, number, num_format_double(number, json_number(word)));
-    else
-        return json_is(encoded, KIND_STRING) && base64_decode(out, json_string_of(encoded));
-    return true;
+        buf_add(scratch, number, num_format_double(number, json_number(word)));
+    else if (!json_is(word, KIND_STRING))
+        ok = json_is(encoded, KIND_STRING) && base64_decode(scratch, json_string_of(encoded));
+    *out = json_is(word, KIND_STRING) ? json_string_of(word) : buf_bytes(scratch);
+    return ok;
+}
+
+static void add_header(struct http_pieces *out, char type, uint64_t count)
+{
+    char text[1 + NUM_I64_TEXT_MAX] = {type};
+    http_pieces_add(out, bytes_view(text, 1 + num_format_u64(text + 1, count)));
+    http_pieces_add(out, BYTES_LIT("\r\n"));
+}
+
+static void add_argument(struct http_pieces *out, struct bytes word)
+{
+    add_header(out, '$', word.len);
+    http_pieces_add(out, word);
+    http_pieces_add(out, BYTES_LIT("\r\n"));
 }
 
 /* Refuses commands that would switch the user without a login, or that do not get exactly one
@@ -56,7 +80,7 @@ static const char *why_refused(const struct http_command *c, bool lasting)
     return NULL;
 }
 
-const char *http_command_encode(json_ref words, bool lasting, struct buf *out,
+const char *http_command_encode(json_ref words, bool lasting, struct http_pieces *out,
                                 struct http_command *command_out)
 {
     uint32_t argc = json_is(words, KIND_ARRAY) ? json_count(words) : 0;
@@ -65,27 +89,25 @@ const char *http_command_encode(json_ref words, bool lasting, struct buf *out,
                   : NULL;
     const struct cmd_spec *spec = NULL;
     size_t start = out->len;
-    struct reply writer = {.out = out, .proto = 2};
-    struct buf word;
-    buf_init(&word, MEM_CONN);
-    reply_array(&writer, argc);
+    struct buf scratch = {.tag = MEM_CONN};
+    struct bytes word;
+    add_header(out, '*', argc);
     struct json_iter it;
     if (argc > 0) json_begin(&it, words, 0);
     for (uint32_t i = 0; why == NULL && json_next(&it); i++) {
-        if (!read_argument(it.value, &word))
+        if (!read_argument(it.value, &scratch, &word))
             why = "an argument is a string, a number or {\"base64\": \"…\"}";
-        if (i == 0) spec = commands_find(buf_bytes(&word));
-        if (i == 1 && spec != NULL && spec->subs_count > 0)
-            spec = commands_find_sub(spec, buf_bytes(&word));
-        reply_bulk(&writer, buf_bytes(&word));
+        if (i == 0) spec = commands_find(word);
+        if (i == 1 && spec != NULL && spec->subs_count > 0) spec = commands_find_sub(spec, word);
+        add_argument(out, word);
     }
-    buf_free(&word);
+    buf_free(&scratch);
     *command_out = (struct http_command){.name = "", .argc = argc};
     if (spec != NULL)
         *command_out = (struct http_command){commands_full_name(spec), argc, spec->traits,
                                              spec->flags & CMD_ONE_IN_MULTI};
     if (why == NULL) why = why_refused(command_out, lasting);
-    if (why != NULL) out->len = start;
+    if (why != NULL) http_pieces_cut(out, start);
     return why;
 }
 
@@ -128,7 +150,7 @@ bool http__select_db(struct exchange *x)
 static bool add_command(struct exchange *x, json_ref words, size_t index)
 {
     struct http_command command;
-    const char *why = http_command_encode(words, false, &x->upstream.out, &command);
+    const char *why = http_command_encode(words, false, &x->unsent, &command);
     return why == NULL || http__refuse(x, 400, "Nothing was run. Command %zu: %s.", index + 1, why);
 }
 
@@ -136,11 +158,10 @@ static void respond_with_replies(struct exchange *x, const char *before, size_t 
                                  const char *after)
 {
     struct resp_value reply;
-    /* The commands are encoded. The body would count against them when the worker admits them. */
+    /* The commands are encoded. Their JSON would count against them when the worker admits them. */
     x->json = NULL;
     arena_free(&x->json_arena);
     arena_init(&x->json_arena);
-    buf_free(&x->request.body);
     buf_add_bytes(&x->body, bytes_of(before));
     for (size_t i = 0; i < count && x->body.len <= HTTP_REPLIES_BYTES_MAX; i++) {
         if (!http__reply(x, &reply)) return;

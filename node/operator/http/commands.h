@@ -4,6 +4,7 @@
 #define MOON_NODE_OPERATOR_HTTP_COMMANDS_H
 
 #include "engines/json/text.h"
+#include "node/operator/http/pieces.h"
 
 struct http_command {
     const char *name;      /* The full name, such as "config|set"; empty for an unknown command. */
@@ -12,13 +13,10 @@ struct http_command {
 };
 /* Appends the command to `out` as RESP. `lasting` says that the connection can carry pushes.
  * Returns NULL, or the reason for refusing the command. */
-const char *http_command_encode(json_ref words, bool lasting, struct buf *out,
+const char *http_command_encode(json_ref words, bool lasting, struct http_pieces *out,
                                 struct http_command *command_out);
 /* Returns the memory that the parsed value can take. */
-static inline size_t http_json_bytes(struct bytes text)
-{
-    return 2 * text.len;
-}
+size_t http_json_bytes(struct bytes text);
 /* Parses a text that may begin with a byte order mark. The value is in the arena. On failure it returns NULL, and appends the reason
  * to `why` unless that is NULL. */
 json_ref http_json_parse(struct bytes text, struct arena *arena, struct buf *why);

@@ -50,6 +50,7 @@ struct exchange {
     json_ref json; /* The body of a POST, which is always an object. */
     struct arena json_arena;
     struct link upstream;      /* The connection to a worker, logged in as `who`. */
+    struct http_pieces unsent; /* The client's commands, which follow upstream.out. */
     int64_t deadline_ms;       /* The deadline for the worker's replies. */
     struct buf headers, body;  /* The response being built. */
     struct work_memory memory; /* See http__hold_input(). */
@@ -109,7 +110,7 @@ bool http__session_is_over(const struct exchange *x);
 enum http_admission { HTTP_ADMITTED, HTTP_DENIED, HTTP_PROTECTED, HTTP_UNAVAILABLE };
 /* Opens x->upstream as x->who. If it returns HTTP_UNAVAILABLE, it has sent the response. */
 enum http_admission http__connect(struct exchange *x);
-/* Sends the commands that were added to x->upstream and waits for one reply, which is valid
+/* Sends the commands that were added to x->upstream or x->unsent, and waits for one reply, which is valid
  * until the next call. Returns false if it has refused the request. */
 MUST_CHECK bool http__reply(struct exchange *x, struct resp_value *out);
 /* Works like http__reply(), but an error reply also refuses the request. */
@@ -131,8 +132,8 @@ void http__release(struct exchange *x);
  * HTTP_UNREADABLE describes. */
 #define HTTP_UNREADABLE                                                                            \
     "The reply is nested over 64 deep, or has a line over 64 KiB. Use a Redis client."
-struct pollfd http__upstream_events(const struct link *l);
-bool http__upstream_pump(struct link *l);
+struct pollfd http__upstream_events(const struct exchange *x);
+bool http__upstream_pump(struct exchange *x);
 int http__upstream_take(struct link *l, struct resp_value *out);
 
 /* ---- health.c. Appends INFO and, in a cluster, CLUSTER INFO. Returns false if it has refused

@@ -32,10 +32,19 @@ static int on_value(http_parser *p, const char *at, size_t len)
     return add_to_headers(p->data, true, at, len);
 }
 
+/* Takes the room for all of a body once a quarter has come, because doubling would overshoot. The
+ * parser's content_length is what follows these `len` bytes. */
+static void reserve_rest(struct http_request *r, size_t len)
+{
+    if ((r->parser.flags & F_CHUNKED) || r->parser.content_length > 3 * (r->body.len + len)) return;
+    (void)buf_room(&r->body, len + r->parser.content_length);
+}
+
 static int on_body(http_parser *p, const char *at, size_t len)
 {
     struct http_request *r = p->data;
     if (r->body.len + len > r->body_bytes_max) return 1;
+    reserve_rest(r, len);
     buf_add(&r->body, at, len);
     return 0;
 }

@@ -151,6 +151,7 @@ static bool read_body(struct exchange *x)
         (void)http__refuse(x, 400, "The body is not JSON: %.*s.", (int)why.len,
                            (const char *)why.data);
     buf_free(&why);
+    buf_free(&x->request.body);
     if (x->json == NULL) return false;
     return json_is(x->json, KIND_OBJECT) ||
            http__refuse(x, 400, "The body must be a JSON object, as {\"command\": [\"PING\"]}.");
@@ -197,6 +198,7 @@ bool http__exchange(struct http_stream *s)
     arena_free(&x.json_arena);
     buf_free(&x.body);
     buf_free(&x.headers);
+    http_pieces_cut(&x.unsent, 0);
     link_close(&x.upstream);
     http__release(&x);
     http_request_free(&x.request);

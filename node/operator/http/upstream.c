@@ -16,6 +16,7 @@
 #include "shard/rt/sock.h"
 
 #define READ_BYTES (16u << 10)
+#define WRITES_MAX 16u /* After so many, the replies are read. */
 #define FREE_BYTES (1u << 20)
 #define ESCAPE_BYTES 6u /* JSON writes a control character as \u0000. */
 #define PEER_CHECK_MS 500
@@ -145,19 +146,31 @@ enum http_admission http__connect(struct exchange *x)
     return (enum http_admission)greeting.items[0].integer;
 }
 
-struct pollfd http__upstream_events(const struct link *l)
+struct pollfd http__upstream_events(const struct exchange *x)
 {
-    return (struct pollfd){.fd = l->fd, .events = l->out.len > 0 ? POLLIN | POLLOUT : POLLIN};
+    bool has_output = x->upstream.out.len > 0 || x->unsent.len > 0;
+    return (struct pollfd){.fd = x->upstream.fd, .events = has_output ? POLLIN | POLLOUT : POLLIN};
+}
+
+static void send_some(struct exchange *x)
+{
+    struct buf *out = &x->upstream.out;
+    for (uint32_t i = 0; i < WRITES_MAX; i++) {
+        if (out->len == 0 && !http_pieces_take(&x->unsent, out)) return;
+        ssize_t n = write(x->upstream.fd, out->data, out->len);
+        if (n > 0) buf_consume(out, (size_t)n);
+        if (out->len > 0) return;
+        buf_free(out);
+    }
 }
 
 /* A partial reply is parsed again from its start each time. To keep the total cost linear, this
  * reads until the input has doubled, or has paused for about as long as a parse takes. */
-bool http__upstream_pump(struct link *l)
+bool http__upstream_pump(struct exchange *x)
 {
-    ssize_t n = l->out.len > 0 ? write(l->fd, l->out.data, l->out.len) : 0;
-    if (n > 0) buf_consume(&l->out, (size_t)n);
+    struct link *l = &x->upstream;
+    send_some(x);
     buf_consume(&l->in, l->used);
-    if (l->out.len == 0) buf_shrink(&l->out, READ_BYTES);
     if (l->in.len == 0) buf_shrink(&l->in, 4 * READ_BYTES);
     l->used = 0;
     size_t before = l->in.len;
@@ -165,7 +178,7 @@ bool http__upstream_pump(struct link *l)
     do {
         if (l->in.len > HTTP_REPLIES_BYTES_MAX) return l->in.len > before;
         uint8_t *room = buf_room(&l->in, READ_BYTES);
-        n = read(l->fd, room, l->in.cap - l->in.len);
+        ssize_t n = read(l->fd, room, l->in.cap - l->in.len);
         if (n <= 0) return l->in.len > before || (n < 0 && errno == EAGAIN);
         l->in.len += (size_t)n;
     } while (l->in.len < 2 * before &&
@@ -241,7 +254,7 @@ void http__release(struct exchange *x)
 
 static bool wait_for_input(struct exchange *x)
 {
-    struct pollfd p = http__upstream_events(&x->upstream);
+    struct pollfd p = http__upstream_events(x);
     int ready = http__poll(&p, 1, http__now_ms() + PEER_CHECK_MS);
     if (ready < 0) return http__refuse(x, 503, "The node is stopping.");
     /* The client has disconnected. Closing the connection to the worker then cancels a blocked
@@ -251,7 +264,7 @@ static bool wait_for_input(struct exchange *x)
         return http__refuse(x, 504,
                             "The node did not answer in time; the commands may have run. Those "
                             "that wait long need the WebSocket.");
-    if (http__upstream_pump(&x->upstream))
+    if (http__upstream_pump(x))
         return http__affords(x) ||
                http__refuse(x, 503, HTTP_NO_MEMORY " The commands may have run.");
     if (x->upstream.in.len > HTTP_REPLIES_BYTES_MAX) return http__refuse_large_reply(x);

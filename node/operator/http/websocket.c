@@ -100,7 +100,7 @@ static void read_node(struct websocket *ws)
 {
     struct link *upstream = &ws->x->upstream;
     struct resp_value value;
-    bool is_open = http__upstream_pump(upstream);
+    bool is_open = http__upstream_pump(ws->x);
     if (!http__affords(ws->x)) {
         close_with(ws, TOO_BIG, HTTP_NO_MEMORY);
     } else if (is_open) {
@@ -135,7 +135,7 @@ static void pass_on_message(struct websocket *ws)
     struct awaited *a = &ws->queue[(ws->head + ws->count++) % QUEUE_MAX];
     a->confirmed = 0;
     a->refusal =
-        http_command_encode(json_get(message, "command"), true, &ws->x->upstream.out, &a->command);
+        http_command_encode(json_get(message, "command"), true, &ws->x->unsent, &a->command);
     /* The node ignores a second MONITOR without a reply. */
     if (ws->monitors && a->command.argc == 1 && (a->command.traits & TRAIT_MONITORS))
         a->refusal = "MONITOR is already on";
@@ -179,7 +179,7 @@ static void take_frame(struct websocket *ws, const struct ws_frame *frame)
 /* Commands that the node does not read yet wait in the client's socket. */
 static bool has_room(const struct websocket *ws)
 {
-    return ws->count < QUEUE_MAX && ws->x->upstream.out.len < KEEP_BYTES;
+    return ws->count < QUEUE_MAX && ws->x->unsent.len < KEEP_BYTES;
 }
 
 static void take_frames(struct websocket *ws)
@@ -214,7 +214,7 @@ static void relay(struct websocket *ws)
             pinged_ms = http__now_ms();
         }
         struct pollfd fds[] = {{.fd = x->stream->fd, .events = has_room(ws) ? POLLIN : POLLRDHUP},
-                               http__upstream_events(&x->upstream)};
+                               http__upstream_events(x)};
         if (http__poll(fds, 2, http__now_ms() + SESSION_CHECK_MS) < 0)
             close_with(ws, GOING_AWAY, "The node is stopping.");
         else if (fds[0].revents != 0 && !http__receive(x->stream, 0))

@@ -102,3 +102,22 @@ def test_a_body_does_not_count_against_its_own_command():
         tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
         assert node.admin.ask("/api/v1/command", {"command": ["SET", "k", "x" * 4_000_000]}, basic("u", "p")).status == 200
         assert tenant.client().call("STRLEN", "k") == 4_000_000
+
+
+@pytest.mark.parametrize(("count", "size"), [(1, 6_500_000), (10_000, 1000)])
+def test_a_command_can_take_what_the_manual_says(count, size):
+    with start_with_admin() as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        values = [(f"{i}," * size)[:size] for i in range(count)]
+        assert node.admin.ask("/api/v1/command", {"command": ["MSET", *(word for value in values for word in ("k", value))]}, basic("u", "p")).body == {"reply": {"status": "OK"}}
+        assert tenant.client().call("GET", "k") == values[-1].encode()
+
+
+def test_a_full_batch_of_small_commands_passes_on_a_nearly_full_node():
+    with start_with_admin(shards=2, args=["--maxmemory", "128mb", "--save", ""], prefix=in_container(LIMIT)) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(NEIGHBOURS_KEYS)])) == {0}
+        commands = [["HSET", i, "a", "x" * 100, "b", i] for i in range(10_000)]
+        assert node.admin.ask("/api/v1/batch", {"commands": commands}, basic("u", "p")).body == {"replies": [2] * 10_000}

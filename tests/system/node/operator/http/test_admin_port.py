@@ -371,6 +371,15 @@ def test_a_websocket_is_one_connection(admin):
         assert close_code(ws) == 1003
 
 
+def test_a_refused_message_leaves_nothing_among_the_unsent_commands(admin):
+    with open_socket(admin) as ws:
+        messages = [["SET", "k", "a" * 20_000], ["SET", "k", "b" * 50_000, None], ["APPEND", "k", "c" * 20_000]]
+        ws.sock.sendall(b"".join(websocket.ABNF.create_frame(json.dumps({"command": words}), websocket.ABNF.OPCODE_TEXT).format() for words in messages))
+        first, refused, last = (json.loads(ws.recv())["reply"] for _ in messages)
+        assert (first, last) == (OK, 40_000) and "an argument is" in refused["error"]
+        assert admin.call("GET", "k") == "a" * 20_000 + "c" * 20_000
+
+
 def test_monitor_over_a_websocket(admin):
     with open_socket(admin) as ws:
         assert say(ws, "MONITOR") == [{"reply": OK}]
