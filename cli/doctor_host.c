@@ -94,7 +94,7 @@ static void check_kernel(void)
                   "Linux %.*s", (int)strcspn(release, "\n"), release);
     if (huge[0] != 0)
         doctor_report("huge pages", warn_if(strstr(huge, "[always]") != NULL),
-                      "They waste memory and cause pauses: echo madvise > "
+                      "Moon turns them off, so vector indexes get none: echo madvise > "
                       "/sys/kernel/mm/transparent_hugepage/enabled",
                       "%.*s", (int)strcspn(huge, "\n"), huge);
     double overcommit = number_behind(text_of("/proc/sys/vm", "overcommit_memory"), "");

@@ -18,14 +18,19 @@ MOCK = """mount -t tmpfs mock /sys/fs/cgroup && mkdir /sys/fs/cgroup/memory &&
 echo "$0" > /sys/fs/cgroup/memory.max && echo "$0" > /sys/fs/cgroup/memory/memory.limit_in_bytes && exec "$@" """
 
 
+def with_mocks(script, value):
+    """Returns the prefix of a command that the script starts in a mount namespace of its own. The value is the script's $0."""
+    prefix = ["unshare", "--map-root-user", "--mount", "--propagation", "private", "sh", "-c", script, str(value)]
+    if subprocess.run([*prefix, "true"], check=False).returncode != 0:
+        raise unittest.SkipTest("this user may not make a mount namespace")
+    return prefix
+
+
 def in_container(limit_bytes):
     """Returns the prefix of a command that believes in this limit."""
     if is_sanitized():
         raise unittest.SkipTest("a sanitizer keeps freed memory resident")
-    prefix = ["unshare", "--map-root-user", "--mount", "--propagation", "private", "sh", "-c", MOCK, str(limit_bytes)]
-    if subprocess.run([*prefix, "true"], check=False).returncode != 0:
-        raise unittest.SkipTest("this user may not make a mount namespace")
-    return prefix
+    return with_mocks(MOCK, limit_bytes)
 
 
 def peak_bytes(server):

@@ -73,6 +73,8 @@ struct bytes config__warnings(void);
 
 /* Daemonizes the process if the settings ask for it (process.c). */
 void config__settle_background(void);
+/* Applies disable-thp. */
+void config__settle_huge_pages(void);
 
 /* ---- Rewriting the configuration file (config_file.c) */
 

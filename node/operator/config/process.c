@@ -1,6 +1,8 @@
 /* node/operator/config/process.c: the settings of the process: how it starts and stops, and which risky
  * commands it allows. They are parsed at startup and by CONFIG SET. */
+#include <stdio.h>
 #include <stdlib.h>
+#include <sys/prctl.h>
 #include <unistd.h>
 
 #include "node/core/background.h"
@@ -30,6 +32,30 @@ void config__settle_background(void)
         config__warn("'daemonize yes' has no effect: the container would end");
     else
         background_begin();
+}
+
+static bool disables_thp;
+
+static bool has_huge_pages_always(void)
+{
+    char modes[64];
+    FILE *f = fopen("/sys/kernel/mm/transparent_hugepage/enabled", "re");
+    if (f == NULL) return false;
+    bool always = fgets(modes, sizeof modes, f) != NULL && strstr(modes, "[always]") != NULL;
+    (void)fclose(f);
+    return always;
+}
+
+/* A kernel that gives huge pages unasked keeps the heap's free pages resident, and takes back those
+ * that were released. That uses up a container's margin. Vector indexes ask for theirs, so in the
+ * mode `madvise` they stay on. */
+void config__settle_huge_pages(void)
+{
+    if (disables_thp && has_huge_pages_always() &&
+        prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) != 0)
+        config__warn(
+            "cannot turn off transparent huge pages, so the process takes more memory. Set "
+            "/sys/kernel/mm/transparent_hugepage/enabled to madvise");
 }
 
 /* Checks a title template. Each opening brace must be closed, and must enclose a known name such
@@ -133,7 +159,7 @@ static const struct directive rows[] = {
     U32("shutdown-timeout", config.shutdown_timeout_s, "10", 0, INT32_MAX, LIVE),
     {.name = "shutdown-on-sigint", .type = CONFIG_LIST, .preset = "default", .parse = parse_sigint, .print = print_sigint},
     {.name = "shutdown-on-sigterm", .type = CONFIG_LIST, .preset = "default", .parse = parse_sigterm, .print = print_sigterm},
-    FLAG("disable-thp", "yes", FIXED),
+    BOOL("disable-thp", disables_thp, "yes", START, FIXED),
     WORDS("locale-collate", "", NONE),
     WORDS("ignore-warnings", "", NONE),
     FLAG("extended-redis-compatibility", "no", NONE),

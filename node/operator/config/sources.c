@@ -375,6 +375,7 @@ bool config_load(int argc, char **argv, struct buf *why)
         (void)printf("configuration is good\n");
         exit(0);
     }
+    config__settle_huge_pages();
     /* Forking must happen before any thread exists. */
     if (!config.check_log) config__settle_background();
     config__start();

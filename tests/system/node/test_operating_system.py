@@ -10,8 +10,9 @@ import subprocess
 
 import pytest
 
+from moonlib.container import with_mocks
 from moonlib.resp import Client
-from moonlib.server import ROOT, moon_binary, start_moon
+from moonlib.server import ROOT, moon_binary, start_moon, start_process
 from moonlib.service import FORBIDDEN, Notified, filtered
 from moonlib.together import let_pass, of_threads, until
 
@@ -155,6 +156,15 @@ def test_a_small_maxmemory_is_for_data(fsync):
 def test_an_empty_node_uses_little():
     with start_moon(shards=8) as node, node.client() as c:
         assert int(info(c, "memory")["used_memory"]) < 8 * MIB
+
+
+@pytest.mark.parametrize(("modes", "setting", "enabled"),
+                         [("[always] madvise never", "yes", 0), ("[always] madvise never", "no", 1), ("always [madvise] never", "yes", 1)])
+def test_huge_pages_that_come_unasked_are_turned_off(modes, setting, enabled):
+    prefix = with_mocks('mount -t tmpfs mock /sys/kernel/mm && mkdir /sys/kernel/mm/transparent_hugepage && '
+                        'echo "$0" > /sys/kernel/mm/transparent_hugepage/enabled && exec "$@"', modes)
+    with start_process(prefix=prefix, args=["--disable-thp", setting]) as node:
+        assert f"THP_enabled:\t{enabled}" in pathlib.Path(f"/proc/{node.pid}/status").read_text("ascii")
 
 
 def test_lcs_of_long_texts_takes_little():
