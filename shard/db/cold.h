@@ -49,7 +49,8 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 
 /* Returns false if the key's value is on disk, and reads it once memory allows. It then stays in
  * memory as long as the caller asks again every few milliseconds, so a caller that waits for many
- * keys eventually has all of them at once. */
+ * keys eventually has all of them at once. If the process cannot hold so many, it returns true for the
+ * rest, and each is loaded when it is used, which blocks. */
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key);
 /* The same for a value that the caller can go on without. It never takes more than a share of the free memory. */
 bool db_read_ahead(const struct keyspace *ks, const struct db_key *key);

@@ -275,7 +275,7 @@ enum rc shard_apply(struct shard *s, const struct journal_record *record, struct
     struct arena_mark mark = arena_mark(&s->scratch);
     enum rc rc = apply_command(s, &r, &u, why);
     arena_rewind(&s->scratch, mark);
-    if (!s->tx.open) db_keep_up(s->ks, 0);
+    db_keep_up(s->ks, 0);
     return rc;
 }
 

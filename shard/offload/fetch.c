@@ -296,6 +296,7 @@ bool fetch__in_background(struct db_tier *plug, const struct db_key *key, bool i
     if (f != NULL) f->is_wanted = true;
     if (r == NULL || !record_is_cold(r)) return true;
     if (f != NULL && f->waiting != NULL) return false;
+    if (is_needed && all->is_spent) return true;
     if (all->background_bytes - (is_needed ? all->extra_bytes : 0) >= background_share(t)) {
         if (!all->has_put_off || all->has_changed) reactor_wake(&t->shard->reactor);
         all->has_put_off = true;
@@ -331,6 +332,7 @@ static void release_pins(struct tier *t, bool (*is_done)(const struct tier_fetch
         *link = p->next;
         count_pin(&t->fetches, p, 0);
         t->fetches.extra_bytes = 0;
+        t->fetches.is_spent = false;
         tier_unpin(t, p);
         mem_free(MEM_EXEC, p, sizeof(struct background_pin));
     }
@@ -351,8 +353,11 @@ void fetch__sweep(struct timer *timer)
     release_pins(t, is_unwanted);
     /* Work that kept asking for all its values, and got no new one, needs more of them at once. */
     if (all->has_stalled && all->background_reads == 0 && !all->has_loaded &&
-        all->background_bytes == before)
+        all->background_bytes == before) {
         all->extra_bytes = before;
+        all->is_spent =
+            before > 0 && !headroom_has((size_t)before * t->shard->count + headroom_reserve());
+    }
     all->has_put_off = all->has_stalled = all->has_loaded = false;
     for (struct tier_pin *p = all->lingering; p != NULL; p = p->next)
         p->fetch->is_wanted = false;

@@ -27,6 +27,7 @@ struct fetches {
     uint32_t background_reads;
     /* Since the last sweep, a background read has been put off, work has waited for such a one, and one has ended. */
     bool has_put_off, has_stalled, has_loaded;
+    bool is_spent;    /* Work waits for more values than the process can hold at once. */
     bool has_changed; /* A pinned value has been opened for a change. */
 };
 

@@ -462,7 +462,6 @@ static bool apply_batch(struct flow_worker *fw, uint32_t flow)
     for (uint32_t i = 0; i < count && db_grown_bytes(s->ks) < grown_max && !awaits_freeing(s); i++)
         apply_alone(fw, flow, &groups[i]);
     shard_tx_end(s);
-    if (unlikely(db_grown_bytes(s->ks) >= grown_max)) db_keep_up(s->ks, 0);
     return true;
 }
 

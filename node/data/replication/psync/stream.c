@@ -159,12 +159,18 @@ static bool skip_step(struct upstream *u, const struct step *s)
     return false;
 }
 
-/* Neither freeing nor offloading can run during a slice. */
+/* Freeing and background offloading cannot run during a slice. */
 static bool awaits_memory(const struct worker *w, int64_t data_max)
 {
     static uint64_t freeing_since_ms;
     if (shard_awaits_freeing(&w->shard, &freeing_since_ms)) return true;
     return unlikely(db_tier(w->shard.ks) != NULL) && mem_thread_data_bytes() > data_max;
+}
+
+static void keep_up(void)
+{
+    for (uint32_t i = 0; i < node.shards; i++)
+        db_keep_up(node.workers[i]->shard.ks, 0);
 }
 
 static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg)
@@ -184,10 +190,9 @@ static enum job_result run_steps(struct worker *w, struct upstream *u, void *arg
         const struct step *step = &steps[r->done++];
         enum rc rc = run_step(w, step);
         lost |= rc != RC_OK && (rc != RC_INVALID || !skip_step(u, step));
+        if (unlikely(db_tier(w->shard.ks) != NULL) && mem_thread_data_bytes() > data_max) keep_up();
     } while (w->cross.in_tx || (!lost && r->done < ready && !awaits_memory(w, data_max) &&
                                 clock_ticks_to_ns(w->shard.ticks - begin_ticks) < SLICE_NS));
-    for (uint32_t i = 0; i < node.shards && mem_thread_data_bytes() > data_max; i++)
-        db_keep_up(node.workers[i]->shard.ks, 0);
     const struct step *last = &steps[r->done - 1];
     backlog_lock();
     assert(backlog.relays && u->offset == backlog.ring.end);
