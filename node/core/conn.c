@@ -253,6 +253,7 @@ static void on_gone(struct io_stream *s)
     struct conn *c = container_of(s, struct conn, stream);
     secure_free(c);
     work_memory_release(&c->unread);
+    account_set_charge(&c->in_socket, 0, 0);
     buf_free(&c->in);
     buf_free(&c->out);
     while (c->pieces != NULL)
@@ -1160,6 +1161,8 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
+    if (!may_keep_input(c, conn__charge_socket(c))) drop_input(c);
+    if (c->flags & CONN_CLOSING) return;
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
     if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&

@@ -12,6 +12,7 @@
 
 #include "node/core/module.h"
 #include "node/core/session.h"
+#include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/buf.h"
 #include "shard/exec/spec.h"
@@ -199,6 +200,7 @@ struct conn {
     /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
     size_t skipped_bytes;
     int64_t skipped_args;
+    struct account_charge in_socket; /* See conn__charge_socket(). */
     struct buf preface; /* See conn_push_first(). */
     char peer[64], local[64];
 };

@@ -174,15 +174,28 @@ void conn_pace_early(struct conn *c)
     if (c->stream.fd >= 0) io_stream_pace(c->io, &c->stream);
 }
 
+static bool pays_for_socket(const struct conn *c)
+{
+    return c->stream.fd >= 0 && account_quota(c->unread.tenant) != 0 &&
+           memory_budget.process_bytes < machine_memory_bytes();
+}
+
 /* A container is also charged for what waits in a socket, which can be megabytes. So a workspace's
- * unread replies stay in the process, where they count toward its limit. */
+ * unread replies stay in the process, where they count toward its limit, and its waiting requests
+ * stay with the client. */
 void conn_pace(struct conn *c)
 {
     if (c->unread.tenant == 0 || c->stream.fd < 0) return;
     io_stream_pace(c->io, &c->stream);
-    if (account_quota(c->unread.tenant) != 0 &&
-        memory_budget.process_bytes < machine_memory_bytes())
-        sock_keep_little_unsent(c->stream.fd);
+    if (pays_for_socket(c)) sock_keep_buffers_small(c->stream.fd);
+}
+
+size_t conn__charge_socket(struct conn *c)
+{
+    bool counts = (c->flags & CONN_RECV_PAUSED) && pays_for_socket(c);
+    size_t bytes = counts ? sock_unread_bytes(c->stream.fd) : 0;
+    account_set_charge(&c->in_socket, c->unread.tenant, bytes);
+    return bytes;
 }
 
 static bool has_just_read(const struct conn *c)

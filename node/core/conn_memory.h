@@ -4,6 +4,7 @@
 #define MOON_NODE_CORE_CONN_MEMORY_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 uint64_t machine_memory_bytes(void);
@@ -24,5 +25,7 @@ struct conn;
 void conn_pace(struct conn *c);
 /* The same for a connection that enters a workspace with its next request. */
 void conn_pace_early(struct conn *c);
+/* Charges c's workspace for the input that waits in c's paused socket, and returns its size. */
+size_t conn__charge_socket(struct conn *c);
 
 #endif

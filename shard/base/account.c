@@ -95,6 +95,13 @@ void account__charge(struct account *a, int64_t bytes)
         heavy_count += is_heavy - atomic_exchange(&a->is_heavy, is_heavy);
 }
 
+void account_set_charge(struct account_charge *c, uint64_t tenant, size_t bytes)
+{
+    account__charge(c->account, -(int64_t)c->bytes);
+    *c = (struct account_charge){bytes > 0 ? account__of(tenant) : NULL, bytes};
+    account__charge(c->account, (int64_t)bytes);
+}
+
 struct account *account__nobodys(void)
 {
     return &nobodys;

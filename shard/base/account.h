@@ -38,6 +38,13 @@ static inline uint64_t account_payer(void)
  * what counts toward the quota itself. mem.c defines it. */
 void account_disown(void *p, size_t bytes);
 
+/* A charge for memory that the allocator does not hand out. It starts zeroed, and must end at 0 bytes. */
+struct account_charge {
+    struct account *account;
+    size_t bytes;
+};
+void account_set_charge(struct account_charge *c, uint64_t tenant, size_t bytes);
+
 /* Returns the workspace's limit when memory is plentiful, or 0 if it has no quota. */
 uint64_t account_limit(uint64_t tenant);
 void account_set_quota(uint64_t tenant, uint64_t bytes);

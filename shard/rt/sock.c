@@ -25,6 +25,7 @@
 
 #define WAIT_STEP_MS 10u
 #define UNSENT_BYTES (16 << 10)
+#define UNREAD_BYTES (128 << 10)
 
 static void set_int(int fd, int level, int name, int value)
 {
@@ -210,9 +211,16 @@ bool sock_is_broken(int fd)
     return poll(&p, 1, 0) > 0 && (p.revents & (POLLHUP | POLLERR));
 }
 
-void sock_keep_little_unsent(int fd)
+void sock_keep_buffers_small(int fd)
 {
     set_int(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES);
+    set_int(fd, SOL_SOCKET, SO_RCVBUF, UNREAD_BYTES / 2); /* The kernel doubles it. */
+}
+
+size_t sock_unread_bytes(int fd)
+{
+    int bytes = 0;
+    return ioctl(fd, FIONREAD, &bytes) == 0 ? (size_t)bytes : 0;
 }
 
 void sock_set_nodelay(int fd)
