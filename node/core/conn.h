@@ -201,7 +201,7 @@ struct conn {
     size_t skipped_bytes;
     int64_t skipped_args;
     struct account_charge in_socket; /* See conn__charge_socket(). */
-    struct buf preface; /* See conn_push_first(). */
+    struct buf preface;              /* See conn_push_first(). */
     char peer[64], local[64];
 };
 

@@ -21,6 +21,7 @@
 #define SPARED_MAX 2048u /* A command with more arguments than this never causes eviction. */
 /* The most that an element takes in a value beyond its bytes, for each of its arguments. */
 #define ARGUMENT_BYTES 32
+#define LARGE_WRITE_BYTES (256 << 10)
 #define SECOND_NS UINT64_C(1000000000)
 
 /* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
@@ -267,6 +268,47 @@ static bool may_be_padded(struct exec *x)
     return type == VALUE_NONE || type == VALUE_STRING;
 }
 
+/* ---- Large writes on several shards may each fit alone. Together they may take a workspace only
+ * as far above its quota as history may. */
+
+static _Thread_local struct {
+    bool is_running;                 /* This thread is in workspace__run_within_quota(). */
+    struct workspace_totals *totals; /* Not NULL if `bytes` are part of its arriving_bytes. */
+    int64_t bytes;
+} arriving;
+
+/* Announces what the running write will add. Returns that, with what those on other shards will. */
+static int64_t announce(const struct workspace *ws, int64_t bytes)
+{
+    if (!arriving.is_running) return bytes;
+    int64_t more = bytes - arriving.bytes;
+    arriving.totals = ws->totals;
+    arriving.bytes = bytes;
+    return atomic_fetch_add(&ws->totals->arriving_bytes, more) + more;
+}
+
+static void end_arrival(void)
+{
+    if (unlikely(arriving.totals != NULL)) arriving.totals->arriving_bytes -= arriving.bytes;
+    memset(&arriving, 0, sizeof arriving);
+}
+
+bool workspace__takes_result(const struct shard *s, struct bytes scope, int64_t bytes)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    return ws == NULL || workspace_keys_may_exceed(s, scope, announce(ws, bytes));
+}
+
+static bool fits_beside_others(struct exec *x, const struct workspace *ws, int64_t bytes)
+{
+    if (bytes < LARGE_WRITE_BYTES) return true;
+    int64_t all = announce(ws, (int64_t)slab_good_size((size_t)bytes));
+    return workspace_keys_may_exceed(x->shard, scope_bytes(&ws->def.scope), all) ||
+           workspace_admits(ws, (struct workspace_usage){.bytes = all}, x->reply);
+}
+
+/* ---- Admitting a write */
+
 struct admitted {
     const struct workspace *workspace; /* NULL if the write runs on credit. */
     bool owes_keys;                    /* The workspace has to evict keys after the write. */
@@ -292,7 +334,8 @@ static bool fits(struct exec *x, struct admitted *out)
     if (!fits_process(ws, x->reply)) return false;
     out->workspace = ws;
     /* Most writes fit even if all their keys are new. */
-    if (workspace_exceeded(ws, growth) == QUOTAS) return fits_at_worst(x, ws, growth.bytes);
+    if (likely(growth.bytes < LARGE_WRITE_BYTES) && workspace_exceeded(ws, growth) == QUOTAS)
+        return fits_at_worst(x, ws, growth.bytes);
     int64_t added_bytes = growth.bytes;
     look_at_keys(x, at, &growth);
     growth.keys += companions;
@@ -308,7 +351,8 @@ static bool fits(struct exec *x, struct admitted *out)
     while (workspace_exceeded(ws, growth) != QUOTAS && may_evict(x, ws, growth) &&
            evict_own_key(x, ws))
         continue;
-    return workspace_admits(ws, growth, x->reply) && fits_at_worst(x, ws, growth.bytes);
+    return workspace_admits(ws, growth, x->reply) && fits_at_worst(x, ws, growth.bytes) &&
+           fits_beside_others(x, ws, growth.bytes);
 }
 
 bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
@@ -340,21 +384,27 @@ static bool drops_graph_index(struct exec *x)
            x->spec == commands_find(BYTES_LIT("GRAPH.QUERY")) && exec_peek(x, &x->key) != NULL;
 }
 
+static void run_admitted(struct exec *x, const struct admitted *a)
+{
+    struct shard *s = x->shard;
+    shard_note_tenant_write(s, true);
+    exec_run_under_veto(x, x->spec->run);
+    shard_note_tenant_write(s, false);
+    while (a->owes_keys && is_over_quota(a->workspace) && evict_own_key(x, a->workspace))
+        continue;
+    if (a->workspace != NULL) workspace_renew_credit(a->workspace->totals);
+}
+
 void workspace__run_within_quota(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
     struct admitted a = {NULL, false};
+    arriving.is_running = true;
     (void)veto_lift(); /* Keys may be evicted. */
-    if (!is_under_way && !drops_graph_index(x) && !fits(x, &a)) return;
-    struct shard *s = x->shard;
-    shard_note_tenant_write(s, true);
-    exec_run_under_veto(x, x->spec->run);
-    shard_note_tenant_write(s, false);
-    while (a.owes_keys && is_over_quota(a.workspace) && evict_own_key(x, a.workspace))
-        continue;
-    if (a.workspace != NULL) workspace_renew_credit(a.workspace->totals);
+    if (is_under_way || drops_graph_index(x) || fits(x, &a)) run_admitted(x, &a);
+    end_arrival();
 }
 
 static bool is_far_over(const struct shard *s, const struct workspace *ws, int64_t bytes)

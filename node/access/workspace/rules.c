@@ -160,7 +160,7 @@ static bool may_grow_aside(const struct cmd_spec *spec)
 void workspace__init_rules(void)
 {
     assert(commands_count() <= COUNT_OF(confined));
-    store_has_room = workspace_keys_may_exceed;
+    store_has_room = workspace__takes_result;
     workspace_takes_leases = workspace__takes_leases;
     store_takes_value = workspace__takes_value;
     for (uint32_t id = 0; id < commands_count(); id++) {

@@ -82,6 +82,8 @@ bool workspace__is_operation(const struct cmd_spec *spec);
 bool workspace__take_operation(const struct workspace *ws, uint64_t now_ns);
 /* Runs the registered command with x->spec->id, unless it would exceed the KEYS or BYTES quota. */
 cmd_run workspace__run_within_quota;
+/* Returns true if that command may store a computed value that adds `bytes`. */
+bool workspace__takes_result(const struct shard *s, struct bytes scope, int64_t bytes);
 /* Runs a command that needs a little memory to use stored data, such as XREADGROUP, unless the
  * workspace is far over its BYTES quota. */
 cmd_run workspace__run_unless_far_over;

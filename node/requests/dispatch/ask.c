@@ -331,6 +331,7 @@ static void list_query(struct question *q, const struct call *c)
     if (all->joining != NULL && all->joining->running.facts.client == conn->id) {
         q->running.facts = all->joining->running.facts;
         if (all->joining->running.killed) q->running.killed = true;
+        if (all->joining->too_large) q->too_large = true;
     } else {
         const struct cmd_spec *spec = c->spec != NULL ? c->spec : conn->last_spec;
         if (c->argc == 2 && bytes_equal(c->argv[1], buf_bytes(&q->text)))

@@ -903,3 +903,20 @@ def test_a_node_whose_indexes_do_not_fit_serves_its_keys(tmp_path, saves):
     with start_moon(folder=tmp_path, appendonly="yes", prefix=["prlimit", f"--as={220 << 20}", "--core=0"]) as node, node.client() as c:
         out = suspended(c, names)
         assert out and "memory of the node" in node.log_tail() and c.call("HSTRLEN", "d", "t") > 250_000
+
+
+@pytest.mark.parametrize("write", [lambda tag: ("SETRANGE", f"{{{tag}}}new", 8 << 20, "x"), lambda tag: ("COPY", tag, f"{{{tag}}}new")],
+                         ids=["by its arguments", "computed"])
+def test_large_writes_on_many_shards_do_not_pass_the_quota_together(write):
+    quota, allowance, tags = 96 << 20, 8 << 20, range(10)
+    with start_moon(shards=16, args=["--workspace-time-share", 100, "--shard-threads", "all"]) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", quota)
+        crowd = [tenant.client() for _ in tags]
+        for tag in tags:
+            crowd[0].call("SETRANGE", tag, (8 << 20) - 100, "x")
+        for _ in range(20):
+            for tag in tags:
+                crowd[tag].send(encode(write(tag)))
+            stored = sum(not c.read_raw().startswith(b"-") for c in crowd)
+            assert tenant.info()["bytes"] <= quota * 5 // 4 + allowance
+            assert crowd[0].call("DEL", *[f"{{{tag}}}new" for tag in tags]) == stored > 0
