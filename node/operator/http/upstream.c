@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "node/access/acl/acl.h"
+#include "node/core/conn_memory.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
@@ -69,6 +70,7 @@ static void adopt(struct worker *w, const struct handover *h)
     enum http_admission admission = log_in(c, h);
     uint64_t tenant =
         admission == HTTP_ADMITTED ? work_memory_for(acl_workspace(c->session.user)).tenant : 0;
+    if (tenant != 0) conn_pace_early(c);
     char greeting[48];
     int len = snprintf(greeting, sizeof greeting, "*2\r\n:%d\r\n:%lld\r\n", (int)admission,
                        (long long)tenant);
