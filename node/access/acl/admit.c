@@ -4,6 +4,7 @@
 #include "engines/timeseries/commands.h"
 #include "node/access/acl/acl_priv.h"
 #include "node/access/workspace/workspace.h"
+#include "node/core/conn_memory.h"
 #include "node/core/oversized.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/erasures.h"
@@ -126,6 +127,7 @@ static bool init(void)
 static void begin_session(struct conn *c)
 {
     acl_begin_session(&c->session);
+    if (acl_workspace(c->session.user).len > 0) conn_pace_early(c);
 }
 
 static void describe(const struct conn *c, struct conn_traits *t)

@@ -415,16 +415,19 @@ static bool is_far_over(const struct shard *s, const struct workspace *ws, int64
             !workspace_keys_may_exceed(s, scope_bytes(&ws->def.scope), bytes));
 }
 
-/* On credit, consumers can always work off the backlog that has filled their workspace. */
+/* On credit, consumers can always work off the backlog that has filled their workspace. Credit leaves
+ * out loaded values, which return to disk. So other writes get none meanwhile: they could keep such a
+ * value in memory for good, as HEXPIRE and MQ DLQ REPLAY do. */
 static bool fits_aside(const struct shard *s, const struct workspace *ws, int64_t bytes,
-                       struct reply *reply)
+                       bool is_consumer, struct reply *reply)
 {
     bool is_far = is_far_over(s, ws, bytes);
     if (likely(!is_far && is_within_share(ws->totals))) {
         workspace_renew_credit(ws->totals);
         return true;
     }
-    return workspace_has_credit(ws->totals, bytes) ||
+    bool gets_credit = is_consumer || !is_far || ws->totals->surplus == 0;
+    return (gets_credit && workspace_has_credit(ws->totals, bytes)) ||
            (is_far ? workspace_admits(ws, (struct workspace_usage){.bytes = bytes + 1}, reply)
                    : fits_process(ws, reply));
 }
@@ -432,7 +435,7 @@ static bool fits_aside(const struct shard *s, const struct workspace *ws, int64_
 bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply)
 {
     const struct workspace *ws = workspace_find(s, scope);
-    return ws == NULL || ws->def.quota[QUOTA_BYTES] == 0 || fits_aside(s, ws, 0, reply);
+    return ws == NULL || ws->def.quota[QUOTA_BYTES] == 0 || fits_aside(s, ws, 0, true, reply);
 }
 
 bool workspace_takes_commit(const struct shard *s, struct bytes scope, int64_t keys, int64_t bytes,
@@ -443,7 +446,8 @@ bool workspace_takes_commit(const struct shard *s, struct bytes scope, int64_t k
     int64_t most = ws->def.quota[QUOTA_KEYS] + ws->def.quota[QUOTA_KEYS] / 4 + 1;
     return (ws->totals->keys + keys <= most ||
             workspace_admits(ws, (struct workspace_usage){.keys = keys}, reply)) &&
-           (bytes <= 0 || ws->def.quota[QUOTA_BYTES] == 0 || fits_aside(s, ws, bytes, reply));
+           (bytes <= 0 || ws->def.quota[QUOTA_BYTES] == 0 ||
+            fits_aside(s, ws, bytes, false, reply));
 }
 
 void workspace__run_unless_far_over(struct exec *x)
@@ -456,7 +460,8 @@ void workspace__run_unless_far_over(struct exec *x)
     int64_t bytes = 0;
     for (uint32_t i = 1; i < x->argc; i++)
         bytes += (int64_t)x->argv[i].len;
-    if (ws != NULL && !fits_aside(x->shard, ws, bytes, x->reply)) return;
+    bool is_consumer = (x->spec->acl & ACL_STREAM) && x->spec->container == NULL; /* Not MQ. */
+    if (ws != NULL && !fits_aside(x->shard, ws, bytes, is_consumer, x->reply)) return;
     /* They may store the name of a key or a consumer, but never that of a field. */
     const char *refusal = ws != NULL && !(x->spec->acl & ACL_HASH)
                               ? workspace__refuse_elements(ws, x->argv + 2, x->argc - 2)

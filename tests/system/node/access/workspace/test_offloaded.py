@@ -221,3 +221,30 @@ def test_a_tag_rule_moves_more_values_than_fit_into_memory():
         until(lambda: c.call_raw("SET", "u:new", 1) == b"+OK\r\n")
         assert {c.call("BITCOUNT", f"u:{i}") for i in range(700)} == {1}
         assert peak_bytes(node) < 160 << 20
+
+
+KEEPERS = {  # How a value is stored, under which name, and a write after which it cannot be offloaded.
+    "dead letters": ([("MQ", "CREATE", "{%d}"), ("XADD", "{%d}::mq:dlq", "1-1", "a", VALUE * 10)], "{%d}::mq:dlq", [("MQ", "DLQ", "REPLAY", "{%d}")]),
+    "field TTLs": ([("HSET", "%d", "a", VALUE * 10)], "%d", [("HEXPIRE", "%d", 1000, "FIELDS", 1, "a")]),
+    "in a TXN": ([("HSET", "%d", "a", VALUE * 10)], "%d", [("TXN", "BEGIN"), ("HEXPIRE", "%d", 1000, "FIELDS", 1, "a"), ("TXN", "COMMIT")]),
+    "long names": ([("SET", "{%d}", VALUE * 10)], "{%d}", [("RENAME", "{%d}", "{%d}" + "x" * 4100)]),
+}
+
+
+@pytest.mark.parametrize("kind", KEEPERS)
+def test_writes_that_keep_loaded_values_in_memory_end_above_the_quota(kind):
+    def run(commands, i):
+        c.pipeline([[word.replace("%d", str(i)) if isinstance(word, str) else word for word in command] for command in commands])
+
+    store, name, keep = KEEPERS[kind]
+    with start(2) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", QUOTA)
+        c = tenant.client()
+        for first in range(0, 40, 8):
+            for i in range(first, first + 8):
+                run(store, i)
+            chill(tenant.admin, *[tenant.prefix + (name % i).encode() for i in range(first, first + 8)])
+        for i in range(40):
+            run(keep, i)
+        until(lambda: tenant.info()["bytes"] < QUOTA * 3 // 2, tell=tenant.info)
+        assert tenant.info()["quota_refusals"] > 0
