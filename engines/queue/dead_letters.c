@@ -98,6 +98,13 @@ void queue_delete_dead(struct exec *x, struct bytes key)
 
 /* ---- Moving messages to the stream. */
 
+bool queue_dead_may_load(const struct shard *s, const struct db_key *dead)
+{
+    if (likely(!workspace_is_overloaded(s, scope_of(dead->name)))) return true;
+    const struct record *r = db_peek(s->ks, dead);
+    return r == NULL || !record_is_cold(r);
+}
+
 /* Appends a message to the dead-letter stream. The entry gets the message's id, unless the stream's
  * last id is already past it. The caller frees `room`, because a command's scratch memory would keep
  * the words of all messages. */
@@ -113,10 +120,15 @@ static bool append(struct exec *x, struct db_key dead, const struct message *m, 
     if (exec_peek_type(x, &dead) == VALUE_NONE &&
         !workspace_keys_may_exceed(x->shard, scope_of(dead.name), (int64_t)dead.name.len))
         return false;
+    if (!queue_dead_may_load(x->shard, &dead)) return false;
     struct change c;
     exec_open_at(x, dead, &c);
     if (c.e.record == NULL) c.e.record = stream_try_new(dead.name, -1);
     if (c.e.record == NULL || record_type(c.e.record) != VALUE_STREAM) return false;
+    if (!workspace_may_grow_value(x->shard, c.e.record, m->len)) {
+        exec_put_back(x, &c);
+        return false;
+    }
     struct stream *s = stream_of(c.e.record);
     if (!exec_afford_stream(x, dead.name, s, (struct stream_growth){.records = 1})) return false;
     struct stream_id id = queue_id_split(m->head.id);

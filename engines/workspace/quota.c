@@ -4,6 +4,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
+#include "shard/exec/evict.h"
 #include "shard/resp/reply.h"
 
 #define CREDIT_PARTS 64
@@ -112,6 +113,18 @@ bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_
             memory_budget.keys_excess + min_i64(over, bytes) <=
                 (int64_t)memory_budget.maxmemory / 16 ||
             is_unclaimed(bytes));
+}
+
+bool workspace_is_overloaded(const struct shard *s, struct bytes scope)
+{
+    const struct workspace *ws = unlikely(surpluses.bytes > 0) ? workspace_find(s, scope) : NULL;
+    return ws != NULL && ws->totals->surplus > 0 && !workspace_keys_may_exceed(s, scope, 0);
+}
+
+bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes)
+{
+    return !workspace_is_overloaded(s, scope_of(record_key(r))) ||
+           value_bytes(r) + 2 * (bytes + CREDIT_BYTES_MAX) <= shard_offloaded_bytes_max(s);
 }
 
 /* HEXPIRE shrinks a hash in time, but first adds a table of times. */

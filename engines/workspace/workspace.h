@@ -169,6 +169,11 @@ bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t byt
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
 /* The same for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
+/* True if loaded values, among others, have taken the workspace further than keys may. */
+bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
+/* Returns false if a write that is not refused at a full quota must wait all the same: its `bytes` could
+ * make a loaded value too large to return to disk, and the workspace is overloaded. */
+bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes);
 /* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
 bool workspace_runs_when_full(const struct cmd_spec *spec);
 /* A workspace that may not grow can still run writes that seldom make it grow, such as an overwrite or a

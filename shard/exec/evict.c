@@ -97,6 +97,11 @@ struct evict {
 
 struct surpluses surpluses;
 
+size_t shard_offloaded_bytes_max(const struct shard *s)
+{
+    return headroom_element_max() / s->count * 2;
+}
+
 /* A write took the node above maxmemory, and the node is still above it. */
 static atomic_bool write_is_unpaid;
 

@@ -27,6 +27,9 @@ extern struct surpluses {
     _Atomic uint64_t rises; /* How often one has grown. */
     shard_overdrawn *_Atomic has_one;
 } surpluses;
+/* Returns the size of the largest value that is offloaded under a BYTES quota. A snapshot or a start has
+ * one cold value of each shard in memory, and those must fit together. */
+size_t shard_offloaded_bytes_max(const struct shard *s);
 
 /* Marks the start and end of a write by a workspace that has a quota. The workspace may have to pay
  * for the write by evicting its own keys, so other shards do not evict theirs for it yet. */

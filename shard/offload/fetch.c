@@ -218,12 +218,14 @@ void tier_pin(struct tier *t, const struct db_key *key, struct tier_pin *p)
 
 /* True if a value that was loaded and only read should be dropped from memory again, because memory
  * is short. Its bytes are still on disk. So reads cannot push the node over its limit, even when
- * the disk is full. */
+ * the disk is full. Nor can they leave a workspace above its quota with values that were offloaded under
+ * other limits. */
 static bool is_to_be_dropped(const struct tier *t, const struct tier_fetch *f)
 {
     const struct keyspace *ks = t->shard->ks;
-    return (t->is_tight || tier__takes_all()) && f->unchanged != NULL &&
-           db_peek(ks, &f->key) == f->unchanged && !db_walk_holds(ks, f->unchanged);
+    return f->unchanged != NULL && db_peek(ks, &f->key) == f->unchanged &&
+           !db_walk_holds(ks, f->unchanged) &&
+           (t->is_tight || tier__takes_all() || spill__strands(t, f->unchanged));
 }
 
 void tier_unpin(struct tier *t, struct tier_pin *p)

@@ -91,11 +91,9 @@ static void go_on_writing(struct tier *t)
 
 /* ---- Choosing the values to offload. */
 
-/* A snapshot or a start has one cold value of each shard in memory, so under a BYTES quota those must
- * fit together. */
 static bool is_too_large(const struct tier *t, const struct record *r, size_t bytes)
 {
-    return unlikely(bytes / 2 > headroom_element_max() / t->shard->count) && !tier__takes_large &&
+    return unlikely(bytes > shard_offloaded_bytes_max(t->shard)) && !tier__takes_large &&
            account_quota(work_memory_for(record_key(r)).tenant) != 0;
 }
 
@@ -111,6 +109,11 @@ static bool is_of_surplus(const struct tier *t, const struct record *r)
     if (likely(surpluses.bytes <= 0)) return false;
     struct bytes scope = scope_of(record_key(r));
     return scope.len > 0 && surpluses.has_one(t->shard, scope);
+}
+
+bool spill__strands(const struct tier *t, const struct record *r)
+{
+    return is_of_surplus(t, r) && !may_go(t, r);
 }
 
 static bool takes_any_owner(const struct tier *t)

@@ -169,6 +169,8 @@ void fetch__opened(struct tier *t, uint64_t hash);
  * that there is space. */
 void spill__init(struct spill *s);
 bool spill__may_find_surplus(const struct tier *t);
+/* Returns true if the value is part of a surplus, and would not be offloaded again. */
+bool spill__strands(const struct tier *t, const struct record *r);
 void spill__step(struct tier *t);
 /* Stops offloading the current value, which stays in memory. */
 void spill__abandon(struct spill *s);

@@ -450,18 +450,31 @@ bool workspace_takes_commit(const struct shard *s, struct bytes scope, int64_t k
             fits_aside(s, ws, bytes, false, reply));
 }
 
+/* True for XREADGROUP and its like, if their streams can return to disk afterwards. MQ has subcommands. */
+static bool consumes_streams(struct exec *x, const uint32_t *at, uint32_t count)
+{
+    if (!(x->spec->acl & ACL_STREAM) || x->spec->container != NULL) return false;
+    for (uint32_t i = 0; i < count && unlikely(surpluses.bytes > 0); i++) {
+        struct db_key key = exec_key(x, x->argv[at[i]]);
+        const struct record *r =
+            x->cross != NULL || exec_owns_slot(x, key.slot) ? exec_peek(x, &key) : NULL;
+        if (r != NULL && !workspace_may_grow_value(x->shard, r, 0)) return false;
+    }
+    return true;
+}
+
 void workspace__run_unless_far_over(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
-    const struct workspace *ws = spec_key_positions(x->spec, x->argv, x->argc, at) > 0
-                                     ? workspace_find(x->shard, scope_of(x->argv[at[0]]))
-                                     : NULL;
+    uint32_t count = spec_key_positions(x->spec, x->argv, x->argc, at);
+    const struct workspace *ws =
+        count > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
     int64_t bytes = 0;
     for (uint32_t i = 1; i < x->argc; i++)
         bytes += (int64_t)x->argv[i].len;
-    bool is_consumer = (x->spec->acl & ACL_STREAM) && x->spec->container == NULL; /* Not MQ. */
-    if (ws != NULL && !fits_aside(x->shard, ws, bytes, is_consumer, x->reply)) return;
+    if (ws != NULL && !fits_aside(x->shard, ws, bytes, consumes_streams(x, at, count), x->reply))
+        return;
     /* They may store the name of a key or a consumer, but never that of a field. */
     const char *refusal = ws != NULL && !(x->spec->acl & ACL_HASH)
                               ? workspace__refuse_elements(ws, x->argv + 2, x->argc - 2)

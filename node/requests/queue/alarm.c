@@ -137,7 +137,8 @@ static bool awaits_dead_letters(struct shard *s, const struct queue *q, const st
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = {.key = *key, .scratch = &s->scratch};
     struct db_key dead;
-    bool awaits = queue_dead_key(&x, key->name, &dead) && !db_prefetch_value(s->ks, &dead);
+    bool awaits = queue_dead_key(&x, key->name, &dead) && queue_dead_may_load(s, &dead) &&
+                  !db_prefetch_value(s->ks, &dead);
     arena_rewind(&s->scratch, mark);
     return awaits;
 }

@@ -248,3 +248,46 @@ def test_writes_that_keep_loaded_values_in_memory_end_above_the_quota(kind):
             run(keep, i)
         until(lambda: tenant.info()["bytes"] < QUOTA * 3 // 2, tell=tenant.info)
         assert tenant.info()["quota_refusals"] > 0
+
+
+LARGEST = 1 << 20  # What is offloaded under a quota on 8 shards in a small container.
+
+
+def start_small():
+    return start(8, prefix=in_container(128 << 20))
+
+
+def fill_stream(c, key):
+    c.pipeline([("XGROUP", "CREATE", key, "g", 0, "MKSTREAM"), *[("XADD", key, "*", "a", 1)] * 1000])
+    for size in (20_000, 100):
+        while c.call("MEMORY", "USAGE", key, "SAMPLES", 0) + 2 * size + 200 < LARGEST:
+            c.call("XADD", key, "*", "a", "x" * size)
+
+
+@pytest.mark.parametrize("writer", ["consumer", "dead letter"])
+def test_small_writes_make_few_streams_too_large_to_offload(writer):
+    quota, keys = 4 << 20, [f"{{{i}}}::mq:dlq" for i in range(30)]
+    with start_small() as node:
+        tenant = Workspace(node, "BYTES", quota)
+        c = tenant.client()
+        fill_stream(c, "first")
+        for i, key in enumerate(keys):
+            c.pipeline([("COPY", "first", key), ("MQ", "CREATE", f"{{{i}}}", "MAXDELIVERY", 1, "LEASE", 1), ("MQ", "PUSH", f"{{{i}}}", "a", "x" * 30_000)])
+            chill(tenant.admin, tenant.prefix + key.encode())
+        for i, key in enumerate(keys):
+            c.call_raw(*("XREADGROUP", "GROUP", "g", "c", "COUNT", 20, "STREAMS", key, ">") if writer == "consumer" else ("MQ", "POP", f"{{{i}}}"))
+        let_pass(0.5, "the leases end")
+        until(lambda: tenant.info()["bytes"] < quota * 5 // 4 + (10 << 20), tell=tenant.info)
+        assert tenant.info()["bytes"] > quota
+
+
+def test_reads_do_not_keep_values_that_were_offloaded_before_the_quota():
+    with start_small() as node:
+        tenant = Workspace(node)
+        c = tenant.client()
+        for i in range(10):
+            c.call("SET", i, "x" * 2 * LARGEST)
+            chill(tenant.admin, b"%s%d" % (tenant.prefix, i))
+        tenant.quota("BYTES", QUOTA * 2)
+        assert [c.call("GETRANGE", i, 0, 0) for i in range(10)] == [b"x"] * 10
+        until(lambda: tenant.info()["bytes"] < QUOTA * 2, tell=tenant.info)
