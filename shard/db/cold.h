@@ -32,7 +32,7 @@ struct db_tier {
      * policy evicts keys or refuses writes only for these. */
     int64_t (*excess)(struct db_tier *t);
     /* Lets offloading keep up while a WAL or a snapshot is applied, which admission does not
-     * throttle. It is called between two records. `built_bytes` is the size of a value that was
+     * throttle. It is called between two records, and between two woken commands. `built_bytes` is the size of a value that was
      * built before its key was opened, which db_grown_bytes() misses. */
     void (*keep_up)(struct db_tier *t, size_t built_bytes);
 };

@@ -17,6 +17,7 @@
  * element is set aside for it, so the waiters behind it are served only from what else the key has.
  * A stream's consumers wait until the baton is passed on. A baton locks nothing. */
 #include "shard/base/scope.h"
+#include "shard/db/cold.h"
 #include "shard/exec/block.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"
@@ -380,6 +381,16 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
 
 /* ---- Serving one key */
 
+/* Each waiter may load its other keys from disk, and one write can wake any number of them. */
+static void let_offloading_keep_up(const struct shard *s)
+{
+    if (likely(db_tier(s->ks) == NULL)) return;
+    const struct cross *cross = s->serves_cross;
+    db_keep_up(s->ks, 0);
+    for (uint64_t left = cross != NULL ? cross->held : 0; left != 0; left &= left - 1)
+        db_keep_up(cross->shard[__builtin_ctzll(left)]->ks, 0);
+}
+
 static enum served serve_key(struct shard *sh, struct wait_key *k)
 {
     struct db_key key = waiters_address(k);
@@ -398,6 +409,7 @@ static enum served serve_key(struct shard *sh, struct wait_key *k)
         }
         struct waiter_entry *p = container_of(who, struct waiter_entry, in);
         enum served s = serve_next(sh, k, &key, p, place);
+        let_offloading_keep_up(sh);
         if (s != SERVED) return s == DRAINED ? SERVED : s;
     }
 }

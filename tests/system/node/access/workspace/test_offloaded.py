@@ -7,6 +7,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.copies import done
 from moonlib.offload import ON, chill, count, number
+from moonlib.resp import encode
 from moonlib.server import start_process
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
@@ -291,3 +292,20 @@ def test_reads_do_not_keep_values_that_were_offloaded_before_the_quota():
         tenant.quota("BYTES", QUOTA * 2)
         assert [c.call("GETRANGE", i, 0, 0) for i in range(10)] == [b"x"] * 10
         until(lambda: tenant.info()["bytes"] < QUOTA * 2, tell=tenant.info)
+
+
+@pytest.mark.parametrize("mode", ["TAGGED", "SPREAD"])
+def test_woken_commands_do_not_keep_all_the_values_that_they_load(mode):
+    limit, count = 96 << 20, 120
+    with start_process(shards=2, args=[*ON, "--maxmemory", "64mb"], prefix=in_container(limit)) as node:
+        tenant = Workspace(node, mode, "BYTES", "8mb")
+        c, crowd = tenant.client(), [tenant.client() for _ in range(count)]
+        for i, waiter in enumerate(crowd):
+            c.call("RPUSH", i, *[VALUE] * 60)
+            waiter.send(encode(("BLMOVE", "source", i, "LEFT", "LEFT", 0)))
+            until(lambda i=i: number(tenant.admin, "blocked_clients") > i)
+            chill(tenant.admin, b"%s%d" % (tenant.prefix, i))
+        c.call("RPUSH", "source", *range(count))
+        moved = sum(not waiter.read_raw().startswith(b"-") for waiter in crowd)
+        assert peak_bytes(node) < limit
+        assert c.call("LLEN", "source") == count - moved
