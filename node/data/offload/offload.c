@@ -24,8 +24,9 @@
 
 #define RECHECK_MS 1u
 /* A connection's pinned values are unpinned after this long if it waits for something else, such as
- * BLPOP or a pause. */
+ * a pause. A blocked command needs them only for its first run. */
 #define FETCH_MS_MAX 2000u
+#define BLOCKED_MS_MAX 50u
 
 /* A script that needs an undeclared key whose value is on disk is restarted at most this many
  * times. */
@@ -442,7 +443,8 @@ void offload__granted(struct fetch *fetch)
 static void end_fetches(struct client *client, uint64_t now_ms)
 {
     const struct conn *c = client->conn;
-    bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + FETCH_MS_MAX);
+    uint64_t most_ms = c != NULL && (c->waits & WAIT_BLOCKED) ? BLOCKED_MS_MAX : FETCH_MS_MAX;
+    bool all = c == NULL || (client->asking == 0 && now_ms > client->granted_ms + most_ms);
     if (all && client->granted != NULL) client->seen_until = 0;
     for (struct fetch **link = &client->granted, *fetch; (fetch = *link) != NULL;) {
         /* Unpin the values once all requests that need them have run. Requests still in flight on
