@@ -38,8 +38,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     uint32_t references;
     _Atomic int64_t keys, bytes, refusals;
     _Atomic int64_t history_bytes, index_bytes; /* Both are included in `bytes`. */
-    _Atomic int64_t
-        arriving_bytes; /* What the large writes that are running will add to `bytes`. */
+    _Atomic int64_t arriving_bytes;             /* What running large writes will add. */
     /* The ops rate limit: past operations have used up the quota until this time. */
     _Atomic uint64_t ops_until_ns;
     _Atomic int64_t connections, connections_bytes; /* What they took when they were bound. */

@@ -28,6 +28,11 @@ void db_keep_up(const struct keyspace *ks, size_t built_bytes)
     if (unlikely(ks->tier != NULL)) ks->tier->keep_up(ks->tier, built_bytes);
 }
 
+void db_keep_up_with_loads(const struct keyspace *ks)
+{
+    if (unlikely(ks->tier != NULL)) ks->tier->keep_up_with_loads(ks->tier);
+}
+
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key)
 {
     return ks->tier == NULL || ks->tier->fetch(ks->tier, key, true);

@@ -32,9 +32,11 @@ struct db_tier {
      * policy evicts keys or refuses writes only for these. */
     int64_t (*excess)(struct db_tier *t);
     /* Lets offloading keep up while a WAL or a snapshot is applied, which admission does not
-     * throttle. It is called between two records, and between two woken commands. `built_bytes` is the size of a value that was
+     * throttle. It is called between two records. `built_bytes` is the size of a value that was
      * built before its key was opened, which db_grown_bytes() misses. */
     void (*keep_up)(struct db_tier *t, size_t built_bytes);
+    /* The same between two commands, if one has loaded a value with a blocking read. */
+    void (*keep_up_with_loads)(struct db_tier *t);
 };
 /* The snapshot walk pauses when this many cold records are queued. The longer the queue, the more
  * of them are adjacent on disk. */
@@ -46,6 +48,7 @@ struct db_tier *db_tier(const struct keyspace *ks); /* Returns NULL if the keysp
 /* A loop that applies records calls db_keep_up() each time that the data have grown by this much. */
 #define DB_KEEP_UP_BYTES (512 << 10)
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
+void db_keep_up_with_loads(const struct keyspace *ks);
 
 /* Returns false if the key's value is on disk, and reads it once memory allows. It then stays in
  * memory as long as the caller asks again every few milliseconds, so a caller that waits for many

@@ -386,9 +386,9 @@ static void let_offloading_keep_up(const struct shard *s)
 {
     if (likely(db_tier(s->ks) == NULL)) return;
     const struct cross *cross = s->serves_cross;
-    db_keep_up(s->ks, 0);
+    db_keep_up_with_loads(s->ks);
     for (uint64_t left = cross != NULL ? cross->held : 0; left != 0; left &= left - 1)
-        db_keep_up(cross->shard[__builtin_ctzll(left)]->ks, 0);
+        db_keep_up_with_loads(cross->shard[__builtin_ctzll(left)]->ks);
 }
 
 static enum served serve_key(struct shard *sh, struct wait_key *k)

@@ -290,6 +290,12 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     t->is_short = false;
 }
 
+/* Blocking reads bring cold values back faster than the background task offloads them. */
+static void keep_up_with_loads(struct db_tier *plug)
+{
+    if (tier__of(plug)->loaded_now) keep_up(plug, 0);
+}
+
 /* Wakes the other shards, which may be asleep while they hold the values that should be
  * offloaded. */
 static void wake_others(struct tier *t)
@@ -308,12 +314,8 @@ static void wake_others(struct tier *t)
 void tier_poll(struct tier *t)
 {
     fetch__poll(t);
-    /* A query that loads cold values with blocking reads brings them back faster than the
-     * background task offloads them, so offload synchronously. */
-    if (t->loaded_now)
-        keep_up(&t->plug, 0);
-    else if (t->over_limit <= 0)
-        t->kept_up_to = db_grown_bytes(t->shard->ks);
+    keep_up_with_loads(&t->plug);
+    if (!t->loaded_now && t->over_limit <= 0) t->kept_up_to = db_grown_bytes(t->shard->ks);
     t->loaded_now = false;
     weigh(t);
     if (t->over_threshold > 0 && tier_settings.enabled) wake_others(t);
@@ -379,7 +381,8 @@ struct tier *tier_open(struct shard *s)
                                .save_later = saving__add,
                                .save_step = saving__step,
                                .excess = excess,
-                               .keep_up = keep_up};
+                               .keep_up = keep_up,
+                               .keep_up_with_loads = keep_up_with_loads};
     t->shard = s;
     t->task = (struct task){.run = run, .name = "offload"};
     t->tick = (struct timer){.fire = on_tick};

@@ -301,8 +301,8 @@ bool workspace__takes_result(const struct shard *s, struct bytes scope, int64_t 
 
 static bool fits_beside_others(struct exec *x, const struct workspace *ws, int64_t bytes)
 {
-    if (bytes < LARGE_WRITE_BYTES) return true;
-    int64_t all = announce(ws, (int64_t)slab_good_size((size_t)bytes));
+    if (bytes < LARGE_WRITE_BYTES || ws->def.quota[QUOTA_BYTES] == 0) return true;
+    int64_t all = announce(ws, (int64_t)slab_good_size((size_t)min_i64(bytes, UINT32_MAX)));
     return workspace_keys_may_exceed(x->shard, scope_bytes(&ws->def.scope), all) ||
            workspace_admits(ws, (struct workspace_usage){.bytes = all}, x->reply);
 }
