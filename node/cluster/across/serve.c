@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "engines/temporal/temporal.h"
+#include "engines/workspace/workspace.h"
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/fence.h"
@@ -15,6 +16,7 @@
 #include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/txn/txn.h"
+#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
@@ -428,6 +430,32 @@ static enum status refuse_busy(struct message *m, const struct db_key *key)
     return STATUS_BUSY;
 }
 
+/* A loaded value stays in memory while its part is open, and any number of parts can be. */
+static bool lacks_room_to_load(const struct db_key *key)
+{
+    const struct shard *s = store__shard(key->slot);
+    const struct record *r = unlikely(db_tier(s->ks) != NULL) ? db_peek(s->ks, key) : NULL;
+    if (r == NULL || !record_is_cold(r)) return false;
+    bool is_overloaded = workspace_is_overloaded(s, scope_of(key->name));
+    return !headroom_has(is_overloaded ? headroom_reserve() : headroom_reserve() / 4);
+}
+
+static enum status admit_cold_keys(struct message *m)
+{
+    bool is_warm = true, lacks_room = false;
+    size_t wave_bytes = 0;
+    EACH_KEY (key, m) {
+        lacks_room = lacks_room || lacks_room_to_load(key);
+        is_warm &=
+            !lacks_room && db_prefetch_in_wave(store__shard(key->slot)->ks, key, &wave_bytes);
+    }
+    if (is_warm) return STATUS_YES;
+    if (!(m->head.flags & HEAD_MAY_BLOCK)) return STATUS_COLD;
+    if (!lacks_room) return STATUS_YES;
+    refuse_with(m, ERR_BUDGET);
+    return STATUS_FINAL;
+}
+
 static enum status admit_items(struct message *m, const struct worker *w)
 {
     if (!is_serving(w) || (fence_is_up() && m->layout != 0)) return STATUS_LATER;
@@ -449,11 +477,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
     if ((m->head.flags & (HEAD_PIPELINE | HEAD_MAY_WAIT)) == HEAD_PIPELINE &&
         !pipeline__may_claim(m->conn, m->body))
         return STATUS_BUSY;
-    bool is_warm = true;
-    size_t wave_bytes = 0;
-    EACH_KEY (key, m)
-        is_warm &= db_prefetch_in_wave(store__shard(key->slot)->ks, key, &wave_bytes);
-    return is_warm || (m->head.flags & HEAD_MAY_BLOCK) ? STATUS_YES : STATUS_COLD;
+    return admit_cold_keys(m);
 }
 
 static void run_each_item(struct message *m, struct worker *w)
@@ -631,6 +655,8 @@ static void run_step(struct step *s, struct worker *w, struct reply *reply)
     assert(worker_holds(w) & shard_bit_of(m->head.slot));
     uint64_t logs = decided != NULL ? decided->draft.written | decided->draft.shards : 0;
     (m->head.flags & HEAD_IN_TXN ? run_in_txn : run_in_part)(m, w);
+    EACH_SHARD (i, s->shards) /* Any number of steps can follow in this loop iteration. */
+        db_keep_up_with_loads(node.workers[i]->shard.ks);
     uint8_t *out = reply_bulk_space(reply, 2 + m->results.len);
     if (out == NULL) return;
     out[0] = (uint8_t)m->status;

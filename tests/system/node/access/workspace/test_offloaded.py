@@ -309,3 +309,21 @@ def test_woken_commands_do_not_keep_all_the_values_that_they_load(mode):
         moved = sum(not waiter.read_raw().startswith(b"-") for waiter in crowd)
         assert peak_bytes(node) < limit
         assert c.call("LLEN", "source") == count - moved
+
+
+def test_a_crowd_across_nodes_does_not_keep_all_the_values_that_it_loads():
+    limit, count = 96 << 20, 150
+    with start_cluster(2, shards=2, args=[*ON, "--maxmemory", "64mb"], prefix=in_container(limit)) as cluster:
+        near, far = cluster.nodes
+        tenant = Workspace(near.server, "SPREAD", "BYTES", "8mb")
+        c, admin = tenant.client(), far.client()
+        here, there = (next(f"{{{i}}}" for i in range(100) if (admin.call("CLUSTER", "KEYSLOT", f"{{{i}}}") < 8192) == is_near) for is_near in (True, False))
+        for i in range(count):
+            c.call("SET", f"{there}{i}", VALUE * 120)
+            chill(admin, tenant.prefix + f"{there}{i}".encode())
+        crowd = [tenant.client() for _ in range(count)]
+        for i, client in enumerate(crowd):
+            client.send(encode(("EVAL", "return redis.call('GETRANGE', ARGV[1], 0, 0)", 1, here, f"{there}{i}")))
+        replies = [client.read_raw() for client in crowd]
+        assert b"$1\r\nc\r\n" in replies and all(reply == b"$1\r\nc\r\n" or reply.startswith(b"-OOM") for reply in replies), set(replies)
+        assert peak_bytes(far.server) < limit
