@@ -1148,6 +1148,15 @@ static bool waits_for_node(const struct conn *c)
            (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
 }
 
+/* A socket that is not read reports no end, and a blocked command sends nothing that could fail. Other
+ * waits end by themselves, and then the requests that had arrived still run. */
+static bool has_left_unseen(const struct conn *c)
+{
+    return (c->flags & CONN_RECV_PAUSED) &&
+           ((c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || blocks_elsewhere(c)) &&
+           sock_is_broken(c->stream.fd);
+}
+
 void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
@@ -1156,8 +1165,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
-    /* A socket that is not read reports no end, and a blocked command sends nothing that could fail. */
-    if ((c->flags & CONN_RECV_PAUSED) && is_blocked(c) && sock_is_broken(c->stream.fd)) {
+    if (has_left_unseen(c)) {
         conn_close_now(c);
         return;
     }

@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from moonlib.pair import has_reply, shard_of_conn
+from moonlib.pair import DEBUG, Pair, has_reply, shard_of_conn
 from moonlib.resp import encode
 from moonlib.server import start_moon
 from moonlib.setups import FULL, IOS, crossing, meeting, name_of
@@ -528,3 +528,18 @@ def test_always_does_not_wait_for_the_disk_between_requests():
             at_once = seconds_of(lambda: c.pipeline(requests))
             shares.append(at_once / seconds_of(lambda: [c.call(*request) for request in requests]))
         assert min(shares) <= 0.3, shares
+
+
+def test_what_a_reset_connection_had_sent_runs_after_a_long_wait_for_a_shard():
+    with start_moon(shards=2, args=DEBUG) as node:
+        pair = Pair(node)
+        c, busy, key = pair.on(0), pair.on(1), pair.b
+        busy.send(encode(["DEBUG", "SLEEP", 3]))
+        let_pass(0.2, "the shard falls asleep")
+        c.socket.settimeout(0.5)
+        with pytest.raises(TimeoutError):  # The node stops reading.
+            c.socket.sendall(encode(["EVAL", "return redis.call('RPUSH', KEYS[1], 1)", 1, key]) * 500_000)
+        c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        c.close()
+        assert busy.read_raw() == b"+OK\r\n"
+        until(lambda: busy.call("LLEN", key) > 1000)
