@@ -47,7 +47,8 @@ static uint64_t usable_bytes(void)
 }
 
 /* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
- * They do not count under a cgroup's limit. */
+ * They do not count under a cgroup's limit. Blocks that are allocated and not yet touched are in
+ * `live`, so they must not also lower the limit. */
 static void look(void)
 {
     struct pages pages = headroom_read_pages();
@@ -57,6 +58,7 @@ static void look(void)
     if (is_of_space) {
         struct mem_stats heap;
         mem_stats_read(&heap);
+        pages.resident = min_u64(max_u64(pages.resident, live), pages.mapped);
         limit = 1 + minus(limit - 1, minus(pages.mapped - pages.resident, heap.retained_bytes));
     } else {
         pages.resident -= pages.of_files;
