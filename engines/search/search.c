@@ -25,7 +25,6 @@
 #include "shard/types/value.h"
 
 #define READ_AHEAD_BUCKETS 64u
-#define COLD_EXPANSION 255u /* A value can be this many times larger in memory than on disk. */
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
 #define DEFERRED_BYTES (64u << 10) /* A smaller document is indexed again for each piece. */
@@ -481,8 +480,7 @@ static void fetch_key(void *ctx, struct record *r)
     struct scan *s = ctx;
     if (s->ahead_bytes <= 0 || !is_missing(s->ix, r)) return;
     struct db_key key = db_key(s->ix->def->db, record_key(r));
-    s->ahead_bytes -=
-        record_is_cold(r) ? (int64_t)cold_disk_bytes(r) * COLD_EXPANSION : (int64_t)value_bytes(r);
+    s->ahead_bytes -= (int64_t)(record_is_cold(r) ? cold_loaded_bytes(r) : value_bytes(r));
     s->is_cold |= !engine_prefetch(s->e->host, &key);
 }
 

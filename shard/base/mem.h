@@ -14,7 +14,7 @@
 
 enum mem_tag {
     MEM_BASE,
-    MEM_RT,    /* The reactor, rings and mailboxes. */
+    MEM_RT,    /* The reactor, rings, mailboxes, and the chunk lists of offloaded values. */
     MEM_CONN,  /* Connections and their buffers. */
     MEM_REPLY, /* Replies that are being sent. */
     MEM_DATA,  /* What users have stored: records, blobs and collections, with their slabs. */

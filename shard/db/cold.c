@@ -55,8 +55,7 @@ bool db_prefetch_in_wave(const struct keyspace *ks, const struct db_key *key, si
     const struct record *r = ks->tier != NULL ? db_peek(ks, key) : NULL;
     if (r == NULL) return true;
     if (record_is_cold(r) && is_wave_full(key, *wave_bytes)) return false;
-    *wave_bytes +=
-        record_is_cold(r) ? (size_t)DB_EXPANSION_MAX * cold_disk_bytes(r) : value_bytes(r);
+    *wave_bytes += record_is_cold(r) ? cold_loaded_bytes(r) : value_bytes(r);
     return db_prefetch_value(ks, key);
 }
 

@@ -41,7 +41,6 @@ struct db_tier {
 /* The snapshot walk pauses when this many cold records are queued. The longer the queue, the more
  * of them are adjacent on disk. */
 #define DB_UNSAVED_MAX 32768u
-#define DB_EXPANSION_MAX 255u /* A value takes up to so many times its size on disk. */
 
 void db_set_tier(struct keyspace *ks, struct db_tier *t);
 struct db_tier *db_tier(const struct keyspace *ks); /* Returns NULL if the keyspace has none. */

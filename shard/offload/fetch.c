@@ -13,7 +13,6 @@
 #define CHAINS_MIN 256u
 #define POLL_NS 200000u
 #define LINGER_MS 50u
-#define CHUNK_GROWTH 4 /* Elements take about so many times their encoded bytes, at most. */
 #define BACKGROUND_PART 4
 #define BACKGROUND_BYTES_MIN (4 << 20)
 
@@ -264,12 +263,6 @@ static void count_pin(struct fetches *all, struct tier_pin *p, int64_t bytes)
     b->bytes = bytes;
 }
 
-static int64_t most_bytes_of(const struct record *cold)
-{
-    return min_i64((int64_t)DB_EXPANSION_MAX * (int64_t)cold_disk_bytes(cold),
-                   (int64_t)CHUNK_GROWTH * ENTRY_CHUNK_BYTES * stub_chunks(cold));
-}
-
 static int64_t background_share(const struct tier *t)
 {
     return max_i64(headroom_lately() / BACKGROUND_PART, BACKGROUND_BYTES_MIN) / t->shard->count;
@@ -307,7 +300,7 @@ bool fetch__in_background(struct db_tier *plug, const struct db_key *key, bool i
     }
     struct background_pin *b = mem_alloc(MEM_EXEC, sizeof *b);
     *b = (struct background_pin){.pin.ready = linger};
-    count_pin(all, &b->pin, most_bytes_of(r));
+    count_pin(all, &b->pin, (int64_t)cold_loaded_bytes(r));
     all->background_reads++;
     tier_pin(t, key, &b->pin);
     reactor_wake(&t->shard->reactor);

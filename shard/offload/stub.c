@@ -26,11 +26,11 @@ static void release_list(const struct record_out *place)
     struct engine_value *stand_in = list->owner.stand_in;
     while (stand_in != NULL && !stand_in->type->free_slice(stand_in, UINT32_MAX))
         continue;
-    mem_free(MEM_EXEC, list, list_bytes(list->count));
+    mem_free(MEM_RT, list, list_bytes(list->count));
 }
 
-/* Returns the stub's list of chunks, or NULL if the value has a single chunk and no stand-in (an
- * engine's in-memory placeholder). */
+/* Returns the stub's list of chunks, or NULL if the record says all about the value (see
+ * stub_new()). */
 static struct chunk_list *list_of(const struct record *stub)
 {
     const struct cold_owner *owner = record_out(stub)->ptr;
@@ -69,16 +69,19 @@ struct record *stub_new(const struct record *like, const struct extent *chunks, 
 {
     struct engine_value *stand_in = stand_in_for(like);
     uint32_t digest = value_is_large(like) ? 0 : value_shorten(value_whole_digest(like));
-    if (count == 1 && stand_in == NULL) return stub_at(like, place_of(chunks[0], digest));
-    struct chunk_list *list = mem_alloc(MEM_EXEC, list_bytes(count));
-    uint64_t bytes = 0;
+    size_t loaded_bytes = value_bytes(like);
+    if (count == 1 && stand_in == NULL && loaded_bytes <= cold_shared_bytes_max(chunks[0].bytes))
+        return stub_at(like, place_of(chunks[0], digest));
+    struct chunk_list *list = mem_alloc(MEM_RT, list_bytes(count));
+    uint64_t bytes = list_bytes(count);
     *list = (struct chunk_list){
         .owner = {.release = release_list, .stand_in = stand_in}, .stubs = 1, .count = count};
     for (uint32_t i = 0; i < count; i++) {
         list->chunk[i] = chunks[i];
         bytes += chunks[i].bytes;
     }
-    list->owner.disk_bytes = bytes < UINT32_MAX ? (uint32_t)bytes : UINT32_MAX;
+    list->owner.disk_bytes = (uint32_t)min_u64(bytes, UINT32_MAX);
+    list->owner.loaded_bytes = (uint32_t)min_u64(loaded_bytes, UINT32_MAX);
     return stub_at(like, cold_pack(&list->owner, (struct cold_place){.digest = digest}));
 }
 

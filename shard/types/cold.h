@@ -4,6 +4,7 @@
 #ifndef MOON_TYPES_COLD_H
 #define MOON_TYPES_COLD_H
 
+#include "shard/base/minmax.h"
 #include "shard/types/engine_value.h"
 #include "shard/types/record.h"
 #include "shard/types/value.h"
@@ -14,14 +15,17 @@ struct cold_owner {
     /* The placeholder that represents the cold value in an index (the type's `stand_in` hook in
      * engine_value.h), or NULL. */
     struct engine_value *stand_in;
-    /* The value's size on disk, or 0 if the owner has several values and each record has its size. */
-    uint32_t disk_bytes;
+    /* The value's size on disk, with this struct's, and its size in memory. Both are 0 if the owner has
+     * several values. */
+    uint32_t disk_bytes, loaded_bytes;
 };
 
 /* Together, record_out's `len` and `cap` have three fields. From the lowest bit on, these are the
  * value's size and its offset in the owner, and its short digest (section.h) or 0. */
 #define COLD_BYTES_BITS 16u
 #define COLD_OFFSET_BITS 18u
+#define COLD_SHARED_GROWTH 16u
+#define COLD_SHARED_BYTES 4096u
 struct cold_place {
     uint32_t bytes, offset, digest;
 };
@@ -64,6 +68,20 @@ static inline uint32_t cold_disk_bytes(const struct record *r)
 {
     uint32_t bytes = cold_unpack(record_out(r)).bytes;
     return bytes != 0 ? bytes : ((const struct cold_owner *)record_out(r)->ptr)->disk_bytes;
+}
+
+/* The most memory that a value may take if it shares its owner. A larger one gets an owner of its own. */
+static inline size_t cold_shared_bytes_max(uint32_t disk_bytes)
+{
+    return max_u64((uint64_t)COLD_SHARED_GROWTH * disk_bytes, COLD_SHARED_BYTES);
+}
+
+/* Returns the most that the value takes once it is loaded. It is exact for a large one. */
+static inline size_t cold_loaded_bytes(const struct record *r)
+{
+    uint32_t bytes = cold_unpack(record_out(r)).bytes;
+    return bytes != 0 ? cold_shared_bytes_max(bytes)
+                      : ((const struct cold_owner *)record_out(r)->ptr)->loaded_bytes;
 }
 
 /* Returns what the type of v, which is r's value or its stand-in, keeps beside the value. */

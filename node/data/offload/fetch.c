@@ -11,10 +11,10 @@
 /* A value that is larger than this on disk is not read ahead. It is loaded only when its request is
  * next to run. */
 #define READ_AHEAD_BYTES_MAX (32u << 10)
-/* Only the size on disk is known beforehand. So a request loads its values in waves, and goes on only
- * if there is memory for more. */
-#define WAVE_DISK_BYTES_MIN (16u << 10)
-#define TENANT_WAVE_DISK_BYTES_MAX (256u << 10)
+/* The size of a small value is only known once it is loaded. So a request loads its values in waves, and
+ * goes on only if there is memory for more. The waves of all shards may always take this much, and those of
+ * a workspace no more. */
+#define WAVES_BYTES (8u << 20)
 #define FREE_BYTES (1u << 20)
 
 struct fetched_key {
@@ -64,7 +64,9 @@ static void on_ready(struct tier_pin *pin)
     const struct fetched_key *k = container_of(pin, struct fetched_key, pin);
     struct fetch *fetch = k->fetch;
     const struct record *r = db_peek(node.workers[fetch->shard]->shard.ks, &k->key);
-    if (r != NULL) fetch->loaded_bytes += value_bytes(r);
+    size_t bytes = r != NULL ? value_bytes(r) : 0;
+    fetch->loaded_bytes += bytes;
+    if (k->request == fetch->first) *fetch->request_bytes += bytes;
     if (--fetch->unready > 0) return;
     if (fetch->asked < fetch->keys.len)
         post(fetch, fetch->shard);
@@ -83,17 +85,15 @@ static void name_keys(struct fetch *fetch)
 
 static bool has_room_for_wave(const struct fetch *fetch, uint64_t tenant)
 {
-    return fetch->loaded_bytes < FREE_BYTES ||
-           (!account_would_exhaust(tenant, fetch->loaded_bytes) &&
-            headroom_has(fetch->loaded_bytes));
+    uint64_t bytes = *fetch->request_bytes;
+    return bytes < FREE_BYTES || (!account_would_exhaust(tenant, bytes) && headroom_has(bytes));
 }
 
 /* One wave on each shard takes at most half of what the process has left. */
-static bool is_wave_full(uint64_t disk_bytes, uint64_t tenant)
+static bool is_wave_full(uint64_t bytes, uint64_t tenant)
 {
-    return disk_bytes >= WAVE_DISK_BYTES_MIN &&
-           ((tenant != 0 && disk_bytes >= TENANT_WAVE_DISK_BYTES_MAX) ||
-            disk_bytes * 2 * EXPANSION * node.shards >= headroom_left());
+    bytes *= node.shards;
+    return bytes >= WAVES_BYTES && (tenant != 0 || 2 * bytes >= headroom_left());
 }
 
 static void pin_all(struct fetch *fetch)
@@ -101,7 +101,7 @@ static void pin_all(struct fetch *fetch)
     struct offload *o = offload_of(node.workers[fetch->shard]);
     if (fetch->asked == 0) name_keys(fetch);
     uint64_t tenant = fetch->is_bound ? work_memory_for(key_at(fetch, 0)->key.name).tenant : 0;
-    uint64_t disk_bytes = 0;
+    uint64_t wave_bytes = 0;
     fetch->is_too_large = !has_room_for_wave(fetch, tenant);
     for (bool is_full = false; !fetch->is_too_large && fetch->asked < fetch->keys.len;) {
         struct fetched_key *k = key_at(fetch, fetch->asked);
@@ -116,8 +116,8 @@ static void pin_all(struct fetch *fetch)
             fetch->asked = fetch->keys.len;
             break;
         }
-        disk_bytes += cold_disk_bytes(cold);
-        is_full = is_wave_full(disk_bytes, tenant);
+        wave_bytes += cold_loaded_bytes(cold);
+        is_full = is_wave_full(wave_bytes, tenant);
         k->pin.ready = on_ready;
         tier_pin(o->tier, &k->key, &k->pin);
         fetch->unready++;

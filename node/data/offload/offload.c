@@ -52,6 +52,7 @@ struct client {
     uint64_t rechecked; /* The last request that was checked a second time. */
     uint64_t refused;   /* The request whose values do not fit into memory, plus one. */
     uint64_t granted_ms;
+    _Atomic uint64_t request_bytes; /* See struct fetch. */
     /* The number of the last script request that was restarted. `script_waits` counts its
      * restarts. */
     uint64_t script;
@@ -104,7 +105,7 @@ static uint64_t expected_bytes(struct worker *w, uint32_t shard, const struct db
 {
     if (shard != w->index && !borrow__take(w, shard)) return UNSEEN_BYTES;
     const struct record *r = db_peek(node.workers[shard]->shard.ks, key);
-    return r != NULL && record_is_cold(r) ? (uint64_t)EXPANSION * cold_disk_bytes(r) : 0;
+    return r != NULL && record_is_cold(r) ? cold_loaded_bytes(r) : 0;
 }
 
 /* ---- finding the cold keys */
@@ -129,11 +130,9 @@ static void add_to_fetch(struct survey *s, uint32_t shard, const struct db_key *
     while (*link != NULL && (*link)->shard != shard)
         link = &(*link)->next;
     if (*link == NULL) {
-        const struct fetch *before = s->client->granted;
         *link = fetch__new(s->client, c->worker->index, shard, c->commands);
         (*link)->is_bound = workspace_is_bound(c);
-        if (before != NULL && before->first == c->commands)
-            (*link)->loaded_bytes = before->loaded_bytes;
+        (*link)->request_bytes = &s->client->request_bytes;
     }
     if ((*link)->is_bound) (*link)->charged_bytes += expected_bytes(c->worker, shard, key);
     fetch__add(*link, key, s->request);
@@ -147,6 +146,7 @@ static void send_fetches(const struct survey *s)
     if (client->granted == NULL && client->asking == 0)
         client->tenant = client->conn->unread.tenant;
     bool has_begun = client->granted != NULL && client->granted->first == client->conn->commands;
+    if (!has_begun && client->asking == 0) client->request_bytes = 0;
     client->waits_for_pins = !has_begun && pins_too_much(client->tenant);
     client->waits_for_memory |= client->waits_for_pins;
     if (client->waits_for_pins) client->seen_until = 0;

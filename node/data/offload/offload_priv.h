@@ -7,8 +7,6 @@
 #include "shard/offload/tier.h"
 #include "shard/rt/inbox.h"
 
-#define EXPANSION 255u /* A value's size on disk may be a 255th of that in memory. */
-
 /* The keys on one shard that a connection's next requests need. A fetch goes to that shard, and
  * comes back when the values are pinned in memory. After the requests have run, it goes there
  * again to unpin them. Requests are numbered by conn.commands. */
@@ -26,7 +24,9 @@ struct fetch {
     struct buf keys, names;
     size_t
         asked; /* The offset in `keys` of the next wave. A workspace's keys are pinned in waves. */
-    uint64_t loaded_bytes; /* What the request has loaded, with its earlier fetches. */
+    uint64_t loaded_bytes;
+    /* What the request `first` has loaded on all shards, with its earlier fetches. It is in the client. */
+    _Atomic uint64_t *request_bytes;
     /* What its workspace is charged: the most that the values may take, and once loaded their size. */
     uint64_t charged_bytes;
     bool is_bound;     /* The connection is in a workspace. */

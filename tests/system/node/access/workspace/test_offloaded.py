@@ -327,3 +327,18 @@ def test_a_crowd_across_nodes_does_not_keep_all_the_values_that_it_loads():
         replies = [client.read_raw() for client in crowd]
         assert b"$1\r\nc\r\n" in replies and all(reply == b"$1\r\nc\r\n" or reply.startswith(b"-OOM") for reply in replies), set(replies)
         assert peak_bytes(far.server) < limit
+
+
+@pytest.mark.parametrize("shards", [1, 4])
+@pytest.mark.parametrize(("create", "read"), [(("BF.RESERVE", 0.01, 1_500_000), "BF.CARD"), (("CMS.INITBYDIM", 100_000, 5), "CMS.INFO")])
+def test_values_that_take_almost_no_disk_are_loaded_by_their_own_size(create, read, shards):
+    with start(shards) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", "16mb")
+        c, count_of_keys = tenant.client(), 100
+        for i in range(count_of_keys):
+            c.call(create[0], i, *create[1:])
+            chill(tenant.admin, b"%s%d" % (tenant.prefix, i))
+        c.pipeline([("MULTI",), *[(read, i) for i in range(count_of_keys)]])
+        assert c.call_raw("EXEC").startswith((b"-OOM", b"-EXECABORT"))
+        assert count(tenant.admin, "loads") < count_of_keys // 2
+        assert not any(reply.startswith(b"-") for reply in c.pipeline_raw([(read, i) for i in range(count_of_keys)]))
