@@ -6,10 +6,12 @@
 #include "cli/output.h"
 #include "shard/base/buf_array.h"
 #include "shard/base/clock.h"
+#include "shard/base/minmax.h"
 #include "shard/base/num.h"
 #include "shard/rdb/types.h"
 
 #define BATCH_KEYS 1024u
+#define NAME_BYTES 64u
 #define LARGE_BYTES (64u << 10) /* A smaller value needs no room worth counting while it loads. */
 /* The next four mirror what a node asks for: room for copies of a request while it arrives
  * (node/core/oversized.c), and for copies of the value's WAL records, with an allowance for each
@@ -28,7 +30,7 @@
 /* One value, of those for which `need` is highest. */
 struct largest {
     double need, bytes, sent; /* The last two are its sizes in memory and in a request. */
-    char name[64];
+    char name[NAME_BYTES];
 };
 struct weight {
     double bytes, history;
@@ -59,6 +61,7 @@ static bool takes_all(const struct load *l)
 struct asked {
     struct weight *slot;
     size_t name_bytes;
+    uint8_t name[NAME_BYTES]; /* The beginning of it. */
     bool has_ttl, stays_in_memory;
 };
 struct scale {
@@ -71,6 +74,20 @@ struct scale {
     struct asked asked[BATCH_KEYS];
 };
 
+static void note_largest(struct largest *l, struct bytes key, struct largest value)
+{
+    if (value.need <= l->need) return;
+    *l = value;
+    snprintf(l->name, sizeof l->name, "%.63s", output_name(key).text);
+}
+
+/* A filter or sketch that is nearly empty is small in the request, and large in memory. */
+static void weigh_sparse(const struct asked *a, double bytes)
+{
+    note_largest(&a->slot->logged, bytes_view(a->name, min_u64(a->name_bytes, NAME_BYTES)),
+                 (struct largest){.need = (1 + WAL_COPIES) * bytes, .bytes = bytes});
+}
+
 /* Reads the outstanding replies, and returns the bytes of the last key. */
 static double settle(struct scale *s)
 {
@@ -78,6 +95,7 @@ static double settle(struct scale *s)
     for (const struct asked *a = s->asked; a < s->asked + s->count; a++) {
         bytes = (double)peer_expect(&s->peer, peer_read(&s->peer))->integer;
         a->slot->bytes += bytes;
+        if (bytes > LARGE_BYTES) weigh_sparse(a, bytes);
         if (!a->has_ttl) a->slot->without_ttl += bytes;
         a->slot->not_offloaded +=
             a->stays_in_memory ? bytes : fmin(bytes, (double)a->name_bytes + OFFLOADED_KEY_BYTES);
@@ -85,13 +103,6 @@ static double settle(struct scale *s)
     s->count = 0;
     peer_forget(&s->peer);
     return bytes;
-}
-
-static void note_largest(struct largest *l, const struct snapshot *v, double need, double bytes)
-{
-    if (need <= l->need) return;
-    *l = (struct largest){.need = need, .bytes = bytes, .sent = (double)v->value.len + 1};
-    snprintf(l->name, sizeof l->name, "%.63s", output_name(v->file.key).text);
 }
 
 /* Returns the number of elements in the current value, or 0 if it is not logged by elements. */
@@ -113,16 +124,18 @@ static double count_elements(struct scale *s)
 }
 
 /* The target holds the request, and builds the value before it asks for room in the WAL. Only a
- * string without a TTL is built afterwards. Building other types wastes up to half the request. */
+ * string without a TTL is built afterwards. Building other types wastes up to half the request. The room
+ * that it asks for goes by the value's size in memory. */
 static void weigh_large(struct scale *s, struct weight *slot)
 {
     const struct snapshot *v = &s->snapshot;
     double bytes = settle(s), sent = (double)v->value.len + 1, elements = count_elements(s);
-    double logged = elements > 0 ? bytes + elements * WAL_ELEMENT_BYTES : sent;
+    double logged = v->type != RDB_STRING ? fmax(sent, bytes + elements * WAL_ELEMENT_BYTES) : sent;
     double built = v->type != RDB_STRING ? bytes + sent / 2 : v->file.expire_ms >= 0 ? bytes : 0;
-    note_largest(&slot->sent, v, sent, bytes);
-    note_largest(&slot->logged, v, fmax(sent + built + WAL_COPIES * logged, REQUEST_COPIES * sent),
-                 bytes);
+    struct largest value = {.need = sent, .bytes = bytes, .sent = sent};
+    note_largest(&slot->sent, v->file.key, value);
+    value.need = fmax(sent + built + WAL_COPIES * logged, REQUEST_COPIES * sent);
+    note_largest(&slot->logged, v->file.key, value);
 }
 
 /* Mirrors what disk offload leaves alone (shard/offload/spill.c). */
@@ -145,7 +158,8 @@ static void weigh_key(struct scale *s, struct weight *slot)
     /* These keys are sent, but not stored. */
     if ((v->file.expire_ms >= 0 && v->file.expire_ms <= s->now_ms) ||
         selection_is_conflict(s->room->load->selection, v->file.db, key)) {
-        note_largest(&slot->sent, v, (double)v->value.len + 1, 0);
+        double sent = (double)v->value.len + 1;
+        note_largest(&slot->sent, key, (struct largest){.need = sent, .sent = sent});
         return;
     }
     if (s->count == BATCH_KEYS || v->file.db != s->db) (void)settle(s);
@@ -154,10 +168,12 @@ static void weigh_key(struct scale *s, struct weight *slot)
         (void)peer_expect(&s->peer, peer_read(&s->peer));
     }
     PEER_SEND(&s->peer, BYTES_LIT("MEMORY"), BYTES_LIT("USAGE"), key);
-    s->asked[s->count++] = (struct asked){.slot = slot,
-                                          .name_bytes = key.len,
-                                          .has_ttl = v->file.expire_ms >= 0,
-                                          .stays_in_memory = stays_in_memory(v)};
+    struct asked *a = &s->asked[s->count++];
+    *a = (struct asked){.slot = slot,
+                        .name_bytes = key.len,
+                        .has_ttl = v->file.expire_ms >= 0,
+                        .stays_in_memory = stays_in_memory(v)};
+    memcpy(a->name, key.data, min_u64(key.len, NAME_BYTES));
     if (v->value.len > LARGE_BYTES) weigh_large(s, slot);
 }
 

@@ -75,6 +75,27 @@ def test_a_large_value_gets_the_memory_of_a_deleted_one(large):
         assert c.call("STRLEN", "large") == 16 * MIB and peak_bytes(node) < 84 * MIB
 
 
+SMALLER_IN_A_BACKUP = {
+    "graph": lambda c: c.pipeline([("GRAPH.QUERY", "large", "UNWIND range(1, 3000) AS i CREATE (:P {i: i})-[:R]->(:Q)")] * 30),
+    "filter": lambda c: c.call("BF.RESERVE", "large", 0.01, 12_000_000),
+    "queue": lambda c: c.pipeline([("MQ", "CREATE", "large"), *[("MQ", "PUSH", "large", "f", 1)] * 100_000]),
+    "JSON": lambda c: c.call("JSON.SET", "large", "$", "[" + ",".join(["[[1]]"] * 500_000) + "]"),
+}
+
+
+@pytest.mark.parametrize("kind", [pytest.param(kind, marks=pytest.mark.full if kind != "graph" else ()) for kind in SMALLER_IN_A_BACKUP])
+def test_the_smallest_target_that_passes_the_check_takes_the_value(kind, tmp_path):
+    backup = backup_of(tmp_path, SMALLER_IN_A_BACKUP[kind])
+    for limit in range(48, 400, 12):
+        with start_process(appendonly="yes", prefix=in_container(limit * MIB)) as node, node.client() as c:
+            c.call("SET", "mine", 1)
+            code, _, err = replace(backup, node)
+            if code == 0:
+                return
+            assert c.call("GET", "mine") == b"1", err
+    pytest.fail(err)
+
+
 def test_all_data_must_fit_into_the_process(many):
     with start_process(prefix=in_container(56 * MIB)) as node, node.client() as c:
         fill(c, "other:", 32)
