@@ -14,9 +14,10 @@
  * variants, and slab_move() blocks from slab_alloc(). */
 MUST_CHECK void *mem_move(void *p, size_t bytes);
 MUST_CHECK void *slab_move(void *p, size_t bytes);
-/* Returns true if the block should move. The caller then allocates, copies and frees it itself, for
- * blocks that others must be able to find during the move. */
-bool slab_should_move(const void *p, size_t bytes);
+/* slab_move() in two steps, for blocks that must stay readable while pointers to them are changed. The
+ * first returns a copy, or NULL if the block stays. The second frees the original. */
+MUST_CHECK void *slab_begin_move(void *p, size_t bytes);
+void slab_end_move(void *p, size_t bytes);
 /* Returns false if slab_move() would surely leave that block alone. It does not read `p`, which may be any number. */
 bool slab_may_move(const void *p, size_t bytes);
 /* Call this before each compaction cycle. A thrifty cycle skips nearly full pages and size classes,

@@ -121,14 +121,16 @@ static void heap_report(void (*write)(void *ctx, const char *text), void *ctx)
 {
     write(ctx, "This build allocates by libc, which keeps no statistics.\n");
 }
-static void *heap_move(void *p, size_t bytes)
+static void *heap_begin_move(void *p, size_t bytes)
 {
     void *to = malloc(malloc_usable_size(p));
     (void)bytes;
-    if (to == NULL) return NULL;
-    memcpy(to, p, malloc_usable_size(p));
+    return to != NULL ? memcpy(to, p, malloc_usable_size(p)) : NULL;
+}
+static void heap_end_move(void *p, size_t bytes)
+{
+    (void)bytes;
     free(p);
-    return to;
 }
 static void heap_release(void) {}
 static const char heap_name[] = "libc";
@@ -277,18 +279,19 @@ static bool is_badly_placed(void *p, size_t bytes)
     if ((uintptr_t)p - (uintptr_t)u.next_slab < u.slab_bytes) return false;
     return (u.blocks - u.free) * u.bin_blocks * 8 <= (u.bin_blocks - u.bin_free) * u.blocks * 9;
 }
-/* Moves a block, bypassing the thread's cache, which would hand out the freed block again. Returns
- * NULL if the block stays. */
-static void *heap_move(void *p, size_t bytes)
+/* A move bypasses the thread's cache, which would hand out the freed block again. Returns NULL if the
+ * block stays. */
+static void *heap_begin_move(void *p, size_t bytes)
 {
     bytes = mem__class_bytes(bytes);
     void *to = mem__may_move(p, bytes) && is_badly_placed(p, bytes)
                    ? mallocx(bytes, MALLOCX_TCACHE_NONE)
                    : NULL;
-    if (to == NULL) return NULL;
-    memcpy(to, p, bytes);
-    sdallocx(p, bytes, MALLOCX_TCACHE_NONE);
-    return to;
+    return to != NULL ? memcpy(to, p, bytes) : NULL;
+}
+static void heap_end_move(void *p, size_t bytes)
+{
+    sdallocx(p, mem__class_bytes(bytes), MALLOCX_TCACHE_NONE);
 }
 static const char heap_name[] = "jemalloc";
 static bool heap_background(bool on)
@@ -809,13 +812,26 @@ bool mem__may_move(const void *p, size_t bytes)
                                             (uintptr_t)p * UINT64_C(0x9e3779b97f4a7c15) >> 60 == 0);
 }
 
-void *mem_move(void *p, size_t bytes)
+void *mem__begin_move(void *p, size_t bytes)
 {
-    void *to = heap_move(p, bytes);
+    void *to = heap_begin_move(p, bytes);
     mem_moved.blocks += to != NULL;
     mem_moved.bytes += to != NULL ? bytes : 0;
     mem_moved.left_alone += to == NULL;
-    return to != NULL ? to : p;
+    return to;
+}
+
+void mem__end_move(void *p, size_t bytes)
+{
+    heap_end_move(p, bytes);
+}
+
+void *mem_move(void *p, size_t bytes)
+{
+    void *to = mem__begin_move(p, bytes);
+    if (to == NULL) return p;
+    mem__end_move(p, bytes);
+    return to;
 }
 
 const char *mem_allocator_name(void)

@@ -67,6 +67,9 @@ MUST_CHECK void *mem__alloc(enum mem_tag tag, size_t bytes);
  * read. */
 extern _Thread_local bool mem__is_thrifty;
 bool mem__may_move(const void *p, size_t bytes);
+/* Like slab_begin_move() and slab_end_move(), for the heap. */
+MUST_CHECK void *mem__begin_move(void *p, size_t bytes);
+void mem__end_move(void *p, size_t bytes);
 /* Returns true if a block may grow to this size in an allocator that aborts. It is defined in
  * budget.c. */
 bool budget__explains(size_t old_bytes, size_t bytes);

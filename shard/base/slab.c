@@ -870,29 +870,34 @@ void slab_free(void *p, size_t bytes)
         block_give(self_get(), p, bytes);
 }
 
-void *slab_move(void *p, size_t bytes)
+void *slab_begin_move(void *p, size_t bytes)
 {
-    if (bytes > SLAB_BYTES_MAX) return mem_move(p, bytes);
+    if (bytes > SLAB_BYTES_MAX) return mem__begin_move(p, bytes);
     void *to = is_leaving(p) ? block_take(self_get(), bytes, false) : NULL;
     mem_moved.left_alone += to == NULL;
-    if (to == NULL) return p;
-    memcpy(to, p, bytes);
-    block_give(self_get(), p, bytes);
+    if (to == NULL) return NULL;
     mem_moved.blocks++;
     mem_moved.bytes += bytes;
+    return memcpy(to, p, bytes);
+}
+
+void slab_end_move(void *p, size_t bytes)
+{
+    if (bytes > SLAB_BYTES_MAX)
+        mem__end_move(p, bytes);
+    else
+        block_give(self_get(), p, bytes);
+}
+
+void *slab_move(void *p, size_t bytes)
+{
+    void *to = slab_begin_move(p, bytes);
+    if (to == NULL) return p;
+    slab_end_move(p, bytes);
     return to;
 }
 
 bool slab_may_move(const void *p, size_t bytes)
 {
     return bytes > SLAB_BYTES_MAX ? mem__may_move(p, bytes) : may_be_leaving(p);
-}
-
-bool slab_should_move(const void *p, size_t bytes)
-{
-    bool moves = bytes <= SLAB_BYTES_MAX && is_leaving(p);
-    mem_moved.blocks += moves;
-    mem_moved.bytes += moves ? bytes : 0;
-    mem_moved.left_alone += !moves;
-    return moves;
 }

@@ -389,14 +389,13 @@ static void *move_node(void *full, void *node)
         void *value = mem_move((void *)(uintptr_t)v.value.data, v.value.len);
         memcpy(v.value_at, &value, sizeof value);
     }
-    void *to = slab_should_move(node, v.is.bytes) ? slab_try_alloc(v.is.bytes) : NULL;
+    void *to = slab_begin_move(node, v.is.bytes);
     if (to == NULL) return node;
     int64_t time_ms = view_time(node, &v);
-    memcpy(to, node, v.is.bytes);
     bool moved = try_reorder(full, node, time_ms, to, time_ms);
     /* This cannot fail, because the field's expiry time, its score in the tree, is unchanged. */
     assert(moved);
-    slab_free(node, v.is.bytes);
+    slab_end_move(node, v.is.bytes);
     return to;
 }
 

@@ -316,13 +316,13 @@ static uint64_t full_len(const void *full)
 static void *move_node(void *full, void *node)
 {
     size_t size = node_size(*(const uint8_t *)node, node_member(node).len);
-    void *to = slab_should_move(node, size) ? slab_try_alloc(size) : NULL;
+    void *to = slab_begin_move(node, size);
     if (to == NULL) return node;
-    double score = zset_node_score(memcpy(to, node, size));
+    double score = zset_node_score(to);
     bool moved = bptree_try_move(&((struct zset_full *)full)->order, score, node, score, to,
                                  zset_node_member);
     assert(moved); /* The score is unchanged, so this cannot fail. */
-    slab_free(node, size);
+    slab_end_move(node, size);
     return to;
 }
 
