@@ -156,7 +156,7 @@ static void end_transaction(struct gjob *j, bool is_large)
     j->txn = NULL;
     /* Above maxmemory, free a large transaction's garbage at once. If that took slices, keys would
      * be evicted meanwhile. */
-    if (is_large && exec_job_above_maxmemory(&j->deferred)) graph_free_garbage(j->graph);
+    if (is_large && exec_job_above_maxmemory(&j->deferred)) graph_collect(j->graph);
     gjob_drop_graph(e, j->graph);
     if (!j->writes || e->queued.next == &e->queued) return;
     e->writer_ended = true;

@@ -56,10 +56,19 @@ static enum rc apply(struct engine_value *v, struct bytes effect)
     return graph_apply(graph_of(v), effect);
 }
 
+/* No upkeep follows a snapshot, so its last steps free the old blocks that only it has kept. */
+static bool save_frozen(struct graph_value *v, struct engine_cursor *cursor, struct buf *out)
+{
+    if (v->frozen != NULL && graph_save_with_links(v->frozen, cursor->at, out)) return true;
+    if (v->frozen != NULL) graph_end(v->frozen);
+    v->frozen = NULL;
+    return graph_collect_some(v->graph);
+}
+
 static bool save(struct engine_value *value, struct engine_cursor *cursor, struct buf *out)
 {
     struct graph_value *v = (struct graph_value *)value;
-    if (cursor->frozen) return graph_save_with_links(v->frozen, cursor->at, out);
+    if (cursor->frozen) return save_frozen(v, cursor, out);
     if (v->saved != NULL) {
         buf_add_bytes(out, gtransfer_piece(v->saved, &cursor->at[0]));
         return cursor->at[0] != 0;
@@ -75,13 +84,21 @@ static bool save(struct engine_value *value, struct engine_cursor *cursor, struc
 static void freeze(struct engine_value *value, bool on)
 {
     struct graph_value *v = (struct graph_value *)value;
-    if (!on) graph_end(v->frozen);
+    if (v->frozen != NULL) { /* The snapshot was abandoned. */
+        graph_end(v->frozen);
+        graph_collect(v->graph);
+    }
     v->frozen = on ? graph_begin(v->graph, false) : NULL;
 }
 
 static bool work(struct engine_value *v, uint32_t budget_us)
 {
     return graph_upkeep(graph_of(v), budget_us);
+}
+
+static bool compact(struct engine_value **v, uint64_t at[static 2])
+{
+    return graph_compact(graph_of(*v), at);
 }
 
 static uint64_t len(const struct engine_value *v)
@@ -144,6 +161,7 @@ const struct engine_type graph_type = {
     .save = save,
     .freeze = freeze,
     .work = work,
+    .compact = compact,
     .committed = committed,
     .begin_dump = gtransfer_begin_dump,
     .begin_copy = gtransfer_begin_copy,

@@ -265,6 +265,7 @@ const struct engine_type vset_type = {
     .freeze = freeze,
     .committed = vset_committed,
     .work = vset_work,
+    .compact = vset_compact,
     .forms = &vset_form,
     .forms_count = 1,
     .len = count_elements,

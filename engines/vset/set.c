@@ -9,6 +9,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/db/db.h"
+#include "shard/ds/compact.h"
 
 #define ELEMENTS_MAX (1u << VSET_NUMBER_BITS)
 /* A set of up to this many elements gets no index: scanning it costs no more than a search. */
@@ -376,6 +377,35 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
     vset_links_drop(s);
     mem_free(MEM_ENGINE, s, sizeof *s);
     return true;
+}
+
+/* Like a replacement by an equal element, this changes nothing in the indexes. */
+static void move_element(struct vset *s, struct vset_element *e)
+{
+    size_t offset = vector_offset(e->name_len);
+    size_t bytes = slab_good_size(offset + embedding_bytes(&s->shape));
+    if (e->attributes != NULL)
+        e->attributes = slab_move(e->attributes, slab_good_size(e->attributes_len));
+    struct vset_element *to = slab_begin_move(e, bytes);
+    if (to == NULL) return;
+    to->vector.data = (uint8_t *)to + offset;
+    bool moved = bptree_try_move(&s->names, 0, e, 0, to, vset_name);
+    assert(moved); /* The score is unchanged, so this cannot fail. */
+    s->slots[to->number] = (uintptr_t)to;
+    slab_end_move(e, bytes);
+}
+
+bool vset_compact(struct engine_value **v, uint64_t at[static 2])
+{
+    struct vset *s = vset_of(*v);
+    if (s->readers != NULL) return false;
+    if (at[0] < s->slots_count) {
+        struct vset_element *e = vset_at(s, (uint32_t)at[0]++);
+        if (e != NULL) move_element(s, e);
+    } else if (at[1] < s->names.count) {
+        at[1] = bptree_compact(&s->names, at[1]);
+    }
+    return at[0] < s->slots_count || at[1] < s->names.count;
 }
 
 /* A value is measured only when a command changes it. So what the background has yet to index counts in

@@ -105,6 +105,7 @@ struct engine_value *vset_create(void);
 bool vset_free_slice(struct engine_value *v, uint32_t max);
 void vset_committed(struct engine_value *v, const struct exec *x, const struct db_key *key);
 bool vset_work(struct engine_value *v, uint32_t budget_us);
+bool vset_compact(struct engine_value **v, uint64_t at[static 2]);
 size_t vset_bytes(const struct engine_value *v);
 bool vset_check(const struct engine_value *v);
 

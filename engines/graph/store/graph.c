@@ -31,9 +31,15 @@ struct fork {
     struct buf blocks;     /* References to the fork's own blocks, by serial number. */
     struct buf changes;    /* An array of struct derived_change. */
     size_t bytes;
+    struct sharing *sharing;
+};
+/* A graph and its forks each hold a reference, and any of them may be freed first. */
+struct sharing {
+    _Atomic uint32_t references;
 };
 struct graph {
     struct fork *fork; /* NULL unless the graph is a fork that shares another graph's blocks. */
+    struct sharing *sharing; /* NULL until the graph is first forked. */
     struct gversion version;
     struct graph_txn *newest;
     struct garbage *garbage;
@@ -117,14 +123,31 @@ void graph_collect(struct graph *g)
     collect(g, INT64_MAX);
 }
 
+bool graph_collect_some(struct graph *g)
+{
+    return !collect(g, FREES_AT_END);
+}
+
 /* ---- forks */
 
-void graph_fork(struct graph *g, const struct graph *origin)
+static void stop_sharing(struct sharing *s)
 {
+    if (s != NULL && --s->references == 0) mem_free(MEM_ENGINE, s, sizeof *s);
+}
+
+void graph_fork(struct graph *g, struct graph *origin)
+{
+    if (origin->sharing == NULL) {
+        origin->sharing = mem_alloc(MEM_ENGINE, sizeof *origin->sharing);
+        origin->sharing->references = 1;
+    }
+    origin->sharing->references++;
     g->version = origin->version;
     g->fork = mem_alloc(MEM_EXEC, sizeof *g->fork);
-    *g->fork = (struct fork){
-        .first_serial = g->version.serial, .blocks.tag = MEM_EXEC, .changes.tag = MEM_EXEC};
+    *g->fork = (struct fork){.first_serial = g->version.serial,
+                             .sharing = origin->sharing,
+                             .blocks.tag = MEM_EXEC,
+                             .changes.tag = MEM_EXEC};
 }
 
 size_t graph_own_bytes(const struct graph *g)
@@ -159,6 +182,7 @@ static void end_fork(struct graph *g)
 {
     discard(g, &g->fork->blocks, 0);
     buf_free(&g->fork->changes);
+    stop_sharing(g->fork->sharing);
     mem_free(MEM_EXEC, g->fork, sizeof *g->fork);
     g->fork = NULL;
     g->version = (struct gversion){.serial = 0};
@@ -246,6 +270,12 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
     return g->derived_due;
 }
 
+bool graph_compact(struct graph *g, uint64_t at[static 2])
+{
+    bool is_forked = g->fork != NULL || (g->sharing != NULL && g->sharing->references > 1);
+    return g->newest == NULL && !is_forked && graph__compact(&g->version, at);
+}
+
 /* ---- Freeing a graph */
 
 static bool free_node(union gslot *slot, int64_t *budget)
@@ -318,6 +348,7 @@ bool graph_release(struct graph *g, uint32_t max)
     if (!collect(g, max) || !free_version(&g->version, max)) return false;
     free_dropped_derived(g);
     pin_release(&g->unkeyed);
+    stop_sharing(g->sharing);
     mem_free(MEM_ENGINE, g, sizeof *g);
     return true;
 }
@@ -443,11 +474,6 @@ void graph_end_in_one_step(struct graph_txn *t)
 {
     size_t refs = t->heap.fresh.len + t->heap.retired.len + t->deleted_pages.fresh.len;
     end_txn(t, FREES_AT_END + (int64_t)(refs / sizeof(struct gblock_ref)));
-}
-
-void graph_free_garbage(struct graph *g)
-{
-    collect(g, UINT32_MAX);
 }
 
 struct bytes graph_effect(const struct graph_txn *t)

@@ -13,7 +13,7 @@ struct graph *graph_new(void); /* The caller gets one reference. */
 /* Makes the new graph `g` a private copy of `origin` in O(1). It shares all blocks that it does not
  * change, and the full-text and vector indexes. A fork has one transaction at a time. Once `origin`
  * has changed or is freed, the fork may only be released. */
-void graph_fork(struct graph *g, const struct graph *origin);
+void graph_fork(struct graph *g, struct graph *origin);
 /* Returns the graph's memory, without the blocks that a fork shares. */
 size_t graph_own_bytes(const struct graph *g);
 void graph_retain(struct graph *g);
@@ -24,10 +24,11 @@ bool graph_is_shared(const struct graph *g);
 bool graph_release(struct graph *g, uint32_t max);
 /* Frees old versions and updates derived indexes. Returns true to be called again. */
 bool graph_upkeep(struct graph *g, uint32_t budget_us);
-/* Frees in one step all blocks that no transaction sees. */
-void graph_free_garbage(struct graph *g);
 bool graph_needs_upkeep(const struct graph *g);
-void graph_collect(struct graph *g); /* Frees all unreachable old blocks at once. */
+void graph_collect(struct graph *g);      /* Frees all unreachable old blocks at once. */
+bool graph_collect_some(struct graph *g); /* Frees a few, and returns true if there are more. */
+/* Like the `compact` hook of a key type. It does nothing while the graph has a transaction or a fork. */
+bool graph_compact(struct graph *g, uint64_t at[static 2]);
 bool graph_has_writer(const struct graph *g);
 
 struct graph_summary { /* A summary of the newest version. */

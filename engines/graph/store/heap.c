@@ -1,4 +1,5 @@
 #include "engines/graph/store/heap.h"
+#include "shard/base/compact.h"
 #include "shard/base/veto.h"
 
 /* The initial capacity for block references, enough for a small statement. */
@@ -73,4 +74,9 @@ void gheap_lend(struct gheap *h, const struct gblock *b)
 void gblock_free(struct gblock *b, size_t bytes)
 {
     mem_free(MEM_ENGINE, b, gblock_bytes(bytes));
+}
+
+void *gblock_move(struct gblock *b, size_t bytes)
+{
+    return mem_move(b, gblock_bytes(bytes));
 }

@@ -45,5 +45,7 @@ void gheap_retire(struct gheap *h, struct gblock *b, size_t bytes);
 /* Keeps the block until the transaction ends, even if it is retired. */
 void gheap_lend(struct gheap *h, const struct gblock *b);
 void gblock_free(struct gblock *b, size_t bytes);
+/* For compaction, while only one version of the graph is in use. Returns the block's new address. */
+MUST_CHECK void *gblock_move(struct gblock *b, size_t bytes);
 
 #endif

@@ -133,6 +133,16 @@ uint32_t gslots_bound(const struct gslots *s)
     }
 }
 
+void gslots_compact(struct gslots *s, uint32_t id)
+{
+    struct gpage **link = &s->root;
+    for (uint32_t height = s->height;; height--) {
+        *link = gblock_move(&(*link)->head, page_bytes(height));
+        if (height == 0) return;
+        link = &(*link)->children[place_of(id, height)];
+    }
+}
+
 static bool free_page(struct gpage *p, uint32_t height, int64_t *budget, gslot_free *free_slot)
 {
     for (; p->used != 0; p->used &= p->used - 1, --*budget) {

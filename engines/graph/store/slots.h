@@ -61,6 +61,8 @@ void gslots_remove(struct gheap *h, struct gslots *s, uint32_t id);
 uint32_t gslots_next_used(const struct gslots *s, uint32_t from);
 uint32_t gslots_next_free(const struct gslots *s, uint32_t from);
 uint32_t gslots_bound(const struct gslots *s); /* Returns the highest id in use, plus 1. */
+/* Moves the pages on the way to a slot that is in use (gblock_move()). */
+void gslots_compact(struct gslots *s, uint32_t id);
 
 /* The callback and gslots_free_slice() both free in place while *budget lasts, and return true when
  * everything is freed. */

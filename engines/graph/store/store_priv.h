@@ -82,6 +82,7 @@ static inline struct gvalue graph__entity(bool edge, uint32_t id)
 {
     return edge ? gv_edge(id) : gv_node(id);
 }
+bool graph__compact(struct gversion *v, uint64_t at[static 2]); /* See graph_compact(). */
 static inline struct grecord *graph__slot_record(const union gslot *slot, bool edge)
 {
     return edge ? (struct grecord *)(uintptr_t)slot->edge.record : slot->node.record;

@@ -3,6 +3,8 @@
 #include "shard/base/assert.h"
 
 #define BLOCK_BYTES_MAX 512u
+#define PATH_BITS 5 /* A path has this many bits for each level, the highest for the root. */
+#define PATH_LEVELS 12
 
 struct gtree {
     struct gblock head;
@@ -180,6 +182,33 @@ bool gtree_free_slice(struct gtree **root, int64_t *budget)
     *root = NULL;
     --*budget;
     return true;
+}
+
+static_assert(BLOCK_BYTES_MAX / sizeof(struct branch) < 1 << PATH_BITS,
+              "a path can name each child");
+
+static bool compact_below(struct gtree **link, uint64_t *path, int shift)
+{
+    struct gtree *b = *link = gblock_move(&(*link)->head, bytes_in(*link));
+    if (!b->head.inner || shift < 0) return false;
+    uint32_t i = *path >> shift & ((1u << PATH_BITS) - 1);
+    if (i < b->head.count) {
+        struct gtree *child = child_at(b, i);
+        bool more = compact_below(&child, path, shift - PATH_BITS);
+        ((struct branch *)b->items)[i].child = child;
+        if (more) return true;
+    }
+    *path = *path >> (shift + PATH_BITS) << (shift + PATH_BITS);
+    if (i + 1 >= b->head.count) return false;
+    *path |= (uint64_t)(i + 1) << shift;
+    return true;
+}
+
+bool gtree_compact(struct gtree **root, uint64_t *path)
+{
+    if (*root != NULL && compact_below(root, path, (PATH_LEVELS - 1) * PATH_BITS)) return true;
+    *path = 0;
+    return false;
 }
 
 /* Descends to the search key `p`, or to the first entry if `p` is NULL. */

@@ -27,6 +27,9 @@ void gtree_remove(struct gheap *h, struct gtree **root, const struct gtree_probe
 void gtree_retire(struct gheap *h, struct gtree *root);
 /* Frees blocks in place while *budget lasts. Returns true when all are freed. */
 bool gtree_free_slice(struct gtree **root, int64_t *budget);
+/* Moves the blocks on the way to one leaf (gblock_move()). `path` starts at 0, and stays usable if the tree
+ * changes. Returns false after the last leaf, and leaves 0 there. */
+bool gtree_compact(struct gtree **root, uint64_t *path);
 
 /* A cursor is valid until its transaction changes the tree. */
 struct gtree_cursor {

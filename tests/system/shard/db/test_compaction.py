@@ -17,6 +17,9 @@ KINDS = {
     "timed hashes": ("'HSETEX', key, 'EX', 9999, 'FIELDS', 1, i, text", "'HDEL', key, i", 10000, 200),
     "sets": ("'SADD', key, i .. text", "'SREM', key, i .. text", 10000, 200),
     "sorted sets": ("'ZADD', key, i % 7, i .. text", "'ZREM', key, i .. text", 10000, 200),
+    "long members": ("'ZADD', key, i % 7, i .. text", "'ZREM', key, i .. text", 10000, 1500),
+    "long fields": ("'HSETEX', key, 'EX', 9999, 'FIELDS', 1, i .. text, 1", "'HDEL', key, i .. text", 10000, 1500),
+    "vector sets": ("'VADD', key, 'VALUES', 2, i % 9 + 1, i % 7, i .. text, 'M', 4, 'EF', 10, 'SETATTR', '{\"a\":\"' .. text .. '\"}'", "'VREM', key, i .. text", 10000, 3000),
     "lists": ("'RPUSH', key, text, text, text, text, text", "'DEL', key", 1, 1700),
     "streams": ("'XADD', key, '*', 'f', text", "'DEL', key", 1, 1500),
     "documents": ("'JSON.SET', key, '$', '[\"' .. text .. '\"]'", "'DEL', key", 1, 700),
@@ -56,6 +59,46 @@ def test_memory_comes_back_and_nothing_changes(kind):
             assert {c.call("JSON.GET", key) for key in c.call("KEYS", "*")} <= {b"{}"}
         else:
             assert c.call("DBSIZE") == 0
+
+
+def thin_out_graph(c):
+    c.call("GRAPH.QUERY", "g", "CREATE INDEX FOR (a:N) ON (a.i)")
+    c.call("GRAPH.QUERY", "g", "CREATE (:Hub)")
+    for first in range(0, 20_000, 1000):
+        c.call("GRAPH.QUERY", "g", f"CYPHER text='{'x' * 600}' MATCH (h:Hub) UNWIND range({first}, {first + 999}) AS i "
+                                   "CREATE (h)-[:R {text: $text}]->(:N {i: i, text: $text})")
+    c.call("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i % 10 <> 0 DETACH DELETE a")
+
+
+def test_a_graph_is_compacted_except_under_a_txn():
+    read = ("GRAPH.QUERY", "g", "MATCH (:Hub)-[r]->(a:N) WHERE a.i >= 0 RETURN count(a), sum(a.i), sum(size(a.text) + size(r.text))")
+    wanted = [[2000, sum(range(0, 20_000, 10)), 2000 * 1200]]
+    with start_moon(args=[*DEBUG, *EAGER, "--activedefrag", "no"]) as node, node.client() as c, node.client() as drafter:
+        thin_out_graph(c)
+        digest = c.call("DEBUG", "DIGEST")
+        drafter.pipeline([("TXN", "BEGIN"), ("GRAPH.QUERY", "g", "CREATE (:Draft)")])
+        c.call("CONFIG", "SET", "activedefrag", "yes")
+        until(lambda: figure(c, "active_defrag_cycles") >= 3, pause=0.05)
+        assert drafter.call(*read)[1] == wanted
+        drafter.call("TXN", "ABORT")
+        cycles = figure(c, "active_defrag_cycles")
+        until(lambda: figure(c, "active_defrag_cycles") >= cycles + 2, pause=0.05)
+        if measures_pages(c):
+            until(lambda: figure(c, "resident_fragmentation") < 7 << 20, pause=0.05)
+        assert c.pipeline([("DEBUG", "DIGEST"), ("DEBUG", "CHECK")]) == [digest, b"OK"]
+        assert c.call(*read)[1] == wanted
+
+
+def test_what_a_checkpoint_has_kept_of_a_graph_is_freed_without_another_write():
+    with start_moon(appendonly="yes", args=["--auto-aof-rewrite-percentage", 0]) as node, node.client() as c:
+        c.call("SET", "first", 1)
+        before = figure(c, "used_memory") - figure(c, "mem_not_counted_for_evict")
+        for _ in range(10):
+            c.call("GRAPH.QUERY", "g", f"CYPHER text='{'x' * 20_000}' UNWIND range(1, 200) AS i CREATE ({{text: $text}})")
+        c.pipeline([("BGREWRITEAOF",), ("PING",)])
+        until(lambda: figure(c, "current_save_keys_total") > 0 or figure(c, "aof_rewrite_in_progress") == 0, pause=0)
+        c.call("GRAPH.QUERY", "g", "MATCH (a) DELETE a")
+        until(lambda: figure(c, "used_memory") - figure(c, "mem_not_counted_for_evict") < before + (8 << 20), pause=0.05)
 
 
 def test_small_hashes_with_field_times_are_packed():
