@@ -7,6 +7,7 @@
 #include "shard/base/budget.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
+#include "shard/exec/shard.h"
 
 /* How long a dropped workspace is remembered. A write that was in flight at the drop may still
  * create a key, which is deleted within this time. */
@@ -273,6 +274,7 @@ static struct engine_state *open_state(struct engine_host *host)
 {
     struct engine_state *e = mem_alloc(MEM_ENGINE, sizeof *e);
     *e = (struct engine_state){.host = host, .workspaces.tag = MEM_ENGINE};
+    workspace__freeing = &engine_shard(host)->shared->freeing;
     return e;
 }
 

@@ -77,6 +77,15 @@ static bool is_unclaimed(int64_t bytes)
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
 }
 
+bool workspace_endangers_others(const struct workspace_totals *t)
+{
+    int64_t max = (int64_t)memory_budget.maxmemory;
+    if (max == 0 || headroom_has_ceiling) return false;
+    int64_t promised =
+        min_i64(workspace__unused_quotas() - t->unused, max - (int64_t)budget_use().lasting);
+    return promised > 0 && !headroom_has((size_t)promised + headroom_reserve() / 2);
+}
+
 /* What lies above quotas is left out of maxmemory up to a limit for all workspaces (budget.h). More
  * would evict or refuse neighbours. */
 static bool may_exceed(const struct workspace_totals *t, int64_t quota, int64_t bytes)

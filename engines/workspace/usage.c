@@ -90,6 +90,7 @@ static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
 {
     if (bytes < 0) t->stranded_bytes -= bytes;
     add_bytes(t, bytes);
+    workspace__sample_holes(t);
     if (unlikely(t->overflows)) set_surplus(t, INT64_MAX);
 }
 
@@ -214,6 +215,7 @@ __attribute__((noinline)) static void count_change(struct engine_state *e,
                   keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
     if (c->bytes > c->bytes_before) workspace__note_growth(s, t, c->is_replayed);
     if (leaves_holes(c)) t->stranded_bytes += (int64_t)(c->bytes_before - c->bytes);
+    workspace__sample_holes(t);
     if (keys < 0) shard_release_tables(s, key);
 }
 

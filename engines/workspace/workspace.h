@@ -51,6 +51,10 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t credit_base; /* See workspace_has_credit(). It is 0 while it is unknown. */
     /* All that it has ever freed where compaction cannot close the holes. */
     _Atomic int64_t stranded_bytes;
+    struct holes {                      /* See holes.c. */
+        _Atomic int64_t bytes, others;  /* The node's waste: its own, and what was there before. */
+        _Atomic int64_t used, stranded; /* Its counts at the last sample. */
+    } holes;
     struct shortage {
         atomic_bool has_begun;       /* It has written while the process was tight. */
         _Atomic int64_t most, least; /* The headroom that such writes have met. */
@@ -175,6 +179,10 @@ bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes);
 /* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
 bool workspace_runs_when_full(const struct cmd_spec *spec);
+/* True if the process could not hold what the other workspaces may still store below maxmemory. */
+bool workspace_endangers_others(const struct workspace_totals *t);
+/* True if its holes take it above its quota, and the node needs that room for the quotas of others. */
+bool workspace_has_too_many_holes(struct workspace_totals *t);
 /* A workspace that may not grow can still run writes that seldom make it grow, such as an overwrite or a
  * lease. They are measured: they have credit until they have added a small part of the quota with these `bytes`, and
  * deletions pay that back. A write that was allowed to grow renews the credit. */

@@ -34,10 +34,11 @@
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
 #define LINGER_NS_MAX 200000u
-/* A connection with this little input is not closed for the memory that its workspace takes. */
+/* For the memory that its workspace takes, a connection with small input is closed last, and one with tiny
+ * input or output never. */
 #define SMALL_INPUT_BYTES (4u << 10)
+#define TINY_BYTES 512u
 #define FEW_REQUESTS 4u
-#define TINY_OUTPUT_BYTES 512u
 #define ERR_CLOSES                                                                                 \
     "-OOM the connections of this workspace take too much memory, so this one is closed. Read "    \
     "replies and messages sooner, or have the quota raised with WS QUOTA id BYTES n\r\n"
@@ -432,8 +433,9 @@ static inline void copy_chunk(struct conn *c)
 /* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
 __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
-    if (bytes <= SMALL_INPUT_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
+    if (bytes <= TINY_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
         return true;
+    if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
     if (awaits_large_request(c) && bytes <= c->in.cap)
         return true; /* It was admitted, and is paid for. */
     close_for_memory(c, "waiting requests");
@@ -828,7 +830,7 @@ static bool is_unaffordable(const struct conn *c, size_t more)
 {
     size_t bytes = conn_output_bytes(c) + more;
     if (bytes > SMALL_OUTPUT_BYTES) return account_would_exhaust(c->unread.tenant, more);
-    return bytes > TINY_OUTPUT_BYTES && account_is_flooded(c->unread.tenant);
+    return bytes > TINY_BYTES && account_is_flooded(c->unread.tenant);
 }
 
 /* Makes room for a push in b, if c's workspace can pay for it. All workers copy a message at the same

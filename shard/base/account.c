@@ -211,6 +211,12 @@ bool account_takes_reply(size_t more)
            account_is_modest(account__payer, more);
 }
 
+int64_t account_bytes(uint64_t tenant)
+{
+    const struct account *a = account__of(tenant);
+    return a != NULL ? a->bytes : 0;
+}
+
 bool account_crowds_others(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);

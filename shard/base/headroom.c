@@ -96,6 +96,12 @@ uint64_t headroom_left(void)
     return minus(usable_bytes(), live + waste);
 }
 
+uint64_t headroom_measure_waste(void)
+{
+    look();
+    return waste;
+}
+
 bool headroom_has(size_t more)
 {
     if (granted == 0) return true;

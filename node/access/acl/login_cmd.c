@@ -1,11 +1,26 @@
 /* node/access/acl/login_cmd.c: AUTH and HELLO, which run on the connection's worker. */
 #include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/node.h"
 #include "node/core/text.h"
 #include "node/operator/admin/client.h"
 #include "node/operator/config/config.h"
+
+/* Only its next command binds the connection, so it can still log in as another user. On false it has
+ * replied with an error. */
+static bool take_seat(struct call *c)
+{
+    struct conn *conn = call_conn(c);
+    const char *refusal = workspace_is_bound(conn)
+                              ? NULL
+                              : workspace_take_seat(conn, acl_workspace(conn->session.user));
+    if (refusal == NULL) return true;
+    reply_error(c->reply, refusal);
+    conn_close_after_reply(conn);
+    return false;
+}
 
 static void run_auth(struct call *c)
 {
@@ -20,7 +35,7 @@ static void run_auth(struct call *c)
         return;
     }
     struct bytes user = c->argc == 3 ? c->argv[1] : BYTES_LIT("default");
-    if (acl_log_in(c, user, c->argv[c->argc - 1])) reply_ok(c->reply);
+    if (acl_log_in(c, user, c->argv[c->argc - 1]) && take_seat(c)) reply_ok(c->reply);
 }
 
 static void reply_hello(struct call *c)
@@ -122,7 +137,10 @@ static void run_hello(struct call *c)
                               "version at the same time");
         return;
     }
+    /* The name is checked again, because a workspace's user has a lower limit. */
+    if (h.named && !client_check_name(c, h.name)) return;
     if (h.named) client_set_name(s, h.name);
+    if (!take_seat(c)) return;
     s->proto = c->reply->proto = (uint8_t)h.proto;
     reply_hello(c);
 }

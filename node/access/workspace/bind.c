@@ -12,12 +12,15 @@
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
 #define STALLED_MS 1000
+#define KEPT_PARTS                                                                                 \
+    32u /* The connections of a workspace may always keep one such part of the process. */
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 #define EXHAUSTED                                                                                  \
     "OOM the connections of this workspace take too much memory. Read their replies or close "     \
@@ -31,15 +34,6 @@ struct bytes workspace_scope(const struct conn *c)
     return b != NULL ? scope_bytes(&b->scope) : BYTES_LIT("");
 }
 
-/* When the node is nearly out of connections, a workspace that has half of maxclients gets no
- * more. */
-static bool has_too_many(const struct workspace *ws)
-{
-    int64_t most = config.maxclients;
-    return ws->totals->connections >= (most + 1) / 2 &&
-           (int64_t)node.clients > most - (most + 4) / 5;
-}
-
 const char *workspace_bind(struct conn *c, struct bytes scope)
 {
     if (workspace_is_bound(c)) return WORKSPACE_BOUND;
@@ -49,21 +43,9 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
                              t.subscriber || t.tracks || t.monitor || t.change_feed))
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
-    /* Other nodes and Unix sockets, which queue triggers use, do not count toward the limit. */
-    const struct workspace *ws =
-        c->flags & (CONN_PEER | CONN_UNIX) ? NULL : workspace_find(&c->worker->shard, scope);
-    if (ws != NULL && has_too_many(ws))
-        return "ERR max number of clients reached: this workspace has half of maxclients";
-    if (ws != NULL && !headroom_is_share(ws->totals->connections_bytes)) {
-        conn_close_after_reply(c);
-        return "OOM the node has no memory for more connections of this workspace. Close some";
-    }
+    const char *error = workspace_take_seat(c, scope);
+    if (error != NULL && !conn_is_peer(c)) return error;
     struct binding *b = c->module[CONN_MODULE(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
-    if (ws != NULL) {
-        b->counted_bytes = (int64_t)(mem_good_size(sizeof *c) + sizeof *b + secure_bytes(c));
-        ws->totals->connections++;
-        ws->totals->connections_bytes += b->counted_bytes;
-    }
     b->scope = scope_copy(scope);
     b->traffic = workspace__traffic(c);
     c->unread = work_memory_for(scope);
@@ -234,17 +216,33 @@ static void close_if_orphaned(struct conn *c, void *shard)
         conn_close_now(c);
 }
 
-/* Refusals alone would leave the memory with the workspaces that came first. Empty buffers are no
- * reason to close a connection, because they are freed anyway. Nor is a request that the node itself
- * has kept waiting. */
-static void close_if_hoarding(struct conn *c, void *now_ms)
+/* Empty buffers are no reason to close a connection, because they are freed anyway. */
+static bool is_in_crowd(const struct conn *c)
 {
-    if (conn_is_peer(c) || *(int64_t *)now_ms - c->active_ms < STALLED_MS ||
-        !account_crowds_others(c->unread.tenant) || workspace__binding(c)->waits_for_turn)
-        return;
+    if (!account_crowds_others(c->unread.tenant)) return false;
     size_t spare = secure_bytes(c) + (conn_input(c).len == 0 ? c->in.cap : 0) +
                    (conn_output_bytes(c) == 0 ? c->out.cap + c->sending.cap : 0);
-    if (conn_memory_bytes(c) - spare <= SMALL_OUTPUT_BYTES) return;
+    return conn_memory_bytes(c) - spare > SMALL_OUTPUT_BYTES;
+}
+
+/* True if the connections of c's workspace have taken, while the node was emptier, what other quotas need. */
+static bool takes_promised_room(const struct conn *c)
+{
+    const struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
+    int64_t bytes =
+        ws != NULL ? ws->totals->connections_bytes + account_bytes(c->unread.tenant) : 0;
+    return bytes > (int64_t)(memory_budget.process_bytes / KEPT_PARTS) &&
+           bytes > headroom_lately() && workspace_endangers_others(ws->totals);
+}
+
+/* Refusals alone would leave the memory with the workspaces that came first. A request that the node itself
+ * has kept waiting is no reason to close a connection. */
+static void close_if_hoarding(struct conn *c, void *now_ms)
+{
+    if (!workspace_is_bound(c) || conn_is_peer(c) ||
+        *(int64_t *)now_ms - c->active_ms < STALLED_MS || workspace__binding(c)->waits_for_turn ||
+        !(is_in_crowd(c) || takes_promised_room(c)))
+        return;
     log_warning("net",
                 "closing client id=%llu{client_id} addr=%s{peer}: it is idle, and holds memory "
                 "that other workspaces need. Give the node more memory",
@@ -288,11 +286,6 @@ static bool open_module(struct worker *w)
 static void conn_closed(struct conn *c)
 {
     if (!workspace_is_bound(c)) return;
-    const struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
-    if (ws != NULL && workspace__binding(c)->counted_bytes > 0) {
-        ws->totals->connections--;
-        ws->totals->connections_bytes -= workspace__binding(c)->counted_bytes;
-    }
     workspace__stop_waiting(c);
     workspace__flush_closed(c);
     mem_free(MEM_CONN, c->module[CONN_MODULE(workspace)], sizeof(struct binding));

@@ -247,6 +247,7 @@ static int64_t taken_by(struct workspace_totals *t)
 /* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
 static bool is_within_share(struct workspace_totals *t)
 {
+    if (workspace_has_too_many_holes(t)) return false;
     if (unlikely(headroom_is_tight())) return headroom_is_share(taken_by(t));
     if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
     return true;
@@ -256,8 +257,12 @@ static bool fits_process(const struct workspace *ws, struct reply *reply)
 {
     if (likely(is_within_share(ws->totals))) return true;
     ws->totals->refusals++;
-    reply_error(reply, "OOM the node is nearly out of memory, so this workspace cannot grow. "
-                       "Delete data, retry later, or give the node more memory");
+    reply_error(reply,
+                workspace_has_too_many_holes(ws->totals)
+                    ? "OOM this workspace's deletions have left holes in memory, which other "
+                      "workspaces need. Retry later, delete more data, or have the node restarted"
+                    : "OOM the node is nearly out of memory, so this workspace cannot grow. "
+                      "Delete data, retry later, or give the node more memory");
     return false;
 }
 

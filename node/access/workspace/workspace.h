@@ -14,6 +14,15 @@ static inline bool workspace_is_bound(const struct conn *c)
 }
 /* Returns the connection's prefix, which is empty if it is not bound. */
 struct bytes workspace_scope(const struct conn *c);
+/* Counts c as a connection of this workspace from now on, or of none if the prefix is empty. Returns NULL, or
+ * the error that refuses it. */
+MUST_CHECK const char *workspace_take_seat(struct conn *c, struct bytes scope);
+/* A peer is bound even without a seat. This tries again, and is also true if c is not bound. */
+static inline bool workspace_has_seat(struct conn *c)
+{
+    return !workspace_is_bound(c) || c->module[CONN_MODULE(seat)] != NULL ||
+           workspace_take_seat(c, workspace_scope(c)) == NULL;
+}
 
 /* Binds c to a workspace until it closes. Returns NULL, or the error text. */
 const char *workspace_bind(struct conn *c, struct bytes scope);

@@ -17,7 +17,6 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t pass;    /* The loop iteration of the connection's last request. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
     uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
-    int64_t counted_bytes; /* Its part of the workspace's connections_bytes. */
     bool waits_for_turn;
 };
 static inline struct binding *workspace__binding(const struct conn *c)

@@ -417,6 +417,13 @@ void fragment__answered(struct fragment *f)
         (f->job->flags & JOB_IN_TXN ? finish : retry)(f);
         return;
     }
+    /* Its peer takes memory there for as long as the client is connected. */
+    if (unlikely(reply_is(&f->reply, "-" RESEND_SEAT_ERROR))) {
+        set_error(f, "OOM", "has no memory for more connections of this workspace. Close some");
+        if (f->job->client->conn != NULL) conn_close_after_reply(f->job->client->conn);
+        finish(f);
+        return;
+    }
     /* A command of a TXN cannot go to another member, so its client learns why it has not run. */
     if (unlikely(f->job->flags & JOB_IN_TXN) && reply_is(&f->reply, "-" RESEND_ERROR))
         set_error(f, "LOADING", "is needed for this transaction, and is loading its data");

@@ -52,6 +52,8 @@
 #include "shard/base/crc.h"
 #include "shard/base/sha.h"
 
+#define CALLER_NAME_BYTES_MAX 1024u /* The slow log keeps no more either. */
+
 static void begin(struct conn *c)
 {
     c->session.user = ACL_PEER;
@@ -132,6 +134,7 @@ static uint32_t options_of(const struct proxy_job *j)
 static void write_caller(const struct conn *c, struct upstream *u, struct buf *out)
 {
     struct bytes name = bytes_of(c->session.name != NULL ? c->session.name : "");
+    if (name.len > CALLER_NAME_BYTES_MAX) name.len = CALLER_NAME_BYTES_MAX;
     uint64_t hash = name.len > 0 ? hash_bytes(name) | 2 : 1;
     if (likely(u->name == hash) || c->peer[0] == 0 || c->worker->map->level < LEVEL_0_3) return;
     u->name = hash;
@@ -261,6 +264,8 @@ bool peer__admits(struct conn *c, const struct request *rq)
     if (rq->spec->flags & CMD_NO_AUTH) return true;
     if (p->peer.lacks_user)
         dispatch_refuse(c, rq, RESEND_USER_ERROR);
+    else if (!workspace_has_seat(c) && rq->argv[0].data[0] != '@')
+        dispatch_refuse(c, rq, RESEND_SEAT_ERROR);
     else if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(m)))
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading()) /* Another member may serve the slots meanwhile. */

@@ -30,6 +30,7 @@ enum proxy_verdict {
 /* Only other nodes see this error, never clients. It means "safe to retry". */
 #define RESEND_ERROR "RESEND not run"
 #define RESEND_USER_ERROR RESEND_ERROR ": unknown user"
+#define RESEND_SEAT_ERROR RESEND_ERROR ": too many connections"
 
 /* The slots of the keys of a request or transaction. Initialize it to NOWHERE. */
 struct whereabouts {

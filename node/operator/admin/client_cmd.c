@@ -4,6 +4,7 @@
 #include <limits.h>
 
 #include "cluster/topology/route.h"
+#include "node/access/acl/acl.h"
 #include "node/core/commands.h"
 #include "node/operator/admin/client.h"
 #include "node/operator/admin/pause.h"
@@ -107,7 +108,9 @@ static bool is_name(struct bytes v)
 /* Returns false after replying an error, if a workspace's connection may not keep so long a name. */
 static bool check_length(struct call *c, struct bytes name)
 {
-    if (name.len <= TENANT_NAME_BYTES_MAX || !(call_conn(c)->session.access & ACCESS_SCOPED))
+    const struct session *s = &call_conn(c)->session;
+    if (name.len <= TENANT_NAME_BYTES_MAX ||
+        (!(s->access & ACCESS_SCOPED) && acl_workspace(s->user).len == 0))
         return true;
     reply_error(c->reply, "ERR in a workspace, the name of a client has at most 64 KiB");
     return false;

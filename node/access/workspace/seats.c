@@ -1,0 +1,69 @@
+/* Counts the connections of each workspace. A connection takes its seat when it is bound, or earlier when
+ * it logs in as a user of the workspace, because a pool may send nothing else for a long time. A peer, which stands in
+ * for a client of another node, counts only with its memory. */
+#include "node/access/workspace/workspace_priv.h"
+#include "node/core/secure.h"
+#include "node/operator/config/config.h"
+#include "shard/base/headroom.h"
+
+#define PEER_BYTES 1024u /* Its channel, and its state in the proxy. */
+
+struct seat {
+    struct scope scope;
+    int64_t bytes; /* Its part of the workspace's connections_bytes. */
+};
+
+static void leave_seat(struct conn *c)
+{
+    struct seat *seat = c->module[CONN_MODULE(seat)];
+    if (seat == NULL) return;
+    const struct workspace *ws = workspace_find(&c->worker->shard, scope_bytes(&seat->scope));
+    if (ws != NULL) {
+        ws->totals->connections -= !conn_is_peer(c);
+        ws->totals->connections_bytes -= seat->bytes;
+    }
+    mem_free(MEM_CONN, seat, sizeof *seat);
+    c->module[CONN_MODULE(seat)] = NULL;
+}
+
+/* When the node is nearly out of connections, a workspace that has half of maxclients gets no
+ * more. */
+static bool has_too_many(const struct workspace *ws)
+{
+    int64_t most = config.maxclients;
+    return ws->totals->connections >= (most + 1) / 2 &&
+           (int64_t)node.clients > most - (most + 4) / 5;
+}
+
+static const char *refuse_seat(struct conn *c, const struct workspace *ws)
+{
+    if (!conn_is_peer(c) && has_too_many(ws))
+        return "ERR max number of clients reached: this workspace has half of maxclients";
+    if (headroom_is_share(ws->totals->connections_bytes)) return NULL;
+    if (!conn_is_peer(c)) conn_close_after_reply(c);
+    return "OOM the node has no memory for more connections of this workspace. Close some";
+}
+
+const char *workspace_take_seat(struct conn *c, struct bytes scope)
+{
+    struct seat *seat = c->module[CONN_MODULE(seat)];
+    bool keeps_seat = seat != NULL && bytes_equal(scope_bytes(&seat->scope), scope);
+    leave_seat(c);
+    /* Queue triggers use Unix sockets, so those do not count. */
+    bool counts = scope.len > 0 && !(c->flags & CONN_UNIX);
+    const struct workspace *ws = counts ? workspace_find(&c->worker->shard, scope) : NULL;
+    if (ws == NULL) return NULL;
+    const char *refusal = keeps_seat ? NULL : refuse_seat(c, ws);
+    if (refusal != NULL) return refusal;
+    size_t name_bytes = c->session.name != NULL ? strlen(c->session.name) : 0;
+    seat = c->module[CONN_MODULE(seat)] = mem_alloc(MEM_CONN, sizeof *seat);
+    *seat = (struct seat){.scope = scope_copy(scope),
+                          .bytes = (int64_t)(mem_good_size(sizeof *c) + sizeof(struct binding) +
+                                             secure_bytes(c) + name_bytes +
+                                             (conn_is_peer(c) ? PEER_BYTES : 0))};
+    ws->totals->connections += !conn_is_peer(c);
+    ws->totals->connections_bytes += seat->bytes;
+    return NULL;
+}
+
+const struct worker_module seat_module = {.conn_closed = leave_seat};
