@@ -87,7 +87,7 @@ def leave_holes(c, form="plain"):
 def test_a_workspace_that_leaves_holes_is_stopped_until_it_deletes_them(form, shards):
     with full_node(100, "--activedefrag", "no", shards=shards) as node:
         c = Workspace(node, "SPREAD", "BYTES", "20mb").client()
-        assert "nearly out of memory" in leave_holes(c, form)
+        assert "left holes in memory" in leave_holes(c, form)
         assert not errors(Workspace(node, "BYTES", "1mb").client().pipeline(FORMS[form]([("SET", "k", "x" * 100_000)])))
         c.call("FLUSHALL")
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
@@ -140,7 +140,7 @@ def test_forwarded_writes_are_stopped_where_they_leave_holes():
         neighbour, c = (Workspace(front, "BYTES", quota).client() for quota in ("2mb", "20mb"))
         neighbour.pipeline([("SET", i, "x" * 1000) for i in range(1000)])
         fill(owner.client(), 100)
-        assert "nearly out of memory" in leave_holes(c)
+        assert "left holes in memory" in leave_holes(c)
         for command in MODEST:
             neighbour.call(*command)
         assert peak_bytes(owner) < LIMIT
