@@ -34,8 +34,7 @@
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
 #define LINGER_NS_MAX 200000u
-/* For the memory that its workspace takes, a connection with small input is closed last, and one with tiny
- * input or output never. */
+/* If a workspace takes too much, a connection that holds little is closed last, or never. */
 #define SMALL_INPUT_BYTES (4u << 10)
 #define TINY_BYTES 512u
 #define FEW_REQUESTS 4u
@@ -689,6 +688,8 @@ static COLD void charge_input(struct conn *c)
     if (c->in.cap == 0) return;
     if (!may_keep_input(c, conn_input(c).len)) {
         drop_input(c);
+        c->in.len = c->in_done = 0;
+        buf_shrink(&c->in, 0); /* Nobody pays for it, and closing can take a while. */
         return;
     }
     uint64_t before = account_work_for(c->unread.tenant);
@@ -703,9 +704,8 @@ static COLD void charge_input(struct conn *c)
 /* A user's first request counts toward its workspace before it is complete. */
 static void bind_for_input(struct conn *c)
 {
-    if (c->unread.tenant == 0 && awaits_request(c, SMALL_INPUT_BYTES) && !conn_is_peer(c) &&
-        oversized_bind != NULL)
-        oversized_bind(c);
+    if (c->unread.tenant != 0 || conn_is_peer(c) || oversized_bind == NULL) return;
+    if (awaits_request(c, headroom_is_tight() ? TINY_BYTES : SMALL_INPUT_BYTES)) oversized_bind(c);
 }
 
 void conn__settle(struct conn *c)
@@ -1150,8 +1150,7 @@ static bool waits_for_node(const struct conn *c)
            (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
 }
 
-/* A socket that is not read reports no end, and a blocked command sends nothing that could fail. Other
- * waits end by themselves, and then the requests that had arrived still run. */
+/* A socket that is not read reports no end. Other waits end by themselves, and c's requests then run. */
 static bool has_left_unseen(const struct conn *c)
 {
     return (c->flags & CONN_RECV_PAUSED) &&

@@ -1,7 +1,9 @@
 """What a tenant holds beside its quota, in connections or in holes, leaves a neighbour the room that the neighbour's quota promises."""
 import contextlib
 import itertools
+import os
 import resource
+import signal
 
 import pytest
 
@@ -103,6 +105,21 @@ def test_a_few_kilobytes_of_input_on_thousands_of_connections_do_not_fill_the_pr
         for client in [pool.enter_context(tenant.client()) for _ in range(CROWD)]:
             with contextlib.suppress(OSError, Disconnected):
                 client.send(encode(("GET", "k")) * 180)
+        let_pass(2, "what must not happen has no event")
+        assert store(neighbour, 1) and peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("size", [3900, 15_000])
+def test_first_requests_that_stay_incomplete_do_not_fill_the_process(pool, size):
+    with start() as node:
+        neighbour, _ = filled_by_neighbour(node), tenant_with_user(node, "4mb")
+        clients = [pool.enter_context(node.client()) for _ in range(CROWD)]
+        admitted = [client for client in clients if client.call_raw("AUTH", "u", "p") == b"+OK\r\n"]
+        os.kill(node.pid, signal.SIGSTOP)  # The requests then arrive together.
+        for client in admitted:
+            client.send(encode(("SET", "k", bytes(size)))[:-9])
+        os.kill(node.pid, signal.SIGCONT)
         let_pass(2, "what must not happen has no event")
         assert store(neighbour, 1) and peak_bytes(node) < LIMIT
 
