@@ -137,8 +137,7 @@ static void run_hello(struct call *c)
                               "version at the same time");
         return;
     }
-    /* The name is checked again, because a workspace's user has a lower limit. */
-    if (h.named && !client_check_name(c, h.name)) return;
+    if (h.named && acl_workspace(s->user).len > 0 && !client_check_tenant_name(c, h.name)) return;
     if (h.named) client_set_name(s, h.name);
     if (!take_seat(c)) return;
     s->proto = c->reply->proto = (uint8_t)h.proto;

@@ -15,6 +15,8 @@ void client_print(const struct conn *c, struct buf *out);
 
 /* Replies with an error and returns false if the name has a space or an unprintable character. */
 bool client_check_name(struct call *c, struct bytes name);
+/* The same for the limit on its length in a workspace. */
+MUST_CHECK bool client_check_tenant_name(struct call *c, struct bytes name);
 void client_set_name(struct session *s, struct bytes name);
 /* Sets or clears an access bit of the session according to argv[2], ON or OFF, and replies. */
 void client_set_access(struct call *c, enum exec_access bit);

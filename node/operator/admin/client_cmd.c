@@ -4,7 +4,6 @@
 #include <limits.h>
 
 #include "cluster/topology/route.h"
-#include "node/access/acl/acl.h"
 #include "node/core/commands.h"
 #include "node/operator/admin/client.h"
 #include "node/operator/admin/pause.h"
@@ -105,15 +104,16 @@ static bool is_name(struct bytes v)
 
 #define TENANT_NAME_BYTES_MAX (64u << 10)
 
-/* Returns false after replying an error, if a workspace's connection may not keep so long a name. */
-static bool check_length(struct call *c, struct bytes name)
+bool client_check_tenant_name(struct call *c, struct bytes name)
 {
-    const struct session *s = &call_conn(c)->session;
-    if (name.len <= TENANT_NAME_BYTES_MAX ||
-        (!(s->access & ACCESS_SCOPED) && acl_workspace(s->user).len == 0))
-        return true;
+    if (name.len <= TENANT_NAME_BYTES_MAX) return true;
     reply_error(c->reply, "ERR in a workspace, the name of a client has at most 64 KiB");
     return false;
+}
+
+static bool check_length(struct call *c, struct bytes name)
+{
+    return !(call_conn(c)->session.access & ACCESS_SCOPED) || client_check_tenant_name(c, name);
 }
 
 bool client_check_name(struct call *c, struct bytes name)
