@@ -432,8 +432,9 @@ static inline void copy_chunk(struct conn *c)
 /* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
 __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
-    if (bytes <= TINY_BYTES || conn_is_peer(c) || !account_is_overrun(c->unread.tenant))
-        return true;
+    if (bytes <= TINY_BYTES || conn_is_peer(c)) return true;
+    if (unlikely(!c->session.authenticated) && !conn__keeps_anonymous_input(c)) return false;
+    if (!account_is_overrun(c->unread.tenant)) return true;
     if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
     if (awaits_large_request(c) && bytes <= c->in.cap)
         return true; /* It was admitted, and is paid for. */

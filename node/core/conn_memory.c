@@ -14,6 +14,7 @@
 
 #include "node/core/worker.h"
 #include "shard/base/account.h"
+#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
@@ -196,6 +197,17 @@ size_t conn__charge_socket(struct conn *c)
     size_t bytes = counts ? sock_unread_bytes(c->stream.fd) : 0;
     account_set_charge(&c->in_socket, c->unread.tenant, bytes);
     return bytes;
+}
+
+bool conn__keeps_anonymous_input(struct conn *c)
+{
+    if (headroom_has(headroom_reserve() / 2)) return true;
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: it has not logged in, and the "
+                "node has no memory for its input",
+                (unsigned long long)c->id, c->peer);
+    conn_close_now(c);
+    return false;
 }
 
 static bool has_just_read(const struct conn *c)

@@ -4,6 +4,7 @@ import itertools
 import os
 import resource
 import signal
+import socket
 
 import pytest
 
@@ -122,6 +123,17 @@ def test_first_requests_that_stay_incomplete_do_not_fill_the_process(pool, size)
         os.kill(node.pid, signal.SIGCONT)
         let_pass(2, "what must not happen has no event")
         assert store(neighbour, 1) and peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+def test_nor_do_those_of_clients_that_lack_the_password(pool):
+    with start() as node:
+        neighbour = filled_by_neighbour(node)
+        node.client().call("CONFIG", "SET", "requirepass", "secret")
+        for _ in range(5000):
+            pool.enter_context(socket.create_connection(("127.0.0.1", node.port))).sendall(encode(("SET", "k", bytes(15_000)))[:-9])
+        let_pass(2, "what must not happen has no event")
+        assert neighbour.call("STRLEN", "0:0") == 8000 and peak_bytes(node) < LIMIT
 
 
 @pytest.mark.full
