@@ -25,7 +25,6 @@
 
 /* Reading from the socket pauses when this much input is waiting to run. */
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
-#define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
 #define TIGHT_KEEP_BYTES (32u << 10)
 /* A larger `held` buffer is compacted once most of it has been sent. */
 #define HELD_TIDY_BYTES (64u << 10)
@@ -450,6 +449,11 @@ static COLD void drop_input(struct conn *c)
     if (c->pends_count > 0 || conn_output_bytes(c) > SMALL_OUTPUT_BYTES) conn_close_now(c);
 }
 
+void conn__pay_for_socket(struct conn *c)
+{
+    if (!may_keep_input(c, conn__charge_socket(c))) drop_input(c);
+}
+
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -827,7 +831,7 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
         end_in_other_mode(c, r, start);
 }
 
-static bool is_unaffordable(const struct conn *c, size_t more)
+bool conn__is_unaffordable(const struct conn *c, size_t more)
 {
     size_t bytes = conn_output_bytes(c) + more;
     if (bytes > SMALL_OUTPUT_BYTES) return account_would_exhaust(c->unread.tenant, more);
@@ -841,7 +845,7 @@ static bool affords_push(const struct conn *c, struct buf *b, size_t len)
     static pthread_mutex_t turn = PTHREAD_MUTEX_INITIALIZER;
     bool is_long = len > SMALL_OUTPUT_BYTES;
     if (is_long) (void)pthread_mutex_lock(&turn);
-    bool affords = !is_unaffordable(c, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
+    bool affords = !conn__is_unaffordable(c, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
     if (is_long) (void)pthread_mutex_unlock(&turn);
     return affords;
 }
@@ -1128,73 +1132,4 @@ static void on_sent(struct io_stream *s, int32_t err)
     if (fits < c->output_fits) c->output_fits = fits;
     if (left < OUT_RESUME_BYTES) c->is_over_budget = false;
     if (unlikely(c->unread.held > 0) && left < OUT_RESUME_BYTES) work_memory_release(&c->unread);
-}
-
-/* ---- Timeouts and buffer shrinking, once a second */
-
-/* Resumes a connection that waited for memory. Other clients may have read their replies
- * meanwhile. */
-static void try_again(struct conn *c)
-{
-    if (!conn_takes_output(c)) return;
-    if (c->returned_count > 0)
-        dispatch_resend(c);
-    else
-        conn_resume(c, WAIT_OUTPUT);
-}
-
-/* True if the client is silent because it waits for the node, so that `timeout` does not apply. */
-static bool waits_for_node(const struct conn *c)
-{
-    struct conn_traits t = conn_traits(c);
-    return c->pends_count > 0 || (c->waits & (WAIT_PAUSE | WAIT_DISK | WAITS_IN_QUEUE)) ||
-           (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
-}
-
-/* A socket that is not read reports no end. Other waits end by themselves, and c's requests then run. */
-static bool has_left_unseen(const struct conn *c)
-{
-    return (c->flags & CONN_RECV_PAUSED) &&
-           ((c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || blocks_elsewhere(c)) &&
-           sock_is_broken(c->stream.fd);
-}
-
-void conn__cron(struct conn *c, int64_t now_ms)
-{
-    int64_t idle_ms = now_ms - c->active_ms;
-    if (config.timeout_s != 0 && idle_ms > (int64_t)config.timeout_s * 1000 && !waits_for_node(c)) {
-        log_verbose("net", "closing idle client id=%llu{client_id}", (unsigned long long)c->id);
-        conn_close_now(c);
-        return;
-    }
-    if (has_left_unseen(c)) {
-        conn_close_now(c);
-        return;
-    }
-    if (!may_keep_input(c, conn__charge_socket(c))) drop_input(c);
-    if (c->flags & CONN_CLOSING) return;
-    if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) try_again(c);
-    if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
-    if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
-        idle_ms > (int64_t)config.client_write_timeout_ms &&
-        ((conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) ||
-         is_unaffordable(c, 0))) {
-        log_warning("net",
-                    "closing client id=%llu{client_id} addr=%s{peer}: its replies made no progress "
-                    "for %lld{ms} ms",
-                    (unsigned long long)c->id, c->peer, (long long)idle_ms);
-        conn_close_now(c);
-        return;
-    }
-    if (conn_output_bytes(c) > 0) conn__dirty(c); /* The flush checks the soft output limits. */
-    if (idle_ms < 1000) return;
-    io_stream_renew(c->io, &c->stream);
-    if (c->in.len == 0) buf_shrink(&c->in, IDLE_KEEP_BYTES);
-    if (c->out.len == 0) buf_shrink(&c->out, IDLE_KEEP_BYTES);
-    if (c->held.len == 0) buf_shrink(&c->held, IDLE_KEEP_BYTES);
-    if (!(c->flags & CONN_SENDING)) buf_shrink(&c->sending, IDLE_KEEP_BYTES);
-    if (c->pends_count > 0) return;
-    mem_free(MEM_CONN, c->pends, c->pends_cap * sizeof *c->pends);
-    c->pends = NULL;
-    c->pends_cap = 0;
 }

@@ -242,6 +242,7 @@ struct conn_traits {
     uint64_t tracking_target;
     bool subscriber;
     uint32_t channels, patterns, shard_channels;
+    size_t names_bytes; /* The length of the names that it has subscribed to or watches. */
     /* MONITOR or CLIENT PAUSE is active, so every connection needs CONN_INSPECTED. */
     bool all_inspected;
 };
@@ -356,6 +357,11 @@ void conn_answered(struct conn *c);
     "-IOERR the log failed while this was being written: its outcome is unknown\r\n"
 /* Applies timeouts and shrinks idle buffers, once a second. */
 void conn__cron(struct conn *c, int64_t now_ms);
+#define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
+/* Closes c if its workspace cannot pay for the input that waits in its socket. */
+void conn__pay_for_socket(struct conn *c);
+/* True if c's workspace cannot pay for c's output with `more` bytes. */
+bool conn__is_unaffordable(const struct conn *c, size_t more);
 
 /* ---- Shutdown of a connection (stop.c) */
 /* During shutdown, once the kernel has all of c's output: sends the FIN, provided that the WALs
