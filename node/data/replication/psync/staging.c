@@ -222,6 +222,7 @@ static enum rc build_some(struct shard *s, struct staged_batch *b)
         if (rc != RC_OK) break;
         b->bytes_done += keys[i].key.name.len + keys[i].value_len;
         b->keys_done++;
+        if (s->journal != NULL && journal_behind(s->journal)) break;
     }
     rdb_in_free(&r.in);
     buf_free(&r.window);
