@@ -42,7 +42,13 @@ struct workspace_totals { /* All shards of the node share these totals. */
     /* The ops rate limit: past operations have used up the quota until this time. */
     _Atomic uint64_t ops_until_ns;
     _Atomic int64_t connections, connections_bytes; /* What they took when they were bound. */
-    _Atomic int64_t quota;                          /* BYTES, or 0 unless it is active. */
+    struct holding {                                /* See node/access/workspace/reclaim.c. */
+        _Atomic int64_t before[2];   /* Its working memory at the last two whole seconds. */
+        _Atomic int64_t seats, work; /* What it has yet to give back. */
+        atomic_bool is_called;       /* Its working memory is being taken back. */
+        _Atomic int64_t since_ms;    /* Since when it has owed memory that no cache holds, or 0. */
+    } holding;
+    _Atomic int64_t quota; /* BYTES, or 0 unless it is active. */
     /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
     _Atomic int64_t unused, excess, keys_excess;
     _Atomic int64_t surplus; /* See shard/exec/evict.h. */

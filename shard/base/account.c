@@ -8,6 +8,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/minmax.h"
 
 #define ACCOUNTS 32768u
 #define PROBES 32u
@@ -215,6 +216,11 @@ int64_t account_bytes(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);
     return a != NULL ? a->bytes : 0;
+}
+
+int64_t account_holding(uint64_t tenant)
+{
+    return max_i64(account_bytes(tenant), budget__held_by(tenant));
 }
 
 bool account_crowds_others(uint64_t tenant)

@@ -50,6 +50,8 @@ uint64_t account_limit(uint64_t tenant);
 void account_set_quota(uint64_t tenant, uint64_t bytes);
 uint64_t account_quota(uint64_t tenant);
 int64_t account_bytes(uint64_t tenant); /* What it is charged now. */
+/* The same, or what it holds of the work budget if that is more. A workspace without a quota has only that. */
+int64_t account_holding(uint64_t tenant);
 
 /* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own.
  * They shrink when the process has little memory left, so that a workspace never takes over half of that. */

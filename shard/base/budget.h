@@ -50,6 +50,8 @@ extern struct budget {
      * toward maxmemory (exec/evict.c). */
     _Atomic uint64_t resting_work;
     _Atomic uint64_t refusals;
+    _Atomic bool
+        is_overdue; /* A workspace holds working memory that the node is about to take back. */
 } memory_budget;
 
 /* ---- The memory of one piece of work. A zeroed struct holds nothing and belongs to no

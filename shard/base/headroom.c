@@ -150,8 +150,7 @@ uint64_t headroom_reserve(void)
     return part < BURST_BYTES ? part : BURST_BYTES;
 }
 
-/* With a ceiling, workspaces must stop before the writes of all clients do. */
-static int64_t left_for_workspaces(void)
+int64_t headroom_for_workspaces(void)
 {
     if (!headroom_has_ceiling) return left_at_look;
     return left_at_look - (int64_t)(memory_budget.process_bytes / 16 + headroom_reserve() / 4);
@@ -166,7 +165,7 @@ void headroom_watch(uint64_t now_ns)
     if (headroom_left() >= 2 * headroom_reserve()) return;
     look();
     /* This gives freed pages back to the kernel before the process counts as short. */
-    if (!headroom_is_short(left_for_workspaces())) return;
+    if (!headroom_is_short(headroom_for_workspaces())) return;
     mem__release();
     look();
 }
@@ -183,12 +182,12 @@ uint64_t headroom_gap(void)
 
 bool headroom_is_tight(void)
 {
-    return left_for_workspaces() < (int64_t)headroom_reserve();
+    return headroom_for_workspaces() < (int64_t)headroom_reserve();
 }
 
 static bool was_share(int64_t bytes)
 {
-    return bytes <= left_for_workspaces() || bytes <= (int64_t)(headroom_gap() / 16);
+    return bytes <= headroom_for_workspaces() || bytes <= (int64_t)(headroom_gap() / 16);
 }
 
 bool headroom_is_share(int64_t bytes)

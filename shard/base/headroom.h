@@ -43,6 +43,8 @@ int64_t headroom_below_ceiling(void);
 void headroom_watch(uint64_t now_ns);
 /* Returns the headroom at the last reading, which can be negative. It is cheap. */
 int64_t headroom_lately(void);
+/* The same for workspaces. With a ceiling, they must stop before the writes of all clients do. */
+int64_t headroom_for_workspaces(void);
 /* Returns what could still become resident at the last reading, up to the last sixty-fourth of the
  * limit. With a ceiling, it ends a sixteenth lower. It is cheap, and so are the next three while the process has room. */
 uint64_t headroom_gap(void);

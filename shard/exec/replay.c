@@ -294,18 +294,28 @@ bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u, boo
 
 #define FREEING_PART 64u
 #define FREEING_WAIT_MS 3000u /* A cursor can keep a dropped index for much longer. */
+#define OVERDUE_WAIT_MS 5000u /* A workspace has up to three seconds to give working memory back. */
+
+static uint64_t longest_wait_ms(const struct shard *s)
+{
+    if (unlikely(memory_budget.is_overdue) && headroom_is_short((int64_t)headroom_left()))
+        return OVERDUE_WAIT_MS;
+    int64_t freeing = s->shared->freeing;
+    bool waits = unlikely(freeing > (int64_t)(memory_budget.process_bytes / FREEING_PART)) &&
+                 (uint64_t)freeing + headroom_reserve() >= headroom_left();
+    return waits ? FREEING_WAIT_MS : 0;
+}
 
 bool shard_awaits_freeing(const struct shard *s, uint64_t *since_ms)
 {
-    int64_t freeing = s->shared->freeing;
-    if (likely(freeing <= (int64_t)(memory_budget.process_bytes / FREEING_PART)) ||
-        (uint64_t)freeing + headroom_reserve() < headroom_left()) {
+    uint64_t wait_ms = longest_wait_ms(s);
+    if (likely(wait_ms == 0)) {
         *since_ms = 0;
         return false;
     }
     uint64_t now_ms = clock_mono_ns(s->reactor.clock) / 1000000;
     if (*since_ms == 0) *since_ms = now_ms;
-    return now_ms < *since_ms + FREEING_WAIT_MS;
+    return now_ms < *since_ms + wait_ms;
 }
 
 bool shard_apply_admitted(struct shard *s, struct journal_record u)

@@ -4,6 +4,7 @@
 #include "engines/search/index/past.h"
 
 #include "engines/search/index/stand_ins.h"
+#include "engines/search/index/views.h"
 #include "engines/temporal/temporal.h"
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
@@ -153,6 +154,18 @@ static void on_idle(struct timer *t)
     if (v->users == 0) drop_view(v);
 }
 
+size_t search_shed_views(const struct shard *s, uint64_t tenant)
+{
+    const struct engine_state *e = engine_state_on(s, &search_engine);
+    size_t bytes = 0;
+    for (struct view *v = e != NULL ? e->views : NULL; v != NULL; v = v->next) {
+        if (v->users > 0 || v->memory.tenant != tenant) continue;
+        drop_view(v);
+        bytes += v->memory.held;
+    }
+    return bytes;
+}
+
 static void count_as_work(struct view *v, int64_t bytes)
 {
     if (!v->is_work) return;
@@ -292,8 +305,7 @@ struct index *past_prepare(struct engine_state *e, const struct index *live, int
     }
     if (!v->lacks_memory) return v->index;
     drop_view(v);
-    for (struct view *idle = e->views; idle != NULL; idle = idle->next)
-        if (idle->users == 0 && idle->memory.tenant == v->memory.tenant) drop_view(idle);
+    (void)search_shed_views(shard_of(e), v->memory.tenant);
     buf_addf(
         why,
         "OOM no room for copies of the documents of that time, which may take half of "

@@ -7,20 +7,13 @@
 #include "node/core/cluster_hooks.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
-#include "node/core/secure.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
-#include "shard/base/account.h"
 #include "shard/base/budget.h"
-#include "shard/base/headroom.h"
-#include "shard/base/log.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
-#define STALLED_MS 1000
-#define KEPT_PARTS                                                                                 \
-    32u /* The connections of a workspace may always keep one such part of the process. */
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 #define EXHAUSTED                                                                                  \
     "OOM the connections of this workspace take too much memory. Read their replies or close "     \
@@ -216,44 +209,10 @@ static void close_if_orphaned(struct conn *c, void *shard)
         conn_close_now(c);
 }
 
-/* Empty buffers are no reason to close a connection, because they are freed anyway. */
-static bool is_in_crowd(const struct conn *c)
-{
-    if (!account_crowds_others(c->unread.tenant)) return false;
-    size_t spare = secure_bytes(c) + (conn_input(c).len == 0 ? c->in.cap : 0) +
-                   (conn_output_bytes(c) == 0 ? c->out.cap + c->sending.cap : 0);
-    return conn_memory_bytes(c) - spare > SMALL_OUTPUT_BYTES;
-}
-
-/* True if the connections of c's workspace have taken, while the node was emptier, what other quotas need. */
-static bool takes_promised_room(const struct conn *c)
-{
-    const struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
-    int64_t bytes =
-        ws != NULL ? ws->totals->connections_bytes + account_bytes(c->unread.tenant) : 0;
-    return bytes > (int64_t)(memory_budget.process_bytes / KEPT_PARTS) &&
-           bytes > headroom_lately() && workspace_endangers_others(ws->totals);
-}
-
-/* Refusals alone would leave the memory with the workspaces that came first. A request that the node itself
- * has kept waiting is no reason to close a connection. */
-static void close_if_hoarding(struct conn *c, void *now_ms)
-{
-    if (!workspace_is_bound(c) || conn_is_peer(c) ||
-        *(int64_t *)now_ms - c->active_ms < STALLED_MS || workspace__binding(c)->waits_for_turn ||
-        !(is_in_crowd(c) || takes_promised_room(c)))
-        return;
-    log_warning("net",
-                "closing client id=%llu{client_id} addr=%s{peer}: it is idle, and holds memory "
-                "that other workspaces need. Give the node more memory",
-                (unsigned long long)c->id, c->peer);
-    conn_close_now(c);
-}
-
 static void cron(struct worker *w, int64_t now_ms)
 {
     struct workspace_worker *p = module_state(w, workspace);
-    if (headroom_is_tight()) worker_each_conn(w, close_if_hoarding, &now_ms);
+    (void)now_ms;
     if (!workspaces_sweep(&w->shard)) return;
     worker_each_conn(w, close_if_orphaned, &w->shard);
     p->purge_at = 0;

@@ -13,6 +13,8 @@ struct seat {
     int64_t bytes; /* Its part of the workspace's connections_bytes. */
 };
 
+_Atomic int64_t workspace__all_seats_bytes;
+
 static void leave_seat(struct conn *c)
 {
     struct seat *seat = c->module[CONN_MODULE(seat)];
@@ -22,6 +24,7 @@ static void leave_seat(struct conn *c)
         ws->totals->connections -= !conn_is_peer(c);
         ws->totals->connections_bytes -= seat->bytes;
     }
+    workspace__all_seats_bytes -= seat->bytes;
     mem_free(MEM_CONN, seat, sizeof *seat);
     c->module[CONN_MODULE(seat)] = NULL;
 }
@@ -39,7 +42,8 @@ static const char *refuse_seat(struct conn *c, const struct workspace *ws)
 {
     if (!conn_is_peer(c) && has_too_many(ws))
         return "ERR max number of clients reached: this workspace has half of maxclients";
-    if (headroom_is_share(ws->totals->connections_bytes)) return NULL;
+    if (headroom_is_share(ws->totals->connections_bytes) && workspace__may_add_seat(ws->totals))
+        return NULL;
     if (!conn_is_peer(c)) conn_close_after_reply(c);
     return "OOM the node has no memory for more connections of this workspace. Close some";
 }
@@ -49,6 +53,7 @@ const char *workspace_take_seat(struct conn *c, struct bytes scope)
     struct seat *seat = c->module[CONN_MODULE(seat)];
     bool keeps_seat = seat != NULL && bytes_equal(scope_bytes(&seat->scope), scope);
     leave_seat(c);
+    if (scope.len > 0) module_use(MODULE_reclaim);
     /* Queue triggers use Unix sockets, so those do not count. */
     bool counts = scope.len > 0 && !(c->flags & CONN_UNIX);
     const struct workspace *ws = counts ? workspace_find(&c->worker->shard, scope) : NULL;
@@ -63,7 +68,20 @@ const char *workspace_take_seat(struct conn *c, struct bytes scope)
                                              (conn_is_peer(c) ? PEER_BYTES : 0))};
     ws->totals->connections += !conn_is_peer(c);
     ws->totals->connections_bytes += seat->bytes;
+    workspace__all_seats_bytes += seat->bytes;
     return NULL;
+}
+
+struct bytes workspace__seat_scope(const struct conn *c)
+{
+    const struct seat *seat = c->module[CONN_MODULE(seat)];
+    return seat != NULL ? scope_bytes(&seat->scope) : BYTES_LIT("");
+}
+
+int64_t workspace__seat_bytes(const struct conn *c)
+{
+    const struct seat *seat = c->module[CONN_MODULE(seat)];
+    return seat != NULL ? seat->bytes : 0;
 }
 
 const struct worker_module seat_module = {.conn_closed = leave_seat};

@@ -60,6 +60,14 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us);
 void workspace__on_turn_timer(struct timer *t);
 void workspace__stop_waiting(struct conn *c);
 
+/* ---- The memory of connections (seats.c, reclaim.c) */
+/* Returns the prefix of the workspace that c counts toward, which may be empty. */
+struct bytes workspace__seat_scope(const struct conn *c);
+int64_t workspace__seat_bytes(const struct conn *c);
+extern _Atomic int64_t workspace__all_seats_bytes; /* No other counter has the memory of TLS. */
+/* Returns false if one more connection might soon be closed for its memory. */
+bool workspace__may_add_seat(const struct workspace_totals *t);
+
 /* ---- Flushing a workspace in slices (flush.c) */
 /* Stalls c until the workspace's flush has ended. */
 void workspace__wait_for_flush(struct conn *c);

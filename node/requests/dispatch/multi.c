@@ -1024,4 +1024,5 @@ const struct worker_module multi_module = {.on_demand = true,
                                            .conn_closed = conn_closed,
                                            .conn_refused = conn_refused,
                                            .conn_may_move = conn_may_move,
+                                           .conn_describe = watch__describe,
                                            .conn_bytes = multi_bytes};

@@ -12,6 +12,7 @@ struct multi {
     uint64_t watcher;
     /* Masks of the shards with keys of queued commands, and with watched keys. */
     uint64_t keys, watched;
+    size_t watched_bytes;  /* The length of the watched names. */
     uint32_t watched_keys; /* Number of watched keys, valid while `watched` is not 0. */
     uint16_t watched_slot; /* The slot of the first watched key. */
     bool watches_slots;    /* The watched keys are in more than one slot. */
@@ -52,6 +53,7 @@ struct multi *multi__state(struct conn *c); /* Returns c's state, creating it if
 /* ---- WATCH and UNWATCH (watch.c) */
 void watch__run_unwatch(struct call *call);
 void watch__forget(struct conn *c);
+void watch__describe(const struct conn *c, struct conn_traits *t);
 void watch__end_iteration(struct worker *w);
 
 #endif

@@ -36,6 +36,11 @@ void watch__forget(struct conn *c)
     m->watched = 0;
 }
 
+void watch__describe(const struct conn *c, struct conn_traits *t)
+{
+    if (multi_watched(c) > 0) t->names_bytes += multi_of(c)->watched_bytes;
+}
+
 void watch__end_iteration(struct worker *w)
 {
     assert_slow(worker_is_self(w) && !w->hold.on);
@@ -61,6 +66,7 @@ static bool watch_key(struct conn *c, struct multi *m, struct bytes key)
     bool ok = shard_watch(&owner->shard, m->watcher, c->session.db, &key, 1);
     borrow__leave(w, owner, own);
     m->watched |= shard_bit(owner->index);
+    m->watched_bytes += key.len;
     if (m->watched_keys++ == 0) m->watched_slot = slot_of_key(key);
     m->watches_slots |= m->watched_slot != slot_of_key(key);
     return ok;
@@ -93,6 +99,7 @@ void watch__run(struct call *call)
     if (multi__state(c)->watched == 0) {
         multi_of(c)->watcher = ++work_of(w)->watchers * SHARDS_MAX + w->index;
         multi_of(c)->watched_keys = 0;
+        multi_of(c)->watched_bytes = 0;
         multi_of(c)->watches_slots = multi_of(c)->is_spoiled = false;
     }
     bool is_first = multi_of(c)->watched == 0, fits = true, ok = true;

@@ -169,6 +169,7 @@ struct subscribers { /* Per-worker state. */
 /* Per-connection state: the addresses of its names' entries in the worker's tables. */
 struct subscriptions {
     struct idset of[CHANNEL_KINDS];
+    size_t names_bytes;
     uint64_t waited; /* The conn.commands of the last request that channel_waits_once() delayed. */
 };
 
@@ -239,6 +240,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
         c->module[CONN_MODULE(subscribers)] = mem_zalloc(MEM_CONN, sizeof(struct subscriptions));
     (void)idset_add(&p->who, c->id, c->index);
     (void)idset_add(&subscriptions_of(c)->of[kind], (uintptr_t)p, 0);
+    subscriptions_of(c)->names_bytes += p->len;
     conn_review(c);
     return CHANNEL_NEW;
 }
@@ -246,6 +248,7 @@ enum channel_outcome channel_subscribe(struct conn *c, enum channel_kind kind, s
 /* Removes c from the entry p and from the registry. The caller removes p from c's own set. */
 static void leave(struct conn *c, enum channel_kind kind, struct page *p)
 {
+    subscriptions_of(c)->names_bytes -= p->len;
     (void)idset_drop(&p->who, c->id);
     strike(kind, p, c->worker->index);
     if (p->who.count == 0) close_name(names_of(c->worker, kind), kind, p);
@@ -339,6 +342,7 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->channels = channel_count(c, CHANNEL_PLAIN);
     t->patterns = channel_count(c, CHANNEL_PATTERN);
     t->shard_channels = channel_count(c, CHANNEL_SHARD);
+    if (subscriptions_of(c) != NULL) t->names_bytes += subscriptions_of(c)->names_bytes;
 }
 
 const struct worker_module subscribers_module = {.state_bytes = sizeof(struct subscribers),

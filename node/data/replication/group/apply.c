@@ -401,7 +401,8 @@ static bool awaits_freeing(const struct shard *s)
 {
     if (flow_replica.stage == REPLICA_DRAINS) return false;
     if (unlikely(search_owes_memory())) return true;
-    return unlikely(s->shared->freeing > 0 || appliers[s->index].freeing_since_ms != 0) &&
+    return unlikely(s->shared->freeing > 0 || memory_budget.is_overdue ||
+                    appliers[s->index].freeing_since_ms != 0) &&
            shard_awaits_freeing(s, &appliers[s->index].freeing_since_ms);
 }
 

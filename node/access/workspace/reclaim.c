@@ -1,0 +1,299 @@
+/* Takes back the working memory that workspaces got while the node was emptier. Refusals alone would leave it
+ * with those that came first, and a replica cannot refuse the writes that need it.
+ *
+ * Near the process's limit, one worker at a time surveys the workspaces. All together may keep about what they leave
+ * free, and the largest must give back. Only memory that has been held for a second or two counts, so a large request is not hit.
+ * Caches go first, then the connections that hold the most, and a second later all that hold any. */
+#include "engines/search/aggregate/cursors.h"
+#include "engines/search/index/views.h"
+#include "node/access/workspace/workspace_priv.h"
+#include "node/core/secure.h"
+#include "shard/base/account.h"
+#include "shard/base/budget.h"
+#include "shard/base/headroom.h"
+#include "shard/base/log.h"
+#include "shard/base/minmax.h"
+
+#define LOOK_MS 10
+#define PATIENCE_MS 1000
+#define KEPT_PARTS 32 /* All workspaces together may always keep one such part of the process. */
+#define KEPT_BYTES_MIN (64 << 10) /* And each may keep so much. */
+#define LITTLE_BYTES 1024
+#define CLOSED_AT_ONCE 256u
+
+struct reclaim { /* Per-worker state. */
+    struct timer again;
+    struct worker *worker;
+    uint64_t surveys_seen;
+    int64_t now_ms;
+    uint32_t closed,
+        unlogged; /* Connections closed in this round, and since the last line in the log. */
+};
+
+static _Atomic uint64_t surveyed_ms, surveys; /* The latter counts those that found a debt. */
+static _Atomic int64_t seats_max = INT64_MAX;
+
+/* ---- The survey */
+
+static bool is_needed_from(const struct workspace_totals *t)
+{
+    return headroom_has_ceiling || headroom_is_short(headroom_lately()) ||
+           workspace_endangers_others(t);
+}
+
+bool workspace__may_add_seat(const struct workspace_totals *t)
+{
+    return t->connections_bytes <= seats_max;
+}
+
+/* What requests are granted however full the process is stays out. */
+static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
+{
+    return bytes > KEPT_BYTES_MIN && bytes > 2 * (int64_t)account_grant(t->tenant) ? bytes : 0;
+}
+
+static int64_t lasting_work(struct workspace_totals *t)
+{
+    int64_t bytes = account_holding(t->tenant);
+    for (size_t i = 0; i < COUNT_OF(t->holding.before); i++) {
+        bytes = min_i64(bytes, t->holding.before[i]);
+        t->holding.before[i] = bytes;
+    }
+    return bytes;
+}
+
+static struct buf list_holdings(const struct shard *s)
+{
+    struct buf list = {.tag = MEM_NODE};
+    const struct workspace *ws;
+    for (uint32_t i = 0; (ws = workspace_at(s, i)) != NULL; i++) {
+        const int64_t parts[] = {ws->totals->connections_bytes,
+                                 beyond_grant(ws->totals, lasting_work(ws->totals))};
+        for (size_t k = 0; k < COUNT_OF(parts); k++)
+            if (parts[k] > 0) buf_add(&list, &parts[k], sizeof *parts);
+    }
+    return list;
+}
+
+/* Returns the size to which the largest holdings must shrink, so that all fit into `room`. */
+static int64_t level_of(const struct buf *list, int64_t room)
+{
+    const int64_t *holdings = (const void *)list->data;
+    int64_t low = KEPT_BYTES_MIN, high = room;
+    while (high - low > LITTLE_BYTES) {
+        int64_t level = (low + high) / 2, sum = 0;
+        for (size_t i = 0; i < list->len / sizeof *holdings; i++)
+            sum += min_i64(holdings[i], level);
+        *(sum <= room ? &low : &high) = level;
+    }
+    return low;
+}
+
+/* Returns true if more is likely to come. */
+static bool shed_caches(struct worker *w, struct bytes scope)
+{
+    size_t freed = 0;
+    search_end_cursors(scope);
+    FOR_MODULES(p, shed)
+    freed += p->shed(w, scope);
+    return freed > KEPT_BYTES_MIN;
+}
+
+/* Returns the working memory that the workspace owes. Once called on, it gives back nearly all, because a part would
+ * free few pages, and would leave its requests no room. The call ends if nothing comes of it. */
+static int64_t call_in(struct worker *w, struct workspace_totals *t, bool is_due, int64_t now_ms)
+{
+    struct holding *h = &t->holding;
+    struct bytes scope = scope_bytes(&t->scope);
+    if (!is_due && !h->is_called) return 0;
+    if (!h->is_called)
+        log_warning("memory",
+                    "taking back the %lld{bytes} bytes of working memory of the workspace "
+                    "%.*s{prefix}: the node needs them for data. Give it more memory",
+                    (long long)account_holding(t->tenant), (int)scope.len,
+                    (const char *)scope.data);
+    bool sheds = shed_caches(w, scope);
+    int64_t owed = max_i64(lasting_work(t) - (int64_t)account_grant(t->tenant) / 2, 0);
+    if (sheds || !h->is_called) h->since_ms = now_ms;
+    h->is_called = is_due || sheds || (owed > 0 && now_ms - h->since_ms < 2 * PATIENCE_MS);
+    return h->is_called ? owed : 0;
+}
+
+/* Notes what the workspace owes. Returns true if it holds too much, even if not yet for long. */
+static bool judge(struct worker *w, struct workspace_totals *t, int64_t level, int64_t now_ms)
+{
+    struct holding *h = &t->holding;
+    int64_t seats = t->connections_bytes - level;
+    bool is_over =
+        (seats > 0 || beyond_grant(t, account_holding(t->tenant)) > level) && is_needed_from(t);
+    h->seats = is_over ? max_i64(seats, 0) : 0;
+    h->work = call_in(w, t, is_over && beyond_grant(t, lasting_work(t)) > level, now_ms);
+    if (h->seats == 0 && !h->is_called)
+        h->since_ms = 0;
+    else if (h->since_ms == 0)
+        h->since_ms = now_ms;
+    return is_over || h->is_called;
+}
+
+/* Seats are refused a little earlier than they are taken back, so that a pool does not reconnect without end. */
+static void survey(struct worker *w, int64_t now_ms)
+{
+    int64_t left = headroom_for_workspaces(), reserve = (int64_t)headroom_reserve();
+    int64_t room = max_i64(left - reserve / 2, (int64_t)(memory_budget.process_bytes / KEPT_PARTS));
+    int64_t level = INT64_MAX;
+    struct buf list = {.tag = MEM_NODE};
+    bool is_crowded = left < 2 * reserve &&
+                      (int64_t)budget_use().work + workspace__all_seats_bytes > room / 8 * 7,
+         is_overdue = false;
+    if (is_crowded) {
+        list = list_holdings(&w->shard);
+        level = level_of(&list, room);
+    }
+    seats_max = is_crowded ? level_of(&list, room / 8 * 7) : INT64_MAX;
+    buf_free(&list);
+    if (!is_crowded && !memory_budget.is_overdue) return;
+    const struct workspace *ws;
+    for (uint32_t i = 0; (ws = workspace_at(&w->shard, i)) != NULL; i++)
+        is_overdue |= judge(w, ws->totals, level, now_ms);
+    memory_budget.is_overdue = is_overdue;
+    surveys += is_overdue;
+    for (uint32_t i = 0; is_overdue && i < node.shards; i++)
+        reactor_wake(&node.workers[i]->shard.reactor);
+}
+
+/* ---- Collecting what is owed, on each worker */
+
+/* Empty buffers are no reason to close a connection, because they are freed anyway. */
+static int64_t held_by(const struct conn *c)
+{
+    size_t spare = sizeof *c + secure_bytes(c) + c->pends_cap * sizeof *c->pends +
+                   (conn_input(c).len == 0 ? c->in.cap : 0) +
+                   (conn_output_bytes(c) == 0 ? c->out.cap + c->sending.cap + c->held.cap : 0);
+    return (int64_t)(conn_memory_bytes(c) - spare);
+}
+
+static bool is_served(const struct conn *c)
+{
+    return c->pends_count > 0 || c->waits != 0 || conn_output_bytes(c) > 0 ||
+           conn_traits(c).runs_elsewhere;
+}
+
+/* Returns how much of its workspace's debt of working memory closing c would pay, or 0 if c stays. What
+ * a request under way holds cannot be told from its connection. */
+static int64_t worth_of(const struct conn *c, const struct workspace_totals *t, bool is_late)
+{
+    int64_t bytes = held_by(c) + 2 * (int64_t)conn_traits(c).names_bytes,
+            seat = workspace__seat_bytes(c),
+            average =
+                account_holding(t->tenant) / max_i64(seat > 0 ? t->connections_bytes / seat : 1, 1);
+    if (!is_late) return bytes >= average / 2 && !is_served(c) ? bytes : 0;
+    if (bytes > LITTLE_BYTES) return bytes;
+    return is_served(c) || multi_watched(c) > 0 ? average : 0;
+}
+
+static void close_hoarder(struct reclaim *r, struct conn *c)
+{
+    log_verbose("net", "closing client id=%llu{client_id} addr=%s{peer} for its memory",
+                (unsigned long long)c->id, c->peer);
+    r->closed++;
+    r->unlogged++;
+    conn_close_now(c);
+}
+
+static void close_if_owing(struct conn *c, void *reclaim)
+{
+    struct reclaim *r = reclaim;
+    struct bytes scope = workspace_is_bound(c) ? workspace_scope(c) : workspace__seat_scope(c);
+    const struct workspace *ws =
+        r->closed < CLOSED_AT_ONCE ? workspace_find(&c->worker->shard, scope) : NULL;
+    int64_t since_ms = ws != NULL ? ws->totals->holding.since_ms : 0;
+    if (since_ms == 0) return;
+    struct holding *h = &ws->totals->holding;
+    bool is_late = r->now_ms - since_ms >= PATIENCE_MS;
+    int64_t work = h->work > 0 ? worth_of(c, ws->totals, is_late) : 0,
+            seat = workspace__seat_bytes(c);
+    if (work == 0 && (h->seats <= 0 || seat == 0 || (!is_late && is_served(c)))) return;
+    h->work -= work;
+    h->seats -= seat;
+    close_hoarder(r, c);
+}
+
+static void collect(struct worker *w, struct reclaim *r)
+{
+    const struct workspace *ws;
+    bool is_owed = false;
+    for (uint32_t i = 0; (ws = workspace_at(&w->shard, i)) != NULL; i++) {
+        struct holding *h = &ws->totals->holding;
+        size_t views = h->is_called ? search_shed_views(&w->shard, ws->totals->tenant) : 0;
+        h->work -= (int64_t)views;
+        if (views > 0) h->since_ms = r->now_ms;
+        is_owed |= h->work > 0 || h->seats > 0;
+    }
+    r->closed = 0;
+    if (is_owed) worker_each_conn(w, close_if_owing, r);
+}
+
+/* A request that the node itself has kept waiting is no reason to close a connection. */
+static void close_if_in_crowd(struct conn *c, void *reclaim)
+{
+    if (!workspace_is_bound(c) || conn_is_peer(c) ||
+        reactor_now_ms(&c->worker->shard.reactor) - c->active_ms < PATIENCE_MS ||
+        workspace__binding(c)->waits_for_turn || !account_crowds_others(c->unread.tenant) ||
+        held_by(c) <= SMALL_OUTPUT_BYTES)
+        return;
+    close_hoarder(reclaim, c);
+}
+
+/* ---- Hooks that the worker calls (node/core/module.h) */
+
+static void look(struct worker *w)
+{
+    struct reclaim *r = module_state(w, reclaim);
+    uint64_t now_ms = reactor_mono_ms(&w->shard.reactor), then_ms = surveyed_ms;
+    if (now_ms >= then_ms + LOOK_MS &&
+        atomic_compare_exchange_strong(&surveyed_ms, &then_ms, now_ms)) {
+        headroom_watch(w->shard.reactor.mono_ns);
+        survey(w, (int64_t)now_ms);
+    }
+    if (likely(r->surveys_seen == surveys)) return;
+    r->surveys_seen = surveys;
+    r->now_ms = (int64_t)now_ms;
+    collect(w, r);
+    reactor_arm(&w->shard.reactor, &r->again, 2 * LOOK_MS);
+}
+
+static void look_again(struct timer *t)
+{
+    look(container_of(t, struct reclaim, again)->worker);
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    struct reclaim *r = module_state(w, reclaim);
+    const struct workspace *ws;
+    (void)now_ms;
+    for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++) {
+        struct holding *h = &ws->totals->holding;
+        h->before[1] = atomic_exchange(&h->before[0], account_holding(ws->totals->tenant));
+    }
+    if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
+    if (r->unlogged > 0)
+        log_warning("net",
+                    "closed %u{clients} clients of workspaces: each holds memory that other "
+                    "workspaces need. Give the node more memory",
+                    r->unlogged);
+    r->unlogged = 0;
+}
+
+static bool open_module(struct worker *w)
+{
+    *(struct reclaim *)module_state(w, reclaim) =
+        (struct reclaim){.again.fire = look_again, .worker = w};
+    return true;
+}
+
+const struct worker_module reclaim_module = {.on_demand = true,
+                                             .state_bytes = sizeof(struct reclaim),
+                                             .open = open_module,
+                                             .iteration_end = look,
+                                             .cron = cron};

@@ -1,0 +1,202 @@
+"""Working memory that a tenant took from an empty node is taken back as data arrive, even if the tenant stays busy."""
+import contextlib
+import resource
+import threading
+import time
+
+import pytest
+
+from moonlib.certs import Certificates
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container, peak_bytes
+from moonlib.resp import Client, Disconnected, encode
+from moonlib.server import free_port, start_process
+from moonlib.together import let_pass, until
+from moonlib.workspaces import Workspace
+
+MIB = 1 << 20
+LIMIT = 160 * MIB
+SETTINGS = ["--maxmemory", "128mb", "--workspace-time-share", 100]
+GONE = (OSError, Disconnected)
+
+
+def start(*args):
+    return start_process(shards=2, args=[*SETTINGS, *args], prefix=in_container(LIMIT))
+
+
+def store(client, megabytes):
+    """Returns the refusals."""
+    replies = (client.pipeline_raw([("SET", f"{i}:{j}", bytes(8000)) for j in range(128)]) for i in range(megabytes))
+    return [reply for some in replies for reply in some if reply != b"+OK\r\n"]
+
+
+def has_key(client, key):
+    return client.call_raw("EXISTS", key) == b":1\r\n"
+
+
+@contextlib.contextmanager
+def kept_busy(clients):
+    """No client is idle for a second. The node has time to see that their memory lasts."""
+    ends = threading.Event()
+
+    def ping():
+        while not ends.wait(0.3):
+            for client in clients:
+                with contextlib.suppress(*GONE):
+                    client.call_raw("PING")
+
+    thread = threading.Thread(target=ping)
+    thread.start()
+    try:
+        let_pass(2.1, "memory counts as lasting after two whole seconds")
+        yield
+    finally:
+        ends.set()
+        thread.join()
+
+
+def with_names(command, connect):
+    clients = [connect() for _ in range(40)]
+    for turn in range(12):
+        for i, client in enumerate(clients):
+            client.call_raw(command, f"{turn}:{i}" + "n" * 60_000)
+    return clients
+
+
+def watches(connect):
+    return with_names("WATCH", connect)
+
+
+def subscriptions(connect):
+    return with_names("SUBSCRIBE", connect)
+
+
+def tracked_names(connect):
+    client = connect()
+    client.call("CLIENT", "TRACKING", "ON")
+    for i in range(200):
+        client.pipeline_raw([("GET", f"{i}:{j}" + "n" * 900) for j in range(100)])
+    return [client]
+
+
+def cursors(connect):
+    client = connect()
+    for i in range(128):
+        client.call_raw("FT.AGGREGATE", i % 2, "*", "LOAD", 1, "@body", "SORTBY", 1, "@body", "MAX", 100, "WITHCURSOR", "COUNT", 1)
+    return [client]
+
+
+def views(connect):
+    client, now = connect(), int(time.time() * 1000) + 1
+    for i in range(16):
+        client.call("FT.SEARCH", i, "*", "NOCONTENT", "AS_OF", now)
+    return [client]
+
+
+def tenant_with_documents(node):
+    tenant = Workspace(node, "BYTES", "32mb")
+    c = tenant.client()
+    c.pipeline([("FT.CREATE", i, "PREFIX", 1, "d", "TEMPORAL", "RETAIN", 10**8, "SCHEMA", "t", "TAG") for i in range(16)])
+    c.pipeline([("HSET", f"d{i}", "t", "a", "body", "x" * 5000) for i in range(200)])
+    return tenant
+
+
+def hoard_of(kind, tenant, server):
+    """A single workspace may take only a part of the free memory."""
+    admin = server.client(resp=3)
+    before = resident(admin)
+    clients = kind(lambda: tenant.client(server))
+    assert resident(admin) > before + 10 * MIB
+    return clients
+
+
+def resident(admin):
+    return int(admin.call("INFO", "memory").split(b"used_memory_rss:")[1].split()[0])
+
+
+def long(*kinds):
+    return [pytest.param(kind, marks=pytest.mark.full) for kind in kinds]
+
+
+@pytest.mark.parametrize("kind", [watches, cursors, *long(subscriptions, tracked_names, views)])
+def test_a_neighbour_gets_its_quota_without_a_refusal(kind):
+    with start() as node:
+        tenant, neighbour = tenant_with_documents(node), Workspace(node, "BYTES", "120mb").client()
+        modest = tenant.client()
+        modest.call("SUBSCRIBE", "news")
+        with kept_busy(hoard_of(kind, tenant, node)):
+            assert not store(neighbour, 114)
+        assert b"pong" in modest.call_raw("PING")
+        assert peak_bytes(node) < LIMIT
+
+
+@contextlib.contextmanager
+def replicaof():
+    with start() as node, start("--replicaof", "127.0.0.1", node.port) as replica:
+        yield node, replica
+
+
+@contextlib.contextmanager
+def group():
+    with start_cluster(1, replicas=1, args=SETTINGS, prefix=in_container(LIMIT), shards=2) as cluster:
+        primary = cluster.primaries[0]
+        yield primary.server, cluster.replicas_of(primary)[0].server
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("layout", [replicaof, group])
+def test_a_replica_takes_it_back_for_the_writes_that_it_cannot_refuse(layout):
+    with layout() as (node, replica):
+        tenants = [Workspace(node, "BYTES", "20mb") for _ in range(6)]
+        until(lambda: replica.client().call_raw("WS", "AUTH", tenants[-1].id) == b"+OK\r\n")
+        with kept_busy([c for tenant in tenants for c in subscriptions(lambda t=tenant: t.client(replica))]):
+            assert not any(store(tenant.client(), 18) for tenant in tenants)
+            for tenant in tenants:
+                until(lambda t=tenant: t.info(replica)["keys"] == 18 * 128)
+        assert peak_bytes(replica) < LIMIT
+
+
+@pytest.mark.full
+def test_the_owner_takes_back_what_clients_of_other_nodes_watch():
+    with start_cluster(1, args=SETTINGS, prefix=in_container(LIMIT), shards=2) as cluster:
+        owner, fronts = cluster.primaries[0].server, [cluster.add().server for _ in range(2)]
+        cluster.wait_ok()
+        tenant, neighbour = Workspace(owner, "BYTES", "32mb"), Workspace(owner, "BYTES", "120mb").client()
+        clients = [c for front in fronts for c in watches(lambda f=front: tenant.client(f))]
+        watchers = [c for c in clients if c.call_raw("WATCH", "k") == b"+OK\r\n"]
+        with kept_busy(clients):
+            assert not store(neighbour, 114)
+        tenant.client().call("SET", "k", 1)
+        for client in watchers:
+            with contextlib.suppress(*GONE):
+                client.pipeline_raw([("MULTI",), ("SET", "unguarded", 1), ("EXEC",)])
+        assert watchers and not has_key(tenant.client(), "unguarded")
+        assert peak_bytes(owner) < LIMIT
+
+
+@pytest.mark.full
+def test_a_busy_pool_with_tls_shrinks_and_cannot_grow_again(tmp_path):
+    most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    certs, port = Certificates(tmp_path), free_port()
+    with start(*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no") as node, contextlib.ExitStack() as pool:
+        tenant, neighbour, context = Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "120mb").client(), certs.context()
+
+        def login():
+            client = pool.enter_context(Client(port, tls=context))
+            return client if client.call_raw("WS", "AUTH", tenant.id) == b"+OK\r\n" else None
+
+        with kept_busy([login() for _ in range(1500)]):
+            assert not store(neighbour, 112)
+            assert not all(login() for _ in range(300))
+        assert peak_bytes(node) < LIMIT
+
+
+def test_a_large_reply_that_is_being_read_is_not_taken_for_a_hoard():
+    with start() as node:
+        c, neighbour = Workspace(node, "BYTES", "32mb").client(), Workspace(node, "BYTES", "92mb").client()
+        c.call("SETRANGE", "large", 12 * MIB, "x")
+        assert not store(neighbour, 84)
+        for _ in range(20):
+            c.send(encode(("GET", "large")))
+            assert len(c.read_raw()) > 12 * MIB
