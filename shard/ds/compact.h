@@ -5,6 +5,7 @@
 
 #include "shard/base/compact.h"
 #include "shard/ds/bptree.h"
+#include "shard/ds/idtree.h"
 #include "shard/ds/quicklist.h"
 #include "shard/ds/table.h"
 
@@ -16,5 +17,8 @@ void table_compact(struct table *t, uint32_t home_index, void *(*move)(void *ctx
  * element at `index`. Both return the next position to compact. */
 uint64_t bptree_compact(struct bptree *t, uint64_t rank);
 uint64_t quicklist_compact(struct quicklist *ql, uint64_t index);
+/* Gives an existing entry the new address of its item. If the entry is the first of its leaf, this also
+ * compacts the nodes on the path to it, which invalidates cursors. */
+void idtree_compact(struct idtree *t, struct stream_id id, void *item);
 
 #endif

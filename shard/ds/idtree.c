@@ -17,6 +17,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
+#include "shard/ds/compact.h"
 
 #define CAP 32u
 #define CAP_FIRST 4u
@@ -336,6 +337,21 @@ struct idtree_node *idtree_take_leaf(struct idtree *t)
     drop_child(t, &p, 1);
     leaf->next = NULL;
     return leaf;
+}
+
+void idtree_compact(struct idtree *t, struct stream_id id, void *item)
+{
+    struct path p;
+    descend(t, id, &p);
+    p.node[0]->entries[p.at[0]].item = item;
+    if (p.at[0] > 0) return;
+    struct idtree_node *n = t->root = slab_move(t->root, node_bytes(t->root->cap));
+    for (uint32_t level = t->height - 1; level > 0; level--) {
+        struct idtree_entry *child = &n->entries[p.at[level]];
+        n = child->item = slab_move(child->item, node_bytes(p.node[level - 1]->cap));
+    }
+    *(n->prev != NULL ? &n->prev->next : &t->first) = n;
+    *(n->next != NULL ? &n->next->prev : &t->last) = n;
 }
 
 void idtree_free_leaf(struct idtree_node *leaf)

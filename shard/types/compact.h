@@ -11,7 +11,7 @@ MUST_CHECK struct record *record_compact(struct record *r);
 /* The position at which the compaction of a large value continues. It starts zeroed, and stays
  * valid even if the value changes between steps. */
 struct value_cursor {
-    uint64_t at[2];
+    uint64_t at[4];
 };
 /* True if the value has parts that value_compact() moves. */
 bool value_has_parts(const struct record *r);

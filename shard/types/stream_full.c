@@ -1,7 +1,6 @@
 /* The operations that streams share with all types: creating, copying, checking, and freeing in
  * slices. */
 #include "shard/base/assert.h"
-#include "shard/ds/compact.h"
 #include "shard/ds/listpack.h"
 #include "shard/types/stream_priv.h"
 #include "shard/types/types_priv.h"
@@ -60,7 +59,7 @@ static bool full_free_slice(void *full, uint32_t max)
     return true;
 }
 
-/* ---- Copying, checking and compacting. */
+/* ---- Copying and checking. */
 
 static uint64_t full_len(const void *full)
 {
@@ -160,23 +159,8 @@ static bool full_check(const void *full)
     return bytes == s->bytes && check_order(s);
 }
 
-/* The cursor `at` is the ID of the first block that is still to be compacted. */
-static bool full_compact(void **full, uint64_t at[static 2])
-{
-    if (at[0] == 0 && at[1] == 0) *full = slab_move(*full, sizeof(struct stream));
-    struct stream *s = *full;
-    struct idtree_cursor c = idtree_from(&s->blocks, (struct stream_id){at[0], at[1]});
-    if (c.leaf == NULL) return false;
-    idtree_at(c)->item = slab_move(idtree_at(c)->item, stream__block_bytes(idtree_at(c)->item));
-    idtree_step(&c, false);
-    if (c.leaf == NULL) return false;
-    at[0] = idtree_at(c)->id.ms;
-    at[1] = idtree_at(c)->id.seq;
-    return true;
-}
-
 const struct full_ops stream_full_ops = {
-    .compact = full_compact,
+    .compact = stream__compact,
     .len = full_len,
     .bytes = full_bytes,
     .cost = full_cost,

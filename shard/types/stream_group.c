@@ -45,7 +45,7 @@ struct bytes stream__group_key(const void *item)
     return stream_group_name(item);
 }
 
-static struct bytes consumer_key(const void *item)
+struct bytes stream__consumer_key(const void *item)
 {
     return stream_consumer_name(item);
 }
@@ -60,11 +60,6 @@ static size_t group_bytes(const struct stream_group *g)
 static size_t consumer_bytes(const struct stream_consumer *c)
 {
     return slab_good_size(sizeof *c + c->name_len);
-}
-
-static struct stream_id time_key(const struct stream_nack *n)
-{
-    return (struct stream_id){.ms = (uint64_t)n->delivered_ms, .seq = n->order};
 }
 
 static size_t nack_bytes(void)
@@ -151,7 +146,7 @@ static bool free_consumers(struct stream_group *g, uint32_t *max)
         struct stream_consumer *c = stream_names_at(&g->consumers, 0);
         if (!free_pending(g, &c->pending, false, max) || *max == 0) return false;
         --*max;
-        stream__name_remove(&g->consumers, c, consumer_key, &g->bytes);
+        stream__name_remove(&g->consumers, c, stream__consumer_key, &g->bytes);
         g->bytes -= consumer_bytes(c);
         slab_free(c, consumer_bytes(c));
     }
@@ -199,7 +194,7 @@ void stream_group_remove(struct stream *s, struct stream_group *g, struct record
 
 struct stream_consumer *stream_consumer_find(const struct stream_group *g, struct bytes name)
 {
-    return stream__name_find(&g->consumers, name, consumer_key);
+    return stream__name_find(&g->consumers, name, stream__consumer_key);
 }
 
 struct stream_consumer *stream_consumer_try_new(struct stream *s, struct stream_group *g,
@@ -211,7 +206,7 @@ struct stream_consumer *stream_consumer_try_new(struct stream *s, struct stream_
     *c = (struct stream_consumer){
         .seen_ms = now_ms, .active_ms = -1, .name_len = (uint32_t)name.len};
     if (name.len > 0) memcpy(c->name, name.data, name.len);
-    if (!stream__name_try_add(&g->consumers, c, consumer_key, &g->bytes)) {
+    if (!stream__name_try_add(&g->consumers, c, stream__consumer_key, &g->bytes)) {
         slab_free(c, consumer_bytes(c));
         return NULL;
     }
@@ -233,13 +228,13 @@ void stream_consumer_remove(struct stream *s, struct stream_group *g, struct str
     struct idtree_cursor at = idtree_from(&c->pending, STREAM_ID_MIN);
     for (; at.leaf != NULL; idtree_step(&at, false)) {
         struct stream_nack *n = pend_remove(g, &g->pending, idtree_at(at)->id);
-        (void)pend_remove(g, &g->times, time_key(n));
+        (void)pend_remove(g, &g->times, stream__time_key(n));
         nack_free(g, n);
     }
     uint32_t max = UINT32_MAX;
     while (!free_pending(g, &c->pending, false, &max))
         max = UINT32_MAX;
-    stream__name_remove(&g->consumers, c, consumer_key, &g->bytes);
+    stream__name_remove(&g->consumers, c, stream__consumer_key, &g->bytes);
     g->bytes -= consumer_bytes(c);
     slab_free(c, consumer_bytes(c));
     count_since(s, g, before);
@@ -249,7 +244,7 @@ void stream_consumer_remove(struct stream *s, struct stream_group *g, struct str
 
 static void drop_nack(struct stream_group *g, struct stream_nack *n)
 {
-    (void)pend_remove(g, &g->times, time_key(n));
+    (void)pend_remove(g, &g->times, stream__time_key(n));
     (void)pend_remove(g, &n->consumer->pending, n->id);
     nack_free(g, n);
 }
@@ -271,7 +266,7 @@ static bool nack_try_own(struct stream_group *g, struct stream_consumer *c, stru
     n->consumer = c;
     n->order = g->orders++;
     if (!pend_try_add(g, &c->pending, n->id, n)) return false;
-    if (pend_try_add(g, &g->times, time_key(n), n)) return true;
+    if (pend_try_add(g, &g->times, stream__time_key(n), n)) return true;
     (void)pend_remove(g, &c->pending, n->id);
     return false;
 }
@@ -311,15 +306,15 @@ static bool nack_try_move(struct stream_group *g, struct stream_nack *n, struct 
     now.delivered_ms = when_ms;
     now.order = g->orders++;
     now.consumer = c;
-    if (!pend_try_add(g, &g->times, time_key(&now), n)) return false;
+    if (!pend_try_add(g, &g->times, stream__time_key(&now), n)) return false;
     if (n->consumer != c) {
         if (!pend_try_add(g, &c->pending, n->id, n)) {
-            (void)pend_remove(g, &g->times, time_key(&now));
+            (void)pend_remove(g, &g->times, stream__time_key(&now));
             return false;
         }
         (void)pend_remove(g, &n->consumer->pending, n->id);
     }
-    (void)pend_remove(g, &g->times, time_key(n));
+    (void)pend_remove(g, &g->times, stream__time_key(n));
     *n = now;
     return true;
 }
@@ -353,7 +348,7 @@ bool stream_try_copy_nack(struct stream *s, struct stream_group *g, struct strea
 
 bool stream_nack_is_timed(const struct stream_group *g, const struct stream_nack *n)
 {
-    return idtree_find(&g->times, time_key(n)) == n;
+    return idtree_find(&g->times, stream__time_key(n)) == n;
 }
 
 bool stream_has_pending(const struct stream *s, const struct stream_group *g, int64_t until_ms)
@@ -375,7 +370,7 @@ struct stream_nack *stream_oldest_pending(struct stream *s, struct stream_group 
         if (n->delivered_ms > until_ms) return NULL;
         if (stream_has(s, n->id)) return n;
         uint64_t before = g->bytes;
-        (void)pend_remove(g, &g->times, time_key(n));
+        (void)pend_remove(g, &g->times, stream__time_key(n));
         count_since(s, g, before);
     }
     return NULL;
@@ -529,7 +524,7 @@ static bool check_group(const struct stream_group *g)
     uint64_t bytes = group_bytes(g) + g->consumers.bytes + g->pending.bytes + g->times.bytes,
              pending = 0, times = 0;
     if (!idtree_check(&g->pending) || !idtree_check(&g->times) ||
-        !bptree_check(&g->consumers, consumer_key))
+        !bptree_check(&g->consumers, stream__consumer_key))
         return false;
     for (uint64_t i = 0; i < g->consumers.count; i++) {
         const struct stream_consumer *c = stream_names_at(&g->consumers, i);

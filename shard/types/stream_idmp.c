@@ -4,13 +4,13 @@
 #include "shard/base/assert.h"
 #include "shard/types/stream_priv.h"
 
-static struct bytes producer_key(const void *item)
+struct bytes stream__producer_key(const void *item)
 {
     const struct stream_producer *p = item;
     return bytes_view(p->name, p->name_len);
 }
 
-static struct bytes iid_key(const void *item)
+struct bytes stream__iid_key(const void *item)
 {
     const struct stream_iid *i = item;
     return bytes_view(i->name, i->name_len);
@@ -38,14 +38,16 @@ static bool is_over(const struct stream_idmp *m, const struct stream_iid *i, uin
 
 const struct stream_producer *stream_producer_find(const struct stream *s, struct bytes name)
 {
-    return s->idmp != NULL ? stream__name_find(&s->idmp->producers, name, producer_key) : NULL;
+    return s->idmp != NULL ? stream__name_find(&s->idmp->producers, name, stream__producer_key)
+                           : NULL;
 }
 
 bool stream_idmp_find(const struct stream *s, struct bytes producer, struct bytes iid,
                       int64_t now_ms, struct stream_id *id_out)
 {
     const struct stream_producer *p = stream_producer_find(s, producer);
-    const struct stream_iid *i = p == NULL ? NULL : stream__name_find(&p->iids, iid, iid_key);
+    const struct stream_iid *i =
+        p == NULL ? NULL : stream__name_find(&p->iids, iid, stream__iid_key);
     if (i == NULL || is_over(s->idmp, i, (uint64_t)now_ms)) return false;
     *id_out = i->id;
     return true;
@@ -56,7 +58,7 @@ static void drop_oldest(struct stream *s, struct stream_producer *p)
     struct stream_iid *i = p->oldest;
     p->oldest = i->newer;
     if (p->oldest == NULL) p->newest = NULL;
-    stream__name_remove(&p->iids, i, iid_key, &s->bytes);
+    stream__name_remove(&p->iids, i, stream__iid_key, &s->bytes);
     s->bytes -= iid_bytes(i->name_len);
     slab_free(i, iid_bytes(i->name_len));
     s->idmp->tracked--;
@@ -64,7 +66,7 @@ static void drop_oldest(struct stream *s, struct stream_producer *p)
 
 static void drop_producer(struct stream *s, struct stream_producer *p)
 {
-    stream__name_remove(&s->idmp->producers, p, producer_key, &s->bytes);
+    stream__name_remove(&s->idmp->producers, p, stream__producer_key, &s->bytes);
     s->bytes -= producer_bytes(p->name_len);
     slab_free(p, producer_bytes(p->name_len));
 }
@@ -82,14 +84,14 @@ static bool try_begin(struct stream *s)
 
 static struct stream_producer *try_take_producer(struct stream *s, struct bytes name)
 {
-    struct stream_producer *p = stream__name_find(&s->idmp->producers, name, producer_key);
+    struct stream_producer *p = stream__name_find(&s->idmp->producers, name, stream__producer_key);
     if (p != NULL) return p;
     p = slab_try_alloc(producer_bytes(name.len));
     if (p == NULL) return NULL;
     stream_note_name(s, name);
     *p = (struct stream_producer){.name_len = (uint32_t)name.len};
     if (name.len > 0) memcpy(p->name, name.data, name.len);
-    if (!stream__name_try_add(&s->idmp->producers, p, producer_key, &s->bytes)) {
+    if (!stream__name_try_add(&s->idmp->producers, p, stream__producer_key, &s->bytes)) {
         slab_free(p, producer_bytes(name.len));
         return NULL;
     }
@@ -103,7 +105,7 @@ static void forget(struct stream *s, struct stream_producer *p, struct bytes iid
 {
     const struct stream_idmp *m = s->idmp;
     while (p->oldest != NULL && (is_over(m, p->oldest, now_ms) || p->iids.count >= m->max_size ||
-                                 stream__name_find(&p->iids, iid, iid_key) != NULL))
+                                 stream__name_find(&p->iids, iid, stream__iid_key) != NULL))
         drop_oldest(s, p);
 }
 
@@ -135,7 +137,7 @@ bool stream_idmp_try_add(struct stream *s, struct bytes producer, struct bytes i
     forget_silent(s, id.ms);
     struct stream_producer *p = try_take_producer(s, producer);
     if (p != NULL) forget(s, p, iid, id.ms);
-    if (p == NULL || !stream__name_try_add(&p->iids, i, iid_key, &s->bytes)) {
+    if (p == NULL || !stream__name_try_add(&p->iids, i, stream__iid_key, &s->bytes)) {
         if (p != NULL && p->iids.count == 0) drop_producer(s, p);
         slab_free(i, iid_bytes(iid.len));
         return false;
@@ -186,7 +188,8 @@ bool stream__try_copy_idmp(const struct stream *from, struct stream *to)
     for (uint64_t k = 0; k < from->idmp->producers.count; k++) {
         const struct stream_producer *p = stream_names_at(&from->idmp->producers, k);
         for (const struct stream_iid *i = p->oldest; i != NULL; i = i->newer)
-            if (!stream_idmp_try_add(to, producer_key(p), iid_key(i), i->id)) return false;
+            if (!stream_idmp_try_add(to, stream__producer_key(p), stream__iid_key(i), i->id))
+                return false;
     }
     to->idmp->added = from->idmp->added;
     to->idmp->duplicates = from->idmp->duplicates;
@@ -212,7 +215,8 @@ bool stream__check_idmp(const struct stream *s, uint64_t *bytes)
 
 void stream_idmp_forget(struct stream *s, struct bytes producer)
 {
-    struct stream_producer *p = stream__name_find(&s->idmp->producers, producer, producer_key);
+    struct stream_producer *p =
+        stream__name_find(&s->idmp->producers, producer, stream__producer_key);
     struct stream_iid *last = p->newest, *i = p->oldest;
     while (i != last && i->newer != last)
         i = i->newer;
@@ -223,7 +227,7 @@ void stream_idmp_forget(struct stream *s, struct bytes producer)
     }
     i->newer = NULL;
     p->newest = i;
-    stream__name_remove(&p->iids, last, iid_key, &s->bytes);
+    stream__name_remove(&p->iids, last, stream__iid_key, &s->bytes);
     s->bytes -= iid_bytes(last->name_len);
     slab_free(last, iid_bytes(last->name_len));
     s->idmp->tracked--;

@@ -1,6 +1,6 @@
 /* shard/types/stream_priv.h: declarations shared by the stream files: stream.c (entries),
  * stream_group.c (consumer groups), stream_idmp.c (producers), stream_node.c (importing and
- * exporting blocks) and stream_full.c (the operations that all types have). */
+ * exporting blocks), stream_compact.c and stream_full.c (the operations that all types have). */
 #ifndef MOON_TYPES_STREAM_PRIV_H
 #define MOON_TYPES_STREAM_PRIV_H
 
@@ -40,7 +40,18 @@ MUST_CHECK bool stream__try_copy_idmp(const struct stream *from, struct stream *
 bool stream__check_groups(const struct stream *s, uint64_t *bytes);
 bool stream__check_idmp(const struct stream *s, uint64_t *bytes);
 
+bool stream__compact(void **full, uint64_t at[static 4]); /* See value_compact(). */
+
+/* Returns a pending entry's key in its group's `times`. */
+static inline struct stream_id stream__time_key(const struct stream_nack *n)
+{
+    return (struct stream_id){.ms = (uint64_t)n->delivered_ms, .seq = n->order};
+}
+
 struct bytes stream__group_key(const void *item);
+struct bytes stream__consumer_key(const void *item);
+struct bytes stream__producer_key(const void *item);
+struct bytes stream__iid_key(const void *item);
 /* Returns the item with this name in a tree of names, whose scores are all 0, or NULL. */
 void *stream__name_find(const struct bptree *names, struct bytes name, bptree_key_fn key_of);
 /* Adds an item, and adds the tree's growth to *bytes. */

@@ -17,7 +17,7 @@ struct full_ops {
     void *(*try_copy)(const void *full); /* Returns NULL if memory runs out. */
     bool (*check)(const void *full);
     /* Optional: one step of value_compact(). It may move `full` itself. */
-    bool (*compact)(void **full, uint64_t at[static 2]);
+    bool (*compact)(void **full, uint64_t at[static 4]);
 };
 extern const struct full_ops list_full_ops, hash_full_ops, set_full_ops, zset_full_ops,
     stream_full_ops, engine_full_ops;
