@@ -287,15 +287,26 @@ static void hand_over(struct engine_value *from, struct engine_value *to)
     labels_hand_over(series_of(from), series_of(to));
 }
 
+/* Moves all of a series but its chunks, and returns its new address. */
+static struct series *move_head(struct series *s)
+{
+    s = mem_move(s, sizeof *s);
+    labels_compact(s);
+    series_move_text(&s->labels);
+    series_move_text(&s->source);
+    if (s->rules != NULL) s->rules = mem_move(s->rules, s->rules_count * sizeof *s->rules);
+    for (uint32_t i = 0; i < s->rules_count; i++)
+        series_move_text(&s->rules[i].destination);
+    if (s->chunks != NULL) s->chunks = mem_move(s->chunks, s->chunks_room * sizeof(struct chunk *));
+    return s;
+}
+
 /* Defragments one chunk in each call. */
 static bool compact(struct engine_value **v, uint64_t at[static 2])
 {
-    if (at[0] == 0) *v = mem_move(*v, sizeof(struct series));
+    if (at[0] == 0) *v = &move_head(series_of(*v))->value;
     struct series *s = series_of(*v);
-    for (uint32_t i = 0; at[0] == 0 && s->index != NULL && i <= s->labels_count; i++)
-        s->postings[i].series = s;
     if (at[0] >= s->chunks_count) return false;
-    if (at[0] == 0) s->chunks = mem_move(s->chunks, s->chunks_room * sizeof(struct chunk *));
     struct chunk **c = &s->chunks[at[0]++];
     if ((*c)->forks == 0) *c = mem_move(*c, sizeof **c + (*c)->room);
     return at[0] < s->chunks_count;

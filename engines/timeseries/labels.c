@@ -5,6 +5,7 @@
 #include "shard/base/account.h"
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
+#include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
 
 /* The table never grows, so no write has to rehash it. Its pages are touched only when they are used. */
@@ -91,6 +92,32 @@ void labels_hand_over(struct series *from, struct series *to)
     to->key = from->key;
     from->index = NULL;
     from->key = NO_BYTES;
+}
+
+/* Returns where a neighbour is after the array of `bytes` has moved. Two labels of a series can be
+ * neighbours in one list. */
+static struct posting *after_move(struct posting *neighbour, uintptr_t from, struct posting *to,
+                                  size_t bytes)
+{
+    uintptr_t offset = (uintptr_t)neighbour - from;
+    return offset < bytes ? to + offset / sizeof *to : neighbour;
+}
+
+void labels_compact(struct series *s)
+{
+    if (s->postings == NULL) return;
+    size_t count = s->labels_count + 1, bytes = count * sizeof *s->postings;
+    uintptr_t from = (uintptr_t)s->postings;
+    struct posting *all = s->postings = mem_move(s->postings, bytes);
+    if (s->index == NULL) return;
+    series_move_text(&s->key);
+    for (struct posting *p = all; p < all + count; p++) {
+        p->series = s;
+        if ((uintptr_t)all == from) continue;
+        p->next = after_move(p->next, from, all, bytes);
+        p->previous = after_move(p->previous, from, all, bytes);
+        p->next->previous = p->previous->next = p;
+    }
 }
 
 void labels_close(struct engine_state *e)

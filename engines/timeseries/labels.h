@@ -32,6 +32,8 @@ void labels_withdraw(struct series *s);
 /* Replaces `from` by `to`, which has the same labels, in all lists. A running scan finds exactly
  * one of the two. */
 void labels_hand_over(struct series *from, struct series *to);
+/* Moves the series' postings and its copy of the key, and points them to the series' new address. */
+void labels_compact(struct series *s);
 void labels_close(struct engine_state *e);
 /* Returns false if there is no label of that name. */
 bool labels_find(struct bytes labels, struct bytes name, struct bytes *value_out);

@@ -2,6 +2,7 @@
 #include "engines/timeseries/series.h"
 
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 
 /* This limit overrides CHUNK_SIZE, because a change in the middle re-encodes the whole chunk. */
 #define CHUNK_BYTES_MAX 4096u
@@ -33,6 +34,11 @@ enum rc series_set_text(struct series *s, struct bytes *text, struct bytes to)
     series_release(s, text->data, text->len);
     *text = bytes_view(copy, to.len);
     return RC_OK;
+}
+
+void series_move_text(struct bytes *text)
+{
+    if (text->len > 0) text->data = mem_move((void *)(uintptr_t)text->data, text->len);
 }
 
 /* ---- chunks */

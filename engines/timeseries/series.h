@@ -115,6 +115,7 @@ MUST_CHECK void *series_try_resize(struct series *s, void *p, size_t old_bytes, 
 void series_release(struct series *s, const void *p, size_t bytes);
 /* *text, which the series owns, becomes a copy of `to`. */
 MUST_CHECK enum rc series_set_text(struct series *s, struct bytes *text, struct bytes to);
+void series_move_text(struct bytes *text); /* For compaction (shard/base/compact.h). */
 /* The first chunk that ends at this time or later, or chunks_count. */
 uint32_t series_chunk_at(const struct series *s, int64_t time);
 /* Adds a sample, or replaces the one of that time. It drops no chunk: series_trim() does. */
