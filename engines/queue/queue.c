@@ -1,7 +1,7 @@
 #include "engines/queue/queue.h"
 
 #include "engines/queue/effects.h"
-#include "shard/base/compact.h"
+#include "shard/ds/compact.h"
 #include "shard/types/section.h"
 
 const struct queue_settings queue_defaults = {
@@ -231,23 +231,47 @@ static size_t bytes(const struct engine_value *v)
     return sum;
 }
 
-static void repoint(struct idtree *t, struct stream_id key, struct message *m)
+/* A running trigger points to its queue. */
+static struct queue *move_head(struct queue *q)
 {
-    idtree_at(idtree_from(t, key))->item = m;
+    if (q->trigger_run == NULL) q = mem_move(q, sizeof *q);
+    if (q->trigger.cap > 0) q->trigger.data = mem_move(q->trigger.data, q->trigger.cap);
+    if (queue_hooks != NULL) queue_hooks->compacted(q);
+    return q;
 }
 
-/* Moves one message in each call. at[0] is the least id that is still to come. */
-static bool compact(struct engine_value **v, uint64_t at[static 2])
+/* These two move the first item from that id on, and return its id, or 0 if there is none. */
+static uint64_t move_message(struct queue *q, uint64_t id)
 {
-    struct queue *q = queue_of(*v);
-    struct message *m = queue_message_from(q, at[0]);
-    if (m == NULL) return false;
+    struct message *m = queue_message_from(q, id);
+    if (m == NULL) return 0;
     m = slab_move(m, message_bytes(m->len));
     bool is_fresh = m->head.state == MESSAGE_FRESH;
-    repoint(is_fresh ? &q->fresh : &q->timed, id_key(m->head.id), m);
-    if (!is_fresh) repoint(&q->by_due[m->head.state], due_key(m->head), m);
-    at[0] = m->head.id + 1;
-    return m->head.id < q->last_id;
+    idtree_compact(is_fresh ? &q->fresh : &q->timed, id_key(m->head.id), m);
+    if (!is_fresh) idtree_compact(&q->by_due[m->head.state], due_key(m->head), m);
+    return m->head.id;
+}
+
+static uint64_t move_dedup(struct queue *q, uint64_t id)
+{
+    struct dedup *d = queue_item_from(&q->dedup_by_id, id);
+    if (d == NULL) return 0;
+    d = slab_move(d, sizeof *d);
+    idtree_compact(&q->dedup_by_id, id_key(d->head.id), d);
+    idtree_compact(&q->dedup_by_hash, d->head.hash, d);
+    return d->head.id;
+}
+
+/* Moves a message and a deduplication id in each call. `at` has the last id of each that is done. */
+static bool compact(struct engine_value **v, uint64_t at[static 2])
+{
+    if (at[0] == 0 && at[1] == 0) *v = &move_head(queue_of(*v))->value;
+    struct queue *q = queue_of(*v);
+    uint64_t message = at[0] < q->last_id ? move_message(q, at[0] + 1) : 0;
+    uint64_t dedup = at[1] < q->last_id ? move_dedup(q, at[1] + 1) : 0;
+    at[0] = message != 0 ? message : UINT64_MAX;
+    at[1] = dedup != 0 ? dedup : UINT64_MAX;
+    return at[0] < q->last_id || at[1] < q->last_id;
 }
 
 static bool check(const struct engine_value *v)

@@ -90,6 +90,8 @@ struct queue_hooks {
     /* A message that is ready at ready_ms was pushed to a queue with a trigger. */
     void (*pushed)(struct queue_edit *e, int64_t ready_ms);
     void (*freeing)(struct queue *q);
+    /* Compaction has visited the queue, which may have a new address. */
+    void (*compacted)(struct queue *q);
     /* Returns NULL, or the error that says why this queue's dead letters may be elsewhere. */
     const char *(*dead_doubt)(struct bytes key);
 };

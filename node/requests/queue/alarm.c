@@ -8,6 +8,7 @@
 #include "node/data/persistence/notes.h"
 #include "node/data/site/site.h"
 #include "node/requests/queue/trigger.h"
+#include "shard/base/compact.h"
 #include "shard/db/cold.h"
 #include "shard/exec/images.h"
 
@@ -234,6 +235,20 @@ static void on_free(struct queue *q)
     if (!a->fired) mem_free(MEM_ENGINE, a, sizeof *a);
 }
 
+/* The alarm stays while the fired list points to it. */
+static void on_compacted(struct queue *q)
+{
+    struct queue_alarm *a = q->alarm;
+    if (a == NULL) return;
+    a->queue = q;
+    if (a->key.len > 0) a->key.data = mem_move((void *)(uintptr_t)a->key.data, a->key.len);
+    if (a->fired) return;
+    bool is_armed = timer_armed(&a->timer);
+    if (is_armed) timer_cancel(a->shard->reactor.timers, &a->timer);
+    a = q->alarm = mem_move(a, sizeof *a);
+    if (is_armed) arm(a, a->at_ms);
+}
+
 static const char *dead_doubt(struct bytes key)
 {
     const struct worker *w = worker_self();
@@ -252,6 +267,7 @@ static bool set_hooks(struct worker *w)
     static const struct queue_hooks hooks = {.committed = on_commit,
                                              .pushed = queue_trigger_schedule,
                                              .freeing = on_free,
+                                             .compacted = on_compacted,
                                              .dead_doubt = dead_doubt};
     /* Setting the hooks here is early enough, because no worker loads data before all are open. */
     if (w->index == 0) queue_hooks = &hooks;
