@@ -1,6 +1,7 @@
 /* Graphs as a key type (shard/types/engine_value.h). */
 #include "engines/graph/commands.h"
 #include "engines/graph/store/derived.h"
+#include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
 #include "shard/exec/job.h"
 #include "shard/types/section.h"
@@ -98,7 +99,8 @@ static bool work(struct engine_value *v, uint32_t budget_us)
 
 static bool compact(struct engine_value **v, uint64_t at[static 2])
 {
-    return graph_compact(graph_of(*v), at);
+    if (at[0] == 0 && at[1] == 0) *v = mem_move(*v, sizeof(struct graph_value));
+    return graph_compact(&((struct graph_value *)*v)->graph, at);
 }
 
 static uint64_t len(const struct engine_value *v)

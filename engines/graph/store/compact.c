@@ -2,12 +2,27 @@
  * place, so nothing else may use the version. */
 #include "engines/graph/store/store_priv.h"
 
-enum stage { NODES, EDGES, INDEXES, LABELS };
+/* NAMES and NAME_TREES have a stage for each enum graph_names. */
+enum stage {
+    NODES,
+    EDGES,
+    INDEXES,
+    INDEX_SIZES,
+    NAMES,
+    NAME_TREES = NAMES + 3,
+    LABELS = NAME_TREES + 3,
+    DONE
+};
 
-/* Returns true if the slot's tree has more blocks. */
-static bool compact_slot(union gslot *slot, enum stage stage, uint64_t *path)
+static bool compact_index(union gslot *slot, uint64_t *path)
 {
-    if (stage == INDEXES) return gtree_compact(&slot->index.entries, path);
+    struct gdefinition *d = slot->index.definition;
+    if (*path == 0) slot->index.definition = gblock_move(&d->head, sizeof *d + d->options_len);
+    return gtree_compact(&slot->index.entries, path);
+}
+
+static bool compact_entity(union gslot *slot, enum stage stage, uint64_t *path)
+{
     struct grecord *r = graph__slot_record(slot, stage == EDGES);
     if (r != NULL && *path == 0) r = gblock_move(&r->head, grecord_bytes(r));
     if (stage == EDGES) {
@@ -19,20 +34,50 @@ static bool compact_slot(union gslot *slot, enum stage stage, uint64_t *path)
     return gtree_compact(&slot->node.hops, path);
 }
 
-bool graph__compact(struct gversion *v, uint64_t at[static 2])
+/* Returns true if the slot's tree has more blocks. */
+static bool compact_slot(union gslot *slot, enum stage stage, uint64_t *path)
 {
-    enum stage stage = (enum stage)(at[0] >> 32);
-    if (stage == LABELS) return gtree_compact(&v->labelled, &at[1]);
-    struct gslots *slots = stage == INDEXES ? &v->indexes : &v->entities[stage == EDGES];
+    if (stage <= EDGES) return compact_entity(slot, stage, path);
+    if (stage == INDEXES) return compact_index(slot, path);
+    if (stage >= NAMES)
+        slot->name.text =
+            gblock_move(&slot->name.text->head, sizeof(struct gname) + slot->name.text->len);
+    *path = 0;
+    return false;
+}
+
+static struct gslots *slots_of(struct gversion *v, enum stage stage)
+{
+    if (stage >= NAMES) return &v->names[stage - NAMES];
+    if (stage <= EDGES) return &v->entities[stage == EDGES];
+    return stage == INDEXES ? &v->indexes : &v->index_sizes;
+}
+
+/* Does one step, or returns false if the stage has no slot left. */
+static bool compact_slots(struct gslots *slots, enum stage stage, uint64_t at[static 2])
+{
     uint32_t from = (uint32_t)at[0], id = gslots_next_used(slots, from);
-    if (id == GSLOTS_END) {
-        at[0] = (uint64_t)(stage + 1) << 32;
-        at[1] = 0;
-        return true;
-    }
+    if (id == GSLOTS_END) return false;
     if (from % GSLOTS_LEAF == 0 || id / GSLOTS_LEAF != from / GSLOTS_LEAF)
         gslots_compact(slots, id);
     bool more = compact_slot((union gslot *)(uintptr_t)graph__slot(slots, id), stage, &at[1]);
     at[0] = (uint64_t)stage << 32 | (more ? id : id + 1);
     return true;
+}
+
+static bool compact_stage(struct gversion *v, enum stage stage, uint64_t at[static 2])
+{
+    if (stage < NAME_TREES) return compact_slots(slots_of(v, stage), stage, at);
+    return gtree_compact(stage == LABELS ? &v->labelled : &v->names_by_hash[stage - NAME_TREES],
+                         &at[1]);
+}
+
+bool graph__compact(struct gversion *v, uint64_t at[static 2])
+{
+    for (uint64_t stage = at[0] >> 32; stage < DONE; stage++) {
+        if (compact_stage(v, (enum stage)stage, at)) return true;
+        at[0] = (stage + 1) << 32;
+        at[1] = 0;
+    }
+    return false;
 }

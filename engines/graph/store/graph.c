@@ -5,6 +5,7 @@
 
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
+#include "shard/base/compact.h"
 
 /* The blocks that are usually freed when a transaction ends. Background cleanup frees the rest. */
 #define FREES_AT_END 256
@@ -270,10 +271,13 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
     return g->derived_due;
 }
 
-bool graph_compact(struct graph *g, uint64_t at[static 2])
+bool graph_compact(struct graph **graph, uint64_t at[static 2])
 {
+    struct graph *g = *graph;
     bool is_forked = g->fork != NULL || (g->sharing != NULL && g->sharing->references > 1);
-    return g->newest == NULL && !is_forked && graph__compact(&g->version, at);
+    if (g->newest != NULL || is_forked || graph_is_shared(g)) return false;
+    if (at[0] == 0 && at[1] == 0) g = *graph = mem_move(g, sizeof *g);
+    return graph__compact(&g->version, at);
 }
 
 /* ---- Freeing a graph */
