@@ -194,6 +194,9 @@ struct engine {
     /* Runs one slice of the background work requested by engine_wake(). Returns true if more
      * remains. */
     bool (*work)(struct engine_state *e, uint32_t budget_us);
+    /* Moves a few blocks of the engine's state (shard/base/compact.h). Returns false at the end of a
+     * lap over all of it; the next call begins another. */
+    bool (*compact)(struct engine_state *e);
     /* Runs one slice of this shard's share of a query (engine_ask()). Returns true if more
      * remains. */
     bool (*answer)(struct engine_state *e, struct engine_answer *a, uint32_t budget_us);

@@ -1,6 +1,7 @@
 /* The chain of history entries that is kept for each changed key. */
 #include "engines/temporal/history_priv.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/compact.h"
 #include "shard/exec/long_names.h"
 
 #define FREED_AT_ONCE 256u
@@ -59,6 +60,7 @@ static struct chain *chain_new(struct history *h, const struct db_key *key)
     if (key->name.len > 0) memcpy(c->key, key->name.data, key->name.len);
     if (!table_insert(&h->by_key[key->db], key->hash, c, hash_of, NULL)) mem_die(sizeof *c);
     if (h->sweep == &h->chains) h->sweep = &c->next;
+    if (h->lap.link == &h->chains) h->lap.link = &c->next;
     h->chains = c;
     count_table(h, data_before);
     count_bytes(h, c, sizeof *c + c->key_len);
@@ -159,7 +161,46 @@ void chain_free_some(struct history *h, struct chain **link)
     struct chain *c = *link;
     if (chain_trim(h, c, c->end)) return;
     *link = c->next;
+    if (h->lap.link == &c->next) h->lap.link = link;
     count_bytes(h, c, -(c->cap * sizeof *c->entries + sizeof *c + c->key_len));
     mem_free(MEM_ENGINE, c->entries, c->cap * sizeof *c->entries);
     mem_free(MEM_ENGINE, c, sizeof *c + c->key_len);
+}
+
+/* ---- compaction */
+
+static void move_chain(struct history *h, struct chain **link)
+{
+    struct chain *c = *link;
+    struct table_pos pos;
+    bool is_swept = h->sweep == &c->next, is_saved = h->save.chain == c;
+    const struct chain *found =
+        table_find(&h->by_key[c->db], hash_of(c), name_of(c), name_of, &pos);
+    assert(found == c);
+    c = *link = mem_move(c, sizeof *c + c->key_len);
+    c->entries = mem_move(c->entries, c->cap * sizeof *c->entries);
+    table_replace(&h->by_key[c->db], &pos, c);
+    if (is_swept) h->sweep = &c->next;
+    if (is_saved) h->save.chain = c;
+}
+
+/* Moves one entry in each call. A dropped chain is about to be freed, so it stays. */
+bool history_compact(struct engine_state *e)
+{
+    struct history *h = history_from(e);
+    struct history_lap *lap = &h->lap;
+    if (lap->link == NULL) lap->link = &h->chains;
+    if (*lap->link == NULL) {
+        *lap = (struct history_lap){.link = NULL};
+        return false;
+    }
+    if ((*lap->link)->forgotten == 0 && lap->done == 0) move_chain(h, lap->link);
+    struct chain *c = *lap->link;
+    uint32_t count = c->forgotten == 0 ? c->end - c->first : 0;
+    if (lap->done < count) {
+        struct entry **entry = &c->entries[c->first + lap->done++];
+        *entry = mem_move(*entry, entry_bytes((*entry)->args_bytes));
+    }
+    if (lap->done >= count) *lap = (struct history_lap){.link = &c->next};
+    return true;
 }

@@ -78,6 +78,10 @@ struct history {
     struct shard *sandbox;          /* The shard in which values are rebuilt. */
     struct chain **sweep; /* Where garbage collection continues, or NULL while it rests. */
     struct timer sweep_timer;
+    struct history_lap {     /* Where compaction continues. */
+        struct chain **link; /* NULL between laps. */
+        uint32_t done;       /* The number of the chain's entries that it has visited. */
+    } lap;
     /* The progress of a snapshot of the history. No history is freed while a snapshot runs. */
     struct history_save {
         bool on;
@@ -135,6 +139,7 @@ void chain_forget(struct history *h, struct chain *c);
 bool chain_trim(struct history *h, struct chain *c, uint32_t end);
 /* Frees part of a dropped chain, and unlinks the chain when nothing is left. */
 void chain_free_some(struct history *h, struct chain **link);
+bool history_compact(struct engine_state *e); /* The engine's `compact` hook. */
 
 /* ---- rules.c */
 struct rule **rules_find(struct history *h, const struct rule *like);

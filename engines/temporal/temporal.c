@@ -324,6 +324,7 @@ const struct engine temporal_engine = {
     .save = save,
     .clear = clear,
     .work = history_collect,
+    .compact = history_compact,
     .answer = history_answer,
     .memory = memory,
     .info = info,

@@ -1,9 +1,9 @@
 /* Memory compaction. A cycle has five phases. It picks the slab runs (ranges of equal-sized blocks)
  * to empty. The sweep then moves the records out of them, which frees each run at once; a record
  * contains its key, so its table entry can be found. The scan reads the other runs for records
- * whose separately allocated values should move. The lap, a walk over all keys, moves tables and
- * the nodes of large values. Finally the free pages go back to the kernel. The cycle runs on the
- * shard's thread in short slices, and rests between them to stay within its share of the time.
+ * whose separately allocated values should move. The lap, a walk over all keys, moves tables, the
+ * nodes of large values, and then history. Finally the free pages go back to the kernel. The cycle
+ * runs on the shard's thread in short slices, and rests between them to stay within its share of the time.
  *
  * A cycle starts when too much of the node's resident memory is unused. At maxmemory the aim is to
  * keep the process within 1.25 times that limit. If writes still outrun compaction, it gets longer
@@ -24,6 +24,7 @@
 #include "shard/base/compact.h"
 #include "shard/base/headroom.h"
 #include "shard/db/upkeep.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/neighbours.h"
 #include "shard/exec/shard.h"
@@ -74,6 +75,7 @@ struct compaction {
     uint64_t other_ns; /* Time spent on the other phases of this cycle. */
     bool is_in_lap;    /* The last cycle did not finish its walk over all keys. */
     struct db_lap lap;
+    uint32_t engine;  /* After the keys: the engine whose own state the lap has reached. */
     struct buf found; /* Keys to move, found in the slab run that was just scanned. */
     uint64_t look_ns, wait_ms, wait_until_ns, debt_ns;
     /* Bytes moved since the walk over all keys began, and the wasted bytes that remained after the
@@ -174,6 +176,7 @@ static void begin_cycle(struct compaction *c)
     c->phase = PLANS;
     if (!c->is_in_lap) {
         c->lap = (struct db_lap){.is_held = is_locked, .ctx = c->shard};
+        c->engine = 0;
         c->moved_bytes = 0;
     }
     c->is_in_lap = c->has_rested = true;
@@ -293,6 +296,11 @@ static void end_cycle(struct compaction *c)
     stat_set(&c->stats.percent, 0);
 }
 
+static bool lap_step(struct compaction *c)
+{
+    return db_compact_step(c->shard->ks, &c->lap) || engines_compact(c->shard, &c->engine);
+}
+
 static void step(struct compaction *c)
 {
     switch (c->phase) {
@@ -307,7 +315,7 @@ static void step(struct compaction *c)
         c->lap_ns = c->lap_bytes = 0;
         break;
     case MOVES:
-        if (compaction_settings.enabled && db_compact_step(c->shard->ks, &c->lap)) break;
+        if (compaction_settings.enabled && lap_step(c)) break;
         db_lap_free(&c->lap);
         c->is_in_lap = false;
         c->phase = FINISHES;

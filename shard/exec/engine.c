@@ -450,6 +450,15 @@ bool engines_save(struct shard *s, engines_visitor *visit, void *to)
     return false;
 }
 
+bool engines_compact(struct shard *s, uint32_t *at)
+{
+    for (; s->engines != NULL && *at < s->engines->count; ++*at) {
+        const struct engine_host *h = &s->engines->host[*at];
+        if (h->engine->compact != NULL && h->engine->compact(h->state)) return true;
+    }
+    return false;
+}
+
 void engines_clear(struct shard *s)
 {
     for (uint32_t i = 0; s->engines != NULL && i < s->engines->count; i++) {

@@ -42,6 +42,9 @@ void engines_restate(const struct shard *s, engines_visitor *visit, void *to);
  * (`freeze` and `save` in shard/engine.h). */
 void engines_freeze(struct shard *s, bool on);
 bool engines_save(struct shard *s, engines_visitor *visit, void *to);
+/* Does one step of the engines' `compact`, from the engine *at on, which starts at 0. Returns false
+ * when all have ended their laps. */
+bool engines_compact(struct shard *s, uint32_t *at);
 /* Drops all engine state outside the keyspace, and logs that. Call it on all shards in one
  * transaction. */
 void engines_clear(struct shard *s);

@@ -89,6 +89,35 @@ def test_a_graph_is_compacted_except_under_a_txn():
         assert c.call(*read)[1] == wanted
 
 
+def add_linked_parts(i):
+    """Returns commands that make blocks to which several others point."""
+    name, group = f"{i}".ljust(300, "n"), f"g{i % 3}"
+    return [("XADD", "s", "IDMP", f"p{i % 7}", name, "*", "f", 1), ("XREADGROUP", "GROUP", group, name if i % 5 == 0 else "busy", "COUNT", 3, "STREAMS", "s", ">"),
+            ("TS.CREATE", f"t{i}", "LABELS", "a", "b", "name", name), ("TS.CREATE", f"{{t{i}}}sum"), ("TS.CREATERULE", f"t{i}", f"{{t{i}}}sum", "AGGREGATION", "sum", 10),
+            ("MQ", "PUSH", "q", "f", name, "DEDUP", i, "DELAY", i % 2 * 10**7), ("MQ", "CREATE", f"q{i}"), ("MQ", "PUSH", f"q{i}", "f", 1, "DELAY", 10**7),
+            ("GRAPH.QUERY", f"g{i % 10}", f"CREATE (:`L{name}` {{`p{name}`: 1}})-[:`R{name}`]->()"), ("SET", f"past{i % 100}", name)]
+
+
+def test_blocks_that_others_point_to_are_moved_while_they_change():
+    count = 1500
+    with start_moon(appendonly="yes", args=[*DEBUG, *EAGER]) as node, node.client() as c:
+        c.pipeline([("TEMPORAL.RETAIN", "past", 10**7), ("MQ", "CREATE", "q"), ("GRAPH.QUERY", "g0", "CREATE INDEX FOR (a:N) ON (a.i)"),
+                    *[("XGROUP", "CREATE", "s", f"g{i}", 0, "MKSTREAM") for i in range(3)]])
+        for i in range(count):
+            assert not [reply for reply in c.pipeline_raw(add_linked_parts(i)) if reply.startswith(b"-")]
+            if i % 500 == 400:
+                c.call_raw("BGREWRITEAOF")
+        c.call("DEL", *[f"{kind}{i}" for i in range(count) if i % 5 for kind in "tq"])
+        reads = [("DEBUG", "DIGEST"), ("DEBUG", "CHECK"), ("TS.QUERYINDEX", "a=b"), ("TEMPORAL.HISTORY", "past7"), ("XPENDING", "s", "g1")]
+        before, cycles = c.pipeline(reads), figure(c, "active_defrag_cycles")
+        c.pipeline([("MQ", "CREATE", "late"), ("MQ", "PUSH", "late", "f", 1, "DELAY", 300)])
+        assert len(c.call("MQ", "POP", "late", "BLOCK", 0)) == 1
+        c.call("DEL", "late")
+        until(lambda: figure(c, "active_defrag_cycles") >= cycles + 2, pause=0.05)
+        assert c.pipeline(reads) == before
+        assert before[1] == b"OK" and len(before[2]) == count // 5 and len(before[3]) == count // 100
+
+
 def test_what_a_checkpoint_has_kept_of_a_graph_is_freed_without_another_write():
     with start_moon(appendonly="yes", args=["--auto-aof-rewrite-percentage", 0]) as node, node.client() as c:
         c.call("SET", "first", 1)
