@@ -247,8 +247,9 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     /* Another shard may have read the saved postings of this key. */
     if (unlikely(e->loads)) segments_notice(e, NOTICE_IN_CHANGE);
     bool defers = is_piece(e, c);
-    for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
-         by = by->next) {
+    const struct covered *by = coverage_find(&e->coverage, c->key);
+    if (by != NULL) workspace_note_document(engine_shard(e->host), c);
+    for (; by != NULL; by = by->next) {
         struct index *ix = by->index;
         if (unlikely(room_is_suspended(ix))) {
             room_note_change(ix, c);

@@ -68,7 +68,7 @@ static void list_remove(struct buf *list, size_t at)
 static pthread_mutex_t totals_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct buf all_totals = {.tag = MEM_ENGINE};
 
-static struct workspace_totals *retain_totals(struct bytes scope)
+static struct workspace_totals *retain_totals(const struct shard *s, struct bytes scope)
 {
     size_t at;
     (void)pthread_mutex_lock(&totals_lock);
@@ -77,6 +77,7 @@ static struct workspace_totals *retain_totals(struct bytes scope)
         t = mem_zalloc(MEM_ENGINE, sizeof *t);
         t->scope = scope_copy(scope);
         t->tenant = work_memory_for(scope).tenant;
+        t->holes.freeing = &s->shared->freeing;
         list_insert(&all_totals, at, t);
     }
     t->references++;
@@ -142,7 +143,7 @@ struct workspace *workspace__get(struct engine_state *e, struct bytes scope)
     if (ws != NULL) return ws;
     ws = mem_zalloc(MEM_ENGINE, sizeof *ws);
     ws->def.scope = scope_copy(scope);
-    ws->totals = retain_totals(scope);
+    ws->totals = retain_totals(engine_shard(e->host), scope);
     list_insert(&e->workspaces, at, ws);
     e->has_inactive = true;
     return ws;
@@ -274,7 +275,6 @@ static struct engine_state *open_state(struct engine_host *host)
 {
     struct engine_state *e = mem_alloc(MEM_ENGINE, sizeof *e);
     *e = (struct engine_state){.host = host, .workspaces.tag = MEM_ENGINE};
-    workspace__freeing = &engine_shard(host)->shared->freeing;
     return e;
 }
 

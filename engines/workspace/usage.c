@@ -196,7 +196,7 @@ static bool is_near_ceiling(void)
            headroom_is_short(headroom_lately() - (int64_t)(memory_budget.process_bytes / 16));
 }
 
-/* Compaction moves only parts of streams and of the values of engines. */
+/* Compaction may be late for streams and the values of engines, or find them in use. */
 static bool leaves_holes(const struct engine_change *c)
 {
     if (c->bytes >= c->bytes_before) return false;

@@ -29,7 +29,6 @@ void workspace__set_quota(struct workspace_totals *t, int64_t bytes);
 void workspace__note_growth(const struct shard *s, struct workspace_totals *t, bool is_replayed);
 /* Returns about how much the BYTES quotas promise beyond what is used. */
 int64_t workspace__unused_quotas(void);
-extern const _Atomic int64_t *_Atomic workspace__freeing; /* Points to shard_shared.freeing. */
 void workspace__sample_holes(struct workspace_totals *t); /* Call it after its size has changed. */
 void workspace__count_all(struct engine_state *e);
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes);
