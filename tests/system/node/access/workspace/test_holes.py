@@ -48,7 +48,7 @@ MOVED = {
     "triggers": Kind(lambda i, text: [("MQ", "CREATE", f"k{i}"), ("MQ", "TRIGGER", f"k{i}", text)], delete_key),
 }
 INDEXED = {"tags": in_index("TAG"), "keys of documents": Kind(lambda _, text: [("HSET", text, "f", 1)], lambda _, text: [("DEL", text)], in_index("NUMERIC").setup)}
-QUICK = ("labels of series", "consumers")
+QUICK = ("labels of series", "tags")
 
 
 def cases(kinds):
