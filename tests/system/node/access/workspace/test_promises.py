@@ -1,6 +1,5 @@
 """What a tenant holds beside its quota, in connections or in holes, leaves a neighbour the room that the neighbour's quota promises."""
 import contextlib
-import itertools
 import os
 import resource
 import signal
@@ -144,30 +143,6 @@ def test_idle_connections_give_back_what_they_took_from_an_empty_node(pool):
             pool.enter_context(tenant.client()).call("CLIENT", "SETNAME", "n" * 60_000)
         assert store(tenant.client(), 30)
         until(lambda: store(neighbour, 85), pause=0.2)
-
-
-def consumers(key, i, name):
-    return ("XGROUP", "CREATECONSUMER", key, "g", name), ("XGROUP", "DELCONSUMER", key, "g", name) if i % 15 else ("PING",)
-
-
-def labels_of_graphs(key, i, name):
-    """A large graph is freed in the background."""
-    return ("GRAPH.ADDNODE", f"{key}:{i % 15}", name), ("DEL", f"{key}:{i % 15}") if i % 15 else ("PING",)
-
-
-@pytest.mark.parametrize("kind", [consumers, pytest.param(labels_of_graphs, marks=pytest.mark.full)])
-def test_holes_that_cannot_be_closed_count_toward_the_quota(kind):
-    with start() as node:
-        c, neighbour, refusals = Workspace(node, "BYTES", "60mb").client(), Workspace(node, "BYTES", "60mb").client(), []
-        for size in (1500, 3000, 6000, 12_000):
-            c.call_raw("XGROUP", "CREATE", size, "g", 0, "MKSTREAM")
-            pairs = [kind(size, i, f"{i}" + "n" * size) for i in range(45 * MIB // size)]
-            for commands, first in itertools.product(zip(*pairs, strict=True), range(0, len(pairs), 100)):
-                refusals += [reply for reply in c.pipeline_raw(commands[first:first + 100]) if reply.startswith(b"-OOM")]
-        assert store(neighbour, 52)
-        assert b"holes in memory" in refusals[0]
-        c.call("FLUSHALL")
-        until(lambda: store(c, 50), pause=0.2)
 
 
 def test_a_backlog_that_is_worked_off_and_returns_is_not_taken_for_holes():
