@@ -46,10 +46,16 @@ bool workspace__may_add_seat(const struct workspace_totals *t)
     return t->connections_bytes <= seats_max;
 }
 
-/* What requests are granted however full the process is stays out. */
+/* Returns `bytes`, or 0 if a request would be granted as much now. The work budget shrinks as data arrive, and
+ * grants nothing in a process that is short of memory. */
 static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
 {
-    return bytes > KEPT_BYTES_MIN && bytes > 2 * (int64_t)account_grant(t->tenant) ? bytes : 0;
+    if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
+    int64_t grant = (int64_t)account_grant(t->tenant);
+    if (bytes <= 2 * grant) return 0;
+    bool is_budgeted = !headroom_is_short(headroom_lately()) &&
+                       bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2);
+    return is_budgeted ? 0 : bytes;
 }
 
 static int64_t lasting_work(struct workspace_totals *t)
@@ -178,17 +184,17 @@ static bool is_served(const struct conn *c)
            conn_traits(c).runs_elsewhere;
 }
 
-/* Returns how much of its workspace's debt of working memory closing c would pay, or 0 if c stays. What
- * a request under way holds cannot be told from its connection. */
-static int64_t worth_of(const struct conn *c, const struct workspace_totals *t, bool is_late)
+/* Returns how much of its workspace's debt of working memory closing c would pay, or 0 if c stays. What a request
+ * under way holds cannot be told from its connection. If closing those has not helped, no connection holds the rest. */
+static int64_t worth_of(const struct conn *c, const struct workspace_totals *t, int64_t owed_ms)
 {
     int64_t bytes = held_by(c) + 2 * (int64_t)conn_traits(c).names_bytes,
-            seat = workspace__seat_bytes(c),
-            average =
-                account_holding(t->tenant) / max_i64(seat > 0 ? t->connections_bytes / seat : 1, 1);
-    if (!is_late) return bytes >= average / 2 && !is_served(c) ? bytes : 0;
-    if (bytes > LITTLE_BYTES) return bytes;
-    return is_served(c) || multi_watched(c) > 0 ? average : 0;
+            seat = workspace__seat_bytes(c), seats = seat > 0 ? t->connections_bytes / seat : 1,
+            average = account_holding(t->tenant) / max_i64(seats, 1);
+    if (owed_ms < PATIENCE_MS) return bytes >= average / 2 && !is_served(c) ? bytes : 0;
+    if (bytes > SMALL_OUTPUT_BYTES || conn_traits(c).names_bytes > LITTLE_BYTES) return bytes;
+    bool may_hold = bytes > LITTLE_BYTES || is_served(c) || multi_watched(c) > 0;
+    return may_hold && owed_ms < 2 * PATIENCE_MS ? average : 0;
 }
 
 static void close_hoarder(struct reclaim *r, struct conn *c)
@@ -210,7 +216,7 @@ static void close_if_owing(struct conn *c, void *reclaim)
     if (since_ms == 0) return;
     struct holding *h = &ws->totals->holding;
     bool is_late = r->now_ms - since_ms >= PATIENCE_MS;
-    int64_t work = h->work > 0 ? worth_of(c, ws->totals, is_late) : 0,
+    int64_t work = h->work > 0 ? worth_of(c, ws->totals, r->now_ms - since_ms) : 0,
             seat = workspace__seat_bytes(c);
     if (work == 0 && (h->seats <= 0 || seat == 0 || (!is_late && is_served(c)))) return;
     h->work -= work;

@@ -86,9 +86,9 @@ def cursors(connect):
     return [client]
 
 
-def views(connect):
+def views(connect, count=16):
     client, now = connect(), int(time.time() * 1000) + 1
-    for i in range(16):
+    for i in range(count):
         client.call("FT.SEARCH", i, "*", "NOCONTENT", "AS_OF", now)
     return [client]
 
@@ -200,3 +200,13 @@ def test_a_large_reply_that_is_being_read_is_not_taken_for_a_hoard():
         for _ in range(20):
             c.send(encode(("GET", "large")))
             assert len(c.read_raw()) > 12 * MIB
+
+
+def test_what_the_work_budget_would_still_grant_is_not_taken_back():
+    with start() as node:
+        tenants = [tenant_with_documents(node) for _ in range(2)]
+        assert not store(Workspace(node, "BYTES", "120mb").client(), 99)
+        for tenant in tenants:
+            views(tenant.client, count=9)
+        let_pass(2.5, "what must not happen has no event")
+        assert "taking back" not in node.log_tail()
