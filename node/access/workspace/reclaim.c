@@ -3,7 +3,7 @@
  *
  * Near the process's limit, one worker at a time surveys the workspaces. All together may keep about what they leave
  * free, and the largest must give back. Only memory that has been held for a second or two counts, so a large request is not hit.
- * Caches go first, then the connections that hold the most, and a second later all that hold any. */
+ * Caches go first, then the connections that hold the most, and a second later any others. */
 #include "engines/search/aggregate/cursors.h"
 #include "engines/search/index/views.h"
 #include "node/access/workspace/workspace_priv.h"
@@ -175,7 +175,8 @@ static int64_t held_by(const struct conn *c)
     size_t spare = sizeof *c + secure_bytes(c) + c->pends_cap * sizeof *c->pends +
                    (conn_input(c).len == 0 ? c->in.cap : 0) +
                    (conn_output_bytes(c) == 0 ? c->out.cap + c->sending.cap + c->held.cap : 0);
-    return (int64_t)(conn_memory_bytes(c) - spare);
+    size_t name_bytes = c->session.name != NULL ? strlen(c->session.name) : 0;
+    return (int64_t)(conn_memory_bytes(c) + name_bytes - spare);
 }
 
 static bool is_served(const struct conn *c)
@@ -184,8 +185,8 @@ static bool is_served(const struct conn *c)
            conn_traits(c).runs_elsewhere;
 }
 
-/* Returns how much of its workspace's debt of working memory closing c would pay, or 0 if c stays. What a request
- * under way holds cannot be told from its connection. If closing those has not helped, no connection holds the rest. */
+/* Returns how much of its workspace's debt of working memory closing c would pay, or 0 if c stays. Not all memory can
+ * be told from its connection, so the choice widens with time. If closing any has not helped, no connection holds the rest. */
 static int64_t worth_of(const struct conn *c, const struct workspace_totals *t, int64_t owed_ms)
 {
     int64_t bytes = held_by(c) + 2 * (int64_t)conn_traits(c).names_bytes,
@@ -193,7 +194,7 @@ static int64_t worth_of(const struct conn *c, const struct workspace_totals *t, 
             average = account_holding(t->tenant) / max_i64(seats, 1);
     if (owed_ms < PATIENCE_MS) return bytes >= average / 2 && !is_served(c) ? bytes : 0;
     if (bytes > SMALL_OUTPUT_BYTES || conn_traits(c).names_bytes > LITTLE_BYTES) return bytes;
-    bool may_hold = bytes > LITTLE_BYTES || is_served(c) || multi_watched(c) > 0;
+    bool may_hold = bytes > LITTLE_BYTES || is_served(c) || owed_ms >= PATIENCE_MS * 3 / 2;
     return may_hold && owed_ms < 2 * PATIENCE_MS ? average : 0;
 }
 
