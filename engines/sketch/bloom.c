@@ -2,6 +2,7 @@
 
 #include <math.h>
 
+#include "shard/base/compact.h"
 #include "shard/base/murmur.h"
 
 #define LN2 0.693147180559945
@@ -177,6 +178,14 @@ static void clear(struct sketch *s)
     sketch_release(s, bloom_of(s)->layers, bloom_of(s)->chain.layers * sizeof(struct bloom_layer));
 }
 
+static bool move_block(struct sketch *s, uint64_t number)
+{
+    struct bloom *b = bloom_of(s);
+    (void)number;
+    if (b->layers != NULL) b->layers = mem_move(b->layers, b->chain.layers * sizeof *b->layers);
+    return false;
+}
+
 static const char *word(struct wording *w, uint8_t op, struct bytes in)
 {
     struct bloom_shape shape;
@@ -209,6 +218,7 @@ const struct sketch_kind bloom_kind = {.size = sizeof(struct bloom),
                                        .perform = perform,
                                        .clear = clear,
                                        .fork_head = fork_head,
+                                       .move_block = move_block,
                                        .word = word};
 
 /* ---- Redis's RDB format. */

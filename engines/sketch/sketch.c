@@ -258,13 +258,14 @@ static bool as_json(struct bytes effect, struct buf *out)
 /* Defragments one plane in each call. */
 static bool compact(struct engine_value **v, uint64_t at[static 2])
 {
-    if (at[0] == 0) *v = mem_move(*v, sketch_of(*v)->kind->size);
+    if (at[0] == 0 && at[1] == 0) *v = mem_move(*v, sketch_of(*v)->kind->size);
     struct sketch *s = sketch_of(*v);
-    if (at[0] >= s->planes_count) return false;
+    if (at[0] >= s->planes_count)
+        return s->has_head && s->kind->move_block != NULL && s->kind->move_block(s, at[1]++);
     if (at[0] == 0) s->planes = mem_move(s->planes, s->planes_count * sizeof *s->planes);
     struct plane *p = &s->planes[at[0]++];
     p->data = mem_move(p->data, plane_block_bytes(p->bytes));
-    return at[0] < s->planes_count;
+    return at[0] < s->planes_count || s->kind->move_block != NULL;
 }
 
 // clang-format off

@@ -61,6 +61,9 @@ struct sketch_kind {
      * It is called again before each use, without `is_new`. Returns false if memory runs out. May
      * be NULL. */
     bool (*fork_head)(struct sketch *s, const struct sketch *origin, bool is_new);
+    /* Moves the block of that number among those that `clear` frees (shard/base/compact.h). Returns
+     * true if there are more. May be NULL. */
+    bool (*move_block)(struct sketch *s, uint64_t number);
     op_wording *word;
 };
 

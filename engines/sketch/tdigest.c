@@ -3,6 +3,8 @@
 #include <float.h>
 #include <math.h>
 
+#include "shard/base/compact.h"
+
 #define WAITING_MAX 512u
 
 static struct tdigest *tdigest_of(const struct sketch *s)
@@ -334,6 +336,14 @@ static bool fork_head(struct sketch *s, const struct sketch *origin, bool is_new
     return true;
 }
 
+static bool move_block(struct sketch *s, uint64_t number)
+{
+    struct tdigest *t = tdigest_of(s);
+    (void)number;
+    if (t->room > 0) t->centroids = mem_move(t->centroids, t->room * sizeof *t->centroids);
+    return false;
+}
+
 static const char *word(struct wording *w, uint8_t op, struct bytes in)
 {
     uint64_t compression;
@@ -355,6 +365,7 @@ const struct sketch_kind tdigest_kind = {.size = sizeof(struct tdigest),
                                          .perform = perform,
                                          .clear = clear,
                                          .fork_head = fork_head,
+                                         .move_block = move_block,
                                          .word = word};
 
 /* ---- Redis's RDB format. Redis merges a digest's buffered values before it saves it. */

@@ -3,6 +3,7 @@
 #include <math.h>
 
 #include "engines/sketch/edit.h"
+#include "shard/base/compact.h"
 #include "shard/base/murmur.h"
 
 #define PRINT_SEED 1919u
@@ -254,6 +255,16 @@ static bool fork_head(struct sketch *s, const struct sketch *origin, bool is_new
     return t->heap != NULL;
 }
 
+static bool move_block(struct sketch *s, uint64_t number)
+{
+    struct topk *t = topk_of(s);
+    if (number >= t->shape.k) return false;
+    if (number == 0) t->heap = mem_move(t->heap, t->shape.k * sizeof *t->heap);
+    struct topk_leader *l = &t->heap[number];
+    if (l->len > 0 && l->borrowed == 0) l->name = mem_move(l->name, l->len);
+    return true;
+}
+
 static const char *word(struct wording *w, uint8_t op, struct bytes in)
 {
     struct topk_shape shape;
@@ -280,6 +291,7 @@ const struct sketch_kind topk_kind = {.size = sizeof(struct topk),
                                       .perform = perform,
                                       .clear = clear,
                                       .fork_head = fork_head,
+                                      .move_block = move_block,
                                       .word = word};
 
 /* ---- Redis's RDB format: the heap as it is in memory, then each name followed by a NUL. */

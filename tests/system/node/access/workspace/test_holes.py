@@ -45,6 +45,7 @@ MOVED = {
     "property names": in_graph("CREATE ({NAME: 1})"),
     "relation types": in_graph("CREATE ()-[:NAME]->()"),
     "keys of queues": Kind(lambda _, text: [("MQ", "CREATE", text)], lambda _, text: [("DEL", text)]),
+    "top-k lists": Kind(lambda i, text: [("TOPK.RESERVE", f"k{i}", 1), ("TOPK.ADD", f"k{i}", text)], delete_key),
     "triggers": Kind(lambda i, text: [("MQ", "CREATE", f"k{i}"), ("MQ", "TRIGGER", f"k{i}", text)], delete_key),
 }
 INDEXED = {"tags": in_index("TAG"), "keys of documents": Kind(lambda _, text: [("HSET", text, "f", 1)], lambda _, text: [("DEL", text)], in_index("NUMERIC").setup)}
