@@ -9,6 +9,7 @@
 
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/log.h"
 #include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
@@ -306,8 +307,25 @@ static uint64_t longest_wait_ms(const struct shard *s)
     return waits ? FREEING_WAIT_MS : 0;
 }
 
+#define COMPLAINT_MS 10000u
+
+/* The kernel would end the process, and with it a copy that is only behind. */
+static bool has_no_memory_left(const struct shard *s)
+{
+    static _Atomic uint64_t complained_ms;
+    if (likely(!headroom_is_gone())) return false;
+    uint64_t now_ms = clock_mono_ns(s->reactor.clock) / 1000000, then_ms = complained_ms;
+    if ((then_ms == 0 || now_ms >= then_ms + COMPLAINT_MS) &&
+        atomic_compare_exchange_strong(&complained_ms, &then_ms, now_ms))
+        log_warning("memory", "this replica has no memory left, so it applies no writes and falls "
+                              "behind until some is free. Give it more memory, or restart it");
+    return true;
+}
+
 bool shard_awaits_freeing(const struct shard *s, uint64_t *since_ms)
 {
+    headroom_watch(s->reactor.mono_ns);
+    if (has_no_memory_left(s)) return true;
     uint64_t wait_ms = longest_wait_ms(s);
     if (likely(wait_ms == 0)) {
         *since_ms = 0;

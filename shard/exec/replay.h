@@ -37,7 +37,8 @@ MUST_CHECK enum rc shard_apply(struct shard *s, const struct journal_record *u, 
 bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u, bool is_next);
 
 /* Returns true if a replica should first free what it has deleted, which its primary may have done long
- * before the next record, or take working memory back from workspaces. The caller keeps *since_ms, by which the wait is limited. */
+ * before the next record, or take working memory back from workspaces. The caller keeps *since_ms, by which the wait is limited, unless
+ * the process has no memory left at all. */
 bool shard_awaits_freeing(const struct shard *s, uint64_t *since_ms);
 
 /* Replays one WAL record as recovery does, without logging it. Returns false if its command

@@ -18,6 +18,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/engines.h"
@@ -107,12 +108,12 @@ void flow__apply_queue(struct flow_inlet *in, enum flow_type type)
     flow__wake(in->layout.readers & ~(UINT64_C(1) << worker_self()->index));
 }
 
-/* In a small process, the queues of all flows together get a sixteenth of the memory. A queue keeps
- * its newest block, so it must have room for more than one. */
+/* In a small process, the queues of all flows together get a sixteenth of the memory, and at most half of
+ * what is left. A queue keeps its newest block, so it must have room for more than one. */
 static uint64_t queue_bytes_max(void)
 {
     uint64_t process = memory_budget.process_bytes;
-    uint64_t part = process / 16 / (flows.count > 0 ? flows.count : 1);
+    uint64_t part = min_u64(process / 16, headroom_gap() / 2) / (flows.count > 0 ? flows.count : 1);
     if (process == 0 || part > QUEUE_BYTES) return QUEUE_BYTES;
     return part > 2 * FLOW_BODY_MAX ? part : 2 * FLOW_BODY_MAX;
 }
@@ -396,14 +397,13 @@ static void apply_alone(struct flow_worker *fw, uint32_t flow, const struct flow
     pass_group(fw, flow, g);
 }
 
-/* A session that drains has little time, and a promotion would lose what it has not applied. */
+/* A session that drains has little time, and a promotion would lose what it has not applied. So it
+ * waits only where the process would end. */
 static bool awaits_freeing(const struct shard *s)
 {
-    if (flow_replica.stage == REPLICA_DRAINS) return false;
+    if (flow_replica.stage == REPLICA_DRAINS) return headroom_is_gone();
     if (unlikely(search_owes_memory())) return true;
-    return unlikely(s->shared->freeing > 0 || memory_budget.is_overdue ||
-                    appliers[s->index].freeing_since_ms != 0) &&
-           shard_awaits_freeing(s, &appliers[s->index].freeing_since_ms);
+    return shard_awaits_freeing(s, &appliers[s->index].freeing_since_ms);
 }
 
 /* A primary with one shard logs no alignments (align.c). So each time that a shard has grown, it lets the
