@@ -158,6 +158,12 @@ static void forget(struct engine_state *e, size_t at)
     mem_free(MEM_ENGINE, ws, sizeof *ws);
 }
 
+/* The memory of its connections can be taken back only while it is known. */
+static bool holds_memory(const struct workspace_totals *t)
+{
+    return t->keys > 0 || t->history_bytes > 0 || t->index_bytes > 0 || t->connections_bytes > 0;
+}
+
 bool workspaces_sweep(const struct shard *s)
 {
     struct engine_state *e = engine_state_on(s, &workspace_engine);
@@ -167,10 +173,7 @@ bool workspaces_sweep(const struct shard *s)
         struct workspace *ws = items_of(&e->workspaces)[i];
         if (ws->state == WORKSPACE_ACTIVE) continue;
         e->has_inactive = true;
-        ws->empty_s =
-            ws->totals->keys > 0 || ws->totals->history_bytes > 0 || ws->totals->index_bytes > 0
-                ? 0
-                : ws->empty_s + 1;
+        ws->empty_s = holds_memory(ws->totals) ? 0 : ws->empty_s + 1;
         if (ws->empty_s > REMEMBER_DROPPED_S) forget(e, i);
     }
     return e->has_inactive;

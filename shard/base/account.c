@@ -22,7 +22,7 @@
 
 static struct account {
     _Atomic uint64_t tenant, quota;
-    _Atomic int64_t bytes;
+    _Atomic int64_t bytes, names_bytes; /* The first includes the second. */
     /* The workspace's use when it was last compared with the process's headroom, their sum, and
      * the working memory of all others. */
     _Atomic int64_t used_then, room, others;
@@ -31,6 +31,7 @@ static struct account {
     atomic_bool is_heavy; /* It holds more than the least grant. */
 } accounts[ACCOUNTS];
 static _Atomic int32_t heavy_count;
+static _Atomic int64_t all_names_bytes;
 static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
@@ -94,6 +95,25 @@ void account__charge(struct account *a, int64_t bytes)
     if (peak - now > a->returned) a->returned = peak - now;
     for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)
         heavy_count += is_heavy - atomic_exchange(&a->is_heavy, is_heavy);
+}
+
+void account__count_names(struct account *a, int64_t bytes)
+{
+    a->names_bytes += bytes;
+    all_names_bytes += bytes;
+}
+
+int64_t account_all_holes(void)
+{
+    return max_i64((int64_t)mem__pages_of_names() - all_names_bytes, 0);
+}
+
+int64_t account_holes(uint64_t tenant)
+{
+    const struct account *a = find(tenant);
+    int64_t own = a != NULL ? a->names_bytes : 0, all = all_names_bytes;
+    if (own <= 0) return 0;
+    return (int64_t)((double)account_all_holes() * (double)own / (double)max_i64(all, own));
 }
 
 void account_set_charge(struct account_charge *c, uint64_t tenant, size_t bytes)
@@ -212,15 +232,10 @@ bool account_takes_reply(size_t more)
            account_is_modest(account__payer, more);
 }
 
-int64_t account_bytes(uint64_t tenant)
-{
-    const struct account *a = account__of(tenant);
-    return a != NULL ? a->bytes : 0;
-}
-
 int64_t account_holding(uint64_t tenant)
 {
-    return max_i64(account_bytes(tenant), budget__held_by(tenant));
+    const struct account *a = find(tenant);
+    return max_i64(a != NULL ? a->bytes : 0, budget__held_by(tenant));
 }
 
 bool account_crowds_others(uint64_t tenant)

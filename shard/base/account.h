@@ -13,6 +13,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include "shard/base/mem.h"
+
 #define ERR_ACCOUNT                                                                                \
     "OOM the request is too large for this workspace, beside its subscriptions, watched keys and " \
     "unread replies. Send less at once, or have its quota raised with WS QUOTA id BYTES n"
@@ -38,6 +40,14 @@ static inline uint64_t account_payer(void)
  * what counts toward the quota itself. mem.c defines it. */
 void account_disown(void *p, size_t bytes);
 
+/* Like mem_try_alloc() and mem_free(), for the many small blocks that a connection keeps for long: those of
+ * subscribed, watched and tracked names. A few can keep many pages resident, so the pages are measured. mem.c defines both. */
+MUST_CHECK void *account_try_alloc_name(enum mem_tag tag, size_t bytes);
+void account_free_name(enum mem_tag tag, void *p, size_t bytes);
+/* These return the unused part of those pages, and a workspace's share of it. */
+int64_t account_all_holes(void);
+int64_t account_holes(uint64_t tenant);
+
 /* A charge for memory that the allocator does not hand out. It starts zeroed, and must end at 0 bytes. */
 struct account_charge {
     struct account *account;
@@ -49,8 +59,8 @@ void account_set_charge(struct account_charge *c, uint64_t tenant, size_t bytes)
 uint64_t account_limit(uint64_t tenant);
 void account_set_quota(uint64_t tenant, uint64_t bytes);
 uint64_t account_quota(uint64_t tenant);
-int64_t account_bytes(uint64_t tenant); /* What it is charged now. */
-/* The same, or what it holds of the work budget if that is more. A workspace without a quota has only that. */
+/* Returns what it is charged now, even after its quota has gone, or what it holds of the work budget if
+ * that is more. */
 int64_t account_holding(uint64_t tenant);
 
 /* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own.
@@ -96,6 +106,7 @@ extern _Atomic bool account__is_in_use; /* Some workspace has had a quota. */
 struct account *account__of(uint64_t tenant);
 struct account *account__nobodys(void);                 /* The account of disowned blocks. */
 void account__charge(struct account *a, int64_t bytes); /* `a` may be NULL. */
+void account__count_names(struct account *a, int64_t bytes);
 /* The work budget calls this when the workspace's part of it has changed. */
 void account__note_held(uint64_t tenant);
 

@@ -198,13 +198,13 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
     return true;
 }
 
-/* Closes a blocked or subscribed client of a dropped workspace. It sends no request, so it would
- * never get an error. A peer ends with its client, to which its own end would look like a lost node. */
+/* Closes a blocked, subscribed or tracking client of a dropped workspace. It may send no request, and
+ * so never get an error. A peer ends with its client, to which its own end would look like a lost node. */
 static void close_if_orphaned(struct conn *c, void *shard)
 {
     if (workspace_is_bound(c) && !conn_is_peer(c) &&
         ((c->waits & WAIT_BLOCKED) || conn_traits(c).blocks_elsewhere ||
-         conn_traits(c).subscriber) &&
+         conn_traits(c).subscriber || conn_traits(c).tracks) &&
         workspace_active(shard, workspace_scope(c)) == NULL && !is_on_its_way(workspace_scope(c)))
         conn_close_now(c);
 }

@@ -46,6 +46,11 @@ bool workspace__may_add_seat(const struct workspace_totals *t)
     return t->connections_bytes <= seats_max;
 }
 
+static int64_t holding_of(const struct workspace_totals *t)
+{
+    return account_holding(t->tenant) + account_holes(t->tenant);
+}
+
 /* Returns `bytes`, or 0 if a request would be granted as much now. The work budget shrinks as data arrive, and
  * grants nothing in a process that is short of memory. */
 static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
@@ -53,14 +58,14 @@ static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
     if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
     int64_t grant = (int64_t)account_grant(t->tenant);
     if (bytes <= 2 * grant) return 0;
-    bool is_budgeted = !headroom_is_short(headroom_lately()) &&
+    bool is_budgeted = !headroom_is_short(headroom_lately()) && account_holes(t->tenant) <= grant &&
                        bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2);
     return is_budgeted ? 0 : bytes;
 }
 
 static int64_t lasting_work(struct workspace_totals *t)
 {
-    int64_t bytes = account_holding(t->tenant);
+    int64_t bytes = holding_of(t);
     for (size_t i = 0; i < COUNT_OF(t->holding.before); i++) {
         bytes = min_i64(bytes, t->holding.before[i]);
         t->holding.before[i] = bytes;
@@ -116,8 +121,7 @@ static int64_t call_in(struct worker *w, struct workspace_totals *t, bool is_due
         log_warning("memory",
                     "taking back the %lld{bytes} bytes of working memory of the workspace "
                     "%.*s{prefix}: the node needs them for data. Give it more memory",
-                    (long long)account_holding(t->tenant), (int)scope.len,
-                    (const char *)scope.data);
+                    (long long)holding_of(t), (int)scope.len, (const char *)scope.data);
     bool sheds = shed_caches(w, scope);
     int64_t owed = max_i64(lasting_work(t) - (int64_t)account_grant(t->tenant) / 2, 0);
     if (sheds || !h->is_called) h->since_ms = now_ms;
@@ -130,8 +134,7 @@ static bool judge(struct worker *w, struct workspace_totals *t, int64_t level, i
 {
     struct holding *h = &t->holding;
     int64_t seats = t->connections_bytes - level;
-    bool is_over =
-        (seats > 0 || beyond_grant(t, account_holding(t->tenant)) > level) && is_needed_from(t);
+    bool is_over = (seats > 0 || beyond_grant(t, holding_of(t)) > level) && is_needed_from(t);
     h->seats = is_over ? max_i64(seats, 0) : 0;
     h->work = call_in(w, t, is_over && beyond_grant(t, lasting_work(t)) > level, now_ms);
     if (h->seats == 0 && !h->is_called)
@@ -141,6 +144,12 @@ static bool judge(struct worker *w, struct workspace_totals *t, int64_t level, i
     return is_over || h->is_called;
 }
 
+/* It is an upper bound, which needs no walk over the workspaces. */
+static int64_t all_holdings(void)
+{
+    return (int64_t)budget_use().work + workspace__all_seats_bytes + account_all_holes();
+}
+
 /* Seats are refused a little earlier than they are taken back, so that a pool does not reconnect without end. */
 static void survey(struct worker *w, int64_t now_ms)
 {
@@ -148,9 +157,7 @@ static void survey(struct worker *w, int64_t now_ms)
     int64_t room = max_i64(left - reserve / 2, (int64_t)(memory_budget.process_bytes / KEPT_PARTS));
     int64_t level = INT64_MAX;
     struct buf list = {.tag = MEM_NODE};
-    bool is_crowded = left < 2 * reserve &&
-                      (int64_t)budget_use().work + workspace__all_seats_bytes > room / 8 * 7,
-         is_overdue = false;
+    bool is_crowded = left < 2 * reserve && all_holdings() > room / 8 * 7, is_overdue = false;
     if (is_crowded) {
         list = list_holdings(&w->shard);
         level = level_of(&list, room);
@@ -281,7 +288,7 @@ static void cron(struct worker *w, int64_t now_ms)
     (void)now_ms;
     for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++) {
         struct holding *h = &ws->totals->holding;
-        h->before[1] = atomic_exchange(&h->before[0], account_holding(ws->totals->tenant));
+        h->before[1] = atomic_exchange(&h->before[0], holding_of(ws->totals));
     }
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
     if (r->unlogged > 0)

@@ -79,6 +79,18 @@ def tracked_names(connect):
     return [client]
 
 
+def scattered_watches(connect):
+    """A few names stay between many that go, and keep their pages resident."""
+    keeper = connect()
+    for size in (300, 400, 500, 700, 900, 1100):
+        with connect() as passer:
+            for turn in range(5 * MIB // 32_000):
+                passer.call_raw("WATCH", *(f"{turn}:{i}" + "n" * size for i in range(32_000 // size)))
+                keeper.call_raw("WATCH", f"{turn}" + "k" * size)
+            passer.call_raw("UNWATCH")
+    return [keeper]
+
+
 def cursors(connect):
     client = connect()
     for i in range(128):
@@ -118,7 +130,7 @@ def long(*kinds):
     return [pytest.param(kind, marks=pytest.mark.full) for kind in kinds]
 
 
-@pytest.mark.parametrize("kind", [watches, cursors, *long(subscriptions, tracked_names, views)])
+@pytest.mark.parametrize("kind", [watches, cursors, *long(subscriptions, scattered_watches, tracked_names, views)])
 def test_a_neighbour_gets_its_quota_without_a_refusal(kind):
     with start() as node:
         tenant, neighbour = tenant_with_documents(node), Workspace(node, "BYTES", "120mb").client()
@@ -128,6 +140,16 @@ def test_a_neighbour_gets_its_quota_without_a_refusal(kind):
             assert not store(neighbour, 114)
         assert b"pong" in modest.call_raw("PING")
         assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+def test_the_connections_of_a_dropped_workspace_give_back_too():
+    with start() as node:
+        tenant, neighbour = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "120mb").client()
+        clients = hoard_of(watches, tenant, node)
+        tenant.admin.call("WS", "DROP", tenant.id)
+        with kept_busy(clients):
+            assert not store(neighbour, 114)
 
 
 @contextlib.contextmanager
@@ -154,6 +176,25 @@ def test_a_replica_takes_it_back_for_the_writes_that_it_cannot_refuse(layout):
             for tenant in tenants:
                 until(lambda t=tenant: t.info(replica)["keys"] == 18 * 128)
         assert peak_bytes(replica) < LIMIT
+
+
+@pytest.mark.parametrize("is_group", [False, pytest.param(True, marks=pytest.mark.full)])
+def test_a_replica_without_memory_waits_and_can_still_be_stopped(is_group):
+    with contextlib.ExitStack() as nodes:
+        small = {"args": SETTINGS, "prefix": in_container(LIMIT), "shards": 2}
+        if is_group:
+            cluster = nodes.enter_context(start_cluster(1, shards=2))
+            node, replica = cluster.primaries[0].server, cluster.add(cluster.primaries[0], **small).server
+            cluster.wait_ok()
+        else:
+            node = nodes.enter_context(start_process())
+            replica = nodes.enter_context(start("--replicaof", "127.0.0.1", node.port))
+        c = node.client()
+        assert not store(c, 1)
+        until(lambda: c.call("WAIT", 1, 100) == 1)
+        assert not store(c, 180)
+        until(lambda: "has no memory left" in replica.log_tail())
+        assert replica.client().call("PING") == b"PONG" and peak_bytes(replica) < LIMIT
 
 
 @pytest.mark.full
