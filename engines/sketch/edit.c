@@ -1,6 +1,7 @@
 #include "engines/sketch/edit.h"
 
 #include "engines/workspace/workspace.h"
+#include "shard/base/budget.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
@@ -87,7 +88,7 @@ bool edit_has_room(struct exec *x, uint64_t bytes)
     uint64_t limit = atomic_load_explicit(&s->shared->maxmemory, memory_order_relaxed);
     /* Like any write, a small allocation may exceed maxmemory a little. Eviction or the refusal of
      * the next write corrects that. */
-    if (limit != 0 && bytes > limit / 8 && mem_limited_bytes() + bytes > limit) return false;
+    if (limit != 0 && bytes > limit / 8 && budget_use().lasting + bytes > limit) return false;
     const struct workspace *ws = workspace_find(s, scope_of(x->argv[1]));
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
     return quota == 0 || ws->totals->bytes + (int64_t)bytes <= quota;

@@ -110,7 +110,7 @@ static enum rc apply_history(struct shard *s, const struct journal_record_raw *r
  * offloads values and so can free memory itself. Otherwise it replies with an error. */
 static bool has_room(struct call *c, uint64_t bytes)
 {
-    uint64_t limit = atomic_load(&node.shared.maxmemory), used = mem_limited_bytes();
+    uint64_t limit = atomic_load(&node.shared.maxmemory), used = budget_use().lasting;
     uint64_t room = limit - limit / MARGIN_SHARE > used ? limit - limit / MARGIN_SHARE - used : 0;
     if (limit == 0 || bytes <= room || db_tier(call_conn(c)->worker->shard.ks) != NULL) return true;
     reply_errorf(c->reply,

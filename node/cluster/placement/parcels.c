@@ -13,6 +13,7 @@
 #include "node/data/replication/group/flow.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/budget.h"
 #include "shard/base/buf_array.h"
 #include "shard/base/log.h"
 #include "shard/db/cold.h"
@@ -91,7 +92,7 @@ static size_t whole_records(struct bytes records, size_t least)
 bool parcels__have_room(uint64_t bytes, struct buf *why)
 {
     uint64_t limit = atomic_load(&node.shared.maxmemory);
-    if (limit == 0 || mem_limited_bytes() + bytes <= limit - limit / MARGIN_SHARE ||
+    if (limit == 0 || budget_use().lasting + bytes <= limit - limit / MARGIN_SHARE ||
         db_tier(node.workers[0]->shard.ks) != NULL)
         return true;
     buf_addf(why, "OOM A node is too close to maxmemory to move the keys. Raise it first");

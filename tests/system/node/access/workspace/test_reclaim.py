@@ -152,6 +152,12 @@ def test_the_connections_of_a_dropped_workspace_give_back_too():
             assert not store(neighbour, 114)
 
 
+def test_a_large_filter_is_not_refused_for_the_subscriptions_of_others():
+    with start_process(args=["--maxmemory", "32mb"]) as node:
+        clients = subscriptions(Workspace(node, "BYTES", "24mb").client)
+        assert node.client().call_raw("BF.RESERVE", "filter", 0.01, 12_000_000) == b"+OK\r\n" and clients
+
+
 @contextlib.contextmanager
 def replicaof():
     with start() as node, start("--replicaof", "127.0.0.1", node.port) as replica:
