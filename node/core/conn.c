@@ -1133,3 +1133,12 @@ static void on_sent(struct io_stream *s, int32_t err)
     if (left < OUT_RESUME_BYTES) c->is_over_budget = false;
     if (unlikely(c->unread.held > 0) && left < OUT_RESUME_BYTES) work_memory_release(&c->unread);
 }
+
+void conn__try_again(struct conn *c)
+{
+    if (!conn_takes_output(c)) return;
+    if (c->returned_count > 0)
+        dispatch_resend(c);
+    else
+        conn_resume(c, WAIT_OUTPUT);
+}

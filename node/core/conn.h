@@ -358,6 +358,8 @@ void conn_answered(struct conn *c);
 /* Applies timeouts and shrinks idle buffers, once a second. */
 void conn__cron(struct conn *c, int64_t now_ms);
 #define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
+/* Resumes a connection that waited for memory. Other clients may have read their replies meanwhile. */
+void conn__try_again(struct conn *c);
 /* Closes c if its workspace cannot pay for the input that waits in its socket. */
 void conn__pay_for_socket(struct conn *c);
 /* True if c's workspace cannot pay for c's output with `more` bytes. */

@@ -3,21 +3,9 @@
 
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
-#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
-
-/* Resumes a connection that waited for memory. Other clients may have read their replies
- * meanwhile. */
-static void try_again(struct conn *c)
-{
-    if (!conn_takes_output(c)) return;
-    if (c->returned_count > 0)
-        dispatch_resend(c);
-    else
-        conn_resume(c, WAIT_OUTPUT);
-}
 
 /* True if the client is silent because it waits for the node, so that `timeout` does not apply. */
 static bool waits_for_node(const struct conn *c)
@@ -62,7 +50,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
     }
     conn__pay_for_socket(c);
     if (c->flags & CONN_CLOSING) return;
-    if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) try_again(c);
+    if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) conn__try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
     if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
         idle_ms > (int64_t)config.client_write_timeout_ms &&

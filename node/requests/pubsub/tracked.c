@@ -10,7 +10,6 @@
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/account.h"
 #include "shard/base/hash.h"
-#include "shard/base/scope.h"
 
 #define SHELVES 64u /* Lock stripes, so that threads rarely contend. */
 struct shelf {
@@ -127,23 +126,16 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
 
 /* ---- Keeping the table within tracking-table-max-keys */
 
-/* Finds a key in the scope among so many of the stripe's next chains. */
-static struct page *find_next(struct shelf *s, struct bytes scope, uint32_t chains)
-{
-    for (uint32_t i = 0; i < s->book.chains && i < chains; i++)
-        for (struct page *p = s->book.chain[s->at++ % s->book.chains]; p != NULL; p = p->next)
-            if (scope_holds(scope, page_name(p))) return p;
-    return NULL;
-}
-
-/* Invalidates such a key. Returns the memory that it took, or 0 if there is none. */
-static size_t trim_one(struct worker *w, struct shelf *s, struct bytes scope, uint32_t chains)
+/* Invalidates an arbitrary key of this stripe. Returns false if it has none. */
+static bool trim_one(struct worker *w, struct shelf *s)
 {
     (void)pthread_mutex_lock(&s->lock);
-    struct page *p = find_next(s, scope, chains);
+    struct page *p = NULL;
+    for (uint32_t i = 0; i < s->book.chains && p == NULL; i++)
+        p = s->book.chain[s->at++ % s->book.chains];
     if (p == NULL) {
         (void)pthread_mutex_unlock(&s->lock);
-        return 0;
+        return false;
     }
     size_t len = p->len;
     uint8_t *name = mem_alloc(MEM_REPLY, len + 1);
@@ -153,12 +145,7 @@ static size_t trim_one(struct worker *w, struct shelf *s, struct bytes scope, ui
     report(w, &who, bytes_view(name, len), 0);
     idset_free(&who);
     mem_free(MEM_REPLY, name, len + 1);
-    return sizeof *p + len;
-}
-
-static struct shelf *next_shelf(void)
-{
-    return &shelves[atomic_fetch_add_explicit(&next_trimmed, 1, memory_order_relaxed) % SHELVES];
+    return true;
 }
 
 #define TRIM_MAX 256u /* The most keys invalidated by one call. */
@@ -168,19 +155,9 @@ void tracked_trim(struct worker *w)
     if (tracked_opts.keys_max == 0) return;
     for (uint32_t n = 0, empty = 0; n < TRIM_MAX && empty < SHELVES; n++) {
         if (tracked_keys() <= (uint64_t)tracked_opts.keys_max) return;
-        empty = trim_one(w, next_shelf(), BYTES_LIT(""), UINT32_MAX) > 0 ? 0 : empty + 1;
+        uint32_t i = atomic_fetch_add_explicit(&next_trimmed, 1, memory_order_relaxed) % SHELVES;
+        empty = trim_one(w, &shelves[i]) ? 0 : empty + 1;
     }
-}
-
-#define SHED_MAX 2048u /* The same for a workspace that must give memory back. */
-#define SHED_CHAINS 8u
-
-size_t tracked_shed(struct worker *w, struct bytes scope)
-{
-    size_t freed = 0;
-    for (uint32_t n = 0; n < SHED_MAX && tracked_keys() > 0; n++)
-        freed += trim_one(w, next_shelf(), scope, SHED_CHAINS);
-    return freed;
 }
 
 /* ---- Emptying the table: its entries are detached at once and freed in slices */
