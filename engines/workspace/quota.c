@@ -77,12 +77,17 @@ static bool is_unclaimed(int64_t bytes)
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
 }
 
+int64_t workspace_promised_bytes(const struct workspace_totals *except)
+{
+    int64_t unused = workspace__unused_quotas() - (except != NULL ? except->unused : 0),
+            max = (int64_t)memory_budget.maxmemory;
+    return max == 0 ? unused : max_i64(min_i64(unused, max - (int64_t)budget_use().lasting), 0);
+}
+
 bool workspace_endangers_others(const struct workspace_totals *t)
 {
-    int64_t max = (int64_t)memory_budget.maxmemory;
-    if (max == 0 || headroom_has_ceiling) return false;
-    int64_t promised =
-        min_i64(workspace__unused_quotas() - t->unused, max - (int64_t)budget_use().lasting);
+    if (memory_budget.maxmemory == 0 || headroom_has_ceiling) return false;
+    int64_t promised = workspace_promised_bytes(t);
     return promised > 0 && !headroom_has((size_t)promised + headroom_reserve() / 2);
 }
 

@@ -48,7 +48,9 @@ struct workspace_totals { /* All shards of the node share these totals. */
         _Atomic int64_t before[2];   /* Its working memory at the last two whole seconds. */
         _Atomic int64_t seats, work; /* What it has yet to give back. */
         atomic_bool is_called;       /* Its working memory is being taken back. */
-        _Atomic int64_t since_ms;    /* Since when it has owed memory that no cache holds, or 0. */
+        _Atomic int64_t kept;        /* How much of that it may keep. */
+        _Atomic uint32_t rounds;
+        _Atomic int64_t since_ms; /* Since when it has owed memory that no cache holds, or 0. */
     } holding;
     _Atomic int64_t quota; /* BYTES, or 0 unless it is active. */
     /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
@@ -195,6 +197,8 @@ bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes);
 /* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
 bool workspace_runs_when_full(const struct cmd_spec *spec);
+/* Returns what the workspaces may still store below maxmemory. `except` may be NULL. */
+int64_t workspace_promised_bytes(const struct workspace_totals *except);
 /* True if the process could not hold what the other workspaces may still store below maxmemory. */
 bool workspace_endangers_others(const struct workspace_totals *t);
 /* True if its holes take it above its quota, and the node needs that room for the quotas of others. */

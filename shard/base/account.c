@@ -108,10 +108,15 @@ int64_t account_all_holes(void)
     return max_i64((int64_t)mem__pages_of_names() - all_names_bytes, 0);
 }
 
-int64_t account_holes(uint64_t tenant)
+int64_t account_names_bytes(uint64_t tenant)
 {
     const struct account *a = find(tenant);
-    int64_t own = a != NULL ? a->names_bytes : 0, all = all_names_bytes;
+    return a != NULL ? a->names_bytes : 0;
+}
+
+int64_t account_holes(uint64_t tenant)
+{
+    int64_t own = account_names_bytes(tenant), all = all_names_bytes;
     if (own <= 0) return 0;
     return (int64_t)((double)account_all_holes() * (double)own / (double)max_i64(all, own));
 }

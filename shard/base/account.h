@@ -47,6 +47,7 @@ void account_free_name(enum mem_tag tag, void *p, size_t bytes);
 /* These return the unused part of those pages, and a workspace's share of it. */
 int64_t account_all_holes(void);
 int64_t account_holes(uint64_t tenant);
+int64_t account_names_bytes(uint64_t tenant); /* Without the holes. */
 
 /* A charge for memory that the allocator does not hand out. It starts zeroed, and must end at 0 bytes. */
 struct account_charge {

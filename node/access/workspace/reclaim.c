@@ -17,7 +17,8 @@
 #define LOOK_MS 10
 #define PATIENCE_MS 1000
 #define KEPT_PARTS 32 /* All workspaces together may always keep one such part of the process. */
-#define KEPT_BYTES_MIN (64 << 10) /* And each may keep so much. */
+#define KEPT_BYTES_MIN (4 << 10) /* And each may keep so much. */
+#define CALLED_PARTS 8 /* One that is called on keeps at most one such part of what it had. */
 #define LITTLE_BYTES 1024
 #define CLOSED_AT_ONCE 256u
 
@@ -37,7 +38,7 @@ static _Atomic int64_t seats_max = INT64_MAX;
 
 static bool is_needed_from(const struct workspace_totals *t)
 {
-    return headroom_has_ceiling || headroom_is_short(headroom_lately()) ||
+    return role_is_replica() || headroom_has_ceiling || headroom_is_short(headroom_lately()) ||
            workspace_endangers_others(t);
 }
 
@@ -51,16 +52,17 @@ static int64_t holding_of(const struct workspace_totals *t)
     return account_holding(t->tenant) + account_holes(t->tenant);
 }
 
-/* Returns `bytes`, or 0 if a request would be granted as much now. The work budget shrinks as data arrive, and
- * grants nothing in a process that is short of memory. */
+/* Returns the part of `bytes` that may be taken back: only the names, if a request would be granted as much
+ * now. The work budget shrinks as data arrive, and grants nothing in a process that is short of memory. */
 static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
 {
     if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
     int64_t grant = (int64_t)account_grant(t->tenant);
-    if (bytes <= 2 * grant) return 0;
-    bool is_budgeted = !headroom_is_short(headroom_lately()) && account_holes(t->tenant) <= grant &&
-                       bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2);
-    return is_budgeted ? 0 : bytes;
+    bool is_granted =
+        bytes <= 2 * grant || (!headroom_is_short(headroom_lately()) &&
+                               bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
+    return is_granted ? min_i64(bytes, account_names_bytes(t->tenant) + account_holes(t->tenant))
+                      : bytes;
 }
 
 static int64_t lasting_work(struct workspace_totals *t)
@@ -86,62 +88,90 @@ static struct buf list_holdings(const struct shard *s)
     return list;
 }
 
+static int64_t sum_up_to(const struct buf *list, int64_t level)
+{
+    const int64_t *holdings = (const void *)list->data;
+    int64_t sum = 0;
+    for (size_t i = 0; i < list->len / sizeof *holdings; i++)
+        sum += min_i64(holdings[i], level);
+    return sum;
+}
+
 /* Returns the size to which the largest holdings must shrink, so that all fit into `room`. */
 static int64_t level_of(const struct buf *list, int64_t room)
 {
-    const int64_t *holdings = (const void *)list->data;
     int64_t low = KEPT_BYTES_MIN, high = room;
     while (high - low > LITTLE_BYTES) {
-        int64_t level = (low + high) / 2, sum = 0;
-        for (size_t i = 0; i < list->len / sizeof *holdings; i++)
-            sum += min_i64(holdings[i], level);
-        *(sum <= room ? &low : &high) = level;
+        int64_t level = (low + high) / 2;
+        *(sum_up_to(list, level) <= room ? &low : &high) = level;
     }
     return low;
 }
 
+struct verdict {
+    int64_t now_ms, level;
+    int64_t excess; /* By how much the workspaces that are not yet called on exceed the room. */
+};
+
 /* Returns true if more is likely to come. */
-static bool shed_caches(struct worker *w, struct bytes scope)
+static bool shed_caches(struct worker *w, struct workspace_totals *t)
 {
     size_t freed = 0;
-    search_end_cursors(scope);
+    uint32_t round = t->holding.rounds++;
+    search_end_cursors(scope_bytes(&t->scope));
     FOR_MODULES(p, shed)
-    freed += p->shed(w, scope);
+    freed += p->shed(w, scope_bytes(&t->scope), round);
     return freed > KEPT_BYTES_MIN;
 }
 
-/* Returns the working memory that the workspace owes. Once called on, it gives back nearly all, because a part would
- * free few pages, and would leave its requests no room. The call ends if nothing comes of it. */
-static int64_t call_in(struct worker *w, struct workspace_totals *t, bool is_due, int64_t now_ms)
+/* A workspace gives back nearly all, because a part would free few pages, and would leave its requests no room. */
+static void begin_call(struct workspace_totals *t, int64_t bytes, int64_t now_ms)
+{
+    struct bytes scope = scope_bytes(&t->scope);
+    log_warning("memory",
+                "taking back %lld{bytes} bytes of working memory from the workspace "
+                "%.*s{prefix}, because data need them. Give the node more memory",
+                (long long)bytes, (int)scope.len - 1, (const char *)scope.data);
+    t->holding.kept = min_i64((int64_t)account_grant(t->tenant) / 2, bytes / CALLED_PARTS);
+    t->holding.since_ms = now_ms;
+    t->holding.is_called = true;
+}
+
+/* Returns the working memory that a workspace still owes. The call ends if nothing comes of it. */
+static int64_t go_on_calling(struct worker *w, struct workspace_totals *t, bool is_due,
+                             int64_t now_ms)
 {
     struct holding *h = &t->holding;
-    struct bytes scope = scope_bytes(&t->scope);
-    if (!is_due && !h->is_called) return 0;
-    if (!h->is_called)
-        log_warning("memory",
-                    "taking back the %lld{bytes} bytes of working memory of the workspace "
-                    "%.*s{prefix}: the node needs them for data. Give it more memory",
-                    (long long)holding_of(t), (int)scope.len, (const char *)scope.data);
-    bool sheds = shed_caches(w, scope);
-    int64_t owed = max_i64(lasting_work(t) - (int64_t)account_grant(t->tenant) / 2, 0);
-    if (sheds || !h->is_called) h->since_ms = now_ms;
+    bool sheds = shed_caches(w, t);
+    int64_t owed = max_i64(lasting_work(t) - h->kept, 0);
+    if (sheds) h->since_ms = now_ms;
     h->is_called = is_due || sheds || (owed > 0 && now_ms - h->since_ms < 2 * PATIENCE_MS);
     return h->is_called ? owed : 0;
 }
 
 /* Notes what the workspace owes. Returns true if it holds too much, even if not yet for long. */
-static bool judge(struct worker *w, struct workspace_totals *t, int64_t level, int64_t now_ms)
+static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *v)
 {
     struct holding *h = &t->holding;
-    int64_t seats = t->connections_bytes - level;
-    bool is_over = (seats > 0 || beyond_grant(t, holding_of(t)) > level) && is_needed_from(t);
+    int64_t seats = t->connections_bytes - v->level;
+    bool is_over = (seats > 0 || beyond_grant(t, holding_of(t)) > v->level) && is_needed_from(t);
+    int64_t work = is_over ? beyond_grant(t, lasting_work(t)) : 0;
+    bool is_due = work > v->level;
+    if (is_due && !h->is_called && v->excess > 0) begin_call(t, work, v->now_ms);
+    if (h->is_called) v->excess -= work;
     h->seats = is_over ? max_i64(seats, 0) : 0;
-    h->work = call_in(w, t, is_over && beyond_grant(t, lasting_work(t)) > level, now_ms);
+    h->work = h->is_called ? go_on_calling(w, t, is_due, v->now_ms) : 0;
     if (h->seats == 0 && !h->is_called)
         h->since_ms = 0;
     else if (h->since_ms == 0)
-        h->since_ms = now_ms;
+        h->since_ms = v->now_ms;
     return is_over || h->is_called;
+}
+
+/* One short record can make a replica allocate a whole quota, so there what is promised counts as taken. */
+static int64_t room_left(void)
+{
+    return headroom_for_workspaces() - (role_is_replica() ? workspace_promised_bytes(NULL) : 0);
 }
 
 /* It is an upper bound, which needs no walk over the workspaces. */
@@ -153,21 +183,22 @@ static int64_t all_holdings(void)
 /* Seats are refused a little earlier than they are taken back, so that a pool does not reconnect without end. */
 static void survey(struct worker *w, int64_t now_ms)
 {
-    int64_t left = headroom_for_workspaces(), reserve = (int64_t)headroom_reserve();
+    int64_t left = room_left(), reserve = (int64_t)headroom_reserve();
     int64_t room = max_i64(left - reserve / 2, (int64_t)(memory_budget.process_bytes / KEPT_PARTS));
-    int64_t level = INT64_MAX;
+    struct verdict verdict = {.now_ms = now_ms, .level = INT64_MAX};
     struct buf list = {.tag = MEM_NODE};
     bool is_crowded = left < 2 * reserve && all_holdings() > room / 8 * 7, is_overdue = false;
     if (is_crowded) {
         list = list_holdings(&w->shard);
-        level = level_of(&list, room);
+        verdict.level = level_of(&list, room);
+        verdict.excess = sum_up_to(&list, INT64_MAX) - room;
     }
     seats_max = is_crowded ? level_of(&list, room / 8 * 7) : INT64_MAX;
     buf_free(&list);
     if (!is_crowded && !memory_budget.is_overdue) return;
     const struct workspace *ws;
     for (uint32_t i = 0; (ws = workspace_at(&w->shard, i)) != NULL; i++)
-        is_overdue |= judge(w, ws->totals, level, now_ms);
+        is_overdue |= judge(w, ws->totals, &verdict);
     memory_budget.is_overdue = is_overdue;
     surveys += is_overdue;
     for (uint32_t i = 0; is_overdue && i < node.shards; i++)

@@ -10,6 +10,7 @@
 #include "node/requests/pubsub/tracking.h"
 #include "shard/base/account.h"
 #include "shard/base/hash.h"
+#include "shard/base/scope.h"
 
 #define SHELVES 64u /* Lock stripes, so that threads rarely contend. */
 struct shelf {
@@ -47,11 +48,12 @@ static inline uint64_t pack(const struct for_conn *c)
 }
 
 /* Sends one message to the workers with readers. It lists the readers and then the key. */
-static void report(struct worker *w, const struct idset *who, struct bytes key, uint64_t by)
+static void report(struct worker *w, const struct idset *who, struct bytes key,
+                   struct tracking_news news)
 {
     const struct entry *e;
     uint64_t homes = 0;
-    struct tracking_news news = {.by = by, .readers = who->count};
+    news.readers = who->count;
     struct buf body = {.tag = MEM_REPLY};
     buf_add(&body, &news, sizeof news);
     for (uint32_t i = 0; (e = idset_next(who, &i)) != NULL;) {
@@ -85,7 +87,7 @@ void tracked_changed(struct worker *w, uint64_t hash, struct bytes key, uint64_t
     if (p != NULL) who = take_page(s, p);
     (void)pthread_mutex_unlock(&s->lock);
     if (who.count == 0) return;
-    report(w, &who, key, by);
+    report(w, &who, key, (struct tracking_news){.by = by});
     idset_free(&who);
 }
 
@@ -118,7 +120,7 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
     if (!is_entered) {
         struct idset one = {.count = 0};
         (void)idset_add(&one, who->id, pack(who));
-        report(w, &one, key, 0);
+        report(w, &one, key, (struct tracking_news){.by = 0});
     }
     if (unlikely(tracked_opts.keys_max > 0) && tracked_keys() > (uint64_t)tracked_opts.keys_max)
         tracked_trim(w);
@@ -142,7 +144,7 @@ static bool trim_one(struct worker *w, struct shelf *s)
     memcpy(name, p->name, len);
     struct idset who = take_page(s, p);
     (void)pthread_mutex_unlock(&s->lock);
-    report(w, &who, bytes_view(name, len), 0);
+    report(w, &who, bytes_view(name, len), (struct tracking_news){.by = 0});
     idset_free(&who);
     mem_free(MEM_REPLY, name, len + 1);
     return true;
@@ -158,6 +160,43 @@ void tracked_trim(struct worker *w)
         uint32_t i = atomic_fetch_add_explicit(&next_trimmed, 1, memory_order_relaxed) % SHELVES;
         empty = trim_one(w, &shelves[i]) ? 0 : empty + 1;
     }
+}
+
+/* ---- Giving back the memory of one workspace */
+
+#define SHED_CHAINS 128u /* Of each stripe, in one call. */
+
+static size_t shed_chain(struct shelf *s, uint32_t chain, struct bytes scope, struct idset *readers)
+{
+    size_t freed = 0;
+    const struct entry *e;
+    for (struct page *p = s->book.chain[chain], *next; p != NULL; p = next) {
+        next = p->next;
+        if (!scope_holds(scope, page_name(p))) continue;
+        freed += sizeof *p + p->len;
+        struct idset who = take_page(s, p);
+        for (uint32_t i = 0; (e = idset_next(&who, &i)) != NULL;)
+            (void)idset_add(readers, e->id, e->with);
+        idset_free(&who);
+    }
+    return freed;
+}
+
+/* The readers are told to drop all their keys, since naming each would take the same memory again. */
+size_t tracked_shed(struct worker *w, struct bytes scope, uint32_t round)
+{
+    struct idset readers = {.count = 0};
+    size_t freed = 0;
+    for (struct shelf *s = shelves; s < shelves + SHELVES && tracked_keys() > 0; s++) {
+        (void)pthread_mutex_lock(&s->lock);
+        for (uint32_t i = 0; i < SHED_CHAINS && i < s->book.chains; i++)
+            freed += shed_chain(s, (round * SHED_CHAINS + i) % s->book.chains, scope, &readers);
+        (void)pthread_mutex_unlock(&s->lock);
+    }
+    if (readers.count > 0)
+        report(w, &readers, BYTES_LIT(""), (struct tracking_news){.is_about_all = true});
+    idset_free(&readers);
+    return freed;
 }
 
 /* ---- Emptying the table: its entries are detached at once and freed in slices */

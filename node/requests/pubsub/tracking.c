@@ -314,7 +314,7 @@ void tracking_hear_key(struct worker *w, struct bytes body)
     struct buf key;
     buf_init(&key, MEM_REPLY);
     struct reply reply = {.out = &key, .proto = 3};
-    if (likely(!is_too_long(name))) {
+    if (likely(!is_too_long(name) && !news.is_about_all)) {
         reply_array(&reply, 1);
         reply_bulk(&reply, name);
     }

@@ -53,6 +53,7 @@ void tracking_set_keeps(struct conn *c, bool keeps);
 struct tracking_news {
     uint64_t by;
     uint64_t readers;
+    bool is_about_all; /* The readers must drop all their keys. */
 };
 void tracking_hear_key(struct worker *w, struct bytes body);
 

@@ -1,5 +1,6 @@
 """Working memory that a tenant took from an empty node is taken back as data arrive, even if the tenant stays busy."""
 import contextlib
+import itertools
 import resource
 import threading
 import time
@@ -59,7 +60,8 @@ def with_names(command, connect):
     clients = [connect() for _ in range(40)]
     for turn in range(12):
         for i, client in enumerate(clients):
-            client.call_raw(command, f"{turn}:{i}" + "n" * 60_000)
+            with contextlib.suppress(*GONE):  # A replica takes back early.
+                client.call_raw(command, f"{turn}:{i}" + "n" * 60_000)
     return clients
 
 
@@ -71,10 +73,10 @@ def subscriptions(connect):
     return with_names("SUBSCRIBE", connect)
 
 
-def tracked_names(connect):
+def tracked_names(connect, count=20_000):
     client = connect()
     client.call("CLIENT", "TRACKING", "ON")
-    for i in range(200):
+    for i in range(count // 100):
         client.pipeline_raw([("GET", f"{i}:{j}" + "n" * 900) for j in range(100)])
     return [client]
 
@@ -158,6 +160,27 @@ def test_a_large_filter_is_not_refused_for_the_subscriptions_of_others():
         assert node.client().call_raw("BF.RESERVE", "filter", 0.01, 12_000_000) == b"+OK\r\n" and clients
 
 
+@pytest.mark.full
+def test_hundreds_of_tenants_that_each_hold_little_give_back_too():
+    with start() as node:
+        neighbour, clients = Workspace(node, "BYTES", "120mb").client(), [Workspace(node, "BYTES", "10kb").client() for _ in range(400)]
+        for client in clients:
+            client.call("WATCH", *(f"{i}" + "n" * 900 for i in range(50)))
+        with kept_busy(clients):
+            assert not store(neighbour, 112)
+
+
+@pytest.mark.full
+def test_a_client_whose_tracked_keys_are_taken_back_stays_and_drops_its_cache():
+    with start() as node:
+        tenant, neighbour = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "120mb").client()
+        client, = tracked_names(lambda: tenant.client(resp=3), count=12_000)
+        let_pass(2.1, "memory counts as lasting after two whole seconds")
+        assert not store(neighbour, 114)
+        client.send(encode(("PING",)))
+        assert set(iter(client.read_raw, b"+PONG\r\n")) == {b">2\r\n$10\r\ninvalidate\r\n_\r\n"}
+
+
 @contextlib.contextmanager
 def replicaof():
     with start() as node, start("--replicaof", "127.0.0.1", node.port) as replica:
@@ -181,6 +204,21 @@ def test_a_replica_takes_it_back_for_the_writes_that_it_cannot_refuse(layout):
             assert not any(store(tenant.client(), 18) for tenant in tenants)
             for tenant in tenants:
                 until(lambda t=tenant: t.info(replica)["keys"] == 18 * 128)
+        assert peak_bytes(replica) < LIMIT
+
+
+@pytest.mark.full
+def test_a_replica_keeps_room_for_one_write_that_fills_a_quota():
+    with replicaof() as (node, replica):
+        tenants, neighbour = [Workspace(node, "BYTES", "1mb") for _ in range(8)], Workspace(node, "BYTES", "118mb")
+        until(lambda: replica.client().call_raw("WS", "AUTH", neighbour.id) == b"+OK\r\n")
+        clients = [tenant.client(replica) for tenant in tenants]
+        for turn, client in itertools.product(range(60), clients):
+            with contextlib.suppress(*GONE):
+                client.call_raw("SUBSCRIBE", f"{turn}" + "n" * 60_000)
+        with kept_busy(clients):
+            neighbour.client().pipeline([("SETRANGE", key, 52 * MIB, "x") for key in "ab"])
+            until(lambda: neighbour.info(replica)["keys"] == 2)
         assert peak_bytes(replica) < LIMIT
 
 
