@@ -10,6 +10,7 @@
 #define VERSION_TEXT 3u
 #define VERSION_CBOR 4u
 #define VALUES_PER_COMMAND 500u
+#define STEP_TEXT_BYTES 12u /* The brackets, and the quotes or an index. */
 #define MEASURED_BYTES (16u << 10)
 
 /* ---- The form in RDB files. */
@@ -227,19 +228,33 @@ static bool name_can_be_said(struct bytes name, bool for_moon)
 {
     for (size_t i = 0; !for_moon && i < name.len; i++)
         if (name.data[i] == '"' || name.data[i] == '\\' || name.data[i] < ' ') return false;
-    return name.len <= JSON_PATH_BYTES_MAX / 8;
+    return true;
+}
+
+/* Returns about the most that a step takes in a path. */
+static size_t said_bytes(struct bytes name)
+{
+    size_t bytes = name.len + STEP_TEXT_BYTES;
+    for (size_t i = 0; i < name.len; i++)
+        bytes += name.data[i] == '"' || name.data[i] == '\\';
+    return bytes;
 }
 
 static bool can_be_said(const struct json_edit *e, bool for_moon)
 {
-    if (e->place.len > JSON_PATH_BYTES_MAX / 8 || (e->value != NULL && !text_fits(e->value)))
-        return false;
-    for (struct bytes place = e->place; place.len > 0;)
-        if (!name_can_be_said(json_take_step(&place).name, for_moon)) return false;
+    size_t path_bytes = 1;
+    if (e->value != NULL && !text_fits(e->value)) return false;
+    for (struct bytes place = e->place; place.len > 0;) {
+        struct bytes name = json_take_step(&place).name;
+        path_bytes += said_bytes(name);
+        if (!name_can_be_said(name, for_moon) || path_bytes > JSON_PATH_BYTES_MAX) return false;
+    }
     if (e->verb == EDIT_INSERT) return json_kind(e->value) == KIND_ARRAY;
     if (e->verb != EDIT_APPEND || json_kind(e->value) != KIND_OBJECT) return true;
     JSON_EACH (it, e->value)
-        if (!name_can_be_said(it.name, for_moon)) return false;
+        if (!name_can_be_said(it.name, for_moon) ||
+            path_bytes + said_bytes(it.name) > JSON_PATH_BYTES_MAX)
+            return false;
     return true;
 }
 

@@ -7,6 +7,7 @@
 
 #include "engines/engines.h"
 #include "node/data/replication/options.h"
+#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"
@@ -130,6 +131,8 @@ bool translate_value(struct buf *out, struct bytes key, const struct record *r)
 
 /* ---- Translating the effects on engines' values. */
 
+#define VALUE_COPIES 4u /* Its text, its RDB form, the command, and the backlog. */
+
 struct for_redis {
     struct engine_commands commands;
     struct buf *out;
@@ -158,7 +161,9 @@ static bool add_engine_effect(struct buf *out, const struct effect *e)
                            start + most + (r != NULL ? value_bytes(r) : 0)};
     if (!type->as_commands(e->args[2], &to.commands) || out->len >= to.end) {
         out->len = start;
-        if (r != NULL && rdb_form_of(r) != NULL && !translate_value(out, e->args[0], r))
+        bool has_form = r != NULL && rdb_form_of(r) != NULL;
+        if (has_form && !(headroom_has_copies(VALUE_COPIES, value_bytes(r)) &&
+                          translate_value(out, e->args[0], r)))
             return false;
     }
     return add_for_moon(out, e);
