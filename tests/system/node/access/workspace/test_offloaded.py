@@ -278,7 +278,10 @@ def test_small_writes_make_few_streams_too_large_to_offload(writer):
         for i, key in enumerate(keys):
             c.call_raw(*("XREADGROUP", "GROUP", "g", "c", "COUNT", 20, "STREAMS", key, ">") if writer == "consumer" else ("MQ", "POP", f"{{{i}}}"))
         let_pass(0.5, "the leases end")
-        until(lambda: tenant.info()["bytes"] < quota * 5 // 4 + (10 << 20), tell=tenant.info)
+        sizes = [tenant.admin.call("MEMORY", "USAGE", tenant.prefix + key.encode(), "SAMPLES", 0) for key in keys]
+        assert sum(size for size in sizes if size > LARGEST) < quota * 5 // 4 + (8 << 20)
+        kept_loaded = 3 * LARGEST if writer == "dead letter" else 0  # Waiting dead letters keep the streams that one shard has read ahead.
+        until(lambda: tenant.info()["bytes"] < quota * 5 // 4 + (10 << 20) + kept_loaded, tell=tenant.info)
         assert tenant.info()["bytes"] > quota
 
 
