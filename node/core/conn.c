@@ -432,7 +432,8 @@ static inline void copy_chunk(struct conn *c)
 __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
     if (bytes <= TINY_BYTES || conn_is_peer(c)) return true;
-    if (unlikely(!c->session.authenticated) && !conn__keeps_anonymous_input(c)) return false;
+    if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
+        return false;
     if (!account_is_overrun(c->unread.tenant)) return true;
     if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
     if (awaits_large_request(c) && bytes <= c->in.cap)

@@ -201,9 +201,13 @@ size_t conn__charge_socket(struct conn *c)
 
 bool conn__keeps_anonymous_input(struct conn *c)
 {
-    if (headroom_has(headroom_reserve() / 2)) return true;
+    bool may_be_tenant = account__is_in_use && c->unread.tenant == 0;
+    if (c->session.authenticated ? !may_be_tenant || headroom_has(0)
+                                 : headroom_has(headroom_reserve() / 2))
+        return true;
     log_warning("net",
-                "closing client id=%llu{client_id} addr=%s{peer}: it has not logged in, and the "
+                "closing client id=%llu{client_id} addr=%s{peer}: it has not logged in or run a "
+                "request, and the "
                 "node has no memory for its input",
                 (unsigned long long)c->id, c->peer);
     conn_close_now(c);

@@ -27,7 +27,8 @@ void conn_pace(struct conn *c);
 void conn_pace_early(struct conn *c);
 /* Charges c's workspace for the input that waits in c's paused socket, and returns its size. */
 size_t conn__charge_socket(struct conn *c);
-/* Nobody pays for a client that has not logged in. Closes it and returns false if memory is short. */
+/* Nobody pays for a client that has not logged in, or whose first request may yet enter a workspace. Closes it and
+ * returns false if memory is short. */
 bool conn__keeps_anonymous_input(struct conn *c);
 
 #endif

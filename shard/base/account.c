@@ -17,7 +17,9 @@
 #define FLOODED_LIMITS 8
 #define FREE_BYTES (2 << 20)
 #define LEAST_FREE_BYTES (64 << 10)
+#define LAST_FREE_BYTES (8 << 10)
 #define MODEST_PARTS 64
+#define HOARDER_PARTS 4
 #define STEP_BYTES (256 << 10)
 
 static struct account {
@@ -29,14 +31,18 @@ static struct account {
     /* The most that it has held, and the most of that which it has given back. */
     _Atomic int64_t peak, returned;
     atomic_bool is_heavy; /* It holds more than the least grant. */
+    atomic_bool has_hoarded;
 } accounts[ACCOUNTS];
 static _Atomic int32_t heavy_count;
 static _Atomic int64_t all_names_bytes;
 static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
+/* What this thread has charged since it last read the headroom. */
+static _Thread_local int64_t unseen_bytes;
 _Thread_local uint64_t account__payer;
 _Atomic bool account__is_in_use;
+_Atomic int64_t account_promised_bytes;
 
 static struct account *find(uint64_t tenant)
 {
@@ -56,6 +62,7 @@ static struct account *open_account(uint64_t tenant)
         if (a->quota != 0 || a->bytes != 0) continue;
         a->tenant = tenant;
         a->peak = a->returned = 0;
+        a->has_hoarded = false;
         return a;
     }
     return NULL;
@@ -91,6 +98,7 @@ void account__charge(struct account *a, int64_t bytes)
 {
     if (a == NULL || a == &nobodys) return;
     int64_t now = atomic_fetch_add(&a->bytes, bytes) + bytes, peak = a->peak;
+    if (bytes > 0) unseen_bytes += bytes;
     if (now > peak) a->peak = now;
     if (peak - now > a->returned) a->returned = peak - now;
     for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)
@@ -148,7 +156,8 @@ uint64_t account_limit(uint64_t tenant)
 static double free_bytes(void)
 {
     uint64_t reserve = headroom_reserve(), above = memory_budget.process_bytes / 16 + reserve / 2;
-    return (double)headroom_left() - (double)(reserve > above ? reserve : above);
+    return (double)headroom_left() - (double)account_promised_bytes -
+           (double)(reserve > above ? reserve : above);
 }
 
 /* A workspace finds the room smaller by the working memory of all others, so any number of them
@@ -180,12 +189,28 @@ static bool is_within_room(struct account *a, int64_t used, double wanted, doubl
     return fits_room(a, wanted, limits);
 }
 
+/* The grants of many workspaces can fill the process within one iteration of the event loop. */
+static void keep_headroom_current(void)
+{
+    if (likely(unseen_bytes < STEP_BYTES)) return;
+    unseen_bytes = 0;
+    (void)headroom_left();
+}
+
+/* Enough workspaces can fill the process even with the least grant. */
+static uint64_t least_grant(void)
+{
+    bool is_ending =
+        unlikely(headroom_lately() < 0) && headroom_lately() < -(int64_t)headroom_reserve() / 8;
+    return is_ending ? LAST_FREE_BYTES : LEAST_FREE_BYTES;
+}
+
 static uint64_t equal_grant(void)
 {
     if (likely(!headroom_is_tight())) return FREE_BYTES;
     int32_t heavy = heavy_count;
     uint64_t part = headroom_gap() / 2 / (uint64_t)(heavy > 1 ? heavy : 1);
-    return part > FREE_BYTES ? FREE_BYTES : part > LEAST_FREE_BYTES ? part : LEAST_FREE_BYTES;
+    return part > FREE_BYTES ? FREE_BYTES : max_u64(part, least_grant());
 }
 
 /* A workspace that gives memory back may have that much again, so it is served among many that keep
@@ -193,6 +218,8 @@ static uint64_t equal_grant(void)
 static uint64_t grant_of(const struct account *a)
 {
     uint64_t grant = equal_grant(), again = (uint64_t)a->returned;
+    if (unlikely(a->has_hoarded) && headroom_is_tight())
+        return max_u64(grant / HOARDER_PARTS, least_grant());
     if (again <= grant || headroom_gap() < headroom_reserve() / 4) return grant;
     return again < FREE_BYTES ? again : FREE_BYTES;
 }
@@ -205,7 +232,8 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     if (a == NULL || a->quota == 0) return true;
     int64_t used = a->bytes - budget__held_by(tenant);
     double wanted = (double)used + (double)more;
-    if (likely(wanted <= LEAST_FREE_BYTES)) return true;
+    keep_headroom_current();
+    if (likely(wanted <= LAST_FREE_BYTES)) return true;
     double granted = (double)grant_of(a);
     /* The steps beyond exhaustion stay apart in a full process too. */
     if (wanted <= granted || wanted <= granted * limits / EXHAUSTED_LIMITS) return true;
@@ -222,6 +250,12 @@ uint64_t account_grant(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);
     return a != NULL ? grant_of(a) : equal_grant();
+}
+
+void account_mark_hoarder(uint64_t tenant, bool has_hoarded)
+{
+    struct account *a = find(tenant);
+    if (a != NULL) a->has_hoarded = has_hoarded;
 }
 
 bool account_is_modest(uint64_t tenant, size_t more)

@@ -67,9 +67,13 @@ int64_t account_holding(uint64_t tenant);
 /* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own.
  * They shrink when the process has little memory left, so that a workspace never takes over half of that. */
 
+/* The free memory that counts as taken, because writes that cannot be refused may need it at any moment. */
+extern _Atomic int64_t account_promised_bytes;
 /* Returns what a workspace gets however little room it has: 2 MiB, or less if those that hold memory
  * must share half of headroom_gap(). */
 uint64_t account_grant(uint64_t tenant);
+/* In a tight process, a marked workspace gets a quarter of that, or it would take again what it has just lost. */
+void account_mark_hoarder(uint64_t tenant, bool has_hoarded);
 /* True if a request or reply of `more` bytes keeps the workspace within the last step of its grant. */
 bool account_is_modest(uint64_t tenant, size_t more);
 /* True if the reply of a read may grow by `more` bytes for the workspace that the thread works for. A

@@ -11,9 +11,12 @@
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
+#define FEW_KEYS 64u
+#define WAITED_KEY_BYTES 256u
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 #define EXHAUSTED                                                                                  \
     "OOM the connections of this workspace take too much memory. Read their replies or close "     \
@@ -107,6 +110,13 @@ static bool frees_memory(const struct cmd_spec *spec)
            ((spec->flags & CMD_SHRINKS) && spec_key_specs(spec) == 0);
 }
 
+/* A waiter takes many times the bytes of its keys' names, and any number of workspaces may each have one. */
+static bool lacks_room_to_wait(const struct request *rq)
+{
+    return unlikely(rq->argc > FEW_KEYS) && (rq->spec->flags & CMD_BLOCKING) &&
+           !headroom_has((size_t)rq->argc * WAITED_KEY_BYTES + headroom_reserve() / 2);
+}
+
 /* Rewrites the request of a connection in a workspace, in the batch's memory, or stalls c. Returns
  * NULL, or the error text. */
 static const char *rewrite(struct conn *c, struct request *rq)
@@ -129,6 +139,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec) &&
         (!conn_is_peer(c) || rq->spec->run != NULL))
         return EXHAUSTED;
+    if (lacks_room_to_wait(rq)) return ERR_BUDGET;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
         const char *error = confine(rq, scope, &w->args);

@@ -21,6 +21,7 @@
 #define CALLED_PARTS 8 /* One that is called on keeps at most one such part of what it had. */
 #define LITTLE_BYTES 1024
 #define CLOSED_AT_ONCE 256u
+#define MARKED_S 60u
 
 struct reclaim { /* Per-worker state. */
     struct timer again;
@@ -59,8 +60,8 @@ static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
     if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
     int64_t grant = (int64_t)account_grant(t->tenant);
     bool is_granted =
-        bytes <= 2 * grant || (!headroom_is_short(headroom_lately()) &&
-                               bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
+        bytes <= grant || (!headroom_is_short(headroom_lately()) &&
+                           bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
     return is_granted ? min_i64(bytes, account_names_bytes(t->tenant) + account_holes(t->tenant))
                       : bytes;
 }
@@ -135,6 +136,8 @@ static void begin_call(struct workspace_totals *t, int64_t bytes, int64_t now_ms
     t->holding.kept = min_i64((int64_t)account_grant(t->tenant) / 2, bytes / CALLED_PARTS);
     t->holding.since_ms = now_ms;
     t->holding.is_called = true;
+    t->holding.marked_s = MARKED_S;
+    account_mark_hoarder(t->tenant, true);
 }
 
 /* Returns the working memory that a workspace still owes. The call ends if nothing comes of it. */
@@ -171,7 +174,9 @@ static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *
 /* One short record can make a replica allocate a whole quota, so there what is promised counts as taken. */
 static int64_t room_left(void)
 {
-    return headroom_for_workspaces() - (role_is_replica() ? workspace_promised_bytes(NULL) : 0);
+    int64_t promised = role_is_replica() ? workspace_promised_bytes(NULL) : 0;
+    if (promised != account_promised_bytes) account_promised_bytes = promised;
+    return headroom_for_workspaces() - promised;
 }
 
 /* It is an upper bound, which needs no walk over the workspaces. */
@@ -320,6 +325,7 @@ static void cron(struct worker *w, int64_t now_ms)
     for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++) {
         struct holding *h = &ws->totals->holding;
         h->before[1] = atomic_exchange(&h->before[0], holding_of(ws->totals));
+        if (h->marked_s > 0 && --h->marked_s == 0) account_mark_hoarder(ws->totals->tenant, false);
     }
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
     if (r->unlogged > 0)

@@ -125,7 +125,23 @@ def test_first_requests_that_stay_incomplete_do_not_fill_the_process(pool, size)
 
 
 @pytest.mark.full
-def test_nor_do_those_of_clients_that_lack_the_password(pool):
+@pytest.mark.parametrize("command", ["BLPOP", "WATCH"])
+def test_nor_do_the_pools_of_many_tenants_that_each_name_thousands_of_keys(pool, command):
+    with start() as node:
+        assert store(Workspace(node, "BYTES", "112mb").client(), 90)
+        tenants = [Workspace(node, "BYTES", "100kb") for _ in range(80)]
+        clients = [(pool.enter_context(node.client()), tenant) for _ in range(15) for tenant in tenants]
+        requests = [encode((command, *(f"{i}:{j}" for j in range(5000)), 0)) for i in range(15)]
+        os.kill(node.pid, signal.SIGSTOP)  # The requests then arrive together.
+        for i, (client, tenant) in enumerate(clients):
+            client.send(encode(("WS", "AUTH", tenant.id)) + requests[i // len(tenants)])
+        os.kill(node.pid, signal.SIGCONT)
+        let_pass(2, "what must not happen has no event")
+        assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+def test_nor_do_the_requests_of_clients_that_lack_the_password(pool):
     with start() as node:
         neighbour = filled_by_neighbour(node)
         node.client().call("CONFIG", "SET", "requirepass", "secret")

@@ -1,6 +1,5 @@
 """Working memory that a tenant took from an empty node is taken back as data arrive, even if the tenant stays busy."""
 import contextlib
-import itertools
 import resource
 import threading
 import time
@@ -61,7 +60,8 @@ def with_names(command, connect):
     for turn in range(12):
         for i, client in enumerate(clients):
             with contextlib.suppress(*GONE):  # A replica takes back early.
-                client.call_raw(command, f"{turn}:{i}" + "n" * 60_000)
+                if client.call_raw(command, f"{turn}:{i}" + "n" * 60_000).startswith(b"-OOM"):
+                    return clients
     return clients
 
 
@@ -212,14 +212,41 @@ def test_a_replica_keeps_room_for_one_write_that_fills_a_quota():
     with replicaof() as (node, replica):
         tenants, neighbour = [Workspace(node, "BYTES", "1mb") for _ in range(8)], Workspace(node, "BYTES", "118mb")
         until(lambda: replica.client().call_raw("WS", "AUTH", neighbour.id) == b"+OK\r\n")
-        clients = [tenant.client(replica) for tenant in tenants]
-        for turn, client in itertools.product(range(60), clients):
-            with contextlib.suppress(*GONE):
-                client.call_raw("SUBSCRIBE", f"{turn}" + "n" * 60_000)
+        clients = [c for tenant in tenants for c in subscriptions(lambda t=tenant: t.client(replica))]
         with kept_busy(clients):
             neighbour.client().pipeline([("SETRANGE", key, 52 * MIB, "x") for key in "ab"])
             until(lambda: neighbour.info(replica)["keys"] == 2)
         assert peak_bytes(replica) < LIMIT
+
+
+@pytest.mark.full
+def test_a_replica_grants_unread_replies_no_room_that_a_quota_promises():
+    with group() as (node, replica):
+        tenants, neighbour = [Workspace(node, "BYTES", "1mb") for _ in range(4)], Workspace(node, "BYTES", "118mb")
+        for tenant in (*tenants, neighbour):
+            tenant.client().call("SET", "k", bytes(500_000))
+        until(lambda: replica.client().call_raw("DBSIZE") == b":5\r\n")
+        clients = [tenant.client(replica) for tenant in tenants for _ in range(40)]
+        for client in clients:
+            with contextlib.suppress(*GONE):
+                client.send(encode(("READONLY",)) + encode(("GET", "k")) * 10)
+        let_pass(0.5, "the replies pile up")
+        neighbour.client().pipeline([("SETRANGE", key, 52 * MIB, "x") for key in "ab"])
+        until(lambda: neighbour.info(replica)["keys"] == 3)
+        assert peak_bytes(replica) < LIMIT
+
+
+@pytest.mark.parametrize("size", [9000, 60_000])
+def test_a_long_name_in_a_json_document_does_not_replicate_all_of_it(size):
+    with start_process() as node, start_process(args=["--replicaof", "127.0.0.1", node.port]) as replica:
+        c = node.client()
+        c.call("JSON.SET", "j", "$", '{"a":"' + "v" * MIB + '"}')
+        until(lambda: c.call("WAIT", 1, 100) == 1)
+        before = c.call("ROLE")[1]
+        c.call("JSON.SET", "j", "$." + "n" * size, 1)
+        until(lambda: c.call("WAIT", 1, 100) == 1)
+        assert c.call("ROLE")[1] - before < 3 * size
+        assert replica.client().call("JSON.GET", "j") == c.call("JSON.GET", "j")
 
 
 @pytest.mark.parametrize("is_group", [False, pytest.param(True, marks=pytest.mark.full)])
