@@ -77,11 +77,13 @@ static bool is_unclaimed(int64_t bytes)
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
 }
 
+/* Quotas may add up to more than the node has. Without maxmemory, what it would usually be is the bound. */
 int64_t workspace_promised_bytes(const struct workspace_totals *except)
 {
-    int64_t unused = workspace__unused_quotas() - (except != NULL ? except->unused : 0),
-            max = (int64_t)memory_budget.maxmemory;
-    return max == 0 ? unused : max_i64(min_i64(unused, max - (int64_t)budget_use().lasting), 0);
+    int64_t unused = workspace__unused_quotas() - (except != NULL ? except->unused : 0);
+    uint64_t max =
+        headroom_has_ceiling ? memory_budget.process_bytes / 5 * 4 : memory_budget.maxmemory;
+    return max_i64(min_i64(unused, (int64_t)max - (int64_t)budget_use().lasting), 0);
 }
 
 bool workspace_endangers_others(const struct workspace_totals *t)

@@ -236,6 +236,14 @@ def test_a_replica_grants_unread_replies_no_room_that_a_quota_promises():
         assert peak_bytes(replica) < LIMIT
 
 
+def test_quotas_that_exceed_the_machine_leave_a_replica_room_for_requests():
+    with start_process() as node, start_process(args=["--replicaof", "127.0.0.1", node.port]) as replica:
+        tenant = Workspace(node, "BYTES", "1000gb")
+        until(lambda: replica.client().call_raw("WS", "AUTH", tenant.id) == b"+OK\r\n")
+        let_pass(0.1, "the replica weighs the quotas")
+        assert tenant.client(replica).call("EXISTS", bytes(8 * MIB)) == 0
+
+
 @pytest.mark.parametrize("size", [9000, 60_000])
 def test_a_long_name_in_a_json_document_does_not_replicate_all_of_it(size):
     with start_process() as node, start_process(args=["--replicaof", "127.0.0.1", node.port]) as replica:
