@@ -18,7 +18,7 @@
 #define PATIENCE_MS 1000
 #define KEPT_PARTS 32 /* All workspaces together may always keep one such part of the process. */
 #define KEPT_BYTES_MIN (4 << 10) /* And each may keep so much. */
-#define CALLED_PARTS 8 /* One that is called on keeps at most one such part of what it had. */
+#define CALLED_PARTS 8 /* One that is called on keeps one such part of its grant, at most. */
 #define LITTLE_BYTES 1024
 #define CLOSED_AT_ONCE 256u
 #define MARKED_S 60u
@@ -133,7 +133,7 @@ static void begin_call(struct workspace_totals *t, int64_t bytes, int64_t now_ms
                 "taking back %lld{bytes} bytes of working memory from the workspace "
                 "%.*s{prefix}, because data need them. Give the node more memory",
                 (long long)bytes, (int)scope.len - 1, (const char *)scope.data);
-    t->holding.kept = min_i64((int64_t)account_grant(t->tenant) / 2, bytes / CALLED_PARTS);
+    t->holding.kept = min_i64((int64_t)account_grant(t->tenant), bytes) / CALLED_PARTS;
     t->holding.since_ms = now_ms;
     t->holding.is_called = true;
     t->holding.marked_s = MARKED_S;
