@@ -38,7 +38,7 @@ uint8_t *sketch__in_fork(const struct sketch *s, uint32_t plane, uint64_t at, bo
     memcpy(l->data, p->data + start,
            p->bytes - start < SKETCH_LINE_BYTES ? p->bytes - start : SKETCH_LINE_BYTES);
     if (!table_insert(&s->fork->lines, hash_of(l), l, hash_of, NULL)) mem_die(sizeof *l);
-    sketch_of(&s->value)->bytes += sizeof *l;
+    mem_recount(&sketch_of(&s->value)->bytes, 0, sizeof *l);
     return l->data + at % SKETCH_LINE_BYTES;
 }
 
@@ -50,8 +50,10 @@ bool sketch_try_fork(struct engine_value *to, const struct engine_value *origin)
     bool is_new = s->fork == NULL;
     if (is_new) {
         memcpy((uint8_t *)s + from, (const uint8_t *)o + from, s->kind->size - from);
-        s->bytes = o->planes_count * sizeof *o->planes;
-        if (s->bytes > 0) s->planes = memcpy(mem_alloc(MEM_ENGINE, s->bytes), o->planes, s->bytes);
+        size_t bytes = o->planes_count * sizeof *o->planes;
+        s->bytes = 0;
+        mem_recount(&s->bytes, 0, bytes);
+        if (bytes > 0) s->planes = memcpy(mem_alloc(MEM_ENGINE, bytes), o->planes, bytes);
         s->fork = mem_zalloc(MEM_ENGINE, sizeof *s->fork);
         s->fork->borrowed = o->planes_count;
     }

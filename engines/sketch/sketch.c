@@ -17,7 +17,7 @@ void *sketch_try_resize(struct sketch *s, void *p, size_t old_bytes, size_t byte
 {
     p = p != NULL ? mem_try_resize(MEM_ENGINE, p, old_bytes, bytes)
                   : mem_try_alloc(MEM_ENGINE, bytes);
-    if (p != NULL) s->bytes += bytes - old_bytes;
+    if (p != NULL) mem_recount(&s->bytes, old_bytes, bytes);
     return p;
 }
 
@@ -25,7 +25,7 @@ void sketch_release(struct sketch *s, void *p, size_t bytes)
 {
     if (p == NULL) return;
     mem_free(MEM_ENGINE, p, bytes);
-    s->bytes -= bytes;
+    mem_recount(&s->bytes, bytes, 0);
 }
 
 static size_t plane_block_bytes(uint64_t bytes)
@@ -40,7 +40,7 @@ enum rc sketch_add_plane(struct sketch *s, struct exec *x, uint64_t bytes)
     if (x != NULL && !edit_has_room(x, s->bytes * !s->has_head + bytes)) return RC_NOMEM;
     uint8_t *data = mem_try_zalloc(MEM_ENGINE, plane_block_bytes(bytes));
     if (data == NULL) return RC_NOMEM;
-    s->bytes += plane_block_bytes(bytes);
+    mem_recount(&s->bytes, 0, plane_block_bytes(bytes));
     size_t old_bytes = s->planes_count * sizeof *s->planes;
     struct plane *planes = sketch_try_resize(s, s->planes, old_bytes, old_bytes + sizeof *planes);
     if (planes == NULL) {
@@ -59,7 +59,7 @@ void sketch_drop_last_plane(struct sketch *s)
     size_t bytes = s->planes_count * sizeof *last;
     sketch_release(s, last->data, plane_block_bytes(last->bytes));
     s->planes = mem_resize(MEM_ENGINE, s->planes, bytes + sizeof *last, bytes);
-    s->bytes -= sizeof *last;
+    mem_recount(&s->bytes, bytes + sizeof *last, bytes);
 }
 
 /* Maps an offset in the concatenated planes to a plane, and makes *offset relative to that plane.
@@ -207,7 +207,7 @@ static uint64_t count_elements(const struct engine_value *v)
 
 static size_t count_bytes(const struct engine_value *v)
 {
-    return sketch_of(v)->kind->size + sketch_of(v)->bytes;
+    return mem_good_size(sketch_of(v)->kind->size) + sketch_of(v)->bytes;
 }
 
 /* An upper bound on the saved size. The header is no larger than in memory, and each page adds 13

@@ -153,7 +153,7 @@ static void drop_rule(struct series *s, struct rule *r)
     memmove(r, r + 1, (size_t)(s->rules + s->rules_count - r) * sizeof *r);
     if (bytes == 0) mem_free(MEM_ENGINE, s->rules, sizeof *r);
     s->rules = bytes > 0 ? mem_resize(MEM_ENGINE, s->rules, bytes + sizeof *r, bytes) : NULL;
-    s->bytes -= sizeof *r;
+    mem_recount(&s->bytes, bytes + sizeof *r, bytes);
 }
 
 /* Renames a rule's destination. If a stale rule already points at the new name, that rule is
@@ -335,7 +335,7 @@ static uint64_t count_elements(const struct engine_value *v)
  * memory than as an operation. */
 static size_t count_bytes(const struct engine_value *v)
 {
-    return sizeof(struct series) + series_of(v)->bytes;
+    return mem_good_size(sizeof(struct series)) + series_of(v)->bytes;
 }
 
 static bool check(const struct engine_value *v)

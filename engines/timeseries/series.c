@@ -15,7 +15,7 @@ void *series_try_resize(struct series *s, void *p, size_t old_bytes, size_t byte
 {
     p = p != NULL ? mem_try_resize(MEM_ENGINE, p, old_bytes, bytes)
                   : mem_try_alloc(MEM_ENGINE, bytes);
-    if (p != NULL) s->bytes += bytes - old_bytes;
+    if (p != NULL) mem_recount(&s->bytes, old_bytes, bytes);
     return p;
 }
 
@@ -23,7 +23,7 @@ void series_release(struct series *s, const void *p, size_t bytes)
 {
     if (p == NULL) return;
     mem_free(MEM_ENGINE, (void *)(uintptr_t)p, bytes);
-    s->bytes -= bytes;
+    mem_recount(&s->bytes, bytes, 0);
 }
 
 enum rc series_set_text(struct series *s, struct bytes *text, struct bytes to)
@@ -50,7 +50,7 @@ static void free_chunk(struct series *s, struct chunk *c)
         return;
     }
     c->forks--;
-    s->bytes -= sizeof *c + c->room;
+    mem_recount(&s->bytes, sizeof *c + c->room, 0);
 }
 
 /* Resizes a chunk. A chunk that is shared with a fork is copied, so the result is never shared. */
@@ -257,7 +257,7 @@ bool series_share_chunks(struct series *s, const struct series *from)
         struct chunk *c = from->chunks[i];
         if (c->forks == UINT16_MAX) return false;
         c->forks++;
-        s->bytes += sizeof *c + c->room;
+        mem_recount(&s->bytes, 0, sizeof *c + c->room);
         s->chunks[s->chunks_count++] = c;
     }
     s->samples = from->samples;

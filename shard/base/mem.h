@@ -45,6 +45,12 @@ void mem_free(enum mem_tag tag, void *p, size_t bytes);
 void mem_free_aligned(enum mem_tag tag, void *p, size_t align, size_t bytes);
 /* Returns the size class that `bytes` occupies. A block can grow to that size at no cost. */
 size_t mem_good_size(size_t bytes);
+/* Updates an owner's sum of size classes when one of its blocks changes its size. 0 means no block. */
+static inline void mem_recount(size_t *sum, size_t old_bytes, size_t bytes)
+{
+    if (old_bytes > 0) *sum -= mem_good_size(old_bytes);
+    if (bytes > 0) *sum += mem_good_size(bytes);
+}
 /* Aborts as a failed allocation does. It is for code that maps pages itself. */
 COLD void mem_die(size_t bytes) __attribute__((noreturn));
 

@@ -15,6 +15,8 @@ SHAPES = {
     "tiny hashes": (40_000, lambda i: ("HSET", i, "f", 1)),
     "strings just above a size class": (2000, lambda i: ("SET", i, "x" * 2049)),
     "members just above a size class": (2000, lambda i: ("SADD", "k", str(i).ljust(1025))),
+    "filters": (30, lambda i: ("CF.RESERVE", i, 65536)),
+    "labels of series": (2000, lambda i: ("TS.CREATE", i, "LABELS", "a", "x" * 16385)),
 }
 
 
