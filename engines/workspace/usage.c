@@ -189,11 +189,11 @@ void workspace__resized(struct engine_state *e, const struct db_key *key, int64_
 
 #define OWN_PAGES_BYTES (64u << 10) /* So large a string shares no page with another. */
 
-/* Holes can fill the last room below the ceiling for all writes before compaction closes them. */
-static bool is_near_ceiling(void)
+/* Holes can fill the last room for all writes before compaction closes them, which leaves alone what a snapshot is saving. */
+static bool is_nearly_full(void)
 {
-    return headroom_has_ceiling &&
-           headroom_is_short(headroom_lately() - (int64_t)(memory_budget.process_bytes / 16));
+    if (!headroom_has_ceiling) return headroom_is_short((int64_t)headroom_gap());
+    return headroom_is_short(headroom_lately() - (int64_t)(memory_budget.process_bytes / 16));
 }
 
 /* Compaction may be late for streams and the values of engines, or find them in use. */
@@ -201,7 +201,7 @@ static bool leaves_holes(const struct engine_change *c)
 {
     if (c->bytes >= c->bytes_before) return false;
     if (c->type_before == VALUE_STRING && c->bytes_before >= OWN_PAGES_BYTES) return false;
-    return c->type_before >= VALUE_STREAM || !compaction_settings.enabled || is_near_ceiling();
+    return c->type_before >= VALUE_STREAM || !compaction_settings.enabled || is_nearly_full();
 }
 
 __attribute__((noinline)) static void count_change(struct engine_state *e,

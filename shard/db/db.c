@@ -345,6 +345,7 @@ bool db_commit(struct keyspace *ks, const struct db_key *key, struct db_entry *e
     *db__bytes(db, key->slot) += bytes;
     db->bytes += bytes;
     ks->attributed += bytes;
+    if (bytes < 0) ks->shrunk -= bytes;
     entry_settle(ks, entry);
     return true;
 }
@@ -410,6 +411,11 @@ void db_grew_beside(struct keyspace *ks, int64_t bytes)
 int64_t db_grown_bytes(const struct keyspace *ks)
 {
     return ks->attributed;
+}
+
+int64_t db_written_bytes(const struct keyspace *ks)
+{
+    return ks->attributed + ks->shrunk;
 }
 
 uint64_t db_data_bytes(const struct keyspace *ks)

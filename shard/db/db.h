@@ -136,6 +136,8 @@ void db_grew_beside(struct keyspace *ks, int64_t bytes);
 /* Returns a counter that rises by the bytes that changes allocate, and does not fall when keys are
  * deleted. Only differences between two readings are meaningful. */
 int64_t db_grown_bytes(const struct keyspace *ks);
+/* The same, but it does not fall when elements are deleted either. */
+int64_t db_written_bytes(const struct keyspace *ks);
 
 /* Runs one step of SCAN over this shard's slots and returns the next cursor. It visits one bucket,
  * or skips a bounded number of empty slots. A cursor holds the slot and the reversed bucket bits,

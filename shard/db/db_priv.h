@@ -63,6 +63,7 @@ struct keyspace {
     /* A running total of the bytes already accounted for, so that entries that are open at the same
      * time do not count them twice. */
     int64_t attributed;
+    int64_t shrunk; /* What changes that freed memory have taken off that total. */
     /* A new deadline at or after this time does not set has_deadlines. If it is 0, every deadline
      * does. */
     int64_t quiet_ms;

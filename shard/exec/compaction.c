@@ -65,8 +65,8 @@ struct compaction {
     struct task task;
     struct timer timer;
     enum phase phase;
-    int64_t grown_bytes;  /* db_grown_bytes() at the last slice. */
-    uint64_t cycle_bytes; /* Bytes moved in this cycle. */
+    int64_t written_bytes; /* db_written_bytes() at the last slice. */
+    uint64_t cycle_bytes;  /* Bytes moved in this cycle. */
     bool has_rested;
     bool is_cache; /* The cycle began while the node was at maxmemory. */
     /* Time spent on the lap (the walk over all keys) since the scan phase, and the bytes it
@@ -138,9 +138,17 @@ static bool is_full_cache(const struct shard *s, struct resident r)
     return max != 0 && r.bytes > max && r.bytes - r.wasted > max - max / 8;
 }
 
+/* True if fragmentation alone is about to take the process beyond 1.25 times maxmemory, or to its own
+ * limit. */
+static bool is_overrun(const struct shard *s, struct resident r)
+{
+    return (r.wasted + PROGRAM_BYTES >= s->shared->maxmemory / 5 && waste_share(s, r) >= 1) ||
+           (headroom_is_short(headroom_lately()) && r.wasted > headroom_reserve() / 2);
+}
+
 static bool is_far_behind(const struct shard *s, struct resident r)
 {
-    return waste_share(s, r) > SHARE_TO_HURRY;
+    return waste_share(s, r) > SHARE_TO_HURRY || is_overrun(s, r);
 }
 
 /* Returns the percentage of time that compaction should get, or 0. */
@@ -151,6 +159,7 @@ static uint32_t urgency(const struct shard *s, struct resident r)
     double waste_percent = 100 * wasted / ((double)r.bytes - wasted + 1);
     uint32_t percent = 0, near_limit = 0;
     if (!c->enabled) return 0;
+    if (is_overrun(s, r)) share = 1;
     /* A cache at maxmemory ignores the configured thresholds and uses waste_share(). Fewer cycles
      * that each reclaim more are cheaper for it. */
     if (!is_full_cache(s, r) && r.wasted >= c->ignore_bytes && waste_percent >= c->threshold_lower)
@@ -288,8 +297,8 @@ static void end_cycle(struct compaction *c)
     c->look_ns = c->shard->reactor.mono_ns + LOOK_NS;
     c->waste_left = mem_resident().wasted;
     /* If compaction is far behind and this cycle helped, start the next cycle without a pause. */
-    double share = waste_share(c->shard, resident_now(c->shard));
-    if (share > SHARE_TO_HURRY && c->cycle_bytes >= LITTLE_BYTES) c->wait_until_ns = 0;
+    if (is_far_behind(c->shard, resident_now(c->shard)) && c->cycle_bytes >= LITTLE_BYTES)
+        c->wait_until_ns = 0;
     c->phase = RESTS;
     buf_free(&c->found);
     stat_bump(&c->stats.cycles, 1);
@@ -333,13 +342,14 @@ static void step(struct compaction *c)
 
 /* Suspends the lap (the walk over all keys) in a full cache when it finds little to move. The lap
  * first gets at least an eighth of the other phases' time, so that it eventually completes even on
- * a large shard. */
+ * a large shard. It goes on if the waste is out of hand, because no other phase reaches large values. */
 static void note_lap_step(struct compaction *c, uint64_t ns, uint64_t bytes)
 {
     c->lap_ns += ns;
     c->lap_bytes += bytes;
     if (c->phase == MOVES && c->is_cache && c->lap_ns > SLICE_NS + c->other_ns / 8 &&
-        c->lap_ns > c->lap_bytes * POOR_NS_PER_BYTE)
+        c->lap_ns > c->lap_bytes * POOR_NS_PER_BYTE &&
+        !is_overrun(c->shard, resident_now(c->shard)))
         c->phase = FINISHES;
 }
 
@@ -368,14 +378,11 @@ static uint64_t run_slice(struct compaction *c, uint64_t slice_ns)
 }
 
 /* Returns extra time for a slice, in proportion to the bytes written since the last slice. This
- * slows writes down, and is a last resort for when fragmentation alone is about to take the process
- * beyond 1.25 times maxmemory. */
+ * slows writes down, and is a last resort. */
 static uint64_t paid_ns(const struct compaction *c, struct resident r)
 {
-    uint64_t max = c->shard->shared->maxmemory;
-    uint64_t written = (uint64_t)(db_grown_bytes(c->shard->ks) - c->grown_bytes);
-    if (c->has_rested || r.wasted + PROGRAM_BYTES < max / 5 || waste_share(c->shard, r) < 1)
-        return 0;
+    uint64_t written = (uint64_t)(db_written_bytes(c->shard->ks) - c->written_bytes);
+    if (c->has_rested || !is_overrun(c->shard, r)) return 0;
     return (written < PAID_BYTES_MAX ? written : PAID_BYTES_MAX) * PAID_NS_PER_BYTE;
 }
 
@@ -387,10 +394,10 @@ static bool run(struct task *t, uint32_t budget_us)
     struct shard *s = c->shard;
     (void)budget_us;
     struct resident r = resident_now(s);
-    bool hurries = is_far_behind(s, r) && db_grown_bytes(s->ks) > c->grown_bytes;
+    bool hurries = is_far_behind(s, r) && db_written_bytes(s->ks) > c->written_bytes;
     if (c->phase == PLANS) mem_begin_moves(c->is_cache && waste_share(s, r) < SHARE_TO_SPEND);
     uint64_t spent_ns = run_slice(c, hurries ? HURRIED_SLICE_NS + paid_ns(c, r) : SLICE_NS);
-    c->grown_bytes = db_grown_bytes(s->ks);
+    c->written_bytes = db_written_bytes(s->ks);
     c->has_rested = false;
     if (c->phase == MOVES && c->lap_ns > LAP_TURN_NS + c->other_ns && hurries) {
         c->phase = PLANS;
