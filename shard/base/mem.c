@@ -573,12 +573,6 @@ static USES_THREAD_COUNTERS void *resize_charged(enum mem_tag tag, void *p, size
     return moved;
 }
 
-static USES_THREAD_COUNTERS void *zalloc_charged(enum mem_tag tag, size_t bytes)
-{
-    void *p = resize_charged(tag, NULL, 0, bytes);
-    return p != NULL ? memset(p, 0, bytes) : NULL;
-}
-
 static USES_THREAD_COUNTERS void free_charged(enum mem_tag tag, void *p, size_t bytes)
 {
     struct account *from = charge_of(p, bytes);
@@ -640,9 +634,14 @@ USES_THREAD_COUNTERS void *mem__alloc(enum mem_tag tag, size_t bytes)
     return count_new(tag, heap_alloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
 }
 
+/* Pages that are allocated and not yet resident hide as many holes, and one small request can touch them
+ * all. So on a node with quotas, a zeroed block is resident at once. */
 static USES_THREAD_COUNTERS void *zalloc_raw(enum mem_tag tag, size_t bytes)
 {
-    if (may_be_charged(tag) && account__payer != 0) return zalloc_charged(tag, bytes);
+    if (unlikely(account__is_in_use)) {
+        void *p = mem__alloc(tag, bytes);
+        return p != NULL ? memset(p, 0, bytes) : NULL;
+    }
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
     announce(tag, bytes);
     return count_new(tag, heap_zalloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
