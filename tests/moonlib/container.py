@@ -38,3 +38,10 @@ def peak_bytes(server):
     status = Path(f"/proc/{server.pid}/status").read_text("ascii")
     peak, of_files = (int(re.search(rf"{name}:\s*(\d+)", status)[1]) for name in ("VmHWM", "RssFile"))
     return (peak - of_files) << 10
+
+
+def mock_limit(server, limit_bytes):
+    """Changes the limit that a server from in_container() believes in."""
+    assert "mock /sys/fs/cgroup tmpfs" in Path(f"/proc/{server.pid}/mounts").read_text("utf-8")
+    for name in ("memory.max", "memory/memory.limit_in_bytes"):
+        Path(f"/proc/{server.pid}/root/sys/fs/cgroup/{name}").write_text(f"{limit_bytes}\n", "ascii")

@@ -1,0 +1,65 @@
+"""A replica that has no memory left stops applying writes. It holds up nobody, is not promoted, and goes on once it has memory."""
+import contextlib
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container, mock_limit, peak_bytes
+from moonlib.groups import in_sync, set_mode
+from moonlib.server import start_process
+from moonlib.together import let_pass, until
+from system.node.access.workspace.test_reclaim import LIMIT, SETTINGS, start, store
+
+pytestmark = pytest.mark.full
+MEGABYTES, KEYS = 180, 180 * 128
+
+
+def overfill(node, replica):
+    c = node.client()
+    assert not store(c, 1)
+    until(lambda: c.call("WAIT", 1, 100) == 1)
+    assert not store(c, MEGABYTES)
+    until(lambda: "has no memory left" in replica.log_tail())
+
+
+@contextlib.contextmanager
+def by_replicaof():
+    with start_process() as node, start("--replicaof", "127.0.0.1", node.port) as replica:
+        overfill(node, replica)
+        yield node, replica
+
+
+@contextlib.contextmanager
+def in_sync_mode():
+    with start_cluster(1, shards=2) as cluster:
+        members = [cluster.primaries[0], cluster.add(cluster.primaries[0], args=SETTINGS, prefix=in_container(LIMIT), shards=2)]
+        cluster.add()  # A third voter makes a failover possible.
+        cluster.wait_ok()
+        in_sync(members)
+        set_mode(members, "sync")
+        overfill(members[0].server, members[1].server)
+        yield members[0].server, members[1].server
+
+
+@pytest.mark.parametrize("layout", [by_replicaof, in_sync_mode])
+def test_it_catches_up_when_its_limit_is_raised(layout):
+    with layout() as (_, replica):
+        assert peak_bytes(replica) < LIMIT
+        mock_limit(replica, 2 * LIMIT)
+        c = replica.client()
+        until(lambda: c.call_raw("DBSIZE") == b":%d\r\n" % KEYS, pause=0.05)
+
+
+def test_it_is_not_promoted_without_acknowledged_writes():
+    with in_sync_mode() as (node, replica):
+        node.kill()
+        let_pass(5, "a failover would be over")
+        assert replica.client().call("ROLE")[0] == b"slave" and peak_bytes(replica) < LIMIT
+
+
+def test_it_can_be_detached_and_emptied():
+    with by_replicaof() as (_, replica):
+        c = replica.client()
+        assert c.pipeline([("REPLICAOF", "NO", "ONE"), ("FLUSHALL",)]) == [b"OK", b"OK"]
+        until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
+        assert peak_bytes(replica) < LIMIT
