@@ -297,7 +297,7 @@ void conn_close_after_reply(struct conn *c)
 
 size_t conn_memory_bytes(const struct conn *c)
 {
-    size_t of_parts = 0;
+    size_t of_parts = c->relay != NULL ? c->relay->held_bytes : 0;
     FOR_MODULES(p, conn_bytes)
     of_parts += p->conn_bytes(c);
     return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
@@ -383,13 +383,24 @@ static bool is_read_on(const struct conn *c)
            !conn__memory_is_short(c) && account_has_room(c->unread.tenant, (int64_t)c->in.cap);
 }
 
+static inline bool must_be_frugal(const struct conn *c)
+{
+    return unlikely(c->unread.tenant != 0) && !conn_is_peer(c) && headroom_is_tight();
+}
+
+/* In a tight process, a workspace's pipeline waits with its client. */
+static inline size_t pause_bytes(const struct conn *c)
+{
+    return must_be_frugal(c) ? TIGHT_KEEP_BYTES : IN_PAUSE_BYTES;
+}
+
 /* Pauses reading if much input is waiting. A single larger request is read to its end, since
  * none of it can run before that. */
 static void pause_if_long(struct conn *c)
 {
     size_t waiting = c->in.len - c->in_done;
     if (c->flags & CONN_RECV_PAUSED) return;
-    if (waiting < IN_PAUSE_BYTES && !(is_blocked(c) && account_is_exhausted(c->unread.tenant)))
+    if (waiting < pause_bytes(c) && !(is_blocked(c) && account_is_exhausted(c->unread.tenant)))
         return;
     if (!is_blocked(c) && waiting < c->parser.bytes_wanted) return;
     if (is_read_on(c)) return;
@@ -413,7 +424,7 @@ void conn__throttle(struct conn *c)
 {
     if (unlikely(awaits_large_request(c))) oversized_check(c, 0);
     bool blocked = is_blocked(c) && !is_read_on(c);
-    if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= IN_PAUSE_BYTES / 2) {
+    if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= pause_bytes(c) / 2) {
         pause_if_long(c);
         return;
     }
@@ -428,13 +439,24 @@ static inline void copy_chunk(struct conn *c)
     c->chunk = NULL;
 }
 
+bool conn_streams_writes(const struct conn *c)
+{
+    if (c->last_spec == NULL || (c->flags & (CONN_MULTI | CONN_TXN))) return false;
+    if ((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || blocks_elsewhere(c)) return false;
+    /* While the first write waits, the last command is still the login. */
+    return (c->last_spec->flags & CMD_WRITE) ||
+           (c->waits != 0 && !(c->last_spec->flags & CMD_READONLY));
+}
+
 /* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
 __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
     if (bytes <= TINY_BYTES || conn_is_peer(c)) return true;
     if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
         return false;
-    if (!account_is_overrun(c->unread.tenant)) return true;
+    if (!account_is_overrun(c->unread.tenant) ||
+        (conn_streams_writes(c) && conn_may_drain_writes(c)))
+        return true;
     if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
     if (awaits_large_request(c) && bytes <= c->in.cap)
         return true; /* It was admitted, and is paid for. */
@@ -677,6 +699,17 @@ __attribute__((flatten)) bool conn__fill(struct worker *w, struct conn *c)
     return done || has_had_share(c);
 }
 
+/* The buffer of an endless pipeline is never empty, and would keep its largest size. */
+static COLD void trim_input(struct conn *c)
+{
+    struct buf rest = {.tag = MEM_CONN};
+    if (c->in.len == 0 || c->in.cap / 4 < c->in.len + c->parser.bytes_wanted + TIGHT_KEEP_BYTES)
+        return;
+    add(c, &rest, c->in.data, c->in.len);
+    buf_free(&c->in);
+    c->in = rest;
+}
+
 /* Drops consumed input. The remainder is moved only once as many bytes have been consumed, so a
  * backlog of 100 MB is not copied in every iteration. */
 static void consume(struct conn *c)
@@ -685,6 +718,7 @@ static void consume(struct conn *c)
     if (c->in_done < c->in.len - c->in_done) return;
     buf_consume(&c->in, c->in_done);
     c->in_done = 0;
+    if (must_be_frugal(c)) trim_input(c);
 }
 
 /* Charges c's workspace for the input that arrived before c entered it. */
@@ -736,7 +770,7 @@ void conn_resume(struct conn *c, uint32_t reasons)
 {
     c->waits &= ~reasons;
     if (c->waits != 0 || (c->flags & CONN_CLOSING)) return;
-    if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < IN_PAUSE_BYTES) {
+    if ((c->flags & CONN_RECV_PAUSED) && c->in.len - c->in_done < pause_bytes(c)) {
         c->flags &= ~(uint32_t)CONN_RECV_PAUSED;
         io_stream_resume(c->io, &c->stream);
     }
@@ -966,10 +1000,12 @@ void conn__dirty(struct conn *c)
 static void end(struct conn *c)
 {
     if ((c->flags & CONN_TLS) && c->worker->stage != WORKER_STOPS && secure_say_goodbye(c)) return;
-    if (likely(c->worker->stage == WORKER_RUNS))
-        conn_close_now(c);
-    else
+    if (unlikely(c->worker->stage != WORKER_RUNS))
         stop__farewell(c);
+    else if (c->flags & CONN_DISMISSED)
+        conn_dismiss(c);
+    else
+        conn_close_now(c);
 }
 
 static bool is_over(const struct conn *c, enum client_class class, size_t bytes, int64_t *since_ms)

@@ -51,6 +51,13 @@ struct out_piece {
     struct buf bytes;
 };
 
+/* The thread of the admin port that stands between a connection and its client. That thread writes these fields. */
+struct relay {
+    _Atomic int client_fd;
+    _Atomic size_t held_bytes; /* Its buffers, when it last began to wait. */
+};
+#define RELAY_THREAD_BYTES (128u << 10) /* About what its stack and its TLS keep resident. */
+
 enum conn_flag {
     /* After QUIT or a protocol error: send the remaining output, then close. */
     CONN_CLOSE_AFTER_REPLY = 1 << 0,
@@ -90,7 +97,8 @@ enum conn_flag {
     CONN_WROTE = 1 << 24, /* In a cluster: the client may have written on this node's own group. */
     /* What the requests of this peer publish goes back to the client's node, and is published there. */
     CONN_RETURNS_MESSAGES = 1 << 25,
-    CONN_SKIPS = 1 << 30, /* The rest of a refused request is being dropped (oversized.h). */
+    CONN_DISMISSED = 1 << 26, /* See conn_dismiss(). */
+    CONN_SKIPS = 1 << 30,     /* The rest of a refused request is being dropped (oversized.h). */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -202,6 +210,7 @@ struct conn {
     int64_t skipped_args;
     struct account_charge in_socket; /* See conn__charge_socket(). */
     struct buf preface;              /* See conn_push_first(). */
+    const struct relay *relay;       /* Set for the user of a workspace on the admin port. */
     char peer[64], local[64];
 };
 
@@ -268,6 +277,12 @@ void conn_close_after_reply(struct conn *c);
 /* Closes the connection at once and discards unsent output. The struct stays valid until the
  * kernel has finished with its buffers. */
 void conn_close_now(struct conn *c);
+/* Runs no more requests of c, and closes it once its client has received the replies to those that have begun. A
+ * blocking command gets an error. A client that reads nothing for STOPPED_READING_MS is not waited for. */
+void conn_dismiss(struct conn *c);
+#define STOPPED_READING_MS 1000
+/* True if c sends writes, and nothing but the node makes them wait. Pausing its socket is enough to bound such input. */
+bool conn_streams_writes(const struct conn *c);
 /* Returns the bytes of output that the kernel has not yet taken, including held replies. */
 static inline size_t conn_output_bytes(const struct conn *c)
 {

@@ -21,6 +21,7 @@
 #include "shard/rt/sock.h"
 
 #define CONNS_SHARE 4u
+#define WRITERS_SHARE 16u
 #define LOOK_MS 1000
 
 static void lower(uint64_t *most, uint64_t to)
@@ -197,6 +198,14 @@ size_t conn__charge_socket(struct conn *c)
     size_t bytes = counts ? sock_unread_bytes(c->stream.fd) : 0;
     account_set_charge(&c->in_socket, c->unread.tenant, bytes);
     return bytes;
+}
+
+bool conn_may_drain_writes(const struct conn *c)
+{
+    uint64_t held = (uint64_t)account_holding(c->unread.tenant);
+    return held <= account_limit(c->unread.tenant) &&
+           held <= memory_budget.process_bytes / WRITERS_SHARE &&
+           headroom_gap() > headroom_reserve() / 8;
 }
 
 bool conn__keeps_anonymous_input(struct conn *c)

@@ -1,11 +1,53 @@
-/* Once a second, closes a connection that is idle or stuck for too long, and shrinks its buffers. */
+/* Once a second, closes a connection that is dismissed, or idle or stuck for too long, and shrinks its buffers. */
 #include "node/core/conn.h"
 
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
+#include "node/requests/dispatch/block.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
+
+#define LAST_REPLY_MS 10000 /* A dismissed connection waits so long for a request to end. */
+#define ERR_DISMISSED "-UNBLOCKED the connection closes, because the node needs its memory\r\n"
+
+static int64_t idle_ms_of(const struct conn *c)
+{
+    return reactor_now_ms(&c->worker->shard.reactor) - c->active_ms;
+}
+
+/* Output in a TCP socket counts, because input that meets a closed socket makes the kernel discard it. */
+static bool is_delivering(const struct conn *c)
+{
+    return (c->flags & CONN_SENDING) ||
+           (sock_unreceived_bytes(c->stream.fd) > 0 && sock_silent_ms(c->stream.fd) >= 0);
+}
+
+static bool has_stopped_reading(const struct conn *c)
+{
+    int fd = c->relay != NULL ? c->relay->client_fd : c->stream.fd;
+    int64_t silent_ms = sock_silent_ms(fd);
+    if (silent_ms < 0) return idle_ms_of(c) >= STOPPED_READING_MS;
+    return silent_ms >= STOPPED_READING_MS && sock_unreceived_bytes(fd) > 0;
+}
+
+static bool awaits_replies(const struct conn *c)
+{
+    if (is_delivering(c)) return !has_stopped_reading(c);
+    return (c->pends_count > 0 || conn_output_bytes(c) > 0) && idle_ms_of(c) < LAST_REPLY_MS;
+}
+
+void conn_dismiss(struct conn *c)
+{
+    if (!(c->flags & CONN_DISMISSED)) {
+        c->flags |= CONN_DISMISSED;
+        if (!is_delivering(c)) c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
+        conn_close_after_reply(c);
+    }
+    if (!block_is_under_way(c)) (void)block_let_go(c, BYTES_LIT(ERR_DISMISSED));
+    conn__recall(c);
+    if (!awaits_replies(c)) conn_close_now(c);
+}
 
 /* True if the client is silent because it waits for the node, so that `timeout` does not apply. */
 static bool waits_for_node(const struct conn *c)
@@ -48,7 +90,10 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
-    conn__pay_for_socket(c);
+    if (c->flags & CONN_DISMISSED)
+        conn_dismiss(c);
+    else
+        conn__pay_for_socket(c);
     if (c->flags & CONN_CLOSING) return;
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) conn__try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);

@@ -223,6 +223,13 @@ size_t sock_unread_bytes(int fd)
     return ioctl(fd, FIONREAD, &bytes) == 0 ? (size_t)bytes : 0;
 }
 
+int64_t sock_silent_ms(int fd)
+{
+    struct tcp_info info;
+    if (getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &(socklen_t){sizeof info}) != 0) return -1;
+    return info.tcpi_last_data_sent;
+}
+
 void sock_set_nodelay(int fd)
 {
     set_int(fd, IPPROTO_TCP, TCP_NODELAY, 1);

@@ -57,6 +57,8 @@ void sock_end_both(int fd);
 /* Returns the number of written bytes that the peer's machine has not acknowledged, or 0 if that is
  * unknown. */
 size_t sock_unreceived_bytes(int fd);
+/* Returns how long ago a TCP socket last transmitted data, or -1 for any other socket. */
+int64_t sock_silent_ms(int fd);
 /* Accepts without blocking. Returns -1 if no connection is waiting. */
 int sock_take_connection(int listening_fd);
 /* Three non-blocking calls. sock_peek() copies received bytes without consuming them, and returns

@@ -134,6 +134,9 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     /* What sets up a peer must not wait, because a commit that holds claims may follow it. */
     bool is_setup = conn_is_peer(c) && (rq->spec->flags & CMD_NO_AUTH);
+    workspace__binding(c)->stores =
+        (rq->spec->flags & (CMD_DENYOOM | CMD_BLOCKING)) == CMD_DENYOOM &&
+        !(c->flags & (CONN_MULTI | CONN_TXN));
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
     /* A peer's MULTI is never refused, because the commands behind it would run one by one. */
     if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec) &&

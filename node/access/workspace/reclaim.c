@@ -3,7 +3,8 @@
  *
  * Near the process's limit, one worker at a time surveys the workspaces. All together may keep about what they leave
  * free, and the largest must give back. Only memory that has been held for a second or two counts, so a large request is not hit.
- * Caches go first, then the connections that hold the most, and a second later any others. */
+ * Caches go first, then the connections that hold the most, and a second later any others. Each gets the replies that
+ * are under way before it is closed (conn_dismiss()). */
 #include "engines/search/aggregate/cursors.h"
 #include "engines/search/index/views.h"
 #include "node/access/workspace/workspace_priv.h"
@@ -18,8 +19,9 @@
 #define PATIENCE_MS 1000
 #define KEPT_PARTS 32 /* All workspaces together may always keep one such part of the process. */
 #define KEPT_BYTES_MIN (4 << 10) /* And each may keep so much. */
-#define CALLED_PARTS 8 /* One that is called on keeps one such part of its grant, at most. */
+#define LEFT_PARTS 8 /* One that must give back keeps one such part of its grant, at most. */
 #define LITTLE_BYTES 1024
+#define WRITER_BYTES (256 << 10) /* The buffers for the replies of a pipeline of writes. */
 #define CLOSED_AT_ONCE 256u
 #define MARKED_S 60u
 
@@ -111,45 +113,45 @@ static int64_t level_of(const struct buf *list, int64_t room)
 
 struct verdict {
     int64_t now_ms, level;
-    int64_t excess; /* By how much the workspaces that are not yet called on exceed the room. */
+    int64_t excess; /* By how much the workspaces that are not yet giving back exceed the room. */
 };
 
 /* Returns true if more is likely to come. */
-static bool shed_caches(struct worker *w, struct workspace_totals *t)
+static bool free_caches(struct worker *w, struct workspace_totals *t)
 {
     size_t freed = 0;
     uint32_t round = t->holding.rounds++;
     search_end_cursors(scope_bytes(&t->scope));
-    FOR_MODULES(p, shed)
-    freed += p->shed(w, scope_bytes(&t->scope), round);
+    FOR_MODULES(p, free_cache)
+    freed += p->free_cache(w, scope_bytes(&t->scope), round);
     return freed > KEPT_BYTES_MIN;
 }
 
 /* A workspace gives back nearly all, because a part would free few pages, and would leave its requests no room. */
-static void begin_call(struct workspace_totals *t, int64_t bytes, int64_t now_ms)
+static void begin_reclaiming(struct workspace_totals *t, int64_t bytes, int64_t now_ms)
 {
     struct bytes scope = scope_bytes(&t->scope);
     log_warning("memory",
                 "taking back %lld{bytes} bytes of working memory from the workspace "
                 "%.*s{prefix}, because data need them. Give the node more memory",
                 (long long)bytes, (int)scope.len - 1, (const char *)scope.data);
-    t->holding.kept = min_i64((int64_t)account_grant(t->tenant), bytes) / CALLED_PARTS;
+    t->holding.kept = min_i64((int64_t)account_grant(t->tenant), bytes) / LEFT_PARTS;
     t->holding.since_ms = now_ms;
-    t->holding.is_called = true;
+    t->holding.is_reclaimed = true;
     t->holding.marked_s = MARKED_S;
     account_mark_hoarder(t->tenant, true);
 }
 
-/* Returns the working memory that a workspace still owes. The call ends if nothing comes of it. */
-static int64_t go_on_calling(struct worker *w, struct workspace_totals *t, bool is_due,
-                             int64_t now_ms)
+/* Returns the working memory that a workspace still owes. Reclaiming ends if it frees nothing. */
+static int64_t go_on_reclaiming(struct worker *w, struct workspace_totals *t, bool is_due,
+                                int64_t now_ms)
 {
     struct holding *h = &t->holding;
-    bool sheds = shed_caches(w, t);
+    bool has_freed = free_caches(w, t);
     int64_t owed = max_i64(lasting_work(t) - h->kept, 0);
-    if (sheds) h->since_ms = now_ms;
-    h->is_called = is_due || sheds || (owed > 0 && now_ms - h->since_ms < 2 * PATIENCE_MS);
-    return h->is_called ? owed : 0;
+    if (has_freed) h->since_ms = now_ms;
+    h->is_reclaimed = is_due || has_freed || (owed > 0 && now_ms - h->since_ms < 2 * PATIENCE_MS);
+    return h->is_reclaimed ? owed : 0;
 }
 
 /* Notes what the workspace owes. Returns true if it holds too much, even if not yet for long. */
@@ -160,15 +162,15 @@ static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *
     bool is_over = (seats > 0 || beyond_grant(t, holding_of(t)) > v->level) && is_needed_from(t);
     int64_t work = is_over ? beyond_grant(t, lasting_work(t)) : 0;
     bool is_due = work > v->level;
-    if (is_due && !h->is_called && v->excess > 0) begin_call(t, work, v->now_ms);
-    if (h->is_called) v->excess -= work;
+    if (is_due && !h->is_reclaimed && v->excess > 0) begin_reclaiming(t, work, v->now_ms);
+    if (h->is_reclaimed) v->excess -= work;
     h->seats = is_over ? max_i64(seats, 0) : 0;
-    h->work = h->is_called ? go_on_calling(w, t, is_due, v->now_ms) : 0;
-    if (h->seats == 0 && !h->is_called)
+    h->work = h->is_reclaimed ? go_on_reclaiming(w, t, is_due, v->now_ms) : 0;
+    if (h->seats == 0 && !h->is_reclaimed)
         h->since_ms = 0;
     else if (h->since_ms == 0)
         h->since_ms = v->now_ms;
-    return is_over || h->is_called;
+    return is_over || h->is_reclaimed;
 }
 
 /* One short record can make a replica allocate a whole quota, so there what is promised counts as taken. */
@@ -228,26 +230,69 @@ static bool is_served(const struct conn *c)
            conn_traits(c).runs_elsewhere;
 }
 
+static bool is_idle(const struct conn *c)
+{
+    return reactor_now_ms(&c->worker->shard.reactor) - c->active_ms >= PATIENCE_MS;
+}
+
+static bool is_busy(const struct conn *c)
+{
+    return is_served(c) && !is_idle(c);
+}
+
+/* True if c holds only the buffers of writes that keep running, or wait for the node. They empty by themselves. */
+static bool only_writes(const struct conn *c)
+{
+    if (!workspace_is_bound(c) || !conn_streams_writes(c)) return false;
+    uint64_t since_ns = c->worker->shard.reactor.mono_ns - workspace__binding(c)->pass_ns;
+    int64_t buffers = (int64_t)(conn_input(c).len > 0 ? c->in.cap : 0);
+    return (c->waits != 0 || c->pends_count > 0 || since_ns / 1000000 < PATIENCE_MS) &&
+           held_by(c) - buffers <= WRITER_BYTES && conn_traits(c).names_bytes == 0;
+}
+
+/* Peers are not among the workspace's connections, so their number is estimated. */
+static int64_t average_of(int64_t bytes, const struct conn *c, const struct workspace_totals *t)
+{
+    int64_t seat = workspace__seat_bytes(c),
+            count = conn_is_peer(c) && seat > 0 ? t->connections_bytes / seat : t->connections;
+    return bytes / max_i64(count, 1);
+}
+
+/* The large seats of connections that are not busy go first. */
+static bool must_leave_seat(const struct conn *c, const struct workspace_totals *t, int64_t owed_ms)
+{
+    int64_t seat = workspace__seat_bytes(c);
+    if (t->holding.seats <= 0 || seat == 0) return false;
+    if (owed_ms >= 2 * PATIENCE_MS) return true;
+    return seat >= average_of(t->connections_bytes, c, t) / 2 &&
+           (owed_ms >= PATIENCE_MS || !is_busy(c));
+}
+
 /* Returns how much of its workspace's debt of working memory closing c would pay, or 0 if c stays. Not all memory can
  * be told from its connection, so the choice widens with time. If closing any has not helped, no connection holds the rest. */
 static int64_t worth_of(const struct conn *c, const struct workspace_totals *t, int64_t owed_ms)
 {
     int64_t bytes = held_by(c) + 2 * (int64_t)conn_traits(c).names_bytes,
-            seat = workspace__seat_bytes(c), seats = seat > 0 ? t->connections_bytes / seat : 1,
-            average = account_holding(t->tenant) / max_i64(seats, 1);
-    if (owed_ms < PATIENCE_MS) return bytes >= average / 2 && !is_served(c) ? bytes : 0;
+            average = average_of(account_holding(t->tenant), c, t);
+    if (only_writes(c)) return 0;
+    if (owed_ms < PATIENCE_MS) return bytes >= average / 2 && !is_busy(c) ? bytes : 0;
     if (bytes > SMALL_OUTPUT_BYTES || conn_traits(c).names_bytes > LITTLE_BYTES) return bytes;
     bool may_hold = bytes > LITTLE_BYTES || is_served(c) || owed_ms >= PATIENCE_MS * 3 / 2;
     return may_hold && owed_ms < 2 * PATIENCE_MS ? average : 0;
 }
 
-static void close_hoarder(struct reclaim *r, struct conn *c)
+static void note_closing(struct reclaim *r, const struct conn *c)
 {
     log_verbose("net", "closing client id=%llu{client_id} addr=%s{peer} for its memory",
                 (unsigned long long)c->id, c->peer);
     r->closed++;
     r->unlogged++;
-    conn_close_now(c);
+}
+
+static void close_hoarder(struct reclaim *r, struct conn *c)
+{
+    if (!(c->flags & CONN_DISMISSED)) note_closing(r, c);
+    conn_dismiss(c);
 }
 
 static void close_if_owing(struct conn *c, void *reclaim)
@@ -259,12 +304,11 @@ static void close_if_owing(struct conn *c, void *reclaim)
     int64_t since_ms = ws != NULL ? ws->totals->holding.since_ms : 0;
     if (since_ms == 0) return;
     struct holding *h = &ws->totals->holding;
-    bool is_late = r->now_ms - since_ms >= PATIENCE_MS;
-    int64_t work = h->work > 0 ? worth_of(c, ws->totals, r->now_ms - since_ms) : 0,
-            seat = workspace__seat_bytes(c);
-    if (work == 0 && (h->seats <= 0 || seat == 0 || (!is_late && is_served(c)))) return;
+    int64_t owed_ms = r->now_ms - since_ms,
+            work = h->work > 0 ? worth_of(c, ws->totals, owed_ms) : 0;
+    if (work == 0 && !must_leave_seat(c, ws->totals, owed_ms)) return;
     h->work -= work;
-    h->seats -= seat;
+    h->seats -= workspace__seat_bytes(c);
     close_hoarder(r, c);
 }
 
@@ -274,7 +318,7 @@ static void collect(struct worker *w, struct reclaim *r)
     bool is_owed = false;
     for (uint32_t i = 0; (ws = workspace_at(&w->shard, i)) != NULL; i++) {
         struct holding *h = &ws->totals->holding;
-        size_t views = h->is_called ? search_shed_views(&w->shard, ws->totals->tenant) : 0;
+        size_t views = h->is_reclaimed ? search_shed_views(&w->shard, ws->totals->tenant) : 0;
         h->work -= (int64_t)views;
         if (views > 0) h->since_ms = r->now_ms;
         is_owed |= h->work > 0 || h->seats > 0;
@@ -286,10 +330,9 @@ static void collect(struct worker *w, struct reclaim *r)
 /* A request that the node itself has kept waiting is no reason to close a connection. */
 static void close_if_in_crowd(struct conn *c, void *reclaim)
 {
-    if (!workspace_is_bound(c) || conn_is_peer(c) ||
-        reactor_now_ms(&c->worker->shard.reactor) - c->active_ms < PATIENCE_MS ||
+    if (!workspace_is_bound(c) || conn_is_peer(c) || !is_idle(c) ||
         workspace__binding(c)->waits_for_turn || !account_crowds_others(c->unread.tenant) ||
-        held_by(c) <= SMALL_OUTPUT_BYTES)
+        held_by(c) <= SMALL_OUTPUT_BYTES || only_writes(c))
         return;
     close_hoarder(reclaim, c);
 }

@@ -1,6 +1,6 @@
 /* Counts the connections of each workspace. A connection takes its seat when it is bound, or earlier when
  * it logs in as a user of the workspace, because a pool may send nothing else for a long time. A peer, which stands in
- * for a client of another node, counts only with its memory. */
+ * for a client of another node, counts only with its memory. A request of the admin port counts with its thread. */
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/secure.h"
 #include "node/operator/config/config.h"
@@ -65,7 +65,8 @@ const char *workspace_take_seat(struct conn *c, struct bytes scope)
     *seat = (struct seat){.scope = scope_copy(scope),
                           .bytes = (int64_t)(mem_good_size(sizeof *c) + sizeof(struct binding) +
                                              secure_bytes(c) + name_bytes +
-                                             (conn_is_peer(c) ? PEER_BYTES : 0))};
+                                             (conn_is_peer(c) ? PEER_BYTES : 0) +
+                                             (c->relay != NULL ? RELAY_THREAD_BYTES : 0))};
     ws->totals->connections += !conn_is_peer(c);
     ws->totals->connections_bytes += seat->bytes;
     workspace__all_seats_bytes += seat->bytes;

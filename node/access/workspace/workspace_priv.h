@@ -15,8 +15,10 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t charged;
     uint64_t flush;   /* conn.commands of the flush that this connection runs in slices, or 0. */
     uint64_t pass;    /* The loop iteration of the connection's last request. */
+    uint64_t pass_ns; /* The time of that iteration. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
     uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
+    bool stores;           /* The request that it has sent last stores data at once. */
     bool waits_for_turn;
 };
 static inline struct binding *workspace__binding(const struct conn *c)

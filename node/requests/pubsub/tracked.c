@@ -164,9 +164,10 @@ void tracked_trim(struct worker *w)
 
 /* ---- Giving back the memory of one workspace */
 
-#define SHED_CHAINS 128u /* Of each stripe, in one call. */
+#define SLICE_CHAINS 128u /* Of each stripe, in one call. */
 
-static size_t shed_chain(struct shelf *s, uint32_t chain, struct bytes scope, struct idset *readers)
+static size_t free_in_chain(struct shelf *s, uint32_t chain, struct bytes scope,
+                            struct idset *readers)
 {
     size_t freed = 0;
     const struct entry *e;
@@ -183,14 +184,14 @@ static size_t shed_chain(struct shelf *s, uint32_t chain, struct bytes scope, st
 }
 
 /* The readers are told to drop all their keys, since naming each would take the same memory again. */
-size_t tracked_shed(struct worker *w, struct bytes scope, uint32_t round)
+size_t tracked_free_slice(struct worker *w, struct bytes scope, uint32_t round)
 {
     struct idset readers = {.count = 0};
     size_t freed = 0;
     for (struct shelf *s = shelves; s < shelves + SHELVES && tracked_keys() > 0; s++) {
         (void)pthread_mutex_lock(&s->lock);
-        for (uint32_t i = 0; i < SHED_CHAINS && i < s->book.chains; i++)
-            freed += shed_chain(s, (round * SHED_CHAINS + i) % s->book.chains, scope, &readers);
+        for (uint32_t i = 0; i < SLICE_CHAINS && i < s->book.chains; i++)
+            freed += free_in_chain(s, (round * SLICE_CHAINS + i) % s->book.chains, scope, &readers);
         (void)pthread_mutex_unlock(&s->lock);
     }
     if (readers.count > 0)

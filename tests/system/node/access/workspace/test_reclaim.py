@@ -1,8 +1,10 @@
 """Working memory that a tenant took from an empty node is taken back as data arrive, even if the tenant stays busy."""
 import contextlib
 import resource
+import socket
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -330,3 +332,45 @@ def test_what_the_work_budget_would_still_grant_is_not_taken_back():
             views(tenant.client, count=9)
         let_pass(2.5, "what must not happen has no event")
         assert "taking back" not in node.log_tail()
+
+
+def count_slowly(client, byte, total):
+    """The client goes on sending, so a socket that is closed too early is reset."""
+    count = 0
+    with contextlib.suppress(*GONE):
+        while count < total and (piece := client.socket.recv(16_384)):
+            count += piece.count(byte)
+            with contextlib.suppress(*GONE):
+                client.send(encode(("PING",)))
+            let_pass(0.025, "the client reads slowly")
+    return count
+
+
+def test_a_client_that_is_reading_gets_what_it_has_popped_before_it_is_closed():
+    with start() as node, ThreadPoolExecutor() as pool:
+        tenant, neighbour = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "120mb").client()
+        reader = tenant.client()
+        reader.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65_536)
+        reader.call("RPUSH", "jobs", *["x" * 10_000] * 400)
+        reader.send(encode(("LPOP", "jobs", 400)))
+        received = pool.submit(count_slowly, reader, b"x", 4_000_000)
+        with kept_busy(watches(tenant.client)):
+            store(neighbour, 112)
+        assert received.result() == 4_000_000 and "taking back" in node.log_tail()
+
+
+@pytest.mark.parametrize(("size", "count"), [(8000, 6), pytest.param(100_000, 1, marks=pytest.mark.full)])
+@pytest.mark.parametrize("is_filled_first", [True, *long(False)])
+def test_a_neighbour_that_pipelines_writes_is_not_closed_for_the_memory_of_others(size, count, is_filled_first):
+    with start("--appendonly", "yes", "--save", "", "--workspace-time-share", 50) as node, ThreadPoolExecutor(count) as pool:
+        neighbour, writes = Workspace(node, "SPREAD", "BYTES", "120mb"), [("SET", i, bytes(size)) for i in range(100 * MIB // size)]
+        writers = [neighbour.client() for _ in range(count)]
+        if is_filled_first:
+            writers[0].pipeline(writes)
+        hoarders = [Workspace(node, "BYTES", "1mb").client() for _ in range(150)]
+        for client in hoarders:
+            with contextlib.suppress(*GONE):
+                for i in range(4):
+                    client.call_raw("WATCH", f"{i}" + "n" * 60_000)
+        assert all(len(replies) == len(writes) for replies in pool.map(lambda writer: writer.pipeline_raw(writes), writers))
+        assert peak_bytes(node) < LIMIT
