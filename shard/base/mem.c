@@ -117,6 +117,7 @@ static void heap_stats(struct mem_stats *out)
     (void)out;
 }
 static void heap_purge(void) {}
+void mem_disable_thread_cache(void) {}
 static void heap_report(void (*write)(void *ctx, const char *text), void *ctx)
 {
     write(ctx, "This build allocates by libc, which keeps no statistics.\n");
@@ -257,6 +258,10 @@ static void heap_purge(void)
 {
     (void)mallctl("thread.tcache.flush", NULL, NULL, NULL, 0);
     heap_release();
+}
+void mem_disable_thread_cache(void)
+{
+    (void)mallctl("thread.tcache.enabled", NULL, NULL, &(bool){false}, sizeof(bool));
 }
 static void heap_report(void (*write)(void *ctx, const char *text), void *ctx)
 {

@@ -77,6 +77,8 @@ uint64_t mem_rss_bytes(void);
 void mem_report(void (*write)(void *ctx, const char *text), void *ctx);
 /* Gives unused pages back to the kernel (MEMORY PURGE). */
 void mem_purge(void);
+/* Makes the calling thread keep no freed blocks, which no counter would show. It is for threads that come in hundreds. */
+void mem_disable_thread_cache(void);
 /* Chooses which thread returns freed pages to the kernel, a second after they were freed. With
  * `on`, the allocator's background thread does. By default it is whichever thread next allocates or
  * frees, so a shard, which seldom allocates, can stall on many pages at once: 1 to 2 ms were

@@ -104,8 +104,9 @@ const char *http_command_encode(json_ref words, bool lasting, struct http_pieces
     buf_free(&scratch);
     *command_out = (struct http_command){.name = "", .argc = argc};
     if (spec != NULL)
-        *command_out = (struct http_command){commands_full_name(spec), argc, spec->traits,
-                                             spec->flags & CMD_ONE_IN_MULTI};
+        *command_out =
+            (struct http_command){commands_full_name(spec), argc, spec->traits,
+                                  spec->flags & CMD_ONE_IN_MULTI, spec->flags & CMD_READONLY};
     if (why == NULL) why = why_refused(command_out, lasting);
     if (why != NULL) http_pieces_cut(out, start);
     return why;
@@ -151,6 +152,7 @@ static bool add_command(struct exchange *x, json_ref words, size_t index)
 {
     struct http_command command;
     const char *why = http_command_encode(words, false, &x->unsent, &command);
+    x->first_reads += command.only_reads && x->first_reads == index;
     return why == NULL || http__refuse(x, 400, "Nothing was run. Command %zu: %s.", index + 1, why);
 }
 
@@ -167,8 +169,11 @@ static void respond_with_replies(struct exchange *x, const char *before, size_t 
         if (!http__reply(x, &reply)) return;
         if (i > 0) buf_add_byte(&x->body, ',');
         to_json_reply(&x->body, &reply);
+        x->replies_count++;
     }
     buf_add_bytes(&x->body, bytes_of(after));
+    http__upstream_tidy(&x->upstream);
+    http__release(x);
     if (x->body.len > HTTP_REPLIES_BYTES_MAX)
         (void)http__refuse_large_reply(x);
     else

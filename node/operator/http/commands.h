@@ -10,6 +10,7 @@ struct http_command {
     const char *name;      /* The full name, such as "config|set"; empty for an unknown command. */
     uint32_t argc, traits; /* The traits are bits of enum cmd_trait. */
     bool subscribes;       /* The command subscribes or unsubscribes, so push messages answer it. */
+    bool only_reads;
 };
 /* Appends the command to `out` as RESP. `lasting` says that the connection can carry pushes.
  * Returns NULL, or the reason for refusing the command. */

@@ -21,9 +21,9 @@ static double empty_at_ms[BUCKETS], logins_empty_at_ms[BUCKETS];
 static pthread_mutex_t buckets_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* Turns "name:80" into "name", and "[::1]:80" into "::1". */
-static struct bytes without_port(struct bytes authority)
+static struct bytes without_port(struct bytes address)
 {
-    return fields_cut(&authority, fields_skip(&authority, "[") ? ']' : ':');
+    return fields_cut(&address, fields_skip(&address, "[") ? ']' : ':');
 }
 
 static uint64_t address_of(const struct exchange *x)

@@ -6,6 +6,7 @@
 
 #include <poll.h>
 
+#include "node/core/conn.h"
 #include "node/operator/http/commands.h"
 #include "node/operator/http/http.h"
 #include "node/operator/http/request.h"
@@ -30,6 +31,9 @@ struct http_stream {
     /* When the connection became idle, or 0 while a worker serves it. At the connection limit,
      * the port closes the connection that has been idle longest. */
     _Atomic int64_t idle_since_ms;
+    /* The request in progress if a workspace pays for it, or NULL. Other threads only test it. */
+    struct exchange *_Atomic of_tenant;
+    struct relay relay;
 };
 
 struct http_credentials {
@@ -49,13 +53,16 @@ struct exchange {
     struct http_credentials who;
     json_ref json; /* The body of a POST, which is always an object. */
     struct arena json_arena;
-    struct link upstream;      /* The connection to a worker, logged in as `who`. */
-    struct http_pieces unsent; /* The client's commands, which follow upstream.out. */
-    int64_t deadline_ms;       /* The deadline for the worker's replies. */
-    struct buf headers, body;  /* The response being built. */
-    struct work_memory memory; /* See http__hold_input(). */
-    bool is_charged;           /* The user's workspace has a BYTES quota. */
-    size_t promised_bytes;     /* See http__affords(). */
+    struct link upstream;       /* The connection to a worker, logged in as `who`. */
+    struct http_pieces unsent;  /* The client's commands, which follow upstream.out. */
+    int64_t deadline_ms;        /* The deadline for the worker's replies. */
+    struct buf headers, body;   /* The response being built. */
+    struct work_memory memory;  /* See http__hold_input(). */
+    struct account_charge head; /* What was allocated before the login. */
+    bool is_charged;            /* The user's workspace has a BYTES quota. */
+    size_t promised_bytes;      /* See http__affords(). */
+    size_t replies_count;       /* How many replies of a batch are in `body`. */
+    size_t first_reads;         /* How many commands at its start only read. */
     bool cacheable, streaming;
     bool keep_alive; /* The response was sent, and another request may follow. */
 };
@@ -69,6 +76,8 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms);
 /* Counts a request before it goes to a worker. Returns false if its user, or all users together,
  * hold too many connections. */
 bool http__enter(struct http_stream *s, const char *user);
+/* The same after the login, for the user of a workspace. Tenants leave room for the operator. */
+bool http__enter_as_tenant(struct exchange *x);
 void http__leave(struct http_stream *s);
 
 /* ---- Socket I/O (stream.c). These functions return false if the connection can no longer be
@@ -77,9 +86,15 @@ void http__leave(struct http_stream *s);
 bool http__receive(struct http_stream *s, int64_t deadline_ms);
 bool http__send(struct http_stream *s, struct bytes data);
 bool http__peer_left(const struct http_stream *s);
-void http__finish(struct http_stream *s); /* Frees everything but the descriptor. */
+/* Tells other threads how much this one holds. Call it before a wait. */
+void http__report_memory(struct http_stream *s);
+/* True if the worker has closed the connection of a tenant's request, which must then give back its memory. */
+bool http__is_dismissed(const struct http_stream *s);
+/* The accepting thread calls these two. The first ends the output, and frees everything but the descriptor. */
+void http__finish(struct http_stream *s);
+bool http__discard_input(const struct http_stream *s);
 
-/* ---- routes.c. Reads and answers one request. Returns true if another may follow. */
+/* ---- routes.c. Reads and answers the request that begins in s->in. Returns true if another may follow. */
 bool http__exchange(struct http_stream *s);
 
 /* ---- Sending responses (response.c) */
@@ -135,6 +150,7 @@ void http__release(struct exchange *x);
 struct pollfd http__upstream_events(const struct exchange *x);
 bool http__upstream_pump(struct exchange *x);
 int http__upstream_take(struct link *l, struct resp_value *out);
+void http__upstream_tidy(struct link *l); /* Frees the replies that were taken. */
 
 /* ---- health.c. Appends INFO and, in a cluster, CLUSTER INFO. Returns false if it has refused
  * the request. */

@@ -56,8 +56,10 @@ bool http__refuse(struct exchange *x, int status, const char *fmt, ...)
     va_start(args, fmt);
     (void)vsnprintf(why, sizeof why, fmt, args);
     va_end(args);
-    x->body.len = 0;
-    buf_addf(&x->body, "{\"error\":");
+    /* A batch that the node cuts short keeps its replies so far, if they may hold popped elements. */
+    bool has_replies = x->replies_count > x->first_reads && status >= 500;
+    if (!has_replies) buf_free(&x->body);
+    buf_addf(&x->body, "%s\"error\":", has_replies ? "]," : "{");
     to_json_text(&x->body, bytes_of(why));
     buf_addf(&x->body, "}\n");
     /* Basic is accepted but not advertised, because browsers would show their own login dialog

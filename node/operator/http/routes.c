@@ -5,7 +5,6 @@
 
 #include "shard/base/account.h"
 
-#define IDLE_MS 75000 /* This exceeds the usual scrape interval and the idle time of a proxy. */
 #define HEAD_MS 10000
 #define BODY_MS 60000
 #define PUBLIC_BODY_BYTES_MAX (16u << 10)
@@ -121,9 +120,10 @@ static bool read_until(struct exchange *x, enum http_progress goal, int64_t ms)
                                 "clients use another.",
                                 http_errno_description(HTTP_PARSER_ERRNO(&x->request.parser)));
         if (x->request.progress == goal) return true;
-        if (http__now_ms() > deadline_ms || !http__receive(x->stream, deadline_ms))
-            return http__refuse(x, 408, "The request did not arrive in full within %d seconds.",
-                                (int)(ms / 1000));
+        if (http__now_ms() <= deadline_ms && http__receive(x->stream, deadline_ms)) continue;
+        if (http__is_dismissed(x->stream)) return refuse_for_memory(x);
+        return http__refuse(x, 408, "The request did not arrive in full within %d seconds.",
+                            (int)(ms / 1000));
     }
 }
 
@@ -183,8 +183,6 @@ static void answer(struct exchange *x)
 
 bool http__exchange(struct http_stream *s)
 {
-    for (int64_t deadline_ms = http__now_ms() + IDLE_MS; s->in.len == 0;)
-        if (!http__receive(s, deadline_ms)) return false;
     struct exchange x = {.stream = s};
     http_request_init(&x.request);
     arena_init(&x.json_arena);
@@ -202,7 +200,9 @@ bool http__exchange(struct http_stream *s)
     link_close(&x.upstream);
     http__release(&x);
     http_request_free(&x.request);
+    account_set_charge(&x.head, 0, 0);
     work_memory_release(&x.memory);
     (void)account_work_for(0);
+    s->relay.held_bytes = 0;
     return x.keep_alive;
 }

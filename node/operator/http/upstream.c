@@ -1,7 +1,8 @@
 /* node/operator/http/upstream.c: a request reaches the data as an ordinary client. Its thread makes a
  * socket pair and hands one end to a worker. The worker opens a connection on it, logs it in,
  * and sends two integers: an enum http_admission, and the user's workspace (account.h). The thread then
- * works for that workspace. */
+ * works for that workspace. Its memory counts as that connection's, so the worker takes it back by closing the
+ * connection (node/access/workspace/reclaim.c). */
 #include "node/operator/http/http_priv.h"
 
 #include <errno.h>
@@ -9,6 +10,7 @@
 #include <unistd.h>
 
 #include "node/access/acl/acl.h"
+#include "node/access/workspace/workspace.h"
 #include "node/core/conn_memory.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"
@@ -26,6 +28,7 @@
 struct handover { /* The message that hands a socket to a worker. The worker frees the message. */
     struct inbox_link link;
     int fd;
+    const struct relay *relay;
     struct http_credentials who;
     bool needs_password;
     char peer[64], local[64];
@@ -50,6 +53,14 @@ static enum http_admission log_in(struct conn *c, const struct handover *h)
                                                                      : HTTP_ADMITTED;
 }
 
+static enum http_admission seat_tenant(struct conn *c, const struct handover *h)
+{
+    c->relay = h->relay;
+    conn_pace_early(c);
+    return workspace_take_seat(c, acl_workspace(c->session.user)) == NULL ? HTTP_ADMITTED
+                                                                          : HTTP_UNAVAILABLE;
+}
+
 /* Opens the connection even beyond maxclients, because metrics and the console are needed most when
  * a node is full. */
 static void adopt(struct worker *w, const struct handover *h)
@@ -70,7 +81,7 @@ static void adopt(struct worker *w, const struct handover *h)
     enum http_admission admission = log_in(c, h);
     uint64_t tenant =
         admission == HTTP_ADMITTED ? work_memory_for(acl_workspace(c->session.user)).tenant : 0;
-    if (tenant != 0) conn_pace_early(c);
+    if (tenant != 0) admission = seat_tenant(c, h);
     char greeting[48];
     int len = snprintf(greeting, sizeof greeting, "*2\r\n:%d\r\n:%lld\r\n", (int)admission,
                        (long long)tenant);
@@ -113,16 +124,46 @@ static struct worker *next_worker(void)
     return node.workers[index];
 }
 
+static enum http_admission refuse_crowd(struct exchange *x)
+{
+    buf_addf(&x->headers, "Retry-After: 1\r\n");
+    (void)http__refuse(
+        x, 503,
+        "Too many requests, streams and WebSockets are open. Close some, or try again later.");
+    return HTTP_UNAVAILABLE;
+}
+
+/* A container is also charged for what waits in a socket. */
+static void work_for_tenant(struct exchange *x, uint64_t tenant)
+{
+    const struct http_request *r = &x->request;
+    x->is_charged = account_quota(tenant) != 0;
+    (void)account_work_for(tenant);
+    account_set_charge(&x->head, tenant, r->head.cap + r->headers.cap + r->target.cap);
+    work_memory_release(&x->memory);
+    x->memory.tenant = tenant;
+    if (x->is_charged && memory_budget.process_bytes < machine_memory_bytes())
+        sock_keep_buffers_small(x->stream->fd);
+}
+
+static enum http_admission read_greeting(struct exchange *x)
+{
+    struct resp_value greeting;
+    if (!http__reply(x, &greeting)) return HTTP_UNAVAILABLE;
+    enum http_admission admission = (enum http_admission)greeting.items[0].integer;
+    uint64_t tenant = (uint64_t)greeting.items[1].integer;
+    if (tenant == 0) return admission;
+    if (admission != HTTP_ADMITTED || !http__enter_as_tenant(x)) return refuse_crowd(x);
+    http__upstream_tidy(&x->upstream);
+    work_for_tenant(x, tenant);
+    return HTTP_ADMITTED;
+}
+
 enum http_admission http__connect(struct exchange *x)
 {
     if (!http__may_try_login(x)) return HTTP_UNAVAILABLE;
-    if (!http__enter(x->stream, x->who.kind == HTTP_ANONYMOUS ? "default" : x->who.user)) {
-        buf_addf(&x->headers, "Retry-After: 1\r\n");
-        (void)http__refuse(
-            x, 503,
-            "Too many requests, streams and WebSockets are open. Close some, or try again later.");
-        return HTTP_UNAVAILABLE;
-    }
+    if (!http__enter(x->stream, x->who.kind == HTTP_ANONYMOUS ? "default" : x->who.user))
+        return refuse_crowd(x);
     int ends[2], error = -sock_pair(ends);
     if (error != 0) {
         (void)http__refuse(x, 503, "The node cannot open another connection: %s.", strerror(error));
@@ -130,6 +171,7 @@ enum http_admission http__connect(struct exchange *x)
     }
     struct handover *h = mem_alloc(MEM_CONN, sizeof *h);
     *h = (struct handover){.fd = ends[0],
+                           .relay = &x->stream->relay,
                            .who = x->who,
                            .needs_password = x->policy.auth_required ||
                                              (x->policy.protected_mode && !x->stream->loopback)};
@@ -140,12 +182,16 @@ enum http_admission http__connect(struct exchange *x)
     module_use(MODULE_http);
     inbox_add(module_state(w, http), &h->link);
     reactor_wake(&w->shard.reactor);
-    struct resp_value greeting;
-    if (!http__reply(x, &greeting)) return HTTP_UNAVAILABLE;
-    uint64_t tenant = (uint64_t)greeting.items[1].integer;
-    x->is_charged = account_quota(tenant) != 0;
-    (void)account_work_for(tenant);
-    return (enum http_admission)greeting.items[0].integer;
+    return read_greeting(x);
+}
+
+void http__upstream_tidy(struct link *l)
+{
+    buf_consume(&l->in, l->used);
+    l->used = 0;
+    buf_shrink(&l->in, 0);
+    arena_free(&l->values);
+    arena_init(&l->values);
 }
 
 struct pollfd http__upstream_events(const struct exchange *x)
@@ -172,9 +218,7 @@ bool http__upstream_pump(struct exchange *x)
 {
     struct link *l = &x->upstream;
     send_some(x);
-    buf_consume(&l->in, l->used);
-    if (l->in.len == 0) buf_shrink(&l->in, 4 * READ_BYTES);
-    l->used = 0;
+    http__upstream_tidy(l);
     size_t before = l->in.len;
     struct pollfd more = {.fd = l->fd, .events = POLLIN};
     do {
@@ -236,9 +280,10 @@ bool http__may_allocate(struct exchange *x, size_t bytes)
 bool http__affords(struct exchange *x)
 {
     struct bytes in = buf_bytes(&x->upstream.in);
-    size_t text_bytes = x->body.len;
+    size_t text_bytes = 0;
     for (size_t i = 0; i < in.len; i++)
         text_bytes += in.data[i] < ' ' ? ESCAPE_BYTES : 1;
+    if (2 * text_bytes > x->body.cap - x->body.len) text_bytes += x->body.len;
     return http__may_allocate(x, 2 * (in.len + text_bytes)); /* Buffers grow by doubling. */
 }
 
@@ -257,6 +302,8 @@ void http__release(struct exchange *x)
 static bool wait_for_input(struct exchange *x)
 {
     struct pollfd p = http__upstream_events(x);
+    http__upstream_tidy(&x->upstream);
+    http__report_memory(x->stream);
     int ready = http__poll(&p, 1, http__now_ms() + PEER_CHECK_MS);
     if (ready < 0) return http__refuse(x, 503, "The node is stopping.");
     /* The client has disconnected. Closing the connection to the worker then cancels a blocked

@@ -195,8 +195,15 @@ static void take_frames(struct websocket *ws)
         take_frame(ws, &frame);
         buf_consume(in, frame.wire_bytes);
     }
-    buf_shrink(in, KEEP_BYTES);
     hold_memory(ws, 0);
+}
+
+static void free_empty_buffers(struct websocket *ws)
+{
+    buf_shrink(&ws->out, 0);
+    buf_shrink(&ws->x->body, 0);
+    buf_shrink(&ws->x->stream->in, 0);
+    http__upstream_tidy(&ws->x->upstream);
 }
 
 static void relay(struct websocket *ws)
@@ -208,7 +215,8 @@ static void relay(struct websocket *ws)
         take_frames(ws);
         if (!http__send(x->stream, buf_bytes(&ws->out)) || ws->closed) return;
         ws->out.len = 0;
-        buf_shrink(&ws->out, KEEP_BYTES);
+        free_empty_buffers(ws);
+        http__report_memory(x->stream);
         if (http__now_ms() - pinged_ms > PING_MS) {
             ws_frame_add(&ws->out, WS_PING, BYTES_LIT(""));
             pinged_ms = http__now_ms();

@@ -1,18 +1,22 @@
-"""What the admin port holds for the user of a workspace is charged to that workspace."""
+"""What the admin port holds for the user of a workspace is charged to that workspace, and is taken back as data arrive."""
 import contextlib
+import http.client
 import json
 import socket
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from moonlib.admin import basic, start_with_admin
+from moonlib.admin import Admin, basic, start_with_admin
 from moonlib.certs import Certificates
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import encode
 from moonlib.server import is_sanitized
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
+
+from .test_reclaim import SETTINGS, long, resident, store
 
 LIMIT, CROWD, NEIGHBOURS_KEYS = 160 << 20, 60, 3500
 LOGIN = f"Host: localhost\r\nAuthorization: {basic('u', 'p')['Authorization']}\r\n"
@@ -121,3 +125,137 @@ def test_a_full_batch_of_small_commands_passes_on_a_nearly_full_node():
         assert set(tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(NEIGHBOURS_KEYS)])) == {0}
         commands = [["HSET", i, "a", "x" * 100, "b", i] for i in range(10_000)]
         assert node.admin.ask("/api/v1/batch", {"commands": commands}, basic("u", "p")).body == {"replies": [2] * 10_000}
+
+
+def start_small(*args):
+    return start_with_admin(shards=2, args=[*SETTINGS, "--save", "", *args], prefix=in_container(LIMIT))
+
+
+def tenant_with_user(node, *quota):
+    tenant = Workspace(node, *quota)
+    tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+    tenant.client().call("SET", "large", "x" * 600_000)
+    return tenant
+
+
+def send(node, closing, request):
+    """The client's socket takes little of a reply."""
+    client = closing.enter_context(socket.socket())
+    client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32_768)
+    client.settimeout(30)
+    client.connect(("127.0.0.1", node.admin.port))
+    with contextlib.suppress(OSError):
+        if node.admin.tls:
+            client = closing.enter_context(node.admin.tls.wrap_socket(client, server_hostname="127.0.0.1"))
+        client.sendall(request)
+    return client
+
+
+HOARDS = {
+    "uploads": (40, REQUESTS["unfinished bodies"]),
+    "unread replies": (24, lambda: post("command", {"command": ["GET", "large"]}) * 12),
+    "idle connections": (240, lambda: post("command", {"command": ["SET", "k", "x" * 30_000]})),
+    "idle WebSockets": (120, lambda: UPGRADE.encode() + frame("SET", "k", "x" * 30_000)),
+    "unread WebSockets": (12, lambda: UPGRADE.encode() + frame("MGET", *["large"] * 2)),
+    "unfinished messages": (40, lambda: UPGRADE.encode() + frame("SET", "k", "x" * 900_000)[:-1]),
+    "blocked requests": (120, lambda: post("command", {"command": ["BLPOP", "none", 0]})),
+    "unfinished heads": (200, lambda: b"GET / HTTP/1.1\r\nCookie: " + b"x" * 30_000),
+}
+
+
+def hoard(node, closing, kind):
+    count, request = HOARDS[kind]
+    for _ in range(count):
+        send(node, closing, request())
+        let_pass(0.002, "requests that come together are refused sooner")
+    let_pass(2.1, "memory counts as lasting after two whole seconds")
+
+
+def assert_operator_is_served(node):
+    assert [node.admin.ask(path).status for path in ("/healthz", "/readyz", "/metrics", "/api/v1/settings")] == [200] * 4
+
+
+@pytest.mark.parametrize("transport", ["plain", *long("tls")])
+@pytest.mark.parametrize("kind", [kind if kind in {"uploads", "idle WebSockets", "unfinished heads"} else long(kind)[0] for kind in HOARDS])
+def test_a_neighbour_gets_the_memory_that_http_clients_hold(kind, transport, tmp_path):
+    certs = Certificates(tmp_path)
+    args = ["--admin-tls", "yes", *certs.args(certs.make("node", "IP:127.0.0.1"))] if transport == "tls" else []
+    with start_small(*args) as node, contextlib.ExitStack() as closing:
+        node.admin = Admin(node.admin.port, tls=certs.context() if args else None)
+        modest, neighbour = tenant_with_user(node, "BYTES", "8mb").client(), Workspace(node, "BYTES", "120mb").client()
+        hoard(node, closing, kind)
+        assert len(store(neighbour, 112)) == 0
+        assert_operator_is_served(node)
+        assert modest.call("PING") == b"PONG"
+        hoard(node, closing, kind)
+        assert_operator_is_served(node)
+        assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", ["uploads", "unread replies"])
+def test_a_workspace_without_a_quota_gives_back_too(kind):
+    with start_small() as node, contextlib.ExitStack() as closing:
+        tenant_with_user(node)
+        neighbour = Workspace(node, "BYTES", "120mb").client()
+        hoard(node, closing, kind)
+        assert len(store(neighbour, 112)) == 0
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", ["uploads", "idle connections", "idle WebSockets"])
+def test_a_replica_does_not_wait_for_http_clients(kind):
+    with start_small() as node, start_small("--replicaof", "127.0.0.1", node.port) as replica, contextlib.ExitStack() as closing:
+        tenant = tenant_with_user(node, "BYTES", "8mb")
+        until(lambda: replica.client().call_raw("DBSIZE") == b":1\r\n")
+        replica.client().call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        hoard(replica, closing, kind)
+        neighbour = Workspace(node, "BYTES", "120mb")
+        assert len(store(neighbour.client(), 110)) == 0
+        until(lambda: neighbour.info(replica)["keys"] == 110 * 128)
+        assert "has no memory left" not in replica.log_tail() and peak_bytes(replica) < LIMIT
+
+
+@pytest.mark.full
+def test_last_replies_that_nobody_reads_delay_a_neighbour_only_briefly():
+    with start_small() as node, contextlib.ExitStack() as closing:
+        tenant_with_user(node, "BYTES", "8mb")
+        neighbour = Workspace(node, "BYTES", "120mb").client()
+        for _ in range(120):
+            send(node, closing, post("batch", {"commands": [["GETRANGE", "large", 0, 100_000], ["BLPOP", "none", 0]]}))
+        let_pass(2.1, "memory counts as lasting after two whole seconds")
+        store(neighbour, 112)
+        let_pass(2, "the clients get a second to begin reading")
+        assert len(store(neighbour, 112)) == 0
+
+
+def response_of(client):
+    response = http.client.HTTPResponse(client)
+    response.begin()
+    return response
+
+
+def test_idle_connections_keep_next_to_nothing():
+    with start_small() as node, contextlib.ExitStack() as closing:
+        admin, request = tenant_with_user(node, "BYTES", "8mb").admin, post("command", {"command": ["EXISTS", "x" * 1000]})
+        before, clients = resident(admin), [send(node, closing, b"") for _ in range(160)]
+        for client in clients * 2:
+            client.sendall(request)
+            assert json.load(response_of(client)) == {"reply": 0}
+        assert resident(admin) - before < 3 << 20
+
+
+def test_a_batch_that_is_cut_short_delivers_what_it_has_popped():
+    with start_small() as node, contextlib.ExitStack() as closing:
+        c, neighbour = tenant_with_user(node, "BYTES", "16mb").client(), Workspace(node, "BYTES", "120mb").client()
+        c.call("RPUSH", "jobs", *["x" * 10_000] * 100)
+        client = send(node, closing, post("batch", {"commands": [["LPOP", "jobs", 100], ["BLPOP", "none", 20], ["PING"]]}))
+        until(lambda: c.call("LLEN", "jobs") == 0)
+        hoard(node, closing, "uploads")
+        with ThreadPoolExecutor() as pool:
+            pool.submit(store, neighbour, 112)
+            response, body = response_of(client), b""
+            while piece := response.read(16_384):
+                body += piece
+                let_pass(0.03, "the client reads slowly")
+        assert response.status == 502 and len(json.loads(body)["replies"][0]) == 100
