@@ -8,12 +8,12 @@
  * served nor read, and is closed after client-write-timeout-ms. */
 #include "node/core/conn_memory.h"
 
-#include <stdio.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
 #include "node/core/worker.h"
 #include "shard/base/account.h"
+#include "shard/base/cgroup.h"
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
@@ -29,46 +29,10 @@ static void lower(uint64_t *most, uint64_t to)
     if (to < *most) *most = to;
 }
 
-/* Applies the limit in a cgroup file. "max" or a huge number means no limit. */
-static void read_limit(uint64_t *most, const char *path)
-{
-    unsigned long long bytes;
-    FILE *f = fopen(path, "r");
-    if (f == NULL) return;
-    if (fscanf(f, "%llu", &bytes) == 1) lower(most, bytes);
-    (void)fclose(f);
-}
-
 static void rlimit(uint64_t *most, unsigned of)
 {
     struct rlimit l;
     if (getrlimit(of, &l) == 0 && l.rlim_cur != RLIM_INFINITY) lower(most, l.rlim_cur);
-}
-
-/* Applies the limits of the process's cgroup and of all its ancestors, since systemd's MemoryMax
- * is not at the root. Modifies `path`. */
-static void read_cgroup(uint64_t *most, const char *mount, char *path, const char *file)
-{
-    char name[512];
-    for (char *end = path + strlen(path); end != NULL; end = strrchr(path, '/')) {
-        *end = 0;
-        if (snprintf(name, sizeof name, "%s%s/%s", mount, path, file) < (int)sizeof name)
-            read_limit(most, name);
-    }
-}
-
-static void read_cgroups(uint64_t *most)
-{
-    char line[400], *path;
-    FILE *f = fopen("/proc/self/cgroup", "re");
-    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
-        line[strcspn(line, "\n")] = 0;
-        if (strncmp(line, "0::", 3) == 0)
-            read_cgroup(most, "/sys/fs/cgroup", line + 3, "memory.max");
-        if ((path = strstr(line, ":memory:")) != NULL)
-            read_cgroup(most, "/sys/fs/cgroup/memory", path + 8, "memory.limit_in_bytes");
-    }
-    if (f != NULL) (void)fclose(f);
 }
 
 uint64_t machine_memory_bytes(void)
@@ -79,7 +43,7 @@ uint64_t machine_memory_bytes(void)
 static uint64_t read_memory_bytes(void)
 {
     uint64_t most = machine_memory_bytes();
-    read_cgroups(&most);
+    lower(&most, cgroup_memory_limit());
     rlimit(&most, RLIMIT_AS);
     rlimit(&most, RLIMIT_DATA);
     return most;
@@ -194,10 +158,12 @@ void conn_pace(struct conn *c)
 
 size_t conn__charge_socket(struct conn *c)
 {
-    bool counts = (c->flags & CONN_RECV_PAUSED) && pays_for_socket(c);
-    size_t bytes = counts ? sock_unread_bytes(c->stream.fd) : 0;
-    account_set_charge(&c->in_socket, c->unread.tenant, bytes);
-    return bytes;
+    uint32_t stuck = c->flags & (CONN_RECV_PAUSED | CONN_SENDING);
+    if (stuck != 0 && !pays_for_socket(c)) stuck = 0;
+    size_t input = (stuck & CONN_RECV_PAUSED) ? sock_unread_bytes(c->stream.fd) : 0,
+           output = (stuck & CONN_SENDING) ? sock_unreceived_bytes(c->stream.fd) : 0;
+    account_set_charge(&c->in_socket, c->unread.tenant, input + output);
+    return input;
 }
 
 bool conn_may_drain_writes(const struct conn *c)

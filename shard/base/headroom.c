@@ -6,6 +6,7 @@
 #include <sys/resource.h>
 
 #include "shard/base/budget.h"
+#include "shard/base/cgroup.h"
 #include "shard/base/mem_priv.h"
 #include "shard/base/minmax.h"
 
@@ -14,6 +15,7 @@
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
 #define UNASKED_BYTES (512u << 10)
 #define WATCH_NS UINT64_C(4000000)
+#define KERNEL_WATCH_NS UINT64_C(40000000)
 #define ELEMENT_PART 32u /* Three copies of an element must fit beside a full node's data. */
 #define LAST_PART 64u    /* No write may take this part of the limit. */
 
@@ -21,7 +23,8 @@ _Atomic uint64_t headroom_has_ceiling;
 static _Atomic uint64_t gap = PTRDIFF_MAX;
 static _Atomic uint64_t granted, live_at_look, waste, watched_ns;
 static _Atomic int64_t left_at_look = INT64_MAX;
-static _Atomic bool counts_mappings;
+static _Atomic uint64_t kernel_bytes, kernel_watched_ns;
+static _Atomic bool counts_mappings, is_in_cgroup;
 
 static uint64_t minus(uint64_t a, uint64_t b)
 {
@@ -64,15 +67,18 @@ static void look(void)
         pages.resident -= pages.of_files;
     }
     memory_budget.process_bytes = limit;
-    waste = minus(pages.resident, live);
+    uint64_t kernel = kernel_bytes;
+    waste = minus(pages.resident, live) + kernel;
     live_at_look = live;
     left_at_look = granted == 0 ? INT64_MAX : (int64_t)usable_bytes() - (int64_t)(live + waste);
-    gap = granted == 0 ? PTRDIFF_MAX : minus(limit - limit / LAST_PART, pages.resident);
+    gap = granted == 0 ? PTRDIFF_MAX : minus(limit - limit / LAST_PART, pages.resident + kernel);
 }
 
 void headroom_set_limit(uint64_t granted_bytes)
 {
     granted = granted_bytes;
+    is_in_cgroup = granted_bytes == cgroup_memory_limit();
+    kernel_bytes = is_in_cgroup ? cgroup_kernel_bytes() : 0;
     look();
 }
 
@@ -99,7 +105,7 @@ uint64_t headroom_left(void)
 uint64_t headroom_measure_waste(void)
 {
     look();
-    return waste;
+    return minus(waste, kernel_bytes);
 }
 
 bool headroom_has(size_t more)
@@ -163,6 +169,10 @@ void headroom_watch(uint64_t now_ns)
     if (granted == 0 || now_ns < watched_ns + WATCH_NS) return;
     watched_ns = now_ns;
     if (headroom_left() >= 2 * headroom_reserve()) return;
+    if (is_in_cgroup && now_ns >= kernel_watched_ns + KERNEL_WATCH_NS) {
+        kernel_watched_ns = now_ns;
+        kernel_bytes = cgroup_kernel_bytes();
+    }
     look();
     /* This gives freed pages back to the kernel before the process counts as short. */
     if (!headroom_is_short(headroom_for_workspaces())) return;

@@ -40,8 +40,12 @@ def peak_bytes(server):
     return (peak - of_files) << 10
 
 
-def mock_limit(server, limit_bytes):
-    """Changes the limit that a server from in_container() believes in."""
+def mock_file(server, name, text):
+    """Writes one of the cgroup files that a server from in_container() sees."""
     assert "mock /sys/fs/cgroup tmpfs" in Path(f"/proc/{server.pid}/mounts").read_text("utf-8")
+    Path(f"/proc/{server.pid}/root/sys/fs/cgroup/{name}").write_text(text, "ascii")
+
+
+def mock_limit(server, limit_bytes):
     for name in ("memory.max", "memory/memory.limit_in_bytes"):
-        Path(f"/proc/{server.pid}/root/sys/fs/cgroup/{name}").write_text(f"{limit_bytes}\n", "ascii")
+        mock_file(server, name, f"{limit_bytes}\n")
