@@ -47,6 +47,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     struct holding {                                /* See node/access/workspace/reclaim.c. */
         _Atomic int64_t before[2];   /* Its working memory at the last two whole seconds. */
         _Atomic int64_t seats, work; /* What it has yet to give back. */
+        atomic_bool is_overdue;      /* It holds too much, even if not yet for long. */
         atomic_bool is_reclaimed;    /* Its working memory is being taken back. */
         _Atomic int64_t kept;        /* How much of that it may keep. */
         _Atomic uint32_t rounds;     /* Counts the slices of its caches that were freed. */

@@ -17,7 +17,8 @@
 
 #define ERR_ACCOUNT                                                                                \
     "OOM the request is too large for this workspace, beside its subscriptions, watched keys and " \
-    "unread replies. Send less at once, or have its quota raised with WS QUOTA id BYTES n"
+    "unread replies. Send less at once, or have its quota raised with WS QUOTA id BYTES n. "       \
+    "If the request is far below the quota, the node needs more memory"
 
 /* A workspace's limit for working memory is its quota, or this if that is more. */
 #define ACCOUNT_LIMIT_MIN_BYTES (16u << 20)

@@ -50,9 +50,10 @@ extern struct budget {
      * toward maxmemory (exec/evict.c). */
     _Atomic uint64_t resting_work;
     _Atomic uint64_t refusals;
-    _Atomic bool
-        is_overdue; /* A workspace holds working memory that the node is about to take back. */
+    /* A workspace holds working memory that the node is about to take back. */
+    _Atomic bool is_overdue;
 } memory_budget;
+#define OVERDUE_WAIT_MS 5000u /* How long writes wait for that. It takes up to four seconds. */
 
 /* ---- The memory of one piece of work. A zeroed struct holds nothing and belongs to no
  * workspace. */

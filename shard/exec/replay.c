@@ -295,7 +295,6 @@ bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u, boo
 
 #define FREEING_PART 64u
 #define FREEING_WAIT_MS 3000u /* A cursor can keep a dropped index for much longer. */
-#define OVERDUE_WAIT_MS 5000u /* A workspace has up to three seconds to give working memory back. */
 
 static uint64_t longest_wait_ms(const struct shard *s)
 {

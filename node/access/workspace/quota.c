@@ -253,6 +253,14 @@ static bool is_within_share(struct workspace_totals *t)
     return true;
 }
 
+/* The margin is for the writes that are on their way to other shards. */
+bool workspace__nears_refusal(struct workspace_totals *t)
+{
+    int64_t taken = headroom_is_tight() ? taken_by(t) : 0;
+    return taken > (int64_t)(headroom_gap() / 32) &&
+           taken + (int64_t)headroom_reserve() / 4 > headroom_for_workspaces();
+}
+
 static bool fits_process(const struct workspace *ws, struct reply *reply)
 {
     if (likely(is_within_share(ws->totals))) return true;

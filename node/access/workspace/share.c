@@ -17,6 +17,7 @@
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/limits.h"
 #include "shard/rt/brief.h"
 
@@ -242,6 +243,23 @@ static bool waits_on_for_memory(const struct conn *c, uint64_t now_ns)
     return account_is_exhausted(c->unread.tenant) && waits_for_memory(c, now_ns);
 }
 
+/* A write is not refused for memory that is being taken back from other workspaces. */
+static bool waits_for_others(const struct conn *c, const struct workspace *ws, uint64_t now_ns)
+{
+    struct binding *b = workspace__binding(c);
+    if (likely(!memory_budget.is_overdue)) b->crowded_ns = 0;
+    if (likely(!memory_budget.is_overdue) || !b->stores || ws->totals->holding.is_overdue ||
+        !workspace__nears_refusal(ws->totals))
+        return false;
+    if (b->crowded_ns == 0) b->crowded_ns = now_ns;
+    return now_ns < b->crowded_ns + OVERDUE_WAIT_MS * UINT64_C(1000000);
+}
+
+static bool must_wait(const struct conn *c, const struct workspace *ws, uint64_t now_ns)
+{
+    return is_in_debt(ws, now_ns) || waits_for_others(c, ws, now_ns);
+}
+
 static bool is_within_turn(const struct shard *s, struct workspace *ws)
 {
     if (ws->pass != s->reactor.turns) {
@@ -262,7 +280,7 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
     note_request(ws->totals, r->mono_ns);
     /* A request that has arrived is charged for its transfer before it runs, but waits only for
      * earlier charges. */
-    bool has_turn = !waits_for_memory(c, r->mono_ns) && !is_in_debt(ws, r->mono_ns) &&
+    bool has_turn = !waits_for_memory(c, r->mono_ns) && !must_wait(c, ws, r->mono_ns) &&
                     is_within_turn(&w->shard, ws);
     if (has_turn) {
         charge_transfer(c, ws, r->mono_ns);
@@ -299,7 +317,7 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         if (c == NULL) continue;
         const struct workspace *ws =
             bytes < ITERATION_BYTES ? workspace_find(own->shard, workspace_scope(c)) : NULL;
-        if (bytes >= ITERATION_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns)) ||
+        if (bytes >= ITERATION_BYTES || (ws != NULL && must_wait(c, ws, r->mono_ns)) ||
             waits_on_for_memory(c, r->mono_ns)) {
             more |= bytes >= ITERATION_BYTES;
             waiting[kept++] = c;

@@ -18,6 +18,7 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t pass_ns; /* The time of that iteration. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
     uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
+    uint64_t crowded_ns;   /* Since when its writes have waited for other workspaces, or 0. */
     bool stores;           /* The request that it has sent last stores data at once. */
     bool waits_for_turn;
 };
@@ -34,6 +35,8 @@ static inline uint64_t workspace__traffic(const struct conn *c)
 /* Returns the workspace prefix of the connection whose request this worker is running, for commands
  * without keys. */
 struct bytes workspace__caller_scope(void);
+/* True if a tight process is about to refuse the writes of this workspace. */
+bool workspace__nears_refusal(struct workspace_totals *t);
 bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply);
 
 struct workspace_worker {

@@ -1,0 +1,27 @@
+"""Crowds of a tenant's connections fill memory within a moment, in the process and in the kernel."""
+from moonlib.container import mock_file, peak_bytes
+from moonlib.resp import encode
+from moonlib.together import let_pass, until_at_rest
+from moonlib.workspaces import Workspace
+from system.node.access.workspace.test_reclaim import LIMIT, MIB, start, store
+
+
+def test_what_the_kernel_takes_of_a_container_is_not_handed_out():
+    with start() as node:
+        mock_file(node, "memory.stat", f"anon {5 * MIB}\nfile {90 * MIB}\nsock {50 * MIB}\nslab_reclaimable {9 * MIB}\nslab_unreclaimable {10 * MIB}\n")
+        let_pass(1.2, "an empty node reads the file once a second")
+        c = Workspace(node, "BYTES", "120mb").client()
+        assert not store(c, 50) and store(c, 110)
+        assert peak_bytes(node) < LIMIT - 60 * MIB
+
+
+def test_a_neighbour_waits_for_memory_that_is_about_to_be_taken_back():
+    with start() as node:
+        tenant, neighbour = Workspace(node, "BYTES", "2mb"), Workspace(node, "BYTES", "120mb").client()
+        tenant.client().call("SET", "k", bytes(150_000))
+        crowd = [tenant.client() for _ in range(500)]
+        for client in crowd:
+            client.send(encode(("GET", "k")) * 3)
+        until_at_rest(node.pid)
+        assert {neighbour.call_raw("SETRANGE", key, 130_000, "x") for key in range(114 * 8)} == {b":130001\r\n"}
+        assert peak_bytes(node) < LIMIT
