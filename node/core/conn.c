@@ -551,9 +551,11 @@ void conn__hear(struct conn *c, struct bytes text)
 
 void conn__recall(struct conn *c)
 {
+    const struct bytes error = BYTES_LIT("-UNBLOCKED the connection closes\r\n");
+    if ((c->flags & CONN_DISMISSED) && !block_is_under_way(c)) (void)block_let_go(c, error);
     if (!conn_traits(c).blocks_elsewhere) return;
     FOR_MODULES(p, conn_unblock)
-    (void)p->conn_unblock(c, BYTES_LIT("-UNBLOCKED the connection closes\r\n"));
+    (void)p->conn_unblock(c, error);
 }
 
 /* After EOF, the requests already received still run and are answered, as in Redis. Then the

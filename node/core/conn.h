@@ -341,7 +341,7 @@ void conn__settle(struct conn *c);
 void conn__throttle(struct conn *c);
 /* After EOF from the client: closes c once none of its requests is left to run. */
 void conn__close_if_drained(struct conn *c);
-/* For a connection that is to close: makes other nodes end its request if that blocks there. */
+/* For a connection that is to close: ends its request if that blocks on other nodes, or anywhere if c is dismissed. */
 void conn__recall(struct conn *c);
 /* Like buf_try_room() for one of c's buffers. c's workspace pays for it. */
 MUST_CHECK bool conn__try_room(const struct conn *c, struct buf *b, size_t more);

@@ -3,13 +3,11 @@
 
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
-#include "node/requests/dispatch/block.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
 
 #define LAST_REPLY_MS 10000 /* A dismissed connection waits so long for a request to end. */
-#define ERR_DISMISSED "-UNBLOCKED the connection closes, because the node needs its memory\r\n"
 
 static int64_t idle_ms_of(const struct conn *c)
 {
@@ -44,7 +42,6 @@ void conn_dismiss(struct conn *c)
         if (!is_delivering(c)) c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
         conn_close_after_reply(c);
     }
-    if (!block_is_under_way(c)) (void)block_let_go(c, BYTES_LIT(ERR_DISMISSED));
     conn__recall(c);
     if (!awaits_replies(c)) conn_close_now(c);
 }
