@@ -9,6 +9,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/cmd/stream_args.h"
+#include "shard/db/cold.h"
 #include "shard/exec/images.h"
 #include "shard/exec/log_stream.h"
 #include "shard/exec/long_names.h"
@@ -96,14 +97,60 @@ void queue_delete_dead(struct exec *x, struct bytes key)
     exec_delete(x, &c, NOTIFY_GENERIC, "del");
 }
 
-/* ---- Moving messages to the stream. */
+/* ---- Reading the stream from disk. */
 
-bool queue_dead_may_load(const struct shard *s, const struct db_key *dead)
+/* Returns false if the message must wait for room in its workspace. The stream is then neither read nor
+ * touched, so that it stays on disk or returns there. */
+static bool may_grow(const struct shard *s, const struct record *stream, const struct message *m)
 {
-    if (likely(!workspace_is_overloaded(s, scope_of(dead->name)))) return true;
-    const struct record *r = db_peek(s->ks, dead);
-    return r == NULL || !record_is_cold(r);
+    if (!record_is_cold(stream)) return workspace_may_grow_value(s, stream, m->len);
+    struct bytes scope = scope_of(record_key(stream));
+    size_t room = workspace_room_to_load(s, stream, m->len);
+    return room > 0 ? workspace_keys_may_exceed(s, scope, (int64_t)room)
+                    : !workspace_is_overloaded(s, scope);
 }
+
+/* Streams that need room take turns, or they would all be read for the same room, and none could grow.
+ * A turn is the time at which it lapses, above some bits of the key's hash. Each poll renews it. */
+#define TURN_MS 100u
+#define TURN_KEYS (UINT64_C(1) << 20)
+
+static bool is_turn_of(uint64_t turn, const struct db_key *dead)
+{
+    return turn % TURN_KEYS == dead->hash % TURN_KEYS;
+}
+
+static bool take_turn(const struct shard *s, struct workspace_totals *t, const struct db_key *dead)
+{
+    uint64_t turn = t->dead_letters_turn, now_ms = s->reactor.mono_ns / 1000000;
+    return (is_turn_of(turn, dead) || turn / TURN_KEYS <= now_ms) &&
+           atomic_compare_exchange_strong(&t->dead_letters_turn, &turn,
+                                          (now_ms + TURN_MS) * TURN_KEYS + dead->hash % TURN_KEYS);
+}
+
+static void end_turn(struct workspace_totals *t, const struct db_key *dead)
+{
+    uint64_t turn = t->dead_letters_turn;
+    if (is_turn_of(turn, dead))
+        (void)atomic_compare_exchange_strong(&t->dead_letters_turn, &turn, 0);
+}
+
+bool queue_dead_awaits_read(const struct shard *s, const struct db_key *dead,
+                            const struct message *m)
+{
+    const struct record *r = db_peek(s->ks, dead);
+    if (r == NULL || !may_grow(s, r, m)) return false;
+    const struct workspace *ws = workspace_find(s, scope_of(dead->name));
+    if (ws != NULL && ws->totals->quota > 0) {
+        if (!record_is_cold(r))
+            end_turn(ws->totals, dead);
+        else if (workspace_room_to_load(s, r, m->len) > 0 && !take_turn(s, ws->totals, dead))
+            return true;
+    }
+    return !db_prefetch_value(s->ks, dead);
+}
+
+/* ---- Moving messages to the stream. */
 
 /* Appends a message to the dead-letter stream. The entry gets the message's id, unless the stream's
  * last id is already past it. The caller frees `room`, because a command's scratch memory would keep
@@ -120,7 +167,8 @@ static bool append(struct exec *x, struct db_key dead, const struct message *m, 
     if (exec_peek_type(x, &dead) == VALUE_NONE &&
         !workspace_keys_may_exceed(x->shard, scope_of(dead.name), (int64_t)dead.name.len))
         return false;
-    if (!queue_dead_may_load(x->shard, &dead)) return false;
+    const struct record *stored = db_peek(x->shard->ks, &dead);
+    if (stored != NULL && !may_grow(x->shard, stored, m)) return false;
     struct change c;
     exec_open_at(x, dead, &c);
     if (c.e.record == NULL) c.e.record = stream_try_new(dead.name, -1);

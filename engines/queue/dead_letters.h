@@ -15,8 +15,9 @@ const char *queue_dead_refusal(struct exec *x, struct bytes key);
 MUST_CHECK bool queue_dead_are_here(struct exec *x, struct bytes key);
 /* Returns false after an error reply if history has no room for a copy of the dead letters. */
 MUST_CHECK bool queue_dead_may_change(struct exec *x, struct bytes key);
-/* Returns false if the stream is on disk, and its workspace has loaded too much. Dead letters then wait. */
-bool queue_dead_may_load(const struct shard *s, const struct db_key *dead);
+/* Returns true, and has the stream read, if it is on disk and could take the message. Ask again every few milliseconds. */
+bool queue_dead_awaits_read(const struct shard *s, const struct db_key *dead,
+                            const struct message *m);
 uint64_t queue_dead_count(struct exec *x, struct bytes key);
 /* Moves up to `max` messages without a reply, and returns true if any moved. No key may be open.
  * Messages that cannot move now stay in the queue. */

@@ -6,6 +6,7 @@
 #include "shard/base/minmax.h"
 #include "shard/exec/evict.h"
 #include "shard/resp/reply.h"
+#include "shard/types/cold.h"
 
 #define CREDIT_PARTS 64
 #define CREDIT_BYTES_MAX (256 << 10)
@@ -137,10 +138,20 @@ bool workspace_is_overloaded(const struct shard *s, struct bytes scope)
     return ws != NULL && ws->totals->surplus > 0 && !workspace_keys_may_exceed(s, scope, 0);
 }
 
+static bool may_outgrow_offloading(const struct shard *s, size_t loaded_bytes, size_t more)
+{
+    return loaded_bytes + 2 * (more + CREDIT_BYTES_MAX) > shard_offloaded_bytes_max(s);
+}
+
 bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes)
 {
     return !workspace_is_overloaded(s, scope_of(record_key(r))) ||
-           value_bytes(r) + 2 * (bytes + CREDIT_BYTES_MAX) <= shard_offloaded_bytes_max(s);
+           !may_outgrow_offloading(s, value_bytes(r), bytes);
+}
+
+size_t workspace_room_to_load(const struct shard *s, const struct record *r, size_t bytes)
+{
+    return may_outgrow_offloading(s, cold_loaded_bytes(r), bytes) ? cold_loaded_bytes(r) : 0;
 }
 
 /* HEXPIRE shrinks a hash in time, but first adds a table of times. */

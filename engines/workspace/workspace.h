@@ -60,6 +60,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
     _Atomic int64_t credit_base; /* See workspace_has_credit(). It is 0 while it is unknown. */
+    _Atomic uint64_t dead_letters_turn; /* See engines/queue/dead_letters.c. */
     /* All that it has ever freed where compaction cannot close the holes. */
     _Atomic int64_t stranded_bytes;
     struct holes {                      /* See holes.c. */
@@ -196,6 +197,8 @@ bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 /* Returns false if a write that is not refused at a full quota must wait all the same: its `bytes` could
  * make a loaded value too large to return to disk, and the workspace is overloaded. */
 bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes);
+/* For a value on disk: the room that its workspace needs for workspace_may_grow_value() to hold once it is loaded, or 0. */
+size_t workspace_room_to_load(const struct shard *s, const struct record *r, size_t bytes);
 /* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
 bool workspace_runs_when_full(const struct cmd_spec *spec);
 /* Returns what the workspaces may still store below maxmemory. `except` may be NULL. */

@@ -9,7 +9,6 @@
 #include "node/data/site/site.h"
 #include "node/requests/queue/trigger.h"
 #include "shard/base/compact.h"
-#include "shard/db/cold.h"
 #include "shard/exec/images.h"
 
 /* Retry delay while the queue may not be changed, or its trigger is still running. */
@@ -138,8 +137,7 @@ static bool awaits_dead_letters(struct shard *s, const struct queue *q, const st
     struct arena_mark mark = arena_mark(&s->scratch);
     struct exec x = {.key = *key, .scratch = &s->scratch};
     struct db_key dead;
-    bool awaits = queue_dead_key(&x, key->name, &dead) && queue_dead_may_load(s, &dead) &&
-                  !db_prefetch_value(s->ks, &dead);
+    bool awaits = queue_dead_key(&x, key->name, &dead) && queue_dead_awaits_read(s, &dead, m);
     arena_rewind(&s->scratch, mark);
     return awaits;
 }

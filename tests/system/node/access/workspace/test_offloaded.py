@@ -265,23 +265,47 @@ def fill_stream(c, key):
             c.call("XADD", key, "*", "a", "x" * size)
 
 
+def add_queues_with_full_streams(tenant, keys):
+    with tenant.client() as c:
+        fill_stream(c, "first")
+        for i, key in enumerate(keys):
+            c.pipeline([("COPY", "first", key), ("MQ", "CREATE", f"{{{i}}}", "MAXDELIVERY", 1, "LEASE", 1), ("MQ", "PUSH", f"{{{i}}}", "a", "x" * 30_000)])
+            chill(tenant.admin, tenant.prefix + key.encode())
+
+
+@pytest.mark.parametrize("placement", [(), ("SPREAD",)], ids=["one shard", "spread"])
+def test_dead_letters_read_only_the_streams_that_can_take_them(placement):
+    keys = [f"{{{i}}}::mq:dlq" for i in range(30)]
+    with start_small() as node:
+        tenant = Workspace(node, *placement, "BYTES", "4mb")
+        add_queues_with_full_streams(tenant, keys)
+        c, loads = tenant.client(), count(tenant.admin, "loads")
+
+        def moved():
+            return sum(c.call("MEMORY", "USAGE", f"{{{i}}}") < 30_000 for i in range(len(keys)))
+
+        c.pipeline([("MULTI",), *[("MQ", "POP", f"{{{i}}}") for i in range(len(keys))], ("EXEC",)])
+        until(moved)
+        let_pass(1.5, "a stream that was read in vain would be offloaded and read again")
+        until(lambda: count(tenant.admin, "loads") - loads == moved(), tell=lambda: (count(tenant.admin, "loads") - loads, moved()))
+        assert moved() < len(keys)
+        tenant.quota("BYTES", "40mb")
+        until(lambda: moved() == len(keys), tell=moved)
+
+
 @pytest.mark.parametrize("writer", ["consumer", "dead letter"])
 def test_small_writes_make_few_streams_too_large_to_offload(writer):
     quota, keys = 4 << 20, [f"{{{i}}}::mq:dlq" for i in range(30)]
     with start_small() as node:
         tenant = Workspace(node, "BYTES", quota)
         c = tenant.client()
-        fill_stream(c, "first")
-        for i, key in enumerate(keys):
-            c.pipeline([("COPY", "first", key), ("MQ", "CREATE", f"{{{i}}}", "MAXDELIVERY", 1, "LEASE", 1), ("MQ", "PUSH", f"{{{i}}}", "a", "x" * 30_000)])
-            chill(tenant.admin, tenant.prefix + key.encode())
+        add_queues_with_full_streams(tenant, keys)
         for i, key in enumerate(keys):
             c.call_raw(*("XREADGROUP", "GROUP", "g", "c", "COUNT", 20, "STREAMS", key, ">") if writer == "consumer" else ("MQ", "POP", f"{{{i}}}"))
         let_pass(0.5, "the leases end")
         sizes = [tenant.admin.call("MEMORY", "USAGE", tenant.prefix + key.encode(), "SAMPLES", 0) for key in keys]
         assert sum(size for size in sizes if size > LARGEST) < quota * 5 // 4 + (8 << 20)
-        kept_loaded = 3 * LARGEST if writer == "dead letter" else 0  # Waiting dead letters keep the streams that one shard has read ahead.
-        until(lambda: tenant.info()["bytes"] < quota * 5 // 4 + (10 << 20) + kept_loaded, tell=tenant.info)
+        until(lambda: tenant.info()["bytes"] < quota * 5 // 4 + (10 << 20), tell=tenant.info)
         assert tenant.info()["bytes"] > quota
 
 
