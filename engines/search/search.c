@@ -247,9 +247,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
     /* Another shard may have read the saved postings of this key. */
     if (unlikely(e->loads)) segments_notice(e, NOTICE_IN_CHANGE);
     bool defers = is_piece(e, c);
-    const struct covered *by = coverage_find(&e->coverage, c->key);
-    if (by != NULL) workspace_note_document(engine_shard(e->host), c);
-    for (; by != NULL; by = by->next) {
+    for (const struct covered *by = coverage_find(&e->coverage, c->key); by != NULL;
+         by = by->next) {
         struct index *ix = by->index;
         if (unlikely(room_is_suspended(ix))) {
             room_note_change(ix, c);
@@ -394,6 +393,8 @@ void search_entered(struct engine_state *e, struct index *ix, bool scans)
 void search_left(struct engine_state *e, const struct index *ix)
 {
     if (e->saving.ix == ix) words_stop_saving(e);
+    if (e->compacting.ix == ix)
+        e->compacting = (struct compacting){.passed = e->compacting.passed + 1};
     stat_set(&e->indexes_count, stat_get(&e->indexes_count) - 1);
     stat_set(&e->docs_count, stat_get(&e->docs_count) - ix->counted_docs);
     if (e->indexes == NULL) search_dialects_used = 0;
@@ -944,6 +945,7 @@ const struct engine search_engine = {
     .save = save_some,
     .clear = catalog_clear,
     .work = work,
+    .compact = search_compact,
     .answer = search__answer,
     .answers_borrowed = true,
     .plan_new = plan_new,

@@ -2,6 +2,7 @@
 #ifndef MOON_SEARCH_SEARCH_H
 #define MOON_SEARCH_SEARCH_H
 
+#include "engines/search/field/lap.h"
 #include "engines/search/index/coverage.h"
 #include "engines/search/index/saved.h"
 #include "engines/search/settings.h"
@@ -47,6 +48,12 @@ struct graphs { /* The state of graphs.c. */
     struct timer tick;
 };
 
+struct compacting {   /* The state of compact.c. */
+    struct index *ix; /* If it is NULL, the lap goes on after the first `passed` indexes. */
+    uint32_t passed, piece;
+    struct lap lap;
+};
+
 struct engine_state {
     struct engine_host *host;
     struct index *indexes; /* In the order of their creation. */
@@ -58,6 +65,7 @@ struct engine_state {
     struct view *views; /* The AS_OF views (past.h). */
     struct graphs graphs;
     struct words_saving saving;
+    struct compacting compacting;
     _Atomic bool builds, wants_checkpoint; /* For search_wants_checkpoint(). */
     bool loads;                            /* The node is loading its data (loading.h). */
     /* The number of saved segments that segments_notice() has seen. */
@@ -124,6 +132,9 @@ void graphs_work(struct engine_state *e);   /* Call this before the indexes' own
 void graphs_forget(struct engine_state *e); /* Drops the saved links that have arrived. */
 void graphs_end_loading(struct engine_state *e);
 void graphs_close(struct engine_state *e);
+
+/* ---- compact.c */
+bool search_compact(struct engine_state *e); /* The engine's `compact` hook. */
 
 /* ---- search.c */
 /* These report that an index was added to or removed from the catalog. With `scans`, background

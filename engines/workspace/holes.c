@@ -3,8 +3,7 @@
  *
  * A sample is taken each time that the workspace has grown or shrunk by a megabyte. It is blamed for
  * what it has lost, as long as the node's waste stays that much higher than before. Compaction keeps up
- * with steady turnover, except in search indexes, which it never moves. A new document fills the holes
- * of an old one of its size, so there a workspace is also blamed for what it has lost of each size. */
+ * with steady turnover. */
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
@@ -30,49 +29,18 @@ static bool is_a_sample(int64_t change)
     return change >= SAMPLE_BYTES || change <= -SAMPLE_BYTES;
 }
 
-/* Returns about how much the workspace's indexes take for so many bytes of documents. */
-static int64_t in_indexes(const struct workspace_totals *t, int64_t bytes)
-{
-    int64_t indexes = t->index_bytes, keys = t->bytes - t->history_bytes - indexes;
-    return (int64_t)((double)bytes * (double)indexes / (double)max_i64(keys, SAMPLE_BYTES));
-}
-
 void workspace__sample_holes(struct workspace_totals *t)
 {
     struct holes *h = &t->holes;
     int64_t used = t->bytes, was = atomic_load_explicit(&h->used, memory_order_relaxed);
-    if (likely(!is_a_sample(used - was) && !is_a_sample(h->vacated)) || t->quota == 0 ||
+    if (likely(!is_a_sample(used - was)) || t->quota == 0 ||
         !atomic_compare_exchange_strong(&h->used, &was, used))
         return;
     int64_t stranded = t->stranded_bytes;
     stranded -= atomic_exchange(&h->stranded, stranded);
     int64_t lost = max_i64(min_i64(was - used, stranded), 0);
-    int64_t vacated = in_indexes(t, atomic_exchange(&h->vacated, 0));
-    int64_t freed = vacated >= 0 ? max_i64(lost, vacated) : lost + vacated;
-    if (freed > 0 || h->bytes > 0) (void)settle(h);
-    h->bytes += max_i64(freed, -h->bytes);
-}
-
-/* There are four sizes for each doubling from 64 bytes on, like the allocator's. */
-static uint64_t size_of_document(uint64_t bytes)
-{
-    if (bytes < 64) return 0;
-    int top = 63 - __builtin_clzll(bytes);
-    return min_u64((uint64_t)(top - 6) * 4 + (bytes >> (top - 2) & 3), DOCUMENT_SIZES - 1);
-}
-
-void workspace_note_document(const struct shard *s, const struct engine_change *c)
-{
-    struct bytes scope = scope_of(c->key->name);
-    if (scope.len == 0 || c->bytes == c->bytes_before) return;
-    const struct workspace *ws = workspace_find(s, scope);
-    if (ws == NULL || ws->totals->quota == 0) return;
-    struct holes *h = &ws->totals->holes;
-    h->vacant[size_of_document(c->bytes_before)] += (int64_t)c->bytes_before;
-    _Atomic int64_t *vacant = &h->vacant[size_of_document(c->bytes)];
-    int64_t filled = min_i64(*vacant, (int64_t)c->bytes);
-    *vacant -= filled;
-    h->vacated += (int64_t)c->bytes_before - filled;
+    if (lost > 0 || h->bytes > 0) (void)settle(h);
+    h->bytes += lost;
 }
 
 static bool outgrows_quota(const struct workspace_totals *t, int64_t holes)

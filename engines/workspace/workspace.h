@@ -15,8 +15,6 @@
 #define WORKSPACE_BAD_ID                                                                           \
     "ERR invalid workspace ID format: give the ID as WS CREATE or WS LIST shows it"
 
-#define DOCUMENT_SIZES 64u
-
 enum workspace_quota { QUOTA_KEYS, QUOTA_BYTES, QUOTA_OPS, QUOTAS };
 
 struct workspace_definition {
@@ -66,9 +64,6 @@ struct workspace_totals { /* All shards of the node share these totals. */
     struct holes {                      /* See holes.c. */
         _Atomic int64_t bytes, others;  /* The node's waste: its own, and what was there before. */
         _Atomic int64_t used, stranded; /* Its counts at the last sample. */
-        /* By size: the bytes of its indexed documents that have gone, and that none has replaced. */
-        _Atomic int64_t vacant[DOCUMENT_SIZES];
-        _Atomic int64_t vacated;        /* The change of their sum since the last sample. */
         const _Atomic int64_t *freeing; /* Points to shard_shared.freeing. */
     } holes;
     struct shortage {
@@ -165,10 +160,6 @@ void workspace_count_index(const struct shard *s, struct bytes name, int64_t byt
 void workspace_totals_count_index(struct workspace_totals *t, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* Counts the keys on this shard. ws may be NULL. */
-
-/* ---- holes.c */
-/* Call it for each change of a key that a search index covers. */
-void workspace_note_document(const struct shard *s, const struct engine_change *c);
 
 /* ---- quota.c */
 struct reply;

@@ -2,6 +2,7 @@
 
 #include <string.h>
 
+#include "engines/search/field/lap.h"
 #include "shard/base/mem.h"
 
 #define BITS_CAP (DOCSET_LIST_MAX + 1)
@@ -24,6 +25,15 @@ void docset_free(struct docset *s)
             mem_free(MEM_ENGINE, s->chunks[i].list, room_bytes(&s->chunks[i]));
     mem_free(MEM_ENGINE, s->chunks, s->cap * sizeof *s->chunks);
     *s = (struct docset){0};
+}
+
+void docset_compact(struct docset *s, struct lap_step *step)
+{
+    if (step->from == 0) s->chunks = lap_move(s->chunks, s->cap * sizeof *s->chunks);
+    for (uint32_t i = step->from, end = lap_parts_end(step, s->count); i < end; i++) {
+        struct docset_chunk *c = &s->chunks[i];
+        if (c->cap > 0) c->list = mem_move(c->list, room_bytes(c));
+    }
 }
 
 /* Returns the index of the first chunk at or after `window`. The end is checked first, since most

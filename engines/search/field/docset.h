@@ -25,6 +25,8 @@ struct docset {
 };
 
 void docset_free(struct docset *s);
+struct lap_step;
+void docset_compact(struct docset *s, struct lap_step *step);
 void docset_add(struct docset *s, uint32_t doc);    /* The document may be in the set already. */
 void docset_remove(struct docset *s, uint32_t doc); /* The document need not be in the set. */
 bool docset_has(const struct docset *s, uint32_t doc);

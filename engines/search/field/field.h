@@ -7,6 +7,10 @@
 #include "shard/base/attr.h"
 #include "shard/base/bytes.h"
 
+/* The *_compact() functions do one step of compaction (lap.h), and the *_move() functions move the blocks
+ * of one document. Both may run while queries are paused. */
+struct lap;
+
 /* ---- tags */
 
 struct buf;
@@ -36,6 +40,7 @@ void tags_each(const struct tags *t, struct bytes from, bool (*each)(void *ctx, 
                void *ctx);
 uint64_t tags_count(const struct tags *t);
 uint64_t tags_name_bytes(const struct tags *t); /* The total length of all tag names. */
+bool tags_compact(struct tags *t, struct lap *lap);
 uint64_t tags_bytes(const struct tags *t);
 
 /* ---- labels: the whole value of a field, one for each document */
@@ -49,6 +54,8 @@ void labels_put(struct labels *l, uint32_t doc, struct bytes value);
 void labels_remove(struct labels *l, uint32_t doc);
 /* Returns the document's label. Its data is NULL if there is none. */
 struct bytes labels_get(const struct labels *l, uint32_t doc);
+bool labels_compact_texts(struct labels *l, struct lap *lap);
+void labels_move(struct labels *l, uint32_t doc);
 uint64_t labels_bytes(const struct labels *l);
 
 /* ---- Numbers. A document may have several: a range query matches any of them, and everything else
@@ -82,6 +89,7 @@ void numbers_narrow(const struct numbers *n, const struct numbers_wanted *wanted
  * The bar must not be NaN. */
 void numbers_up_to_bar(const struct numbers *n, const struct numbers_wanted *wanted, uint32_t base,
                        uint64_t *bits);
+void numbers_move(struct numbers *n, uint32_t doc);
 uint64_t numbers_bytes(const struct numbers *n);
 
 /* ---- Geographic points. */
@@ -94,6 +102,7 @@ void places_add(struct places *p, uint32_t doc, double longitude,
                 double latitude); /* Adds another position to a document. */
 void places_remove(struct places *p, uint32_t doc);
 struct leaf *places_leaf(struct places *p, double longitude, double latitude, double radius_m);
+void places_move(struct places *p, uint32_t doc);
 uint64_t places_bytes(const struct places *p);
 
 /* ---- shapes: one for each document, a POINT or a POLYGON in Well-Known Text */
@@ -112,6 +121,7 @@ void shapes_remove(struct shapes *s, uint32_t doc);
 /* The node sets *too_costly if a window takes too much work. The query must then fail. */
 struct leaf *shapes_leaf(struct shapes *s, enum shape_relation relation, struct bytes wkt,
                          bool *too_costly, const char **error_out);
+void shapes_move(struct shapes *s, uint32_t doc);
 uint64_t shapes_bytes(const struct shapes *s);
 
 /* ---- sparse vectors: blobs of pairs, a dimension (u32) and its weight (f32), little-endian */
@@ -128,6 +138,7 @@ void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was);
  * dot products in w->scores, which must be 0 on entry. Unless `bar` is NaN, documents that score no
  * more than `bar` may be left out. */
 void sparse_look(const struct sparse *s, struct bytes query, double bar, struct doc_window *w);
+bool sparse_compact(struct sparse *s, struct lap *lap);
 uint64_t sparse_bytes(const struct sparse *s);
 
 #endif

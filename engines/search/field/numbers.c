@@ -9,6 +9,7 @@
 
 #include "engines/search/field/field.h"
 #include "engines/search/field/in_range.h"
+#include "engines/search/field/lap.h"
 #include "shard/base/mem.h"
 #include "shard/ds/geo.h"
 
@@ -134,6 +135,14 @@ static void column_remove(struct column *c, uint32_t doc)
     c->pages[doc / WINDOW_DOCS] = NULL;
 }
 
+static void column_move(struct column *c, uint32_t doc)
+{
+    struct page *p = page_at(c, doc);
+    if (p == NULL || p->further == NULL) return;
+    struct further **f = &p->further[doc % WINDOW_DOCS];
+    *f = lap_move(*f, further_bytes(*f));
+}
+
 /* ---- numbers */
 
 struct numbers {
@@ -164,6 +173,11 @@ void numbers_add(struct numbers *n, uint32_t doc, double value)
 void numbers_remove(struct numbers *n, uint32_t doc)
 {
     column_remove(&n->column, doc);
+}
+
+void numbers_move(struct numbers *n, uint32_t doc)
+{
+    column_move(&n->column, doc);
 }
 
 double numbers_get(const struct numbers *n, uint32_t doc)
@@ -345,6 +359,12 @@ void places_remove(struct places *p, uint32_t doc)
 {
     column_remove(&p->longitude, doc);
     column_remove(&p->latitude, doc);
+}
+
+void places_move(struct places *p, uint32_t doc)
+{
+    column_move(&p->longitude, doc);
+    column_move(&p->latitude, doc);
 }
 
 uint64_t places_bytes(const struct places *p)

@@ -1,6 +1,7 @@
 /* engines/search/field/shapes.c: the shapes of a GEOSHAPE field by document, on the thread of their shard. A query compares each
  * shape of a window with its own, most of them only by the circles around them (geometry.c). */
 #include "engines/search/field/geometry.h"
+#include "engines/search/field/lap.h"
 #include "shard/base/mem.h"
 
 struct page {
@@ -72,6 +73,13 @@ void shapes_remove(struct shapes *s, uint32_t doc)
     mem_free(MEM_ENGINE, p, sizeof *p);
     s->pages[doc / WINDOW_DOCS] = NULL;
     s->bytes -= mem_good_size(sizeof *p);
+}
+
+void shapes_move(struct shapes *s, uint32_t doc)
+{
+    struct page *p = page_at(s, doc);
+    struct shape *shape = p == NULL ? NULL : p->at[doc % WINDOW_DOCS];
+    if (shape != NULL) p->at[doc % WINDOW_DOCS] = mem_move(shape, shape_bytes(shape));
 }
 
 bool shapes_free_some(struct shapes *s)

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "engines/search/field/field.h"
+#include "engines/search/field/lap.h"
 #include "shard/base/hash.h"
 #include "shard/ds/table.h"
 
@@ -154,6 +155,19 @@ void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was)
         table_remove(&s->lists, &pos, hash_of);
         free_list(s, l);
     }
+}
+
+static void *move_list(void *step, void *item)
+{
+    struct list *l = item;
+    (void)step;
+    l->docs = mem_move(l->docs, l->cap * sizeof *l->docs);
+    return mem_move(l, sizeof *l);
+}
+
+bool sparse_compact(struct sparse *s, struct lap *lap)
+{
+    return lap_table(lap, &s->lists, move_list, s);
 }
 
 /* ---- Queries */

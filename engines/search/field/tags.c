@@ -6,11 +6,13 @@
 #include "engines/search/field/docset.h"
 #include "engines/search/field/field.h"
 #include "engines/search/field/gathered.h"
+#include "engines/search/field/lap.h"
 #include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/base/hash.h"
 #include "shard/ds/bptree.h"
+#include "shard/ds/compact.h"
 #include "shard/ds/table.h"
 
 #define FREED_AT_ONCE 512u
@@ -33,7 +35,7 @@ struct tags {
     uint64_t bytes; /* The memory of tags and their sets. */
     uint64_t name_bytes;
     struct buf folded; /* The current value, in lower case. */
-    uint64_t changes;  /* Counts how often a tag was added or removed. */
+    uint64_t changes;  /* Counts how often a tag was added, moved or removed. */
     /* The patterns of running queries, which are notified of each change. */
     struct tags_pattern *patterns;
 };
@@ -266,6 +268,42 @@ uint64_t tags_name_bytes(const struct tags *t)
 uint64_t tags_bytes(const struct tags *t)
 {
     return sizeof *t + t->folded.cap + t->bytes + t->tree.bytes + table_bytes(&t->by_name);
+}
+
+/* ---- Compaction */
+
+/* The tree finds a moved tag's entry by comparing names, while that entry still has the old address. */
+static _Thread_local struct {
+    const void *from, *to;
+} last_move;
+
+static struct bytes name_after_move(const void *item)
+{
+    return name_of(item == last_move.from ? last_move.to : item);
+}
+
+static void *move_tag(void *lap_step, void *item)
+{
+    struct lap_step *step = lap_step;
+    struct tags *t = step->owner;
+    struct tag *tag = item;
+    docset_compact(&tag->docs, step);
+    if (step->from == 0) tag = mem_move(tag, sizeof *tag + tag->len);
+    if (tag == item) return tag;
+    last_move.from = item;
+    last_move.to = tag;
+    double score = score_of(name_of(tag));
+    bool moved = bptree_try_move(&t->tree, score, item, score, tag, name_after_move);
+    assert(moved); /* The score is unchanged, so this cannot fail. */
+    t->changes++;
+    return tag;
+}
+
+bool tags_compact(struct tags *t, struct lap *lap)
+{
+    if (lap->stage == 0) return lap_continues(lap, lap_table(lap, &t->by_name, move_tag, t), 2);
+    if (lap->at < t->tree.count) lap->at = (uint32_t)bptree_compact(&t->tree, lap->at);
+    return lap->at < t->tree.count;
 }
 
 /* ---- The query node for one tag */

@@ -1,6 +1,7 @@
 #include "engines/search/index/docs.h"
 
 #include "shard/base/clock.h"
+#include "shard/base/compact.h"
 
 static struct bytes key_of(const void *item)
 {
@@ -153,6 +154,15 @@ void docs_renumber(struct docs *d, struct doc *doc)
     if (!d->keeps_first) doc->first = doc->number;
     enter(d, doc, doc->number);
     set_live(d, doc->number, true);
+}
+
+struct doc *docs_move(struct docs *d, struct doc *doc)
+{
+    struct doc *to = mem_move(doc, doc_bytes(doc));
+    if (to == doc) return doc;
+    page_of(d, to->number)->at[to->number % WINDOW_DOCS] = to;
+    page_of(d, to->first)->at[to->first % WINDOW_DOCS] = to;
+    return to;
 }
 
 void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms)

@@ -54,6 +54,8 @@ void docs_remove(struct docs *d, struct doc *doc);
 void docs_hide(struct docs *d, struct doc *doc);
 void docs_unhide(struct docs *d, struct doc *doc, int64_t expire_ms);
 void docs_renumber(struct docs *d, struct doc *doc);
+/* Moves a document (shard/base/compact.h). The caller stores its new address in `by_key`. */
+MUST_CHECK struct doc *docs_move(struct docs *d, struct doc *doc);
 void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms);
 /* docs_at() finds a document by its current number, docs_by_first() by its first number. Both
  * return NULL if there is none. */

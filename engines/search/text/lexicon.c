@@ -7,6 +7,7 @@
 #include <endian.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 #include "shard/base/mem.h"
 
 #define LEAF_BYTES 2048u
@@ -173,6 +174,22 @@ void lexicon_remove(struct lexicon *l, struct bytes word)
     memcpy(leaf->words + leaf->used, next->words, next->used);
     leaf->used += next->used;
     remove_leaf(l, i + 1);
+}
+
+void lexicon_replace(struct lexicon *l, struct bytes word, void *item)
+{
+    struct lexicon_leaf *leaf = l->roots[leaf_of(l, word)].leaf;
+    uint32_t at = place_in(leaf, 0, word);
+    assert(at < leaf->used && bytes_equal(word_at(leaf, at), word));
+    memcpy(leaf->words + at, &item, sizeof item);
+}
+
+bool lexicon_compact(struct lexicon *l, uint32_t leaf)
+{
+    if (leaf >= l->count) return false;
+    if (leaf == 0) l->roots = mem_move(l->roots, l->cap * sizeof *l->roots);
+    l->roots[leaf].leaf = mem_move(l->roots[leaf].leaf, sizeof(struct lexicon_leaf));
+    return true;
 }
 
 void lexicon_free(struct lexicon *l)

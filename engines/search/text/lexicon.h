@@ -19,6 +19,10 @@ uint64_t lexicon_bytes(const struct lexicon *l);
 /* Adds a new word of 1 to 255 bytes. */
 void lexicon_add(struct lexicon *l, struct bytes word, void *item);
 void lexicon_remove(struct lexicon *l, struct bytes word); /* The word must be in the lexicon. */
+/* Gives a word that is in the lexicon another item. */
+void lexicon_replace(struct lexicon *l, struct bytes word, void *item);
+/* Moves the leaf of that number (shard/base/compact.h). Returns false if there is none. */
+bool lexicon_compact(struct lexicon *l, uint32_t leaf);
 
 /* A position in the lexicon. Any change invalidates it. */
 struct lexicon_cursor {

@@ -1,5 +1,6 @@
 #include "engines/search/text/postings.h"
 
+#include "engines/search/field/lap.h"
 #include "engines/search/window.h"
 #include "shard/base/assert.h"
 #include "shard/base/codec.h"
@@ -250,6 +251,16 @@ void postings_free(struct postings *p, uint64_t *bytes)
     mem_free(MEM_ENGINE, p->tail, p->tail_cap);
     *bytes -= p->blocks_cap * sizeof *p->blocks + p->tail_cap;
     *p = (struct postings){.blocks = NULL};
+}
+
+void postings_compact(struct postings *p, struct lap_step *step)
+{
+    if (step->from == 0) {
+        p->tail = lap_move(p->tail, p->tail_cap);
+        p->blocks = lap_move(p->blocks, p->blocks_cap * sizeof *p->blocks);
+    }
+    for (uint32_t i = step->from, end = lap_parts_end(step, full_blocks(p)); i < end; i++)
+        p->blocks[i].data = mem_move(p->blocks[i].data, data_bytes(&p->blocks[i]));
 }
 
 /* ---- Reading postings. */

@@ -45,6 +45,8 @@ void postings_add(struct postings *p, const struct posting *new, uint64_t *bytes
 void postings_add_many(struct postings *p, const struct posting *new, uint32_t count,
                        uint64_t *bytes);
 void postings_free(struct postings *p, uint64_t *bytes);
+struct lap_step;
+void postings_compact(struct postings *p, struct lap_step *step);
 
 /* Returns the number of blocks. The tail counts as one. */
 static inline uint32_t postings_blocks(const struct postings *p)

@@ -61,6 +61,9 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
 /* Cleans up removed documents, except in lists that a query is reading. Returns true if there is
  * more to do now. */
 bool text_work(struct text *t, uint32_t budget_us);
+/* Does one step of compaction (field/lap.h). The terms that a query is reading stay in place. */
+struct lap;
+bool text_compact(struct text *t, struct lap *lap);
 uint64_t text_bytes(const struct text *t);
 struct text_figures {
     /* The number of words and stems, and the total number of their postings. */

@@ -12,6 +12,7 @@
 #include <cmocka.h>
 
 #include "engines/search/field/docset.h"
+#include "engines/search/field/lap.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/base/rng.h"
@@ -163,6 +164,13 @@ static void lower(struct bytes raw, struct buf *out)
         buf_add_byte(out, (uint8_t)tolower(raw.data[i]));
 }
 
+/* Under ASan this moves every block. */
+static void compact(struct tags *t)
+{
+    for (struct lap lap = {.at = 0}; tags_compact(t, &lap);)
+        continue;
+}
+
 static void test_tags(void **state)
 {
     (void)state;
@@ -194,7 +202,9 @@ static void test_tags(void **state)
         }
         enum tags_how how = (enum tags_how)(round % 4);
         const char *want = wanted[rng_below(&rng, 7)];
-        take(tags_leaf(t, how, bytes_of(want)), found);
+        struct leaf *query = tags_leaf(t, how, bytes_of(want));
+        compact(t);
+        take(query, found);
         for (uint32_t i = 0; i < DOCS; i++) {
             bool in = false;
             for (uint32_t n = 0; n < 2 && has[i][0] > 0; n++)

@@ -11,6 +11,7 @@
 
 #include <cmocka.h>
 
+#include "engines/search/field/lap.h"
 #include "engines/search/text/words.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
@@ -407,6 +408,13 @@ static void ask(struct world *w, struct rng *rng)
     compare(w, &q);
 }
 
+/* Under ASan this moves every block that may move. */
+static void compact(struct text *t)
+{
+    for (struct lap lap = {.at = 0}; text_compact(t, &lap);)
+        continue;
+}
+
 static void test_random(void **state)
 {
     (void)state;
@@ -425,6 +433,8 @@ static void test_random(void **state)
                 take(w, &w->docs[rng_below(&rng, w->count)]);
             for (uint32_t i = 0; i < w->shards_count && rng_below(&rng, 2) == 0; i++)
                 text_work(w->shards[i], (uint32_t)rng_below(&rng, 50));
+            for (uint32_t i = 0; i < w->shards_count; i++)
+                compact(w->shards[i]);
             for (uint32_t i = 0; i < 12; i++)
                 ask(w, &rng);
         }
@@ -496,6 +506,7 @@ static void test_pauses(void **state)
             text_remove(t, base + i, 0,
                         i % 2 == 0 ? BYTES_LIT("even number") : BYTES_LIT("odd number"));
         text_put(t, end++, 0, BYTES_LIT("odd one out"));
+        compact(t);
         while (text_work(t, 1000)) {
         }
     }
