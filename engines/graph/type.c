@@ -99,7 +99,8 @@ static bool work(struct engine_value *v, uint32_t budget_us)
 
 static bool compact(struct engine_value **v, uint64_t at[static 2])
 {
-    if (at[0] == 0 && at[1] == 0) *v = mem_move(*v, sizeof(struct graph_value));
+    if (at[0] == 0 && at[1] == 0 && (*v)->activity == NULL)
+        *v = mem_move(*v, sizeof(struct graph_value));
     return graph_compact(&((struct graph_value *)*v)->graph, at);
 }
 
@@ -164,6 +165,7 @@ const struct engine_type graph_type = {
     .freeze = freeze,
     .work = work,
     .compact = compact,
+    .compacts_while_active = true, /* Under steady writes, a graph always awaits upkeep. */
     .committed = committed,
     .begin_dump = gtransfer_begin_dump,
     .begin_copy = gtransfer_begin_copy,

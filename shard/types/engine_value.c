@@ -223,7 +223,8 @@ static bool full_check(const void *full)
 static bool full_compact(void **full, uint64_t at[static 2])
 {
     struct engine_value *v = *full;
-    bool more = v->type->compact != NULL && v->activity == NULL && v->type->compact(&v, at);
+    bool may_visit = v->activity == NULL || v->type->compacts_while_active;
+    bool more = v->type->compact != NULL && may_visit && v->type->compact(&v, at);
     *full = v;
     return more;
 }

@@ -102,6 +102,8 @@ struct engine_type {
      * itself, which is not frozen. `at` starts zeroed, and must stay valid whatever changes between
      * two calls. Returns true to be called again. */
     bool (*compact)(struct engine_value **v, uint64_t at[static 2]);
+    /* `compact` is also called for a value with an activity, and then moves only its parts. */
+    bool compacts_while_active;
     /* Optional. Called when a command or a replay commits the value under this key, before the
      * change is logged. */
     void (*committed)(struct engine_value *v, const struct exec *x, const struct db_key *key);

@@ -12,6 +12,7 @@
 
 #include <stdio.h>
 
+#include "engines/search/field/lap.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/allowance.h"
 #include "shard/base/assert.h"
@@ -21,6 +22,7 @@
 
 #define PAGE_IDS 128
 #define PAGE_BYTES (PAGE_IDS * sizeof(struct entry))
+#define MOVED_IDS 8 /* The entries of one step of compaction. It divides PAGE_IDS. */
 #define DIMENSION_MAX 32768
 #define STOP_WORDS_MAX 4096
 #define UNCHECKED_BYTES (32u << 10) /* The process's memory is checked after values of this size. */
@@ -249,6 +251,30 @@ size_t gderived_bytes(const struct gderived *d)
     return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->log.cap +
            d->links.records.cap + d->entry_bytes +
            (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
+}
+
+/* ---- Compaction */
+
+bool gderived_compact_terms(struct gderived *d, uint64_t *at)
+{
+    struct lap lap;
+    static_assert(sizeof lap == sizeof *at, "the cursor holds a lap");
+    memcpy(&lap, at, sizeof lap);
+    bool has_more = d->text != NULL && text_compact(d->text, &lap);
+    memcpy(at, &lap, sizeof lap);
+    return has_more;
+}
+
+bool gderived_compact_entries(struct gderived *d, uint64_t *at)
+{
+    if (d->text == NULL || *at >= id_bound(d)) return false;
+    struct entry **page = page_of(d, *at);
+    size_t first = *at % PAGE_IDS;
+    if (first == 0) *page = lap_move(*page, PAGE_BYTES);
+    for (size_t i = first; *page != NULL && i < first + MOVED_IDS; i++)
+        (*page)[i].text = lap_move((*page)[i].text, (*page)[i].len);
+    *at += *page != NULL ? MOVED_IDS : PAGE_IDS - first;
+    return true;
 }
 
 /* ---- The log of index entries that open transactions must recheck */

@@ -30,6 +30,10 @@ bool gderived_save_links(struct gderived *d, uint64_t entities, uint64_t *cursor
  * graph has as many entities as when it was saved. */
 void gderived_take_links(struct gderived *d, struct bytes piece);
 void gderived_graph_has(struct gderived *d, uint64_t entities);
+/* These do one step of compacting a full-text index: its terms, or its copies of the texts. *at begins
+ * at 0, and they return true to be called again. Queries may be suspended. */
+bool gderived_compact_terms(struct gderived *d, uint64_t *at);
+bool gderived_compact_entries(struct gderived *d, uint64_t *at);
 size_t gderived_bytes(const struct gderived *d);
 /* Counts the index's memory for that workspace (budget.h) from now on, or for none. */
 void gderived_charge(struct gderived *d, uint64_t tenant);

@@ -271,13 +271,40 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
     return g->derived_due;
 }
 
-bool graph_compact(struct graph **graph, uint64_t at[static 2])
+/* ---- Compaction */
+
+static bool compact_version(struct graph **graph, uint64_t at[static 2])
 {
     struct graph *g = *graph;
     bool is_forked = g->fork != NULL || (g->sharing != NULL && g->sharing->references > 1);
-    if (g->newest != NULL || is_forked || graph_is_shared(g)) return false;
-    if (at[0] == 0 && at[1] == 0) g = *graph = mem_move(g, sizeof *g);
+    if (g->newest != NULL || is_forked) return false;
+    if (at[0] == 0 && at[1] == 0 && !graph_is_shared(g)) g = *graph = mem_move(g, sizeof *g);
     return graph__compact(&g->version, at);
+}
+
+/* From this value on, at[0] counts two stages for each derived index. */
+#define DERIVED_STAGES (UINT64_C(1) << 63)
+
+static bool compact_derived(const struct graph *g, uint64_t at[static 2])
+{
+    const struct derived *d = g->derived;
+    for (uint64_t i = (at[0] - DERIVED_STAGES) / 2; d != NULL && i > 0; i--)
+        d = d->next;
+    if (d == NULL) return false;
+    if ((at[0] % 2 == 0 ? gderived_compact_entries : gderived_compact_terms)(d->content, &at[1]))
+        return true;
+    at[0]++;
+    at[1] = 0;
+    return true;
+}
+
+bool graph_compact(struct graph **graph, uint64_t at[static 2])
+{
+    if (at[0] >= DERIVED_STAGES) return compact_derived(*graph, at);
+    if (compact_version(graph, at)) return true;
+    at[0] = DERIVED_STAGES;
+    at[1] = 0;
+    return (*graph)->derived != NULL;
 }
 
 /* ---- Freeing a graph */

@@ -1,6 +1,9 @@
 """Memory is freed after deletes, and a cache stays near its limit whatever sizes its values have.
 
 tests/bench/drift.py runs the drifting cache for an hour, and checks its peaks and its cost."""
+import random
+import struct
+
 import pytest
 
 from moonlib.drift import DriftingCache
@@ -116,6 +119,47 @@ def test_blocks_that_others_point_to_are_moved_while_they_change():
         until(lambda: figure(c, "active_defrag_cycles") >= cycles + 2, pause=0.05)
         assert c.pipeline(reads) == before
         assert before[1] == b"OK" and len(before[2]) == count // 5 and len(before[3]) == count // 100
+
+
+INDEXES = [("FT.CREATE", "ix", "SCHEMA", "t", "TEXT", "g", "TAG", "SORTABLE", "n", "NUMERIC", "s", "GEOSHAPE", "FLAT",
+            "v", "VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2"),
+           ("GRAPH.QUERY", "g", "CREATE INDEX FOR (a:N) ON (a.i)"), ("GRAPH.QUERY", "g", "CREATE FULLTEXT INDEX FOR (a:N) ON (a.t)")]
+
+
+def change_document(rng, i, keeps):
+    if not keeps:
+        return [("DEL", i), ("GRAPH.QUERY", "g", f"CYPHER i={i} MATCH (a:N {{i: $i}}) DELETE a")]
+    text = "all words " + " ".join(f"w{rng.randrange(10 ** rng.randint(1, 5))}walk{rng.choice(['', 's', 'ing'])}" for _ in range(rng.randint(1, 12)))
+    return [("HSET", i, "t", text, "g", f"c{i % 3},t{i // 2}".ljust(i // 2 % 3 * 50, "x"), "n", i, "s", f"POINT({i} 1)", "v", struct.pack("<2f", i, 0)),
+            ("GRAPH.QUERY", "g", f"CYPHER i={i} t='{text}' MERGE (a:N {{i: $i}}) SET a.t = $t")]
+
+
+def search_indexes(c):
+    words = ["w1walked", "w2*", "*7walks", '"all words"']
+    others = ["@g:{c1}", "@g:{t1*}", "@s:[WITHIN $area]", "*=>[KNN 20 @v $v]"]
+    options = ["SORTBY", "n", "LIMIT", 0, 100, "PARAMS", 4, "area", "POLYGON((0 0, 900 0, 900 2, 0 2, 0 0))", "v", bytes(8), "DIALECT", 2]
+    return [[c.call("FT.SEARCH", "ix", query, "NOCONTENT", *options) for query in words + others],
+            [c.call("GRAPH.QUERY", "g", f"CALL db.idx.fulltext.queryNodes('N', '{query}') YIELD node RETURN count(node), sum(node.i)")[1] for query in words],
+            c.call("FT.AGGREGATE", "ix", "*", "GROUPBY", 1, "@g", "REDUCE", "COUNT", 0, "SORTBY", 1, "@g", "MAX", 500)]
+
+
+@pytest.mark.parametrize("rounds", [3, pytest.param(24, marks=pytest.mark.full)])
+def test_indexes_that_are_compacted_answer_like_those_that_are_not(rounds):
+    rng = random.Random(rounds)
+    with (start_moon(shards=2, appendonly="yes", args=[*DEBUG, *EAGER]) as node, node.client() as c, node.client() as drafter,
+          start_moon(shards=2, args=["--activedefrag", "no"]) as other, other.client() as control):
+        for turn in range(rounds):
+            commands = [command for i in range(4000) for command in change_document(rng, i, turn % 2 == 0 or rng.random() < 0.2)]
+            for client in (c, control):
+                assert not [reply for reply in client.pipeline_raw(commands if turn else INDEXES + commands) if reply.startswith(b"-")]
+            c.pipeline_raw([("FT.DROPINDEX", "brief"), ("FT.CREATE", "brief", "SCHEMA", "t", "TEXT"), ("BGREWRITEAOF",)])
+            drafter.pipeline([("TXN", "BEGIN"), *change_document(rng, 1, True)])
+            drafted, wanted, cycles = search_indexes(drafter), search_indexes(control), figure(c, "active_defrag_cycles")
+            while figure(c, "active_defrag_cycles") < cycles + 4:
+                assert search_indexes(c) == wanted
+            assert search_indexes(drafter) == drafted
+            drafter.call("TXN", "ABORT")
+        assert c.call("DEBUG", "CHECK") == b"OK"
 
 
 def test_what_a_checkpoint_has_kept_of_a_graph_is_freed_without_another_write():

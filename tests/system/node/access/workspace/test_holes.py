@@ -29,8 +29,26 @@ def in_graph(query):
     return Kind(lambda i, text: [("GRAPH.QUERY", f"k{i}", query.replace("NAME", f"`{text}`"))], delete_key)
 
 
-def in_index(*field):
-    return Kind(lambda i, text: [("HSET", f"k{i}", "f", text)], delete_key, [("FT.CREATE", "index", "SCHEMA", "f", *field)])
+def in_index(*field, value=lambda i, text: text):
+    return Kind(lambda i, text: [("HSET", f"k{i}", "f", value(i, text))], delete_key, [("FT.CREATE", "index", "SCHEMA", "f", *field)])
+
+
+def in_graph_index(value):
+    setup = [("GRAPH.QUERY", "g", f"CREATE {index} FOR (a:N) ON (a.{key})") for index, key in (("INDEX", "i"), ("FULLTEXT INDEX", "t"))]
+    return Kind(lambda i, text: [("GRAPH.QUERY", "g", f"CYPHER i={i} t='{value(i, text)}' CREATE (:N {{i: $i, t: $t}})")],
+                lambda i, _: [("GRAPH.QUERY", "g", f"CYPHER i={i} MATCH (a:N {{i: $i}}) DELETE a")], setup)
+
+
+def long_words(i, text):
+    return " ".join(f"{i}x{n}".ljust(len(text) // 110, "n") + "ing" for n in range(8))
+
+
+def repeated_word(i, text):
+    return f"{chr(0x430 + i % 32)}{chr(0x430 + i // 32 % 32)}{i // 1024} " * (len(text) // 7)
+
+
+def polygon(_, text):
+    return f"POLYGON((0 0, {''.join(f'{n} {n * n}, ' for n in range(1, len(text) // 32))}0 0))"
 
 
 MOVED = {
@@ -47,9 +65,16 @@ MOVED = {
     "keys of queues": Kind(lambda _, text: [("MQ", "CREATE", text)], lambda _, text: [("DEL", text)]),
     "top-k lists": Kind(lambda i, text: [("TOPK.RESERVE", f"k{i}", 1), ("TOPK.ADD", f"k{i}", text)], delete_key),
     "triggers": Kind(lambda i, text: [("MQ", "CREATE", f"k{i}"), ("MQ", "TRIGGER", f"k{i}", text)], delete_key),
+    "tags": in_index("TAG"),
+    "sortable tags": in_index("TAG", "SORTABLE", value=lambda i, text: text_of((i // 2, len(text)))),
+    "keys of documents": Kind(lambda _, text: [("HSET", text, "f", 1)], lambda _, text: [("DEL", text)], in_index("NUMERIC").setup),
+    "terms": in_index("TEXT", value=long_words),
+    "postings": in_index("TEXT", value=repeated_word),
+    "shapes": in_index("GEOSHAPE", "FLAT", value=polygon),
+    "texts of graphs": in_graph_index(lambda _, text: text),
+    "terms of graphs": in_graph_index(long_words),
 }
-INDEXED = {"tags": in_index("TAG"), "keys of documents": Kind(lambda _, text: [("HSET", text, "f", 1)], lambda _, text: [("DEL", text)], in_index("NUMERIC").setup)}
-QUICK = ("labels of series", "tags")
+QUICK = ("labels of series", "tags", "texts of graphs")
 
 
 def cases(kinds):
@@ -114,17 +139,10 @@ def test_the_holes_of_steady_turnover_are_closed(kind):
         assert not turn_over(tenant, kind)
 
 
-@pytest.mark.parametrize("kind", cases(INDEXED))
-def test_steady_turnover_in_an_index_is_stopped(kind):
-    """The first 16 MiB of holes count toward no quota."""
-    with beside_a_neighbour(88 - 16) as tenant:
-        assert b"holes in memory" in turn_over(tenant, kind)[0]
-
-
 @pytest.mark.full
 def test_turnover_of_documents_of_one_size_is_not_blamed_for_the_holes_of_others():
     with start("--activedefrag", "no") as node, node.client() as other:
-        tenant, _, tags = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "88mb"), INDEXED["tags"]
+        tenant, _, tags = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "88mb"), MOVED["tags"]
         client, live = tenant.client(), 6000
         client.call(*tags.setup[0])
         for first in range(0, 6 * live, 100):
