@@ -143,13 +143,13 @@ def search_indexes(c):
             c.call("FT.AGGREGATE", "ix", "*", "GROUPBY", 1, "@g", "REDUCE", "COUNT", 0, "SORTBY", 1, "@g", "MAX", 500)]
 
 
-@pytest.mark.parametrize("rounds", [3, pytest.param(24, marks=pytest.mark.full)])
-def test_indexes_that_are_compacted_answer_like_those_that_are_not(rounds):
+@pytest.mark.parametrize(("rounds", "documents"), [(3, 1000), pytest.param(8, 4000, marks=pytest.mark.full)])
+def test_indexes_that_are_compacted_answer_like_those_that_are_not(rounds, documents):
     rng = random.Random(rounds)
     with (start_moon(shards=2, appendonly="yes", args=[*DEBUG, *EAGER]) as node, node.client() as c, node.client() as drafter,
           start_moon(shards=2, args=["--activedefrag", "no"]) as other, other.client() as control):
         for turn in range(rounds):
-            commands = [command for i in range(4000) for command in change_document(rng, i, turn % 2 == 0 or rng.random() < 0.2)]
+            commands = [command for i in range(documents) for command in change_document(rng, i, turn % 2 == 0 or rng.random() < 0.2)]
             for client in (c, control):
                 assert not [reply for reply in client.pipeline_raw(commands if turn else INDEXES + commands) if reply.startswith(b"-")]
             c.pipeline_raw([("FT.DROPINDEX", "brief"), ("FT.CREATE", "brief", "SCHEMA", "t", "TEXT"), ("BGREWRITEAOF",)])

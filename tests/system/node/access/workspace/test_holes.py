@@ -17,7 +17,8 @@ SIZES = [1000, 1300, 1700, 2200, 2800, 3400, 4500, 5500, 6800, 9000, 11_000, 13_
 KEPT = 15  # One of so many items is never deleted.
 
 # `add` and `remove` give the commands for the item with a number and a text, which begins with that number.
-Kind = collections.namedtuple("Kind", "add remove setup", defaults=[()])
+# With `lags`, background indexing is slower than the writes, which would overshoot the quota unless they waited for it.
+Kind = collections.namedtuple("Kind", "add remove setup lags", defaults=[(), False])
 GROUP = [("XGROUP", "CREATE", "s", "g", 0, "MKSTREAM")]
 
 
@@ -72,7 +73,7 @@ MOVED = {
     "postings": in_index("TEXT", value=repeated_word),
     "shapes": in_index("GEOSHAPE", "FLAT", value=polygon),
     "texts of graphs": in_graph_index(lambda _, text: text),
-    "terms of graphs": in_graph_index(long_words),
+    "terms of graphs": in_graph_index(long_words)._replace(lags=True),
 }
 QUICK = ("labels of series", "tags", "texts of graphs")
 
@@ -90,6 +91,11 @@ def refusals(client, commands):
     errors = [reply for reply in client.pipeline_raw(commands) if reply.startswith(b"-")]
     assert not errors or b"quota" in errors[0] or errors[0].startswith(b"-OOM"), errors[0]
     return errors
+
+
+def await_indexing(client):
+    """The graph's shard does background work between two requests."""
+    until(lambda: len({client.call_raw("GRAPH.MEMORY", "USAGE", "g") for _ in range(4)}) == 1, pause=0)
 
 
 def turn_over(tenant, kind):
@@ -110,6 +116,8 @@ def turn_over(tenant, kind):
                 new += [item] if item[0] % KEPT else []
             errors = refusals(client, commands)
             all_errors += errors[:1]
+            if kind.lags:
+                await_indexing(client)
         old.extend(new)
     return all_errors
 
