@@ -15,8 +15,6 @@
 #define WORKSPACE_BAD_ID                                                                           \
     "ERR invalid workspace ID format: give the ID as WS CREATE or WS LIST shows it"
 
-#define DOCUMENT_SIZES 64u
-
 enum workspace_quota { QUOTA_KEYS, QUOTA_BYTES, QUOTA_OPS, QUOTAS };
 
 struct workspace_definition {
@@ -61,14 +59,12 @@ struct workspace_totals { /* All shards of the node share these totals. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
     _Atomic int64_t credit_base; /* See workspace_has_credit(). It is 0 while it is unknown. */
+    _Atomic uint64_t dead_letters_turn; /* See engines/queue/dead_letters.c. */
     /* All that it has ever freed where compaction cannot close the holes. */
     _Atomic int64_t stranded_bytes;
     struct holes {                      /* See holes.c. */
         _Atomic int64_t bytes, others;  /* The node's waste: its own, and what was there before. */
         _Atomic int64_t used, stranded; /* Its counts at the last sample. */
-        /* By size: the bytes of its indexed documents that have gone, and that none has replaced. */
-        _Atomic int64_t vacant[DOCUMENT_SIZES];
-        _Atomic int64_t vacated;        /* The change of their sum since the last sample. */
         const _Atomic int64_t *freeing; /* Points to shard_shared.freeing. */
     } holes;
     struct shortage {
@@ -166,10 +162,6 @@ void workspace_totals_count_index(struct workspace_totals *t, int64_t bytes);
 int64_t workspace_keys_in(const struct workspace *ws,
                           uint32_t db); /* Counts the keys on this shard. ws may be NULL. */
 
-/* ---- holes.c */
-/* Call it for each change of a key that a search index covers. */
-void workspace_note_document(const struct shard *s, const struct engine_change *c);
-
 /* ---- quota.c */
 struct reply;
 /* Returns the quota that this growth would exceed, or QUOTAS if none. */
@@ -197,6 +189,8 @@ bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 /* Returns false if a write that is not refused at a full quota must wait all the same: its `bytes` could
  * make a loaded value too large to return to disk, and the workspace is overloaded. */
 bool workspace_may_grow_value(const struct shard *s, const struct record *r, size_t bytes);
+/* For a value on disk: the room that its workspace needs for workspace_may_grow_value() to hold once it is loaded, or 0. */
+size_t workspace_room_to_load(const struct shard *s, const struct record *r, size_t bytes);
 /* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
 bool workspace_runs_when_full(const struct cmd_spec *spec);
 /* Returns what the workspaces may still store below maxmemory. `except` may be NULL. */
