@@ -13,7 +13,7 @@
  * size classes, and suspend the lap as soon as it finds little to move. The next cycle resumes the
  * lap, once the waste has grown again.
  *
- * Some waste cannot be compacted, such as that of search indexes. So after cycles that moved
+ * Some waste cannot be compacted, such as that of vector indexes. So after cycles that moved
  * little, the shard backs off exponentially until the waste grows.
  *
  * The sweep comes before the lap because keys are walked in hash order, which empties no run before
@@ -23,6 +23,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/compact.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -201,6 +202,9 @@ void compaction_poll(struct shard *s)
     struct resident r = resident_now(s);
     uint32_t percent = urgency(s, r);
     bool has_grown = has_waste_grown(c, r, 1u << 20);
+    /* The last cycles may have moved little only because the values were in use. */
+    if (headroom_is_tight())
+        c->wait_until_ns = min_u64(c->wait_until_ns, now_ns + CACHE_WAIT_MS * MS_NS);
     if (percent == 0 || (now_ns < c->wait_until_ns && !has_grown)) return;
     begin_cycle(c);
     c->is_cache = is_full_cache(s, r);
