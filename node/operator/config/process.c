@@ -46,13 +46,25 @@ static bool has_huge_pages_always(void)
     return always;
 }
 
+/* Huge pages are off until the settings are read. The heap's and the program's first ones would waste
+ * 8 MB for good. */
+static bool has_suspended_huge_pages;
+__attribute__((no_sanitize("address", "thread"))) static void suspend_huge_pages(void)
+{
+    has_suspended_huge_pages = prctl(PR_GET_THP_DISABLE, 0ul, 0ul, 0ul, 0ul) == 0 &&
+                               prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) == 0;
+}
+static void (*const before_heap)(void)
+    __attribute__((section(".preinit_array"), used)) = suspend_huge_pages;
+
 /* A kernel that gives huge pages unasked keeps the heap's free pages resident, and takes back those
  * that were released. That uses up a container's margin. Vector indexes ask for theirs, so in the
  * mode `madvise` they stay on. */
 void config__settle_huge_pages(void)
 {
-    if (disables_thp && has_huge_pages_always() &&
-        prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) != 0)
+    bool stay_off = disables_thp && has_huge_pages_always();
+    if (!stay_off && has_suspended_huge_pages) (void)prctl(PR_SET_THP_DISABLE, 0ul, 0ul, 0ul, 0ul);
+    if (stay_off && prctl(PR_SET_THP_DISABLE, 1ul, 0ul, 0ul, 0ul) != 0)
         config__warn(
             "cannot turn off transparent huge pages, so the process takes more memory. Set "
             "/sys/kernel/mm/transparent_hugepage/enabled to madvise");
