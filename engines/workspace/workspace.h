@@ -72,6 +72,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
         _Atomic int64_t most, least; /* The headroom that such writes have met. */
         /* Its `bytes` plus `stranded_bytes` as far as they are judged, and what it is blamed for. */
         _Atomic int64_t size, taken;
+        _Atomic int64_t stopped_size; /* That sum when it went above its share, or 0. */
     } shortage;
     /* The workspace's slow commands have used up its share of worker time until this time. */
     _Atomic uint64_t paid_until_ns;

@@ -22,6 +22,7 @@
 /* The most that an element takes in a value beyond its bytes, for each of its arguments. */
 #define ARGUMENT_BYTES 32
 #define LARGE_WRITE_BYTES (256 << 10)
+#define RESTING_BYTES (16 << 10)
 #define SECOND_NS UINT64_C(1000000000)
 
 /* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
@@ -229,7 +230,7 @@ static int64_t taken_by(struct workspace_totals *t)
     if (!s->has_begun) {
         s->most = s->least = left;
         s->size = size;
-        s->taken = 0;
+        s->taken = s->stopped_size = 0;
         s->has_begun = true;
     }
     int64_t least = s->least;
@@ -244,11 +245,24 @@ static int64_t taken_by(struct workspace_totals *t)
     return min_i64(s->taken - given_back, s->most - left);
 }
 
-/* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
-static bool is_within_share(struct workspace_totals *t)
+/* A share shrinks when others fill the process. A workspace that is thereby left above its share may go
+ * on writing for as long as it neither grows nor leaves holes. */
+static bool has_share_or_rests(struct workspace_totals *t)
 {
+    struct shortage *s = &t->shortage;
+    int64_t size = t->bytes + t->stranded_bytes;
+    bool has_share = headroom_is_share(taken_by(t));
+    if (has_share || s->stopped_size == 0) s->stopped_size = has_share ? 0 : size;
+    return has_share || size <= s->stopped_size + RESTING_BYTES;
+}
+
+/* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
+static bool is_within_share(struct workspace_totals *t, int64_t bytes)
+{
+    bool is_large = bytes >= LARGE_WRITE_BYTES;
     if (workspace_has_too_many_holes(t)) return false;
-    if (unlikely(headroom_is_tight())) return headroom_is_share(taken_by(t));
+    if (unlikely(headroom_is_tight()))
+        return is_large ? headroom_is_share(taken_by(t)) : has_share_or_rests(t);
     if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
     return true;
 }
@@ -261,9 +275,9 @@ bool workspace__nears_refusal(struct workspace_totals *t)
            taken + (int64_t)headroom_reserve() / 4 > headroom_for_workspaces();
 }
 
-static bool fits_process(const struct workspace *ws, struct reply *reply)
+static bool fits_process(const struct workspace *ws, int64_t bytes, struct reply *reply)
 {
-    if (likely(is_within_share(ws->totals))) return true;
+    if (likely(is_within_share(ws->totals, bytes))) return true;
     ws->totals->refusals++;
     reply_error(reply,
                 workspace_has_too_many_holes(ws->totals)
@@ -344,7 +358,7 @@ static bool fits(struct exec *x, struct admitted *out)
     int64_t companions = companions_of(x);
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
-    if (!fits_process(ws, x->reply)) return false;
+    if (!fits_process(ws, growth.bytes, x->reply)) return false;
     out->workspace = ws;
     /* Most writes fit even if all their keys are new. */
     if (likely(growth.bytes < LARGE_WRITE_BYTES) && workspace_exceeded(ws, growth) == QUOTAS)
@@ -387,7 +401,7 @@ bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int6
     }
     (void)slab_use(own);
     return ws == NULL ||
-           (workspace_admits(ws, growth, reply) && (bytes <= 0 || fits_process(ws, reply)));
+           (workspace_admits(ws, growth, reply) && (bytes <= 0 || fits_process(ws, bytes, reply)));
 }
 
 /* The indexes of a graph can take a workspace over its quota, and only a statement drops them. */
@@ -435,14 +449,14 @@ static bool fits_aside(const struct shard *s, const struct workspace *ws, int64_
                        bool is_consumer, struct reply *reply)
 {
     bool is_far = is_far_over(s, ws, bytes);
-    if (likely(!is_far && is_within_share(ws->totals))) {
+    if (likely(!is_far && is_within_share(ws->totals, bytes))) {
         workspace_renew_credit(ws->totals);
         return true;
     }
     bool gets_credit = is_consumer || !is_far || ws->totals->surplus == 0;
     return (gets_credit && workspace_has_credit(ws->totals, bytes)) ||
            (is_far ? workspace_admits(ws, (struct workspace_usage){.bytes = bytes + 1}, reply)
-                   : fits_process(ws, reply));
+                   : fits_process(ws, bytes, reply));
 }
 
 bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply)

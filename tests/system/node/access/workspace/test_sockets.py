@@ -25,3 +25,13 @@ def test_a_neighbour_waits_for_memory_that_is_about_to_be_taken_back():
         until_at_rest(node.pid)
         assert {neighbour.call_raw("SETRANGE", key, 130_000, "x") for key in range(114 * 8)} == {b":130001\r\n"}
         assert peak_bytes(node) < LIMIT
+
+
+def test_a_neighbour_that_has_stopped_growing_can_overwrite_while_others_fill_the_process():
+    with start() as node:
+        mock_file(node, "memory.stat", f"sock {14 * MIB}\n")
+        let_pass(1.2, "an empty node reads the file once a second")
+        c = Workspace(node, "BYTES", "120mb").client()
+        assert not store(c, 114)
+        mock_file(node, "memory.stat", f"sock {30 * MIB}\n")
+        assert not store(c, 114)
