@@ -209,6 +209,7 @@ struct conn {
     size_t skipped_bytes;
     int64_t skipped_args;
     struct account_charge in_socket; /* See conn__charge_socket(). */
+    uint32_t socket_bytes;           /* The limit on its socket's input, or 0. */
     struct buf preface;              /* See conn_push_first(). */
     const struct relay *relay;       /* Set for the user of a workspace on the admin port. */
     char peer[64], local[64];

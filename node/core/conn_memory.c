@@ -22,6 +22,7 @@
 
 #define CONNS_SHARE 4u
 #define WRITERS_SHARE 16u
+#define SOCKET_BYTES_MIN (8u << 10)
 #define LOOK_MS 1000
 
 static void lower(uint64_t *most, uint64_t to)
@@ -146,6 +147,16 @@ static bool pays_for_socket(const struct conn *c)
            memory_budget.process_bytes < machine_memory_bytes();
 }
 
+/* All clients may send at once while a shard is busy, so their sockets share half of the free memory. */
+static void size_socket(struct conn *c)
+{
+    uint32_t bytes = SOCK_UNREAD_BYTES;
+    while (bytes > SOCKET_BYTES_MIN && (uint64_t)bytes * node.clients > headroom_gap() / 2)
+        bytes /= 2;
+    if (bytes != c->socket_bytes) sock_keep_buffers_small(c->stream.fd, bytes);
+    c->socket_bytes = bytes;
+}
+
 /* A container is also charged for what waits in a socket, which can be megabytes. So a workspace's
  * unread replies stay in the process, where they count toward its limit, and its waiting requests
  * stay with the client. */
@@ -153,11 +164,12 @@ void conn_pace(struct conn *c)
 {
     if (c->unread.tenant == 0 || c->stream.fd < 0) return;
     io_stream_pace(c->io, &c->stream);
-    if (pays_for_socket(c)) sock_keep_buffers_small(c->stream.fd);
+    if (pays_for_socket(c)) size_socket(c);
 }
 
 size_t conn__charge_socket(struct conn *c)
 {
+    if (c->socket_bytes != 0 && c->stream.fd >= 0) size_socket(c);
     uint32_t stuck = c->flags & (CONN_RECV_PAUSED | CONN_SENDING);
     if (stuck != 0 && !pays_for_socket(c)) stuck = 0;
     size_t input = (stuck & CONN_RECV_PAUSED) ? sock_unread_bytes(c->stream.fd) : 0,

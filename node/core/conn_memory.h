@@ -25,7 +25,7 @@ struct conn;
 void conn_pace(struct conn *c);
 /* The same for a connection that enters a workspace with its next request. */
 void conn_pace_early(struct conn *c);
-/* Charges c's workspace for what waits in c's socket, and returns the size of that input. */
+/* Fits c's socket to the free memory, charges c's workspace for what waits in it, and returns the size of that input. */
 size_t conn__charge_socket(struct conn *c);
 /* Other workspaces can shrink a workspace's limit below what its pipelines of writes have already sent, and only running them frees that
  * input. Returns true if they may go on: c's workspace holds no large part of the process, which is not about to run out. */

@@ -21,11 +21,12 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/attr.h"
+#include "shard/base/minmax.h"
 #include "shard/base/sandbox.h"
 
 #define WAIT_STEP_MS 10u
 #define UNSENT_BYTES (16 << 10)
-#define UNREAD_BYTES (128 << 10)
+#define UNREAD_SEGMENTS_MIN 8u /* With fewer, a sender waits for its timers. */
 
 static void set_int(int fd, int level, int name, int value)
 {
@@ -211,10 +212,14 @@ bool sock_is_broken(int fd)
     return poll(&p, 1, 0) > 0 && (p.revents & (POLLHUP | POLLERR));
 }
 
-void sock_keep_buffers_small(int fd)
+void sock_keep_buffers_small(int fd, uint32_t unread_bytes)
 {
+    uint32_t segment = 0;
+    (void)getsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment, &(socklen_t){sizeof segment});
+    int bytes =
+        (int)min_u64(max_u64(unread_bytes, UNREAD_SEGMENTS_MIN * segment), SOCK_UNREAD_BYTES);
     set_int(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES);
-    set_int(fd, SOL_SOCKET, SO_RCVBUF, UNREAD_BYTES / 2); /* The kernel doubles it. */
+    set_int(fd, SOL_SOCKET, SO_RCVBUF, bytes / 2); /* The kernel doubles it. */
 }
 
 size_t sock_unread_bytes(int fd)

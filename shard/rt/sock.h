@@ -37,9 +37,10 @@ int sock_pair(int ends_out[2]);
 /* True if the peer has reset the connection, or closed it in both directions. Input may be left unread. */
 bool sock_is_broken(int fd);
 void sock_set_nodelay(int fd);
-/* Makes the kernel take little more output than it can send, and keeps the receive buffer at its
- * first size. Output in flight is not limited. */
-void sock_keep_buffers_small(int fd);
+/* Makes the kernel take little more output than it can send, and limits the receive buffer. That keeps
+ * room for a few segments, up to SOCK_UNREAD_BYTES. Output in flight is not limited. */
+void sock_keep_buffers_small(int fd, uint32_t unread_bytes);
+#define SOCK_UNREAD_BYTES (128u << 10)
 /* Returns how much input waits in the socket. */
 size_t sock_unread_bytes(int fd);
 /* 0 seconds turns keepalive off. The probe interval and count are the same as in Redis. */

@@ -143,7 +143,7 @@ static void work_for_tenant(struct exchange *x, uint64_t tenant)
     work_memory_release(&x->memory);
     x->memory.tenant = tenant;
     if (x->is_charged && memory_budget.process_bytes < machine_memory_bytes())
-        sock_keep_buffers_small(x->stream->fd);
+        sock_keep_buffers_small(x->stream->fd, SOCK_UNREAD_BYTES);
 }
 
 static enum http_admission read_greeting(struct exchange *x)

@@ -1,8 +1,13 @@
 """Crowds of a tenant's connections fill memory within a moment, in the process and in the kernel."""
+import contextlib
+import signal
+import socket
+
 from moonlib.container import mock_file, peak_bytes
 from moonlib.resp import encode
 from moonlib.together import let_pass, until_at_rest
 from moonlib.workspaces import Workspace
+from system.node.access.workspace.test_credit import queued_bytes
 from system.node.access.workspace.test_reclaim import LIMIT, MIB, start, store
 
 
@@ -35,3 +40,27 @@ def test_a_neighbour_that_has_stopped_growing_can_overwrite_while_others_fill_th
         assert not store(c, 114)
         mock_file(node, "memory.stat", f"sock {30 * MIB}\n")
         assert not store(c, 114)
+
+
+def over_ethernet(tenant):
+    s = socket.socket()
+    s.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1460)
+    s.connect(("127.0.0.1", tenant.server.port))
+    s.sendall(encode(("WS", "AUTH", tenant.id)))
+    assert s.recv(5) == b"+OK\r\n"
+    s.setblocking(False)
+    return s
+
+
+def test_what_a_crowd_sends_to_a_stalled_node_fits_into_its_container():
+    with start() as node, contextlib.ExitStack() as ending:
+        tenant = Workspace(node, "BYTES", "2mb")
+        assert not store(Workspace(node, "BYTES", "120mb").client(), 116)
+        crowd = [ending.enter_context(over_ethernet(tenant)) for _ in range(500)]
+        let_pass(1.2, "the first sockets shrink at the next second")
+        node.signal(signal.SIGSTOP)
+        ending.callback(node.signal, signal.SIGCONT)
+        for s in crowd * 3:
+            with contextlib.suppress(BlockingIOError):
+                s.send(encode(("SET", "k", bytes(200_000))))
+        assert peak_bytes(node) + sum(unread for _, unread in queued_bytes(node.port)) < LIMIT - 4 * MIB
