@@ -49,7 +49,6 @@ struct workspace_totals { /* All shards of the node share these totals. */
         atomic_bool is_reclaimed;    /* Its working memory is being taken back. */
         _Atomic int64_t kept;        /* How much of that it may keep. */
         _Atomic uint32_t rounds;     /* Counts the slices of its caches that were freed. */
-        _Atomic uint32_t marked_s;   /* How much longer it counts as a hoarder. */
         _Atomic int64_t since_ms;    /* Since when it has owed memory that no cache holds, or 0. */
     } holding;
     _Atomic int64_t quota; /* BYTES, or 0 unless it is active. */

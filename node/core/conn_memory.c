@@ -21,7 +21,6 @@
 #include "shard/rt/sock.h"
 
 #define CONNS_SHARE 4u
-#define WRITERS_SHARE 16u
 #define SOCKET_BYTES_MIN (8u << 10)
 #define LOOK_MS 1000
 
@@ -176,14 +175,6 @@ size_t conn__charge_socket(struct conn *c)
            output = (stuck & CONN_SENDING) ? sock_unreceived_bytes(c->stream.fd) : 0;
     account_set_charge(&c->in_socket, c->unread.tenant, input + output);
     return input;
-}
-
-bool conn_may_drain_writes(const struct conn *c)
-{
-    uint64_t held = (uint64_t)account_holding(c->unread.tenant);
-    return held <= account_limit(c->unread.tenant) &&
-           held <= memory_budget.process_bytes / WRITERS_SHARE &&
-           headroom_gap() > headroom_reserve() / 8;
 }
 
 bool conn__keeps_anonymous_input(struct conn *c)

@@ -27,9 +27,6 @@ void conn_pace(struct conn *c);
 void conn_pace_early(struct conn *c);
 /* Fits c's socket to the free memory, charges c's workspace for what waits in it, and returns the size of that input. */
 size_t conn__charge_socket(struct conn *c);
-/* Other workspaces can shrink a workspace's limit below what its pipelines of writes have already sent, and only running them frees that
- * input. Returns true if they may go on: c's workspace holds no large part of the process, which is not about to run out. */
-bool conn_may_drain_writes(const struct conn *c);
 /* Nobody pays for a client that has not logged in, or whose first request may yet enter a workspace. Closes it and
  * returns false if memory is short. */
 bool conn__keeps_anonymous_input(struct conn *c);

@@ -73,16 +73,20 @@ static void touch(struct touched *t, struct conn *c)
     t->tail = &c->touched_next;
 }
 
+/* The arguments of a batch can take fifteen times its input, with the prefixes of workspaces. */
+#define BATCH_BYTES (128u << 10)
+
 /* Parses a fair share of requests from each ready connection until the batch is full.
  * Connections that have had their share move to the touched list. */
 static void fill_batch(struct worker *w, struct touched *touched)
 {
-    while (w->ready_head != NULL) {
+    for (size_t bytes = 0; w->ready_head != NULL && bytes < BATCH_BYTES;) {
         struct conn *c = w->ready_head;
         if (!conn__fill(w, c)) return;
         w->ready_head = c->ready_next;
         if (w->ready_head == NULL) w->ready_tail = &w->ready_head;
         touch(touched, c);
+        bytes += c->iteration_bytes;
     }
 }
 
@@ -117,17 +121,20 @@ static bool is_in_touch(const struct worker *w)
 static void run_batches(struct worker *w, struct touched *touched)
 {
     uint64_t start_ns = clock_mono_ns(w->shard.reactor.clock);
+    bool is_cut;
     do {
         w->batch_count = 0;
         w->batch_id++;
         struct arena_mark mark = arena_mark(&w->args);
         if (is_in_touch(w)) dispatch_take_requests(w);
         fill_batch(w, touched);
+        is_cut = w->ready_head != NULL;
         if (block_noted(w)) block_take(w);
         if (w->batch_count > 0) dispatch_run(w);
         arena_rewind(&w->args, mark);
-    } while (w->batch_count == BATCH_MAX && clock_mono_ns(w->shard.reactor.clock) - start_ns <
-                                                (uint64_t)ITERATION_BUDGET_US * 1000);
+    } while ((w->batch_count == BATCH_MAX || is_cut) &&
+             clock_mono_ns(w->shard.reactor.clock) - start_ns <
+                 (uint64_t)ITERATION_BUDGET_US * 1000);
 }
 
 static void flush_dirty(struct worker *w)

@@ -20,6 +20,8 @@
 #define LAST_FREE_BYTES (8 << 10)
 #define MODEST_PARTS 64
 #define HOARDER_PARTS 4
+#define GAP_PARTS_MAX 16
+#define WRITERS_PARTS 16
 #define STEP_BYTES (256 << 10)
 
 static struct account {
@@ -30,8 +32,8 @@ static struct account {
     _Atomic int64_t used_then, room, others;
     /* The most that it has held, and the most of that which it has given back. */
     _Atomic int64_t peak, returned;
-    atomic_bool is_heavy; /* It holds more than the least grant. */
-    atomic_bool has_hoarded;
+    atomic_bool is_heavy;      /* It holds more than the least grant. */
+    _Atomic uint32_t marked_s; /* How much longer it counts as a hoarder. */
 } accounts[ACCOUNTS];
 static _Atomic int32_t heavy_count;
 static _Atomic int64_t all_names_bytes;
@@ -62,7 +64,7 @@ static struct account *open_account(uint64_t tenant)
         if (a->quota != 0 || a->bytes != 0) continue;
         a->tenant = tenant;
         a->peak = a->returned = 0;
-        a->has_hoarded = false;
+        a->marked_s = 0;
         return a;
     }
     return NULL;
@@ -213,15 +215,26 @@ static uint64_t equal_grant(void)
     return part > FREE_BYTES ? FREE_BYTES : max_u64(part, least_grant());
 }
 
+static bool is_held_back(const struct account *a)
+{
+    return unlikely(a->marked_s > 0) && headroom_is_tight();
+}
+
+/* This bounds all exceptions from the equal grant. So in a crowd the largest lose theirs first, while
+ * memory is left for the others. */
+static uint64_t part_of_gap(void)
+{
+    return headroom_gap() / (uint64_t)min_i64(max_i64(heavy_count, 2), GAP_PARTS_MAX);
+}
+
 /* A workspace that gives memory back may have that much again, so it is served among many that keep
  * theirs. */
 static uint64_t grant_of(const struct account *a)
 {
     uint64_t grant = equal_grant(), again = (uint64_t)a->returned;
-    if (unlikely(a->has_hoarded) && headroom_is_tight())
-        return max_u64(grant / HOARDER_PARTS, least_grant());
+    if (is_held_back(a)) return max_u64(grant / HOARDER_PARTS, least_grant());
     if (again <= grant || headroom_gap() < headroom_reserve() / 4) return grant;
-    return again < FREE_BYTES ? again : FREE_BYTES;
+    return max_u64(grant, min_u64(min_u64(again, FREE_BYTES), part_of_gap()));
 }
 
 /* Returns true if the workspace stays within so many times its limit with `more` bytes. Its part of
@@ -252,10 +265,24 @@ uint64_t account_grant(uint64_t tenant)
     return a != NULL ? grant_of(a) : equal_grant();
 }
 
-void account_mark_hoarder(uint64_t tenant, bool has_hoarded)
+void account_mark_hoarder(uint64_t tenant, uint32_t seconds)
 {
     struct account *a = find(tenant);
-    if (a != NULL) a->has_hoarded = has_hoarded;
+    if (a != NULL && a->marked_s < seconds) a->marked_s = seconds;
+}
+
+void account_age_mark(uint64_t tenant)
+{
+    struct account *a = find(tenant);
+    if (a != NULL && a->marked_s > 0) a->marked_s--;
+}
+
+bool account_may_drain_writes(uint64_t tenant)
+{
+    const struct account *a = account__of(tenant);
+    uint64_t most = min_u64(account_limit(tenant), memory_budget.process_bytes / WRITERS_PARTS);
+    return a != NULL && !is_held_back(a) && headroom_gap() > headroom_reserve() / 8 &&
+           (uint64_t)account_holding(tenant) <= min_u64(most, part_of_gap());
 }
 
 bool account_is_modest(uint64_t tenant, size_t more)

@@ -74,7 +74,11 @@ extern _Atomic int64_t account_promised_bytes;
  * must share half of headroom_gap(). */
 uint64_t account_grant(uint64_t tenant);
 /* In a tight process, a marked workspace gets a quarter of that, or it would take again what it has just lost. */
-void account_mark_hoarder(uint64_t tenant, bool has_hoarded);
+void account_mark_hoarder(uint64_t tenant, uint32_t seconds);
+void account_age_mark(uint64_t tenant); /* Call it once a second. */
+/* Other workspaces can shrink a workspace's limit below what its pipelines of writes have already sent, and only running them frees that
+ * input. Returns true if they may go on, because the workspace holds no large part of what is left. */
+bool account_may_drain_writes(uint64_t tenant);
 /* True if a request or reply of `more` bytes keeps the workspace within the last step of its grant. */
 bool account_is_modest(uint64_t tenant, size_t more);
 /* True if the reply of a read may grow by `more` bytes for the workspace that the thread works for. A

@@ -15,6 +15,8 @@
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
+#define SENT_KEY_BYTES 64u
+#define MANY_KEYS 512u
 #define FEW_KEYS 64u
 #define WAITED_KEY_BYTES 256u
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
@@ -110,11 +112,16 @@ static bool frees_memory(const struct cmd_spec *spec)
            ((spec->flags & CMD_SHRINKS) && spec_key_specs(spec) == 0);
 }
 
-/* A waiter takes many times the bytes of its keys' names, and any number of workspaces may each have one. */
-static bool lacks_room_to_wait(const struct request *rq)
+/* A waiter, or a request that is split by shard or node, takes many times the bytes of its keys' names.
+ * Any number of workspaces may each have one. */
+static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
 {
-    return unlikely(rq->argc > FEW_KEYS) && (rq->spec->flags & CMD_BLOCKING) &&
-           !headroom_has((size_t)rq->argc * WAITED_KEY_BYTES + headroom_reserve() / 2);
+    if (likely(rq->argc <= FEW_KEYS)) return false;
+    bool waits = rq->spec->flags & CMD_BLOCKING;
+    size_t bytes = (size_t)rq->argc * (waits ? WAITED_KEY_BYTES : SENT_KEY_BYTES);
+    if (!waits && (rq->argc <= MANY_KEYS || account_is_modest(c->unread.tenant, 2 * bytes)))
+        return false;
+    return !headroom_has(bytes + headroom_reserve() / 2);
 }
 
 /* Rewrites the request of a connection in a workspace, in the batch's memory, or stalls c. Returns
@@ -142,7 +149,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec) &&
         (!conn_is_peer(c) || rq->spec->run != NULL))
         return EXHAUSTED;
-    if (lacks_room_to_wait(rq)) return ERR_BUDGET;
+    if (lacks_room_for_keys(c, rq)) return ERR_BUDGET;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
         const char *error = confine(rq, scope, &w->args);

@@ -138,8 +138,7 @@ static void begin_reclaiming(struct workspace_totals *t, int64_t bytes, int64_t 
     t->holding.kept = min_i64((int64_t)account_grant(t->tenant), bytes) / LEFT_PARTS;
     t->holding.since_ms = now_ms;
     t->holding.is_reclaimed = true;
-    t->holding.marked_s = MARKED_S;
-    account_mark_hoarder(t->tenant, true);
+    account_mark_hoarder(t->tenant, MARKED_S);
 }
 
 /* Returns the working memory that a workspace still owes. Reclaiming ends if it frees nothing. */
@@ -368,7 +367,7 @@ static void cron(struct worker *w, int64_t now_ms)
     for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++) {
         struct holding *h = &ws->totals->holding;
         h->before[1] = atomic_exchange(&h->before[0], holding_of(ws->totals));
-        if (h->marked_s > 0 && --h->marked_s == 0) account_mark_hoarder(ws->totals->tenant, false);
+        account_age_mark(ws->totals->tenant);
     }
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
     if (r->unlogged > 0)

@@ -12,7 +12,6 @@
  * starve ordinary scripts and searches, so by default only long holds cause it. Waiting connections
  * queue on their worker. */
 #include "node/access/workspace/workspace_priv.h"
-#include "node/core/conn_memory.h"
 #include "node/operator/admin/slowlog.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -229,7 +228,8 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
 static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
 {
     struct binding *b = workspace__binding(c);
-    if (likely(!account_is_exhausted(c->unread.tenant)) || (b->stores && conn_may_drain_writes(c)))
+    if (likely(!account_is_exhausted(c->unread.tenant)) ||
+        (b->stores && account_may_drain_writes(c->unread.tenant)))
         b->exhausted_ns = 0;
     else if (b->exhausted_ns == 0)
         b->exhausted_ns = now_ns;
