@@ -266,6 +266,7 @@ const struct engine_type vset_type = {
     .committed = vset_committed,
     .work = vset_work,
     .compact = vset_compact,
+    .compacts_while_active = true, /* Under steady writes, its index always has work. */
     .forms = &vset_form,
     .forms_count = 1,
     .len = count_elements,

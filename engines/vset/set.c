@@ -379,7 +379,7 @@ bool vset_free_slice(struct engine_value *v, uint32_t max)
     return true;
 }
 
-/* Like a replacement by an equal element, this changes nothing in the indexes. */
+/* Like a replacement by an equal element, this changes nothing in the indexes or in running searches. */
 static void move_element(struct vset *s, struct vset_element *e)
 {
     size_t offset = vector_offset(e->name_len);
@@ -398,7 +398,7 @@ static void move_element(struct vset *s, struct vset_element *e)
 bool vset_compact(struct engine_value **v, uint64_t at[static 2])
 {
     struct vset *s = vset_of(*v);
-    if (s->readers != NULL) return false;
+    if (s->frozen) return false;
     if (at[0] < s->slots_count) {
         struct vset_element *e = vset_at(s, (uint32_t)at[0]++);
         if (e != NULL) move_element(s, e);

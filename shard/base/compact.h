@@ -18,6 +18,8 @@ MUST_CHECK void *slab_move(void *p, size_t bytes);
  * first returns a copy, or NULL if the block stays. The second frees the original. */
 MUST_CHECK void *slab_begin_move(void *p, size_t bytes);
 void slab_end_move(void *p, size_t bytes);
+/* Returns a copy of a block that should move, or NULL. The caller frees both, each in its own time. */
+MUST_CHECK void *mem_copy_to_move(enum mem_tag tag, void *p, size_t bytes);
 /* Returns false if slab_move() would surely leave that block alone. It does not read `p`, which may be any number. */
 bool slab_may_move(const void *p, size_t bytes);
 /* Call this before each compaction cycle. A thrifty cycle skips nearly full pages and size classes,

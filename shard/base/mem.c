@@ -900,6 +900,11 @@ void mem__end_move(void *p, size_t bytes)
     heap_end_move(p, bytes);
 }
 
+void *mem_copy_to_move(enum mem_tag tag, void *p, size_t bytes)
+{
+    return count_new(tag, mem__begin_move(p, bytes), mem__class_bytes(bytes));
+}
+
 void *mem_move(void *p, size_t bytes)
 {
     void *to = mem__begin_move(p, bytes);

@@ -1,5 +1,5 @@
 /* Moves the blocks of a graph off pages that are mostly empty (shard/base/compact.h). It changes them in
- * place, so nothing else may use the version. */
+ * place, so nothing else may use the version. Only records can also be replaced beside readers. */
 #include "engines/graph/store/store_priv.h"
 
 /* NAMES and NAME_TREES have a stage for each enum graph_names. */
@@ -21,17 +21,22 @@ static bool compact_index(union gslot *slot, uint64_t *path)
     return gtree_compact(&slot->index.entries, path);
 }
 
+static void set_record(union gslot *slot, bool is_edge, struct grecord *r)
+{
+    if (is_edge)
+        slot->edge.record = (uintptr_t)r & (UINT64_MAX >> 16);
+    else
+        slot->node.record = r;
+}
+
 static bool compact_entity(union gslot *slot, enum stage stage, uint64_t *path)
 {
     struct grecord *r = graph__slot_record(slot, stage == EDGES);
     if (r != NULL && *path == 0) r = gblock_move(&r->head, grecord_bytes(r));
-    if (stage == EDGES) {
-        slot->edge.record = (uintptr_t)r & (UINT64_MAX >> 16);
-        *path = 0;
-        return false;
-    }
-    slot->node.record = r;
-    return gtree_compact(&slot->node.hops, path);
+    set_record(slot, stage == EDGES, r);
+    if (stage == NODES) return gtree_compact(&slot->node.hops, path);
+    *path = 0;
+    return false;
 }
 
 /* Returns true if the slot's tree has more blocks. */
@@ -80,4 +85,19 @@ bool graph__compact(struct gversion *v, uint64_t at[static 2])
         at[1] = 0;
     }
     return false;
+}
+
+bool graph__replace_record(struct gversion *v, struct gheap *h, uint64_t at[static 2])
+{
+    uint64_t stage = at[0] >> 32;
+    if (stage > EDGES) return false;
+    struct gslots *slots = slots_of(v, (enum stage)stage);
+    uint32_t id = gslots_next_used(slots, (uint32_t)at[0]);
+    at[0] = id == GSLOTS_END ? (stage + 1) << 32 : stage << 32 | (id + 1);
+    at[1] = 0;
+    if (id == GSLOTS_END) return true;
+    struct grecord *r = graph__slot_record(graph__slot(slots, id), stage == EDGES);
+    if (r != NULL) r = gheap_move(h, &r->head, grecord_bytes(r));
+    if (r != NULL) set_record(gslots_open(h, slots, id), stage == EDGES, r);
+    return true;
 }

@@ -6,6 +6,8 @@
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 #include "shard/base/compact.h"
+#include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 
 /* The blocks that are usually freed when a transaction ends. Background cleanup frees the rest. */
 #define FREES_AT_END 256
@@ -47,6 +49,7 @@ struct graph {
     struct derived *derived;
     uint64_t begun;     /* The number of the graph's latest transaction. */
     struct pin unkeyed; /* The graph's bytes, once it has no key but a workspace's readers. */
+    size_t moved_bytes; /* All that compaction has replaced beside readers. */
     uint32_t references, writers;
     bool derived_due;
 };
@@ -78,6 +81,13 @@ struct graph_summary graph_summary(const struct graph *g)
                                   .bytes = v->bytes,
                                   .index_bytes = v->index_bytes,
                                   .names_version = v->names_version};
+}
+
+/* Makes a writer's blocks part of its version. */
+static void advance(struct gversion *v, const struct gheap *h)
+{
+    v->serial += h->fresh.len / sizeof(struct gblock_ref) + 1;
+    v->bytes += h->fresh_bytes - h->retired_bytes;
 }
 
 /* ---- Freeing old versions. */
@@ -273,11 +283,37 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
 
 /* ---- Compaction */
 
+/* Readers keep what is replaced, and only workspaces pay for that. So there is a limit for each. */
+static bool may_replace(const struct graph *g)
+{
+    const struct graph_txn *oldest = g->newest;
+    while (oldest->older != NULL)
+        oldest = oldest->older;
+    return g->writers == 0 && oldest->tenant != 0 &&
+           g->moved_bytes - oldest->moved_before < min_u64(headroom_reserve(), headroom_gap()) / 8;
+}
+
+/* A graph may never be without a reader. */
+static bool compact_beside_readers(struct graph *g, uint64_t at[static 2])
+{
+    struct gheap h;
+    gheap_init(&h, g->version.serial);
+    bool has_more = may_replace(g) && graph__replace_record(&g->version, &h, at);
+    if (h.fresh.len == 0) return has_more;
+    advance(&g->version, &h);
+    buf_free(&h.fresh);
+    discard(g, &h.retired, g->version.serial);
+    collect(g, (int64_t)(h.retired.len / sizeof(struct gblock_ref)));
+    g->moved_bytes += h.retired_bytes;
+    return has_more;
+}
+
 static bool compact_version(struct graph **graph, uint64_t at[static 2])
 {
     struct graph *g = *graph;
     bool is_forked = g->fork != NULL || (g->sharing != NULL && g->sharing->references > 1);
-    if (g->newest != NULL || is_forked) return false;
+    if (is_forked) return false;
+    if (g->newest != NULL) return compact_beside_readers(g, at);
     if (at[0] == 0 && at[1] == 0 && !graph_is_shared(g)) g = *graph = mem_move(g, sizeof *g);
     return graph__compact(&g->version, at);
 }
@@ -396,6 +432,7 @@ struct graph_txn *graph_begin(struct graph *g, bool writes)
     if (t->older != NULL) t->older->newer = t;
     g->newest = t;
     t->number = ++g->begun;
+    t->moved_before = g->moved_bytes;
     for (const struct derived *d = g->derived; d != NULL; d = d->next)
         gderived_txn_begins(d->content, t->number);
     g->writers += writes;
@@ -452,8 +489,7 @@ bool graph_can_commit(const struct graph_txn *t)
 void graph_commit(struct graph_txn *t)
 {
     assert(graph_can_commit(t));
-    t->now.serial += t->heap.fresh.len / sizeof(struct gblock_ref) + 1;
-    t->now.bytes += t->heap.fresh_bytes - t->heap.retired_bytes;
+    advance(&t->now, &t->heap);
     t->graph->version = t->now;
     if (t->graph->fork != NULL) adopt_blocks(t->graph->fork, &t->heap);
     t->committed = true;

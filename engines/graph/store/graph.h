@@ -27,8 +27,8 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us);
 bool graph_needs_upkeep(const struct graph *g);
 void graph_collect(struct graph *g);      /* Frees all unreachable old blocks at once. */
 bool graph_collect_some(struct graph *g); /* Frees a few, and returns true if there are more. */
-/* Like the `compact` hook of a key type. It moves only full-text indexes while the graph has a transaction
- * or a fork. */
+/* Like the `compact` hook of a key type. It moves only full-text indexes while the graph has a writer
+ * or a fork, and beside the readers of a workspace also records. */
 bool graph_compact(struct graph **graph, uint64_t at[static 2]);
 bool graph_has_writer(const struct graph *g);
 

@@ -23,12 +23,9 @@ static void append(struct buf *refs, struct gblock_ref ref)
     buf_add(refs, &ref, sizeof ref);
 }
 
-void *gheap_try_alloc(struct gheap *h, size_t bytes)
+static void *add_fresh(struct gheap *h, struct gblock *b, size_t bytes)
 {
-    veto_end(); /* A graph has budgets of its own, and gheap_alloc() must not fail. */
-    bytes = gblock_bytes(bytes);
-    struct gblock_ref ref = {.block = mem_try_alloc(MEM_ENGINE, bytes), .bytes = (uint32_t)bytes};
-    if (ref.block == NULL) return NULL;
+    const struct gblock_ref ref = {.block = b, .bytes = (uint32_t)bytes};
     uint64_t index = h->fresh.len / sizeof ref;
     if (h->vacancy == 0) {
         append(&h->fresh, ref);
@@ -38,8 +35,18 @@ void *gheap_try_alloc(struct gheap *h, size_t bytes)
         *fresh_at(h, index) = ref;
     }
     h->fresh_bytes += bytes;
-    *ref.block = (struct gblock){.serial = (h->first_serial + index) & (UINT64_MAX >> 12)};
-    return ref.block;
+    b->serial = (h->first_serial + index) & (UINT64_MAX >> 12);
+    return b;
+}
+
+void *gheap_try_alloc(struct gheap *h, size_t bytes)
+{
+    veto_end(); /* A graph has budgets of its own, and gheap_alloc() must not fail. */
+    bytes = gblock_bytes(bytes);
+    struct gblock *b = mem_try_alloc(MEM_ENGINE, bytes);
+    if (b == NULL) return NULL;
+    *b = (struct gblock){.serial = 0};
+    return add_fresh(h, b, bytes);
 }
 
 void *gheap_alloc(struct gheap *h, size_t bytes)
@@ -79,4 +86,12 @@ void gblock_free(struct gblock *b, size_t bytes)
 void *gblock_move(struct gblock *b, size_t bytes)
 {
     return mem_move(b, gblock_bytes(bytes));
+}
+
+void *gheap_move(struct gheap *h, struct gblock *b, size_t bytes)
+{
+    struct gblock *copy = mem_copy_to_move(MEM_ENGINE, b, gblock_bytes(bytes));
+    if (copy == NULL) return NULL;
+    gheap_retire(h, b, bytes);
+    return add_fresh(h, copy, gblock_bytes(bytes));
 }

@@ -51,7 +51,8 @@ struct graph_txn {
     struct buf kept;
     uint64_t tenant; /* The workspace that pays for these blocks, or 0. */
     struct pin kept_bytes;
-    uint64_t number; /* A graph numbers its transactions as they begin. */
+    size_t moved_before; /* What compaction had replaced in the graph when it began. */
+    uint64_t number;     /* A graph numbers its transactions as they begin. */
     bool writes, committed;
     /* The transaction replays a WAL effect, so it logs nothing and checks no constraint. */
     bool replays;
@@ -83,6 +84,8 @@ static inline struct gvalue graph__entity(bool edge, uint32_t id)
     return edge ? gv_edge(id) : gv_node(id);
 }
 bool graph__compact(struct gversion *v, uint64_t at[static 2]); /* See graph_compact(). */
+/* The same step for one record, which is replaced as by a writer with this heap. */
+bool graph__replace_record(struct gversion *v, struct gheap *h, uint64_t at[static 2]);
 static inline struct grecord *graph__slot_record(const union gslot *slot, bool edge)
 {
     return edge ? (struct grecord *)(uintptr_t)slot->edge.record : slot->node.record;

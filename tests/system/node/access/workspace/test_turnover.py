@@ -1,10 +1,12 @@
 """On a node that is full already, a tenant's holes are found and closed while it makes them."""
+import threading
+
 import pytest
 
 from moonlib.container import peak_bytes
-from moonlib.together import until
+from moonlib.together import together, until
 from moonlib.workspaces import Workspace
-from system.node.access.workspace.test_holes import LIMIT, MIB, Kind, start, stores, turn_over
+from system.node.access.workspace.test_holes import LIMIT, MIB, MOVED, Kind, start, stores, turn_over
 
 MARGIN = LIMIT // 32  # All writes are refused in half of it.
 HASH = Kind(lambda i, text: [("HSET", "k", i, text)], lambda i, _: [("HDEL", "k", i)])
@@ -34,3 +36,33 @@ def test_empty_filters_hide_no_holes():
         for key in range(11):
             neighbour.call("CMS.INCRBY", key, *(word for item in range(4000) for word in (item, 1)))
         assert peak_bytes(node) < LIMIT - MARGIN
+
+
+GRAPH = MOVED["texts of graphs"]._replace(setup=MOVED["texts of graphs"].setup[:1])
+READS_GRAPH = ("GRAPH.RO_QUERY", "g", "MATCH (a:N) UNWIND range(1, 20) AS n WITH a WHERE NOT a.t STARTS WITH toString(a.i + n - n) + 'x' RETURN count(a)")
+VECTORS = Kind(lambda i, text: [("VADD", "v", "VALUES", 2, i % 101, i % 997 + 1, text, "EF", 8)], lambda _, text: [("VREM", "v", text)],
+               [("VADD", "v", "VALUES", 2, -1, -1, "far", "EF", 8)])
+READS_VECTORS = ("VSIM", "v", "ELE", "far", "COUNT", 1, "TRUTH")
+
+
+@pytest.mark.parametrize(("kind", "read", "answer"), [(GRAPH, READS_GRAPH, [[0]]), (VECTORS, READS_VECTORS, b"far")], ids=["graph", "vector set"])
+@pytest.mark.full
+def test_a_value_that_is_always_being_read_is_compacted(kind, read, answer):
+    with start("--enable-debug-command", "yes") as node:
+        tenant, ends = Workspace(node, "BYTES", "32mb"), threading.Event()
+        tenant.client().pipeline(kind.setup)
+
+        def keep_reading():
+            c = tenant.client()
+            while not ends.is_set():
+                assert answer in c.call(*read)
+
+        def write():
+            try:
+                turn_over(tenant, kind._replace(setup=()))
+                until(lambda: wasted(node) < 20 * MIB, pause=0.05)
+            finally:
+                ends.set()
+
+        together(write, *[keep_reading] * 4)
+        assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
