@@ -35,7 +35,6 @@
 #define LINGER_NS_MAX 200000u
 /* If a workspace takes too much, a connection that holds little is closed last, or never. */
 #define SMALL_INPUT_BYTES (4u << 10)
-#define MARKED_S 5u /* A pool that reconnects at once must not take the same memory again. */
 #define TINY_BYTES 512u
 #define FEW_REQUESTS 4u
 #define ERR_CLOSES                                                                                 \
@@ -347,7 +346,7 @@ static COLD void close_for_memory(struct conn *c, const char *what)
                 "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of its workspace "
                 "take too much memory",
                 (unsigned long long)c->id, c->peer, what);
-    account_mark_hoarder(c->unread.tenant, MARKED_S);
+    account_mark(c->unread.tenant, MARK_CLOSED);
     /* A peer's client would take the error for the reply to a request that may have run. */
     if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, BYTES_LIT(ERR_CLOSES), BYTES_LIT(""));
     conn_close_after_reply(c);

@@ -20,20 +20,22 @@
 #define LAST_FREE_BYTES (8 << 10)
 #define MODEST_PARTS 64
 #define HOARDER_PARTS 4
+#define HOARDED_S 60u
+#define CLOSED_S 5u
 #define GAP_PARTS_MAX 16
 #define WRITERS_PARTS 16
 #define STEP_BYTES (256 << 10)
 
 static struct account {
     _Atomic uint64_t tenant, quota;
-    _Atomic int64_t bytes, names_bytes; /* The first includes the second. */
+    _Atomic int64_t bytes, names_bytes, waiting_bytes; /* The first includes the others. */
     /* The workspace's use when it was last compared with the process's headroom, their sum, and
      * the working memory of all others. */
     _Atomic int64_t used_then, room, others;
     /* The most that it has held, and the most of that which it has given back. */
     _Atomic int64_t peak, returned;
-    atomic_bool is_heavy;      /* It holds more than the least grant. */
-    _Atomic uint32_t marked_s; /* How much longer it counts as a hoarder. */
+    atomic_bool is_heavy;             /* It holds more than the least grant. */
+    _Atomic uint32_t marked_s[MARKS]; /* How much longer each mark lasts. */
 } accounts[ACCOUNTS];
 static _Atomic int32_t heavy_count;
 static _Atomic int64_t all_names_bytes;
@@ -64,7 +66,7 @@ static struct account *open_account(uint64_t tenant)
         if (a->quota != 0 || a->bytes != 0) continue;
         a->tenant = tenant;
         a->peak = a->returned = 0;
-        a->marked_s = 0;
+        a->marked_s[MARK_CLOSED] = a->marked_s[MARK_HOARDED] = 0;
         return a;
     }
     return NULL;
@@ -215,9 +217,9 @@ static uint64_t equal_grant(void)
     return part > FREE_BYTES ? FREE_BYTES : max_u64(part, least_grant());
 }
 
-static bool is_held_back(const struct account *a)
+static bool has_mark(const struct account *a, enum account_mark mark)
 {
-    return unlikely(a->marked_s > 0) && headroom_is_tight();
+    return unlikely(a->marked_s[mark] > 0) && headroom_is_tight();
 }
 
 /* This bounds all exceptions from the equal grant. So in a crowd the largest lose theirs first, while
@@ -232,8 +234,9 @@ static uint64_t part_of_gap(void)
 static uint64_t grant_of(const struct account *a)
 {
     uint64_t grant = equal_grant(), again = (uint64_t)a->returned;
-    if (is_held_back(a)) return max_u64(grant / HOARDER_PARTS, least_grant());
-    if (again <= grant || headroom_gap() < headroom_reserve() / 4) return grant;
+    if (has_mark(a, MARK_HOARDED)) return max_u64(grant / HOARDER_PARTS, least_grant());
+    if (again <= grant || has_mark(a, MARK_CLOSED) || headroom_gap() < headroom_reserve() / 4)
+        return grant;
     return max_u64(grant, min_u64(min_u64(again, FREE_BYTES), part_of_gap()));
 }
 
@@ -265,23 +268,25 @@ uint64_t account_grant(uint64_t tenant)
     return a != NULL ? grant_of(a) : equal_grant();
 }
 
-void account_mark_hoarder(uint64_t tenant, uint32_t seconds)
+void account_mark(uint64_t tenant, enum account_mark mark)
 {
     struct account *a = find(tenant);
-    if (a != NULL && a->marked_s < seconds) a->marked_s = seconds;
+    if (a != NULL) a->marked_s[mark] = mark == MARK_HOARDED ? HOARDED_S : CLOSED_S;
 }
 
 void account_age_mark(uint64_t tenant)
 {
     struct account *a = find(tenant);
-    if (a != NULL && a->marked_s > 0) a->marked_s--;
+    for (size_t i = 0; a != NULL && i < MARKS; i++)
+        if (a->marked_s[i] > 0) a->marked_s[i]--;
 }
 
 bool account_may_drain_writes(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);
     uint64_t most = min_u64(account_limit(tenant), memory_budget.process_bytes / WRITERS_PARTS);
-    return a != NULL && !is_held_back(a) && headroom_gap() > headroom_reserve() / 8 &&
+    return a != NULL && !has_mark(a, MARK_CLOSED) && !has_mark(a, MARK_HOARDED) &&
+           headroom_gap() > headroom_reserve() / 8 &&
            (uint64_t)account_holding(tenant) <= min_u64(most, part_of_gap());
 }
 
@@ -320,6 +325,26 @@ bool account_has_spare(uint64_t tenant)
 bool account_is_exhausted(uint64_t tenant)
 {
     return account_would_exhaust(tenant, 0);
+}
+
+int64_t account_waiting_bytes(uint64_t tenant)
+{
+    const struct account *a = find(tenant);
+    return a != NULL ? a->waiting_bytes : 0;
+}
+
+bool account_is_exhausted_beside_input(uint64_t tenant, size_t own_input)
+{
+    return !is_within(tenant, -account_waiting_bytes(tenant) - (int64_t)own_input,
+                      EXHAUSTED_LIMITS);
+}
+
+void account_set_waiting(struct account_charge *c, uint64_t tenant, size_t bytes)
+{
+    if (bytes == c->bytes) return;
+    if (c->account == NULL || c->bytes == 0) *c = (struct account_charge){account__of(tenant), 0};
+    if (c->account != NULL) c->account->waiting_bytes += (int64_t)bytes - (int64_t)c->bytes;
+    c->bytes = bytes;
 }
 
 bool account_would_exhaust(uint64_t tenant, size_t more)

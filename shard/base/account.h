@@ -73,8 +73,13 @@ extern _Atomic int64_t account_promised_bytes;
 /* Returns what a workspace gets however little room it has: 2 MiB, or less if those that hold memory
  * must share half of headroom_gap(). */
 uint64_t account_grant(uint64_t tenant);
-/* In a tight process, a marked workspace gets a quarter of that, or it would take again what it has just lost. */
-void account_mark_hoarder(uint64_t tenant, uint32_t seconds);
+/* In a tight process, a marked workspace gets less for a while, or it would take again what it has just lost. */
+enum account_mark {
+    MARK_CLOSED,  /* It lost a connection at its limit, and gets no more than an equal grant. */
+    MARK_HOARDED, /* Memory was taken back from it, and it gets a quarter of that. */
+    MARKS
+};
+void account_mark(uint64_t tenant, enum account_mark mark);
 void account_age_mark(uint64_t tenant); /* Call it once a second. */
 /* Other workspaces can shrink a workspace's limit below what its pipelines of writes have already sent, and only running them frees that
  * input. Returns true if they may go on, because the workspace holds no large part of what is left. */
@@ -92,6 +97,11 @@ bool account_has_room(uint64_t tenant, int64_t more);
 bool account_has_spare(uint64_t tenant);
 /* True beyond four times the limit. Nothing more may be done for the workspace then. */
 bool account_is_exhausted(uint64_t tenant);
+/* The same without `own_input`, and without the input of requests that wait for their turn. The second
+ * function marks charged bytes as such, and is used like account_set_charge(). */
+bool account_is_exhausted_beside_input(uint64_t tenant, size_t own_input);
+void account_set_waiting(struct account_charge *c, uint64_t tenant, size_t bytes);
+int64_t account_waiting_bytes(uint64_t tenant);
 bool account_would_exhaust(uint64_t tenant, size_t more);
 /* True if one command may take `more` working memory: its workspace, if any, is not exhausted by that,
  * and the process has room. It is as costly as headroom_has(). */

@@ -112,6 +112,19 @@ static bool frees_memory(const struct cmd_spec *spec)
            ((spec->flags & CMD_SHRINKS) && spec_key_specs(spec) == 0);
 }
 
+/* True for MULTI, SELECT, CLIENT REPLY, UNSUBSCRIBE and the like. If one were refused, the pipeline behind it would run
+ * with another meaning. Refusing EXEC, or a command that would be queued, only discards the transaction. */
+static bool steers_connection(const struct conn *c, const struct cmd_spec *spec)
+{
+    if (spec->acl & ACL_TRANSACTION)
+        return !(spec->traits & TRAIT_RUNS_MULTI) &&
+               ((spec->flags & CMD_AT_ONCE) || !(c->flags & CONN_MULTI));
+    if (c->flags & CONN_MULTI) return false;
+    return (spec->traits & (TRAIT_SELECTS_DB | TRAIT_KEEPS_CACHING)) ||
+           ((spec->acl & ACL_CONNECTION) && strcmp(spec->group, "cluster") == 0) ||
+           strstr(spec->name, "UNSUBSCRIBE") != NULL;
+}
+
 /* A waiter, or a request that is split by shard or node, takes many times the bytes of its keys' names.
  * Any number of workspaces may each have one. */
 static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
@@ -145,9 +158,9 @@ static const char *rewrite(struct conn *c, struct request *rq)
         (rq->spec->flags & (CMD_DENYOOM | CMD_BLOCKING)) == CMD_DENYOOM &&
         !(c->flags & (CONN_MULTI | CONN_TXN));
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
-    /* A peer's MULTI is never refused, because the commands behind it would run one by one. */
-    if (workspace__binding(c)->exhausted_ns != 0 && !frees_memory(rq->spec) &&
-        (!conn_is_peer(c) || rq->spec->run != NULL))
+    /* A peer's other commands without data are never refused either. */
+    if (workspace__binding(c)->is_out_of_memory && !frees_memory(rq->spec) &&
+        !steers_connection(c, rq->spec) && (!conn_is_peer(c) || rq->spec->run != NULL))
         return EXHAUSTED;
     if (lacks_room_for_keys(c, rq)) return ERR_BUDGET;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */

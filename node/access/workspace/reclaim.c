@@ -23,7 +23,6 @@
 #define LITTLE_BYTES 1024
 #define WRITER_BYTES (256 << 10) /* The buffers for the replies of a pipeline of writes. */
 #define CLOSED_AT_ONCE 256u
-#define MARKED_S 60u
 
 struct reclaim { /* Per-worker state. */
     struct timer again;
@@ -50,9 +49,11 @@ bool workspace__may_add_seat(const struct workspace_totals *t)
     return t->connections_bytes <= seats_max;
 }
 
+/* The input of one pipeline is no hoard, however long the node keeps it waiting. */
 static int64_t holding_of(const struct workspace_totals *t)
 {
-    return account_holding(t->tenant) + account_holes(t->tenant);
+    int64_t excused = min_i64(account_waiting_bytes(t->tenant), WRITER_BYTES);
+    return max_i64(account_holding(t->tenant) - excused, 0) + account_holes(t->tenant);
 }
 
 /* Returns the part of `bytes` that may be taken back: only the names, if a request would be granted as much
@@ -138,7 +139,7 @@ static void begin_reclaiming(struct workspace_totals *t, int64_t bytes, int64_t 
     t->holding.kept = min_i64((int64_t)account_grant(t->tenant), bytes) / LEFT_PARTS;
     t->holding.since_ms = now_ms;
     t->holding.is_reclaimed = true;
-    account_mark_hoarder(t->tenant, MARKED_S);
+    account_mark(t->tenant, MARK_HOARDED);
 }
 
 /* Returns the working memory that a workspace still owes. Reclaiming ends if it frees nothing. */

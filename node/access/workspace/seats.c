@@ -38,13 +38,12 @@ static bool has_too_many(const struct workspace *ws)
            (int64_t)node.clients > most - (most + 4) / 5;
 }
 
-static const char *refuse_seat(struct conn *c, const struct workspace *ws)
+static const char *refuse_seat(const struct conn *c, const struct workspace *ws)
 {
     if (!conn_is_peer(c) && has_too_many(ws))
         return "ERR max number of clients reached: this workspace has half of maxclients";
     if (headroom_is_share(ws->totals->connections_bytes) && workspace__may_add_seat(ws->totals))
         return NULL;
-    if (!conn_is_peer(c)) conn_close_after_reply(c);
     return "OOM the node has no memory for more connections of this workspace. Close some";
 }
 
@@ -59,6 +58,8 @@ const char *workspace_take_seat(struct conn *c, struct bytes scope)
     const struct workspace *ws = counts ? workspace_find(&c->worker->shard, scope) : NULL;
     if (ws == NULL) return NULL;
     const char *refusal = keeps_seat ? NULL : refuse_seat(c, ws);
+    /* The pipeline behind a refused WS AUTH would run outside the workspace. */
+    if (refusal != NULL && !conn_is_peer(c)) conn_close_after_reply(c);
     if (refusal != NULL) return refusal;
     size_t name_bytes = c->session.name != NULL ? strlen(c->session.name) : 0;
     seat = c->module[CONN_MODULE(seat)] = mem_alloc(MEM_CONN, sizeof *seat);

@@ -225,22 +225,45 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
     return ws->totals->paid_until_ns > now_ns + CREDIT_NS;
 }
 
+static size_t input_bytes_of(const struct conn *c)
+{
+    return c->in.cap + c->in.cap / 4 +
+           c->in_socket.bytes; /* A charged block is a size class larger. */
+}
+
+static void set_waiting(const struct conn *c, bool waits)
+{
+    struct binding *b = workspace__binding(c);
+    b->waits_for_turn = waits;
+    account_set_waiting(&b->waiting_input, c->unread.tenant, waits ? input_bytes_of(c) : 0);
+}
+
+/* Only running requests frees their input, so they do not wait for that. */
+static bool lacks_memory(const struct conn *c)
+{
+    if (likely(!account_is_exhausted(c->unread.tenant))) return false;
+    bool waits = workspace__binding(c)->waits_for_turn;
+    if (waits) set_waiting(c, true); /* More input may have arrived. */
+    return account_is_exhausted_beside_input(c->unread.tenant, waits ? 0 : input_bytes_of(c));
+}
+
 static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
 {
     struct binding *b = workspace__binding(c);
-    if (likely(!account_is_exhausted(c->unread.tenant)) ||
-        (b->stores && account_may_drain_writes(c->unread.tenant)))
+    if (!lacks_memory(c))
         b->exhausted_ns = 0;
     else if (b->exhausted_ns == 0)
         b->exhausted_ns = now_ns;
-    return b->exhausted_ns != 0 && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
+    b->is_out_of_memory = unlikely(b->exhausted_ns != 0) &&
+                          !(b->stores && account_may_drain_writes(c->unread.tenant));
+    return b->is_out_of_memory && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
 }
 
 /* Only a request that has found room ends the wait. Its own admission may be what takes that room,
  * and then it would begin to wait again for ever. */
 static bool waits_on_for_memory(const struct conn *c, uint64_t now_ns)
 {
-    return account_is_exhausted(c->unread.tenant) && waits_for_memory(c, now_ns);
+    return lacks_memory(c) && waits_for_memory(c, now_ns);
 }
 
 /* A write is not refused for memory that is being taken back from other workspaces. */
@@ -292,7 +315,7 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
     struct workspace_worker *own = module_state(w, workspace);
     conn_postpone(c, WAIT_ORDER);
     if (!b->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
-    b->waits_for_turn = true;
+    set_waiting(c, true);
     task_wake(&r->tasks, &own->turns);
     return false;
 }
@@ -325,7 +348,7 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         }
         bytes += conn_input(c).len;
         c->active_ms = reactor_now_ms(r);
-        workspace__binding(c)->waits_for_turn = false;
+        set_waiting(c, false);
         /* Limit parsing to one turn's worth of requests. Any further ones would be postponed and
          * parsed again. */
         c->iteration_commands = ITERATION_CONN_COMMANDS_MAX - ITERATION_COMMANDS - 1;
@@ -348,4 +371,5 @@ void workspace__stop_waiting(struct conn *c)
     struct conn **waiting = waiting_of(module_state(c->worker, workspace), &count);
     for (size_t i = 0; i < count && workspace__binding(c)->waits_for_turn; i++)
         if (waiting[i] == c) waiting[i] = NULL;
+    set_waiting(c, false);
 }

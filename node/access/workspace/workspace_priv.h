@@ -20,7 +20,9 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
     uint64_t crowded_ns;   /* Since when its writes have waited for other workspaces, or 0. */
     bool stores;           /* The request that it has sent last stores data at once. */
+    bool is_out_of_memory; /* That request is refused when it has waited for long enough. */
     bool waits_for_turn;
+    struct account_charge waiting_input;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
 {

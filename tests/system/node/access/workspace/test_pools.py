@@ -1,4 +1,6 @@
 """The pools of many tenants send more than a nearly full node can hold, and reconnect when they are closed."""
+import contextlib
+import functools
 import selectors
 import socket
 import threading
@@ -6,8 +8,8 @@ import threading
 import pytest
 
 from moonlib.container import peak_bytes
-from moonlib.resp import encode
-from moonlib.together import let_pass, together
+from moonlib.resp import Disconnected, encode
+from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT, MIB, start, store
 
@@ -58,3 +60,51 @@ def test_the_node_and_a_modest_neighbour_go_on(count, size, commands):
 
         together(write, lambda: flood(tenants, size, commands, ends))
         assert peak_bytes(node) < LIMIT
+
+
+VALUE = bytes(2000)
+UNDONE = {"discard": [("MULTI",), ("SET", "never", VALUE), ("DISCARD",)], "abort": [("TXN", "BEGIN"), ("SET", "never", VALUE), ("TXN", "ABORT")],
+          "select": [("SELECT", 1), ("SET", "never", VALUE), ("SELECT", 0)]}
+
+
+@pytest.mark.parametrize("way", UNDONE)
+def test_a_workspace_without_memory_can_still_steer_its_connections(way):
+    with start("--client-write-timeout-ms", 0) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c, deaf = tenant.client(), [tenant.client() for _ in range(400)]
+        c.call("SET", "k", bytes(250_000))
+        for client in deaf:
+            client.send(encode(("GET", "k")) * 3)
+        until(lambda: c.call_raw("PING").startswith(b"-OOM"))
+        assert [c.call_raw(*command) for command in UNDONE[way][::2]] == [b"+OK\r\n"] * 2
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("way", UNDONE)
+def test_pipelines_keep_their_meaning_and_do_not_wait_for_their_own_input(way):
+    with start() as node:
+        assert not store(Workspace(node, "BYTES", "106mb").client(), 104)
+        tenants = [Workspace(node, "SPREAD", "BYTES", "500kb") for _ in range(30)]
+        payload = b"".join(map(encode, UNDONE[way])) * 100
+        all_ready = threading.Barrier(300)
+
+        def send(client):
+            with client, contextlib.suppress(Disconnected):
+                all_ready.wait()
+                for _ in range(6):
+                    client.send(payload)
+                    for _ in range(300):
+                        client.read_raw()
+
+        together(*[functools.partial(send, tenant.client()) for tenant in tenants * 10])
+        assert node.client().call("EXISTS", *(tenant.prefix + b"never" for tenant in tenants)) == 0
+
+
+def test_nothing_runs_behind_a_login_that_finds_too_many_connections():
+    with start("--maxclients", 20) as node:
+        tenant = Workspace(node)
+        crowd, late = [tenant.client() for _ in range(13)], [node.client() for _ in range(4)]
+        assert all(c.call("PING") for c in late)
+        late[0].send(encode(("WS", "AUTH", tenant.id)) + encode(("SET", "outside", 1)))
+        assert b"half of maxclients" in late[0].read_raw() and crowd
+        assert tenant.admin.call("EXISTS", "outside") == 0

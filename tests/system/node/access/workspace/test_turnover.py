@@ -4,6 +4,7 @@ import threading
 import pytest
 
 from moonlib.container import peak_bytes
+from moonlib.resp import ReplyError
 from moonlib.together import together, until
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_holes import LIMIT, MIB, MOVED, Kind, start, stores, turn_over
@@ -55,7 +56,8 @@ def test_a_value_that_is_always_being_read_is_compacted(kind, read, answer):
         def keep_reading():
             c = tenant.client()
             while not ends.is_set():
-                assert answer in c.call(*read)
+                reply, = c.pipeline([read])  # A slow query may keep too much of the versions that were replaced.
+                assert str(reply).startswith("OOM") if isinstance(reply, ReplyError) else answer in reply
 
         def write():
             try:
