@@ -35,9 +35,23 @@ static bool awaits_replies(const struct conn *c)
     return (c->pends_count > 0 || conn_output_bytes(c) > 0) && idle_ms_of(c) < LAST_REPLY_MS;
 }
 
+/* The first request that will not run gets the reason. */
+static void refuse_waiting_request(struct conn *c)
+{
+    if (conn_input(c).len == 0 || c->pends_count > 0 || conn_output_bytes(c) > 0 ||
+        conn_is_peer(c) || c->relay != NULL || (c->waits & WAIT_BLOCKED) ||
+        (c->flags & CONN_CLOSE_AFTER_REPLY))
+        return;
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    reply_error(&reply, "OOM the connection closes, because the node needs its memory");
+    conn_reply_end(c, &reply, start);
+}
+
 void conn_dismiss(struct conn *c)
 {
     if (!(c->flags & CONN_DISMISSED)) {
+        refuse_waiting_request(c);
         c->flags |= CONN_DISMISSED;
         if (!is_delivering(c)) c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
         conn_close_after_reply(c);
