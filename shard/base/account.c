@@ -22,6 +22,7 @@
 #define HOARDER_PARTS 4
 #define HOARDED_S 60u
 #define CLOSED_S 5u
+#define DRAINING_S 2u
 #define GAP_PARTS_MAX 16
 #define WRITERS_PARTS 16
 #define STEP_BYTES (256 << 10)
@@ -36,8 +37,9 @@ static struct account {
     _Atomic int64_t peak, returned;
     atomic_bool is_heavy;             /* It holds more than the least grant. */
     _Atomic uint32_t marked_s[MARKS]; /* How much longer each mark lasts. */
+    _Atomic uint32_t draining_s;      /* How much longer it is part of draining_count. */
 } accounts[ACCOUNTS];
-static _Atomic int32_t heavy_count;
+static _Atomic int32_t heavy_count, draining_count;
 static _Atomic int64_t all_names_bytes;
 static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
@@ -224,9 +226,9 @@ static bool has_mark(const struct account *a, enum account_mark mark)
 
 /* This bounds all exceptions from the equal grant. So in a crowd the largest lose theirs first, while
  * memory is left for the others. */
-static uint64_t part_of_gap(void)
+static uint64_t part_of_gap(int32_t crowd)
 {
-    return headroom_gap() / (uint64_t)min_i64(max_i64(heavy_count, 2), GAP_PARTS_MAX);
+    return headroom_gap() / (uint64_t)min_i64(max_i64(crowd, 1), GAP_PARTS_MAX);
 }
 
 /* A workspace that gives memory back may have that much again, so it is served among many that keep
@@ -237,7 +239,7 @@ static uint64_t grant_of(const struct account *a)
     if (has_mark(a, MARK_HOARDED)) return max_u64(grant / HOARDER_PARTS, least_grant());
     if (again <= grant || has_mark(a, MARK_CLOSED) || headroom_gap() < headroom_reserve() / 4)
         return grant;
-    return max_u64(grant, min_u64(min_u64(again, FREE_BYTES), part_of_gap()));
+    return max_u64(grant, min_u64(min_u64(again, FREE_BYTES), part_of_gap(heavy_count)));
 }
 
 /* Returns true if the workspace stays within so many times its limit with `more` bytes. Its part of
@@ -279,15 +281,17 @@ void account_age_mark(uint64_t tenant)
     struct account *a = find(tenant);
     for (size_t i = 0; a != NULL && i < MARKS; i++)
         if (a->marked_s[i] > 0) a->marked_s[i]--;
+    if (a != NULL && a->draining_s > 0 && --a->draining_s == 0) draining_count--;
 }
 
 bool account_may_drain_writes(uint64_t tenant)
 {
-    const struct account *a = account__of(tenant);
+    struct account *a = account__of(tenant);
+    if (a != NULL && atomic_exchange(&a->draining_s, DRAINING_S) == 0) draining_count++;
     uint64_t most = min_u64(account_limit(tenant), memory_budget.process_bytes / WRITERS_PARTS);
     return a != NULL && !has_mark(a, MARK_CLOSED) && !has_mark(a, MARK_HOARDED) &&
            headroom_gap() > headroom_reserve() / 8 &&
-           (uint64_t)account_holding(tenant) <= min_u64(most, part_of_gap());
+           (uint64_t)account_holding(tenant) <= min_u64(most, part_of_gap(draining_count));
 }
 
 bool account_is_modest(uint64_t tenant, size_t more)
