@@ -259,10 +259,11 @@ static bool has_share_or_rests(struct workspace_totals *t)
 /* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
 static bool is_within_share(struct workspace_totals *t, int64_t bytes)
 {
-    bool is_large = bytes >= LARGE_WRITE_BYTES;
+    /* The buffers of any write count toward a ceiling, which would refuse all clients. */
+    bool may_rest = bytes < (headroom_has_ceiling ? RESTING_BYTES : LARGE_WRITE_BYTES);
     if (workspace_has_too_many_holes(t)) return false;
     if (unlikely(headroom_is_tight()))
-        return is_large ? headroom_is_share(taken_by(t)) : has_share_or_rests(t);
+        return may_rest ? has_share_or_rests(t) : headroom_is_share(taken_by(t));
     if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
     return true;
 }
