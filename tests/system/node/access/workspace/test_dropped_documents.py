@@ -54,6 +54,7 @@ def test_a_cluster_reports_the_documents_that_stay_and_is_ready(prepare, quota):
         tenant = Workspace(primary, "BYTES", quota)
         c = tenant.client()
         prepare(c)
+        until(lambda: replica.client().call_raw("WS", "AUTH", tenant.id) == b"+OK\r\n")
         assert KEPT in refusal(tenant.client(replica), "FT.DROPINDEX", "i", "DD")
         assert c.pipeline([("FT._LIST",), ("EXISTS", "k")]) == [[], 1]
         assert b"cluster_definitions:pending" not in cluster.nodes[0].call("CLUSTER", "INFO")

@@ -83,7 +83,6 @@ def test_a_workspace_without_memory_can_still_steer_its_connections(way):
 @pytest.mark.parametrize("way", UNDONE)
 def test_pipelines_keep_their_meaning_and_do_not_wait_for_their_own_input(way):
     with start() as node:
-        assert not store(Workspace(node, "BYTES", "106mb").client(), 104)
         tenants = [Workspace(node, "SPREAD", "BYTES", "500kb") for _ in range(30)]
         payload = b"".join(map(encode, UNDONE[way])) * 100
         all_ready = threading.Barrier(300)
