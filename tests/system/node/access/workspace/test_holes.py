@@ -69,8 +69,8 @@ MOVED = {
     "tags": in_index("TAG"),
     "sortable tags": in_index("TAG", "SORTABLE", value=lambda i, text: text_of((i // 2, len(text)))),
     "keys of documents": Kind(lambda _, text: [("HSET", text, "f", 1)], lambda _, text: [("DEL", text)], in_index("NUMERIC").setup),
-    "terms": in_index("TEXT", value=long_words),
-    "postings": in_index("TEXT", value=repeated_word),
+    "terms": in_index("TEXT", value=long_words)._replace(lags=True),
+    "postings": in_index("TEXT", value=repeated_word)._replace(lags=True),
     "shapes": in_index("GEOSHAPE", "FLAT", value=polygon),
     "texts of graphs": in_graph_index(lambda _, text: text),
     "terms of graphs": in_graph_index(long_words)._replace(lags=True),
@@ -95,6 +95,8 @@ def refusals(client, commands):
 
 def await_indexing(client):
     """The graph's shard does background work between two requests."""
+    for index in client.call("FT._LIST"):
+        client.call("FT.COMPACT", index)
     until(lambda: len({client.call_raw("GRAPH.MEMORY", "USAGE", "g") for _ in range(4)}) == 1, pause=0)
 
 
