@@ -301,6 +301,8 @@ enum cmd_trait {
     TRAIT_RUNS_WHEN_FULL = 1u << 29,
     /* The command replies one element per key, so a proxy may split it like MGET. */
     TRAIT_REPLIES_BY_KEY = 1u << 30,
+    /* The command takes no memory, and changes what the connection may send next: READONLY, UNSUBSCRIBE. */
+    TRAIT_SETS_MODE = 1u << 31,
 };
 
 struct cmd_spec {

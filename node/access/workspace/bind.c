@@ -119,10 +119,8 @@ static bool steers_connection(const struct conn *c, const struct cmd_spec *spec)
     if (spec->acl & ACL_TRANSACTION)
         return !(spec->traits & TRAIT_RUNS_MULTI) &&
                ((spec->flags & CMD_AT_ONCE) || !(c->flags & CONN_MULTI));
-    if (c->flags & CONN_MULTI) return false;
-    return (spec->traits & (TRAIT_SELECTS_DB | TRAIT_KEEPS_CACHING)) ||
-           ((spec->acl & ACL_CONNECTION) && strcmp(spec->group, "cluster") == 0) ||
-           strstr(spec->name, "UNSUBSCRIBE") != NULL;
+    return !(c->flags & CONN_MULTI) &&
+           (spec->traits & (TRAIT_SELECTS_DB | TRAIT_KEEPS_CACHING | TRAIT_SETS_MODE));
 }
 
 /* A waiter, or a request that is split by shard or node, takes many times the bytes of its keys' names.
@@ -185,6 +183,8 @@ const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spe
 static enum admission admit(struct conn *c, struct request *rq)
 {
     const char *error = rewrite(c, rq);
+    if (error != NULL && rq->spec->proxy == VIA_WATCH && !conn_is_peer(c))
+        multi_note_refused_watch(c);
     if (error != NULL) return dispatch_refuse(c, rq, error);
     return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_RUN;
 }

@@ -170,7 +170,8 @@ static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *
         h->since_ms = 0;
     else if (h->since_ms == 0)
         h->since_ms = v->now_ms;
-    return h->is_overdue = is_over || h->is_reclaimed;
+    h->is_overdue = is_over || h->is_reclaimed;
+    return h->is_overdue;
 }
 
 /* One short record can make a replica allocate a whole quota, so there what is promised counts as taken. */

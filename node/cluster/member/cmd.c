@@ -816,7 +816,7 @@ static const struct cmd_spec cluster_subs[] = {
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLUSTER", .arity = -2, .group = "cluster", .preset = PRESET_ADMIN, .txn = IN_TXN_PLAIN, .since = "3.0.0", .complexity = "Depends on subcommand.", .summary = "A container for commands about the cluster.", .syntax = "", .subs = cluster_subs, .subs_count = COUNT_OF(cluster_subs)},
-    {.name = "READWRITE", .run_conn = run_readwrite, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "3.0.0", .complexity = "O(1)", .summary = "Ends READONLY.", .syntax = ""},
+    {.name = "READWRITE", .run_conn = run_readwrite, .arity = 1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .traits = TRAIT_SETS_MODE, .since = "3.0.0", .complexity = "O(1)", .summary = "Ends READONLY.", .syntax = ""},
 };
 // clang-format on
 

@@ -293,7 +293,7 @@ static const struct cmd_spec subs[] = {
      .syntax = "<IMPORT start-slot end-slot [start-slot end-slot ...] | CANCEL <ID task-id | ALL> | STATUS [ID task-id | ALL]>"},
 };
 static const struct cmd_spec rows[] = {
-    {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_SESSION, .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
+    {.name = "ASKING", .run_conn = run_asking, .arity = 1, .flags = CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_SESSION, .traits = TRAIT_SETS_MODE, .since = "3.0.0", .complexity = "O(1)", .summary = "Says that the next command is about a slot that is being imported.", .syntax = ""},
     {.name = "CLUSTER", .subs = subs, .subs_count = COUNT_OF(subs)},
 };
 // clang-format on

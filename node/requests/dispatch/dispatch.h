@@ -59,7 +59,9 @@ bool dispatch_step(struct conn *c, const struct request *rq, struct step *s);
 void multi_reset(struct conn *c); /* Has the effect of DISCARD and UNWATCH. */
 /* Returns the slot of c's first watched key, and whether it watches keys of other slots too. */
 uint16_t multi_watched_slot(const struct conn *c, bool *several_out);
-void multi_readdress(struct conn *c);   /* Computes the slots of the queued commands anew. */
+void multi_readdress(struct conn *c); /* Computes the slots of the queued commands anew. */
+/* Makes the next transaction fail, which a pipeline would run unguarded. UNWATCH ends that. */
+void multi_note_refused_watch(struct conn *c);
 void multi_spoil_watch(struct conn *c); /* Makes EXEC answer as if a watched key had changed. */
 /* If rq is an EXEC of c that will run, multi_each_of_exec() calls `each` for every queued
  * command in order. */

@@ -965,7 +965,7 @@ static void run_multi(struct call *call)
     m->queue.len = 0;
     buf_add(&m->queue, &head, sizeof head);
     m->keys = 0;
-    m->aborted = false;
+    m->aborted = m->lacks_watch;
     c->flags |= CONN_MULTI;
     reply_ok(call->reply);
 }

@@ -17,6 +17,7 @@ struct multi {
     uint16_t watched_slot; /* The slot of the first watched key. */
     bool watches_slots;    /* The watched keys are in more than one slot. */
     bool is_spoiled;       /* EXEC must act as if a watched key had changed. */
+    bool lacks_watch;      /* A WATCH was refused for memory or a quota. */
     bool aborted;          /* A command was refused while queueing. */
 
     /* While EXEC runs its connection commands: the number of its reply placeholder, and the index

@@ -34,6 +34,7 @@ void watch__forget(struct conn *c)
             unwatch_there(w, s, m->watcher);
     }
     m->watched = 0;
+    m->lacks_watch = false;
 }
 
 void watch__describe(const struct conn *c, struct conn_traits *t)
@@ -109,6 +110,7 @@ void watch__run(struct call *call)
     }
     hold_end(w);
     if (!ok && is_first) watch__forget(c);
+    if (!ok) multi_note_refused_watch(c);
     if (ok)
         reply_ok(call->reply);
     else
@@ -120,6 +122,11 @@ uint16_t multi_watched_slot(const struct conn *c, bool *several_out)
     assert(multi_watched(c) > 0);
     *several_out = multi_of(c)->watches_slots;
     return multi_of(c)->watched_slot;
+}
+
+void multi_note_refused_watch(struct conn *c)
+{
+    multi__state(c)->lacks_watch = true;
 }
 
 void multi_spoil_watch(struct conn *c)

@@ -146,7 +146,7 @@ static const struct cmd_spec subs[] = {
 };
 static const struct cmd_spec rows[] = {
     {.name = "CLIENT", .subs = subs, .subs_count = COUNT_OF(subs)},
-    {.name = "READONLY", .run_conn = run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
+    {.name = "READONLY", .run_conn = run_readonly, .arity = -1, .flags = CMD_LOADING | CMD_STALE | CMD_FAST, .acl = ACL_CONNECTION, .group = "cluster", .preset = PRESET_ADMIN, .workspace = IN_WS_AS_SENT, .traits = TRAIT_SETS_MODE, .since = "3.0.0", .complexity = "O(1)", .summary = "Allows reads from a replica.", .syntax = "[MAXLAG milliseconds] [AFTER token]"},
 };
 // clang-format on
 

@@ -107,3 +107,14 @@ def test_nothing_runs_behind_a_login_that_finds_too_many_connections():
         late[0].send(encode(("WS", "AUTH", tenant.id)) + encode(("SET", "outside", 1)))
         assert b"half of maxclients" in late[0].read_raw() and crowd
         assert tenant.admin.call("EXISTS", "outside") == 0
+
+
+@pytest.mark.parametrize("quota", [("BYTES", "1mb"), ("OPS", 5)], ids=["memory", "rate"])
+def test_the_transaction_behind_a_refused_watch_does_not_run(quota):
+    with start() as node:
+        tenant, transaction = Workspace(node, *quota), [("MULTI",), ("SET", "k", 1), ("EXEC",)]
+        c = tenant.client()
+        assert any(c.call_raw("WATCH", f"{i}" + "n" * 60_000).startswith(b"-") for i in range(1000))
+        tenant.quota(quota[0], 0)
+        assert c.pipeline_raw(transaction)[-1].startswith(b"-EXECABORT")
+        assert c.pipeline(transaction)[-1] == [b"OK"]
