@@ -99,6 +99,7 @@ void script_set_host(const struct script_host *host);
 /* Frees the shard's Lua state and compiled functions. Call it on the shard's thread, before
  * shard_fini(). */
 void script_close(struct shard *s);
+size_t script_state_bytes(const struct shard *s); /* The memory of the shard's Lua state. */
 /* True for an EVAL, EVALSHA or FCALL whose script or function has the flag no-writes. Any thread
  * may call it. */
 bool script_says_no_writes(const struct request *rq);

@@ -232,6 +232,12 @@ void script__trim(struct script *s)
     script__collect_now(s);
 }
 
+size_t script_state_bytes(const struct shard *sh)
+{
+    const struct script *s = sh->script;
+    return s != NULL ? s->bytes + s->spare_bytes + s->inner.cap + s->text.cap : 0;
+}
+
 void script_close(struct shard *sh)
 {
     struct script *s = sh->script;

@@ -4,18 +4,24 @@
 #include "engines/paced/fiber.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/data/replication/group/flow.h"
+#include "shard/base/arena_steps.h"
+#include "shard/base/headroom.h"
 
 #define TRIP_MS_MAX 20u /* A longer wait for an answer is not the fault of the script that asks. */
 #define SPARE_RUNNERS_MAX 64u
 /* The most fibers of a node. Each takes two of the process's memory mappings. */
 #define RUNNERS_MAX 20000u
 #define LEFT_FOR_EACH 8u
+#define STACK_USED_BYTES (16u << 10)
+#define SPARE_SCRIPT_BYTES_MAX (128u << 10) /* A tight process keeps no larger Lua state. */
 
 struct runner {
     struct runner *next;
     struct fiber *fiber;
     struct attempt *attempt;
     struct script_shard *scripts;
+    size_t script_bytes_before; /* What earlier attempts have left in its Lua state. */
+    struct account_charge charge;
 };
 struct script_shard { /* A shard without keys, which owns the Lua state of one fiber. */
     struct shard shard;
@@ -113,6 +119,31 @@ struct attempt *attempt__of_script(const struct shard *s)
     return ((const struct script_shard *)(const void *)s)->runner->attempt;
 }
 
+/* ---- Charging a workspace for its attempts. The work budget ignores small ones, but each connection can
+ * have one suspended, with a Lua state of its own. */
+
+static size_t script_bytes_of(const struct runner *r)
+{
+    return r->scripts != NULL ? sizeof *r->scripts + script_state_bytes(&r->scripts->shard) : 0;
+}
+
+static void charge(struct attempt *a)
+{
+    struct runner *r = a->runner;
+    if (a->memory.tenant == 0) return;
+    size_t script = script_bytes_of(r), bytes = STACK_USED_BYTES + a->result_bytes + a->reply.cap;
+    if (script > r->script_bytes_before) bytes += script - r->script_bytes_before;
+    EACH_MEMBER (m, a)
+        bytes += m->items.cap + m->reply.cap;
+    account_set_charge(&r->charge, a->memory.tenant, bytes + arena_bytes(&a->arena));
+}
+
+static bool is_worth_keeping(const struct runner *r)
+{
+    return fiber_may_idle() &&
+           (script_bytes_of(r) <= SPARE_SCRIPT_BYTES_MAX || !headroom_is_tight());
+}
+
 /* ---- Starting, suspending and resuming */
 
 void attempt__wake(struct attempt *a)
@@ -144,6 +175,8 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
     arena_init(&a->arena);
     a->memory.tenant = c->unread.tenant;
     if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]++;
+    runner->script_bytes_before = script_bytes_of(runner);
+    charge(a);
     (void)proxy__client(c);
     module_use(MODULE_across);
     attempt__wake(across__conn(c)->attempt = a);
@@ -155,7 +188,8 @@ static void end(struct attempt *a)
     struct across_worker *aw = module_state(a->worker, across);
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
     if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]--;
-    if (aw->spare_count < SPARE_RUNNERS_MAX && fiber_may_idle()) {
+    account_set_charge(&a->runner->charge, 0, 0);
+    if (aw->spare_count < SPARE_RUNNERS_MAX && is_worth_keeping(a->runner)) {
         a->runner->next = aw->spare;
         aw->spare = a->runner;
         aw->spare_count++;
@@ -246,7 +280,10 @@ static void go_on(struct worker *w)
         a->resumed_ms = reactor_mono_ms(&w->shard.reactor);
         fiber_resume(a->runner->fiber);
         w->running = NULL;
-        if (a->is_done) end(a);
+        if (a->is_done)
+            end(a);
+        else
+            charge(a);
     }
 }
 

@@ -166,7 +166,8 @@ static void add_result(struct message *m, struct bytes wire)
         m->memory = work_memory_for(workspace_scope(m->conn));
     if ((int64_t)bytes > txn_settings.bytes_max)
         refuse_with(m, ACROSS_TOO_LARGE);
-    else if (!work_memory_resize(&m->memory, 3 * bytes))
+    else if (!work_memory_resize(&m->memory, 3 * bytes) ||
+             (bytes > SMALL_OUTPUT_BYTES && account_is_overrun(m->conn->unread.tenant)))
         refuse_with(m, ERR_BUDGET);
     else
         wire__add_chunk(&m->results, wire);

@@ -201,6 +201,15 @@ static void take_time(struct attempt *a, struct bytes chunks)
     if (wire__take_chunk(&chunks, &chunk) && READ_AS(ms, chunk) && ms > a->time_ms) a->time_ms = ms;
 }
 
+/* The work budget admits any number of results that are each below its step. */
+static bool must_give_up_read(const struct attempt *a)
+{
+    if (a->result_bytes <= SMALL_OUTPUT_BYTES) return false;
+    EACH_MEMBER (m, a)
+        if (m->writes || m->may_write) return false;
+    return account_is_overrun(a->memory.tenant);
+}
+
 static void take_results(struct attempt *a, struct member *m, bool may_wait)
 {
     struct answer said = take_answer(a, m);
@@ -208,7 +217,7 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
     if (said.status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
         want_keys(a, m);
     a->result_bytes += m->reply.len;
-    if (!attempt__fits(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
+    if (!attempt__fits(a) || must_give_up_read(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     EACH_IN (struct buf *, target, &m->targets) {
         if (a->failure == FAILED_NOT && !wire__take_chunk(&said.chunks, &chunk))
             steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);

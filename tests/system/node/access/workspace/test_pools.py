@@ -7,11 +7,12 @@ import threading
 
 import pytest
 
-from moonlib.container import peak_bytes
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, encode
 from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
-from system.node.access.workspace.test_reclaim import LIMIT, MIB, start, store
+from system.node.access.workspace.test_reclaim import LIMIT, MIB, SETTINGS, start, store
 
 
 def flood(tenants, size, commands, ends):
@@ -60,6 +61,18 @@ def test_the_node_and_a_modest_neighbour_go_on(count, size, commands):
 
         together(write, lambda: flood(tenants, size, commands, ends))
         assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+def test_scripts_that_wait_for_other_nodes_count_toward_their_workspace():
+    script = "local t = {} for i = 1, 3000 do t[i] = {i} end for i = 1, 3 do redis.call('INCR', KEYS[i]) end return #t"
+    with start_cluster(2, args=SETTINGS, prefix=in_container(LIMIT), shards=2) as cluster:
+        front, ends = cluster.primaries[0].server, threading.Event()
+        assert not store(Workspace(front, "SPREAD", "BYTES", "104mb").client(), 190)
+        tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(20)]
+        threading.Timer(6, ends.set).start()
+        flood(tenants, 30, [("EVAL", script, 3, *"abc")], ends)
+        assert peak_bytes(front) < LIMIT
 
 
 VALUE = bytes(2000)
