@@ -61,9 +61,9 @@ class Admin:
         return {name: float(value) for name, value in samples}
 
 
-def start_with_admin(args=(), **more):
+def start_with_admin(args=(), start=start_moon, **more):
     """Works like start_moon(), and sets the node's `admin` to its admin port."""
     port = free_port()
-    node = start_moon(args=["--admin-port", port, *args], **more)
+    node = start(args=["--admin-port", port, *args], **more)
     node.admin = Admin(port)
     return node

@@ -12,7 +12,7 @@ from moonlib.admin import Admin, basic, start_with_admin
 from moonlib.certs import Certificates
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import encode
-from moonlib.server import is_sanitized
+from moonlib.server import is_sanitized, start_process
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
@@ -128,7 +128,7 @@ def test_a_full_batch_of_small_commands_passes_on_a_nearly_full_node():
 
 
 def start_small(*args):
-    return start_with_admin(shards=2, args=[*SETTINGS, "--save", "", *args], prefix=in_container(LIMIT))
+    return start_with_admin(start=start_process, shards=2, args=[*SETTINGS, "--save", "", *args], prefix=in_container(LIMIT))
 
 
 def tenant_with_user(node, *quota):
