@@ -92,13 +92,14 @@ void order__leave(struct across_conn *own)
     own->waiter = NULL;
 }
 
-/* A request keeps its place while it waits, and while it is on its way to another shard again. */
+/* A request keeps its place while it waits for the key or for a busy shard, and while it is on its way to another shard again. */
 void order__tidy(struct worker *worker)
 {
     (void)worker;
     for (struct contender **at = &nearby, *w; (w = *at) != NULL;) {
         struct conn *c = w->conn;
-        if (c != NULL && ((c->waits & WAIT_KEY_LOCK) || (c->due > 0 && c->pends_head == w->pend))) {
+        if (c != NULL && ((c->waits & (WAIT_KEY_LOCK | WAIT_SHARD)) ||
+                          (c->due > 0 && c->pends_head == w->pend))) {
             at = &w->next_nearby;
             continue;
         }
