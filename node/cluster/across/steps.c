@@ -201,13 +201,19 @@ static void take_time(struct attempt *a, struct bytes chunks)
     if (wire__take_chunk(&chunks, &chunk) && READ_AS(ms, chunk) && ms > a->time_ms) a->time_ms = ms;
 }
 
-/* The work budget admits any number of results that are each below its step. */
-static bool must_give_up_read(const struct attempt *a)
+/* True if no part has been asked to vote, and none works on a client's TXN. */
+static bool can_be_dropped(const struct attempt *a)
 {
-    if (a->result_bytes <= SMALL_OUTPUT_BYTES) return false;
     EACH_MEMBER (m, a)
-        if (m->writes || m->may_write) return false;
-    return account_is_overrun(a->memory.tenant);
+        if (m->is_named) return false;
+    return !a->is_in_txn && !a->commits_txn;
+}
+
+/* The work budget admits any number of results that are each below its step. */
+static bool must_give_up(const struct attempt *a)
+{
+    return a->result_bytes > SMALL_OUTPUT_BYTES && can_be_dropped(a) &&
+           account_is_overrun(a->memory.tenant);
 }
 
 static void take_results(struct attempt *a, struct member *m, bool may_wait)
@@ -217,7 +223,7 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
     if (said.status == STATUS_BUSY && !may_wait && !a->peeks && a->wanted.len < WANTED_BYTES_MAX)
         want_keys(a, m);
     a->result_bytes += m->reply.len;
-    if (!attempt__fits(a) || must_give_up_read(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
+    if (!attempt__fits(a) || must_give_up(a)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     EACH_IN (struct buf *, target, &m->targets) {
         if (a->failure == FAILED_NOT && !wire__take_chunk(&said.chunks, &chunk))
             steps__fail(a, FAILED_FINAL, &MALFORMED_ERROR[1]);
@@ -279,7 +285,8 @@ static bool is_any_due(const struct attempt *a)
 static void send_items(struct attempt *a, bool may_wait)
 {
     for (uint32_t tries = 0; a->conn != NULL && is_any_due(a); tries++) {
-        struct proxy_job *j = job__new(a->conn, a->job_flags, NULL);
+        struct proxy_job *j =
+            job__new(a->conn, a->job_flags | (can_be_dropped(a) ? JOB_MAY_FAIL : 0), NULL);
         int flags = (may_wait ? HEAD_MAY_WAIT : 0) | (a->peeks ? HEAD_PEEKS : 0) |
                     (tries == COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
         EACH_MEMBER (m, a) {

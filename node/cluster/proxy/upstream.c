@@ -295,13 +295,14 @@ static void end_value(struct upstream *u)
 }
 
 /* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
- * for that. The parts of a search go soonest, because merging copies them. The reply of a write goes
+ * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write goes
  * last, because it may hold popped elements. */
 static void limit_reply(struct upstream *u, struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
-    if (j->scatter != NULL ? account_is_exhausted(c->unread.tenant)
-                           : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
+    if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
+            ? account_is_exhausted(c->unread.tenant)
+            : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
         buf_free(u->value);
         buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
         u->value = NULL;
