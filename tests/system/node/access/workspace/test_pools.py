@@ -1,6 +1,7 @@
 """The pools of many tenants send more than a nearly full node can hold, and reconnect when they are closed."""
 import contextlib
 import functools
+import itertools
 import selectors
 import socket
 import threading
@@ -73,6 +74,23 @@ def test_scripts_that_wait_for_other_nodes_count_toward_their_workspace():
         threading.Timer(6, ends.set).start()
         flood(tenants, 30, [("EVAL", script, 3, *"abc")], ends)
         assert peak_bytes(front) < LIMIT
+
+
+@pytest.mark.full
+def test_a_large_value_in_a_transaction_across_nodes_evicts_no_neighbour():
+    with start_cluster(2, args=[*SETTINGS, "--maxmemory-policy", "allkeys-lru"], shards=2) as cluster:
+        front, ends = cluster.primaries[0].server, threading.Event()
+        neighbour, tenants = Workspace(front, "SPREAD", "BYTES", "120mb").client(), [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(3)]
+        assert not store(neighbour, 220)
+        commands = [command for key in range(20) for command in [("MULTI",), ("SETBIT", key, 8 * 29 * MIB, 1), ("RENAME", key, key + 1), ("EXEC",)]]
+        threading.Timer(5, ends.set).start()
+
+        def write():
+            for key in itertools.takewhile(lambda _: not ends.is_set(), itertools.count()):
+                neighbour.pipeline([("SET", key, 1), ("DEL", key)])
+
+        together(write, lambda: flood(tenants, 2, commands, ends))
+        assert neighbour.call("DBSIZE") == 220 * 128
 
 
 VALUE = bytes(2000)
