@@ -225,10 +225,10 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
     return ws->totals->paid_until_ns > now_ns + CREDIT_NS;
 }
 
+/* A charged block is a size class larger. */
 static size_t input_bytes_of(const struct conn *c)
 {
-    return c->in.cap + c->in.cap / 4 +
-           c->in_socket.bytes; /* A charged block is a size class larger. */
+    return c->in.cap + c->in.cap / 4 + c->in_socket.bytes;
 }
 
 static void set_waiting(const struct conn *c, bool waits)

@@ -13,6 +13,9 @@
 #define RUNNERS_MAX 20000u
 #define LEFT_FOR_EACH 8u
 #define STACK_USED_BYTES (16u << 10)
+/* Near the limit, an attempt pays this in advance for the results and drafts that are too small to be refused. So
+ * fewer begin at once. */
+#define DEPOSIT_BYTES (128u << 10)
 #define SPARE_SCRIPT_BYTES_MAX (128u << 10) /* A tight process keeps no larger Lua state. */
 
 struct runner {
@@ -135,7 +138,11 @@ static void charge(struct attempt *a)
     if (script > r->script_bytes_before) bytes += script - r->script_bytes_before;
     EACH_MEMBER (m, a)
         bytes += m->items.cap + m->reply.cap;
-    account_set_charge(&r->charge, a->memory.tenant, bytes + arena_bytes(&a->arena));
+    bytes += arena_bytes(&a->arena);
+    bool is_blocked = a->job != NULL && (a->job->flags & JOB_WAKES);
+    if (!is_blocked && bytes < DEPOSIT_BYTES && headroom_lately() < 4 * (int64_t)headroom_reserve())
+        bytes = DEPOSIT_BYTES;
+    account_set_charge(&r->charge, a->memory.tenant, bytes);
 }
 
 static bool is_worth_keeping(const struct runner *r)

@@ -64,15 +64,20 @@ def test_the_node_and_a_modest_neighbour_go_on(count, size, commands):
         assert peak_bytes(node) < LIMIT
 
 
+SCRIPT = "local t = {} for i = 1, 3000 do t[i] = {i} end for i = 1, 3 do redis.call('INCR', KEYS[i]) end return #t"
+
+
 @pytest.mark.full
-def test_scripts_that_wait_for_other_nodes_count_toward_their_workspace():
-    script = "local t = {} for i = 1, 3000 do t[i] = {i} end for i = 1, 3 do redis.call('INCR', KEYS[i]) end return #t"
+@pytest.mark.parametrize(("setup", "command"), [(("SET", 0), ("EVAL", SCRIPT, 3)), (("PFADD", *range(5000)), ("PFCOUNT",))], ids=["script", "read"])
+def test_requests_that_wait_for_other_nodes_count_toward_their_workspace(setup, command):
     with start_cluster(2, args=SETTINGS, prefix=in_container(LIMIT), shards=2) as cluster:
         front, ends = cluster.primaries[0].server, threading.Event()
         assert not store(Workspace(front, "SPREAD", "BYTES", "104mb").client(), 190)
         tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(20)]
+        for tenant, key in itertools.product(tenants, "abc"):
+            tenant.client().call(setup[0], key, *setup[1:])
         threading.Timer(6, ends.set).start()
-        flood(tenants, 30, [("EVAL", script, 3, *"abc")], ends)
+        flood(tenants, 30, [(*command, *"abc")], ends)
         assert peak_bytes(front) < LIMIT
 
 
