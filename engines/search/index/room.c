@@ -422,7 +422,8 @@ struct index *room_resume(struct index *ix)
     const struct suspension *s = &ix->suspension;
     if (likely(!room_is_suspended(ix)) || s->is_pinned) return ix;
     bool has_room = fits_workspace(ix, (int64_t)s->needed_bytes) &&
-                    headroom_has(s->needed_bytes + reserve_bytes(ix->engine));
+                    (headroom_has(s->needed_bytes + reserve_bytes(ix->engine)) ||
+                     is_modest(ix, (int64_t)s->needed_bytes));
     if (!has_room && s->deleted_bytes * EXPANSION < s->wanted_bytes) return ix;
     for (struct index **link = &ix->engine->indexes; s->culprit != 0 && *link != NULL;
          link = &(*link)->next)

@@ -5,7 +5,7 @@ import socket
 
 from moonlib.container import mock_file, peak_bytes
 from moonlib.resp import encode
-from moonlib.together import let_pass, until_at_rest
+from moonlib.together import let_pass, until, until_at_rest
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_credit import queued_bytes
 from system.node.access.workspace.test_reclaim import LIMIT, MIB, start, store
@@ -40,6 +40,19 @@ def test_a_neighbour_that_has_stopped_growing_can_overwrite_while_others_fill_th
         assert not store(c, 114)
         mock_file(node, "memory.stat", f"sock {30 * MIB}\n")
         assert not store(c, 114)
+
+
+def test_a_small_index_returns_to_a_full_node_when_the_crowd_has_gone():
+    with start("--appendonly", "yes") as node:
+        tenant = Workspace(node, "BYTES", "8mb")
+        c, words = tenant.client(), " ".join(f"w{i}" for i in range(8000))
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        mock_file(node, "memory.stat", f"sock {144 * MIB}\n")
+        let_pass(1.2, "an empty node reads the file once a second")
+        tenant.admin.call("HSET", tenant.prefix + b"k", "t", words)
+        until(lambda: "suspended" in node.log_tail())
+        mock_file(node, "memory.stat", f"sock {126 * MIB}\n")
+        until(lambda: c.call_raw("FT.SEARCH", "i", "w7", "NOCONTENT") == b"*2\r\n:1\r\n$1\r\nk\r\n", pause=0.05)
 
 
 def over_ethernet(tenant):
