@@ -22,6 +22,7 @@
 
 #define CONNS_SHARE 4u
 #define SOCKET_BYTES_MIN (8u << 10)
+#define SEGMENT_PARTS (256u << 10) /* A segment has 4 KiB for each GiB of the container. */
 #define LOOK_MS 1000
 
 static void lower(uint64_t *most, uint64_t to)
@@ -114,6 +115,12 @@ uint32_t receive_buffers_for_memory(void)
     while (count > RECEIVE_BUFFERS_MIN && count * RECEIVE_BUFFER_BYTES > part)
         count /= 2;
     return count;
+}
+
+/* A socket must hold several segments, whose size is agreed when it connects. Those of loopback have 64 KiB. */
+void fit_listener_to_memory(int fd)
+{
+    sock_limit_segments(fd, cgroup_memory_limit() / SEGMENT_PARTS);
 }
 
 /* The limits are reread because they can change while the process runs. */

@@ -18,6 +18,8 @@ bool shards_fit_memory(uint32_t shards);
 #define RECEIVE_BUFFER_BYTES (16u << 10)
 /* Returns how many buffers each worker gets for the input of its connections. */
 uint32_t receive_buffers_for_memory(void);
+/* Prepares a TCP listener for clients, so that their sockets can shrink in a small container. */
+void fit_listener_to_memory(int fd);
 
 struct conn;
 /* A workspace pays for its input, so its connections must not receive megabytes in one iteration. Call

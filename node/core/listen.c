@@ -7,6 +7,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "node/core/conn_memory.h"
 #include "node/core/worker_priv.h"
 #include "node/operator/config/config.h"
 #include "shard/base/log.h"
@@ -134,6 +135,7 @@ static bool bind_tcp(const char *address, uint32_t port, uint32_t kind, uint32_t
                     address, port, strerror(-fd));
         return false;
     }
+    fit_listener_to_memory(fd);
     doors[doors_count++] = (struct door){.fd = fd, .kind = kind};
     return true;
 }

@@ -26,6 +26,7 @@
 
 #define WAIT_STEP_MS 10u
 #define UNSENT_BYTES (16 << 10)
+#define ETHERNET_SEGMENT_BYTES 1460u
 #define UNREAD_SEGMENTS_MIN 8u /* With fewer, a sender waits for its timers. */
 
 static void set_int(int fd, int level, int name, int value)
@@ -220,6 +221,12 @@ void sock_keep_buffers_small(int fd, uint32_t unread_bytes)
         (int)min_u64(max_u64(unread_bytes, UNREAD_SEGMENTS_MIN * segment), SOCK_UNREAD_BYTES);
     set_int(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES);
     set_int(fd, SOL_SOCKET, SO_RCVBUF, bytes / 2); /* The kernel doubles it. */
+}
+
+void sock_limit_segments(int listener, uint64_t bytes)
+{
+    if (bytes * UNREAD_SEGMENTS_MIN < SOCK_UNREAD_BYTES)
+        set_int(listener, IPPROTO_TCP, TCP_MAXSEG, (int)max_u64(bytes, ETHERNET_SEGMENT_BYTES));
 }
 
 size_t sock_unread_bytes(int fd)

@@ -41,6 +41,8 @@ void sock_set_nodelay(int fd);
  * room for a few segments, up to SOCK_UNREAD_BYTES. Output in flight is not limited. */
 void sock_keep_buffers_small(int fd, uint32_t unread_bytes);
 #define SOCK_UNREAD_BYTES (128u << 10)
+/* Makes the connections of a listener use TCP segments of at most `bytes`, but no smaller ones than Ethernet has. */
+void sock_limit_segments(int listener, uint64_t bytes);
 /* Returns how much input waits in the socket. */
 size_t sock_unread_bytes(int fd);
 /* 0 seconds turns keepalive off. The probe interval and count are the same as in Redis. */

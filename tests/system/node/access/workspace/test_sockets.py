@@ -1,7 +1,6 @@
 """Crowds of a tenant's connections fill memory within a moment, in the process and in the kernel."""
 import contextlib
 import signal
-import socket
 
 from moonlib.container import mock_file, peak_bytes
 from moonlib.resp import encode
@@ -55,25 +54,16 @@ def test_a_small_index_returns_to_a_full_node_when_the_crowd_has_gone():
         until(lambda: c.call_raw("FT.SEARCH", "i", "w7", "NOCONTENT") == b"*2\r\n:1\r\n$1\r\nk\r\n", pause=0.05)
 
 
-def over_ethernet(tenant):
-    s = socket.socket()
-    s.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, 1460)
-    s.connect(("127.0.0.1", tenant.server.port))
-    s.sendall(encode(("WS", "AUTH", tenant.id)))
-    assert s.recv(5) == b"+OK\r\n"
-    s.setblocking(False)
-    return s
-
-
 def test_what_a_crowd_sends_to_a_stalled_node_fits_into_its_container():
     with start() as node, contextlib.ExitStack() as ending:
         tenant = Workspace(node, "BYTES", "2mb")
         assert not store(Workspace(node, "BYTES", "120mb").client(), 116)
-        crowd = [ending.enter_context(over_ethernet(tenant)) for _ in range(500)]
+        crowd = [ending.enter_context(tenant.client()).socket for _ in range(500)]
         let_pass(1.2, "the first sockets shrink at the next second")
         node.signal(signal.SIGSTOP)
         ending.callback(node.signal, signal.SIGCONT)
         for s in crowd * 3:
+            s.setblocking(False)
             with contextlib.suppress(BlockingIOError):
                 s.send(encode(("SET", "k", bytes(200_000))))
         assert peak_bytes(node) + sum(unread for _, unread in queued_bytes(node.port)) < LIMIT - 4 * MIB
