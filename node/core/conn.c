@@ -465,12 +465,20 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
     return false;
 }
 
-/* Gives up the input that may_keep_input() has refused. c does not wait for earlier replies, because
- * it would keep its memory meanwhile. */
+/* Gives up the input that may_keep_input() has refused. Requests that have begun are answered, unless
+ * the process cannot keep their replies. */
 static COLD void drop_input(struct conn *c)
 {
     c->chunk = NULL;
-    if (c->pends_count > 0 || conn_output_bytes(c) > SMALL_OUTPUT_BYTES) conn_close_now(c);
+    if (c->parsed == 0) {
+        c->in.len = c->in_done = 0;
+        buf_shrink(&c->in, 0);
+    }
+    if (c->flags & CONN_CLOSING) return;
+    if (account_keeps_replies_of_writes(c->unread.tenant))
+        conn_dismiss(c);
+    else if (c->pends_count > 0 || conn_output_bytes(c) > SMALL_OUTPUT_BYTES)
+        conn_close_now(c);
 }
 
 void conn__pay_for_socket(struct conn *c)
@@ -731,8 +739,6 @@ static COLD void charge_input(struct conn *c)
     if (c->in.cap == 0) return;
     if (!may_keep_input(c, conn_input(c).len)) {
         drop_input(c);
-        c->in.len = c->in_done = 0;
-        buf_shrink(&c->in, 0); /* Nobody pays for it, and closing can take a while. */
         return;
     }
     uint64_t before = account_work_for(c->unread.tenant);
@@ -751,12 +757,19 @@ static void bind_for_input(struct conn *c)
     if (awaits_request(c, headroom_is_tight() ? TINY_BYTES : SMALL_INPUT_BYTES)) oversized_bind(c);
 }
 
+static void keep_rest_of_chunk(struct conn *c)
+{
+    if (may_keep_input(c, c->chunk_len - c->consumed))
+        add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
+    else
+        drop_input(c);
+}
+
 void conn__settle(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
     if (c->chunk != NULL) {
-        if (c->consumed < c->chunk_len && may_keep_input(c, c->chunk_len - c->consumed))
-            add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
+        if (c->consumed < c->chunk_len) keep_rest_of_chunk(c);
         c->chunk = NULL;
     } else if (c->consumed > 0) {
         consume(c);

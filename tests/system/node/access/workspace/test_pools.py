@@ -9,11 +9,13 @@ import threading
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.container import in_container, peak_bytes
+from moonlib.container import in_container, mock_file, peak_bytes
 from moonlib.resp import Disconnected, encode
 from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT, MIB, SETTINGS, start, store
+
+VALUE = bytes(2000)
 
 
 def flood(tenants, size, commands, ends):
@@ -64,6 +66,41 @@ def test_the_node_and_a_modest_neighbour_go_on(count, size, commands):
         assert peak_bytes(node) < LIMIT
 
 
+def test_a_small_search_fits_into_what_a_crowd_leaves():
+    with start() as node:
+        c, crowd = Workspace(node, "SPREAD", "BYTES", "4mb").client(), [Workspace(node, "BYTES", "1mb").client() for _ in range(40)]
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        c.pipeline([("HSET", i, "t", f"all w{i}") for i in range(50)])
+        for client in crowd:
+            client.pipeline([("MULTI",), ("SET", "k", bytes(70_000))])
+        mock_file(node, "memory.stat", f"sock {LIMIT - 18 * MIB - peak_bytes(node)}\n")
+        for _ in range(12):
+            let_pass(0.1, "an empty node reads the file once a second")
+            assert all(client.call("PING") for client in crowd)
+        assert c.call("FT.SEARCH", "i", "all")[0] == 50
+
+
+@pytest.mark.full
+def test_a_connection_that_is_closed_for_its_input_learns_which_writes_have_run():
+    with start("--appendonly", "yes") as node:
+        tenants, closed = [Workspace(node, "SPREAD", "BYTES", "1mb") for _ in range(20)], {}
+        assert not store(Workspace(node, "SPREAD", "BYTES", "102mb").client(), 96)
+
+        def count(tenant, key):
+            commands, last = [("INCR", key), ("SET", "pad", VALUE), ("ECHO", bytes(300))] * 100, 0
+            try:
+                with tenant.client() as c:
+                    with contextlib.suppress(Disconnected):
+                        c.send(b"".join(map(encode, commands)))
+                    for _ in commands:
+                        last += c.read_raw().startswith(b":")
+            except Disconnected:
+                closed[tenant.prefix + key.encode()] = last
+
+        together(*[lambda i=i: [count(tenants[i % 20], f"{i}:{j}") for j in range(6)] for i in range(200)])
+        assert closed and [int(n or 0) for n in node.client().call("MGET", *closed)] == list(closed.values())
+
+
 SCRIPT = "local t = {} for i = 1, 3000 do t[i] = {i} end for i = 1, 3 do redis.call('INCR', KEYS[i]) end return #t"
 
 
@@ -98,7 +135,6 @@ def test_a_large_value_in_a_transaction_across_nodes_evicts_no_neighbour():
         assert neighbour.call("DBSIZE") == 220 * 128
 
 
-VALUE = bytes(2000)
 UNDONE = {"discard": [("MULTI",), ("SET", "never", VALUE), ("DISCARD",)], "abort": [("TXN", "BEGIN"), ("SET", "never", VALUE), ("TXN", "ABORT")],
           "select": [("SELECT", 1), ("SET", "never", VALUE), ("SELECT", 0)]}
 
