@@ -9,6 +9,7 @@
 #include <sys/stat.h>
 #include <sys/statvfs.h>
 
+#include "shard/base/cgroup.h"
 #include "shard/base/cpu.h"
 #include "shard/resp/fields.h"
 
@@ -38,21 +39,8 @@ static double number_behind(const char *text, const char *label)
  * and its ancestors. */
 static double memory_limit(const char *process)
 {
-    double limit = number_behind(text_of("/proc", "meminfo"), "MemTotal:") * 1024;
-    for (struct bytes lines = bytes_of(text_of(process, "cgroup")); lines.len > 0;) {
-        char folder[PATH_MAX];
-        struct bytes line = fields_cut(&lines, '\n');
-        (void)fields_cut(&line, ':');
-        struct bytes controller = fields_cut(&line, ':');
-        snprintf(folder, sizeof folder, "/sys/fs/cgroup/%.*s%.*s", BYTES_ARG(controller),
-                 BYTES_ARG(line));
-        for (char *slash; (slash = strrchr(folder, '/')) != NULL; *slash = 0)
-            limit = fmin(limit,
-                         number_behind(text_of(folder, controller.len > 0 ? "memory.limit_in_bytes"
-                                                                          : "memory.max"),
-                                       ""));
-    }
-    return limit;
+    return fmin(number_behind(text_of("/proc", "meminfo"), "MemTotal:") * 1024,
+                (double)cgroup_memory_limit_of(text_of(process, "cgroup")));
 }
 
 static void check_process(const char *process, struct bytes info)
@@ -77,7 +65,7 @@ static void check_process(const char *process, struct bytes info)
     cpu_set_t cpus;
     if (sched_getaffinity((pid_t)fields_number(info, "process_id"), sizeof cpus, &cpus) != 0)
         return;
-    double usable = fmin(CPU_COUNT(&cpus), cpu_quota(text_of(process, "cgroup"), "/sys/fs/cgroup")),
+    double usable = fmin(CPU_COUNT(&cpus), cgroup_cpus_of(text_of(process, "cgroup"), CGROUP_ROOT)),
            shards = fields_number(info, "shards");
     doctor_report("cpus", warn_if(shards > usable),
                   "Shards that share a CPU wait for each other: start with `shards 0`.",

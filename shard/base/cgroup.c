@@ -1,71 +1,153 @@
-/* Files are looked for from the process's cgroup upwards. The limit of systemd's MemoryMax is not at the
- * root, and in a container the path may be the host's while the root shows the container's own cgroup. */
+/* Reads both versions of cgroups:
+ *
+ *   /proc/self/cgroup    0::/system.slice/moon.service    version 2: <root>/system.slice/moon.service/cpu.max
+ *                        4:cpu,cpuacct:/docker/1234       version 1: <root>/cpu/docker/1234/cpu.cfs_quota_us
+ *
+ * The lowest limit between the process's cgroup and the root applies. In a container the path may
+ * be the host's, while the root directory shows the container's own cgroup. So missing directories
+ * are skipped, and the root is always read. */
 #include "shard/base/cgroup.h"
 
+#include <limits.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
 
 #include "shard/base/minmax.h"
 
-typedef bool reader(FILE *f, uint64_t *result); /* Returns true to go on upwards. */
+typedef bool reader(const char *folder, uint64_t *result); /* Returns true to go on upwards. */
 
-/* Modifies `path`. */
-static void read_upwards(const char *mount, char *path, const char *file, reader *read,
-                         uint64_t *result)
+struct query {
+    const char *controller; /* Its name in version 1, or NULL if only version 2 has the answer. */
+    reader *read;
+    uint64_t result;
+};
+
+static FILE *open_in(const char *folder, const char *file)
 {
-    char name[512];
-    bool goes_on = true;
-    for (char *end = path + strlen(path); end != NULL && goes_on; end = strrchr(path, '/')) {
-        *end = 0;
-        if (snprintf(name, sizeof name, "%s%s/%s", mount, path, file) >= (int)sizeof name) continue;
-        FILE *f = fopen(name, "re");
-        if (f == NULL) continue;
-        goes_on = read(f, result);
-        (void)fclose(f);
+    char path[PATH_MAX];
+    bool fits = snprintf(path, sizeof path, "%s/%s", folder, file) < (int)sizeof path;
+    return fits ? fopen(path, "re") : NULL;
+}
+
+/* Returns the first or second number of a file, or 0 for none. "max" and -1 mean none. */
+static uint64_t number_in(const char *folder, const char *file, bool is_second)
+{
+    long long numbers[2];
+    FILE *f = open_in(folder, file);
+    if (f == NULL) return 0;
+    int count = fscanf(f, "%lld %lld", &numbers[0], &numbers[1]);
+    (void)fclose(f);
+    return count > (int)is_second ? (uint64_t)max_i64(numbers[is_second], 0) : 0;
+}
+
+/* `group` ends with its line. */
+static void read_upwards(struct query *q, const char *root, const char *mount, const char *group)
+{
+    char folder[PATH_MAX];
+    int len = (int)strcspn(group, "\n"),
+        all = snprintf(folder, sizeof folder, "%s/%s%.*s", root, mount, len, group);
+    if (all < 0 || all >= (int)sizeof folder) return;
+    for (char *end = folder + all; end != NULL; end = strrchr(folder + all - len, '/')) {
+        *end = '\0';
+        if (!q->read(folder, &q->result)) return;
     }
 }
 
-static uint64_t read_groups(const char *file_v2, const char *file_v1, reader *read, uint64_t result)
+/* `names` are separated by commas, and end with a colon. */
+static bool is_among(const char *name, const char *names)
 {
-    char line[400], *path;
+    for (size_t len;; names += len + 1) {
+        len = strcspn(names, ",:");
+        if (len == strlen(name) && memcmp(names, name, len) == 0) return true;
+        if (names[len] == ':') return false;
+    }
+}
+
+static uint64_t ask(struct query q, const char *groups, const char *root)
+{
+    for (const char *end; *groups != '\0'; groups = end + (*end == '\n')) {
+        end = strchrnul(groups, '\n');
+        const char *names = strchrnul(groups, ':'),
+                   *group = names < end ? strchrnul(++names, ':') : end;
+        if (group >= end) continue;
+        if (names == group)
+            read_upwards(&q, root, "", group + 1);
+        else if (q.controller != NULL && is_among(q.controller, names))
+            read_upwards(&q, root, q.controller, group + 1);
+    }
+    return q.result;
+}
+
+static uint64_t ask_own(struct query q)
+{
+    char groups[8192];
     FILE *f = fopen("/proc/self/cgroup", "re");
-    while (f != NULL && fgets(line, sizeof line, f) != NULL) {
-        line[strcspn(line, "\n")] = 0;
-        if (strncmp(line, "0::", 3) == 0)
-            read_upwards("/sys/fs/cgroup", line + 3, file_v2, read, &result);
-        if (file_v1 != NULL && (path = strstr(line, ":memory:")) != NULL)
-            read_upwards("/sys/fs/cgroup/memory", path + 8, file_v1, read, &result);
-    }
-    if (f != NULL) (void)fclose(f);
-    return result;
+    if (f == NULL) return ask(q, "0::/", CGROUP_ROOT);
+    groups[fread(groups, 1, sizeof groups - 1, f)] = '\0';
+    (void)fclose(f);
+    return ask(q, groups, CGROUP_ROOT);
 }
 
-/* "max" means no limit. */
-static bool read_limit(FILE *f, uint64_t *least)
+/* ---- CPUs */
+
+static bool read_cpus(const char *folder, uint64_t *least)
 {
-    unsigned long long bytes;
-    if (fscanf(f, "%llu", &bytes) == 1) *least = min_u64(*least, bytes);
+    uint64_t quota_us = number_in(folder, "cpu.max", false),
+             period_us = number_in(folder, "cpu.max", true);
+    if (quota_us == 0) {
+        quota_us = number_in(folder, "cpu.cfs_quota_us", false);
+        period_us = number_in(folder, "cpu.cfs_period_us", false);
+    }
+    if (quota_us > 0 && period_us > 0) *least = min_u64(*least, (quota_us - 1) / period_us + 1);
+    return true;
+}
+
+uint32_t cgroup_cpus_of(const char *groups, const char *root)
+{
+    return (uint32_t)ask((struct query){"cpu", read_cpus, UINT32_MAX}, groups, root);
+}
+
+uint32_t cgroup_cpus(void)
+{
+    return (uint32_t)ask_own((struct query){"cpu", read_cpus, UINT32_MAX});
+}
+
+/* ---- Memory */
+
+static bool read_limit(const char *folder, uint64_t *least)
+{
+    uint64_t bytes = number_in(folder, "memory.max", false);
+    if (bytes == 0) bytes = number_in(folder, "memory.limit_in_bytes", false);
+    if (bytes != 0) *least = min_u64(*least, bytes);
     return true;
 }
 
 uint64_t cgroup_memory_limit(void)
 {
-    return read_groups("memory.max", "memory.limit_in_bytes", read_limit, UINT64_MAX);
+    return ask_own((struct query){"memory", read_limit, UINT64_MAX});
 }
 
-static bool read_kernel_bytes(FILE *f, uint64_t *sum)
+uint64_t cgroup_memory_limit_of(const char *groups)
+{
+    return ask((struct query){"memory", read_limit, UINT64_MAX}, groups, CGROUP_ROOT);
+}
+
+static bool read_kernel_bytes(const char *folder, uint64_t *sum)
 {
     char name[64];
     unsigned long long bytes;
+    FILE *f = open_in(folder, "memory.stat");
+    if (f == NULL) return true;
     while (fscanf(f, "%63s %llu", name, &bytes) == 2)
         if (strcmp(name, "sock") == 0 || strcmp(name, "slab_unreclaimable") == 0 ||
             strcmp(name, "kernel_stack") == 0 || strcmp(name, "pagetables") == 0)
             *sum += bytes;
+    (void)fclose(f);
     return false;
 }
 
 uint64_t cgroup_kernel_bytes(void)
 {
-    return read_groups("memory.stat", NULL, read_kernel_bytes, 0);
+    return ask_own((struct query){NULL, read_kernel_bytes, 0});
 }

@@ -13,9 +13,6 @@
 /* Returns the number of CPUs in the affinity mask, and stores the mask in *set_out. A quota of our
  * cgroup or of an ancestor lowers the number. It is at least 1. */
 uint32_t cpu_usable(cpu_set_t *set_out);
-/* Returns the cgroup quota in whole CPUs, rounded up, or UINT32_MAX if there is none. `groups` is
- * the text of /proc/self/cgroup, and `root` is normally /sys/fs/cgroup. */
-uint32_t cpu_quota(const char *groups, const char *root);
 /* Parses a list like "0-3,6" or "0-20:4" (every fourth), as in Redis's server-cpulist. Returns
  * false if it is invalid. */
 MUST_CHECK bool cpu_parse_list(const char *text, cpu_set_t *out);

@@ -1,3 +1,4 @@
+#include "shard/base/cgroup.h"
 #include "shard/base/cpu.h"
 
 #include <errno.h>
@@ -52,11 +53,11 @@ static void test_no_quota(void **state)
     put("cpu.max", "max 100000\n");
     put("cpu/cpu.cfs_quota_us", "-1\n");
     put("cpu/cpu.cfs_period_us", "100000\n");
-    assert_int_equal(cpu_quota("", root), UINT32_MAX);
-    assert_int_equal(cpu_quota("0::/\n", root), UINT32_MAX);
-    assert_int_equal(cpu_quota("0::/a/b\n3:cpu,cpuacct:/a/b\n", root), UINT32_MAX);
-    assert_int_equal(cpu_quota("no such form", root), UINT32_MAX);
-    assert_int_equal(cpu_quota("0:", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of("", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of("0::/\n", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of("0::/a/b\n3:cpu,cpuacct:/a/b\n", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of("no such form", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of("0:", root), UINT32_MAX);
 }
 
 static void test_version_2_takes_the_smallest_on_the_way_up(void **state)
@@ -64,12 +65,12 @@ static void test_version_2_takes_the_smallest_on_the_way_up(void **state)
     (void)state;
     put("system.slice/cpu.max", "350000 100000\n");
     put("system.slice/moon.service/cpu.max", "max 100000\n");
-    assert_int_equal(cpu_quota("0::/system.slice/moon.service\n", root), 4);
+    assert_int_equal(cgroup_cpus_of("0::/system.slice/moon.service\n", root), 4);
     put("system.slice/moon.service/cpu.max", "150000 100000\n");
-    assert_int_equal(cpu_quota("0::/system.slice/moon.service\n", root), 2);
-    assert_int_equal(cpu_quota("0::/system.slice/other.service\n", root), 4);
+    assert_int_equal(cgroup_cpus_of("0::/system.slice/moon.service\n", root), 2);
+    assert_int_equal(cgroup_cpus_of("0::/system.slice/other.service\n", root), 4);
     put("system.slice/moon.service/cpu.max", "1000 100000\n");
-    assert_int_equal(cpu_quota("0::/system.slice/moon.service\n", root), 1);
+    assert_int_equal(cgroup_cpus_of("0::/system.slice/moon.service\n", root), 1);
 }
 
 static void test_version_1(void **state)
@@ -78,9 +79,9 @@ static void test_version_1(void **state)
     put("cpu/docker/12/cpu.cfs_quota_us", "200000\n");
     put("cpu/docker/12/cpu.cfs_period_us", "100000\n");
     static const char groups[] = "5:cpuset:/docker/12\n4:cpuacct,cpu:/docker/12\n0::/\n";
-    assert_int_equal(cpu_quota(groups, root), 2);
-    assert_int_equal(cpu_quota("4:cpuacct:/docker/12\n", root), UINT32_MAX);
-    assert_int_equal(cpu_quota("4:cpuset:/docker/12\n", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of(groups, root), 2);
+    assert_int_equal(cgroup_cpus_of("4:cpuacct:/docker/12\n", root), UINT32_MAX);
+    assert_int_equal(cgroup_cpus_of("4:cpuset:/docker/12\n", root), UINT32_MAX);
 }
 
 /* In a container, the cgroup path is the host's and does not exist, so the limits at the cgroup
@@ -89,7 +90,7 @@ static void test_the_root_counts_where_the_path_is_not_there(void **state)
 {
     (void)state;
     put("cpu/cpu.cfs_quota_us", "300000\n");
-    assert_int_equal(cpu_quota("4:cpu,cpuacct:/kubepods/pod7/99\n", root), 3);
+    assert_int_equal(cgroup_cpus_of("4:cpu,cpuacct:/kubepods/pod7/99\n", root), 3);
 }
 
 static void assert_list(const char *text, uint64_t expected)
