@@ -1,5 +1,5 @@
 /* Moves the blocks of a graph off pages that are mostly empty (shard/base/compact.h). It changes them in
- * place, so nothing else may use the version. Only records can also be replaced beside readers. */
+ * place, so nothing else may use the version. Only the parts of entities can be replaced while it is in use. */
 #include "engines/graph/store/store_priv.h"
 
 /* NAMES and NAME_TREES have a stage for each enum graph_names. */
@@ -87,17 +87,49 @@ bool graph__compact(struct gversion *v, uint64_t at[static 2])
     return false;
 }
 
-bool graph__replace_record(struct gversion *v, struct gheap *h, uint64_t at[static 2])
+/* ---- The parts of entities */
+
+static struct gblock_ref ref_of(const union gslot *slot, bool is_edge, uint32_t word)
 {
-    uint64_t stage = at[0] >> 32;
-    if (stage > EDGES) return false;
-    struct gslots *slots = slots_of(v, (enum stage)stage);
-    uint32_t id = gslots_next_used(slots, (uint32_t)at[0]);
-    at[0] = id == GSLOTS_END ? (stage + 1) << 32 : stage << 32 | (id + 1);
-    at[1] = 0;
-    if (id == GSLOTS_END) return true;
-    struct grecord *r = graph__slot_record(graph__slot(slots, id), stage == EDGES);
-    if (r != NULL) r = gheap_move(h, &r->head, grecord_bytes(r));
-    if (r != NULL) set_record(gslots_open(h, slots, id), stage == EDGES, r);
-    return true;
+    if (word == 1) return gtree_root_block(slot->node.hops);
+    struct grecord *r = graph__slot_record(slot, is_edge);
+    if (r == NULL) return (struct gblock_ref){.block = NULL};
+    return (struct gblock_ref){.block = &r->head,
+                               .bytes = (uint32_t)gblock_bytes(grecord_bytes(r))};
+}
+
+bool graph__next_part(const struct gversion *v, uint64_t at[static 2], struct gpart *out)
+{
+    for (uint64_t stage = at[0] >> 32; stage <= EDGES; at[0] = ++stage << 32) {
+        bool is_edge = stage == EDGES;
+        uint32_t id = gslots_next_used(&v->entities[is_edge], (uint32_t)at[0]),
+                 word = !is_edge && at[1] != 0;
+        if (id == GSLOTS_END) continue;
+        const union gslot *slot = graph__slot(&v->entities[is_edge], id);
+        *out = (struct gpart){is_edge, id, word, slot->words[word], ref_of(slot, is_edge, word)};
+        at[1] = !is_edge && word == 0;
+        at[0] = stage << 32 | (at[1] != 0 ? id : id + 1);
+        return true;
+    }
+    return false;
+}
+
+static uint64_t *word_of(const struct gversion *v, const struct gpart *part)
+{
+    union gslot *slot = (void *)(uintptr_t)gslots_find(&v->entities[part->is_edge], part->id);
+    return slot != NULL && slot->words[part->word] == part->content ? &slot->words[part->word]
+                                                                    : NULL;
+}
+
+bool graph__has_part(const struct gversion *v, const struct gpart *part)
+{
+    return word_of(v, part) != NULL;
+}
+
+/* An edge's word keeps its type, which lies above the address. */
+void graph__replace_part(struct gversion *v, const struct gpart *part, struct gblock *copy)
+{
+    uint64_t *word = word_of(v, part),
+             content = part->content - (uintptr_t)part->ref.block + (uintptr_t)copy;
+    if (word != NULL) __atomic_store_n(word, content, __ATOMIC_RELEASE);
 }

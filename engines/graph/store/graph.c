@@ -3,6 +3,8 @@
  * blocks of its own version, not those of all later versions. */
 #include "engines/graph/store/graph.h"
 
+#include <pthread.h>
+
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 #include "shard/base/compact.h"
@@ -17,7 +19,7 @@
 struct garbage {
     struct garbage *next;
     struct buf refs;
-    /* Versions with this serial number or a higher one use none of these blocks. */
+    /* Transactions with this number or a higher one use none of these blocks. */
     uint64_t unseen_from;
 };
 struct derived {
@@ -35,21 +37,25 @@ struct fork {
     struct buf changes;    /* An array of struct derived_change. */
     size_t bytes;
     struct sharing *sharing;
+    struct graph *next, **link; /* Its place in sharing->forks. */
 };
-/* A graph and its forks each hold a reference, and any of them may be freed first. */
+/* The forks of one version. They and the graph each hold a reference, and any thread may free any of
+ * them first. */
 struct sharing {
     _Atomic uint32_t references;
+    pthread_mutex_t lock;
+    struct graph *forks;
 };
 struct graph {
     struct fork *fork; /* NULL unless the graph is a fork that shares another graph's blocks. */
-    struct sharing *sharing; /* NULL until the graph is first forked. */
+    struct sharing *sharing; /* NULL until the newest version is forked. */
     struct gversion version;
     struct graph_txn *newest;
     struct garbage *garbage;
     struct derived *derived;
     uint64_t begun;     /* The number of the graph's latest transaction. */
     struct pin unkeyed; /* The graph's bytes, once it has no key but a workspace's readers. */
-    size_t moved_bytes; /* All that compaction has replaced beside readers. */
+    size_t moved_bytes; /* All that compaction has replaced while the graph was in use. */
     uint32_t references, writers;
     bool derived_due;
 };
@@ -83,13 +89,6 @@ struct graph_summary graph_summary(const struct graph *g)
                                   .names_version = v->names_version};
 }
 
-/* Makes a writer's blocks part of its version. */
-static void advance(struct gversion *v, const struct gheap *h)
-{
-    v->serial += h->fresh.len / sizeof(struct gblock_ref) + 1;
-    v->bytes += h->fresh_bytes - h->retired_bytes;
-}
-
 /* ---- Freeing old versions. */
 
 /* Turns the blocks in `refs` into garbage, and takes ownership of that buffer. */
@@ -101,26 +100,31 @@ static void discard(struct graph *g, const struct buf *refs, uint64_t unseen_fro
     g->garbage = batch;
 }
 
+/* `reader` is the newest transaction that began before the block was replaced, or NULL. */
+static void keep_or_free(struct graph_txn *reader, struct gblock_ref ref)
+{
+    if (reader != NULL && ref.block->serial < reader->base.serial) {
+        buf_add(&reader->kept, &ref, sizeof ref);
+        pin_add(&reader->kept_bytes, reader->tenant, ref.bytes);
+    } else {
+        gblock_free(ref.block, ref.bytes);
+    }
+}
+
 /* Frees garbage within the budget. Returns true if none is left. */
 static bool collect(struct graph *g, int64_t budget)
 {
     while (g->garbage != NULL) {
         struct garbage *batch = g->garbage;
         struct graph_txn *reader = g->newest;
-        while (reader != NULL && reader->base.serial >= batch->unseen_from)
+        while (reader != NULL && reader->number >= batch->unseen_from)
             reader = reader->older;
         while (batch->refs.len > 0) {
             struct gblock_ref ref;
             if (budget-- <= 0) return false;
             batch->refs.len -= sizeof ref;
             memcpy(&ref, batch->refs.data + batch->refs.len, sizeof ref);
-            if (ref.block == NULL) continue;
-            if (reader != NULL && ref.block->serial < reader->base.serial) {
-                buf_add(&reader->kept, &ref, sizeof ref);
-                pin_add(&reader->kept_bytes, reader->tenant, ref.bytes);
-            } else {
-                gblock_free(ref.block, ref.bytes);
-            }
+            if (ref.block != NULL) keep_or_free(reader, ref);
         }
         g->garbage = batch->next;
         buf_free(&batch->refs);
@@ -146,19 +150,38 @@ static void stop_sharing(struct sharing *s)
     if (s != NULL && --s->references == 0) mem_free(MEM_ENGINE, s, sizeof *s);
 }
 
+static void link_fork(struct graph *g, struct sharing *s)
+{
+    s->references++;
+    pthread_mutex_lock(&s->lock);
+    g->fork->sharing = s;
+    g->fork->link = &s->forks;
+    g->fork->next = s->forks;
+    if (s->forks != NULL) s->forks->fork->link = &g->fork->next;
+    s->forks = g;
+    pthread_mutex_unlock(&s->lock);
+}
+
+static void unlink_fork(const struct fork *f)
+{
+    pthread_mutex_lock(&f->sharing->lock);
+    *f->link = f->next;
+    if (f->next != NULL) f->next->fork->link = f->link;
+    pthread_mutex_unlock(&f->sharing->lock);
+    stop_sharing(f->sharing);
+}
+
 void graph_fork(struct graph *g, struct graph *origin)
 {
     if (origin->sharing == NULL) {
         origin->sharing = mem_alloc(MEM_ENGINE, sizeof *origin->sharing);
-        origin->sharing->references = 1;
+        *origin->sharing = (struct sharing){.references = 1, .lock = PTHREAD_MUTEX_INITIALIZER};
     }
-    origin->sharing->references++;
     g->version = origin->version;
     g->fork = mem_alloc(MEM_EXEC, sizeof *g->fork);
-    *g->fork = (struct fork){.first_serial = g->version.serial,
-                             .sharing = origin->sharing,
-                             .blocks.tag = MEM_EXEC,
-                             .changes.tag = MEM_EXEC};
+    *g->fork = (struct fork){
+        .first_serial = g->version.serial, .blocks.tag = MEM_EXEC, .changes.tag = MEM_EXEC};
+    link_fork(g, origin->sharing);
 }
 
 size_t graph_own_bytes(const struct graph *g)
@@ -193,7 +216,7 @@ static void end_fork(struct graph *g)
 {
     discard(g, &g->fork->blocks, 0);
     buf_free(&g->fork->changes);
-    stop_sharing(g->fork->sharing);
+    unlink_fork(g->fork);
     mem_free(MEM_EXEC, g->fork, sizeof *g->fork);
     g->fork = NULL;
     g->version = (struct gversion){.serial = 0};
@@ -281,39 +304,69 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
     return g->derived_due;
 }
 
-/* ---- Compaction */
+/* ---- Compaction. A graph may never be out of use. A block then gives way to an equal copy in all
+ * versions that have a future, and the open transactions keep the original until they end. */
 
-/* Readers keep what is replaced, and only workspaces pay for that. So there is a limit for each. */
+/* Only workspaces pay for what their transactions keep, and each transaction keeps a limited amount. */
 static bool may_replace(const struct graph *g)
 {
     const struct graph_txn *oldest = g->newest;
+    if (oldest == NULL) return true;
     while (oldest->older != NULL)
         oldest = oldest->older;
-    return g->writers == 0 && oldest->tenant != 0 &&
+    return oldest->tenant != 0 &&
            g->moved_bytes - oldest->moved_before < min_u64(headroom_reserve(), headroom_gap()) / 8;
 }
 
-/* A graph may never be without a reader. */
-static bool compact_beside_readers(struct graph *g, uint64_t at[static 2])
+static bool may_commit(const struct graph_txn *t)
 {
-    struct gheap h;
-    gheap_init(&h, g->version.serial);
-    bool has_more = may_replace(g) && graph__replace_record(&g->version, &h, at);
-    if (h.fresh.len == 0) return has_more;
-    advance(&g->version, &h);
-    buf_free(&h.fresh);
-    discard(g, &h.retired, g->version.serial);
-    collect(g, (int64_t)(h.retired.len / sizeof(struct gblock_ref)));
-    g->moved_bytes += h.retired_bytes;
+    return t->writes && graph_can_commit(t);
+}
+
+/* Such a block will be freed by its address if the writer commits. */
+static bool is_retired_by_writer(const struct graph *g, const struct gpart *part)
+{
+    for (const struct graph_txn *t = g->newest; t != NULL; t = t->older)
+        if (may_commit(t) && !graph__has_part(&t->now, part)) return true;
+    return false;
+}
+
+/* A fork's transactions never pause, so none is open. */
+static void replace_in_forks(struct sharing *s, const struct gpart *part, struct gblock *copy)
+{
+    pthread_mutex_lock(&s->lock);
+    for (struct graph *f = s->forks; f != NULL; f = f->fork->next)
+        graph__replace_part(&f->version, part, copy);
+    pthread_mutex_unlock(&s->lock);
+}
+
+static void replace(struct graph *g, const struct gpart *part)
+{
+    if (part->ref.block == NULL || is_retired_by_writer(g, part)) return;
+    struct gblock *copy = mem_copy_to_move(MEM_ENGINE, part->ref.block, part->ref.bytes);
+    if (copy == NULL) return;
+    graph__replace_part(&g->version, part, copy);
+    for (struct graph_txn *t = g->newest; t != NULL; t = t->older)
+        if (may_commit(t)) graph__replace_part(&t->now, part, copy);
+    if (g->sharing != NULL) replace_in_forks(g->sharing, part, copy);
+    keep_or_free(g->newest, part->ref);
+    g->moved_bytes += part->ref.bytes;
+}
+
+static bool compact_in_use(struct graph *g, uint64_t at[static 2])
+{
+    struct gpart part;
+    bool has_more = may_replace(g) && graph__next_part(&g->version, at, &part);
+    if (has_more) replace(g, &part);
     return has_more;
 }
 
 static bool compact_version(struct graph **graph, uint64_t at[static 2])
 {
     struct graph *g = *graph;
-    bool is_forked = g->fork != NULL || (g->sharing != NULL && g->sharing->references > 1);
-    if (is_forked) return false;
-    if (g->newest != NULL) return compact_beside_readers(g, at);
+    if (g->fork != NULL) return false;
+    if (g->newest != NULL || (g->sharing != NULL && g->sharing->references > 1))
+        return compact_in_use(g, at);
     if (at[0] == 0 && at[1] == 0 && !graph_is_shared(g)) g = *graph = mem_move(g, sizeof *g);
     return graph__compact(&g->version, at);
 }
@@ -489,10 +542,13 @@ bool graph_can_commit(const struct graph_txn *t)
 void graph_commit(struct graph_txn *t)
 {
     assert(graph_can_commit(t));
-    advance(&t->now, &t->heap);
+    t->now.serial += t->heap.fresh.len / sizeof(struct gblock_ref) + 1;
+    t->now.bytes += t->heap.fresh_bytes - t->heap.retired_bytes;
     t->graph->version = t->now;
+    stop_sharing(t->graph->sharing);
+    t->graph->sharing = NULL;
     if (t->graph->fork != NULL) adopt_blocks(t->graph->fork, &t->heap);
-    t->committed = true;
+    t->seen_from = t->graph->begun + 1;
     for (const struct derived *d = t->graph->derived; t->replays && d != NULL; d = d->next)
         gderived_graph_has(d->content,
                            (uint64_t)t->now.entities[0].count + t->now.entities[1].count);
@@ -502,8 +558,8 @@ static void end_writer(struct graph *g, struct graph_txn *t)
 {
     g->writers--;
     g->derived_due = g->derived != NULL && g->fork == NULL;
-    if (t->committed) {
-        discard(g, &t->heap.retired, t->now.serial);
+    if (t->seen_from != 0) {
+        discard(g, &t->heap.retired, t->seen_from);
         buf_free(&t->heap.fresh);
     } else {
         discard(g, &t->heap.fresh, 0);
@@ -524,7 +580,7 @@ static void end_txn(struct graph_txn *t, int64_t frees)
     if (t->older != NULL) t->older->newer = t->newer;
     for (const struct derived *d = g->derived; t->older == NULL && d != NULL; d = d->next)
         gderived_txns_ended(d->content, t->newer != NULL ? t->newer->number : UINT64_MAX);
-    discard(g, &t->kept, t->base.serial + 1);
+    discard(g, &t->kept, t->number);
     pin_release(&t->kept_bytes);
     if (t->writes) end_writer(g, t);
     mem_free(MEM_EXEC, t, sizeof *t);

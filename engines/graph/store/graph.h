@@ -27,8 +27,8 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us);
 bool graph_needs_upkeep(const struct graph *g);
 void graph_collect(struct graph *g);      /* Frees all unreachable old blocks at once. */
 bool graph_collect_some(struct graph *g); /* Frees a few, and returns true if there are more. */
-/* Like the `compact` hook of a key type. It moves only full-text indexes while the graph has a writer
- * or a fork, and beside the readers of a workspace also records. */
+/* Like the `compact` hook of a key type. Beside forks and the transactions of a workspace, it moves only
+ * records, the roots of hops, and full-text indexes. Beside other transactions, only the last. */
 bool graph_compact(struct graph **graph, uint64_t at[static 2]);
 bool graph_has_writer(const struct graph *g);
 

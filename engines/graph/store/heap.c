@@ -87,11 +87,3 @@ void *gblock_move(struct gblock *b, size_t bytes)
 {
     return mem_move(b, gblock_bytes(bytes));
 }
-
-void *gheap_move(struct gheap *h, struct gblock *b, size_t bytes)
-{
-    struct gblock *copy = mem_copy_to_move(MEM_ENGINE, b, gblock_bytes(bytes));
-    if (copy == NULL) return NULL;
-    gheap_retire(h, b, bytes);
-    return add_fresh(h, copy, gblock_bytes(bytes));
-}

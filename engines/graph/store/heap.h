@@ -47,7 +47,5 @@ void gheap_lend(struct gheap *h, const struct gblock *b);
 void gblock_free(struct gblock *b, size_t bytes);
 /* For compaction, while only one version of the graph is in use. Returns the block's new address. */
 MUST_CHECK void *gblock_move(struct gblock *b, size_t bytes);
-/* The same while readers may see the block: returns a copy and retires the block, or returns NULL. */
-MUST_CHECK void *gheap_move(struct gheap *h, struct gblock *b, size_t bytes);
 
 #endif

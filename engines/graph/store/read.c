@@ -53,7 +53,7 @@ void graph_prefetch(const struct graph_txn *t, const struct graph_hop *hops, uin
 {
     for (uint32_t i = 0; i < count; i++) {
         const union gslot *slot = gslots_find(&t->now.entities[0], hops[i].node);
-        if (slot != NULL) __builtin_prefetch(slot->node.record);
+        if (slot != NULL) __builtin_prefetch(graph__slot_record(slot, false));
     }
 }
 
@@ -61,7 +61,8 @@ struct graph_edge graph_edge(const struct graph_txn *t, uint32_t edge)
 {
     const union gslot *slot = last_seen(t, true, edge);
     assert(slot != NULL);
-    return (struct graph_edge){slot->edge.source, slot->edge.target, slot->edge.type};
+    union gslot first = {.in_use = gslot_word(slot, 0)};
+    return (struct graph_edge){slot->edge.source, slot->edge.target, first.edge.type};
 }
 
 bool graph_has_label(const struct graph_txn *t, uint32_t node, uint32_t label)
@@ -150,7 +151,8 @@ uint32_t graph_scan_hops(const struct graph_txn *t, uint32_t node, bool incoming
         graph__hop_key(incoming, type == GRAPH_ANY ? GRAPH_TYPES_MAX : type, UINT32_MAX);
     struct gtree_cursor at;
     uint32_t count = 0;
-    gtree_seek(slot->node.hops, &(struct gtree_probe){.key = *cursor != 0 ? *cursor : first}, &at);
+    const struct gtree *root = (const void *)(uintptr_t)gslot_word(slot, 1);
+    gtree_seek(root, &(struct gtree_probe){.key = *cursor != 0 ? *cursor : first}, &at);
     for (const struct gtree_entry *e; count < room && (e = gtree_next(&at, last)) != NULL;
          *cursor = (uint64_t)e->key + 1)
         hops[count++] = (struct graph_hop){.node = e->id, .edge = (uint32_t)e->key};

@@ -11,7 +11,7 @@
 
 /* A slot's first word is nonzero while it is in use. */
 union gslot {
-    uint64_t in_use;
+    uint64_t in_use, words[2];
     struct {
         struct grecord *record;
         struct gtree *hops;
@@ -42,6 +42,11 @@ struct gslots {
     uint32_t height, count; /* At height 0 the root is a leaf. */
 };
 
+/* Readers on other threads need this for the slot of an entity, which compaction may point to a copy. */
+static inline uint64_t gslot_word(const union gslot *slot, uint32_t word)
+{
+    return __atomic_load_n(&slot->words[word], __ATOMIC_ACQUIRE);
+}
 static inline const union gslot *gslots_find(const struct gslots *s, uint32_t id)
 {
     const struct gpage *p = s->root;
@@ -51,7 +56,9 @@ static inline const union gslot *gslots_find(const struct gslots *s, uint32_t id
         shift -= GSLOTS_FANOUT_BITS;
         p = p->children[leaf >> shift & 31];
     }
-    return p != NULL && p->slots[id % GSLOTS_LEAF].in_use ? &p->slots[id % GSLOTS_LEAF] : NULL;
+    return p != NULL && gslot_word(&p->slots[id % GSLOTS_LEAF], 0) != 0
+               ? &p->slots[id % GSLOTS_LEAF]
+               : NULL;
 }
 /* Returns a slot that is writable until it is removed. A new one is zeroed, and the caller fills
  * it. */

@@ -53,7 +53,8 @@ struct graph_txn {
     struct pin kept_bytes;
     size_t moved_before; /* What compaction had replaced in the graph when it began. */
     uint64_t number;     /* A graph numbers its transactions as they begin. */
-    bool writes, committed;
+    uint64_t seen_from;  /* The number of the first that sees its commit, or 0 before that. */
+    bool writes;
     /* The transaction replays a WAL effect, so it logs nothing and checks no constraint. */
     bool replays;
     struct gheap heap;
@@ -83,12 +84,10 @@ static inline struct gvalue graph__entity(bool edge, uint32_t id)
 {
     return edge ? gv_edge(id) : gv_node(id);
 }
-bool graph__compact(struct gversion *v, uint64_t at[static 2]); /* See graph_compact(). */
-/* The same step for one record, which is replaced as by a writer with this heap. */
-bool graph__replace_record(struct gversion *v, struct gheap *h, uint64_t at[static 2]);
 static inline struct grecord *graph__slot_record(const union gslot *slot, bool edge)
 {
-    return edge ? (struct grecord *)(uintptr_t)slot->edge.record : slot->node.record;
+    union gslot first = {.in_use = gslot_word(slot, 0)};
+    return edge ? (struct grecord *)(uintptr_t)first.edge.record : first.node.record;
 }
 static inline const union gslot *graph__slot(const struct gslots *s, uint32_t id)
 {
@@ -96,6 +95,21 @@ static inline const union gslot *graph__slot(const struct gslots *s, uint32_t id
     assert(slot != NULL);
     return slot;
 }
+
+/* compact.c */
+bool graph__compact(struct gversion *v, uint64_t at[static 2]); /* See graph_compact(). */
+/* A block that a word of an entity's slot points to: its record, or the root of a node's hops. */
+struct gpart {
+    bool is_edge;
+    uint32_t id, word;
+    uint64_t content;      /* That word. */
+    struct gblock_ref ref; /* The block is NULL if there is none. */
+};
+/* Advances the cursor of graph__compact() by one part. Returns false after the last. */
+bool graph__next_part(const struct gversion *v, uint64_t at[static 2], struct gpart *out);
+bool graph__has_part(const struct gversion *v, const struct gpart *part);
+/* Does nothing if the version lacks the part. Other threads may be reading the slot. */
+void graph__replace_part(struct gversion *v, const struct gpart *part, struct gblock *copy);
 
 /* graph.c */
 void graph__schema_changed(struct gversion *v);

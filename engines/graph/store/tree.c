@@ -211,6 +211,12 @@ bool gtree_compact(struct gtree **root, uint64_t *path)
     return false;
 }
 
+struct gblock_ref gtree_root_block(struct gtree *root)
+{
+    if (root == NULL) return (struct gblock_ref){.block = NULL};
+    return (struct gblock_ref){.block = &root->head, .bytes = (uint32_t)bytes_in(root)};
+}
+
 /* Descends to the search key `p`, or to the first entry if `p` is NULL. */
 static void descend(struct gtree_cursor *c, const struct gtree *b, const struct gtree_probe *p)
 {

@@ -30,6 +30,7 @@ bool gtree_free_slice(struct gtree **root, int64_t *budget);
 /* Moves the blocks on the way to one leaf (gblock_move()). `path` starts at 0, and stays usable if the tree
  * changes. Returns false after the last leaf, and leaves 0 there. */
 bool gtree_compact(struct gtree **root, uint64_t *path);
+struct gblock_ref gtree_root_block(struct gtree *root); /* An empty tree gives a NULL block. */
 
 /* A cursor is valid until its transaction changes the tree. */
 struct gtree_cursor {

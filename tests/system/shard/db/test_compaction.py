@@ -3,13 +3,15 @@
 tests/bench/drift.py runs the drifting cache for an hour, and checks its peaks and its cost."""
 import random
 import struct
+import threading
 
 import pytest
 
 from moonlib.drift import DriftingCache
 from moonlib.server import start_moon
 from moonlib.setups import FULL, usually
-from moonlib.together import until
+from moonlib.together import together, until
+from moonlib.workspaces import Workspace
 
 DEBUG = ["--enable-debug-command", "yes"]
 EAGER = ["--active-defrag-ignore-bytes", 1, "--active-defrag-threshold-lower", 0, "--active-defrag-cycle-min", 50, "--active-defrag-cycle-max", 50]
@@ -73,23 +75,58 @@ def thin_out_graph(c):
     c.call("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i % 10 <> 0 DETACH DELETE a")
 
 
-def test_a_graph_is_compacted_except_under_a_txn():
-    read = ("GRAPH.QUERY", "g", "MATCH (:Hub)-[r]->(a:N) WHERE a.i >= 0 RETURN count(a), sum(a.i), sum(size(a.text) + size(r.text))")
-    wanted = [[2000, sum(range(0, 20_000, 10)), 2000 * 1200]]
-    with start_moon(args=[*DEBUG, *EAGER, "--activedefrag", "no"]) as node, node.client() as c, node.client() as drafter:
+READS_GRAPH = ("GRAPH.QUERY", "g", "MATCH (:Hub)-[r]->(a:N) WHERE a.i >= 0 RETURN count(a), sum(a.i), sum(size(a.text) + size(r.text))")
+THINNED_GRAPH = [[2000, sum(range(0, 20_000, 10)), 2000 * 1200]]
+
+
+def compact(c):
+    cycles = figure(c, "active_defrag_cycles")
+    c.call("CONFIG", "SET", "activedefrag", "yes")
+    until(lambda: figure(c, "active_defrag_cycles") >= cycles + 3, pause=0.05)
+    if measures_pages(c):
+        until(lambda: figure(c, "resident_fragmentation") < 9 << 20, pause=0.05)
+
+
+def test_a_graph_is_compacted_under_open_txns():
+    with start_moon(args=[*DEBUG, *EAGER, "--activedefrag", "no"]) as node, node.client() as c:
         thin_out_graph(c)
-        digest = c.call("DEBUG", "DIGEST")
-        drafter.pipeline([("TXN", "BEGIN"), ("GRAPH.QUERY", "g", "CREATE (:Draft)")])
-        c.call("CONFIG", "SET", "activedefrag", "yes")
-        until(lambda: figure(c, "active_defrag_cycles") >= 3, pause=0.05)
-        assert drafter.call(*read)[1] == wanted
-        drafter.call("TXN", "ABORT")
-        cycles = figure(c, "active_defrag_cycles")
-        until(lambda: figure(c, "active_defrag_cycles") >= cycles + 2, pause=0.05)
-        if measures_pages(c):
-            until(lambda: figure(c, "resident_fragmentation") < 7 << 20, pause=0.05)
-        assert c.pipeline([("DEBUG", "DIGEST"), ("DEBUG", "CHECK")]) == [digest, b"OK"]
-        assert c.call(*read)[1] == wanted
+        digest, drafters = c.call("DEBUG", "DIGEST"), [node.client() for _ in range(3)]
+        for i, drafter in enumerate(drafters):
+            drafter.call("TXN", "BEGIN")
+            drafter.call("GRAPH.QUERY", "g", f"MATCH (:Hub)-[r]->(a:N) WHERE a.i % 70 = {10 * i} SET a.new = 1, r.new = 1 CREATE (a)-[:S]->()")
+        while drafters:
+            compact(c)
+            assert all(drafter.call(*READS_GRAPH)[1] == THINNED_GRAPH for drafter in drafters)
+            assert c.call("DEBUG", "DIGEST") == digest
+            drafter = drafters.pop(len(drafters) // 2)
+            drafter.call("TXN", "ABORT" if drafters else "COMMIT")
+        compact(c)
+        assert c.call("DEBUG", "CHECK") == b"OK" and c.call(*READS_GRAPH)[1] == THINNED_GRAPH
+
+
+def test_a_graph_is_compacted_beside_steady_writers_and_readers():
+    write = ("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i % 500 = 0 SET a.n = coalesce(a.n, 0) + 1 WITH a UNWIND range(1, 5000) AS n RETURN sum(size(a.text))")
+    with start_moon(shards=2, args=[*DEBUG, *EAGER, "--activedefrag", "no", "--workspace-time-share", 100]) as node, node.client() as c:
+        tenant, ends, replies = Workspace(node, "BYTES", "100mb"), threading.Event(), []
+        thin_out_graph(tenant.client())
+
+        def repeat(query, wanted):
+            client = tenant.client()
+            while not ends.is_set():
+                assert client.call(*query)[1] == wanted
+                replies.append(query)
+
+        def watch():
+            try:
+                until(lambda: replies.count(write) > 3)
+                compact(c)
+                until(lambda: replies.count(write) > 12)
+            finally:
+                ends.set()
+
+        together(watch, *[lambda: repeat(write, [[40 * 5000 * 600]])] * 3, *[lambda: repeat(READS_GRAPH, THINNED_GRAPH)] * 2)
+        assert tenant.client().call("GRAPH.QUERY", "g", "MATCH (a:N) RETURN sum(a.n)")[1] == [[40 * replies.count(write)]]
+        assert c.call("DEBUG", "CHECK") == b"OK"
 
 
 def add_linked_parts(i):

@@ -1,5 +1,5 @@
-/* Runs random graph statements, some of them rolled back, while readers use older versions and a
- * replica applies the effects. */
+/* Runs random graph statements, some of them rolled back, while readers use older versions, a
+ * replica applies the effects, and compaction moves blocks. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -8,6 +8,7 @@
 #include <cmocka.h>
 
 #include "engines/graph/store/graph.h"
+#include "shard/base/headroom.h"
 #include "shard/base/rng.h"
 #include "shard/base/xxh3.h"
 
@@ -66,16 +67,34 @@ static bool change(struct gctx *c, bool shrinks)
     return graph_set_property(c, entity, name, below(4) ? any_value() : gv_null());
 }
 
+/* Under a sanitizer, every block moves. */
+static void compact(struct graph *g)
+{
+    graph_retain(g); /* It keeps its own address. */
+    for (uint64_t at[2] = {0}; graph_compact(&g, at);)
+        continue;
+    graph_release(g, 0);
+}
+
+static struct graph_txn *begin_in_workspace(struct graph *g, bool writes)
+{
+    struct graph_txn *t = graph_begin(g, writes);
+    graph_charge_txn(t, 1);
+    return t;
+}
+
 static void statement(struct graph *g, struct graph *replica, uint32_t changes, bool shrinks)
 {
-    struct gctx c = {.txn = graph_begin(g, true)};
+    struct gctx c = {.txn = begin_in_workspace(g, true)};
     struct graph_index_spec index = {
         .edges = below(2), .lenient = true, .label = BYTES_LIT("a"), .key = BYTES_LIT("a")};
     for (uint32_t i = 0, id; i < 3 * NAMES; i++)
         assert_true(graph_name_add(&c, i % 3, bytes_view(&"abc"[i / 3], 1), &id));
     assert_true((below(8) ? graph_create_index : graph_drop_index)(&c, &index));
-    while (changes-- > 0)
+    while (changes-- > 0) {
         assert_true(change(&c, shrinks));
+        if (changes % 300 == 1) compact(g);
+    }
     if (below(4) > 0) {
         graph_commit(c.txn);
         assert_int_equal(graph_apply(replica, graph_effect(c.txn)), RC_OK);
@@ -97,14 +116,14 @@ static void test_versions_stay_as_they_were(void **state)
     uint64_t seen[READERS];
     (void)state;
     for (uint32_t i = 0; i < READERS; i++)
-        seen[i] = digest_of(readers[i] = graph_begin(g, false));
+        seen[i] = digest_of(readers[i] = begin_in_workspace(g, false));
     for (uint32_t round = 0; round < 60; round++) {
         statement(g, replica, below(2) ? 600 : 2, round >= 35 && round < 55);
         graph_upkeep(g, below(100));
         uint32_t i = below(READERS);
         assert_int_equal(digest_of(readers[i]), seen[i]);
         graph_end(readers[i]);
-        seen[i] = digest_of(readers[i] = graph_begin(g, false));
+        seen[i] = digest_of(readers[i] = begin_in_workspace(g, false));
         assert_int_equal(seen[i], digest(replica));
         assert_true(graph_check(g));
     }
@@ -143,6 +162,7 @@ static void test_a_fork_leaves_its_origin_alone_and_outlives_it(void **state)
     graph_fork(fork, g);
     for (uint32_t round = 0; round < 40; round++) {
         statement(fork, replica, below(2) ? 200 : 2, round >= 30);
+        compact(g);
         assert_int_equal(digest(fork), digest(replica));
     }
     assert_int_equal(digest(g), before);
@@ -160,5 +180,6 @@ int main(void)
         cmocka_unit_test(test_a_fork_leaves_its_origin_alone_and_outlives_it),
     };
     rng_seed(&rng, 1);
+    headroom_set_limit(UINT64_C(1) << 34);
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
