@@ -255,6 +255,17 @@ size_t gderived_bytes(const struct gderived *d)
 
 /* ---- Compaction */
 
+/* A vector index points back to `d`, so that stays. */
+struct gderived *gderived_move(struct gderived *d)
+{
+    struct buf *bufs[] = {&d->pages, &d->pending, &d->owners, &d->log};
+    for (size_t i = 0; i < COUNT_OF(bufs); i++)
+        bufs[i]->data = lap_move(bufs[i]->data, bufs[i]->cap);
+    if (d->text == NULL) return d;
+    d->text = text_move(d->text);
+    return mem_move(d, sizeof *d);
+}
+
 bool gderived_compact_terms(struct gderived *d, uint64_t *at)
 {
     struct lap lap;

@@ -34,6 +34,8 @@ void gderived_graph_has(struct gderived *d, uint64_t entities);
  * at 0, and they return true to be called again. Queries may be suspended. */
 bool gderived_compact_terms(struct gderived *d, uint64_t *at);
 bool gderived_compact_entries(struct gderived *d, uint64_t *at);
+/* Moves the index itself and returns its address. No transaction or fork may be using it. */
+MUST_CHECK struct gderived *gderived_move(struct gderived *d);
 size_t gderived_bytes(const struct gderived *d);
 /* Counts the index's memory for that workspace (budget.h) from now on, or for none. */
 void gderived_charge(struct gderived *d, uint64_t tenant);

@@ -353,6 +353,11 @@ static void replace(struct graph *g, const struct gpart *part)
     g->moved_bytes += part->ref.bytes;
 }
 
+static bool is_in_use(const struct graph *g)
+{
+    return g->newest != NULL || (g->sharing != NULL && g->sharing->references > 1);
+}
+
 static bool compact_in_use(struct graph *g, uint64_t at[static 2])
 {
     struct gpart part;
@@ -364,9 +369,7 @@ static bool compact_in_use(struct graph *g, uint64_t at[static 2])
 static bool compact_version(struct graph **graph, uint64_t at[static 2])
 {
     struct graph *g = *graph;
-    if (g->fork != NULL) return false;
-    if (g->newest != NULL || (g->sharing != NULL && g->sharing->references > 1))
-        return compact_in_use(g, at);
+    if (is_in_use(g)) return compact_in_use(g, at);
     if (at[0] == 0 && at[1] == 0 && !graph_is_shared(g)) g = *graph = mem_move(g, sizeof *g);
     return graph__compact(&g->version, at);
 }
@@ -374,12 +377,22 @@ static bool compact_version(struct graph **graph, uint64_t at[static 2])
 /* From this value on, at[0] counts two stages for each derived index. */
 #define DERIVED_STAGES (UINT64_C(1) << 63)
 
-static bool compact_derived(const struct graph *g, uint64_t at[static 2])
+/* A graph that is not in use has only current indexes. */
+static struct derived *move_derived(struct graph *g, struct derived *d)
 {
-    const struct derived *d = g->derived;
-    for (uint64_t i = (at[0] - DERIVED_STAGES) / 2; d != NULL && i > 0; i--)
-        d = d->next;
-    if (d == NULL) return false;
+    d->content = gderived_move(d->content);
+    graph__slot(&g->version.indexes, d->index)->index.definition->index.derived = d->content;
+    return mem_move(d, sizeof *d);
+}
+
+static bool compact_derived(struct graph *g, uint64_t at[static 2])
+{
+    struct derived **link = &g->derived;
+    for (uint64_t i = (at[0] - DERIVED_STAGES) / 2; *link != NULL && i > 0; i--)
+        link = &(*link)->next;
+    if (*link == NULL) return false;
+    if (at[0] % 2 == 0 && at[1] == 0 && !is_in_use(g)) *link = move_derived(g, *link);
+    const struct derived *d = *link;
     if ((at[0] % 2 == 0 ? gderived_compact_entries : gderived_compact_terms)(d->content, &at[1]))
         return true;
     at[0]++;
@@ -389,6 +402,7 @@ static bool compact_derived(const struct graph *g, uint64_t at[static 2])
 
 bool graph_compact(struct graph **graph, uint64_t at[static 2])
 {
+    if ((*graph)->fork != NULL) return false;
     if (at[0] >= DERIVED_STAGES) return compact_derived(*graph, at);
     if (compact_version(graph, at)) return true;
     at[0] = DERIVED_STAGES;

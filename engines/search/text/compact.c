@@ -47,6 +47,16 @@ static void *move_term(void *lap_step, void *item)
     return term->is_stem ? move_stem(term) : move_word(step->owner, term);
 }
 
+struct text *text_move(struct text *t)
+{
+    struct open_doc *o = &t->open;
+    o->entries = lap_move(o->entries, o->entries_cap * sizeof *o->entries);
+    o->places = lap_move(o->places, o->places_cap * sizeof *o->places);
+    t->stem_room = mem_move(t->stem_room, WORD_BYTES_MAX);
+    t->language = mem_move(t->language, sizeof *t->language);
+    return mem_move(t, sizeof *t);
+}
+
 bool text_compact(struct text *t, struct lap *lap)
 {
     bool has_more = lap->stage == LEXICON

@@ -64,6 +64,8 @@ bool text_work(struct text *t, uint32_t budget_us);
 /* Does one step of compaction (field/lap.h). The terms that a query is reading stay in place. */
 struct lap;
 bool text_compact(struct text *t, struct lap *lap);
+/* Moves the index itself and returns its address. No query may be using it. */
+MUST_CHECK struct text *text_move(struct text *t);
 uint64_t text_bytes(const struct text *t);
 struct text_figures {
     /* The number of words and stems, and the total number of their postings. */

@@ -68,3 +68,17 @@ def test_a_value_that_is_always_being_read_is_compacted(kind, read, answer):
 
         together(write, *[keep_reading] * 4)
         assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
+
+
+def test_many_small_graphs_with_text_indexes_are_compacted():
+    with start("--enable-debug-command", "yes", "--active-defrag-ignore-bytes", "1mb", "--active-defrag-cycle-min", 25) as node:
+        tenant, count = Workspace(node, "BYTES", "100mb"), 12_000
+        c = tenant.client()
+        for first in range(0, count, 500):
+            c.pipeline([("GRAPH.QUERY", i, "CREATE FULLTEXT INDEX FOR (a:N) ON (a.t) OPTIONS {stopwords: []}") for i in range(first, first + 500)])
+        c.pipeline([("DEL", i) for i in range(count) if i % 6])
+        until(lambda: wasted(node) < 18 * MIB, pause=0.05)
+        for i in range(0, count, 600):
+            c.call("GRAPH.QUERY", i, "CREATE (:N {t: 'moving'})")
+            assert c.call("GRAPH.QUERY", i, "CALL db.idx.fulltext.queryNodes('N', 'moves') YIELD node RETURN node.t")[1] == [[b"moving"]]
+        assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
