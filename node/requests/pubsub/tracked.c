@@ -164,7 +164,8 @@ void tracked_trim(struct worker *w)
 
 /* ---- Giving back the memory of one workspace */
 
-#define SLICE_CHAINS 128u /* Of each stripe, in one call. */
+/* How many hash chains of each shelf one call of tracked_free_slice() goes through. */
+#define SLICE_CHAINS 128u
 
 static size_t free_in_chain(struct shelf *s, uint32_t chain, struct bytes scope,
                             struct idset *readers)
