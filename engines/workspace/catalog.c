@@ -123,6 +123,32 @@ struct workspace *workspace_at(const struct shard *s, uint32_t i)
     return workspace__at(engine_state_on(s, &workspace_engine), i);
 }
 
+static _Atomic uint64_t listings; /* Counts the changes that outdate the lists of holders. */
+
+void workspace_list_as_holder(struct workspace_totals *t, bool is_listed)
+{
+    if (t->holding.is_listed == is_listed) return;
+    t->holding.is_listed = is_listed;
+    listings++;
+}
+
+static void find_holders(struct engine_state *e)
+{
+    const struct workspace *ws;
+    e->listings_seen = listings;
+    e->holders.len = 0;
+    for (uint32_t i = 0; (ws = workspace__at(e, i)) != NULL; i++)
+        if (ws->totals->holding.is_listed) buf_add(&e->holders, &ws, sizeof(void *));
+}
+
+struct workspace *workspace_holder_at(const struct shard *s, uint32_t i)
+{
+    struct engine_state *e = engine_state_on(s, &workspace_engine);
+    if (e == NULL) return NULL;
+    if (i == 0 && e->listings_seen != listings) find_holders(e);
+    return i < count_of(&e->holders) ? items_of(&e->holders)[i] : NULL;
+}
+
 struct workspace *workspace_find(const struct shard *s, struct bytes scope)
 {
     const struct engine_state *e = engine_state_on(s, &workspace_engine);
@@ -145,6 +171,7 @@ struct workspace *workspace__get(struct engine_state *e, struct bytes scope)
     ws->def.scope = scope_copy(scope);
     ws->totals = retain_totals(engine_shard(e->host), scope);
     list_insert(&e->workspaces, at, ws);
+    listings++;
     e->has_inactive = true;
     return ws;
 }
@@ -153,6 +180,7 @@ static void forget(struct engine_state *e, size_t at)
 {
     struct workspace *ws = items_of(&e->workspaces)[at];
     list_remove(&e->workspaces, at);
+    listings++;
     workspace_release_totals(ws->totals);
     mem_free(MEM_ENGINE, ws->usage, ws->databases * sizeof *ws->usage);
     mem_free(MEM_ENGINE, ws, sizeof *ws);
@@ -277,7 +305,8 @@ static void clear(struct engine_state *e)
 static struct engine_state *open_state(struct engine_host *host)
 {
     struct engine_state *e = mem_alloc(MEM_ENGINE, sizeof *e);
-    *e = (struct engine_state){.host = host, .workspaces.tag = MEM_ENGINE};
+    *e = (struct engine_state){
+        .host = host, .workspaces.tag = MEM_ENGINE, .holders.tag = MEM_ENGINE};
     return e;
 }
 
@@ -285,6 +314,7 @@ static void close_state(struct engine_state *e)
 {
     for (size_t i = count_of(&e->workspaces); i-- > 0;)
         forget(e, i);
+    buf_free(&e->holders);
     mem_free(MEM_ENGINE, e, sizeof *e);
 }
 

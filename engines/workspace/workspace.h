@@ -45,6 +45,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     struct holding {                                /* See node/access/workspace/reclaim.c. */
         _Atomic int64_t before[2];   /* Its working memory at the last two whole seconds. */
         _Atomic int64_t seats, work; /* What it has yet to give back. */
+        atomic_bool is_listed;       /* See workspace_holder_at(). */
         atomic_bool is_overdue;      /* It holds too much, even if not yet for long. */
         atomic_bool is_reclaimed;    /* Its working memory is being taken back. */
         _Atomic int64_t kept;        /* How much of that it may keep. */
@@ -131,6 +132,9 @@ struct workspace *workspace_find(const struct shard *s, struct bytes scope);
 struct workspace *workspace_active(const struct shard *s, struct bytes scope);
 /* Returns the i-th workspace, oldest first, or NULL past the last one. */
 struct workspace *workspace_at(const struct shard *s, uint32_t i);
+/* The same among those that are listed as holders of connections or working memory. A walk must begin at 0. */
+struct workspace *workspace_holder_at(const struct shard *s, uint32_t i);
+void workspace_list_as_holder(struct workspace_totals *t, bool is_listed); /* On any thread. */
 /* Logs and applies a definition, ACTIVE or DROPPED, in a command that runs on every shard. */
 void workspace_put(struct exec *x, const struct workspace_definition *def,
                    enum workspace_state state);

@@ -83,7 +83,7 @@ static struct buf list_holdings(const struct shard *s)
 {
     struct buf list = {.tag = MEM_NODE};
     const struct workspace *ws;
-    for (uint32_t i = 0; (ws = workspace_at(s, i)) != NULL; i++) {
+    for (uint32_t i = 0; (ws = workspace_holder_at(s, i)) != NULL; i++) {
         const int64_t parts[] = {ws->totals->connections_bytes,
                                  beyond_grant(ws->totals, lasting_work(ws->totals))};
         for (size_t k = 0; k < COUNT_OF(parts); k++)
@@ -205,7 +205,7 @@ static void survey(struct worker *w, int64_t now_ms)
     buf_free(&list);
     if (!is_crowded && !memory_budget.is_overdue) return;
     const struct workspace *ws;
-    for (uint32_t i = 0; (ws = workspace_at(&w->shard, i)) != NULL; i++)
+    for (uint32_t i = 0; (ws = workspace_holder_at(&w->shard, i)) != NULL; i++)
         is_overdue |= judge(w, ws->totals, &verdict);
     memory_budget.is_overdue = is_overdue;
     surveys += is_overdue;
@@ -317,7 +317,7 @@ static void collect(struct worker *w, struct reclaim *r)
 {
     const struct workspace *ws;
     bool is_owed = false;
-    for (uint32_t i = 0; (ws = workspace_at(&w->shard, i)) != NULL; i++) {
+    for (uint32_t i = 0; (ws = workspace_holder_at(&w->shard, i)) != NULL; i++) {
         struct holding *h = &ws->totals->holding;
         size_t views = h->is_reclaimed ? search_shed_views(&w->shard, ws->totals->tenant) : 0;
         h->work -= (int64_t)views;
@@ -361,16 +361,24 @@ static void look_again(struct timer *t)
     look(container_of(t, struct reclaim, again)->worker);
 }
 
+/* Surveys see only the listed workspaces. A new seat lists one at once. */
+static void note_second(struct workspace_totals *t)
+{
+    struct holding *h = &t->holding;
+    int64_t bytes = holding_of(t);
+    h->before[1] = atomic_exchange(&h->before[0], bytes);
+    account_age_mark(t->tenant);
+    workspace_list_as_holder(t,
+                             t->connections_bytes > 0 || bytes > KEPT_BYTES_MIN || h->is_overdue);
+}
+
 static void cron(struct worker *w, int64_t now_ms)
 {
     struct reclaim *r = module_state(w, reclaim);
     const struct workspace *ws;
     (void)now_ms;
-    for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++) {
-        struct holding *h = &ws->totals->holding;
-        h->before[1] = atomic_exchange(&h->before[0], holding_of(ws->totals));
-        account_age_mark(ws->totals->tenant);
-    }
+    for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++)
+        note_second(ws->totals);
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
     if (r->unlogged > 0)
         log_warning("net",

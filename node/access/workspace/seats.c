@@ -71,6 +71,7 @@ const char *workspace_take_seat(struct conn *c, struct bytes scope)
     ws->totals->connections += !conn_is_peer(c);
     ws->totals->connections_bytes += seat->bytes;
     workspace__all_seats_bytes += seat->bytes;
+    workspace_list_as_holder(ws->totals, true);
     return NULL;
 }
 

@@ -14,6 +14,7 @@ from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Client, Disconnected, encode
 from moonlib.server import free_port, start_process
 from moonlib.together import let_pass, until
+from moonlib.watch import cpu_seconds
 from moonlib.workspaces import Workspace
 
 MIB = 1 << 20
@@ -374,3 +375,23 @@ def test_a_neighbour_that_pipelines_writes_is_not_closed_for_the_memory_of_other
                     client.call_raw("WATCH", f"{i}" + "n" * 60_000)
         assert all(len(replies) == len(writes) for replies in pool.map(lambda writer: writer.pipeline_raw(writes), writers))
         assert peak_bytes(node) < LIMIT
+
+
+@pytest.mark.full
+def test_workspaces_that_hold_nothing_add_little_to_the_cost_of_surveys():
+    """The node is crowded, so it surveys all the time. Nothing is taken back, because no other quota needs it."""
+    def cost():
+        before = cpu_seconds(admin)
+        for _ in range(200):
+            admin.call("PING")
+            let_pass(0.01, "the time between two surveys")
+        return cpu_seconds(admin) - before
+
+    with start() as node, node.client() as admin:
+        _hoard = hoard_of(watches, Workspace(node, "BYTES", "32mb"), node)
+        alone = cost()
+        for _ in range(99):
+            admin.pipeline([("WS", "CREATE", "idle")] * 100)
+        while resident(admin) < 135 * MIB:
+            admin.call("RPUSH", "data", *[bytes(8000)] * 64)
+        assert cost() < alone + 0.2
