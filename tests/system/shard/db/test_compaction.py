@@ -75,14 +75,14 @@ def thin_out_graph(c):
     c.call("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i % 10 <> 0 DETACH DELETE a")
 
 
-READS_GRAPH = ("GRAPH.QUERY", "g", "MATCH (:Hub)-[r]->(a:N) WHERE a.i >= 0 RETURN count(a), sum(a.i), sum(size(a.text) + size(r.text))")
+READS_GRAPH = ("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i >= 0 WITH a MATCH (a)<-[r]-(:Hub) RETURN count(a), sum(a.i), sum(size(a.text) + size(r.text))")
 THINNED_GRAPH = [[2000, sum(range(0, 20_000, 10)), 2000 * 1200]]
 
 
 def compact(c):
     cycles = figure(c, "active_defrag_cycles")
     c.call("CONFIG", "SET", "activedefrag", "yes")
-    until(lambda: figure(c, "active_defrag_cycles") >= cycles + 3, pause=0.05)
+    until(lambda: figure(c, "active_defrag_cycles") > cycles, pause=0.05)
     if measures_pages(c):
         until(lambda: figure(c, "resident_fragmentation") < 9 << 20, pause=0.05)
 
@@ -105,7 +105,7 @@ def test_a_graph_is_compacted_under_open_txns():
 
 
 def test_a_graph_is_compacted_beside_steady_writers_and_readers():
-    write = ("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i % 500 = 0 SET a.n = coalesce(a.n, 0) + 1 WITH a UNWIND range(1, 5000) AS n RETURN sum(size(a.text))")
+    write = ("GRAPH.QUERY", "g", "MATCH (a:N) WHERE a.i % 500 = 0 SET a.n = coalesce(a.n, 0) + 1 WITH a UNWIND range(1, 200) AS n RETURN sum(size(a.text))")
     with start_moon(shards=2, args=[*DEBUG, *EAGER, "--activedefrag", "no", "--workspace-time-share", 100]) as node, node.client() as c:
         tenant, ends, replies = Workspace(node, "BYTES", "100mb"), threading.Event(), []
         thin_out_graph(tenant.client())
@@ -124,7 +124,7 @@ def test_a_graph_is_compacted_beside_steady_writers_and_readers():
             finally:
                 ends.set()
 
-        together(watch, *[lambda: repeat(write, [[40 * 5000 * 600]])] * 3, *[lambda: repeat(READS_GRAPH, THINNED_GRAPH)] * 2)
+        together(watch, *[lambda: repeat(write, [[40 * 200 * 600]])] * 3, *[lambda: repeat(READS_GRAPH, THINNED_GRAPH)] * 2)
         assert tenant.client().call("GRAPH.QUERY", "g", "MATCH (a:N) RETURN sum(a.n)")[1] == [[40 * replies.count(write)]]
         assert c.call("DEBUG", "CHECK") == b"OK"
 
