@@ -11,7 +11,7 @@
 #include "shard/base/mem.h"
 
 /* `bytes` is the size that was allocated. mem_move() takes blocks from mem_alloc() and its
- * variants, and slab_move() blocks from slab_alloc(). */
+ * variants, or NULL, and slab_move() blocks from slab_alloc(). */
 MUST_CHECK void *mem_move(void *p, size_t bytes);
 MUST_CHECK void *slab_move(void *p, size_t bytes);
 /* slab_move() in two steps, for blocks that must stay readable while pointers to them are changed. The

@@ -907,7 +907,7 @@ void *mem_copy_to_move(enum mem_tag tag, void *p, size_t bytes)
 
 void *mem_move(void *p, size_t bytes)
 {
-    void *to = mem__begin_move(p, bytes);
+    void *to = p != NULL ? mem__begin_move(p, bytes) : NULL;
     if (to == NULL) return p;
     mem__end_move(p, bytes);
     return to;
