@@ -395,10 +395,22 @@ static void move_element(struct vset *s, struct vset_element *e)
     slab_end_move(e, bytes);
 }
 
+/* Background work and running searches point to the set. `fields` stays, because its entries point to it. */
+static struct vset *move_head(struct vset *s)
+{
+    if (s->value.activity != NULL || s->readers != NULL || s->narrowings != NULL) return s;
+    s = mem_move(s, sizeof *s);
+    s->slots = mem_move(s->slots, s->slots_cap * sizeof *s->slots);
+    if (s->index != NULL) s->index = vectors_move(s->index, s);
+    return s;
+}
+
 bool vset_compact(struct engine_value **v, uint64_t at[static 2])
 {
     struct vset *s = vset_of(*v);
     if (s->frozen) return false;
+    if (at[0] == 0) s = move_head(s);
+    *v = &s->value;
     if (at[0] < s->slots_count) {
         struct vset_element *e = vset_at(s, (uint32_t)at[0]++);
         if (e != NULL) move_element(s, e);

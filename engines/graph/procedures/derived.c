@@ -255,15 +255,17 @@ size_t gderived_bytes(const struct gderived *d)
 
 /* ---- Compaction */
 
-/* A vector index points back to `d`, so that stays. */
 struct gderived *gderived_move(struct gderived *d)
 {
     struct buf *bufs[] = {&d->pages, &d->pending, &d->owners, &d->log};
     for (size_t i = 0; i < COUNT_OF(bufs); i++)
-        bufs[i]->data = lap_move(bufs[i]->data, bufs[i]->cap);
-    if (d->text == NULL) return d;
-    d->text = text_move(d->text);
-    return mem_move(d, sizeof *d);
+        bufs[i]->data = mem_move(bufs[i]->data, bufs[i]->cap);
+    d = mem_move(d, sizeof *d);
+    if (d->text != NULL)
+        d->text = text_move(d->text);
+    else
+        d->vectors = vectors_move(d->vectors, d);
+    return d;
 }
 
 bool gderived_compact_terms(struct gderived *d, uint64_t *at)
@@ -278,13 +280,14 @@ bool gderived_compact_terms(struct gderived *d, uint64_t *at)
 
 bool gderived_compact_entries(struct gderived *d, uint64_t *at)
 {
-    if (d->text == NULL || *at >= id_bound(d)) return false;
+    if (*at >= id_bound(d)) return false;
     struct entry **page = page_of(d, *at);
     size_t first = *at % PAGE_IDS;
-    if (first == 0) *page = lap_move(*page, PAGE_BYTES);
-    for (size_t i = first; *page != NULL && i < first + MOVED_IDS; i++)
-        (*page)[i].text = lap_move((*page)[i].text, (*page)[i].len);
-    *at += *page != NULL ? MOVED_IDS : PAGE_IDS - first;
+    if (first == 0) *page = mem_move(*page, PAGE_BYTES);
+    bool has_texts = *page != NULL && d->text != NULL;
+    for (size_t i = first; has_texts && i < first + MOVED_IDS; i++)
+        (*page)[i].text = mem_move((*page)[i].text, (*page)[i].len);
+    *at += has_texts ? MOVED_IDS : PAGE_IDS - first;
     return true;
 }
 

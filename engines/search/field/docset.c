@@ -29,7 +29,7 @@ void docset_free(struct docset *s)
 
 void docset_compact(struct docset *s, struct lap_step *step)
 {
-    if (step->from == 0) s->chunks = lap_move(s->chunks, s->cap * sizeof *s->chunks);
+    if (step->from == 0) s->chunks = mem_move(s->chunks, s->cap * sizeof *s->chunks);
     for (uint32_t i = step->from, end = lap_parts_end(step, s->count); i < end; i++) {
         struct docset_chunk *c = &s->chunks[i];
         if (c->cap > 0) c->list = mem_move(c->list, room_bytes(c));

@@ -28,10 +28,4 @@ struct table;
 bool lap_table(struct lap *lap, struct table *t, void *(*move)(void *step, void *item),
                void *owner);
 
-/* Like mem_move(), but `p` may be NULL. */
-MUST_CHECK static inline void *lap_move(void *p, size_t bytes)
-{
-    return p != NULL ? mem_move(p, bytes) : NULL;
-}
-
 #endif

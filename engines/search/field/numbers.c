@@ -140,7 +140,7 @@ static void column_move(struct column *c, uint32_t doc)
     struct page *p = page_at(c, doc);
     if (p == NULL || p->further == NULL) return;
     struct further **f = &p->further[doc % WINDOW_DOCS];
-    *f = lap_move(*f, further_bytes(*f));
+    *f = mem_move(*f, further_bytes(*f));
 }
 
 /* ---- numbers */

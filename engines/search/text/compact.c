@@ -50,8 +50,8 @@ static void *move_term(void *lap_step, void *item)
 struct text *text_move(struct text *t)
 {
     struct open_doc *o = &t->open;
-    o->entries = lap_move(o->entries, o->entries_cap * sizeof *o->entries);
-    o->places = lap_move(o->places, o->places_cap * sizeof *o->places);
+    o->entries = mem_move(o->entries, o->entries_cap * sizeof *o->entries);
+    o->places = mem_move(o->places, o->places_cap * sizeof *o->places);
     t->stem_room = mem_move(t->stem_room, WORD_BYTES_MAX);
     t->language = mem_move(t->language, sizeof *t->language);
     return mem_move(t, sizeof *t);

@@ -256,8 +256,8 @@ void postings_free(struct postings *p, uint64_t *bytes)
 void postings_compact(struct postings *p, struct lap_step *step)
 {
     if (step->from == 0) {
-        p->tail = lap_move(p->tail, p->tail_cap);
-        p->blocks = lap_move(p->blocks, p->blocks_cap * sizeof *p->blocks);
+        p->tail = mem_move(p->tail, p->tail_cap);
+        p->blocks = mem_move(p->blocks, p->blocks_cap * sizeof *p->blocks);
     }
     for (uint32_t i = step->from, end = lap_parts_end(step, full_blocks(p)); i < end; i++)
         p->blocks[i].data = mem_move(p->blocks[i].data, data_bytes(&p->blocks[i]));

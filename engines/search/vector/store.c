@@ -4,6 +4,7 @@
 #include <sys/mman.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/compact.h"
 #include "shard/base/mem.h"
 
 /* The size of a huge page, which reduces TLB misses during graph traversal. */
@@ -221,6 +222,13 @@ void store_give(struct store *s, uint32_t id)
     *store_links(s, n) = s->free;
     s->free = id;
     s->taken--;
+}
+
+void store_move(struct store *s)
+{
+    s->own.data = mem_move(s->own.data, s->own.cap);
+    s->extents.data = mem_move(s->extents.data, s->extents.cap);
+    if (s->pages_cap > 0) s->pages[0] = mem_move(s->pages[0], sizeof **s->pages);
 }
 
 static void vacate_pages(struct store *s)

@@ -143,6 +143,7 @@ void store_init(struct store *s, struct directory *d, uint32_t seat, uint32_t co
                 uint32_t links);
 /* Frees all of the store's memory and leaves it empty. No other thread may be reading its pages. */
 void store_clear(struct store *s);
+void store_move(struct store *s); /* See vectors_move(). */
 /* Allocates a node without links for the document. Returns NO_NODE, with nothing changed, if memory
  * runs out. *was_out gets the document's previous node, which is not freed. */
 uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out);

@@ -45,6 +45,9 @@ struct vector_opts {
 struct vectors;
 struct vectors *vectors_new(const struct vector_opts *opts);
 void vectors_free(struct vectors *v);
+/* Compacts an index from vectors_new() that has no open search, except for its nodes. `ctx` is the new
+ * vector_opts.ctx. Returns the index's address. */
+MUST_CHECK struct vectors *vectors_move(struct vectors *v, void *ctx);
 /* Adds or replaces a document's vector. It is searchable at once, and vectors_work() links it
  * later. Returns RC_INVALID if the blob has another length or holds a NaN or infinity, or RC_NOMEM.
  * Nothing has changed then. */

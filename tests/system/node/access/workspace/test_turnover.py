@@ -70,15 +70,30 @@ def test_a_value_that_is_always_being_read_is_compacted(kind, read, answer):
         assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
 
 
-def test_many_small_graphs_with_text_indexes_are_compacted():
+def on_graph(*queries):
+    return [("GRAPH.QUERY", query) for query in queries]
+
+
+# How many keys are made, the command that makes one, and commands whose last reply has the word `moving`.
+SMALL = {
+    "text indexes": (12_000, *on_graph("CREATE FULLTEXT INDEX FOR (a:N) ON (a.t) OPTIONS {stopwords: []}", "CREATE (:N {t: 'moving'})",
+                                       "CALL db.idx.fulltext.queryNodes('N', 'moves') YIELD node RETURN node.t")),
+    "vector indexes": (12_000, *on_graph("CREATE VECTOR INDEX FOR (a:N) ON (a.v) OPTIONS {dimension: 2}", "CREATE (:N {t: 'moving', v: vecf32([1, 2])})",
+                                         "CALL db.idx.vector.queryNodes('N', 'v', 1, vecf32([1, 1])) YIELD node RETURN node.t")),
+    "vector sets": (90_000, ("VADD", "VALUES", 2, 1, 2, "moving"), ("VSIM", "VALUES", 2, 1, 1)),
+}
+
+
+@pytest.mark.parametrize("kind", SMALL)
+def test_many_small_values_with_indexes_are_compacted(kind):
+    count, make, *uses = SMALL[kind]
     with start("--enable-debug-command", "yes", "--active-defrag-ignore-bytes", "1mb", "--active-defrag-cycle-min", 25) as node:
-        tenant, count = Workspace(node, "BYTES", "100mb"), 12_000
+        tenant = Workspace(node, "BYTES", "100mb")
         c = tenant.client()
         for first in range(0, count, 500):
-            c.pipeline([("GRAPH.QUERY", i, "CREATE FULLTEXT INDEX FOR (a:N) ON (a.t) OPTIONS {stopwords: []}") for i in range(first, first + 500)])
-        c.pipeline([("DEL", i) for i in range(count) if i % 6])
+            c.pipeline([(make[0], i, *make[1:]) for i in range(first, first + 500)])
+        c.pipeline([("DEL", *range(i + 1, i + 6)) for i in range(0, count, 6)])
         until(lambda: wasted(node) < 18 * MIB, pause=0.05)
         for i in range(0, count, 600):
-            c.call("GRAPH.QUERY", i, "CREATE (:N {t: 'moving'})")
-            assert c.call("GRAPH.QUERY", i, "CALL db.idx.fulltext.queryNodes('N', 'moves') YIELD node RETURN node.t")[1] == [[b"moving"]]
+            assert b"moving" in c.pipeline_raw([(name, i, *words) for name, *words in uses])[-1]
         assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
