@@ -2,6 +2,7 @@
 
 #include "engines/array/effects.h"
 #include "shard/base/compact.h"
+#include "shard/ds/compact.h"
 
 static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "a word's first byte is its lowest");
 
@@ -263,13 +264,15 @@ bool array_compact(struct engine_value **v, uint64_t at[static 2])
     struct idtree_cursor c = idtree_from(&array_of(*v)->slices, slice_id(at[0]));
     if (c.leaf == NULL) return false;
     struct array_slice *s = idtree_at(c)->item;
-    idtree_at(c)->item = s = mem_move(s, slice_bytes(s->cap));
+    s = mem_move(s, slice_bytes(s->cap));
     for (array_word *w = s->words; w < s->words + count_bits(s->used); w++)
         if (!(*w & 1))
             *w = (uintptr_t)mem_move((void *)(uintptr_t)*w,
                                      sizeof(struct long_text) + text_of(w).len);
+    struct stream_id id = idtree_at(c)->id;
     idtree_step(&c, false);
     if (c.leaf != NULL) at[0] = idtree_at(c)->id.ms;
+    idtree_compact(&array_of(*v)->slices, id, s);
     return c.leaf != NULL;
 }
 

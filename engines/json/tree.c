@@ -363,10 +363,11 @@ void tree_add_text(struct json_tree *t, struct bytes more)
 
 /* ---- compaction */
 
+/* A node that a TXN shares must stay. Those below it can move, because both reach them through it. */
 static void compact_node(struct json_tree *t, int64_t from, int64_t to)
 {
-    if (t->root == NULL || t->root->references > 1 || to <= 0 || from >= t->bytes) return;
-    if (from <= 0) t->root = mem_move(t->root, t->root->size);
+    if (t->root == NULL || to <= 0 || from >= t->bytes) return;
+    if (from <= 0 && t->root->references == 1) t->root = mem_move(t->root, t->root->size);
     struct json_node *n = t->root;
     int64_t at = n->size;
     for (uint32_t i = 0; n->height > 0 && i < n->count; i++) {

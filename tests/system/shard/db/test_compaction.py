@@ -30,6 +30,7 @@ KINDS = {
     "documents": ("'JSON.SET', key, '$', '[\"' .. text .. '\"]'", "'DEL', key", 1, 700),
     "large documents": ("'JSON.MERGE', key, '$', '{\"f' .. i .. '\":[\"' .. text .. '\"]}'", "'JSON.DEL', key, '$.f' .. i", 1000, 1500),
     "arrays": ("'ARSET', key, i, text", "'ARDEL', key, i", 10000, 300),
+    "small arrays": ("'ARSET', key, 0, 1", "'DEL', key", 1, 300),
     "series": ("'TS.ADD', key, 1, 1, 'LABELS', 'a', 'b'", "'DEL', key", 1, 1500),
     "filters": ("'BF.RESERVE', key, 0.01, 1000", "'DEL', key", 1, 1500),
 }
@@ -102,6 +103,17 @@ def test_a_graph_is_compacted_under_open_txns():
             drafter.call("TXN", "ABORT" if drafters else "COMMIT")
         compact(c)
         assert c.call("DEBUG", "CHECK") == b"OK" and c.call(*READS_GRAPH)[1] == THINNED_GRAPH
+
+
+def test_a_document_is_compacted_under_an_open_txn():
+    with start_moon(args=[*DEBUG, *EAGER, "--activedefrag", "no"]) as node, node.client() as c, node.client() as drafter:
+        c.pipeline([("JSON.MERGE", "j", "$", f'{{"f{i}": ["{i:1500}"]}}') for i in range(20_000)])
+        c.pipeline([("JSON.DEL", "j", f"$.f{i}") for i in range(20_000) if i % 8])
+        stored = c.call("JSON.GET", "j")
+        drafted = drafter.pipeline([("TXN", "BEGIN"), ("JSON.SET", "j", "$.f800", 1), ("JSON.GET", "j")])[-1]
+        compact(c)
+        assert c.call("JSON.GET", "j") == stored != drafted
+        assert drafter.pipeline([("JSON.GET", "j"), ("TXN", "COMMIT"), ("JSON.GET", "j"), ("DEBUG", "CHECK")]) == [drafted, b"OK", drafted, b"OK"]
 
 
 def test_a_graph_is_compacted_beside_steady_writers_and_readers():
