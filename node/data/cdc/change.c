@@ -38,7 +38,7 @@ bool cdc_try_room(struct buf *b, size_t more, size_t copies)
     /* The events of other consumers may not have been copied yet either. */
     uint64_t replies = b->tag == MEM_REPLY ? mem_live_bytes(MEM_REPLY) : 0;
     size_t others = replies > b->cap ? replies - b->cap : 0;
-    return headroom_has(growth + copies * (bytes + others) + headroom_reserve()) &&
+    return headroom_has(growth + copies * (bytes + others) + headroom_reserve() / 2) &&
            buf_try_room(b, more);
 }
 

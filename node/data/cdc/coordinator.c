@@ -24,7 +24,6 @@
 #define REPLY_MS 8000u
 #define POLL_MS 10u
 #define SETTLE_MS 1000u /* How long they get to finish before a CDC slot begins. */
-#define BATCH_BYTES (4u << 20)
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
 #define ERR_NO_CLUSTER                                                                             \
     "CLUSTERDOWN this node knows no group with hash slots: wait until it has joined its cluster, " \
@@ -282,11 +281,6 @@ static void read_group(struct run *r, const struct slotmap_group *g)
         take_failure(r, g);
 }
 
-static bool is_full(const struct cdc_job *job)
-{
-    return job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES;
-}
-
 /* Reads one round of changes. Snapshots come first, one after another. After that each round
  * starts with a different group, so that none starves. */
 static void read_round(struct run *r)
@@ -304,8 +298,8 @@ static void read_round(struct run *r)
         if (!r->has_more && !r->is_held_up) fail(r, r->error);
     }
     r->turn++;
-    for (uint32_t i = 0;
-         snapshot == NULL && i < r->map->groups_count && r->job->error == NULL && !is_full(r->job);
+    for (uint32_t i = 0; snapshot == NULL && i < r->map->groups_count && r->job->error == NULL &&
+                         !cdc_job_is_full(r->job);
          i++) {
         const struct slotmap_group *g = &r->map->groups[(r->turn + i) % r->map->groups_count];
         if (is_in_stream(r, g)) read_group(r, g);

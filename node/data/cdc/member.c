@@ -15,7 +15,7 @@
  * position. */
 #define PATIENCE_MS 3000u
 #define SLICE_TRANSACTIONS 16384u
-#define BATCH_BYTES (4u << 20)
+#define KEEP_BYTES (4u << 20)
 #define ERR_NOT_NOW "TRYAGAIN a group has no serving primary, or its replicas are behind"
 #define ERR_BROKEN                                                                                 \
     "CURSORTOOOLD the slot is broken, as it lagged by more than cdc-max-lag or the WAL no longer " \
@@ -208,11 +208,6 @@ static enum progress run_about_slot(const struct cdc_log *log, struct cdc_job *j
 
 /* ---- Reading the group's snapshot and changes. */
 
-static bool is_full(const struct cdc_job *job)
-{
-    return job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES;
-}
-
 /* Decides whether the job continues. A long search returns early with `has_more`, so that the
  * coordinator does not consider this node dead. */
 static enum progress go_on(struct cdc_job *job, uint64_t now_ms)
@@ -239,7 +234,7 @@ static enum progress read_snapshot(struct cdc_job *job, const struct group_slot 
     view.group = rq->group;
     view.only_owned_keys = slot->of_cluster;
     view.shows_parts = false; /* Another part may be in its group's checkpoint, and so unmarked. */
-    for (uint32_t i = 0; rc == RC_OK && i < SLICE_TRANSACTIONS && !is_full(job); i++) {
+    for (uint32_t i = 0; rc == RC_OK && i < SLICE_TRANSACTIONS && !cdc_job_is_full(job); i++) {
         if ((rc = cdc_feed_next(job->feed, &changes)) != RC_OK) break;
         if (intervals_tick_of(changes, &tick, NULL) && tick.time == slot->born) {
             *stream_cursor_in_snapshot(&rq->stream) =
@@ -279,7 +274,7 @@ static enum rc add_interval(const struct cdc_log *log, struct cdc_job *job,
         rc = cdc_add_events(&job->out, &view, &at, &copy, &job->events);
         copy.len = 0;
     }
-    buf_shrink(&copy, BATCH_BYTES);
+    buf_shrink(&copy, KEEP_BYTES);
     return rc;
 }
 
@@ -298,7 +293,7 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
     struct stream_place *place = stream_cursor_find(&job->rq.stream, job->rq.group);
     struct interval *v;
     enum rc rc = place->tick > limit && whole ? RC_NOTFOUND : RC_OK;
-    for (uint32_t i = 0; rc == RC_OK && place->tick < limit && !is_full(job); i++) {
+    for (uint32_t i = 0; rc == RC_OK && place->tick < limit && !cdc_job_is_full(job); i++) {
         rc = i < SLICE_TRANSACTIONS / 64 ? intervals_find(log, place->tick, &v) : RC_CLOSED;
         if (rc != RC_OK) break;
         job->has_more = must_wait(&job->rq.stream, &v->end);

@@ -13,7 +13,9 @@
 #include "node/data/cdc/member.h"
 #include "node/data/persistence/late_log.h"
 #include "node/data/persistence/renames.h"
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/base/thread.h"
 #include "shard/exec/replay.h"
 
@@ -23,6 +25,7 @@
 /* Transactions that one job may read before the other jobs run. */
 #define SLICE_TRANSACTIONS 16384u
 #define BATCH_BYTES (4u << 20)
+#define BATCH_PARTS 256u
 #define IDLE_FEEDS 32u
 #define IDLE_FEED_MS 5000u
 #define ERR_NO_LOG                                                                                 \
@@ -113,6 +116,13 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
                          "too, run BGREWRITEAOF and read from cursor 0");
 }
 
+/* A batch is copied several times on its way, perhaps by a node that is fuller than this one. */
+bool cdc_job_is_full(const struct cdc_job *job)
+{
+    return job->events >= (uint64_t)job->rq.limit ||
+           job->out.len > min_u64(BATCH_BYTES, memory_budget.process_bytes / BATCH_PARTS);
+}
+
 /* Reads one slice of transactions, and makes events of them if `keeps`. Returns RC_OK if there
  * may be more, or RC_AGAIN at the end of the WAL. */
 static enum rc read_slice(struct cdc_job *job, bool keeps)
@@ -129,7 +139,7 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         rc = cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes,
                             &job->events);
         if (rc != RC_OK) break;
-        if (job->events >= (uint64_t)job->rq.limit || job->out.len >= BATCH_BYTES) break;
+        if (cdc_job_is_full(job)) break;
     }
     if (rc == RC_AGAIN && !keeps) job->rq.start = CDC_FROM_CURSOR;
     return rc;

@@ -63,6 +63,8 @@ struct cdc_job {
     uint64_t until_ms, ticket;
 };
 enum progress { JOB_DONE, JOB_WAITS, JOB_GOES_ON };
+/* True if the job has enough events for one reply. */
+bool cdc_job_is_full(const struct cdc_job *job);
 
 /* Starts the reader thread, if necessary, and gives it the node's WAL. Call it on a worker.
  * Returns NULL, or the error if the WAL cannot be read. */

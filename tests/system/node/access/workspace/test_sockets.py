@@ -67,3 +67,16 @@ def test_what_a_crowd_sends_to_a_stalled_node_fits_into_its_container():
             with contextlib.suppress(BlockingIOError):
                 s.send(encode(("SET", "k", bytes(200_000))))
         assert peak_bytes(node) + sum(unread for _, unread in queued_bytes(node.port)) < LIMIT - 4 * MIB
+
+
+def test_the_change_stream_of_a_full_node_passes_a_burst_of_writes():
+    with start("--appendonly", "yes") as node:
+        assert not store(Workspace(node, "BYTES", "120mb").client(), 116)
+        admin, c, cursor, count = node.client(), Workspace(node, "BYTES", "1mb").client(), "@s", 0
+        admin.call("CDC.SLOT", "CREATE", "s", "$")
+        for _ in range(50):
+            c.call("SET", "k", "x" * 100_000)
+        while count < 50:
+            cursor, *events = admin.call("CDC.READ", "*", cursor, "BLOCK", 0)
+            count += len(events)
+        assert count == 50 and peak_bytes(node) < LIMIT
