@@ -1,5 +1,5 @@
-/* The budget for work in progress. Workspaces are counted in a fixed table by the hash of their prefix: a counter needs no owner and outlives its workspace, and two
- * workspaces that collide only share their half of the budget. */
+/* The budget for work in progress. Workspaces are counted by the hash of their prefix, so a counter needs no owner and outlives its
+ * workspace. As in a count-min sketch, each has a counter in several rows, and the lowest one applies. */
 #include "shard/base/budget.h"
 
 #include "shard/base/account.h"
@@ -13,7 +13,8 @@
 #include "shard/base/planted.h"
 #include "shard/base/scope.h"
 
-#define TENANTS 16384u
+#define ROWS 3u
+#define ROW_BITS 13u
 #define LIMIT_MIN_BYTES (8u << 20)
 #define OWN_BYTES (1u << 20)
 #define IDLE_QUARTERS 3u
@@ -25,9 +26,7 @@
 #define UNCOUNTED_TAGS (1u << MEM_JOURNAL | 1u << MEM_RAFT | 1u << MEM_CLUSTER)
 
 struct budget memory_budget;
-static struct tenant {
-    _Atomic int64_t held;
-} tenants[TENANTS];
+static _Atomic int64_t held_by_tenants[ROWS][1u << ROW_BITS];
 static _Atomic int64_t idle_held; /* The part of memory_budget.held that may stay idle. */
 
 struct memory_use budget_use(void)
@@ -93,17 +92,24 @@ void budget_set_quota(struct bytes scope, uint64_t bytes)
     account_set_quota(tenant_of(scope), bytes);
 }
 
+static _Atomic int64_t *counter_of(uint64_t tenant, uint32_t row)
+{
+    return &held_by_tenants[row][(tenant >> row * ROW_BITS) % (1u << ROW_BITS)];
+}
+
 int64_t budget__held_by(uint64_t tenant)
 {
-    return tenants[tenant % TENANTS].held;
+    int64_t least = *counter_of(tenant, 0);
+    for (uint32_t row = 1; row < ROWS && least > 0; row++)
+        least = min_i64(least, *counter_of(tenant, row));
+    return least;
 }
 
 static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
 {
-    const struct tenant *t = &tenants[tenant % TENANTS];
     uint64_t limit = node_limit / 2, quota = account_quota(tenant);
     if (quota != 0) limit = min_u64(limit, max_u64(quota, ACCOUNT_LIMIT_MIN_BYTES));
-    return (uint64_t)t->held + more <= limit;
+    return (uint64_t)budget__held_by(tenant) + more <= limit;
 }
 
 /* Returns what all work holds, for a comparison with `most`. The budget may have shrunk since a
@@ -157,7 +163,8 @@ struct work_memory work_memory_for(struct bytes name)
 
 static void hold(struct work_memory *m, size_t bytes)
 {
-    if (m->tenant != 0) tenants[m->tenant % TENANTS].held += (int64_t)bytes - (int64_t)m->held;
+    for (uint32_t row = 0; row < ROWS && m->tenant != 0; row++)
+        *counter_of(m->tenant, row) += (int64_t)bytes - (int64_t)m->held;
     memory_budget.held += (int64_t)bytes - (int64_t)m->held;
     m->held = bytes;
     account__note_held(m->tenant);
