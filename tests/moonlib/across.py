@@ -22,3 +22,9 @@ def counter(node, name):
 
 def is_idle(nodes):
     return all(counter(node, "parts") == 0 for node in nodes if node.is_alive())
+
+
+def keys_on(tenant, group, count=1):
+    """Returns keys of a SPREAD workspace that one of two groups has."""
+    keys = (key for n in itertools.count() if slot_of(tenant.prefix.decode() + (key := f"key{n}")) * 2 // SLOTS == group)
+    return list(itertools.islice(keys, count))

@@ -251,6 +251,7 @@ struct attempt {
     struct worker *worker;
     struct conn *conn; /* NULL once the client has gone. */
     struct runner *runner;
+    struct lane *lane; /* The lane that it waits or runs in, or NULL. */
     void (*run)(struct attempt *a);
     struct attempt *next_ready;
     bool is_ready, is_done;
@@ -287,7 +288,7 @@ struct attempt {
     struct buf wanted;    /* The names, as chunks, that the next attempt claims before it begins. */
     struct buf batons;    /* The ids of the nodes that have woken it, while it has their batons. */
     uint64_t began_ticks; /* When the request began, or its script did in place. */
-    uint64_t resumed_ms;  /* When its fiber last began to run. */
+    uint64_t resumed_ms;  /* When its fiber last began to run, or 0. */
     uint64_t script_since_ms; /* When its script began, plus the time that others made it wait. */
     struct buf reply;
     /* The remaining fields belong to the current attempt. */
@@ -333,6 +334,8 @@ extern _Atomic enum commit_verb across_held_verb; /* Set by DEBUG HOLD-COMMITS. 
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a));
 /* Counts the request and its results against the work budget. Returns false if they do not fit. */
 MUST_CHECK bool attempt__fits(struct attempt *a);
+/* Charges its stack and Lua state to its workspace. The allocator charges all else. */
+void attempt__charge_runner(struct attempt *a);
 /* Frees c's state. Its attempt, if it has one, runs to its end without it. */
 void attempt__forget(struct conn *c);
 uint64_t attempt__now_ms(const struct attempt *a);
@@ -347,6 +350,11 @@ void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, ui
                   struct buf *out);
 struct shard *attempt__script_shard(struct attempt *a);
 struct attempt *attempt__of_script(const struct shard *s);
+
+/* ---- The lanes of workspaces (lane.c). `l` may be NULL. */
+bool lane__enter(struct attempt *a); /* Returns false if it must wait until the lane wakes it. */
+void lane__advance(struct lane *l);  /* Wakes the next request if there is room for it. */
+void lane__leave(struct lane *l);
 
 /* ---- A client's request (request.c). */
 /* Returns an attempt with a copy of the request, or NULL after refusing it. */

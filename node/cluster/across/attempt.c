@@ -6,24 +6,25 @@
 #include "node/data/replication/group/flow.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 
 #define TRIP_MS_MAX 20u /* A longer wait for an answer is not the fault of the script that asks. */
 #define SPARE_RUNNERS_MAX 64u
+/* A node's spare runners may take this part of the memory beyond its reserve, or else the least. */
+#define SPARE_PARTS 8
+#define SPARE_BYTES_LEAST (1 << 20)
 /* The most fibers of a node. Each takes two of the process's memory mappings. */
 #define RUNNERS_MAX 20000u
 #define LEFT_FOR_EACH 8u
-#define STACK_USED_BYTES (16u << 10)
-/* Near the limit, an attempt pays this in advance for the results and drafts that are too small to be refused. So
- * fewer begin at once. */
-#define DEPOSIT_BYTES (128u << 10)
-#define SPARE_SCRIPT_BYTES_MAX (128u << 10) /* A tight process keeps no larger Lua state. */
+#define FIRST_ARENA_BYTES 4000u
 
 struct runner {
     struct runner *next;
     struct fiber *fiber;
     struct attempt *attempt;
     struct script_shard *scripts;
-    size_t script_bytes_before; /* What earlier attempts have left in its Lua state. */
+    size_t stack_bytes;
+    bool is_stale; /* It has been spare since the last cron(). */
     struct account_charge charge;
 };
 struct script_shard { /* A shard without keys, which owns the Lua state of one fiber. */
@@ -34,6 +35,7 @@ struct across_worker {
     struct attempt *ready, **ready_tail;
     struct runner *spare;
     uint32_t spare_count;
+    size_t spare_bytes;
 };
 
 struct across_stats across_stats;
@@ -64,6 +66,22 @@ static void runner_main(void *runner)
     }
 }
 
+static size_t bytes_of_runner(const struct runner *r)
+{
+    if (r->scripts == NULL) return r->stack_bytes;
+    return r->stack_bytes + sizeof *r->scripts + script_state_bytes(&r->scripts->shard);
+}
+
+static struct runner *take_spare(struct across_worker *aw, struct runner **link)
+{
+    struct runner *r = *link;
+    *link = r->next;
+    r->is_stale = false;
+    aw->spare_count--;
+    aw->spare_bytes -= bytes_of_runner(r);
+    return r;
+}
+
 /* Once half of the possible fibers are taken, a workspace must leave LEFT_FOR_EACH free for each one
  * that it has. So those with the most are refused first. */
 static struct runner *take_runner(struct across_worker *aw, uint64_t tenant)
@@ -71,13 +89,8 @@ static struct runner *take_runner(struct across_worker *aw, uint64_t tenant)
     uint32_t left = tenant == 0 ? 0 : LEFT_FOR_EACH * attempts_of[(uint16_t)tenant];
     if (left > runners) left = runners;
     if (left > 0 && (runners + left >= RUNNERS_MAX || !fiber_has_room_for_small(left))) return NULL;
-    struct runner *r = aw->spare;
-    if (r != NULL) {
-        aw->spare = r->next;
-        aw->spare_count--;
-        return r;
-    }
-    r = mem_zalloc(MEM_CONN, sizeof *r);
+    if (aw->spare != NULL) return take_spare(aw, &aw->spare);
+    struct runner *r = mem_zalloc(MEM_CONN, sizeof *r);
     if (++runners <= RUNNERS_MAX && (r->fiber = fiber_new_small(runner_main, r)) != NULL) return r;
     runners--;
     mem_free(MEM_CONN, r, sizeof *r);
@@ -88,7 +101,6 @@ static void free_runner(struct runner *r)
 {
     if (r->scripts != NULL) {
         script_close(&r->scripts->shard);
-        arena_free(&r->scripts->shard.scratch);
         mem_free_aligned(MEM_CONN, r->scripts, 64, sizeof *r->scripts);
     }
     fiber_free(r->fiber);
@@ -122,33 +134,41 @@ struct attempt *attempt__of_script(const struct shard *s)
     return ((const struct script_shard *)(const void *)s)->runner->attempt;
 }
 
-/* ---- Charging a workspace for its attempts. The work budget ignores small ones, but each connection can
- * have one suspended, with a Lua state of its own. */
+/* ---- The memory of runners. A stack and a Lua state serve one workspace after another, so whoever uses
+ * them pays for their whole size. Nobody pays for a spare one. */
 
-static size_t script_bytes_of(const struct runner *r)
+void attempt__charge_runner(struct attempt *a)
 {
-    return r->scripts != NULL ? sizeof *r->scripts + script_state_bytes(&r->scripts->shard) : 0;
+    if (a->memory.tenant != 0)
+        account_set_charge(&a->runner->charge, a->memory.tenant, bytes_of_runner(a->runner));
 }
 
-static void charge(struct attempt *a)
+static bool has_too_many_spares(const struct across_worker *aw)
 {
-    struct runner *r = a->runner;
-    if (a->memory.tenant == 0) return;
-    size_t script = script_bytes_of(r), bytes = STACK_USED_BYTES + a->result_bytes + a->reply.cap;
-    if (script > r->script_bytes_before) bytes += script - r->script_bytes_before;
-    EACH_MEMBER (m, a)
-        bytes += m->items.cap + m->reply.cap;
-    bytes += arena_bytes(&a->arena);
-    bool is_blocked = a->job != NULL && (a->job->flags & JOB_WAKES);
-    if (!is_blocked && bytes < DEPOSIT_BYTES && headroom_lately() < 4 * (int64_t)headroom_reserve())
-        bytes = DEPOSIT_BYTES;
-    account_set_charge(&r->charge, a->memory.tenant, bytes);
+    int64_t part = (headroom_for_workspaces() - (int64_t)headroom_reserve()) / SPARE_PARTS;
+    return aw->spare_count > SPARE_RUNNERS_MAX ||
+           (int64_t)(aw->spare_bytes * node.shards) > max_i64(part, SPARE_BYTES_LEAST);
 }
 
-static bool is_worth_keeping(const struct runner *r)
+static void trim_spares(struct across_worker *aw)
 {
-    return fiber_may_idle() &&
-           (script_bytes_of(r) <= SPARE_SCRIPT_BYTES_MAX || !headroom_is_tight());
+    while (aw->spare != NULL && has_too_many_spares(aw))
+        free_runner(take_spare(aw, &aw->spare));
+}
+
+static void give_back(struct across_worker *aw, struct runner *r)
+{
+    account_set_charge(&r->charge, 0, 0);
+    if (r->scripts != NULL) arena_free(&r->scripts->shard.scratch);
+    if (!fiber_may_idle()) {
+        free_runner(r);
+        return;
+    }
+    r->next = aw->spare;
+    aw->spare = r;
+    aw->spare_count++;
+    aw->spare_bytes += bytes_of_runner(r);
+    trim_spares(aw);
 }
 
 /* ---- Starting, suspending and resuming */
@@ -171,7 +191,9 @@ static void on_timer(struct timer *t)
 
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
 {
+    uint64_t payer = account_work_for(0); /* A runner outlives the request. */
     struct runner *runner = take_runner(module_state(c->worker, across), c->unread.tenant);
+    (void)account_work_for(payer);
     if (runner == NULL) return NULL;
     struct attempt *a = runner->attempt = mem_alloc(MEM_CONN, sizeof *a);
     const struct buf empty = {.tag = MEM_CONN};
@@ -179,11 +201,10 @@ struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
         .worker = c->worker, .conn = c, .runner = runner, .run = run, .timer.fire = on_timer};
     a->calls = a->wanted = a->batons = a->reply = a->messages = a->error = empty;
     a->began_ticks = clock_ticks();
-    arena_init(&a->arena);
+    arena_begin_small(&a->arena, FIRST_ARENA_BYTES);
     a->memory.tenant = c->unread.tenant;
     if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]++;
-    runner->script_bytes_before = script_bytes_of(runner);
-    charge(a);
+    attempt__charge_runner(a);
     (void)proxy__client(c);
     module_use(MODULE_across);
     attempt__wake(across__conn(c)->attempt = a);
@@ -195,19 +216,13 @@ static void end(struct attempt *a)
     struct across_worker *aw = module_state(a->worker, across);
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
     if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]--;
-    account_set_charge(&a->runner->charge, 0, 0);
-    if (aw->spare_count < SPARE_RUNNERS_MAX && is_worth_keeping(a->runner)) {
-        a->runner->next = aw->spare;
-        aw->spare = a->runner;
-        aw->spare_count++;
-    } else {
-        free_runner(a->runner);
-    }
+    give_back(aw, a->runner);
     struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->messages, &a->error};
     for (size_t i = 0; i < COUNT_OF(bufs); i++)
         buf_free(bufs[i]);
     arena_free(&a->arena);
     work_memory_release(&a->memory);
+    lane__leave(a->lane);
     mem_free(MEM_CONN, a, sizeof *a);
 }
 
@@ -250,6 +265,10 @@ static void take_replies(struct proxy_job *j)
 void attempt__await(struct attempt *a, struct proxy_job *j)
 {
     uint64_t excused_from_ms = attempt__now_ms(a) + TRIP_MS_MAX;
+    if (j->flags & JOB_WAKES) { /* A blocked request must not hold up the one that would wake it. */
+        lane__leave(a->lane);
+        a->lane = NULL;
+    }
     a->job = j;
     across_stats.trips += j->count > 0;
     for (uint32_t i = 0; i < j->count; i++)
@@ -276,22 +295,54 @@ void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, ui
 
 /* ---- Hooks that the worker calls (node/core/module.h) */
 
+static void resume(struct attempt *a)
+{
+    struct worker *w = a->worker;
+    struct runner *r = a->runner;
+    worker_runs_for_nobody(w);
+    w->running = a->conn;
+    a->resumed_ms = reactor_mono_ms(&w->shard.reactor);
+    uint64_t before = account_work_for(a->memory.tenant);
+    fiber_resume(r->fiber);
+    (void)account_work_for(before);
+    w->running = NULL;
+    /* Measuring takes a system call, so it is repeated only for those who pay. */
+    if (r->stack_bytes == 0 || r->charge.account != NULL)
+        r->stack_bytes = fiber_touched_bytes(r->fiber);
+    attempt__charge_runner(a);
+}
+
 static void go_on(struct worker *w)
 {
     struct across_worker *aw = module_state(w, across);
     for (struct attempt *a; (a = aw->ready) != NULL;) {
         aw->ready = a->next_ready;
         a->is_ready = false;
-        worker_runs_for_nobody(w);
-        w->running = a->conn;
-        a->resumed_ms = reactor_mono_ms(&w->shard.reactor);
-        fiber_resume(a->runner->fiber);
-        w->running = NULL;
+        bool is_new = a->resumed_ms == 0 && a->lane == NULL;
+        if (is_new && !lane__enter(a)) continue;
+        resume(a);
         if (a->is_done)
             end(a);
         else
-            charge(a);
+            lane__advance(a->lane);
     }
+}
+
+static void end_iteration(struct worker *w)
+{
+    order__tidy(w);
+    trim_spares(module_state(w, across));
+}
+
+static void cron(struct worker *w, int64_t now_ms)
+{
+    struct across_worker *aw = module_state(w, across);
+    struct runner **link = &aw->spare; /* The stale ones are last. */
+    (void)now_ms;
+    for (; *link != NULL && !(*link)->is_stale; link = &(*link)->next)
+        (*link)->is_stale = true;
+    while (*link != NULL)
+        free_runner(take_spare(aw, link));
 }
 
 static bool pending(const struct worker *w)
@@ -341,8 +392,8 @@ static void close_part(struct worker *w)
     batch__close();
     undo__close();
     go_on(w);
-    for (struct runner *r; (r = aw->spare) != NULL; free_runner(r))
-        aw->spare = r->next;
+    while (aw->spare != NULL)
+        free_runner(take_spare(aw, &aw->spare));
 }
 
 static void follow_role(bool is_primary)
@@ -368,7 +419,8 @@ const struct worker_module across_module = {.state_bytes = sizeof(struct across_
                                             .on_demand = true,
                                             .init = init,
                                             .go_on = go_on,
-                                            .iteration_end = order__tidy,
+                                            .iteration_end = end_iteration,
+                                            .cron = cron,
                                             .pending = pending,
                                             .conn_closed = attempt__forget,
                                             .conn_may_move = conn_may_move,

@@ -79,6 +79,7 @@ static bool goes_on(struct shard *s, const char *killed)
         steps__fail(a, FAILED_FINAL,
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "
                     "Give its keys one hash tag, so that it runs on one node");
+    attempt__charge_runner(a);
     if (account_is_overrun(a->memory.tenant)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     if (steps__touch(a)) (void)steps__flush(a);
     return a->failure == FAILED_NOT && a->conn != NULL && !a->guesses->is_wrong;

@@ -1,0 +1,69 @@
+/* node/cluster/across/lane.c: lets a workspace's requests begin one after the other, on their worker.
+ *
+ * A request is small when it is admitted, and takes its memory later. So in a workspace with a BYTES quota
+ * each runs up to its first wait before the next is judged, and that begins only while the workspace
+ * has room to grow. One can always run. */
+#include "node/cluster/across/across_priv.h"
+
+#define GROWTH 3u /* The workspace must have room for so many times what it holds. */
+
+struct lane {
+    struct lane *next;
+    uint64_t tenant;
+    uint32_t running;
+    struct attempt *first, **tail; /* Those that wait, linked by `next_ready`. */
+};
+
+static _Thread_local struct lane *buckets[256];
+
+static struct lane **link_to(uint64_t tenant)
+{
+    struct lane **link = &buckets[tenant % COUNT_OF(buckets)];
+    while (*link != NULL && (*link)->tenant != tenant)
+        link = &(*link)->next;
+    return link;
+}
+
+static bool has_room(const struct lane *l)
+{
+    return l->running == 0 ||
+           !account_would_exhaust(l->tenant, GROWTH * (size_t)account_holding(l->tenant));
+}
+
+void lane__advance(struct lane *l)
+{
+    if (l == NULL || l->first == NULL || !has_room(l)) return;
+    struct attempt *a = l->first;
+    l->first = a->next_ready;
+    l->running++;
+    a->is_ready = false;
+    attempt__wake(a);
+}
+
+bool lane__enter(struct attempt *a)
+{
+    if (account_quota(a->memory.tenant) == 0) return true;
+    struct lane **link = link_to(a->memory.tenant);
+    if (*link == NULL) *link = mem_zalloc(MEM_CONN, sizeof **link);
+    struct lane *l = a->lane = *link;
+    l->tenant = a->memory.tenant;
+    if (l->first == NULL && has_room(l)) {
+        l->running++;
+        return true;
+    }
+    a->is_ready = true; /* Nobody else may wake it. */
+    a->next_ready = NULL;
+    *(l->first == NULL ? &l->first : l->tail) = a;
+    l->tail = &a->next_ready;
+    return false;
+}
+
+void lane__leave(struct lane *l)
+{
+    if (l == NULL) return;
+    l->running--;
+    lane__advance(l);
+    if (l->running > 0) return;
+    *link_to(l->tenant) = l->next;
+    mem_free(MEM_CONN, l, sizeof *l);
+}
