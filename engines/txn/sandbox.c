@@ -4,6 +4,7 @@
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/aside.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/links.h"
@@ -568,8 +569,10 @@ static bool run(struct draft *d, uint64_t shards, const struct request *rq,
     /* A helper that reads may be all that runs of a command which needs memory. */
     bool stands_in = d->is_helper && (rq->spec->flags & CMD_READONLY);
     uint32_t grows = d->allows_oom ? 0 : stands_in ? CMD_DENYOOM : rq->spec->flags & CMD_DENYOOM;
-    bool ran = draft__fits(d, rq->wire_bytes, reply) && shard_admit(first, grows, 0, reply) &&
-               run_mounted(c);
+    bool ran = draft__fits(d, rq->wire_bytes, reply) && shard_admit(first, grows, 0, reply);
+    aside_begin();
+    ran = ran && run_mounted(c);
+    aside_end();
     if (earlier != NULL) *rng = live_rng;
     bool stayed = true;
     sandboxes.home->run.cross = NULL;

@@ -34,11 +34,13 @@ struct memory_use budget_use(void)
 {
     int64_t live[MEM__LIVE_COUNTERS], work = memory_budget.lasting_as_work,
                                       excess = memory_budget.excess;
+    int64_t aside = mem__read_live(live);
+    /* Another thread may have finished or freed a value meanwhile. */
+    work = max_i64(work, memory_budget.lasting_as_work) + aside;
     excess += min_i64(memory_budget.keys_excess, (int64_t)(memory_budget.maxmemory / 16));
     if (unlikely(excess > 0))
         work += (int64_t)min_u64((uint64_t)excess, memory_budget.maxmemory / 8);
     int64_t lasting = -work;
-    mem__read_live(live);
     for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
         if (!(UNCOUNTED_TAGS >> i & 1)) *(WORK_TAGS >> i & 1 ? &work : &lasting) += live[i];
     return (struct memory_use){.lasting = lasting > 0 ? (uint64_t)lasting : 0,
@@ -78,7 +80,9 @@ bool budget__explains(size_t old_bytes, size_t bytes)
 
 void budget_count_as_work(int64_t bytes)
 {
-    if (bytes != 0) memory_budget.lasting_as_work += bytes;
+    if (bytes == 0) return;
+    memory_budget.lasting_as_work += bytes;
+    mem__note_as_work(bytes);
 }
 
 /* ---- workspaces */

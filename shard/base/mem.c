@@ -25,11 +25,13 @@
 #endif
 
 #include "shard/base/account.h"
+#include "shard/base/aside.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/minmax.h"
 #include "shard/base/thread.h"
 #include "shard/base/veto.h"
 
@@ -414,14 +416,49 @@ uint64_t mem_live_bytes(enum mem_tag tag)
     return counter_sum(tag) + (tag == MEM_DATA ? counter_sum(MEM__SLAB) : 0);
 }
 
-void mem__read_live(int64_t out[static MEM__LIVE_COUNTERS])
+static void read_thread(const struct mem__thread *t, int64_t out[static MEM__LIVE_COUNTERS])
 {
+    for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
+        out[i] = atomic_load_explicit(&t->live[i], memory_order_relaxed);
+}
+
+static int64_t values_in(const int64_t live[static MEM__LIVE_COUNTERS])
+{
+    return live[MEM_DATA] + live[MEM_TABLE] + live[MEM_ENGINE] + live[MEM__SLAB];
+}
+
+int64_t mem__read_live(int64_t out[static MEM__LIVE_COUNTERS])
+{
+    int64_t live[MEM__LIVE_COUNTERS], aside = 0;
     pthread_mutex_lock(&threads_lock);
     memcpy(out, ended, MEM__LIVE_COUNTERS * sizeof *out);
-    for (struct mem__thread *t = threads; t != NULL; t = t->next)
+    for (struct mem__thread *t = threads; t != NULL; t = t->next) {
+        read_thread(t, live);
         for (uint32_t i = 0; i < MEM__LIVE_COUNTERS; i++)
-            out[i] += atomic_load_explicit(&t->live[i], memory_order_relaxed);
+            out[i] += live[i];
+        if (t->builds_aside) aside += max_i64(values_in(live) - t->aside_from, 0);
+    }
     pthread_mutex_unlock(&threads_lock);
+    return aside;
+}
+
+void aside_begin(void)
+{
+    int64_t live[MEM__LIVE_COUNTERS];
+    read_thread(&mem__self, live);
+    atomic_store_explicit(&mem__self.aside_from, values_in(live), memory_order_relaxed);
+    atomic_store_explicit(&mem__self.builds_aside, true, memory_order_release);
+}
+
+void aside_end(void)
+{
+    atomic_store_explicit(&mem__self.builds_aside, false, memory_order_release);
+}
+
+int64_t aside_bytes(void)
+{
+    int64_t live[MEM__LIVE_COUNTERS];
+    return mem__read_live(live);
 }
 
 static uint64_t live_sum_without(uint32_t left_out)
@@ -522,6 +559,11 @@ void mem_die(size_t bytes)
 /* A graph query may be suspended on one thread and resumed on another. If these functions were inlined into it at link time,
  * the compiler could keep the address of the first thread's counters. */
 #define USES_THREAD_COUNTERS __attribute__((noinline))
+
+USES_THREAD_COUNTERS void mem__note_as_work(int64_t bytes)
+{
+    if (mem__self.builds_aside) mem__self.aside_from += bytes;
+}
 
 static void *count_new(enum mem_tag tag, void *p, size_t class_bytes)
 {

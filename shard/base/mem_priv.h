@@ -21,6 +21,9 @@ enum {
 struct mem__thread {
     /* Only the owning thread writes these counters. Any thread may read them. */
     _Atomic int64_t live[MEM__COUNTERS];
+    /* While the thread builds values aside (aside.h), its values beyond this many bytes are those. */
+    _Atomic int64_t aside_from;
+    atomic_bool builds_aside;
     /* Links in the list of all threads, protected by the lock in mem.c. */
     struct mem__thread *prev, *next;
     bool listed;
@@ -28,8 +31,10 @@ struct mem__thread {
 extern _Thread_local struct mem__thread mem__self __attribute__((tls_model("initial-exec")));
 
 COLD void mem__thread_enter(void);
-/* The sums over all threads, under one lock. */
-void mem__read_live(int64_t out[static MEM__LIVE_COUNTERS]);
+/* The sums over all threads, under one lock. Returns aside_bytes(). */
+int64_t mem__read_live(int64_t out[static MEM__LIVE_COUNTERS]);
+/* Keeps what this thread passes to budget_count_as_work() from counting twice. */
+void mem__note_as_work(int64_t bytes);
 
 static inline void mem__count(uint32_t counter, int64_t delta)
 {

@@ -12,6 +12,7 @@
 
 #include <unistd.h>
 
+#include "shard/base/aside.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
@@ -110,7 +111,7 @@ static int64_t lasting_bytes(const struct shard_shared *shared)
 {
     static const enum mem_tag tags[] = {MEM_DATA, MEM_TABLE, MEM_ENGINE, MEM_RT};
     int64_t bytes = -atomic_load(&transient_bytes) - atomic_load(&shared->freeing) -
-                    memory_budget.lasting_as_work;
+                    memory_budget.lasting_as_work - aside_bytes();
     for (size_t i = 0; i < COUNT_OF(tags); i++)
         bytes += (int64_t)mem_live_bytes(tags[i]);
     return bytes;

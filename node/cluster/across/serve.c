@@ -134,27 +134,6 @@ static bool reads_in_place(const struct message *m, const struct request *rq)
            m->draft->keys == 0 && !m->draft->is_in_script && !m->draft->is_helper;
 }
 
-static _Thread_local int64_t building_bytes;
-
-static void count_as_work(size_t bytes)
-{
-    building_bytes += (int64_t)bytes;
-    budget_count_as_work((int64_t)bytes);
-}
-
-/* A draft counts its copies as work only after the command, and quotas are checked at the commit. Other
- * shards must not evict keys for a large block meanwhile. */
-static bool try_on_draft(struct message *m, const struct request *rq, struct reply *reply)
-{
-    uint64_t shards = dispatch__shards_of(m->conn->worker, rq) & m->step.shards;
-    mem_before_large_data = count_as_work;
-    bool goes_on = draft_try(m->draft, shards, rq, reply);
-    mem_before_large_data = NULL;
-    budget_count_as_work(-building_bytes);
-    building_bytes = 0;
-    return goes_on;
-}
-
 static bool try_command(struct message *m, const struct request *rq, struct reply *reply)
 {
     struct worker *w = m->conn->worker;
@@ -163,7 +142,8 @@ static bool try_command(struct message *m, const struct request *rq, struct repl
         m->has_peeked = true;
         return true;
     }
-    if (!route__covers_all_keys(rq->spec)) return try_on_draft(m, rq, reply);
+    if (!route__covers_all_keys(rq->spec))
+        return draft_try(m->draft, dispatch__shards_of(w, rq) & m->step.shards, rq, reply);
     struct predicate p = predicate_of(m->draft, rq);
     if ((m->txn != NULL ? !txn_reads_committed(m->txn) : !m->part->claims_all) &&
         !draft_watches(m->draft, &p))

@@ -14,6 +14,8 @@
 
 #include <cmocka.h>
 
+#include "shard/base/aside.h"
+#include "shard/base/budget.h"
 #include "shard/base/rng.h"
 
 static void test_good_size_is_a_class(void **state)
@@ -352,6 +354,22 @@ static void test_a_block_is_charged_until_anybody_frees_it(void **state)
     assert_int_equal(mem_live_bytes(MEM_CONN) + mem_live_bytes(MEM_REPLY), 0);
 }
 
+static void test_values_built_aside_count_as_work_once(void **state)
+{
+    (void)state;
+    struct memory_use before = budget_use();
+    aside_begin();
+    void *value = mem_alloc(MEM_DATA, 64), *of_engine = mem_alloc(MEM_ENGINE, 32);
+    assert_int_equal(budget_use().lasting, before.lasting);
+    budget_count_as_work(64);
+    assert_int_equal(budget_use().work, before.work + 96);
+    aside_end();
+    assert_int_equal(budget_use().lasting, before.lasting + 32);
+    budget_count_as_work(-64);
+    mem_free(MEM_DATA, value, 64);
+    mem_free(MEM_ENGINE, of_engine, 32);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -369,6 +387,7 @@ int main(void)
         cmocka_unit_test(test_data_bytes_are_this_threads_data_and_tables),
         cmocka_unit_test(test_tags_and_totals),
         cmocka_unit_test(test_a_block_is_charged_until_anybody_frees_it),
+        cmocka_unit_test(test_values_built_aside_count_as_work_once),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
