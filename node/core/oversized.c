@@ -1,6 +1,7 @@
 /* Refuses and skips requests that are too large (oversized.h), on the connection's worker. */
 #include "node/core/oversized.h"
 
+#include "node/core/commands.h"
 #include "node/core/worker.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
@@ -24,15 +25,29 @@ static void answer(struct conn *c, const char *error)
     conn_reply_end(c, &reply, start);
 }
 
+/* Returns the command of the incomplete request, or NULL. Its name is the third line. */
+static const struct cmd_spec *command_of(const struct conn *c)
+{
+    struct bytes rest = conn_input(c), line;
+    for (uint32_t i = 0; i < 3; i++) {
+        const uint8_t *end = memchr(rest.data, '\n', rest.len);
+        if (end == NULL || end == rest.data) return NULL;
+        line = bytes_view(rest.data, (size_t)(end - rest.data) - 1);
+        rest = bytes_view(end + 1, rest.len - line.len - 2);
+    }
+    return commands_find(line);
+}
+
 static void refuse(struct conn *c, const char *error)
 {
+    const struct cmd_spec *spec = command_of(c);
     memory_budget.refusals++;
     c->flags |= CONN_SKIPS;
     c->skipped_args = c->parser.args_left;
     c->skipped_bytes = c->parser.resume_at;
     c->parser = (struct resp_parser){.resume_at = 0};
     FOR_MODULES(p, conn_refused)
-    p->conn_refused(c, NULL);
+    p->conn_refused(c, spec);
     answer(c, error);
     oversized_skip(c);
 }

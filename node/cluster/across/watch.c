@@ -42,7 +42,7 @@ void across_watch(struct conn *c, const struct request *rq)
             resp_write_command(&f->request, &BYTES_LIT("@UNWATCH"), 1);
         fragment__add_command(f, p->argv, p->argc);
     }
-    j->client->watch.is_wide = true;
+    j->watches = j->client->watch.is_wide = true;
     across_note_watch(c, rq, false);
     job__submit(j);
 }

@@ -408,10 +408,20 @@ static bool take_finding(struct fragment *f)
     return answer == INQUIRY_REPLY;
 }
 
+/* A node that has accepted MULTI, and then refuses EXEC, wraps its reason. */
+static void unwrap_refusal(struct buf *reply)
+{
+    const size_t wrapping = strlen(DISCARDED_BECAUSE) - 1;
+    if (likely(!reply_is(reply, DISCARDED_BECAUSE RESEND_ERROR))) return;
+    reply->len -= wrapping;
+    memmove(reply->data + 1, reply->data + 1 + wrapping, reply->len - 1);
+}
+
 void fragment__answered(struct fragment *f)
 {
     assert(f->state == FRAGMENT_SENT && f->replies_due == 0 && f->reply.len > 0);
     if (unlikely(f->inquires) && !take_finding(f)) return;
+    unwrap_refusal(&f->reply);
     if (unlikely(reply_is(&f->reply, "-" RESEND_USER_ERROR))) {
         set_error(f, "TRYAGAIN", "does not know your user yet, so the command did not run");
         (f->job->flags & JOB_IN_TXN ? finish : retry)(f);
@@ -700,6 +710,7 @@ static void answer(struct conn *c, struct proxy_job *j)
         return;
     if (!(j->flags & JOB_READS) && j->scatter == NULL)
         conn_pend_at(c, j->pend)->is_never_dropped = true;
+    if (unlikely(j->watches) && job__error(j).len > 0) multi_note_refused_watch(c);
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
         if (unlikely(j->flags & JOB_EXEC)) transaction__explain(&f->reply);

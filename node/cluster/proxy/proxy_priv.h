@@ -28,6 +28,7 @@ enum proxy_verdict {
     "ERR This command involves all primaries and cannot be part of a transaction. Send it "        \
     "outside of MULTI"
 /* Only other nodes see this error, never clients. It means "safe to retry". */
+#define DISCARDED_BECAUSE "-EXECABORT Transaction discarded because of: "
 #define RESEND_ERROR "RESEND not run"
 #define RESEND_USER_ERROR RESEND_ERROR ": unknown user"
 #define RESEND_SEAT_ERROR RESEND_ERROR ": too many connections"
@@ -150,6 +151,7 @@ struct proxy_job {
     bool only_counts; /* It counts the subscribers of a message that has been sent. */
     bool
         only_applies; /* It ends a commit whose client has its reply, so later jobs need not wait. */
+    bool watches; /* The request is a WATCH. */
     uint32_t bytes;   /* Its share of the client's window. */
     uint32_t pend;    /* The job's place in the connection's reply order. */
     struct timer deadline;

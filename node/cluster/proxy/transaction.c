@@ -85,6 +85,7 @@ enum proxy_verdict transaction__watch(struct conn *c, const struct request *rq)
     across.note_watch(c, rq, is_here);
     if (is_here) return PROXY_LOCAL;
     struct proxy_job *j = job__new(c, JOB_READS | (is_first ? JOB_UNWATCH : 0), note_watch);
+    j->watches = true;
     fragment__add_command(job__add(j, keys), rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;
@@ -149,7 +150,7 @@ void transaction__explain(struct buf *reply)
     struct buf whole = {.tag = reply->tag};
     for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
         if (reply_is(reply, codes[i]))
-            buf_addf(&whole, "-EXECABORT Transaction discarded because of: %.*s",
+            buf_addf(&whole, DISCARDED_BECAUSE "%.*s",
                      (int)reply->len - 1, (const char *)reply->data + 1);
     if (whole.len == 0) return;
     buf_free(reply);

@@ -271,7 +271,7 @@ void multi__abort(struct conn *c)
 
 static void conn_refused(struct conn *c, const struct cmd_spec *spec)
 {
-    (void)spec;
+    if (spec != NULL && spec->run_conn == watch__run) multi_note_refused_watch(c);
     multi__abort(c);
 }
 

@@ -127,6 +127,7 @@ uint16_t multi_watched_slot(const struct conn *c, bool *several_out)
 void multi_note_refused_watch(struct conn *c)
 {
     multi__state(c)->lacks_watch = true;
+    multi__abort(c); /* MULTI does not wait for a forwarded WATCH. */
 }
 
 void multi_spoil_watch(struct conn *c)
