@@ -200,8 +200,7 @@ static uint64_t cpu_within(uint64_t ns)
     return used_ns < ns ? used_ns : ns;
 }
 
-/* Charges a slow command to its workspace. It runs on the shard that ran the command. */
-static void charge(struct shard *s, const struct request *rq, uint64_t ns)
+void workspace_charge_time(struct shard *s, const struct request *rq, uint64_t ns)
 {
     if (ns < SLOW_NS) return;
     uint64_t cpu_ns = cpu_within(ns), now_ns = clock_mono_ns(s->reactor.clock);
@@ -215,7 +214,7 @@ static void charge(struct shard *s, const struct request *rq, uint64_t ns)
 
 void workspace__begin_charging(void)
 {
-    slowlog_report_from(SLOW_NS, charge);
+    slowlog_report_from(SLOW_NS, workspace_charge_time);
 }
 
 /* ---- Delaying a workspace's requests, on the connection's worker */
@@ -312,12 +311,26 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
         b->pass_ns = r->mono_ns;
         return true;
     }
-    struct workspace_worker *own = module_state(w, workspace);
-    conn_postpone(c, WAIT_ORDER);
-    if (!b->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
-    set_waiting(c, true);
-    task_wake(&r->tasks, &own->turns);
+    workspace_await_turn(c);
     return false;
+}
+
+bool workspace_owes_time(const struct conn *c)
+{
+    const struct shard *s = &c->worker->shard;
+    const struct workspace *ws = workspace_is_bound(c) ? workspace_find(s, workspace_scope(c)) : NULL;
+    if (ws == NULL) return false;
+    note_request(ws->totals, s->reactor.mono_ns);
+    return is_in_debt(ws, s->reactor.mono_ns);
+}
+
+void workspace_await_turn(struct conn *c)
+{
+    struct workspace_worker *own = module_state(c->worker, workspace);
+    conn_postpone(c, WAIT_ORDER);
+    if (!workspace__binding(c)->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
+    set_waiting(c, true);
+    task_wake(&c->worker->shard.reactor.tasks, &own->turns);
 }
 
 static struct conn **waiting_of(const struct workspace_worker *own, size_t *count_out)

@@ -29,6 +29,13 @@ const char *workspace_bind(struct conn *c, struct bytes scope);
 bool workspace_allows(const struct cmd_spec *spec);
 const struct cmd_spec *workspace_spec(const struct conn *c, const struct cmd_spec *spec);
 
+/* ---- workspace-time-share, for work that does not pass admission (share.c) */
+/* Charges a command to its workspace if it was slow. Call it on the thread that ran the command. */
+void workspace_charge_time(struct shard *s, const struct request *rq, uint64_t ns);
+/* Counts c's workspace, if any, as active. Returns true if it must wait for its earlier slow commands. */
+bool workspace_owes_time(const struct conn *c);
+void workspace_await_turn(struct conn *c); /* Postpones c's request until that is over. */
+
 /* True for FT.CREATE, FT.DICTADD and the like, which store something on every shard. */
 static inline bool workspace_is_definition(const struct cmd_spec *spec)
 {

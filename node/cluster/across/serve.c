@@ -38,7 +38,8 @@ struct message {
     uint64_t layout;     /* The argument of ITEM_ALL, or 0 if there is no such item. */
     struct bytes peers;  /* The arguments of ITEM_VOTE. The peers are empty if there is none. */
     uint64_t map_version;
-    bool follows_links, has_peeked;
+    bool follows_links, has_peeked, adopts;
+    bool lacks_turn; /* Its workspace has had its share of this node's time. */
     uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
     struct buf results;
@@ -179,7 +180,11 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     struct buf *wire = &m->conn->worker->part_reply; /* The step replies only at its end. */
     struct reply reply = {.out = wire, .proto = proto};
     if (m->status != STATUS_YES) return;
+    bool is_unreported = m->draft->is_helper && workspace_is_bound(m->conn);
+    uint64_t began = is_unreported ? clock_ticks() : 0;
     bool goes_on = try_command(m, rq, &reply);
+    if (is_unreported)
+        workspace_charge_time(&m->conn->worker->shard, rq, clock_ticks_to_ns(clock_ticks() - began));
     if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) && reply_is(wire, "-" ERR_OOM)) {
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;
@@ -464,6 +469,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
         return STATUS_LATER;
     enum status status = m->head.flags & HEAD_IN_TXN ? STATUS_YES : admit_part(m, w);
     if (status != STATUS_YES) return status;
+    if (m->lacks_turn) return STATUS_BUSY;
     prefetch((const void *)m->keys.data, (uint32_t)COUNT_IN(struct db_key, &m->keys));
     bool is_first_claim = m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN));
     EACH_KEY (key, m) {
@@ -728,6 +734,7 @@ static bool survey_item(struct message *m, const struct item *item, struct key_l
         m->step.shards |= ticket_of(m, item).shards;
     } else if (item->kind == ITEM_ADOPT) {
         const struct draft *d = draft_of(m, item);
+        m->adopts = true;
         if (d != NULL && draft_each_key(d, add_drafted_key, m)) m->step.shards |= d->shards;
     } else if (item->kind != ITEM_CALL) {
         for (uint32_t i = 0; i < (item->kind == ITEM_CLAIM ? item->argc : 1); i++)
@@ -755,6 +762,18 @@ static bool survey(struct message *m)
     return ok && rest.len == 0;
 }
 
+/* Items meet workspace-time-share like a claimed key: they wait if they may, and are refused otherwise.
+ * A part that has claims runs to its end. The commands of a pipeline or an adopted TXN have their own turns. */
+static bool awaits_turn(struct message *m)
+{
+    const uint8_t flags = m->head.flags, claims_nothing = HEAD_PEEKS | HEAD_IN_TXN;
+    m->lacks_turn = m->head.verb == COMMIT_NOTHING && (flags & (HEAD_FIRST | claims_nothing)) &&
+                    !(flags & HEAD_PIPELINE) && !m->adopts && workspace_owes_time(m->conn);
+    if (!m->lacks_turn || !(flags & (HEAD_MAY_WAIT | claims_nothing))) return false;
+    workspace_await_turn(m->conn);
+    return true;
+}
+
 static void serve(struct conn *c, const struct request *rq, struct message *m)
 {
     const struct served *known = find_served(m);
@@ -764,6 +783,7 @@ static void serve(struct conn *c, const struct request *rq, struct message *m)
     struct request as = *rq;
     as.spec = c->last_spec = serve__keyless;
     if ((m->head.flags & HEAD_IN_TXN) && m->layout != 0 && across_stops_read(c)) return;
+    if (awaits_turn(m)) return;
     if (is_new && (m->head.flags & HEAD_MAY_WAIT) && order__postpones(c, &m->keys)) return;
     m->step.shards |= shard_bit_of(m->head.slot);
     if (!(m->head.flags & HEAD_IN_TXN))
