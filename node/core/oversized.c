@@ -25,22 +25,23 @@ static void answer(struct conn *c, const char *error)
     conn_reply_end(c, &reply, start);
 }
 
-/* Returns the command of the incomplete request, or NULL. Its name is the third line. */
-static const struct cmd_spec *command_of(const struct conn *c)
+/* Returns the name of the incomplete request's command, which is its third line, or an empty one. */
+static struct bytes name_of(const struct conn *c)
 {
     struct bytes rest = conn_input(c), line;
     for (uint32_t i = 0; i < 3; i++) {
         const uint8_t *end = memchr(rest.data, '\n', rest.len);
-        if (end == NULL || end == rest.data) return NULL;
+        if (end == NULL || end == rest.data) return BYTES_LIT("");
         line = bytes_view(rest.data, (size_t)(end - rest.data) - 1);
         rest = bytes_view(end + 1, rest.len - line.len - 2);
     }
-    return commands_find(line);
+    return line;
 }
 
 static void refuse(struct conn *c, const char *error)
 {
-    const struct cmd_spec *spec = command_of(c);
+    const struct cmd_spec *spec = commands_find(name_of(c));
+    c->commands++; /* The receipts of a peer go by this count. */
     memory_budget.refusals++;
     c->flags |= CONN_SKIPS;
     c->skipped_args = c->parser.args_left;
@@ -57,6 +58,8 @@ static bool fits_workspace(struct conn *c)
     const struct resp_parser *p = &c->parser;
     size_t bytes = p->bytes_wanted + (p->args_seen + (size_t)p->args_left) * ARGUMENT_BYTES;
     if (c->unread.tenant == 0 && oversized_bind != NULL) oversized_bind(c);
+    if (conn_is_peer(c)) /* Prefixes and values of other nodes have made its request larger. */
+        return !account_would_exhaust(c->unread.tenant, bytes > c->in.cap ? bytes - c->in.cap : 0);
     return account_has_room(c->unread.tenant, (int64_t)bytes - (int64_t)c->in.cap);
 }
 
@@ -77,14 +80,25 @@ static bool fits_process(struct conn *c, size_t more)
     return conn__try_room(c, &c->in, more + (has < SLACK_BYTES ? 0 : SLACK_BYTES));
 }
 
+/* Most internal commands of a peer have no reply that could be an error. */
+static bool has_reply(const struct conn *c)
+{
+    return !conn_is_peer(c) || commands_find(name_of(c)) != NULL || bytes_is(name_of(c), "@PART");
+}
+
 void oversized_check(struct conn *c, size_t more)
 {
-    /* The client's own node has admitted a peer's request. */
-    if (c->parser.args_left == 0 || conn_is_peer(c)) return;
-    if (!fits_workspace(c))
-        refuse(c, ERR_ACCOUNT);
-    else if (!fits_process(c, more))
-        refuse(c, ERR_TOO_LARGE);
+    /* The client's own node has admitted a peer's request, but may have more room for a workspace. */
+    if (c->parser.args_left == 0 || (conn_is_peer(c) && account_quota(c->unread.tenant) == 0))
+        return;
+    const char *error = !fits_workspace(c)       ? ERR_ACCOUNT
+                        : !fits_process(c, more) ? ERR_TOO_LARGE
+                                                 : NULL;
+    if (error == NULL) return;
+    if (has_reply(c))
+        refuse(c, error);
+    else
+        conn_close_after_reply(c);
 }
 
 /* Reads the header of the next argument to skip. Returns false if it is incomplete or invalid. */

@@ -318,7 +318,8 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
 bool workspace_owes_time(const struct conn *c)
 {
     const struct shard *s = &c->worker->shard;
-    const struct workspace *ws = workspace_is_bound(c) ? workspace_find(s, workspace_scope(c)) : NULL;
+    const struct workspace *ws =
+        workspace_is_bound(c) ? workspace_find(s, workspace_scope(c)) : NULL;
     if (ws == NULL) return false;
     note_request(ws->totals, s->reactor.mono_ns);
     return is_in_debt(ws, s->reactor.mono_ns);

@@ -39,7 +39,7 @@ struct message {
     struct bytes peers;  /* The arguments of ITEM_VOTE. The peers are empty if there is none. */
     uint64_t map_version;
     bool follows_links, has_peeked, adopts;
-    bool lacks_turn; /* Its workspace has had its share of this node's time. */
+    bool lacks_turn;    /* Its workspace has had its share of this node's time. */
     uint8_t item_flags; /* The flags of the item that is running. */
     enum status status;
     struct buf results;
@@ -184,7 +184,8 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     uint64_t began = is_unreported ? clock_ticks() : 0;
     bool goes_on = try_command(m, rq, &reply);
     if (is_unreported)
-        workspace_charge_time(&m->conn->worker->shard, rq, clock_ticks_to_ns(clock_ticks() - began));
+        workspace_charge_time(&m->conn->worker->shard, rq,
+                              clock_ticks_to_ns(clock_ticks() - began));
     if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) && reply_is(wire, "-" ERR_OOM)) {
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;

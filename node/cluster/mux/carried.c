@@ -4,9 +4,12 @@
  * client, and no channel delays another.
  *
  * A stream keeps its channel number in `slot`, and its credit in `backend`. Without credit it is like a
- * socket whose client does not read. Its input cannot be paused, and need not be: the other node limits
- * the bytes that a client has in flight. */
+ * socket whose client does not read. While its input is paused, it gives the other node no credit. */
 #include "node/cluster/mux/mux_priv.h"
+
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 
 /* Backpressure: above this much unsent output on a link, the connections that have written to it
  * cannot send more. */
@@ -16,7 +19,12 @@
 #define SHORT_BYTES (16u << 10) /* So much output need not wait for a congested link. */
 #define NO_LIMIT INT64_MAX
 
+/* In `backend`: the credit for output, the last credit for input, and the input since then. The window is 0 if
+ * the other node knows no credit. */
+enum { CREDIT, WINDOW, HEARD };
 enum { STREAM_IDLE, STREAM_SENDS, STREAM_LACKS_CREDIT }; /* Only the second is on link.sending. */
+
+static _Atomic uint32_t all_streams;
 
 static struct conn *conn_of(struct io_stream *s)
 {
@@ -26,9 +34,9 @@ static struct conn *conn_of(struct io_stream *s)
 static void send_piece(struct mux_link *l, struct io_stream *s)
 {
     size_t len = s->send_left < PIECE_BYTES ? s->send_left : PIECE_BYTES;
-    if (len > s->backend[0]) len = s->backend[0];
+    if (len > s->backend[CREDIT]) len = s->backend[CREDIT];
     link__write(l, s->slot, bytes_view(s->send_data, len));
-    s->backend[0] -= len;
+    s->backend[CREDIT] -= len;
     s->send_data += len;
     s->send_left -= len;
 }
@@ -78,10 +86,31 @@ static void stream_ignore(struct io *io, struct io_stream *s)
     (void)io, (void)s;
 }
 
+/* All channels may use their credit at once, so together they get a quarter of the free memory. */
+static uint64_t next_window(struct io_stream *s)
+{
+    if (!account_has_spare(conn_of(s)->unread.tenant)) return LEAST_INPUT_BYTES;
+    uint64_t most = min_u64(headroom_gap() / 4 / all_streams, MUX_CREDIT_BYTES);
+    return max_u64(min_u64(s->backend[WINDOW] + s->backend[HEARD], most), LEAST_INPUT_BYTES);
+}
+
+static void give_credit(struct io *io, struct io_stream *s)
+{
+    int64_t was = (int64_t)s->backend[WINDOW], left = was - (int64_t)s->backend[HEARD];
+    if (was == 0 || left > was / 2 || (conn_of(s)->flags & (CONN_RECV_PAUSED | CONN_CLOSING)))
+        return;
+    int64_t window = max_i64((int64_t)next_window(s), left);
+    for (int64_t more = window - left; more > 0; more -= MUX_CREDIT_BYTES)
+        link__signal(container_of(io, struct mux_link, io), s->slot, FRAME_CREDIT,
+                     min_u64((uint64_t)more, MUX_CREDIT_BYTES));
+    s->backend[WINDOW] = (uint64_t)window;
+    s->backend[HEARD] = 0;
+}
+
 const struct io_ops carried__ops = {.stream_send = stream_send,
                                     .stream_close = stream_close,
                                     .stream_pause = stream_ignore,
-                                    .stream_resume = stream_ignore};
+                                    .stream_resume = give_credit};
 
 /* True if the link has too much unsent output. At shutdown any unsent output is too much, because a
  * connection closes after its last send, which must have left the node by then. */
@@ -99,7 +128,7 @@ void carried__finish(struct mux_link *l)
 {
     for (struct io_stream **at = &l->sending, *s; (s = *at) != NULL && !is_congested(l);) {
         if (s->send_left > 0 && takes_piece(l)) send_piece(l, s);
-        if (s->send_left > 0 && s->backend[0] > 0) {
+        if (s->send_left > 0 && s->backend[CREDIT] > 0) {
             at = (void *)&s->backend_next;
             continue;
         }
@@ -109,6 +138,7 @@ void carried__finish(struct mux_link *l)
     }
     for (struct io_stream *s; (s = l->closed) != NULL; l->streams--) {
         l->closed = s->backend_next;
+        all_streams--;
         s->events->on_gone(s);
     }
 }
@@ -130,6 +160,8 @@ void carried__hear(struct conn *c, struct bytes data)
 {
     mux_hooks.gets_input(c);
     c->stream.events->on_data(&c->stream, data.data, data.len);
+    c->stream.backend[HEARD] += data.len;
+    give_credit(c->io, &c->stream);
 }
 
 static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
@@ -140,9 +172,11 @@ static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
     }
     struct conn *c = conn__open_carried(l->worker, &l->io, l->address);
     c->stream.slot = channel;
-    c->stream.backend[0] = credit > 0 ? credit : NO_LIMIT;
+    c->stream.backend[CREDIT] = credit > 0 ? credit : NO_LIMIT;
+    c->stream.backend[WINDOW] = credit > 0 ? LEAST_INPUT_BYTES : 0;
     *link__end(l, channel) = c;
     l->streams++;
+    all_streams++;
     mux_hooks.opened(c);
 }
 
@@ -154,7 +188,7 @@ bool carried__take_signal(struct mux_link *l, uint32_t channel, enum frame_type 
     if (type == FRAME_OPEN) open_channel(l, channel, credit);
     if (c == NULL || (c->flags & CONN_CLOSING)) return true;
     if (type == FRAME_CREDIT || type == FRAME_CLOSE) {
-        c->stream.backend[0] += credit;
+        c->stream.backend[CREDIT] += credit;
         if (c->stream.state == STREAM_LACKS_CREDIT) enlist(l, &c->stream);
         if (type == FRAME_CREDIT) return true;
         c->stream.send_left = 0;

@@ -12,6 +12,7 @@
 #include "node/cluster/mux/mux_priv.h"
 
 #include "node/cluster/member/silence.h"
+#include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
 
 #define DATA_BYTES_MAX (16u << 20)
@@ -244,6 +245,8 @@ void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_
                                .is_late = l->peer_stops,
                                .has_credit = w->map->level >= LEVEL_0_3,
                                .window = window,
+                               .may_send = LEAST_INPUT_BYTES,
+                               .held.tag = MEM_JOURNAL, /* Like the output of a socket. */
                                .name = l->first_channel + 2 * (uint64_t)number,
                                .serial = &l->serial};
     link__signal(l, number, FRAME_OPEN, ch->has_credit ? window : 0);
@@ -251,14 +254,44 @@ void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_
 
 void mux_close(struct mux_channel *ch)
 {
+    buf_free(&ch->held);
     if (ch->link == NULL) return;
     *link__end(ch->link, ch->number) = NULL;
     link__signal(ch->link, ch->number, FRAME_CLOSE, 0);
 }
 
+/* Returns how many of the bytes it has sent. */
+static size_t send_some(struct mux_channel *ch, struct bytes data)
+{
+    if (ch->is_paced && ch->has_credit)
+        data.len = min_u64(data.len, (uint64_t)max_i64(ch->may_send, 0));
+    link__write(ch->link, ch->number, data);
+    ch->may_send -= (int64_t)data.len;
+    return data.len;
+}
+
+static void send_held(struct mux_channel *ch)
+{
+    if (ch->held.len == 0) return;
+    ch->held_sent +=
+        send_some(ch, bytes_view(ch->held.data + ch->held_sent, ch->held.len - ch->held_sent));
+    if (ch->held_sent < ch->held.len - ch->held_sent) return;
+    buf_consume(&ch->held, ch->held_sent);
+    ch->held_sent = 0;
+    if (ch->held.len == 0) buf_free(&ch->held);
+}
+
 void mux_write(struct mux_channel *ch, struct bytes data)
 {
-    link__write(ch->link, ch->number, data);
+    size_t sent = ch->held.len == 0 ? send_some(ch, data) : 0;
+    if (unlikely(sent < data.len)) buf_add(&ch->held, data.data + sent, data.len - sent);
+}
+
+static void take_credit(struct mux_channel *ch, uint32_t bytes)
+{
+    ch->may_send += bytes;
+    if (ch->held.len > 0) watch__await(ch->link);
+    send_held(ch);
 }
 
 void mux_await(struct mux_channel *ch, bool is_quick)
@@ -277,6 +310,8 @@ void mux_give_credit(struct mux_channel *ch, size_t window)
 
 void mux_unblock(struct mux_channel *ch, bool by_error)
 {
+    ch->is_paced = false; /* The signal must not overtake its request. */
+    send_held(ch);
     link__signal(ch->link, ch->number, by_error ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK, 0);
 }
 
@@ -330,9 +365,10 @@ static bool take_head(struct mux_link *l, struct frame_head head)
         tunnel__accept(l, head.channel);
         return true;
     }
-    if (l->kind == LINK_ACCEPTED)
-        return carried__take_signal(l, head.channel, type, head.type_and_length & ~(15u << 28));
-    if (type != FRAME_CLOSE && type != FRAME_REFUSE) return false;
+    uint32_t credit = head.type_and_length & ~(15u << 28);
+    if (l->kind == LINK_ACCEPTED) return carried__take_signal(l, head.channel, type, credit);
+    if (type == FRAME_CREDIT && *end != NULL) take_credit(*end, credit);
+    if (type != FRAME_CLOSE && type != FRAME_REFUSE) return type == FRAME_CREDIT;
     l->peer_stops |= type == FRAME_REFUSE;
     if (*end != NULL) lose(*end, type == FRAME_CLOSE);
     *end = NULL;

@@ -15,6 +15,11 @@ struct mux_channel {
     bool has_credit; /* The other node sends no more than `window` bytes ahead. */
     size_t window;   /* At most MUX_CREDIT_BYTES. */
     size_t heard;    /* The bytes for which it has not been given new credit yet. */
+    /* If its user sets `is_paced`, what is written beyond the other node's credit waits in `held`. */
+    bool is_paced;
+    int64_t may_send;
+    struct buf held;
+    size_t held_sent;
     /* A random name, which a later channel of the link may get again. To keep their messages apart,
      * the channels of a link share the counter *serial. */
     uint64_t name, *serial;

@@ -16,9 +16,11 @@ enum frame_type {
     FRAME_REFUSE,
     FRAME_UNBLOCK, /* Applies CLIENT UNBLOCK to the connection at the far end of the channel. */
     FRAME_UNBLOCK_ERROR,
-    FRAME_CREDIT, /* The far end may send as many more bytes as its length says. */
+    FRAME_CREDIT, /* The other end may send as many more bytes as its length says. */
     FRAME_TUNNEL, /* Opens a channel that carries a whole link (tunnel.c). */
 };
+
+#define LEAST_INPUT_BYTES (16u << 10) /* A channel opens with this much credit for requests. */
 
 enum link_kind {
     /* This node has dialled the link. Each of its channels is a struct mux_channel. */

@@ -151,7 +151,7 @@ struct proxy_job {
     bool only_counts; /* It counts the subscribers of a message that has been sent. */
     bool
         only_applies; /* It ends a commit whose client has its reply, so later jobs need not wait. */
-    bool watches; /* The request is a WATCH. */
+    bool watches;     /* The request is a WATCH. */
     uint32_t bytes;   /* Its share of the client's window. */
     uint32_t pend;    /* The job's place in the connection's reply order. */
     struct timer deadline;

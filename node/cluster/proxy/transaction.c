@@ -150,8 +150,8 @@ void transaction__explain(struct buf *reply)
     struct buf whole = {.tag = reply->tag};
     for (size_t i = 0; i < COUNT_OF(codes) && whole.len == 0; i++)
         if (reply_is(reply, codes[i]))
-            buf_addf(&whole, DISCARDED_BECAUSE "%.*s",
-                     (int)reply->len - 1, (const char *)reply->data + 1);
+            buf_addf(&whole, DISCARDED_BECAUSE "%.*s", (int)reply->len - 1,
+                     (const char *)reply->data + 1);
     if (whole.len == 0) return;
     buf_free(reply);
     *reply = whole;

@@ -31,18 +31,15 @@ static bool is_open(const struct upstream *u)
     return u->channel.link != NULL;
 }
 
-/* Returns the channel to that node, and opens one if there is none. */
 static bool has_quota(const struct conn *c)
 {
     return c != NULL && account_quota(c->unread.tenant) != 0;
 }
 
-static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
+static struct upstream *upstream_new(struct proxy_client *p, struct topo_id id)
 {
     struct proxy_worker *pw = module_state(p->worker, proxy);
-    struct upstream *u = upstream__find(p, id);
-    if (u != NULL) return u;
-    u = mem_alloc(MEM_CONN, sizeof *u);
+    struct upstream *u = mem_alloc(MEM_CONN, sizeof *u);
     *u = (struct upstream){.next = p->upstreams,
                            .client = p,
                            .node = id,
@@ -54,6 +51,15 @@ static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
     p->upstreams = u;
     mux_open(p->worker, &u->channel, id,
              has_quota(p->conn) ? LEAST_WINDOW_BYTES : MUX_CREDIT_BYTES);
+    return u;
+}
+
+/* Returns the channel to that node, and opens one if there is none. */
+static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
+{
+    struct upstream *u = upstream__find(p, id);
+    if (u == NULL) u = upstream_new(p, id);
+    u->channel.is_paced = has_quota(p->conn);
     return u;
 }
 
