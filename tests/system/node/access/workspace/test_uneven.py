@@ -1,0 +1,52 @@
+"""One node of a cluster is nearly full, and the other has the memory to send it far more than it can hold."""
+import contextlib
+import functools
+import threading
+
+import pytest
+
+from moonlib.across import keys_on
+from moonlib.cluster import start_cluster
+from moonlib.container import in_container, peak_bytes
+from moonlib.resp import Disconnected, ReplyError
+from moonlib.together import together
+from moonlib.workspaces import Workspace
+from system.node.access.workspace.test_reclaim import LIMIT
+
+pytestmark = pytest.mark.full
+VALUE = bytes(20_000)
+
+
+def check_flood(full, size, commands_for):
+    """The clients are on the first node, and their keys on the second."""
+    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2) as cluster:
+        front, ends = cluster.nodes[0].server, threading.Event()
+        filler = Workspace(front, "SPREAD", "BYTES", "120mb")
+        with filler.client() as c:
+            for key in keys_on(filler, full, 448):
+                c.call("SET", key, bytes(258_000))
+        tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(20)]
+
+        def repeat(tenant):
+            while not ends.is_set():
+                with contextlib.suppress(Disconnected, ReplyError), tenant.client() as c:
+                    while not ends.is_set():
+                        c.pipeline_raw(commands_for(*keys_on(tenant, 1)))
+
+        threading.Timer(4, ends.set).start()
+        together(*(functools.partial(repeat, tenant) for tenant in tenants * size))
+        assert peak_bytes(cluster.nodes[full].server) < LIMIT
+
+
+def test_pipelines_wait_for_a_full_owner():
+    check_flood(1, 15, lambda key: [("SET", key, VALUE)] * 10)
+
+
+def test_a_full_owner_refuses_a_large_request_unread():
+    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2) as cluster:
+        tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
+        c, keys = tenant.client(), keys_on(tenant, 1, 460)
+        for key in keys[1:]:
+            c.call("SET", key, bytes(258_000))
+        first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(12 << 20)), ("INCR", keys[0])])
+        assert (first, last) == (b":1\r\n", b":2\r\n") and refused.startswith(b"-OOM the request is too large")
