@@ -189,6 +189,7 @@ struct upstream {
     uint64_t serial;
     bool is_numbered;
     bool has_heard, has_written;
+    bool publishes;    /* The last value was a message that the client has published. */
     struct buf in;     /* The start of a line whose end has not arrived. */
     struct buf push;   /* The start of a push message. */
     struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */

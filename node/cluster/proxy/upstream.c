@@ -289,13 +289,14 @@ static void begin_value(struct upstream *u, uint8_t type)
 static void end_value(struct upstream *u)
 {
     struct conn *c = u->client->conn;
+    u->publishes = u->value == &u->push && channel_take_back(c->worker, buf_bytes(&u->push));
     if (u->value != &u->push) {
         u->fenced |= u->is_error;
         if (--u->sent->replies_due == 0) fragment__answered(take_oldest(u));
         return;
     }
     size_t head = dispatch_wire_head(buf_bytes(&u->push), &(int64_t){0});
-    if (!channel_take_back(c->worker, buf_bytes(&u->push)) && tracking_of(c) != NULL)
+    if (!u->publishes && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(u->push.data + head, u->push.len - head));
     buf_free(&u->push);
 }
@@ -398,6 +399,15 @@ static size_t next_window(const struct conn *c, const struct mux_channel *ch)
     return min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES);
 }
 
+/* A script can publish faster than this node passes its messages on. The rest waits where it has run. */
+static bool waits_for_messages(const struct upstream *u)
+{
+    struct proxy_client *p = u->client;
+    if (!u->publishes || !channel_is_backed_up()) return false;
+    if (!timer_armed(&p->retry)) reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
+    return true;
+}
+
 void upstreams__give_credit(struct proxy_client *p)
 {
     for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
@@ -406,7 +416,7 @@ void upstreams__give_credit(struct proxy_client *p)
         /* A pipeline that has claimed keys counts on a full window, whether or not its client reads. */
         if (p->batch.claim != NULL && ch->window < MUX_CREDIT_BYTES)
             mux_give_credit(ch, MUX_CREDIT_BYTES);
-        else if (!must_wait(u))
+        else if (!must_wait(u) && !waits_for_messages(u))
             mux_give_credit(ch, next_window(p->conn, ch));
     }
 }

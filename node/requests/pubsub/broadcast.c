@@ -13,12 +13,15 @@
 #include "node/requests/pubsub/pubsub_priv.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 
 #define BUSY_MESSAGES 8u /* A channel is busy after this many messages without a pause. */
 #define PAUSE_MS 100u
 #define ANSWER_MS 25u   /* The time that other nodes have to say that they hear a channel. */
 #define HEARD_MS 10000u /* How long that answer holds. */
 #define WAITING_BYTES_MAX (64u << 10)
+#define SHORT_BACKLOG_BYTES (1u << 20)
+#define BACKLOG_PARTS 16u /* A longer backlog should stay within this part of the free memory. */
 
 struct record_head {   /* The channel and the message follow this header. */
     uint32_t kind : 8; /* An enum broadcast_kind. */
@@ -42,8 +45,17 @@ static struct {
 static struct usage usages[1024];    /* Under the outbox's lock. */
 static struct broadcast broadcast;   /* Only the control thread may access this state. */
 static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to publish. */
+static _Atomic size_t queued_bytes;  /* What the control thread has yet to send. */
 
 /* ---- Sending messages to other nodes */
+
+bool channel_is_backed_up(void)
+{
+    (void)pthread_mutex_lock(&outbox.lock);
+    size_t bytes = queued_bytes + outbox.batch[0].len + outbox.batch[1].len;
+    (void)pthread_mutex_unlock(&outbox.lock);
+    return bytes > SHORT_BACKLOG_BYTES && bytes > headroom_left() / BACKLOG_PARTS;
+}
 
 static struct usage *usage_of(uint64_t hash)
 {
@@ -120,6 +132,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
     if (post != NULL) outbox.posted = false;
     for (uint32_t i = 0; i < 2; i++) {
         batch[i] = outbox.batch[i];
+        queued_bytes += batch[i].len;
         buf_init(&outbox.batch[i], MEM_REPLY);
     }
     (void)pthread_mutex_unlock(&outbox.lock);
@@ -222,6 +235,7 @@ static void tick(struct loop *l)
 static void on_turn(struct loop *l)
 {
     broadcast_send(&broadcast, l);
+    queued_bytes = broadcast.bytes;
 }
 
 static bool on_message(struct loop *l, const struct bus_node *from, uint16_t channel, uint8_t type,

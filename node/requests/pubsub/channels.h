@@ -19,6 +19,8 @@ uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, st
                                     struct bytes message);
 /* Publishes a message that a forwarded request has sent back. Returns false for any other push. */
 bool channel_take_back(struct worker *w, struct bytes wire);
+/* True if the messages that wait for other nodes take much of the free memory. */
+bool channel_is_backed_up(void);
 /* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
  * (node/cluster/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;

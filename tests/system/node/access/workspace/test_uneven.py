@@ -50,3 +50,7 @@ def test_a_full_owner_refuses_a_large_request_unread():
             c.call("SET", key, bytes(258_000))
         first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(12 << 20)), ("INCR", keys[0])])
         assert (first, last) == (b":1\r\n", b":2\r\n") and refused.startswith(b"-OOM the request is too large")
+
+
+def test_the_messages_of_forwarded_scripts_wait_for_a_full_node():
+    check_flood(0, 2, lambda key: [("EVAL", "local m = ('x'):rep(30000) for i = 1, 100 do redis.call('PUBLISH', 'c', m) end", 1, key)] * 5)
