@@ -19,10 +19,22 @@ static size_t short_value(struct bytes in)
     return len <= in.len && memcmp(p + head - 2, "\r\n", 2) == 0 ? len : 0;
 }
 
+/* Takes the rest of a status or an error. */
+static size_t take_line(struct resp_scan *s, struct bytes in)
+{
+    const uint8_t *end = memchr(in.data, '\n', in.len);
+    if (end == NULL) return in.len;
+    s->is_in_line = false;
+    s->values_due--;
+    return (size_t)(end - in.data) + 1;
+}
+
 int64_t resp_scan(struct resp_scan *s, struct bytes in)
 {
-    size_t at = s->text_due == 0 && s->values_due == 1 ? short_value(in) : 0;
-    if (at > 0) {
+    size_t at = 0;
+    if (s->is_in_line) {
+        at = take_line(s, in);
+    } else if (s->text_due == 0 && s->values_due == 1 && (at = short_value(in)) > 0) {
         s->values_due = 0;
         return (int64_t)at;
     }
@@ -31,7 +43,11 @@ int64_t resp_scan(struct resp_scan *s, struct bytes in)
         at += text;
         s->text_due -= text;
         const uint8_t *end = s->values_due > 0 ? memchr(in.data + at, '\n', in.len - at) : NULL;
-        if (end == NULL) return (int64_t)at;
+        if (end == NULL) {
+            s->is_in_line |=
+                s->values_due > 0 && at < in.len && (in.data[at] == '+' || in.data[at] == '-');
+            return (int64_t)(s->is_in_line ? in.len : at);
+        }
         size_t len = (size_t)(end - in.data) + 1 - at;
         uint8_t type = in.data[at];
         bool is_string = type == RESP_BULK || type == RESP_VERBATIM || type == RESP_BLOB_ERROR;

@@ -16,6 +16,7 @@
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
 #define LEAST_WINDOW_BYTES (64u << 10)
+#define CUT_ERROR_BYTES 1000u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
@@ -301,6 +302,17 @@ static void end_value(struct upstream *u)
     buf_free(&u->push);
 }
 
+/* An error is not passed on while it arrives, and a script can make one of any length. */
+static void cut_error(struct upstream *u)
+{
+    struct buf start = {.tag = u->value->tag};
+    buf_add(&start, u->value->data, CUT_ERROR_BYTES);
+    buf_add_bytes(&start, BYTES_LIT("... (cut for lack of memory)\r\n"));
+    buf_free(u->value);
+    *u->value = start;
+    u->value = NULL;
+}
+
 /* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
  * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write goes
  * last, because it may hold popped elements. */
@@ -313,6 +325,8 @@ static void limit_reply(struct upstream *u, struct conn *c)
         buf_free(u->value);
         buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
         u->value = NULL;
+    } else if (u->is_error && !account_has_room(c->unread.tenant, 0)) {
+        cut_error(u);
     } else if (account_is_flooded(c->unread.tenant) &&
                !account_keeps_replies_of_writes(c->unread.tenant)) {
         u->lost = true;

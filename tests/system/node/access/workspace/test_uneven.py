@@ -54,3 +54,8 @@ def test_a_full_owner_refuses_a_large_request_unread():
 
 def test_the_messages_of_forwarded_scripts_wait_for_a_full_node():
     check_flood(0, 2, lambda key: [("EVAL", "local m = ('x'):rep(30000) for i = 1, 100 do redis.call('PUBLISH', 'c', m) end", 1, key)] * 5)
+
+
+@pytest.mark.parametrize("way", ["error", "return redis.status_reply"])
+def test_long_lines_of_forwarded_scripts_do_not_pile_up(way):
+    check_flood(0, 3, lambda key: [("EVAL", way + "(('x'):rep(2e6))", 1, key)] * 2)
