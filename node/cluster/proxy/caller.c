@@ -53,7 +53,7 @@ void proxy_call(struct proxy_caller *k, struct topo_id member, const struct byte
                 uint32_t argc, uint32_t wait_ms, proxy_hear *hear, void *arg)
 {
     struct reactor *r = &k->conn.worker->shard.reactor;
-    struct proxy_job *j = job__new(&k->conn, JOB_ONCE, NULL);
+    struct proxy_job *j = job__new(&k->conn, JOB_ONCE | JOB_MAY_FAIL, NULL);
     job__add_at(j, member, argv, argc)->is_optional = true;
     j->deliver = deliver;
     k->hear = hear;

@@ -121,7 +121,8 @@ enum job_flag {
      * whole value. */
     JOB_BATCHES = 1 << 29,
     JOB_LISTS = 1 << 30,
-    JOB_MAY_FAIL = 1u << 31, /* It is a step of a transaction that cannot commit yet. */
+    /* A long reply may be given up, as for a step of a transaction that cannot commit yet. */
+    JOB_MAY_FAIL = 1u << 31,
 };
 
 #define WINDOW_BYTES (256u << 10) /* The bytes of a client's requests that may be unanswered. */

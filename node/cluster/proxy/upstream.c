@@ -302,18 +302,25 @@ static void end_value(struct upstream *u)
     buf_free(&u->push);
 }
 
-/* An error is not passed on while it arrives, and a script can make one of any length. */
-static void cut_error(struct upstream *u)
+/* The rest of the value that is arriving is dropped. `with` may be a part of it. */
+static void replace_value(struct upstream *u, struct bytes with)
 {
-    struct buf start = {.tag = u->value->tag};
-    buf_add(&start, u->value->data, CUT_ERROR_BYTES);
-    buf_add_bytes(&start, BYTES_LIT("... (cut for lack of memory)\r\n"));
+    struct buf own = {.tag = u->value->tag};
+    buf_add_bytes(&own, with);
     buf_free(u->value);
-    *u->value = start;
+    *u->value = own;
     u->value = NULL;
 }
 
-/* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
+/* An error is not passed on while it arrives, and a script can make one of any length. */
+static void cut_error(struct upstream *u)
+{
+    u->value->len = CUT_ERROR_BYTES;
+    buf_add_bytes(u->value, BYTES_LIT("... (cut for lack of memory)\r\n"));
+    replace_value(u, buf_bytes(u->value));
+}
+
+/* Gives up a long reply for which the workspace or the process has no memory. Only a read may get an error
  * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write goes
  * last, because it may hold popped elements. */
 static void limit_reply(struct upstream *u, struct conn *c)
@@ -322,9 +329,9 @@ static void limit_reply(struct upstream *u, struct conn *c)
     if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
             ? account_is_exhausted(c->unread.tenant)
             : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
-        buf_free(u->value);
-        buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
-        u->value = NULL;
+        replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
+    } else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len)) {
+        replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));
     } else if (u->is_error && !account_has_room(c->unread.tenant, 0)) {
         cut_error(u);
     } else if (account_is_flooded(c->unread.tenant) &&
@@ -342,8 +349,8 @@ static void add_to_value(struct upstream *u, struct bytes more)
     uint64_t before = account_work_for(c->unread.tenant);
     buf_add_bytes(u->value, more);
     (void)account_work_for(before);
-    if (unlikely(c->unread.tenant != 0) && u->value != &u->push &&
-        u->value->len > SMALL_OUTPUT_BYTES && !u->sent->inquires && !conn_is_peer(c) &&
+    if (u->value != &u->push && unlikely(u->value->len > SMALL_OUTPUT_BYTES) &&
+        !u->sent->inquires && !conn_is_peer(c) &&
         (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);
 }

@@ -17,14 +17,22 @@ pytestmark = pytest.mark.full
 VALUE = bytes(20_000)
 
 
-def check_flood(full, size, commands_for):
-    """The clients are on the first node, and their keys on the second."""
-    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2) as cluster:
-        front, ends = cluster.nodes[0].server, threading.Event()
-        filler = Workspace(front, "SPREAD", "BYTES", "120mb")
+@contextlib.contextmanager
+def uneven(full, **options):
+    """Yields the first node. The full one must stay within its limit."""
+    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2, **options) as cluster:
+        filler = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
         with filler.client() as c:
             for key in keys_on(filler, full, 448):
                 c.call("SET", key, bytes(258_000))
+        yield cluster.nodes[0].server
+        assert peak_bytes(cluster.nodes[full].server) < LIMIT
+
+
+def check_flood(full, size, commands_for):
+    """The clients are on the first node, and their keys on the second."""
+    with uneven(full) as front:
+        ends = threading.Event()
         tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(20)]
 
         def repeat(tenant):
@@ -35,7 +43,6 @@ def check_flood(full, size, commands_for):
 
         threading.Timer(4, ends.set).start()
         together(*(functools.partial(repeat, tenant) for tenant in tenants * size))
-        assert peak_bytes(cluster.nodes[full].server) < LIMIT
 
 
 def test_pipelines_wait_for_a_full_owner():
@@ -43,11 +50,9 @@ def test_pipelines_wait_for_a_full_owner():
 
 
 def test_a_full_owner_refuses_a_large_request_unread():
-    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2) as cluster:
-        tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
-        c, keys = tenant.client(), keys_on(tenant, 1, 460)
-        for key in keys[1:]:
-            c.call("SET", key, bytes(258_000))
+    with uneven(1) as front:
+        tenant = Workspace(front, "SPREAD", "BYTES", "20mb")
+        c, keys = tenant.client(), keys_on(tenant, 1)
         first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(12 << 20)), ("INCR", keys[0])])
         assert (first, last) == (b":1\r\n", b":2\r\n") and refused.startswith(b"-OOM the request is too large")
 
@@ -59,3 +64,11 @@ def test_the_messages_of_forwarded_scripts_wait_for_a_full_node():
 @pytest.mark.parametrize("way", ["error", "return redis.status_reply"])
 def test_long_lines_of_forwarded_scripts_do_not_pile_up(way):
     check_flood(0, 3, lambda key: [("EVAL", way + "(('x'):rep(2e6))", 1, key)] * 2)
+
+
+def test_changes_of_another_node_are_refused_while_they_arrive():
+    with uneven(0, appendonly="yes") as front:
+        tenant, reader = Workspace(front, "SPREAD"), front.client()
+        reader.call("CDC.SLOT", "CREATE", "s", "$", "CLUSTER")
+        tenant.client().call("SET", *keys_on(tenant, 1), bytes(3_500_000))
+        assert reader.call_raw("CDC.READ", "*", "@s", "BLOCK", 5000).startswith(b"-OOM")
