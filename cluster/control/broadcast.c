@@ -3,6 +3,8 @@
 #include "cluster/control/broadcast.h"
 
 #include "cluster/control/loop_priv.h"
+#include "shard/base/clock.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 
 #define PIECE_BYTES (60u << 10) /* A piece fits in one frame. */
@@ -220,12 +222,29 @@ void broadcast_send(struct broadcast *b, struct loop *l)
 
 /* ---- Reassembling received pieces. */
 
+bool broadcast_fits(size_t bytes)
+{
+    static uint64_t log_at_ms;
+    if (headroom_has_copies(2, bytes)) return true;
+    if (clock_now_ms() < log_at_ms) return false;
+    log_at_ms = clock_now_ms() + LOG_EVERY_MS;
+    log_warning(
+        "cluster",
+        "this node misses published messages: it has no memory for %zu{bytes} bytes of them",
+        bytes);
+    return false;
+}
+
 static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
                        void (*arrives)(struct buf batch))
 {
     if (piece->offset != k->arriving.len)
         buf_free(&k->arriving); /* A piece was lost, so discard the partial batch. */
     if (piece->offset != k->arriving.len || piece->total > BATCH_BYTES_MAX) return;
+    /* The whole batch gets its memory at once, so that those of other nodes find it taken. */
+    if (piece->offset == 0 &&
+        !(broadcast_fits(piece->total) && buf_try_room(&k->arriving, piece->total)))
+        return;
     buf_add_bytes(&k->arriving, piece->data);
     if (k->arriving.len < piece->total) return;
     arrives(k->arriving);

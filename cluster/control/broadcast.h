@@ -29,6 +29,8 @@ void broadcast_send(struct broadcast *b, struct loop *l);
  * ownership of it. Returns false if the message is not a broadcast. */
 bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channel, uint8_t type,
                        struct bytes body, void (*arrives)(struct buf batch));
+/* Returns true if the process can hold and deliver so many bytes of received messages. It logs a refusal. */
+bool broadcast_fits(size_t bytes);
 void broadcast_free(struct broadcast *b);
 
 #endif

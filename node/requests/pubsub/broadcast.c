@@ -203,7 +203,7 @@ static void publish_batch(struct cluster_answer *answer, struct worker *w)
 static void arrives(struct buf batch)
 {
     /* Drop the batch if worker 0 has fallen behind, perhaps because of a script. */
-    if (atomic_load(&arrived_bytes) >= BROADCAST_BACKLOG_BYTES) {
+    if (atomic_load(&arrived_bytes) >= BROADCAST_BACKLOG_BYTES || !broadcast_fits(arrived_bytes)) {
         buf_free(&batch);
         return;
     }

@@ -9,7 +9,7 @@ from moonlib.across import keys_on
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.together import together
+from moonlib.together import together, until
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT
 
@@ -19,19 +19,19 @@ VALUE = bytes(20_000)
 
 @contextlib.contextmanager
 def uneven(full, **options):
-    """Yields the first node. The full one must stay within its limit."""
+    """Yields both nodes. The full one must stay within its limit."""
     with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2, **options) as cluster:
         filler = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
         with filler.client() as c:
             for key in keys_on(filler, full, 448):
                 c.call("SET", key, bytes(258_000))
-        yield cluster.nodes[0].server
+        yield [node.server for node in cluster.nodes]
         assert peak_bytes(cluster.nodes[full].server) < LIMIT
 
 
 def check_flood(full, size, commands_for):
     """The clients are on the first node, and their keys on the second."""
-    with uneven(full) as front:
+    with uneven(full) as (front, _):
         ends = threading.Event()
         tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(20)]
 
@@ -50,7 +50,7 @@ def test_pipelines_wait_for_a_full_owner():
 
 
 def test_a_full_owner_refuses_a_large_request_unread():
-    with uneven(1) as front:
+    with uneven(1) as (front, _):
         tenant = Workspace(front, "SPREAD", "BYTES", "20mb")
         c, keys = tenant.client(), keys_on(tenant, 1)
         first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(12 << 20)), ("INCR", keys[0])])
@@ -67,8 +67,18 @@ def test_long_lines_of_forwarded_scripts_do_not_pile_up(way):
 
 
 def test_changes_of_another_node_are_refused_while_they_arrive():
-    with uneven(0, appendonly="yes") as front:
+    with uneven(0, appendonly="yes") as (front, _):
         tenant, reader = Workspace(front, "SPREAD"), front.client()
         reader.call("CDC.SLOT", "CREATE", "s", "$", "CLUSTER")
         tenant.client().call("SET", *keys_on(tenant, 1), bytes(3_500_000))
         assert reader.call_raw("CDC.READ", "*", "@s", "BLOCK", 5000).startswith(b"-OOM")
+
+
+def test_a_full_node_misses_a_message_that_it_cannot_hold():
+    with uneven(0) as (front, other):
+        subscriber, publisher = front.client(), other.client()
+        subscriber.call("SUBSCRIBE", "c")
+        publisher.call("PUBLISH", "c", bytes(30 << 20))
+        until(lambda: "misses published messages" in front.log_tail(), seconds=10)
+        publisher.call("PUBLISH", "c", "next")
+        assert subscriber.read_raw().endswith(b"next\r\n")
