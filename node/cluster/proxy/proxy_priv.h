@@ -28,6 +28,7 @@ enum proxy_verdict {
     "ERR This command involves all primaries and cannot be part of a transaction. Send it "        \
     "outside of MULTI"
 /* Only other nodes see this error, never clients. It means "safe to retry". */
+#define DISCARDED_BECAUSE "-EXECABORT Transaction discarded because of: "
 #define RESEND_ERROR "RESEND not run"
 #define RESEND_USER_ERROR RESEND_ERROR ": unknown user"
 #define RESEND_SEAT_ERROR RESEND_ERROR ": too many connections"
@@ -120,7 +121,8 @@ enum job_flag {
      * whole value. */
     JOB_BATCHES = 1 << 29,
     JOB_LISTS = 1 << 30,
-    JOB_MAY_FAIL = 1u << 31, /* It is a step of a transaction that cannot commit yet. */
+    /* A long reply may be given up, as for a step of a transaction that cannot commit yet. */
+    JOB_MAY_FAIL = 1u << 31,
 };
 
 #define WINDOW_BYTES (256u << 10) /* The bytes of a client's requests that may be unanswered. */
@@ -150,6 +152,7 @@ struct proxy_job {
     bool only_counts; /* It counts the subscribers of a message that has been sent. */
     bool
         only_applies; /* It ends a commit whose client has its reply, so later jobs need not wait. */
+    bool watches;     /* The request is a WATCH. */
     uint32_t bytes;   /* Its share of the client's window. */
     uint32_t pend;    /* The job's place in the connection's reply order. */
     struct timer deadline;
@@ -187,6 +190,7 @@ struct upstream {
     uint64_t serial;
     bool is_numbered;
     bool has_heard, has_written;
+    bool publishes;    /* The last value was a message that the client has published. */
     struct buf in;     /* The start of a line whose end has not arrived. */
     struct buf push;   /* The start of a push message. */
     struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */

@@ -16,6 +16,7 @@
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
 #define LEAST_WINDOW_BYTES (64u << 10)
+#define CUT_ERROR_BYTES 1000u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
@@ -31,18 +32,15 @@ static bool is_open(const struct upstream *u)
     return u->channel.link != NULL;
 }
 
-/* Returns the channel to that node, and opens one if there is none. */
 static bool has_quota(const struct conn *c)
 {
     return c != NULL && account_quota(c->unread.tenant) != 0;
 }
 
-static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
+static struct upstream *upstream_new(struct proxy_client *p, struct topo_id id)
 {
     struct proxy_worker *pw = module_state(p->worker, proxy);
-    struct upstream *u = upstream__find(p, id);
-    if (u != NULL) return u;
-    u = mem_alloc(MEM_CONN, sizeof *u);
+    struct upstream *u = mem_alloc(MEM_CONN, sizeof *u);
     *u = (struct upstream){.next = p->upstreams,
                            .client = p,
                            .node = id,
@@ -54,6 +52,15 @@ static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
     p->upstreams = u;
     mux_open(p->worker, &u->channel, id,
              has_quota(p->conn) ? LEAST_WINDOW_BYTES : MUX_CREDIT_BYTES);
+    return u;
+}
+
+/* Returns the channel to that node, and opens one if there is none. */
+static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
+{
+    struct upstream *u = upstream__find(p, id);
+    if (u == NULL) u = upstream_new(p, id);
+    u->channel.is_paced = has_quota(p->conn);
     return u;
 }
 
@@ -283,18 +290,37 @@ static void begin_value(struct upstream *u, uint8_t type)
 static void end_value(struct upstream *u)
 {
     struct conn *c = u->client->conn;
+    u->publishes = u->value == &u->push && channel_take_back(c->worker, buf_bytes(&u->push));
     if (u->value != &u->push) {
         u->fenced |= u->is_error;
         if (--u->sent->replies_due == 0) fragment__answered(take_oldest(u));
         return;
     }
     size_t head = dispatch_wire_head(buf_bytes(&u->push), &(int64_t){0});
-    if (!channel_take_back(c->worker, buf_bytes(&u->push)) && tracking_of(c) != NULL)
+    if (!u->publishes && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(u->push.data + head, u->push.len - head));
     buf_free(&u->push);
 }
 
-/* Gives up a long reply for which the client's workspace has no memory. Only a read may get an error
+/* The rest of the value that is arriving is dropped. `with` may be a part of it. */
+static void replace_value(struct upstream *u, struct bytes with)
+{
+    struct buf own = {.tag = u->value->tag};
+    buf_add_bytes(&own, with);
+    buf_free(u->value);
+    *u->value = own;
+    u->value = NULL;
+}
+
+/* An error is not passed on while it arrives, and a script can make one of any length. */
+static void cut_error(struct upstream *u)
+{
+    u->value->len = CUT_ERROR_BYTES;
+    buf_add_bytes(u->value, BYTES_LIT("... (cut for lack of memory)\r\n"));
+    replace_value(u, buf_bytes(u->value));
+}
+
+/* Gives up a long reply for which the workspace or the process has no memory. Only a read may get an error
  * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write goes
  * last, because it may hold popped elements. */
 static void limit_reply(struct upstream *u, struct conn *c)
@@ -303,9 +329,11 @@ static void limit_reply(struct upstream *u, struct conn *c)
     if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
             ? account_is_exhausted(c->unread.tenant)
             : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
-        buf_free(u->value);
-        buf_add_bytes(u->value, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
-        u->value = NULL;
+        replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
+    } else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len)) {
+        replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));
+    } else if (u->is_error && !account_has_room(c->unread.tenant, 0)) {
+        cut_error(u);
     } else if (account_is_flooded(c->unread.tenant) &&
                !account_keeps_replies_of_writes(c->unread.tenant)) {
         u->lost = true;
@@ -321,8 +349,8 @@ static void add_to_value(struct upstream *u, struct bytes more)
     uint64_t before = account_work_for(c->unread.tenant);
     buf_add_bytes(u->value, more);
     (void)account_work_for(before);
-    if (unlikely(c->unread.tenant != 0) && u->value != &u->push &&
-        u->value->len > SMALL_OUTPUT_BYTES && !u->sent->inquires && !conn_is_peer(c) &&
+    if (u->value != &u->push && unlikely(u->value->len > SMALL_OUTPUT_BYTES) &&
+        !u->sent->inquires && !conn_is_peer(c) &&
         (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);
 }
@@ -392,6 +420,15 @@ static size_t next_window(const struct conn *c, const struct mux_channel *ch)
     return min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES);
 }
 
+/* A script can publish faster than this node passes its messages on. The rest waits where it has run. */
+static bool waits_for_messages(const struct upstream *u)
+{
+    struct proxy_client *p = u->client;
+    if (!u->publishes || !channel_is_backed_up()) return false;
+    if (!timer_armed(&p->retry)) reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
+    return true;
+}
+
 void upstreams__give_credit(struct proxy_client *p)
 {
     for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
@@ -400,7 +437,7 @@ void upstreams__give_credit(struct proxy_client *p)
         /* A pipeline that has claimed keys counts on a full window, whether or not its client reads. */
         if (p->batch.claim != NULL && ch->window < MUX_CREDIT_BYTES)
             mux_give_credit(ch, MUX_CREDIT_BYTES);
-        else if (!must_wait(u))
+        else if (!must_wait(u) && !waits_for_messages(u))
             mux_give_credit(ch, next_window(p->conn, ch));
     }
 }
