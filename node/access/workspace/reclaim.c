@@ -227,13 +227,15 @@ static int64_t held_by(const struct conn *c)
 
 static bool is_served(const struct conn *c)
 {
-    return c->pends_count > 0 || c->waits != 0 || conn_output_bytes(c) > 0 ||
-           conn_traits(c).runs_elsewhere;
+    return c->pends_count > 0 || c->waits != 0 || (c->flags & CONN_READY) ||
+           conn_output_bytes(c) > 0 || conn_traits(c).runs_elsewhere;
 }
 
+/* A crowd can make one iteration of the event loop take over a second. */
 static bool is_idle(const struct conn *c)
 {
-    return reactor_now_ms(&c->worker->shard.reactor) - c->active_ms >= PATIENCE_MS;
+    return !(c->flags & CONN_READY) &&
+           reactor_now_ms(&c->worker->shard.reactor) - c->active_ms >= PATIENCE_MS;
 }
 
 static bool is_busy(const struct conn *c)
@@ -247,7 +249,8 @@ static bool only_writes(const struct conn *c)
     if (!workspace_is_bound(c) || !conn_streams_writes(c)) return false;
     uint64_t since_ns = c->worker->shard.reactor.mono_ns - workspace__binding(c)->pass_ns;
     int64_t buffers = (int64_t)(conn_input(c).len > 0 ? c->in.cap : 0);
-    return (c->waits != 0 || c->pends_count > 0 || since_ns / 1000000 < PATIENCE_MS) &&
+    return (c->waits != 0 || c->pends_count > 0 || (c->flags & CONN_READY) ||
+            since_ns / 1000000 < PATIENCE_MS) &&
            held_by(c) - buffers <= WRITER_BYTES && conn_traits(c).names_bytes == 0;
 }
 
