@@ -46,10 +46,10 @@ def test_a_workspace_that_deletes_what_it_took_from_a_tight_process_may_write_ag
         count = next(key for key in range(400) if b"nearly out of memory" in c.call_raw("SET", key, value))
         for key in range(1560, 1605):  # Others take more of the process, and the workspace is not blamed for that.
             admin.call("SET", key, value)
-        assert b"nearly out of memory" in c.call_raw("SET", "k", 1)
+        assert b"nearly out of memory" in c.call_raw("SET", "k", value)
         assert c.call("DEL", *range(count)) == count
         admin.call("MEMORY", "PURGE")
-        assert c.call("SET", "k", 1) == b"OK"
+        assert c.call("SET", "k", value) == b"OK"
 
 
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
