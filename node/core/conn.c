@@ -296,15 +296,6 @@ void conn_close_after_reply(struct conn *c)
     conn__dirty(c);
 }
 
-size_t conn_memory_bytes(const struct conn *c)
-{
-    size_t of_parts = c->relay != NULL ? c->relay->held_bytes : 0;
-    FOR_MODULES(p, conn_bytes)
-    of_parts += p->conn_bytes(c);
-    return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
-           c->pends_cap * sizeof *c->pends + of_parts;
-}
-
 /* ---- Growing a connection's buffers, at the cost of its workspace */
 
 bool conn__try_room(const struct conn *c, struct buf *b, size_t more)
@@ -461,7 +452,7 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
     if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
         return false;
     if (!account_is_overrun(c->unread.tenant) ||
-        (conn_streams_writes(c) && account_may_drain_writes(c->unread.tenant)))
+        (conn_streams_writes(c) && account_ask_to_drain(c->unread.tenant)))
         return true;
     if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
     if (awaits_large_request(c) && bytes <= c->in.cap)

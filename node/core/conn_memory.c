@@ -135,6 +135,15 @@ uint64_t process_memory_bytes(int64_t now_ms)
     return most;
 }
 
+size_t conn_memory_bytes(const struct conn *c)
+{
+    size_t of_parts = c->relay != NULL ? c->relay->held_bytes : 0;
+    FOR_MODULES(p, conn_bytes)
+    of_parts += p->conn_bytes(c);
+    return sizeof *c + c->in.cap + c->out.cap + c->sending.cap + c->pieces_bytes + c->held.cap +
+           c->pends_cap * sizeof *c->pends + of_parts;
+}
+
 bool conn__memory_is_short(const struct conn *c)
 {
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);

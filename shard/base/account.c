@@ -284,14 +284,26 @@ void account_age_mark(uint64_t tenant)
     if (a != NULL && a->draining_s > 0 && --a->draining_s == 0) draining_count--;
 }
 
-bool account_may_drain_writes(uint64_t tenant)
+/* Whoever asks counts among those that share the gap, for DRAINING_S. */
+static bool ask_to_drain(uint64_t tenant, int64_t bytes)
 {
     struct account *a = account__of(tenant);
     if (a != NULL && atomic_exchange(&a->draining_s, DRAINING_S) == 0) draining_count++;
     uint64_t most = min_u64(account_limit(tenant), memory_budget.process_bytes / WRITERS_PARTS);
     return a != NULL && !has_mark(a, MARK_CLOSED) && !has_mark(a, MARK_HOARDED) &&
            headroom_gap() > headroom_reserve() / 8 &&
-           (uint64_t)account_holding(tenant) <= min_u64(most, part_of_gap(draining_count));
+           (uint64_t)bytes <= min_u64(most, part_of_gap(draining_count));
+}
+
+bool account_ask_to_drain(uint64_t tenant)
+{
+    return ask_to_drain(tenant, account_holding(tenant));
+}
+
+bool account_ask_to_begin_write(uint64_t tenant)
+{
+    int64_t bytes = account_holding(tenant);
+    return ask_to_drain(tenant, max_i64(bytes, (bytes - account_waiting_bytes(tenant)) * 3 / 2));
 }
 
 bool account_is_modest(uint64_t tenant, size_t more)

@@ -83,7 +83,9 @@ void account_mark(uint64_t tenant, enum account_mark mark);
 void account_age_mark(uint64_t tenant); /* Call it once a second. */
 /* Other workspaces can shrink a workspace's limit below what its pipelines of writes have already sent, and only running them frees that
  * input. Returns true if they may go on, because the workspace holds no large part of what is left. */
-bool account_may_drain_writes(uint64_t tenant);
+bool account_ask_to_drain(uint64_t tenant);
+/* It says no earlier, so that a pipeline waits for its writes on a slow shard before they cost it its connection. */
+bool account_ask_to_begin_write(uint64_t tenant);
 /* True if a request or reply of `more` bytes keeps the workspace within the last step of its grant. */
 bool account_is_modest(uint64_t tenant, size_t more);
 /* True if the reply of a read may grow by `more` bytes for the workspace that the thread works for. A

@@ -254,7 +254,7 @@ static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
     else if (b->exhausted_ns == 0)
         b->exhausted_ns = now_ns;
     b->is_out_of_memory = unlikely(b->exhausted_ns != 0) &&
-                          !(b->stores && account_may_drain_writes(c->unread.tenant));
+                          !(b->stores && account_ask_to_begin_write(c->unread.tenant));
     return b->is_out_of_memory && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
 }
 

@@ -27,8 +27,8 @@ enum proxy_verdict {
 #define NOT_IN_MULTI                                                                               \
     "ERR This command involves all primaries and cannot be part of a transaction. Send it "        \
     "outside of MULTI"
-/* Only other nodes see this error, never clients. It means "safe to retry". */
 #define DISCARDED_BECAUSE "-EXECABORT Transaction discarded because of: "
+/* Only other nodes see this error, never clients. It means "safe to retry". */
 #define RESEND_ERROR "RESEND not run"
 #define RESEND_USER_ERROR RESEND_ERROR ": unknown user"
 #define RESEND_SEAT_ERROR RESEND_ERROR ": too many connections"

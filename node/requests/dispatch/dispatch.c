@@ -492,7 +492,7 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED) ? tenant_of(w, &q->rq) : 0,
              before = account_work_for(tenant);
     if (unlikely(tenant != 0) && account_is_overrun(tenant) &&
-        !((q->rq.spec->flags & CMD_DENYOOM) && account_may_drain_writes(tenant))) {
+        !((q->rq.spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant))) {
         w->shard.commit_lsn = 0;
         reply_error(&reply, ERR_OVERRUN);
     } else if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
