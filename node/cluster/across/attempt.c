@@ -97,12 +97,17 @@ static struct runner *take_runner(struct across_worker *aw, uint64_t tenant)
     return NULL;
 }
 
+static void close_scripts(struct runner *r)
+{
+    if (r->scripts == NULL) return;
+    script_close(&r->scripts->shard);
+    mem_free_aligned(MEM_CONN, r->scripts, 64, sizeof *r->scripts);
+    r->scripts = NULL;
+}
+
 static void free_runner(struct runner *r)
 {
-    if (r->scripts != NULL) {
-        script_close(&r->scripts->shard);
-        mem_free_aligned(MEM_CONN, r->scripts, 64, sizeof *r->scripts);
-    }
+    close_scripts(r);
     fiber_free(r->fiber);
     runners--;
     mem_free(MEM_CONN, r, sizeof *r);
@@ -312,14 +317,23 @@ static void resume(struct attempt *a)
     attempt__charge_runner(a);
 }
 
+/* A request that waits for memory must not keep the Lua state of an earlier one. */
+static bool waits_in_lane(struct attempt *a)
+{
+    bool is_new = a->resumed_ms == 0 && a->lane == NULL;
+    if (!is_new || lane__enter(a)) return false;
+    close_scripts(a->runner);
+    attempt__charge_runner(a);
+    return true;
+}
+
 static void go_on(struct worker *w)
 {
     struct across_worker *aw = module_state(w, across);
     for (struct attempt *a; (a = aw->ready) != NULL;) {
         aw->ready = a->next_ready;
         a->is_ready = false;
-        bool is_new = a->resumed_ms == 0 && a->lane == NULL;
-        if (is_new && !lane__enter(a)) continue;
+        if (waits_in_lane(a)) continue;
         resume(a);
         if (a->is_done)
             end(a);
