@@ -26,7 +26,6 @@
 /* Reading from the socket pauses when this much input is waiting to run. */
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
 #define TIGHT_KEEP_BYTES (32u << 10)
-#define PEER_INPUT_BYTES (96u << 10) /* A paused peer with little credit has no more. */
 /* A larger `held` buffer is compacted once most of it has been sent. */
 #define HELD_TIDY_BYTES (64u << 10)
 #define PIECE_BYTES_MIN (256u << 10)
@@ -453,11 +452,7 @@ bool conn_streams_writes(const struct conn *c)
 /* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
 __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
-    if (bytes <= TINY_BYTES) return true;
-    /* Credit bounds a peer's input, unless it was given before the process filled up, or its node is of 0.2. */
-    if (conn_is_peer(c) &&
-        (c->unread.tenant == 0 || bytes <= PEER_INPUT_BYTES || headroom_lately() > 0))
-        return true;
+    if (bytes <= TINY_BYTES || conn__keeps_peer_input(c, bytes)) return true;
     if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
         return false;
     if (!account_is_overrun(c->unread.tenant) ||

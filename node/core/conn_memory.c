@@ -184,6 +184,15 @@ size_t conn__charge_socket(struct conn *c)
     return input;
 }
 
+/* Credit bounds a peer's input, unless it was given before the process filled up, or its node is of 0.2. */
+#define PEER_INPUT_BYTES (96u << 10) /* A paused peer with little credit has no more. */
+
+bool conn__keeps_peer_input(const struct conn *c, size_t bytes)
+{
+    return conn_is_peer(c) &&
+           (c->unread.tenant == 0 || bytes <= PEER_INPUT_BYTES || headroom_lately() > 0);
+}
+
 bool conn__keeps_anonymous_input(struct conn *c)
 {
     bool may_be_tenant = account__is_in_use && c->unread.tenant == 0;
