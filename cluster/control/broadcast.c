@@ -1,16 +1,13 @@
 /* cluster/control/broadcast.c: keeps a queue of outgoing batches with one cursor per link, and
- * reassembles incoming batches from their pieces. Runs on the control thread. */
+ * passes on the pieces of incoming batches. Runs on the control thread. */
 #include "cluster/control/broadcast.h"
 
 #include "cluster/control/loop_priv.h"
-#include "shard/base/clock.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 
 #define PIECE_BYTES (60u << 10) /* A piece fits in one frame. */
 /* More pieces are queued on a link only while it has fewer messages than this waiting. */
 #define QUEUED_MAX 16u
-#define BATCH_BYTES_MAX (1u << 30)
 #define LOG_EVERY_MS 10000u
 #define LINK_WAIT_MS 10000u /* Batches wait this long for a link that is opened on demand. */
 /* After a detour, pieces wait this long before they take another way, so that they overtake none. */
@@ -33,8 +30,16 @@ struct broadcast_link {
     size_t offset;
     struct topo_id via;    /* The third node through which the last piece went, or all zeros. */
     uint64_t via_until_ms; /* Until then no piece takes another way. */
-    struct buf arriving;
+    size_t arrived;        /* The bytes of the incoming batch so far. */
+    struct broadcast_reader reader;
 };
+
+static void end_reading(struct broadcast_link *k)
+{
+    buf_free(&k->reader.start);
+    buf_free(&k->reader.message);
+    k->arrived = k->reader.due = 0;
+}
 
 static void move_to(struct broadcast_link *k, struct broadcast_batch *batch)
 {
@@ -64,7 +69,8 @@ static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
         else
             to = mid;
     }
-    struct broadcast_link fresh = {.node = node, .arriving.tag = MEM_REPLY};
+    struct broadcast_link fresh = {.node = node,
+                                   .reader = {.start.tag = MEM_CLUSTER, .message.tag = MEM_REPLY}};
     if (b->links.data == NULL) buf_init(&b->links, MEM_CLUSTER);
     buf_add(&b->links, &fresh, sizeof fresh);
     struct broadcast_link *k = &FIRST_LINK(b)[from];
@@ -79,7 +85,7 @@ static void drop_unused(struct broadcast *b)
     size_t kept = 0;
     EACH_LINK(k, b)
     {
-        if (k->up || k->batch != NULL || k->arriving.len > 0 || !topo_id_is_none(k->via))
+        if (k->up || k->batch != NULL || k->arrived > 0 || !topo_id_is_none(k->via))
             FIRST_LINK(b)[kept++] = *k;
     }
     b->links.len = kept * sizeof(struct broadcast_link);
@@ -90,8 +96,9 @@ void broadcast_link(struct broadcast *b, struct topo_id node, bool up)
     struct broadcast_link *k = link_to(b, node);
     k->up = up;
     if (up) return;
-    k->offset = 0; /* Both ends discard a partial batch. */
-    buf_free(&k->arriving);
+    /* The first messages of a partial batch may have been delivered, so it is not sent again. */
+    if (k->offset > 0) move_to(k, k->batch->next);
+    end_reading(k);
     drop_unused(b);
 }
 
@@ -220,39 +227,21 @@ void broadcast_send(struct broadcast *b, struct loop *l)
     }
 }
 
-/* ---- Reassembling received pieces. */
-
-bool broadcast_fits(size_t bytes)
-{
-    static uint64_t log_at_ms;
-    if (headroom_has_copies(2, bytes)) return true;
-    if (clock_now_ms() < log_at_ms) return false;
-    log_at_ms = clock_now_ms() + LOG_EVERY_MS;
-    log_warning(
-        "cluster",
-        "this node misses published messages: it has no memory for %zu{bytes} bytes of them",
-        bytes);
-    return false;
-}
+/* ---- Receiving pieces. */
 
 static void take_piece(struct broadcast_link *k, const struct meta_piece *piece,
-                       void (*arrives)(struct buf batch))
+                       broadcast_read *read)
 {
-    if (piece->offset != k->arriving.len)
-        buf_free(&k->arriving); /* A piece was lost, so discard the partial batch. */
-    if (piece->offset != k->arriving.len || piece->total > BATCH_BYTES_MAX) return;
-    /* The whole batch gets its memory at once, so that those of other nodes find it taken. */
-    if (piece->offset == 0 &&
-        !(broadcast_fits(piece->total) && buf_try_room(&k->arriving, piece->total)))
-        return;
-    buf_add_bytes(&k->arriving, piece->data);
-    if (k->arriving.len < piece->total) return;
-    arrives(k->arriving);
-    buf_init(&k->arriving, MEM_REPLY);
+    if (piece->offset != k->arrived)
+        end_reading(k); /* A piece was lost, and so is the rest of its batch. */
+    if (piece->offset != k->arrived) return;
+    read(&k->reader, piece->data);
+    k->arrived += piece->data.len;
+    if (k->arrived >= piece->total) end_reading(k);
 }
 
 bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channel, uint8_t type,
-                       struct bytes body, void (*arrives)(struct buf batch))
+                       struct bytes body, broadcast_read *read)
 {
     struct wire_pool pool;
     struct meta_piece piece;
@@ -261,7 +250,7 @@ bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channe
     struct broadcast_link *k = link_to(b, from);
     wire_pool_init(&pool);
     if (wire_decode(&meta_piece_wire, body, &pool, &piece, &why) == RC_OK)
-        take_piece(k, &piece, arrives);
+        take_piece(k, &piece, read);
     wire_pool_free(&pool);
     return true;
 }
@@ -270,7 +259,7 @@ void broadcast_free(struct broadcast *b)
 {
     EACH_LINK(k, b)
     {
-        buf_free(&k->arriving);
+        end_reading(k);
     }
     buf_free(&b->links);
     while (b->oldest != NULL)

@@ -25,12 +25,17 @@ void broadcast_link(struct broadcast *b, struct topo_id node, bool up);
 void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool own_group_only);
 /* Feeds the queued batches to the links. Call it in every event-loop iteration. */
 void broadcast_send(struct broadcast *b, struct loop *l);
-/* Handles one piece of a batch. When the batch is complete, `arrives` is called and takes
- * ownership of it. Returns false if the message is not a broadcast. */
+
+/* What the receiver keeps of a message between two pieces. It is emptied when a batch ends or breaks off. */
+struct broadcast_reader {
+    struct buf start, message;
+    size_t due;
+};
+typedef void broadcast_read(struct broadcast_reader *r, struct bytes piece);
+/* Passes one piece of a batch to `read`, unless an earlier one was lost. Returns false if the message is
+ * not a broadcast. */
 bool broadcast_receive(struct broadcast *b, struct topo_id from, uint16_t channel, uint8_t type,
-                       struct bytes body, void (*arrives)(struct buf batch));
-/* Returns true if the process can hold and deliver so many bytes of received messages. It logs a refusal. */
-bool broadcast_fits(size_t bytes);
+                       struct bytes body, broadcast_read *read);
 void broadcast_free(struct broadcast *b);
 
 #endif

@@ -2,7 +2,7 @@
  * publisher's group. While any proxy-mode client has subscriptions, sharded messages and keyspace
  * events go to all nodes too. Workers append messages to an outbox, and the control thread sends
  * its contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0
- * publishes them. As in Redis, a disconnected node misses messages.
+ * publishes them (arrivals.c). As in Redis, a disconnected node misses messages.
  *
  * The messages of a busy channel that no other node hears do not wake the control thread. They stay
  * in the outbox until its next tick, or until another message wakes it (ADR 318). */
@@ -23,13 +23,6 @@
 #define SHORT_BACKLOG_BYTES (1u << 20)
 #define BACKLOG_PARTS 16u /* A longer backlog should stay within this part of the free memory. */
 
-struct record_head {   /* The channel and the message follow this header. */
-    uint32_t kind : 8; /* An enum broadcast_kind. */
-    /* For BROADCAST_ASKS, how long it has been in the outbox. While it is there, when it came. */
-    uint32_t age_us : 24;
-    uint32_t channel_bytes, message_bytes;
-};
-
 struct usage { /* One channel's traffic. Another channel may take the entry over. */
     uint64_t hash, last_ms, asked_ms, heard_until_ms;
     uint32_t messages;
@@ -42,10 +35,9 @@ static struct {
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
-static struct usage usages[1024];    /* Under the outbox's lock. */
-static struct broadcast broadcast;   /* Only the control thread may access this state. */
-static _Atomic size_t arrived_bytes; /* Bytes received that worker 0 has yet to publish. */
-static _Atomic size_t queued_bytes;  /* What the control thread has yet to send. */
+static struct usage usages[1024];   /* Under the outbox's lock. */
+static struct broadcast broadcast;  /* Only the control thread may access this state. */
+static _Atomic size_t queued_bytes; /* What the control thread has yet to send. */
 
 /* ---- Sending messages to other nodes */
 
@@ -146,11 +138,6 @@ static void take_outbox(struct loop_post *post, struct loop *l)
 
 /* ---- Receiving messages from other nodes */
 
-struct arrival {
-    struct cluster_answer answer;
-    struct buf batch;
-};
-
 /* Notes that some node hears the channel. Returns false if that has only just been said. */
 static bool note_heard(struct bytes channel)
 {
@@ -173,44 +160,19 @@ static bool answer_message(const struct worker *w, struct bytes channel, uint64_
     return since_ns + age_us * 1000 <= clock_mono_ns(&clock_real);
 }
 
-static void publish_batch(struct cluster_answer *answer, struct worker *w)
+void cluster_publish_here(struct worker *w, struct record_head head, struct bytes channel,
+                          struct bytes message)
 {
-    struct arrival *a = container_of(answer, struct arrival, answer);
-    struct record_head head;
-    for (size_t at = 0; a->batch.len - at >= sizeof head;) {
-        memcpy(&head, a->batch.data + at, sizeof head);
-        const uint8_t *channel = a->batch.data + at + sizeof head;
-        at += sizeof head + head.channel_bytes + head.message_bytes;
-        if (at > a->batch.len) break;
-        enum channel_kind kind = head.kind == BROADCAST_SHARD ? CHANNEL_SHARD : CHANNEL_PLAIN;
-        struct bytes name = bytes_view(channel, head.channel_bytes),
-                     message = bytes_view(channel + head.channel_bytes, head.message_bytes);
-        if (head.kind == BROADCAST_ASKS && !answer_message(w, name, head.age_us)) continue;
-        if (head.kind == BROADCAST_HEARD)
-            (void)note_heard(name);
-        else if (head.kind == BROADCAST_EVENT)
-            channel__publish_event(w, HEARD_AT_ONE_ADDRESS, name, message);
-        /* Drop messages on reserved channels. A node of an earlier release lets its clients publish
-         * on any channel. */
-        else if (!channel_is_reserved(w, kind, name))
-            (void)channel_publish(w, kind, name, message);
-    }
-    atomic_fetch_sub(&arrived_bytes, a->batch.len);
-    buf_free(&a->batch);
-    mem_free(MEM_CLUSTER, a, sizeof *a);
-}
-
-static void arrives(struct buf batch)
-{
-    /* Drop the batch if worker 0 has fallen behind, perhaps because of a script. */
-    if (atomic_load(&arrived_bytes) >= BROADCAST_BACKLOG_BYTES || !broadcast_fits(arrived_bytes)) {
-        buf_free(&batch);
-        return;
-    }
-    struct arrival *a = mem_alloc(MEM_CLUSTER, sizeof *a);
-    *a = (struct arrival){.answer.run = publish_batch, .batch = batch};
-    atomic_fetch_add(&arrived_bytes, batch.len);
-    cluster_answer(&a->answer);
+    enum channel_kind kind = head.kind == BROADCAST_SHARD ? CHANNEL_SHARD : CHANNEL_PLAIN;
+    if (head.kind == BROADCAST_ASKS && !answer_message(w, channel, head.age_us)) return;
+    if (head.kind == BROADCAST_HEARD)
+        (void)note_heard(channel);
+    else if (head.kind == BROADCAST_EVENT)
+        channel__publish_event(w, HEARD_AT_ONE_ADDRESS, channel, message);
+    /* Drop messages on reserved channels. A node of an earlier release lets its clients publish
+     * on any channel. */
+    else if (!channel_is_reserved(w, kind, channel))
+        (void)channel_publish(w, kind, channel, message);
 }
 
 /* ---- hooks on the control thread */
@@ -242,7 +204,7 @@ static bool on_message(struct loop *l, const struct bus_node *from, uint16_t cha
                        struct bytes body)
 {
     (void)l;
-    return broadcast_receive(&broadcast, from->id, channel, type, body, arrives);
+    return broadcast_receive(&broadcast, from->id, channel, type, body, arrivals__read);
 }
 
 static void on_link(struct loop *l, const struct bus_node *peer, bool up)

@@ -99,15 +99,18 @@ static void report_page(void *delivery, const struct page *p)
     if (wire->cap > KEEP_BYTES) buf_free(wire);
 }
 
+static void close_subscriber(struct conn *c, struct bytes error)
+{
+    if (c->flags & CONN_CLOSE_AFTER_REPLY) return;
+    conn_push_here(c, error);
+    conn_close_after_reply(c);
+}
+
 static void close_subscribers(const struct worker *w, const struct page *p, struct bytes error)
 {
     const struct entry *e;
-    for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;) {
-        struct conn *c = w->conns[e->with];
-        if (c->flags & CONN_CLOSE_AFTER_REPLY) continue;
-        conn_push_here(c, error);
-        conn_close_after_reply(c);
-    }
+    for (uint32_t i = 0; (e = idset_next(&p->who, &i)) != NULL;)
+        close_subscriber(w->conns[e->with], error);
 }
 
 /* A message that cannot be refused, such as a keyspace event, may or may not match this pattern.
@@ -152,13 +155,46 @@ static void report_loss(void *loss, const struct page *of_all_workers)
     buf_free(&body);
 }
 
-static COLD void lose(struct worker *w, enum channel_kind kind, uint64_t hash, struct bytes channel)
+COLD void channel__lose(struct worker *w, enum channel_kind kind, struct bytes channel)
 {
     struct loss l = {w, kind};
     struct audience a = {.each = report_loss, .ctx = &l};
-    audience_add(&a, kind, hash, channel);
+    audience_add(&a, kind, hash_bytes(channel), channel);
     l.kind = CHANNEL_PATTERN;
     if (kind == CHANNEL_PLAIN) audience_add_matching(&a, CHANNEL_PATTERN, channel);
+}
+
+struct lost_prefix {
+    struct bytes text;
+    enum channel_kind kind;
+    bool may_match;
+};
+
+static void compare_prefix(void *lost_prefix, struct bytes name)
+{
+    struct lost_prefix *l = lost_prefix;
+    size_t same = 0;
+    while (same < name.len && same < l->text.len && name.data[same] == l->text.data[same])
+        same++;
+    l->may_match |= same == l->text.len || (l->kind == CHANNEL_PATTERN && same < name.len &&
+                                            memchr("*?[\\", name.data[same], 4) != NULL);
+}
+
+static void hear_of_lost_prefix(struct worker *w, struct bytes prefix)
+{
+    for (uint32_t i = 0; i < w->conns_cap; i++) {
+        struct conn *c = w->conns[i];
+        if (c == NULL || !channel_any(c) || !scope_holds(workspace_scope(c), prefix)) continue;
+        struct lost_prefix l = {.text = prefix};
+        for (; l.kind < CHANNEL_KEYS; l.kind++)
+            channel_each_of(c, l.kind, compare_prefix, &l);
+        if (l.may_match) close_subscriber(c, BYTES_LIT("-" ERR_MISSED "\r\n"));
+    }
+}
+
+void channel__lose_prefix(struct worker *w, struct bytes prefix)
+{
+    workers_notify(w, shards_all(), hear_of_lost_prefix, prefix);
 }
 
 /* ---- Publishing */
@@ -193,7 +229,7 @@ static uint64_t send_to(struct worker *w, struct audience a, enum channel_kind k
 {
     if (a.workers == 0) return 0;
     if (unlikely(!push_has_room(w, channel.len + message.len))) {
-        lose(w, kind, hash, channel);
+        channel__lose(w, kind, channel);
         return a.subscribers;
     }
     struct buf *said = &pubsub_of(w)->said;

@@ -17,10 +17,27 @@ enum broadcast_kind {
     BROADCAST_ASKS, /* A plain message. A node on which it has subscribers answers with the next. */
     BROADCAST_HEARD,
 };
+struct record_head {   /* The channel and the message follow this header. */
+    uint32_t kind : 8; /* An enum broadcast_kind. */
+    /* For BROADCAST_ASKS, how long it has been in the outbox. While it is there, when it came. */
+    uint32_t age_us : 24;
+    uint32_t channel_bytes, message_bytes;
+};
+
 /* In cluster mode, forwards a message to all other nodes. A sharded message (SPUBLISH) stays within
  * this group if no other group can have subscribers. */
 void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message);
+/* Publishes a message of another node on this one. */
+void cluster_publish_here(struct worker *w, struct record_head head, struct bytes channel,
+                          struct bytes message);
+/* Takes a piece of another node's batch, on the control thread. */
+struct broadcast_reader;
+void arrivals__read(struct broadcast_reader *r, struct bytes piece);
+
+/* These close the subscribers that have missed a message: those of its channel, or of any that begins so. */
+void channel__lose(struct worker *w, enum channel_kind kind, struct bytes channel);
+void channel__lose_prefix(struct worker *w, struct bytes prefix);
 
 /* Which subscribers get a keyspace event. A proxy-mode client gets the events of the primaries of
  * all groups. Any other client gets those of its own node. The last two values are for

@@ -120,12 +120,12 @@ void node_publish(uint32_t host)
     n->due_ms = 0;
 }
 
-static void take_published(struct buf batch)
+static void take_published(struct broadcast_reader *r, struct bytes batch)
 {
+    (void)r;
     uint32_t number;
     memcpy(&number, batch.data, sizeof number);
     require(number == ++nodes.at[running].published, "published messages arrive once and in order");
-    buf_free(&batch);
 }
 
 static struct broadcast *broadcast_of(const struct loop *l)

@@ -9,7 +9,7 @@ from moonlib.across import keys_on
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.together import together, until
+from moonlib.together import together
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT
 
@@ -74,11 +74,25 @@ def test_changes_of_another_node_are_refused_while_they_arrive():
         assert reader.call_raw("CDC.READ", "*", "@s", "BLOCK", 5000).startswith(b"-OOM")
 
 
-def test_a_full_node_misses_a_message_that_it_cannot_hold():
+@pytest.mark.parametrize("channel", ["c", "c" * 2000], ids=["short", "long"])
+def test_a_message_that_a_full_node_cannot_hold_closes_its_subscribers(channel):
     with uneven(0) as (front, other):
-        subscriber, publisher = front.client(), other.client()
+        by_name, by_pattern, bystander = front.client(), front.client(), front.client()
+        by_name.call("SUBSCRIBE", channel)
+        by_pattern.call("PSUBSCRIBE", "*c")
+        bystander.call("SUBSCRIBE", "d")
+        other.client().pipeline([("PUBLISH", channel, bytes(30 << 20)), ("PUBLISH", "d", "next")])
+        assert by_name.read_raw().startswith(b"-OOM") and by_pattern.read_raw().startswith(b"-OOM")
+        assert bystander.read_raw().endswith(b"next\r\n")
+
+
+def test_a_flood_of_messages_costs_a_neighbour_none():
+    with uneven(0) as (front, other):
+        loud, modest = (Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(2))
+        loser, subscriber = loud.client(), modest.client()
+        loser.call("SUBSCRIBE", "c")
         subscriber.call("SUBSCRIBE", "c")
-        publisher.call("PUBLISH", "c", bytes(30 << 20))
-        until(lambda: "misses published messages" in front.log_tail(), seconds=10)
-        publisher.call("PUBLISH", "c", "next")
-        assert subscriber.read_raw().endswith(b"next\r\n")
+        script = "local m = ('x'):rep(1e5) for i = 1, 400 do redis.call('PUBLISH', ARGV[1], m) redis.call('PUBLISH', ARGV[2], i) end"
+        other.client().call("EVAL", script, 0, loud.prefix + b"c", modest.prefix + b"c")
+        for i in range(1, 401):
+            assert subscriber.read_raw().endswith(b"\n%d\r\n" % i)
