@@ -190,10 +190,11 @@ struct upstream {
     uint64_t serial;
     bool is_numbered;
     bool has_heard, has_written;
-    bool publishes;    /* The last value was a message that the client has published. */
-    struct buf in;     /* The start of a line whose end has not arrived. */
-    struct buf push;   /* The start of a push message. */
-    struct buf *value; /* Where the value that is arriving goes, or NULL if it is dropped. */
+    bool publishes;       /* The last value was a message that the client has published. */
+    size_t message_bytes; /* The size of such a message, if its rest has been asked for. */
+    struct buf in;        /* The start of a line whose end has not arrived. */
+    struct buf push;      /* The start of a push message. */
+    struct buf *value;    /* Where the value that is arriving goes, or NULL if it is dropped. */
     struct resp_scan scan;
     bool is_error; /* That value is an error. */
     uint64_t name; /* The hash of the client name that the other node has, or 0. */

@@ -16,6 +16,7 @@
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
 #define LEAST_WINDOW_BYTES (64u << 10)
+#define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
 #define CUT_ERROR_BYTES 1000u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 
@@ -86,6 +87,18 @@ static struct fragment *take_oldest(struct upstream *u)
     return f;
 }
 
+static void expect_message(struct upstream *u, size_t bytes)
+{
+    channel_expect((int64_t)bytes - (int64_t)u->message_bytes);
+    u->message_bytes = bytes;
+}
+
+static void end_push(struct upstream *u)
+{
+    expect_message(u, 0);
+    buf_free(&u->push);
+}
+
 static void upstream_close(struct upstream *u)
 {
     /* Requests that wait for their link to connect will still be sent, so they count as delivered. */
@@ -99,7 +112,7 @@ static void upstream_close(struct upstream *u)
     mux_close(&u->channel);
     buf_free(&u->scripts);
     buf_free(&u->in);
-    buf_free(&u->push);
+    end_push(u);
     mem_free(MEM_CONN, u, sizeof *u);
 }
 
@@ -299,7 +312,7 @@ static void end_value(struct upstream *u)
     size_t head = dispatch_wire_head(buf_bytes(&u->push), &(int64_t){0});
     if (!u->publishes && tracking_of(c) != NULL)
         tracking_report(c, bytes_view(u->push.data + head, u->push.len - head));
-    buf_free(&u->push);
+    end_push(u);
 }
 
 /* The rest of the value that is arriving is dropped. `with` may be a part of it. */
@@ -424,9 +437,25 @@ static size_t next_window(const struct conn *c, const struct mux_channel *ch)
 static bool waits_for_messages(const struct upstream *u)
 {
     struct proxy_client *p = u->client;
-    if (!u->publishes || !channel_is_backed_up()) return false;
+    if (!(u->publishes || channel_is_sent_back(buf_bytes(&u->push))) || !channel_is_backed_up())
+        return false;
     if (!timer_armed(&p->retry)) reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
     return true;
+}
+
+/* A message counts in full before its rest is asked for, so that few arrive at once. If the process cannot
+ * hold its copies, the channel is closed. */
+static void ask_for_more(struct upstream *u)
+{
+    size_t admitted = u->message_bytes;
+    if (channel_is_sent_back(buf_bytes(&u->push)))
+        expect_message(u, u->push.len + u->scan.text_due);
+    if (u->message_bytes == admitted || headroom_has_copies(MESSAGE_COPIES, u->message_bytes)) {
+        mux_give_credit(&u->channel, next_window(u->client->conn, &u->channel));
+    } else {
+        u->lost = true;
+        proxy__wake(u->client);
+    }
 }
 
 void upstreams__give_credit(struct proxy_client *p)
@@ -437,8 +466,8 @@ void upstreams__give_credit(struct proxy_client *p)
         /* A pipeline that has claimed keys counts on a full window, whether or not its client reads. */
         if (p->batch.claim != NULL && ch->window < MUX_CREDIT_BYTES)
             mux_give_credit(ch, MUX_CREDIT_BYTES);
-        else if (!must_wait(u) && !waits_for_messages(u))
-            mux_give_credit(ch, next_window(p->conn, ch));
+        else if (u->message_bytes > 0 || (!must_wait(u) && !waits_for_messages(u)))
+            ask_for_more(u);
     }
 }
 

@@ -38,13 +38,19 @@ static struct {
 static struct usage usages[1024];   /* Under the outbox's lock. */
 static struct broadcast broadcast;  /* Only the control thread may access this state. */
 static _Atomic size_t queued_bytes; /* What the control thread has yet to send. */
+static _Atomic size_t expected_bytes;
 
 /* ---- Sending messages to other nodes */
+
+void channel_expect(int64_t bytes)
+{
+    expected_bytes += (size_t)bytes;
+}
 
 bool channel_is_backed_up(void)
 {
     (void)pthread_mutex_lock(&outbox.lock);
-    size_t bytes = queued_bytes + outbox.batch[0].len + outbox.batch[1].len;
+    size_t bytes = expected_bytes + queued_bytes + outbox.batch[0].len + outbox.batch[1].len;
     (void)pthread_mutex_unlock(&outbox.lock);
     return bytes > SHORT_BACKLOG_BYTES && bytes > headroom_left() / BACKLOG_PARTS;
 }

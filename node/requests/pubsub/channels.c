@@ -357,7 +357,7 @@ bool channel_take_back(struct worker *w, struct bytes wire)
     struct arena_mark mark = arena_mark(&w->args);
     struct resp_value v;
     size_t used;
-    bool is_message = wire.len > 1 && wire.data[1] == '3' &&
+    bool is_message = channel_is_sent_back(wire) &&
                       resp_value_parse(&w->args, wire.data, wire.len, &v, &used) == 1 &&
                       v.count == 3;
     if (is_message)

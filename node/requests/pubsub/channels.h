@@ -17,10 +17,17 @@ void channel_publish_by_transport(struct worker *w, bool tls, struct bytes chann
  * Their subscribers are not counted. */
 uint64_t channel_publish_everywhere(struct worker *w, enum channel_kind kind, struct bytes channel,
                                     struct bytes message);
+/* True if `wire`, the start of a push from another node, is a message and not an invalidation. */
+static inline bool channel_is_sent_back(struct bytes wire)
+{
+    return wire.len > 1 && wire.data[1] == '3';
+}
 /* Publishes a message that a forwarded request has sent back. Returns false for any other push. */
 bool channel_take_back(struct worker *w, struct bytes wire);
 /* True if the messages that wait for other nodes take much of the free memory. */
 bool channel_is_backed_up(void);
+/* Counts a message that is still arriving among those. A negative size takes that back. */
+void channel_expect(int64_t bytes);
 /* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
  * (node/cluster/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;

@@ -61,6 +61,18 @@ def test_the_messages_of_forwarded_scripts_wait_for_a_full_node():
     check_flood(0, 2, lambda key: [("EVAL", "local m = ('x'):rep(30000) for i = 1, 100 do redis.call('PUBLISH', 'c', m) end", 1, key)] * 5)
 
 
+def test_large_messages_of_forwarded_scripts_arrive_in_turn():
+    check_flood(0, 2, lambda key: [("EVAL", "redis.call('PUBLISH', 'c', ('x'):rep(15e5))", 1, key)])
+
+
+def test_a_forwarded_script_fails_if_a_full_node_cannot_hold_its_message():
+    with uneven(0) as (front, _):
+        tenant = Workspace(front, "SPREAD", "BYTES", "60mb")
+        c, [key] = tenant.client(), keys_on(tenant, 1)
+        c.call("SETRANGE", key, 10 << 20, "x")
+        assert c.call_raw("EVAL", "redis.call('PUBLISH', 'c', redis.call('GET', KEYS[1]))", 1, key).startswith(b"-IOERR")
+
+
 @pytest.mark.parametrize("way", ["error", "return redis.status_reply"])
 def test_long_lines_of_forwarded_scripts_do_not_pile_up(way):
     check_flood(0, 3, lambda key: [("EVAL", way + "(('x'):rep(2e6))", 1, key)] * 2)
