@@ -18,9 +18,9 @@ VALUE = bytes(20_000)
 
 
 @contextlib.contextmanager
-def uneven(full, **options):
+def uneven(full, shards=2, **options):
     """Yields both nodes. The full one must stay within its limit."""
-    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2, **options) as cluster:
+    with start_cluster(2, args=["--maxmemory", "128mb", "--enable-debug-command", "yes"], prefix=in_container(LIMIT), shards=shards, **options) as cluster:
         filler = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
         with filler.client() as c:
             for key in keys_on(filler, full, 448):
@@ -99,12 +99,15 @@ def test_a_message_that_a_full_node_cannot_hold_closes_its_subscribers(channel):
 
 
 def test_a_flood_of_messages_costs_a_neighbour_none():
-    with uneven(0) as (front, other):
+    with uneven(0, shards=1) as (front, other):
         loud, modest = (Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(2))
-        loser, subscriber = loud.client(), modest.client()
+        loser, subscriber = loud.client(), modest.client(timeout=10)
         loser.call("SUBSCRIBE", "c")
         subscriber.call("SUBSCRIBE", "c")
         script = "local m = ('x'):rep(1e5) for i = 1, 400 do redis.call('PUBLISH', ARGV[1], m) redis.call('PUBLISH', ARGV[2], i) end"
+        busy = front.client()
+        busy.send(b"DEBUG SLEEP 2\r\n")
         other.client().call("EVAL", script, 0, loud.prefix + b"c", modest.prefix + b"c")
+        assert busy.read_raw() == b"+OK\r\n"
         for i in range(1, 401):
             assert subscriber.read_raw().endswith(b"\n%d\r\n" % i)
