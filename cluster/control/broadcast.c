@@ -3,7 +3,9 @@
 #include "cluster/control/broadcast.h"
 
 #include "cluster/control/loop_priv.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 
 #define PIECE_BYTES (60u << 10) /* A piece fits in one frame. */
 /* More pieces are queued on a link only while it has fewer messages than this waiting. */
@@ -208,7 +210,7 @@ static void skip_oldest(struct broadcast *b, uint64_t now_ms)
         log_warning(
             "cluster",
             "node %s{node} misses published messages: its link is over %u{limit_mib} MiB behind",
-            topo_id_hex(k->node).text, BROADCAST_BACKLOG_BYTES >> 20);
+            topo_id_hex(k->node).text, (unsigned)min_u64(b->bytes, BROADCAST_BACKLOG_BYTES) >> 20);
     }
 }
 
@@ -221,7 +223,9 @@ void broadcast_send(struct broadcast *b, struct loop *l)
     }
     drop_unused(b);
     while (b->oldest != NULL) {
-        if (b->bytes - cost_of(b->oldest) > BROADCAST_BACKLOG_BYTES) skip_oldest(b, l->now_ms);
+        size_t behind = b->bytes - cost_of(b->oldest);
+        if (behind > BROADCAST_BACKLOG_BYTES || headroom_lacks_for_backlog(behind))
+            skip_oldest(b, l->now_ms);
         if (b->oldest->readers > 0) return;
         drop_oldest(b);
     }

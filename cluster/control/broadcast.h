@@ -10,7 +10,8 @@
 #include "cluster/control/loop.h"
 #include "shard/base/buf.h"
 
-/* A node that falls further behind than this misses the oldest batches. */
+/* A node that falls further behind than this misses the oldest batches. It does so sooner if this process
+ * lacks the memory. */
 #define BROADCAST_BACKLOG_BYTES (128u << 20)
 
 struct broadcast { /* Zero-initialise before use. */

@@ -11,6 +11,7 @@
 #include "node/core/cluster_hooks.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/pubsub_priv.h"
+#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
@@ -22,6 +23,7 @@
 #define WAITING_BYTES_MAX (64u << 10)
 #define SHORT_BACKLOG_BYTES (1u << 20)
 #define BACKLOG_PARTS 16u /* A longer backlog should stay within this part of the free memory. */
+#define FULL_BACKLOG_PARTS 2u
 
 struct usage { /* One channel's traffic. Another channel may take the entry over. */
     uint64_t hash, last_ms, asked_ms, heard_until_ms;
@@ -30,8 +32,9 @@ struct usage { /* One channel's traffic. Another channel may take the entry over
 
 static struct {
     pthread_mutex_t lock;
-    struct loop *loop;   /* The control thread's event loop, or NULL while it is closed. */
-    struct buf batch[2]; /* The messages for all nodes, and the later ones for this group only. */
+    struct loop *loop;    /* The control thread's event loop, or NULL while it is closed. */
+    struct buf batch[2];  /* The messages for all nodes, and the later ones for this group only. */
+    _Atomic size_t bytes; /* Of both. It is read without the lock. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
@@ -47,12 +50,23 @@ void channel_expect(int64_t bytes)
     expected_bytes += (size_t)bytes;
 }
 
+/* True if the backlog takes over one of so many parts of the free memory. */
+static bool is_backlog_over(uint32_t parts)
+{
+    size_t bytes = expected_bytes + outbox.bytes + queued_bytes;
+    return unlikely(bytes > SHORT_BACKLOG_BYTES) && bytes > headroom_left() / parts;
+}
+
 bool channel_is_backed_up(void)
 {
-    (void)pthread_mutex_lock(&outbox.lock);
-    size_t bytes = expected_bytes + queued_bytes + outbox.batch[0].len + outbox.batch[1].len;
-    (void)pthread_mutex_unlock(&outbox.lock);
-    return bytes > SHORT_BACKLOG_BYTES && bytes > headroom_left() / BACKLOG_PARTS;
+    return is_backlog_over(BACKLOG_PARTS);
+}
+
+bool channel_may_queue(struct bytes name)
+{
+    if (!is_backlog_over(FULL_BACKLOG_PARTS)) return true;
+    uint64_t tenant = work_memory_for(name).tenant;
+    return account_quota(tenant) != 0 && !account_is_exhausted(tenant);
 }
 
 static struct usage *usage_of(uint64_t hash)
@@ -103,6 +117,8 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
         buf_add(batch, &head, sizeof head);
         buf_add_bytes(batch, channel);
         buf_add_bytes(batch, message);
+        atomic_store_explicit(&outbox.bytes, outbox.batch[0].len + outbox.batch[1].len,
+                              memory_order_relaxed);
         if (!outbox.posted && (!waits || batch->len > WAITING_BYTES_MAX)) {
             loop_post(outbox.loop, &outbox.post);
             outbox.posted = true;
@@ -133,6 +149,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
         queued_bytes += batch[i].len;
         buf_init(&outbox.batch[i], MEM_REPLY);
     }
+    outbox.bytes = 0;
     (void)pthread_mutex_unlock(&outbox.lock);
     set_ages(&batch[0]);
     for (uint32_t i = 0; i < 2; i++)
@@ -192,6 +209,7 @@ static void set_loop(struct loop *l)
         buf_free(&outbox.batch[i]);
         buf_init(&outbox.batch[i], MEM_REPLY);
     }
+    outbox.bytes = 0;
     (void)pthread_mutex_unlock(&outbox.lock);
 }
 

@@ -378,7 +378,8 @@ void channel__publish_for_client(struct worker *w, enum channel_kind kind, const
                            "use another channel");
     } else if (a.is_too_costly) {
         reply_error(reply, ERR_PATTERN_STEPS);
-    } else if (a.workers != 0 && !push_has_room(w, argv[1].len + argv[2].len)) {
+    } else if (!channel_may_queue(argv[1]) ||
+               (a.workers != 0 && !push_has_room(w, argv[1].len + argv[2].len))) {
         reply_error(reply, "OOM the messages that are not yet delivered take too much memory. "
                            "Publish less at once");
     } else if (send_back(kind, argv)) {

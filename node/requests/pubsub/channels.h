@@ -28,6 +28,8 @@ bool channel_take_back(struct worker *w, struct bytes wire);
 bool channel_is_backed_up(void);
 /* Counts a message that is still arriving among those. A negative size takes that back. */
 void channel_expect(int64_t bytes);
+/* False if they take so much that the workspace of this key or channel may add none. */
+bool channel_may_queue(struct bytes name);
 /* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
  * (node/cluster/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;

@@ -9,6 +9,7 @@
 #include "node/access/workspace/workspace.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/channels.h"
+#include "shard/base/account.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
@@ -189,18 +190,24 @@ static void schedule_for_delayed(struct queue_edit *e)
     queue_change(e, QUEUE_TRIGGER_DUE, &due_ms);
 }
 
+/* Returns false if it must be retried later. */
+static bool publish(struct exec *x, struct bytes key, struct bytes message)
+{
+    if (!channel_may_queue(key)) return false;
+    struct bytes channel = channel_of(x, key);
+    uint64_t before = account_work_for(work_memory_for(key).tenant);
+    (void)channel_publish_everywhere(worker_self(), CHANNEL_PLAIN, channel, message);
+    (void)account_work_for(before);
+    return true;
+}
+
 void queue_trigger_fire(struct queue_edit *e)
 {
     const struct db_key *key = &e->key.change.key;
     struct bytes first, rest = buf_bytes(&e->q->trigger);
-    if (queue_words_next(&rest, &first)) {
-        if (rest.len == 0)
-            (void)channel_publish_everywhere(worker_self(), CHANNEL_PLAIN,
-                                             channel_of(e->x, key->name), first);
-        else if (!start_command(e->q, key, first, rest))
-            return;
-    }
-    schedule_for_delayed(e);
+    if (!queue_words_next(&rest, &first) ||
+        (rest.len == 0 ? publish(e->x, key->name, first) : start_command(e->q, key, first, rest)))
+        schedule_for_delayed(e);
 }
 
 /* ---- MQ TRIGGER */

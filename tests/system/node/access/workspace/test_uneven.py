@@ -1,6 +1,7 @@
 """One node of a cluster is nearly full, and the other has the memory to send it far more than it can hold."""
 import contextlib
 import functools
+import signal
 import threading
 
 import pytest
@@ -111,3 +112,13 @@ def test_a_flood_of_messages_costs_a_neighbour_none():
         assert busy.read_raw() == b"+OK\r\n"
         for i in range(1, 401):
             assert subscriber.read_raw().endswith(b"\n%d\r\n" % i)
+
+
+def test_a_full_node_refuses_messages_that_pile_up_for_a_stalled_one():
+    with uneven(0) as (front, other):
+        loud, modest = front.client(), Workspace(front, "SPREAD", "BYTES", "2mb").client()
+        other.signal(signal.SIGSTOP)
+        replies = [loud.call_raw("PUBLISH", "c", bytes(100_000)) for _ in range(600)]
+        modest.call("PUBLISH", "c", "m")
+        other.signal(signal.SIGCONT)
+        assert replies[-1].startswith(b"-OOM the messages")
