@@ -214,6 +214,13 @@ static void skip_oldest(struct broadcast *b, uint64_t now_ms)
     }
 }
 
+/* Publishers are refused before the process is short, but keyspace events cannot be. */
+static bool is_too_far(size_t behind)
+{
+    return behind > BROADCAST_BACKLOG_BYTES ||
+           (headroom_is_short(headroom_lately()) && headroom_lacks_for_backlog(behind));
+}
+
 void broadcast_send(struct broadcast *b, struct loop *l)
 {
     if (b->oldest == NULL || l->bus == NULL) return;
@@ -223,9 +230,7 @@ void broadcast_send(struct broadcast *b, struct loop *l)
     }
     drop_unused(b);
     while (b->oldest != NULL) {
-        size_t behind = b->bytes - cost_of(b->oldest);
-        if (behind > BROADCAST_BACKLOG_BYTES || headroom_lacks_for_backlog(behind))
-            skip_oldest(b, l->now_ms);
+        if (is_too_far(b->bytes - cost_of(b->oldest))) skip_oldest(b, l->now_ms);
         if (b->oldest->readers > 0) return;
         drop_oldest(b);
     }

@@ -64,7 +64,7 @@ bool channel_is_backed_up(void)
 
 bool channel_may_queue(struct bytes name)
 {
-    if (!is_backlog_over(FULL_BACKLOG_PARTS)) return true;
+    if (likely(!headroom_is_tight()) || !is_backlog_over(FULL_BACKLOG_PARTS)) return true;
     uint64_t tenant = work_memory_for(name).tenant;
     return account_quota(tenant) != 0 && !account_is_exhausted(tenant);
 }
