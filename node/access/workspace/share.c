@@ -249,12 +249,12 @@ static bool lacks_memory(const struct conn *c)
 static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
 {
     struct binding *b = workspace__binding(c);
-    if (!lacks_memory(c))
-        b->exhausted_ns = 0;
-    else if (b->exhausted_ns == 0)
-        b->exhausted_ns = now_ns;
-    b->is_out_of_memory = unlikely(b->exhausted_ns != 0) &&
-                          !(b->stores && account_ask_to_begin_write(c->unread.tenant));
+    bool lacks = lacks_memory(c);
+    /* A transaction holds memory while it waits, so all its commands share one wait. */
+    if (!lacks && !(c->flags & CONN_MULTI)) b->exhausted_ns = 0;
+    if (unlikely(lacks) && b->exhausted_ns == 0) b->exhausted_ns = now_ns;
+    b->is_out_of_memory =
+        unlikely(lacks) && !(b->stores && account_ask_to_begin_write(c->unread.tenant));
     return b->is_out_of_memory && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
 }
 

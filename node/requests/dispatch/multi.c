@@ -258,15 +258,23 @@ void multi__queue(struct conn *c, const struct request *rq)
         }
         reply_status(&reply, "QUEUED");
     } else {
-        m->aborted = true;
+        multi__abort(c);
         shard_count_error(&w->shard, reply.out->data + start, reply.out->len - start);
     }
     conn_reply_end(c, &reply, start);
 }
 
+/* A workspace gets the memory of a long queue back at once, because its other requests may wait for that. */
 void multi__abort(struct conn *c)
 {
-    if (multi_of(c) != NULL) multi_of(c)->aborted = true;
+    struct multi *m = multi_of(c);
+    if (m == NULL) return;
+    m->aborted = true;
+    if (c->unread.tenant == 0 || m->queue.len <= KEEP_BYTES || c->worker->hold.on) return;
+    const struct body head = *body_of(&m->queue);
+    buf_free(&m->queue);
+    buf_add(&m->queue, &head, sizeof head);
+    work_memory_release(&m->memory);
 }
 
 static void conn_refused(struct conn *c, const struct cmd_spec *spec)
