@@ -332,11 +332,16 @@ static void add_push(struct conn *c, bool is_behind, struct bytes head, struct b
 /* Closes c after its replies so far and an error. `what` is plural. */
 static COLD void close_for_memory(struct conn *c, const char *what)
 {
+    static _Thread_local int64_t logged_s; /* A peer returns at once, so few of them are logged. */
+    int64_t now_s = reactor_now_ms(&c->worker->shard.reactor) / 1000;
     if (c->flags & CONN_CLOSE_AFTER_REPLY) return;
-    log_warning("net",
-                "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of its workspace "
-                "take too much memory",
-                (unsigned long long)c->id, c->peer, what);
+    if (!conn_is_peer(c) || logged_s != now_s)
+        log_warning(
+            "net",
+            "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of its workspace "
+            "take too much memory",
+            (unsigned long long)c->id, c->peer, what);
+    logged_s = now_s;
     account_mark(c->unread.tenant, MARK_CLOSED);
     /* A peer's client would take the error for the reply to a request that may have run. */
     if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, BYTES_LIT(ERR_CLOSES), BYTES_LIT(""));
@@ -443,7 +448,7 @@ bool conn_streams_writes(const struct conn *c)
 /* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
 __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
 {
-    if (bytes <= TINY_BYTES || conn__keeps_peer_input(c, bytes)) return true;
+    if (bytes <= TINY_BYTES || conn__keeps_peer_input(c)) return true;
     if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
         return false;
     if (!account_is_overrun(c->unread.tenant) ||
@@ -466,9 +471,10 @@ static COLD void drop_input(struct conn *c)
         buf_shrink(&c->in, 0);
     }
     if (c->flags & CONN_CLOSING) return;
-    if (account_keeps_replies_of_writes(c->unread.tenant))
+    if (conn_output_bytes(c) <= SMALL_OUTPUT_BYTES ||
+        account_keeps_replies_of_writes(c->unread.tenant))
         conn_dismiss(c);
-    else if (c->pends_count > 0 || conn_output_bytes(c) > SMALL_OUTPUT_BYTES)
+    else
         conn_close_now(c);
 }
 

@@ -69,7 +69,7 @@ enum conn_flag {
     CONN_UNIX = 1 << 6,
     CONN_SENDING = 1 << 7, /* The kernel is sending the `sending` buffer. */
     CONN_UNHEARD = 1 << 8, /* Input was or will be discarded, because the connection is closing. */
-    CONN_FIN = 1 << 9,     /* During shutdown: all output and the FIN were sent. */
+    CONN_FIN = 1 << 9,     /* All output was sent: at a shutdown, or to a dismissed peer. */
     CONN_MULTI = 1 << 10,  /* Inside MULTI: commands are queued (dispatch/multi.c). */
     CONN_TXN = 1 << 11,    /* Inside TXN BEGIN (txn/txn.c). */
     /* Requests go through the optional admission checks, such as those for subscribers, CLIENT

@@ -193,18 +193,20 @@ size_t conn__charge_socket(struct conn *c)
     return input;
 }
 
-/* Credit bounds a peer's input, unless it was given before the process filled up, or its node is of 0.2. */
-#define PEER_INPUT_BYTES (96u << 10) /* A paused peer with little credit has no more. */
-
-bool conn__keeps_peer_input(const struct conn *c, size_t bytes)
+/* Credit bounds the input of one peer, but not that of hundreds, nor of a node of 0.2. */
+bool conn__keeps_peer_input(const struct conn *c)
 {
-    return conn_is_peer(c) &&
-           (c->unread.tenant == 0 || bytes <= PEER_INPUT_BYTES || headroom_lately() > 0);
+    bool may_be_tenant = c->unread.tenant != 0 || (account__is_in_use && c->commands == 0);
+    return conn_is_peer(c) && (!may_be_tenant || headroom_left() >= headroom_reserve() / 2);
 }
 
 bool conn__keeps_anonymous_input(struct conn *c)
 {
     bool may_be_tenant = account__is_in_use && c->unread.tenant == 0;
+    if (conn_is_peer(c) && may_be_tenant && !headroom_has(headroom_reserve() / 4)) {
+        conn_dismiss(c); /* Its requests are sent again. */
+        return false;
+    }
     if (c->session.authenticated ? !may_be_tenant || headroom_has(0)
                                  : headroom_has(headroom_reserve() / 2))
         return true;

@@ -57,7 +57,12 @@ void conn_dismiss(struct conn *c)
         conn_close_after_reply(c);
     }
     conn__recall(c);
-    if (!awaits_replies(c)) conn_close_now(c);
+    if (awaits_replies(c)) return;
+    /* The client's node may then send the rest again. */
+    if (conn_is_peer(c) && c->pends_count == 0 && conn_output_bytes(c) == 0 &&
+        !(c->flags & (CONN_SENDING | CONN_CLOSING)) && !(c->waits & WAIT_BLOCKED))
+        c->flags |= CONN_FIN;
+    conn_close_now(c);
 }
 
 /* True if the client is silent because it waits for the node, so that `timeout` does not apply. */

@@ -57,7 +57,7 @@ static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data,
     enlist(l, s);
 }
 
-/* A connection that a shutdown has ended in order has answered all that it ran, except for a job. A
+/* A connection that was ended in order has answered all that it ran, except for a job. A
  * member of 0.2 would take REFUSE to mean that the channel has tracked no keys either. */
 static bool has_answered_all(const struct conn *c)
 {
@@ -75,7 +75,10 @@ static void stream_close(struct io *io, struct io_stream *s)
         break;
     }
     *link__end(l, s->slot) = NULL;
-    link__signal(l, s->slot, has_answered_all(conn_of(s)) ? FRAME_REFUSE : FRAME_CLOSE, 0);
+    if (has_answered_all(conn_of(s)))
+        link__signal(l, s->slot, FRAME_REFUSE, l->worker->stage == WORKER_RUNS);
+    else
+        link__signal(l, s->slot, FRAME_CLOSE, 0);
     s->backend_next = l->closed;
     l->closed = s;
     link__wake(l);
@@ -89,7 +92,9 @@ static void stream_ignore(struct io *io, struct io_stream *s)
 /* All channels may use their credit at once, so together they get a quarter of the free memory. */
 static uint64_t next_window(struct io_stream *s)
 {
-    if (!account_has_spare(conn_of(s)->unread.tenant)) return LEAST_INPUT_BYTES;
+    const struct conn *c = conn_of(s);
+    if ((c->commands == 0 && headroom_is_tight()) || !account_has_spare(c->unread.tenant))
+        return LEAST_INPUT_BYTES;
     uint64_t most = min_u64(headroom_gap() / 4 / all_streams, MUX_CREDIT_BYTES);
     return max_u64(min_u64(s->backend[WINDOW] + s->backend[HEARD], most), LEAST_INPUT_BYTES);
 }

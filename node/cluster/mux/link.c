@@ -320,9 +320,10 @@ bool mux_is_outdated(const struct mux_channel *ch)
     return ch->link->is_retired;
 }
 
-static void lose(struct mux_channel *ch, bool was_delivered)
+static void lose(struct mux_channel *ch, bool was_delivered, bool lacks_memory)
 {
-    struct mux_loss loss = {ch->link->was_up, was_delivered && !ch->is_late, ch->link->silent_ms};
+    struct mux_loss loss = {ch->link->was_up, was_delivered && !ch->is_late, lacks_memory,
+                            ch->link->silent_ms};
     ch->link = NULL;
     mux_hooks.lose(ch, loss);
 }
@@ -369,8 +370,8 @@ static bool take_head(struct mux_link *l, struct frame_head head)
     if (l->kind == LINK_ACCEPTED) return carried__take_signal(l, head.channel, type, credit);
     if (type == FRAME_CREDIT && *end != NULL) take_credit(*end, credit);
     if (type != FRAME_CLOSE && type != FRAME_REFUSE) return type == FRAME_CREDIT;
-    l->peer_stops |= type == FRAME_REFUSE;
-    if (*end != NULL) lose(*end, type == FRAME_CLOSE);
+    l->peer_stops |= type == FRAME_REFUSE && credit == 0;
+    if (*end != NULL) lose(*end, type == FRAME_CLOSE, credit != 0);
     *end = NULL;
     buf_add(&l->free_channels, &head.channel, sizeof head.channel);
     return true;
@@ -448,7 +449,7 @@ static void end_channels(struct mux_link *l)
         else if (end != NULL && l->kind == LINK_ACCEPTED)
             conn_close_now(end);
         else if (end != NULL)
-            lose(end, l->was_up);
+            lose(end, l->was_up, false);
     }
     if (l->tunnel != NULL) tunnel__end(l->tunnel);
 }

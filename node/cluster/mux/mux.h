@@ -28,6 +28,7 @@ struct mux_channel {
 struct mux_loss {
     bool was_up;        /* The link had connected. */
     bool was_delivered; /* The other node may have acted on input that it has not answered. */
+    bool lacks_memory;  /* The other node has refused the channel for that reason. */
     uint32_t silent_ms; /* If the link was ended for its silence: how long that had lasted. */
 };
 

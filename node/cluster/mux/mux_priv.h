@@ -12,7 +12,8 @@ enum frame_type {
     FRAME_DATA,
     FRAME_OPEN, /* Its length is the credit for the replies, or 0 for no limit. */
     FRAME_CLOSE,
-    /* Ends a channel like FRAME_CLOSE, and also reports that no unanswered request has run. */
+    /* Ends a channel like FRAME_CLOSE, and also reports that no unanswered request has run. Its length is 0
+     * if the node stops, and 1 if it lacks memory for this channel. */
     FRAME_REFUSE,
     FRAME_UNBLOCK, /* Applies CLIENT UNBLOCK to the connection at the far end of the channel. */
     FRAME_UNBLOCK_ERROR,

@@ -334,8 +334,11 @@ void fragment__not_delivered(struct fragment *f)
         lose_txn(f);
         return;
     }
-    set_error(f, "CLUSTERDOWN",
-              "is needed for this command and cannot be reached. See CLUSTER NODES");
+    if (f->met_full_node)
+        set_error(f, "OOM", "has no memory for the requests of this workspace. Send less at once");
+    else
+        set_error(f, "CLUSTERDOWN",
+                  "is needed for this command and cannot be reached. See CLUSTER NODES");
     retry(f);
 }
 

@@ -58,9 +58,10 @@ struct fragment {
     struct topo_id node; /* The node that the fragment was last sent to. */
     /* The fragment is not retried or waited for long, and its failure does not fail the request. */
     bool is_optional;
-    bool asking;      /* Send the fragment with ASKING to the node that imports the slot. */
-    bool met_silence; /* Its link was ended because the node had fallen silent. */
-    bool was_written; /* The fragment's channel was still open when it was sent. */
+    bool asking;        /* Send the fragment with ASKING to the node that imports the slot. */
+    bool met_silence;   /* Its link was ended because the node had fallen silent. */
+    bool met_full_node; /* Its last channel was refused for lack of memory. */
+    bool was_written;   /* The fragment's channel was still open when it was sent. */
     uint32_t commands, replies_due;
     struct buf request, reply;
     struct buf *taker; /* For node/cluster/across: the buffer that takes the reply over. */

@@ -1,0 +1,45 @@
+"""Pools on an empty node write to a node that is nearly full, which has to drop some of their requests."""
+import contextlib
+import functools
+import time
+
+import pytest
+
+from moonlib.across import keys_on
+from moonlib.resp import Disconnected, encode
+from moonlib.server import start_process
+from moonlib.together import together
+from moonlib.workspaces import Workspace
+from system.node.access.workspace.test_uneven import VALUE, uneven
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("around", [[], [("MULTI",), ("EXEC",)]], ids=["plain", "multi"])
+def test_each_write_runs_once_and_in_order_or_is_refused(around):
+    with uneven(1, appendonly="yes") as (front, _):
+        tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(20)]
+        pools = [(tenant.client(timeout=60), pad, key) for tenant in tenants for pad, *keys in [keys_on(tenant, 1, 41)] for key in keys]
+        end, counted = time.monotonic() + 6, []
+
+        def count(client, pad, key):
+            commands, last = [*around[:1], ("SET", pad, VALUE), ("INCR", key), *around[1:]] * 4, 0
+            with client, contextlib.suppress(Disconnected):
+                while time.monotonic() < end:
+                    client.send(b"".join(map(encode, commands)))
+                    for reply in (client.read_raw() for _ in commands):
+                        assert not reply.startswith(b"-") or reply.startswith((b"-OOM", b"-EXECABORT")), reply
+                        if (line := reply.splitlines()[-1]).startswith(b":"):
+                            last += 1
+                            assert int(line[1:]) == last
+            counted.append(last)
+
+        together(*(functools.partial(count, *each) for each in pools))
+        assert sum(counted) > len(pools)
+
+
+def test_a_transaction_that_has_failed_holds_no_memory():
+    with start_process() as node:
+        c = Workspace(node, "BYTES", "8mb").client()
+        c.pipeline([("MULTI",), *[("SET", "k", VALUE)] * 100, ("SET", "k")])
+        assert b"work_memory_held:0\r\n" in node.client().call("INFO", "memory")
+        assert [reply[:7] for reply in c.pipeline_raw([("SET", "k", 1), ("EXEC",), ("GET", "k")])] == [b"+QUEUED", b"-EXECAB", b"$-1\r\n"]
