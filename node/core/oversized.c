@@ -38,19 +38,24 @@ static struct bytes name_of(const struct conn *c)
     return line;
 }
 
-static void refuse(struct conn *c, const char *error)
+static void skip_request(struct conn *c)
 {
-    const struct cmd_spec *spec = commands_find(name_of(c));
     c->commands++; /* The receipts of a peer go by this count. */
     memory_budget.refusals++;
     c->flags |= CONN_SKIPS;
     c->skipped_args = c->parser.args_left;
     c->skipped_bytes = c->parser.resume_at;
     c->parser = (struct resp_parser){.resume_at = 0};
+    oversized_skip(c);
+}
+
+static void refuse(struct conn *c, const char *error)
+{
+    const struct cmd_spec *spec = commands_find(name_of(c));
     FOR_MODULES(p, conn_refused)
     p->conn_refused(c, spec);
     answer(c, error);
-    oversized_skip(c);
+    skip_request(c);
 }
 
 static bool fits_workspace(struct conn *c)
@@ -97,8 +102,10 @@ void oversized_check(struct conn *c, size_t more)
     if (error == NULL) return;
     if (has_reply(c))
         refuse(c, error);
+    else if (bytes_is(name_of(c), "@LEARN")) /* If the script is unknown here, EVALSHA says so. */
+        skip_request(c);
     else
-        conn_close_after_reply(c);
+        conn_dismiss(c);
 }
 
 /* Reads the header of the next argument to skip. Returns false if it is incomplete or invalid. */

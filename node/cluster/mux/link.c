@@ -12,6 +12,7 @@
 #include "node/cluster/mux/mux_priv.h"
 
 #include "node/cluster/member/silence.h"
+#include "shard/base/account.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
 
@@ -246,7 +247,7 @@ void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_
                                .has_credit = w->map->level >= LEVEL_0_3,
                                .window = window,
                                .may_send = LEAST_INPUT_BYTES,
-                               .held.tag = MEM_JOURNAL, /* Like the output of a socket. */
+                               .held.tag = MEM_CONN,
                                .name = l->first_channel + 2 * (uint64_t)number,
                                .serial = &l->serial};
     link__signal(l, number, FRAME_OPEN, ch->has_credit ? window : 0);
@@ -263,7 +264,7 @@ void mux_close(struct mux_channel *ch)
 /* Returns how many of the bytes it has sent. */
 static size_t send_some(struct mux_channel *ch, struct bytes data)
 {
-    if (ch->is_paced && ch->has_credit)
+    if (ch->tenant != 0 && ch->has_credit)
         data.len = min_u64(data.len, (uint64_t)max_i64(ch->may_send, 0));
     link__write(ch->link, ch->number, data);
     ch->may_send -= (int64_t)data.len;
@@ -284,7 +285,10 @@ static void send_held(struct mux_channel *ch)
 void mux_write(struct mux_channel *ch, struct bytes data)
 {
     size_t sent = ch->held.len == 0 ? send_some(ch, data) : 0;
-    if (unlikely(sent < data.len)) buf_add(&ch->held, data.data + sent, data.len - sent);
+    if (likely(sent == data.len)) return;
+    uint64_t before = account_work_for(ch->tenant);
+    buf_add(&ch->held, data.data + sent, data.len - sent);
+    (void)account_work_for(before);
 }
 
 static void take_credit(struct mux_channel *ch, uint32_t bytes)
@@ -310,7 +314,7 @@ void mux_give_credit(struct mux_channel *ch, size_t window)
 
 void mux_unblock(struct mux_channel *ch, bool by_error)
 {
-    ch->is_paced = false; /* The signal must not overtake its request. */
+    ch->tenant = 0; /* The signal must not overtake its request. */
     send_held(ch);
     link__signal(ch->link, ch->number, by_error ? FRAME_UNBLOCK_ERROR : FRAME_UNBLOCK, 0);
 }

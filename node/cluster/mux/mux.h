@@ -15,8 +15,8 @@ struct mux_channel {
     bool has_credit; /* The other node sends no more than `window` bytes ahead. */
     size_t window;   /* At most MUX_CREDIT_BYTES. */
     size_t heard;    /* The bytes for which it has not been given new credit yet. */
-    /* If its user sets `is_paced`, what is written beyond the other node's credit waits in `held`. */
-    bool is_paced;
+    /* If its user sets `tenant`, what is written beyond the other node's credit waits in `held`, at that workspace's cost. */
+    uint64_t tenant;
     int64_t may_send;
     struct buf held;
     size_t held_sent;

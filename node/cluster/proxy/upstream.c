@@ -17,6 +17,7 @@
 #define OPTIONAL_SILENT_S_MAX 1u
 #define LEAST_WINDOW_BYTES (64u << 10)
 #define CUT_ERROR_BYTES 1000u
+#define SHORT_SCRIPT_BYTES 2048u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
@@ -60,7 +61,7 @@ static struct upstream *upstream_to(struct proxy_client *p, struct topo_id id)
 {
     struct upstream *u = upstream__find(p, id);
     if (u == NULL) u = upstream_new(p, id);
-    u->channel.is_paced = has_quota(p->conn);
+    u->channel.tenant = has_quota(p->conn) ? p->conn->unread.tenant : 0;
     return u;
 }
 
@@ -134,15 +135,23 @@ static bool has_script(const struct upstream *u, const uint8_t *sha)
     return false;
 }
 
+static bool affords_script(uint64_t tenant, size_t bytes)
+{
+    return tenant == 0 || bytes <= SHORT_SCRIPT_BYTES ||
+           (account_has_room(tenant, (int64_t)bytes) &&
+            headroom_left() > bytes + headroom_reserve() / 2);
+}
+
 /* Sends the other node the text of the scripts that a forwarded request calls by hash, if this node
- * has them. */
+ * has them. A workspace without memory for a long one gets NOSCRIPT if the other node lacks it. */
 static void write_scripts(struct upstream *u, const struct proxy_job *j, struct buf *out)
 {
     for (size_t at = 0; at < j->scripts.len; at += SHA1_TEXT) {
         struct bytes sha = bytes_view(j->scripts.data + at, SHA1_TEXT);
         struct buf text = {.tag = MEM_CONN};
         if (has_script(u, sha.data) || !script_text_of(sha, &text)) continue;
-        resp_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
+        if (affords_script(u->channel.tenant, out->len + text.len))
+            resp_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
         buf_free(&text);
         if (u->scripts.len == SCRIPTS_MAX * SHA1_TEXT) u->scripts.len = 0;
         buf_add_bytes(&u->scripts, sha);

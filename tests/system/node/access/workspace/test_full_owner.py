@@ -37,6 +37,18 @@ def test_each_write_runs_once_and_in_order_or_is_refused(around):
         assert sum(counted) > len(pools)
 
 
+@pytest.mark.full
+@pytest.mark.parametrize("full", [0, 1])
+def test_a_long_script_is_not_copied_for_each_connection_of_a_pool(full):
+    with uneven(full) as (front, _):
+        tenant = Workspace(front, "SPREAD", "BYTES", "1mb")
+        sha = tenant.client().call("SCRIPT", "LOAD", "return redis.call('INCR', KEYS[1]) --" + "x" * 300_000)
+        pool, (key,) = [tenant.client() for _ in range(300)], keys_on(tenant, 1)
+        for c in pool:
+            c.send(encode(("EVALSHA", sha, 1, key)))
+        assert {c.read_raw() for c in pool} == {b":%d\r\n" % (i + 1) for i in range(300)}
+
+
 def test_a_transaction_that_has_failed_holds_no_memory():
     with start_process() as node:
         c = Workspace(node, "BYTES", "8mb").client()
