@@ -1,6 +1,7 @@
 """One node of a cluster is nearly full, and the other has the memory to send it far more than it can hold."""
 import contextlib
 import functools
+import signal
 import threading
 
 import pytest
@@ -9,7 +10,7 @@ from moonlib.across import keys_on
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.together import together, until
+from moonlib.together import together
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT
 
@@ -18,9 +19,9 @@ VALUE = bytes(20_000)
 
 
 @contextlib.contextmanager
-def uneven(full, **options):
+def uneven(full, shards=2, **options):
     """Yields both nodes. The full one must stay within its limit."""
-    with start_cluster(2, args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2, **options) as cluster:
+    with start_cluster(2, args=["--maxmemory", "128mb", "--enable-debug-command", "yes"], prefix=in_container(LIMIT), shards=shards, **options) as cluster:
         filler = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
         with filler.client() as c:
             for key in keys_on(filler, full, 448):
@@ -61,6 +62,18 @@ def test_the_messages_of_forwarded_scripts_wait_for_a_full_node():
     check_flood(0, 2, lambda key: [("EVAL", "local m = ('x'):rep(30000) for i = 1, 100 do redis.call('PUBLISH', 'c', m) end", 1, key)] * 5)
 
 
+def test_large_messages_of_forwarded_scripts_arrive_in_turn():
+    check_flood(0, 2, lambda key: [("EVAL", "redis.call('PUBLISH', 'c', ('x'):rep(15e5))", 1, key)])
+
+
+def test_a_forwarded_script_fails_if_a_full_node_cannot_hold_its_message():
+    with uneven(0) as (front, _):
+        tenant = Workspace(front, "SPREAD", "BYTES", "60mb")
+        c, [key] = tenant.client(), keys_on(tenant, 1)
+        c.call("SETRANGE", key, 10 << 20, "x")
+        assert c.call_raw("EVAL", "redis.call('PUBLISH', 'c', redis.call('GET', KEYS[1]))", 1, key).startswith(b"-IOERR")
+
+
 @pytest.mark.parametrize("way", ["error", "return redis.status_reply"])
 def test_long_lines_of_forwarded_scripts_do_not_pile_up(way):
     check_flood(0, 3, lambda key: [("EVAL", way + "(('x'):rep(2e6))", 1, key)] * 2)
@@ -74,11 +87,38 @@ def test_changes_of_another_node_are_refused_while_they_arrive():
         assert reader.call_raw("CDC.READ", "*", "@s", "BLOCK", 5000).startswith(b"-OOM")
 
 
-def test_a_full_node_misses_a_message_that_it_cannot_hold():
+@pytest.mark.parametrize("channel", ["c", "c" * 2000], ids=["short", "long"])
+def test_a_message_that_a_full_node_cannot_hold_closes_its_subscribers(channel):
     with uneven(0) as (front, other):
-        subscriber, publisher = front.client(), other.client()
+        by_name, by_pattern, bystander = front.client(), front.client(), front.client()
+        by_name.call("SUBSCRIBE", channel)
+        by_pattern.call("PSUBSCRIBE", "*c")
+        bystander.call("SUBSCRIBE", "d")
+        other.client().pipeline([("PUBLISH", channel, bytes(30 << 20)), ("PUBLISH", "d", "next")])
+        assert by_name.read_raw().startswith(b"-OOM") and by_pattern.read_raw().startswith(b"-OOM")
+        assert bystander.read_raw().endswith(b"next\r\n")
+
+
+def test_a_flood_of_messages_costs_a_neighbour_none():
+    with uneven(0, shards=1) as (front, other):
+        loud, modest = (Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(2))
+        loser, subscriber = loud.client(), modest.client(timeout=10)
+        loser.call("SUBSCRIBE", "c")
         subscriber.call("SUBSCRIBE", "c")
-        publisher.call("PUBLISH", "c", bytes(30 << 20))
-        until(lambda: "misses published messages" in front.log_tail(), seconds=10)
-        publisher.call("PUBLISH", "c", "next")
-        assert subscriber.read_raw().endswith(b"next\r\n")
+        script = "local m = ('x'):rep(1e5) for i = 1, 400 do redis.call('PUBLISH', ARGV[1], m) redis.call('PUBLISH', ARGV[2], i) end"
+        busy = front.client()
+        busy.send(b"DEBUG SLEEP 2\r\n")
+        other.client().call("EVAL", script, 0, loud.prefix + b"c", modest.prefix + b"c")
+        assert busy.read_raw() == b"+OK\r\n"
+        for i in range(1, 401):
+            assert subscriber.read_raw().endswith(b"\n%d\r\n" % i)
+
+
+def test_a_full_node_refuses_messages_that_pile_up_for_a_stalled_one():
+    with uneven(0) as (front, other):
+        loud, modest = front.client(), Workspace(front, "SPREAD", "BYTES", "2mb").client()
+        other.signal(signal.SIGSTOP)
+        replies = [loud.call_raw("PUBLISH", "c", bytes(100_000)) for _ in range(600)]
+        modest.call("PUBLISH", "c", "m")
+        other.signal(signal.SIGCONT)
+        assert replies[-1].startswith(b"-OOM the messages")
