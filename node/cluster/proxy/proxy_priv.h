@@ -191,6 +191,7 @@ struct upstream {
     uint64_t serial;
     bool is_numbered;
     bool has_heard, has_written;
+    bool is_push;         /* The value that is arriving is no reply. */
     bool publishes;       /* The last value was a message that the client has published. */
     size_t message_bytes; /* The size of such a message, if its rest has been asked for. */
     struct buf in;        /* The start of a line whose end has not arrived. */

@@ -17,6 +17,7 @@
 #define OPTIONAL_SILENT_S_MAX 1u
 #define LEAST_WINDOW_BYTES (64u << 10)
 #define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
+#define SHORT_PUSH_BYTES 1024u
 #define CUT_ERROR_BYTES 1000u
 #define SHORT_SCRIPT_BYTES 2048u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
@@ -303,7 +304,8 @@ static void begin_value(struct upstream *u, uint8_t type)
     u->scan = RESP_SCAN_ONE;
     u->is_error = type == RESP_ERROR;
     u->lost |= type != RESP_PUSH && f == NULL;
-    if (type == RESP_PUSH || f == NULL)
+    u->is_push = type == RESP_PUSH || f == NULL;
+    if (u->is_push)
         u->value = &u->push;
     else
         u->value = f->reply.len == 0 && (u->is_error || f->replies_due == 1) ? &f->reply : NULL;
@@ -314,8 +316,8 @@ static void begin_value(struct upstream *u, uint8_t type)
 static void end_value(struct upstream *u)
 {
     struct conn *c = u->client->conn;
-    u->publishes = u->value == &u->push && channel_take_back(c->worker, buf_bytes(&u->push));
-    if (u->value != &u->push) {
+    u->publishes = u->is_push && channel_take_back(c->worker, buf_bytes(&u->push));
+    if (!u->is_push) {
         u->fenced |= u->is_error;
         if (--u->sent->replies_due == 0) fragment__answered(take_oldest(u));
         return;
@@ -365,6 +367,14 @@ static void limit_reply(struct upstream *u, struct conn *c)
     }
 }
 
+/* One write can send a long invalidation to every connection at once. Without its keys, it is about all. */
+static void limit_invalidation(struct upstream *u, const struct conn *c)
+{
+    if (u->push.len > SHORT_PUSH_BYTES && !channel_is_sent_back(buf_bytes(&u->push)) &&
+        !account_has_room(c->unread.tenant, (int64_t)u->scan.text_due))
+        replace_value(u, BYTES_LIT(">0\r\n"));
+}
+
 /* A reply counts for the client's workspace while it arrives. A read that is being passed on is bounded
  * by credit. A request across nodes has its own budget, but that sees a reply only once it is whole. */
 static void add_to_value(struct upstream *u, struct bytes more)
@@ -373,9 +383,10 @@ static void add_to_value(struct upstream *u, struct bytes more)
     uint64_t before = account_work_for(c->unread.tenant);
     buf_add_bytes(u->value, more);
     (void)account_work_for(before);
-    if (u->value != &u->push && unlikely(u->value->len > SMALL_OUTPUT_BYTES) &&
-        !u->sent->inquires && !conn_is_peer(c) &&
-        (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
+    if (u->is_push)
+        limit_invalidation(u, c);
+    else if (unlikely(u->value->len > SMALL_OUTPUT_BYTES) && !u->sent->inquires &&
+             !conn_is_peer(c) && (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);
 }
 
@@ -388,7 +399,7 @@ static size_t read_values(struct upstream *u, struct bytes in)
         int64_t len = resp_scan(&u->scan, bytes_view(in.data + at, in.len - at));
         if ((u->lost |= len < 0)) break;
         if (u->value != NULL && len > 0) add_to_value(u, bytes_view(in.data + at, (size_t)len));
-        if (u->value != &u->push) u->silent_s = 0;
+        if (!u->is_push) u->silent_s = 0;
         at += (size_t)len;
         if (!resp_scan_is_done(&u->scan) || u->lost) break;
         end_value(u);

@@ -122,3 +122,13 @@ def test_a_full_node_refuses_messages_that_pile_up_for_a_stalled_one():
         modest.call("PUBLISH", "c", "m")
         other.signal(signal.SIGCONT)
         assert replies[-1].startswith(b"-OOM the messages")
+
+
+def test_long_invalidations_for_a_full_node_lose_their_keys():
+    with uneven(0) as (front, other):
+        tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(5)]
+        caches = [tenant.client(resp=3, timeout=10) for tenant in tenants * 60]
+        for c in caches:
+            c.call("CLIENT", "TRACKING", "ON", "BCAST")
+        together(*(functools.partial(tenant.client(other).call, "SET", "{a}" + "k" * 200_000, 1) for tenant in tenants))
+        assert any([c.read_raw().endswith(b"invalidate\r\n_\r\n") for c in caches])
