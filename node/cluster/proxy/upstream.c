@@ -18,6 +18,7 @@
 #define LEAST_WINDOW_BYTES (64u << 10)
 #define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
 #define SHORT_PUSH_BYTES 1024u
+#define SHORT_REPLY_BYTES 256u /* An error in its place would save nothing. */
 #define CUT_ERROR_BYTES 1000u
 #define SHORT_SCRIPT_BYTES 2048u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
@@ -346,7 +347,7 @@ static void cut_error(struct upstream *u)
     replace_value(u, buf_bytes(u->value));
 }
 
-/* Gives up a long reply for which the workspace or the process has no memory. Only a read may get an error
+/* Gives up a reply for which the workspace or the process has no memory. Only a read may get an error
  * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write goes
  * last, because it may hold popped elements. */
 static void limit_reply(struct upstream *u, struct conn *c)
@@ -358,7 +359,8 @@ static void limit_reply(struct upstream *u, struct conn *c)
         replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
     } else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len)) {
         replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));
-    } else if (u->is_error && !account_has_room(c->unread.tenant, 0)) {
+    } else if (u->is_error && u->value->len > SMALL_OUTPUT_BYTES &&
+               !account_has_room(c->unread.tenant, 0)) {
         cut_error(u);
     } else if (account_is_flooded(c->unread.tenant) &&
                !account_keeps_replies_of_writes(c->unread.tenant)) {
@@ -385,7 +387,7 @@ static void add_to_value(struct upstream *u, struct bytes more)
     (void)account_work_for(before);
     if (u->is_push)
         limit_invalidation(u, c);
-    else if (unlikely(u->value->len > SMALL_OUTPUT_BYTES) && !u->sent->inquires &&
+    else if (unlikely(u->value->len > SHORT_REPLY_BYTES) && !u->sent->inquires &&
              !conn_is_peer(c) && (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);
 }

@@ -3,13 +3,14 @@ import contextlib
 import functools
 import signal
 import threading
+import time
 
 import pytest
 
 from moonlib.across import keys_on
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
-from moonlib.resp import Disconnected, ReplyError
+from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.together import together
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT
@@ -132,3 +133,19 @@ def test_long_invalidations_for_a_full_node_lose_their_keys():
             c.call("CLIENT", "TRACKING", "ON", "BCAST")
         together(*(functools.partial(tenant.client(other).call, "SET", "{a}" + "k" * 200_000, 1) for tenant in tenants))
         assert any([c.read_raw().endswith(b"invalidate\r\n_\r\n") for c in caches])
+
+
+def test_small_replies_of_many_connections_do_not_pile_up():
+    with uneven(0, appendonly="yes") as (front, other):
+        tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(10)]
+        pool = [tenant.client() for tenant in tenants * 90]
+        for c in pool[:10]:
+            c.call("SET", "{a}", bytes(14_000))
+        for c in pool:
+            c.call("EXISTS", "{a}")
+        other.signal(signal.SIGSTOP)
+        for c in pool:
+            c.send(encode(("GET", "{a}")) * 30)
+        time.sleep(0.2)
+        other.signal(signal.SIGCONT)
+        time.sleep(2)
