@@ -107,10 +107,11 @@ bool shards_fit_memory(uint32_t shards)
 #define RECEIVE_BUFFERS_MAX 256u
 #define RECEIVE_BUFFERS_MIN 32u
 
-/* Every buffer becomes resident in time, so those of all shards get a sixteenth of the memory. */
+/* Every buffer becomes resident in time, and a link of the cluster can copy all of them in one iteration. So those
+ * of all shards get a sixty-fourth of the memory. */
 uint32_t receive_buffers_for_memory(void)
 {
-    uint64_t part = read_memory_bytes() / 16 / node.shards;
+    uint64_t part = read_memory_bytes() / 64 / node.shards;
     uint32_t count = RECEIVE_BUFFERS_MAX;
     while (count > RECEIVE_BUFFERS_MIN && count * RECEIVE_BUFFER_BYTES > part)
         count /= 2;
