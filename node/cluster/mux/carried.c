@@ -163,6 +163,7 @@ bool carried__is_due(const struct mux_link *l)
 
 void carried__hear(struct conn *c, struct bytes data)
 {
+    if (unlikely(c->in_bytes == 0)) mux_hooks.gets_first_input(c, data);
     mux_hooks.gets_input(c);
     c->stream.events->on_data(&c->stream, data.data, data.len);
     c->stream.backend[HEARD] += data.len;

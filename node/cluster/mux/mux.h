@@ -38,6 +38,7 @@ extern struct mux_hooks { /* node/cluster/proxy sets these functions. */
     /* For the connection at the far end: it has opened, gets input, or gets mux_unblock(). */
     void (*opened)(struct conn *c), (*gets_input)(struct conn *c);
     void (*unblock)(struct conn *c, bool by_error);
+    void (*gets_first_input)(struct conn *c, struct bytes data);
 } mux_hooks;
 
 /* Opens a channel to that member, which may be this node. It can be written at once. */

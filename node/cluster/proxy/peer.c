@@ -174,6 +174,23 @@ void peer__write_session(const struct proxy_job *j, struct upstream *u, struct b
     if (workspace_is_bound(c)) reply_bulk(&r, workspace_scope(c));
 }
 
+/* A new peer can wait long before its @SESSION runs. Its workspace pays for its input meanwhile, so that a full
+ * node can tell a neighbour's channel from those of a crowd. Only @UNWATCH and @CALLER come earlier. */
+void peer__find_payer(struct conn *c, struct bytes in)
+{
+    const struct resp_limits limits = {.multibulk_max = 8, .bulk_max = 4096, .authenticated = true};
+    struct arena *args = &c->worker->args;
+    struct arena_mark mark = arena_mark(args);
+    struct resp_request rq;
+    for (size_t i = 0, at = 0; i < 3 && at < in.len; i++, at += rq.wire_bytes) {
+        struct resp_parser parser = {.resume_at = 0};
+        if (resp_parse(&parser, &limits, args, in.data + at, in.len - at, &rq) != RESP_DONE) break;
+        if (rq.argc == 8 && bytes_is(rq.argv[0], "@SESSION"))
+            c->unread = work_memory_for(rq.argv[7]);
+    }
+    arena_rewind(args, mark);
+}
+
 static uint64_t number_at(const struct call *call, uint32_t i)
 {
     uint64_t value;
@@ -366,7 +383,8 @@ void peer__init(void)
         derive("ts.mget", "@SERIES", 2, scatter__answer)};
     static_assert(sizeof all == sizeof commands, "one place for each command");
     memcpy(commands, all, sizeof all);
-    mux_hooks = (struct mux_hooks){upstream__hear, upstream__lose, begin, note_input, unblock};
+    mux_hooks = (struct mux_hooks){upstream__hear, upstream__lose, begin,
+                                   note_input,     unblock,        peer__find_payer};
     scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 

@@ -406,6 +406,7 @@ void peer__try_unblock(struct proxy_client *p);
 void peer__forget_id(struct proxy_client *p);
 /* Writes the commands that make u's peer stand in for the job's client, unless it does already. */
 void peer__write_session(const struct proxy_job *j, struct upstream *u, struct buf *out);
+void peer__find_payer(struct conn *c, struct bytes in);
 /* Returns true if the assignment of slots to primaries is still the one that `c` requires.
  * Otherwise it replies with RESEND_ERROR. */
 bool peer__layout_held(struct call *c);

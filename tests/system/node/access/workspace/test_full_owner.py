@@ -17,7 +17,7 @@ from system.node.access.workspace.test_uneven import VALUE, uneven
 @pytest.mark.parametrize("around", [[], [("MULTI",), ("EXEC",)]], ids=["plain", "multi"])
 def test_each_write_runs_once_and_in_order_or_is_refused(around):
     with uneven(1, appendonly="yes") as (front, _):
-        tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(20)]
+        neighbour, *tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(21)]
         pools = [(tenant.client(timeout=60), pad, key) for tenant in tenants for pad, *keys in [keys_on(tenant, 1, 41)] for key in keys]
         end, counted = time.monotonic() + 6, []
 
@@ -33,7 +33,13 @@ def test_each_write_runs_once_and_in_order_or_is_refused(around):
                             assert int(line[1:]) == last
             counted.append(last)
 
-        together(*(functools.partial(count, *each) for each in pools))
+        def visit():
+            key, = keys_on(neighbour, 1)
+            while time.monotonic() < end:
+                with neighbour.client(timeout=60) as c:
+                    assert c.pipeline([("TXN", "BEGIN"), ("SET", key, bytes(5000)), ("TXN", "COMMIT")]) == [b"OK"] * 3
+
+        together(visit, *(functools.partial(count, *each) for each in pools))
         assert sum(counted) > len(pools)
 
 
