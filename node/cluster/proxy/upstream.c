@@ -73,6 +73,7 @@ void upstream__lose(struct mux_channel *ch, struct mux_loss loss)
     struct upstream *u = container_of(ch, struct upstream, channel);
     uint32_t silent_ms = loss.silent_ms == 0 && !loss.was_up ? u->silent_s * 1000 : loss.silent_ms;
     if (u->sent != NULL && u->client->waited_ms < silent_ms) u->client->waited_ms = silent_ms;
+    if (u->sent != NULL && loss.lacks_memory) u->client->waited_ms += u->silent_s * 1000;
     for (struct fragment *f = u->sent; f != NULL; f = f->next_sent) {
         f->met_silence |= loss.silent_ms != 0;
         f->met_full_node = loss.lacks_memory;
