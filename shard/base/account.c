@@ -373,6 +373,11 @@ bool account_takes_work(uint64_t tenant, size_t more)
     return !account_would_exhaust(tenant, more) && headroom_has(more + headroom_reserve() / 4);
 }
 
+bool account_may_begin_work(uint64_t tenant)
+{
+    return likely(!headroom_is_tight()) || account__of(tenant) == NULL || headroom_has(0);
+}
+
 bool account_is_overrun(uint64_t tenant)
 {
     return !is_within(tenant, 0, OVERRUN_LIMITS);

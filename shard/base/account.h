@@ -108,6 +108,9 @@ bool account_would_exhaust(uint64_t tenant, size_t more);
 /* True if one command may take `more` working memory: its workspace, if any, is not exhausted by that,
  * and the process has room. It is as costly as headroom_has(). */
 bool account_takes_work(uint64_t tenant, size_t more);
+/* A script, a query or a request across nodes takes some memory unasked, and thousands of workspaces may each have one.
+ * Returns false if the process is too full to begin another. */
+bool account_may_begin_work(uint64_t tenant);
 /* True beyond six times the limit, which only input and requests that are under way can reach. */
 bool account_is_overrun(uint64_t tenant);
 #define ERR_OVERRUN                                                                                \

@@ -160,7 +160,8 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (workspace__binding(c)->is_out_of_memory && !frees_memory(rq->spec) &&
         !steers_connection(c, rq->spec) && (!conn_is_peer(c) || rq->spec->run != NULL))
         return EXHAUSTED;
-    if (lacks_room_for_keys(c, rq)) return ERR_BUDGET;
+    if (lacks_room_for_keys(c, rq) || dispatch_lacks_room(rq->spec, c->unread.tenant))
+        return ERR_BUDGET;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
         const char *error = confine(rq, scope, &w->args);

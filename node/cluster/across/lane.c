@@ -2,10 +2,13 @@
  *
  * A request is small when it is admitted, and takes its memory later. So in a workspace with a BYTES quota
  * each runs up to its first wait before the next is judged, and that begins only while the workspace
- * has room to grow. One can always run. */
+ * has room to grow. One can always run. That is too much for a full process, where all workspaces share one lane. */
 #include "node/cluster/across/across_priv.h"
+#include "shard/base/headroom.h"
 
 #define GROWTH 3u /* The workspace must have room for so many times what it holds. */
+#define SHARED 0u /* The `tenant` of the shared lane. */
+#define SHARED_RUNNING_MIN 16u
 
 struct lane {
     struct lane *next;
@@ -24,8 +27,14 @@ static struct lane **link_to(uint64_t tenant)
     return link;
 }
 
+static bool is_process_full(void)
+{
+    return headroom_is_tight() && headroom_is_short((int64_t)headroom_left());
+}
+
 static bool has_room(const struct lane *l)
 {
+    if (l->tenant == SHARED) return l->running < SHARED_RUNNING_MIN || !is_process_full();
     return l->running == 0 ||
            !account_would_exhaust(l->tenant, GROWTH * (size_t)account_holding(l->tenant));
 }
@@ -43,10 +52,12 @@ void lane__advance(struct lane *l)
 bool lane__enter(struct attempt *a)
 {
     if (account_quota(a->memory.tenant) == 0) return true;
-    struct lane **link = link_to(a->memory.tenant);
+    uint64_t tenant =
+        *link_to(a->memory.tenant) == NULL && is_process_full() ? SHARED : a->memory.tenant;
+    struct lane **link = link_to(tenant);
     if (*link == NULL) *link = mem_zalloc(MEM_CONN, sizeof **link);
     struct lane *l = a->lane = *link;
-    l->tenant = a->memory.tenant;
+    l->tenant = tenant;
     if (l->first == NULL && has_room(l)) {
         l->running++;
         return true;

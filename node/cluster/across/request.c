@@ -276,7 +276,8 @@ static void add_call(void *attempt, const struct request *rq, uint8_t proto, con
 struct attempt *request__take(struct conn *c, const struct request *rq,
                               void (*run_fiber)(struct attempt *a))
 {
-    struct attempt *a = attempt__new(c, run_fiber);
+    struct attempt *a =
+        account_may_begin_work(c->unread.tenant) ? attempt__new(c, run_fiber) : NULL;
     if (a != NULL && across__conn(c)->left_ticks != 0) a->began_ticks = across__conn(c)->left_ticks;
     across__conn(c)->left_ticks = 0;
     if (a == NULL) {

@@ -1,6 +1,7 @@
 /* Runs a worker's batch, and decides where each request runs: on this shard, on the one shard
  * that owns its keys, or on several. The command's spread (enum cmd_spread) selects the way. */
 #include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/ask_held.h"
 
 #include <stdio.h>
 
@@ -483,6 +484,12 @@ static uint64_t tenant_of(struct worker *w, const struct request *rq)
     return tenant;
 }
 
+bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant)
+{
+    return (spec->spread == SPREAD_SCRIPT || spec->spread == SPREAD_JOB || ask_is_query(spec)) &&
+           !(spec->flags & CMD_SHRINKS) && !account_may_begin_work(tenant);
+}
+
 __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
 {
     assert_slow(q->from != w->index && w->part_reply.len == 0);
@@ -495,6 +502,9 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
         !((q->rq.spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant))) {
         w->shard.commit_lsn = 0;
         reply_error(&reply, ERR_OVERRUN);
+    } else if (unlikely(tenant != 0) && dispatch_lacks_room(q->rq.spec, tenant)) {
+        w->shard.commit_lsn = 0;
+        reply_error(&reply, ERR_BUDGET);
     } else if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
         script__run_peer(w, &q->rq, message__ticket(q), &reply);
     } else {

@@ -1,6 +1,7 @@
 """Pools on an empty node write to a node that is nearly full, which has to drop some of their requests."""
 import contextlib
 import functools
+import signal
 import time
 
 import pytest
@@ -8,7 +9,7 @@ import pytest
 from moonlib.across import keys_on
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
-from moonlib.together import together
+from moonlib.together import let_pass, together
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_uneven import VALUE, uneven
 
@@ -53,6 +54,29 @@ def test_a_long_script_is_not_copied_for_each_connection_of_a_pool(full):
         for c in pool:
             c.send(encode(("EVALSHA", sha, 1, key)))
         assert {c.read_raw() for c in pool} == {b":%d\r\n" % (i + 1) for i in range(300)}
+
+
+ONE_EACH = {
+    "across nodes": lambda near, far: ("EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", 2, near, far),
+    "long reply": lambda near, _: ("EVAL", "redis.call('INCR', KEYS[1]) return ('x'):rep(240000)", 1, near),
+    "slow query": lambda near, _: ("GRAPH.QUERY", near, "UNWIND range(1, 3000) AS a UNWIND range(1, 300) AS b RETURN count(*)"),
+}
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("kind", ONE_EACH)
+def test_one_small_request_of_each_of_many_workspaces_fits(kind):
+    with uneven(0) as (front, owner), contextlib.ExitStack() as ending:
+        crowd = []
+        for _ in range(1500):
+            tenant = Workspace(front, "SPREAD", "BYTES", "8kb")
+            crowd.append((ending.enter_context(tenant.client()), encode(ONE_EACH[kind](*keys_on(tenant, 0), *keys_on(tenant, 1)))))
+            tenant.admin.close()
+        owner.signal(signal.SIGSTOP)
+        ending.callback(owner.signal, signal.SIGCONT)
+        for client, request in crowd:
+            client.send(request * 2)
+        let_pass(1, "the requests begin, and nobody reads their replies")
 
 
 def test_a_transaction_that_has_failed_holds_no_memory():

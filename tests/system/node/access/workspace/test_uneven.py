@@ -71,7 +71,7 @@ def test_a_forwarded_script_fails_if_a_full_node_cannot_hold_its_message():
     with uneven(0) as (front, _):
         tenant = Workspace(front, "SPREAD", "BYTES", "60mb")
         c, [key] = tenant.client(), keys_on(tenant, 1)
-        c.call("SETRANGE", key, 10 << 20, "x")
+        c.call("SETRANGE", key, 14 << 20, "x")
         assert c.call_raw("EVAL", "redis.call('PUBLISH', 'c', redis.call('GET', KEYS[1]))", 1, key).startswith(b"-IOERR")
 
 
