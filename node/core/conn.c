@@ -451,7 +451,7 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
     if (bytes <= TINY_BYTES || conn__keeps_peer_input(c)) return true;
     if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
         return false;
-    if (!account_is_overrun(c->unread.tenant) ||
+    if (conn__affords_input(c, bytes) ||
         (conn_streams_writes(c) && account_ask_to_drain(c->unread.tenant)))
         return true;
     if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
@@ -557,7 +557,10 @@ void conn__hear(struct conn *c, struct bytes text)
 
 void conn__recall(struct conn *c)
 {
-    const struct bytes error = BYTES_LIT("-UNBLOCKED the connection closes\r\n");
+    const struct bytes error =
+        conn_is_peer(c)
+            ? BYTES_LIT("-UNBLOCKED the node of the key needs its memory. Retry later\r\n")
+            : BYTES_LIT("-UNBLOCKED the connection closes\r\n");
     if ((c->flags & CONN_DISMISSED) && !block_is_under_way(c)) (void)block_let_go(c, error);
     if (!conn_traits(c).blocks_elsewhere) return;
     FOR_MODULES(p, conn_unblock)

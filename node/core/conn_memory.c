@@ -194,6 +194,14 @@ size_t conn__charge_socket(struct conn *c)
     return input;
 }
 
+/* In a full process the new bytes count too, because thousands of workspaces may each bring some. */
+bool conn__affords_input(const struct conn *c, size_t bytes)
+{
+    return !account_is_overrun(c->unread.tenant) &&
+           (headroom_lately() > 0 || bytes <= c->in.cap ||
+            !account_would_exhaust(c->unread.tenant, bytes - c->in.cap));
+}
+
 /* Credit bounds the input of one peer, but not that of hundreds, nor of a node of 0.2. */
 bool conn__keeps_peer_input(const struct conn *c)
 {

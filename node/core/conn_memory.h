@@ -32,6 +32,8 @@ size_t conn__charge_socket(struct conn *c);
 /* Nobody pays for a client that has not logged in, or whose first request may yet enter a workspace. Closes it and
  * returns false if memory is short. */
 bool conn__keeps_anonymous_input(struct conn *c);
+/* True if c's workspace can pay for c keeping `bytes` of input. */
+bool conn__affords_input(const struct conn *c, size_t bytes);
 /* True if c is a peer that may keep its input whatever its workspace holds. */
 bool conn__keeps_peer_input(const struct conn *c);
 

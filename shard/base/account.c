@@ -36,10 +36,11 @@ static struct account {
     /* The most that it has held, and the most of that which it has given back. */
     _Atomic int64_t peak, returned;
     atomic_bool is_heavy;             /* It holds more than the least grant. */
+    atomic_bool is_busy;              /* It holds more than the last grant. */
     _Atomic uint32_t marked_s[MARKS]; /* How much longer each mark lasts. */
     _Atomic uint32_t draining_s;      /* How much longer it is part of draining_count. */
 } accounts[ACCOUNTS];
-static _Atomic int32_t heavy_count, draining_count;
+static _Atomic int32_t heavy_count, busy_count, draining_count;
 static _Atomic int64_t all_names_bytes;
 static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
@@ -109,6 +110,8 @@ void account__charge(struct account *a, int64_t bytes)
     if (peak - now > a->returned) a->returned = peak - now;
     for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)
         heavy_count += is_heavy - atomic_exchange(&a->is_heavy, is_heavy);
+    for (bool is_busy; (is_busy = a->bytes > LAST_FREE_BYTES) != a->is_busy;)
+        busy_count += is_busy - atomic_exchange(&a->is_busy, is_busy);
 }
 
 void account__count_names(struct account *a, int64_t bytes)
@@ -208,13 +211,15 @@ static uint64_t least_grant(void)
 {
     bool is_ending =
         unlikely(headroom_lately() < 0) && headroom_lately() < -(int64_t)headroom_reserve() / 8;
-    return is_ending ? LAST_FREE_BYTES : LEAST_FREE_BYTES;
+    uint64_t part = is_ending ? 0 : headroom_gap() / (uint64_t)max_i64(busy_count, 1);
+    return min_u64(max_u64(part, LAST_FREE_BYTES), LEAST_FREE_BYTES);
 }
 
 static uint64_t equal_grant(void)
 {
     if (likely(!headroom_is_tight())) return FREE_BYTES;
     int32_t heavy = heavy_count;
+    if (least_grant() < LEAST_FREE_BYTES && busy_count > heavy) heavy = busy_count;
     uint64_t part = headroom_gap() / 2 / (uint64_t)(heavy > 1 ? heavy : 1);
     return part > FREE_BYTES ? FREE_BYTES : max_u64(part, least_grant());
 }
@@ -291,7 +296,7 @@ static bool ask_to_drain(uint64_t tenant, int64_t bytes)
     if (a != NULL && atomic_exchange(&a->draining_s, DRAINING_S) == 0) draining_count++;
     uint64_t most = min_u64(account_limit(tenant), memory_budget.process_bytes / WRITERS_PARTS);
     return a != NULL && !has_mark(a, MARK_CLOSED) && !has_mark(a, MARK_HOARDED) &&
-           headroom_gap() > headroom_reserve() / 8 &&
+           headroom_gap() > headroom_reserve() / 8 + (uint64_t)draining_count * LAST_FREE_BYTES &&
            (uint64_t)bytes <= min_u64(most, part_of_gap(draining_count));
 }
 
