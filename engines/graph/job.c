@@ -14,6 +14,7 @@
 #include "engines/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/base/clock.h"
+#include "shard/cmd/store.h"
 #include "shard/exec/images.h"
 
 #define FIRST_SLICE_US 250u
@@ -274,7 +275,7 @@ static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
      * size of the WAL effect. */
     if (bytes > 8 * effect) bytes = 8 * effect;
     if (deletes || !(x->access & ACCESS_SCOPED)) return true;
-    if (bytes >= WORK_STEP_BYTES)
+    if (bytes >= store_unchecked_bytes())
         return workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
     return exec_deferred(x) == NULL ||
            workspace_takes_late(x->shard, scope_of(key), j->is_new, x->reply);

@@ -6,6 +6,7 @@
 #include "shard/types/cold.h"
 
 #define UNCHECKED_BYTES (256u << 10)
+#define UNCHECKED_BYTES_MIN (4u << 10)
 #define SLACK_BYTES (1u << 20)
 
 bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
@@ -19,10 +20,17 @@ static bool has_room(struct exec *x, uint64_t bytes, struct bytes key,
     return growth <= 0 || store_has_room == NULL || store_has_room(x->shard, scope_of(key), growth);
 }
 
+/* Hundreds of workspaces can each exceed their quota once, until that has used up what maxmemory leaves out. */
+uint64_t store_unchecked_bytes(void)
+{
+    int64_t max = (int64_t)memory_budget.maxmemory;
+    return max > 0 && memory_budget.keys_excess > max / 16 ? UNCHECKED_BYTES_MIN : UNCHECKED_BYTES;
+}
+
 bool store_fits_quota(struct exec *x, uint64_t bytes, struct bytes key,
                       const struct db_key *replaced)
 {
-    if (likely(bytes <= UNCHECKED_BYTES || !(x->access & ACCESS_SCOPED))) return true;
+    if (likely(!(x->access & ACCESS_SCOPED) || bytes <= store_unchecked_bytes())) return true;
     uint64_t quota = account_quota(work_memory_for(key).tenant);
     if (quota == 0) return true;
     bool is_alone = bytes > quota + SLACK_BYTES;

@@ -23,5 +23,7 @@ MUST_CHECK bool store_fits_value(struct exec *x, const struct record *r, const s
 extern bool (*store_takes_value)(struct exec *x, const struct record *r, const struct db_key *key);
 /* Returns true if a workspace may exceed its quota by taking `bytes` more. The node sets it. */
 extern bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
+/* Returns the size up to which a computed result may exceed its workspace's quota unasked. */
+uint64_t store_unchecked_bytes(void);
 
 #endif
