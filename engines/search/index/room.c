@@ -2,6 +2,7 @@
 
 #include <unistd.h>
 
+#include "engines/search/index/views.h"
 #include "engines/search/loading.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
@@ -30,6 +31,7 @@
 /* An index that reads less than this part of what another reads is not to blame. */
 #define LIGHT_PART 16u
 #define MODEST_PARTS 4
+#define SHED_AT_ONCE 256u
 #define YIELD_MS_MAX 2000u
 
 static bool fits_workspace(const struct index *ix, int64_t more)
@@ -412,6 +414,30 @@ void room_for_keys(struct engine_state *e, size_t bytes)
             yield_held(other, room);
         else
             ask_to_yield(e, other, room);
+    }
+}
+
+static bool has_claimed_memory(const struct index *ix)
+{
+    const struct workspace *ws = workspace_find(engine_shard(ix->host), ix->def->scope);
+    return ws != NULL && ix->docs.end > 0 && ws->totals->bytes / 5 > ws->totals->quota / 4 &&
+           !fits_workspace(ix, 0);
+}
+
+void search_shed_excess(const struct shard *s)
+{
+    struct engine_state *e = engine_state_on(s, &search_engine);
+    int64_t max = (int64_t)memory_budget.maxmemory,
+            owed = memory_budget.excess - max / (headroom_is_tight() ? 16 : 8);
+    if (e == NULL || max == 0) return;
+    uint32_t count = 0;
+    for (struct index **link = &e->indexes; *link != NULL && owed > 0 && count < SHED_AT_ONCE;
+         link = &(*link)->next) {
+        if (room_is_suspended(*link) || !has_claimed_memory(*link)) continue;
+        owed -= (int64_t)(*link)->counted_bytes;
+        count++;
+        (*link)->suspension.cause = OVER_QUOTA;
+        suspend(*link);
     }
 }
 

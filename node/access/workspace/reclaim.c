@@ -382,6 +382,7 @@ static void cron(struct worker *w, int64_t now_ms)
     (void)now_ms;
     for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++)
         note_second(ws->totals);
+    if (!node_loading()) search_shed_excess(&w->shard);
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
     if (r->unlogged > 0)
         log_warning("net",

@@ -62,6 +62,25 @@ def test_a_copy_above_the_quota_costs_a_later_neighbour_nothing(policy):
         assert neighbour.call("DBSIZE") == 3520
 
 
+SMALL_EXCESS = {
+    "document": [("JSON.SET", "j", "$", str([0] * 200)), ("JSON.SET", "j", "$[*]", f'"{"x" * 1000}"')],
+    "graph": [("GRAPH.QUERY", "g", "UNWIND range(1, 2000) AS i CREATE (:N {i: i})")],
+    "index": [("FT.CREATE", "i", "SCHEMA", "t", "TEXT", "g", "TAG"), *[("HSET", i, "t", f"hello w{i}", "g", i) for i in range(8)]],
+}
+
+
+@pytest.mark.parametrize("kind", SMALL_EXCESS)
+def test_the_small_excess_of_many_workspaces_leaves_a_neighbour_its_quota(kind):
+    with start_process(shards=2, args=["--maxmemory", "64mb"]) as node:
+        neighbour = Workspace(node, "BYTES", "1mb" if kind == "index" else "51mb")  # Only indexes can give memory back.
+        for _ in range(300):
+            with Workspace(node, "SPREAD", "BYTES", "32kb").client() as c:
+                c.pipeline_raw(SMALL_EXCESS[kind])
+        neighbour.quota("BYTES", "51mb")
+        c = neighbour.client()
+        until(lambda: {c.call_raw("SET", key, bytes(258_000)) for key in range(196)} == {b"+OK\r\n"}, pause=0.2)
+
+
 @pytest.mark.parametrize(("field", "value"), [(["NUMERIC"], 1), (["TAG", "SORTABLE"], "t" * 4200)], ids=["number", "tag"])
 def test_indexes_count_what_is_allocated(field, value):
     with start_process(shards=1) as node:
