@@ -138,7 +138,8 @@ static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
 /* A transaction keeps memory for each of its commands. */
 static bool lacks_room_to_begin(const struct conn *c, const struct cmd_spec *spec)
 {
-    if ((c->flags & (CONN_MULTI | CONN_TXN)) && spec->run != NULL)
+    if ((c->flags & (CONN_MULTI | CONN_TXN)) &&
+        (spec->run != NULL || (spec->traits & TRAIT_RUNS_MULTI)))
         return !account_may_begin_work(c->unread.tenant);
     return dispatch_lacks_room(spec, c->unread.tenant);
 }

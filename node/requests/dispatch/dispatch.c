@@ -13,6 +13,7 @@
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "shard/base/account.h"
+#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
 
@@ -490,6 +491,30 @@ bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant)
            !(spec->flags & CMD_SHRINKS) && !account_may_begin_work(tenant);
 }
 
+#define MAILED_FREE_BYTES 4096u
+
+/* Short replies are charged only when they have left the mailbox. These are the latest of one workspace. */
+static _Thread_local struct {
+    uint64_t tenant, batch_id;
+    size_t bytes;
+} mailed;
+
+static bool has_mailed_too_much(const struct worker *w, uint64_t tenant)
+{
+    if (mailed.tenant != tenant || mailed.batch_id != w->batch_id) mailed.bytes = 0;
+    mailed.tenant = tenant;
+    mailed.batch_id = w->batch_id;
+    return mailed.bytes > MAILED_FREE_BYTES && headroom_is_short(headroom_lately()) &&
+           account_would_exhaust(tenant, mailed.bytes);
+}
+
+static bool is_overrun(const struct worker *w, const struct cmd_spec *spec, uint64_t tenant)
+{
+    return has_mailed_too_much(w, tenant) ||
+           (account_is_overrun(tenant) &&
+            !((spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant)));
+}
+
 __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
 {
     assert_slow(q->from != w->index && w->part_reply.len == 0);
@@ -498,8 +523,7 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     worker_runs_for(w, asker_of(q));
     uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED) ? tenant_of(w, &q->rq) : 0,
              before = account_work_for(tenant);
-    if (unlikely(tenant != 0) && account_is_overrun(tenant) &&
-        !((q->rq.spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant))) {
+    if (unlikely(tenant != 0) && is_overrun(w, q->rq.spec, tenant)) {
         w->shard.commit_lsn = 0;
         reply_error(&reply, ERR_OVERRUN);
     } else if (unlikely(tenant != 0) && dispatch_lacks_room(q->rq.spec, tenant)) {
@@ -511,6 +535,7 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
         shard_run(&w->shard, &q->rq, &reply);
         receipt_issue(message__ticket(q), shard_bit(w->index), reply.out, 0);
     }
+    if (unlikely(tenant != 0)) mailed.bytes += w->part_reply.len;
     worker_runs_for_nobody(w);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
