@@ -3,7 +3,6 @@ import contextlib
 import functools
 import signal
 import threading
-import time
 
 import pytest
 
@@ -11,7 +10,7 @@ from moonlib.across import keys_on
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, ReplyError, encode
-from moonlib.together import together
+from moonlib.together import let_pass, together
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT
 
@@ -146,6 +145,6 @@ def test_small_replies_of_many_connections_do_not_pile_up():
         other.signal(signal.SIGSTOP)
         for c in pool:
             c.send(encode(("GET", "{a}")) * 30)
-        time.sleep(0.2)
+        let_pass(0.2, "the requests reach the stalled node")
         other.signal(signal.SIGCONT)
-        time.sleep(2)
+        let_pass(2, "the replies arrive, and nobody reads them")
