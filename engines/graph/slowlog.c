@@ -7,6 +7,7 @@
 #define ENTRIES 10u
 #define SLOW_NS 10000000u
 #define TEXT_BYTES 2048u
+#define PROCESS_PARTS 64u
 
 struct entry {
     int64_t time_s;
@@ -18,8 +19,11 @@ struct entry {
 struct gslowlog {
     struct pin pin; /* The log is no part of the value, so it counts as working memory. */
     uint32_t count;
+    bool has_quota;
     struct entry entries[ENTRIES];
 };
+
+static _Atomic uint64_t logs_with_quota;
 
 /* Returns the slow log entry to use: that of the same statement, an empty one, or else the
  * fastest. */
@@ -33,11 +37,16 @@ static struct entry *entry_for(struct gslowlog *log, struct bytes text)
     return log->count < ENTRIES ? &log->entries[log->count++] : fastest;
 }
 
-/* Returns false if the workspace has no memory to spare. */
+/* Returns false if the workspace has no memory to spare. Logs cannot be taken back, so those of all
+ * workspaces with a quota share a fixed part of the process. */
 static bool open_log(struct graph_value *v, uint64_t tenant)
 {
-    if (!account_has_spare(tenant)) return false;
+    bool has_quota = account_quota(tenant) != 0;
+    uint64_t most = memory_budget.process_bytes / PROCESS_PARTS / sizeof *v->slowlog;
+    if (!account_has_spare(tenant) || (has_quota && logs_with_quota >= most)) return false;
     v->slowlog = mem_zalloc(MEM_ENGINE, sizeof *v->slowlog);
+    v->slowlog->has_quota = has_quota;
+    logs_with_quota += has_quota;
     pin_add(&v->slowlog->pin, tenant, sizeof *v->slowlog);
     return true;
 }
@@ -60,6 +69,7 @@ void gslowlog_note(struct graph_value *v, const struct exec *x, uint64_t took_ns
 void gslowlog_reset(struct graph_value *v)
 {
     if (v->slowlog == NULL) return;
+    logs_with_quota -= v->slowlog->has_quota;
     pin_release(&v->slowlog->pin);
     mem_free(MEM_ENGINE, v->slowlog, sizeof *v->slowlog);
     v->slowlog = NULL;
