@@ -35,8 +35,8 @@ static struct account {
     _Atomic int64_t used_then, room, others;
     /* The most that it has held, and the most of that which it has given back. */
     _Atomic int64_t peak, returned;
-    atomic_bool is_heavy;             /* It holds more than the least grant. */
-    atomic_bool is_busy;              /* It holds more than the last grant. */
+    atomic_bool is_heavy;             /* It holds more than LEAST_FREE_BYTES. */
+    atomic_bool is_busy;              /* It holds more than LAST_FREE_BYTES. */
     _Atomic uint32_t marked_s[MARKS]; /* How much longer each mark lasts. */
     _Atomic uint32_t draining_s;      /* How much longer it is part of draining_count. */
 } accounts[ACCOUNTS];
@@ -289,7 +289,7 @@ void account_age_mark(uint64_t tenant)
     if (a != NULL && a->draining_s > 0 && --a->draining_s == 0) draining_count--;
 }
 
-/* Whoever asks counts among those that share the gap, for DRAINING_S. */
+/* Also adds the workspace to draining_count, for the next DRAINING_S seconds. */
 static bool ask_to_drain(uint64_t tenant, int64_t bytes)
 {
     struct account *a = account__of(tenant);

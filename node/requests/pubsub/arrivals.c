@@ -30,7 +30,7 @@ enum arrival_kind {
 };
 struct arrival {
     struct inbox_link link;
-    size_t bytes; /* Of this block. */
+    size_t bytes; /* The size of this allocation. */
     uint64_t tenant;
     enum arrival_kind kind;
     struct record_head head;

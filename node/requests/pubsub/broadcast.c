@@ -34,7 +34,7 @@ static struct {
     pthread_mutex_t lock;
     struct loop *loop;    /* The control thread's event loop, or NULL while it is closed. */
     struct buf batch[2];  /* The messages for all nodes, and the later ones for this group only. */
-    _Atomic size_t bytes; /* Of both. It is read without the lock. */
+    _Atomic size_t bytes; /* The length of both batches. It is read without the lock. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
