@@ -25,6 +25,7 @@
 #define DRAINING_S 2u
 #define GAP_PARTS_MAX 16
 #define WRITERS_PARTS 16
+#define CROWD 64 /* So many busy workspaces can fill a process with their least grants. */
 #define STEP_BYTES (256 << 10)
 
 static struct account {
@@ -42,6 +43,7 @@ static struct account {
 } accounts[ACCOUNTS];
 static _Atomic int32_t heavy_count, busy_count, draining_count;
 static _Atomic int64_t all_names_bytes;
+static _Atomic uint64_t all_weights;
 static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
@@ -75,12 +77,17 @@ static struct account *open_account(uint64_t tenant)
     return NULL;
 }
 
+static uint64_t weight_of(uint64_t quota)
+{
+    return min_u64(quota, FREE_BYTES);
+}
+
 void account_set_quota(uint64_t tenant, uint64_t bytes)
 {
     pthread_mutex_lock(&opening);
     struct account *a = find(tenant);
     if (a == NULL && bytes != 0) a = open_account(tenant);
-    if (a != NULL) a->quota = bytes;
+    if (a != NULL) all_weights += weight_of(bytes) - weight_of(atomic_exchange(&a->quota, bytes));
     pthread_mutex_unlock(&opening);
 }
 
@@ -206,12 +213,21 @@ static void keep_headroom_current(void)
     (void)headroom_left();
 }
 
+static bool is_ending(void)
+{
+    return unlikely(headroom_lately() < 0) && headroom_lately() < -(int64_t)headroom_reserve() / 8;
+}
+
+static uint64_t own_part(const struct account *a)
+{
+    uint64_t weight = weight_of(a->quota), all = max_u64(all_weights, 1);
+    return weight * min_u64(headroom_gap() / 2, all) / all;
+}
+
 /* Enough workspaces can fill the process even with the least grant. */
 static uint64_t least_grant(void)
 {
-    bool is_ending =
-        unlikely(headroom_lately() < 0) && headroom_lately() < -(int64_t)headroom_reserve() / 8;
-    uint64_t part = is_ending ? 0 : headroom_gap() / (uint64_t)max_i64(busy_count, 1);
+    uint64_t part = is_ending() ? 0 : headroom_gap() / (uint64_t)max_i64(busy_count, 1);
     return min_u64(max_u64(part, LAST_FREE_BYTES), LEAST_FREE_BYTES);
 }
 
@@ -242,6 +258,7 @@ static uint64_t grant_of(const struct account *a)
 {
     uint64_t grant = equal_grant(), again = (uint64_t)a->returned;
     if (has_mark(a, MARK_HOARDED)) return max_u64(grant / HOARDER_PARTS, least_grant());
+    if (unlikely(grant < FREE_BYTES)) grant = max_u64(grant, own_part(a));
     if (again <= grant || has_mark(a, MARK_CLOSED) || headroom_gap() < headroom_reserve() / 4)
         return grant;
     return max_u64(grant, min_u64(min_u64(again, FREE_BYTES), part_of_gap(heavy_count)));
@@ -273,6 +290,12 @@ uint64_t account_grant(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);
     return a != NULL ? grant_of(a) : equal_grant();
+}
+
+uint64_t account_own_part(uint64_t tenant)
+{
+    const struct account *a = account__of(tenant);
+    return a != NULL ? own_part(a) : 0;
 }
 
 void account_mark(uint64_t tenant, enum account_mark mark)
@@ -333,8 +356,9 @@ int64_t account_holding(uint64_t tenant)
 bool account_crowds_others(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);
-    uint64_t grant = equal_grant();
-    return a != NULL && grant < FREE_BYTES && heavy_count > 1 &&
+    if (a == NULL) return false;
+    uint64_t grant = max_u64(equal_grant(), own_part(a));
+    return grant < FREE_BYTES && heavy_count > 1 &&
            (a->bytes > (int64_t)grant / 2 || budget__held_by(tenant) > (int64_t)grant / 2);
 }
 
@@ -378,9 +402,27 @@ bool account_takes_work(uint64_t tenant, size_t more)
     return !account_would_exhaust(tenant, more) && headroom_has(more + headroom_reserve() / 4);
 }
 
+static bool fits_own_part(uint64_t tenant, uint64_t more)
+{
+    const struct account *a = account__of(tenant);
+    return a == NULL || (uint64_t)account_holding(tenant) + more <= 2 * own_part(a);
+}
+
 bool account_may_begin_work(uint64_t tenant)
 {
-    return likely(!headroom_is_tight()) || account__of(tenant) == NULL || headroom_has(0);
+    return likely(!headroom_is_tight()) || fits_own_part(tenant, LEAST_FREE_BYTES) ||
+           headroom_left() > 0;
+}
+
+bool account_is_in_crowd(uint64_t tenant)
+{
+    return busy_count >= CROWD && headroom_is_short(headroom_lately()) &&
+           account_holding(tenant) > LAST_FREE_BYTES && !fits_own_part(tenant, 0);
+}
+
+bool account_is_crowded_out(uint64_t tenant)
+{
+    return is_ending() && busy_count >= CROWD && !fits_own_part(tenant, 2 * LAST_FREE_BYTES);
 }
 
 bool account_is_overrun(uint64_t tenant)

@@ -73,6 +73,11 @@ extern _Atomic int64_t account_promised_bytes;
 /* Returns what a workspace gets however little room it has: 2 MiB, or less if those that hold memory
  * must share half of headroom_gap(). */
 uint64_t account_grant(uint64_t tenant);
+/* Half of the gap is set aside in proportion to the quotas, whoever is busy, so that a crowd of small workspaces
+ * cannot take the part of a larger one. This returns that part. It is at most the quota, and 2 MiB. */
+uint64_t account_own_part(uint64_t tenant);
+/* True if many workspaces have left the process short of memory, and this one holds over twice that part. */
+bool account_is_in_crowd(uint64_t tenant);
 /* In a tight process, a marked workspace gets less for a while, or it would take again what it has just lost. */
 enum account_mark {
     MARK_CLOSED,  /* It lost a connection at its limit, and gets no more than an equal grant. */
@@ -109,8 +114,10 @@ bool account_would_exhaust(uint64_t tenant, size_t more);
  * and the process has room. It is as costly as headroom_has(). */
 bool account_takes_work(uint64_t tenant, size_t more);
 /* A script, a query or a request across nodes takes some memory unasked, and thousands of workspaces may each have one.
- * Returns false if the process is too full to begin another. */
+ * Returns false if the process is too full to begin another, beyond the part that the quota sets aside. */
 bool account_may_begin_work(uint64_t tenant);
+/* True if so many workspaces have filled the process that even a short reply is too much, beyond that part. */
+bool account_is_crowded_out(uint64_t tenant);
 /* True beyond six times the limit, which only input and requests that are under way can reach. */
 bool account_is_overrun(uint64_t tenant);
 #define ERR_OVERRUN                                                                                \

@@ -135,15 +135,6 @@ static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
     return !headroom_has(bytes + headroom_reserve() / 2);
 }
 
-/* A transaction keeps memory for each of its commands. */
-static bool lacks_room_to_begin(const struct conn *c, const struct cmd_spec *spec)
-{
-    if ((c->flags & (CONN_MULTI | CONN_TXN)) &&
-        (spec->run != NULL || (spec->traits & TRAIT_RUNS_MULTI)))
-        return !account_may_begin_work(c->unread.tenant);
-    return dispatch_lacks_room(spec, c->unread.tenant);
-}
-
 /* Rewrites the request of a connection in a workspace, in the batch's memory, or stalls c. Returns
  * NULL, or the error text. */
 static const char *rewrite(struct conn *c, struct request *rq)
@@ -164,12 +155,14 @@ static const char *rewrite(struct conn *c, struct request *rq)
     workspace__binding(c)->stores =
         (rq->spec->flags & (CMD_DENYOOM | CMD_BLOCKING)) == CMD_DENYOOM &&
         !(c->flags & (CONN_MULTI | CONN_TXN));
+    workspace__binding(c)->spec = rq->spec;
+    workspace__binding(c)->lacks_room = false;
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
     /* A peer's other commands without data are never refused either. */
     if (workspace__binding(c)->is_out_of_memory && !frees_memory(rq->spec) &&
         !steers_connection(c, rq->spec) && (!conn_is_peer(c) || rq->spec->run != NULL))
         return EXHAUSTED;
-    if (lacks_room_for_keys(c, rq) || lacks_room_to_begin(c, rq->spec)) return ERR_BUDGET;
+    if (lacks_room_for_keys(c, rq) || workspace__binding(c)->lacks_room) return ERR_BUDGET;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
         const char *error = confine(rq, scope, &w->args);

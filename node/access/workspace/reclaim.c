@@ -44,9 +44,14 @@ static bool is_needed_from(const struct workspace_totals *t)
            workspace_endangers_others(t);
 }
 
+static int64_t own_part_of(const struct workspace_totals *t)
+{
+    return (int64_t)account_own_part(t->tenant);
+}
+
 bool workspace__may_add_seat(const struct workspace_totals *t)
 {
-    return t->connections_bytes <= seats_max;
+    return t->connections_bytes <= max_i64(seats_max, own_part_of(t) / 2);
 }
 
 /* The input of one pipeline is no hoard, however long the node keeps it waiting. */
@@ -61,6 +66,7 @@ static int64_t holding_of(const struct workspace_totals *t)
 static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
 {
     if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
+    if (account_is_in_crowd(t->tenant)) return bytes;
     int64_t grant = (int64_t)account_grant(t->tenant);
     bool is_granted =
         bytes <= grant || (!headroom_is_short(headroom_lately()) &&
@@ -158,7 +164,7 @@ static int64_t go_on_reclaiming(struct worker *w, struct workspace_totals *t, bo
 static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *v)
 {
     struct holding *h = &t->holding;
-    int64_t seats = t->connections_bytes - v->level;
+    int64_t seats = t->connections_bytes - max_i64(v->level, own_part_of(t));
     bool is_over = (seats > 0 || beyond_grant(t, holding_of(t)) > v->level) && is_needed_from(t);
     int64_t work = is_over ? beyond_grant(t, lasting_work(t)) : 0;
     bool is_due = work > v->level;
@@ -170,7 +176,7 @@ static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *
         h->since_ms = 0;
     else if (h->since_ms == 0)
         h->since_ms = v->now_ms;
-    h->is_overdue = is_over || h->is_reclaimed;
+    h->is_overdue = is_over || h->is_reclaimed || account_is_in_crowd(t->tenant);
     return h->is_overdue;
 }
 
@@ -335,10 +341,11 @@ static void collect(struct worker *w, struct reclaim *r)
 static void close_if_in_crowd(struct conn *c, void *reclaim)
 {
     if (!workspace_is_bound(c) || conn_is_peer(c) || !is_idle(c) ||
-        workspace__binding(c)->waits_for_turn || !account_crowds_others(c->unread.tenant) ||
-        held_by(c) <= SMALL_OUTPUT_BYTES || only_writes(c))
+        workspace__binding(c)->waits_for_turn || only_writes(c))
         return;
-    close_hoarder(reclaim, c);
+    if ((held_by(c) > SMALL_OUTPUT_BYTES && account_crowds_others(c->unread.tenant)) ||
+        ((c->flags & CONN_SENDING) && account_is_in_crowd(c->unread.tenant)))
+        close_hoarder(reclaim, c);
 }
 
 /* ---- Hooks that the worker calls (node/core/module.h) */

@@ -29,6 +29,7 @@
 /* Requests wait this long for the workspace's other clients to read their replies. Idle buffers are
  * freed within that time too. */
 #define MEMORY_WAIT_NS (3000 * MS_NS)
+#define SHORT_INPUT_BYTES 512u
 #define ITERATION_COMMANDS 96u
 #define TURN_NS 30000u
 /* Limits the pending input of the connections that one loop iteration resumes. */
@@ -246,23 +247,37 @@ static bool lacks_memory(const struct conn *c)
     return account_is_exhausted_beside_input(c->unread.tenant, waits ? 0 : input_bytes_of(c));
 }
 
+/* A transaction keeps memory for each of its commands. */
+static bool lacks_room_to_begin(const struct conn *c)
+{
+    const struct cmd_spec *spec = workspace__binding(c)->spec;
+    if (spec == NULL) return false;
+    if ((c->flags & (CONN_MULTI | CONN_TXN)) &&
+        (spec->run != NULL || (spec->traits & TRAIT_RUNS_MULTI)))
+        return !account_may_begin_work(c->unread.tenant);
+    return dispatch_lacks_room(spec, c->unread.tenant);
+}
+
 static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
 {
     struct binding *b = workspace__binding(c);
-    bool lacks = lacks_memory(c);
+    b->lacks_room = lacks_room_to_begin(c);
+    bool is_exhausted = lacks_memory(c), lacks = is_exhausted || b->lacks_room;
     /* A transaction holds memory while it waits, so all its commands share one wait. */
     if (!lacks && !(c->flags & CONN_MULTI)) b->exhausted_ns = 0;
     if (unlikely(lacks) && b->exhausted_ns == 0) b->exhausted_ns = now_ns;
     b->is_out_of_memory =
-        unlikely(lacks) && !(b->stores && account_ask_to_begin_write(c->unread.tenant));
-    return b->is_out_of_memory && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
+        unlikely(is_exhausted) && !(b->stores && account_ask_to_begin_write(c->unread.tenant));
+    /* A long pipeline would keep more memory by waiting than the process has for it. */
+    bool waits = b->is_out_of_memory || (b->lacks_room && conn_input(c).len <= SHORT_INPUT_BYTES);
+    return waits && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
 }
 
 /* Only a request that has found room ends the wait. Its own admission may be what takes that room,
  * and then it would begin to wait again for ever. */
 static bool waits_on_for_memory(const struct conn *c, uint64_t now_ns)
 {
-    return lacks_memory(c) && waits_for_memory(c, now_ns);
+    return (lacks_memory(c) || lacks_room_to_begin(c)) && waits_for_memory(c, now_ns);
 }
 
 /* A write is not refused for memory that is being taken back from other workspaces. */

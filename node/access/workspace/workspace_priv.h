@@ -17,10 +17,12 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t pass;    /* The loop iteration of the connection's last request. */
     uint64_t pass_ns; /* The time of that iteration. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
-    uint64_t exhausted_ns; /* Since when its requests have found the account exhausted, or 0. */
-    uint64_t crowded_ns;   /* Since when its writes have waited for other workspaces, or 0. */
-    bool stores;           /* The request that it has sent last stores data at once. */
-    bool is_out_of_memory; /* That request is refused when it has waited for long enough. */
+    uint64_t exhausted_ns;       /* Since when its requests have lacked memory, or 0. */
+    uint64_t crowded_ns;         /* Since when its writes have waited for other workspaces, or 0. */
+    const struct cmd_spec *spec; /* The request that it has sent last. */
+    bool stores;                 /* That request stores data at once. */
+    /* It is refused when it has waited for long enough: for its workspace's memory, or the process's. */
+    bool is_out_of_memory, lacks_room;
     bool waits_for_turn;
     struct account_charge waiting_input;
 };

@@ -487,8 +487,9 @@ static uint64_t tenant_of(struct worker *w, const struct request *rq)
 
 bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant)
 {
-    return (spec->spread == SPREAD_SCRIPT || spec->spread == SPREAD_JOB || ask_is_query(spec)) &&
-           !(spec->flags & CMD_SHRINKS) && !account_may_begin_work(tenant);
+    if (spec->spread == SPREAD_SCRIPT || spec->spread == SPREAD_JOB || ask_is_query(spec))
+        return !(spec->flags & CMD_SHRINKS) && !account_may_begin_work(tenant);
+    return spec->run != NULL && account_is_crowded_out(tenant);
 }
 
 #define MAILED_FREE_BYTES 4096u

@@ -122,7 +122,7 @@ static inline void dispatch_flush_feed(void)
     if (unlikely(dispatch_feed != NULL)) dispatch_feed->flush();
 }
 
-/* True for a script or a query that account_may_begin_work() refuses. */
+/* True if the process is too full to begin this command for the workspace. */
 bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant);
 
 #endif
