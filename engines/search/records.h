@@ -48,6 +48,16 @@ bool search_may_repeat(const struct cmd_spec *spec);
 const char *search_synonyms_fault(struct bytes group, const struct bytes *words, uint32_t count);
 const char *search_words_fault(const struct bytes *words, uint32_t count);
 
+/* Returns what a shard keeps of the arguments of FT.CREATE once they are parsed, or 0 for other commands and wrong arguments. */
+size_t search_parsed_bytes(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc);
+/* What indexes without their documents, synonyms, aliases and dictionaries take on one shard: those of one workspace, and those of
+ * all that have a BYTES quota. */
+struct defined_bytes {
+    int64_t own, all;
+};
+struct shard;
+struct defined_bytes search_defined_bytes(const struct shard *s, struct bytes scope);
+
 /* FT._CREATEIFNX and the two drop commands, with the meaning that they have in a Redis server's AOF
  * or replication stream. */
 cmd_run search_replay_create, search_replay_drop;

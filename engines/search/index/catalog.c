@@ -229,6 +229,42 @@ void catalog_free(struct engine_state *e)
     }
 }
 
+/* ---- What definitions take */
+
+size_t search_parsed_bytes(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc)
+{
+    if (spec->run != search__run_create) return 0;
+    struct buf why = {.tag = MEM_ENGINE};
+    struct definition *def = definition_new(0, 0, argv + 1, argc - 1, &why);
+    buf_free(&why);
+    if (def == NULL) return 0;
+    size_t bytes = def->bytes + coverage_bytes(def);
+    definition_free(def);
+    return bytes;
+}
+
+static void add_defined(struct defined_bytes *sum, struct bytes scope, struct bytes name,
+                        uint64_t bytes)
+{
+    if (account_quota(work_memory_for(name).tenant) != 0) sum->all += (int64_t)bytes;
+    if (scope_holds(scope, name)) sum->own += (int64_t)bytes;
+}
+
+struct defined_bytes search_defined_bytes(const struct shard *s, struct bytes scope)
+{
+    const struct engine_state *e = engine_state_on(s, &search_engine);
+    struct defined_bytes sum = {0};
+    for (const struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        add_defined(&sum, scope, ix->def->name,
+                    ix->empty_bytes + lexicon_bytes(&ix->synonyms.by_word) +
+                        lexicon_bytes(&ix->synonyms.by_group));
+    for (const struct alias *a = e->aliases; a != NULL; a = a->next)
+        add_defined(&sum, scope, a->name, alias_bytes(a));
+    for (const struct dictionary *d = e->dictionaries; d != NULL; d = d->next)
+        add_defined(&sum, scope, d->name, d->counted_bytes);
+    return sum;
+}
+
 /* ---- WAL records */
 
 /* Returns true if another WAL has already supplied this change. */

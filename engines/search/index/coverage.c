@@ -59,6 +59,16 @@ static struct covered entry_of(struct index *ix, struct bytes prefix)
         .index = ix, .prefix = bytes_view(text, scope.len + prefix.len), .db = ix->def->db};
 }
 
+size_t coverage_bytes(const struct definition *def)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; i < def->prefixes.count || i == 0; i++) {
+        size_t len = def->prefixes.count > 0 ? def->prefixes.v[i].len : 0;
+        bytes += 2 * sizeof(struct covered) + mem_good_size(def->scope.len + len + 1);
+    }
+    return bytes;
+}
+
 static void free_entry(const struct covered *one)
 {
     mem_free(MEM_ENGINE, (void *)(uintptr_t)one->prefix.data, one->prefix.len + 1);
@@ -78,14 +88,17 @@ static uint32_t keep_shortest(struct covered *v, uint32_t count)
     return kept;
 }
 
+static void fit(struct coverage *c)
+{
+    c->v = mem_resize(MEM_ENGINE, c->v, c->cap * sizeof *c->v, 2 * sizeof *c->v * c->count);
+    c->cap = 2 * c->count;
+}
+
 static void merge(struct coverage *c, const struct covered *more, uint32_t count)
 {
     uint32_t old = c->count;
     c->count += count;
-    if (c->count > c->cap) {
-        c->v = mem_resize(MEM_ENGINE, c->v, c->cap * sizeof *c->v, 2 * sizeof *c->v * c->count);
-        c->cap = 2 * c->count;
-    }
+    if (c->count > c->cap) fit(c);
     for (uint32_t to = c->count; count > 0;) {
         bool old_is_last = old > 0 && by_prefix(&c->v[old - 1], &more[count - 1]) > 0;
         c->v[--to] = old_is_last ? c->v[--old] : more[--count];
@@ -120,6 +133,7 @@ void coverage_remove(struct coverage *c, const struct index *ix)
             c->v[kept++] = c->v[i];
     }
     c->count = kept;
+    if (kept > 0 && kept < c->cap / 3) fit(c);
     link_all(c);
     if (kept == 0) coverage_free(c);
 }

@@ -25,6 +25,8 @@ struct coverage { /* A zeroed coverage is empty. */
     uint32_t count, cap;
 };
 
+/* Returns the most that coverage_add() keeps for an index with this definition. */
+size_t coverage_bytes(const struct definition *def);
 void coverage_add(struct coverage *c, struct index *ix);
 void coverage_remove(struct coverage *c, const struct index *ix);
 void coverage_free(struct coverage *c);

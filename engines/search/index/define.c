@@ -4,6 +4,7 @@
 
 #include "engines/search/index/document.h"
 #include "engines/temporal/temporal.h"
+#include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/limits.h"
 
@@ -581,9 +582,22 @@ static void copy_args(struct definition *d, const struct bytes *argv, uint32_t a
 /* Enough for the parsed paths and the filter of most definitions. */
 #define PARSED_BYTES_PER_BYTE 32u
 
+/* The parsed filter and paths are no working memory: they count toward the quota and maxmemory. */
+static bool parse(struct definition *d, struct buf *why)
+{
+    uint64_t payer = account_work_for(0);
+    arena_begin_small(&d->arena, PARSED_BYTES_PER_BYTE * (size_t)d->text_bytes);
+    bool ok = read_all(d, why);
+    if (!d->on_json && d->filter == NULL) arena_free(&d->arena);
+    mem_retag(MEM_EXEC, MEM_ENGINE, (int64_t)arena_bytes(&d->arena));
+    account_work_for(payer);
+    return ok;
+}
+
 struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
                                   uint32_t argc, struct buf *why)
 {
+    int64_t before = mem_thread_bytes();
     struct definition *d = mem_zalloc(MEM_ENGINE, sizeof *d);
     *d = (struct definition){.db = db,
                              .version = version,
@@ -597,11 +611,9 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     d->name = d->argv[0];
     d->scope = scope_of(d->name);
     d->options = (struct args){.v = d->argv + 1, .count = argc - 1};
-    arena_begin_small(&d->arena, PARSED_BYTES_PER_BYTE * (size_t)d->text_bytes);
-    if (read_all(d, why)) {
-        if (!d->on_json && d->filter == NULL) arena_free(&d->arena);
-        arena_disown(&d->arena);
+    if (parse(d, why)) {
         d->json_overlap = document_overlap(d);
+        d->bytes = (size_t)(mem_thread_bytes() - before);
         return d;
     }
     definition_free(d);
@@ -619,17 +631,12 @@ struct definition *definition_copy(const struct definition *d)
 
 void definition_free(struct definition *d)
 {
+    mem_retag(MEM_ENGINE, MEM_EXEC, (int64_t)arena_bytes(&d->arena));
     arena_free(&d->arena);
     mem_free(MEM_ENGINE, d->fields, d->fields_cap * sizeof *d->fields);
     mem_free(MEM_ENGINE, d->argv, d->argc * sizeof *d->argv);
     mem_free(MEM_ENGINE, d->text, d->text_bytes + 1);
     mem_free(MEM_ENGINE, d, sizeof *d);
-}
-
-size_t definition_bytes(const struct definition *d)
-{
-    return sizeof *d + d->fields_cap * sizeof *d->fields + d->argc * sizeof *d->argv +
-           d->text_bytes + arena_bytes(&d->arena);
 }
 
 bool definition_within(const struct definition *d, struct bytes prefix)

@@ -69,6 +69,7 @@ struct definition {
     struct bytes *filter_names;
     uint32_t filter_names_count;
     struct arena arena; /* Holds the filter and the paths. */
+    size_t bytes;       /* All that was allocated for the definition. */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
     uint32_t missing_count; /* The number of fields with a missing_bit. */
@@ -88,7 +89,6 @@ MUST_CHECK struct definition *definition_new(uint8_t db, uint64_t version, const
                                              uint32_t argc, struct buf *why);
 struct definition *definition_copy(const struct definition *d);
 void definition_free(struct definition *d);
-size_t definition_bytes(const struct definition *d);
 /* Finds a field by the name that queries use. Returns NULL if there is none. */
 const struct field *definition_field(const struct definition *d, struct bytes name);
 /* Returns true if the key's name is covered. index_wants() also applies the FILTER. */

@@ -2,6 +2,7 @@
 
 #include <math.h>
 
+#include "engines/search/index/coverage.h"
 #include "engines/search/index/past.h"
 #include "engines/search/index/saved.h"
 #include "engines/search/index/several.h"
@@ -223,6 +224,8 @@ struct index *index_new(struct engine_host *host, struct definition *def,
                         struct engine_state *engine)
 {
     struct index *ix = mem_zalloc(MEM_ENGINE, sizeof *ix);
+    ix->base_bytes = mem_good_size(sizeof *ix) +
+                     mem_good_size(def->fields_count * sizeof *ix->stores) + coverage_bytes(def);
     ix->host = host;
     ix->engine = engine;
     ix->def = def;
@@ -231,6 +234,7 @@ struct index *index_new(struct engine_host *host, struct definition *def,
     buf_init(&ix->error_key, MEM_ENGINE);
     arena_init(&ix->scratch);
     make_stores(ix);
+    ix->empty_bytes = index_bytes(ix);
     return ix;
 }
 
@@ -858,7 +862,7 @@ uint64_t index_idle_ms(const struct index *ix)
 
 uint64_t index_bytes(const struct index *ix)
 {
-    uint64_t bytes = sizeof *ix + definition_bytes(ix->def) + docs_bytes(&ix->docs);
+    uint64_t bytes = ix->base_bytes + ix->def->bytes + docs_bytes(&ix->docs);
     bytes += docs_bytes(&ix->failed) + docs_bytes(&ix->deferred) + failures_bytes(ix) +
              stand_ins_bytes(ix);
     bytes += arena_bytes(&ix->vectors[0]) + arena_bytes(&ix->vectors[1]);

@@ -120,6 +120,8 @@ struct index {
     uint32_t abandoned_ticks;
     /* What this index has added to the engine's totals for INFO. */
     uint64_t counted_docs, counted_bytes;
+    /* What it takes beside its definition and its fields, and what all three took at first. */
+    uint64_t base_bytes, empty_bytes;
     /* The current change comes from a scan or a WAL replay, so it does not wait for vectors to be
      * linked. */
     bool loads;

@@ -2,8 +2,10 @@
  * it knows whether a key is new. OPS is checked on the connection's worker. */
 #include <stdio.h>
 
+#include "engines/search/records.h"
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
+#include "node/operator/config/config.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
@@ -23,6 +25,8 @@
 #define ARGUMENT_BYTES 32
 #define LARGE_WRITE_BYTES (256 << 10)
 #define RESTING_BYTES (16 << 10)
+#define DEFINED_PARTS 10
+#define MODEST_DEFINED_BYTES (32 << 10) /* On each shard. */
 #define SECOND_NS UINT64_C(1000000000)
 
 /* Takes one operation from a token bucket that holds one second's operations. The bucket is stored
@@ -575,6 +579,19 @@ static bool has_long_name(const struct cmd_spec *spec, const struct bytes *argv)
     return spec->workspace != IN_WS_ALL && scope_strip(argv[1]).len > NAME_BYTES_MAX;
 }
 
+/* Every member of a cluster must take a definition, even one on which keys have used up the quota. So the definitions of all
+ * workspaces stay within what may lie above quotas. A workspace takes as much of that as it leaves, and some is kept for modest ones. */
+static bool fits_every_member(const struct shard *s, const struct workspace *ws, int64_t more)
+{
+    uint64_t max = memory_budget.maxmemory, limit = memory_budget.process_bytes / 5 * 4;
+    int64_t memory = (int64_t)((max != 0 ? min_u64(max, limit) : limit) / node.shards);
+    if (!config.cluster_enabled || ws->def.quota[QUOTA_BYTES] == 0) return true;
+    struct defined_bytes sum = search_defined_bytes(s, scope_bytes(&ws->def.scope));
+    int64_t own = sum.own + more / node.shards, all = sum.all + more / node.shards;
+    return own <= memory / DEFINED_PARTS - all ||
+           (own <= MODEST_DEFINED_BYTES && all <= memory / DEFINED_PARTS);
+}
+
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc)
 {
@@ -585,7 +602,13 @@ const char *workspace_refuse_definition(const struct shard *s, const struct cmd_
                "256 bytes";
     if (ws == NULL) return NULL;
     struct workspace_usage growth = {.bytes = asked_bytes(spec, argv, argc)};
-    if (workspace_exceeded(ws, growth) == QUOTAS) return workspace__refuse_elements(ws, argv, argc);
+    /* Only what may fit is parsed. */
+    if (ws->def.quota[QUOTA_BYTES] > 0 && workspace_exceeded(ws, growth) == QUOTAS)
+        growth.bytes =
+            max_i64(growth.bytes, (int64_t)(search_parsed_bytes(spec, argv, argc) * node.shards));
+    if (workspace_exceeded(ws, growth) == QUOTAS)
+        return fits_every_member(s, ws, growth.bytes) ? workspace__refuse_elements(ws, argv, argc)
+                                                      : WORKSPACE_DEFINES_TOO_MUCH;
     ws->totals->refusals++;
     (void)snprintf(refusal, sizeof refusal,
                    "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "

@@ -44,6 +44,9 @@ static inline bool workspace_is_definition(const struct cmd_spec *spec)
 /* Returns the error text if the BYTES quota of the workspace that it names refuses a definition. */
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc);
+#define WORKSPACE_DEFINES_TOO_MUCH                                                                 \
+    "OOM the definitions of this workspace take too much memory on the cluster's nodes. "          \
+    "Drop dictionaries, aliases or indexes, or give the nodes more memory"
 
 /* Returns the error text if the workspace may not store the message of this MQ PUBLISH. */
 const char *workspace_refuse_message(const struct shard *s, const struct request *rq);

@@ -160,8 +160,7 @@ static const char *share_fault(const struct pending *c, int64_t more, int64_t mo
         own_bytes += is_own ? (int64_t)d->value.len : 0;
     }
     if (c->has_quota && !fits_memory(own_bytes + own * HEAD_BYTES, all_bytes + all * HEAD_BYTES))
-        return "OOM the definitions of this workspace take too much memory on the cluster's nodes. "
-               "Drop dictionaries, aliases or indexes, or give the nodes more memory";
+        return WORKSPACE_DEFINES_TOO_MUCH;
     bool passes =
         (more > 0 && (own > DATA_COUNT_MAX / 8 || all > DATA_COUNT_MAX / 8 * 7)) ||
         (more_bytes > 0 && (own_bytes > DATA_BYTES_MAX / 8 || all_bytes > DATA_BYTES_MAX / 8 * 7));

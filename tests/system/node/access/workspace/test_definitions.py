@@ -1,0 +1,48 @@
+"""An index without documents is charged what it takes, and fits on every member of a cluster."""
+import itertools
+import re
+
+import pytest
+
+from moonlib.cluster import start_cluster
+from moonlib.server import start_process
+from moonlib.workspaces import Workspace
+
+FILTER = ("FILTER", "||".join(['@t=="a"'] * 100), "SCHEMA", "t", "TEXT")
+SHAPES = {
+    "filter": FILTER,
+    "prefixes": ("PREFIX", 50, *(f"{i:0400}" for i in range(50)), "SCHEMA", "t", "TEXT"),
+    "paths": ("ON", "JSON", "SCHEMA", *(word for i in range(100) for word in (f"$.a{i}", "TAG"))),
+}
+
+
+def create_until_refused(client, shape):
+    return next(reply for name in itertools.count() if (reply := client.call_raw("FT.CREATE", name, *shape)) != b"+OK\r\n")
+
+
+def used(node):
+    with node.client() as c:
+        return int(re.search(rb"used_memory:(\d+)", c.call("INFO", "memory"))[1])
+
+
+@pytest.mark.parametrize("shape", SHAPES)
+def test_empty_indexes_take_what_they_are_charged(shape):
+    with start_process(shards=2) as node:
+        tenant, before = Workspace(node, "BYTES", "8mb"), used(node)
+        assert b"quota" in create_until_refused(tenant.client(), SHAPES[shape])
+        assert used(node) - before == pytest.approx(tenant.info()["bytes"], rel=0.12)
+
+
+def test_an_index_is_judged_as_it_is_parsed():
+    with start_process(shards=4) as node:
+        tenant = Workspace(node, "BYTES", "64kb")
+        assert b"quota" in tenant.client().call_raw("FT.CREATE", "i", *FILTER)
+        assert tenant.info()["bytes"] == 0
+
+
+def test_definitions_stay_within_what_a_member_with_a_full_quota_can_take():
+    with start_cluster(1, args=["--maxmemory", "32mb"], shards=2) as cluster:
+        tenant, neighbour = (Workspace(cluster.nodes[0], "BYTES", "12mb") for _ in range(2))
+        assert create_until_refused(tenant.client(), FILTER).startswith(b"-OOM the definitions")
+        assert 1 << 20 < tenant.info()["bytes"] < 2 << 20
+        assert neighbour.client().call_raw("FT.CREATE", "i", *FILTER) == b"+OK\r\n"
