@@ -216,6 +216,7 @@ bool conn__keeps_anonymous_input(struct conn *c)
         conn_dismiss(c); /* Its requests are sent again. */
         return false;
     }
+    if (c->session.user == ACL_NODE && !conn_is_peer(c)) return true;
     if (c->session.authenticated ? !may_be_tenant || headroom_has(0)
                                  : headroom_has(headroom_reserve() / 2))
         return true;

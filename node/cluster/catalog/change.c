@@ -196,11 +196,16 @@ static void plan(struct pending *c)
     defs_release(c->edit);
     c->edit = defs_new();
     c->reply.len = c->excused.len = 0;
-    /* The changes ahead of this one may have used up the quota since it was sent. */
+    /* The changes ahead of this one may have used up the quota or maxmemory since it was sent. */
+    enum rc rc = c->has_quota
+                     ? shard_may_run(&worker_self()->shard, c->spec->flags & CMD_DENYOOM, 0)
+                     : RC_OK;
     const char *over_quota =
         c->has_quota ? workspace_refuse_definition(&worker_self()->shard, c->spec, c->argv, c->argc)
                      : NULL;
-    if (over_quota != NULL)
+    if (rc != RC_OK)
+        shard_reply_refused(&(struct reply){.out = &c->reply, .proto = 2}, rc);
+    else if (over_quota != NULL)
         set_error(c, over_quota);
     else
         run_planner(c, c->kind->plan);
