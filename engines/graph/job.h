@@ -18,12 +18,19 @@ struct engine_state {
     struct gchore *chores;
     struct gsaving *savings; /* The graphs being serialized for DUMP or COPY (transfer.c). */
     bool writer_ended;       /* The queued writers have yet to be woken. */
+    struct { /* The scan for indexes to suspend (shed.c). It runs while bytes are owed. */
+        int64_t owed_bytes;
+        uint64_t cursor;
+        uint32_t db;
+    } shed;
 };
 struct engine_state *gjob_open(struct engine_host *host);
 void gjob_close(struct engine_state *e);
 bool gjob_work(struct engine_state *e, uint32_t budget_us);
 /* Drops a reference to the graph. Any remaining cleanup or freeing is done in slices. */
 void gjob_drop_graph(struct engine_state *e, struct graph *g);
+void gshed_begin(const struct shard *s, int64_t owed_bytes);
+bool gshed_work(struct engine_state *e); /* Returns true to be called again. */
 
 struct gjob;
 /* The body of a non-Cypher ("native") command. It runs on the query's stack, with the arguments

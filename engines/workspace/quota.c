@@ -120,6 +120,21 @@ bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t byt
            is_unclaimed(bytes);
 }
 
+int64_t workspace_owed_bytes(void)
+{
+    int64_t max = (int64_t)memory_budget.maxmemory;
+    if (max == 0) return 0;
+    int64_t of_keys = headroom_is_tight() ? max / 16 : min_i64(memory_budget.keys_excess, max / 16);
+    return memory_budget.excess + of_keys - max / 8;
+}
+
+bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws)
+{
+    if (ws == NULL || ws->totals->bytes / 5 <= ws->totals->quota / 4) return false;
+    struct bytes scope = scope_bytes(&ws->def.scope);
+    return !workspace_may_exceed(s, scope, -workspace_leaving_bytes(s, scope));
+}
+
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
 {
     const struct workspace *ws = workspace_find(s, scope);

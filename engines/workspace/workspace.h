@@ -39,6 +39,8 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t keys, bytes, refusals;
     _Atomic int64_t history_bytes, index_bytes; /* Both are included in `bytes`. */
     _Atomic int64_t arriving_bytes;             /* What running large writes will add. */
+    /* How many full-text and vector indexes of its graphs hold memory, and how many slow logs. */
+    _Atomic int32_t graph_indexes, graph_slowlogs;
     /* The ops rate limit: past operations have used up the quota until this time. */
     _Atomic uint64_t ops_until_ns;
     _Atomic int64_t connections, connections_bytes; /* What they took when they were bound. */
@@ -186,7 +188,11 @@ void workspace_note_arrival(const struct shard *s, struct bytes key);
  * `scope` may be empty. */
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
-/* The same for keys: dead letters, pending entries and the result of one write. */
+/* A later quota can claim the memory that indexes have grown into. These return how much all indexes
+ * must give back, if it is positive, and whether those of this workspace are among them. */
+int64_t workspace_owed_bytes(void);
+bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws);
+/* Like workspace_may_exceed() for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 /* True if loaded values, among others, have taken the workspace further than keys may. */
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope);

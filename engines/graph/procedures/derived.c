@@ -7,18 +7,23 @@
  *
  * Background work and other queries can change an index entry so that it differs from that
  * snapshot, before the search or while it pauses. They log the id, and the search evaluates the
- * logged ids from their property values instead. */
+ * logged ids from their property values instead.
+ *
+ * An index that does not fit is suspended. It frees its content, and remembers only which pages of ids
+ * it had. The search that resumes it marks all their ids as pending. */
 #include "engines/graph/procedures/derived_priv.h"
 
 #include <stdio.h>
 
 #include "engines/search/field/lap.h"
+#include "engines/search/vector/inspect.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 
 #define PAGE_IDS 128
 #define PAGE_BYTES (PAGE_IDS * sizeof(struct entry))
@@ -33,6 +38,10 @@
 #define OVER_QUOTA                                                                                 \
     NO_ROOM "the BYTES quota of its workspace. Drop indexes of its graphs, or have the quota "     \
             "raised with WS QUOTA id BYTES n"
+#define OVER_MEMORY NO_ROOM "the memory of the node. Drop indexes, or give the node more memory"
+#define RETRY_PART 16 /* A suspended index is tried again once this part of its ids has changed. */
+#define FIRST_FREES 8u
+#define FREED_VECTORS 1024u
 
 struct entry {
     union {
@@ -40,9 +49,6 @@ struct entry {
         uint64_t hash; /* The hash of the vector. */
     };
     uint32_t len, doc; /* `len` is 0 if the entity is not in the index. */
-    /* If a text did not fit, the bytes that it wanted for each of its own, or else 0. It is not tried
-     * again without that much room. */
-    float expansion;
     bool pending;
 };
 
@@ -72,12 +78,15 @@ static struct entry *entry_of(const struct gderived *d, uint32_t id)
     return *page_of(d, id) + id % PAGE_IDS;
 }
 
-/* ---- Memory. Ids stay pending while there is no room, and the queries that need them fail. */
+/* ---- Memory */
 
 static void count(struct gderived *d, size_t bytes)
 {
     workspace_totals_count_index(d->payer, (int64_t)bytes - (int64_t)d->counted_bytes);
     d->counted_bytes = bytes;
+    bool has_content = bytes > 0 && d->content != CONTENT_NONE;
+    if (has_content != d->is_counted) d->payer->graph_indexes += has_content ? 1 : -1;
+    d->is_counted = has_content;
 }
 
 void gderived_charge(struct gderived *d, uint64_t tenant)
@@ -111,7 +120,7 @@ static const char *why_no_room(const struct gderived *d, size_t bytes, size_t al
     if ((unchecked_bytes += bytes) < UNCHECKED_BYTES) return NULL;
     size_t more = 2 * bytes - allocated;
     if (!headroom_has(RESERVE_BYTES + more) || !headroom_may_map(STACKS_BYTES + more))
-        return NO_ROOM "the memory of the node. Drop indexes, or give the node more memory";
+        return OVER_MEMORY;
     unchecked_bytes = 0;
     return NULL;
 }
@@ -204,6 +213,14 @@ static bool make_vectors(struct gctx *c, struct gderived *d, struct gvalue given
     return true;
 }
 
+static bool make_content(struct gctx *c, struct gderived *d, const struct graph_index *index)
+{
+    if (!(index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options))
+        return false;
+    d->content = CONTENT_USABLE;
+    return true;
+}
+
 struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
 {
     struct gderived *d = mem_zalloc(MEM_ENGINE, sizeof *d);
@@ -213,7 +230,8 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
     buf_init(&d->owners, MEM_ENGINE);
     buf_init(&d->log, MEM_ENGINE);
     buf_init(&d->links.records, MEM_ENGINE);
-    if ((index->kind == GRAPH_INDEX_FULLTEXT ? make_text : make_vectors)(c, d, index->options)) {
+    buf_init(&d->lost, MEM_ENGINE);
+    if (make_content(c, d, index)) {
         gderived_charge(d, c->memory.tenant);
         if (fits_quota(d, 0)) return d;
         gderived_free(d);
@@ -225,42 +243,104 @@ struct gderived *gderived_new(struct gctx *c, const struct graph_index *index)
     return NULL;
 }
 
+/* ---- Freeing and suspending */
+
+static void mark_lost(struct gderived *d, size_t id)
+{
+    while (d->lost.len <= id / PAGE_IDS)
+        buf_add_byte(&d->lost, 0);
+    d->lost.data[id / PAGE_IDS] = 1;
+}
+
+static void free_last_page(struct gderived *d)
+{
+    struct entry *page = *page_of(d, id_bound(d) - 1);
+    d->pages.len -= sizeof(void *);
+    if (page == NULL) return;
+    mark_lost(d, id_bound(d));
+    for (size_t i = 0; d->text != NULL && i < PAGE_IDS; i++)
+        mem_free(MEM_ENGINE, page[i].text, page[i].len);
+    mem_free(MEM_ENGINE, page, PAGE_BYTES);
+}
+
+static void free_some(struct gderived *d)
+{
+    d->content = CONTENT_FREEING;
+    if (d->pages.len > 0) {
+        free_last_page(d);
+        return;
+    }
+    if (d->text != NULL ? text_free_some(d->text)
+                        : !vectors_free_slice(d->vectors, &d->free_cursor, FREED_VECTORS))
+        return;
+    struct buf *bufs[] = {&d->pages, &d->pending, &d->owners, &d->links.records};
+    for (size_t i = 0; i < COUNT_OF(bufs); i++)
+        buf_free(bufs[i]);
+    d->text = NULL;
+    d->vectors = NULL;
+    d->entry_bytes = d->free_cursor = 0;
+    d->content = CONTENT_NONE;
+    gderived_charge(d, d->tenant);
+}
+
 void gderived_free(struct gderived *d)
 {
     gderived_charge(d, 0);
-    for (size_t id = 0; id < id_bound(d); id += PAGE_IDS) {
-        struct entry *page = *page_of(d, id);
-        for (size_t i = 0; page != NULL && d->text != NULL && i < PAGE_IDS; i++)
-            mem_free(MEM_ENGINE, page[i].text, page[i].len);
-        mem_free(MEM_ENGINE, page, PAGE_BYTES);
-    }
-    if (d->text != NULL)
-        text_free(d->text);
-    else
-        vectors_free(d->vectors);
-    buf_free(&d->pages);
-    buf_free(&d->pending);
-    buf_free(&d->owners);
+    while (d->content != CONTENT_NONE)
+        free_some(d);
     buf_free(&d->log);
-    buf_free(&d->links.records);
+    buf_free(&d->lost);
     mem_free(MEM_ENGINE, d, sizeof *d);
 }
 
+/* The workspace pays for all of the content until it is freed. */
 size_t gderived_bytes(const struct gderived *d)
 {
-    return sizeof *d + d->pages.cap + d->pending.cap + d->owners.cap + d->log.cap +
-           d->links.records.cap + d->entry_bytes +
-           (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
+    size_t bytes = sizeof *d + d->log.cap + d->lost.cap;
+    if (d->content != CONTENT_USABLE) return d->content == CONTENT_NONE ? bytes : d->counted_bytes;
+    return bytes + d->pages.cap + d->pending.cap + d->owners.cap + d->links.records.cap +
+           d->entry_bytes + (d->text != NULL ? text_bytes(d->text) : vectors_bytes(d->vectors));
+}
+
+static bool is_suspended(const struct gderived *d)
+{
+    return d->suspension.error != NULL;
+}
+
+static void suspend(struct gderived *d, const char *error, uint32_t culprit, size_t needed_bytes)
+{
+    uint32_t pages = 0;
+    for (size_t id = PAGE_IDS; id < id_bound(d); id += PAGE_IDS)
+        pages += *page_of(d, id) != NULL;
+    d->viewer = d->checker = 0;
+    d->suspension = (struct gsuspension){.error = error,
+                                         .needed_bytes = needed_bytes,
+                                         .changes = 1 + pages * (PAGE_IDS / RETRY_PART),
+                                         .culprit = culprit};
+}
+
+size_t gderived_suspend(struct gderived *d)
+{
+    if (!is_suspended(d)) suspend(d, OVER_QUOTA, GRAPH_NONE, gderived_bytes(d));
+    return d->content != CONTENT_NONE ? gderived_bytes(d) : 0;
+}
+
+bool gderived_shed_some(struct gderived *d)
+{
+    if (!is_suspended(d) || d->searches > 0 || d->content == CONTENT_NONE) return false;
+    free_some(d);
+    return true;
 }
 
 /* ---- Compaction */
 
 struct gderived *gderived_move(struct gderived *d)
 {
-    struct buf *bufs[] = {&d->pages, &d->pending, &d->owners, &d->log};
+    struct buf *bufs[] = {&d->pages, &d->pending, &d->owners, &d->log, &d->lost};
     for (size_t i = 0; i < COUNT_OF(bufs); i++)
         bufs[i]->data = mem_move(bufs[i]->data, bufs[i]->cap);
     d = mem_move(d, sizeof *d);
+    if (d->content != CONTENT_USABLE) return d;
     if (d->text != NULL)
         d->text = text_move(d->text);
     else
@@ -273,7 +353,7 @@ bool gderived_compact_terms(struct gderived *d, uint64_t *at)
     struct lap lap;
     static_assert(sizeof lap == sizeof *at, "the cursor holds a lap");
     memcpy(&lap, at, sizeof lap);
-    bool has_more = d->text != NULL && text_compact(d->text, &lap);
+    bool has_more = d->content == CONTENT_USABLE && d->text != NULL && text_compact(d->text, &lap);
     memcpy(at, &lap, sizeof lap);
     return has_more;
 }
@@ -359,8 +439,14 @@ bool gderived_changed(struct gderived *d, uint32_t id)
 {
     size_t before = d->entry_bytes;
     d->viewer = 0;
+    if (is_suspended(d)) {
+        mark_lost(d, id);
+        if (id == d->suspension.culprit || --d->suspension.changes == 0)
+            d->suspension.needed_bytes = 0;
+        return true;
+    }
+    if (id / PAGE_IDS < d->lost.len && d->lost.data[id / PAGE_IDS]) return true;
     mark_pending(d, id);
-    entry_of(d, id)->expansion = 0;
     if (d->entry_bytes == before) return true;
     gderived_charge(d, d->tenant);
     return fits_quota(d, 0);
@@ -387,16 +473,14 @@ static void free_text(struct gderived *d, struct entry *e)
     e->len = 0;
 }
 
-/* Returns NULL, or the error if the text does not fit. The entity is then not in the index. */
-static const char *put_text(struct gderived *d, uint32_t id, struct bytes text)
+/* Sets g->error if the text does not fit. The entity is then not in the index. */
+static void put_text(struct gderived *d, uint32_t id, struct bytes text, struct growth *g)
 {
     struct entry *e = entry_of(d, id);
-    struct growth g = {.index = d};
     if (e->len > 0) text_remove(d->text, e->doc, 0, bytes_view(e->text, e->len));
     free_text(d, e);
-    e->expansion = 0;
-    if (text.len == 0) return NULL;
-    allowance_begin(may_grow, &g);
+    if (text.len == 0) return;
+    allowance_begin(may_grow, g);
     e->len = (uint32_t)text.len;
     d->entry_bytes += text.len;
     e->text = memcpy(mem_alloc(MEM_ENGINE, text.len), text.data, text.len);
@@ -404,15 +488,13 @@ static const char *put_text(struct gderived *d, uint32_t id, struct bytes text)
     buf_add(&d->owners, &id, sizeof id);
     text_put(d->text, e->doc, 0, text);
     (void)allowance_end();
-    if (g.error == NULL) {
+    if (g->error == NULL) {
         /* This writes the postings, so that they are charged at once. */
         (void)text_work(d->text, 0);
-        return NULL;
+        return;
     }
     text_take_back(d->text);
     free_text(d, e);
-    e->expansion = (float)g.wanted_bytes / (float)text.len;
-    return g.error;
 }
 
 static void put_vector(struct gderived *d, uint32_t id, struct bytes blob)
@@ -440,32 +522,37 @@ static bool has_value(const struct gderived *d, uint32_t id, struct gvalue v)
                            : e->hash == hash_bytes(value);
 }
 
-/* Returns NULL, or the error if the value does not fit. */
-static const char *put_value(struct gderived *d, uint32_t id, struct bytes value)
+/* Sets g->error if the value does not fit. */
+static void put_value(struct gderived *d, uint32_t id, struct bytes value, struct growth *g)
 {
-    size_t bytes = value.len + (size_t)((float)value.len * entry_of(d, id)->expansion);
-    const char *error = bytes > 0 ? why_no_room(d, bytes, 0) : NULL;
-    if (error != NULL) return error;
+    g->wanted_bytes = value.len;
+    g->error = value.len > 0 ? why_no_room(d, value.len, 0) : NULL;
+    if (g->error != NULL) return;
     if (d->text != NULL)
-        error = put_text(d, id, value);
+        put_text(d, id, value, g);
     else
         put_vector(d, id, value);
     gderived_charge(d, d->tenant);
     log_entry(d, id, true);
-    return error;
 }
 
-static bool refresh(struct gctx *c, struct gderived *d, uint32_t id)
+static bool check_active(struct gctx *c, const struct gderived *d)
 {
+    return !is_suspended(d) || gctx_fail(c, "%s", d->suspension.error);
+}
+
+static bool refresh(struct gctx *c, struct growth *g, uint32_t id)
+{
+    struct gderived *d = g->index;
     struct gpool mark = c->scratch;
     struct gvalue v = gderived__value(c, d, id);
-    if (c->failed) return false;
+    if (c->failed || !check_active(c, d)) return false;
     if (d->viewer != c->random) d->viewer = 0;
     /* Mark the id again: if reading its value suspended the query, background work may have cleared
      * the mark. */
     mark_pending(d, id);
-    const char *error = has_value(d, id, v) ? NULL : put_value(d, id, bytes_of_value(d, v));
-    if (error != NULL) return gctx_fail(c, "%s", error);
+    if (!has_value(d, id, v)) put_value(d, id, bytes_of_value(d, v), g);
+    if (g->error != NULL) return gctx_fail(c, "%s", g->error);
     gpool_rewind(c, &c->scratch, mark);
     return gctx_work(c, 20 + v.len);
 }
@@ -479,21 +566,36 @@ static bool tidy(struct gderived *d, uint32_t budget_us)
     return more;
 }
 
+/* A query that finds no room suspends nothing, because its values may be old or be rolled back. Without
+ * the margin, an index that has just failed would be built for each search. */
+static void give_up(struct gctx *c, const struct growth *g, uint32_t id)
+{
+    size_t bytes = gderived_bytes(g->index) + g->wanted_bytes;
+    suspend(g->index, g->error, id, bytes + bytes / 8);
+    /* A small index goes at once, or those of other graphs would be suspended for its memory. */
+    for (uint32_t i = 0; i < FIRST_FREES && gderived_shed_some(g->index); i++)
+        continue;
+    graph_request_upkeep(c->txn);
+}
+
 bool gderived_work(struct gderived *d, struct gctx *c, uint32_t budget_us)
 {
+    struct growth g = {.index = d};
+    if (is_suspended(d)) return false;
     if (d->pending.len == 0) return tidy(d, budget_us);
     uint64_t began = clock_ticks();
     do {
         uint32_t id = id_at(&d->pending, d->pending.len / sizeof id - 1);
-        if (!refresh(c, d, id)) break;
+        if (!refresh(c, &g, id)) {
+            if (g.error != NULL) give_up(c, &g, id);
+            break;
+        }
         entry_of(d, id)->pending = false;
         log_entry(d, id, false);
         d->pending.len -= sizeof id;
     } while (d->pending.len > 0 && clock_ticks_to_ns(clock_ticks() - began) / 1000 < budget_us);
     buf_shrink(&d->pending, 4096);
-    if (!c->failed || strncmp(c->error, NO_ROOM, strlen(NO_ROOM)) != 0) return true;
-    c->failed = false; /* The next write tries again. */
-    return tidy(d, budget_us);
+    return true;
 }
 
 uint32_t gderived__owner(struct gctx *c, const struct gderived *d, uint32_t doc)
@@ -506,7 +608,9 @@ uint32_t gderived__owner(struct gctx *c, const struct gderived *d, uint32_t doc)
     return gctx_work(c, 8 + seen.len / 256) && same ? id : GRAPH_NONE;
 }
 
-bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
+/* ---- Opening indexes for a search */
+
+bool gderived__find(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
                     struct gvalue key, struct gidset *out)
 {
     if (!gproc__expect(c, "the label", label, GV_STRING)) return false;
@@ -520,13 +624,7 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
             continue;
         struct gid *found = gidset_add(c, out, index.keys[0]);
         if (found == NULL) return false;
-        struct gderived *d = index.derived;
-        found->item = d;
-        if (d->viewer != 0 && d->viewer == c->random) continue;
-        graph_repeat_changes(c->txn, d);
-        d->viewer = c->random;
-        for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
-            if (!refresh(c, d, id_at(&d->pending, i))) return false;
+        found->item = index.derived;
     }
     /* As in FalkorDB, a missing full-text index gives no rows and no error. */
     if (out->count > 0 || kind == GRAPH_INDEX_FULLTEXT) return !c->failed;
@@ -535,6 +633,75 @@ bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, stru
         "ArgumentError: there is no such VECTOR index on :%.*s: see CALL db.indexes(), or "
         "make it with CREATE VECTOR INDEX",
         (int)label.len, (const char *)label.text);
+}
+
+static bool has_room_to_resume(const struct gderived *d)
+{
+    size_t needed = d->suspension.needed_bytes, more = needed - min_u64(needed, gderived_bytes(d));
+    return fits_quota(d, more) && headroom_has(RESERVE_BYTES + more);
+}
+
+static bool remake_content(struct gctx *c, struct gderived *d)
+{
+    struct graph_index index;
+    for (uint32_t cursor = 0; graph_next_index(c, &cursor, &index);)
+        if (index.derived == d) return d->content == CONTENT_USABLE || make_content(c, d, &index);
+    return false;
+}
+
+/* Whenever this pauses, another search may do the same. */
+static bool resume(struct gctx *c, struct gderived *d)
+{
+    if (!has_room_to_resume(d)) return check_active(c, d);
+    while (d->content == CONTENT_FREEING) {
+        free_some(d);
+        if (!gctx_work(c, FREED_VECTORS)) return false;
+    }
+    if (!remake_content(c, d)) return false;
+    d->suspension.error = NULL;
+    gderived_charge(d, d->tenant);
+    return true;
+}
+
+static bool restore_lost_pages(struct gctx *c, struct gderived *d)
+{
+    while (check_active(c, d) && d->lost.len > 0) {
+        size_t page = --d->lost.len;
+        bool fits = true;
+        for (size_t i = 0; d->lost.data[page] && i < PAGE_IDS; i++)
+            fits &= gderived_changed(d, (uint32_t)(page * PAGE_IDS + i));
+        if (!(fits ? gctx_work(c, PAGE_IDS) : gderived_refuse(c))) return false;
+    }
+    return !c->failed;
+}
+
+static bool catch_up(struct gctx *c, struct gderived *d)
+{
+    if (d->viewer != 0 && d->viewer == c->random) return true;
+    if ((is_suspended(d) && !resume(c, d)) || !restore_lost_pages(c, d)) return false;
+    graph_repeat_changes(c->txn, d);
+    d->viewer = c->random;
+    for (size_t i = 0; i < d->pending.len / sizeof(uint32_t); i++)
+        if (!refresh(c, &(struct growth){.index = d}, id_at(&d->pending, i))) return false;
+    return true;
+}
+
+bool gderived__open(struct gctx *c, const struct gidset *indexes)
+{
+    for (uint32_t i = 0; i < indexes->count; i++)
+        ((struct gderived *)indexes->items[i].item)->searches++;
+    for (uint32_t i = 0; i < indexes->count; i++)
+        if (!catch_up(c, indexes->items[i].item)) return false;
+    return true;
+}
+
+void gderived__close(struct gctx *c, const struct gidset *indexes)
+{
+    for (uint32_t i = 0; i < indexes->count; i++) {
+        struct gderived *d = indexes->items[i].item;
+        d->searches--;
+        if (is_suspended(d) || d->pending.len > 0) graph_request_upkeep(c->txn);
+    }
 }
 
 /* ---- Index entries that differ ("have drifted") from a query's snapshot */
@@ -591,7 +758,7 @@ bool gderived__copy(struct gctx *c, const struct gidset *indexes, const struct g
         struct gid *own = gidset_add(c, out, index.keys[0]);
         if (own == NULL || (own->item = gderived_new(c, &index)) == NULL) return false;
         for (uint32_t i = 0; i < ids->count; i++)
-            if (!refresh(c, own->item, ids->items[i].id)) return false;
+            if (!refresh(c, &(struct growth){.index = own->item}, ids->items[i].id)) return false;
     }
     return !c->failed;
 }

@@ -27,6 +27,19 @@ struct gderived {
     uint64_t tenant; /* The workspace that is charged `counted_bytes` for the index, or 0. */
     struct workspace_totals *payer; /* Its totals, or NULL while the node does not know it. */
     size_t counted_bytes;
+    bool is_counted; /* It is one of the payer's `graph_indexes`. */
+
+    uint32_t searches; /* How many have it open. Its content is not freed before they end. */
+    enum { CONTENT_NONE, CONTENT_USABLE, CONTENT_FREEING } content;
+    uint32_t free_cursor;
+    struct buf
+        lost; /* A byte for each page: 1 if all its ids must become pending before a search. */
+    struct gsuspension {
+        const char *error; /* NULL unless the index is suspended. */
+        /* It resumes with this much room, after so many changes, or when the culprit changes. */
+        size_t needed_bytes;
+        uint32_t changes, culprit;
+    } suspension;
 
     struct text *text; /* NULL in a vector index. */
     struct buf owners; /* The entity id for each document number of `text`. */
@@ -52,11 +65,13 @@ static inline struct gvalue gderived__entity(const struct gderived *d, uint32_t 
 {
     return d->on.edges ? gv_edge(id) : gv_node(id);
 }
-/* Collects the indexes of that kind on a label into `out`, keyed by property id, and brings each up
- * to date with the query's snapshot. `key` is a property's name, or null for all. Fails if there is
- * no such vector index. */
-bool gderived__open(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
+/* Collects the indexes of that kind on a label into `out`, keyed by property id. `key` is a property's
+ * name, or null for all. Fails if there is no such vector index. */
+bool gderived__find(struct gctx *c, enum graph_index_kind kind, bool edges, struct gvalue label,
                     struct gvalue key, struct gidset *out);
+/* Brings the indexes up to date with the query's snapshot. Close them afterwards, even if it fails. */
+bool gderived__open(struct gctx *c, const struct gidset *indexes);
+void gderived__close(struct gctx *c, const struct gidset *indexes);
 /* The ids for which a search cannot trust the indexes, because other work has changed their entries
  * to differ from the query's snapshot. The search must evaluate these from their property
  * values. */

@@ -219,9 +219,12 @@ static bool correct_hits(const struct fulltext *f, struct bytes text, const stru
 static bool find_in_snapshot(struct fulltext *f, struct bytes text, struct gidset *hits)
 {
     struct gdrift drift;
-    return gderived__begin_drift(f->c, &f->indexes, &drift) && find_text(f, text, hits) &&
-           gderived__end_drift(f->c, &f->indexes, &drift) &&
-           (drift.ids.count == 0 || correct_hits(f, text, &drift.ids, hits));
+    bool ok = gderived__open(f->c, &f->indexes) &&
+              gderived__begin_drift(f->c, &f->indexes, &drift) && find_text(f, text, hits) &&
+              gderived__end_drift(f->c, &f->indexes, &drift) &&
+              (drift.ids.count == 0 || correct_hits(f, text, &drift.ids, hits));
+    gderived__close(f->c, &f->indexes);
+    return ok;
 }
 
 static bool search(struct gctx *c, struct gprocedure_call *call, bool edges)
@@ -232,7 +235,7 @@ static bool search(struct gctx *c, struct gprocedure_call *call, bool edges)
     struct gqueue ranked = {0};
     if (f.scores == NULL || !gproc__expect(c, "the query", text, GV_STRING) ||
         !gproc__expect_range(c, "the length of the query", gv_int(text.len), 0, QUERY_BYTES_MAX) ||
-        !gderived__open(c, GRAPH_INDEX_FULLTEXT, edges, call->args[0], gv_null(), &f.indexes) ||
+        !gderived__find(c, GRAPH_INDEX_FULLTEXT, edges, call->args[0], gv_null(), &f.indexes) ||
         (f.indexes.count > 0 && !find_in_snapshot(&f, gv_bytes(text), &hits)))
         return false;
     for (uint32_t i = 0; i < hits.count; i++)
@@ -289,7 +292,7 @@ bool gproc__fulltext_create(struct gctx *c, struct gprocedure_call *call)
 bool gproc__fulltext_drop(struct gctx *c, struct gprocedure_call *call)
 {
     struct gidset indexes = {0};
-    if (!gderived__open(c, GRAPH_INDEX_FULLTEXT, false, call->args[0], gv_null(), &indexes))
+    if (!gderived__find(c, GRAPH_INDEX_FULLTEXT, false, call->args[0], gv_null(), &indexes))
         return false;
     for (uint32_t i = 0; i < indexes.count; i++) {
         struct graph_index_spec spec = {.kind = GRAPH_INDEX_FULLTEXT,

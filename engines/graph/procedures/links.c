@@ -30,7 +30,8 @@ static uint32_t id_of(void *index, struct bytes name)
 
 bool gderived_save_links(struct gderived *d, uint64_t entities, uint64_t *cursor, struct buf *out)
 {
-    if (*cursor == SAVED_ALL || !vectors_have_graph(d->vectors)) return false;
+    if (*cursor == SAVED_ALL || d->content != CONTENT_USABLE || !vectors_have_graph(d->vectors))
+        return false;
     uint32_t at = (uint32_t)*cursor;
     buf_add(out, &(struct head){entities, vectors_linked(d->vectors)}, sizeof(struct head));
     *cursor = vectors_save(d->vectors, &at, NODES_AT_ONCE, name_of, out) ? at : SAVED_ALL;
@@ -40,7 +41,8 @@ bool gderived_save_links(struct gderived *d, uint64_t entities, uint64_t *cursor
 void gderived_take_links(struct gderived *d, struct bytes piece)
 {
     struct head head;
-    if (piece.len <= sizeof head || vectors_have_graph(d->vectors)) return;
+    if (piece.len <= sizeof head || d->content != CONTENT_USABLE || vectors_have_graph(d->vectors))
+        return;
     memcpy(&head, piece.data, sizeof head);
     d->links.awaited = head.entities;
     d->links.linked = head.linked;

@@ -74,16 +74,18 @@ static bool nearest(struct gctx *c, struct gprocedure_call *call, bool edges)
     struct gidset indexes = {0};
     if (!gproc__expect(c, "the property", call->args[1], GV_STRING) ||
         !gproc__expect_range(c, "k", k, 1, INT64_MAX) || !gv_to_vector(c, call->args[3], &vector) ||
-        !gderived__open(c, GRAPH_INDEX_VECTOR, edges, call->args[0], call->args[1], &indexes))
+        !gderived__find(c, GRAPH_INDEX_VECTOR, edges, call->args[0], call->args[1], &indexes))
         return gctx_lead_error(c, "Invalid arguments for procedure");
     const struct gderived *d = indexes.items[0].item;
     if (vector.len != d->dimension)
         return gctx_fail(c, "ArgumentError: Vector dimension mismatch, expected %u but got %u",
                          d->dimension, vector.len);
     struct nearest_query q = {.indexes = &indexes, .d = d, .vector = vector};
-    bool ok = gderived__begin_drift(c, &indexes, &q.drift) && find_shown(c, &q, (uint64_t)k.i);
+    bool ok = gderived__open(c, &indexes) && gderived__begin_drift(c, &indexes, &q.drift) &&
+              find_shown(c, &q, (uint64_t)k.i);
     for (uint32_t i = 0; ok && i < q.drift.ids.count; i++)
         ok = gctx_work(c, 20 + vector.len) && rank(c, &q, q.drift.ids.items[i].id);
+    gderived__close(c, &indexes);
     for (struct gqueued hit; ok && k.i-- > 0 && gqueue_pop(c, &q.ranked, &hit);)
         ok = call->yield(call,
                          (struct gvalue[]){gderived__entity(d, hit.third), gv_float(hit.first)});

@@ -39,6 +39,10 @@ MUST_CHECK struct gderived *gderived_move(struct gderived *d);
 size_t gderived_bytes(const struct gderived *d);
 /* Counts the index's memory for that workspace (budget.h) from now on, or for none. */
 void gderived_charge(struct gderived *d, uint64_t tenant);
+/* Suspends the index until a search finds room for it. Returns the bytes that this will free. */
+size_t gderived_suspend(struct gderived *d);
+/* Frees a slice of a suspended index that no search is reading. Returns false if there was none. */
+bool gderived_shed_some(struct gderived *d);
 /* Call it when no transaction can see the index any more. */
 void gderived_free(struct gderived *d);
 
@@ -47,8 +51,12 @@ void gderived_free(struct gderived *d);
  * marks. */
 void graph_repeat_changes(const struct graph_txn *t, struct gderived *d);
 uint64_t graph_txn_number(const struct graph_txn *t);
+/* Says that a search has left work for gderived_work() or gderived_shed_some(). */
+void graph_request_upkeep(const struct graph_txn *t);
 /* Calls gderived_charge() for each index of the graph. */
 struct graph;
 void graph_charge_derived(struct graph *g, uint64_t tenant);
+/* The same for gderived_suspend(). Returns the sum. */
+size_t graph_suspend_derived(struct graph *g);
 
 #endif

@@ -58,6 +58,7 @@ struct graph {
     size_t moved_bytes; /* All that compaction has replaced while the graph was in use. */
     uint32_t references, writers;
     bool derived_due;
+    bool shedding_due; /* A suspended index may hold memory. Freeing it waits for no writer. */
 };
 
 void graph__schema_changed(struct gversion *v)
@@ -286,14 +287,36 @@ void graph_charge_derived(struct graph *g, uint64_t tenant)
         gderived_charge(d->content, tenant);
 }
 
+size_t graph_suspend_derived(struct graph *g)
+{
+    size_t bytes = 0;
+    for (const struct derived *d = g->derived; d != NULL; d = d->next)
+        bytes += gderived_suspend(d->content);
+    g->shedding_due |= bytes > 0;
+    return bytes;
+}
+
+void graph_request_upkeep(const struct graph_txn *t)
+{
+    t->graph->derived_due = t->graph->shedding_due = t->graph->fork == NULL;
+}
+
+static bool shed_some(struct graph *g)
+{
+    for (const struct derived *d = g->derived; g->shedding_due && d != NULL; d = d->next)
+        if (gderived_shed_some(d->content)) return true;
+    g->shedding_due = false;
+    return false;
+}
+
 bool graph_needs_upkeep(const struct graph *g)
 {
-    return g->garbage != NULL || (g->derived_due && g->writers == 0);
+    return g->garbage != NULL || g->shedding_due || (g->derived_due && g->writers == 0);
 }
 
 bool graph_upkeep(struct graph *g, uint32_t budget_us)
 {
-    if (!collect(g, (int64_t)budget_us * FREES_PER_US)) return true;
+    if (!collect(g, (int64_t)budget_us * FREES_PER_US) || shed_some(g)) return true;
     if (!graph_needs_upkeep(g)) return false;
     struct gctx c = {.txn = graph_begin(g, false)};
     g->derived_due = false;
@@ -301,7 +324,7 @@ bool graph_upkeep(struct graph *g, uint32_t budget_us)
         g->derived_due = is_current(g, d) && gderived_work(d->content, &c, budget_us);
     graph_end(c.txn);
     gctx_free(&c);
-    return g->derived_due;
+    return g->derived_due || g->shedding_due;
 }
 
 /* ---- Compaction. A graph may never be out of use. A block then gives way to an equal copy in all

@@ -419,17 +419,17 @@ void room_for_keys(struct engine_state *e, size_t bytes)
 
 static bool has_claimed_memory(const struct index *ix)
 {
-    const struct workspace *ws = workspace_find(engine_shard(ix->host), ix->def->scope);
-    return ws != NULL && ix->docs.end > 0 && ws->totals->bytes / 5 > ws->totals->quota / 4 &&
-           !fits_workspace(ix, 0);
+    const struct shard *s = engine_shard(ix->host);
+    return ix->docs.end > 0 && workspace_owes_indexes(s, workspace_find(s, ix->def->scope));
 }
+
+void (*search_shed_graphs)(const struct shard *s, int64_t owed_bytes);
 
 void search_shed_excess(const struct shard *s)
 {
     struct engine_state *e = engine_state_on(s, &search_engine);
-    int64_t max = (int64_t)memory_budget.maxmemory,
-            owed = memory_budget.excess - max / (headroom_is_tight() ? 16 : 8);
-    if (e == NULL || max == 0) return;
+    int64_t owed = workspace_owed_bytes();
+    if (e == NULL) return;
     uint32_t count = 0;
     for (struct index **link = &e->indexes; *link != NULL && owed > 0 && count < SHED_AT_ONCE;
          link = &(*link)->next) {
@@ -439,6 +439,7 @@ void search_shed_excess(const struct shard *s)
         (*link)->suspension.cause = OVER_QUOTA;
         suspend(*link);
     }
+    if (search_shed_graphs != NULL) search_shed_graphs(s, owed);
 }
 
 /* ---- Queries */

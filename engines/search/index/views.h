@@ -11,5 +11,7 @@ struct shard;
 size_t search_shed_views(const struct shard *s, uint64_t tenant);
 /* Suspends indexes of this shard that have grown into memory which a quota has since claimed. */
 void search_shed_excess(const struct shard *s);
+/* The graph engine sets this. It does the same for the indexes of graphs, with what is still owed. */
+extern void (*search_shed_graphs)(const struct shard *s, int64_t owed_bytes);
 
 #endif

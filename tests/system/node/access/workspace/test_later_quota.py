@@ -1,0 +1,65 @@
+"""What tenants have taken above their quotas leaves a workspace that is created later the room for its own."""
+import random
+
+import pytest
+
+from moonlib.server import start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace, refusal
+
+MIB = 1 << 20
+SMALL = ["--maxmemory", "32mb", "--workspace-time-share", 100]
+LABELS = [f"L{i}" for i in range(8)]
+INDEXES = {
+    "text": ("CREATE FULLTEXT INDEX FOR (n:%s) ON (n.t)", "CALL db.idx.fulltext.queryNodes('%s', 'word') YIELD node RETURN count(node)"),
+    "vector": ("CREATE VECTOR INDEX FOR (n:%s) ON (n.v) OPTIONS {dimension: 512}",
+               "CALL db.idx.vector.queryNodes('%s', 'v', 999, vecf32(range(1, 512))) YIELD node RETURN count(node)"),
+}
+
+
+def index_graph(client, kind, words=30):
+    """Makes 200 nodes that fit into a megabyte, and indexes that do not. Returns a search for each index."""
+    create, search = INDEXES[kind]
+    values = [f"t: 'word {random.randbytes(3 * words).hex(' ', 3)}'" if kind == "text" else f"v: vecf32(range({i}, {i + 511}))" for i in range(200)]
+    statements = [f"CREATE (:{':'.join(LABELS)} {{{value}}})" for value in values] + [create % label for label in LABELS]
+    client.pipeline([("MULTI",), *[("GRAPH.QUERY", "g", statement) for statement in statements], ("EXEC",)])
+    return [("GRAPH.RO_QUERY", "g", search % label) for label in LABELS]
+
+
+def stores(client, megabytes):
+    return all(client.call_raw("SET", i, bytes(65_000)) == b"+OK\r\n" for i in range(16 * megabytes))
+
+
+@pytest.mark.parametrize("shards", [2, pytest.param(16, marks=pytest.mark.full)])
+@pytest.mark.parametrize("kind", INDEXES)
+def test_the_indexes_of_graphs_give_way_and_return(kind, shards):
+    with start_process(shards=shards, args=SMALL) as node:
+        tenants = [Workspace(node, "BYTES", "1mb") for _ in range(3)]
+        clients = [tenant.client() for tenant in tenants]
+        for c in clients:
+            c.call("SELECT", 3)
+            searches = index_graph(c, kind)
+            assert all(c.call(*search)[1] == [[200]] for search in searches)
+        neighbour = Workspace(node, "BYTES", "27mb")
+        until(lambda: stores(neighbour.client(), 25), pause=0.2)
+        assert any(c.call_raw(*search).startswith(b"-OOM the index does not fit") for c in clients for search in searches)
+        for c in clients:
+            c.call("GRAPH.DELNODE", "g", 7)
+        neighbour.admin.call("WS", "DROP", neighbour.id)
+        assert all(c.call(*search)[1] == [[199]] for c in clients for search in searches)
+
+
+def test_an_index_of_a_graph_that_does_not_fit_holds_no_memory_on_any_copy():
+    with start_process(args=SMALL) as node, start_process(args=[*SMALL, "--replicaof", "127.0.0.1", node.port]) as replica:
+        tenant, _ = Workspace(node, "BYTES", "1mb"), Workspace(node, "BYTES", "30mb")
+        c = tenant.client()
+        search = index_graph(c, "text", words=150)[0]
+        until(lambda: replica.client().call_raw("DBSIZE") == b":1\r\n")
+        for server in (node, replica):
+            assert "does not fit" in refusal(tenant.client(server), *search)
+            until(lambda server=server: tenant.info(server)["bytes"] < MIB // 2)
+        c.call("GRAPH.QUERY", "g", "CALL db.idx.fulltext.drop('L1')")
+        c.call("GRAPH.QUERY", "g", "UNWIND range(1, 300) AS i CREATE (:L0 {t: 'word'})")
+        tenant.quota("BYTES", "8mb")
+        until(lambda: tenant.info(replica)["quota_bytes"] == 8 * MIB)
+        assert [tenant.client(server).call(*search)[1] for server in (node, replica)] == [[[500]]] * 2
