@@ -5,9 +5,8 @@
 
 #define EXACT_INTEGER_MAX ((INT64_C(1) << 53) - 1) /* JavaScript rounds larger integers. */
 
-void to_json_text(struct buf *out, struct bytes text)
+void to_json_escaped(struct buf *out, struct bytes text)
 {
-    buf_add_byte(out, '"');
     for (size_t at = 0; at < text.len;) {
         uint8_t c = text.data[at];
         size_t len = c < 0x80 ? 1 : utf8_char_len(text.data + at, text.len - at);
@@ -20,6 +19,12 @@ void to_json_text(struct buf *out, struct bytes text)
             buf_add(out, text.data + at, len);
         at += len == 0 ? 1 : len;
     }
+}
+
+void to_json_text(struct buf *out, struct bytes text)
+{
+    buf_add_byte(out, '"');
+    to_json_escaped(out, text);
     buf_add_byte(out, '"');
 }
 

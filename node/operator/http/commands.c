@@ -156,6 +156,52 @@ static bool add_command(struct exchange *x, json_ref words, size_t index)
     return why == NULL || http__refuse(x, 400, "Nothing was run. Command %zu: %s.", index + 1, why);
 }
 
+/* ---- A response that is sent while its replies arrive. It ends with the connection. */
+
+static bool send_body(struct http_pour *p)
+{
+    bool is_sent = http__send(p->x->stream, buf_bytes(&p->x->body));
+    buf_free(&p->x->body);
+    return is_sent;
+}
+
+static bool drop_body(struct http_pour *p)
+{
+    p->x->body.len = 0;
+    return true;
+}
+
+/* Skips pushes. The client gets the earlier replies before a wait, which may be long. */
+static bool await_reply(struct http_pour *p)
+{
+    struct http_pour nowhere = {p->x, drop_body};
+    while (send_body(p) && http__upstream_fill(p->x, 1)) {
+        if (http__unread(p->x).data[0] != RESP_PUSH) return true;
+        bool is_skipped = http__pour(&nowhere, "", "");
+        p->x->body.len = 0;
+        if (!is_skipped) break;
+    }
+    return false;
+}
+
+static void pour_replies(struct exchange *x, size_t count, const char *after)
+{
+    struct http_pour p = {x, send_body};
+    size_t i = x->replies_count;
+    http__release(x);
+    x->keep_alive = false;
+    buf_addf(&x->headers, "Content-Type: " HTTP_JSON "\r\nConnection: close\r\n");
+    if (!http__begin_stream(x, 200)) return;
+    for (; i < count && await_reply(&p); i++)
+        if (!http__pour(&p, i > 0 ? "," : "", "")) return;
+    buf_addf(
+        &x->body, "%s\n",
+        i == count
+            ? after
+            : "],\"error\":\"The node did not answer all commands. The others may have run.\"}");
+    (void)send_body(&p);
+}
+
 static void respond_with_replies(struct exchange *x, const char *before, size_t count,
                                  const char *after)
 {
@@ -164,17 +210,25 @@ static void respond_with_replies(struct exchange *x, const char *before, size_t 
     x->json = NULL;
     arena_free(&x->json_arena);
     arena_init(&x->json_arena);
+    x->has_writes = x->first_reads < count;
     buf_add_bytes(&x->body, bytes_of(before));
     for (size_t i = 0; i < count && x->body.len <= HTTP_REPLIES_BYTES_MAX; i++) {
-        if (!http__reply(x, &reply)) return;
+        if (!http__reply(x, &reply)) {
+            if (x->must_pour) pour_replies(x, count, after);
+            return;
+        }
         if (i > 0) buf_add_byte(&x->body, ',');
         to_json_reply(&x->body, &reply);
         x->replies_count++;
     }
+    if (x->has_writes && x->replies_count < count) {
+        pour_replies(x, count, after);
+        return;
+    }
     buf_add_bytes(&x->body, bytes_of(after));
     http__upstream_tidy(&x->upstream);
     http__release(x);
-    if (x->body.len > HTTP_REPLIES_BYTES_MAX)
+    if (x->body.len > HTTP_REPLIES_BYTES_MAX && !x->has_writes)
         (void)http__refuse_large_reply(x);
     else
         http__respond_json(x);

@@ -37,8 +37,13 @@ enum ws_parsed ws_frame_parse(uint8_t *in, size_t len, size_t payload_max, struc
 
 void ws_frame_add(struct buf *out, enum ws_opcode opcode, struct bytes payload)
 {
+    ws_fragment_add(out, opcode, true, payload);
+}
+
+void ws_fragment_add(struct buf *out, enum ws_opcode opcode, bool last, struct bytes payload)
+{
     size_t size_bytes = payload.len > UINT16_MAX ? 8 : payload.len > SHORT_MAX ? 2 : 0;
-    buf_add_byte(out, (uint8_t)(FIN | opcode));
+    buf_add_byte(out, (uint8_t)((last ? FIN : 0) | opcode));
     buf_add_byte(out, (uint8_t)(size_bytes == 8 ? 127 : size_bytes == 2 ? 126 : payload.len));
     for (size_t i = size_bytes; i > 0; i--)
         buf_add_byte(out, (uint8_t)(payload.len >> 8 * (i - 1)));

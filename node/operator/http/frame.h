@@ -24,5 +24,6 @@ struct ws_frame {
 /* Parses the frame at the start of `in`. A whole frame is unmasked in place. */
 enum ws_parsed ws_frame_parse(uint8_t *in, size_t len, size_t payload_max, struct ws_frame *out);
 void ws_frame_add(struct buf *out, enum ws_opcode opcode, struct bytes payload);
+void ws_fragment_add(struct buf *out, enum ws_opcode opcode, bool last, struct bytes payload);
 
 #endif

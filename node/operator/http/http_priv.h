@@ -63,6 +63,8 @@ struct exchange {
     size_t promised_bytes;      /* See http__affords(). */
     size_t replies_count;       /* How many replies of a batch are in `body`. */
     size_t first_reads;         /* How many commands at its start only read. */
+    bool has_writes;            /* Its replies must not be refused for their size. */
+    bool must_pour; /* http__reply() has failed because of their size, and has sent nothing. */
     bool cacheable, streaming;
     bool keep_alive; /* The response was sent, and another request may follow. */
 };
@@ -130,6 +132,16 @@ enum http_admission http__connect(struct exchange *x);
 MUST_CHECK bool http__reply(struct exchange *x, struct resp_value *out);
 /* Works like http__reply(), but an error reply also refuses the request. */
 MUST_CHECK bool http__good_reply(struct exchange *x, struct resp_value *out);
+/* Waits until http__unread() has so many bytes. Returns false, and sends nothing, if they do not come. */
+MUST_CHECK bool http__upstream_fill(struct exchange *x, size_t bytes);
+struct bytes http__unread(const struct exchange *x);
+struct http_pour {
+    struct exchange *x;
+    bool (*flush)(struct http_pour *p); /* Sends x->body and empties it. */
+};
+/* Adds the next reply or push to x->body, which is flushed as it fills (pour.c). After a failure the
+ * JSON is incomplete, and the connection must end. */
+MUST_CHECK bool http__pour(struct http_pour *p, const char *before, const char *after);
 bool http__refuse_large_reply(struct exchange *x);
 /* Returns true if the process has the memory for the replies that have arrived, for as many more, and
  * for their JSON. Call it after each http__upstream_pump(), and http__release() at the end. */

@@ -15,6 +15,7 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
 
@@ -313,12 +314,47 @@ static bool wait_for_input(struct exchange *x)
         return http__refuse(x, 504,
                             "The node did not answer in time; the commands may have run. Those "
                             "that wait long need the WebSocket.");
-    if (http__upstream_pump(x))
-        return http__affords(x) ||
-               http__refuse(x, 503, HTTP_NO_MEMORY " The commands may have run.");
-    if (x->upstream.in.len > HTTP_REPLIES_BYTES_MAX) return http__refuse_large_reply(x);
+    bool is_open = http__upstream_pump(x);
+    if (is_open && http__affords(x)) return true;
+    bool is_large = x->upstream.in.len > HTTP_REPLIES_BYTES_MAX;
+    x->must_pour = x->has_writes && (is_open || is_large);
+    if (x->must_pour) return false;
+    if (is_open) return http__refuse(x, 503, HTTP_NO_MEMORY);
+    if (is_large) return http__refuse_large_reply(x);
     return http__refuse(x, 502,
                         "The node closed the connection before it had answered all commands.");
+}
+
+struct bytes http__unread(const struct exchange *x)
+{
+    const struct link *l = &x->upstream;
+    return l->used < l->in.len ? bytes_view(l->in.data + l->used, l->in.len - l->used)
+                               : BYTES_LIT("");
+}
+
+/* It has a deadline of its own, because a client may take longer than the request's to read. */
+bool http__upstream_fill(struct exchange *x, size_t bytes)
+{
+    struct link *l = &x->upstream;
+    if (http__unread(x).len >= bytes) return true;
+    for (int64_t deadline_ms = http__now_ms() + HTTP_COMMANDS_MS; http__unread(x).len < bytes;) {
+        if (l->used > 0) http__upstream_tidy(l);
+        size_t wanted = max_u64(bytes, READ_BYTES) - l->in.len;
+        send_some(x);
+        ssize_t n = read(l->fd, buf_room(&l->in, wanted), wanted);
+        if (n == 0 || (n < 0 && errno != EAGAIN)) return false;
+        if (n > 0) {
+            l->in.len += (size_t)n;
+            continue;
+        }
+        struct pollfd p = http__upstream_events(x);
+        http__report_memory(x->stream);
+        int ready = http__poll(&p, 1, http__now_ms() + PEER_CHECK_MS);
+        if (ready < 0 ||
+            (ready == 0 && (http__peer_left(x->stream) || http__now_ms() > deadline_ms)))
+            return false;
+    }
+    return true;
 }
 
 bool http__reply(struct exchange *x, struct resp_value *out)

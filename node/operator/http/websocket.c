@@ -60,11 +60,16 @@ static void add_message(struct websocket *ws, const char *before, const struct r
     buf_shrink(text, KEEP_BYTES);
 }
 
+static void forget_oldest(struct websocket *ws)
+{
+    ws->head = (ws->head + 1) % QUEUE_MAX;
+    ws->count--;
+}
+
 static void answer_oldest(struct websocket *ws, const struct resp_value *reply)
 {
     add_message(ws, "{\"reply\":", reply, "}");
-    ws->head = (ws->head + 1) % QUEUE_MAX;
-    ws->count--;
+    forget_oldest(ws);
 }
 
 static void answer_refused(struct websocket *ws)
@@ -96,11 +101,62 @@ static void pass_on_value(struct websocket *ws, struct resp_value *v)
     answer_refused(ws);
 }
 
+struct poured_message {
+    struct http_pour pour;
+    struct websocket *ws;
+    enum ws_opcode opcode;
+    bool is_complete;
+};
+
+static bool send_fragment(struct http_pour *p)
+{
+    struct poured_message *m = container_of(p, struct poured_message, pour);
+    ws_fragment_add(&m->ws->out, m->opcode, m->is_complete, buf_bytes(&p->x->body));
+    m->opcode = WS_CONTINUATION;
+    bool is_sent = http__send(p->x->stream, buf_bytes(&m->ws->out));
+    m->ws->out.len = p->x->body.len = 0;
+    return is_sent;
+}
+
+static void pour_message(struct websocket *ws)
+{
+    struct poured_message m = {.pour = {ws->x, send_fragment}, .ws = ws, .opcode = WS_TEXT};
+    bool is_push = http__unread(ws->x).data[0] == RESP_PUSH;
+    m.is_complete = http__pour(&m.pour, is_push ? "" : "{\"reply\":", is_push ? "" : "}");
+    if (!m.is_complete || !send_fragment(&m.pour)) {
+        close_with(ws, GOING_AWAY, "The reply was cut short. Its command has run.");
+    } else if (!is_push) {
+        forget_oldest(ws);
+        answer_refused(ws);
+    }
+}
+
+/* True if a write awaits its reply, and no command before it needs pass_on_value(). */
+static bool awaits_write(const struct websocket *ws)
+{
+    for (uint32_t i = 0; i < ws->count && !ws->monitors; i++) {
+        const struct http_command *c = &ws->queue[(ws->head + i) % QUEUE_MAX].command;
+        if (c->subscribes || (c->traits & TRAIT_MONITORS)) return false;
+        if (!c->only_reads) return true;
+    }
+    return false;
+}
+
+static void pour_up_to_last_write(struct websocket *ws)
+{
+    while (!ws->closed && http__unread(ws->x).len > 0 && awaits_write(ws))
+        pour_message(ws);
+    http__upstream_tidy(&ws->x->upstream);
+}
+
 static void read_node(struct websocket *ws)
 {
     struct link *upstream = &ws->x->upstream;
     struct resp_value value;
     bool is_open = http__upstream_pump(ws->x);
+    if (awaits_write(ws) && (upstream->in.len > HTTP_REPLIES_BYTES_MAX || !http__affords(ws->x)))
+        pour_up_to_last_write(ws);
+    if (ws->closed) return;
     if (!http__affords(ws->x)) {
         close_with(ws, TOO_BIG, HTTP_NO_MEMORY);
     } else if (is_open) {
