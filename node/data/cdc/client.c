@@ -67,7 +67,7 @@ static struct cdc_job *submit(struct conn *c, const struct cdc_request *rq)
     const struct slotmap_node *me = map != NULL ? &map->nodes[c->worker->map_me] : NULL;
     memset(job, 0, sizeof *job);
     job->rq = *rq;
-    job->out.tag = MEM_REPLY;
+    job->out.tag = job->text.tag = MEM_REPLY;
     job->done = on_done;
     job->conn = c;
     job->home = c->worker->index;
@@ -93,10 +93,7 @@ static void abandon(struct cdc_job **job)
 static uint64_t reply_cursor(struct reply *r, const struct cdc_request *rq)
 {
     struct buf text = {.tag = MEM_REPLY};
-    if (rq->route == CDC_OF_NODE)
-        cdc_cursor_format(&rq->cursor, &text);
-    else
-        stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, &text);
+    cdc_request_format_cursor(rq, &text);
     reply_bulk(r, buf_bytes(&text));
     uint64_t hash = xxh3(buf_bytes(&text));
     buf_free(&text);
@@ -314,6 +311,7 @@ static void on_done(struct worker *w, struct cdc_job *job)
     }
     --*jobs_of(w);
     buf_free(&job->out);
+    buf_free(&job->text);
     mem_free(MEM_REPLY, job, sizeof *job);
 }
 

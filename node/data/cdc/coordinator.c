@@ -25,6 +25,9 @@
 #define POLL_MS 10u
 #define SETTLE_MS 1000u /* How long they get to finish before a CDC slot begins. */
 #define ERR_UNREACHED "TRYAGAIN a member that has some of the changes cannot be reached"
+#define ERR_NOT_RECEIVED                                                                           \
+    "OOM there is no memory to pass on the next events: read them with FORMAT RESP LIMIT 1, "      \
+    "which takes less, or from another member with the same cursor"
 #define ERR_NO_CLUSTER                                                                             \
     "CLUSTERDOWN this node knows no group with hash slots: wait until it has joined its cluster, " \
     "or ask another member"
@@ -69,18 +72,21 @@ struct run {
     struct slotmap *map;
     uint16_t me;
     struct buf text;
-    char error[300];  /* The error from the last member queried. */
-    struct buf owned; /* For CREATE: each group's bitmap of hash slots. */
-    bool has_more;    /* Some member has more changes than it returned. */
-    bool is_held_up;  /* Some group could not be read in this round. */
+    const char *error;     /* The error from the last member queried. */
+    struct buf error_text; /* Its storage. It may hold a cursor. */
+    struct buf owned;      /* For CREATE: each group's bitmap of hash slots. */
+    bool has_more;         /* Some member has more changes than it returned. */
+    bool is_held_up;       /* Some group could not be read in this round. */
     uint32_t turn;
 };
 
 static bool take_reply(struct run *r, const struct resp_value *reply)
 {
     struct cdc_job *job = r->job;
-    (void)snprintf(r->error, sizeof r->error, "%.*s", (int)reply->text.len,
-                   reply->text.len > 0 ? (const char *)reply->text.data : "");
+    r->error_text.len = 0;
+    buf_add_bytes(&r->error_text, reply->text);
+    buf_add_byte(&r->error_text, 0);
+    r->error = (const char *)r->error_text.data;
     if (reply->count != 4) return false;
     job->moved |= !bytes_equal(reply->items[0].text, buf_bytes(&r->text));
     if (!stream_cursor_parse(reply->items[0].text, NULL, &job->rq.stream, &job->rq.cursor))
@@ -128,7 +134,7 @@ static bool ask(struct run *r, uint16_t member, const char *verb, uint64_t numbe
     for (size_t i = 0; i < COUNT_OF(numbers); i++)
         words[3 + i] = bytes_view(texts[i], num_format_i64(texts[i], numbers[i]));
     words[COUNT_OF(words) - 1] = bytes_view(rq->view.prefix, rq->view.prefix_len);
-    (void)snprintf(r->error, sizeof r->error, ERR_UNREACHED);
+    r->error = ERR_UNREACHED;
     if (node.stopping) return false;
     one_address.call(k->caller, r->map->nodes[member].info.id, words,
                      strcmp(verb, "READ") == 0 ? COUNT_OF(words) : 4, REPLY_MS, hear, k);
@@ -142,12 +148,21 @@ static bool may_pass(const struct run *r)
            says(r, "CLUSTERDOWN", NULL);
 }
 
+/* The proxy replaces a member's reply that this node cannot hold. */
+static bool is_refused_on_arrival(const char *error)
+{
+    struct bytes text = bytes_of(error);
+    return !fields_skip(&text, CDC_NO_MEMORY) && fields_skip(&text, "OOM");
+}
+
 static void fail(struct run *r, const char *error)
 {
     if (r->job->error != NULL) return;
-    (void)snprintf(r->job->text, sizeof r->job->text, "%s",
-                   strcmp(error, PART_NO_SLOT) == 0 ? ERR_NO_SLOT : error);
-    r->job->error = r->job->text;
+    if (strcmp(error, PART_NO_SLOT) == 0) error = ERR_NO_SLOT;
+    if (r->job->rq.verb == CDC_READ && is_refused_on_arrival(error)) error = ERR_NOT_RECEIVED;
+    r->job->text.len = 0;
+    buf_add_bytes(&r->job->text, bytes_of(error));
+    (void)cdc_job_end_with_text(r->job);
 }
 
 /* Handles a group's error. A group without hash slots may be unreachable or not know the CDC
@@ -457,6 +472,8 @@ static void coordinate(struct coordinator *k)
     struct cdc_job *job = k->job;
     struct run r = {.coordinator = k,
                     .job = job,
+                    .error = "",
+                    .error_text.tag = MEM_CLUSTER,
                     .text.tag = MEM_CLUSTER,
                     .owned.tag = MEM_CLUSTER,
                     .turn = turns++};
@@ -478,6 +495,7 @@ static void coordinate(struct coordinator *k)
         nap(k, POLL_MS);
     }
     buf_free(&r.text);
+    buf_free(&r.error_text);
     buf_free(&r.owned);
     k->run = NULL;
 }

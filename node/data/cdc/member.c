@@ -44,8 +44,9 @@ static enum progress end_with(struct cdc_job *job, const char *error)
 
 static enum progress end_with_number(struct cdc_job *job, const char *word, uint64_t number)
 {
-    (void)snprintf(job->text, sizeof job->text, "%s %llu", word, (unsigned long long)number);
-    return end_with(job, job->text);
+    job->text.len = 0;
+    buf_addf(&job->text, "%s %llu", word, (unsigned long long)number);
+    return cdc_job_end_with_text(job);
 }
 
 static enum progress wait_or_fail(struct cdc_job *job, uint64_t now_ms)
@@ -246,12 +247,14 @@ static enum progress read_snapshot(struct cdc_job *job, const struct group_slot 
                  ? RC_EXISTS
                  : cdc_add_events(&job->out, &view, cdc_feed_cursor(job->feed), changes,
                                   &job->events);
+        if (rc == RC_NOMEM) return cdc_reader_step_back(job);
     }
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
     return rc == RC_AGAIN && job->events == 0 ? wait_or_fail(job, now_ms) : go_on(job, now_ms);
 }
 
+/* Adds all events of the interval, or none. */
 static enum rc add_interval(const struct cdc_log *log, struct cdc_job *job,
                             const struct interval *v)
 {
@@ -267,14 +270,20 @@ static enum rc add_interval(const struct cdc_log *log, struct cdc_job *job,
     view.tick = v->end.time;
     at.identity = journal_identity(log->set);
     at.generation = v->generation;
+    size_t len_before = job->out.len;
+    uint64_t events = 0;
     enum rc rc = RC_OK;
     for (size_t i = 0, len; rc == RC_OK && i < v->transactions.len; i += sizeof len + len) {
         memcpy(&len, v->transactions.data + i, sizeof len);
         buf_add(&copy, v->transactions.data + i + sizeof len, len);
-        rc = cdc_add_events(&job->out, &view, &at, &copy, &job->events);
+        rc = cdc_add_events(&job->out, &view, &at, &copy, &events);
         copy.len = 0;
     }
     buf_shrink(&copy, KEEP_BYTES);
+    if (rc == RC_OK)
+        job->events += events;
+    else
+        job->out.len = len_before;
     return rc;
 }
 
@@ -299,12 +308,14 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
         job->has_more = must_wait(&job->rq.stream, &v->end);
         if (job->has_more)
             return job->moved ? JOB_DONE : end_with_number(job, PART_WAITS, v->end.after_group);
-        if ((rc = add_interval(log, job, v)) != RC_OK) break;
+        if ((rc = add_interval(log, job, v)) != RC_OK && job->events > 0) break;
         place->tick = v->end.time;
+        if (rc != RC_OK) return cdc_reader_refuse_events(job);
         job->moved = true;
     }
     job->has_more = rc == RC_NOTFOUND || job->rq.until_tick != 0;
     if (rc == RC_NOTFOUND) return job->moved ? JOB_DONE : end_with_number(job, PART_HOLE, limit);
+    if (rc == RC_NOMEM && job->events > 0) return JOB_DONE;
     if (rc != RC_OK && rc != RC_AGAIN && rc != RC_CLOSED) return cdc_reader_fail(job, rc);
     if (rc == RC_CLOSED) return go_on(job, now_ms);
     return job->events > 0 || (rc == RC_OK && whole) ? JOB_DONE : wait_or_fail(job, now_ms);

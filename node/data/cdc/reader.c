@@ -110,21 +110,62 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
         return end_with(job, "CURSORTOOOLD a change repeats a very long name in too many events: "
                              "run BGREWRITEAOF, empty your copy and read again from cursor 0");
     if (rc == RC_NOMEM)
-        return end_with(job, "OOM there is no memory to read the WAL: try again. A large "
-                             "transaction takes less with FORMAT RESP");
+        return end_with(job, CDC_NO_MEMORY
+                        "try again with LIMIT 1. If that fails too, free memory, or run "
+                        "BGREWRITEAOF, empty your copy and read again from cursor 0");
     return end_with(job, "IOERR the WAL cannot be read at that cursor: try again; if that fails "
                          "too, run BGREWRITEAOF and read from cursor 0");
+}
+
+enum progress cdc_job_end_with_text(struct cdc_job *job)
+{
+    buf_add_byte(&job->text, 0);
+    return end_with(job, (const char *)job->text.data);
+}
+
+void cdc_request_format_cursor(const struct cdc_request *rq, struct buf *out)
+{
+    if (rq->route == CDC_OF_NODE)
+        cdc_cursor_format(&rq->cursor, out);
+    else
+        stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, out);
+}
+
+enum progress cdc_reader_refuse_events(struct cdc_job *job)
+{
+    buf_free(&job->out);
+    job->text.len = 0;
+    buf_addf(&job->text,
+             CDC_NO_MEMORY
+             "the next events are too large. %s. To skip them, which loses them, read from cursor ",
+             job->rq.view.as_resp ? "Free memory and try again"
+                                  : "Read them with FORMAT RESP LIMIT 1, which takes less");
+    cdc_request_format_cursor(&job->rq, &job->text);
+    return cdc_job_end_with_text(job);
+}
+
+/* The earlier events must be delivered first. A feed cannot go back, so the job reads them again. */
+enum progress cdc_reader_step_back(struct cdc_job *job)
+{
+    if (job->events == 0) job->rq.cursor = *cdc_feed_cursor(job->feed);
+    close_feed(&job->feed);
+    if (job->events == 0) return cdc_reader_refuse_events(job);
+    buf_free(&job->out);
+    job->fitting_events = job->events;
+    job->events = 0;
+    return JOB_GOES_ON;
 }
 
 /* A batch is copied several times on its way, perhaps by a node that is fuller than this one. */
 bool cdc_job_is_full(const struct cdc_job *job)
 {
     return job->events >= (uint64_t)job->rq.limit ||
+           (job->fitting_events > 0 && job->events >= job->fitting_events) ||
            job->out.len > min_u64(BATCH_BYTES, memory_budget.process_bytes / BATCH_PARTS);
 }
 
 /* Reads one slice of transactions, and makes events of them if `keeps`. Returns RC_OK if there
- * may be more, or RC_AGAIN at the end of the WAL. */
+ * may be more, RC_AGAIN at the end of the WAL, or RC_CLOSED if events do not fit. */
 static enum rc read_slice(struct cdc_job *job, bool keeps)
 {
     enum rc rc = RC_OK;
@@ -138,7 +179,7 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         if (cdc_view_lacks_value(&job->rq.view, changes)) return RC_EXISTS;
         rc = cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes,
                             &job->events);
-        if (rc != RC_OK) break;
+        if (rc != RC_OK) return RC_CLOSED;
         if (cdc_job_is_full(job)) break;
     }
     if (rc == RC_AGAIN && !keeps) job->rq.start = CDC_FROM_CURSOR;
@@ -153,6 +194,7 @@ static enum progress run_at_cursor(struct cdc_job *job)
      * that splits no transaction. */
     bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
+    if (rc == RC_CLOSED) return cdc_reader_step_back(job);
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
     if (rq->route == CDC_OF_STREAM) {

@@ -52,7 +52,7 @@ struct cdc_job {
     struct buf out; /* The events, or the list of CDC slots. */
     uint64_t events;
     bool moved, has_more;
-    char text[300]; /* Storage for a formatted `error`. */
+    struct buf text; /* Storage for a formatted `error`. */
     /* The worker sets these fields. */
     void (*done)(struct worker *w, struct cdc_job *job);
     struct conn *conn; /* NULL if the client no longer waits for the job. */
@@ -61,10 +61,15 @@ struct cdc_job {
     struct cdc_job *next;
     struct cdc_feed *feed;
     uint64_t until_ms, ticket;
+    uint64_t fitting_events; /* If not 0, the transaction after so many events does not fit. */
 };
 enum progress { JOB_DONE, JOB_WAITS, JOB_GOES_ON };
 /* True if the job has enough events for one reply. */
 bool cdc_job_is_full(const struct cdc_job *job);
+/* Makes what was added to job->text the job's error. */
+enum progress cdc_job_end_with_text(struct cdc_job *job);
+void cdc_request_format_cursor(const struct cdc_request *rq, struct buf *out);
+#define CDC_NO_MEMORY "OOM there is no memory to read the WAL: "
 
 /* Starts the reader thread, if necessary, and gives it the node's WAL. Call it on a worker.
  * Returns NULL, or the error if the WAL cannot be read. */
@@ -77,5 +82,9 @@ void cdc_job_return(struct cdc_job *job);
 /* ---- Functions for use on the reader thread. */
 MUST_CHECK enum rc cdc_reader_feed(const struct cdc_cursor *cursor, struct cdc_feed **out);
 enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc);
+/* Ends a job without events whose next ones do not fit. job->rq must have the position after them. */
+enum progress cdc_reader_refuse_events(struct cdc_job *job);
+/* Handles a failure of cdc_add_events() for the transaction that job->feed has just returned. */
+enum progress cdc_reader_step_back(struct cdc_job *job);
 
 #endif
