@@ -274,7 +274,11 @@ static bool fits_quota(struct exec *x, struct gjob *j, struct bytes key)
     /* New pages are partly copies of old ones, which the commit frees. So cap the estimate by the
      * size of the WAL effect. */
     if (bytes > 8 * effect) bytes = 8 * effect;
-    if (deletes || !(x->access & ACCESS_SCOPED)) return true;
+    if (!(x->access & ACCESS_SCOPED)) return true;
+    /* The effect says nothing about the entries of property indexes and constraints. */
+    int64_t growth = (int64_t)graph_net_bytes(j->txn);
+    if (growth > 0 && !store_fits_quota(x, (uint64_t)growth, key, NULL)) return false;
+    if (deletes) return true;
     if (bytes >= store_unchecked_bytes())
         return workspace_has_room(x->shard, scope_of(key), 0, (int64_t)bytes, x->reply);
     return exec_deferred(x) == NULL ||

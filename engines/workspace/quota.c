@@ -135,16 +135,15 @@ bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws)
     return !workspace_may_exceed(s, scope, -workspace_leaving_bytes(s, scope));
 }
 
+/* Keys cannot be taken back when a later quota claims their memory. So they take only what maxmemory leaves out. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
 {
     const struct workspace *ws = workspace_find(s, scope);
     if (ws == NULL || ws->def.quota[QUOTA_BYTES] == 0) return true;
     int64_t over = ws->totals->bytes + bytes - ws->def.quota[QUOTA_BYTES];
+    int64_t max = (int64_t)memory_budget.maxmemory;
     return workspace_may_exceed(s, scope, bytes) &&
-           (over <= 0 ||
-            memory_budget.keys_excess + min_i64(over, bytes) <=
-                (int64_t)memory_budget.maxmemory / 16 ||
-            is_unclaimed(bytes));
+           (over <= 0 || max == 0 || memory_budget.keys_excess + min_i64(over, bytes) <= max / 16);
 }
 
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope)

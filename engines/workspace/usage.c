@@ -15,6 +15,7 @@
 
 /* The sums over all workspaces move in these steps, so that few writes touch them. */
 #define STEP_BYTES (16 << 10)
+#define EXCESS_STEP_BYTES 512 /* What is rounded off adds up over thousands of workspaces. */
 /* A key's place in its slot's table. The real size depends on the table's past, which differs between
  * copies, so every key counts the usual one. */
 #define KEY_PLACE_BYTES 16
@@ -22,9 +23,9 @@
 
 static _Atomic int64_t unused_quotas;
 
-static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes)
+static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes, int64_t step)
 {
-    bytes = bytes > 0 ? bytes - bytes % STEP_BYTES : 0;
+    bytes = bytes > 0 ? bytes - bytes % step : 0;
     if (bytes != *part) *sum += bytes - atomic_exchange(part, bytes);
 }
 
@@ -78,11 +79,11 @@ static void add_bytes(struct workspace_totals *t, int64_t bytes)
 {
     int64_t quota = t->quota, used = atomic_fetch_add(&t->bytes, bytes) + bytes;
     int64_t over = quota > 0 && used >= 0 ? used - quota : 0;
-    set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX));
+    set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX), STEP_BYTES);
     int64_t fixed = t->index_bytes + t->history_bytes, keys_over = over - fixed - t->surplus;
-    set_part(&memory_budget.excess, &t->excess, min_i64(over, fixed));
+    set_part(&memory_budget.excess, &t->excess, min_i64(over, fixed), EXCESS_STEP_BYTES);
     set_part(&memory_budget.keys_excess, &t->keys_excess,
-             keys_over <= quota / 4 + WORKSPACE_ALLOWANCE_BYTES ? keys_over : 0);
+             keys_over <= quota / 4 + WORKSPACE_ALLOWANCE_BYTES ? keys_over : 0, EXCESS_STEP_BYTES);
     if (unlikely(t->surplus > 0)) set_surplus(t, t->surplus);
 }
 

@@ -56,6 +56,8 @@ void graph_end(struct graph_txn *t);
 /* The same for a transaction that never paused. It also frees as many blocks as it has written or
  * replaced, because a MULTI leaves no time for background cleanup. */
 void graph_end_in_one_step(struct graph_txn *t);
+/* Returns what its commit would add to the graph. It wraps around for a decrease. */
+size_t graph_net_bytes(const struct graph_txn *t);
 /* Returns the WAL effect of the transaction's writes, which is empty if it changed nothing. */
 struct bytes graph_effect(const struct graph_txn *t);
 

@@ -112,7 +112,7 @@ static uint32_t missing_key(const struct graph_txn *t, const struct graph_index 
     return GRAPH_NONE;
 }
 
-static size_t net_bytes(const struct graph_txn *t)
+size_t graph_net_bytes(const struct graph_txn *t)
 {
     return t->heap.fresh_bytes - t->heap.retired_bytes;
 }
@@ -144,12 +144,12 @@ static void update(struct graph_txn *t, uint32_t index_id, uint32_t id, bool add
     }
     struct gctx scratch = {.is_unlimited = true};
     struct probe p = {.txn = t, .index = index, .scratch = &scratch};
-    size_t before = net_bytes(t);
+    size_t before = graph_net_bytes(t);
     aim_at_entity(&p, id);
     (add ? gtree_insert : gtree_remove)(
         &t->heap, &gslots_open(&t->heap, &t->now.indexes, index_id)->index.entries, &p.tree);
     set_size(t, index_id, add ? size_of(t, index_id) + 1 : size_of(t, index_id) - 1);
-    t->now.index_bytes += net_bytes(t) - before;
+    t->now.index_bytes += graph_net_bytes(t) - before;
     gctx_free(&scratch);
 }
 
@@ -285,11 +285,11 @@ void graph__remove_index(struct graph_txn *t, uint32_t id)
 {
     const union gslot *slot = graph__slot(&t->now.indexes, id);
     struct gdefinition *d = slot->index.definition;
-    size_t before = net_bytes(t);
+    size_t before = graph_net_bytes(t);
     graph__log_index(t, d, false);
     gtree_retire(&t->heap, slot->index.entries);
     set_size(t, id, 0);
-    t->now.index_bytes += net_bytes(t) - before;
+    t->now.index_bytes += graph_net_bytes(t) - before;
     gheap_retire(&t->heap, &d->head, sizeof *d + d->options_len);
     gslots_remove(&t->heap, &t->now.indexes, id);
     graph__schema_changed(&t->now);

@@ -41,7 +41,7 @@ def test_the_indexes_of_graphs_give_way_and_return(kind, shards):
             searches = index_graph(c, kind)
             assert all(c.call(*search)[1] == [[200]] for search in searches)
         neighbour = Workspace(node, "BYTES", "27mb")
-        until(lambda: stores(neighbour.client(), 25), pause=0.2)
+        until(lambda: stores(neighbour.client(), 25 if shards == 2 else 23), pause=0.2)  # Each shard takes some of maxmemory.
         assert any(c.call_raw(*search).startswith(b"-OOM the index does not fit") for c in clients for search in searches)
         for c in clients:
             c.call("GRAPH.DELNODE", "g", 7)
@@ -63,3 +63,22 @@ def test_an_index_of_a_graph_that_does_not_fit_holds_no_memory_on_any_copy():
         tenant.quota("BYTES", "8mb")
         until(lambda: tenant.info(replica)["quota_bytes"] == 8 * MIB)
         assert [tenant.client(server).call(*search)[1] for server in (node, replica)] == [[[500]]] * 2
+
+
+RESULTS = {
+    "JSON": (120, "32kb", [("JSON.SET", "j", "$", str([0] * 200)), ("JSON.SET", "j", "$[*]", '"' + "x" * 1000 + '"')]),
+    "small JSON": (700, "4kb", [("JSON.SET", "j", "$", str([0] * 15)), ("JSON.SET", "j", "$[*]", '"' + "x" * 1000 + '"')]),
+    "property indexes": (30, "128kb", [*[("GRAPH.QUERY", "g", f"CREATE INDEX FOR (n:{label}) ON (n.a, n.b, n.c, n.d, n.e)") for label in LABELS],
+                                       ("GRAPH.QUERY", "g", f"UNWIND range(1, 400) AS i CREATE (:{':'.join(LABELS)} {{a: i, b: i, c: i, d: i, e: i}})")]),
+}
+
+
+@pytest.mark.parametrize("kind", RESULTS)
+def test_results_above_quotas_take_only_what_maxmemory_leaves_out(kind):
+    count, quota, commands = RESULTS[kind]
+    with start_process(args=SMALL) as node:
+        for _ in range(count):
+            tenant = Workspace(node, "BYTES", quota)
+            with tenant.admin, tenant.client() as c:
+                c.pipeline(commands)
+        assert stores(Workspace(node, "BYTES", "26mb").client(), 25)

@@ -55,8 +55,8 @@ def test_a_workspace_that_deletes_what_it_took_from_a_tight_process_may_write_ag
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
 def test_a_copy_above_the_quota_costs_a_later_neighbour_nothing(policy):
     with start_process(shards=2, args=["--maxmemory", "128mb", "--maxmemory-policy", policy]) as node:
-        for _ in range(2):
-            assert Workspace(node, "BYTES", "6mb").client().pipeline([("SETBIT", "a", 41_000_000, 1), ("COPY", "a", "b")]) == [0, 1]
+        for _ in range(2):  # Together they stay just within a sixteenth of maxmemory above their quotas.
+            assert Workspace(node, "BYTES", "6150kb").client().pipeline([("SETBIT", "a", 41_000_000, 1), ("COPY", "a", "b")]) == [0, 1]
         neighbour = Workspace(node, "BYTES", "112mb").client()
         assert set(neighbour.pipeline_raw([("SETBIT", i, 256_000, 1) for i in range(3520)])) == {b":0\r\n"}
         assert neighbour.call("DBSIZE") == 3520
