@@ -654,6 +654,7 @@ def test_the_indexes_of_a_graph_stop_at_the_limit_on_every_copy(tmp_path, quota)
     with start_moon(folder=tmp_path, appendonly="yes", args=args, prefix=capped) as node:
         c = check(node)
         c.call("DEL", "g")
+        until(lambda: tenant.info(node)["bytes"] == 0)  # A large graph is freed in the background.
         c.call("GRAPH.QUERY", "g", "CREATE FULLTEXT INDEX FOR (n:A) ON (n.t)")
         until(lambda: c.call_raw("GRAPH.QUERY", "g", "CREATE (:A {t: 'word'})")[:1] == b"*")
         until(lambda: c.call_raw("GRAPH.RO_QUERY", "g", "CALL db.idx.fulltext.queryNodes('A', 'word') YIELD node RETURN 1")[:1] == b"*")
