@@ -79,7 +79,7 @@ void upstream__lose(struct mux_channel *ch, struct mux_loss loss)
         f->met_full_node = loss.lacks_memory;
     }
     u->lost = true;
-    u->was_delivered = loss.was_delivered;
+    u->was_delivered |= loss.was_delivered;
     proxy__wake(u->client);
 }
 
@@ -414,6 +414,8 @@ void upstream__hear(struct mux_channel *ch, struct bytes data)
 {
     struct upstream *u = container_of(ch, struct upstream, channel);
     proxy__wake(u->client);
+    /* A refusal that follows covers only what the other node has not answered, and these answers are dropped. */
+    u->was_delivered |= u->lost;
     if (u->lost || u->client->conn == NULL) return;
     u->has_heard = true;
     if (u->in.len == 0) {
