@@ -66,6 +66,15 @@ void arena_begin_small(struct arena *a, size_t bytes)
     a->end = block_end(a->head);
 }
 
+void arena_init_shared(struct arena *a)
+{
+    uint64_t payer = account_work_for(0);
+    arena_init(a);
+    (void)arena_alloc(a, 1);
+    arena_rewind(a, (struct arena_mark){0});
+    (void)account_work_for(payer);
+}
+
 size_t arena_bytes(const struct arena *a)
 {
     size_t bytes = 0;

@@ -12,6 +12,8 @@ void arena_free_step(struct arena *a);
 
 /* Gives an empty arena a first block of `bytes`, if that is less than the usual size. */
 void arena_begin_small(struct arena *a, size_t bytes);
+/* Like arena_init(), for an arena that serves all workspaces. None pays for the block that it keeps. */
+void arena_init_shared(struct arena *a);
 size_t arena_bytes(const struct arena *a);
 /* Calls account_disown() for each block. */
 void arena_disown(struct arena *a);

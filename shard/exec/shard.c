@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "shard/base/arena_steps.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
@@ -371,7 +372,7 @@ void shard_init(struct shard *s, const struct shard_opts *opts, struct io *io,
      * databases. */
     s->ks = keyspace_new(DATABASES_MAX);
     s->may_expire = db_may_expire(s->ks);
-    arena_init(&s->scratch);
+    arena_init_shared(&s->scratch);
     waiters_init(&s->waiters);
     buf_init(&s->served, MEM_REPLY);
     rng_seed_random(&s->rng);

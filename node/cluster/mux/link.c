@@ -241,8 +241,10 @@ bool link__is_unused(const struct mux_link *l)
 
 void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_t window)
 {
+    uint64_t payer = account_work_for(0); /* The link outlives the channel. */
     struct mux_link *l = link_to(w, to);
     uint32_t number = link__take_channel(l, ch);
+    (void)account_work_for(payer);
     *ch = (struct mux_channel){.link = l,
                                .number = number,
                                .is_late = l->peer_stops,
@@ -538,6 +540,7 @@ static bool flush(struct mux_link *l, bool gathers)
     if (l->twin != NULL && l->out.len > 0) {
         buf_add_bytes(&l->twin->in, buf_bytes(&l->out));
         l->out.len = 0;
+        account_disown(l->out.data, l->out.cap);
         link__wake(l->twin);
     }
     if (output_of(l)->len == 0) l->last_frame = NO_FRAME;

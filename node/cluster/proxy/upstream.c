@@ -240,6 +240,8 @@ static void write_fragment(struct upstream *u, struct fragment *f, bool has_succ
     struct buf *preamble = empty_scratch(u);
     write_preamble(u, f, preamble);
     write_unnumbered(u, buf_bytes(preamble));
+    if (unlikely(preamble->cap > SHORT_SCRIPT_BYTES))
+        buf_free(preamble); /* A workspace pays for it. */
     if (unlikely(f->inquires)) {
         upstream__tell(
             u,
