@@ -194,7 +194,7 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
     timer_cancel(a->worker->shard.reactor.timers, &r.timer);
     EACH_MEMBER (m, a) {
         if (reply_is(&m->reply, "+")) buf_add(&a->batons, &m->node, sizeof m->node);
-        if (!reply_is(&m->reply, "-UNBLOCKED")) continue;
+        if (!reply_is(&m->reply, "-UNBLOCKED") && !reply_is(&m->reply, "-OOM")) continue;
         a->reply.len = 0;
         buf_add_bytes(&a->reply, buf_bytes(&m->reply));
     }

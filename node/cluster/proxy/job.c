@@ -243,6 +243,17 @@ static void close_if_recalled(const struct fragment *f)
     conn_close_after_reply(c);
 }
 
+/* The other node takes every recall for a CLIENT UNBLOCK. */
+static void explain_dismissal(struct fragment *f)
+{
+    const struct conn *c = f->job->client->conn;
+    if (c == NULL || !(c->flags & CONN_DISMISSED) || !reply_is(&f->reply, "-UNBLOCKED")) return;
+    f->reply.len = 0;
+    buf_addf(
+        &f->reply,
+        "-OOM the connection closes, because the node needs its memory. Reconnect and retry\r\n");
+}
+
 void job__end_waits(struct proxy_job *j)
 {
     if (j->client->unsent > 0 || j->client->conn == NULL || (j->flags & JOB_UNBLOCKED)) return;
@@ -253,7 +264,10 @@ void job__end_waits(struct proxy_job *j)
 static void finish(struct fragment *f)
 {
     assert(f->state != FRAGMENT_DONE && f->job->done < f->job->count);
-    if (unlikely(f->job->flags & JOB_UNBLOCKED)) close_if_recalled(f);
+    if (unlikely(f->job->flags & JOB_UNBLOCKED)) {
+        close_if_recalled(f);
+        explain_dismissal(f);
+    }
     f->state = FRAGMENT_DONE;
     f->job->done++;
     if (unlikely(f->inquires)) inquiry__end(f);

@@ -1,6 +1,8 @@
 """Pools on an empty node write to a node that is nearly full, which has to drop some of their requests."""
 import contextlib
 import functools
+import re
+import selectors
 import signal
 import time
 
@@ -77,6 +79,61 @@ def test_one_small_request_of_each_of_many_workspaces_fits(kind):
         for client, request in crowd:
             client.send(request * 2)
         let_pass(1, "the requests begin, and nobody reads their replies")
+
+
+def errors_of_crowd(full, commands_for):
+    """Returns the errors that many small workspaces get within some seconds."""
+    with uneven(full) as (front, _), selectors.DefaultSelector() as crowd, contextlib.ExitStack() as ending:
+        for _ in range(400):
+            tenant = Workspace(front, "SPREAD", "BYTES", "32kb")
+            request = b"".join(map(encode, commands_for(*keys_on(tenant, 0), *keys_on(tenant, 1))))
+            for _ in range(3):
+                crowd.register(ending.enter_context(tenant.client()).socket, selectors.EVENT_READ, request)
+            tenant.admin.close()
+        for each in crowd.get_map().values():
+            each.fileobj.sendall(each.data)
+        errors, end = set(), time.monotonic() + 6
+        while time.monotonic() < end:
+            for each, _ in crowd.select(0.1):
+                data = b""
+                with contextlib.suppress(ConnectionError):
+                    data = each.fileobj.recv(1 << 20)
+                errors.update(re.findall(rb"(?m)^-(.*)\r", data))
+                if not data:
+                    crowd.unregister(each.fileobj)
+        return errors
+
+
+@pytest.mark.full
+def test_a_full_owner_is_not_reported_lost_to_graph_queries():
+    query = "UNWIND range(1, 5000) AS i RETURN i, [i, i], size($pad)"
+    errors = errors_of_crowd(1, lambda _, far: [("GRAPH.QUERY", far, f"CYPHER pad='{'x' * 5000}' {query}")] * 4)
+    assert errors and all(b"memory" in error for error in errors), errors
+
+
+@pytest.mark.full
+def test_a_blocked_client_that_is_closed_for_memory_is_told_so():
+    errors = errors_of_crowd(0, lambda near, far: [("BLPOP", near, far, 0)])
+    assert errors and all(error.startswith(b"OOM") for error in errors), errors
+
+
+@pytest.mark.full
+def test_a_neighbour_does_not_pay_for_the_tables_that_it_has_used_first():
+    with uneven(0, appendonly="yes") as (front, _), contextlib.ExitStack() as ending:
+        neighbour, *tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(21)]
+        c, (far,) = neighbour.client(), keys_on(neighbour, 1)
+        for near in keys_on(neighbour, 0, 20):
+            c.call("MSET", near, 1, far, 1)
+        deaf = [(ending.enter_context(tenant.client()), *keys_on(tenant, 1)) for tenant in tenants * 40]
+        for client, key in deaf[:20]:
+            client.call("SET", key, bytes(30_000))
+        for client, key in deaf:
+            client.send(encode(("GETEX", key)) * 12)
+        for _ in range(100):
+            let_pass(0.02, "the unread replies fill the node")
+            began = time.monotonic()
+            assert c.call("SET", far, bytes(50_000)) == b"OK" and c.call("STRLEN", far) == 50_000
+            assert time.monotonic() - began < 2.5
 
 
 def test_a_transaction_that_has_failed_holds_no_memory():
