@@ -3,12 +3,15 @@
 #include "cluster/control/broadcast.h"
 
 #include "cluster/control/loop_priv.h"
+#include "shard/base/account.h"
+#include "shard/base/buf_array.h"
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/minmax.h"
 
-#define PIECE_BYTES (60u << 10) /* A piece fits in one frame. */
+/* Beyond this backlog, a node also gets notices of what it misses because its link breaks. */
+#define BEHIND_BYTES (1u << 20)
 /* More pieces are queued on a link only while it has fewer messages than this waiting. */
 #define QUEUED_MAX 16u
 #define LOG_EVERY_MS 10000u
@@ -18,7 +21,7 @@
 
 struct broadcast_batch {
     struct broadcast_batch *next;
-    struct buf bytes;
+    struct buf bytes, charges;
     bool own_group_only;
     uint32_t readers; /* How many links have their cursor at this batch. */
 };
@@ -31,6 +34,8 @@ struct broadcast_link {
     /* The batch being sent on this link; NULL if all have been sent. */
     struct broadcast_batch *batch;
     size_t offset;
+    bool is_torn; /* The link broke in the middle of that batch. */
+    struct buf notices;
     struct topo_id via;    /* The third node through which the last piece went, or all zeros. */
     uint64_t via_until_ms; /* Until then no piece takes another way. */
     size_t arrived;        /* The bytes of the incoming batch so far. */
@@ -51,6 +56,7 @@ static void move_to(struct broadcast_link *k, struct broadcast_batch *batch)
     if (batch != NULL) batch->readers++;
     k->batch = batch;
     k->offset = 0;
+    k->is_torn = false;
 }
 
 /* ---- The list of links. */
@@ -74,6 +80,7 @@ static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
             to = mid;
     }
     struct broadcast_link fresh = {.node = node,
+                                   .notices.tag = MEM_CLUSTER,
                                    .reader = {.start.tag = MEM_CLUSTER, .message.tag = MEM_REPLY}};
     if (b->links.data == NULL) buf_init(&b->links, MEM_CLUSTER);
     buf_add(&b->links, &fresh, sizeof fresh);
@@ -83,13 +90,14 @@ static struct broadcast_link *link_to(struct broadcast *b, struct topo_id node)
     return k;
 }
 
-/* Removes the entries of nodes that have no link, no detour and no batch on its way. */
+/* Removes the entries of nodes that have no link, no detour and nothing on its way. */
 static void drop_unused(struct broadcast *b)
 {
     size_t kept = 0;
     EACH_LINK(k, b)
     {
-        if (k->up || k->batch != NULL || k->unfinished != 0 || !topo_id_is_none(k->via))
+        if (k->up || k->batch != NULL || k->notices.len > 0 || k->unfinished != 0 ||
+            !topo_id_is_none(k->via))
             FIRST_LINK(b)[kept++] = *k;
     }
     b->links.len = kept * sizeof(struct broadcast_link);
@@ -100,8 +108,7 @@ void broadcast_link(struct broadcast *b, struct topo_id node, bool up)
     struct broadcast_link *k = link_to(b, node);
     k->up = up;
     if (up) return;
-    /* The first messages of a partial batch may have been delivered, so it is not sent again. */
-    if (k->offset > 0) move_to(k, k->batch->next);
+    k->is_torn = k->offset > 0;
     end_reading(k);
     drop_unused(b);
 }
@@ -110,7 +117,7 @@ void broadcast_link(struct broadcast *b, struct topo_id node, bool up)
 
 static size_t cost_of(const struct broadcast_batch *batch)
 {
-    return sizeof *batch + batch->bytes.cap;
+    return sizeof *batch + batch->bytes.cap + batch->charges.cap;
 }
 
 /* A detour is taken only once the link has closed, because that may still deliver earlier pieces. */
@@ -139,9 +146,39 @@ void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool o
     }
 }
 
+void broadcast_keep_charges(struct broadcast *b, struct buf charges)
+{
+    b->newest->charges = charges;
+    b->bytes += charges.cap;
+}
+
+void broadcast_end_charges(struct buf *charges)
+{
+    EACH_IN (struct account_charge, c, charges)
+        account_set_charge(c, 0, 0);
+    buf_free(charges);
+}
+
+static bool wants_batch(struct loop *l, const struct broadcast_link *k)
+{
+    const struct topo_group *own = k->batch->own_group_only ? loop__own_group(l) : NULL;
+    return !k->batch->own_group_only || (own != NULL && topology__member(own, k->node) != NULL);
+}
+
+/* A member of 0.2 would publish a notice as a message. */
+static void skip_batch(struct broadcast *b, struct loop *l, struct broadcast_link *k)
+{
+    if (b->note_missed != NULL && b->bytes > BEHIND_BYTES && wants_batch(l, k) &&
+        topology_level(loop__topology(l)) >= LEVEL_0_3)
+        b->note_missed(&k->notices, buf_bytes(&k->batch->bytes), k->is_torn ? 0 : k->offset);
+    b->has_notices |= k->notices.len > 0;
+    move_to(k, k->batch->next);
+}
+
 /* Returns true if the link can be used. If it is not worth waiting for, the node misses all
  * queued batches. */
-static bool is_open(struct loop *l, struct broadcast_link *k, struct topo_id via)
+static bool is_open(struct broadcast *b, struct loop *l, struct broadcast_link *k,
+                    struct topo_id via)
 {
     if (!topo_id_equal(via, k->via) && l->now_ms < k->via_until_ms) return false;
     k->via = via;
@@ -155,7 +192,8 @@ static bool is_open(struct loop *l, struct broadcast_link *k, struct topo_id via
     if (p != NULL && (k->up || health__needs_no_link(l, p)) && l->now_ms < k->wait_until_ms)
         return false;
     k->wait_until_ms = 0;
-    move_to(k, NULL);
+    while (k->batch != NULL)
+        skip_batch(b, l, k);
     return false;
 }
 
@@ -170,22 +208,43 @@ static void send_piece(struct loop *l, const struct broadcast_link *k,
     buf_free(&body);
 }
 
-static void feed(struct loop *l, struct broadcast_link *k)
+static void send_notices(struct loop *l, struct broadcast_link *k)
 {
+    if (k->notices.len == 0) return;
+    send_piece(l, k, &(struct meta_piece){.total = k->notices.len, .data = buf_bytes(&k->notices)});
+    buf_free(&k->notices);
+}
+
+/* Notices that no batch takes along wait until the node is back, or has left the cluster. */
+static void feed_notices(struct broadcast *b, struct loop *l, struct broadcast_link *k)
+{
+    if (likely(k->notices.len == 0)) return;
+    const struct peer *p = peers__find(l, k->node);
+    struct topo_id via = detour_to(l, p);
+    if (p == NULL)
+        buf_free(&k->notices);
+    else if (k->batch == NULL && (k->up || !topo_id_is_none(via)) && is_open(b, l, k, via))
+        send_notices(l, k);
+    b->has_notices |= k->notices.len > 0;
+}
+
+static void feed(struct broadcast *b, struct loop *l, struct broadcast_link *k)
+{
+    /* The first messages of a partial batch may have been delivered, so it is not sent again. */
+    if (k->is_torn) skip_batch(b, l, k);
     if (k->batch == NULL) return;
     struct topo_id via = detour_to(l, peers__find(l, k->node));
     struct topo_id next = topo_id_is_none(via) ? k->node : via;
     while (k->batch != NULL && bus_queued(l->bus, next, BUS_META) < QUEUED_MAX) {
         const struct buf *bytes = &k->batch->bytes;
-        const struct topo_group *own = k->batch->own_group_only ? loop__own_group(l) : NULL;
-        bool wanted =
-            !k->batch->own_group_only || (own != NULL && topology__member(own, k->node) != NULL);
-        if (wanted && !is_open(l, k, via)) return;
+        bool wanted = wants_batch(l, k);
+        if (wanted && !is_open(b, l, k, via)) return;
+        if (wanted) send_notices(l, k);
         size_t left = bytes->len - k->offset;
         struct meta_piece piece = {
             .offset = k->offset,
             .total = bytes->len,
-            .data = bytes_view(bytes->data + k->offset, left < PIECE_BYTES ? left : PIECE_BYTES)};
+            .data = bytes_view(bytes->data + k->offset, min_u64(left, BROADCAST_PIECE_BYTES))};
         if (wanted) send_piece(l, k, &piece);
         k->offset += piece.data.len;
         if (!wanted || k->offset == bytes->len) move_to(k, k->batch->next);
@@ -198,17 +257,18 @@ static void drop_oldest(struct broadcast *b)
     b->oldest = batch->next;
     b->bytes -= cost_of(batch);
     buf_free(&batch->bytes);
+    broadcast_end_charges(&batch->charges);
     mem_free(MEM_CLUSTER, batch, sizeof *batch);
 }
 
-static void skip_oldest(struct broadcast *b, uint64_t now_ms)
+static void skip_oldest(struct broadcast *b, struct loop *l)
 {
     EACH_LINK(k, b)
     {
         if (k->batch != b->oldest) continue;
-        move_to(k, b->oldest->next);
-        if (now_ms < b->log_at_ms) continue;
-        b->log_at_ms = now_ms + LOG_EVERY_MS;
+        skip_batch(b, l, k);
+        if (l->now_ms < b->log_at_ms) continue;
+        b->log_at_ms = l->now_ms + LOG_EVERY_MS;
         log_warning(
             "cluster",
             "node %s{node} misses published messages: its link is over %u{limit_mib} MiB behind",
@@ -225,14 +285,16 @@ static bool is_too_far(size_t behind)
 
 void broadcast_send(struct broadcast *b, struct loop *l)
 {
-    if (b->oldest == NULL || l->bus == NULL) return;
+    if ((b->oldest == NULL && !b->has_notices) || l->bus == NULL) return;
+    b->has_notices = false;
     EACH_LINK(k, b)
     {
-        feed(l, k);
+        feed(b, l, k);
+        feed_notices(b, l, k);
     }
     drop_unused(b);
     while (b->oldest != NULL) {
-        if (is_too_far(b->bytes - cost_of(b->oldest))) skip_oldest(b, l->now_ms);
+        if (is_too_far(b->bytes - cost_of(b->oldest))) skip_oldest(b, l);
         if (b->oldest->readers > 0) return;
         drop_oldest(b);
     }
@@ -282,6 +344,7 @@ void broadcast_free(struct broadcast *b)
     EACH_LINK(k, b)
     {
         end_reading(k);
+        buf_free(&k->notices);
     }
     buf_free(&b->links);
     while (b->oldest != NULL)

@@ -101,6 +101,8 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
     if (error == NULL && a->is_in_txn) error = txn_admit_call(a->conn, rq);
     if (error != NULL) {
         if (guess__stop(a)) reply_error(reply, error);
+    } else if (rq->spec->script == IN_SCRIPT_PUBLISH && !channel_may_queue(rq->argv[1])) {
+        reply_error(reply, ERR_UNDELIVERED);
     } else if (rq->spec->script == IN_SCRIPT_PUBLISH) {
         wire__add_request(&a->messages, rq);
         if ((int64_t)a->messages.len > txn_settings.bytes_max)

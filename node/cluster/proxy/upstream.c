@@ -22,6 +22,9 @@
 #define CUT_ERROR_BYTES 1000u
 #define SHORT_SCRIPT_BYTES 2048u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
+#define ERR_UNPUBLISHED                                                                            \
+    "IOERR the command has run, but a message of it was not published, because this node has no "  \
+    "memory for it. Publish smaller messages"
 
 struct upstream *upstream__find(const struct proxy_client *p, struct topo_id id)
 {
@@ -320,6 +323,7 @@ static void begin_value(struct upstream *u, uint8_t type)
 static void end_value(struct upstream *u)
 {
     struct conn *c = u->client->conn;
+    if (u->is_push && u->push.len == 0) return; /* It has been given up. */
     u->publishes = u->is_push && channel_take_back(c->worker, buf_bytes(&u->push));
     if (!u->is_push) {
         u->fenced |= u->is_error;
@@ -466,25 +470,37 @@ static size_t next_window(const struct conn *c, const struct mux_channel *ch)
 static bool waits_for_messages(const struct upstream *u)
 {
     struct proxy_client *p = u->client;
-    if (!(u->publishes || channel_is_sent_back(buf_bytes(&u->push))) || !channel_is_backed_up())
+    if (!(u->publishes || channel_is_sent_back(buf_bytes(&u->push))) ||
+        !channel_is_backed_up(u->channel.tenant))
         return false;
     if (!timer_armed(&p->retry)) reactor_arm(&p->worker->shard.reactor, &p->retry, 1);
     return true;
 }
 
-/* A message counts in full before its rest is asked for, so that few arrive at once. If the process cannot
- * hold its copies, the channel is closed. */
+/* The rest of the message is skipped. The request's own reply will be too, because a fragment keeps its first
+ * error. Without strict order, the oldest fragment may be another request's. */
+static void give_up_message(struct upstream *u)
+{
+    struct fragment *f = u->sent;
+    channel_give_up(u->client->worker, buf_bytes(&u->push));
+    end_push(u);
+    u->value = NULL;
+    if (f == NULL || f->reply.len > 0 || f->job->deliver != NULL ||
+        !(f->job->flags & (JOB_SCRIPT | JOB_EXEC | JOB_COMMITS_TXN)))
+        return;
+    buf_add_bytes(&f->reply, BYTES_LIT("-" ERR_UNPUBLISHED "\r\n"));
+    f->question.ticket.channel = 0; /* Its receipt would report success. */
+}
+
+/* A message counts in full before its rest is asked for, so that few arrive at once. */
 static void ask_for_more(struct upstream *u)
 {
     size_t admitted = u->message_bytes;
-    if (channel_is_sent_back(buf_bytes(&u->push)))
+    if (u->push.len > SHORT_PUSH_BYTES && channel_is_sent_back(buf_bytes(&u->push)))
         expect_message(u, u->push.len + u->scan.text_due);
-    if (u->message_bytes == admitted || headroom_has_copies(MESSAGE_COPIES, u->message_bytes)) {
-        mux_give_credit(&u->channel, next_window(u->client->conn, &u->channel));
-    } else {
-        u->lost = true;
-        proxy__wake(u->client);
-    }
+    if (u->message_bytes != admitted && !headroom_has_copies(MESSAGE_COPIES, u->message_bytes))
+        give_up_message(u);
+    mux_give_credit(&u->channel, next_window(u->client->conn, &u->channel));
 }
 
 void upstreams__give_credit(struct proxy_client *p)

@@ -13,7 +13,6 @@
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/minmax.h"
-#include "shard/base/scope.h"
 
 #define NAME_BYTES_MAX                                                                             \
     1024u /* So much of a channel's name is read before its message is admitted. */
@@ -23,9 +22,8 @@
 
 enum arrival_kind {
     CHARGED,
-    UNCHARGED,     /* A message outside of the workspaces with a quota. */
-    MISSED,        /* A notice with the name of a channel. */
-    MISSED_PREFIX, /* A notice for all channels that begin so. */
+    UNCHARGED, /* A message outside of the workspaces with a quota. */
+    NOTICE,
     ARRIVAL_KINDS
 };
 struct arrival {
@@ -45,10 +43,9 @@ static struct idset notices; /* Those that wait, so that none is repeated. */
 static pthread_mutex_t notices_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* Returns false if that changes nothing. */
-static bool set_waiting(enum arrival_kind kind, struct record_head head, struct bytes name,
-                        bool waits)
+static bool set_waiting(struct record_head notice, struct bytes name, bool waits)
 {
-    uint64_t id = hash_bytes(name) << 3 | (uint64_t)(head.kind == BROADCAST_SHARD) << 2 | kind;
+    uint64_t id = hash_bytes(name) << 3 | notice.kind;
     (void)pthread_mutex_lock(&notices_lock);
     bool has_changed = waits ? idset_add(&notices, id, 0) : idset_drop(&notices, id);
     (void)pthread_mutex_unlock(&notices_lock);
@@ -59,16 +56,14 @@ static bool set_waiting(enum arrival_kind kind, struct record_head head, struct 
 
 static void publish(struct worker *w, const struct arrival *a)
 {
-    enum channel_kind kind = a->head.kind == BROADCAST_SHARD ? CHANNEL_SHARD : CHANNEL_PLAIN;
     struct bytes name = bytes_view(a->text, a->head.channel_bytes);
-    if (a->kind >= MISSED) (void)set_waiting(a->kind, a->head, name, false);
-    if (a->kind == MISSED)
-        channel__lose(w, kind, name);
-    else if (a->kind == MISSED_PREFIX)
-        channel__lose_prefix(w, name);
-    else
+    if (a->kind == NOTICE) {
+        (void)set_waiting(a->head, name, false);
+        missed__tell(w, a->head, name);
+    } else {
         cluster_publish_here(w, a->head, name,
                              bytes_view(a->text + name.len, a->head.message_bytes));
+    }
 }
 
 /* It pauses while the worker's pushes are behind, as a client's PUBLISH does. */
@@ -128,20 +123,18 @@ static void log_miss(void)
         "this node misses published messages for lack of memory, and closes their subscribers");
 }
 
-/* If names are too long or too many, a notice covers their workspace, or else their first byte. */
 static COLD void miss(struct record_head head, struct bytes name)
 {
     if (head.kind == BROADCAST_HEARD) return;
-    bool is_exact = name.len == head.channel_bytes && waiting_bytes[MISSED] < FEW_BYTES;
-    if (!is_exact) name.len = max_u64(scope_of(name).len, name.len > 0);
-    head.channel_bytes = (uint32_t)name.len;
-    struct arrival a = {.kind = is_exact ? MISSED : MISSED_PREFIX, .head = head};
-    if (!set_waiting(a.kind, head, name, true)) return;
+    bool is_exact = name.len == head.channel_bytes && waiting_bytes[NOTICE] < FEW_BYTES;
+    struct arrival a = {.kind = NOTICE, .head = missed__notice(head, name, is_exact)};
+    name.len = a.head.channel_bytes;
+    if (!set_waiting(a.head, name, true)) return;
     struct buf block = {.tag = MEM_REPLY};
     buf_add(&block, &a, sizeof a);
     buf_add_bytes(&block, name);
     hand_over(&block);
-    log_miss();
+    if (head.kind < BROADCAST_MISSED) log_miss();
 }
 
 /* `name` is what has been read of the channel. The whole message gets its memory at once, so that those of
@@ -153,7 +146,8 @@ static void admit(struct broadcast_reader *r, struct record_head head, struct by
     r->due = (size_t)head.channel_bytes - name.len + head.message_bytes;
     size_t bytes = sizeof a + name.len + r->due;
     uint64_t before = account_work_for(a.tenant);
-    bool is_kept = has_room(&a, bytes) && buf_try_room(&r->message, bytes);
+    bool is_kept =
+        head.kind < BROADCAST_MISSED && has_room(&a, bytes) && buf_try_room(&r->message, bytes);
     (void)account_work_for(before);
     if (is_kept) {
         buf_add(&r->message, &a, sizeof a);

@@ -2,7 +2,8 @@
  * publisher's group. While any proxy-mode client has subscriptions, sharded messages and keyspace
  * events go to all nodes too. Workers append messages to an outbox, and the control thread sends
  * its contents as one batch (cluster/control/broadcast.h). On the receiving node, worker 0
- * publishes them (arrivals.c). As in Redis, a disconnected node misses messages.
+ * publishes them (arrivals.c). As in Redis, a disconnected node misses messages. Until a message has left for all
+ * nodes, it is charged to the workspace of its channel.
  *
  * The messages of a busy channel that no other node hears do not wake the control thread. They stay
  * in the outbox until its next tick, or until another message wakes it (ADR 318). */
@@ -15,6 +16,7 @@
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 
 #define BUSY_MESSAGES 8u /* A channel is busy after this many messages without a pause. */
 #define PAUSE_MS 100u
@@ -24,6 +26,9 @@
 #define SHORT_BACKLOG_BYTES (1u << 20)
 #define BACKLOG_PARTS 16u /* A longer backlog should stay within this part of the free memory. */
 #define FULL_BACKLOG_PARTS 2u
+/* The rest of the backlog is for modest workspaces, and for the slack of the outbox. */
+#define SHARED_BACKLOG_BYTES (BROADCAST_BACKLOG_BYTES / 4 * 3)
+#define MODEST_BYTES (256u << 10)
 
 struct usage { /* One channel's traffic. Another channel may take the entry over. */
     uint64_t hash, last_ms, asked_ms, heard_until_ms;
@@ -35,11 +40,15 @@ static struct {
     struct loop *loop;    /* The control thread's event loop, or NULL while it is closed. */
     struct buf batch[2];  /* The messages for all nodes, and the later ones for this group only. */
     _Atomic size_t bytes; /* The length of both batches. It is read without the lock. */
+    struct buf charges;   /* For both batches, an array of struct account_charge. */
+    uint64_t last_tenant; /* Who pays the last of those. */
+    struct buf notices;   /* Those in the batches, so that none is repeated. */
     bool posted;
     struct loop_post post;
 } outbox = {.lock = PTHREAD_MUTEX_INITIALIZER};
-static struct usage usages[1024];   /* Under the outbox's lock. */
-static struct broadcast broadcast;  /* Only the control thread may access this state. */
+static struct usage usages[1024]; /* Under the outbox's lock. */
+/* Only the control thread may access this state. */
+static struct broadcast broadcast = {.note_missed = missed__add_batch};
 static _Atomic size_t queued_bytes; /* What the control thread has yet to send. */
 static _Atomic size_t expected_bytes;
 
@@ -50,23 +59,37 @@ void channel_expect(int64_t bytes)
     expected_bytes += (size_t)bytes;
 }
 
+static size_t backlog_bytes(void)
+{
+    return expected_bytes + outbox.bytes + queued_bytes;
+}
+
 /* True if the backlog takes over one of so many parts of the free memory. */
 static bool is_backlog_over(uint32_t parts)
 {
-    size_t bytes = expected_bytes + outbox.bytes + queued_bytes;
+    size_t bytes = backlog_bytes();
     return unlikely(bytes > SHORT_BACKLOG_BYTES) && bytes > headroom_left() / parts;
 }
 
-bool channel_is_backed_up(void)
+/* A workspace may take as much of the backlog as it leaves, so the largest stop before any message is dropped. */
+static bool has_had_share(uint64_t tenant)
 {
-    return is_backlog_over(BACKLOG_PARTS);
+    uint64_t all = backlog_bytes(), own = min_u64((uint64_t)account_holding(tenant), all);
+    return own > MODEST_BYTES && all + own > SHARED_BACKLOG_BYTES;
+}
+
+bool channel_is_backed_up(uint64_t tenant)
+{
+    return is_backlog_over(BACKLOG_PARTS) || (account_quota(tenant) != 0 && has_had_share(tenant));
 }
 
 bool channel_may_queue(struct bytes name)
 {
-    if (likely(!headroom_is_tight()) || !is_backlog_over(FULL_BACKLOG_PARTS)) return true;
+    if (likely(backlog_bytes() <= SHORT_BACKLOG_BYTES)) return true;
     uint64_t tenant = work_memory_for(name).tenant;
-    return account_quota(tenant) != 0 && !account_is_exhausted(tenant);
+    bool is_full = headroom_is_tight() && is_backlog_over(FULL_BACKLOG_PARTS);
+    if (account_quota(tenant) == 0) return !is_full;
+    return !has_had_share(tenant) && !(is_full && account_is_exhausted(tenant));
 }
 
 static struct usage *usage_of(uint64_t hash)
@@ -93,6 +116,33 @@ static bool may_wait(struct usage *u, uint64_t now_us, struct record_head *head)
     return waits;
 }
 
+static void charge(uint64_t tenant, size_t bytes)
+{
+    struct buf *all = &outbox.charges;
+    if (likely(tenant == 0) || account_quota(tenant) == 0) return;
+    if (all->len == 0 || tenant != outbox.last_tenant)
+        buf_add(all, &(struct account_charge){0}, sizeof(struct account_charge));
+    struct account_charge *last = (void *)(all->data + all->len - sizeof *last);
+    account_set_charge(last, outbox.last_tenant = tenant, last->bytes + bytes);
+}
+
+/* A message that finds the outbox full leaves a notice, which a member of 0.2 would publish. */
+static void add_record(const struct slotmap *m, struct buf *batch, struct record_head head,
+                       struct bytes channel, struct bytes message)
+{
+    if (likely(head.kind < BROADCAST_MISSED && batch->len < BROADCAST_BACKLOG_BYTES)) {
+        buf_add(batch, &head, sizeof head);
+        buf_add_bytes(batch, channel);
+        buf_add_bytes(batch, message);
+        charge(work_memory_for(channel).tenant, record_bytes(head));
+    } else if (m->level >= LEVEL_0_3) {
+        size_t had = outbox.notices.len;
+        missed__add(&outbox.notices, head, channel);
+        if (outbox.notices.len > had)
+            buf_add(batch, outbox.notices.data + had, outbox.notices.len - had);
+    }
+}
+
 void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct bytes channel,
                      struct bytes message)
 {
@@ -109,14 +159,14 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
     uint64_t hash = is_counted ? hash_bytes(channel) : 0;
     (void)pthread_mutex_lock(&outbox.lock);
     bool waits = is_counted && may_wait(usage_of(hash), clock_mono_ns(&clock_real) / 1000, &head);
-    if (outbox.loop != NULL && batch->len < BROADCAST_BACKLOG_BYTES) {
+    if (outbox.loop != NULL) {
+        uint64_t payer = account_work_for(0);    /* All workspaces share these buffers. */
         if (!stays && outbox.batch[1].len > 0) { /* These go along, so that none is overtaken. */
             buf_add_bytes(batch, buf_bytes(&outbox.batch[1]));
             outbox.batch[1].len = 0;
         }
-        buf_add(batch, &head, sizeof head);
-        buf_add_bytes(batch, channel);
-        buf_add_bytes(batch, message);
+        add_record(m, batch, head, channel, message);
+        (void)account_work_for(payer);
         atomic_store_explicit(&outbox.bytes, outbox.batch[0].len + outbox.batch[1].len,
                               memory_order_relaxed);
         if (!outbox.posted && (!waits || batch->len > WAITING_BYTES_MAX)) {
@@ -131,8 +181,7 @@ static void set_ages(struct buf *batch)
 {
     uint64_t now_us = clock_mono_ns(&clock_real) / 1000;
     struct record_head head;
-    for (size_t at = 0; at < batch->len;
-         at += sizeof head + head.channel_bytes + head.message_bytes) {
+    for (size_t at = 0; at < batch->len; at += record_bytes(head)) {
         memcpy(&head, batch->data + at, sizeof head);
         if (head.kind == BROADCAST_ASKS) head.age_us = (now_us - head.age_us) & 0xffffff;
         memcpy(batch->data + at, &head, sizeof head);
@@ -149,6 +198,9 @@ static void take_outbox(struct loop_post *post, struct loop *l)
         queued_bytes += batch[i].len;
         buf_init(&outbox.batch[i], MEM_REPLY);
     }
+    struct buf charges = outbox.charges;
+    buf_init(&outbox.charges, MEM_REPLY);
+    outbox.notices.len = 0;
     outbox.bytes = 0;
     (void)pthread_mutex_unlock(&outbox.lock);
     set_ages(&batch[0]);
@@ -157,6 +209,7 @@ static void take_outbox(struct loop_post *post, struct loop *l)
             broadcast_add(&broadcast, l, batch[i], i == 1);
         else
             buf_free(&batch[i]);
+    if (charges.len > 0) broadcast_keep_charges(&broadcast, charges);
 }
 
 /* ---- Receiving messages from other nodes */
@@ -205,9 +258,11 @@ static void set_loop(struct loop *l)
     (void)pthread_mutex_lock(&outbox.lock);
     outbox.loop = l;
     outbox.post.run = take_outbox;
-    for (uint32_t i = 0; i < 2; i++) {
-        buf_free(&outbox.batch[i]);
-        buf_init(&outbox.batch[i], MEM_REPLY);
+    broadcast_end_charges(&outbox.charges);
+    struct buf *bufs[] = {&outbox.batch[0], &outbox.batch[1], &outbox.charges, &outbox.notices};
+    for (size_t i = 0; i < COUNT_OF(bufs); i++) {
+        buf_free(bufs[i]);
+        buf_init(bufs[i], MEM_REPLY);
     }
     outbox.bytes = 0;
     (void)pthread_mutex_unlock(&outbox.lock);

@@ -8,8 +8,10 @@
 #include "node/core/commands.h"
 #include "node/core/push.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/pubsub_priv.h"
 #include "shard/base/hash.h"
+#include "shard/base/minmax.h"
 #include "shard/resp/value.h"
 
 #define ERR_PATTERN_STEPS                                                                          \
@@ -184,7 +186,8 @@ static void hear_of_lost_prefix(struct worker *w, struct bytes prefix)
 {
     for (uint32_t i = 0; i < w->conns_cap; i++) {
         struct conn *c = w->conns[i];
-        if (c == NULL || !channel_any(c) || !scope_holds(workspace_scope(c), prefix)) continue;
+        if (c == NULL || !channel_any(c)) continue;
+        if (prefix.len > 0 && !scope_holds(workspace_scope(c), prefix)) continue;
         struct lost_prefix l = {.text = prefix};
         for (; l.kind < CHANNEL_KEYS; l.kind++)
             channel_each_of(c, l.kind, compare_prefix, &l);
@@ -368,6 +371,17 @@ bool channel_take_back(struct worker *w, struct bytes wire)
     return is_message;
 }
 
+void channel_give_up(struct worker *w, struct bytes wire)
+{
+    int64_t count = 0, is_sharded = 0, len = 0;
+    size_t at = dispatch_wire_head(wire, &count);
+    at += dispatch_wire_head(bytes_view(wire.data + at, wire.len - at), &is_sharded);
+    at += dispatch_wire_head(bytes_view(wire.data + at, wire.len - at), &len);
+    struct bytes name = bytes_view(wire.data + at, min_u64((uint64_t)len, wire.len - at));
+    missed__everywhere(w, is_sharded ? CHANNEL_SHARD : CHANNEL_PLAIN, name,
+                       name.len == (size_t)len);
+}
+
 void channel__publish_for_client(struct worker *w, enum channel_kind kind, const struct bytes *argv,
                                  struct reply *reply)
 {
@@ -380,8 +394,9 @@ void channel__publish_for_client(struct worker *w, enum channel_kind kind, const
         reply_error(reply, ERR_PATTERN_STEPS);
     } else if (!channel_may_queue(argv[1]) ||
                (a.workers != 0 && !push_has_room(w, argv[1].len + argv[2].len))) {
-        reply_error(reply, "OOM the messages that are not yet delivered take too much memory. "
-                           "Publish less at once");
+        reply_error(reply, ERR_UNDELIVERED);
+        /* At a commit, the publisher has already been told that the message is accepted. */
+        if (reply->muted) missed__everywhere(w, kind, argv[1], true);
     } else if (send_back(kind, argv)) {
         reply_i64(reply, (int64_t)a.subscribers);
     } else {

@@ -24,12 +24,17 @@ static inline bool channel_is_sent_back(struct bytes wire)
 }
 /* Publishes a message that a forwarded request has sent back. Returns false for any other push. */
 bool channel_take_back(struct worker *w, struct bytes wire);
-/* True if the messages that wait for other nodes take much of the free memory. */
-bool channel_is_backed_up(void);
+/* Gives up such a message, of which `wire` is at least the first kilobyte. Its subscribers are closed. */
+void channel_give_up(struct worker *w, struct bytes wire);
+/* True if the messages that wait for other nodes take much of the free memory, or if that workspace has had
+ * its share of them. */
+bool channel_is_backed_up(uint64_t tenant);
 /* Counts a message that is still arriving among those. A negative size takes that back. */
 void channel_expect(int64_t bytes);
 /* False if they take so much that the workspace of this key or channel may add none. */
 bool channel_may_queue(struct bytes name);
+#define ERR_UNDELIVERED                                                                            \
+    "OOM the messages that are not yet delivered take too much memory. Publish less at once"
 /* These two handlers answer other nodes, for their clients' PUBLISH and PUBSUB NUMPAT
  * (node/cluster/proxy/peer.c). */
 cmd_run_conn channel_run_audience, channel_run_patterns;

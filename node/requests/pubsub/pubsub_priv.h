@@ -16,6 +16,10 @@ enum broadcast_kind {
     BROADCAST_EVENT,
     BROADCAST_ASKS, /* A plain message. A node on which it has subscribers answers with the next. */
     BROADCAST_HEARD,
+    /* Notices of missed messages, from LEVEL_0_3 on. The last is for all channels that begin so. */
+    BROADCAST_MISSED,
+    BROADCAST_MISSED_SHARD,
+    BROADCAST_MISSED_PREFIX,
 };
 struct record_head {   /* The channel and the message follow this header. */
     uint32_t kind : 8; /* An enum broadcast_kind. */
@@ -23,6 +27,10 @@ struct record_head {   /* The channel and the message follow this header. */
     uint32_t age_us : 24;
     uint32_t channel_bytes, message_bytes;
 };
+static inline size_t record_bytes(struct record_head head)
+{
+    return sizeof head + head.channel_bytes + head.message_bytes;
+}
 
 /* In cluster mode, forwards a message to all other nodes. A sharded message (SPUBLISH) stays within
  * this group if no other group can have subscribers. */
@@ -38,6 +46,17 @@ void arrivals__read(struct broadcast_reader *r, struct bytes piece);
 /* These close the subscribers that have missed a message: those of its channel, or of any that begins so. */
 void channel__lose(struct worker *w, enum channel_kind kind, struct bytes channel);
 void channel__lose_prefix(struct worker *w, struct bytes prefix);
+
+/* Returns the notice for a record, whose channel is the start of `name`. Unless it `is_exact`, it covers the
+ * channel's workspace, or else its first byte. */
+struct record_head missed__notice(struct record_head head, struct bytes name, bool is_exact);
+/* These add the notices that the list lacks, for one record or for those that end after `sent` bytes. The
+ * notices of a long list cover more channels, so it always fits in one piece. */
+void missed__add(struct buf *notices, struct record_head head, struct bytes name);
+void missed__add_batch(struct buf *notices, struct bytes batch, size_t sent);
+void missed__tell(struct worker *w, struct record_head notice, struct bytes name);
+/* Closes a channel's subscribers on all nodes. Unless `name` is whole, it is the channel's start. */
+void missed__everywhere(struct worker *w, enum channel_kind kind, struct bytes name, bool is_whole);
 
 /* Which subscribers get a keyspace event. A proxy-mode client gets the events of the primaries of
  * all groups. Any other client gets those of its own node. The last two values are for

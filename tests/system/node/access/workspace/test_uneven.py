@@ -20,7 +20,7 @@ VALUE = bytes(20_000)
 
 @contextlib.contextmanager
 def uneven(full, shards=2, **options):
-    """Yields both nodes. The full one must stay within its limit."""
+    """Yields the nodes, with the two primaries first. The full one must stay within its limit."""
     with start_cluster(2, args=["--maxmemory", "128mb", "--enable-debug-command", "yes"], prefix=in_container(LIMIT), shards=shards, **options) as cluster:
         filler = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
         with filler.client() as c:
@@ -66,12 +66,22 @@ def test_large_messages_of_forwarded_scripts_arrive_in_turn():
     check_flood(0, 2, lambda key: [("EVAL", "redis.call('PUBLISH', 'c', ('x'):rep(15e5))", 1, key)])
 
 
-def test_a_forwarded_script_fails_if_a_full_node_cannot_hold_its_message():
-    with uneven(0) as (front, _):
+@pytest.mark.parametrize("replicas", [0, 1])
+@pytest.mark.parametrize("around", [[], [("MULTI",), ("EXEC",)]], ids=["plain", "multi"])
+def test_a_forwarded_script_fails_if_a_full_node_cannot_hold_its_message(replicas, around):
+    with uneven(0, replicas=replicas) as (front, owner, *_):
         tenant = Workspace(front, "SPREAD", "BYTES", "60mb")
-        c, [key] = tenant.client(), keys_on(tenant, 1)
+        c, [key, count] = tenant.client(), keys_on(tenant, 1, 2)
+        bystander, *losers = subscribers = [tenant.client(node, timeout=10) for node in (front, front, owner)]
+        for each, channel in zip(subscribers, "dcc"):
+            each.call("SUBSCRIBE", channel)
         c.call("SETRANGE", key, 14 << 20, "x")
-        assert c.call_raw("EVAL", "redis.call('PUBLISH', 'c', redis.call('GET', KEYS[1]))", 1, key).startswith(b"-IOERR")
+        script = "redis.call('INCR', KEYS[2]) redis.call('PUBLISH', 'c', redis.call('GET', KEYS[1]))"
+        first, *_, failed, last = c.pipeline_raw([("INCR", count), *around[:1], ("EVAL", script, 2, key, count), *around[1:], ("INCR", count)])
+        assert failed.startswith(b"-IOERR the command has run, but a message"), failed
+        c.call("EVAL", "redis.call('PUBLISH', 'd', 'next')", 1, key)
+        assert (first, last) == (b":1\r\n", b":3\r\n") and bystander.read_raw().endswith(b"next\r\n")
+        assert all(b"has missed some" in each.read_raw() for each in losers)
 
 
 @pytest.mark.parametrize("way", ["error", "return redis.status_reply"])
