@@ -42,15 +42,16 @@ class Writer:
             units = {number: self.commands_for(number) for number in itertools.islice(numbers, 4)}
             self.client.send(b"".join(encode(command) for unit in units.values() for command in unit))
             for number, unit in units.items():
-                last = [self.client.read_raw() for _ in unit][-1].splitlines()[-1]
+                for _ in unit:
+                    last = self.client.read_raw().splitlines()[-1]
+                    if last.endswith(b"Close some"):  # The owner has no seat, which ends the connection.
+                        self.unknown.update(later for later in units if later >= number)
+                        return
                 if last.startswith(b":"):
                     self.stored.append(number)
                 elif last.startswith(b"-IOERR"):
                     assert may_lose_owner, last
                     self.unknown.add(number)
-                elif last.endswith(b"Close some"):  # The connection ends here.
-                    self.unknown.update(later for later in units if later > number)
-                    return
 
     def check(self, reader):
         found = [int(number) for number in reader.call("LRANGE", self.tenant.prefix + self.far.encode(), 0, -1)]
