@@ -4,6 +4,8 @@
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
+#include "shard/base/arena_steps.h"
 #include "shard/base/aside.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/engines.h"
@@ -99,6 +101,7 @@ static bool has_mounted(const struct exec *x, struct bytes name)
 
 static struct sandbox *sandbox_new(struct shard *origin)
 {
+    uint64_t payer = account_work_for(0); /* It stays for all workspaces. */
     struct sandbox *b = mem_zalloc(MEM_EXEC, sizeof *b);
     struct shard *s = &b->shard;
     links_txn_has = has_mounted;
@@ -119,9 +122,10 @@ static struct sandbox *sandbox_new(struct shard *origin)
     s->on_event = keep_event;
     s->on_event_ctx = b;
     s->on_notable = report_notable;
-    arena_init(&s->scratch);
+    arena_init_shared(&s->scratch);
     rng_seed_random(&s->rng);
     shard_tap_add(s, &b->tap);
+    (void)account_work_for(payer);
     return b;
 }
 
@@ -144,6 +148,7 @@ static void stop_counting(struct shard *s, const struct cmd_spec *spec)
     if (needs > had) {
         b->uncounted = mem_resize(MEM_EXEC, b->uncounted, had, needs);
         memset((uint8_t *)b->uncounted + had, 0, needs - had);
+        account_disown(b->uncounted, needs);
         b->uncounted_count = spec->id + 1u;
     }
     s->cmd_stats = b->uncounted;
