@@ -559,8 +559,8 @@ void conn__recall(struct conn *c)
 {
     const struct bytes error =
         conn_is_peer(c)
-            ? BYTES_LIT("-UNBLOCKED the node of the key needs its memory. Retry later\r\n")
-            : BYTES_LIT("-UNBLOCKED the connection closes\r\n");
+            ? BYTES_LIT("-OOM the node of the key needs its memory. Retry later\r\n")
+            : BYTES_LIT("-OOM the connection closes, because the node needs its memory\r\n");
     if ((c->flags & CONN_DISMISSED) && !block_is_under_way(c)) (void)block_let_go(c, error);
     if (!conn_traits(c).blocks_elsewhere) return;
     FOR_MODULES(p, conn_unblock)

@@ -108,7 +108,7 @@ def errors_of_crowd(full, commands_for):
 def test_a_full_owner_is_not_reported_lost_to_graph_queries():
     query = "UNWIND range(1, 5000) AS i RETURN i, [i, i], size($pad)"
     errors = errors_of_crowd(1, lambda _, far: [("GRAPH.QUERY", far, f"CYPHER pad='{'x' * 5000}' {query}")] * 4)
-    assert errors and all(b"memory" in error for error in errors), errors
+    assert errors and all(error.startswith(b"OOM") for error in errors), errors
 
 
 @pytest.mark.full
