@@ -152,15 +152,20 @@ static struct bytes save_stretch(struct buf *out, const struct record *r, uint32
     return stretch.text;
 }
 
+bool rdb_module_has_pieces(const struct record *r)
+{
+    const struct rdb_form *form = engine_value_of(r)->type->forms;
+    return form != NULL && form->save_piece != NULL && value_bytes(r) > PACKED_BYTES_MAX &&
+           rdb_form_of(r) != NULL;
+}
+
 /* Returns true if the value's form will write it in pieces. The first piece is only the module ID,
  * because a snapshot asks for it twice. */
 static bool begin_pieces(struct buf *out, const struct record *r, struct rdb_pieces *p, size_t end)
 {
     const struct rdb_form *form = engine_value_of(r)->type->forms;
     p->at.module.form = NULL;
-    if (end == SIZE_MAX || form == NULL || form->save_piece == NULL ||
-        value_bytes(r) <= PACKED_BYTES_MAX || rdb_form_of(r) == NULL)
-        return false;
+    if (end == SIZE_MAX || !rdb_module_has_pieces(r)) return false;
     p->at.module.form = form;
     memset(p->at.module.places, 0, sizeof p->at.module.places);
     if (form->module != NULL) rdb_module_add_name(out, form->module, form->written);

@@ -15,6 +15,8 @@ void rdb_module_add_name(struct buf *out, const char *name, uint32_t version);
 /* Adds the string with a terminating zero byte. */
 void rdb_module_add_c_text(struct buf *out, struct bytes text);
 void rdb_save_module_end(struct buf *out);
+/* True for a large value whose form writes it in pieces, without a copy. */
+bool rdb_module_has_pieces(const struct record *r);
 /* Appends until `out` has at least `end` bytes. Returns true if more remains. */
 struct rdb_pieces;
 MUST_CHECK bool rdb_save_module(struct buf *out, const struct record *r, struct rdb_pieces *p,

@@ -340,7 +340,7 @@ bool rdb_try_dump(struct buf *out, const struct record *r)
     uint16_t version = version_of(rdb_type_of(r));
     size_t from = out->len, most = rdb_value_bytes_max(r),
            likely_bytes = value_bytes(r) + 2 * (size_t)DUMP_PIECE_BYTES;
-    bool is_in_pieces = !record_is_engine(r) && most > likely_bytes;
+    bool is_in_pieces = record_is_engine(r) ? rdb_module_has_pieces(r) : most > likely_bytes;
     if (record_is_engine(r) && !engine_value_can_save(engine_value_of(r), most)) return false;
     if (!buf_try_room(out, 1 + (is_in_pieces ? likely_bytes : most) + RDB_SEAL_BYTES)) return false;
     buf_add_byte(out, rdb_type_of(r));

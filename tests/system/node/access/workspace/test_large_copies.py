@@ -112,3 +112,15 @@ def test_a_write_that_fits_is_not_refused_for_untouched_buffers(appendonly, comm
         c.call("MQ", "CREATE", "q")
         c.call(*command, os.urandom(megabytes * MIB))
         assert peak_bytes(node) < LIMIT
+
+
+def test_the_operator_cannot_end_a_full_node_by_dumping_a_document():
+    with start_process(args=SETTINGS, prefix=in_container(LIMIT), shards=2) as node:
+        tenant = Workspace(node, "BYTES", "120mb")
+        c = tenant.client()
+        c.call("JSON.SET", "j", "$", "[]")
+        for key in range(400):
+            c.call("JSON.ARRAPPEND", "j", "$", '"' + "\\u0001" * 20_000 + '"')
+            c.call("SET", key, bytes(258_000))
+        assert tenant.admin.call_raw("DUMP", tenant.prefix + b"j").startswith(b"-OOM")
+        assert peak_bytes(node) < LIMIT
