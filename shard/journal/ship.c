@@ -133,6 +133,15 @@ void journal_not_before(struct journal *j, int64_t us)
     if (us > j->hlc_us) j->hlc_us = us;
 }
 
+void journal_divide(struct journal *j, int64_t us)
+{
+    assert(!j->in_group);
+    uint64_t sealed = j->sealed;
+    if (journal__lsn(j) != sealed) journal__seal(j, us);
+    j->sealed = sealed; /* The shard's own thread writes the frames, at the end of its iteration. */
+    journal_not_before(j, us + 1000);
+}
+
 int64_t journal_recovered_us(const struct journal *j)
 {
     return j->set->hlc_us;

@@ -36,6 +36,9 @@ MUST_CHECK enum rc journal_read_frames(struct journal_set *set, struct io *io,
 int64_t journal_newest_us(const struct journal *j);
 /* Stamps no further frame of the log earlier than that. */
 void journal_not_before(struct journal *j, int64_t us);
+/* Stamps what has been appended so far with `us`, and all that follows at least a millisecond later. A thread that holds the
+ * shard may call it between record groups. */
+void journal_divide(struct journal *j, int64_t us);
 /* Returns the timestamp of the newest frame that the node found at its start. */
 int64_t journal_recovered_us(const struct journal *j);
 /* Makes journal_set_open() leave the checkpoint's frames to the replay, which verifies them anyway.

@@ -19,9 +19,11 @@
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/minmax.h"
+#include "shard/base/steady.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
 #include "shard/exec/engines.h"
+#include "shard/journal/ship.h"
 
 #define SLICE_NS 500000u /* Time limit for applying in one event-loop iteration. */
 /* Record groups per batch. They are prefetched together, and the clock is read once per batch. */
@@ -61,7 +63,8 @@ static struct applier { /* The apply state of one shard. */
     /* The next slot to check while a repair deletes the old keys of its slots. */
     uint32_t drop_slot;
     uint64_t drop_cursor, freeing_since_ms;
-    int64_t grown_at_wait; /* db_grown_bytes() when it last waited for the other readers. */
+    int64_t grown_at_wait;   /* db_grown_bytes() when it last waited for the other readers. */
+    int64_t freed_at_divide; /* See is_dividing(). */
     /* The shards of the last multi-shard apply, if it used up its time slice. */
     uint64_t busy_shards;
     struct buf args; /* Scratch array of struct bytes. */
@@ -545,6 +548,7 @@ struct held {
     bool has_begun;   /* The transaction in the local WALs is open. */
     int64_t data_max; /* The value of mem_thread_data_bytes() at which it ends. */
     bool is_over;     /* No more records may be added to the local transaction. */
+    bool divides;     /* All later records get later timestamps. */
 };
 
 static uint64_t readers_of(uint64_t of_flows)
@@ -575,12 +579,38 @@ static void begin_held(struct held *h)
     }
 }
 
+static int64_t freed_bytes(uint32_t shard)
+{
+    const struct keyspace *ks = node.workers[shard]->shard.ks;
+    return db_grown_bytes(ks) - (int64_t)db_data_bytes(ks);
+}
+
+/* A start replays the local WALs in the order of their timestamps (pace.c). So these must show an alignment
+ * (align.c), however fast the replica has caught up. */
+static bool is_dividing(uint64_t shards)
+{
+    EACH_SHARD (i, shards == shards_all() && flow__step_bytes() > 0 ? shards : 0)
+        if (freed_bytes(i) - appliers[i].freed_at_divide >= flow__step_bytes() / 2) return true;
+    return false;
+}
+
+static void divide(void)
+{
+    int64_t now_us = steady_stamp_now();
+    for (uint32_t i = 0; i < node.shards; i++) {
+        struct journal *j = node.workers[i]->shard.journal;
+        appliers[i].freed_at_divide = freed_bytes(i);
+        if (j != NULL) journal_divide(j, now_us);
+    }
+}
+
 static void end_held(const struct held *h)
 {
     EACH_SHARD (i, h->has_begun ? h->shards : 0) {
         shard_tx_end(&node.workers[i]->shard);
         flow__worker(i)->applying = false;
     }
+    if (h->divides) divide();
     (void)slab_use(worker_self()->shard.slab);
 }
 
@@ -661,6 +691,8 @@ static bool apply_whole(struct held *h, uint32_t flow)
     EACH_SHARD (shard, shards)
         apply_parts(flow__worker(shard), of_flows);
     ask_replay_ends(shards);
+    h->divides = is_dividing(shards);
+    h->is_over |= h->divides;
     return true;
 }
 

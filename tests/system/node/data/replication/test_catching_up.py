@@ -58,6 +58,20 @@ def test_keys_that_followed_each_other_are_not_applied_together(flows, delete):
 
 
 @pytest.mark.full
+def test_nor_does_a_start_replay_together_what_was_applied_in_one_moment():
+    with group(4) as (c, replica):
+        for keys in "abcdabcd", "":
+            replica.kill()
+            for key in keys:
+                c.call("SETRANGE", key, 56 << 20, "x")
+                c.call("UNLINK", key)
+                let_pass(0.3, "the value is freed in the background")
+            replica.start()
+            await_replicas(c)
+            assert peak_bytes(replica.server) < LIMIT
+
+
+@pytest.mark.full
 def test_large_records_are_not_received_together():
     with group(5) as (c, replica):
         old = [f"{{old}}{i}" for i in range(3700)]
