@@ -179,11 +179,20 @@ static bool fits_small_block(enum mem_tag tag, size_t bytes)
            headroom_fits_pages(bytes);
 }
 
+static _Thread_local bool judges_large_blocks;
+
+void veto_judge_large_blocks(bool on)
+{
+    judges_large_blocks = on;
+}
+
 bool veto__judge_process(enum mem_tag tag, size_t more)
 {
+    bool is_exempt =
+        exemptions > (judges_large_blocks && tag == MEM_DATA && more >= VETO__LARGE_BYTES ? 1 : 0);
     veto__credit = CREDIT_BYTES;
     /* The WAL reserves several times what it will touch, and a write asks for room before that. */
-    if (exemptions > 0 || undos > 0 || tag == MEM_JOURNAL) return false;
+    if (is_exempt || undos > 0 || tag == MEM_JOURNAL) return false;
     bool fits = more >= VETO__LARGE_BYTES ? claim_block(more) : fits_small_block(tag, more);
     if (!fits) memory_budget.refusals++;
     return !fits;

@@ -14,6 +14,7 @@
 #include "node/data/replication/group/flow.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/replay.h"
 #include "shard/journal/record.h"
@@ -62,7 +63,9 @@ static enum rc apply(struct shard *s, uint32_t opcode, uint8_t db, uint16_t slot
     bool marks = cdc_marks_moves();
     temporal_pause(s, true);
     if (marks) cdc_mark_move(s, slot, true);
+    veto_judge_large_blocks(true); /* The source still has the keys. */
     enum rc rc = is_well_formed(s, &u) ? shard_apply(s, &u, why) : RC_CORRUPT;
+    veto_judge_large_blocks(false);
     if (marks) cdc_mark_move(s, slot, false);
     temporal_pause(s, false);
     return rc;
@@ -137,7 +140,7 @@ static bool is_expected(const struct journal_record_raw *u, const uint8_t *state
 }
 
 /* Short records can create or load large values, so memory is judged again as they are applied. */
-static enum rc keep_up(struct shard *s, int64_t *grown_max, struct buf *why)
+static enum rc keep_up(struct shard *s, int64_t *grown_max)
 {
     shard_tx_end(s);
     db_keep_up(s->ks, 0);
@@ -145,10 +148,7 @@ static enum rc keep_up(struct shard *s, int64_t *grown_max, struct buf *why)
     *grown_max = db_grown_bytes(s->ks) + DB_KEEP_UP_BYTES;
     uint64_t limit = s->shared->maxmemory;
     bool is_full = limit != 0 && db_tier(s->ks) == NULL && budget_use().lasting > limit;
-    if (!is_full && headroom_has(0)) return RC_OK;
-    buf_addf(why,
-             "The slots have outgrown the target's memory. Move fewer slots, or raise maxmemory");
-    return RC_NOMEM;
+    return !is_full && headroom_has(0) ? RC_OK : RC_NOMEM;
 }
 
 /* Every shard reads all the records and applies those of its own slots. */
@@ -179,8 +179,12 @@ enum rc migration__apply_records(struct shard *s, const uint8_t *states, struct 
         else
             rc = u.engine != 0 ? apply_history(s, &u, &args)
                                : apply(s, u.opcode, u.db, u.slot, &args, why);
-        if (rc == RC_OK && db_grown_bytes(s->ks) >= grown_max) rc = keep_up(s, &grown_max, why);
+        if (rc == RC_OK && db_grown_bytes(s->ks) >= grown_max) rc = keep_up(s, &grown_max);
     }
+    if (rc == RC_NOMEM)
+        buf_addf(
+            why,
+            "The slots have outgrown the target's memory. Move fewer slots, or raise maxmemory");
     shard_tx_end(s);
     buf_free(&args);
     return rc;
