@@ -18,12 +18,14 @@
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/base/stat.h"
+#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/types/cold.h"
 #include "shard/types/value.h"
 
+#define CLEANING_US 200u
 #define READ_AHEAD_BUCKETS 64u
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
@@ -236,6 +238,20 @@ void search_note_arrival(struct shard *s)
     }
 }
 
+/* A full workspace evicts documents until its indexes have shrunk. Beside a pipeline, the background would be too late. */
+static void clean_if_over_quota(struct engine_state *e, struct index *ix)
+{
+    if (ix->def->scope.len == 0 || ix->text == NULL || ix->restore != NULL || ix->loads ||
+        index_is_building(ix))
+        return;
+    const struct workspace *ws = workspace_find(engine_shard(e->host), ix->def->scope);
+    if (ws == NULL || ws->totals->quota == 0 || ws->totals->bytes <= ws->totals->quota) return;
+    veto_begin_exemption();
+    (void)text_work(ix->text, CLEANING_US);
+    veto_end_exemption();
+    search_count_bytes(e, ix);
+}
+
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     const struct saved *s = NULL;
@@ -295,6 +311,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         ix->hides_failures = false;
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
+        if (c->record == NULL) clean_if_over_quota(e, ix);
         ix->changes++;
         search_keep_alive(ix);
         count_docs(e, ix);

@@ -921,3 +921,15 @@ def test_large_writes_on_many_shards_do_not_pass_the_quota_together(write):
             stored = sum(not c.read_raw().startswith(b"-") for c in crowd)
             assert tenant.info()["bytes"] <= quota * 5 // 4 + allowance
             assert crowd[0].call("DEL", *[f"{{{tag}}}new" for tag in tags]) == stored > 0
+
+
+def test_a_cache_with_a_text_index_evicts_only_what_it_must():
+    words, sizes = random.Random(1), []
+    with start_moon(args=["--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru"]) as node:
+        c = Workspace(node, "BYTES", "10mb").client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        for first in range(0, 3000, 50):
+            c.pipeline([("HSET", key, "t", words.randbytes(400).hex(" ", 4)) for key in range(first, first + 50)])
+            sizes.append(c.call("DBSIZE"))
+        assert max(sizes) < 1000 and min(sizes[20:]) > max(sizes) * 0.75
+        assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [sizes[-1]]
