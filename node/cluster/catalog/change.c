@@ -135,9 +135,29 @@ static void run_planner(struct pending *c, planner *run)
     c->destroys |= p.destroys;
 }
 
-/* A workspace may take as much as it leaves for the others, and a modest amount in any case. */
-static bool fits_memory(int64_t own_bytes, int64_t all_bytes)
+/* Most copies also keep the position of each word, which is larger than a short one. */
+static int64_t copy_bytes(const struct def *d)
 {
+    return d == NULL || d->count == 0
+               ? 0
+               : HEAD_BYTES + (int64_t)(d->value.len + d->count * sizeof *d->words);
+}
+
+/* A workspace may take as much as it leaves for the others, and a modest amount in any case. */
+static bool fits_memory(const struct defs *edit, struct bytes scope)
+{
+    const struct defs *base = catalog__wanted;
+    int64_t own_bytes = 0;
+    for (uint32_t i = 0; i < edit->count; i++)
+        if (def_kind(edit->at[i]) != DEF_DROPPED)
+            own_bytes += copy_bytes(edit->at[i]) - copy_bytes(defs_find(base, edit->at[i]->key));
+    int64_t all_bytes = own_bytes;
+    for (uint32_t i = 0; i < base->count; i++) {
+        const struct def *d = base->at[i];
+        if (def_kind(d) == DEF_DROPPED || scope_of(def_word(d, 0)).len == 0) continue;
+        all_bytes += copy_bytes(d);
+        if (scope_holds(scope, d->words[0])) own_bytes += copy_bytes(d);
+    }
     int64_t room = (int64_t)(memory_budget.process_bytes / MEMORY_PARTS);
     return room == 0 || own_bytes <= MODEST_BYTES || own_bytes <= room - all_bytes;
 }
@@ -159,8 +179,7 @@ static const char *share_fault(const struct pending *c, int64_t more, int64_t mo
         own += is_own;
         own_bytes += is_own ? (int64_t)d->value.len : 0;
     }
-    if (c->has_quota && !fits_memory(own_bytes + own * HEAD_BYTES, all_bytes + all * HEAD_BYTES))
-        return WORKSPACE_DEFINES_TOO_MUCH;
+    if (c->has_quota && !fits_memory(c->edit, scope)) return WORKSPACE_DEFINES_TOO_MUCH;
     bool passes =
         (more > 0 && (own > DATA_COUNT_MAX / 8 || all > DATA_COUNT_MAX / 8 * 7)) ||
         (more_bytes > 0 && (own_bytes > DATA_BYTES_MAX / 8 || all_bytes > DATA_BYTES_MAX / 8 * 7));
