@@ -179,6 +179,7 @@ static bool fits_small_block(enum mem_tag tag, size_t bytes)
            headroom_fits_pages(bytes);
 }
 
+_Thread_local void (*veto_make_room)(size_t bytes);
 static _Thread_local bool judges_large_blocks;
 
 void veto_judge_large_blocks(bool on)
@@ -188,8 +189,14 @@ void veto_judge_large_blocks(bool on)
 
 bool veto__judge_process(enum mem_tag tag, size_t more)
 {
-    bool is_exempt =
-        exemptions > (judges_large_blocks && tag == MEM_DATA && more >= VETO__LARGE_BYTES ? 1 : 0);
+    bool is_large_replay =
+        exemptions == 1 && (tag == MEM_DATA || tag == MEM_ENGINE) && more >= VETO__LARGE_BYTES;
+    if (is_large_replay && veto_make_room != NULL) {
+        exemptions++;
+        veto_make_room(more);
+        exemptions--;
+    }
+    bool is_exempt = exemptions > 0 && !(is_large_replay && judges_large_blocks);
     veto__credit = CREDIT_BYTES;
     /* The WAL reserves several times what it will touch, and a write asks for room before that. */
     if (is_exempt || undos > 0 || tag == MEM_JOURNAL) return false;

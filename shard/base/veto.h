@@ -53,6 +53,8 @@ void veto_end_exemption(void);
 bool veto_is_exempt(void);
 /* While this is on, the outermost exemption does not cover large blocks of data. It is for a replay that can be given up. */
 void veto_judge_large_blocks(bool on);
+/* If set, it is called before such a block is allocated in the outermost exemption. It may sleep. */
+extern _Thread_local void (*veto_make_room)(size_t bytes);
 
 /* Between these calls no allocation of this thread fails, because it takes changes back and must not
  * stop halfway. If the kernel refuses even after all free pages were returned, the process ends, as

@@ -37,6 +37,9 @@ struct db_tier {
     void (*keep_up)(struct db_tier *t, size_t built_bytes);
     /* The same between two commands, if one has loaded a value with a blocking read. */
     void (*keep_up_with_loads)(struct db_tier *t);
+    /* Blocks while all shards offload values, until the process has room for a block that it cannot refuse. The key
+     * that was opened last stays in memory. */
+    void (*make_room)(struct db_tier *t, size_t bytes);
 };
 /* The snapshot walk pauses when this many cold records are queued. The longer the queue, the more
  * of them are adjacent on disk. */

@@ -129,11 +129,35 @@ static const char *set_record(struct run *r, struct journal_record *u, struct by
     return NULL;
 }
 
+static _Thread_local const struct exec *running;
+
+/* A record changes only its own key, so the others can go to disk while it runs. */
+static void offload_for_record(size_t bytes)
+{
+    struct db_tier *tier = db_tier(running->shard->ks);
+    db_will_change(running->shard->ks, &running->key);
+    tier->make_room(tier, bytes);
+}
+
+static void run_with_room(struct exec *x)
+{
+    bool offloads =
+        unlikely(db_tier(x->shard->ks) != NULL) && running == NULL && x->spec->keys.last == 1;
+    if (offloads) {
+        running = x;
+        veto_make_room = offload_for_record;
+    }
+    x->spec->run(x);
+    if (!offloads) return;
+    running = NULL;
+    veto_make_room = NULL;
+}
+
 /* A record has already taken effect elsewhere. If it were refused halfway, this copy would differ. */
 static void run_exempt(struct exec *x)
 {
     veto_begin_exemption();
-    x->spec->run(x);
+    run_with_room(x);
     veto_end_exemption();
 }
 
@@ -486,7 +510,7 @@ static bool replay_record(void *ctx, const struct journal_record *record)
     if (p->bad != NULL) return false;
     struct arena_mark mark = arena_mark(&s->scratch);
     p->reply.errored = false;
-    p->run.x.spec->run(&p->run.x);
+    run_with_room(&p->run.x);
     if (unlikely(p->reply.errored)) p->lacks_memory = explain(&p->run.x, &u, &p->sink) == RC_NOMEM;
     arena_rewind(&s->scratch, mark);
     db_keep_up(s->ks, 0);

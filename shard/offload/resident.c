@@ -1,5 +1,6 @@
 /* Switches a key's value between memory and disk. Neither direction counts as a change of the key:
  * nothing is written to the WAL, and watchers are not notified. */
+#include "shard/base/veto.h"
 #include "shard/exec/engines.h"
 #include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"
@@ -102,7 +103,9 @@ void tier__make_resident(struct tier *t, const struct db_key *key, struct record
 struct record *tier__load_step(struct loader *l, int64_t *bytes)
 {
     int64_t before = mem_thread_data_bytes();
+    veto_begin_exemption(); /* A load cannot fail. */
     struct record *value = loader_step(l);
+    veto_end_exemption();
     int64_t grown = mem_thread_data_bytes() - before;
     tier__add_transient(grown);
     *bytes += grown;

@@ -123,8 +123,10 @@ static void step_large(struct tier *t)
             loader_can_step(&s->loader) ? tier__load_step(&s->loader, &s->transient_bytes) : NULL;
         if (value != NULL) save_first(t, &s->loading, value);
     } else if (s->large != NULL && !db_walk_is_wanted(t->shard->ks)) {
+        (void)tier__awaits_room(t, &s->room, 0);
         save_first(t, &s->large, NULL);
-    } else if (s->large != NULL) {
+    } else if (s->large != NULL &&
+               !tier__awaits_room(t, &s->room, cold_loaded_bytes(s->large->stub))) {
         s->loading = s->large;
         s->large = s->large->next;
         s->loading->next = NULL;

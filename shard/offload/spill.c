@@ -91,10 +91,12 @@ static void go_on_writing(struct tier *t)
 
 /* ---- Choosing the values to offload. */
 
+/* A replica may learn the quotas only after the keys. */
 static bool is_too_large(const struct tier *t, const struct record *r, size_t bytes)
 {
-    return unlikely(bytes > shard_offloaded_bytes_max(t->shard)) && !tier__takes_large &&
-           account_quota(work_memory_for(record_key(r)).tenant) != 0;
+    if (likely(bytes <= shard_offloaded_bytes_max(t->shard)) || tier__takes_large) return false;
+    uint64_t tenant = work_memory_for(record_key(r)).tenant;
+    return account_quota(tenant) != 0 || (tenant != 0 && shard_keeps_keys(t->shard->shared));
 }
 
 static bool may_go(const struct tier *t, const struct record *r)

@@ -32,12 +32,17 @@
 #define SURPLUS_PART 32u
 /* The disk-full warning is logged again only after this long without a full disk. */
 #define WARN_AGAIN_MS (600 * 1000)
+/* A wait for room ends when offloading has not gained this many bytes for this long. */
+#define GAIN_BYTES (1u << 20)
+#define GAIN_NS UINT64_C(2000000000)
 
 /* Bit masks of the shards whose disk is full, and of those with nothing left to offload. */
 static _Atomic uint64_t full_shards, drained_shards;
 static _Atomic int64_t last_full_ms;
 /* Totals over all shards; see tier__add_transient() and tier__add_missed(). */
 static _Atomic int64_t transient_bytes, missed_bytes;
+
+static _Atomic int64_t wanted_bytes; /* See tier__awaits_room(). */
 
 _Atomic bool tier__takes_large;
 
@@ -127,8 +132,8 @@ static void weigh(struct tier *t)
     /* The buffers of the WAL and of the offload files cause no eviction. Offloading loses nothing, so
      * it makes room for them, up to half of the limit. */
     int64_t buffers = max == 0 ? 0 : (int64_t)mem_live_bytes(MEM_JOURNAL);
-    t->over_threshold =
-        used + (buffers < max / 2 ? buffers : max / 2) - max / 100 * tier_settings.threshold;
+    t->over_threshold = used + wanted_bytes + (buffers < max / 2 ? buffers : max / 2) -
+                        max / 100 * tier_settings.threshold;
     if (t->over_limit <= 0) t->spill.laps_over = 0;
     /* Clear the "nothing left to offload" marks only 2% below maxmemory, because eviction dips just
      * below the limit all the time. The highest allowed offload threshold is lower still. */
@@ -272,6 +277,11 @@ static void keep_up_with_surplus(struct tier *t, int64_t grown)
         t->surplus_left = surpluses.bytes;
 }
 
+static bool has_room_for_wanted(void)
+{
+    return headroom_has((size_t)wanted_bytes + headroom_reserve() / 2);
+}
+
 /* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
  * added, and blocks on the disk if necessary. */
 static void keep_up(struct db_tier *plug, size_t built_bytes)
@@ -285,7 +295,7 @@ static void keep_up(struct db_tier *plug, size_t built_bytes)
     keep_up_with_surplus(t, grown);
     take_large_if_overfull(t);
     /* Blocks can take a fifth more pages than they count, so the process may fill before maxmemory. */
-    t->is_short = t->shard->shared->maxmemory != 0 && !headroom_has(headroom_reserve() / 2);
+    t->is_short = t->shard->shared->maxmemory != 0 && !has_room_for_wanted();
     if (t->is_short && t->over_threshold < 2 * grown) t->over_threshold = 2 * grown;
     if (t->is_short || tier_is_behind(t)) (void)spill_now(t, 2 * grown);
     t->is_short = false;
@@ -309,6 +319,33 @@ static void wake_others(struct tier *t)
     for (uint32_t i = 0; i < s->count; i++) {
         struct shard *other = atomic_load(&s->shared->shards[i]);
         if (other != NULL && other != s) reactor_wake(&other->reactor);
+    }
+}
+
+bool tier__awaits_room(struct tier *t, struct room_wait *w, size_t bytes)
+{
+    if (likely(bytes < GAIN_BYTES && w->bytes == 0)) return false;
+    uint64_t now_ns = clock_mono_ns(&clock_real), left = headroom_left();
+    if (w->bytes == 0 || left >= w->left + GAIN_BYTES) {
+        w->left = left;
+        w->until_ns = now_ns + GAIN_NS;
+    }
+    bool waits = bytes >= GAIN_BYTES && tier_settings.enabled && t->shard->shared->maxmemory != 0 &&
+                 now_ns < w->until_ns && !headroom_has(bytes + (size_t)(wanted_bytes - w->bytes));
+    wanted_bytes -= w->bytes - (waits ? (int64_t)bytes : 0);
+    w->bytes = waits ? (int64_t)bytes : 0;
+    return waits;
+}
+
+static void make_room(struct db_tier *plug, size_t bytes)
+{
+    struct tier *t = tier__of(plug);
+    for (struct room_wait w = {0}; tier__awaits_room(t, &w, bytes);) {
+        wake_others(t);
+        weigh(t);
+        t->is_short = true;
+        if (!spill_now(t, GAIN_BYTES)) (void)usleep(1000);
+        t->is_short = false;
     }
 }
 
@@ -383,6 +420,7 @@ struct tier *tier_open(struct shard *s)
                                .save_step = saving__step,
                                .excess = excess,
                                .keep_up = keep_up,
+                               .make_room = make_room,
                                .keep_up_with_loads = keep_up_with_loads};
     t->shard = s;
     t->task = (struct task){.run = run, .name = "offload"};

@@ -66,7 +66,13 @@ struct compaction {
     uint32_t databases; /* Databases from this number on have no keys. */
 };
 
+struct room_wait { /* See tier__awaits_room(). It starts zeroed. */
+    int64_t bytes;
+    uint64_t left, until_ns;
+};
+
 struct saving {
+    struct room_wait room;
     /* The list of blocks with single-chunk values that the snapshot has yet to save. */
     struct block *first, *last;
     struct saving_read {
@@ -136,6 +142,9 @@ static inline bool tier__is_over_threshold(const struct tier *t)
 /* ---- Memory accounting (tier.c) */
 /* Set for good once a load has more data than fit unless values of any size are offloaded. */
 extern _Atomic bool tier__takes_large;
+/* Makes all shards offload values until the process has room for `bytes`. Call it until it returns false, which it
+ * also does when they gain no more, and for 0 bytes. */
+bool tier__awaits_room(struct tier *t, struct room_wait *w, size_t bytes);
 /* Marks that this shard has offloaded all that it can, and the node is still over maxmemory. */
 void tier__set_drained(struct tier *t);
 /* Adds to the count of bytes of values that are in memory only for a request or a snapshot. */
