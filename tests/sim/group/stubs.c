@@ -15,6 +15,7 @@
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/journal/ship.h"
 #include "shard/script/script.h"
 #include "tests/sim/group/process_priv.h"
 
@@ -83,6 +84,7 @@ atomic_bool cluster_group_refusing, cluster_group_promotion_due;
 uint32_t handover_exempt[SHARDS_MAX];
 bool journal_behind(const struct journal *j) { return false; }
 void journal_cut_known(struct journal *j, uint64_t lsn) {}
+void journal_divide(struct journal *j, int64_t us) {}
 bool dump_is_last(void) { return false; }
 void script_each_library(void (*each)(void *ctx, struct bytes text), void *ctx) {}
 bool script_says_no_writes(const struct request *rq) { return false; }
