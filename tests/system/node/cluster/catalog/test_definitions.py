@@ -532,6 +532,7 @@ def test_passwords_and_the_secret_rotate_while_a_node_is_down():
         assert "secret differs" in late.error("CLUSTER", "MEET", "127.0.0.1", node.port)
         moved = moonctl(node, "slots", "move", "8000,16000", "--to", node.id, "--yes", login="brand-new")
         assert moved.returncode == 0, moved.stderr
+        node.kill()  # It would rename files while they are read.
         for folder, _, names in os.walk(node.folder):
             for name in names:
                 with open(os.path.join(folder, name), "rb") as file:
