@@ -33,6 +33,31 @@ void db_keep_up_with_loads(const struct keyspace *ks)
     if (unlikely(ks->tier != NULL)) ks->tier->keep_up_with_loads(ks->tier);
 }
 
+static _Thread_local struct {
+    struct db_tier *tier;
+    const struct db_key *key;
+} changing;
+
+static void make_room(size_t bytes)
+{
+    changing.tier->opened(changing.tier, changing.key);
+    changing.tier->make_room(changing.tier, bytes);
+}
+
+bool db_begin_making_room(const struct keyspace *ks, const struct db_key *key)
+{
+    if (likely(ks->tier == NULL) || veto_make_room != NULL) return false;
+    changing.tier = ks->tier;
+    changing.key = key;
+    veto_make_room = make_room;
+    return true;
+}
+
+void db_end_making_room(void)
+{
+    veto_make_room = NULL;
+}
+
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key)
 {
     return ks->tier == NULL || ks->tier->fetch(ks->tier, key, true);

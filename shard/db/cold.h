@@ -51,6 +51,10 @@ struct db_tier *db_tier(const struct keyspace *ks); /* Returns NULL if the keysp
 #define DB_KEEP_UP_BYTES (512 << 10)
 void db_keep_up(const struct keyspace *ks, size_t built_bytes);
 void db_keep_up_with_loads(const struct keyspace *ks);
+/* These enclose a replayed change that touches only `key`. Other values go to disk before it takes a large block that
+ * does not fit. Call the second if the first has returned true. */
+bool db_begin_making_room(const struct keyspace *ks, const struct db_key *key);
+void db_end_making_room(void);
 
 /* Returns false if the key's value is on disk, and reads it once memory allows. It then stays in
  * memory as long as the caller asks again every few milliseconds, so a caller that waits for many

@@ -129,28 +129,11 @@ static const char *set_record(struct run *r, struct journal_record *u, struct by
     return NULL;
 }
 
-static _Thread_local const struct exec *running;
-
-/* A record changes only its own key, so the others can go to disk while it runs. */
-static void offload_for_record(size_t bytes)
-{
-    struct db_tier *tier = db_tier(running->shard->ks);
-    db_will_change(running->shard->ks, &running->key);
-    tier->make_room(tier, bytes);
-}
-
 static void run_with_room(struct exec *x)
 {
-    bool offloads =
-        unlikely(db_tier(x->shard->ks) != NULL) && running == NULL && x->spec->keys.last == 1;
-    if (offloads) {
-        running = x;
-        veto_make_room = offload_for_record;
-    }
+    bool makes_room = x->spec->keys.last == 1 && db_begin_making_room(x->shard->ks, &x->key);
     x->spec->run(x);
-    if (!offloads) return;
-    running = NULL;
-    veto_make_room = NULL;
+    if (unlikely(makes_room)) db_end_making_room();
 }
 
 /* A record has already taken effect elsewhere. If it were refused halfway, this copy would differ. */

@@ -16,6 +16,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/exec/cross.h"
 #include "shard/exec/evict.h"
 #include "shard/offload/tier_priv.h"
 
@@ -337,15 +338,27 @@ bool tier__awaits_room(struct tier *t, struct room_wait *w, size_t bytes)
     return waits;
 }
 
+static bool spill_for_room(struct tier *t)
+{
+    weigh(t);
+    t->is_short = true;
+    bool has_gained = spill_now(t, GAIN_BYTES);
+    t->is_short = false;
+    return has_gained;
+}
+
+/* Shards that this thread holds cannot offload by themselves. */
 static void make_room(struct db_tier *plug, size_t bytes)
 {
     struct tier *t = tier__of(plug);
+    const struct cross *held = t->shard->run.cross;
     for (struct room_wait w = {0}; tier__awaits_room(t, &w, bytes);) {
         wake_others(t);
-        weigh(t);
-        t->is_short = true;
-        if (!spill_now(t, GAIN_BYTES)) (void)usleep(1000);
-        t->is_short = false;
+        bool has_gained = spill_for_room(t);
+        for (uint32_t i = 0; held != NULL && i < held->count; i++)
+            if (held->mask >> i & 1 && db_tier(held->shard[i]->ks) != NULL)
+                has_gained |= spill_for_room(tier__of(db_tier(held->shard[i]->ks)));
+        if (!has_gained) (void)usleep(1000);
     }
 }
 

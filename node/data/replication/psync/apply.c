@@ -10,6 +10,7 @@
 #include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"
 #include "shard/base/veto.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/links.h"
 #include "shard/exec/replay.h"
@@ -95,7 +96,9 @@ static void run_on_its_shard(struct worker *w, const struct request *rq, int64_t
     all->home_ms = all->others_ms = now_ms;
     s->ticks = w->shard.ticks;
     veto_begin_exemption();
+    bool makes_room = db_begin_making_room(s->ks, &rq->key);
     cross_run_on(all, s->index, rq, reply, false);
+    if (unlikely(makes_room)) db_end_making_room();
     veto_end_exemption();
     w->shard.ticks = s->ticks;
     all->home_ms = all->others_ms = s->run.now_ms = own_ms;

@@ -60,3 +60,13 @@ def test_a_replica_that_offloads_can_save_and_change_a_large_value():
         until(lambda: info(admin, "persistence")["aof_rewrite_in_progress"] == "0")
         c.call("SETBIT", "{3560}", 0, 1)
         until(lambda: c.call("WAIT", 1, 1000) == 1)
+
+
+@pytest.mark.parametrize("kind", LARGE)
+def test_a_replica_offloads_before_a_large_value(kind):
+    with start_process(shards=2) as primary, within_limit(*OFFLOAD) as replica:
+        follow(replica.client(), primary.port)
+        fill(primary)
+        c = Workspace(primary, "BYTES", "70mb").client()
+        c.call(*LARGE[kind]("k"))
+        until(lambda: c.call("WAIT", 1, 1000) == 1)
