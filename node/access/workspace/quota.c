@@ -2,10 +2,10 @@
  * it knows whether a key is new. OPS is checked on the connection's worker. */
 #include <stdio.h>
 
+#include "cluster/topology/slotmap.h"
 #include "engines/search/records.h"
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
-#include "node/operator/config/config.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
@@ -597,7 +597,8 @@ static bool fits_every_member(const struct shard *s, const struct workspace *ws,
 {
     uint64_t max = memory_budget.maxmemory, limit = memory_budget.process_bytes / 5 * 4;
     int64_t memory = (int64_t)((max != 0 ? min_u64(max, limit) : limit) / node.shards);
-    if (!config.cluster_enabled || ws->def.quota[QUOTA_BYTES] == 0) return true;
+    const struct slotmap *map = worker_self()->map;
+    if (map == NULL || map->groups_count <= 1 || ws->def.quota[QUOTA_BYTES] == 0) return true;
     struct defined_bytes sum = search_defined_bytes(s, scope_bytes(&ws->def.scope));
     int64_t own = sum.own + more / node.shards, all = sum.all + more / node.shards;
     return own <= memory / DEFINED_PARTS - all ||

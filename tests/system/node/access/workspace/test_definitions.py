@@ -41,8 +41,8 @@ def test_an_index_is_judged_as_it_is_parsed():
 
 
 def test_definitions_stay_within_what_a_member_with_a_full_quota_can_take():
-    with start_cluster(1, args=["--maxmemory", "32mb"], shards=2) as cluster:
+    with start_cluster(2, args=["--maxmemory", "32mb"], shards=2) as cluster:
         tenant, neighbour = (Workspace(cluster.nodes[0], "BYTES", "12mb") for _ in range(2))
         assert create_until_refused(tenant.client(), FILTER).startswith(b"-OOM the definitions")
-        assert 1 << 20 < tenant.info()["bytes"] < 2 << 20
+        assert 1 << 20 < tenant.info()["bytes"] / len(cluster.nodes) < 2 << 20
         assert neighbour.client().call_raw("FT.CREATE", "i", *FILTER) == b"+OK\r\n"
