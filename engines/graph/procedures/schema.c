@@ -135,8 +135,9 @@ static bool yield_indexes(struct gctx *c, struct gprocedure_call *call, const st
         if (!add_kind(c, &types[at].value, index)) return false;
         if (index->kind == GRAPH_INDEX_VECTOR) {
             options[at].value = index->options;
-            restored.value =
-                gv_int(restored.value.i + (int64_t)vectors_restored(index->derived->vectors));
+            const struct gderived *d = index->derived;
+            uint64_t count = d->content == CONTENT_USABLE ? vectors_restored(d->vectors) : 0;
+            restored.value = gv_int(restored.value.i + (int64_t)count);
         }
         const struct gvalue *given = gv_map_find(index->options, BYTES_LIT("language"));
         if (given != NULL) language = *given;

@@ -44,6 +44,7 @@ def test_the_indexes_of_graphs_give_way_and_return(kind, shards):
         until(lambda: stores(neighbour.client(), 25 if shards == 2 else 23), pause=0.2)  # Each shard takes some of maxmemory.
         assert any(c.call_raw(*search).startswith(b"-OOM the index does not fit") for c in clients for search in searches)
         for c in clients:
+            assert len(c.call("GRAPH.RO_QUERY", "g", "CALL db.indexes()")[1]) == len(LABELS)
             c.call("GRAPH.DELNODE", "g", 7)
         neighbour.admin.call("WS", "DROP", neighbour.id)
         assert all(c.call(*search)[1] == [[199]] for c in clients for search in searches)
