@@ -8,6 +8,7 @@
 
 #include "node/operator/http/frame.h"
 #include "shard/base/base64.h"
+#include "shard/base/headroom.h"
 #include "shard/base/utf8.h"
 
 #define QUEUE_MAX 128u /* With this many unanswered commands the socket is not read. */
@@ -154,10 +155,13 @@ static void read_node(struct websocket *ws)
     struct link *upstream = &ws->x->upstream;
     struct resp_value value;
     bool is_open = http__upstream_pump(ws->x);
-    if (awaits_write(ws) && (upstream->in.len > HTTP_REPLIES_BYTES_MAX || !http__affords(ws->x)))
+    bool affords = http__affords(ws->x);
+    if (awaits_write(ws) && (upstream->in.len > HTTP_REPLIES_BYTES_MAX || !affords)) {
         pour_up_to_last_write(ws);
+        affords = http__unread(ws->x).len == 0 || http__affords(ws->x);
+    }
     if (ws->closed) return;
-    if (!http__affords(ws->x)) {
+    if (!affords) {
         close_with(ws, TOO_BIG, HTTP_NO_MEMORY);
     } else if (is_open) {
         int found;
@@ -232,9 +236,13 @@ static void take_frame(struct websocket *ws, const struct ws_frame *frame)
     }
 }
 
-/* Commands that the node does not read yet wait in the client's socket. */
+/* Commands that the node does not read yet wait in the client's socket. Near the limit, so do those behind a
+ * workspace's write: another node would run pops faster than their replies can be passed on. */
 static bool has_room(const struct websocket *ws)
 {
+    if (ws->count > 1 && ws->x->is_charged && headroom_lately() < 2 * (int64_t)headroom_reserve() &&
+        awaits_write(ws))
+        return false;
     return ws->count < QUEUE_MAX && ws->x->unsent.len < KEEP_BYTES;
 }
 
