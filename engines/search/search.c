@@ -25,7 +25,7 @@
 #include "shard/types/cold.h"
 #include "shard/types/value.h"
 
-#define CLEANING_US 200u
+#define CLEANING_US 1000u
 #define READ_AHEAD_BUCKETS 64u
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u

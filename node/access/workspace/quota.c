@@ -203,22 +203,10 @@ static bool is_over_bytes(const struct workspace *ws)
     return ws->def.quota[QUOTA_BYTES] > 0 && ws->totals->bytes > ws->def.quota[QUOTA_BYTES];
 }
 
-static int64_t keys_bytes(const struct workspace *ws)
+static bool is_over_quota(const struct workspace *ws)
 {
-    return ws->totals->bytes - ws->totals->index_bytes - ws->totals->history_bytes;
-}
-
-/* Indexes free the entries of evicted documents later. Evicting until then could take all keys, so with
- * indexes a write pays only twice what it has added to the keys. */
-static void pay_with_keys(const struct exec *x, const struct workspace *ws, int64_t before)
-{
-    int64_t keys = ws->def.quota[QUOTA_KEYS], after = keys_bytes(ws);
-    int64_t least =
-        ws->totals->index_bytes > 0 ? after - 2 * max_i64(after - before, 1) : INT64_MIN;
-    while (
-        ((keys > 0 && ws->totals->keys > keys) || (is_over_bytes(ws) && keys_bytes(ws) > least)) &&
-        evict_own_key(x, ws))
-        continue;
+    int64_t keys = ws->def.quota[QUOTA_KEYS];
+    return is_over_bytes(ws) || (keys > 0 && ws->totals->keys > keys);
 }
 
 /* Short elements can take many times the bytes of their arguments. At worst, a write of many may
@@ -431,11 +419,11 @@ static bool drops_graph_index(struct exec *x)
 static void run_admitted(struct exec *x, const struct admitted *a)
 {
     struct shard *s = x->shard;
-    int64_t before = a->owes_keys ? keys_bytes(a->workspace) : 0;
     shard_note_tenant_write(s, true);
     exec_run_under_veto(x, x->spec->run);
     shard_note_tenant_write(s, false);
-    if (a->owes_keys) pay_with_keys(x, a->workspace, before);
+    while (a->owes_keys && is_over_quota(a->workspace) && evict_own_key(x, a->workspace))
+        continue;
     if (a->workspace != NULL) workspace_renew_credit(a->workspace->totals);
 }
 

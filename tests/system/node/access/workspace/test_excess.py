@@ -933,3 +933,5 @@ def test_a_cache_with_a_text_index_evicts_only_what_it_must():
             sizes.append(c.call("DBSIZE"))
         assert max(sizes) < 1000 and min(sizes[20:]) > max(sizes) * 0.75
         assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [sizes[-1]]
+        c.call("HSET", "long", "t", words.randbytes(40_000).hex(" ", 4))
+        until(lambda: c.call_raw("HSET", "short", "t", "word") == b":1\r\n")
