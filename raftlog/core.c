@@ -5,13 +5,17 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/rt/cipher.h"
 
 #define HEARTBEAT_MS 100u
 #define ELECTION_MS 600u
 #define SNAPSHOT_ENTRIES 4096u
 #define SNAPSHOT_BYTES (8u << 20)
+#define SNAPSHOT_PARTS                                                                             \
+    128u /* Entries are held twice, so a small process keeps only this part of its limit. */
 #define TRAILING_ENTRIES 4096u
 /* After this long without a write, a mark record is written to show that the last records are
  * synced. */
@@ -502,7 +506,9 @@ static void set_defaults(struct rl_opts *o)
     if (o->heartbeat_ms == 0) o->heartbeat_ms = HEARTBEAT_MS;
     if (o->election_ms == 0) o->election_ms = ELECTION_MS;
     if (o->snapshot_entries == 0) o->snapshot_entries = SNAPSHOT_ENTRIES;
-    if (o->snapshot_bytes == 0) o->snapshot_bytes = SNAPSHOT_BYTES;
+    uint64_t part = memory_budget.process_bytes / SNAPSHOT_PARTS;
+    if (o->snapshot_bytes == 0)
+        o->snapshot_bytes = (uint32_t)(part > 0 ? min_u64(part, SNAPSHOT_BYTES) : SNAPSHOT_BYTES);
     if (o->trailing_entries == 0) o->trailing_entries = TRAILING_ENTRIES;
     if (o->segment_bytes == 0) o->segment_bytes = RAFT_SEGMENT_BYTES;
 }

@@ -66,7 +66,8 @@ struct rl_opts {
     /* The election timeout; by default 600. Each timeout is random, between this and twice this. */
     uint32_t election_ms;
     uint32_t snapshot_entries; /* A snapshot is due after this many entries; by default 4,096. */
-    uint32_t snapshot_bytes;   /* A snapshot is also due after this many bytes; by default 8 MiB. */
+    uint32_t
+        snapshot_bytes; /* A snapshot is also due after this many bytes; by default 8 MiB at most. */
     /* The most entries kept from before a snapshot; by default 4,096. */
     uint32_t trailing_entries;
     uint32_t segment_bytes; /* The default is 4 MiB. */

@@ -5,6 +5,7 @@ import re
 import pytest
 
 from moonlib.cluster import start_cluster
+from moonlib.container import in_container
 from moonlib.server import start_process
 from moonlib.workspaces import Workspace
 
@@ -46,3 +47,13 @@ def test_definitions_stay_within_what_a_member_with_a_full_quota_can_take():
         assert create_until_refused(tenant.client(), FILTER).startswith(b"-OOM the definitions")
         assert 1 << 20 < tenant.info()["bytes"] / len(cluster.nodes) < 2 << 20
         assert neighbour.client().call_raw("FT.CREATE", "i", *FILTER) == b"+OK\r\n"
+
+
+def test_a_small_process_keeps_a_short_raft_log():
+    words = [f"{i:0100}" for i in range(1000)]
+    with start_cluster(1, prefix=in_container(160 << 20), shards=2) as cluster:
+        node = cluster.nodes[0]
+        c = Workspace(node, "BYTES", "1mb").client()
+        for _ in range(60):
+            assert c.pipeline([("FT.DICTADD", "d", *words), ("FT.DICTDEL", "d", *words)]) == [1000, 1000]
+        assert int(re.search(r"resident_system:(\d+)", node.text("INFO", "memory"))[1]) < 8 << 20
