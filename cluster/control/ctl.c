@@ -10,6 +10,7 @@
 #include "cluster/control/ctl_halt.h"
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
+#include "shard/base/veto.h"
 
 #define PATIENCE_MS 5000u
 #define ANSWER_MS 1000u /* A forwarded proposal is resent after this long. */
@@ -102,7 +103,9 @@ const struct topology_result *ctl__result_at(const struct ctl *c, uint64_t index
 static void save(void *ctx, struct buf *out)
 {
     struct ctl *c = ctx;
+    veto_begin_exemption();
     enum rc rc = topology_snapshot(c->applied, out);
+    veto_end_exemption();
     assert(rc == RC_OK); /* Running out of memory here is fatal. */
 }
 

@@ -8,6 +8,7 @@
 
 #define TOMBSTONES_MAX 8192u
 #define TOMBSTONES_PRUNED 512u /* This many of the oldest tombstones are dropped at a time. */
+#define BURIED_NAME_BYTES 48u  /* No quota counts a tombstone, and only its key is compared. */
 #define ANSWERED_KEPT 1024u
 
 const struct def *plan__find(const struct plan *p, enum def_kind kind, struct bytes name)
@@ -37,6 +38,7 @@ void plan__put(struct plan *p, enum def_kind kind, const struct bytes *words, ui
 
 void plan__bury(struct plan *p, const struct def_key *key, struct bytes name, bool documents)
 {
+    if (name.len > BURIED_NAME_BYTES) name.len = BURIED_NAME_BYTES;
     const struct bytes words[] = {name, BYTES_LIT("DD")};
     defs_add(p->edit, def_new(def_key_under(DEF_DROPPED, key, ""), words, 1 + documents));
 }

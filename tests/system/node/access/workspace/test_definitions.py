@@ -49,11 +49,20 @@ def test_definitions_stay_within_what_a_member_with_a_full_quota_can_take():
         assert neighbour.client().call_raw("FT.CREATE", "i", *FILTER) == b"+OK\r\n"
 
 
-def test_a_small_process_keeps_a_short_raft_log():
-    words = [f"{i:0100}" for i in range(1000)]
+WORDS = [f"{i:0100}" for i in range(1000)]
+UNDONE = {
+    "words": (60, lambda _: [("FT.DICTADD", "d", *WORDS), ("FT.DICTDEL", "d", *WORDS)]),
+    "rules": (1000, lambda i: [("TEMPORAL.RETAIN", f"{i:04000}", ms) for ms in (1000, 0)]),
+}
+
+
+@pytest.mark.parametrize("kind", ["words", pytest.param("rules", marks=pytest.mark.full)])
+def test_a_small_member_keeps_little_of_past_definitions(kind):
+    rounds, changes = UNDONE[kind]
     with start_cluster(1, prefix=in_container(160 << 20), shards=2) as cluster:
         node = cluster.nodes[0]
         c = Workspace(node, "BYTES", "1mb").client()
-        for _ in range(60):
-            assert c.pipeline([("FT.DICTADD", "d", *words), ("FT.DICTDEL", "d", *words)]) == [1000, 1000]
+        for i in range(rounds):
+            for change in changes(i):
+                c.call(*change)
         assert int(re.search(r"resident_system:(\d+)", node.text("INFO", "memory"))[1]) < 8 << 20
