@@ -19,6 +19,7 @@
 #define MANY_KEYS 512u
 #define FEW_KEYS 64u
 #define WAITED_KEY_BYTES 256u
+#define RETAINED_BYTES_MAX 256u
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
 #define EXHAUSTED                                                                                  \
     "OOM the connections of this workspace take too much memory. Read their replies or close "     \
@@ -135,6 +136,16 @@ static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
     return !headroom_has(bytes + headroom_reserve() / 2);
 }
 
+/* No quota counts a retention rule, and every shard has a copy. Longer ones that exist still load, and can be removed. */
+static const char *refuse_rule(const struct workspace *ws, const struct request *rq)
+{
+    if (likely(rq->spec->rights != NEEDS_RETAIN) || ws->def.quota[QUOTA_BYTES] == 0 ||
+        scope_strip(rq->argv[1]).len <= RETAINED_BYTES_MAX || bytes_is(rq->argv[2], "0"))
+        return NULL;
+    return "ERR in a workspace with a quota, a retained prefix has at most 256 bytes: use a "
+           "shorter one";
+}
+
 /* Rewrites the request of a connection in a workspace, in the batch's memory, or stalls c. Returns
  * NULL, or the error text. */
 static const char *rewrite(struct conn *c, struct request *rq)
@@ -166,6 +177,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
         const char *error = confine(rq, scope, &w->args);
+        if (error == NULL) error = refuse_rule(ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;
     } else if (rq->spec->run != commands_by_id(rq->spec->id)->run) {

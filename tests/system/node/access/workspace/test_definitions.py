@@ -61,8 +61,16 @@ def test_a_small_member_keeps_little_of_past_definitions(kind):
     rounds, changes = UNDONE[kind]
     with start_cluster(1, prefix=in_container(160 << 20), shards=2) as cluster:
         node = cluster.nodes[0]
-        c = Workspace(node, "BYTES", "1mb").client()
+        c = Workspace(node).client()
         for i in range(rounds):
             for change in changes(i):
                 c.call(*change)
         assert int(re.search(r"resident_system:(\d+)", node.text("INFO", "memory"))[1]) < 8 << 20
+
+
+def test_a_rule_under_a_quota_has_a_short_prefix():
+    with start_process() as node:
+        c = Workspace(node, "BYTES", "32kb").client()
+        assert c.call("TEMPORAL.RETAIN", "x" * 256, 1000) == b"OK"
+        assert b"at most 256 bytes" in c.call_raw("TEMPORAL.RETAIN", "x" * 257, 1000)
+        assert b"wrong number" in c.call_raw("TEMPORAL.RETAIN")
