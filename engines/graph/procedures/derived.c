@@ -325,6 +325,15 @@ size_t gderived_suspend(struct gderived *d)
     return d->content != CONTENT_NONE ? gderived_bytes(d) : 0;
 }
 
+bool gderived_suspend_if_outgrown(struct gderived *d)
+{
+    if (likely(!d->has_new_page) || is_suspended(d)) return false;
+    d->has_new_page = false;
+    const char *error = why_no_room(d, PAGE_BYTES, PAGE_BYTES);
+    if (error != NULL) suspend(d, error, GRAPH_NONE, gderived_bytes(d));
+    return error != NULL;
+}
+
 bool gderived_shed_some(struct gderived *d)
 {
     if (!is_suspended(d) || d->searches > 0 || d->content == CONTENT_NONE) return false;
@@ -430,6 +439,7 @@ static void mark_pending(struct gderived *d, uint32_t id)
     if (*page_of(d, id) == NULL) {
         *page_of(d, id) = mem_zalloc(MEM_ENGINE, PAGE_BYTES);
         d->entry_bytes += PAGE_BYTES;
+        d->has_new_page = true;
     }
     if (!entry_of(d, id)->pending) buf_add(&d->pending, &id, sizeof id);
     entry_of(d, id)->pending = true;

@@ -27,7 +27,8 @@ struct gderived {
     uint64_t tenant; /* The workspace that is charged `counted_bytes` for the index, or 0. */
     struct workspace_totals *payer; /* Its totals, or NULL while the node does not know it. */
     size_t counted_bytes;
-    bool is_counted; /* It is one of the payer's `graph_indexes`. */
+    bool is_counted;   /* It is one of the payer's `graph_indexes`. */
+    bool has_new_page; /* See gderived_suspend_if_outgrown(). */
 
     uint32_t searches; /* How many have it open. Its content is not freed before they end. */
     enum { CONTENT_NONE, CONTENT_USABLE, CONTENT_FREEING } content;

@@ -41,6 +41,8 @@ size_t gderived_bytes(const struct gderived *d);
 void gderived_charge(struct gderived *d, uint64_t tenant);
 /* Suspends the index until a search finds room for it. Returns the bytes that this will free. */
 size_t gderived_suspend(struct gderived *d);
+/* A replay cannot be refused, so it calls this after each change. Returns true if the index is newly suspended. */
+bool gderived_suspend_if_outgrown(struct gderived *d);
 /* Frees a slice of a suspended index that no search is reading. Returns false if there was none. */
 bool gderived_shed_some(struct gderived *d);
 /* Call it when no transaction can see the index any more. */

@@ -140,6 +140,7 @@ static void update(struct graph_txn *t, uint32_t index_id, uint32_t id, bool add
     if (index->kind == GRAPH_MANDATORY || missing_key(t, index, id) != GRAPH_NONE) return;
     if (index->derived != NULL) {
         t->outgrows_indexes |= !graph__derived_changed(t->graph, index->derived, id);
+        if (t->replays && gderived_suspend_if_outgrown(index->derived)) graph_request_upkeep(t);
         return;
     }
     struct gctx scratch = {.is_unlimited = true};

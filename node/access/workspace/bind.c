@@ -139,8 +139,9 @@ static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
 /* No quota counts a retention rule, and every shard has a copy. Longer ones that exist still load, and can be removed. */
 static const char *refuse_rule(const struct workspace *ws, const struct request *rq)
 {
-    if (likely(rq->spec->rights != NEEDS_RETAIN) || ws->def.quota[QUOTA_BYTES] == 0 ||
-        scope_strip(rq->argv[1]).len <= RETAINED_BYTES_MAX || bytes_is(rq->argv[2], "0"))
+    if (likely(rq->spec->rights != NEEDS_RETAIN) || rq->argc != 3 ||
+        ws->def.quota[QUOTA_BYTES] == 0 || scope_strip(rq->argv[1]).len <= RETAINED_BYTES_MAX ||
+        bytes_is(rq->argv[2], "0"))
         return NULL;
     return "ERR in a workspace with a quota, a retained prefix has at most 256 bytes: use a "
            "shorter one";

@@ -70,3 +70,19 @@ def test_a_replica_offloads_before_a_large_value(kind):
         c = Workspace(primary, "BYTES", "70mb").client()
         c.call(*LARGE[kind]("k"))
         until(lambda: c.call("WAIT", 1, 1000) == 1)
+
+
+def test_a_graph_that_grew_while_its_indexes_were_suspended_starts_again(tmp_path):
+    labels, search = ":".join(f"L{i}" for i in range(60)), "CALL db.idx.fulltext.queryNodes('L0', 'word') YIELD node RETURN count(node)"
+    with start_process(shards=4, appendonly="yes", folder=tmp_path) as node:
+        tenant = Workspace(node, "BYTES", "8mb")
+        c = tenant.client()
+        c.pipeline([("GRAPH.QUERY", "g", f"CREATE FULLTEXT INDEX FOR (n:{label}) ON (n.t)") for label in labels.split(":")])
+        c.call("GRAPH.QUERY", "g", f"CREATE (:{labels} {{t: '{os.urandom(600_000).hex(' ', 3)}'}})")
+        until(lambda: tenant.info()["bytes"] < 2 << 20 and c.call_raw("GRAPH.RO_QUERY", "g", search).startswith(b"-OOM"))
+        for _ in range(110):
+            until(lambda: c.call_raw("GRAPH.QUERY", "g", f"UNWIND range(1, 10) AS i CREATE (:{labels} {{t: 'word'}})" + ", ()" * 127)[:1] == b"*")
+        c.call("GRAPH.DELNODE", "g", 0)
+    with within_limit(folder=tmp_path) as node:
+        node.client().call("WS", "QUOTA", tenant.id, "BYTES", "40mb")
+        assert tenant.client(node).call("GRAPH.RO_QUERY", "g", search)[1] == [[1100]]
