@@ -16,6 +16,7 @@
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"
 #include "shard/exec/long_names.h"
@@ -90,7 +91,8 @@ static void drop(struct engine_state *e, struct index *ix)
     e->dropped = ix;
     search_left(e, ix);
     /* No neighbour's key is evicted for it. hurry_backlog() bounds how much that hides. */
-    if (quota_of(ix->def) != 0) ix->freeing_bytes = (int64_t)ix->counted_bytes;
+    if (quota_of(ix->def) != 0)
+        ix->freeing_bytes = (int64_t)max_u64(ix->counted_bytes, ix->empty_bytes);
     engine_shard(e->host)->shared->freeing += ix->freeing_bytes;
 }
 
@@ -180,8 +182,8 @@ static void define(struct engine_state *e, struct definition *def)
 {
     hurry_backlog(e, def);
     /* Nothing else frees indexes during a transaction or a replay, which may define thousands. It
-     * takes less time than this iteration has spent on building them. */
-    search_free_dropped(e, engine_shard(e->host)->reactor.turns);
+     * takes less time than this iteration has spent on building them. During a load nobody waits, so all go. */
+    search_free_dropped(e, e->loads ? 0 : engine_shard(e->host)->reactor.turns);
     struct index **link = &e->indexes;
     while (*link != NULL &&
            !((*link)->def->db == def->db && bytes_equal((*link)->def->name, def->name)))

@@ -86,3 +86,14 @@ def test_a_graph_that_grew_while_its_indexes_were_suspended_starts_again(tmp_pat
     with within_limit(folder=tmp_path) as node:
         node.client().call("WS", "QUOTA", tenant.id, "BYTES", "40mb")
         assert tenant.client(node).call("GRAPH.RO_QUERY", "g", search)[1] == [[1100]]
+
+
+def test_a_start_frees_the_indexes_that_were_dropped(tmp_path):
+    schema = [word for i in range(1000) for word in (f"f{i}", "TAG")]
+    with within_limit(folder=tmp_path) as node:
+        c = Workspace(node, "BYTES", "10mb").client()
+        node.client().pipeline([("SETRANGE", key, 258_000, "x") for key in range(440)])
+        for _ in range(150):
+            assert c.pipeline([("FT.CREATE", "i", "SCHEMA", *schema), ("FT.DROPINDEX", "i")]) == [b"OK", b"OK"]
+    with within_limit(folder=tmp_path) as node:
+        assert node.client().call("DBSIZE") == 440
