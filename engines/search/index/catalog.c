@@ -165,7 +165,7 @@ static void enter(struct engine_state *e, struct index **link, struct definition
 }
 
 /* A workspace may define and drop indexes faster than they are freed in the background. Once they
- * take twice its quota, they count as built in this iteration. */
+ * take twice its quota, or the process nears its limit, they count as built in this iteration. */
 static void hurry_backlog(struct engine_state *e, const struct definition *def)
 {
     const struct shard *s = engine_shard(e->host);
@@ -173,7 +173,9 @@ static void hurry_backlog(struct engine_state *e, const struct definition *def)
     if (quota == 0) return;
     for (const struct index *ix = e->dropped; ix != NULL; ix = ix->next)
         if (bytes_equal(ix->def->scope, def->scope)) bytes += (uint64_t)ix->freeing_bytes;
-    if (bytes * (scope_is_tagged(def->scope) ? 1 : s->count) / 2 <= quota) return;
+    if (bytes * (scope_is_tagged(def->scope) ? 1 : s->count) / 2 <= quota &&
+        headroom_left() >= 2 * headroom_reserve())
+        return;
     for (struct index *ix = e->dropped; ix != NULL; ix = ix->next)
         if (bytes_equal(ix->def->scope, def->scope)) ix->born_turn = s->reactor.turns;
 }
