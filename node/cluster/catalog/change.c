@@ -143,7 +143,7 @@ static int64_t copy_bytes(const struct def *d)
                : HEAD_BYTES + (int64_t)(d->value.len + d->count * sizeof *d->words);
 }
 
-/* A workspace may take as much as it leaves for the others. Modest ones get half as much room again. */
+/* A workspace may take as much as it leaves for the others, or a modest amount of what is left. */
 static bool fits_memory(const struct defs *edit, struct bytes scope)
 {
     const struct defs *base = catalog__wanted;
@@ -159,7 +159,7 @@ static bool fits_memory(const struct defs *edit, struct bytes scope)
         if (scope_holds(scope, d->words[0])) own_bytes += copy_bytes(d);
     }
     int64_t room = (int64_t)(memory_budget.process_bytes / MEMORY_PARTS);
-    return room == 0 || (own_bytes <= MODEST_BYTES && all_bytes <= 3 * room / 2) ||
+    return room == 0 || (own_bytes <= MODEST_BYTES && all_bytes <= room) ||
            own_bytes <= room - all_bytes;
 }
 
