@@ -3,6 +3,7 @@
 
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
+#include "shard/base/account.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
@@ -21,12 +22,20 @@ static bool is_delivering(const struct conn *c)
            (sock_unreceived_bytes(c->stream.fd) > 0 && sock_silent_ms(c->stream.fd) >= 0);
 }
 
+/* What a pop has taken is lost with the connection. */
+static int64_t patience_ms(const struct conn *c)
+{
+    bool has_popped = c->last_spec != NULL && (c->last_spec->flags & CMD_SHRINKS);
+    return has_popped && account_keeps_replies_of_writes(c->unread.tenant) ? LAST_REPLY_MS
+                                                                           : STOPPED_READING_MS;
+}
+
 static bool has_stopped_reading(const struct conn *c)
 {
     int fd = c->relay != NULL ? c->relay->client_fd : c->stream.fd;
     int64_t silent_ms = sock_silent_ms(fd);
-    if (silent_ms < 0) return idle_ms_of(c) >= STOPPED_READING_MS;
-    return silent_ms >= STOPPED_READING_MS && sock_unreceived_bytes(fd) > 0;
+    if (silent_ms < 0) return idle_ms_of(c) >= patience_ms(c);
+    return silent_ms >= patience_ms(c) && sock_unreceived_bytes(fd) > 0;
 }
 
 static bool awaits_replies(const struct conn *c)

@@ -757,8 +757,10 @@ static void follow_flush(struct proxy_job *j)
 static bool is_long(const struct conn *c, const struct proxy_job *j)
 {
     size_t len = j->fragments->reply.len;
-    return len >= MUX_CREDIT_BYTES || (len > SMALL_OUTPUT_BYTES && !(j->flags & JOB_READS) &&
-                                       !account_has_spare(c->unread.tenant));
+    return len >= MUX_CREDIT_BYTES ||
+           (len > SMALL_OUTPUT_BYTES && !(j->flags & JOB_READS) &&
+            account_quota(c->unread.tenant) != 0 &&
+            (proxy__is_near_limit() || !account_has_spare(c->unread.tenant)));
 }
 
 /* Passes a long reply on while it arrives, so that only the client's own limits on output apply. Its

@@ -385,6 +385,8 @@ bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
 void upstreams__move(struct proxy_client *p); /* Closes idle channels that have a better way. */
 void upstreams__give_credit(struct proxy_client *p);
+/* True if a few full windows of replies could make the process tight. */
+bool proxy__is_near_limit(void);
 void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */

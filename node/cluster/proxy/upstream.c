@@ -441,6 +441,18 @@ static void wake_reader(const struct conn *c)
     if (proxy__of(c) != NULL) proxy__wake(proxy__of(c));
 }
 
+bool proxy__is_near_limit(void)
+{
+    return headroom_for_workspaces() < 2 * (int64_t)headroom_reserve();
+}
+
+/* The other node has reserved the memory for a pop's reply. Here, a few megabytes of them would cost their connections. */
+static bool leaves_reply_there(const struct conn *c, const struct proxy_job *j)
+{
+    return unlikely(proxy__is_near_limit()) && has_quota(c) && !(j->flags & JOB_READS) &&
+           j->fragments->merged > 0 && (c->flags & CONN_SENDING);
+}
+
 /* Returns true if what arrives on u would only pile up here. What this node needs for itself, and
  * invalidations, never wait. */
 static bool must_wait(const struct upstream *u)
@@ -449,7 +461,7 @@ static bool must_wait(const struct upstream *u)
     struct conn *c = p->conn;
     if (u->sent == NULL || u->sent->job->deliver != NULL) return false;
     if (u->sent->job != p->jobs && p->unsent == 0) return true;
-    if (conn_takes_output(c)) return false;
+    if (conn_takes_output(c) && !leaves_reply_there(c, u->sent->job)) return false;
     /* The client may write its whole pipeline before it reads, so its socket is still read. */
     conn_wait(c, WAIT_OUTPUT);
     conn__throttle(c);
@@ -462,7 +474,7 @@ static bool must_wait(const struct upstream *u)
 static size_t next_window(const struct conn *c, const struct mux_channel *ch)
 {
     if (likely(!has_quota(c))) return MUX_CREDIT_BYTES;
-    if (headroom_is_tight() || !account_has_spare(c->unread.tenant)) return LEAST_WINDOW_BYTES;
+    if (proxy__is_near_limit() || !account_has_spare(c->unread.tenant)) return LEAST_WINDOW_BYTES;
     return min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES);
 }
 

@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <unistd.h>
 
+#include "shard/base/account.h"
 #include "shard/base/log.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
@@ -48,13 +49,20 @@ static bool wait_for_client(struct http_stream *s, short events, int64_t deadlin
     return http__poll(fds, 2, deadline_ms) > 0 && fds[0].revents != 0;
 }
 
+static bool may_still_read(const struct http_stream *s)
+{
+    return sock_silent_ms(s->fd) < STOPPED_READING_MS ||
+           (s->of_tenant != NULL && s->of_tenant->must_pour &&
+            account_keeps_replies_of_writes(account_payer()));
+}
+
 /* A dismissed request still sends its replies, as long as the client reads them. */
 static bool wait_for_reader(struct http_stream *s)
 {
     struct pollfd p = {.fd = s->fd, .events = POLLOUT};
     int64_t deadline_ms = http__now_ms() + STALL_MS;
     int ready = wait_for_client(s, POLLOUT, deadline_ms);
-    while (ready == 0 && http__now_ms() < deadline_ms && sock_silent_ms(s->fd) < STOPPED_READING_MS)
+    while (ready == 0 && http__now_ms() < deadline_ms && may_still_read(s))
         ready = http__poll(&p, 1, http__now_ms() + STOPPED_READING_MS / 10);
     return ready > 0;
 }

@@ -158,3 +158,17 @@ def test_small_replies_of_many_connections_do_not_pile_up():
         let_pass(0.2, "the requests reach the stalled node")
         other.signal(signal.SIGCONT)
         let_pass(2, "the replies arrive, and nobody reads them")
+
+
+def test_large_pops_wait_on_their_owner_until_their_clients_read():
+    with uneven(0) as (front, _):
+        tenants, elements = [Workspace(front, "SPREAD", "BYTES", "6mb") for _ in range(14)], [bytes(100_000)] * 20
+        lists = [(tenant.client(), key) for tenant in tenants for key in keys_on(tenant, 1, 2)]
+        for c, key in lists:
+            for element in elements:
+                c.call("RPUSH", key, element)
+        for c, key in lists:
+            c.send(encode(("LPOP", key, 20)))
+        let_pass(0.8, "the replies arrive before their clients read")
+        for c, key in lists:
+            assert c.read_raw().count(elements[0]) + c.call("LLEN", key) == 20
