@@ -485,11 +485,18 @@ static uint64_t tenant_of(struct worker *w, const struct request *rq)
     return tenant;
 }
 
+/* True for DEL, EXPIRE, FLUSHALL and their like, which neither load a value nor reply with one. */
+static bool deletes_whole_keys(const struct cmd_spec *spec)
+{
+    return (spec->flags & CMD_SHRINKS) &&
+           ((spec->flags & CMD_NO_VALUE) || spec_key_specs(spec) == 0);
+}
+
 bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant)
 {
     if (spec->spread == SPREAD_SCRIPT || spec->spread == SPREAD_JOB || ask_is_query(spec))
         return !(spec->flags & CMD_SHRINKS) && !account_may_begin_work(tenant);
-    return spec->run != NULL && account_is_crowded_out(tenant);
+    return spec->run != NULL && account_is_crowded_out(tenant) && !deletes_whole_keys(spec);
 }
 
 #define MAILED_FREE_BYTES 4096u

@@ -4,10 +4,10 @@ import threading
 
 import pytest
 
-from moonlib.container import in_container, peak_bytes
+from moonlib.container import in_container, mock_limit, peak_bytes
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_process
-from moonlib.together import together
+from moonlib.together import together, until
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_reclaim import LIMIT
 
@@ -51,3 +51,17 @@ def test_a_neighbour_keeps_its_part(kind):
 
         together(flood, work)
         assert peak_bytes(node) < LIMIT
+
+
+def test_a_workspace_that_is_crowded_out_can_delete():
+    with start_process(args=["--maxmemory", "128mb"], prefix=in_container(LIMIT), shards=2) as node, contextlib.ExitStack() as ending:
+        c, *crowd = [ending.enter_context(small_tenant(node)) for _ in range(600)]
+        for client in crowd:
+            client.call("WATCH", bytes(9000))
+        admin = node.client()
+        for key in range(400):
+            admin.call("SET", key, bytes(258_000))
+        mock_limit(node, peak_bytes(node))
+        until(lambda: c.call_raw("STRLEN", "k").startswith(b"-OOM"), seconds=15)
+        assert c.call("DEL", "k") == 1
+        assert c.call("FLUSHALL") == b"OK"
