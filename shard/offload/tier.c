@@ -35,7 +35,8 @@
 #define WARN_AGAIN_MS (600 * 1000)
 /* A wait for room ends when offloading has not gained this many bytes for this long. */
 #define GAIN_BYTES (1u << 20)
-#define GAIN_NS UINT64_C(2000000000)
+#define GAIN_NS UINT64_C(2000000000) /* Each wait that is in vain halves it for the next. */
+#define VAIN_WAITS_MAX 7u
 
 /* Bit masks of the shards whose disk is full, and of those with nothing left to offload. */
 static _Atomic uint64_t full_shards, drained_shards;
@@ -328,11 +329,14 @@ bool tier__awaits_room(struct tier *t, struct room_wait *w, size_t bytes)
     if (likely(bytes < GAIN_BYTES && w->bytes == 0)) return false;
     uint64_t now_ns = clock_mono_ns(&clock_real), left = headroom_left();
     if (w->bytes == 0 || left >= w->left + GAIN_BYTES) {
+        if (w->bytes != 0) t->vain_waits = 0;
         w->left = left;
-        w->until_ns = now_ns + GAIN_NS;
+        w->until_ns = now_ns + (GAIN_NS >> t->vain_waits);
     }
-    bool waits = bytes >= GAIN_BYTES && tier_settings.enabled && t->shard->shared->maxmemory != 0 &&
-                 now_ns < w->until_ns && !headroom_has(bytes + (size_t)(wanted_bytes - w->bytes));
+    bool lacks = bytes >= GAIN_BYTES && tier_settings.enabled && t->shard->shared->maxmemory != 0 &&
+                 !headroom_has(bytes + (size_t)(wanted_bytes - w->bytes));
+    bool waits = lacks && now_ns < w->until_ns;
+    if (!waits) t->vain_waits = lacks ? (uint8_t)min_u64(t->vain_waits + 1u, VAIN_WAITS_MAX) : 0;
     wanted_bytes -= w->bytes - (waits ? (int64_t)bytes : 0);
     w->bytes = waits ? (int64_t)bytes : 0;
     return waits;

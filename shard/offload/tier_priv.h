@@ -116,6 +116,7 @@ struct tier {
     bool keeps_up;           /* keep_up() is running. */
     bool is_short;           /* It has found the process near its limit. */
     bool takes_only_surplus; /* The disk is full for all other values. */
+    uint8_t vain_waits;      /* So many waits for room in a row have gained nothing. */
     struct fetches fetches;
     struct spill spill;
     struct compaction compaction;

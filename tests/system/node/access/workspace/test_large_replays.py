@@ -97,3 +97,16 @@ def test_a_start_frees_the_indexes_that_were_dropped(tmp_path):
             assert c.pipeline([("FT.CREATE", "i", "SCHEMA", *schema), ("FT.DROPINDEX", "i")]) == [b"OK", b"OK"]
     with within_limit(folder=tmp_path) as node:
         assert node.client().call("DBSIZE") == 440
+
+
+def test_a_replica_that_has_nothing_to_offload_keeps_up():
+    """Keys with such long names stay in memory, so each wait for room is in vain."""
+    args = ["--maxmemory", "128mb", *OFFLOAD]
+    with start_process(shards=2) as primary, start_process(args=args, prefix=in_container(LIMIT), shards=2) as replica:
+        follow(replica.client(), primary.port)
+        c = primary.client()
+        for key in range(440):
+            c.call("SETRANGE", f"{key:5000}", 250_000, "x")
+        for _ in range(20):
+            c.pipeline([("SETRANGE", "k" * 5000, 36 << 20, "x"), ("DEL", "k" * 5000)])
+        until(lambda: c.call("WAIT", 1, 1000) == 1, seconds=20)
