@@ -5,7 +5,6 @@
 #include "cli/copy/compare.h"
 #include "cli/copy/dead_letters.h"
 #include "cli/copy/import.h"
-#include "cli/copy/replay.h"
 
 #define NEAR_BYTES (1u << 20) /* Writes are paused only once the replication lag is below this. */
 #define APPROACH_S 30.0
@@ -156,9 +155,7 @@ static enum cli_exit release_target(struct import *im, struct buf *said)
         return CLI_FAILED;
     }
     is_whole &= dead_letters_finish_import(&im->target, said);
-    bool has_quotas = replay_set_quotas(&im->target);
-    if (!has_quotas) buf_addf(said, "the quotas of workspaces could not be set: use WS QUOTA\n");
-    if (import_set_mode(&im->target, "no")) return has_quotas && is_whole ? CLI_OK : CLI_FAILED;
+    if (import_set_mode(&im->target, "no")) return is_whole ? CLI_OK : CLI_FAILED;
     buf_addf(said, "a node of the target is still in import-mode, and expires nothing: run "
                    "`moonctl import cutover --force` when it is back\n");
     return CLI_FAILED;

@@ -1,6 +1,5 @@
 #include "cli/copy/replay.h"
 
-#include <pthread.h>
 #include <stdio.h>
 
 #include "cli/backup/store.h"
@@ -83,48 +82,6 @@ static void define_index(struct replay *r, const struct wal_record *u)
         buf_add(&r->indexes, &fresh, sizeof fresh);
 }
 
-/* Workspace quotas are set only at the end, because they could refuse writes that the source
- * accepted. All followers share this list. */
-static struct {
-    pthread_mutex_t lock;
-    struct buf all; /* An array of struct quotas. */
-} deferred = {.lock = PTHREAD_MUTEX_INITIALIZER, .all.tag = MEM_CONN};
-struct quotas {
-    char words[4][40]; /* The workspace id, and its quotas of keys, bytes and operations. */
-};
-
-static void keep_quotas(const struct wal_record *u)
-{
-    struct quotas fresh, *place = NULL;
-    for (size_t i = 0; i < 4; i++)
-        snprintf(fresh.words[i], sizeof fresh.words[i], "%.*s", BYTES_ARG(u->args[2 + 2 * i]));
-    (void)pthread_mutex_lock(&deferred.lock);
-    EACH_IN (struct quotas, q, &deferred.all) {
-        if (strcmp(q->words[0], fresh.words[0]) == 0) place = q;
-    }
-    if (place != NULL)
-        *place = fresh;
-    else
-        buf_add(&deferred.all, &fresh, sizeof fresh);
-    (void)pthread_mutex_unlock(&deferred.lock);
-}
-
-bool replay_set_quotas(const struct peer *target)
-{
-    if (deferred.all.len == 0) return true;
-    struct sink *s = sink_open(target);
-    EACH_IN (const struct quotas, q, &deferred.all) {
-        const struct bytes words[] = {
-            BYTES_LIT("WS"),       BYTES_LIT("QUOTA"),    bytes_of(q->words[0]),
-            BYTES_LIT("KEYS"),     bytes_of(q->words[1]), BYTES_LIT("BYTES"),
-            bytes_of(q->words[2]), BYTES_LIT("OPS"),      bytes_of(q->words[3])};
-        (void)definition_call(s, 0, words, COUNT_OF(words));
-    }
-    bool ok = sink_is_ok(s);
-    sink_close(s);
-    return ok;
-}
-
 void replay_record(struct replay *r, const struct wal_record *u)
 {
     if (u->engine == 0 && u->argc > 0 && is_wanted(r, u->args[0])) sink_apply(r->sink, u);
@@ -133,8 +90,7 @@ void replay_record(struct replay *r, const struct wal_record *u)
     if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX)
         define_index(r, u);
     else
-        (void)definition_apply(r->sink, u, false);
-    if (u->engine == ENGINE_WORKSPACE) keep_quotas(u);
+        (void)definition_apply(r->sink, u, true);
 }
 
 /* ---- Finding the keys of a command. */

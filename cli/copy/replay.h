@@ -23,9 +23,6 @@ void replay_init(struct replay *r);
 void replay_free(struct replay *r);
 void replay_command(struct replay *r, const struct bytes *argv, uint32_t argc);
 void replay_record(struct replay *r, const struct wal_record *u);
-/* Gives the target's workspaces the quotas that they have on the source. Call it when all replays
- * have ended. */
-MUST_CHECK bool replay_set_quotas(const struct peer *target);
 /* True if the RDB value of a time series makes it the destination of a compaction rule from another
  * slot, which a cluster cannot follow. */
 bool series_has_far_source(struct bytes key, struct bytes value, struct output_name *source_out);

@@ -2,6 +2,7 @@
 
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
+#include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 
@@ -91,7 +92,7 @@ bool edit_has_room(struct exec *x, uint64_t bytes)
     if (limit != 0 && bytes > limit / 8 && budget_use().lasting + bytes > limit) return false;
     const struct workspace *ws = workspace_find(s, scope_of(x->argv[1]));
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
-    return quota == 0 || ws->totals->bytes + (int64_t)bytes <= quota;
+    return quota == 0 || exec_is_foreign(x) || ws->totals->bytes + (int64_t)bytes <= quota;
 }
 
 bool edit_open(struct edit *e, struct exec *x, enum sketch_type type)

@@ -24,12 +24,11 @@ static bool is_obsolete(const struct history *h, const struct chain *c, const st
     return r == NULL || value_bytes(r) < LARGE_VALUE_BYTES;
 }
 
-/* Returns true if the key's history may be dropped now. The conditions are the same as for expiring
- * the key. */
+/* Returns true if the key's history may be dropped now. */
 static bool may_forget(const struct history *h, const struct db_key *key)
 {
     const struct shard *s = h->shard;
-    return history_may_log(h) && !shard_keeps_keys(s->shared) &&
+    return history_may_log(h) && !shard_keeps_history(s->shared) &&
            (!key_locks_any(&s->locks) || !key_locks_has(&s->locks, key->hash)) &&
            engine_reserve(h->host, key->name.len);
 }

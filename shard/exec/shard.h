@@ -52,7 +52,7 @@ struct shard_shared {
     atomic_bool scripts_call_all; /* Set by DEBUG SET-DISABLE-DENY-SCRIPTS. */
     /* CLIENT PAUSE is in force: no key expires or is evicted, but expired keys read as absent. */
     atomic_bool paused;
-    /* Counts other reasons not to expire or evict keys, such as being a replica. */
+    /* Counts other reasons not to expire or evict keys, such as being a replica. Most count 1. */
     _Atomic uint32_t key_holds;
     /* A command that reaches one of these thresholds is reported to on_notable(). UINT64_MAX
      * disables a threshold. */
@@ -85,6 +85,16 @@ static inline bool shard_keeps_keys(const struct shard_shared *s)
 {
     return atomic_load_explicit(&s->paused, memory_order_relaxed) ||
            atomic_load_explicit(&s->key_holds, memory_order_relaxed) != 0;
+}
+
+#define KEY_HOLD_IMPORT (1u << 30)
+#define KEY_HOLD_STANDBY (1u << 31)
+
+/* A second site keeps its keys for the first, but its history is its own. */
+static inline bool shard_keeps_history(const struct shard_shared *s)
+{
+    return shard_keeps_keys(s) &&
+           (s->paused || (s->key_holds & ~KEY_HOLD_IMPORT) != KEY_HOLD_STANDBY);
 }
 
 struct shard_cmd_stats {

@@ -43,7 +43,7 @@ static void apply_import_mode(void)
     static bool holds;
     if (holds == replication_opts.import_mode) return;
     holds = replication_opts.import_mode;
-    atomic_fetch_add(&node.shared.key_holds, holds ? 1 : UINT32_MAX);
+    node.shared.key_holds ^= KEY_HOLD_IMPORT;
 }
 
 /* Setting min-replicas-to-write to 0 also reopens a site that is closed to writes. Release 0.1.0

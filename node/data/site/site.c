@@ -69,7 +69,7 @@ void site_observe(const struct topology *t)
     uint64_t now = site.record.flags, changed = atomic_exchange(&flags, now) ^ now;
     bool is_new = atomic_exchange(&epoch, site.record.epoch) != site.record.epoch;
     if (changed & SITE_STANDBY) {
-        atomic_fetch_add(&node.shared.key_holds, now & SITE_STANDBY ? 1 : UINT32_MAX);
+        node.shared.key_holds ^= KEY_HOLD_STANDBY;
         site.equal_ms = clock_now_ms();
         site.has_report = false;
         facts_forget(NULL);
