@@ -95,6 +95,16 @@ void db_sample(const struct keyspace *ks, uint8_t db, bool expiring, uint32_t wa
     take_slots(&s, 0, first);
 }
 
+/* A run of buckets favours the keys behind empty ones. Evicting those widens the gap, until a sample
+ * that begins in it finds nothing. */
+static void take_scattered(struct sample *s, uint16_t slot)
+{
+    const struct table *t = db__table(s->db, slot);
+    s->slot = slot;
+    while (!is_enough(s))
+        take_bucket(s, t, (uint32_t)rng_below(s->rng, t->buckets));
+}
+
 void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool expiring,
                     uint32_t want, struct rng *rng, db_sampled *each, void *ctx)
 {
@@ -102,7 +112,10 @@ void db_sample_slot(const struct keyspace *ks, uint8_t db, uint16_t slot, bool e
     if ((expiring ? d->expires : d->keys) == 0) return;
     struct sample s = {
         .db = d, .rng = rng, .each = each, .ctx = ctx, .expiring = expiring, .want = want};
-    take_slots(&s, slot, slot + 1u);
+    if (expiring || db_slot_count(ks, db, slot) <= LOOKS_MAX)
+        take_slots(&s, slot, slot + 1u);
+    else
+        take_scattered(&s, slot);
 }
 
 bool db_holds(const struct keyspace *ks, uint8_t db, uint16_t slot, uint64_t hash,

@@ -42,6 +42,13 @@ def test_one_large_write_costs_no_neighbour_a_key(shards, command):
         assert quiet.call("DBSIZE") == 500
 
 
+def test_a_tagged_cache_always_finds_a_key_to_evict():
+    with start_moon(args=CACHE) as node:
+        c = Workspace(node, "TAGGED", "KEYS", 8000).client()
+        for first in range(0, 100_000, 2000):
+            assert c.pipeline([("SET", i, "x") for i in range(first, first + 2000)]).count(b"OK") == 2000
+
+
 def test_a_quota_evicts_neither_named_keys_nor_more_than_a_write_needs():
     with start_moon(args=CACHE) as node:
         one = Workspace(node, "KEYS", 1).client()
