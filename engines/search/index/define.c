@@ -313,6 +313,7 @@ static bool read_field(struct definition *d, struct args *a, struct buf *why)
     f->no_stem = d->no_stem && f->kind == FIELD_TEXT;
     if (f->kind == FIELD_SHAPE && !args_word(a, "SPHERICAL")) f->planar = args_word(a, "FLAT");
     if (f->kind == FIELD_VECTOR && !read_vector(a, f, why)) return false;
+    f->vector.grows_gently = d->scope.len > 0; /* A quota pays for each step. */
     while (args_left(a) && read_field_option(a, f, why))
         continue;
     if (why->len > 0) return false;

@@ -58,12 +58,13 @@ struct repair {
 
 /* The state of inserting one node into the graph. */
 struct insert {
-    uint32_t id;        /* The node, or NO_NODE if no insertion is running. */
-    uint32_t at;        /* How many of the node's neighbours on this level have been linked back. */
-    uint32_t epoch;     /* The result of graph_enter(). */
-    uint8_t level, top; /* The level being linked, and the highest level to link. */
-    bool first;         /* No level has been linked yet. */
-    bool again;         /* The node is being relinked, because it has got its floats. */
+    uint32_t id;    /* The node, or NO_NODE if no insertion is running. */
+    uint32_t at;    /* How many of the node's neighbours on this level have been linked back. */
+    uint32_t epoch; /* The result of graph_enter(). */
+    uint32_t upkeep_steps; /* The steps of upkeep_catch_up() that have followed it. */
+    uint8_t level, top;    /* The level being linked, and the highest level to link. */
+    bool first;            /* No level has been linked yet. */
+    bool again;            /* The node is being relinked, because it has got its floats. */
     enum { INSERT_WALK, INSERT_BACK } stage;
 };
 
@@ -450,6 +451,9 @@ void twin_remove(struct vectors *v, uint32_t id);
 
 /* Does a few µs of a repair or a sample. Returns false if this member can do nothing now. */
 bool upkeep_step(struct vectors *v);
+/* Does a step that must precede the next insertion, so that removed nodes are freed as fast as new ones
+ * are linked. Returns false if none is due. */
+bool upkeep_catch_up(struct vectors *v);
 bool upkeep_wanted(const struct vectors *v);
 bool upkeep_try_hold(struct graph *g);
 void upkeep_release(struct graph *g);

@@ -16,13 +16,19 @@
 
 #define REPAIR_DEAD_MIN 64u
 #define STEP_NODES 16u
+/* A repair takes about a step for each node, so the graph grows by a few percent meanwhile. */
+#define STEPS_PER_INSERT 64u
+
+static bool has_many_dead(const struct graph *g)
+{
+    uint32_t dead = g->dead, linked = g->linked;
+    return (dead > 0 && linked == 0) || (dead >= REPAIR_DEAD_MIN && dead > linked / 8);
+}
 
 static bool repair_wanted(const struct vectors *v)
 {
-    uint32_t dead = v->graph->dead, linked = v->graph->linked;
-    if (dead > 0 && linked == 0) return true;
-    if (dead >= REPAIR_DEAD_MIN && dead > linked / 8) return true;
-    return v->tail_count == 0 && v->graph->unproven > linked / 64;
+    const struct graph *g = v->graph;
+    return has_many_dead(g) || (v->tail_count == 0 && g->unproven > g->linked / 64);
 }
 
 void repair_free(struct repair *r)
@@ -306,4 +312,9 @@ bool upkeep_step(struct vectors *v)
     }
     upkeep_release(g);
     return true;
+}
+
+bool upkeep_catch_up(struct vectors *v)
+{
+    return has_many_dead(v->graph) && v->insert.upkeep_steps++ < STEPS_PER_INSERT && upkeep_step(v);
 }

@@ -10,6 +10,7 @@
 /* The size of a huge page, which reduces TLB misses during graph traversal. */
 #define EXTENT_BYTES (2u << 20)
 #define PAGE_BYTES 16384u
+#define GENTLE_PARTS 32u
 #define SHIFT_MAX 5u
 #define FIRST_ENTRIES 8u
 #define LINE 64u
@@ -94,15 +95,16 @@ static size_t extent_align(size_t bytes)
 }
 
 /* Allocates memory for a page from the current extent. Each new extent is as large as all earlier
- * ones together, up to a huge page. */
+ * ones together, or a small part of that, up to a huge page. */
 static uint8_t *room_for_page(struct store *s)
 {
     struct extent last = {0};
     if (s->extents.len > 0)
         memcpy(&last, s->extents.data + s->extents.len - sizeof last, sizeof last);
     if (s->extent_used + page_bytes(s) <= last.bytes) return last.data + s->extent_used;
-    size_t pages = s->own.len / sizeof(uint32_t);
+    size_t pages = s->own.len / sizeof(uint32_t) / (s->grows_gently ? GENTLE_PARTS : 1);
     last.bytes = page_bytes(s) * (pages > 0 ? pages : 1);
+    if (s->grows_gently) last.bytes = mem_good_size(last.bytes);
     if (last.bytes > EXTENT_BYTES)
         last.bytes = page_bytes(s) > EXTENT_BYTES / 8 ? 8 * page_bytes(s) : EXTENT_BYTES;
     last.data = mem_alloc_aligned(MEM_ENGINE, extent_align(last.bytes), last.bytes);

@@ -127,6 +127,7 @@ struct store {
     struct buf own;     /* The numbers of this store's pages. */
     struct buf extents; /* The memory blocks that the pages are carved from. */
     size_t extent_used;
+    bool grows_gently; /* See vector_opts. */
     /* The head of the free list. Each free node stores the next one in its first link. */
     uint32_t free;
     uint32_t taken; /* The number of nodes in use. */

@@ -60,6 +60,7 @@ static struct vectors *member_new(struct graph *g, const struct vector_opts *opt
     v->graph = g;
     v->codec = g->codec;
     store_init(&v->store, &g->directory, seat, v->codec.bytes, links_most(v, 0));
+    v->store.grows_gently = v->opts.grows_gently;
     v->floats_width = (opts->dim + 7) & ~7u;
     float loss = v->codec.error * (float)v->codec.width + QUERY_LOSS;
     v->blur = 2 * BLUR_LOSSES * (loss < LOSS_MAX ? loss : LOSS_MAX);

@@ -27,6 +27,7 @@ struct vector_opts {
     enum vector_type type; /* The type of the blobs. */
     uint8_t bits;          /* Bits per dimension, from 1 to 8. With 0, floats are kept. */
     bool flat;             /* There is no graph, so every search compares all vectors. */
+    bool grows_gently;     /* Memory is taken in small steps, so huge pages begin later. */
     uint16_t m, ef_construction;
     uint64_t seed; /* Seeds the rotation and the levels. It is the same in all shards. */
     /* Supplies exact vectors for linking those that their codes cannot tell apart. It is also

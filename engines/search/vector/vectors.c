@@ -104,6 +104,8 @@ static bool work_once(struct vectors *v)
     bool did = true;
     if (v->insert.id == NO_NODE && v->has_chores)
         do_chore(v);
+    else if (v->insert.id == NO_NODE && upkeep_catch_up(v))
+        return true;
     else if (v->insert.id != NO_NODE || wants_link(v))
         insert_step(v);
     else

@@ -376,13 +376,39 @@ static void test_outliers(void **state)
     vfix_close(&f);
 }
 
+/* The background never gets a turn here, as beside a pipeline. */
+static void test_turnover_reuses_nodes(void **state)
+{
+    (void)state;
+    enum { LIVE = 1000, DOCS = 5000 };
+    struct rng r;
+    struct vfix f;
+    struct vector_opts opts = opts_of(16, VECTOR_L2, 8);
+    rng_seed(&r, 6);
+    vfix_open(&f, &opts, DOCS);
+    f.v->few = 10;
+    for (uint32_t doc = 0; doc < DOCS; doc++) {
+        vfix_draw(&f, doc, &r, NULL, 1);
+        vfix_put(&f, doc);
+        if (doc >= LIVE) vfix_remove(&f, doc - LIVE);
+    }
+    assert_in_range(store_own_count(&f.v->store), LIVE, LIVE * 5 / 4);
+    assert_in_range(find_themselves(&f, DOCS - LIVE, DOCS), LIVE * 99 / 100, LIVE);
+    vfix_close(&f);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_recall),     cmocka_unit_test(test_recall_widely),
-        cmocka_unit_test(test_filters),    cmocka_unit_test(test_radius),
-        cmocka_unit_test(test_near_equal), cmocka_unit_test(test_outliers),
-        cmocka_unit_test(test_programs),   cmocka_unit_test(test_radius_in_a_cut_graph),
+        cmocka_unit_test(test_recall),
+        cmocka_unit_test(test_recall_widely),
+        cmocka_unit_test(test_filters),
+        cmocka_unit_test(test_radius),
+        cmocka_unit_test(test_near_equal),
+        cmocka_unit_test(test_outliers),
+        cmocka_unit_test(test_programs),
+        cmocka_unit_test(test_radius_in_a_cut_graph),
+        cmocka_unit_test(test_turnover_reuses_nodes),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
