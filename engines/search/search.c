@@ -25,7 +25,6 @@
 #include "shard/types/cold.h"
 #include "shard/types/value.h"
 
-#define CLEANING_US 1000u
 #define READ_AHEAD_BUCKETS 64u
 /* This many hash table buckets are scanned between two reads of the clock. */
 #define SCAN_BUCKETS 8u
@@ -238,16 +237,12 @@ void search_note_arrival(struct shard *s)
     }
 }
 
-/* A full workspace evicts documents until its indexes have shrunk. Beside a pipeline, the background would be too late. */
-static void clean_if_over_quota(struct engine_state *e, struct index *ix)
+/* A full node or workspace evicts keys until its memory has shrunk, so the background would be too late. */
+static void settle_removal(struct engine_state *e, struct index *ix)
 {
-    if (ix->def->scope.len == 0 || ix->text == NULL || ix->restore != NULL || ix->loads ||
-        index_is_building(ix))
-        return;
-    const struct workspace *ws = workspace_find(engine_shard(e->host), ix->def->scope);
-    if (ws == NULL || ws->totals->quota == 0 || ws->totals->bytes <= ws->totals->quota) return;
+    if (ix->def->scope.len == 0 && engine_shard(e->host)->pressure != PRESSURE_EVICTS) return;
     veto_begin_exemption();
-    (void)text_work(ix->text, CLEANING_US);
+    if (ix->text != NULL && ix->restore == NULL && !e->loads) text_clean_removed(ix->text);
     veto_end_exemption();
     search_count_bytes(e, ix);
 }
@@ -311,7 +306,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         ix->hides_failures = false;
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
-        if (c->record == NULL) clean_if_over_quota(e, ix);
+        if (had) settle_removal(e, ix);
         ix->changes++;
         search_keep_alive(ix);
         count_docs(e, ix);

@@ -14,6 +14,8 @@
 #include "shard/base/hash.h"
 
 enum { BATCH_WORDS = 32, FREED_TERMS = 64, PINNED_PASSED = 64 };
+/* Working arrays with room for more are freed after use, so that a long document leaves nothing behind. */
+#define KEPT_ITEMS 2048u
 
 /* As in RediSearch, shorter words are not stemmed: `its` is not a form of `it`. */
 #define STEMMED_BYTES_MIN 4u
@@ -69,6 +71,14 @@ static void free_open(struct text *t)
     *o = (struct open_doc){.doc = NO_DOC};
 }
 
+static void free_dirty(struct text *t)
+{
+    mem_free(MEM_ENGINE, t->dirty, t->dirty_cap * sizeof(struct term *));
+    t->bytes -= t->dirty_cap * sizeof(struct term *);
+    t->dirty = NULL;
+    t->dirty_cap = 0;
+}
+
 void text_free(struct text *t)
 {
     while (text_free_some(t)) {
@@ -83,7 +93,7 @@ bool text_free_some(struct text *t)
         mem_free(MEM_ENGINE, t->chunks[i], sizeof *t->chunks[i]);
     mem_free(MEM_ENGINE, t->chunks, t->chunks_count * sizeof *t->chunks);
     free_open(t);
-    mem_free(MEM_ENGINE, t->dirty, t->dirty_cap * sizeof(struct term *));
+    free_dirty(t);
     text__free_recent(t);
     text__free_languages(t);
     mem_free(MEM_ENGINE, t->stem_room, WORD_BYTES_MAX);
@@ -360,6 +370,7 @@ void text__close(struct text *t)
     buf_free(&places);
     o->doc = NO_DOC;
     o->words = o->entries_count = o->places_count = 0;
+    if (unlikely(o->entries_cap > KEPT_ITEMS || o->places_cap > KEPT_ITEMS)) free_open(t);
 }
 
 /* ---- Removing a document. */
@@ -388,6 +399,7 @@ static void uncount(struct text *t, struct term *term, uint32_t doc)
     t->terms -= --term->live == 0;
     t->figures.blocks -= term->live % BLOCK_DOCS == 0;
     t->records--;
+    t->removed_postings++;
     uint32_t dead = term->in.docs - term->live;
     if (term->live == 0 || (dead > term->in.docs / 5 && dead >= 8)) text__mark_dirty(t, term);
 }
@@ -500,19 +512,33 @@ void text_take_back(struct text *t)
         continue;
 }
 
-bool text_work(struct text *t, uint32_t budget_us)
+/* Stops after `steps` or `budget_us`. Returns true if there is more to do. */
+static bool clean(struct text *t, uint64_t steps, uint32_t budget_us)
 {
     text__close(t);
+    t->removed_postings = 0;
     if (t->dirty_count == 0 && t->cleaned == NULL) return false;
     uint64_t began = clock_mono_ns(&clock_real), now = began, bytes = t->bytes;
     /* Lists that queries are still reading are cleaned after the next change of the index. */
     bool more;
     while ((more = clean_step(t)) &&
-           (now = clock_mono_ns(&clock_real)) - began < (uint64_t)budget_us * 1000)
+           (now = clock_mono_ns(&clock_real)) - began < (uint64_t)budget_us * 1000 && --steps > 0)
         continue;
     t->figures.cleanings += now != began;
     t->figures.cleaning_ns += now - began;
     if (now != began) t->figures.last_cleaning_ns = now - began;
     t->figures.cleaned_bytes += (int64_t)bytes - (int64_t)t->bytes;
+    if (t->dirty_count == 0 && t->dirty_cap > KEPT_ITEMS) free_dirty(t);
     return more && (t->dirty_count != 0 || t->cleaned != NULL);
+}
+
+bool text_work(struct text *t, uint32_t budget_us)
+{
+    return clean(t, UINT64_MAX, budget_us);
+}
+
+/* On average a posting needs at most one step. The second works off what queries have held up. */
+void text_clean_removed(struct text *t)
+{
+    if (t->removed_postings > 0) (void)clean(t, 2 * t->removed_postings, UINT32_MAX);
 }

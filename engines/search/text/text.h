@@ -61,6 +61,8 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
 /* Cleans up removed documents, except in lists that a query is reading. Returns true if there is
  * more to do now. */
 bool text_work(struct text *t, uint32_t budget_us);
+/* Does the part of that work which the latest removals have caused, in time proportional to their size. */
+void text_clean_removed(struct text *t);
 /* Does one step of compaction (field/lap.h). The terms that a query is reading stay in place. */
 struct lap;
 bool text_compact(struct text *t, struct lap *lap);

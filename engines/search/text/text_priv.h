@@ -89,6 +89,7 @@ struct text {
     struct open_doc open;
     struct term **dirty; /* The terms with many deleted documents. */
     uint32_t dirty_count, dirty_cap;
+    uint64_t removed_postings; /* Since the last cleaning. */
     /* The term whose posting list is being rewritten. `fresh` will become its postings. */
     struct term *cleaned;
     struct postings fresh;
