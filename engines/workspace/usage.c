@@ -97,6 +97,7 @@ static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
 
 void workspace__set_quota(struct workspace_totals *t, int64_t bytes)
 {
+    if (bytes != t->quota) t->is_squeezed = t->bytes > bytes;
     t->quota = bytes;
     t->credit_base = 0;
     add_bytes(t, 0);

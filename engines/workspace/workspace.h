@@ -60,6 +60,9 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t surplus; /* See shard/exec/evict.h. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
+    /* Since its last write, a new quota, a definition or a suspended index may have left it above its
+     * quota. No keys are evicted for a large excess of that kind. */
+    atomic_bool is_squeezed;
     _Atomic int64_t credit_base; /* See workspace_has_credit(). It is 0 while it is unknown. */
     _Atomic uint64_t dead_letters_turn; /* See engines/queue/dead_letters.c. */
     /* All that it has ever freed where compaction cannot close the holes. */

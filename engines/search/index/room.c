@@ -108,6 +108,8 @@ static COLD void suspend(struct index *ix)
     log_warning("search", "index %.*s{index} is suspended on shard %u{shard}: %s{reason}",
                 (int)(ix->def->name.len < 256 ? ix->def->name.len : 256),
                 (const char *)ix->def->name.data, s->index, cause_of(ix));
+    const struct workspace *ws = workspace_find(s, ix->def->scope);
+    if (ws != NULL) ws->totals->is_squeezed = true;
     ix->engine->has_suspended = true;
     search_count_bytes(ix->engine, ix);
     ix->suspension.wanted_bytes = ix->counted_bytes;

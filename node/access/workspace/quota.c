@@ -163,6 +163,26 @@ static int64_t padding_of(struct exec *x)
     return (padding > 0 ? padding : 0) + spare_room(block_of(r), end);
 }
 
+/* Returns how much of an earlier excess one write may evict keys for. */
+static int64_t slack_of(const struct workspace *ws)
+{
+    return ws->def.quota[QUOTA_BYTES] / 16 + OVER_BYTES;
+}
+
+/* Returns the size down to which a write that begins now evicts. Later writes work off the rest. */
+static int64_t eviction_goal(const struct workspace *ws)
+{
+    int64_t quota = ws->def.quota[QUOTA_BYTES];
+    return quota > 0 ? max_i64(quota, ws->totals->bytes - slack_of(ws)) : INT64_MAX;
+}
+
+/* Returns the bytes of the indexes that have grown with the documents, and may cost documents in turn.
+ * Those of a graph do not shrink when other keys go. */
+static int64_t evictable_index_bytes(const struct workspace_totals *t)
+{
+    return t->is_squeezed || t->graph_indexes > 0 ? 0 : t->index_bytes;
+}
+
 /* Returns true if the workspace may evict one of its own keys for a write. Under an eviction policy
  * a full workspace acts as its own cache, but may evict only about as much as the write needs. So
  * nothing is evicted for a write that can never fit, or if the workspace is already far over its
@@ -170,10 +190,11 @@ static int64_t padding_of(struct exec *x)
 static bool may_evict(const struct exec *x, const struct workspace *ws,
                       struct workspace_usage growth)
 {
+    const struct workspace_totals *t = ws->totals;
     int64_t bytes = ws->def.quota[QUOTA_BYTES], keys = ws->def.quota[QUOTA_KEYS];
-    int64_t fixed = ws->totals->index_bytes + ws->totals->history_bytes;
-    if (bytes > 0 &&
-        (growth.bytes + fixed > bytes || ws->totals->bytes > bytes + bytes / 16 + OVER_BYTES))
+    int64_t evictable = evictable_index_bytes(t);
+    int64_t fixed = t->index_bytes - evictable + t->history_bytes;
+    if (bytes > 0 && (growth.bytes + fixed > bytes || t->bytes - evictable > bytes + slack_of(ws)))
         return false;
     if (keys > 0 && (growth.keys > keys || ws->totals->keys > keys + keys / 16 + x->shard->count))
         return false;
@@ -203,10 +224,41 @@ static bool is_over_bytes(const struct workspace *ws)
     return ws->def.quota[QUOTA_BYTES] > 0 && ws->totals->bytes > ws->def.quota[QUOTA_BYTES];
 }
 
-static bool is_over_quota(const struct workspace *ws)
+static bool is_over_goal(const struct workspace *ws, int64_t goal, struct workspace_usage growth)
 {
     int64_t keys = ws->def.quota[QUOTA_KEYS];
-    return is_over_bytes(ws) || (keys > 0 && ws->totals->keys > keys);
+    return ws->totals->bytes + max_i64(growth.bytes, 0) > goal ||
+           (keys > 0 && ws->totals->keys + growth.keys > keys);
+}
+
+/* Once a write is admitted near or below the quota, any further excess is due to writes. */
+static void end_squeeze(const struct workspace *ws)
+{
+    struct workspace_totals *t = ws->totals;
+    if (unlikely(t->is_squeezed) && (t->quota == 0 || t->bytes <= t->quota + slack_of(ws)))
+        t->is_squeezed = false;
+}
+
+static void evict_before(const struct exec *x, const struct workspace *ws,
+                         struct workspace_usage growth)
+{
+    int64_t goal = eviction_goal(ws);
+    while (workspace_exceeded(ws, growth) != QUOTAS && is_over_goal(ws, goal, growth) &&
+           may_evict(x, ws, growth) && evict_own_key(x, ws))
+        continue;
+}
+
+/* The arguments do not tell what a document adds to indexes, so even a write that seemed to fit may
+ * owe keys. */
+static void evict_after(const struct exec *x, const struct workspace *ws, int64_t goal,
+                        bool owes_keys)
+{
+    const struct workspace_usage none = {0};
+    if (likely(!is_over_goal(ws, goal, none))) return;
+    if (!owes_keys && (evictable_index_bytes(ws->totals) == 0 || !may_pay_later(x, ws, none)))
+        return;
+    while (!ws->totals->is_squeezed && is_over_goal(ws, goal, none) && evict_own_key(x, ws))
+        continue;
 }
 
 /* Short elements can take many times the bytes of their arguments. At worst, a write of many may
@@ -380,9 +432,7 @@ static bool fits(struct exec *x, struct admitted *out)
         *out = (struct admitted){ws, true};
         return true;
     }
-    while (workspace_exceeded(ws, growth) != QUOTAS && may_evict(x, ws, growth) &&
-           evict_own_key(x, ws))
-        continue;
+    evict_before(x, ws, growth);
     return workspace_admits(ws, growth, x->reply) && fits_at_worst(x, ws, growth.bytes) &&
            fits_beside_others(x, ws, growth.bytes);
 }
@@ -399,14 +449,15 @@ bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int6
         x.shard->run.cross = NULL; /* No command is running, so a key may go. */
         (void)slab_use(x.shard->slab);
         ws = workspace_find(x.shard, scope);
-        while (ws != NULL && workspace_exceeded(ws, growth) != QUOTAS &&
-               may_evict(&x, ws, growth) && evict_own_key(&x, ws))
-            continue;
+        if (ws != NULL) evict_before(&x, ws, growth);
         x.shard->run.cross = cross;
     }
     (void)slab_use(own);
-    return ws == NULL ||
-           (workspace_admits(ws, growth, reply) && (bytes <= 0 || fits_process(ws, bytes, reply)));
+    if (ws == NULL) return true;
+    if (!workspace_admits(ws, growth, reply)) return false;
+    if (bytes <= 0) return true;
+    end_squeeze(ws);
+    return fits_process(ws, bytes, reply);
 }
 
 /* The indexes of a graph can take a workspace over its quota, and only a statement drops them. */
@@ -419,12 +470,15 @@ static bool drops_graph_index(struct exec *x)
 static void run_admitted(struct exec *x, const struct admitted *a)
 {
     struct shard *s = x->shard;
+    const struct workspace *ws = a->workspace;
+    int64_t goal = ws != NULL ? eviction_goal(ws) : 0;
+    if (ws != NULL) end_squeeze(ws);
     shard_note_tenant_write(s, true);
     exec_run_under_veto(x, x->spec->run);
     shard_note_tenant_write(s, false);
-    while (a->owes_keys && is_over_quota(a->workspace) && evict_own_key(x, a->workspace))
-        continue;
-    if (a->workspace != NULL) workspace_renew_credit(a->workspace->totals);
+    if (ws == NULL) return;
+    evict_after(x, ws, goal, a->owes_keys);
+    workspace_renew_credit(ws->totals);
 }
 
 void workspace__run_within_quota(struct exec *x)
@@ -607,9 +661,11 @@ const char *workspace_refuse_definition(const struct shard *s, const struct cmd_
     if (ws->def.quota[QUOTA_BYTES] > 0 && workspace_exceeded(ws, growth) == QUOTAS)
         growth.bytes =
             max_i64(growth.bytes, (int64_t)(search_parsed_bytes(spec, argv, argc) * node.shards));
-    if (workspace_exceeded(ws, growth) == QUOTAS)
+    if (workspace_exceeded(ws, growth) == QUOTAS) {
+        ws->totals->is_squeezed = true;
         return fits_every_member(s, ws, growth.bytes) ? workspace__refuse_elements(ws, argv, argc)
                                                       : WORKSPACE_DEFINES_TOO_MUCH;
+    }
     ws->totals->refusals++;
     (void)snprintf(refusal, sizeof refusal,
                    "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "
