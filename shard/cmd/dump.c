@@ -161,6 +161,16 @@ static void put(struct exec *x, const struct restore *o, struct record *r)
     reply_ok(x->reply);
 }
 
+/* An import that copies again would otherwise add every retained value to its history. The digests
+ * of streams and of engines' values leave out some of their state. */
+static bool is_there_already(struct exec *x, const struct db_key *key, const struct record *r)
+{
+    const struct record *old = x->access & ACCESS_EXPIRED ? exec_peek(x, key) : NULL;
+    if (old == NULL || record_is_engine(r) || record_type(r) == VALUE_STREAM) return false;
+    return !record_is_cold(old) && record_expire_ms(old) == record_expire_ms(r) &&
+           value_digest(old) == value_digest(r);
+}
+
 static void run_restore(struct exec *x)
 {
     struct restore o = {.idle_s = -1, .frequency = -1, .expire_ms = -1};
@@ -173,12 +183,13 @@ static void run_restore(struct exec *x)
     if (!parse_ttl(x, &o)) return;
     struct record *r = build_from_payload(x, &o);
     if (r == NULL) return;
-    if (o.expire_ms == -1 || o.expire_ms > exec_passed_ms(x)) {
+    bool has_expired = o.expire_ms != -1 && o.expire_ms <= exec_passed_ms(x);
+    if (!has_expired && !is_there_already(x, &key, r)) {
         put(x, &o, r);
         return;
     }
     exec_free_record(x, r);
-    remove_old(x);
+    if (has_expired) remove_old(x);
     reply_ok(x->reply);
 }
 

@@ -68,3 +68,19 @@ def test_the_history_of_deleted_keys_ends(sites):
     c.pipeline([command for key in range(20) for command in (("SET", key, "v"), ("DEL", key))])
     catch_up(*sites)
     until(lambda: info(second.client(), "everything")["temporal_keys"] == "0", seconds=10)
+
+
+def test_another_copy_adds_only_changes_to_history(sites, tmp_path):
+    first, second, run = sites
+    tenant = Workspace(first, "BYTES", "4mb")
+    c = tenant.client()
+    c.pipeline([("TEMPORAL.RETAIN", "", 3_600_000), ("HSET", "same", "f", bytes(1 << 20)), ("MSET", "changed", 1, "timed", 1)])
+    catch_up(*sites)
+    run.stop()
+    before = tenant.info(second)["bytes"]
+    c.pipeline([("INCR", "changed"), ("EXPIREAT", "timed", 1 << 33)])
+    with follow(tmp_path, first, second, "--replace", "--yes") as again:
+        await_following(again, second)
+        catch_up(first, second, again)
+        assert tenant.client(second).pipeline([("GET", "changed"), ("EXPIRETIME", "timed")]) == [b"2", 1 << 33]
+        assert tenant.info(second)["bytes"] < before + (1 << 19)
