@@ -10,6 +10,7 @@
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/script.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 
@@ -275,6 +276,7 @@ static bool init(void)
     workspace__init_rules();
     script_host.confine = confine_call;
     script_host.caller_scope = workspace__caller_scope;
+    script_shares_time = workspace__shares_time;
     return true;
 }
 

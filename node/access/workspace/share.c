@@ -81,6 +81,12 @@ static bool has_neighbour(const struct workspace_totals *totals, uint64_t at_ns)
     return false;
 }
 
+/* A neighbour that has been idle may return at any moment. */
+bool workspace__shares_time(void)
+{
+    return workspace__time_share < 100 && recent[0].who != NULL && recent[1].who != NULL;
+}
+
 /* ---- Measuring the rate of round trips. A pipeline counts once per turn. Threads may race, and
  * lose a few counts. */
 
@@ -304,9 +310,10 @@ static bool is_within_turn(const struct shard *s, struct workspace *ws)
         ws->iteration_commands = 0;
         ws->turn_ticks = s->ticks;
     }
-    return ++ws->iteration_commands == 1 || !has_neighbour(ws->totals, s->reactor.mono_ns) ||
-           (ws->iteration_commands <= ITERATION_COMMANDS &&
-            clock_ticks_to_ns(s->ticks - ws->turn_ticks) < TURN_NS);
+    if (++ws->iteration_commands == 1 || !workspace__shares_time()) return true;
+    uint64_t used_ns = clock_ticks_to_ns(s->ticks - ws->turn_ticks);
+    if (!has_neighbour(ws->totals, s->reactor.mono_ns)) return used_ns < LONG_NS;
+    return ws->iteration_commands <= ITERATION_COMMANDS && used_ns < TURN_NS;
 }
 
 bool workspace__has_turn(struct conn *c, struct workspace *ws)

@@ -63,6 +63,7 @@ extern uint32_t workspace__time_share; /* The workspace-time-share setting, in p
 enum { PAUSE_AFTER_NONE, PAUSE_AFTER_LONG, PAUSE_AFTER_ALL };
 extern uint32_t workspace__pauses_after;
 void workspace__begin_charging(void);
+bool workspace__shares_time(void);
 /* Returns false if c must wait for its turn. Its request is then parsed again later. */
 bool workspace__has_turn(struct conn *c, struct workspace *ws);
 bool workspace__give_turns(struct task *t, uint32_t budget_us);

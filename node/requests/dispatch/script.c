@@ -220,6 +220,16 @@ static bool may_be_heard(const struct conn *c, const struct request *rq)
            (rq->spec->flags & MAY_WRITE);
 }
 
+bool (*script_shares_time)(void);
+
+/* Scripts in a mailbox run back to back, however long they take. Those that wait for the shard are
+ * admitted again. */
+static bool may_be_mailed(struct conn *c, const struct request *rq)
+{
+    return likely(cold_until_ms <= reactor_mono_ms(&c->worker->shard.reactor)) &&
+           !script_may_leave(c, rq) && !((rq->access & ACCESS_SCOPED) && script_shares_time());
+}
+
 static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t shards)
 {
     uint32_t shard = shards == 0 ? w->index : (uint32_t)__builtin_ctzll(shards);
@@ -231,8 +241,7 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
     if (unlikely(c->flags & CONN_CLOSING)) return;
     if (is_here)
         run_in_place(w, c, rq, node.workers[shard]);
-    else if (unlikely(cold_until_ms > reactor_mono_ms(&w->shard.reactor)) ||
-             script_may_leave(c, rq))
+    else if (!may_be_mailed(c, rq))
         cross__dispatch(w, c, rq, shards | shard_bit(w->index));
     else
         message__send_request(c, rq, shard);

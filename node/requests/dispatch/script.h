@@ -12,5 +12,7 @@ typedef bool script_claim(struct conn *c, struct shard *s, const struct request 
 void script_fetch_values(script_claim *claim);
 /* Returns true if c's script may have to run again across nodes, and so must run on c's worker. */
 extern bool (*script_may_leave)(struct conn *c, const struct request *rq);
+/* True if a workspace may have to leave time to others. */
+extern bool (*script_shares_time)(void);
 
 #endif

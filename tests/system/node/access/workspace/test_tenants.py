@@ -137,6 +137,22 @@ def test_slow_commands_get_their_share_only_beside_a_neighbour():
         assert [hog.read_raw() for _ in range(11)][-1] == b"+OK\r\n"
 
 
+@pytest.mark.parametrize("idle_s", [0, 1.1])
+def test_the_runaway_scripts_of_a_pool_do_not_run_back_to_back(idle_s):
+    with start_moon(shards=4, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
+        hog, quiet = Workspace(node), Workspace(node, "SPREAD").client()
+        pool, keys = [hog.client() for _ in range(40)], range(20)
+        pool[0].call("SET", "runs", 0)
+        let_pass(0.02, "the node notes one workspace in 10 ms")
+        quiet.call("MGET", *keys)
+        let_pass(idle_s, "the neighbour counts as active for a second")
+        for c in pool:
+            c.send(encode(["EVAL", "redis.call('INCR', KEYS[1]) while true do end", 1, "runs"]))
+        for key in keys:
+            quiet.call("GET", key)
+        assert int(hog.admin.call("GET", hog.prefix + b"runs")) < 15
+
+
 def until_counted(happens):
     return next(count for count in itertools.count() if happens())
 
