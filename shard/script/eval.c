@@ -179,20 +179,25 @@ static void reply_failure(lua_State *l, const struct run *r)
 /* Sets the globals KEYS and ARGV, and pushes the script's compiled function. */
 static void push_script(lua_State *l, const struct run *r)
 {
+    script__of(l)->has_given = true;
     script__push_globals(l);
     push_array(l, r->keys, r->keys_count, r->scope);
     lua_setfield(l, -2, "KEYS");
     push_array(l, r->args, r->args_count, BYTES_LIT(""));
     lua_setfield(l, -2, "ARGV");
     lua_pop(l, 1);
-    script__of(l)->has_given = true;
     lua_rawgeti(l, LUA_REGISTRYINDEX, r->ref);
-    /* Reset the function's environment, which the script may have replaced in its last run. */
+}
+
+/* The script may have replaced its environment by a table of its own. */
+static void reset_environment(lua_State *l, const struct run *r)
+{
+    lua_rawgeti(l, LUA_REGISTRYINDEX, r->ref);
     lua_rawgeti(l, LUA_REGISTRYINDEX, LUA_RIDX_GLOBALS);
     lua_setupvalue(l, -2, 1);
 }
 
-static void forget_given(lua_State *l)
+static int forget_given(lua_State *l)
 {
     static const char *const given[] = {"KEYS", "ARGV"};
     script__push_globals(l);
@@ -202,13 +207,14 @@ static void forget_given(lua_State *l)
     }
     lua_pop(l, 1);
     script__of(l)->has_given = false;
+    return 0;
 }
 
 /* Pushes a library function and its two arguments. The last script's KEYS and ARGV are cleared
  * first, so that it cannot see them. */
 static void push_function(lua_State *l, const struct run *r)
 {
-    if (script__of(l)->has_given) forget_given(l);
+    if (script__of(l)->has_given) (void)forget_given(l);
     lua_rawgeti(l, LUA_REGISTRYINDEX, r->ref);
     push_array(l, r->keys, r->keys_count, r->scope);
     push_array(l, r->args, r->args_count, BYTES_LIT(""));
@@ -252,7 +258,10 @@ void script__collect_now(struct script *s)
 
 void script__collect(struct script *s)
 {
-    if (unlikely(s->bytes > 2 * s->bytes_kept + SCRIPT_GARBAGE_BYTES)) script__collect_now(s);
+    if (likely(s->bytes <= 2 * s->bytes_kept + SCRIPT_GARBAGE_BYTES)) return;
+    lua_pushcfunction(s->lua, forget_given);
+    if (lua_pcall(s->lua, 0, 0, 0) != LUA_OK) lua_pop(s->lua, 1);
+    script__collect_now(s);
 }
 
 static void end(struct script *s, struct run *r)
@@ -261,6 +270,7 @@ static void end(struct script *s, struct run *r)
     if (r->has_undo) script__host()->undo_ends(s->shard);
     if (r->own_group) shard_tx_end(s->shard);
     lua_sethook(s->lua, NULL, 0, 0);
+    if (!r->is_function) reset_environment(s->lua, r);
     lua_settop(s->lua, 0);
     s->run = NULL;
     if (s->inner.cap > SCRIPT_KEEP_BYTES) buf_free(&s->inner);
