@@ -16,6 +16,11 @@
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u
+/* A shard's WAL and checkpoint keep up to six chunks. Those are smaller if the process has less than
+ * AMPLE_BYTES for each shard. */
+#define AMPLE_BYTES (256u << 20)
+#define SMALL_CHUNK_BYTES ((256u << 10) - (uint32_t)sizeof(struct journal__chunk))
+static_assert(2 * JOURNAL_RESERVE_FAST_MAX < SMALL_CHUNK_BYTES, "one spare chunk covers a grant");
 /* A record group begins only where this much space is left, so that the header of its first
  * record is never split between frames. */
 #define GROUP_ROOM_MIN (FRAME_HEAD_BYTES + CIPHER_HEAD_BYTES + RECORD_HEAD_BYTES_MAX)
@@ -32,6 +37,11 @@ uint64_t journal_lsn(const struct journal *j)
 
 /* ---- Managing the chunks of memory that hold frames. */
 
+static size_t block_bytes(const struct journal *j)
+{
+    return sizeof(struct journal__chunk) + j->chunk_bytes;
+}
+
 static void chunk_use(struct journal *j, struct journal__chunk *c, uint64_t lsn)
 {
     c->next = NULL;
@@ -39,12 +49,15 @@ static void chunk_use(struct journal *j, struct journal__chunk *c, uint64_t lsn)
     c->used = 0;
     j->chunk = c;
     j->next = c->data;
-    j->limit = c->data + sizeof c->data - (j->cipher != NULL ? CIPHER_TAG_BYTES : 0);
+    j->limit = c->data + j->chunk_bytes - (j->cipher != NULL ? CIPHER_TAG_BYTES : 0);
 }
 
 void journal__chunks_init(struct journal *j, uint64_t lsn, uint32_t crc)
 {
-    struct journal__chunk *c = mem_alloc(MEM_JOURNAL, sizeof *c);
+    uint64_t process = memory_budget.process_bytes;
+    j->chunk_bytes =
+        process != 0 && process / j->logs < AMPLE_BYTES ? SMALL_CHUNK_BYTES : FRAME_BYTES_MAX;
+    struct journal__chunk *c = mem_alloc(MEM_JOURNAL, block_bytes(j));
     chunk_use(j, c, lsn);
     j->oldest = c;
     j->seal_chunk = c;
@@ -63,19 +76,19 @@ void journal__chunks_init(struct journal *j, uint64_t lsn, uint32_t crc)
     j->tx_first = UINT64_MAX;
 }
 
-static void list_free(struct journal__chunk *c)
+static void list_free(const struct journal *j, struct journal__chunk *c)
 {
     while (c != NULL) {
         struct journal__chunk *next = c->next;
-        mem_free(MEM_JOURNAL, c, sizeof *c);
+        mem_free(MEM_JOURNAL, c, block_bytes(j));
         c = next;
     }
 }
 
 void journal__chunks_free(struct journal *j)
 {
-    list_free(j->oldest);
-    list_free(j->spare);
+    list_free(j, j->oldest);
+    list_free(j, j->spare);
 }
 
 void journal__chunks_trim(struct journal *j)
@@ -87,7 +100,7 @@ void journal__chunks_trim(struct journal *j)
         struct journal__chunk *c = j->spare;
         j->spare = c->next;
         j->spare_count--;
-        mem_free(MEM_JOURNAL, c, sizeof *c);
+        mem_free(MEM_JOURNAL, c, block_bytes(j));
     }
 }
 
@@ -100,7 +113,7 @@ static void chunk_give(struct journal *j, struct journal__chunk *c)
 
 bool journal__overflows(const struct journal *j)
 {
-    return j->chunk != j->oldest && j->chunk->lsn + FRAME_BYTES_MAX > journal__prepared_end(j);
+    return j->chunk != j->oldest && j->chunk->lsn + j->chunk_bytes > journal__prepared_end(j);
 }
 
 /* Switches to a new chunk because the newest one is full. No frame may be open. */
@@ -115,7 +128,7 @@ static void chunk_next(struct journal *j)
         j->spare_count--;
     } else {
         /* No spare chunk is left, because the caller reserved too little. */
-        c = mem_alloc(MEM_JOURNAL, sizeof *c);
+        c = mem_alloc(MEM_JOURNAL, block_bytes(j));
     }
     full->used = (uint32_t)(j->next - full->data);
     full->next = c;
@@ -178,7 +191,7 @@ static void frame_close(struct journal *j, uint8_t flags)
         j->next += CIPHER_TAG_BYTES;
         if (j->next > j->limit) j->limit = j->next;
     }
-    assert(j->frame >= j->chunk->data && j->next <= j->chunk->data + sizeof j->chunk->data);
+    assert(j->frame >= j->chunk->data && j->next <= j->chunk->data + j->chunk_bytes);
     struct journal_frame_head h = {
         .flags = flags,
         .log = j->log,
@@ -299,7 +312,7 @@ static COLD void append_slow(struct journal *j, const struct journal_head *head,
     if (!j->group_has_records) {
         /* The record is not in a group with the previous one, so move it to a new frame if it fits
          * in one. */
-        bool fits_alone = whole + FRAME_HEAD_BYTES + CIPHER_BYTES <= FRAME_BYTES_MAX;
+        bool fits_alone = whole + FRAME_HEAD_BYTES + CIPHER_BYTES <= j->chunk_bytes;
         /* An encrypted frame must not be closed inside a group; journal_group_begin() explains
          * why. */
         bool pinned = j->in_group && j->cipher != NULL;
@@ -371,9 +384,9 @@ static COLD enum rc reserve_slow(struct journal *j, size_t body_bytes)
     if (j->refusing) return j->refuse_rc;
     /* A record that does not fit in the current chunk begins a new one, so up to half of each
      * chunk may be wasted. */
-    size_t chunks = body_bytes / (FRAME_BODY_MAX / 2) + 1;
+    size_t chunks = body_bytes / ((j->chunk_bytes - FRAME_HEAD_BYTES) / 2) + 1;
     while (j->spare_count < chunks) {
-        struct journal__chunk *c = mem_try_alloc(MEM_JOURNAL, sizeof *c);
+        struct journal__chunk *c = mem_try_alloc(MEM_JOURNAL, block_bytes(j));
         if (c == NULL) return RC_NOMEM;
         chunk_give(j, c);
     }

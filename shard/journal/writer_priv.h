@@ -21,9 +21,9 @@
 /* A buffer of consecutive frames. No frame spans two chunks. */
 struct journal__chunk {
     struct journal__chunk *next;
-    uint64_t lsn;  /* LSN of data[0]. */
-    uint32_t used; /* Bytes used. Not valid for the newest chunk; see journal__chunk_used(). */
-    uint8_t data[FRAME_BYTES_MAX];
+    uint64_t lsn;   /* LSN of data[0]. */
+    uint32_t used;  /* Bytes used. Not valid for the newest chunk; see journal__chunk_used(). */
+    uint8_t data[]; /* Its size is the `chunk_bytes` of the log. */
 };
 struct journal__segment {
     struct journal__segment *next;
@@ -67,7 +67,7 @@ struct journal {
 
     struct journal__chunk *oldest; /* The chunk that holds `written`, or else the newest chunk. */
     struct journal__chunk *spare;
-    uint32_t spare_count;
+    uint32_t spare_count, chunk_bytes;
     struct journal__chunk *seal_chunk;
     uint8_t *seal_at;
     uint64_t sealed;

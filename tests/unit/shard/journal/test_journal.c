@@ -9,6 +9,7 @@
 
 #include <cmocka.h>
 
+#include "shard/base/budget.h"
 #include "shard/base/slot.h"
 #include "shard/rt/cipher.h"
 #include "tests/lib/draws.h"
@@ -211,6 +212,14 @@ static void test_large_records_and_groups(void **state)
 {
     (void)state;
     large_records_and_groups(3);
+}
+
+static void test_the_chunks_of_a_small_process(void **state)
+{
+    (void)state;
+    memory_budget.process_bytes = 200u << 20;
+    large_records_and_groups(draws_usual_or_full(2, 3));
+    memory_budget.process_bytes = 0;
 }
 
 /* The frames of a large record group reach the disk one by one. None of the group counts as durable
@@ -759,6 +768,7 @@ int main(void)
         cmocka_unit_test(test_opens_soon),
         cmocka_unit_test(test_txids_of_before_are_known),
         cmocka_unit_test(test_large_records_and_groups),
+        cmocka_unit_test(test_the_chunks_of_a_small_process),
         cmocka_unit_test(test_group_is_durable_as_one),
         cmocka_unit_test(test_leftovers_go),
         cmocka_unit_test(test_frames_name_the_cut),
