@@ -651,11 +651,12 @@ bool route__is_proxied(const struct conn *c, const struct request *rq)
 }
 
 /* True if c sees the cluster as one server. An admin-port connection does not: it reports on its
- * own node, unless the request has a scope (scope.c). */
+ * own node, unless the request has a scope (scope.c). A workspace has no node of its own. */
 bool route__is_one_address(const struct conn *c)
 {
-    return !(c->flags & (CONN_LOCAL | CONN_ADMIN_PORT | CONN_SENTINEL_PORT)) &&
-           wants_forwarding(c) && !wants_own_node(c);
+    if ((c->flags & CONN_ADMIN_PORT) && !workspace_is_bound(c)) return false;
+    return !(c->flags & (CONN_LOCAL | CONN_SENTINEL_PORT)) && wants_forwarding(c) &&
+           !wants_own_node(c);
 }
 
 /* A client that sends CLIENT CAPA proxy knows of the cluster, and may route by its slots. */

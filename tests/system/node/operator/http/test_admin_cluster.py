@@ -10,10 +10,12 @@ import struct
 import pytest
 import websocket
 
+from moonlib.across import keys_on
 from moonlib.admin import Admin, basic, start_with_admin
 from moonlib.cluster import start_cluster
 from moonlib.server import free_port
 from moonlib.together import until
+from moonlib.workspaces import Workspace
 
 KEYS = [f"key:{n}" for n in range(60)]
 ARGS = ["--appendonly", "yes", "--busy-reply-threshold", 4000]
@@ -45,6 +47,14 @@ def test_keys_are_forwarded_and_other_commands_cover_the_cluster_only_if_asked(c
                 ws.send(json.dumps({"command": command}))
                 assert json.loads(ws.recv()) == {"reply": reply}
     assert "unknown command" in first.error("@SCOPE", "cluster")
+
+
+def test_a_workspace_uses_keys_of_several_nodes_at_once(cluster):
+    tenant, admin, login = Workspace(cluster.primaries[0].server, "SPREAD"), cluster.admin, basic("tenant", "p")
+    admin.call("ACL", "SETUSER", "tenant", "on", ">p", "+@all", "~*", f"workspace={tenant.id.decode()}")
+    empty, jobs = *keys_on(tenant, 0), *keys_on(tenant, 1)
+    until(lambda: admin.call("RPUSH", jobs, "job", headers=login) == 1)
+    assert admin.call("BLMPOP", 1, 2, empty, jobs, "LEFT", headers=login) == [jobs, ["job"]]
 
 
 def test_a_member_exports_each_series_once(cluster):
