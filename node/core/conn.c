@@ -462,7 +462,7 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
 }
 
 /* Gives up the input that may_keep_input() has refused. Requests that have begun are answered, unless
- * the process cannot keep their replies. */
+ * they only read and the process cannot keep their replies. */
 static COLD void drop_input(struct conn *c)
 {
     c->chunk = NULL;
@@ -471,7 +471,7 @@ static COLD void drop_input(struct conn *c)
         buf_shrink(&c->in, 0);
     }
     if (c->flags & CONN_CLOSING) return;
-    if (conn_output_bytes(c) <= SMALL_OUTPUT_BYTES ||
+    if ((c->flags & CONN_OWES_WRITE) || conn_output_bytes(c) <= SMALL_OUTPUT_BYTES ||
         account_keeps_replies_of_writes(c->unread.tenant))
         conn_dismiss(c);
     else

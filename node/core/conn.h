@@ -98,7 +98,9 @@ enum conn_flag {
     /* What the requests of this peer publish goes back to the client's node, and is published there. */
     CONN_RETURNS_MESSAGES = 1 << 25,
     CONN_DISMISSED = 1 << 26, /* See conn_dismiss(). */
-    CONN_SKIPS = 1 << 30,     /* The rest of a refused request is being dropped (oversized.h). */
+    /* In a workspace: a write has begun, and its client may not have received the reply yet. */
+    CONN_OWES_WRITE = 1 << 27,
+    CONN_SKIPS = 1 << 30, /* The rest of a refused request is being dropped (oversized.h). */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -279,9 +281,15 @@ void conn_close_after_reply(struct conn *c);
  * kernel has finished with its buffers. */
 void conn_close_now(struct conn *c);
 /* Runs no more requests of c, and closes it once its client has received the replies to those that have begun. A
- * blocking command gets an error. A client that reads nothing for STOPPED_READING_MS is not waited for. */
+ * blocking command gets an error. A client that reads nothing for conn_patience_ms() is not waited for. */
 void conn_dismiss(struct conn *c);
+/* Returns how long a dismissed client of that workspace may read nothing. Any thread may call it. */
+int64_t conn_patience_ms(uint64_t tenant, bool owes_write);
 #define STOPPED_READING_MS 1000
+/* Set while the writes of others wait for the memory of dismissed clients. None then gets more than STOPPED_READING_MS. */
+extern _Atomic bool conn_memory_is_awaited;
+/* True unless output has waited for c's client for STOPPED_READING_MS, and none of it was read. */
+bool conn_is_read(const struct conn *c);
 /* True if c sends writes, and nothing but the node makes them wait. Pausing its socket is enough to bound such input. */
 bool conn_streams_writes(const struct conn *c);
 /* Returns the bytes of output that the kernel has not yet taken, including held replies. */

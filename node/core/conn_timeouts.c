@@ -9,6 +9,9 @@
 #include "shard/rt/sock.h"
 
 #define LAST_REPLY_MS 10000 /* A dismissed connection waits so long for a request to end. */
+#define REPORT_MS 1000      /* So often a peer hears that its client reads (mux_keep_waiting()). */
+
+_Atomic bool conn_memory_is_awaited;
 
 static int64_t idle_ms_of(const struct conn *c)
 {
@@ -22,34 +25,44 @@ static bool is_delivering(const struct conn *c)
            (sock_unreceived_bytes(c->stream.fd) > 0 && sock_silent_ms(c->stream.fd) >= 0);
 }
 
-/* What a pop has taken is lost with the connection. */
-static int64_t patience_ms(const struct conn *c)
+/* A read can be sent again, but what a write has popped is lost with the connection. */
+int64_t conn_patience_ms(uint64_t tenant, bool owes_write)
 {
-    bool has_popped = c->last_spec != NULL && (c->last_spec->flags & CMD_SHRINKS);
-    return has_popped && account_keeps_replies_of_writes(c->unread.tenant) ? LAST_REPLY_MS
-                                                                           : STOPPED_READING_MS;
+    bool can_wait = !conn_memory_is_awaited && account_keeps_replies_of_writes(tenant);
+    return owes_write && can_wait ? LAST_REPLY_MS : STOPPED_READING_MS;
 }
 
-static bool has_stopped_reading(const struct conn *c)
+/* Returns for how long the client has read none of the output that is being delivered. */
+static int64_t unread_ms(const struct conn *c)
 {
     int fd = c->relay != NULL ? c->relay->client_fd : c->stream.fd;
     int64_t silent_ms = sock_silent_ms(fd);
-    if (silent_ms < 0) return idle_ms_of(c) >= patience_ms(c);
-    return silent_ms >= patience_ms(c) && sock_unreceived_bytes(fd) > 0;
+    if (silent_ms < 0) return idle_ms_of(c) - (conn_is_peer(c) ? REPORT_MS : 0);
+    return sock_unreceived_bytes(fd) > 0 ? silent_ms : 0;
+}
+
+bool conn_is_read(const struct conn *c)
+{
+    return !(c->flags & CONN_SENDING) || unread_ms(c) < STOPPED_READING_MS;
+}
+
+static bool has_replies(const struct conn *c)
+{
+    return c->pends_count > 0 || conn_output_bytes(c) > 0;
 }
 
 static bool awaits_replies(const struct conn *c)
 {
-    if (is_delivering(c)) return !has_stopped_reading(c);
-    return (c->pends_count > 0 || conn_output_bytes(c) > 0) && idle_ms_of(c) < LAST_REPLY_MS;
+    if (is_delivering(c))
+        return unread_ms(c) < conn_patience_ms(c->unread.tenant, c->flags & CONN_OWES_WRITE);
+    return has_replies(c) && idle_ms_of(c) < LAST_REPLY_MS;
 }
 
 /* The first request that will not run gets the reason. */
 static void refuse_waiting_request(struct conn *c)
 {
-    if (conn_input(c).len == 0 || c->pends_count > 0 || conn_output_bytes(c) > 0 ||
-        conn_is_peer(c) || c->relay != NULL || (c->waits & WAIT_BLOCKED) ||
-        (c->flags & CONN_CLOSE_AFTER_REPLY))
+    if (conn_input(c).len == 0 || has_replies(c) || conn_is_peer(c) || c->relay != NULL ||
+        (c->waits & WAIT_BLOCKED) || (c->flags & CONN_CLOSE_AFTER_REPLY))
         return;
     size_t start;
     struct reply reply = conn__reply_begin(c, &start);
@@ -68,8 +81,8 @@ void conn_dismiss(struct conn *c)
     conn__recall(c);
     if (awaits_replies(c)) return;
     /* The client's node may then send the rest again. */
-    if (conn_is_peer(c) && c->pends_count == 0 && conn_output_bytes(c) == 0 &&
-        !(c->flags & (CONN_SENDING | CONN_CLOSING)) && !(c->waits & WAIT_BLOCKED))
+    if (conn_is_peer(c) && !has_replies(c) && !(c->flags & (CONN_SENDING | CONN_CLOSING)) &&
+        !(c->waits & WAIT_BLOCKED))
         c->flags |= CONN_FIN;
     conn_close_now(c);
 }
@@ -103,6 +116,16 @@ static void shrink_buffers(struct conn *c)
     c->pends_cap = 0;
 }
 
+/* One send can take a slow reader longer than the timeout. That must not cost it the reply of a write. */
+static bool is_stuck(const struct conn *c, int64_t idle_ms)
+{
+    int64_t most_ms = (int64_t)config.client_write_timeout_ms;
+    if (!(c->flags & CONN_SENDING) || most_ms == 0 || idle_ms <= most_ms) return false;
+    if ((c->flags & CONN_OWES_WRITE) && unread_ms(c) <= most_ms) return false;
+    return (conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) ||
+           conn__is_unaffordable(c, 0);
+}
+
 void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
@@ -115,6 +138,8 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_close_now(c);
         return;
     }
+    if ((c->flags & CONN_OWES_WRITE) && !has_replies(c) && !is_delivering(c))
+        c->flags &= ~(uint32_t)CONN_OWES_WRITE;
     if (c->flags & CONN_DISMISSED)
         conn_dismiss(c);
     else
@@ -122,10 +147,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
     if (c->flags & CONN_CLOSING) return;
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) conn__try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
-    if ((c->flags & CONN_SENDING) && config.client_write_timeout_ms != 0 &&
-        idle_ms > (int64_t)config.client_write_timeout_ms &&
-        ((conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) ||
-         conn__is_unaffordable(c, 0))) {
+    if (is_stuck(c, idle_ms)) {
         log_warning("net",
                     "closing client id=%llu{client_id} addr=%s{peer}: its replies made no progress "
                     "for %lld{ms} ms",

@@ -201,7 +201,10 @@ static enum admission admit(struct conn *c, struct request *rq)
     if (error != NULL && rq->spec->proxy == VIA_WATCH && !conn_is_peer(c))
         multi_note_refused_watch(c);
     if (error != NULL) return dispatch_refuse(c, rq, error);
-    return conn_is_postponed(c) ? ADMISSION_WAIT : ADMISSION_RUN;
+    if (conn_is_postponed(c)) return ADMISSION_WAIT;
+    if ((rq->spec->flags & (CMD_WRITE | CMD_MAY_REPLICATE)) || (rq->spec->acl & ACL_TRANSACTION))
+        c->flags |= CONN_OWES_WRITE;
+    return ADMISSION_RUN;
 }
 
 /* Rewrites a command that a script calls, in the shard's scratch memory. */

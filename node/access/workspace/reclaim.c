@@ -35,6 +35,7 @@ struct reclaim { /* Per-worker state. */
 
 static _Atomic uint64_t surveyed_ms, surveys; /* The latter counts those that found a debt. */
 static _Atomic int64_t seats_max = INT64_MAX;
+_Atomic uint64_t workspace__awaited_ms;
 
 /* ---- The survey */
 
@@ -194,6 +195,13 @@ static int64_t all_holdings(void)
     return (int64_t)budget_use().work + workspace__all_seats_bytes + account_all_holes();
 }
 
+/* A replica's writes wait as soon as it is short of memory, and those below a ceiling would be refused. */
+static bool is_awaited(int64_t now_ms)
+{
+    return now_ms < (int64_t)workspace__awaited_ms + PATIENCE_MS || headroom_for_workspaces() < 0 ||
+           (role_is_replica() && headroom_is_short(headroom_lately()));
+}
+
 /* Seats are refused a little earlier than they are taken back, so that a pool does not reconnect without end. */
 static void survey(struct worker *w, int64_t now_ms)
 {
@@ -209,6 +217,7 @@ static void survey(struct worker *w, int64_t now_ms)
     }
     seats_max = is_crowded ? level_of(&list, room / 8 * 7) : INT64_MAX;
     buf_free(&list);
+    conn_memory_is_awaited = is_awaited(now_ms);
     if (!is_crowded && !memory_budget.is_overdue) return;
     const struct workspace *ws;
     for (uint32_t i = 0; (ws = workspace_holder_at(&w->shard, i)) != NULL; i++)

@@ -288,6 +288,7 @@ static bool waits_for_others(const struct conn *c, const struct workspace *ws, u
     if (likely(!memory_budget.is_overdue) || !b->stores || ws->totals->holding.is_overdue ||
         !workspace__nears_refusal(ws->totals))
         return false;
+    workspace__awaited_ms = now_ns / MS_NS;
     if (b->crowded_ns == 0) b->crowded_ns = now_ns;
     return now_ns < b->crowded_ns + OVERDUE_WAIT_MS * UINT64_C(1000000);
 }

@@ -76,6 +76,8 @@ int64_t workspace__seat_bytes(const struct conn *c);
 extern _Atomic int64_t workspace__all_seats_bytes; /* No other counter has the memory of TLS. */
 /* Returns false if one more connection might soon be closed for its memory. */
 bool workspace__may_add_seat(const struct workspace_totals *t);
+/* When a write last waited for memory that is being taken back, on the monotonic clock. */
+extern _Atomic uint64_t workspace__awaited_ms;
 
 /* ---- Flushing a workspace in slices (flush.c) */
 /* Stalls c until the workspace's flush has ended. */

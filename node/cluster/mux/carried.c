@@ -51,6 +51,7 @@ static void enlist(struct mux_link *l, struct io_stream *s)
 static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data, size_t len)
 {
     struct mux_link *l = container_of(io, struct mux_link, io);
+    conn_of(s)->active_ms = reactor_now_ms(&l->worker->shard.reactor);
     s->send_data = data;
     s->send_left = conn_of(s)->flags & CONN_GONE ? 0 : len;
     if (len <= SHORT_BYTES || link__unsent_bytes(l) <= CONGESTED_BYTES) send_piece(l, s);
@@ -196,6 +197,7 @@ bool carried__take_signal(struct mux_link *l, uint32_t channel, enum frame_type 
     if (c == NULL || (c->flags & CONN_CLOSING)) return true;
     if (type == FRAME_CREDIT || type == FRAME_CLOSE) {
         c->stream.backend[CREDIT] += credit;
+        if (c->flags & CONN_SENDING) c->active_ms = reactor_now_ms(&l->worker->shard.reactor);
         if (c->stream.state == STREAM_LACKS_CREDIT) enlist(l, &c->stream);
         if (type == FRAME_CREDIT) return true;
         c->stream.send_left = 0;

@@ -316,6 +316,11 @@ void mux_give_credit(struct mux_channel *ch, size_t window)
     ch->heard = 0;
 }
 
+void mux_keep_waiting(struct mux_channel *ch)
+{
+    if (ch->has_credit) link__signal(ch->link, ch->number, FRAME_CREDIT, 0);
+}
+
 void mux_unblock(struct mux_channel *ch, bool by_error)
 {
     ch->tenant = 0; /* The signal must not overtake its request. */

@@ -51,6 +51,8 @@ void mux_write(struct mux_channel *ch, struct bytes data);
 void mux_await(struct mux_channel *ch, bool is_quick);
 /* Lets the other node send up to `window` more bytes, unless it may still send more than that. */
 void mux_give_credit(struct mux_channel *ch, size_t window);
+/* Tells the other node that its output is still wanted, however long it has to wait. Call it once a second. */
+void mux_keep_waiting(struct mux_channel *ch);
 void mux_unblock(struct mux_channel *ch, bool by_error);
 /* Returns true if a new channel would take a better way. */
 bool mux_is_outdated(const struct mux_channel *ch);

@@ -758,9 +758,16 @@ static bool is_long(const struct conn *c, const struct proxy_job *j)
 {
     size_t len = j->fragments->reply.len;
     return len >= MUX_CREDIT_BYTES ||
-           (len > SMALL_OUTPUT_BYTES && !(j->flags & JOB_READS) &&
-            account_quota(c->unread.tenant) != 0 &&
-            (proxy__is_near_limit() || !account_has_spare(c->unread.tenant)));
+           (len >= LEAST_WINDOW_BYTES && !(j->flags & JOB_READS) && proxy__is_frugal(c));
+}
+
+bool job__can_pass_on(const struct proxy_job *j)
+{
+    if (j->count != 1 || j->merge != replies__first || (j->flags & JOB_FLUSHES) ||
+        j->deliver != NULL || j->fragments->inquires || reply_is(&j->fragments->reply, "-"))
+        return false;
+    const struct pend *place = conn_pend_at(j->client->conn, j->pend);
+    return place->join == NULL && !place->muted;
 }
 
 /* Passes a long reply on while it arrives, so that only the client's own limits on output apply. Its
@@ -769,10 +776,8 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
 {
     struct fragment *f = j->fragments;
     if (j->count != 1 || f->state != FRAGMENT_SENT ||
-        !(f->merged > 0 ? f->reply.len > 1 : is_long(c, j)) || f->reply.data[0] == '-' ||
-        j->merge != replies__first || (j->flags & JOB_FLUSHES) || j->deliver != NULL ||
-        f->inquires || !conn_is_next(c, j->pend) || conn_pend_at(c, j->pend)->join != NULL ||
-        !conn__try_room(c, &c->out, f->reply.len))
+        !(f->merged > 0 ? f->reply.len > 1 : is_long(c, j)) || !job__can_pass_on(j) ||
+        !conn_is_next(c, j->pend) || !conn__try_room(c, &c->out, f->reply.len))
         return;
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);

@@ -102,6 +102,7 @@ struct survey { /* A summary of the queued commands. */
     bool is_confined; /* Such a command goes to the slot of a workspace instead. */
     bool may_roam;    /* A script or SORT may name keys of any node. */
     bool has_keyless; /* A command may run on this node, or change the connection. */
+    bool has_own;     /* A command runs on the connection, so this node assembles the reply. */
 };
 
 /* SCRIPT LOAD runs where its transaction does, and the other members get the text from here. */
@@ -125,6 +126,7 @@ static void survey_one(struct conn *c, const struct request *rq, void *ctx)
     s->may_roam |= across.wants_script(c, rq) || across.wants_sort(c, rq);
     s->has_keyless |=
         rq->spec->run == NULL || !request_has_key(rq) || (rq->spec->flags & CMD_PUBSUB);
+    s->has_own |= rq->spec->spread == SPREAD_CONN;
     s->writes |= route__writes(rq);
     if (route__is_confined(c, rq->spec)) {
         route__add_slot(c->worker->map, &s->keys, slot_of_key(workspace_scope(c)));
@@ -161,6 +163,13 @@ void transaction__explain(struct buf *reply)
 static bool is_plain(const struct conn *c, const struct survey *s)
 {
     return config.strict_order && !s->has_keyless && !s->keys.marked && !proxy_watches(c);
+}
+
+/* A reply that this node assembles cannot wait on the other one. Across nodes it arrives before the commit, so a lack
+ * of memory for it changes nothing. */
+static bool needs_reply_first(const struct conn *c, const struct survey *s)
+{
+    return s->has_own && s->writes && proxy__is_frugal(c);
 }
 
 static void forward_exec(struct conn *c, const struct survey *s)
@@ -234,7 +243,8 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
-    bool spans = s.keys.apart || s.may_roam || s.covers_all_keys;
+    bool spans =
+        s.keys.apart || s.may_roam || s.covers_all_keys || (!stays && needs_reply_first(c, &s));
     if (!aborted && !is_partial && (watches_widely(c) || (spans && across.is_on(c))))
         return exec_across(c, rq, &s);
     if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)

@@ -15,7 +15,8 @@
  * declares a node failed. */
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
-#define LEAST_WINDOW_BYTES (64u << 10)
+#define FIRST_WINDOW_BYTES (64u << 10)
+#define WINDOWS_PARTS 16u /* A window's bytes can lie in several buffers, which grow by doubling. */
 #define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
 #define SHORT_PUSH_BYTES 1024u
 #define SHORT_REPLY_BYTES 256u /* An error in its place would save nothing. */
@@ -44,6 +45,21 @@ static bool has_quota(const struct conn *c)
     return c != NULL && account_quota(c->unread.tenant) != 0;
 }
 
+/* All clients may use their credit at once, and the replies of writes cannot be refused. So the windows of workspaces
+ * share a part of the free memory. Returns as much of `wanted` as one gets. */
+static size_t fit_window(size_t wanted)
+{
+    uint64_t share = headroom_gap() / WINDOWS_PARTS / max_u64(node.clients, 1);
+    return min_u64(wanted, max_u64(share, LEAST_WINDOW_BYTES));
+}
+
+/* True if the channel got its window when far more memory was free. */
+static bool has_stale_window(const struct upstream *u)
+{
+    size_t half = u->channel.window / 2;
+    return u->channel.tenant != 0 && u->channel.has_credit && fit_window(half) < half;
+}
+
 static struct upstream *upstream_new(struct proxy_client *p, struct topo_id id)
 {
     struct proxy_worker *pw = module_state(p->worker, proxy);
@@ -58,7 +74,7 @@ static struct upstream *upstream_new(struct proxy_client *p, struct topo_id id)
                            .sent_tail = &u->sent};
     p->upstreams = u;
     mux_open(p->worker, &u->channel, id,
-             has_quota(p->conn) ? LEAST_WINDOW_BYTES : MUX_CREDIT_BYTES);
+             has_quota(p->conn) ? fit_window(FIRST_WINDOW_BYTES) : MUX_CREDIT_BYTES);
     return u;
 }
 
@@ -354,9 +370,16 @@ static void cut_error(struct upstream *u)
     replace_value(u, buf_bytes(u->value));
 }
 
+/* True if credit bounds what the arriving reply takes here, because its rest waits on the other node. */
+static bool is_paced(const struct upstream *u)
+{
+    return u->channel.has_credit && u->channel.window <= FIRST_WINDOW_BYTES &&
+           (u->value->len <= u->channel.window || job__can_pass_on(u->sent->job));
+}
+
 /* Gives up a reply for which the workspace or the process has no memory. Only a read may get an error
- * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write goes
- * last, because it may hold popped elements. */
+ * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write may
+ * hold popped elements, so it goes only if nothing else keeps it from ending the process. */
 static void limit_reply(struct upstream *u, struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
@@ -369,7 +392,7 @@ static void limit_reply(struct upstream *u, struct conn *c)
     } else if (u->is_error && u->value->len > SMALL_OUTPUT_BYTES &&
                !account_has_room(c->unread.tenant, 0)) {
         cut_error(u);
-    } else if (account_is_flooded(c->unread.tenant) &&
+    } else if (!is_paced(u) && account_is_flooded(c->unread.tenant) &&
                !account_keeps_replies_of_writes(c->unread.tenant)) {
         u->lost = true;
         conn_close_now(c);
@@ -441,16 +464,19 @@ static void wake_reader(const struct conn *c)
     if (proxy__of(c) != NULL) proxy__wake(proxy__of(c));
 }
 
-bool proxy__is_near_limit(void)
+bool proxy__is_frugal(const struct conn *c)
 {
-    return headroom_for_workspaces() < 2 * (int64_t)headroom_reserve();
+    return has_quota(c) && (headroom_for_workspaces() < 2 * (int64_t)headroom_reserve() ||
+                            !account_has_spare(c->unread.tenant));
 }
 
-/* The other node has reserved the memory for a pop's reply. Here, a few megabytes of them would cost their connections. */
+/* The other node has reserved the memory for the replies of pops, and refuses further ones when it has no more. Short
+ * replies are taken while the workspace has room, because a client may write a long pipeline before it reads. */
 static bool leaves_reply_there(const struct conn *c, const struct proxy_job *j)
 {
-    return unlikely(proxy__is_near_limit()) && has_quota(c) && !(j->flags & JOB_READS) &&
-           j->fragments->merged > 0 && (c->flags & CONN_SENDING);
+    if (!(c->flags & CONN_SENDING) || (j->flags & JOB_READS)) return false;
+    if (j->fragments->merged > 0) return proxy__is_frugal(c);
+    return conn_output_bytes(c) >= LEAST_WINDOW_BYTES && !account_has_spare(c->unread.tenant);
 }
 
 /* Returns true if what arrives on u would only pile up here. What this node needs for itself, and
@@ -469,13 +495,12 @@ static bool must_wait(const struct upstream *u)
     return true;
 }
 
-/* All connections of a workspace may use their credit at once, and the replies of writes cannot be
- * refused. So its windows start small, and grow only while there is memory to spare. */
+/* A workspace's windows start small, and grow only while there is memory to spare. */
 static size_t next_window(const struct conn *c, const struct mux_channel *ch)
 {
     if (likely(!has_quota(c))) return MUX_CREDIT_BYTES;
-    if (proxy__is_near_limit() || !account_has_spare(c->unread.tenant)) return LEAST_WINDOW_BYTES;
-    return min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES);
+    return fit_window(proxy__is_frugal(c) ? FIRST_WINDOW_BYTES
+                                          : min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES));
 }
 
 /* A script can publish faster than this node passes its messages on. The rest waits where it has run. */
@@ -544,11 +569,18 @@ void upstreams__poll(struct proxy_client *p)
 
 /* ---- Timeouts, checked once a second. */
 
-/* Returns true if the channel can move to a better way, and lose nothing. */
+/* Credit cannot be taken back, but a new channel starts with less. */
+static bool is_outdated(const struct upstream *u)
+{
+    return mux_is_outdated(&u->channel) ||
+           (has_stale_window(u) && proxy__is_frugal(u->client->conn));
+}
+
+/* Returns true if a new channel would be better, and nothing is lost with this one. */
 static bool may_move(const struct upstream *u)
 {
     const struct proxy_client *p = u->client;
-    return is_open(u) && mux_is_outdated(&u->channel) && u->sent == NULL && p->jobs == NULL &&
+    return is_open(u) && is_outdated(u) && u->sent == NULL && p->jobs == NULL &&
            p->watch.tag != u->tag && p->txn_places.len == 0 && !p->listens && u->tracking == 0 &&
            !conn_is_peer(p->conn);
 }
@@ -568,6 +600,14 @@ static bool is_hopeless(const struct upstream *u)
     return u->silent_s > SILENT_S_MAX && !proxy_blocks(u->client->conn);
 }
 
+/* A full node closes the channel of a workspace's client that does not read, and only this node can tell. */
+static bool has_reader(const struct upstream *u)
+{
+    const struct conn *c = u->client->conn;
+    return c->unread.tenant != 0 && u->sent != NULL && is_open(u) &&
+           (!proxy_blocks(c) || u->sent->reply.len > 0) && conn_is_read(c);
+}
+
 void upstreams__cron(struct proxy_client *p)
 {
     /* As on a single node, cancel a search one second after its client has closed its sending
@@ -583,6 +623,7 @@ void upstreams__cron(struct proxy_client *p)
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
         if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);
+        if (has_reader(u)) mux_keep_waiting(&u->channel);
         /* A graph statement, too, outlasts its client by only a second. */
         if (p->saw_eof && u->silent_s > 1 && u->sent != NULL && u->sent->job == p->jobs)
             (void)upstreams__unblock(p->conn, BYTES_LIT("-"));

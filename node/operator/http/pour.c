@@ -3,6 +3,7 @@
 #include "node/operator/http/http_priv.h"
 
 #include "shard/base/base64.h"
+#include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/utf8.h"
 
@@ -77,7 +78,8 @@ static bool skip(struct exchange *x, size_t len)
 static bool pour_string(struct http_pour *p, size_t len)
 {
     struct exchange *x = p->x;
-    bool is_whole = len <= x->upstream.in.cap || http__may_allocate(x, 2 * len);
+    bool is_whole = len <= x->upstream.in.cap ||
+                    (!headroom_is_short(headroom_lately()) && http__may_allocate(x, 2 * len));
     if (is_whole && !http__upstream_fill(x, len)) return false;
     http__release(x);
     bool is_text = is_whole && utf8_is_valid(bytes_view(http__unread(x).data, len));

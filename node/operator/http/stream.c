@@ -51,9 +51,8 @@ static bool wait_for_client(struct http_stream *s, short events, int64_t deadlin
 
 static bool may_still_read(const struct http_stream *s)
 {
-    return sock_silent_ms(s->fd) < STOPPED_READING_MS ||
-           (s->of_tenant != NULL && s->of_tenant->must_pour &&
-            account_keeps_replies_of_writes(account_payer()));
+    bool owes_write = s->of_tenant != NULL && s->of_tenant->has_writes;
+    return sock_silent_ms(s->fd) < conn_patience_ms(account_payer(), owes_write);
 }
 
 /* A dismissed request still sends its replies, as long as the client reads them. */

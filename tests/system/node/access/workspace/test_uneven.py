@@ -19,12 +19,12 @@ VALUE = bytes(20_000)
 
 
 @contextlib.contextmanager
-def uneven(full, shards=2, **options):
+def uneven(full, shards=2, megabytes=112, **options):
     """Yields the nodes, with the two primaries first. The full one must stay within its limit."""
     with start_cluster(2, args=["--maxmemory", "128mb", "--enable-debug-command", "yes"], prefix=in_container(LIMIT), shards=shards, **options) as cluster:
         filler = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "120mb")
         with filler.client() as c:
-            for key in keys_on(filler, full, 448):
+            for key in keys_on(filler, full, 4 * megabytes):
                 c.call("SET", key, bytes(258_000))
         yield [node.server for node in cluster.nodes]
         assert peak_bytes(cluster.nodes[full].server) < LIMIT
