@@ -8,13 +8,15 @@
 
 #include "node/operator/http/frame.h"
 #include "shard/base/base64.h"
-#include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/base/utf8.h"
+#include "shard/rt/sock.h"
 
 #define QUEUE_MAX 128u /* With this many unanswered commands the socket is not read. */
 #define SESSION_CHECK_MS 1000
 #define PING_MS 25000 /* Proxies close silent connections, and only a write reveals a dead peer. */
 #define KEEP_BYTES (64u << 10)
+#define NO_MEMORY_FOR_INPUT "The node has no working memory left for this message."
 
 enum close_code {
     NORMAL = 1000,
@@ -35,6 +37,7 @@ struct websocket {
     struct exchange *x;
     struct buf message, out; /* The fragments received so far, and the frames to be sent. */
     bool fragmented, monitors, closed;
+    bool is_full; /* It takes no more messages, and closes after the replies that are under way. */
     struct awaited queue[QUEUE_MAX];
     uint32_t head, count;
 };
@@ -132,21 +135,37 @@ static void pour_message(struct websocket *ws)
     }
 }
 
-/* True if a write awaits its reply, and no command before it needs pass_on_value(). */
 static bool awaits_write(const struct websocket *ws)
 {
-    for (uint32_t i = 0; i < ws->count && !ws->monitors; i++) {
+    for (uint32_t i = 0; i < ws->count; i++) {
         const struct http_command *c = &ws->queue[(ws->head + i) % QUEUE_MAX].command;
-        if (c->subscribes || (c->traits & TRAIT_MONITORS)) return false;
-        if (!c->only_reads) return true;
+        if (!c->only_reads && !c->subscribes) return true;
     }
     return false;
 }
 
+/* True if the value that begins with `in` may belong to MONITOR or confirm a subscription. It needs pass_on_value(). */
+static bool must_be_whole(const struct websocket *ws, struct bytes in)
+{
+    const struct http_command *oldest = &ws->queue[ws->head].command;
+    if (in.data[0] == RESP_SIMPLE) return ws->monitors || (oldest->traits & TRAIT_MONITORS);
+    if (!oldest->subscribes) return false;
+    char head[48];
+    (void)snprintf(head, sizeof head, ">3\r\n$%zu\r\n%s", strlen(oldest->name), oldest->name);
+    return memcmp(in.data, head, min_u64(in.len, strlen(head))) == 0;
+}
+
 static void pour_up_to_last_write(struct websocket *ws)
 {
-    while (!ws->closed && http__unread(ws->x).len > 0 && awaits_write(ws))
-        pour_message(ws);
+    struct resp_value value;
+    while (!ws->closed && http__unread(ws->x).len > 0 && awaits_write(ws)) {
+        if (!must_be_whole(ws, http__unread(ws->x)))
+            pour_message(ws);
+        else if (http__upstream_take(&ws->x->upstream, &value) > 0)
+            pass_on_value(ws, &value);
+        else
+            break;
+    }
     http__upstream_tidy(&ws->x->upstream);
 }
 
@@ -158,7 +177,7 @@ static void read_node(struct websocket *ws)
     bool affords = http__affords(ws->x);
     if (awaits_write(ws) && (upstream->in.len > HTTP_REPLIES_BYTES_MAX || !affords)) {
         pour_up_to_last_write(ws);
-        affords = http__unread(ws->x).len == 0 || http__affords(ws->x);
+        affords = http__unread(ws->x).len <= SMALL_OUTPUT_BYTES || http__affords(ws->x);
     }
     if (ws->closed) return;
     if (!affords) {
@@ -170,6 +189,8 @@ static void read_node(struct websocket *ws)
         if (found < 0) close_with(ws, TOO_BIG, HTTP_UNREADABLE);
     } else if (upstream->in.len > HTTP_REPLIES_BYTES_MAX) {
         close_with(ws, TOO_BIG, "The reply is larger than 64 MiB.");
+    } else if (ws->is_full) {
+        close_with(ws, TOO_BIG, NO_MEMORY_FOR_INPUT);
     } else {
         close_with(ws, NORMAL, "The node closed the connection.");
     }
@@ -177,10 +198,23 @@ static void read_node(struct websocket *ws)
 
 /* ---- Passing commands from the browser to the node */
 
+/* At the end of its input, the node answers what it has received, and then closes the connection. */
+static void end_input(struct websocket *ws)
+{
+    ws->is_full = true;
+    buf_free(&ws->message);
+    buf_free(&ws->x->upstream.out);
+    http_pieces_cut(&ws->x->unsent, 0);
+    sock_end_output(ws->x->upstream.fd);
+}
+
 static void hold_memory(struct websocket *ws, size_t more)
 {
-    if (!http__hold_input(ws->x, ws->message.cap + ws->x->stream->in.cap, more))
-        close_with(ws, TOO_BIG, "The node has no working memory left for this message.");
+    if (http__hold_input(ws->x, ws->message.cap + ws->x->stream->in.cap, more)) return;
+    if (awaits_write(ws))
+        end_input(ws);
+    else
+        close_with(ws, TOO_BIG, NO_MEMORY_FOR_INPUT);
 }
 
 static void pass_on_message(struct websocket *ws)
@@ -189,7 +223,7 @@ static void pass_on_message(struct websocket *ws)
     if (!utf8_is_valid(buf_bytes(&ws->message)))
         close_with(ws, NOT_UTF8, "The message is not UTF-8.");
     hold_memory(ws, http_json_bytes(buf_bytes(&ws->message)));
-    if (ws->closed) return;
+    if (ws->closed || ws->is_full) return;
     arena_init(&arena);
     json_ref message = http_json_parse(buf_bytes(&ws->message), &arena, NULL);
     struct awaited *a = &ws->queue[(ws->head + ws->count++) % QUEUE_MAX];
@@ -236,20 +270,17 @@ static void take_frame(struct websocket *ws, const struct ws_frame *frame)
     }
 }
 
-/* Commands that the node does not read yet wait in the client's socket. Near the limit, so do those behind a
- * workspace's write: another node would run pops faster than their replies can be passed on. */
+/* Commands that the node does not read yet wait in the client's socket. A full WebSocket discards them, because
+ * its client may read only after it has sent all. */
 static bool has_room(const struct websocket *ws)
 {
-    if (ws->count > 1 && ws->x->is_charged && headroom_lately() < 2 * (int64_t)headroom_reserve() &&
-        awaits_write(ws))
-        return false;
-    return ws->count < QUEUE_MAX && ws->x->unsent.len < KEEP_BYTES;
+    return ws->is_full || (ws->count < QUEUE_MAX && ws->x->unsent.len < KEEP_BYTES);
 }
 
 static void take_frames(struct websocket *ws)
 {
     struct buf *in = &ws->x->stream->in;
-    while (!ws->closed && has_room(ws)) {
+    while (!ws->closed && !ws->is_full && has_room(ws)) {
         struct ws_frame frame;
         enum ws_parsed parsed =
             ws_frame_parse(in->data, in->len, HTTP_BODY_BYTES_MAX - ws->message.len, &frame);
@@ -260,6 +291,7 @@ static void take_frames(struct websocket *ws)
         buf_consume(in, frame.wire_bytes);
     }
     hold_memory(ws, 0);
+    if (ws->is_full) buf_free(in);
 }
 
 static void free_empty_buffers(struct websocket *ws)
@@ -279,6 +311,7 @@ static void relay(struct websocket *ws)
         take_frames(ws);
         if (!http__send(x->stream, buf_bytes(&ws->out)) || ws->closed) return;
         ws->out.len = 0;
+        x->has_writes = awaits_write(ws);
         free_empty_buffers(ws);
         http__report_memory(x->stream);
         if (http__now_ms() - pinged_ms > PING_MS) {

@@ -1,12 +1,14 @@
 """The admin port delivers what a command has popped, even if it cannot hold the reply."""
 import base64
+import json
 
 import pytest
+from websocket import ABNF
 
 from moonlib.admin import basic
 from moonlib.container import peak_bytes
 
-from ...operator.http.test_admin_port import open_socket, say
+from ...operator.http.test_admin_port import close_code, open_socket, say
 from .test_admin_port import LIMIT, start_small, tenant_with_user
 
 TEXT = "\1\1\1\1é€\""
@@ -42,3 +44,27 @@ def test_a_pop_is_delivered_by_a_nearly_full_node(way):
         assert decoded(*run(node, way, ("GETDEL", "k"))) == large
         assert run(node, way, ("EVAL", shapes, 0)) == expected
         assert peak_bytes(node) < LIMIT
+
+
+def send_at_once(ws, *commands):
+    ws.sock.sendall(b"".join(ABNF.create_frame(json.dumps({"command": words}), ABNF.OPCODE_TEXT).format() for words in commands))
+
+
+def test_a_websocket_under_monitor_gets_the_large_reply_of_a_script():
+    with start_small() as node, open_socket(node.admin) as ws:
+        node.client().pipeline([("SETBIT", i, 256_000, 1) for i in range(3100)])
+        send_at_once(ws, ["MONITOR"], ["SUBSCRIBE", "c"], ["EVAL", "return ('\\1'):rep(2e6)", 0])
+        messages = (json.loads(message) for message in ws)
+        replies = (message["reply"] for message in messages if "reply" in message)
+        assert next(replies) == next(replies) and decoded(next(replies)) == b"\1" * 2_000_000
+
+
+def test_a_websocket_gets_its_pop_before_it_is_closed_for_a_large_message():
+    with start_small() as node:
+        tenant = tenant_with_user(node, "BYTES", "8mb")
+        tenant.client().call("RPUSH", "jobs", "job")
+        tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(3100)])
+        slow_pop = "for i = 1, 5e7 do end return redis.call('LPOP', KEYS[1])"
+        with open_socket(node.admin, header=basic("u", "p")) as ws:
+            send_at_once(ws, ["EVAL", slow_pop, 1, "jobs"], ["SET", "k", "x" * 8_000_000])
+            assert ws.recv() == '{"reply":"job"}' and close_code(ws) == 1009
