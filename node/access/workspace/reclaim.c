@@ -62,16 +62,22 @@ static int64_t holding_of(const struct workspace_totals *t)
     return max_i64(account_holding(t->tenant) - excused, 0) + account_holes(t->tenant);
 }
 
+/* A growing workspace is refused once the process is short of memory, so its writes must begin to wait before that. */
+static bool is_nearly_short(void)
+{
+    return headroom_is_short(headroom_lately() - (int64_t)headroom_reserve() / 4);
+}
+
 /* Returns the part of `bytes` that may be taken back: only the names, if a request would be granted as much
- * now. The work budget shrinks as data arrive, and grants nothing in a process that is short of memory. */
+ * now. The work budget shrinks as data arrive, and grants nothing in a process that is nearly short of memory. */
 static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
 {
     if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
     if (account_is_in_crowd(t->tenant)) return bytes;
     int64_t grant = (int64_t)account_grant(t->tenant);
     bool is_granted =
-        bytes <= grant || (!headroom_is_short(headroom_lately()) &&
-                           bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
+        bytes <= grant ||
+        (!is_nearly_short() && bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
     return is_granted ? min_i64(bytes, account_names_bytes(t->tenant) + account_holes(t->tenant))
                       : bytes;
 }
