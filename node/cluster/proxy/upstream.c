@@ -569,11 +569,12 @@ void upstreams__poll(struct proxy_client *p)
 
 /* ---- Timeouts, checked once a second. */
 
-/* Credit cannot be taken back, but a new channel starts with less. */
+/* Credit cannot be taken back, but a new channel starts with less. A request across nodes keeps its channels between its jobs. */
 static bool is_outdated(const struct upstream *u)
 {
-    return mux_is_outdated(&u->channel) ||
-           (has_stale_window(u) && proxy__is_frugal(u->client->conn));
+    const struct conn *c = u->client->conn;
+    return mux_is_outdated(&u->channel) || (has_stale_window(u) && c->pends_count == 0 &&
+                                            u->client->batch.claim == NULL && proxy__is_frugal(c));
 }
 
 /* Returns true if a new channel would be better, and nothing is lost with this one. */
