@@ -35,6 +35,7 @@ struct reclaim { /* Per-worker state. */
 
 static _Atomic uint64_t surveyed_ms, surveys; /* The latter counts those that found a debt. */
 static _Atomic int64_t seats_max = INT64_MAX;
+_Atomic uint64_t workspace__awaited_ms;
 
 /* ---- The survey */
 
@@ -61,16 +62,22 @@ static int64_t holding_of(const struct workspace_totals *t)
     return max_i64(account_holding(t->tenant) - excused, 0) + account_holes(t->tenant);
 }
 
+/* A growing workspace is refused once the process is short of memory, so its writes must begin to wait before that. */
+static bool is_nearly_short(void)
+{
+    return headroom_is_short(headroom_lately() - (int64_t)headroom_reserve() / 4);
+}
+
 /* Returns the part of `bytes` that may be taken back: only the names, if a request would be granted as much
- * now. The work budget shrinks as data arrive, and grants nothing in a process that is short of memory. */
+ * now. The work budget shrinks as data arrive, and grants nothing in a process that is nearly short of memory. */
 static int64_t beyond_grant(const struct workspace_totals *t, int64_t bytes)
 {
     if (likely(bytes <= KEPT_BYTES_MIN)) return 0;
     if (account_is_in_crowd(t->tenant)) return bytes;
     int64_t grant = (int64_t)account_grant(t->tenant);
     bool is_granted =
-        bytes <= grant || (!headroom_is_short(headroom_lately()) &&
-                           bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
+        bytes <= grant ||
+        (!is_nearly_short() && bytes - grant <= (int64_t)(budget_limit(budget_use()) / 2));
     return is_granted ? min_i64(bytes, account_names_bytes(t->tenant) + account_holes(t->tenant))
                       : bytes;
 }
@@ -194,6 +201,13 @@ static int64_t all_holdings(void)
     return (int64_t)budget_use().work + workspace__all_seats_bytes + account_all_holes();
 }
 
+/* A replica's writes wait as soon as it is short of memory, and those below a ceiling would be refused. */
+static bool is_awaited(int64_t now_ms)
+{
+    return now_ms < (int64_t)workspace__awaited_ms + PATIENCE_MS || headroom_for_workspaces() < 0 ||
+           (role_is_replica() && headroom_is_short(headroom_lately()));
+}
+
 /* Seats are refused a little earlier than they are taken back, so that a pool does not reconnect without end. */
 static void survey(struct worker *w, int64_t now_ms)
 {
@@ -209,6 +223,7 @@ static void survey(struct worker *w, int64_t now_ms)
     }
     seats_max = is_crowded ? level_of(&list, room / 8 * 7) : INT64_MAX;
     buf_free(&list);
+    conn_memory_is_awaited = is_awaited(now_ms);
     if (!is_crowded && !memory_budget.is_overdue) return;
     const struct workspace *ws;
     for (uint32_t i = 0; (ws = workspace_holder_at(&w->shard, i)) != NULL; i++)
