@@ -7,15 +7,35 @@
 #include "shard/base/budget.h"
 #include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
+#include "shard/exec/shard.h"
 
-/* The table never grows, so no write has to rehash it. Its pages are touched only when they are used. */
-#define LISTS 32768u
+/* The table never grows, so no write has to rehash it. No quota pays for it, so it is smaller in a small process. */
+#define LISTS_MIN 256u
+#define LISTS_MAX 32768u
+#define MEMORY_PER_LIST (16u << 10)
 
 struct label_index {
+    uint32_t lists_count;
     struct posting all;
     /* In each list's head, `hash` holds the number of postings instead. */
-    struct posting lists[LISTS];
+    struct posting lists[];
 };
+
+static size_t index_bytes(uint32_t lists)
+{
+    return sizeof(struct label_index) + lists * sizeof(struct posting);
+}
+
+static struct label_index *index_new(uint32_t shards)
+{
+    uint64_t memory = memory_budget.process_bytes / shards;
+    uint32_t lists = LISTS_MAX;
+    while (memory != 0 && lists > LISTS_MIN && lists > memory / MEMORY_PER_LIST)
+        lists /= 2;
+    struct label_index *index = mem_zalloc(MEM_ENGINE, index_bytes(lists));
+    index->lists_count = lists;
+    return index;
+}
 
 static uint64_t hash_label(struct bytes name, struct bytes value)
 {
@@ -39,7 +59,7 @@ static void unlink_posting(struct posting *p)
 
 static struct posting *head_of(struct label_index *index, uint64_t hash)
 {
-    return &index->lists[hash % LISTS];
+    return &index->lists[hash & (index->lists_count - 1)];
 }
 
 static void set_key(struct series *s, struct bytes key)
@@ -56,7 +76,7 @@ void labels_publish(struct series *s, const struct exec *x, struct bytes key)
     struct bytes labels = s->labels, name, value;
     set_key(s, key);
     if (s->index != NULL) return;
-    if (e->index == NULL) e->index = mem_zalloc(MEM_ENGINE, sizeof *e->index);
+    if (e->index == NULL) e->index = index_new(x->shard->count);
     s->index = e->index;
     struct posting *p = s->postings;
     *p = (struct posting){.series = s};
@@ -127,7 +147,7 @@ void labels_close(struct engine_state *e)
         next = p->next;
         if (p->series != NULL) labels_withdraw(p->series);
     }
-    mem_free(MEM_ENGINE, e->index, sizeof *e->index);
+    mem_free(MEM_ENGINE, e->index, index_bytes(e->index->lists_count));
 }
 
 bool labels_find(struct bytes labels, struct bytes name, struct bytes *value_out)
