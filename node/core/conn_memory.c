@@ -53,7 +53,7 @@ static uint64_t read_memory_bytes(void)
 /* ---- The number of shards that a limit on memory allows */
 
 #define MIB (UINT64_C(1) << 20)
-#define SHARD_BYTES (8 * MIB) /* Its buffers for input and for the WAL, once they are in use. */
+#define SHARD_BYTES (8 * MIB)         /* Its buffers, Lua state and partly used pages. */
 #define SHARD_MAPPED_BYTES (14 * MIB) /* The same with its stack. */
 #define BASE_MAPPED_BYTES (128 * MIB) /* The program, other threads, and the least room for work. */
 
@@ -75,7 +75,7 @@ uint32_t shards_for_memory(uint32_t cpus)
 {
     uint64_t memory = read_memory_bytes(), space = address_space_bytes();
     uint32_t shards = cpus;
-    while (shards > 1 && (shards * SHARD_BYTES > memory / 4 || mapped_by(shards) > space / 4))
+    while (shards > 1 && (shards * SHARD_BYTES > memory / 10 || mapped_by(shards) > space / 4))
         shards--;
     return shards;
 }

@@ -11,7 +11,8 @@ uint64_t machine_memory_bytes(void);
 /* Returns the smallest of physical memory, the cgroup limit and the rlimits. The value is cached
  * for a second; now_ms is the wall clock. */
 uint64_t process_memory_bytes(int64_t now_ms);
-/* Returns how many of `cpus` shards take at most a quarter of the process's memory, or 1. */
+/* Returns how many of `cpus` shards take at most a tenth of the process's memory, or 1. That is half of
+ * the usual margin above maxmemory. */
 uint32_t shards_for_memory(uint32_t cpus);
 /* Returns false, and logs why, if so many shards would leave the process too little to work with. */
 bool shards_fit_memory(uint32_t shards);

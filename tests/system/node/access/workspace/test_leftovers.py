@@ -34,3 +34,17 @@ def test_the_wals_of_a_small_process_keep_little(tmp_path):
         digest = admin.call("DEBUG", "DIGEST")
     with start_process(**options) as node:
         assert node.client().call("DEBUG", "DIGEST") == digest
+
+
+def test_the_tables_of_labels_fit_a_small_process():
+    with start_process(shards=8, prefix=in_container(160 << 20)) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "8mb").client()
+        c.pipeline([("TS.CREATE", key, "LABELS", "n", key) for key in range(2000)])
+        assert c.pipeline([("TS.QUERYINDEX", f"n={key}") for key in range(200)]) == [[b"%d" % key] for key in range(200)]
+        c.call("FLUSHALL")
+        until(lambda: int(info(node.client(), "everything")["resident_engines"]) < 1 << 20, seconds=5)
+
+
+def test_the_default_shards_fit_the_margin_above_maxmemory():
+    with start_process(shards=0, prefix=in_container(150 << 20)) as node:
+        assert info(node.client(), "server")["shards"] == "1"
