@@ -7,6 +7,7 @@ from websocket import ABNF
 
 from moonlib.admin import basic
 from moonlib.container import peak_bytes
+from moonlib.together import until
 
 from ...operator.http.test_admin_port import close_code, open_socket, say
 from .test_admin_port import LIMIT, start_small, tenant_with_user
@@ -39,6 +40,8 @@ def test_a_pop_is_delivered_by_a_nearly_full_node(way):
         expected = run(node, way, ("EVAL", shapes, 0))
         tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(3100)])
         assert node.admin.ask("/api/v1/command", {"command": ["LRANGE", "jobs", 0, -1]}, basic("u", "p")).status == 503
+        # The node frees the refused reply after that response, and the workspace gets 503 until then.
+        until(lambda: node.admin.ask("/api/v1/command", {"command": ["PING"]}, basic("u", "p")).status == 200)
         before, popped, after = run(node, way, ("LLEN", "jobs"), ("LPOP", "jobs", 999), ("LLEN", "jobs"))
         assert (before, after) == (601, 0) and list(map(decoded, popped)) == elements
         assert decoded(*run(node, way, ("GETDEL", "k"))) == large
