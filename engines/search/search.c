@@ -242,7 +242,7 @@ static void settle_removal(struct engine_state *e, struct index *ix)
 {
     if (ix->def->scope.len == 0 && engine_shard(e->host)->pressure != PRESSURE_EVICTS) return;
     veto_begin_exemption();
-    if (ix->text != NULL && ix->restore == NULL && !e->loads) text_clean_removed(ix->text);
+    if (ix->text != NULL && ix->restore == NULL) text_clean_removed(ix->text);
     veto_end_exemption();
     search_count_bytes(e, ix);
 }

@@ -42,10 +42,20 @@ static bool fits_workspace(const struct index *ix, int64_t more)
            workspace_may_exceed(s, scope, more - workspace_leaving_bytes(s, scope));
 }
 
+/* A node that evicts is often a little above maxmemory. */
+static bool is_within_maxmemory(void)
+{
+    int64_t max = (int64_t)memory_budget.maxmemory,
+            excess = memory_budget.excess + memory_budget.keys_excess;
+    return max != 0 && !headroom_has_ceiling &&
+           (int64_t)budget_use().lasting + excess <= max + max / 32;
+}
+
 /* Indexes also leave room for what each shard's WAL and checkpoint may have to write, up to an eighth of
- * the process's memory. */
+ * the process's memory, unless maxmemory does that already. */
 static size_t reserve_bytes(const struct engine_state *e)
 {
+    if (is_within_maxmemory()) return RESERVE_BYTES;
     const struct shard *s = engine_shard(e->host);
     size_t logs = s->journal != NULL ? (size_t)2 * JOURNAL_BEHIND_BYTES * s->count : 0,
            most = memory_budget.process_bytes / 8;

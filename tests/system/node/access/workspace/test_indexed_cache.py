@@ -4,8 +4,9 @@ import random
 
 import pytest
 
+from moonlib.container import in_container, peak_bytes
 from moonlib.resp import ReplyError
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.workspaces import MODES, Workspace, refusal
 
 CACHE = ["--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru", "--enable-debug-command", "yes"]
@@ -113,3 +114,28 @@ def test_a_full_node_evicts_only_what_a_text_index_needs(shards):
         c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
         sizes = fill(c, 60)
         assert max(sizes) < 1000 and min(sizes[20:]) > max(sizes) * 0.7
+
+
+def test_a_start_frees_the_words_of_evicted_documents(tmp_path):
+    options = {"shards": 1, "appendonly": "yes", "folder": tmp_path, "args": [*CACHE, "--save", ""]}
+    with start_process(**options) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        tenant.client().call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        fill(tenant.client(), 40)
+        found = tenant.client().call("FT.SEARCH", "i", "*", "LIMIT", 0, 0)
+    with start_process(**options) as node:
+        assert tenant.client(node).call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == found
+        assert "suspended" not in node.log_tail()
+
+
+def test_an_index_within_its_quota_may_fill_maxmemory(tmp_path):
+    options = {"shards": 2, "appendonly": "yes", "folder": tmp_path, "args": CACHE, "prefix": in_container(160 << 20)}
+    with start_process(**options) as node:
+        tenant = Workspace(node, "SPREAD", "BYTES", "24mb")
+        tenant.admin.pipeline([("SETRANGE", key, 258_000, "x") for key in range(400)])
+        tenant.client().call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        fill(tenant.client(), 50)
+        found = tenant.client().call("FT.SEARCH", "i", "*", "LIMIT", 0, 0)
+        assert found < [2500] and peak_bytes(node) < 160 << 20
+    with start_process(**options) as node:
+        assert tenant.client(node).call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == found
