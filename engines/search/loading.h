@@ -37,7 +37,5 @@ void search_offer_words(struct segment **list, const struct shard *s);
 void search_discard_words(struct segment **list);
 /* Returns true while a shard has yet to free indexes for the keys of another. */
 bool search_owes_memory(void);
-/* Returns true if the calling thread has the run token of that shard. The node sets it. */
-extern bool (*search_holds_shard)(uint32_t index);
 
 #endif

@@ -54,6 +54,7 @@ struct shard_shared {
     atomic_bool paused;
     /* Counts other reasons not to expire or evict keys, such as being a replica. Most count 1. */
     _Atomic uint32_t key_holds;
+    bool (*is_held_here)(uint32_t index); /* See shard_is_held_here(). */
     /* A command that reaches one of these thresholds is reported to on_notable(). UINT64_MAX
      * disables a threshold. */
     struct shard_notable {
@@ -85,6 +86,12 @@ static inline bool shard_keeps_keys(const struct shard_shared *s)
 {
     return atomic_load_explicit(&s->paused, memory_order_relaxed) ||
            atomic_load_explicit(&s->key_holds, memory_order_relaxed) != 0;
+}
+
+/* True if the calling thread has that shard's run token. */
+static inline bool shard_is_held_here(const struct shard_shared *s, uint32_t index)
+{
+    return s->is_held_here != NULL && s->is_held_here(index);
 }
 
 #define KEY_HOLD_IMPORT (1u << 30)

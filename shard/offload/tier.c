@@ -16,7 +16,6 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
-#include "shard/exec/cross.h"
 #include "shard/exec/evict.h"
 #include "shard/offload/tier_priv.h"
 
@@ -355,13 +354,15 @@ static bool spill_for_room(struct tier *t)
 static void make_room(struct db_tier *plug, size_t bytes)
 {
     struct tier *t = tier__of(plug);
-    const struct cross *held = t->shard->run.cross;
+    const struct shard_shared *shared = t->shard->shared;
     for (struct room_wait w = {0}; tier__awaits_room(t, &w, bytes);) {
         wake_others(t);
         bool has_gained = spill_for_room(t);
-        for (uint32_t i = 0; held != NULL && i < held->count; i++)
-            if (held->mask >> i & 1 && db_tier(held->shard[i]->ks) != NULL)
-                has_gained |= spill_for_room(tier__of(db_tier(held->shard[i]->ks)));
+        for (uint32_t i = 0; i < t->shard->count; i++) {
+            const struct shard *s = shard_is_held_here(shared, i) ? shared->shards[i] : NULL;
+            if (s != NULL && db_tier(s->ks) != NULL)
+                has_gained |= spill_for_room(tier__of(db_tier(s->ks)));
+        }
         if (!has_gained) (void)usleep(1000);
     }
 }

@@ -386,8 +386,6 @@ void room_yield_if_asked(struct engine_state *e)
     asked_shards--;
 }
 
-bool (*search_holds_shard)(uint32_t index);
-
 static void yield_held(struct engine_state *other, size_t bytes)
 {
     struct slab *own = slab_use(engine_shard(other->host)->slab);
@@ -422,7 +420,7 @@ void room_for_keys(struct engine_state *e, size_t bytes)
         const struct shard *at = s->shared->shards[i];
         struct engine_state *other = at != NULL ? engine_state_on(at, &search_engine) : NULL;
         if (other == NULL || other == e) continue;
-        if (search_holds_shard != NULL && search_holds_shard(i))
+        if (shard_is_held_here(s->shared, i))
             yield_held(other, room);
         else
             ask_to_yield(e, other, room);

@@ -530,7 +530,7 @@ static int run_tool(struct io *io)
 
 static bool init(void)
 {
-    search_holds_shard = holds_shard;
+    node.shared.is_held_here = holds_shard;
     links_need_one_slot = &config.cluster_enabled;
     rename_host = (struct rename_host){.may_log_names = renames_may_log_names,
                                        .wait = wait_for_renamed_value};
