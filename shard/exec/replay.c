@@ -315,11 +315,13 @@ static uint64_t longest_wait_ms(const struct shard *s)
 
 #define COMPLAINT_MS 10000u
 
-/* The kernel would end the process, and with it a copy that is only behind. */
+/* The kernel would end the process, and with it a copy that is only behind. While workspaces still owe
+ * memory, as slow readers can for long, the replica stops early enough for the writes that are under way. */
 static bool has_no_memory_left(const struct shard *s)
 {
     static _Atomic uint64_t complained_ms;
-    if (likely(!headroom_is_gone())) return false;
+    bool is_owed = unlikely(memory_budget.is_overdue) && !headroom_has(headroom_reserve() / 4);
+    if (likely(!is_owed && !headroom_is_gone())) return false;
     uint64_t now_ms = clock_mono_ns(s->reactor.clock) / 1000000, then_ms = complained_ms;
     if ((then_ms == 0 || now_ms >= then_ms + COMPLAINT_MS) &&
         atomic_compare_exchange_strong(&complained_ms, &then_ms, now_ms))

@@ -320,6 +320,14 @@ static void close_hoarder(struct reclaim *r, struct conn *c)
     conn_dismiss(c);
 }
 
+/* A slow reader could keep its reply for longer than the writes of others wait. A read can be sent again. */
+static bool reads_too_slowly(const struct conn *c, int64_t owed_ms)
+{
+    return conn_memory_is_awaited && owed_ms >= 2 * PATIENCE_MS &&
+           !(c->flags & (CONN_OWES_WRITE | CONN_CLOSING)) &&
+           c->out.cap + c->sending.cap > WRITER_BYTES && conn_output_bytes(c) > 0;
+}
+
 static void close_if_owing(struct conn *c, void *reclaim)
 {
     struct reclaim *r = reclaim;
@@ -335,6 +343,7 @@ static void close_if_owing(struct conn *c, void *reclaim)
     h->work -= work;
     h->seats -= workspace__seat_bytes(c);
     close_hoarder(r, c);
+    if (reads_too_slowly(c, owed_ms)) conn_close_now(c);
 }
 
 static void collect(struct worker *w, struct reclaim *r)

@@ -1,13 +1,19 @@
 """A node that is short of memory still delivers the reply of a write that has run, unless its client has stopped reading."""
 import contextlib
 import functools
+import select
+import socket
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 from moonlib.across import keys_on
 from moonlib.container import peak_bytes
+from moonlib.psync import follow
 from moonlib.resp import Disconnected, encode
-from moonlib.together import let_pass, together
+from moonlib.server import start_process
+from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
 
 from .test_reclaim import LIMIT, start, store
@@ -41,7 +47,10 @@ def check_pops(form, lists_each, size, pause):
                     received.append(c.read_raw().count(element))
 
         together(*(functools.partial(read, c, key) for c, _, key in lists))
-        assert sum(received) + sum(there.call("LLEN", key) for _, there, key in lists) == COUNT * len(lists)
+        # The owner may have closed idle connections of the workspaces too.
+        admin = owner.client()
+        left = [admin.call("LLEN", key) for key in admin.call("KEYS", "*") if key.startswith(tuple(tenant.prefix for tenant in tenants))]
+        assert sum(received) + sum(left) == COUNT * len(lists)
 
 
 @pytest.mark.parametrize("form", FORMS)
@@ -79,3 +88,45 @@ def test_unread_replies_of_writes_give_way_to_a_neighbours_data():
             c.send(encode(("GETEX", "k")))
         let_pass(2.1, "memory counts as lasting after two whole seconds")
         assert not store(neighbour.client(timeout=60), 114) and peak_bytes(node) < LIMIT
+
+
+@contextlib.contextmanager
+def slow_readers(node, *command):
+    """Up to sixteen clients of four workspaces each get a list of 3 MB, and read 160 KB of it each second."""
+    tenants, ends = [Workspace(node, "BYTES", "4mb") for _ in range(4)], threading.Event()
+
+    def read(c):
+        with c, contextlib.suppress(ConnectionError):
+            while not ends.wait(0.1) and c.socket.recv(16384)[:1] not in b"-":
+                continue
+
+    with ThreadPoolExecutor(16) as pool, contextlib.ExitStack() as ending:
+        ending.callback(ends.set)
+        for tenant in tenants * 4:
+            tenant.admin.pipeline([("DEL", tenant.prefix + b"l"), *[("RPUSH", tenant.prefix + b"l", bytes(100_000))] * 30])
+            c = tenant.client()
+            c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
+            c.send(encode(command))
+            assert select.select([c.socket], [], [], 30)[0]
+            pool.submit(read, c)
+        yield
+
+
+def test_slowly_read_replies_give_way_to_a_neighbours_data():
+    with start() as node:
+        neighbour = Workspace(node, "BYTES", "108mb")
+        with slow_readers(node, "LRANGE", "l", 0, -1):
+            assert not store(neighbour.client(timeout=60), 100)
+
+
+def test_a_replica_stops_in_time_for_slow_readers_of_pops():
+    with start() as old, start_process(shards=2) as new:
+        neighbour, admin = Workspace(old, "BYTES", "112mb"), new.client()
+        follow(admin, old.port)
+        with slow_readers(old, "LPOP", "l", 30):
+            neighbour.admin.call("FAILOVER")
+            until(lambda: admin.call("ROLE")[0] == b"master" and admin.call("WAIT", 1, 100) == 1)
+            admin.pipeline([("SET", neighbour.prefix + b"%d" % key, bytes(2_000_000)) for key in range(55)])
+            until(lambda: "no memory left" in old.log_tail())
+        until(lambda: admin.call("WAIT", 1, 1000) == 1)
+        assert peak_bytes(old) < LIMIT * 31 // 32
