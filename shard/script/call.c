@@ -354,6 +354,7 @@ static int call(lua_State *l, bool raise)
     struct script *s = script__of(l);
     const char *why = NULL;
     uint32_t argc = (uint32_t)lua_gettop(l);
+    if (unlikely(script__look_is_due(s))) script__look_at_clock(l);
     if (s->run == NULL) {
         why = "redis.call/pcall can only be called inside a script invocation";
         raise = true;

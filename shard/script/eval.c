@@ -11,8 +11,10 @@
 #include "shard/script/script_priv.h"
 
 #define NO_SUCH_SCRIPT "NOSCRIPT No matching script. Please use EVAL."
-#define HOOK_INSTRUCTIONS 100000
-/* The maximum call depth, as in Lua 5.1. It is checked every HOOK_INSTRUCTIONS instructions. */
+/* One instruction can take a millisecond, if it compares long strings or calls C. */
+#define HOOK_INSTRUCTIONS 500
+#define LOOK_NS 500000u /* The limits are checked about this often. */
+/* The maximum call depth, as in Lua 5.1. */
 #define CALLS_DEEP_MAX 20000
 #define SCRIPT_GARBAGE_BYTES (256u << 10)
 
@@ -23,11 +25,20 @@ static uint64_t now_ns(void)
 
 /* ---- Code that runs inside Lua calls */
 
+bool script__look_is_due(struct script *s)
+{
+    uint64_t at_ns = now_ns();
+    if (likely(at_ns - s->looked_ns < LOOK_NS)) return false;
+    s->looked_ns = at_ns;
+    return true;
+}
+
 /* The instruction-count hook, which checks the time limit and the call depth. Lua 5.4 would detect
  * runaway recursion only at a million stack values, after a third of a second. */
 static void on_count(lua_State *l, lua_Debug *unused)
 {
     (void)unused;
+    if (lua_gethookcount(l) > 1 && !script__look_is_due(script__of(l))) return;
     script__look_at_clock(l);
     lua_Debug deepest;
     if (likely(!lua_getstack(l, CALLS_DEEP_MAX, &deepest))) return;
@@ -73,8 +84,6 @@ bool script__tenant_is_overdue(struct script *s)
     return true;
 }
 
-/* Checks the time limit. It is called every HOOK_INSTRUCTIONS instructions, or after a similar
- * amount of work in C. */
 void script__look_at_clock(lua_State *l)
 {
     struct script *s = script__of(l);
@@ -103,7 +112,7 @@ int script__end_now(lua_State *l)
 
 void script__start_clock(struct script *s)
 {
-    s->run->start_ns = now_ns();
+    s->run->start_ns = s->looked_ns = now_ns();
     lua_sethook(s->lua, on_count, LUA_MASKCOUNT, HOOK_INSTRUCTIONS);
 }
 

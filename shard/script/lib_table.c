@@ -88,7 +88,7 @@ static void put(lua_State *l, lua_Integer i, lua_Integer j)
 
 static bool is_less(lua_State *l, int a, int b)
 {
-    script__work(l, 32);
+    script__work(l, 32 + (lua_type(l, a) == LUA_TSTRING ? lua_rawlen(l, a) / 16 : 0));
     if (lua_isnil(l, 2)) return lua_compare(l, a, b, LUA_OPLT);
     lua_pushvalue(l, 2);
     lua_pushvalue(l, a - 1);

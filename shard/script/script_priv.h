@@ -134,7 +134,8 @@ struct script {
     struct work_memory memory;
     void *spares[SPARE_SIZES]; /* Lists of small blocks that Lua has freed, by size (state.c). */
     size_t spare_bytes;
-    size_t work; /* Steps of work in C since the clock was last read; see script__work(). */
+    uint64_t looked_ns; /* See script__look_is_due(). */
+    size_t work;        /* Steps of work in C since the clock was last read; see script__work(). */
     uint64_t generation;
     uint32_t functions;
     size_t tenant_bytes; /* The sum over these functions. */
@@ -285,6 +286,8 @@ MUST_CHECK bool script__reply_running(struct reply *reply);
 #define SCRIPT_WORK_MAX (1u << 20)
 /* Starts enforcing the time limit, which s->run must have. */
 void script__start_clock(struct script *s);
+/* Returns true if script__look_at_clock() is due again. */
+bool script__look_is_due(struct script *s);
 /* Returns true if a workspace's script must end because its time is up. It raises no error. */
 bool script__tenant_is_overdue(struct script *s);
 /* Raises an error that ends the script even if the script catches it. */

@@ -125,6 +125,21 @@ def test_a_workspace_never_makes_the_node_busy():
         assert all("timed out" in str(r) for r in replies[::2]) and all("busy-reply" in str(r) for r in replies[1::2])
 
 
+SLOW_STEPS = {
+    "call": "while not redis.call('LPOS', KEYS[1], 'done') do end",
+    "hash": "local s = ('x'):rep(1e6) while true do redis.sha1hex(s) end",
+    "collection": "local t = {} for i = 1, 5e4 do t[i] = {} end while true do collectgarbage() end",
+}
+
+
+@pytest.mark.parametrize("step", SLOW_STEPS)
+def test_a_loop_of_slow_steps_ends_in_time(step):
+    with start_moon(args=["--busy-reply-threshold", 100]) as node:
+        c = Workspace(node).client(timeout=10)
+        c.call("RPUSH", "l", *range(300_000))
+        assert "busy-reply-threshold" in refusal(c, "EVAL", SLOW_STEPS[step], 1, "l")
+
+
 def test_slow_commands_get_their_share_only_beside_a_neighbour():
     slow = ("EVAL", "for i = 1, 2e6 do end", 0)
     with start_moon() as node:
