@@ -386,7 +386,17 @@ static bool has_room_for_reply(const struct conn *c, const struct entry *e, size
     return has_room;
 }
 
-static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct buf *out)
+/* Under a quota, an EXEC gets the time of a script. Its writes still run after that, so that it stays whole. */
+static bool is_late_read(const struct conn *c, const struct entry *e, uint64_t begun_ticks)
+{
+    if (likely(c->unread.tenant == 0) || (e->spec->flags & (MAY_WRITE | CMD_FAST))) return false;
+    uint64_t limit_ms = node.shared.script_ms_max;
+    return limit_ms != 0 && clock_ticks_to_ns(clock_ticks() - begun_ticks) / 1000000 >= limit_ms &&
+           account_quota(c->unread.tenant) != 0;
+}
+
+static void run_data(struct worker *w, struct conn *c, const struct entry *e, uint64_t begun_ticks,
+                     struct buf *out)
 {
     assert(e->is_data);
     struct arena_mark mark = arena_mark(&w->args);
@@ -400,6 +410,9 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     } else if (unlikely(c->unread.tenant != 0) && (e->spec->flags & MAY_WRITE) &&
                !allowance_takes_effects(c->unread.tenant)) {
         reply_error(&reply, ERR_EFFECTS);
+    } else if (is_late_read(c, e, begun_ticks)) {
+        reply_error(&reply, "ERR this MULTI has run for longer than busy-reply-threshold, so its "
+                            "remaining reads are skipped. Send fewer at once, or without MULTI");
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
         ask_run_held(c, &rq, &reply);
     } else {
@@ -434,11 +447,12 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
     } else if (admit_all(s, b, reply)) {
         reply_array(reply, b->data_count);
         bool is_tenant = c->unread.tenant != 0;
+        uint64_t begun_ticks = unlikely(is_tenant) ? clock_ticks() : 0;
         if (unlikely(is_tenant)) allowance_begin_effects();
         if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
             if (entry_at(&m->queue, at)->is_data)
-                run_data(w, c, entry_at(&m->queue, at), reply->out);
+                run_data(w, c, entry_at(&m->queue, at), begun_ticks, reply->out);
         if (unlikely(is_tenant)) allowance_end_effects();
         budget_earlier_replies = 0;
         s->home->runs_to_end = false;
