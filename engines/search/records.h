@@ -57,6 +57,8 @@ struct defined_bytes {
 };
 struct shard;
 struct defined_bytes search_defined_bytes(const struct shard *s, struct bytes scope);
+/* True if an index of that workspace has a VECTOR field. */
+bool search_has_vectors(const struct shard *s, struct bytes scope);
 
 /* FT._CREATEIFNX and the two drop commands, with the meaning that they have in a Redis server's AOF
  * or replication stream. */

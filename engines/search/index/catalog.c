@@ -254,6 +254,17 @@ static void add_defined(struct defined_bytes *sum, struct bytes scope, struct by
     if (scope_holds(scope, name)) sum->own += (int64_t)bytes;
 }
 
+bool search_has_vectors(const struct shard *s, struct bytes scope)
+{
+    const struct engine_state *e = engine_state_on(s, &search_engine);
+    for (const struct index *ix = e != NULL ? e->indexes : NULL; ix != NULL; ix = ix->next) {
+        if (!bytes_equal(ix->def->scope, scope)) continue;
+        for (uint32_t i = 0; i < ix->def->fields_count; i++)
+            if (ix->def->fields[i].kind == FIELD_VECTOR) return true;
+    }
+    return false;
+}
+
 struct defined_bytes search_defined_bytes(const struct shard *s, struct bytes scope)
 {
     const struct engine_state *e = engine_state_on(s, &search_engine);

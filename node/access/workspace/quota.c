@@ -239,9 +239,20 @@ static void end_squeeze(const struct workspace *ws)
         t->is_squeezed = false;
 }
 
+/* A vector index keeps the memory of evicted vectors, so all keys could go in vain. */
+static bool may_fit_after_evicting(const struct shard *s, const struct workspace *ws, int64_t bytes)
+{
+    const struct workspace_totals *t = ws->totals;
+    return t->quota == 0 || bytes + t->index_bytes + t->history_bytes <= t->quota ||
+           !search_has_vectors(s, scope_bytes(&ws->def.scope));
+}
+
 static void evict_before(const struct exec *x, const struct workspace *ws,
                          struct workspace_usage growth)
 {
+    if (workspace_exceeded(ws, growth) == QUOTAS || !may_evict(x, ws, growth) ||
+        !may_fit_after_evicting(x->shard, ws, growth.bytes))
+        return;
     int64_t goal = eviction_goal(ws);
     while (workspace_exceeded(ws, growth) != QUOTAS && is_over_goal(ws, goal, growth) &&
            may_evict(x, ws, growth) && evict_own_key(x, ws))

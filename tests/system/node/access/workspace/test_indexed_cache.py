@@ -139,3 +139,11 @@ def test_an_index_within_its_quota_may_fill_maxmemory(tmp_path):
         assert found < [2500] and peak_bytes(node) < 160 << 20
     with start_process(**options) as node:
         assert tenant.client(node).call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == found
+
+
+def test_a_write_that_does_not_fit_beside_a_vector_index_evicts_nothing():
+    with start_moon(args=CACHE) as node:
+        c, rng = Workspace(node, "BYTES", QUOTA).client(), random.Random(1)
+        c.call("FT.CREATE", "i", "SCHEMA", "t", *KINDS["hnsw"][0].split())
+        size = store(c, [write("HASH", key, vector(rng)) for key in range(4000)])
+        assert "quota" in refusal(c, "SET", "large", bytes(QUOTA * 7 // 8)) and c.call("DBSIZE") == size
