@@ -39,9 +39,15 @@ _Atomic uint64_t workspace__awaited_ms;
 
 /* ---- The survey */
 
+/* A second site is like a replica here: a refused write ends its import. */
+static bool follows_another(void)
+{
+    return role_is_replica() || (node.shared.key_holds & KEY_HOLD_STANDBY);
+}
+
 static bool is_needed_from(const struct workspace_totals *t)
 {
-    return role_is_replica() || headroom_has_ceiling || headroom_is_short(headroom_lately()) ||
+    return follows_another() || headroom_has_ceiling || headroom_is_short(headroom_lately()) ||
            workspace_endangers_others(t);
 }
 
@@ -190,7 +196,7 @@ static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *
 /* One short record can make a replica allocate a whole quota, so there what is promised counts as taken. */
 static int64_t room_left(void)
 {
-    int64_t promised = role_is_replica() ? workspace_promised_bytes(NULL) : 0;
+    int64_t promised = follows_another() ? workspace_promised_bytes(NULL) : 0;
     if (promised != account_promised_bytes) account_promised_bytes = promised;
     return headroom_for_workspaces() - promised;
 }
@@ -205,7 +211,7 @@ static int64_t all_holdings(void)
 static bool is_awaited(int64_t now_ms)
 {
     return now_ms < (int64_t)workspace__awaited_ms + PATIENCE_MS || headroom_for_workspaces() < 0 ||
-           (role_is_replica() && headroom_is_short(headroom_lately()));
+           (follows_another() && headroom_is_short(headroom_lately()));
 }
 
 /* Seats are refused a little earlier than they are taken back, so that a pool does not reconnect without end. */
