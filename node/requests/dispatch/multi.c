@@ -23,6 +23,7 @@
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/base/planted.h"
 #include "shard/resp/scan.h"
 #include "shard/script/script.h"
@@ -386,16 +387,25 @@ static bool has_room_for_reply(const struct conn *c, const struct entry *e, size
     return has_room;
 }
 
-/* Under a quota, an EXEC gets the time of a script. Its writes still run after that, so that it stays whole. */
-static bool is_late_read(const struct conn *c, const struct entry *e, uint64_t begun_ticks)
+#define UNTIMED_NS 1000000u /* Reading the thread's CPU time is too slow for a short EXEC. */
+
+struct exec_time {
+    uint64_t begun_ticks, begun_cpu_ns;
+};
+
+/* Under a quota, an EXEC ends as a script does, but a quarter later. It must have computed for
+ * a part of that time, so that a pause of the process cuts no transaction in two. */
+static bool is_out_of_time(const struct conn *c, struct exec_time *t)
 {
-    if (likely(c->unread.tenant == 0) || (e->spec->flags & (MAY_WRITE | CMD_FAST))) return false;
-    uint64_t limit_ms = node.shared.script_ms_max;
-    return limit_ms != 0 && clock_ticks_to_ns(clock_ticks() - begun_ticks) / 1000000 >= limit_ms &&
-           account_quota(c->unread.tenant) != 0;
+    uint64_t limit_ns = min_u64(node.shared.script_ms_max, UINT32_MAX) * 1250000;
+    uint64_t took_ns = clock_ticks_to_ns(clock_ticks() - t->begun_ticks);
+    if (likely(took_ns < UNTIMED_NS) || limit_ns == 0) return false;
+    if (t->begun_cpu_ns == 0) t->begun_cpu_ns = clock_thread_cpu_ns();
+    return took_ns >= limit_ns && account_quota(c->unread.tenant) != 0 &&
+           clock_thread_cpu_ns() - t->begun_cpu_ns >= limit_ns / 4;
 }
 
-static void run_data(struct worker *w, struct conn *c, const struct entry *e, uint64_t begun_ticks,
+static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct exec_time *t,
                      struct buf *out)
 {
     assert(e->is_data);
@@ -410,9 +420,10 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, ui
     } else if (unlikely(c->unread.tenant != 0) && (e->spec->flags & MAY_WRITE) &&
                !allowance_takes_effects(c->unread.tenant)) {
         reply_error(&reply, ERR_EFFECTS);
-    } else if (is_late_read(c, e, begun_ticks)) {
-        reply_error(&reply, "ERR this MULTI has run for longer than busy-reply-threshold, so its "
-                            "remaining reads are skipped. Send fewer at once, or without MULTI");
+    } else if (unlikely(c->unread.tenant != 0) && is_out_of_time(c, t)) {
+        reply_error(&reply,
+                    "ERR this MULTI has run for longer than busy-reply-threshold, so the rest is "
+                    "skipped. Its earlier writes stay. Send fewer commands at once");
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
         ask_run_held(c, &rq, &reply);
     } else {
@@ -447,12 +458,12 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
     } else if (admit_all(s, b, reply)) {
         reply_array(reply, b->data_count);
         bool is_tenant = c->unread.tenant != 0;
-        uint64_t begun_ticks = unlikely(is_tenant) ? clock_ticks() : 0;
+        struct exec_time time = {.begun_ticks = unlikely(is_tenant) ? clock_ticks() : 0};
         if (unlikely(is_tenant)) allowance_begin_effects();
         if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
         for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
             if (entry_at(&m->queue, at)->is_data)
-                run_data(w, c, entry_at(&m->queue, at), begun_ticks, reply->out);
+                run_data(w, c, entry_at(&m->queue, at), &time, reply->out);
         if (unlikely(is_tenant)) allowance_end_effects();
         budget_earlier_replies = 0;
         s->home->runs_to_end = false;

@@ -140,12 +140,13 @@ def test_a_loop_of_slow_steps_ends_in_time(step):
         assert "busy-reply-threshold" in refusal(c, "EVAL", SLOW_STEPS[step], 1, "l")
 
 
-def test_a_long_multi_skips_its_reads_and_keeps_its_writes():
+@pytest.mark.parametrize("slow", [("LPOS", "l", "x"), ("LREM", "l", 1, "x")])
+def test_a_long_multi_skips_its_rest(slow):
     with start_moon(args=["--busy-reply-threshold", 100]) as node:
         c = Workspace(node, "BYTES", "64mb").client()
         c.call("RPUSH", "l", *range(300_000))
-        first, *_, last, written = c.pipeline([("MULTI",), *[("LPOS", "l", 299_999)] * 3000, ("SET", "k", 1), ("EXEC",)])[-1]
-        assert (first, written) == (299_999, b"OK") and "busy-reply-threshold" in str(last)
+        first, *_, last = c.pipeline([("MULTI",), ("SET", "k", 1), *[slow] * 3000, ("DEL", "l"), ("EXEC",)])[-1]
+        assert first == b"OK" and "busy-reply-threshold" in str(last) and c.call("EXISTS", "k", "l") == 2
 
 
 def test_slow_commands_get_their_share_only_beside_a_neighbour():
