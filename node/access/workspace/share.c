@@ -36,6 +36,8 @@
 #define ITERATION_BYTES (8u << 10)
 
 #define LONG_NS (5 * MS_NS)
+#define STALL_NS (20 * MS_NS) /* So long a hold is charged for each shard that it holds. */
+#define LISTENING_PARTS 16u
 #define LONG_BYTES 1000000u
 #define TRIPS_PER_DELAY 200.0
 /* The longest pause that a workspace gets for each round trip of others that it has delayed. */
@@ -127,6 +129,7 @@ struct hold_time {
     /* The number of uninterrupted parts of the work. Each delays a waiting client at most once. */
     double parts;
     bool is_long;
+    uint32_t shards; /* How many shards it is charged for. */
 };
 
 /* Advances *until_ns by cost_ns, counting from begin_ns if that is later, and caps it at most_ns.
@@ -156,14 +159,28 @@ static uint64_t pause_after(struct workspace_totals *totals, struct hold_time h)
                       (each_ns < PAUSE_NS_MAX ? each_ns : PAUSE_NS_MAX));
 }
 
-static void charge_hold(const struct shard *s, const struct workspace *ws, struct hold_time h)
+static void charge_share(const struct shard *s, const struct workspace *ws, struct hold_time h)
 {
-    if (!has_neighbour(ws->totals, h.begin_ns)) return;
-    uint64_t share_ns = h.cpu_ns * 100 / workspace__time_share / (ws->def.spread ? s->count : 1);
+    uint64_t share_ns = h.cpu_ns * 100 / workspace__time_share;
+    if (ws->def.spread) share_ns = share_ns * h.shards / s->count;
     uint64_t pause_ns = pause_after(ws->totals, h);
     if (pause_ns > 0) pause_ns += h.end_ns - h.begin_ns;
     (void)add_debt(&ws->totals->paid_until_ns, h.begin_ns,
                    share_ns > pause_ns ? share_ns : pause_ns, h.end_ns + DEBT_NS_MAX);
+}
+
+/* Workers that wait for a shard read no sockets, so a waiting neighbour can seem idle. After a long hold they get the time to notice it. */
+static void listen_after(struct workspace_totals *totals, struct hold_time h)
+{
+    if (h.shards == 1 || !workspace__shares_time()) return;
+    (void)add_debt(&totals->paid_until_ns, h.end_ns, h.cpu_ns * (h.shards - 1) / LISTENING_PARTS,
+                   h.end_ns + DEBT_NS_MAX);
+}
+
+static void charge_hold(const struct shard *s, const struct workspace *ws, struct hold_time h)
+{
+    if (has_neighbour(ws->totals, h.begin_ns)) charge_share(s, ws, h);
+    listen_after(ws->totals, h);
 }
 
 /* Charges the workspace for the bytes that c has received and sent since its last request, if there
@@ -177,8 +194,8 @@ static void charge_transfer(struct conn *c, const struct workspace *ws, uint64_t
     if (unlikely(is_large))
         charge_hold(&c->worker->shard, ws,
                     (struct hold_time){now_ns, now_ns, bytes / TRANSFER_BYTES_PER_NS,
-                                       1 + (double)bytes / TRANSFER_PART_BYTES,
-                                       bytes >= LONG_BYTES});
+                                       1 + (double)bytes / TRANSFER_PART_BYTES, bytes >= LONG_BYTES,
+                                       1});
 }
 
 static struct bytes scope_of_request(struct shard *s, const struct request *rq)
@@ -207,16 +224,27 @@ static uint64_t cpu_within(uint64_t ns)
     return used_ns < ns ? used_ns : ns;
 }
 
+/* A script is one hold. If its calls were charged, it would count as many short ones. */
+static bool is_call_of_script(void)
+{
+    EACH_SHARD (i, worker_holds(worker_self()))
+        if (node.workers[i]->shard.run.in_script) return true;
+    return false;
+}
+
 void workspace_charge_time(struct shard *s, const struct request *rq, uint64_t ns)
 {
-    if (ns < SLOW_NS) return;
+    if (ns < SLOW_NS || is_call_of_script()) return;
     uint64_t cpu_ns = cpu_within(ns), now_ns = clock_mono_ns(s->reactor.clock);
     const struct workspace *ws =
         rq->access & ACCESS_SCOPED ? workspace_find(s, scope_of_request(s, rq)) : NULL;
     /* A search runs in slices and so never blocks the thread for long, unless a transaction holds
      * the shards for it. */
     bool is_long = cpu_ns >= LONG_NS && (!ask_is_query(rq->spec) || workers_are_paused());
-    if (ws != NULL) charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1, is_long});
+    uint32_t shards =
+        is_long && ns >= STALL_NS ? (uint32_t)__builtin_popcountll(worker_holds(worker_self())) : 1;
+    if (ws != NULL)
+        charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1, is_long, shards});
 }
 
 void workspace__begin_charging(void)

@@ -177,6 +177,21 @@ def test_the_runaway_scripts_of_a_pool_do_not_run_back_to_back(idle_s):
         assert int(hog.admin.call("GET", hog.prefix + b"runs")) < 15
 
 
+@pytest.mark.full
+def test_scripts_that_hold_all_shards_leave_time_to_a_neighbour():
+    with start_moon(shards=8, args=["--busy-reply-threshold", 150, "--shard-threads", "all"]) as node:
+        hog, quiet = Workspace(node, "SPREAD"), Workspace(node, "SPREAD").client()
+        pool = [hog.client() for _ in range(30)]
+        pool[0].call("SET", "runs", 0)
+        quiet.call("GET", "k")
+        for c in pool:
+            c.send(encode(["EVAL", "redis.call('INCR', 'runs') for i = 1, 1e9 do redis.call('GET', i) end", 0]) * 2)
+        for key in range(30):
+            let_pass(0.01, "the neighbour sends a request now and then")
+            quiet.call("GET", key)
+        assert int(hog.admin.call("GET", hog.prefix + b"runs")) < 30
+
+
 def until_counted(happens):
     return next(count for count in itertools.count() if happens())
 
