@@ -158,7 +158,8 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     if (a->is_exec && !command__finish(a)) return;
     uint64_t began = clock_ticks();
     a->script_since_ms = attempt__now_ms(a);
-    x.shard->ticks = (a->running != NULL ? a->running : a)->began_ticks;
+    const struct attempt *request = a->running != NULL ? a->running : a;
+    x.shard->ticks = request->began_ticks;
     x.scratch = &x.shard->scratch;
     a->item_flags = ITEM_IN_SCRIPT | (script_allows_oom(rq) ? ITEM_ALLOWS_OOM : 0) |
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
@@ -171,6 +172,7 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
         commands_by_id(rq->spec->id)->run(&x);
     } while (guess__end_run(a));
     a->item_flags = 0;
+    if (request->is_exec && reply_is(out, "-" ERR_BUDGET)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     if (a->failure == FAILED_NOT && a->members != NULL)
         scripts__note(rq->argv[1], a->members->next != NULL);
     count_errors(x.shard, &a->worker->shard);

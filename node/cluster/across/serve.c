@@ -190,6 +190,8 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;
     }
+    /* The next command might delete what this one could not read. A TXN's client decides for itself. */
+    if (reply.errored && m->txn == NULL && reply_is(wire, "-" ERR_BUDGET)) goes_on = false;
     if (!goes_on || (reply.errored && !is_result))
         refuse(m, buf_bytes(wire));
     else if (is_result)

@@ -22,6 +22,7 @@
 #include "node/requests/dispatch/multi_priv.h"
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
+#include "shard/base/hash.h"
 #include "shard/base/log.h"
 #include "shard/base/minmax.h"
 #include "shard/base/planted.h"
@@ -35,6 +36,12 @@
 #define QUERY_BEFORE_WRITE                                                                         \
     ABORTED ": in a cluster, %s runs after the writes of its transaction, and the later %s could " \
             "change its answer. Send it outside MULTI, or after the writes"
+#define ERR_LATE                                                                                   \
+    "ERR this MULTI has run for longer than busy-reply-threshold, so the rest is skipped. Its "    \
+    "earlier writes stay. Send fewer commands at once"
+#define ERR_UNREAD                                                                                 \
+    "OOM this MULTI would change a key that it had no working memory to read, so its remaining "   \
+    "writes are skipped. Its earlier writes stay. Ask for less at once"
 
 struct body {
     size_t log_bytes;
@@ -46,7 +53,7 @@ struct body {
 };
 struct entry {
     const struct cmd_spec *spec;
-    /* The error to reply if the user lost the right to run the command after it was queued. */
+    /* The error to reply if the command is skipped, or the user has lost the right to run it. */
     const char *denied;
     uint64_t hash;
     uint32_t argc, wire_bytes;
@@ -374,8 +381,7 @@ static struct request request_of(struct worker *w, const struct entry *e)
 }
 
 /* Returns false if the replies of the running EXEC have used up the work budget, so that `e` must
- * not run. A write always runs outside a workspace. Inside, it fails at twice that size, as it would
- * at a quota. */
+ * not run. A write fails only in a workspace, at twice that size, as it would at a quota. */
 static bool has_room_for_reply(const struct conn *c, const struct entry *e, size_t bytes,
                                size_t buffer_bytes)
 {
@@ -389,13 +395,15 @@ static bool has_room_for_reply(const struct conn *c, const struct entry *e, size
 
 #define UNTIMED_NS 1000000u /* Reading the thread's CPU time is too slow for a short EXEC. */
 
-struct exec_time {
+struct exec_run {
     uint64_t begun_ticks, begun_cpu_ns;
+    struct key_locks unread; /* The set of keys whose commands lacked working memory. */
+    const char *cut;         /* The error for all remaining writes, or NULL. */
 };
 
 /* Under a quota, an EXEC ends as a script does, but a quarter later. It must have computed for
  * a part of that time, so that a pause of the process cuts no transaction in two. */
-static bool is_out_of_time(const struct conn *c, struct exec_time *t)
+static bool is_out_of_time(const struct conn *c, struct exec_run *t)
 {
     uint64_t limit_ns = min_u64(node.shared.script_ms_max, UINT32_MAX) * 1250000;
     uint64_t took_ns = clock_ticks_to_ns(clock_ticks() - t->begun_ticks);
@@ -405,7 +413,42 @@ static bool is_out_of_time(const struct conn *c, struct exec_time *t)
            clock_thread_cpu_ns() - t->begun_cpu_ns >= limit_ns / 4;
 }
 
-static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct exec_time *t,
+static COLD void note_unread(struct worker *w, const struct request *rq, struct key_locks *unread)
+{
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    for (uint32_t i = spec_key_positions(rq->spec, rq->argv, rq->argc, at); i-- > 0;) {
+        uint64_t hash = hash_bytes(rq->argv[at[i]]);
+        if (!key_locks_has(unread, hash)) key_locks_add(unread, hash, LOCK_CLAIM);
+    }
+}
+
+/* A client that queues LRANGE and DEL relies on the read, which cannot fail for memory in Redis. */
+static COLD bool changes_unread(struct worker *w, const struct request *rq,
+                                const struct key_locks *unread)
+{
+    if (!(rq->spec->flags & MAY_WRITE)) return false;
+    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
+    uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
+    for (uint32_t i = 0; i < count; i++)
+        if (key_locks_has(unread, hash_bytes(rq->argv[at[i]]))) return true;
+    return count == 0;
+}
+
+/* Returns the error for a data command that must not run, or NULL. */
+static const char *refusal_of(const struct conn *c, const struct entry *e, const struct request *rq,
+                              struct exec_run *run, size_t buffer_bytes)
+{
+    if (unlikely(e->denied != NULL)) return e->denied;
+    if (unlikely(key_locks_any(&run->unread)) && changes_unread(c->worker, rq, &run->unread))
+        return run->cut = ERR_UNREAD;
+    if (!has_room_for_reply(c, e, budget_earlier_replies, buffer_bytes)) return ERR_BUDGET;
+    if (likely(c->unread.tenant == 0)) return NULL;
+    if ((e->spec->flags & MAY_WRITE) && !allowance_takes_effects(c->unread.tenant))
+        return ERR_EFFECTS;
+    return is_out_of_time(c, run) ? run->cut = ERR_LATE : NULL;
+}
+
+static void run_data(struct worker *w, struct conn *c, const struct entry *e, struct exec_run *run,
                      struct buf *out)
 {
     assert(e->is_data);
@@ -413,26 +456,33 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     struct request rq = request_of(w, e);
     size_t start = out->len;
     struct reply reply = {.out = out, .proto = e->proto};
-    if (unlikely(e->denied != NULL)) {
-        reply_error(&reply, e->denied);
-    } else if (!has_room_for_reply(c, e, budget_earlier_replies, out->cap)) {
-        reply_error(&reply, ERR_BUDGET);
-    } else if (unlikely(c->unread.tenant != 0) && (e->spec->flags & MAY_WRITE) &&
-               !allowance_takes_effects(c->unread.tenant)) {
-        reply_error(&reply, ERR_EFFECTS);
-    } else if (unlikely(c->unread.tenant != 0) && is_out_of_time(c, t)) {
-        reply_error(&reply,
-                    "ERR this MULTI has run for longer than busy-reply-threshold, so the rest is "
-                    "skipped. Its earlier writes stay. Send fewer commands at once");
+    const char *error = refusal_of(c, e, &rq, run, out->cap);
+    if (unlikely(error != NULL)) {
+        reply_error(&reply, error);
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
         ask_run_held(c, &rq, &reply);
     } else {
         (void)module_steps.admit_call[CALL_TRACKING](w, &rq, false);
         dispatch_run_held(&w->cross, &rq, &reply);
     }
-    if (unlikely(reply.errored)) shard_count_error(&w->shard, out->data + start, out->len - start);
+    if (unlikely(reply.errored)) {
+        struct bytes said = bytes_view(out->data + start, out->len - start);
+        shard_count_error(&w->shard, said.data, said.len);
+        if (bytes_begins(said, "-" ERR_BUDGET)) note_unread(w, &rq, &run->unread);
+    }
     budget_earlier_replies += out->len - start;
     arena_rewind(&w->args, mark);
+}
+
+static void run_all_data(struct conn *c, const struct buf *queue, struct buf *out)
+{
+    struct exec_run run = {.begun_ticks = unlikely(c->unread.tenant != 0) ? clock_ticks() : 0};
+    for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
+        struct entry *e = entry_at(queue, at);
+        if (unlikely(run.cut != NULL) && (e->spec->flags & MAY_WRITE)) e->denied = run.cut;
+        if (e->is_data) run_data(c->worker, c, e, &run, out);
+    }
+    if (unlikely(key_locks_any(&run.unread))) key_locks_free(&run.unread);
 }
 
 static bool watched_changed(struct cross *s, uint64_t watched, uint64_t watcher)
@@ -458,12 +508,9 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
     } else if (admit_all(s, b, reply)) {
         reply_array(reply, b->data_count);
         bool is_tenant = c->unread.tenant != 0;
-        struct exec_time time = {.begun_ticks = unlikely(is_tenant) ? clock_ticks() : 0};
         if (unlikely(is_tenant)) allowance_begin_effects();
         if (b->flags & MAY_WRITE) cross__tx_begin(w, b->scripts);
-        for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes)
-            if (entry_at(&m->queue, at)->is_data)
-                run_data(w, c, entry_at(&m->queue, at), &time, reply->out);
+        run_all_data(c, &m->queue, reply->out);
         if (unlikely(is_tenant)) allowance_end_effects();
         budget_earlier_replies = 0;
         s->home->runs_to_end = false;

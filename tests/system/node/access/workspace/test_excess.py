@@ -1,5 +1,6 @@
 """What a tenant causes is measured, and beyond a limit the work that caused it fails. No node ends, and no neighbour notices."""
 import contextlib
+import itertools
 import random
 import re
 import select
@@ -8,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from moonlib.across import keys_on
 from moonlib.admin import start_with_admin
 from moonlib.cluster import start_cluster
 from moonlib.released import PREVIOUS, released_binary
@@ -117,6 +119,29 @@ def test_outside_a_workspace_the_writes_of_such_a_multi_all_run():
         c.call("SET", "page", LONG)
         replies = c.pipeline([("MULTI",), *[("GET", "page"), ("INCR", "n")] * 100, ("EXEC",)])[-1]
         assert is_refused(replies[-2]) and replies[1::2] == list(range(1, 101))
+
+
+@pytest.mark.parametrize("is_bound", [True, False])
+def test_a_multi_changes_no_key_that_it_could_not_read(is_bound):
+    with start_moon(shards=2, args=CACHE) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "4mb").client() if is_bound else node.client()
+        c.call("MSET", "page", LONG, "job", LONG)
+        reads = [("GET", "job"), ("MGET", "other", "job"), ("EVAL", "return redis.call('MGET', unpack(KEYS))", 200, *["job"] * 200)]
+        writes = [("DEL", "other", "job"), ("SET", "job", ""), ("FLUSHDB",), ("EVAL", "return redis.call('DEL', KEYS[1])", 1, "job")]
+        for read, write in itertools.product(reads, writes):
+            replies = c.pipeline([("MULTI",), *[("GET", "page")] * 100, read, write, ("INCR", "done"), ("PUBLISH", "done", 1), ("EXEC",)])[-1]
+            assert all(map(is_refused, replies[-4:])) and c.call("MGET", "job", "done") == [LONG.encode(), None]
+
+
+def test_a_multi_across_nodes_changes_nothing_if_it_could_not_read():
+    with start_cluster(2, args=["--maxmemory", "32mb"]) as cluster:
+        tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "2mb")
+        c, (near,), (far,) = tenant.client(), keys_on(tenant, 0), keys_on(tenant, 1)
+        c.call("SET", far, LONG)
+        copies = "local all, one = {}, redis.call('GET', KEYS[1]) for i = 1, 200 do all[i] = one .. i end return all"
+        for read in [("MGET", *[far] * 200), ("EVAL", "return redis.call('MGET', unpack(KEYS))", 200, *[far] * 200), ("EVAL", copies, 1, far)]:
+            assert is_refused(c.pipeline([("MULTI",), ("INCR", near), read, ("DEL", far), ("EXEC",)])[-1])
+            assert c.call("MGET", near, far) == [None, LONG.encode()]
 
 
 # ---- What connections keep
