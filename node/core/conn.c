@@ -28,7 +28,6 @@
 #define TIGHT_KEEP_BYTES (32u << 10)
 /* A larger `held` buffer is compacted once most of it has been sent. */
 #define HELD_TIDY_BYTES (64u << 10)
-#define PIECE_BYTES_MIN (256u << 10)
 /* Output of this size is sent without waiting for further answers. */
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
@@ -235,18 +234,6 @@ static void free_text(char *text)
     if (text != NULL) mem_free(MEM_CONN, text, strlen(text) + 1);
 }
 
-/* Moves the oldest queued chunk of output into c->sending. */
-static void take_piece(struct conn *c)
-{
-    struct out_piece *p = c->pieces;
-    buf_free(&c->sending);
-    c->sending = p->bytes;
-    c->pieces_bytes -= p->bytes.len;
-    c->pieces = p->next;
-    if (c->pieces == NULL) c->pieces_tail = &c->pieces;
-    mem_free(MEM_CONN, p, sizeof *p);
-}
-
 static void on_gone(struct io_stream *s)
 {
     struct conn *c = container_of(s, struct conn, stream);
@@ -256,7 +243,7 @@ static void on_gone(struct io_stream *s)
     buf_free(&c->in);
     buf_free(&c->out);
     while (c->pieces != NULL)
-        take_piece(c);
+        conn__drop_piece(c);
     buf_free(&c->sending);
     buf_free(&c->held);
     buf_free(&c->preface);
@@ -1050,11 +1037,11 @@ static bool over_output_limit(struct conn *c)
            !conn_traits(c).replica;
 }
 
-static void send(struct conn *c)
+static void send(struct conn *c, size_t uncounted_bytes)
 {
     assert(!(c->flags & CONN_SENDING));
-    c->out_bytes += c->sending.len;
-    stat_bump(&c->worker->shard.stats.net_out_bytes, c->sending.len);
+    c->out_bytes += uncounted_bytes;
+    stat_bump(&c->worker->shard.stats.net_out_bytes, uncounted_bytes);
     c->flags |= CONN_SENDING;
     c->lingers_ns = 0;
     if (unlikely(c->deal != c->worker->deal)) balance_offer(c);
@@ -1077,27 +1064,18 @@ static void send_prefix(struct conn *c, size_t len)
         buf_consume(&c->out, len);
     }
     c->out_begin += len;
-    send(c);
+    send(c, len);
 }
 
-/* Moves a large `out` buffer to the queue of output chunks. Output that waits for the WAL stays in
- * `out`, because c->marks holds offsets into that buffer. */
-static void set_aside(struct conn *c)
+/* A large `out` buffer is split off here too, because a fast reader's sends finish within the loop iteration. */
+static void send_piece(struct conn *c)
 {
-    if (likely(c->out.len < PIECE_BYTES_MIN) || c->marks != NULL) return;
-    if ((c->flags & CONN_COMMITS) && c->may_send(c, c->out.len) < c->out.len) return;
-    struct out_piece *p = mem_alloc(MEM_CONN, sizeof *p);
-    size_t cap = mem_good_size(c->out.len);
-    *p = (struct out_piece){.bytes = c->out};
-    uint64_t before = account_work_for(c->unread.tenant);
-    p->bytes.data = mem_resize(MEM_CONN, c->out.data, c->out.cap, cap);
-    (void)account_work_for(before);
-    p->bytes.cap = cap;
-    *c->pieces_tail = p;
-    c->pieces_tail = &p->next;
-    c->pieces_bytes += c->out.len;
-    c->out_begin += c->out.len;
-    buf_init(&c->out, MEM_CONN);
+    bool is_counted = c->pieces->is_counted;
+    conn__set_aside(c);
+    if (conn__take_piece(c))
+        send(c, is_counted ? 0 : c->sending.len);
+    else
+        conn_close_now(c);
 }
 
 /* Compacts `held`, the buffer of replies that wait for an earlier one. Under a pipeline that always
@@ -1144,18 +1122,14 @@ void conn_flush(struct conn *c)
     }
     if (unlikely(c->held.len > HELD_TIDY_BYTES) && c->held.len > 2 * c->held_bytes) tidy_held(c);
     if (c->flags & CONN_SENDING) {
-        set_aside(c);
+        conn__set_aside(c);
         return;
     }
     if (is_answered_soon(c)) return;
     size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
     if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
     if (unlikely(c->pieces != NULL)) {
-        /* Split off a large `out` buffer here too. A fast reader's sends finish within the loop
-         * iteration, so it never reaches the CONN_SENDING case above. */
-        set_aside(c);
-        take_piece(c);
-        send(c);
+        send_piece(c);
     } else if (may > 0) {
         send_prefix(c, may);
     } else if ((c->flags & CONN_CLOSE_AFTER_REPLY) && c->out.len == 0 && c->pends_count == 0) {
@@ -1168,6 +1142,7 @@ static void on_sent(struct io_stream *s, int32_t err)
     struct conn *c = container_of(s, struct conn, stream);
     c->flags &= ~(uint32_t)CONN_SENDING;
     if (unlikely(c->flags & CONN_TLS) && err == 0 && secure_go_on(c)) return;
+    if (unlikely(s->send_left > 0) && err == 0) conn__take_back_unsent(c);
     c->sending.len = 0;
     if (err != 0 && !outlasts_socket(c)) return;
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);

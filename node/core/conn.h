@@ -19,6 +19,7 @@
 #include "shard/resp/parse.h"
 #include "shard/resp/reply.h"
 #include "shard/rt/io.h"
+#include "shard/snapshot/spill.h"
 
 struct worker;
 struct join;
@@ -49,6 +50,8 @@ struct pend {
 struct out_piece {
     struct out_piece *next;
     struct buf bytes;
+    struct spill_range on_disk, unread; /* They take the place of `bytes` after conn__spill(). */
+    bool is_counted; /* The statistics have it already, from a send that was cut short. */
 };
 
 /* The thread of the admin port that stands between a connection and its client. That thread writes these fields. */
@@ -100,7 +103,8 @@ enum conn_flag {
     CONN_DISMISSED = 1 << 26, /* See conn_dismiss(). */
     /* In a workspace: a write has begun, and its client may not have received the reply yet. */
     CONN_OWES_WRITE = 1 << 27,
-    CONN_SKIPS = 1 << 30, /* The rest of a refused request is being dropped (oversized.h). */
+    CONN_SPILLS = 1 << 28, /* See conn__spill(). */
+    CONN_SKIPS = 1 << 30,  /* The rest of a refused request is being dropped (oversized.h). */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -292,7 +296,7 @@ extern _Atomic bool conn_memory_is_awaited;
 bool conn_is_read(const struct conn *c);
 /* True if c sends writes, and nothing but the node makes them wait. Pausing its socket is enough to bound such input. */
 bool conn_streams_writes(const struct conn *c);
-/* Returns the bytes of output that the kernel has not yet taken, including held replies. */
+/* Returns the bytes of output in memory that the kernel has not yet taken, including held replies. */
 static inline size_t conn_output_bytes(const struct conn *c)
 {
     return c->out.len + c->sending.len + c->pieces_bytes + c->held_bytes;
@@ -388,6 +392,16 @@ void conn__try_again(struct conn *c);
 void conn__pay_for_socket(struct conn *c);
 /* True if c's workspace cannot pay for c's output with `more` bytes. */
 bool conn__is_unaffordable(const struct conn *c, size_t more);
+
+/* ---- Output that waits for a slow send (conn_pieces.c) */
+void conn__set_aside(struct conn *c); /* Queues `out` if it is large. */
+/* Moves the oldest queued output into c->sending. Returns false if it cannot be read. */
+MUST_CHECK bool conn__take_piece(struct conn *c);
+void conn__drop_piece(struct conn *c);
+/* Moves the large output of a dismissed connection to disk. Returns true if it is there, or will be after a later call. */
+bool conn__spill(struct conn *c);
+/* Queues the rest of a send that was cut short, and frees c->sending. */
+void conn__take_back_unsent(struct conn *c);
 
 /* ---- Shutdown of a connection (stop.c) */
 /* During shutdown, once the kernel has all of c's output: sends the FIN, provided that the WALs

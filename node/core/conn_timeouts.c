@@ -48,11 +48,12 @@ bool conn_is_read(const struct conn *c)
 
 static bool has_replies(const struct conn *c)
 {
-    return c->pends_count > 0 || conn_output_bytes(c) > 0;
+    return c->pends_count > 0 || conn_output_bytes(c) > 0 || c->pieces != NULL;
 }
 
-static bool awaits_replies(const struct conn *c)
+static bool awaits_replies(const struct conn *c, bool is_on_disk)
 {
+    if (is_on_disk) return unread_ms(c) < LAST_REPLY_MS;
     if (is_delivering(c))
         return unread_ms(c) < conn_patience_ms(c->unread.tenant, c->flags & CONN_OWES_WRITE);
     return has_replies(c) && idle_ms_of(c) < LAST_REPLY_MS;
@@ -79,7 +80,8 @@ void conn_dismiss(struct conn *c)
         conn_close_after_reply(c);
     }
     conn__recall(c);
-    if (awaits_replies(c)) return;
+    bool is_on_disk = (c->flags & CONN_OWES_WRITE) && conn__spill(c);
+    if (awaits_replies(c, is_on_disk)) return;
     /* The client's node may then send the rest again. */
     if (conn_is_peer(c) && !has_replies(c) && !(c->flags & (CONN_SENDING | CONN_CLOSING)) &&
         !(c->waits & WAIT_BLOCKED))

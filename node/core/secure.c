@@ -256,6 +256,13 @@ bool secure_go_on(struct conn *c)
     return false;
 }
 
+size_t secure_cut_send(struct conn *c)
+{
+    size_t left = c->sending.len - secure_of(c)->sealed;
+    secure_of(c)->sealed = 0;
+    return left;
+}
+
 bool secure_say_goodbye(struct conn *c)
 {
     struct secure *s = secure_of(c);

@@ -59,6 +59,8 @@ static void add_unsent(struct conn *c, void *ctx)
 {
     size_t *bytes = ctx;
     size_t unsent = conn_output_bytes(c) - sent_bytes(c);
+    for (const struct out_piece *p = c->pieces; p != NULL; p = p->next)
+        unsent += (size_t)(p->unread.end - p->unread.begin);
     if (unsent > 0 || (c->flags & CONN_FIN)) *bytes += unsent + sock_unreceived_bytes(c->stream.fd);
 }
 
@@ -97,7 +99,7 @@ static uint64_t unsent_replies(struct conn *c)
     uint64_t count = count_replies(c->sending.data, c->sending.len, sent_bytes(c)) +
                      count_replies(c->out.data, c->out.len, 0);
     for (const struct out_piece *p = c->pieces; p != NULL; p = p->next)
-        count += count_replies(p->bytes.data, p->bytes.len, 0);
+        count += p->bytes.len > 0 ? count_replies(p->bytes.data, p->bytes.len, 0) : 1;
     for (uint32_t i = 0; i < c->pends_count; i++) {
         const struct pend *p = conn_pend_at(c, c->pends_head + i);
         if (!p->is_ready)

@@ -31,7 +31,7 @@ struct io_stream_events {
     /* The peer closed the connection (0), or it failed (-errno). Called once, and no on_data
      * follows. The owner must still call io_stream_close(). */
     void (*on_close)(struct io_stream *s, int32_t err);
-    /* The send in flight has finished: 0 if all bytes were sent, or -errno. */
+    /* The send in flight has finished: 0 if all bytes were sent or it was cut (io_pace.h), or -errno. */
     void (*on_sent)(struct io_stream *s, int32_t err);
     /* io_stream_close() has completed. Nothing refers to the stream or its buffers any more, so the
      * owner may free it. */

@@ -1,4 +1,4 @@
-/* shard/rt/io_pace.h: makes up for what io_uring's multishot receive lacks. */
+/* shard/rt/io_pace.h: makes up for what io_uring's long operations lack. */
 #ifndef MOON_RT_IO_PACE_H
 #define MOON_RT_IO_PACE_H
 
@@ -12,5 +12,9 @@ void io_stream_pace(struct io *io, struct io_stream *s);
  * This replaces a receive that has delivered data, because a new one sees the reset. Call it when
  * the stream has fallen silent. */
 void io_stream_renew(struct io *io, struct io_stream *s);
+
+/* Returns true if the kernel does not refer to the send in flight. The caller may then take its last
+ * s->send_left bytes back, by setting that to 0. Otherwise on_sent comes soon, and may find such a rest. */
+bool io_stream_cut_send(struct io *io, struct io_stream *s);
 
 #endif

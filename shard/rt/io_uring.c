@@ -57,6 +57,7 @@ enum stream_state {
     PACED = 1 << 10,    /* Each receive takes one buffer. Otherwise it is multishot. */
     OUTDATED = 1 << 11, /* The receive in the kernel must be replaced by a new one. */
     RECEIVED = 1 << 12, /* The latest receive has delivered data. */
+    SEND_CUT = 1 << 13, /* See io_stream_cut_send(). */
 };
 
 struct uring {
@@ -199,7 +200,7 @@ static bool stream_start(struct uring *u, struct io_stream *s)
     if ((state & RECEIVING) && unwanted && !(state & RECV_CANCELLED)) {
         if (!start_cancel(u, s, TAG_RECV, RECV_CANCELLED)) return false;
     }
-    if ((state & SEND_FLYING) && (state & CLOSING) && !(state & SEND_CANCELLED)) {
+    if ((state & SEND_FLYING) && (state & (CLOSING | SEND_CUT)) && !(state & SEND_CANCELLED)) {
         if (!start_cancel(u, s, TAG_SEND, SEND_CANCELLED)) return false;
     }
     if (state & CLOSING) return true;
@@ -276,11 +277,14 @@ static void on_send(struct uring *u, struct io_stream *s, int32_t res)
         s->send_left -= (size_t)res;
     }
     bool again = res == -EAGAIN || res == -EINTR || (res > 0 && s->send_left > 0);
-    if (again) {
+    if (unlikely(s->state & SEND_CUT)) {
+        /* A cancelled send reports the bytes that it has sent, and fails only if there are none. */
+        if (again || res == -ECANCELED) res = 0;
+    } else if (again) {
         stream_queue(u, s);
         return;
     }
-    s->state &= ~(uint32_t)SENDING;
+    s->state &= ~(uint32_t)(SENDING | SEND_CUT);
     s->events->on_sent(s, res < 0 ? res : 0);
 }
 
@@ -327,6 +331,14 @@ void io_stream_renew(struct io *io, struct io_stream *s)
     if (io->ops->kind != IO_URING || (~s->state & (RECEIVING | RECEIVED))) return;
     s->state |= OUTDATED;
     stream_queue(uring_of(io), s);
+}
+
+bool io_stream_cut_send(struct io *io, struct io_stream *s)
+{
+    if (io->ops->kind != IO_URING) return true;
+    s->state |= SEND_CUT;
+    stream_queue(uring_of(io), s);
+    return false;
 }
 
 static void uring_stream_resume(struct io *io, struct io_stream *s)

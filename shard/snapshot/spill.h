@@ -1,5 +1,5 @@
 /* shard/snapshot/spill.h: a queue of records in a nameless file of the data directory. It holds
- * what a snapshot must take at once and has no memory for. The file is encrypted if the WAL is.
+ * what a snapshot must take at once and has no memory for, or unread replies. The file is encrypted if the WAL is.
  * It runs on the shard's thread, and its calls block until the page cache has answered. */
 #ifndef MOON_SNAPSHOT_SPILL_H
 #define MOON_SNAPSHOT_SPILL_H
@@ -33,6 +33,9 @@ struct spill_range {
 MUST_CHECK enum rc spill_write(struct spill *s, struct bytes block, struct spill_range *out);
 /* Reads the first block of `from` into an empty buffer, and removes it from that range. */
 MUST_CHECK enum rc spill_read(const struct spill *s, struct spill_range *from, struct buf *out);
+void spill_discard(const struct spill *s, struct spill_range range); /* Frees its space on disk. */
+/* Returns a quarter of the data directory's free space, or 0 if its files are in memory. */
+uint64_t spill_room_bytes(void);
 
 /* Bytes that are all written before any is read. Near the limit of the process, the later ones wait
  * in a file. Any one thread at a time may use it. */

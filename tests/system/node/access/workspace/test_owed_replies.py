@@ -1,22 +1,25 @@
 """A node that is short of memory still delivers the reply of a write that has run, unless its client has stopped reading."""
 import contextlib
 import functools
+import os
 import select
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
 from moonlib.across import keys_on
-from moonlib.container import peak_bytes
+from moonlib.certs import Certificates
+from moonlib.container import in_container, peak_bytes
 from moonlib.psync import follow
-from moonlib.resp import Disconnected, encode
-from moonlib.server import start_process
+from moonlib.resp import Client, Disconnected, encode
+from moonlib.server import free_port, start_process
 from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
 
-from .test_reclaim import LIMIT, start, store
+from .test_reclaim import LIMIT, SETTINGS, start, store
 from .test_uneven import uneven
 
 pytestmark = pytest.mark.full
@@ -91,42 +94,93 @@ def test_unread_replies_of_writes_give_way_to_a_neighbours_data():
 
 
 @contextlib.contextmanager
-def slow_readers(node, *command):
-    """Up to sixteen clients of four workspaces each get a list of 3 MB, and read 160 KB of it each second."""
-    tenants, ends = [Workspace(node, "BYTES", "4mb") for _ in range(4)], threading.Event()
+def slow_readers(node, *command, connect=Workspace.client, owner=None):
+    """Up to sixteen clients of four workspaces each get a list of 3 MB, and read 160 KB of it each second. After the
+    block they read the rest, and the list that it yields says which of them have got every byte."""
+    tenants, ends, are_whole = [Workspace(node, "SPREAD", "BYTES", "4mb") for _ in range(4)], threading.Event(), []
 
-    def read(c):
-        with c, contextlib.suppress(ConnectionError):
-            while not ends.wait(0.1) and c.socket.recv(16384)[:1] not in b"-":
-                continue
+    def read(c, expected):
+        received = bytearray()
+        with c, contextlib.suppress(OSError):
+            while len(received) < len(expected) and not received.startswith(b"-OOM") and (more := c.socket.recv(16384)):
+                received += more
+                ends.wait(len(more) / 160_000)
+        if not received.startswith(b"-OOM"):
+            are_whole.append(received == expected)
 
     with ThreadPoolExecutor(16) as pool, contextlib.ExitStack() as ending:
         ending.callback(ends.set)
-        for tenant in tenants * 4:
-            tenant.admin.pipeline([("DEL", tenant.prefix + b"l"), *[("RPUSH", tenant.prefix + b"l", bytes(100_000))] * 30])
-            c = tenant.client()
+        for tenant, c in [(tenant, connect(tenant)) for tenant in tenants * 4]:
+            key, elements = b"l" if owner is None else keys_on(tenant, owner)[0], [os.urandom(100_000) for _ in range(30)]
+            if c.pipeline([("DEL", key), *[("RPUSH", key, element) for element in elements]])[-1] != 30:
+                continue
             c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
-            c.send(encode(command))
+            c.send(encode((command[0], key, *command[1:])))
             assert select.select([c.socket], [], [], 30)[0]
-            pool.submit(read, c)
-        yield
+            pool.submit(read, c, encode(elements))
+        yield are_whole
+
+
+def spill_files(node):
+    return [link for link in Path(f"/proc/{node.pid}/fd").iterdir() if "/spill-" in os.path.realpath(link)]
 
 
 def test_slowly_read_replies_give_way_to_a_neighbours_data():
     with start() as node:
         neighbour = Workspace(node, "BYTES", "108mb")
-        with slow_readers(node, "LRANGE", "l", 0, -1):
+        with slow_readers(node, "LRANGE", 0, -1):
             assert not store(neighbour.client(timeout=60), 100)
 
 
-def test_a_replica_stops_in_time_for_slow_readers_of_pops():
-    with start() as old, start_process(shards=2) as new:
+def check_pops_on_disk(node, **options):
+    neighbour = Workspace(node, "BYTES", "108mb")
+    with slow_readers(node, "LPOP", 30, **options) as are_whole:
+        assert not store(neighbour.client(timeout=60), 100) and spill_files(node)
+    assert len(are_whole) >= 8 and all(are_whole) and peak_bytes(node) < LIMIT
+    until(lambda: not spill_files(node))
+
+
+@pytest.mark.parametrize("io", ["epoll", "uring"])
+def test_slowly_read_pops_wait_on_disk(io):
+    with start_process(shards=2, io=io, args=SETTINGS, prefix=in_container(LIMIT)) as node:
+        check_pops_on_disk(node)
+
+
+def test_slowly_read_pops_wait_on_disk_with_tls_and_encryption(tmp_path):
+    certs, port, key_file = Certificates(tmp_path), free_port(), tmp_path / "key"
+    key_file.write_text(os.urandom(32).hex())
+
+    def connect(tenant):
+        c = Client(port, tls=certs.context())
+        c.call("WS", "AUTH", tenant.id)
+        return c
+
+    with start(*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no",
+               "--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key_file) as node:
+        check_pops_on_disk(node, connect=connect)
+
+
+@pytest.mark.parametrize("full", [0, 1], ids=["front", "owner"])
+def test_slowly_read_pops_from_another_node_give_way(full):
+    with uneven(full, megabytes=0) as nodes:
+        neighbour = Workspace(nodes[0], "SPREAD", "BYTES", "108mb")
+        with slow_readers(nodes[0], "LPOP", 30, owner=1) as are_whole, neighbour.client(nodes[full], timeout=60) as c:
+            for key in keys_on(neighbour, full, 1600):
+                c.call("SET", key, bytes(64_000))
+        assert len(are_whole) >= 8 and all(are_whole)
+
+
+@pytest.mark.parametrize("has_disk", [True, False])
+def test_a_replica_waits_for_slow_readers_of_pops_only_without_a_disk(has_disk):
+    no_files = [] if has_disk else ["prlimit", "--fsize=1000000"]
+    with start_process(shards=2, args=SETTINGS, prefix=[*no_files, *in_container(LIMIT)]) as old, start_process(shards=2) as new:
         neighbour, admin = Workspace(old, "BYTES", "112mb"), new.client()
         follow(admin, old.port)
-        with slow_readers(old, "LPOP", "l", 30):
+        with slow_readers(old, "LPOP", 30) as are_whole:
             neighbour.admin.call("FAILOVER")
             until(lambda: admin.call("ROLE")[0] == b"master" and admin.call("WAIT", 1, 100) == 1)
             admin.pipeline([("SET", neighbour.prefix + b"%d" % key, bytes(2_000_000)) for key in range(55)])
-            until(lambda: "no memory left" in old.log_tail())
+            until(lambda: admin.call("WAIT", 1, 1000) == 1 if has_disk else "no memory left" in old.log_tail())
+            assert not are_whole
         until(lambda: admin.call("WAIT", 1, 1000) == 1)
-        assert peak_bytes(old) < LIMIT * 31 // 32
+        assert all(are_whole) and peak_bytes(old) < LIMIT * 31 // 32
