@@ -203,7 +203,9 @@ static bool was_share(int64_t bytes)
 bool headroom_is_share(int64_t bytes)
 {
     if (likely(was_share(bytes))) return true;
-    look(); /* The last reading may date from the peak of a request that has ended. */
+    /* The last reading may date from the peak of a request that has ended, whose pages are still resident. */
+    mem__release();
+    look();
     return was_share(bytes);
 }
 
