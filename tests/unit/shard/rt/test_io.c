@@ -24,6 +24,7 @@
 
 #include "shard/base/clock.h"
 #include "shard/base/mem.h"
+#include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
 
 #define BUFFERS 64u
@@ -261,6 +262,34 @@ static void test_big_send_slow_reader(void **state)
         io_turn(io, 10000);
     assert_int_equal(p.sents, 1);
     assert_int_equal(p.sent_err, 0);
+    peer_close(&p);
+    close(fd[1]);
+}
+
+static void test_cut_send_reports_its_rest(void **state)
+{
+    struct io *io = *state;
+    int fd[2];
+    struct peer p;
+    pair_open(fd);
+    peer_open(&p, io, fd[0], false);
+    const size_t total = 9u << 20;
+    p.sending = mem_alloc(MEM_TEST, p.sending_len = total);
+    for (size_t i = 0; i < total; i++)
+        p.sending[i] = pattern(i);
+    io_stream_send(io, &p.s, p.sending, total);
+    size_t back = 0;
+    for (uint32_t i = 0; i < TURNS_MAX && back == 0; i++) {
+        io_turn(io, 1000);
+        back = pull_pattern(fd[1], back, 20000);
+    }
+    bool is_free = io_stream_cut_send(io, &p.s);
+    for (uint32_t i = 0; i < TURNS_MAX && !is_free && p.sents == 0; i++)
+        io_turn(io, 1000);
+    assert_int_equal(p.sents, !is_free);
+    assert_int_equal(p.sent_err, 0);
+    assert_true(p.s.send_left > 0);
+    assert_int_equal(pull_pattern(fd[1], back, total), total - p.s.send_left);
     peer_close(&p);
     close(fd[1]);
 }
@@ -876,14 +905,23 @@ static int close_io(void **state)
 
 typedef void scenario(void **state);
 static scenario *const scenarios[] = {
-    test_echo_pipelined,           test_buffers_run_dry,
-    test_big_send_slow_reader,     test_pause_and_resume,
-    test_close_during_send,        test_send_to_closed_peer,
-    test_accept_thousand_and_drop, test_accept_without_descriptors,
-    test_unlisten_frees_the_port,  test_connect_refused,
-    test_send_while_connecting,    test_wake_from_another_thread,
-    test_timeout_is_kept,          test_files,
-    test_many_operations_at_once,  test_blocking_calls,
+    test_echo_pipelined,
+    test_buffers_run_dry,
+    test_big_send_slow_reader,
+    test_cut_send_reports_its_rest,
+    test_pause_and_resume,
+    test_close_during_send,
+    test_send_to_closed_peer,
+    test_accept_thousand_and_drop,
+    test_accept_without_descriptors,
+    test_unlisten_frees_the_port,
+    test_connect_refused,
+    test_send_while_connecting,
+    test_wake_from_another_thread,
+    test_timeout_is_kept,
+    test_files,
+    test_many_operations_at_once,
+    test_blocking_calls,
 };
 
 /* All scenarios share one io, so that anything left over from one would disturb the next. */

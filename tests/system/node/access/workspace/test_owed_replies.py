@@ -94,10 +94,10 @@ def test_unread_replies_of_writes_give_way_to_a_neighbours_data():
 
 
 @contextlib.contextmanager
-def slow_readers(node, *command, connect=Workspace.client, owner=None):
-    """Up to sixteen clients of four workspaces each get a list of 3 MB, and read 160 KB of it each second. After the
+def slow_readers(node, *command, connect=Workspace.client, owner=None, count=4):
+    """Sixteen clients of `count` workspaces get a list of 3 MB, and read 160 KB of it each second. After the
     block they read the rest, and the list that it yields says which of them have got every byte."""
-    tenants, ends, are_whole = [Workspace(node, "SPREAD", "BYTES", "4mb") for _ in range(4)], threading.Event(), []
+    tenants, ends, are_whole = [Workspace(node, "SPREAD", "BYTES", "4mb") for _ in range(count)], threading.Event(), []
 
     def read(c, expected):
         received = bytearray()
@@ -110,10 +110,10 @@ def slow_readers(node, *command, connect=Workspace.client, owner=None):
 
     with ThreadPoolExecutor(16) as pool, contextlib.ExitStack() as ending:
         ending.callback(ends.set)
-        for tenant, c in [(tenant, connect(tenant)) for tenant in tenants * 4]:
-            key, elements = b"l" if owner is None else keys_on(tenant, owner)[0], [os.urandom(100_000) for _ in range(30)]
-            if c.pipeline([("DEL", key), *[("RPUSH", key, element) for element in elements]])[-1] != 30:
-                continue
+        for tenant, c in [(tenant, connect(tenant)) for tenant in tenants * (16 // count)]:
+            key, elements = keys_on(tenant, 1)[0].encode(), [os.urandom(100_000) for _ in range(30)]
+            with (owner or node).client() as admin:
+                admin.pipeline([("DEL", tenant.prefix + key), *[("RPUSH", tenant.prefix + key, element) for element in elements]])
             c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
             c.send(encode((command[0], key, *command[1:])))
             assert select.select([c.socket], [], [], 30)[0]
@@ -162,11 +162,12 @@ def test_slowly_read_pops_wait_on_disk_with_tls_and_encryption(tmp_path):
 
 @pytest.mark.parametrize("full", [0, 1], ids=["front", "owner"])
 def test_slowly_read_pops_from_another_node_give_way(full):
-    with uneven(full, megabytes=0) as nodes:
+    with uneven(0, megabytes=112 * full) as nodes:  # Only a full node leaves the replies on their owner.
         neighbour = Workspace(nodes[0], "SPREAD", "BYTES", "108mb")
-        with slow_readers(nodes[0], "LPOP", 30, owner=1) as are_whole, neighbour.client(nodes[full], timeout=60) as c:
+        with slow_readers(nodes[0], "LPOP", 30, owner=nodes[1], count=8) as are_whole, neighbour.client(nodes[full], timeout=60) as c:
             for key in keys_on(neighbour, full, 1600):
                 c.call("SET", key, bytes(64_000))
+            assert spill_files(nodes[full])
         assert len(are_whole) >= 8 and all(are_whole)
 
 
