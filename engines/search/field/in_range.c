@@ -18,6 +18,15 @@ static uint64_t in_range_plain(const double *values, double min, double max)
     return bits[0] | bits[1];
 }
 
+uint64_t spread_plain(uint64_t bits, uint64_t places)
+{
+    uint64_t out = 0;
+    if (bits == UINT64_MAX) return places;
+    for (; places != 0; places &= places - 1, bits >>= 1)
+        out |= places & -places & -(bits & 1);
+    return out;
+}
+
 #if defined(__x86_64__)
 
 #define AVX2 __attribute__((target("avx2")))
@@ -50,6 +59,11 @@ AVX512 static uint64_t in_range_avx512(const double *values, double min, double 
     return bits;
 }
 
+__attribute__((target("bmi2"))) static uint64_t spread_bmi2(uint64_t bits, uint64_t places)
+{
+    return _pdep_u64(bits, places);
+}
+
 #endif
 
 uint32_t range_kernels_usable(range_kernel *out[RANGE_KERNELS_MAX])
@@ -68,4 +82,12 @@ range_kernel *range_kernel_best(void)
     range_kernel *all[RANGE_KERNELS_MAX];
     (void)range_kernels_usable(all);
     return all[0];
+}
+
+spread_kernel *spread_kernel_best(void)
+{
+#if defined(__x86_64__)
+    if (__builtin_cpu_supports("bmi2")) return spread_bmi2;
+#endif
+    return spread_plain;
 }

@@ -13,4 +13,9 @@ typedef uint64_t range_kernel(const double *values, double min, double max);
 uint32_t range_kernels_usable(range_kernel *out[RANGE_KERNELS_MAX]);
 range_kernel *range_kernel_best(void);
 
+/* Moves the lowest of `bits`, in their order, to the positions that are set in `places`. */
+typedef uint64_t spread_kernel(uint64_t bits, uint64_t places);
+spread_kernel spread_plain;
+spread_kernel *spread_kernel_best(void);
+
 #endif

@@ -1,5 +1,6 @@
 /* engines/search/field/labels.c: the value of a SORTABLE TAG field by document, so that sorting and grouping need not look up
  * the hash, which costs several cache misses. Equal values are stored once. */
+#include "engines/search/field/docmap.h"
 #include "engines/search/field/field.h"
 #include "engines/search/field/lap.h"
 #include "shard/base/hash.h"
@@ -13,16 +14,10 @@ struct label {
     void *text[]; /* The bytes of a short text, or one pointer to a long one. */
 };
 
-struct page { /* The labels of one window. */
-    uint32_t count;
-    struct label *of[WINDOW_DOCS];
-};
-
 struct labels {
     struct table by_text;
-    struct page **pages; /* A page is NULL if none of its documents has a label. */
-    uint32_t cap;
-    uint64_t bytes; /* The memory of labels and pages. */
+    struct docmap by_doc;
+    uint64_t bytes; /* The memory of the labels. */
 };
 
 static bool is_long(size_t len)
@@ -68,25 +63,9 @@ struct labels *labels_new(void)
 bool labels_free_some(struct labels *l)
 {
     if (table_drain(&l->by_text, 256, free_label, l)) return true;
-    for (uint32_t i = 0; i < l->cap; i++)
-        mem_free(MEM_ENGINE, l->pages[i], sizeof(struct page));
-    mem_free(MEM_ENGINE, l->pages, l->cap * sizeof *l->pages);
+    docmap_free(&l->by_doc, &docmap_pointers);
     mem_free(MEM_ENGINE, l, sizeof *l);
     return false;
-}
-
-static struct page *page_for(struct labels *l, uint32_t window)
-{
-    if (window >= l->cap) {
-        uint32_t cap = window + window / 2 + 8;
-        l->pages =
-            mem_resize(MEM_ENGINE, l->pages, l->cap * sizeof *l->pages, cap * sizeof *l->pages);
-        while (l->cap < cap)
-            l->pages[l->cap++] = NULL;
-    }
-    if (l->pages[window] != NULL) return l->pages[window];
-    l->bytes += mem_good_size(sizeof(struct page));
-    return l->pages[window] = mem_zalloc(MEM_ENGINE, sizeof(struct page));
 }
 
 void labels_put(struct labels *l, uint32_t doc, struct bytes value)
@@ -101,16 +80,13 @@ void labels_put(struct labels *l, uint32_t doc, struct bytes value)
         if (!table_insert(&l->by_text, hash, label, hash_of, NULL)) mem_die(sizeof *label);
         l->bytes += bytes_with_text(value.len);
     }
-    struct page *p = page_for(l, doc / WINDOW_DOCS);
-    p->of[doc % WINDOW_DOCS] = label;
-    p->count++;
+    docmap_put(&l->by_doc, &docmap_pointers, doc, &label);
     label->docs++;
 }
 
 static struct label *label_of(const struct labels *l, uint32_t doc)
 {
-    const struct page *p = doc / WINDOW_DOCS < l->cap ? l->pages[doc / WINDOW_DOCS] : NULL;
-    return p == NULL ? NULL : p->of[doc % WINDOW_DOCS];
+    return *(struct label **)docmap_find(&l->by_doc, &docmap_pointers, doc);
 }
 
 static struct table_pos position_of(const struct labels *l, const struct label *label)
@@ -126,13 +102,7 @@ void labels_remove(struct labels *l, uint32_t doc)
 {
     struct label *label = label_of(l, doc);
     if (label == NULL) return;
-    struct page *p = l->pages[doc / WINDOW_DOCS];
-    p->of[doc % WINDOW_DOCS] = NULL;
-    if (--p->count == 0) {
-        l->pages[doc / WINDOW_DOCS] = NULL;
-        l->bytes -= mem_good_size(sizeof *p);
-        mem_free(MEM_ENGINE, p, sizeof *p);
-    }
+    docmap_remove(&l->by_doc, &docmap_pointers, doc);
     if (--label->docs > 0) return;
     struct table_pos pos = position_of(l, label);
     table_remove(&l->by_text, &pos, hash_of);
@@ -166,11 +136,11 @@ void labels_move(struct labels *l, uint32_t doc)
     if (label == NULL || label->docs > 1 || label->len > HASHED_BYTES_MAX) return;
     struct table_pos pos = position_of(l, label);
     label = mem_move(label, label_bytes(label->len));
-    l->pages[doc / WINDOW_DOCS]->of[doc % WINDOW_DOCS] = label;
+    docmap_put(&l->by_doc, &docmap_pointers, doc, &label);
     table_replace(&l->by_text, &pos, label);
 }
 
 uint64_t labels_bytes(const struct labels *l)
 {
-    return sizeof *l + l->bytes + l->cap * sizeof *l->pages + table_bytes(&l->by_text);
+    return sizeof *l + l->bytes + l->by_doc.bytes + table_bytes(&l->by_text);
 }

@@ -1,20 +1,14 @@
 /* engines/search/field/shapes.c: the shapes of a GEOSHAPE field by document, on the thread of their shard. A query compares each
  * shape of a window with its own, most of them only by the circles around them (geometry.c). */
+#include "engines/search/field/docmap.h"
 #include "engines/search/field/geometry.h"
 #include "engines/search/field/lap.h"
 #include "shard/base/mem.h"
 
-struct page {
-    uint32_t count;
-    struct shape *at[WINDOW_DOCS];
-};
-
 struct shapes {
     bool spherical;
-    /* Indexed by window. A page is NULL if none of its documents has a shape. */
-    struct page **pages;
-    uint32_t cap;
-    uint64_t count, bytes;
+    struct docmap by_doc;
+    uint64_t bytes;
 };
 
 struct shapes *shapes_new(bool spherical)
@@ -24,78 +18,50 @@ struct shapes *shapes_new(bool spherical)
     return s;
 }
 
-static struct page *page_at(const struct shapes *s, uint32_t doc)
+static struct shape **shape_of(const struct shapes *s, uint32_t doc)
 {
-    return doc / WINDOW_DOCS < s->cap ? s->pages[doc / WINDOW_DOCS] : NULL;
-}
-
-static uint32_t next_page(const struct shapes *s, uint32_t base)
-{
-    for (uint32_t i = base / WINDOW_DOCS; i < s->cap; i++)
-        if (s->pages[i] != NULL) return i * WINDOW_DOCS;
-    return NO_DOC;
+    return docmap_find(&s->by_doc, &docmap_pointers, doc);
 }
 
 const char *shapes_put(struct shapes *s, uint32_t doc, struct bytes wkt)
 {
     const char *error;
     struct shape *shape = shape_read(wkt, s->spherical, MEM_ENGINE, &error);
-    uint32_t at = doc / WINDOW_DOCS;
     if (shape == NULL) return error;
-    if (at >= s->cap) {
-        uint32_t cap = at + at / 2 + 8;
-        s->pages =
-            mem_resize(MEM_ENGINE, s->pages, s->cap * sizeof *s->pages, cap * sizeof *s->pages);
-        memset(s->pages + s->cap, 0, (cap - s->cap) * sizeof *s->pages);
-        s->cap = cap;
-    }
-    if (s->pages[at] == NULL) {
-        s->pages[at] = mem_zalloc(MEM_ENGINE, sizeof(struct page));
-        s->bytes += mem_good_size(sizeof(struct page));
-    }
-    s->pages[at]->at[doc % WINDOW_DOCS] = shape;
-    s->pages[at]->count++;
-    s->count++;
+    docmap_put(&s->by_doc, &docmap_pointers, doc, &shape);
     s->bytes += shape_bytes(shape);
     return NULL;
 }
 
 void shapes_remove(struct shapes *s, uint32_t doc)
 {
-    struct page *p = page_at(s, doc);
-    struct shape *shape = p == NULL ? NULL : p->at[doc % WINDOW_DOCS];
+    struct shape *shape = *shape_of(s, doc);
     if (shape == NULL) return;
-    s->count--;
+    docmap_remove(&s->by_doc, &docmap_pointers, doc);
     s->bytes -= shape_bytes(shape);
     shape_free(shape);
-    p->at[doc % WINDOW_DOCS] = NULL;
-    if (--p->count > 0) return;
-    mem_free(MEM_ENGINE, p, sizeof *p);
-    s->pages[doc / WINDOW_DOCS] = NULL;
-    s->bytes -= mem_good_size(sizeof *p);
 }
 
 void shapes_move(struct shapes *s, uint32_t doc)
 {
-    struct page *p = page_at(s, doc);
-    struct shape *shape = p == NULL ? NULL : p->at[doc % WINDOW_DOCS];
-    if (shape != NULL) p->at[doc % WINDOW_DOCS] = mem_move(shape, shape_bytes(shape));
+    struct shape **shape = shape_of(s, doc);
+    if (*shape != NULL) *shape = mem_move(*shape, shape_bytes(*shape));
 }
 
 bool shapes_free_some(struct shapes *s)
 {
-    uint32_t base = next_page(s, 0);
+    uint32_t base = docmap_next(&s->by_doc, 0);
     for (uint32_t i = 0; base != NO_DOC && i < WINDOW_DOCS; i++)
         shapes_remove(s, base + i);
     if (base != NO_DOC) return true;
-    mem_free(MEM_ENGINE, s->pages, s->cap * sizeof *s->pages);
+    docmap_free(&s->by_doc, &docmap_pointers);
     mem_free(MEM_ENGINE, s, sizeof *s);
     return false;
 }
 
 uint64_t shapes_bytes(const struct shapes *s)
 {
-    return sizeof *s + s->bytes + s->cap * sizeof *s->pages;
+    return sizeof *s + s->bytes + s->by_doc.bytes;
 }
 
 /* ---- Query nodes */
@@ -115,25 +81,29 @@ struct shapes_leaf {
 static void look(struct leaf *part, struct doc_window *w)
 {
     const struct shapes_leaf *q = (const struct shapes_leaf *)part;
-    const struct page *p = page_at(q->shapes, w->base);
+    const struct docmap_page *p = docmap_page(&q->shapes->by_doc, w->base);
     int64_t steps_left = WINDOW_STEPS_MAX;
-    for (uint32_t i = 0; p != NULL && i < WINDOW_DOCS && !*q->too_costly; i++) {
-        uint64_t bit = UINT64_C(1) << i % 64;
-        if (p->at[i] == NULL || (w->among != NULL && (w->among[i / 64] & bit) == 0)) continue;
-        if (shape_relates(p->at[i], q->relation, q->shape, &steps_left)) w->bits[i / 64] |= bit;
-        *q->too_costly = steps_left < 0;
+    for (uint32_t i = 0; p != NULL && i < WINDOW_WORDS; i++) {
+        struct docmap_group g = docmap_group(p, i);
+        struct shape **shape = (struct shape **)p->cells + g.first;
+        for (; g.bits != 0 && !*q->too_costly; g.bits &= g.bits - 1, shape++) {
+            uint64_t bit = g.bits & -g.bits;
+            if (*shape == NULL || (w->among != NULL && (w->among[i] & bit) == 0)) continue;
+            if (shape_relates(*shape, q->relation, q->shape, &steps_left)) w->bits[i] |= bit;
+            *q->too_costly = steps_left < 0;
+        }
     }
 }
 
 static uint32_t next(struct leaf *part, uint32_t base)
 {
-    return next_page(((const struct shapes_leaf *)part)->shapes, base);
+    return docmap_next(&((const struct shapes_leaf *)part)->shapes->by_doc, base);
 }
 
 /* Reports all shapes as possible matches, so that an AND evaluates this expensive node last. */
 static uint64_t estimate(const struct leaf *part)
 {
-    return ((const struct shapes_leaf *)part)->shapes->count;
+    return ((const struct shapes_leaf *)part)->shapes->by_doc.count;
 }
 
 static void part_free(struct leaf *part)

@@ -103,6 +103,14 @@ static uint32_t place_in(const struct list *l, uint32_t number)
     return from;
 }
 
+static void halve_list(struct sparse *s, struct list *l)
+{
+    size_t was = l->cap * sizeof *l->docs;
+    l->cap /= 2;
+    l->docs = mem_resize(MEM_ENGINE, l->docs, was, l->cap * sizeof *l->docs);
+    s->bytes -= was - l->cap * sizeof *l->docs;
+}
+
 static void free_list(void *ctx, void *item)
 {
     struct sparse *s = ctx;
@@ -151,6 +159,7 @@ void sparse_remove(struct sparse *s, uint32_t doc, struct bytes was)
         uint32_t i = place_in(l, doc % WINDOW_DOCS);
         if (i < l->count && l->docs[i].number == doc % WINDOW_DOCS)
             memmove(l->docs + i, l->docs + i + 1, (--l->count - i) * sizeof *l->docs);
+        if (l->count > 0 && l->count < l->cap / 4) halve_list(s, l);
         if (l->count > 0) continue;
         table_remove(&s->lists, &pos, hash_of);
         free_list(s, l);

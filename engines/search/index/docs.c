@@ -26,27 +26,24 @@ static size_t doc_bytes(const struct doc *doc)
 
 /* ---- pages */
 
-static struct docs_page *page_of(const struct docs *d, uint32_t number)
+struct docs_page {
+    struct docmap_page docs;
+    int64_t soonest_ms;           /* No document of this page expires earlier. */
+    uint64_t live[WINDOW_WORDS];  /* A bit for each number that is a document's current one. */
+    uint64_t moved[WINDOW_WORDS]; /* A bit for each document that has been renumbered. */
+};
+
+static const struct docmap_kind kind = {.cell_bytes = sizeof(struct doc *),
+                                        .page_bytes = sizeof(struct docs_page)};
+
+HOT_INLINE struct docs_page *page_of(const struct docs *d, uint32_t number)
 {
-    uint32_t at = number / WINDOW_DOCS;
-    return at < d->pages_cap ? d->pages[at] : NULL;
+    return docmap_page(&d->by_number, number);
 }
 
-static struct docs_page *make_page(struct docs *d, uint32_t number)
+HOT_INLINE struct doc **cell_of(const struct docs *d, uint32_t number)
 {
-    uint32_t at = number / WINDOW_DOCS;
-    if (at >= d->pages_cap) {
-        uint32_t cap = at < 8 ? 8 : at + at / 2;
-        d->pages = mem_resize(MEM_ENGINE, d->pages, d->pages_cap * sizeof *d->pages,
-                              cap * sizeof *d->pages);
-        memset(d->pages + d->pages_cap, 0, (cap - d->pages_cap) * sizeof *d->pages);
-        d->bytes += (cap - d->pages_cap) * sizeof *d->pages;
-        d->pages_cap = cap;
-    }
-    d->bytes += mem_good_size(sizeof **d->pages);
-    d->pages[at] = mem_zalloc(MEM_ENGINE, sizeof **d->pages);
-    d->pages[at]->soonest_ms = INT64_MAX;
-    return d->pages[at];
+    return docmap_find(&d->by_number, &kind, number);
 }
 
 static void note_expiry(struct docs_page *p, const struct doc *doc)
@@ -56,23 +53,15 @@ static void note_expiry(struct docs_page *p, const struct doc *doc)
 
 static void enter(struct docs *d, struct doc *doc, uint32_t number)
 {
-    struct docs_page *p = page_of(d, number);
-    if (p == NULL) p = make_page(d, number);
-    p->at[number % WINDOW_DOCS] = doc;
-    p->used++;
+    struct docs_page *p = docmap_put(&d->by_number, &kind, number, &doc);
+    if (p->docs.count == 1) p->soonest_ms = INT64_MAX;
     if (number != doc->first) p->moved[number % WINDOW_DOCS / 64] |= UINT64_C(1) << number % 64;
     note_expiry(p, doc);
 }
 
 static void leave(struct docs *d, uint32_t number)
 {
-    struct docs_page *p = page_of(d, number);
-    assert(p != NULL);
-    p->at[number % WINDOW_DOCS] = NULL;
-    if (--p->used > 0) return;
-    d->pages[number / WINDOW_DOCS] = NULL;
-    d->bytes -= mem_good_size(sizeof *p);
-    mem_free(MEM_ENGINE, p, sizeof *p);
+    docmap_remove(&d->by_number, &kind, number);
 }
 
 static void set_live(const struct docs *d, uint32_t number, bool on)
@@ -160,8 +149,8 @@ struct doc *docs_move(struct docs *d, struct doc *doc)
 {
     struct doc *to = mem_move(doc, doc_bytes(doc));
     if (to == doc) return doc;
-    page_of(d, to->number)->at[to->number % WINDOW_DOCS] = to;
-    page_of(d, to->first)->at[to->first % WINDOW_DOCS] = to;
+    *cell_of(d, to->number) = to;
+    *cell_of(d, to->first) = to;
     return to;
 }
 
@@ -174,25 +163,21 @@ void docs_set_expire(struct docs *d, struct doc *doc, int64_t expire_ms)
 
 struct doc *docs_at(const struct docs *d, uint32_t number)
 {
-    const struct docs_page *p = page_of(d, number);
-    struct doc *doc = p == NULL ? NULL : p->at[number % WINDOW_DOCS];
+    struct doc *doc = *cell_of(d, number);
     return doc != NULL && doc->number == number ? doc : NULL;
 }
 
 struct doc *docs_by_first(const struct docs *d, uint32_t first)
 {
-    const struct docs_page *p = page_of(d, first);
-    struct doc *doc = p == NULL ? NULL : p->at[first % WINDOW_DOCS];
+    struct doc *doc = *cell_of(d, first);
     return doc != NULL && doc->first == first ? doc : NULL;
 }
 
 void docs_prefetch_firsts(const struct docs *d, const uint32_t *firsts, uint32_t count,
                           const struct doc **out)
 {
-    for (uint32_t i = 0; i < count; i++) {
-        const struct docs_page *p = page_of(d, firsts[i]);
-        out[i] = p == NULL ? NULL : p->at[firsts[i] % WINDOW_DOCS];
-    }
+    for (uint32_t i = 0; i < count; i++)
+        out[i] = *cell_of(d, firsts[i]);
     for (uint32_t i = 0; i < count; i++) {
         __builtin_prefetch(out[i]);
         __builtin_prefetch((const void *)((uintptr_t)out[i] + sizeof *out[i] + 8));
@@ -203,6 +188,20 @@ const uint64_t *docs_live(const struct docs *d, uint32_t base)
 {
     const struct docs_page *p = page_of(d, base);
     return p == NULL ? NULL : p->live;
+}
+
+/* Returns a bit for each of 64 documents that has expired. */
+static uint64_t note_expiries(struct docs_page *p, uint32_t word, int64_t now_ms)
+{
+    struct docmap_group g = docmap_group(&p->docs, word);
+    uint64_t expired = 0;
+    for (struct doc **doc = (struct doc **)p->docs.cells + g.first; g.bits != 0;
+         g.bits &= g.bits - 1, doc++) {
+        if (*doc == NULL || (*doc)->expire_ms < 0) continue;
+        note_expiry(p, *doc);
+        if ((*doc)->expire_ms <= now_ms) expired |= g.bits & -g.bits;
+    }
+    return expired;
 }
 
 void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *restrict bits)
@@ -217,12 +216,8 @@ void docs_keep_alive(struct docs *d, uint32_t base, int64_t now_ms, uint64_t *re
     if (p->soonest_ms > now_ms) return;
     /* Recompute the earliest expiry: the document that set it may have been removed. */
     p->soonest_ms = INT64_MAX;
-    for (uint32_t i = 0; i < WINDOW_DOCS; i++) {
-        const struct doc *doc = p->at[i];
-        if (doc == NULL || doc->expire_ms < 0) continue;
-        note_expiry(p, doc);
-        if (doc->expire_ms <= now_ms) bits[i / 64] &= ~(UINT64_C(1) << i % 64);
-    }
+    for (uint32_t i = 0; i < WINDOW_WORDS; i++)
+        bits[i] &= ~note_expiries(p, i, now_ms);
 }
 
 uint64_t docs_moved(const struct docs *d, uint32_t number)
@@ -234,27 +229,30 @@ uint64_t docs_moved(const struct docs *d, uint32_t number)
 void docs_prefetch(const struct docs *d, uint32_t number, uint64_t bits)
 {
     const struct docs_page *p = page_of(d, number);
-    for (; p != NULL && bits != 0; bits &= bits - 1)
-        __builtin_prefetch(p->at[number % WINDOW_DOCS + (uint32_t)__builtin_ctzll(bits)]);
+    if (p == NULL) return;
+    struct docmap_group g = docmap_group(&p->docs, number % WINDOW_DOCS / 64);
+    struct doc **cells = (struct doc **)p->docs.cells + g.first;
+    for (bits &= g.bits; bits != 0; bits &= bits - 1)
+        __builtin_prefetch(cells[__builtin_popcountll(g.bits & ~bits & (bits - 1))]);
 }
 
 bool docs_may_have_expired(const struct docs *d, int64_t now_ms)
 {
-    for (uint32_t i = 0; i < d->pages_cap && d->timed > 0; i++)
-        if (d->pages[i] != NULL && d->pages[i]->soonest_ms <= now_ms) return true;
+    for (uint32_t i = 0; i < docmap_end(&d->by_number) && d->timed > 0; i++) {
+        const struct docs_page *p = (const struct docs_page *)d->by_number.pages[i];
+        if (p != NULL && p->soonest_ms <= now_ms) return true;
+    }
     return false;
 }
 
 uint32_t docs_next(const struct docs *d, uint32_t base)
 {
-    for (uint32_t i = base / WINDOW_DOCS; i < d->pages_cap; i++)
-        if (d->pages[i] != NULL) return i * WINDOW_DOCS;
-    return NO_DOC;
+    return docmap_next(&d->by_number, base);
 }
 
 uint64_t docs_bytes(const struct docs *d)
 {
-    return d->bytes + table_bytes(&d->by_key);
+    return d->bytes + d->by_number.bytes + table_bytes(&d->by_key);
 }
 
 /* ---- Freeing. */
@@ -269,9 +267,7 @@ static void free_doc(void *ctx, void *item)
 bool docs_free_some(struct docs *d, uint32_t max)
 {
     if (table_drain(&d->by_key, max, free_doc, NULL)) return true;
-    for (uint32_t i = 0; i < d->pages_cap; i++)
-        mem_free(MEM_ENGINE, d->pages[i], sizeof **d->pages);
-    mem_free(MEM_ENGINE, d->pages, d->pages_cap * sizeof *d->pages);
+    docmap_free(&d->by_number, &kind);
     *d = (struct docs){0};
     return false;
 }

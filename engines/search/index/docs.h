@@ -5,7 +5,7 @@
 #ifndef MOON_SEARCH_INDEX_DOCS_H
 #define MOON_SEARCH_INDEX_DOCS_H
 
-#include "engines/search/window.h"
+#include "engines/search/field/docmap.h"
 #include "shard/db/db.h"
 
 struct doc {
@@ -24,19 +24,10 @@ static inline struct bytes doc_key(const struct doc *d)
     return bytes_view(d->key, d->len);
 }
 
-struct docs_page {
-    uint64_t live[WINDOW_WORDS];  /* A bit for each number that is a document's current one. */
-    uint64_t moved[WINDOW_WORDS]; /* A bit for each document that has been renumbered. */
-    int64_t soonest_ms;           /* No document of this page expires earlier. */
-    uint32_t used;
-    struct doc *at[WINDOW_DOCS]; /* The documents, by their current and by their first numbers. */
-};
 struct docs {
     struct table by_key;
-    /* Indexed by window. A page is NULL once all its documents are removed. */
-    struct docs_page **pages;
-    uint32_t pages_cap;
-    uint32_t end; /* The next number to assign. */
+    struct docmap by_number; /* By their current and by their first numbers. */
+    uint32_t end;            /* The next number to assign. */
     /* The written_us of the newest document. It keeps these times ascending even if the clock goes
      * back. */
     int64_t written_us;

@@ -82,7 +82,7 @@ static void gather(struct expansion *x, uint32_t doc, uint32_t tf, double idf)
         gathered_add(&x->found, doc);
         return;
     }
-    uint32_t words = worth_words(&x->worth, text__chunk(x->text, doc), doc % WINDOW_DOCS);
+    uint32_t words = *length_of(worth_lengths(&x->worth, x->text), doc);
     gathered_add_score(&x->found, doc, worth_of(&x->worth, idf, tf, words));
 }
 
@@ -95,8 +95,7 @@ static bool gather_block(struct expansion *x, struct leg *leg)
     if (x->term.keeps_places) text__spans_of_block(in, leg->block, x->term.fields, &x->keeper);
     text__read(in, leg->block++, x->term.fields, &run);
     for (uint32_t i = 0; i < run.count && x->counts.scorer.docs > 0; i++) {
-        const struct chunk *c = text__chunk(x->text, run.docs[i]);
-        if (c != NULL) __builtin_prefetch(&c->words[run.docs[i] % WINDOW_DOCS]);
+        __builtin_prefetch(length_of(&x->text->lengths, run.docs[i]));
         gathered_prefetch(&x->found, run.docs[i]);
     }
     for (uint32_t i = 0; i < run.count && run.docs[i] < x->end; i++)

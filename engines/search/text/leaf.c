@@ -4,17 +4,24 @@
 
 /* ---- Reading one term's postings for a window */
 
-static void add_scores(const struct leg *leg, const struct worth *worth, const struct chunk *c,
-                       const struct run *run, uint32_t from, uint32_t to, double *scores)
+static void add_scores(const struct leg *leg, const struct worth *worth,
+                       const struct docmap_page *lengths, const struct run *run, uint32_t from,
+                       uint32_t to, double *scores)
 {
     /* Local copies tell the compiler that stores to `scores` cannot change these values. */
     const struct worth own = *worth;
     const double idf = leg->idf;
+    if (!docmap_is_flat(lengths)) {
+        for (uint32_t i = from; i < to; i++)
+            scores[run->docs[i]] +=
+                worth_of(&own, idf, run->tfs[i], length_in(lengths, run->docs[i]));
+        return;
+    }
+    const uint32_t *words = lengths->cells;
     for (uint32_t i = from; i < to; i++)
-        __builtin_prefetch(&c->words[run->docs[i]]);
+        __builtin_prefetch(&words[run->docs[i]]);
     for (uint32_t i = from; i < to; i++)
-        scores[run->docs[i]] +=
-            worth_of(&own, idf, run->tfs[i], worth_words(&own, c, run->docs[i]));
+        scores[run->docs[i]] += worth_of(&own, idf, run->tfs[i], words[run->docs[i]]);
 }
 
 /* Drops the documents of run[from, to) whose bits are not set in `among`, and returns the new
@@ -105,15 +112,15 @@ static uint32_t read_in_fields(const struct postings *in, uint32_t block, field_
     return next;
 }
 
-static void look_at_run(const struct leg *leg, const struct worth *worth, const struct chunk *c,
-                        struct run *run, struct doc_window *w)
+static void look_at_run(const struct leg *leg, const struct worth *worth,
+                        const struct docmap_page *lengths, struct run *run, struct doc_window *w)
 {
     uint32_t count = run->count;
     add_bits(run->docs, 0, count, w->bits);
     if (w->scores == NULL || count == 0) return;
     if (w->scored != NULL && !has_any(w->scored, 0, run->docs[0], run->docs[count - 1])) return;
     if (w->scored != NULL) count = only_among(w->scored, run, 0, count);
-    add_scores(leg, worth, c, run, 0, count, w->scores);
+    add_scores(leg, worth, lengths, run, 0, count, w->scores);
 }
 
 void text__look(const struct text *t, struct leg *leg, field_bits fields, const struct worth *worth,
@@ -121,7 +128,8 @@ void text__look(const struct text *t, struct leg *leg, field_bits fields, const 
 {
     const struct postings *in = &leg->term->in;
     /* NULL if all the window's documents are deleted. */
-    const struct chunk *c = text__chunk(t, w->base);
+    const struct docmap_page *lengths =
+        docmap_page(worth != NULL ? worth_lengths(worth, t) : &t->lengths, w->base);
     uint32_t last = w->base + (WINDOW_DOCS - 1), blocks = postings_blocks(in);
     if (text__next(leg, w->base) > last) return;
     leg->next = NO_DOC;
@@ -141,7 +149,7 @@ void text__look(const struct text *t, struct leg *leg, field_bits fields, const 
          * in each window. */
         leg->next = fields == 0 ? postings_read_window(in, k, w, &leg->mark, &run)
                                 : read_in_fields(in, k, fields, w, &run);
-        if (c != NULL) look_at_run(leg, worth, c, &run, w);
+        if (lengths != NULL) look_at_run(leg, worth, lengths, &run, w);
         if (leg->next != NO_DOC) return;
     }
 }
@@ -219,10 +227,8 @@ void text__rate_block(const struct text *t, struct postings *in)
     postings_read(in, block, &run);
     /* Load the document lengths in a separate loop, so that the cache misses overlap. */
     UNINITIALIZED uint32_t words[BLOCK_DOCS];
-    for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
-        const struct chunk *c = text__chunk(t, run.docs[i]);
-        words[i] = c != NULL ? c->words[run.docs[i] % WINDOW_DOCS] : UINT32_MAX;
-    }
+    for (uint32_t i = 0; i < BLOCK_DOCS; i++)
+        words[i] = *length_of(&t->lengths, run.docs[i]);
     for (uint32_t i = 0; i < BLOCK_DOCS; i++) {
         double cost = fixed + each * words[i];
         if (cost < least * run.tfs[i]) least = cost / run.tfs[i];
@@ -251,7 +257,7 @@ static void bound_by_reading(const struct leg *leg, const struct worth *worth,
     for (uint32_t i = 0; i < run.count; i++) {
         uint32_t at = run.docs[i] - base;
         if (at >= WINDOW_DOCS) continue;
-        double score = worth_of(worth, leg->idf, run.tfs[i], c->words[at]);
+        double score = worth_of(worth, leg->idf, run.tfs[i], length_in(&c->words, at));
         if (score > most[at / 64]) most[at / 64] = score;
     }
 }

@@ -182,7 +182,7 @@ static bool reader_in_fields(const struct reader *r)
 
 static double score(struct phrase *p, uint32_t doc)
 {
-    const struct chunk *c = text__chunk(p->text, doc);
+    uint32_t words = *length_of(worth_lengths(&p->worth, p->text), doc);
     double sum = 0;
     for (uint32_t k = 0; k < p->count; k++) {
         const struct slot *s = &p->slots[k];
@@ -190,8 +190,7 @@ static double score(struct phrase *p, uint32_t doc)
             struct reader *r = &s->readers[i];
             if (!r->scored || !reader_find(r, doc)) continue;
             if (r->fields != 0 && !reader_in_fields(r)) continue;
-            sum += worth_of(&p->worth, r->leg.idf, r->run.tfs[r->i],
-                            worth_words(&p->worth, c, doc % WINDOW_DOCS));
+            sum += worth_of(&p->worth, r->leg.idf, r->run.tfs[r->i], words);
         }
     }
     return sum;

@@ -76,8 +76,7 @@ void text_saving_free(struct text_saving *s)
 bool text_length_of(const struct text *t, uint32_t doc, struct text_length *out)
 {
     if (t->foreign != NULL || !text__live(t, doc)) return false;
-    const struct chunk *c = text__chunk(t, doc);
-    *out = (struct text_length){c->words[doc % WINDOW_DOCS], c->most[doc % WINDOW_DOCS]};
+    *out = (struct text_length){*length_of(&t->lengths, doc), (uint16_t)*length_of(&t->most, doc)};
     return true;
 }
 
@@ -250,7 +249,7 @@ HOT_INLINE uint32_t number_of(const struct renumbering *r, uint32_t saved)
 
 void text_adopt(struct text *t, uint32_t doc, struct text_length length)
 {
-    text__enter(t, doc, length.words)->most[doc % WINDOW_DOCS] = length.most;
+    text__enter(t, doc, length.words, length.most);
 }
 
 struct loading {

@@ -89,9 +89,8 @@ bool text_free_some(struct text *t)
 {
     if (text__free_terms(t, FREED_TERMS)) return true;
     postings_free(&t->fresh, &t->bytes);
-    for (uint32_t i = 0; i < t->chunks_count; i++)
-        mem_free(MEM_ENGINE, t->chunks[i], sizeof *t->chunks[i]);
-    mem_free(MEM_ENGINE, t->chunks, t->chunks_count * sizeof *t->chunks);
+    docmap_free(&t->lengths, &lengths_kind);
+    docmap_free(&t->most, &most_kind);
     free_open(t);
     free_dirty(t);
     text__free_recent(t);
@@ -108,7 +107,8 @@ void text_use_synonyms(struct text *t, const struct synonyms *synonyms)
 
 uint64_t text_bytes(const struct text *t)
 {
-    return t->bytes + lexicon_bytes(&t->lexicon) + table_bytes(&t->words) + table_bytes(&t->stems);
+    return t->bytes + t->lengths.bytes + t->most.bytes + lexicon_bytes(&t->lexicon) +
+           table_bytes(&t->words) + table_bytes(&t->stems);
 }
 
 struct text_figures text_figures(const struct text *t)
@@ -142,24 +142,6 @@ static void *more(struct text *t, void *items, uint32_t count, uint32_t *cap, si
 }
 
 /* ---- Adding a document. */
-
-static struct chunk *chunk_of(struct text *t, uint32_t doc)
-{
-    uint32_t i = doc / WINDOW_DOCS;
-    if (i >= t->chunks_count) {
-        uint32_t count = i + 1 + i / 4;
-        t->chunks = mem_resize(MEM_ENGINE, t->chunks, t->chunks_count * sizeof *t->chunks,
-                               count * sizeof *t->chunks);
-        memset(t->chunks + t->chunks_count, 0, (count - t->chunks_count) * sizeof *t->chunks);
-        t->bytes += (count - t->chunks_count) * sizeof *t->chunks;
-        t->chunks_count = count;
-    }
-    if (t->chunks[i] == NULL) {
-        t->chunks[i] = mem_zalloc(MEM_ENGINE, sizeof *t->chunks[i]);
-        t->bytes += mem_good_size(sizeof *t->chunks[i]);
-    }
-    return t->chunks[i];
-}
 
 static struct entry *entry_of(struct text *t, struct term *term)
 {
@@ -323,32 +305,30 @@ static uint32_t countable(uint64_t n)
     return n < INT32_MAX ? (uint32_t)n : INT32_MAX;
 }
 
-struct chunk *text__enter(struct text *t, uint32_t doc, uint32_t words)
+void text__enter(struct text *t, uint32_t doc, uint64_t length, uint32_t most)
 {
-    struct chunk *c = chunk_of(t, doc);
+    uint32_t words = countable(length);
+    struct chunk *c = docmap_put(&t->lengths, &lengths_kind, doc, &words);
     uint32_t i = doc % WINDOW_DOCS;
     assert((c->live[i / 64] >> i % 64 & 1) == 0); /* Each document is entered only once. */
     c->live[i / 64] |= UINT64_C(1) << i % 64;
-    c->words[i] = words;
-    c->count++;
+    docmap_put(&t->most, &most_kind, doc, &most);
     t->docs++;
-    t->words_total += c->words[i];
+    t->words_total += words;
     t->end = doc + 1;
-    return c;
 }
 
 void text__close(struct text *t)
 {
     struct open_doc *o = &t->open;
     if (o->doc == NO_DOC) return;
-    struct chunk *c = text__enter(t, o->doc, countable(o->words));
     uint64_t most = 0;
     for (uint32_t k = 0; k < o->entries_count; k++) {
         const struct entry *e = &o->entries[k];
         __builtin_prefetch((void *)((uintptr_t)e->term->in.tail + e->term->in.tail_len), 1);
         most = e->tf > most ? e->tf : most;
     }
-    c->most[o->doc % WINDOW_DOCS] = most < UINT16_MAX ? (uint16_t)most : UINT16_MAX;
+    text__enter(t, o->doc, o->words, most < UINT16_MAX ? (uint32_t)most : UINT16_MAX);
     struct buf places;
     buf_init(&places, MEM_ENGINE);
     for (uint32_t k = 0; k < o->entries_count; k++) {
@@ -412,12 +392,9 @@ void text_remove(struct text *t, uint32_t doc, uint32_t field, struct bytes was)
     if (text__live(t, doc)) {
         c->live[i / 64] &= ~(UINT64_C(1) << i % 64);
         t->docs--;
-        t->words_total -= c->words[i];
-        if (--c->count == 0) {
-            mem_free(MEM_ENGINE, c, sizeof *c);
-            t->chunks[doc / WINDOW_DOCS] = NULL;
-            t->bytes -= mem_good_size(sizeof *c);
-        }
+        t->words_total -= length_in(&c->words, doc);
+        docmap_remove(&t->lengths, &lengths_kind, doc);
+        docmap_remove(&t->most, &most_kind, doc);
     }
     bool stems = (t->no_stem >> field & 1) == 0;
     UNINITIALIZED struct words words;

@@ -3,6 +3,7 @@
 #ifndef MOON_SEARCH_TEXT_PRIV_H
 #define MOON_SEARCH_TEXT_PRIV_H
 
+#include "engines/search/field/docmap.h"
 #include "engines/search/text/lexicon.h"
 #include "engines/search/text/postings.h"
 #include "engines/search/text/text.h"
@@ -35,13 +36,24 @@ static inline struct bytes term_text(const struct term *term)
     return bytes_view(term->text, term->len);
 }
 
-/* Per-document statistics for one window. */
+/* The lengths of one window's documents. That of a removed one reads as UINT32_MAX. */
 struct chunk {
+    struct docmap_page words;
     uint64_t live[WINDOW_WORDS];
-    uint32_t words[WINDOW_DOCS]; /* Each document's number of words, weighted by field. */
-    uint16_t most[WINDOW_DOCS];  /* The frequency of each document's most frequent term. */
-    uint32_t count;              /* The number of live documents. */
 };
+static const struct docmap_kind lengths_kind = {
+    .cell_bytes = sizeof(uint32_t), .page_bytes = sizeof(struct chunk), .vacant = UINT64_MAX};
+static const struct docmap_kind most_kind = {
+    .cell_bytes = sizeof(uint32_t), .page_bytes = sizeof(struct docmap_page), .vacant = UINT64_MAX};
+/* This reads either kind. */
+HOT_INLINE const uint32_t *length_of(const struct docmap *m, uint32_t doc)
+{
+    return docmap_find(m, &lengths_kind, doc);
+}
+HOT_INLINE uint32_t length_in(const struct docmap_page *p, uint32_t doc)
+{
+    return *(const uint32_t *)docmap_cell(p, &lengths_kind, doc);
+}
 
 /* A term of the document that is being added. */
 struct entry {
@@ -82,8 +94,8 @@ struct text {
     struct language *language;
     /* The language of the document that is being added or removed, or NULL for the index's own. */
     const struct language *foreign;
-    struct chunk **chunks;
-    uint32_t chunks_count;
+    struct docmap lengths; /* Each document's number of words, weighted by field. */
+    struct docmap most;    /* The frequency of each document's most frequent term. */
     uint64_t docs, words_total;
     uint64_t bytes;
     struct open_doc open;
@@ -225,9 +237,9 @@ static inline double worth_of(const struct worth *s, double idf, double tf, doub
 {
     return idf * s->scale * tf / (s->own * tf + s->fixed + s->each * words);
 }
-static inline uint32_t worth_words(const struct worth *s, const struct chunk *c, uint32_t i)
+static inline const struct docmap *worth_lengths(const struct worth *s, const struct text *t)
 {
-    return s->by_most ? c->most[i] : c->words[i];
+    return s->by_most ? &t->most : &t->lengths;
 }
 /* Adds the term's documents to the window, if they have it in one of `fields`. 0 means any
  * field. */
@@ -269,16 +281,15 @@ void text__sign(struct text *t);
 
 /* ---- text.c */
 
-/* Registers a new document of `words` words, and returns its chunk. */
-struct chunk *text__enter(struct text *t, uint32_t doc, uint32_t words);
+/* Registers a new document of `length` words, whose most frequent term occurs `most` times. */
+void text__enter(struct text *t, uint32_t doc, uint64_t length, uint32_t most);
 /* Writes the postings of the document that is being added, which makes it visible. */
 void text__close(struct text *t);
 /* Queues the term for cleaning by text_work(). */
 void text__mark_dirty(struct text *t, struct term *term);
 static inline struct chunk *text__chunk(const struct text *t, uint32_t doc)
 {
-    uint32_t i = doc / WINDOW_DOCS;
-    return i < t->chunks_count ? t->chunks[i] : NULL;
+    return docmap_page(&t->lengths, doc);
 }
 static inline bool text__live(const struct text *t, uint32_t doc)
 {

@@ -14,12 +14,6 @@
 #define SHIFT_MAX 5u
 #define FIRST_ENTRIES 8u
 #define LINE 64u
-#define PAGE_DOCS 1024u
-
-struct doc_page {
-    uint32_t count;
-    uint32_t nodes[PAGE_DOCS];
-};
 
 struct extent {
     uint8_t *data;
@@ -136,58 +130,26 @@ static bool add_page(struct store *s)
 
 /* ---- documents */
 
-static bool pages_reach(struct store *s, uint32_t page)
-{
-    if (page < s->pages_cap) return true;
-    uint32_t cap = page + page / 4 + 4;
-    struct doc_page **pages =
-        mem_try_resize(MEM_ENGINE, s->pages, sizeof *pages * s->pages_cap, sizeof *pages * cap);
-    if (pages == NULL) return false;
-    memset(pages + s->pages_cap, 0, sizeof *pages * (cap - s->pages_cap));
-    s->bytes += sizeof *pages * (cap - s->pages_cap);
-    s->pages = pages;
-    s->pages_cap = cap;
-    return true;
-}
-
-static struct doc_page *page_for(struct store *s, uint32_t doc)
-{
-    uint32_t page = doc / PAGE_DOCS;
-    if (!pages_reach(s, page)) return NULL;
-    struct doc_page *p = s->pages[page];
-    if (p != NULL) return p;
-    p = mem_try_alloc(MEM_ENGINE, sizeof *p);
-    if (p == NULL) return NULL;
-    p->count = 0;
-    memset(p->nodes, 0xff, sizeof p->nodes);
-    s->bytes += mem_good_size(sizeof *p);
-    return s->pages[page] = p;
-}
+static const struct docmap_kind nodes_kind = {.cell_bytes = sizeof(uint32_t),
+                                              .page_bytes = sizeof(struct docmap_page),
+                                              .vacant = UINT64_MAX,
+                                              .begins_packed = true};
+_Static_assert(NO_NODE == UINT32_MAX, "a vacant cell reads as NO_NODE");
 
 uint32_t store_find(const struct store *s, uint32_t doc)
 {
-    uint32_t page = doc / PAGE_DOCS;
-    if (page >= s->pages_cap || s->pages[page] == NULL) return NO_NODE;
-    return s->pages[page]->nodes[doc % PAGE_DOCS];
+    return *(const uint32_t *)docmap_find(&s->by_doc, &nodes_kind, doc);
 }
 
 void store_prefetch(const struct store *s, uint32_t doc)
 {
-    uint32_t page = doc / PAGE_DOCS;
-    if (page < s->pages_cap && s->pages[page] != NULL)
-        __builtin_prefetch(&s->pages[page]->nodes[doc % PAGE_DOCS]);
+    __builtin_prefetch(docmap_find(&s->by_doc, &nodes_kind, doc));
 }
 
 uint32_t store_forget(struct store *s, uint32_t doc)
 {
     uint32_t id = store_find(s, doc);
-    if (id == NO_NODE) return NO_NODE;
-    struct doc_page *p = s->pages[doc / PAGE_DOCS];
-    p->nodes[doc % PAGE_DOCS] = NO_NODE;
-    if (--p->count > 0) return id;
-    s->pages[doc / PAGE_DOCS] = NULL;
-    s->bytes -= mem_good_size(sizeof *p);
-    mem_free(MEM_ENGINE, p, sizeof *p);
+    docmap_remove(&s->by_doc, &nodes_kind, doc);
     return id;
 }
 
@@ -195,17 +157,13 @@ uint32_t store_forget(struct store *s, uint32_t doc)
 
 uint32_t store_take(struct store *s, uint32_t doc, uint32_t *was_out)
 {
-    struct doc_page *p = page_for(s, doc);
-    if (p == NULL) return NO_NODE;
-    /* The empty page of the document map can stay, since the next document will use it. */
     if (s->free == NO_NODE && !add_page(s)) return NO_NODE;
     uint32_t id = s->free;
     struct node *n = store_node(s, id);
     s->free = *store_links(s, n);
     s->taken++;
-    *was_out = p->nodes[doc % PAGE_DOCS];
-    p->count += *was_out == NO_NODE;
-    p->nodes[doc % PAGE_DOCS] = id;
+    *was_out = store_find(s, doc);
+    docmap_put(&s->by_doc, &nodes_kind, doc, &id);
     *store_doc_at(s, id) = doc;
     n->next = NO_NODE;
     *store_rest(s, n) = (struct node_rest){.id = id, .before = NO_NODE};
@@ -230,7 +188,7 @@ void store_move(struct store *s)
 {
     s->own.data = mem_move(s->own.data, s->own.cap);
     s->extents.data = mem_move(s->extents.data, s->extents.cap);
-    if (s->pages_cap > 0) s->pages[0] = mem_move(s->pages[0], sizeof **s->pages);
+    docmap_move_first(&s->by_doc, &nodes_kind);
 }
 
 static void vacate_pages(struct store *s)
@@ -253,13 +211,10 @@ void store_clear(struct store *s)
         memcpy(&e, s->extents.data + at, sizeof e);
         mem_free_aligned(MEM_ENGINE, e.data, extent_align(e.bytes), e.bytes);
     }
-    for (uint32_t i = 0; i < s->pages_cap; i++)
-        mem_free(MEM_ENGINE, s->pages[i], sizeof **s->pages);
-    mem_free(MEM_ENGINE, s->pages, sizeof *s->pages * s->pages_cap);
+    docmap_free(&s->by_doc, &nodes_kind);
     buf_free(&s->own);
     buf_free(&s->extents);
     s->own = s->extents = (struct buf){.tag = MEM_ENGINE};
-    s->pages = NULL;
-    s->bytes = s->extent_used = s->pages_cap = s->taken = 0;
+    s->bytes = s->extent_used = s->taken = 0;
     s->free = NO_NODE;
 }

@@ -12,6 +12,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include "engines/search/field/docmap.h"
 #include "shard/base/assert.h"
 #include "shard/base/attr.h"
 #include "shard/base/buf.h"
@@ -114,8 +115,6 @@ struct directory {
     void *outgrown[32]; /* Earlier arrays of entries, which another thread may still be reading. */
 };
 
-struct doc_page; /* Maps 1,024 documents to their nodes. */
-
 struct store {
     struct directory *directory;
     uint32_t seat;
@@ -130,10 +129,9 @@ struct store {
     bool grows_gently; /* See vector_opts. */
     /* The head of the free list. Each free node stores the next one in its first link. */
     uint32_t free;
-    uint32_t taken; /* The number of nodes in use. */
-    struct doc_page **pages;
-    uint32_t pages_cap;
-    uint64_t bytes;
+    uint32_t taken;       /* The number of nodes in use. */
+    struct docmap by_doc; /* Each document's node. */
+    uint64_t bytes;       /* Without those of `by_doc`. */
 };
 
 void directory_init(struct directory *d);

@@ -201,7 +201,8 @@ uint64_t vectors_bytes(const struct vectors *v)
 {
     uint64_t shared = sizeof *v->graph + sizeof *v->codec.signs * v->codec.rounds * v->codec.width +
                       sizeof(float) * v->floats_width * (v->centre != NULL);
-    return sizeof *v + v->store.bytes + build_bytes(v) + sizeof *v->tail * v->tail_cap +
+    return sizeof *v + v->store.bytes + v->store.by_doc.bytes + build_bytes(v) +
+           sizeof *v->tail * v->tail_cap +
            mem_good_size(sizeof(float) * v->floats_width) * v->with_floats +
            shared / v->graph->seats;
 }

@@ -26,7 +26,7 @@ def vector(rng):
 KINDS = {
     "text": ("TEXT", 1, words(2000), 100),
     "tag": ("TAG SEPARATOR ,", 1, words(3000, ","), 100),
-    "numeric": ("NUMERIC", 10, lambda rng: rng.randrange(10**9), 28_000),  # Each 4,096 of these take a tenth of the quota until their last one is gone.
+    "numeric": ("NUMERIC", 10, lambda rng: rng.randrange(10**9), 50_000),
     "hnsw": (f"VECTOR HNSW 8 {VECTOR} EF_CONSTRUCTION 20", 1, vector, 20_000),
     "flat": (f"VECTOR FLAT 6 {VECTOR}", 4, vector, 10_000),
 }
@@ -59,11 +59,30 @@ def test_a_cache_takes_every_write(kind, on, mode):
         for batch in range(50):
             sizes.append(store(c, [write(on, f"{batch}:{i}", make(rng)) for i in range(total // 50)]))
             assert tenant.info()["bytes"] <= QUOTA * 1.25
-        assert max(sizes) < total / 2 and min(sizes[25:]) > max(sizes) / (4 if kind == "numeric" else 2)
+        assert max(sizes) < total / 2 and min(sizes[25:]) > max(sizes) / 2
         value = make(rng)
         assert [store(c, [write(on, "last", value)])] == c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0)
         assert c.call("FT.SEARCH", "i", *query(kind, value), "NOCONTENT", "DIALECT", 2) == [1, b"last"]
         assert tenant.admin.call("DEBUG", "CHECK") == b"OK"
+
+
+@pytest.mark.parametrize(("field", "value", "wanted"), [
+    ("NUMERIC", 5, "@t:[5 5]"),
+    ("GEO", "1,2", "@t:[1 2 1 km]"),
+    ("GEOSHAPE FLAT", "POINT(2 1)", "@t:[WITHIN $shape]"),
+    ("TAG SORTABLE", "word", "@t:{word}"),
+    ("TEXT", "word", "word"),
+])
+def test_old_documents_do_not_keep_whole_pages(field, value, wanted):
+    with start_moon(args=CACHE) as node:
+        tenant, used = Workspace(node, "BYTES", QUOTA), []
+        c = tenant.client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", *field.split())
+        for page in range(6):
+            store(c, [write("HASH", f"old:{page}", value), *[write("HASH", "brief", value), ("DEL", "brief")] * 4095])
+            used.append(tenant.info()["bytes"])
+        assert used[-1] - used[0] < 64 << 10  # Five whole pages of one field take 160 KiB.
+        assert c.call("FT.SEARCH", "i", wanted, "PARAMS", 2, "shape", "POLYGON((0 0,9 0,9 9,0 0))", "DIALECT", 2)[0] == 6
 
 
 def fill(c, batches=12):

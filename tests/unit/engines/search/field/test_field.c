@@ -120,6 +120,30 @@ static void test_numbers(void **state)
     numbers_free(n);
 }
 
+/* Each round removes half of the documents. Every third has a second value. */
+static void test_numbers_that_thin_out(void **state)
+{
+    (void)state;
+    struct rng rng;
+    struct numbers *n = numbers_new();
+    static bool gone[DOCS], found[DOCS];
+    rng_seed(&rng, 7);
+    for (uint32_t i = 0; i < DOCS; i++) {
+        numbers_put(n, i, i % 7);
+        if (i % 3 == 0) numbers_add(n, i, i % 11);
+    }
+    for (uint32_t round = 0; round < 14; round++) {
+        take(numbers_leaf(n, &(struct range){.min = 0, .max = round % 7}), found);
+        for (uint32_t i = 0; i < DOCS; i++) {
+            assert_int_equal(
+                found[i], !gone[i] && (i % 7 <= round % 7 || (i % 3 == 0 && i % 11 <= round % 7)));
+            gone[i] |= rng_below(&rng, 2) == 0;
+            if (gone[i]) numbers_remove(n, i);
+        }
+    }
+    numbers_free(n);
+}
+
 /* ---- Geographic points */
 
 static void test_places(void **state)
@@ -245,7 +269,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(test_docset),
                                        cmocka_unit_test(test_numbers),
-                                       cmocka_unit_test(test_places), cmocka_unit_test(test_tags),
+                                       cmocka_unit_test(test_numbers_that_thin_out),
+                                       cmocka_unit_test(test_places),
+                                       cmocka_unit_test(test_tags),
                                        cmocka_unit_test(test_tags_that_change_under_a_query)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -38,8 +38,22 @@ static void test_kernels(void **state)
     }
 }
 
+static void test_spread(void **state)
+{
+    (void)state;
+    struct rng rng;
+    rng_seed(&rng, 2);
+    assert_int_equal(spread_plain(0xfd, 0x8110), 0x8010);
+    for (uint32_t round = 0; round < 2000; round++) {
+        uint64_t bits = round % 9 == 0 ? UINT64_MAX : rng_next(&rng), places = rng_next(&rng)
+                                                                               << round % 64;
+        assert_int_equal(spread_kernel_best()(bits, places), spread_plain(bits, places));
+    }
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_kernels)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(test_kernels),
+                                       cmocka_unit_test(test_spread)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
