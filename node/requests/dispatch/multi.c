@@ -402,7 +402,7 @@ struct exec_run {
 };
 
 /* Under a quota, an EXEC ends as a script does, but a quarter later. It must have computed for
- * a part of that time, so that a pause of the process cuts no transaction in two. */
+ * half of that time, so that a pause of the process cuts no transaction in two. */
 static bool is_out_of_time(const struct conn *c, struct exec_run *t)
 {
     uint64_t limit_ns = min_u64(node.shared.script_ms_max, UINT32_MAX) * 1250000;
@@ -410,7 +410,7 @@ static bool is_out_of_time(const struct conn *c, struct exec_run *t)
     if (likely(took_ns < UNTIMED_NS) || limit_ns == 0) return false;
     if (t->begun_cpu_ns == 0) t->begun_cpu_ns = clock_thread_cpu_ns();
     return took_ns >= limit_ns && account_quota(c->unread.tenant) != 0 &&
-           clock_thread_cpu_ns() - t->begun_cpu_ns >= limit_ns / 4;
+           clock_thread_cpu_ns() - t->begun_cpu_ns >= limit_ns / 2;
 }
 
 static COLD void note_unread(struct worker *w, const struct request *rq, struct key_locks *unread)

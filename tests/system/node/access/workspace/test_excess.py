@@ -825,7 +825,7 @@ def test_the_definitions_of_a_multi_meet_the_quota_in_a_cluster_too():
 
 @pytest.mark.heavy
 def test_the_indexes_that_one_transaction_replaces_do_not_pile_up(tmp_path):
-    with start_moon(shards=4, folder=tmp_path, appendonly="yes", prefix=CAPPED) as node:
+    with start_moon(shards=4, folder=tmp_path, appendonly="yes", prefix=CAPPED, args=["--busy-reply-threshold", 240_000]) as node:
         c = Workspace(node, "BYTES", "8mb").client(timeout=240)  # In a cluster, all members commit and apply each change.
         c.call("FT.CREATE", "i", "SCHEMA", "t", "TAG")
         assert c.pipeline([("MULTI",), *[("FT.ALTER", "i", "SCHEMA", "ADD", i, "TAG") for i in range(700)], ("EXEC",)])[-1] == [b"OK"] * 700
