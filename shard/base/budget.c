@@ -116,6 +116,12 @@ static bool tenant_has_room(uint64_t tenant, size_t more, uint64_t node_limit)
     return (uint64_t)budget__held_by(tenant) + more <= limit;
 }
 
+bool budget_takes_growth(uint64_t tenant, uint32_t times)
+{
+    int64_t held = budget__held_by(tenant);
+    return held <= 0 || tenant_has_room(tenant, times * (size_t)held, budget_limit(budget_use()));
+}
+
 /* Returns what all work holds, for a comparison with `most`. The budget may have shrunk since a
  * workspace left its TXNs open, so they count for no more than they could take now. */
 static uint64_t held_within(uint64_t most)

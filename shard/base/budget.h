@@ -80,5 +80,7 @@ void work_memory_release(struct work_memory *m);
 
 /* Sets a workspace's BYTES quota, which also limits its work memory. 0 means no quota. */
 void budget_set_quota(struct bytes scope, uint64_t bytes);
+/* True if the workspace's work could take so many times as much again as it holds. */
+bool budget_takes_growth(uint64_t tenant, uint32_t times);
 
 #endif

@@ -354,6 +354,8 @@ struct attempt *attempt__of_script(const struct shard *s);
 /* ---- The lanes of workspaces (lane.c). `l` may be NULL. */
 bool lane__enter(struct attempt *a); /* Returns false if it must wait until the lane wakes it. */
 void lane__advance(struct lane *l);  /* Wakes the next request if there is room for it. */
+/* Gives other clients a turn while a script computes. Its lane admits nobody meanwhile. */
+void lane__pause(struct attempt *a);
 void lane__leave(struct lane *l);
 
 /* ---- A client's request (request.c). */

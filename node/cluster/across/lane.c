@@ -14,6 +14,7 @@ struct lane {
     struct lane *next;
     uint64_t tenant;
     uint32_t running;
+    uint32_t computing; /* The running scripts that have only paused for other clients. */
     struct attempt *first, **tail; /* Those that wait, linked by `next_ready`. */
 };
 
@@ -35,7 +36,8 @@ static bool is_process_full(void)
 static bool has_room(const struct lane *l)
 {
     if (l->tenant == SHARED) return l->running < SHARED_RUNNING_MIN || !is_process_full();
-    return l->running == 0 ||
+    if (l->running == 0) return true;
+    return l->computing == 0 && budget_takes_growth(l->tenant, GROWTH) &&
            !account_would_exhaust(l->tenant, GROWTH * (size_t)account_holding(l->tenant));
 }
 
@@ -67,6 +69,14 @@ bool lane__enter(struct attempt *a)
     *(l->first == NULL ? &l->first : l->tail) = a;
     l->tail = &a->next_ready;
     return false;
+}
+
+/* Where a script pauses depends on the machine's speed, so its size there says nothing about its needs. */
+void lane__pause(struct attempt *a)
+{
+    if (a->lane != NULL) a->lane->computing++;
+    attempt__sleep(a, 0);
+    if (a->lane != NULL) a->lane->computing--;
 }
 
 void lane__leave(struct lane *l)

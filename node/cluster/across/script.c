@@ -66,7 +66,7 @@ static bool goes_on(struct shard *s, const char *killed)
 {
     struct attempt *a = attempt__of_script(s);
     uint64_t tenant_ms = node.shared.script_ms_max;
-    if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) attempt__sleep(a, 0);
+    if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) lane__pause(a);
     if (killed != NULL && !a->has_socket && a->failure != FAILED_FINAL)
         a->running->was_killed = true;
     if (killed != NULL) steps__fail(a, FAILED_FINAL, killed);

@@ -34,6 +34,14 @@ def test_a_pool_that_is_too_large_to_run_at_once_waits(cluster):
     assert set(replies) == {b":%d\r\n" % (n + 1) for n in range(100)}
 
 
+def test_a_pool_of_scripts_that_grow_over_several_turns_waits(cluster):
+    tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "1mb")
+    pool = [tenant.client() for _ in range(16)]
+    for c, near, far in zip(pool, keys_on(tenant, 0, 16), keys_on(tenant, 1, 16), strict=True):
+        c.send(encode(("EVAL", HEAP, 2, near, far, 40_000)))
+    assert {c.read_raw() for c in pool} == {b":1\r\n"}
+
+
 def test_blocked_requests_hold_up_no_others(cluster):
     tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "1mb")
     waiters = [tenant.client() for _ in range(60)]
