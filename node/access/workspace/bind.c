@@ -10,6 +10,7 @@
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/recess.h"
 #include "node/requests/dispatch/script.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
@@ -170,6 +171,7 @@ static const char *rewrite(struct conn *c, struct request *rq)
         !(c->flags & (CONN_MULTI | CONN_TXN));
     workspace__binding(c)->spec = rq->spec;
     workspace__binding(c)->lacks_room = false;
+    recess_note_admission(c->unread.tenant);
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
     /* A peer's other commands without data are never refused either. */
     if (workspace__binding(c)->is_out_of_memory && !frees_memory(rq->spec) &&

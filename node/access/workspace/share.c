@@ -1,5 +1,5 @@
 /* Limits a workspace's share of CPU time while another workspace is active too. A workspace that is
- * alone may use all of it.
+ * alone may use all of it, apart from its recesses (node/requests/dispatch/recess.h).
  *
  * Fast commands take turns: a worker runs a workspace's commands for only TURN_NS per loop
  * iteration, and its background tasks for one slice.
@@ -15,6 +15,7 @@
 #include "node/operator/admin/slowlog.h"
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "node/requests/dispatch/recess.h"
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/limits.h"
@@ -37,7 +38,6 @@
 
 #define LONG_NS (5 * MS_NS)
 #define STALL_NS (20 * MS_NS) /* So long a hold is charged for each shard that it holds. */
-#define LISTENING_PARTS 16u
 #define LONG_BYTES 1000000u
 #define TRIPS_PER_DELAY 200.0
 /* The longest pause that a workspace gets for each round trip of others that it has delayed. */
@@ -159,28 +159,15 @@ static uint64_t pause_after(struct workspace_totals *totals, struct hold_time h)
                       (each_ns < PAUSE_NS_MAX ? each_ns : PAUSE_NS_MAX));
 }
 
-static void charge_share(const struct shard *s, const struct workspace *ws, struct hold_time h)
+static void charge_hold(const struct shard *s, const struct workspace *ws, struct hold_time h)
 {
+    if (!has_neighbour(ws->totals, h.begin_ns)) return;
     uint64_t share_ns = h.cpu_ns * 100 / workspace__time_share;
     if (ws->def.spread) share_ns = share_ns * h.shards / s->count;
     uint64_t pause_ns = pause_after(ws->totals, h);
     if (pause_ns > 0) pause_ns += h.end_ns - h.begin_ns;
     (void)add_debt(&ws->totals->paid_until_ns, h.begin_ns,
                    share_ns > pause_ns ? share_ns : pause_ns, h.end_ns + DEBT_NS_MAX);
-}
-
-/* Workers that wait for a shard read no sockets, so a waiting neighbour can seem idle. After a long hold they get the time to notice it. */
-static void listen_after(struct workspace_totals *totals, struct hold_time h)
-{
-    if (h.shards == 1 || !workspace__shares_time()) return;
-    (void)add_debt(&totals->paid_until_ns, h.end_ns, h.cpu_ns * (h.shards - 1) / LISTENING_PARTS,
-                   h.end_ns + DEBT_NS_MAX);
-}
-
-static void charge_hold(const struct shard *s, const struct workspace *ws, struct hold_time h)
-{
-    if (has_neighbour(ws->totals, h.begin_ns)) charge_share(s, ws, h);
-    listen_after(ws->totals, h);
 }
 
 /* Charges the workspace for the bytes that c has received and sent since its last request, if there
@@ -238,13 +225,15 @@ void workspace_charge_time(struct shard *s, const struct request *rq, uint64_t n
     uint64_t cpu_ns = cpu_within(ns), now_ns = clock_mono_ns(s->reactor.clock);
     const struct workspace *ws =
         rq->access & ACCESS_SCOPED ? workspace_find(s, scope_of_request(s, rq)) : NULL;
+    if (ws == NULL) return;
     /* A search runs in slices and so never blocks the thread for long, unless a transaction holds
      * the shards for it. */
-    bool is_long = cpu_ns >= LONG_NS && (!ask_is_query(rq->spec) || workers_are_paused());
+    bool blocks = !ask_is_query(rq->spec) || workers_are_paused();
+    bool is_long = blocks && cpu_ns >= LONG_NS;
     uint32_t shards =
         is_long && ns >= STALL_NS ? (uint32_t)__builtin_popcountll(worker_holds(worker_self())) : 1;
-    if (ws != NULL)
-        charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1, is_long, shards});
+    if (blocks) recess_count_time(ws->totals->tenant, is_long ? ns : cpu_ns);
+    charge_hold(s, ws, (struct hold_time){now_ns - ns, now_ns, cpu_ns, 1, is_long, shards});
 }
 
 void workspace__begin_charging(void)
@@ -256,7 +245,7 @@ void workspace__begin_charging(void)
 
 static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
 {
-    return ws->totals->paid_until_ns > now_ns + CREDIT_NS;
+    return ws->totals->paid_until_ns > now_ns + CREDIT_NS || recess_is_on(ws->totals->tenant);
 }
 
 /* A charged block is a size class larger. */

@@ -17,6 +17,7 @@
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
+#include "node/requests/dispatch/recess.h"
 #include "shard/base/account.h"
 
 /* How long hold_begin_soon() waits, in clock ticks. A tick is a nanosecond or less. */
@@ -293,6 +294,11 @@ enum hold_result hold_begin_for(struct conn *c, uint64_t shards)
     EACH_SHARD (i, shards & w->queue.shards & ~worker_holds(w))
         if (hold_is_stalled(w, i) && !node_is_busy()) return postpone(c, i);
     enum hold_result result = begin(w, shards, true, patience_for(c));
+    if (unlikely(c->unread.tenant != 0) && result == HOLD_TAKEN &&
+        recess_has_overtaken(c->unread.tenant)) {
+        hold_end(w);
+        return postpone(c, w->index);
+    }
     if (likely(result == HOLD_TAKEN) || (result == HOLD_BUSY && node_is_busy())) return result;
     /* At shutdown the request is never run, like the connection's later ones. */
     return postpone(c, result == HOLD_STOPS ? w->index : w->hold.missed);
@@ -302,6 +308,10 @@ void hold_end(struct worker *w)
 {
     struct hold *h = &w->hold;
     assert(worker_is_self(w) && h->on && w->borrowed == 0);
+    uint64_t tenant = w->running != NULL ? w->running->unread.tenant : 0;
+    if (unlikely(tenant != 0) &&
+        clock_ticks_to_ns(clock_ticks() - h->since_ticks) >= RECESS_AFTER_NS)
+        recess_begin(tenant);
     w->borrowed = h->shards;
     h->shards = 0;
     h->on = false;

@@ -18,6 +18,7 @@
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
+#include "node/requests/dispatch/recess.h"
 
 #define SOON_SPINS 1000u
 #define COLD_LATELY_MS 10000u
@@ -239,7 +240,9 @@ static void place(struct worker *w, struct conn *c, struct request *rq, uint64_t
     }
     bool is_here = shard == w->index || (!push_waits(w) && dispatch__takes(w, c, rq, shard));
     if (unlikely(c->flags & CONN_CLOSING)) return;
-    if (is_here)
+    if (unlikely(c->unread.tenant != 0) && recess_has_overtaken(c->unread.tenant))
+        conn_postpone(c, WAIT_TURN);
+    else if (is_here)
         run_in_place(w, c, rq, node.workers[shard]);
     else if (!may_be_mailed(c, rq))
         cross__dispatch(w, c, rq, shards | shard_bit(w->index));

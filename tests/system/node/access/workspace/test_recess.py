@@ -1,0 +1,45 @@
+"""Between a workspace's long commands, every worker serves its other clients."""
+import re
+import signal
+
+import pytest
+
+from moonlib.resp import encode
+from moonlib.server import start_moon
+from moonlib.together import until
+from moonlib.workspaces import Workspace
+
+POOL = 24
+LONG = {
+    "script": [("EVAL", "redis.call('LLEN', KEYS[1]) while true do end", 1, "k")],
+    "roaming": [("EVAL", "while true do redis.call('KEYS', 'x*') end", 0)],
+    "multi": [("MULTI",), ("EVAL", "while true do end", 1, "k"), ("EXEC",)],
+    "command": [("SORT_RO", "k", "ALPHA", "LIMIT", 100_000, 1)],
+}
+
+
+@pytest.mark.parametrize(("kind", "shards"), [*((kind, 1) for kind in LONG), ("roaming", 4), ("multi", 4)])
+def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards):
+    with start_moon(shards=shards, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
+        hog = Workspace(node)
+        pool, counts = [hog.client() for _ in range(POOL)], []
+        pool[0].call("RPUSH", "k", *range(150_000 if kind == "command" else 1))
+        node.signal(signal.SIGSTOP)  # The requests then arrive in one batch.
+        for c in pool:
+            c.send(b"".join(map(encode, LONG[kind])))
+        node.signal(signal.SIGCONT)
+        while max(counts, default=0) < POOL:
+            _, stats = hog.admin.pipeline_raw([("LLEN", hog.prefix + b"k"), ("INFO", "commandstats", "errorstats")])
+            counts.append(sum(map(int, re.findall(rb"(?:errorstat_ERR:count|sort_ro:calls)=(\d+)", stats))))
+        assert len(set(counts)) > POOL / 3
+
+
+def test_the_writes_of_clients_that_have_left_run_once_and_in_order():
+    with start_moon(shards=4, args=["--shard-threads", "all"]) as node:
+        tenant = Workspace(node)
+        pool, reader = [tenant.client() for _ in range(8)], tenant.client()
+        reader.call("RPUSH", "k", *range(20_000))
+        for key, c in enumerate(pool):
+            c.send(b"".join(encode(["SORT", "k", "ALPHA", "STORE", "out"]) + encode(["APPEND", key, n]) for n in range(4)))
+            c.close()
+        until(lambda: reader.call("MGET", *range(8)) == [b"0123"] * 8, seconds=60)
