@@ -571,7 +571,10 @@ void conn__close_if_drained(struct conn *c)
 static bool outlasts_socket(struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
-    if ((conn_input(c).len == 0 && !t.runs_elsewhere) || t.replica || t.change_feed) {
+    /* In a recess, another shard sends a workspace's requests back unrun. */
+    bool may_resend = c->unread.tenant != 0 && (c->due > 0 || c->returned_count > 0);
+    bool has_requests = conn_input(c).len > 0 || t.runs_elsewhere || may_resend;
+    if (!has_requests || t.replica || t.change_feed) {
         conn_close_now(c);
         return false;
     }

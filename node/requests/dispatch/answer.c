@@ -13,10 +13,11 @@
  * and the data between shards is bounded even if the client does not read. With small answers
  * this costs two numbers per message.
  *
- * A shard sends a request back in the same way if its key is locked, or if it is a write and the
- * WAL has fallen behind within the batch. */
+ * A shard sends a request back in the same way if its key is locked, if its workspace is in a recess,
+ * or if it is a write and the WAL has fallen behind within the batch. */
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch_priv.h"
+#include "node/requests/dispatch/recess.h"
 
 /* Flow control ignores answers smaller than this, because the limit on unanswered messages already
  * bounds their total. */
@@ -90,7 +91,7 @@ static void took_block(struct worker *w, const struct queued *q)
 
 /* Sends the request back without running it. The connection's later requests with the same round
  * number are sent back too. */
-COLD static void give_back(struct worker *w, const struct queued *q, struct shard *locked)
+void answer__give_back(struct worker *w, const struct queued *q, struct shard *locked)
 {
     assert_slow(q->conn == NULL && q->rq.argc > 0);
     struct peer *p = &w->peers[q->from];
@@ -161,7 +162,7 @@ bool answer__gave_back(struct worker *w, const struct queued *q)
         answer__send(w, q);
         return true;
     }
-    give_back(w, q, locked);
+    answer__give_back(w, q, locked);
     return true;
 }
 
@@ -253,6 +254,14 @@ static void count_taken(struct conn *c, uint32_t from, uint64_t bytes)
     c->far_last = bytes;
 }
 
+/* Without this wait, a request would go back and forth while a third worker is in a long command. */
+static void await_recess(struct conn *c)
+{
+    uint64_t others = recess_awaited_workers() & ~shard_bit(c->worker->index);
+    if (others != 0 && recess_is_on(c->unread.tenant))
+        hold_await_iteration(c, (uint32_t)__builtin_ctzll(others));
+}
+
 static void keep_returned(struct conn *c, const struct msg_answer *a)
 {
     assert_slow(conn_pend_at(c, a->pend)->returned == NULL);
@@ -260,7 +269,10 @@ static void keep_returned(struct conn *c, const struct msg_answer *a)
     c->returned_count++;
     c->worker->returned++;
     conn_wait(c, WAIT_OUTPUT);
-    if (a->kind != ANSWER_LOCKED) return;
+    if (a->kind != ANSWER_LOCKED) {
+        await_recess(c);
+        return;
+    }
     backpressure__wait(c, WAIT_KEY_LOCK, a->unlocks);
     if (c->worker->map != NULL) claims.on_wait(c, conn_pend_at(c, a->pend)->returned->m.hash);
 }

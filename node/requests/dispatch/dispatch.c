@@ -12,6 +12,7 @@
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch_priv.h"
+#include "node/requests/dispatch/recess.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
 #include "shard/base/planted.h"
@@ -523,6 +524,19 @@ static bool is_overrun(const struct worker *w, const struct cmd_spec *spec, uint
             !((spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant)));
 }
 
+static bool meets_recess(const struct cmd_spec *spec, uint64_t tenant)
+{
+    recess_note_admission(tenant);
+    return !(spec->flags & CMD_FAST) && recess_is_on(tenant);
+}
+
+COLD static void return_unrun(struct worker *w, const struct queued *q, uint64_t payer_before)
+{
+    worker_runs_for_nobody(w);
+    answer__give_back(w, q, NULL);
+    (void)account_work_for(payer_before);
+}
+
 __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
 {
     assert_slow(q->from != w->index && w->part_reply.len == 0);
@@ -531,6 +545,10 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     worker_runs_for(w, asker_of(q));
     uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED) ? tenant_of(w, &q->rq) : 0,
              before = account_work_for(tenant);
+    if (unlikely(tenant != 0) && meets_recess(q->rq.spec, tenant)) {
+        return_unrun(w, q, before);
+        return;
+    }
     if (unlikely(tenant != 0) && is_overrun(w, q->rq.spec, tenant)) {
         w->shard.commit_lsn = 0;
         reply_error(&reply, ERR_OVERRUN);
@@ -538,7 +556,10 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
         w->shard.commit_lsn = 0;
         reply_error(&reply, ERR_BUDGET);
     } else if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
-        script__run_peer(w, &q->rq, message__ticket(q), &reply);
+        if (!script__run_peer(w, &q->rq, tenant, message__ticket(q), &reply)) {
+            return_unrun(w, q, before);
+            return;
+        }
     } else {
         shard_run(&w->shard, &q->rq, &reply);
         receipt_issue(message__ticket(q), shard_bit(w->index), reply.out, 0);

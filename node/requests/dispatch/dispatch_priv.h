@@ -213,8 +213,9 @@ void cross__begin_inside(struct worker *w, struct shard *home);
 /* ---- Choosing and taking the shards of a script (script.c) */
 /* Runs a script of c on the shards of its declared keys, or sends it there. */
 void script__place(struct worker *w, struct conn *c, struct request *rq);
-void script__run_peer(struct worker *w, const struct request *rq, struct ticket ticket,
-                      struct reply *reply);
+/* Returns false, without an effect, if a recess of `tenant` has overtaken the script. */
+bool script__run_peer(struct worker *w, const struct request *rq, uint64_t tenant,
+                      struct ticket ticket, struct reply *reply);
 /* Takes the right to roam (to wait for more shards in mid-script) in advance, for a script that
  * cannot be restarted. Call it between two commands; other threads may work on w's shard
  * meanwhile. It gives up and returns false after some tens of microseconds. */
@@ -245,6 +246,7 @@ void multi__element(struct conn *c, uint32_t number, uint32_t element, struct by
  * for flow control, if a key of the request is locked, or if an earlier request of its connection
  * was sent back. */
 bool answer__gave_back(struct worker *w, const struct queued *q);
+COLD void answer__give_back(struct worker *w, const struct queued *q, struct shard *locked);
 /* Sends the answer to a peer's request, which is in w->part_reply, and frees the request. */
 void answer__send(struct worker *w, const struct queued *q);
 void answer__drop_returned(struct returned *r);

@@ -273,18 +273,20 @@ static uint64_t patience_for(const struct conn *c)
     return PATIENT_TICKS + late / 2;
 }
 
+void hold_await_iteration(struct conn *c, uint32_t shard)
+{
+    atomic_fetch_or(&node.workers[shard]->hold.callers, shard_bit(c->worker->index));
+    reactor_wake(reactor_of(shard));
+    backpressure__wait(c, WAIT_SHARD, shard);
+}
+
 static enum hold_result postpone(struct conn *c, uint32_t shard)
 {
     struct worker *w = c->worker;
     if (c->late_command != c->commands) c->late_since_ticks = clock_ticks();
     c->late_command = c->commands;
-    if (shard == w->index) {
-        conn_postpone(c, WAIT_TURN);
-        return HOLD_POSTPONED;
-    }
-    atomic_fetch_or(&node.workers[shard]->hold.callers, shard_bit(w->index));
-    reactor_wake(reactor_of(shard));
-    backpressure__postpone(c, WAIT_SHARD, shard);
+    if (shard != w->index) hold_await_iteration(c, shard);
+    conn_postpone(c, WAIT_TURN);
     return HOLD_POSTPONED;
 }
 

@@ -44,6 +44,8 @@ static inline bool hold_is_wanted(const struct worker *w)
     return unlikely(reactor_is_wanted(&w->shard.reactor));
 }
 
+/* Queues c until the thread of another shard begins its next loop iteration. */
+void hold_await_iteration(struct conn *c, uint32_t shard);
 /* True while w waits to be notified that this shard's long command has ended. */
 static inline bool hold_is_stalled(const struct worker *w, uint32_t shard)
 {

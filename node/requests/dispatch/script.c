@@ -163,14 +163,15 @@ static bool runs_again(struct worker *w)
     return again;
 }
 
-void script__run_peer(struct worker *w, const struct request *rq, struct ticket ticket,
-                      struct reply *reply)
+bool script__run_peer(struct worker *w, const struct request *rq, uint64_t tenant,
+                      struct ticket ticket, struct reply *reply)
 {
     assert(!w->script.again && !w->script.widened);
     struct conn *interrupted = placing;
     placing = NULL;
     if (unlikely(is_monitored())) take_right(w);
-    for (;;) {
+    bool has_run = false;
+    while (!has_run && !recess_has_overtaken(tenant)) {
         shard_run(&w->shard, rq, reply);
         end_writes(w, &w->shard, ticket, reply, 0);
         if (unlikely(w->script.widened)) {
@@ -179,10 +180,12 @@ void script__run_peer(struct worker *w, const struct request *rq, struct ticket 
             w->shard.commit_lsn = shard_commit_lsn(&w->shard);
         }
         script__drop_right(w);
-        if (likely(!runs_again(w))) break;
-        take_right(w);
+        has_run = !runs_again(w);
+        if (unlikely(!has_run)) take_right(w);
     }
+    script__drop_right(w);
     placing = interrupted;
+    return has_run;
 }
 
 static void run_in_place(struct worker *w, struct conn *c, struct request *rq, struct worker *owner)
@@ -223,7 +226,7 @@ static bool may_be_heard(const struct conn *c, const struct request *rq)
 
 bool (*script_shares_time)(void);
 
-/* Scripts in a mailbox run back to back, however long they take. Those that wait for the shard are
+/* Scripts in a mailbox run whatever share of time their workspace has used. Those that wait for the shard are
  * admitted again. */
 static bool may_be_mailed(struct conn *c, const struct request *rq)
 {

@@ -18,7 +18,8 @@ LONG = {
 }
 
 
-@pytest.mark.parametrize(("kind", "shards"), [*((kind, 1) for kind in LONG), ("roaming", 4), ("multi", 4)])
+@pytest.mark.parametrize("shards", [1, 4])
+@pytest.mark.parametrize("kind", LONG)
 def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards):
     with start_moon(shards=shards, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
         hog = Workspace(node)
