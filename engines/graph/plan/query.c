@@ -13,7 +13,7 @@
 
 #define WORK_BETWEEN_CLOCKS 512
 #define IDLE_QUERIES_MAX 16
-#define TENANTS 1024u
+#define TENANTS 65536u
 #define TEXT_BYTES_MAX ((size_t)1 << 30) /* Offsets in the text have 32 bits. */
 /* After a plan with more operators, the stack's memory is returned to the system. */
 #define SHALLOW_OPERATORS_MAX 500
