@@ -524,10 +524,10 @@ static bool is_overrun(const struct worker *w, const struct cmd_spec *spec, uint
             !((spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant)));
 }
 
-static bool meets_recess(const struct cmd_spec *spec, uint64_t tenant)
+static bool meets_recess(uint64_t tenant)
 {
     recess_note_admission(tenant);
-    return !(spec->flags & CMD_FAST) && recess_is_on(tenant);
+    return recess_is_on(tenant);
 }
 
 COLD static void return_unrun(struct worker *w, const struct queued *q, uint64_t payer_before)
@@ -545,7 +545,7 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     worker_runs_for(w, asker_of(q));
     uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED) ? tenant_of(w, &q->rq) : 0,
              before = account_work_for(tenant);
-    if (unlikely(tenant != 0) && meets_recess(q->rq.spec, tenant)) {
+    if (unlikely(tenant != 0) && meets_recess(tenant)) {
         return_unrun(w, q, before);
         return;
     }

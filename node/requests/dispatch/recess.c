@@ -76,7 +76,8 @@ static bool is_awaited(const struct worker *w)
 
 static void count_iteration(struct worker *w)
 {
-    if (!is_awaited(w) || (turned |= shard_bit(w->index)) != shards_all()) return;
+    uint64_t own = shard_bit(w->index);
+    if (!is_awaited(w) || (atomic_fetch_or(&turned, own) | own) != shards_all()) return;
     rounds++;
     turned = 0;
     wake_workers();

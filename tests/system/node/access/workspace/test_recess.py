@@ -15,6 +15,7 @@ LONG = {
     "roaming": [("EVAL", "while true do redis.call('KEYS', 'x*') end", 0)],
     "multi": [("MULTI",), ("EVAL", "while true do end", 1, "k"), ("EXEC",)],
     "command": [("SORT_RO", "k", "ALPHA", "LIMIT", 100_000, 1)],
+    "indexing": [("HINCRBY", "document", "title", 1)],
 }
 
 
@@ -25,13 +26,16 @@ def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards)
         hog = Workspace(node)
         pool, counts = [hog.client() for _ in range(POOL)], []
         pool[0].call("RPUSH", "k", *range(150_000 if kind == "command" else 1))
+        if kind == "indexing":
+            pool[0].call("FT.CREATE", "i", "SCHEMA", "title", "TEXT", "body", "TEXT")
+            pool[0].call("HSET", "document", "body", " ".join(f"w{n}" for n in range(60_000)))
         node.signal(signal.SIGSTOP)  # The requests then arrive in one batch.
         for c in pool:
             c.send(b"".join(map(encode, LONG[kind])))
         node.signal(signal.SIGCONT)
         while max(counts, default=0) < POOL:
             _, stats = hog.admin.pipeline_raw([("LLEN", hog.prefix + b"k"), ("INFO", "commandstats", "errorstats")])
-            counts.append(sum(map(int, re.findall(rb"(?:errorstat_ERR:count|sort_ro:calls)=(\d+)", stats))))
+            counts.append(sum(map(int, re.findall(rb"(?:errorstat_ERR:count|sort_ro:calls|hincrby:calls)=(\d+)", stats))))
         assert len(set(counts)) > POOL / 3
 
 
