@@ -111,6 +111,12 @@ void allowance_end_effects(void)
     large_effects--;
 }
 
+/* A charged block is a size class larger. */
+void allowance_excuse_buffer(size_t old_bytes, size_t bytes)
+{
+    effects.began += (int64_t)(mem_good_size(bytes + 1) - mem_good_size(old_bytes + 1));
+}
+
 bool allowance_takes_effects(uint64_t tenant)
 {
     int64_t grown = effects.depth > 0 ? mem_thread_bytes() - effects.began : 0;

@@ -40,6 +40,8 @@ bool intake_is_refused(struct intake *i);
  * ends. These bracket one that a workspace runs on this thread, and may nest. */
 void allowance_begin_effects(void);
 void allowance_end_effects(void);
+/* Says that a buffer has grown for the reply of a read, which is no effect and has its own limit. */
+void allowance_excuse_buffer(size_t old_bytes, size_t bytes);
 /* Returns true if the thread has allocated so little in the outermost bracket that the workspace
  * (budget.h) may cause more effects. It is true outside a bracket. */
 bool allowance_takes_effects(uint64_t tenant);

@@ -40,7 +40,7 @@
     "ERR this MULTI has run for longer than busy-reply-threshold, so the rest is skipped. Its "    \
     "earlier writes stay. Send fewer commands at once"
 #define ERR_UNREAD                                                                                 \
-    "OOM this MULTI would change a key that it had no working memory to read, so its remaining "   \
+    "OOM this MULTI might change a key that it had no working memory to read, so its remaining "   \
     "writes are skipped. Its earlier writes stay. Ask for less at once"
 
 struct body {
@@ -53,7 +53,7 @@ struct body {
 };
 struct entry {
     const struct cmd_spec *spec;
-    /* The error to reply if the command is skipped, or the user has lost the right to run it. */
+    /* The error to reply if the user lost the right to run the command after it was queued. */
     const char *denied;
     uint64_t hash;
     uint32_t argc, wire_bytes;
@@ -77,6 +77,10 @@ struct join {
     uint32_t next; /* The connection commands before this index have run. */
     size_t from;   /* Offset in `body` of the entry at `next`. */
     size_t bytes;  /* The size of the replies so far. */
+    /* What the first `checked` replies say: the error for all later writes, and whether one lacked memory. */
+    uint32_t checked;
+    const char *cut;
+    bool has_unread;
     bool busy, dropped;
     /* The last connection command that was started must reply before the next one starts. */
     bool awaits_last;
@@ -413,12 +417,21 @@ static bool is_out_of_time(const struct conn *c, struct exec_run *t)
            clock_thread_cpu_ns() - t->begun_cpu_ns >= limit_ns / 2;
 }
 
-static COLD void note_unread(struct worker *w, const struct request *rq, struct key_locks *unread)
+static bool lacked_memory(struct bytes reply)
 {
+    return bytes_begins(reply, "-" ERR_BUDGET) || bytes_begins(reply, "-" ERR_OVERRUN);
+}
+
+/* A query, a script or a pattern of SORT may have been about any key. */
+static COLD void note_unread(struct worker *w, const struct request *rq, struct exec_run *run)
+{
+    const struct cmd_spec *spec = rq->spec;
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
-    for (uint32_t i = spec_key_positions(rq->spec, rq->argv, rq->argc, at); i-- > 0;) {
+    uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at);
+    if (count == 0 || spec->spread == SPREAD_SCRIPT || spec->any_key != NULL) run->cut = ERR_UNREAD;
+    for (uint32_t i = 0; i < count; i++) {
         uint64_t hash = hash_bytes(rq->argv[at[i]]);
-        if (!key_locks_has(unread, hash)) key_locks_add(unread, hash, LOCK_CLAIM);
+        if (!key_locks_has(&run->unread, hash)) key_locks_add(&run->unread, hash, LOCK_CLAIM);
     }
 }
 
@@ -439,6 +452,7 @@ static const char *refusal_of(const struct conn *c, const struct entry *e, const
                               struct exec_run *run, size_t buffer_bytes)
 {
     if (unlikely(e->denied != NULL)) return e->denied;
+    if (unlikely(run->cut != NULL) && (e->spec->flags & MAY_WRITE)) return run->cut;
     if (unlikely(key_locks_any(&run->unread)) && changes_unread(c->worker, rq, &run->unread))
         return run->cut = ERR_UNREAD;
     if (!has_room_for_reply(c, e, budget_earlier_replies, buffer_bytes)) return ERR_BUDGET;
@@ -454,9 +468,9 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     assert(e->is_data);
     struct arena_mark mark = arena_mark(&w->args);
     struct request rq = request_of(w, e);
-    size_t start = out->len;
+    size_t start = out->len, cap = out->cap;
     struct reply reply = {.out = out, .proto = e->proto};
-    const char *error = refusal_of(c, e, &rq, run, out->cap);
+    const char *error = refusal_of(c, e, &rq, run, cap);
     if (unlikely(error != NULL)) {
         reply_error(&reply, error);
     } else if (unlikely(e->spec->spread == SPREAD_CONN)) {
@@ -468,8 +482,10 @@ static void run_data(struct worker *w, struct conn *c, const struct entry *e, st
     if (unlikely(reply.errored)) {
         struct bytes said = bytes_view(out->data + start, out->len - start);
         shard_count_error(&w->shard, said.data, said.len);
-        if (bytes_begins(said, "-" ERR_BUDGET)) note_unread(w, &rq, &run->unread);
+        if (lacked_memory(said)) note_unread(w, &rq, run);
     }
+    if (unlikely(out->cap > cap) && (e->spec->flags & CMD_READONLY))
+        allowance_excuse_buffer(cap, out->cap);
     budget_earlier_replies += out->len - start;
     arena_rewind(&w->args, mark);
 }
@@ -478,8 +494,7 @@ static void run_all_data(struct conn *c, const struct buf *queue, struct buf *ou
 {
     struct exec_run run = {.begun_ticks = unlikely(c->unread.tenant != 0) ? clock_ticks() : 0};
     for (size_t at = sizeof(struct body); at < queue->len; at += entry_at(queue, at)->bytes) {
-        struct entry *e = entry_at(queue, at);
-        if (unlikely(run.cut != NULL) && (e->spec->flags & MAY_WRITE)) e->denied = run.cut;
+        const struct entry *e = entry_at(queue, at);
         if (e->is_data) run_data(c->worker, c, e, &run, out);
     }
     if (unlikely(key_locks_any(&run.unread))) key_locks_free(&run.unread);
@@ -622,6 +637,24 @@ static bool may_reply(const struct conn *c, const struct entry *e, const struct 
            has_room_for_reply(c, e, j->bytes, 4 * j->bytes);
 }
 
+/* Returns the error for a connection command that must not run, or NULL. The data commands may have
+ * run on another node, so only their replies tell. */
+static const char *conn_refusal_of(const struct conn *c, const struct entry *e, struct join *j)
+{
+    uint32_t flags = commands_by_id(e->spec->id)->flags;
+    if (unlikely(e->denied != NULL)) return e->denied;
+    for (; (flags & MAY_WRITE) && j->checked < j->next; j->checked++) {
+        struct bytes said = buf_bytes(&j->element[j->checked]);
+        if (likely(!bytes_begins(said, "-"))) continue;
+        j->has_unread |= lacked_memory(said);
+        if (bytes_begins(said, "-" ERR_UNREAD)) j->cut = ERR_UNREAD;
+        if (bytes_begins(said, "-" ERR_LATE)) j->cut = ERR_LATE;
+    }
+    if (j->has_unread && (flags & CMD_WRITE)) return ERR_UNREAD;
+    if (j->cut != NULL && (flags & MAY_WRITE)) return j->cut;
+    return may_reply(c, e, j) ? NULL : ERR_BUDGET;
+}
+
 static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct entry *e)
 {
     assert_slow(i < conn_pend_at(c, number)->join->count);
@@ -634,10 +667,9 @@ static void run_conn(struct conn *c, uint32_t number, uint32_t i, const struct e
     multi_of(c)->element = i;
     c->in_exec = true;
     w->running = c;
-    if (unlikely(e->denied != NULL))
-        reply_error(&reply, e->denied);
-    else if (!may_reply(c, e, j))
-        reply_error(&reply, ERR_BUDGET);
+    const char *error = conn_refusal_of(c, e, j);
+    if (unlikely(error != NULL))
+        reply_error(&reply, error);
     else
         dispatch__call(w, c, &rq, &reply);
     j->bytes += j->element[i].len;

@@ -12,9 +12,10 @@ import pytest
 from moonlib.across import keys_on
 from moonlib.admin import start_with_admin
 from moonlib.cluster import start_cluster
+from moonlib.container import in_container
 from moonlib.released import PREVIOUS, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.together import let_pass, together, until
 from moonlib.workspaces import MODES, Workspace, refusal
 
@@ -126,11 +127,31 @@ def test_a_multi_changes_no_key_that_it_could_not_read(is_bound):
     with start_moon(shards=2, args=CACHE) as node:
         c = Workspace(node, "SPREAD", "BYTES", "4mb").client() if is_bound else node.client()
         c.call("MSET", "page", LONG, "job", LONG)
-        reads = [("GET", "job"), ("MGET", "other", "job"), ("EVAL", "return redis.call('MGET', unpack(KEYS))", 200, *["job"] * 200)]
+        reads = [("GET", "job"), ("MGET", "other", "job"), ("EVAL", "return redis.call('MGET', unpack(KEYS))", 200, *["job"] * 200),
+                 ("SORT_RO", "ids", "BY", "nosort", "GET", "*")]
+        c.call("RPUSH", "ids", "job")
         writes = [("DEL", "other", "job"), ("SET", "job", ""), ("FLUSHDB",), ("EVAL", "return redis.call('DEL', KEYS[1])", 1, "job")]
         for read, write in itertools.product(reads, writes):
             replies = c.pipeline([("MULTI",), *[("GET", "page")] * 100, read, write, ("INCR", "done"), ("PUBLISH", "done", 1), ("EXEC",)])[-1]
             assert all(map(is_refused, replies[-4:])) and c.call("MGET", "job", "done") == [LONG.encode(), None]
+
+
+def test_a_multi_drops_no_documents_that_it_could_not_read():
+    with start_cluster(2, args=["--maxmemory", "32mb"]) as cluster:
+        tenant = Workspace(cluster.nodes[0], "BYTES", "4mb")
+        tenant.client().pipeline([("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("HSET", "job", "t", "new", "body", LONG)])
+        for c in map(tenant.client, cluster.nodes):
+            replies = c.pipeline([("MULTI",), *[("HGETALL", "job")] * 100, ("FT.DROPINDEX", "i", "DD"), ("EXEC",)])[-1]
+            assert all(map(is_refused, replies[-2:])) and c.call("EXISTS", "job")
+
+
+def test_the_replies_of_reads_do_not_count_as_a_multis_writes():
+    with start_process(args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
+        c = Workspace(node, "BYTES", "12mb").client()
+        node.client().pipeline([("SET", key, bytes(1_000_000)) for key in range(90)])
+        c.pipeline([("RPUSH", "q", bytes(95_000))] * 100)
+        jobs, deleted = c.pipeline([("MULTI",), ("LRANGE", "q", 0, -1), ("DEL", "q"), ("EXEC",)])[-1]
+        assert (len(jobs), deleted) == (100, 1)
 
 
 def test_a_multi_across_nodes_changes_nothing_if_it_could_not_read():
