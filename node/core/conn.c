@@ -560,10 +560,12 @@ void conn__close_if_drained(struct conn *c)
 {
     if (block_outlasts_eof(c)) return;
     conn__recall(c);
-    if (c->waits & (WAIT_BLOCKED | WAIT_PAUSE))
-        conn_close_now(c);
-    else if (!(c->flags & CONN_READY) && c->waits == 0)
+    /* A paused request does not run, but the replies before it may hold popped elements. */
+    bool is_paused = (c->waits & (WAIT_PAUSE | WAIT_BLOCKED | WAIT_ORDER)) == WAIT_PAUSE;
+    if ((is_paused && (c->flags & CONN_OWES_WRITE)) || (!(c->flags & CONN_READY) && c->waits == 0))
         conn_close_after_reply(c);
+    else if (c->waits & (WAIT_BLOCKED | WAIT_PAUSE))
+        conn_close_now(c);
 }
 
 /* Handles a failed socket. A client that closes without reading causes that with the first reply,

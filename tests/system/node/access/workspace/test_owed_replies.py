@@ -93,6 +93,21 @@ def test_unread_replies_of_writes_give_way_to_a_neighbours_data():
         assert not store(neighbour.client(timeout=60), 114) and peak_bytes(node) < LIMIT
 
 
+def test_a_half_closed_client_gets_its_pop_although_its_next_request_is_paused():
+    with start() as node:
+        tenant, elements = Workspace(node, "BYTES", "16mb"), [bytes(200_000)] * 30
+        c = tenant.client()
+        c.call("RPUSH", "l", *elements)
+        c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
+        c.send(encode(("LPOP", "l", 30)))
+        assert select.select([c.socket], [], [], 30)[0]
+        tenant.admin.call("CLIENT", "PAUSE", 60_000, "WRITE")
+        c.send(encode(("SET", "k", 1)))
+        c.socket.shutdown(socket.SHUT_WR)
+        let_pass(0.2, "the node sees the end of the input")
+        assert c.read_raw() == encode(elements) and c.socket.recv(1) == b""
+
+
 @contextlib.contextmanager
 def slow_readers(node, *command, connect=Workspace.client, owner=None, count=4):
     """Sixteen clients of `count` workspaces get a list of 3 MB, and read 160 KB of it each second. After the
