@@ -52,12 +52,11 @@ enum stream_state {
     ENDED = 1 << 5,  /* on_close was called. */
     QUEUED = 1 << 6, /* The stream is on the todo list. */
     RECV_CANCELLED = 1 << 7,
-    SEND_CANCELLED = 1 << 8,
+    SEND_CUT = 1 << 8,  /* See io_stream_cut_send(). */
     NEW = 1 << 9,       /* The stream has no entry in the fixed-file table yet. */
     PACED = 1 << 10,    /* Each receive takes one buffer. Otherwise it is multishot. */
     OUTDATED = 1 << 11, /* The receive in the kernel must be replaced by a new one. */
     RECEIVED = 1 << 12, /* The latest receive has delivered data. */
-    SEND_CUT = 1 << 13, /* See io_stream_cut_send(). */
 };
 
 struct uring {
@@ -146,7 +145,7 @@ static bool start_send(struct uring *u, struct io_stream *s)
     /* With MSG_WAITALL, the kernel continues a partial send on its own. */
     io_uring_prep_send(sqe, s->fd, s->send_data, len, MSG_NOSIGNAL | MSG_WAITALL);
     sqe_target(sqe, s);
-    s->state = (s->state | SEND_FLYING) & ~(uint32_t)SEND_CANCELLED;
+    s->state |= SEND_FLYING;
     return true;
 }
 
@@ -190,8 +189,8 @@ static void stream_finish(struct uring *u, struct io_stream *s)
     s->events->on_gone(s);
 }
 
-/* Submits the stream's operations that the kernel does not have yet. Returns false if the ring is
- * full, and must then be called again. */
+/* Submits the stream's operations that the kernel does not have yet. Returns false if it must be
+ * called again, because the ring is full or a send has yet to end. */
 static bool stream_start(struct uring *u, struct io_stream *s)
 {
     if (unlikely(s->state & NEW)) slot_take(u, s);
@@ -200,8 +199,10 @@ static bool stream_start(struct uring *u, struct io_stream *s)
     if ((state & RECEIVING) && unwanted && !(state & RECV_CANCELLED)) {
         if (!start_cancel(u, s, TAG_RECV, RECV_CANCELLED)) return false;
     }
-    if ((state & SEND_FLYING) && (state & (CLOSING | SEND_CUT)) && !(state & SEND_CANCELLED)) {
-        if (!start_cancel(u, s, TAG_SEND, SEND_CANCELLED)) return false;
+    /* A cancel misses a send that the kernel is just retrying, as it does after the peer's FIN. */
+    if ((state & SEND_FLYING) && (state & (CLOSING | SEND_CUT))) {
+        (void)start_cancel(u, s, TAG_SEND, 0);
+        return false;
     }
     if (state & CLOSING) return true;
     if ((state & SENDING) && !(state & SEND_FLYING) && !start_send(u, s)) return false;
@@ -357,7 +358,7 @@ static void uring_stream_close(struct io *io, struct io_stream *s)
 static bool uring_stream_is_still(struct io *io, const struct io_stream *s)
 {
     (void)io;
-    const uint32_t marks = RECV_CANCELLED | SEND_CANCELLED | PACED | OUTDATED | RECEIVED;
+    const uint32_t marks = RECV_CANCELLED | PACED | OUTDATED | RECEIVED;
     return (s->state & ~marks) == PAUSED;
 }
 

@@ -108,6 +108,18 @@ def test_a_half_closed_client_gets_its_pop_although_its_next_request_is_paused()
         assert c.read_raw() == encode(elements) and c.socket.recv(1) == b""
 
 
+def test_a_closed_connection_frees_the_reply_that_its_half_closed_client_does_not_read():
+    with start() as node:
+        tenant, descriptors = Workspace(node, "BYTES", "4mb"), Path(f"/proc/{node.pid}/fd")
+        c = tenant.client()
+        c.call("SET", "k", bytes(900_000))
+        count = len(list(descriptors.iterdir()))
+        c.send(encode(("GET", "k")) + encode(("BLPOP", "l", 0)))
+        let_pass(0.2, "the send gets stuck")
+        c.socket.shutdown(socket.SHUT_WR)
+        until(lambda: len(list(descriptors.iterdir())) < count, seconds=10)
+
+
 @contextlib.contextmanager
 def slow_readers(node, *command, connect=Workspace.client, owner=None, count=4):
     """Sixteen clients of `count` workspaces get a list of 3 MB, and read 160 KB of it each second. After the
