@@ -124,6 +124,7 @@ enum wait_reason {
     WAIT_SHARD = 1 << 9, /* Waits for a shard that is running a long command (dispatch/hold.c). */
     /* Waits for its workspace's flush in slices, as do requests that were sent back. */
     WAIT_FLUSH = 1 << 10,
+    WAIT_ROOM = 1 << 11, /* A large request waits unread for the memory of other workspaces. */
 };
 /* A connection that waits for one of these reasons is in its worker's backpressure queue
  * (dispatch/backpressure.h). */
@@ -214,6 +215,8 @@ struct conn {
     /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
     size_t skipped_bytes;
     int64_t skipped_args;
+    int64_t crowded_since_ms;        /* When it first got WAIT_ROOM, or 0 since it has had room. */
+    uint64_t cron_out_bytes;         /* out_bytes at the last conn__cron(). */
     struct account_charge in_socket; /* See conn__charge_socket(). */
     uint32_t socket_bytes;           /* The limit on its socket's input, or 0. */
     struct buf preface;              /* See conn_push_first(). */

@@ -173,10 +173,12 @@ void conn__take_back_unsent(struct conn *c)
     spill_pieces(c);
 }
 
+/* The replies of reads leave half to those of writes. */
 static bool has_room_on_disk(const struct conn *c, size_t bytes)
 {
+    uint64_t room = min_u64(memory_budget.process_bytes, spill_room_bytes());
     return now_ms_of(c) >= file_of(c)->failed_until_ms &&
-           all_spilled_bytes + bytes <= min_u64(memory_budget.process_bytes, spill_room_bytes());
+           all_spilled_bytes + bytes <= ((c->flags & CONN_OWES_WRITE) ? room : room / 2);
 }
 
 static bool take_turn(const struct conn *c, size_t bytes)

@@ -1,6 +1,7 @@
 /* Once a second, closes a connection that is dismissed, or idle or stuck for too long, and shrinks its buffers. */
 #include "node/core/conn.h"
 
+#include "node/core/oversized.h"
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
 #include "shard/base/account.h"
@@ -80,7 +81,7 @@ void conn_dismiss(struct conn *c)
         conn_close_after_reply(c);
     }
     conn__recall(c);
-    bool is_on_disk = (c->flags & CONN_OWES_WRITE) && conn__spill(c);
+    bool is_on_disk = ((c->flags & CONN_OWES_WRITE) || conn_is_read(c)) && conn__spill(c);
     if (awaits_replies(c, is_on_disk)) return;
     /* The client's node may then send the rest again. */
     if (conn_is_peer(c) && !has_replies(c) && !(c->flags & (CONN_SENDING | CONN_CLOSING)) &&
@@ -93,7 +94,8 @@ void conn_dismiss(struct conn *c)
 static bool waits_for_node(const struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
-    return c->pends_count > 0 || (c->waits & (WAIT_PAUSE | WAIT_DISK | WAITS_IN_QUEUE)) ||
+    return c->pends_count > 0 ||
+           (c->waits & (WAIT_PAUSE | WAIT_DISK | WAIT_ROOM | WAITS_IN_QUEUE)) ||
            (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
 }
 
@@ -128,6 +130,27 @@ static bool is_stuck(const struct conn *c, int64_t idle_ms)
            conn__is_unaffordable(c, 0);
 }
 
+/* A large send that has lasted a whole second gives way to a large request. */
+static bool is_in_the_way(const struct conn *c)
+{
+    return (c->flags & CONN_SENDING) && c->out_bytes == c->cron_out_bytes &&
+           conn_output_bytes(c) >= FREE_REQUEST_BYTES && account_quota(c->unread.tenant) != 0 &&
+           !(c->waits & WAIT_ROOM) && oversized_wants_room(c);
+}
+
+static void share_room(struct conn *c)
+{
+    if (!(c->flags & CONN_DISMISSED) && is_in_the_way(c)) {
+        log_warning("net",
+                    "closing client id=%llu{client_id} addr=%s{peer}: it reads slowly, and the "
+                    "request of another needs the memory of its replies",
+                    (unsigned long long)c->id, c->peer);
+        conn_dismiss(c);
+    }
+    c->cron_out_bytes = c->out_bytes;
+    if (c->waits & WAIT_ROOM) conn_resume(c, WAIT_ROOM);
+}
+
 void conn__cron(struct conn *c, int64_t now_ms)
 {
     int64_t idle_ms = now_ms - c->active_ms;
@@ -146,6 +169,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
         conn_dismiss(c);
     else
         conn__pay_for_socket(c);
+    share_room(c);
     if (c->flags & CONN_CLOSING) return;
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) conn__try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);

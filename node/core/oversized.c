@@ -10,11 +10,13 @@
 #define ARGUMENT_BYTES (2 * sizeof(struct bytes))
 #define SLACK_BYTES (8u << 20)
 #define TENANT_SLACK_BYTES (256u << 10)
+#define ROOM_WAIT_MS 4000
 #define HEADER_BYTES_MAX 24u
 #define ERR_TOO_LARGE                                                                              \
     "OOM the request is too large for the memory that the node has left. Send less at once"
 
 void (*oversized_bind)(struct conn *c);
+static _Atomic int64_t room_wanted_ms;
 
 static void answer(struct conn *c, const char *error)
 {
@@ -91,14 +93,42 @@ static bool has_reply(const struct conn *c)
     return !conn_is_peer(c) || commands_find(name_of(c)) != NULL || bytes_is(name_of(c), "@PART");
 }
 
+static int64_t now_ms_of(const struct conn *c)
+{
+    return (int64_t)reactor_mono_ms(&c->worker->shard.reactor);
+}
+
+/* Successive requests that find no room share one wait. conn__cron() resumes c. */
+static bool waits_for_room(struct conn *c)
+{
+    if (!account_has_room_alone(c->unread.tenant, c->parser.bytes_wanted, c->in.cap)) return false;
+    room_wanted_ms = now_ms_of(c);
+    if (c->crowded_since_ms == 0) c->crowded_since_ms = now_ms_of(c);
+    if (now_ms_of(c) >= c->crowded_since_ms + ROOM_WAIT_MS) return false;
+    conn_wait(c, WAIT_ROOM);
+    c->flags |= CONN_RECV_PAUSED;
+    io_stream_pause(c->io, &c->stream);
+    return true;
+}
+
+bool oversized_wants_room(const struct conn *c)
+{
+    return room_wanted_ms != 0 && now_ms_of(c) < room_wanted_ms + ROOM_WAIT_MS / 2;
+}
+
 void oversized_check(struct conn *c, size_t more)
 {
     /* The client's own node has admitted a peer's request, but may have more room for a workspace. */
     if (c->parser.args_left == 0 || (conn_is_peer(c) && account_quota(c->unread.tenant) == 0))
         return;
-    const char *error = !fits_workspace(c)       ? ERR_ACCOUNT
-                        : !fits_process(c, more) ? ERR_TOO_LARGE
-                                                 : NULL;
+    bool has_room = fits_workspace(c);
+    if (!has_room && c->parser.bytes_wanted <= account_quota(c->unread.tenant)) {
+        headroom_refresh();
+        has_room = fits_workspace(c);
+    }
+    if (!has_room && waits_for_room(c)) return;
+    if (has_room) c->crowded_since_ms = 0;
+    const char *error = !has_room ? ERR_ACCOUNT : !fits_process(c, more) ? ERR_TOO_LARGE : NULL;
     if (error == NULL) return;
     if (has_reply(c))
         refuse(c, error);

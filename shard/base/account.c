@@ -286,6 +286,15 @@ bool account_has_room(uint64_t tenant, int64_t more)
     return is_within(tenant, more, 1);
 }
 
+bool account_has_room_alone(uint64_t tenant, size_t bytes, size_t paid_bytes)
+{
+    const struct account *a = account__of(tenant);
+    if (a == NULL || bytes > a->quota || a->bytes > (int64_t)(grant_of(a) + paid_bytes))
+        return false;
+    const struct account alone = {.room = min_i64(a->room, INT64_MAX / 2) + a->others};
+    return a->others > (int64_t)bytes && fits_room(&alone, (double)bytes, 1);
+}
+
 uint64_t account_grant(uint64_t tenant)
 {
     const struct account *a = account__of(tenant);

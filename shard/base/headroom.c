@@ -74,6 +74,12 @@ static void look(void)
     gap = granted == 0 ? PTRDIFF_MAX : minus(limit - limit / LAST_PART, pages.resident + kernel);
 }
 
+void headroom_refresh(void)
+{
+    mem__release();
+    look();
+}
+
 void headroom_set_limit(uint64_t granted_bytes)
 {
     granted = granted_bytes;
@@ -114,9 +120,7 @@ bool headroom_has(size_t more)
     uint64_t live = read_live();
     if (is_within_limit(live + waste + more)) return true;
     if (!is_within_limit(live + more)) return false;
-    /* Pages that were freed a moment ago are still resident. */
-    mem__release();
-    look();
+    headroom_refresh();
     return is_within_limit(live + waste + more);
 }
 
@@ -130,8 +134,7 @@ bool headroom_fits_pages(size_t more)
     if (more <= headroom_left()) return true;
     look();
     if (more <= gap) return true;
-    mem__release();
-    look();
+    headroom_refresh();
     return more <= gap;
 }
 
@@ -176,8 +179,7 @@ void headroom_watch(uint64_t now_ns)
     look();
     /* This gives freed pages back to the kernel before the process counts as short. */
     if (!headroom_is_short(headroom_for_workspaces())) return;
-    mem__release();
-    look();
+    headroom_refresh();
 }
 
 int64_t headroom_lately(void)
@@ -203,17 +205,14 @@ static bool was_share(int64_t bytes)
 bool headroom_is_share(int64_t bytes)
 {
     if (likely(was_share(bytes))) return true;
-    /* The last reading may date from the peak of a request that has ended, whose pages are still resident. */
-    mem__release();
-    look();
+    headroom_refresh();
     return was_share(bytes);
 }
 
 bool headroom_is_gone(void)
 {
     if (likely(gap > 0)) return false;
-    mem__release();
-    look();
+    headroom_refresh();
     return gap == 0;
 }
 

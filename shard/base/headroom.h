@@ -68,5 +68,8 @@ size_t headroom_element_max(void);
     "limit is %zu. Split it, store it as a string, or give the node more memory"
 /* Returns true if `bytes` may be mapped that will hardly be touched, such as a stack. */
 bool headroom_may_map(size_t bytes);
+/* Returns freed pages to the kernel, and asks it again. Call it before a refusal, because the last reading may date
+ * from the peak of a request that has ended. */
+void headroom_refresh(void);
 
 #endif

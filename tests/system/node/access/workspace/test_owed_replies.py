@@ -159,6 +159,15 @@ def test_slowly_read_replies_give_way_to_a_neighbours_data():
             assert not store(neighbour.client(timeout=60), 100)
 
 
+@pytest.mark.parametrize("command", [("LPOP", 30), ("LRANGE", 0, -1)], ids=lambda command: command[0])
+def test_slowly_read_replies_give_way_to_a_neighbours_large_requests(command):
+    with start() as node:
+        neighbour = Workspace(node, "BYTES", "100mb").client(timeout=60)
+        with slow_readers(node, *command) as are_whole:
+            assert [neighbour.call("SET", key, bytes(6_000_000)) for key in range(10)] == [b"OK"] * 10
+        assert len(are_whole) >= 8 and all(are_whole)
+
+
 def check_pops_on_disk(node, **options):
     neighbour = Workspace(node, "BYTES", "108mb")
     with slow_readers(node, "LPOP", 30, **options) as are_whole:
