@@ -38,6 +38,7 @@
 #define URING_FIXED_MAX 16384u
 #define URING_CQ_MIN 8192u
 #define URING_GROUP 0 /* the ID of the only buffer group */
+#define SLOW_TURN_NS 5000000u
 #define SLOT_NONE UINT32_MAX
 
 enum tag { TAG_RECV, TAG_SEND, TAG_ACCEPT, TAG_OP, TAG_WAKE, TAG_IGNORE };
@@ -50,13 +51,14 @@ enum stream_state {
     PAUSED = 1 << 3,
     CLOSING = 1 << 4,
     ENDED = 1 << 5,  /* on_close was called. */
-    QUEUED = 1 << 6, /* The stream is on the todo list. */
+    QUEUED = 1 << 6, /* The stream is on `todo` or `starved`. */
     RECV_CANCELLED = 1 << 7,
-    SEND_CUT = 1 << 8,  /* See io_stream_cut_send(). */
-    NEW = 1 << 9,       /* The stream has no entry in the fixed-file table yet. */
-    PACED = 1 << 10,    /* Each receive takes one buffer. Otherwise it is multishot. */
-    OUTDATED = 1 << 11, /* The receive in the kernel must be replaced by a new one. */
-    RECEIVED = 1 << 12, /* The latest receive has delivered data. */
+    SEND_CUT = 1 << 8,    /* See io_stream_cut_send(). */
+    NEW = 1 << 9,         /* The stream has no entry in the fixed-file table yet. */
+    PACED = 1 << 10,      /* Each receive takes one buffer. Otherwise it is multishot. */
+    OUTDATED = 1 << 11,   /* The receive in the kernel must be replaced by a new one. */
+    RECEIVED = 1 << 12,   /* The latest receive has delivered data. */
+    PACED_ONCE = 1 << 13, /* As PACED, for the next receive. */
 };
 
 struct uring {
@@ -64,6 +66,8 @@ struct uring {
     struct io_uring ring;
     unsigned enter_flags;
     struct io__todo todo;
+    struct io__todo starved; /* These have found no receive buffer, so they go before `todo`. */
+    uint64_t starved_ticks;
     struct io__listeners listeners;
     /* Whether a listener was ever added, and whether the poll for new connections is in the
      * kernel. */
@@ -126,14 +130,15 @@ static bool start_recv(struct uring *u, struct io_stream *s)
 {
     struct io_uring_sqe *sqe = take_sqe(u, tagged(s, TAG_RECV));
     if (sqe == NULL) return false;
-    if (unlikely(s->state & PACED))
+    if (unlikely(s->state & (PACED | PACED_ONCE)))
         io_uring_prep_recv(sqe, s->fd, NULL, 0, 0);
     else
         io_uring_prep_recv_multishot(sqe, s->fd, NULL, 0, 0);
     sqe_target(sqe, s);
     sqe->flags |= IOSQE_BUFFER_SELECT;
     sqe->buf_group = URING_GROUP;
-    s->state = (s->state | RECEIVING) & ~(uint32_t)(RECV_CANCELLED | OUTDATED | RECEIVED);
+    s->state =
+        (s->state | RECEIVING) & ~(uint32_t)(RECV_CANCELLED | OUTDATED | RECEIVED | PACED_ONCE);
     return true;
 }
 
@@ -210,6 +215,18 @@ static bool stream_start(struct uring *u, struct io_stream *s)
     return true;
 }
 
+/* A multishot receive can take all buffers. After a slow turn each stream gets one, so that none waits
+ * a turn for every stream before it. */
+static void put_starved_first(struct uring *u, struct io__todo *todo)
+{
+    bool is_slow = clock_ticks_to_ns(clock_ticks() - u->starved_ticks) >= SLOW_TURN_NS;
+    for (struct io_stream *s = u->starved.head; is_slow && s != NULL; s = s->backend_next)
+        s->state |= PACED_ONCE;
+    u->starved.tail->backend_next = todo->head;
+    todo->head = u->starved.head;
+    u->starved = (struct io__todo){0};
+}
+
 /* Starts the operations of all queued streams. Returns the number of streams that finished
  * closing. */
 static uint32_t streams_start(struct uring *u)
@@ -218,6 +235,7 @@ static uint32_t streams_start(struct uring *u)
     /* Streams that the callbacks queue are handled in the next io_turn(). */
     struct io__todo todo = u->todo;
     u->todo = (struct io__todo){0};
+    if (unlikely(u->starved.head != NULL)) put_starved_first(u, &todo);
     for (struct io_stream *s = io__todo_pop(&todo); s != NULL; s = io__todo_pop(&todo)) {
         s->state &= ~(uint32_t)QUEUED;
         if ((s->state & CLOSING) && !(s->state & (RECEIVING | SEND_FLYING))) {
@@ -241,6 +259,11 @@ static void on_recv(struct uring *u, struct io_stream *s, int32_t res, uint32_t 
 {
     if (!(flags & IORING_CQE_F_MORE)) {
         s->state &= ~(uint32_t)RECEIVING;
+        if (res == -ENOBUFS && !(s->state & (RECEIVED | QUEUED))) {
+            s->state |= QUEUED;
+            io__todo_push(&u->starved, s);
+            u->starved_ticks = clock_ticks();
+        }
         /* The next io_turn() restarts the receive or finishes closing the stream. */
         stream_queue(u, s);
     }
@@ -358,7 +381,7 @@ static void uring_stream_close(struct io *io, struct io_stream *s)
 static bool uring_stream_is_still(struct io *io, const struct io_stream *s)
 {
     (void)io;
-    const uint32_t marks = RECV_CANCELLED | PACED | OUTDATED | RECEIVED;
+    const uint32_t marks = RECV_CANCELLED | PACED | PACED_ONCE | OUTDATED | RECEIVED;
     return (s->state & ~marks) == PAUSED;
 }
 

@@ -236,6 +236,33 @@ static void test_buffers_run_dry(void **state)
     }
 }
 
+static void test_streams_take_turns_with_buffers(void **state)
+{
+    enum { STREAMS = 3 * BUFFERS, EACH = 12 * BUFFER_BYTES };
+    struct io *io = *state;
+    if (io->ops->kind != IO_URING) return; /* Pacing does nothing with epoll. */
+    static struct peer p[STREAMS];
+    int fd[STREAMS][2];
+    for (uint32_t i = 0; i < STREAMS; i++) {
+        pair_open(fd[i]);
+        peer_open(&p[i], io, fd[i][0], false);
+        io_stream_pace(io, &p[i].s);
+        assert_int_equal(push_pattern(fd[i][1], 0, EACH), EACH);
+    }
+    for (uint32_t turn = 0; turn < TURNS_MAX && p[STREAMS - 1].got_len == 0; turn++) {
+        io_turn(io, 1000);
+        for (uint32_t i = 0; i < STREAMS; i++)
+            peer_pass(&p[i]);
+    }
+    assert_true(p[0].got_len < EACH);
+    for (uint32_t i = 0; i < STREAMS; i++)
+        io_stream_pause(io, &p[i].s);
+    for (uint32_t i = 0; i < STREAMS; i++) {
+        peer_close(&p[i]);
+        close(fd[i][1]);
+    }
+}
+
 static void test_big_send_slow_reader(void **state)
 {
     struct io *io = *state;
@@ -907,6 +934,7 @@ typedef void scenario(void **state);
 static scenario *const scenarios[] = {
     test_echo_pipelined,
     test_buffers_run_dry,
+    test_streams_take_turns_with_buffers,
     test_big_send_slow_reader,
     test_cut_send_reports_its_rest,
     test_pause_and_resume,
