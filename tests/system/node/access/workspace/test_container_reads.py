@@ -70,9 +70,9 @@ def test_a_past_value_that_cannot_fit_is_not_begun():
 def test_an_index_is_not_dropped_with_more_names_than_can_be_listed():
     with limited(appendonly="yes") as node:
         c = Workspace(node, "BYTES", "108mb").client()
-        c.call("FT.CREATE", "ix", "SCHEMA", "a", "TAG")
         for i in range(3000):
             c.call("HSET", f"{i}" + "k" * 30_000, "a", "b")
+        c.call("FT.CREATE", "ix", "SCHEMA", "a", "TAG")
         assert "without DD" in refusal(c, "FT.DROPINDEX", "ix", "DD")
         assert c.pipeline([("DBSIZE",), ("FT._LIST",)]) == [3000, [b"ix"]] and peak_bytes(node) < LIMIT
         assert c.call("FT.DROPINDEX", "ix") == b"OK"
