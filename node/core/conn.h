@@ -215,8 +215,10 @@ struct conn {
     /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
     size_t skipped_bytes;
     int64_t skipped_args;
-    int64_t crowded_since_ms;        /* When it first got WAIT_ROOM, or 0 since it has had room. */
-    uint64_t cron_out_bytes;         /* out_bytes at the last conn__cron(). */
+    int64_t crowded_since_ms; /* When it first got WAIT_ROOM, or 0 since it has had room. */
+    /* out_bytes and account_room_requests at the last conn__cron(). */
+    uint64_t cron_out_bytes;
+    uint32_t cron_room_requests;
     struct account_charge in_socket; /* See conn__charge_socket(). */
     uint32_t socket_bytes;           /* The limit on its socket's input, or 0. */
     struct buf preface;              /* See conn_push_first(). */

@@ -130,24 +130,32 @@ static bool is_stuck(const struct conn *c, int64_t idle_ms)
            conn__is_unaffordable(c, 0);
 }
 
-/* A large send that has lasted a whole second gives way to a large request. */
+/* A large request displaces a large send that has lasted a whole second. It also displaces an idle
+ * connection, such as one with an open MULTI, if its workspace holds more than its quota. */
 static bool is_in_the_way(const struct conn *c)
 {
-    return (c->flags & CONN_SENDING) && c->out_bytes == c->cron_out_bytes &&
-           conn_output_bytes(c) >= FREE_REQUEST_BYTES && account_quota(c->unread.tenant) != 0 &&
-           !(c->waits & WAIT_ROOM) && oversized_wants_room(c);
+    if (likely(c->cron_room_requests == account_room_requests) || (c->waits & WAIT_ROOM))
+        return false;
+    uint64_t tenant = c->unread.tenant, quota = account_quota(tenant),
+             held = (uint64_t)account_holding(tenant);
+    if (quota == 0 || held <= account_grant(tenant)) return false;
+    if (c->flags & CONN_SENDING)
+        return c->out_bytes == c->cron_out_bytes && conn_output_bytes(c) >= FREE_REQUEST_BYTES;
+    return held > quota && c->waits == 0 && c->pends_count == 0 &&
+           idle_ms_of(c) >= 2 * STOPPED_READING_MS && conn_memory_bytes(c) >= FREE_REQUEST_BYTES;
 }
 
 static void share_room(struct conn *c)
 {
     if (!(c->flags & CONN_DISMISSED) && is_in_the_way(c)) {
         log_warning("net",
-                    "closing client id=%llu{client_id} addr=%s{peer}: it reads slowly, and the "
-                    "request of another needs the memory of its replies",
+                    "closing client id=%llu{client_id} addr=%s{peer}: it is slow or idle, and the "
+                    "request of another needs its memory",
                     (unsigned long long)c->id, c->peer);
         conn_dismiss(c);
     }
     c->cron_out_bytes = c->out_bytes;
+    c->cron_room_requests = account_room_requests;
     if (c->waits & WAIT_ROOM) conn_resume(c, WAIT_ROOM);
 }
 

@@ -16,7 +16,6 @@
     "OOM the request is too large for the memory that the node has left. Send less at once"
 
 void (*oversized_bind)(struct conn *c);
-static _Atomic int64_t room_wanted_ms;
 
 static void answer(struct conn *c, const char *error)
 {
@@ -93,27 +92,17 @@ static bool has_reply(const struct conn *c)
     return !conn_is_peer(c) || commands_find(name_of(c)) != NULL || bytes_is(name_of(c), "@PART");
 }
 
-static int64_t now_ms_of(const struct conn *c)
-{
-    return (int64_t)reactor_mono_ms(&c->worker->shard.reactor);
-}
-
 /* Successive requests that find no room share one wait. conn__cron() resumes c. */
 static bool waits_for_room(struct conn *c)
 {
-    if (!account_has_room_alone(c->unread.tenant, c->parser.bytes_wanted, c->in.cap)) return false;
-    room_wanted_ms = now_ms_of(c);
-    if (c->crowded_since_ms == 0) c->crowded_since_ms = now_ms_of(c);
-    if (now_ms_of(c) >= c->crowded_since_ms + ROOM_WAIT_MS) return false;
+    if (!account_ask_for_room(c->unread.tenant, c->parser.bytes_wanted, c->in.cap)) return false;
+    int64_t now_ms = (int64_t)reactor_mono_ms(&c->worker->shard.reactor);
+    if (c->crowded_since_ms == 0) c->crowded_since_ms = now_ms;
+    if (now_ms >= c->crowded_since_ms + ROOM_WAIT_MS) return false;
     conn_wait(c, WAIT_ROOM);
     c->flags |= CONN_RECV_PAUSED;
     io_stream_pause(c->io, &c->stream);
     return true;
-}
-
-bool oversized_wants_room(const struct conn *c)
-{
-    return room_wanted_ms != 0 && now_ms_of(c) < room_wanted_ms + ROOM_WAIT_MS / 2;
 }
 
 void oversized_check(struct conn *c, size_t more)

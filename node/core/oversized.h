@@ -18,7 +18,5 @@ extern void (*oversized_bind)(struct conn *c);
 void oversized_check(struct conn *c, size_t more);
 /* Drops what c->in has of the refused request, and clears CONN_SKIPS at its end. */
 void oversized_skip(struct conn *c);
-/* True if a large request has lately lacked the memory that other workspaces hold. c gives the time. */
-bool oversized_wants_room(const struct conn *c);
 
 #endif

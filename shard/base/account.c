@@ -52,6 +52,7 @@ static _Thread_local int64_t unseen_bytes;
 _Thread_local uint64_t account__payer;
 _Atomic bool account__is_in_use;
 _Atomic int64_t account_promised_bytes;
+_Atomic uint32_t account_room_requests;
 
 static struct account *find(uint64_t tenant)
 {
@@ -286,13 +287,15 @@ bool account_has_room(uint64_t tenant, int64_t more)
     return is_within(tenant, more, 1);
 }
 
-bool account_has_room_alone(uint64_t tenant, size_t bytes, size_t paid_bytes)
+bool account_ask_for_room(uint64_t tenant, size_t bytes, size_t paid_bytes)
 {
     const struct account *a = account__of(tenant);
     if (a == NULL || bytes > a->quota || a->bytes > (int64_t)(grant_of(a) + paid_bytes))
         return false;
     const struct account alone = {.room = min_i64(a->room, INT64_MAX / 2) + a->others};
-    return a->others > (int64_t)bytes && fits_room(&alone, (double)bytes, 1);
+    if (a->others <= (int64_t)bytes || !fits_room(&alone, (double)bytes, 1)) return false;
+    account_room_requests++;
+    return true;
 }
 
 uint64_t account_grant(uint64_t tenant)

@@ -100,8 +100,10 @@ bool account_takes_reply(size_t more);
 bool account_crowds_others(uint64_t tenant);
 /* True if the workspace stays within its limit with `more` bytes, which may be negative. */
 bool account_has_room(uint64_t tenant, int64_t more);
-/* After a no from that: true if a request of this size lacks room only because of what others hold. */
-bool account_has_room_alone(uint64_t tenant, size_t bytes, size_t paid_bytes);
+/* Call it after a refusal. Returns true if `bytes`, of which `paid_bytes` are charged already, lack room only
+ * because of what others hold. That is counted, so that their slow readers give way. */
+bool account_ask_for_room(uint64_t tenant, size_t bytes, size_t paid_bytes);
+extern _Atomic uint32_t account_room_requests;
 /* True if half of the limit is free. It is for memory that the caller can do without. */
 bool account_has_spare(uint64_t tenant);
 /* True beyond four times the limit. Nothing more may be done for the workspace then. */

@@ -34,7 +34,10 @@ static bool workspace_takes(const struct buf *out, size_t bytes)
 {
     size_t need = out->len + bytes, growth = need > out->cap ? need - out->cap : 0;
     if (bytes < LARGE_BYTES) return growth == 0 || account_takes_reply(growth);
-    if (growth > 0 && account_would_exhaust(account_payer(), growth)) return false;
+    if (growth > 0 && account_would_exhaust(account_payer(), growth)) {
+        (void)account_ask_for_room(account_payer(), growth, 0); /* A retry can then succeed. */
+        return false;
+    }
     return budget_takes_reply(budget_earlier_replies + bytes, SENT_COPIES * need);
 }
 

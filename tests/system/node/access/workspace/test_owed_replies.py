@@ -168,6 +168,18 @@ def test_slowly_read_replies_give_way_to_a_neighbours_large_requests(command):
         assert len(are_whole) >= 8 and all(are_whole)
 
 
+def test_idle_multis_give_way_to_a_large_request_and_a_modest_reader_does_not():
+    with start() as node:
+        neighbour, modest, *tenants = [Workspace(node, "BYTES", quota) for quota in ["100mb", *["2mb"] * 5]]
+        c, reader, idle = neighbour.client(timeout=60), modest.client(), [tenant.client() for tenant in tenants * 10]
+        assert not store(c, 55) and reader.call("SET", "k", bytes(600_000))
+        reader.send(encode(("GET", "k")))
+        for each in idle:
+            each.pipeline([("MULTI",), *[("SET", "k", bytes(100_000))] * 10])
+        assert c.call("SET", "large", bytes(6_000_000)) and "slow or idle" in node.log_tail()
+        assert len(reader.read_raw()) > 600_000 and reader.call("PING")
+
+
 def check_pops_on_disk(node, **options):
     neighbour = Workspace(node, "BYTES", "108mb")
     with slow_readers(node, "LPOP", 30, **options) as are_whole:
