@@ -442,7 +442,7 @@ __attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t byte
         (conn_streams_writes(c) && account_ask_to_drain(c->unread.tenant)))
         return true;
     if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
-    if (awaits_large_request(c) && bytes <= c->in.cap)
+    if ((awaits_large_request(c) || c->in.cap == c->admitted_cap) && bytes <= c->in.cap)
         return true; /* It was admitted, and is paid for. */
     close_for_memory(c, "waiting requests");
     return false;

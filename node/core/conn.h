@@ -215,6 +215,7 @@ struct conn {
     /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
     size_t skipped_bytes;
     int64_t skipped_args;
+    size_t admitted_cap;      /* in.cap when a large request was last admitted. */
     int64_t crowded_since_ms; /* When it first got WAIT_ROOM, or 0 since it has had room. */
     /* out_bytes and account_room_requests at the last conn__cron(). */
     uint64_t cron_out_bytes;

@@ -118,8 +118,9 @@ void oversized_check(struct conn *c, size_t more)
     if (!has_room && waits_for_room(c)) return;
     if (has_room) c->crowded_since_ms = 0;
     const char *error = !has_room ? ERR_ACCOUNT : !fits_process(c, more) ? ERR_TOO_LARGE : NULL;
-    if (error == NULL) return;
-    if (has_reply(c))
+    if (error == NULL)
+        c->admitted_cap = c->in.cap;
+    else if (has_reply(c))
         refuse(c, error);
     else if (bytes_is(name_of(c), "@LEARN")) /* If the script is unknown here, EVALSHA says so. */
         skip_request(c);
