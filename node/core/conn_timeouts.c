@@ -147,13 +147,17 @@ static bool is_in_the_way(const struct conn *c)
 
 static void share_room(struct conn *c)
 {
-    if (!(c->flags & CONN_DISMISSED) && is_in_the_way(c)) {
+    bool must_go = !(c->flags & CONN_CLOSING) && is_in_the_way(c);
+    if (must_go && !(c->flags & CONN_DISMISSED)) {
         log_warning("net",
                     "closing client id=%llu{client_id} addr=%s{peer}: it is slow or idle, and the "
                     "request of another needs its memory",
                     (unsigned long long)c->id, c->peer);
         conn_dismiss(c);
     }
+    /* A read that finds no room on disk can be sent again. */
+    if (must_go && (c->flags & (CONN_SENDING | CONN_OWES_WRITE)) == CONN_SENDING && !conn__spill(c))
+        conn_close_now(c);
     c->cron_out_bytes = c->out_bytes;
     c->cron_room_requests = account_room_requests;
     if (c->waits & WAIT_ROOM) conn_resume(c, WAIT_ROOM);

@@ -168,6 +168,13 @@ def test_slowly_read_replies_give_way_to_a_neighbours_large_requests(command):
         assert len(are_whole) >= 8 and all(are_whole)
 
 
+def test_slow_reads_give_way_to_large_requests_without_a_disk_too():
+    with start_process(shards=2, args=SETTINGS, prefix=["prlimit", "--fsize=1000000", *in_container(LIMIT)]) as node:
+        neighbour = Workspace(node, "BYTES", "100mb").client(timeout=60)
+        with slow_readers(node, "LRANGE", 0, -1):
+            assert [neighbour.call("SET", key, bytes(6_000_000)) for key in range(10)] == [b"OK"] * 10
+
+
 def test_idle_multis_give_way_to_a_large_request_and_a_modest_reader_does_not():
     with start() as node:
         neighbour, modest, *tenants = [Workspace(node, "BYTES", quota) for quota in ["100mb", *["2mb"] * 5]]
