@@ -444,7 +444,7 @@ static COLD bool changes_unread(struct worker *w, const struct request *rq,
     uint32_t count = spec_key_positions(rq->spec, rq->argv, rq->argc, at);
     for (uint32_t i = 0; i < count; i++)
         if (key_locks_has(unread, hash_bytes(rq->argv[at[i]]))) return true;
-    return count == 0;
+    return count == 0 || rq->spec->spread == SPREAD_SCRIPT;
 }
 
 /* Returns the error for a data command that must not run, or NULL. */

@@ -130,7 +130,7 @@ def test_a_multi_changes_no_key_that_it_could_not_read(is_bound):
         reads = [("GET", "job"), ("MGET", "other", "job"), ("EVAL", "return redis.call('MGET', unpack(KEYS))", 200, *["job"] * 200),
                  ("SORT_RO", "ids", "BY", "nosort", "GET", "*")]
         c.call("RPUSH", "ids", "job")
-        writes = [("DEL", "other", "job"), ("SET", "job", ""), ("FLUSHDB",), ("EVAL", "return redis.call('DEL', KEYS[1])", 1, "job")]
+        writes = [("DEL", "other", "job"), ("SET", "job", ""), ("FLUSHDB",), ("EVAL", "return redis.call('DEL', 'job')", 1, "other")]
         for read, write in itertools.product(reads, writes):
             replies = c.pipeline([("MULTI",), *[("GET", "page")] * 100, read, write, ("INCR", "done"), ("PUBLISH", "done", 1), ("EXEC",)])[-1]
             assert all(map(is_refused, replies[-4:])) and c.call("MGET", "job", "done") == [LONG.encode(), None]
