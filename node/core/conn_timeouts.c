@@ -148,6 +148,8 @@ static bool is_in_the_way(const struct conn *c)
 static void share_room(struct conn *c)
 {
     bool must_go = !(c->flags & CONN_CLOSING) && is_in_the_way(c);
+    if (must_go && account_holding(c->unread.tenant) > (int64_t)account_quota(c->unread.tenant))
+        account_mark(c->unread.tenant, MARK_DISPLACED);
     if (must_go && !(c->flags & CONN_DISMISSED)) {
         log_warning("net",
                     "closing client id=%llu{client_id} addr=%s{peer}: it is slow or idle, and the "

@@ -72,7 +72,7 @@ static struct account *open_account(uint64_t tenant)
         if (a->quota != 0 || a->bytes != 0) continue;
         a->tenant = tenant;
         a->peak = a->returned = 0;
-        a->marked_s[MARK_CLOSED] = a->marked_s[MARK_HOARDED] = 0;
+        a->marked_s[MARK_CLOSED] = a->marked_s[MARK_HOARDED] = a->marked_s[MARK_DISPLACED] = 0;
         return a;
     }
     return NULL;
@@ -278,6 +278,7 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
     double granted = (double)grant_of(a);
     /* The steps beyond exhaustion stay apart in a full process too. */
     if (wanted <= granted || wanted <= granted * limits / EXHAUSTED_LIMITS) return true;
+    if (unlikely(a->marked_s[MARK_DISPLACED] > 0) && limits <= EXHAUSTED_LIMITS) return false;
     return wanted <= limits * (double)account_limit(tenant) &&
            is_within_room(a, used, wanted, limits);
 }
@@ -292,6 +293,7 @@ bool account_ask_for_room(uint64_t tenant, size_t bytes, size_t paid_bytes)
     const struct account *a = account__of(tenant);
     if (a == NULL || bytes > a->quota || a->bytes > (int64_t)(grant_of(a) + paid_bytes))
         return false;
+    if (a->marked_s[MARK_DISPLACED] > 0) return false;
     const struct account alone = {.room = min_i64(a->room, INT64_MAX / 2) + a->others};
     if (a->others <= (int64_t)bytes || !fits_room(&alone, (double)bytes, 1)) return false;
     account_room_requests++;

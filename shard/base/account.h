@@ -82,6 +82,8 @@ bool account_is_in_crowd(uint64_t tenant);
 enum account_mark {
     MARK_CLOSED,  /* It lost a connection at its limit, and gets no more than an equal grant. */
     MARK_HOARDED, /* Memory was taken back from it, and it gets a quarter of that. */
+    /* It has given way to the large request of another. For a few seconds, it begins nothing beyond its grant. */
+    MARK_DISPLACED,
     MARKS
 };
 void account_mark(uint64_t tenant, enum account_mark mark);

@@ -184,6 +184,13 @@ def test_idle_multis_give_way_to_a_large_request_and_a_modest_reader_does_not():
         for each in idle:
             each.pipeline([("MULTI",), *[("SET", "k", bytes(100_000))] * 10])
         assert c.call("SET", "large", bytes(6_000_000)) and "slow or idle" in node.log_tail()
+        # Those that have given way cannot take the memory again at once.
+        for each in idle:
+            each.close()
+        let_pass(0.5, "the node frees the remaining transactions")
+        probes = [tenant.client() for tenant in tenants]
+        assert any(each.call_raw("PING", bytes(2_200_000)).startswith(b"-OOM") for each in probes)
+        until(lambda: all(each.call_raw("PING", bytes(2_200_000)).startswith(b"$") for each in probes))
         assert len(reader.read_raw()) > 600_000 and reader.call("PING")
 
 
