@@ -6,6 +6,7 @@
 #include "node/operator/config/config.h"
 #include "shard/base/account.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
 
@@ -52,9 +53,17 @@ static bool has_replies(const struct conn *c)
     return c->pends_count > 0 || conn_output_bytes(c) > 0 || c->pieces != NULL;
 }
 
+/* TCP reports a reader's progress only in large steps, so a slow one can seem silent for many seconds. */
+static int64_t patience_on_disk_ms(const struct conn *c)
+{
+    bool can_wait =
+        (c->flags & CONN_OWES_WRITE) && account_keeps_replies_of_writes(c->unread.tenant);
+    return max_i64(can_wait ? (int64_t)config.client_write_timeout_ms : 0, LAST_REPLY_MS);
+}
+
 static bool awaits_replies(const struct conn *c, bool is_on_disk)
 {
-    if (is_on_disk) return unread_ms(c) < LAST_REPLY_MS;
+    if (is_on_disk) return unread_ms(c) < patience_on_disk_ms(c);
     if (is_delivering(c))
         return unread_ms(c) < conn_patience_ms(c->unread.tenant, c->flags & CONN_OWES_WRITE);
     return has_replies(c) && idle_ms_of(c) < LAST_REPLY_MS;

@@ -194,6 +194,20 @@ def test_idle_multis_give_way_to_a_large_request_and_a_modest_reader_does_not():
         assert len(reader.read_raw()) > 600_000 and reader.call("PING")
 
 
+def test_replies_on_disk_outlast_a_long_pause():
+    with start() as node:
+        neighbour, *tenants = [Workspace(node, "BYTES", quota) for quota in ["104mb", *["3mb"] * 7]]
+        readers = [tenant.client() for tenant in tenants * 2]
+        for c in readers:
+            c.call("SETRANGE", "k", 1_999_999, "x")
+            c.send(encode(("GETDEL", "k")))
+            assert select.select([c.socket], [], [], 30)[0]
+        assert not store(neighbour.client(timeout=60), 100)
+        until(lambda: spill_files(node))
+        let_pass(12, "a reply in memory would be given up after ten seconds")
+        assert all(len(c.read_raw()) > 2_000_000 for c in readers)
+
+
 def check_pops_on_disk(node, **options):
     neighbour = Workspace(node, "BYTES", "108mb")
     with slow_readers(node, "LPOP", 30, **options) as are_whole:
