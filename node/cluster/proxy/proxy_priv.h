@@ -147,7 +147,7 @@ struct proxy_job {
      * instead of the merged reply. */
     bool malformed;
     bool asks_all;    /* It has a fragment for each group. */
-    bool saw_eof;     /* It was the first job at a check for timeouts after its client's EOF. */
+    uint8_t eof_s;    /* How long it has been the first job since its client's EOF. */
     bool is_claimed;  /* It has been sent in a batch. */
     bool is_resent;   /* If it was claimed, it now needs a new claim. */
     bool only_counts; /* It counts the subscribers of a message that has been sent. */

@@ -15,7 +15,7 @@ from moonlib.group_replication import STEADY
 from moonlib.groups import hand_over, in_sync
 from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import free_port, start_moon
-from moonlib.together import until_at_rest
+from moonlib.together import let_pass, until_at_rest
 from moonlib.workspaces import Workspace
 
 PROXY = ["--cluster-mode", "proxy", *STEADY]
@@ -425,6 +425,20 @@ def test_what_has_arrived_runs_however_long_the_pipeline_takes(nodes, command):
     while time.monotonic() < slow_until:
         far.pipeline([("EVAL", "for i = 1, 4000000 do end", 1, FAR)] * 2)
     assert [reply for reply in (c.read_raw() for _ in range(300)) if reply.startswith(b"-")] == []
+
+
+@pytest.mark.parametrize("keys", [[FAR], [NEAR, FAR]])
+def test_a_closed_client_gets_its_pop_from_a_late_owner(nodes, keys):
+    c, far = nodes[0].client(), nodes[1].client()
+    c.call("RPUSH", FAR, "job")
+    nodes[1].signal(signal.SIGSTOP)
+    try:
+        c.send(encode(["BLPOP", *keys, 0]))
+        c.socket.shutdown(socket.SHUT_WR)
+        let_pass(2.5, "a closed client's search would be cancelled by now")
+    finally:
+        nodes[1].signal(signal.SIGCONT)
+    assert (c.read_all(), far.call("LLEN", FAR)) == (encode([FAR, "job"]), 0)
 
 
 def test_the_pops_of_a_closed_client_try_the_keys_of_other_shards():
