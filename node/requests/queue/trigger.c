@@ -17,9 +17,12 @@
 #define DEPTH_MAX 8u
 /* The most trigger commands running at once in a node. Each takes two file descriptors. */
 #define RUNS_MAX 64u
+/* A workspace leaves this many runs free for each that it has. */
+#define FREE_RUNS_FOR_EACH 3u
 
 struct trigger_run {
     atomic_bool is_taken;
+    _Atomic uint64_t tenant;
     struct io_stream stream;
     struct queue *queue; /* NULL if the queue has been freed. */
     struct buf request;
@@ -95,10 +98,25 @@ static void on_gone(struct io_stream *s)
 static const struct io_stream_events run_events = {
     .on_data = on_reply, .on_close = end_run, .on_sent = on_sent, .on_gone = on_gone};
 
-static struct trigger_run *take_run(void)
+/* A workspace's commands can wait long for its share of time, and keep their runs meanwhile. */
+static bool has_enough_runs(uint64_t tenant)
 {
-    for (uint32_t i = 0; i < RUNS_MAX; i++)
-        if (!atomic_exchange(&runs[i].is_taken, true)) return &runs[i];
+    uint32_t own = 0, unused = 0;
+    for (uint32_t i = 0; i < RUNS_MAX; i++) {
+        unused += !runs[i].is_taken;
+        own += runs[i].is_taken && runs[i].tenant == tenant;
+    }
+    return own * FREE_RUNS_FOR_EACH >= unused;
+}
+
+static struct trigger_run *take_run(uint64_t tenant)
+{
+    if (tenant != 0 && has_enough_runs(tenant)) return NULL;
+    for (uint32_t i = 0; i < RUNS_MAX; i++) {
+        if (atomic_exchange(&runs[i].is_taken, true)) continue;
+        runs[i].tenant = tenant;
+        return &runs[i];
+    }
     return NULL;
 }
 
@@ -133,7 +151,8 @@ static bool start_command(struct queue *q, const struct db_key *key, struct byte
                              "again with MQ TRIGGER");
         return true;
     }
-    struct trigger_run *run = q->trigger_run == NULL ? take_run() : NULL;
+    struct trigger_run *run =
+        q->trigger_run == NULL ? take_run(work_memory_for(key->name).tenant) : NULL;
     if (run == NULL) return false;
     if (!connect_run(w, run, &session, scope_of(key->name))) {
         run->is_taken = false;

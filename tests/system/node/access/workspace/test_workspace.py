@@ -231,6 +231,20 @@ def test_a_queue_is_drained_at_a_full_quota(ws):
     assert ws.info()["keys"] == ws.admin.call("DBSIZE") == 3
 
 
+def test_slow_triggers_leave_runs_for_a_neighbours_trigger():
+    def fire(queue, *command):
+        return [["MQ", "CREATE", queue], ["MQ", "TRIGGER", queue, "CMD", len(command), *command, "DEBOUNCE", 0], ["MQ", "PUSH", queue, "f", "v"]]
+
+    with start_moon(shards=1, args=["--workspace-time-share", 1]) as node:
+        admin, c, neighbour = node.client(), Workspace(node).client(), Workspace(node).client()
+        before = len(admin.call("CLIENT", "LIST").splitlines())
+        neighbour.call("SET", "k", 1)
+        c.pipeline([["MULTI"], *[words for i in range(100) for words in fire(i, "EVAL", "for i = 1, 1e7 do end", 0)], ["EXEC"]])
+        neighbour.pipeline(fire("q", "DEL", "k"))
+        until(lambda: not neighbour.call("EXISTS", "k"))
+        assert 0 < len(admin.call("CLIENT", "LIST").splitlines()) - before < 32
+
+
 def test_history(ws):
     c, neighbour = ws.client(), Workspace(ws.server).client()
     when = c.pipeline([["TEMPORAL.RETAIN", "", 10**7], ["SET", "k", "old"], ["TEMPORAL.SNAPSHOT_AT"], ["FLUSHDB"]])[2]
