@@ -168,7 +168,7 @@ static bool is_at_ceiling(const struct shard *s)
     return use.lasting > lasting_when_below + limit / GRACE_PART;
 }
 
-/* True if the kernel's limit leaves no room for writes. It is judged at most once a millisecond. */
+/* True if the kernel's limit leaves no room for writes. The kernel is watched at most once a millisecond. */
 static bool is_process_full(struct shard *s)
 {
     struct evict *e = s->evict;
@@ -177,6 +177,8 @@ static bool is_process_full(struct shard *s)
         veto_begin_turn();
         headroom_watch(s->reactor.mono_ns);
         e->at_ceiling = (headroom_has_ceiling && is_at_ceiling(s)) || headroom_is_gone();
+    } else if (unlikely(e->at_ceiling) && headroom_has_ceiling && headroom_gap() > 0) {
+        e->at_ceiling = is_at_ceiling(s); /* A deletion counts at once. */
     }
     return e->at_ceiling;
 }
