@@ -11,6 +11,7 @@
 #define SLACK_BYTES (8u << 20)
 #define TENANT_SLACK_BYTES (256u << 10)
 #define ROOM_WAIT_MS 4000
+#define STARVED_MS 1000
 #define HEADER_BYTES_MAX 24u
 #define ERR_TOO_LARGE                                                                              \
     "OOM the request is too large for the memory that the node has left. Send less at once"
@@ -99,6 +100,7 @@ static bool waits_for_room(struct conn *c)
     int64_t now_ms = (int64_t)reactor_mono_ms(&c->worker->shard.reactor);
     if (c->crowded_since_ms == 0) c->crowded_since_ms = now_ms;
     if (now_ms >= c->crowded_since_ms + ROOM_WAIT_MS) return false;
+    if (now_ms >= c->crowded_since_ms + STARVED_MS) account_mark(c->unread.tenant, MARK_STARVED);
     conn_wait(c, WAIT_ROOM);
     c->flags |= CONN_RECV_PAUSED;
     io_stream_pause(c->io, &c->stream);

@@ -72,7 +72,8 @@ static struct account *open_account(uint64_t tenant)
         if (a->quota != 0 || a->bytes != 0) continue;
         a->tenant = tenant;
         a->peak = a->returned = 0;
-        a->marked_s[MARK_CLOSED] = a->marked_s[MARK_HOARDED] = a->marked_s[MARK_DISPLACED] = 0;
+        for (size_t mark = 0; mark < MARKS; mark++)
+            a->marked_s[mark] = 0;
         return a;
     }
     return NULL;
@@ -183,7 +184,7 @@ static double free_bytes(void)
  * that requests wait before those under way are refused. */
 static bool fits_room(const struct account *a, double wanted, double limits)
 {
-    double room = (double)a->room, others = (double)a->others;
+    double room = (double)a->room, others = a->marked_s[MARK_STARVED] > 0 ? 0 : (double)a->others;
     double part = ((limits < 1 ? limits : 1) + 4) / 24;
     if (wanted <= (limits + 4) / 24 * (room - others)) return true;
     if (limits > EXHAUSTED_LIMITS) wanted *= EXHAUSTED_LIMITS / limits;
@@ -219,10 +220,15 @@ static bool is_ending(void)
     return unlikely(headroom_lately() < 0) && headroom_lately() < -(int64_t)headroom_reserve() / 8;
 }
 
+static uint64_t weighted_part(const struct account *a, uint64_t bytes)
+{
+    uint64_t all = max_u64(all_weights, 1);
+    return weight_of(a->quota) * min_u64(bytes, all) / all;
+}
+
 static uint64_t own_part(const struct account *a)
 {
-    uint64_t weight = weight_of(a->quota), all = max_u64(all_weights, 1);
-    return weight * min_u64(headroom_gap() / 2, all) / all;
+    return weighted_part(a, headroom_gap() / 2);
 }
 
 /* Enough workspaces can fill the process even with the least grant. */
@@ -416,10 +422,12 @@ bool account_takes_work(uint64_t tenant, size_t more)
     return !account_would_exhaust(tenant, more) && headroom_has(more + headroom_reserve() / 4);
 }
 
+/* A crowd can use up nearly all of the gap, but not the memory beyond it. */
 static bool fits_own_part(uint64_t tenant, uint64_t more)
 {
     const struct account *a = account__of(tenant);
-    return a == NULL || (uint64_t)account_holding(tenant) + more <= 2 * own_part(a);
+    uint64_t left = max_u64(headroom_gap(), memory_budget.process_bytes / HEADROOM_LAST_PART);
+    return a == NULL || (uint64_t)account_holding(tenant) + more <= 2 * weighted_part(a, left / 2);
 }
 
 bool account_may_begin_work(uint64_t tenant)

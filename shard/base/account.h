@@ -84,6 +84,8 @@ enum account_mark {
     MARK_HOARDED, /* Memory was taken back from it, and it gets a quarter of that. */
     /* It has given way to the large request of another. For a few seconds, it begins nothing beyond its grant. */
     MARK_DISPLACED,
+    /* Its large request has waited in vain. For a few seconds, it gets as much of the free memory as if it were alone. */
+    MARK_STARVED,
     MARKS
 };
 void account_mark(uint64_t tenant, enum account_mark mark);

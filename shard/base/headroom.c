@@ -17,7 +17,6 @@
 #define WATCH_NS UINT64_C(4000000)
 #define KERNEL_WATCH_NS UINT64_C(40000000)
 #define ELEMENT_PART 32u /* Three copies of an element must fit beside a full node's data. */
-#define LAST_PART 64u    /* No write may take this part of the limit. */
 
 _Atomic uint64_t headroom_has_ceiling;
 static _Atomic uint64_t gap = PTRDIFF_MAX;
@@ -71,7 +70,8 @@ static void look(void)
     waste = minus(pages.resident, live) + kernel;
     live_at_look = live;
     left_at_look = granted == 0 ? INT64_MAX : (int64_t)usable_bytes() - (int64_t)(live + waste);
-    gap = granted == 0 ? PTRDIFF_MAX : minus(limit - limit / LAST_PART, pages.resident + kernel);
+    gap = granted == 0 ? PTRDIFF_MAX
+                       : minus(limit - limit / HEADROOM_LAST_PART, pages.resident + kernel);
 }
 
 void headroom_refresh(void)
@@ -143,7 +143,7 @@ bool headroom_fits_block(size_t more)
 {
     uint64_t limit = granted;
     return limit == 0 ||
-           ((counts_mappings || mem_limited_bytes() + more <= limit - limit / LAST_PART) &&
+           ((counts_mappings || mem_limited_bytes() + more <= limit - limit / HEADROOM_LAST_PART) &&
             headroom_fits_pages(more));
 }
 

@@ -48,6 +48,7 @@ int64_t headroom_for_workspaces(void);
 /* Returns what could still become resident at the last reading, up to the last sixty-fourth of the
  * limit. With a ceiling, it ends a sixteenth lower. It is cheap, and so are the next three while the process has room. */
 uint64_t headroom_gap(void);
+#define HEADROOM_LAST_PART 64u /* No write may take this part of the limit. */
 /* Returns true if only the last sixty-fourth is left. */
 bool headroom_is_gone(void);
 /* Returns true if the process has begun to use its reserve. */

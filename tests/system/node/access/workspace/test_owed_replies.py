@@ -175,6 +175,17 @@ def test_slow_reads_give_way_to_large_requests_without_a_disk_too():
             assert [neighbour.call("SET", key, bytes(6_000_000)) for key in range(10)] == [b"OK"] * 10
 
 
+def test_a_large_request_is_served_beside_neighbours_that_need_not_give_way():
+    with start() as node:
+        neighbour, *tenants = [Workspace(node, "BYTES", quota) for quota in ["70mb", *["14mb"] * 4]]
+        c, idle = neighbour.client(timeout=60), [tenant.client() for tenant in tenants * 5]
+        assert not store(c, 55)
+        for each in idle:
+            each.pipeline([("MULTI",), *[("SET", "k", bytes(100_000))] * 10])
+        assert c.call("SET", "large", bytes(6_000_000)) == b"OK"
+        assert [each.call("DISCARD") for each in idle] == [b"OK"] * len(idle)
+
+
 def test_idle_multis_give_way_to_a_large_request_and_a_modest_reader_does_not():
     with start() as node:
         neighbour, modest, *tenants = [Workspace(node, "BYTES", quota) for quota in ["100mb", *["2mb"] * 5]]
