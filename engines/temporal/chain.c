@@ -51,6 +51,14 @@ static void count_entry(struct history *h, const struct chain *c, const struct e
         workspace_count_history(h->shard, name_of(c), sign * (int64_t)name_excess(c->key_len));
 }
 
+/* Counts a chain that is added (1) or freed (-1). Its workspace also pays for two places in tables:
+ * that of the chain, and the one that a deleted key leaves empty. */
+static void count_chain(struct history *h, const struct chain *c, int64_t sign)
+{
+    count_bytes(h, c, (uint64_t)sign * mem_good_size(sizeof *c + c->key_len));
+    workspace_count_history(h->shard, name_of(c), sign * 2 * KEY_PLACE_BYTES);
+}
+
 static struct chain *chain_new(struct history *h, const struct db_key *key)
 {
     int64_t data_before = mem_thread_data_bytes();
@@ -63,7 +71,7 @@ static struct chain *chain_new(struct history *h, const struct db_key *key)
     if (h->lap.link == &h->chains) h->lap.link = &c->next;
     h->chains = c;
     count_table(h, data_before);
-    count_bytes(h, c, sizeof *c + c->key_len);
+    count_chain(h, c, 1);
     stat_bump(&h->stats.keys, 1);
     return c;
 }
@@ -162,7 +170,8 @@ void chain_free_some(struct history *h, struct chain **link)
     if (chain_trim(h, c, c->end)) return;
     *link = c->next;
     if (h->lap.link == &c->next) h->lap.link = link;
-    count_bytes(h, c, -(c->cap * sizeof *c->entries + sizeof *c + c->key_len));
+    count_bytes(h, c, -(c->cap * sizeof *c->entries));
+    count_chain(h, c, -1);
     mem_free(MEM_ENGINE, c->entries, c->cap * sizeof *c->entries);
     mem_free(MEM_ENGINE, c, sizeof *c + c->key_len);
 }

@@ -219,7 +219,8 @@ bool history_has_room(const struct history *h, const struct record *value)
 {
     struct images one = {.bytes = 0};
     add_image(&one, value, false);
-    return workspace_may_exceed(h->shard, scope_of(record_key(value)), (int64_t)one.bytes) &&
+    return workspace_history_may_exceed(h->shard, scope_of(record_key(value)),
+                                        (int64_t)one.bytes) &&
            fits_node(h, one);
 }
 
@@ -228,7 +229,7 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
     /* With offload even a deletion counts: the value may just have been loaded, and history stays in
      * memory. */
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
-    if (grows && !workspace_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
+    if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     return all.bytes == 0 || fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 
@@ -459,7 +460,7 @@ static bool may_add_history(const struct history *h, const struct request *rq)
     struct arena_mark mark = arena_mark(scratch);
     uint32_t *at = arena_alloc(scratch, rq->argc * sizeof *at);
     bool may = spec_key_positions(rq->spec, rq->argv, rq->argc, at) == 0 ||
-               workspace_may_exceed(h->shard, scope_of(rq->argv[at[0]]), 0);
+               workspace_history_may_exceed(h->shard, scope_of(rq->argv[at[0]]), 0);
     arena_rewind(scratch, mark);
     return may;
 }
@@ -479,7 +480,7 @@ static bool outgrows_workspace(const struct history *h, const struct request *rq
     bool grows = db_tier(h->shard->ks) != NULL
                      ? writes_retained_key(h, rq)
                      : !(spec->key_flags & KEY_RM) && chain_at(h, &rq->key) != NULL;
-    return grows && !workspace_may_exceed(h->shard, scope_of(rq->key.name), 0);
+    return grows && !workspace_history_may_exceed(h->shard, scope_of(rq->key.name), 0);
 }
 
 const char *history_refusal(struct engine_state *e, const struct request *rq)

@@ -217,8 +217,9 @@ static const char *refuse_flush(const struct exec *x, struct bytes scope, uint32
         on.ks = on.shard->ks;
         walk_databases(&w, from, until);
     }
-    if (!workspace_may_flush_at_once(x->shard, w.log_bytes)) return ERR_ONE_STEP;
-    return judge != NULL ? judge->refusal(x->shard, w.scope, w.images) : NULL;
+    const char *refusal = judge != NULL ? judge->refusal(x->shard, w.scope, w.images) : NULL;
+    if (refusal != NULL) return refusal;
+    return workspace_may_flush_at_once(x->shard, w.log_bytes) ? NULL : ERR_ONE_STEP;
 }
 
 static void delete_and_reply(struct walk *w, const char *error)

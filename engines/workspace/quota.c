@@ -146,6 +146,17 @@ bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_
            (over <= 0 || max == 0 || memory_budget.keys_excess + min_i64(over, bytes) <= max / 16);
 }
 
+/* History cannot be taken back either, and the keys that it replaces leave holes. */
+bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    if (!workspace_may_exceed(s, scope, bytes)) return false;
+    if (ws == NULL || ws->totals->quota == 0 || ws->totals->bytes + bytes <= ws->totals->quota)
+        return true;
+    return (uint64_t)(bytes + workspace_promised_bytes(ws->totals)) + headroom_reserve() / 2 <=
+           headroom_left();
+}
+
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope)
 {
     const struct workspace *ws = unlikely(surpluses.bytes > 0) ? workspace_find(s, scope) : NULL;

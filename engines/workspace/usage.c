@@ -16,9 +16,6 @@
 /* The sums over all workspaces move in these steps, so that few writes touch them. */
 #define STEP_BYTES (16 << 10)
 #define EXCESS_STEP_BYTES 512 /* What is rounded off adds up over thousands of workspaces. */
-/* A key's place in its slot's table. The real size depends on the table's past, which differs between
- * copies, so every key counts the usual one. */
-#define KEY_PLACE_BYTES 16
 #define UNUSED_BYTES_MAX (INT64_C(1) << 42) /* Of one quota, so that the sum cannot overflow. */
 
 static _Atomic int64_t unused_quotas;

@@ -9,6 +9,10 @@
 #include "shard/base/sha.h"
 #include "shard/engine.h"
 
+/* A key's place in its slot's table. The real size depends on the table's past, which differs between
+ * copies, so every key counts the usual one. */
+#define KEY_PLACE_BYTES 16
+
 #define WORKSPACE_NAME_MAX 64u
 #define WORKSPACE_TOKEN_MAX 1024u
 #define WORKSPACE_NOT_FOUND "ERR workspace not found: WS LIST shows those that exist"
@@ -197,6 +201,8 @@ int64_t workspace_owed_bytes(void);
 bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws);
 /* Like workspace_may_exceed() for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
+/* Like workspace_may_exceed(), but the process must also keep room for the quotas of the others. */
+bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 /* True if loaded values, among others, have taken the workspace further than keys may. */
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 /* Returns false if a write that is not refused at a full quota must wait all the same: its `bytes` could

@@ -1,6 +1,7 @@
 """History copies a value before its first change, and the copy of short elements is several times as large. A workspace's quota bounds that."""
 import pytest
 
+from moonlib.container import in_container, peak_bytes
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon, start_process
 from moonlib.together import until
@@ -97,3 +98,34 @@ def test_each_key_of_a_pop_counts_beside_disk_offload():
             for _ in range(1000):
                 c.call("BLPOP", "{a}none", key, "{a}nothing", 0)
         assert c.call("BLPOP", "{a}none", "{a}plain", 0) == [b"{a}plain", b"1"]
+
+
+def store_small_keys(c, thousands):
+    for i in range(thousands):
+        c.call("EVAL", "for i = 1, 1000 do redis.call('SET', KEYS[1] .. i, 'a value.') end", 1, f"{{{i}}}")
+
+
+def test_the_history_of_small_keys_is_charged_in_full():
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", "64mb")
+        c = tenant.client()
+
+        def unpaid():
+            return int(tenant.admin.call("INFO", "memory").split(b"used_memory:")[1].split()[0]) - tenant.info()["bytes"]
+
+        store_small_keys(c, 100)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        before = unpaid()
+        for i in range(50):
+            c.call("DEL", *[f"{{{i}}}{j}" for j in range(1001)])
+        until(lambda: unpaid() - before < 500_000, seconds=10)
+
+
+@pytest.mark.full
+def test_history_above_the_quota_leaves_room_in_the_process():
+    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "128mb", "--workspace-time-share", 100], prefix=in_container(160 << 20)) as node:
+        c, neighbour = (Workspace(node, "SPREAD", "BYTES", quota).client() for quota in ("88mb", "38mb"))
+        store_small_keys(c, 1088)
+        assert FAR_OVER in str(c.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("FLUSHALL",)])[1])
+        assert {neighbour.call("SET", i, bytes(8000)) for i in range(36 * 128)} == {b"OK"}
+        assert peak_bytes(node) < 155 << 20
