@@ -33,7 +33,7 @@ bool workspace_admits(const struct workspace *ws, struct workspace_usage growth,
 {
     enum workspace_quota quota = workspace_exceeded(ws, growth);
     if (quota == QUOTAS) return true;
-    ws->totals->refusals++;
+    workspace__note_refusal(ws->totals);
     if (quota == QUOTA_BYTES && ws->totals->history_bytes > 0) {
         reply_errorf(reply,
                      "ERR workspace quota of %lld bytes exceeded; history takes %lld. Shorten "

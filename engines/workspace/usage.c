@@ -50,11 +50,20 @@ void workspace__note_growth(const struct shard *s, struct workspace_totals *t, b
 {
     if (is_replayed && t->credit_base != 0) t->credit_base = 0;
     if (likely(db_tier(s->ks) == NULL)) return;
+    if (is_replayed != t->is_replayed) t->is_replayed = is_replayed;
     int64_t quota = t->quota;
     bool overflows =
         is_replayed && quota > 0 && (t->overflows || t->bytes - quota > quota / 32 + STEP_BYTES);
     if (overflows != t->overflows) t->overflows = overflows;
     if (overflows) set_surplus(t, INT64_MAX);
+}
+
+/* The replay of a full cache exceeds the quota a little all the time. So a small excess becomes a
+ * surplus only when it stops a write. */
+void workspace__note_refusal(struct workspace_totals *t)
+{
+    t->refusals++;
+    if (t->is_replayed && t->bytes > t->quota) set_surplus(t, INT64_MAX);
 }
 
 void workspace_note_arrival(const struct shard *s, struct bytes key)

@@ -62,6 +62,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
     _Atomic int64_t unused, excess, keys_excess;
     _Atomic int64_t surplus; /* See shard/exec/evict.h. */
+    atomic_bool is_replayed; /* It last grew by a replay, on a node that offloads. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
     /* Since its last write, a new quota, a definition or a suspended index may have left it above its

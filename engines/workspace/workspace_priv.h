@@ -29,6 +29,7 @@ struct workspace *workspace__get(struct engine_state *e, struct bytes scope);
 /* ---- usage.c */
 void workspace__set_quota(struct workspace_totals *t, int64_t bytes);
 void workspace__note_growth(const struct shard *s, struct workspace_totals *t, bool is_replayed);
+void workspace__note_refusal(struct workspace_totals *t);
 /* Returns about how much the BYTES quotas promise beyond what is used. */
 int64_t workspace__unused_quotas(void);
 void workspace__sample_holes(struct workspace_totals *t); /* Call it after its size has changed. */

@@ -5,7 +5,7 @@ import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
-from moonlib.copies import done
+from moonlib.copies import done, move_slots
 from moonlib.offload import ON, chill, count, number
 from moonlib.resp import encode
 from moonlib.server import start_process
@@ -66,6 +66,60 @@ def test_a_promoted_replica_has_room_for_writes():
         until(lambda: b"master_link_status:up" in c.call("INFO", "replication") and c.call("DBSIZE") == KEYS + 1)
         c.call("REPLICAOF", "NO", "ONE")
         check_that_only_the_tenant_pays(tenant, replica)
+
+
+def store_a_little_more_than_the_quota(node):
+    """The values are on disk, and take 101 % of the quota in memory."""
+    tenant, keys = Workspace(node, "SPREAD"), [b"u:%d" % i for i in range(100)]
+    tenant.client().pipeline([("SET", key, VALUE) for key in keys])
+    quota = tenant.info()["bytes"] * 100 // 101
+    chill(tenant.admin, *[tenant.prefix + key for key in keys])
+    tenant.quota("BYTES", quota)
+    return tenant
+
+
+def check_that_writes_resume(tenant, node):
+    c = tenant.client(node)
+    until(lambda: c.call_raw("SET", "u:new", VALUE) == b"+OK\r\n", tell=lambda: (c.call_raw("SET", "u:new", VALUE), tenant.info(node)))
+    assert c.call("DBSIZE") == 101
+
+
+@pytest.mark.parametrize("way", ["start", "restore"])
+def test_a_load_that_ends_just_above_the_quota_leaves_room_for_writes(way, tmp_path):
+    with start(2, appendonly="yes", folder=tmp_path) as node:
+        tenant = store_a_little_more_than_the_quota(node)
+        if way == "restore":
+            done("backup", "create", tmp_path / "b", "-p", node.port)
+            done("restore", tmp_path / "b", "-p", node.port, "--workspace", "tenant", "--replace", "--yes")
+            check_that_writes_resume(tenant, node)
+        else:
+            node.stop()
+            with start(2, appendonly="yes", folder=tmp_path) as again:
+                check_that_writes_resume(tenant, again)
+
+
+def test_a_replica_just_above_the_quota_has_room_for_writes_once_promoted():
+    with start(2) as primary, start(2) as replica, replica.client() as c:
+        c.call("REPLICAOF", "127.0.0.1", primary.port)
+        until(lambda: b"master_link_status:up" in c.call("INFO", "replication"))
+        tenant = store_a_little_more_than_the_quota(primary)
+        until(lambda: tenant.admin.call("WAIT", 1, 1000) == 1 and c.call("DBSIZE") == 100 and tenant.info(replica)["quota_bytes"] > 0)
+        c.call("REPLICAOF", "NO", "ONE")
+        check_that_writes_resume(tenant, replica)
+
+
+@pytest.mark.parametrize("way", ["tag rule", "slot move"])
+def test_a_move_that_ends_just_above_the_quota_leaves_room_for_writes(way):
+    with start_cluster(1, 0, shards=2, args=[*ON, "--maxmemory", "1gb"]) as cluster:
+        source = target = cluster.nodes[0]
+        tenant = store_a_little_more_than_the_quota(source.server)
+        if way == "tag rule":
+            assert tenant.admin.call_raw("CLUSTER", "TAGRULES", "ADD", tenant.prefix + b"u:").startswith((b"+OK", b"-TRYAGAIN"))
+            until(lambda: "100 keys have moved" in source.log())
+        else:
+            target = cluster.add()
+            move_slots(source, target, 0, 16383)
+        check_that_writes_resume(tenant, target.server)
 
 
 def test_writes_up_to_the_quota_offload_nothing():
@@ -219,7 +273,7 @@ def test_a_tag_rule_moves_more_values_than_fit_into_memory():
         tenant.admin.call("CONFIG", "SET", "disk-offload-memory-percent", 95)
         assert tenant.admin.call_raw("CLUSTER", "TAGRULES", "ADD", tenant.prefix + b"u:").startswith((b"+OK", b"-TRYAGAIN"))
         until(lambda: len({tenant.admin.call("CLUSTER", "KEYSLOT", tenant.prefix + key) for key in (b"u:1", b"u:2")}) == 1)
-        until(lambda: c.call_raw("SET", "u:new", 1) == b"+OK\r\n")
+        until(lambda: c.call_raw("SET", "u:new", 1) == b"+OK\r\n", tell=lambda: (c.call_raw("SET", "u:new", 1), tenant.info()))
         assert {c.call("BITCOUNT", f"u:{i}") for i in range(700)} == {1}
         assert peak_bytes(node) < 160 << 20
 
