@@ -15,6 +15,7 @@
 
 #define GRACE_MS_PER_MIB 500u /* A part hears nothing while another takes in and logs its values. */
 #define WANTED_BYTES_MAX (1u << 20)
+#define GAP_WAIT_MS 500u
 #define COLD_TRIES_MAX                                                                             \
     200u /* About a millisecond each. After that a part waits for the disk itself. */
 
@@ -251,7 +252,16 @@ static bool waits_after_all(struct attempt *a, const struct member *m, int32_t h
     return commit_may_wait_after_all(highest, m->rank);
 }
 
-static void take_all_results(struct attempt *a, bool may_wait)
+/* A node opens no new parts while a request such as FLUSHALL waits for the old ones to end. Other
+ * requests run again then, but a TXN would have to report a conflict. */
+static bool is_asked_again(const struct attempt *a, const struct member *m, bool awaits_gap)
+{
+    enum status status = wire__answer(&m->reply).status;
+    return status == STATUS_COLD ||
+           (status == STATUS_BUSY && awaits_gap && a->commits_txn && a->map->level >= LEVEL_0_3);
+}
+
+static void take_all_results(struct attempt *a, bool may_wait, bool awaits_gap)
 {
     int32_t highest = -1;
     EACH_MEMBER (m, a)
@@ -259,8 +269,7 @@ static void take_all_results(struct attempt *a, bool may_wait)
             highest = m->rank;
     EACH_MEMBER (m, a) {
         if (m->is_due && !may_wait && waits_after_all(a, m, highest)) m->is_due = false;
-        if (m->is_due && wire__answer(&m->reply).status != STATUS_COLD)
-            take_results(a, m, may_wait);
+        if (m->is_due && !is_asked_again(a, m, awaits_gap)) take_results(a, m, may_wait);
     }
 }
 
@@ -284,11 +293,12 @@ static bool is_any_due(const struct attempt *a)
 /* Sends the members that are due their items, and takes the results. */
 static void send_items(struct attempt *a, bool may_wait)
 {
+    uint64_t gap_until_ms = may_wait ? attempt__now_ms(a) + GAP_WAIT_MS : 0;
     for (uint32_t tries = 0; a->conn != NULL && is_any_due(a); tries++) {
         struct proxy_job *j =
             job__new(a->conn, a->job_flags | (can_be_dropped(a) ? JOB_MAY_FAIL : 0), NULL);
         int flags = (may_wait ? HEAD_MAY_WAIT : 0) | (a->peeks ? HEAD_PEEKS : 0) |
-                    (tries == COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
+                    (tries >= COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
         EACH_MEMBER (m, a) {
             if (!m->is_due) continue;
             struct head head = {a->id, m->slot, COMMIT_NOTHING,
@@ -298,7 +308,7 @@ static void send_items(struct attempt *a, bool may_wait)
             steps__add_message(j, m->node, head, buf_bytes(&m->items))->taker = &m->reply;
         }
         attempt__await(a, j);
-        take_all_results(a, may_wait);
+        take_all_results(a, may_wait, attempt__now_ms(a) < gap_until_ms);
         if (is_any_due(a)) attempt__sleep(a, 1);
     }
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);

@@ -1,4 +1,4 @@
-"""The owner of the keys applies workspace-time-share to requests across nodes."""
+"""Requests across nodes take turns with those of other workspaces. The owner of the keys applies workspace-time-share to them."""
 import functools
 import time
 
@@ -30,3 +30,23 @@ def test_slow_commands_wait_their_turn(way):
                  *(functools.partial(repeat, tenant.client(), commands, slow_ones) for _ in range(4)))
         assert all(reply.startswith(b"*") for reply in slow_ones)
         assert len(quick_ones) > 12 * len(slow_ones)
+
+
+def test_a_commit_waits_for_a_neighbours_flush():
+    with start_cluster(2, args=PROXY, shards=1) as cluster:
+        tenant, neighbour = (Workspace(cluster.nodes[0], "SPREAD") for _ in range(2))
+        pairs, ends = zip(keys_on(tenant, 0, 4), keys_on(tenant, 1, 4), strict=True), time.monotonic() + 1.5
+
+        def flush(c):
+            while time.monotonic() < ends:
+                c.call("FLUSHALL")
+
+        def commit(c, near, far):
+            commits = 0
+            while (began := time.monotonic()) < ends:
+                reply = c.pipeline_raw([("TXN", "BEGIN"), ("INCR", near), ("INCR", far), ("TXN", "COMMIT")])[-1]
+                assert reply == b"+OK\r\n" or time.monotonic() - began > 0.45  # The wait ends after half a second.
+                commits += reply == b"+OK\r\n"
+            assert c.pipeline([("INCRBY", key, 0) for key in (near, far)]) == [commits] * 2
+
+        together(functools.partial(flush, neighbour.client()), *(functools.partial(commit, tenant.client(), *keys) for keys in pairs))
