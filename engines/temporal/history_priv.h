@@ -5,6 +5,7 @@
 #include "engines/temporal/entry.h"
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/workspace.h"
+#include "shard/exec/images.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/tap.h"
 
@@ -215,6 +216,20 @@ void history_end_claim(struct history *h);
 bool history_lacks_image(const struct history *h, const struct db_key *key);
 const char *history_refusal(struct engine_state *e, const struct request *rq);
 extern const struct image_judge history_image_judge;
+/* Returns the history of the slot's shard, or NULL if the command does not hold that shard. */
+const struct history *history_at(const struct history *h, uint16_t slot);
+/* Visits the keys that a command writes. If they have different roles, it takes the first and the last. */
+typedef void written_key(void *ctx, const struct db_key *key, uint32_t flags);
+void history_each_written(const struct history *h, const struct request *rq, written_key *each,
+                          void *ctx);
+/* Adds what the command keeps of one such key. It leaves out the image of a value below least_bytes. */
+void history_add_change(struct images *to, const struct history *h, const struct request *rq,
+                        const struct db_key *key, uint32_t flags, uint64_t least_bytes);
+void history_add_image(struct images *to, const struct record *value, bool is_deleted);
+bool history_fits_node(const struct history *h, struct images all);
+
+/* ---- unbound.c */
+const char *history_refuse_unbound(const struct history *h, const struct request *rq);
 
 /* ---- rebuild.c */
 void history_free_sandbox(struct history *h);

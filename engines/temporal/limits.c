@@ -162,7 +162,7 @@ static uint64_t image_bytes(const struct record *value)
     return count_times(value) == 0 ? bytes : bytes + times_image_bytes(value);
 }
 
-static void add_image(struct images *to, const struct record *value, bool is_deleted)
+void history_add_image(struct images *to, const struct record *value, bool is_deleted)
 {
     uint64_t own = value_bytes(value), bytes = image_bytes(value) + CHAIN_BYTES;
     /* An image is logged in pieces, and each repeats the key. */
@@ -202,7 +202,7 @@ static bool claim_room(struct history *h, uint64_t bytes)
     return true;
 }
 
-static bool fits_node(const struct history *h, struct images all)
+bool history_fits_node(const struct history *h, struct images all)
 {
     uint64_t limit = h->shard->shared->maxmemory;
     if (all.bytes < LARGE_BYTES) return true;
@@ -218,10 +218,10 @@ static bool fits_node(const struct history *h, struct images all)
 bool history_has_room(const struct history *h, const struct record *value)
 {
     struct images one = {.bytes = 0};
-    add_image(&one, value, false);
+    history_add_image(&one, value, false);
     return workspace_history_may_exceed(h->shard, scope_of(record_key(value)),
                                         (int64_t)one.bytes) &&
-           fits_node(h, one);
+           history_fits_node(h, one);
 }
 
 static const char *refuse_images(const struct shard *s, struct bytes scope, struct images all)
@@ -230,11 +230,10 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
      * memory. */
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
     if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
-    return all.bytes == 0 || fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
+    return all.bytes == 0 || history_fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 
-/* Returns the history of the slot's shard, or NULL if the command does not hold that shard. */
-static const struct history *history_at(const struct history *h, uint16_t slot)
+const struct history *history_at(const struct history *h, uint16_t slot)
 {
     const struct cross *cross = h->shard->run.cross;
     uint32_t index = slot_shard(slot, h->shard->count);
@@ -293,50 +292,76 @@ static void add_moved_image(struct images *to, const struct history *h, const st
     const struct record *value = h != NULL ? db_peek(h->shard->ks, &from) : NULL;
     if (value == NULL || !temporal_records(h->shard, &target)) return;
     const struct record *former = value_without_image(h, &target, 0);
-    if (former != NULL && has_expired(h->shard, former)) add_image(to, former, true);
+    if (former != NULL && has_expired(h->shard, former)) history_add_image(to, former, true);
     struct images one = {.bytes = 0};
-    add_image(&one, value, false);
+    history_add_image(&one, value, false);
     to->bytes += one.bytes;
     to->growth += one.bytes;
     to->may_grow = true;
 }
 
-/* Judges the images of a command's keys together. If the keys have different roles, it takes the
- * first and the last. A transaction meets this only in a workspace. */
-static const char *refuse_images_of(const struct history *h, const struct request *rq)
+void history_each_written(const struct history *h, const struct request *rq, written_key *each,
+                          void *ctx)
 {
     const struct cmd_spec *spec = rq->spec;
-    bool is_bound = rq->access & ACCESS_SCOPED;
-    if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT ||
-        (h->shard->runs_to_end && !is_bound))
-        return NULL;
     struct arena *scratch = &h->shard->scratch;
     struct arena_mark mark = arena_mark(scratch);
     uint32_t *at = arena_alloc(scratch, rq->argc * sizeof *at);
     uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at), roles = spec_key_specs(spec);
-    struct bytes scope = is_bound && count > 0 ? scope_of(rq->argv[at[0]]) : BYTES_LIT("");
-    struct images all = {.may_grow = spec->flags & CMD_DENYOOM};
     for (uint32_t i = 0; i < count; i++) {
         uint32_t flags = spec_key_spec_at(spec, i == 0 ? 0 : roles - 1).flags;
         if ((flags & KEY_RO) || (roles > 1 && i > 0 && i < count - 1)) continue;
-        flags = spec_call_key_flags(spec, flags, rq->argv, rq->argc);
         struct db_key key = db_key(i > 0 ? database_of_target(rq) : rq->key.db, rq->argv[at[i]]);
-        const struct record *value =
-            value_without_image(h, &key, is_bound || count > 1 ? 0 : LARGE_BYTES / 8);
-        bool is_gone = value != NULL && has_expired(h->shard, value);
-        if (is_gone || (value != NULL && !undo_is_certain(spec, rq->argc, value)))
-            add_image(&all, value, is_gone || (flags & (KEY_RM | KEY_OW)));
-        else
-            add_former_fields(&all, h, &key, spec, rq->argv + 2, rq->argc - 2);
+        each(ctx, &key, spec_call_key_flags(spec, flags, rq->argv, rq->argc));
     }
-    if (spec->opcode == OP_MOVE) add_moved_image(&all, h, rq);
     arena_rewind(scratch, mark);
-    return all.bytes == 0 ? NULL : refuse_images(h->shard, scope, all);
+}
+
+void history_add_change(struct images *to, const struct history *h, const struct request *rq,
+                        const struct db_key *key, uint32_t flags, uint64_t least_bytes)
+{
+    const struct record *value = value_without_image(h, key, least_bytes);
+    bool is_gone = value != NULL && has_expired(h->shard, value);
+    if (is_gone || (value != NULL && !undo_is_certain(rq->spec, rq->argc, value)))
+        history_add_image(to, value, is_gone || (flags & (KEY_RM | KEY_OW)));
+    else
+        add_former_fields(to, h, key, rq->spec, rq->argv + 2, rq->argc - 2);
+}
+
+struct command_images {
+    const struct history *history;
+    const struct request *rq;
+    struct bytes scope;
+    struct images all;
+};
+
+static void add_written(void *ctx, const struct db_key *key, uint32_t flags)
+{
+    struct command_images *c = ctx;
+    const struct cmd_spec *spec = c->rq->spec;
+    bool is_bound = c->rq->access & ACCESS_SCOPED;
+    bool is_single = spec->keys.first > 0 && spec->keys.first == spec->keys.last;
+    if (is_bound && c->scope.len == 0) c->scope = scope_of(key->name);
+    history_add_change(&c->all, c->history, c->rq, key, flags,
+                       is_single && !is_bound ? LARGE_BYTES / 8 : 0);
+}
+
+/* Judges the images of a command's keys together. A transaction meets this only in a workspace. */
+static const char *refuse_images_of(const struct history *h, const struct request *rq)
+{
+    const struct cmd_spec *spec = rq->spec;
+    if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT ||
+        (h->shard->runs_to_end && !(rq->access & ACCESS_SCOPED)))
+        return NULL;
+    struct command_images c = {h, rq, BYTES_LIT(""), {.may_grow = spec->flags & CMD_DENYOOM}};
+    history_each_written(h, rq, add_written, &c);
+    if (spec->opcode == OP_MOVE) add_moved_image(&c.all, h, rq);
+    return c.all.bytes == 0 ? NULL : refuse_images(h->shard, c.scope, c.all);
 }
 
 static void add_loaded_image(void *to, struct record *value)
 {
-    add_image(to, value, false);
+    history_add_image(to, value, false);
 }
 
 /* An offloaded value may be compressed to almost nothing, so it is read to be measured. That stops
@@ -372,7 +397,7 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
     if (record_is_cold(value))
         add_cold_image(to, s, value);
     else if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
-        add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
+        history_add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
 }
 
 static void add_undo_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
@@ -495,6 +520,7 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
         return "ERR the key is too long for its history: the log would repeat it for each change. "
                "Use a shorter key, or shorten TEMPORAL.RETAIN";
     const char *error = outgrows_workspace(h, rq) ? ERR_FAR_OVER : refuse_images_of(h, rq);
+    if (error == NULL) error = history_refuse_unbound(h, rq);
     if (error != NULL) return error;
     if (h->shard->pressure != PRESSURE_NONE && rq->spec->temporal == HISTORY_GROWS &&
         writes_retained_key(h, rq) && !shard_make_room(h->shard))

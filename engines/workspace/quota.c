@@ -69,7 +69,7 @@ bool workspace_takes_late(struct shard *s, struct bytes scope, int64_t keys, str
 }
 
 /* An eighth of maxmemory stays free for the writes of clients without a quota. */
-static bool is_unclaimed(int64_t bytes)
+bool workspace_is_unclaimed(int64_t bytes)
 {
     int64_t max = (int64_t)memory_budget.maxmemory,
             excess = memory_budget.excess + memory_budget.keys_excess;
@@ -103,7 +103,7 @@ static bool may_exceed(const struct workspace_totals *t, int64_t quota, int64_t 
     if (over <= quota / 4 &&
         memory_budget.excess + memory_budget.keys_excess + min_i64(over, bytes) <= max / 8)
         return true;
-    return over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && is_unclaimed(bytes);
+    return over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && workspace_is_unclaimed(bytes);
 }
 
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes)
@@ -117,7 +117,7 @@ bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t byt
     if (ws == NULL || may_exceed(ws->totals, ws->def.quota[QUOTA_BYTES], bytes)) return true;
     /* The history of a dropped workspace is the operator's, so it may take whatever is free. */
     return ws->state == WORKSPACE_DROPPED && headroom_has((size_t)bytes + headroom_reserve()) &&
-           is_unclaimed(bytes);
+           workspace_is_unclaimed(bytes);
 }
 
 int64_t workspace_owed_bytes(void)

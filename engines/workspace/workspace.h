@@ -199,6 +199,8 @@ bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes
 /* A later quota can claim the memory that indexes have grown into. These return how much all indexes
  * must give back, if it is positive, and whether those of this workspace are among them. */
 int64_t workspace_owed_bytes(void);
+/* Returns true if so much of maxmemory is free, and no quota claims it. */
+bool workspace_is_unclaimed(int64_t bytes);
 bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws);
 /* Like workspace_may_exceed() for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
