@@ -599,7 +599,10 @@ static enum cli_exit check_room(struct restore *r)
 {
     struct room room;
     enum cli_exit code = CLI_OK;
-    room_open(&room, &r->load);
+    for (room_open(&room, &r->load); !sink_is_ok(r->load.sink); room_open(&room, &r->load)) {
+        room_close(&room);
+        if (!goes_on(r)) return peer_check(&r->load.sink->entry);
+    }
     for (size_t first = 0, count; first < COUNT_IN(struct staged, &r->parts) && code == CLI_OK;
          first += count) {
         count = batch_size(r, first);

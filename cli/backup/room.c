@@ -26,6 +26,9 @@
 #define OFFLOADED_ENGINE_BYTES_MAX (4u << 20)
 #define FREEING_S_MAX 60.0 /* Other clients may keep deleting. */
 #define NEXT_MEMORY "Give it more memory, add primaries, or restore fewer keys."
+#define NEXT_HISTORY                                                                               \
+    "Give it more memory, or restore fewer keys. Or give up the target's history of these keys: "  \
+    "TEMPORAL.RULES lists the rules, and TEMPORAL.RETAIN prefix 0 removes one."
 
 /* One value, of those for which `need` is highest. */
 struct largest {
@@ -34,21 +37,12 @@ struct largest {
 };
 struct weight {
     double bytes, history;
+    struct retained_slot retained;
     /* What eviction by a `volatile-` policy leaves in memory, and what disk offload does. */
     double without_ttl, not_offloaded;
     struct largest sent;   /* `need` is its size in a request. */
     struct largest logged; /* `need` is all the memory that it takes while it is loaded. */
 };
-
-void room_open(struct room *r, const struct load *l)
-{
-    *r = (struct room){.load = l, .slots = mem_zalloc(MEM_CONN, SLOT_COUNT * sizeof *r->slots)};
-}
-
-void room_close(struct room *r)
-{
-    mem_free(MEM_CONN, r->slots, SLOT_COUNT * sizeof *r->slots);
-}
 
 static bool takes_all(const struct load *l)
 {
@@ -209,6 +203,15 @@ static void weigh_snapshot(struct scale *s, const struct slot_set *slots)
     (void)settle(s);
 }
 
+static enum cli_exit weigh_retained(struct room *r, const struct peer *scratch)
+{
+    struct sink *part = sink_open(scratch);
+    retained_weigh(&r->retained, part);
+    enum cli_exit code = peer_check(&part->entry);
+    sink_close(part);
+    return code;
+}
+
 enum cli_exit room_weigh(struct room *r, struct peer *scratch, const struct slot_set *slots)
 {
     static struct scale s; /* Static because it is too large for the stack. */
@@ -224,58 +227,31 @@ enum cli_exit room_weigh(struct room *r, struct peer *scratch, const struct slot
     snapshot_close(&s.snapshot);
     peer_close(&s.peer);
     buf_free(&s.args);
-    return code;
+    return code == CLI_OK && r->retained.rules.len > 0 ? weigh_retained(r, scratch) : code;
 }
 
 /* ---- Weighing what --replace deletes */
 
-struct rule {
-    uint32_t db;
-    const char *prefix;
-    size_t len;
-};
-struct doomed {
-    struct sink *sink;
-    struct buf rules; /* The target's retention rules, as struct rule. */
-};
-
-static void find_rules(struct doomed *d, uint32_t db)
-{
-    const struct resp_value *rules =
-        SINK_CALL(d->sink, d->sink->lanes, db, BYTES_LIT("TEMPORAL.RULES"));
-    for (uint32_t i = 0; i < rules->count; i++) {
-        struct bytes prefix = fields_get(&rules->items[i], "prefix")->text;
-        buf_add(&d->rules, &(struct rule){db, cli_keep(prefix), prefix.len}, sizeof(struct rule));
-    }
-}
-
 /* A key with a retention rule frees nothing, because its value becomes history. */
-static bool ask_usage(void *doomed, uint32_t db, struct bytes key)
+static bool ask_usage(void *room, uint32_t db, struct bytes key)
 {
-    struct doomed *d = doomed;
-    EACH_IN (const struct rule, rule, &d->rules) {
-        if (rule->db == db && bytes_has_prefix(key, bytes_view(rule->prefix, rule->len)))
-            return false;
-    }
-    sink_send(d->sink, db, key,
+    const struct room *r = room;
+    if (retained_covers(&r->retained, db, key)) return false;
+    sink_send(r->load->sink, db, key,
               (const struct bytes[]){BYTES_LIT("MEMORY"), BYTES_LIT("USAGE"), key}, 3);
     return false;
 }
 
-/* Sets each lane's `sum` to the bytes that --replace frees there. Returns true if the target has
- * retention rules. */
-static bool weigh_doomed(const struct load *l, uint32_t databases)
+/* Sets each lane's `sum` to the bytes that --replace frees there. */
+static void weigh_doomed(struct room *r)
 {
-    struct doomed d = {.sink = l->sink, .rules.tag = MEM_CONN};
-    for (uint32_t db = 0; db < databases; db++)
-        find_rules(&d, db);
+    const struct load *l = r->load;
     EACH_LANE (lane, l->sink) {
         lane->sum = 0;
     }
-    if (l->replaces) (void)selection_scan(l->selection, l->sink, l->prefix, ask_usage, &d);
-    bool has_rules = d.rules.len > 0;
-    buf_free(&d.rules);
-    return has_rules;
+    if (!l->replaces) return;
+    (void)selection_scan(l->selection, l->sink, l->prefix, ask_usage, r);
+    retained_weigh(&r->retained, l->sink);
 }
 
 /* ---- Comparing with the limits of one primary */
@@ -287,6 +263,7 @@ struct primary {
     /* The memory that stays in use: all of it, what counts toward maxmemory, and what neither
      * eviction nor offload can free. */
     double kept, counted, least;
+    double history;
     bool reserves_wal, counts_mappings, offloads, evicts_any, evicts_expiring;
 };
 
@@ -319,6 +296,7 @@ static struct primary primary_of(const struct load *l, struct lane *lane)
     struct bytes policy = fields_text(info, "maxmemory_policy");
     double freed = (double)lane->sum;
     if (l->replaces && takes_all(l)) freed += fields_number(info, "search_used_memory");
+    p.history = fields_number(info, "temporal_used_memory");
     p.maxmemory = fields_number(info, "maxmemory");
     p.process = fields_number(info, "process_memory_limit");
     bool has_ceiling = p.process < fields_number(info, "total_system_memory") &&
@@ -347,6 +325,8 @@ static struct weight weight_for(const struct room *r, const struct lane *lane)
         if (&s->lanes[s->lane_of[slot]] != lane) continue;
         sum.bytes += w->bytes;
         sum.history += w->history;
+        sum.retained.growth += r->retained.slots[slot].growth;
+        sum.retained.pinned += r->retained.slots[slot].pinned;
         sum.without_ttl += w->without_ttl;
         sum.not_offloaded += w->not_offloaded;
         if (w->sent.need > sum.sent.need) sum.sent = w->sent;
@@ -402,7 +382,7 @@ static enum cli_exit check_process(const struct primary *p, const struct weight 
     if (p->reserves_wal && p->counts_mappings && value.sent > 0)
         value.need += MAPPED_COPIES * value.sent + MAPPED_SLACK_BYTES;
     double all = held_with(p, w->bytes + w->history), usable = p->process * 15 / 16,
-           others = held_with(p, w->bytes - value.bytes);
+           others = held_with(p, w->bytes + w->retained.growth - value.bytes);
     if (p->process == 0) return CLI_OK;
     if (all > p->data_max)
         return cli_fail(CLI_REFUSED, NEXT_MEMORY,
@@ -417,6 +397,36 @@ static enum cli_exit check_process(const struct primary *p, const struct weight 
                     mib(p->process));
 }
 
+/* Mirrors what a node lets the history of workspaces take (engines/temporal/unbound.c). */
+static enum cli_exit check_neighbours(const struct room *r, const struct lane *lane,
+                                      const struct primary *p, const struct weight *w)
+{
+    const char *id = retained_over_quota(&r->retained, lane);
+    double unclaimed = p->maxmemory * 7 / 8 - p->kept - w->bytes - retained_promised(&r->retained);
+    if (id == NULL || p->maxmemory == 0 || w->retained.growth <= unclaimed) return CLI_OK;
+    return cli_fail(
+        CLI_REFUSED, NEXT_HISTORY,
+        "restore: the history of the deleted and restored keys would take workspace %s above its "
+        "quota: it adds up to %.1f MiB, but %s has only %.1f MiB that others do not need",
+        id, mib(w->retained.growth), p->address, mib(fmax(0, unclaimed)));
+}
+
+/* A node stops recording history before its other writes stop, and deleted keys leave holes. */
+static enum cli_exit check_history(const struct primary *p, const struct weight *w)
+{
+    double all = p->kept + w->bytes + w->retained.growth;
+    if (p->least == 0) all = p->history + (p->offloads ? w->retained.growth : w->retained.pinned);
+    bool is_over_max = p->maxmemory != 0 && all > p->maxmemory;
+    if (!is_over_max &&
+        (p->process == 0 || held_with(p, w->bytes + w->retained.growth) <= p->process * 13 / 16))
+        return CLI_OK;
+    return cli_fail(CLI_REFUSED, NEXT_HISTORY,
+                    "restore: with the history of the deleted and restored keys, %s would hold up "
+                    "to %.1f MiB, but its %s %.1f MiB",
+                    p->address, mib(all), is_over_max ? "maxmemory is" : "process has room for",
+                    mib(is_over_max ? p->maxmemory : p->process * 13 / 16));
+}
+
 static enum cli_exit check_primary(const struct room *r, struct lane *lane, bool takes_history)
 {
     struct sink *s = r->load->sink;
@@ -425,22 +435,45 @@ static enum cli_exit check_primary(const struct room *r, struct lane *lane, bool
     if (!takes_history) w.history = 0;
     enum cli_exit code = check_request(s, lane, &w.sent, "proto-max-bulk-len");
     if (code == CLI_OK) code = check_request(s, lane, &w.sent, "client-query-buffer-limit");
+    bool records = w.retained.growth > 0 && sink_is_ok(s);
+    if (code == CLI_OK && records) code = check_history(&p, &w);
+    if (code == CLI_OK && records) code = check_neighbours(r, lane, &p, &w);
+    w.history += w.retained.growth;
     if (code != CLI_OK || !sink_is_ok(s) || w.bytes == 0) return code;
     code = check_maxmemory(&p, &w);
     return code == CLI_OK ? check_process(&p, &w) : code;
 }
 
-enum cli_exit room_check(const struct room *r)
+static double count_databases(struct sink *s)
+{
+    return s->has_databases ? limit_of(s, s->lanes, "databases") : 1;
+}
+
+void room_open(struct room *r, const struct load *l)
+{
+    double databases = count_databases(l->sink);
+    *r = (struct room){.load = l, .slots = mem_zalloc(MEM_CONN, SLOT_COUNT * sizeof *r->slots)};
+    retained_open(&r->retained, l, isinf(databases) ? 1 : (uint32_t)databases);
+}
+
+void room_close(struct room *r)
+{
+    retained_close(&r->retained);
+    mem_free(MEM_CONN, r->slots, SLOT_COUNT * sizeof *r->slots);
+}
+
+enum cli_exit room_check(struct room *r)
 {
     const struct load *l = r->load;
     struct sink *s = l->sink;
-    double databases = s->has_databases ? limit_of(s, s->lanes, "databases") : 1;
+    double databases = count_databases(s);
     if (r->last_db >= databases)
         return cli_fail(CLI_REFUSED, "Restore into a node with a higher setting `databases`.",
                         "restore: the backup has keys in database %u, which the target lacks",
                         r->last_db);
-    bool has_rules = weigh_doomed(l, isinf(databases) ? 1 : (uint32_t)databases);
-    bool takes_history = !has_rules && !l->merges && !selection_is_some(l->selection);
+    weigh_doomed(r);
+    bool takes_history =
+        r->retained.rules.len == 0 && !l->merges && !selection_is_some(l->selection);
     enum cli_exit code = CLI_OK;
     EACH_LANE (lane, s) {
         if (code == CLI_OK) code = check_primary(r, lane, takes_history);

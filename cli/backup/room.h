@@ -4,11 +4,12 @@
 #ifndef MOON_CLI_BACKUP_ROOM_H
 #define MOON_CLI_BACKUP_ROOM_H
 
-#include "cli/backup/load.h"
+#include "cli/backup/retained.h"
 
 struct room {
     const struct load *load; /* It says which keys are restored, and into which target. */
     struct weight *slots;
+    struct retained retained;
     uint32_t last_db; /* The highest database with a restored key. */
 };
 void room_open(struct room *r, const struct load *l);
@@ -17,7 +18,7 @@ void room_close(struct room *r);
  * that fails. */
 enum cli_exit room_weigh(struct room *r, struct peer *scratch, const struct slot_set *slots);
 /* Prints why the keys do not fit. A failure of the target is stored in the sink. */
-enum cli_exit room_check(const struct room *r);
+enum cli_exit room_check(struct room *r);
 /* Waits until the target has freed the deleted values, which room_check() has counted on. */
 void room_await(const struct load *l);
 
