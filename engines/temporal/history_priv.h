@@ -229,6 +229,11 @@ void history_add_image(struct images *to, const struct record *value, bool is_de
 bool history_fits_node(const struct history *h, struct images all);
 
 /* ---- unbound.c */
+/* Notes whose workspace gets `growth`, for history_refuse_unscoped(). */
+void history_note_tenant(struct images *to, const struct shard *s, struct bytes key,
+                         uint64_t growth);
+/* Judges the images of a TXN's commit, a dropped index and the like outside workspaces. */
+const char *history_refuse_unscoped(const struct history *h, struct images all);
 const char *history_refuse_unbound(const struct history *h, const struct request *rq);
 
 /* ---- rebuild.c */

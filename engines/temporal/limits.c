@@ -394,10 +394,12 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
     const struct record *value = value_without_image(history_of(s), key, 0);
     if (value == NULL) return;
     bool is_gone = has_expired(s, value);
+    uint64_t before = to->growth;
     if (record_is_cold(value))
         add_cold_image(to, s, value);
     else if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
         history_add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
+    history_note_tenant(to, s, key->name, to->growth - before);
 }
 
 static void add_undo_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
@@ -406,6 +408,14 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
     const struct cmd_spec *spec = spec_of_effect(s, opcode);
     if (spec != NULL && is_recording(s) && history_lacks_image(history_of(s), key))
         add_former_fields(to, history_of(s), key, spec, args, argc);
+}
+
+static const char *refuse_effects(const struct shard *s, struct bytes scope, struct images all)
+{
+    const char *error = refuse_images(s, scope, all);
+    return error != NULL || scope.len > 0 || all.growth == 0
+               ? error
+               : history_refuse_unscoped(history_of(s), all);
 }
 
 static bool log_is_behind(const struct shard *s)
@@ -438,11 +448,11 @@ static bool delays_change(const struct shard *s, const struct db_key *key, bool 
     struct images one = {.bytes = 0};
     add_image_of_effect(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, 1, &one);
     return (one.bytes > 0 && log_is_behind(s)) ||
-           refuse_images(s, scope_of(key->name), one) != NULL;
+           refuse_effects(s, scope_of(key->name), one) != NULL;
 }
 
 const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect,
-                                                refuse_images, delays_change};
+                                                refuse_effects, delays_change};
 
 /* ---- Other refusals */
 

@@ -76,6 +76,22 @@ static const char *judge(const struct history *h, struct tally *t)
     return history_fits_node(h, t->all) ? NULL : ERR_PROCESS;
 }
 
+void history_note_tenant(struct images *to, const struct shard *s, struct bytes key,
+                         uint64_t growth)
+{
+    const struct workspace *ws = growth > 0 ? workspace_find(s, scope_of(key)) : NULL;
+    if (ws == NULL || ws->totals->quota == 0) return;
+    to->tenant = ws->totals;
+    to->tenant_growth += growth;
+}
+
+const char *history_refuse_unscoped(const struct history *h, struct images all)
+{
+    struct tally t = {.all = all, .tenants.tag = MEM_EXEC};
+    if (all.tenant != NULL) tenant_of(&t, all.tenant)->growth = (int64_t)all.tenant_growth;
+    return judge(h, &t);
+}
+
 /* ---- Commands that name their keys */
 
 /* maxmemory bounds the writes that it refuses, but only outside workspaces is that enough. */

@@ -253,7 +253,7 @@ static bool may_commit(struct draft *d, struct reply *reply)
     EACH_SHARD (i, d->written)
         for (const struct saved_args *p = d->overlay[i]->pushes.first; p != NULL; p = p->next)
             if (!sandbox__may_push(d, p, reply)) return false;
-    return affords_loads(d, reply) && (d->scope.len == 0 || fits_history(d, reply));
+    return affords_loads(d, reply) && fits_history(d, reply);
 }
 
 bool draft_may_commit(struct draft *d, struct reply *reply)

@@ -10,6 +10,9 @@ struct images {
     uint64_t bytes;
     uint64_t growth; /* What they add to a workspace, less the values that are deleted. */
     bool may_grow;   /* The change is one that maxmemory refuses. */
+    /* The part of `growth` that falls under BYTES quotas, and the last such workspace. */
+    uint64_t tenant_growth;
+    const struct workspace_totals *tenant;
 };
 
 /* It is NULL until a node first retains a key. */

@@ -33,6 +33,7 @@ def test_a_refused_command_changes_nothing(crowded):
         assert "OOM the history" in str(c.pipeline(requests)[-1]), requests[0][0]
         assert c.call("DBSIZE") == KEYS, requests[0][0]
     assert "OOM the history" in str(c.pipeline([("DEL", name) for name in names])[-1])
+    assert "OOM the history" in str(c.pipeline([("TXN", "BEGIN"), ("DEL", *names[-100:]), ("TXN", "COMMIT")])[-1])
     assert tenant.info()["bytes"] < 5 * MIB + 100_000
     c.call("CONFIG", "SET", "maxmemory", "80mb")
     assert c.pipeline([("FLUSHALL",), ("DBSIZE",)])[1] == 0
