@@ -6,7 +6,7 @@
 #include "shard/base/scope.h"
 
 #define BATCH_KEYS 512u
-#define CHAIN_BYTES 144 /* It mirrors engines/temporal/limits.c. */
+#define CHAIN_BYTES 176 /* It mirrors engines/temporal/limits.c. */
 
 struct rule {
     uint32_t db;

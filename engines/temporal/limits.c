@@ -25,7 +25,7 @@
 #define TIME_BYTES 64u
 #define SAMPLES 16u
 #define SHORT_NAMES_BYTES 256u
-#define CHAIN_BYTES 144u                 /* A chain, and the entries around an image. */
+#define CHAIN_BYTES 176u /* A chain, its places in tables, and the entries around an image. */
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
 #define IMAGE_PAUSE_MS 1000u
