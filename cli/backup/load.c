@@ -149,7 +149,7 @@ static void take_record(struct load *l, struct bytes field, const struct slot_se
                 ->type != RESP_ERROR)
         return;
     if (first || is_rule) keep_field(&l->fields, field);
-    if (first && u.engine == ENGINE_WORKSPACE) (void)definition_apply(l->sink, &u, false);
+    if (first && u.engine == ENGINE_WORKSPACE) (void)definition_apply(l->sink, &u);
     l->definitions += first && !(is_rule && u.argc > 3);
 }
 
@@ -400,8 +400,8 @@ void load_finish(struct load *l)
         drop_namesake(l, &u);
     for (size_t at = 0; next_record(l, &at, &u);) {
         if (l->merges && merge_definition(l, &u)) continue;
-        if (!definition_apply(l->sink, &u, true) && u.engine == ENGINE_SEARCH &&
-            u.kind == SEARCH_INDEX && !l->repeats)
+        if (!definition_apply(l->sink, &u) && u.engine == ENGINE_SEARCH && u.kind == SEARCH_INDEX &&
+            !l->repeats)
             fprintf(stderr, "the target keeps its own index %s\n", output_name(u.args[1]).text);
     }
     for (size_t at = 0; !l->kept_history && !l->merges && next_record(l, &at, &u);) {

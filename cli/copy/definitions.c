@@ -1,5 +1,6 @@
 #include "cli/copy/definitions.h"
 
+#include "shard/base/minmax.h"
 #include "shard/base/scope.h"
 
 #define WORKSPACE_ARGS_MIN 9u /* The arguments are: name ID id KEYS n BYTES n OPS n. */
@@ -72,24 +73,19 @@ static bool call(struct sink *s, const struct wal_record *u, const char *command
     return is_new;
 }
 
-static bool apply_workspace(struct sink *s, const struct wal_record *u, bool with_quotas)
+static bool apply_workspace(struct sink *s, const struct wal_record *u)
 {
-    struct bytes args[WORKSPACE_ARGS_MIN + 2];
-    uint32_t argc = u->argc < COUNT_OF(args) ? u->argc : COUNT_OF(args);
     if (u->kind == WORKSPACE_DROP) return call(s, u, "WS DROP", u->args + 2, 1);
-    memcpy(args, u->args, argc * sizeof *args);
-    for (uint32_t i = 4; i < WORKSPACE_ARGS_MIN && !with_quotas; i += 2)
-        args[i] = BYTES_LIT("0");
-    return call(s, u, "WS CREATE", args, argc);
+    return call(s, u, "WS CREATE", u->args, (uint32_t)min_u64(u->argc, WORKSPACE_ARGS_MIN + 2));
 }
 
-bool definition_apply(struct sink *s, const struct wal_record *u, bool with_quotas)
+bool definition_apply(struct sink *s, const struct wal_record *u)
 {
     static const char *const commands[] = {
         "",           "FT.CREATE",  "FT.DROPINDEX", "FT.ALIASUPDATE", "FT.ALIASDEL",
         "FT.DICTADD", "FT.DICTDEL", "FT.SYNUPDATE"};
     if (definition_name(u, (char[40]){0}).data == NULL) return true;
-    if (u->engine == ENGINE_WORKSPACE) return apply_workspace(s, u, with_quotas);
+    if (u->engine == ENGINE_WORKSPACE) return apply_workspace(s, u);
     if (u->engine == ENGINE_SEARCH) return call(s, u, commands[u->kind], u->args + 1, u->argc - 1);
     /* Skip a retention rule with a fourth argument: that names the index that creates the rule
      * itself. */

@@ -24,8 +24,8 @@ enum { HISTORY_RULE = 1, HISTORY_ENTRY, HISTORY_FORGET, HISTORY_SLOT };
  * or drops. Its data is NULL if the record does neither. It may point into `scratch`. */
 struct bytes definition_name(const struct wal_record *u, char scratch[static 40]);
 /* Creates the definition on the target. Returns false if an index of that name already existed.
- * `with_quotas` also sets a workspace's quotas. */
-bool definition_apply(struct sink *s, const struct wal_record *u, bool with_quotas);
+ * A workspace must precede its keys: its quotas refuse none of them, but limit their indexes. */
+bool definition_apply(struct sink *s, const struct wal_record *u);
 /* Sends FT.ALTER with the index definition's arguments after the first `known`. */
 void definition_extend(struct sink *s, const struct wal_record *u, uint32_t known);
 void library_load(struct sink *s, struct bytes code);

@@ -74,7 +74,7 @@ static void define_index(struct replay *r, const struct wal_record *u)
     EACH_IN (struct known_index, k, &r->indexes) {
         if (k->hash == fresh.hash) known = k;
     }
-    if (!definition_apply(r->sink, u, false) && known != NULL && known->words < u->argc)
+    if (!definition_apply(r->sink, u) && known != NULL && known->words < u->argc)
         definition_extend(r->sink, u, known->words);
     if (known != NULL)
         *known = fresh;
@@ -90,7 +90,7 @@ void replay_record(struct replay *r, const struct wal_record *u)
     if (u->engine == ENGINE_SEARCH && u->kind == SEARCH_INDEX)
         define_index(r, u);
     else
-        (void)definition_apply(r->sink, u, true);
+        (void)definition_apply(r->sink, u);
 }
 
 /* ---- Finding the keys of a command. */
