@@ -938,11 +938,17 @@ static const struct engine_indexes indexes = {.is_query = is_query,
                                               .slice = search_run_drop_slice,
                                               .unfinished_slices = search_unfinished_slices};
 
+static void init(void)
+{
+    search__init();
+    workspace_shed_indexes = room_shed;
+}
+
 const struct engine search_engine = {
     .indexes = &indexes,
     .name = "search",
     .id = ENGINE_ID(search),
-    .init = search__init,
+    .init = init,
     .cmds = &cmds,
     .open = open_state,
     .close = close_state,

@@ -330,4 +330,5 @@ const struct engine workspace_engine = {
     .apply = apply,
     .restate = restate,
     .clear = clear,
+    .work = workspace__shed,
 };

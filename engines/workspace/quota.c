@@ -4,14 +4,19 @@
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
+#include "shard/exec/engines.h"
 #include "shard/exec/evict.h"
+#include "shard/exec/shard.h"
 #include "shard/resp/reply.h"
 #include "shard/types/cold.h"
 
+/* Indexes are checked whenever the excess has risen by this part of maxmemory. */
+#define SHED_STEPS 256
 #define CREDIT_PARTS 64
 #define CREDIT_BYTES_MAX (256 << 10)
 
 bool (*workspace_takes_leases)(const struct shard *s, struct bytes scope, struct reply *reply);
+void (*workspace_shed_indexes)(const struct shard *s, int64_t owed_bytes);
 
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
@@ -128,11 +133,40 @@ int64_t workspace_owed_bytes(void)
     return memory_budget.excess + of_keys - max / 8;
 }
 
+/* A workspace keeps its first quarter, unless those quarters alone are more than maxmemory leaves out. */
 bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws)
 {
-    if (ws == NULL || ws->totals->bytes / 5 <= ws->totals->quota / 4) return false;
+    bool quarters_fit = workspace__modest_excess() <= (int64_t)memory_budget.maxmemory / 8;
+    if (ws == NULL || (quarters_fit && ws->totals->bytes / 5 <= ws->totals->quota / 4))
+        return false;
     struct bytes scope = scope_bytes(&ws->def.scope);
     return !workspace_may_exceed(s, scope, -workspace_leaving_bytes(s, scope));
+}
+
+/* No quota refuses the keys of a restore, an import or a migration. They push indexes that were built
+ * before them above the quota, too fast for the check of each second. Those may be on any shard. */
+void workspace__note_displacement(struct engine_state *e)
+{
+    const struct shard *s = engine_shard(e->host);
+    int64_t excess = memory_budget.excess, max = (int64_t)memory_budget.maxmemory;
+    e->least_excess = min_i64(e->least_excess, excess);
+    if (max == 0 || excess - e->least_excess < max / SHED_STEPS) return;
+    e->least_excess = excess;
+    for (uint32_t i = 0; i < s->count; i++) {
+        const struct shard *at = s->shared->shards[i];
+        struct engine_state *other = at != NULL ? engine_state_on(at, &workspace_engine) : NULL;
+        if (other != NULL) engine_wake_remote(other->host);
+    }
+}
+
+/* It begins at half the limit, because more keys arrive while the indexes are found and freed. */
+bool workspace__shed(struct engine_state *e, uint32_t budget_us)
+{
+    (void)budget_us;
+    int64_t owed = workspace_owed_bytes() + (int64_t)memory_budget.maxmemory / 16;
+    if (owed > 0 && workspace_shed_indexes != NULL)
+        workspace_shed_indexes(engine_shard(e->host), owed);
+    return false;
 }
 
 /* Keys cannot be taken back when a later quota claims their memory. So they take only what maxmemory leaves out. */

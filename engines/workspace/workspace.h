@@ -61,8 +61,9 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t quota; /* BYTES, or 0 unless it is active. */
     /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
     _Atomic int64_t unused, excess, keys_excess;
-    _Atomic int64_t surplus; /* See shard/exec/evict.h. */
-    atomic_bool is_replayed; /* It last grew by a replay, on a node that offloads. */
+    _Atomic int64_t modest_excess; /* Its part of workspace__modest_excess(). */
+    _Atomic int64_t surplus;       /* See shard/exec/evict.h. */
+    atomic_bool is_replayed;       /* It last grew by a replay, on a node that offloads. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
     /* Since its last write, a new quota, a definition or a suspended index may have left it above its
@@ -202,6 +203,8 @@ int64_t workspace_owed_bytes(void);
 /* Returns true if so much of maxmemory is free, and no quota claims it. */
 bool workspace_is_unclaimed(int64_t bytes);
 bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws);
+/* The search engine sets this. It suspends such indexes of the shard, to free that many bytes. */
+extern void (*workspace_shed_indexes)(const struct shard *s, int64_t owed_bytes);
 /* Like workspace_may_exceed() for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 /* Like workspace_may_exceed(), but the process must also keep room for the quotas of the others. */

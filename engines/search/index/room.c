@@ -435,11 +435,10 @@ static bool has_claimed_memory(const struct index *ix)
 
 void (*search_shed_graphs)(const struct shard *s, int64_t owed_bytes);
 
-void search_shed_excess(const struct shard *s)
+void room_shed(const struct shard *s, int64_t owed)
 {
     struct engine_state *e = engine_state_on(s, &search_engine);
-    int64_t owed = workspace_owed_bytes();
-    if (e == NULL) return;
+    if (e == NULL || e->loads) return;
     uint32_t count = 0;
     for (struct index **link = &e->indexes; *link != NULL && owed > 0 && count < SHED_AT_ONCE;
          link = &(*link)->next) {
@@ -450,6 +449,11 @@ void search_shed_excess(const struct shard *s)
         suspend(*link);
     }
     if (search_shed_graphs != NULL) search_shed_graphs(s, owed);
+}
+
+void search_shed_excess(const struct shard *s)
+{
+    room_shed(s, workspace_owed_bytes());
 }
 
 /* ---- Queries */

@@ -50,6 +50,9 @@ void room_note_drop(const struct index *dropped);
 /* Call it when keys or saved words have grown by `bytes` in a load or on a replica, where no write can be refused.
  * If memory is short, it suspends and frees the shard's largest indexes, and then has the other shards do so. */
 void room_for_keys(struct engine_state *e, size_t bytes);
+struct shard;
+/* Does what search_shed_excess() does, to free `owed` bytes. */
+void room_shed(const struct shard *s, int64_t owed);
 void room_yield_if_asked(struct engine_state *e);
 /* Frees at once the dropped indexes that were created in that loop iteration or later, unless
  * queries still read them. search.c defines it. */
