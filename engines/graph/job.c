@@ -469,7 +469,7 @@ bool gjob_work(struct engine_state *e, uint32_t budget_us)
         move_to(j, j->state == GQUERY_SUSPENDED ? &e->running : NULL);
         if (j->state != GQUERY_SUSPENDED) exec_job_wake(&j->deferred);
     }
-    return gshed_work(e) || e->chores != NULL || e->savings != NULL ||
+    return gshed_work(e) || gpostpone_work(e) || e->chores != NULL || e->savings != NULL ||
            e->running.next != &e->running;
 }
 
@@ -485,6 +485,7 @@ struct engine_state *gjob_open(struct engine_host *host)
 
 void gjob_close(struct engine_state *e)
 {
+    gpostpone_close(e);
     while (e->savings != NULL)
         gtransfer_end_saving(e);
     while (e->chores != NULL)

@@ -9,6 +9,7 @@
 #include "engines/paced/shared_job.h"
 #include "shard/exec/job.h"
 #include "shard/exec/running.h"
+#include "shard/rt/timer.h"
 
 struct engine_state {
     struct engine_host *host;
@@ -23,6 +24,12 @@ struct engine_state {
         uint64_t cursor;
         uint32_t db;
     } shed;
+    struct { /* The scan for indexes to build (postpone.c). */
+        bool waits;
+        struct timer timer;
+        uint64_t cursor;
+        uint32_t dbs_left;
+    } postponed;
 };
 struct engine_state *gjob_open(struct engine_host *host);
 void gjob_close(struct engine_state *e);
@@ -31,6 +38,9 @@ bool gjob_work(struct engine_state *e, uint32_t budget_us);
 void gjob_drop_graph(struct engine_state *e, struct graph *g);
 void gshed_begin(const struct shard *s, int64_t owed_bytes);
 bool gshed_work(struct engine_state *e); /* Returns true to be called again. */
+void gpostpone_if_restored(struct graph *g, const struct exec *x, struct bytes key);
+void gpostpone_close(struct engine_state *e);
+bool gpostpone_work(struct engine_state *e); /* Returns true to be called again. */
 
 struct gjob;
 /* The body of a non-Cypher ("native") command. It runs on the query's stack, with the arguments

@@ -1,5 +1,6 @@
 /* Graphs as a key type (shard/types/engine_value.h). */
 #include "engines/graph/commands.h"
+#include "engines/graph/job.h"
 #include "engines/graph/store/derived.h"
 #include "shard/base/compact.h"
 #include "shard/base/xxh3.h"
@@ -34,8 +35,8 @@ static void count_as_large(struct graph_value *v, bool is_large)
 
 static void committed(struct engine_value *v, const struct exec *x, const struct db_key *key)
 {
-    (void)x;
     graph_charge_derived(graph_of(v), work_memory_for(key->name).tenant);
+    gpostpone_if_restored(graph_of(v), x, key->name);
     ((struct graph_value *)v)->commits++;
     count_as_large((struct graph_value *)v, graph_own_bytes(graph_of(v)) >= LARGE_BYTES);
 }

@@ -60,5 +60,7 @@ struct graph;
 void graph_charge_derived(struct graph *g, uint64_t tenant);
 /* The same for gderived_suspend(). Returns the sum. */
 size_t graph_suspend_derived(struct graph *g);
+/* Says whether upkeep should build the indexes. Returns false if the graph has none. */
+bool graph_set_derived_due(struct graph *g, bool is_due);
 
 #endif

@@ -296,6 +296,13 @@ size_t graph_suspend_derived(struct graph *g)
     return bytes;
 }
 
+bool graph_set_derived_due(struct graph *g, bool is_due)
+{
+    if (g->derived == NULL || g->fork != NULL) return false;
+    g->derived_due = is_due;
+    return true;
+}
+
 void graph_request_upkeep(const struct graph_txn *t)
 {
     t->graph->derived_due = t->graph->shedding_due = t->graph->fork == NULL;

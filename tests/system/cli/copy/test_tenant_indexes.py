@@ -76,3 +76,18 @@ def test_small_excesses_that_add_up_give_way_too():
             for key in range(236):
                 operator.call("SET", tenant.prefix + b"%d" % key, bytes(65_000))
         until(lambda: sum(tenant.info()["bytes"] for tenant in tenants) < (30 + 36 / 8) * MIB, seconds=5)
+
+
+@pytest.mark.parametrize("kind", INDEXES)
+def test_restored_graphs_are_indexed_at_a_search_or_after_the_last_one(kind):
+    with small_node() as node, node.client() as operator:
+        searches = index_graph(operator, kind, words=20)
+        payload = operator.call("DUMP", "g")
+        operator.call("DEL", "g")
+        idle, searching = [Workspace(node, "BYTES", "8mb") for _ in range(2)]
+        operator.call("RESTORE", idle.prefix + b"g", 0, payload)
+        for _ in range(10):
+            operator.call("RESTORE", searching.prefix + b"g", 0, payload, "REPLACE")
+            assert operator.call("GRAPH.RO_QUERY", searching.prefix + b"g", searches[0][2])[1] == [[200]]
+        assert idle.info()["bytes"] < MIB
+        until(lambda: idle.info()["bytes"] > 3 * MIB)
