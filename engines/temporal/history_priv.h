@@ -11,6 +11,8 @@
 
 #define NEVER INT64_MAX /* The horizon of a key that no rule covers, or whose slot is moving. */
 
+/* The undo entries of one change of a small stream or time series take about its size, up to this. */
+#define USUAL_UNDO_BYTES_MAX (64u << 10)
 #define LARGE_BYTES (1u << 20) /* Images of this size ask for room in the process. */
 
 /* The history of a key, oldest first and never empty. The key did not exist before the first entry,

@@ -22,6 +22,7 @@
 #define NUMBER_BYTES 16u     /* What a number takes in an image beyond its packed form. */
 #define DENSE_ITEM_BYTES 24u /* A value whose items take more is hardly larger as an image. */
 #define LENGTH_BYTES 4u
+#define UNDO_BYTES 48u
 #define TIME_BYTES 64u
 #define SAMPLES 16u
 #define SHORT_NAMES_BYTES 256u
@@ -171,8 +172,18 @@ void history_add_image(struct images *to, const struct record *value, bool is_de
      * streams and of time series turn out to need no image. */
     if (is_deleted)
         to->growth += bytes > own + own / 8 ? bytes - own : 0;
-    else if (!series_may_undo(value) && record_type(value) != VALUE_STREAM)
+    else if (series_may_undo(value) || record_type(value) == VALUE_STREAM)
+        to->growth += min_u64(bytes, USUAL_UNDO_BYTES_MAX);
+    else
         to->growth += bytes;
+}
+
+/* Even a change that needs no image may begin a chain, and has an undo entry for each element. */
+static void add_undo(struct images *to, uint32_t argc)
+{
+    uint64_t bytes = CHAIN_BYTES + (uint64_t)argc * UNDO_BYTES;
+    to->bytes += bytes;
+    to->growth += bytes;
 }
 
 /* What each thread is about to take for images. Without it, shards that judge at the same moment
@@ -230,6 +241,7 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
      * memory. */
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
     if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
+    if (all.bytes > 0 && workspace_history_is_full(s, scope)) return ERR_FAR_OVER;
     return all.bytes == 0 || history_fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 
@@ -310,7 +322,8 @@ void history_each_written(const struct history *h, const struct request *rq, wri
     uint32_t count = spec_key_positions(spec, rq->argv, rq->argc, at), roles = spec_key_specs(spec);
     for (uint32_t i = 0; i < count; i++) {
         uint32_t flags = spec_key_spec_at(spec, i == 0 ? 0 : roles - 1).flags;
-        if ((flags & KEY_RO) || (roles > 1 && i > 0 && i < count - 1)) continue;
+        /* Keys of a single role are written, although XREADGROUP calls them read-only. */
+        if (roles > 1 && ((flags & KEY_RO) || (i > 0 && i < count - 1))) continue;
         struct db_key key = db_key(i > 0 ? database_of_target(rq) : rq->key.db, rq->argv[at[i]]);
         each(ctx, &key, spec_call_key_flags(spec, flags, rq->argv, rq->argc));
     }
@@ -322,10 +335,12 @@ void history_add_change(struct images *to, const struct history *h, const struct
 {
     const struct record *value = value_without_image(h, key, least_bytes);
     bool is_gone = value != NULL && has_expired(h->shard, value);
-    if (is_gone || (value != NULL && !undo_is_certain(rq->spec, rq->argc, value)))
+    if (is_gone || (value != NULL && !undo_is_certain(rq->spec, rq->argc, value))) {
         history_add_image(to, value, is_gone || (flags & (KEY_RM | KEY_OW)));
-    else
-        add_former_fields(to, h, key, rq->spec, rq->argv + 2, rq->argc - 2);
+        return;
+    }
+    if (value != NULL) add_undo(to, rq->argc);
+    add_former_fields(to, h, key, rq->spec, rq->argv + 2, rq->argc - 2);
 }
 
 struct command_images {
@@ -399,6 +414,8 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
         add_cold_image(to, s, value);
     else if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
         history_add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
+    else
+        add_undo(to, argc);
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 

@@ -67,6 +67,7 @@ static bool has_undo_by_element(const struct cmd_spec *spec, uint32_t argc,
 
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
 {
+    if (value_bytes(value) < VALUE_BYTES_MIN) return false;
     if (is_sketch(value))
         return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec) &&
                sketch_may_be_noted(engine_value_of(value), argc);
@@ -105,7 +106,7 @@ static bool add_series_undo(struct recording *to, const struct exec *x, const st
 {
     uint8_t type = (uint8_t)record_type(value);
     struct buf undo = {.tag = MEM_EXEC};
-    bool ok = series_undo(x, engine_value_of(value), &undo);
+    bool ok = series_undo(x, engine_value_of(value), &undo) && undo.len <= value_bytes(value);
     if (ok) recording_add(to, OP_EFFECT, (struct bytes[]){PAYLOAD(type), buf_bytes(&undo)}, 2);
     buf_free(&undo);
     return ok;

@@ -4,14 +4,14 @@
 #include <stdlib.h>
 
 #include "engines/temporal/history_priv.h"
+#include "shard/base/minmax.h"
 #include "shard/cmd/stream_reach.h"
 #include "shard/exec/meter.h"
 #include "shard/types/value.h"
 
 /* Notes cost more for each byte than an image. A command gets a full copy if its notes would take
- * more than FREE_BYTES plus this share of the stream. */
+ * this share of the stream more than the usual (USUAL_UNDO_BYTES_MAX). */
 #define STREAM_SHARES 8u
-#define FREE_BYTES (64u << 10)
 #define ENTRY_BYTES 48u /* About what an entry takes besides its arguments. */
 
 struct counters {
@@ -268,7 +268,7 @@ bool recording_add_stream_undo(struct recording *to, const struct exec *x,
     if (!stream_reach_of(x, record_key(value), &n.reach) ||
         (n.reach.has_all_groups && stream_refs_steps(n.s, x->argc) > EXEC_STEPS))
         return false;
-    n.room = (int64_t)(FREE_BYTES + n.s->bytes / STREAM_SHARES);
+    n.room = (int64_t)(min_u64(n.s->bytes, USUAL_UNDO_BYTES_MAX) + n.s->bytes / STREAM_SHARES);
     note_all(&n);
     if (n.room < 0) return false;
     n.to = to;

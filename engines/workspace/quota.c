@@ -180,6 +180,12 @@ bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_
            (over <= 0 || max == 0 || memory_budget.keys_excess + min_i64(over, bytes) <= max / 16);
 }
 
+static bool leaves_process_room(const struct workspace_totals *t, int64_t bytes)
+{
+    return (uint64_t)(bytes + workspace_promised_bytes(t)) + headroom_reserve() / 2 <=
+           headroom_left();
+}
+
 /* History cannot be taken back either, and the keys that it replaces leave holes. */
 bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
 {
@@ -187,8 +193,18 @@ bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int
     if (!workspace_may_exceed(s, scope, bytes)) return false;
     if (ws == NULL || ws->totals->quota == 0 || ws->totals->bytes + bytes <= ws->totals->quota)
         return true;
-    return (uint64_t)(bytes + workspace_promised_bytes(ws->totals)) + headroom_reserve() / 2 <=
-           headroom_left();
+    return leaves_process_room(ws->totals, bytes);
+}
+
+/* A workspace with little history goes on deleting, or its keys could never leave. */
+bool workspace_history_is_full(const struct shard *s, struct bytes scope)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    if (ws == NULL || ws->totals->excess == 0 || ws->totals->history_bytes <= CREDIT_BYTES_MAX)
+        return false;
+    int64_t excess = memory_budget.excess + memory_budget.keys_excess;
+    return (excess >= (int64_t)memory_budget.maxmemory / 8 && !workspace_is_unclaimed(0)) ||
+           !leaves_process_room(ws->totals, 0);
 }
 
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope)

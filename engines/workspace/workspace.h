@@ -209,6 +209,8 @@ extern void (*workspace_shed_indexes)(const struct shard *s, int64_t owed_bytes)
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 /* Like workspace_may_exceed(), but the process must also keep room for the quotas of the others. */
 bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
+/* True if any more history would cost its neighbours, even one that is expected to replace as much data. */
+bool workspace_history_is_full(const struct shard *s, struct bytes scope);
 /* True if loaded values, among others, have taken the workspace further than keys may. */
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 /* Returns false if a write that is not refused at a full quota must wait all the same: its `bytes` could

@@ -129,3 +129,37 @@ def test_history_above_the_quota_leaves_room_in_the_process():
         assert FAR_OVER in str(c.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("FLUSHALL",)])[1])
         assert {neighbour.call("SET", i, bytes(8000)) for i in range(36 * 128)} == {b"OK"}
         assert peak_bytes(node) < 155 << 20
+
+
+FIRST_CHANGES = {  # How a small value is made, and a change that the quota alone would not refuse.
+    "stream": ([("XADD", "t", "*", "a long name of a field", 1)] * 100, ("XTRIM", "MAXLEN", 5)),
+    "series": ([("TS.ADD", "t", i, 1) for i in range(1, 1000)], ("TS.DEL", 0, 900)),
+    "set": ([("SADD", "t", *range(10000, 10400))], ("SREM", 10000)),
+    "large set": ([("SADD", "t", *range(100_000, 100_400))], ("SREM", *range(100_000, 100_100))),
+}
+
+
+@pytest.mark.parametrize("in_txn", [False, pytest.param(True, marks=pytest.mark.full)])
+@pytest.mark.parametrize("kind", FIRST_CHANGES)
+def test_the_first_changes_of_many_values_stop_above_the_quota(kind, in_txn):
+    making, (change, *args) = FIRST_CHANGES[kind]
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        c = tenant.client()
+        c.pipeline(making)
+        count = c.pipeline([("COPY", "t", i) for i in range(10_000)]).count(1)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        for first in range(0, count, 40):
+            changes = [(change, key, *args) for key in range(first, first + 40)]
+            c.pipeline([("TXN", "BEGIN"), *changes, ("TXN", "COMMIT")] if in_txn else changes)
+        assert QUOTA < tenant.info()["bytes"] < MOST + (1 << 20)
+
+
+def test_one_read_of_many_groups_is_judged_as_a_change():
+    with start_process(shards=1) as node:
+        c, keys = Workspace(node, "BYTES", "30mb").client(), range(1800)
+        c.pipeline([*[("XADD", "t", "*", "a", 1)] * 90, ("XGROUP", "CREATE", "t", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "t", ">")])
+        assert c.pipeline([*[("COPY", "t", key) for key in keys], ("TEMPORAL.RETAIN", "", 10**9)]).count(1) == len(keys)
+        with pytest.raises(ReplyError, match=FAR_OVER):
+            c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", *keys, *[0] * len(keys))
+        assert c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", keys[0], 0)
