@@ -9,7 +9,7 @@
 #include "engines/paced/shared_job.h"
 #include "shard/exec/job.h"
 #include "shard/exec/running.h"
-#include "shard/rt/timer.h"
+#include "shard/exec/shard.h"
 
 struct engine_state {
     struct engine_host *host;

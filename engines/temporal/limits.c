@@ -414,8 +414,6 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
         add_cold_image(to, s, value);
     else if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
         history_add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
-    else
-        add_undo(to, argc);
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 
@@ -423,8 +421,18 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
                                const struct bytes *args, uint32_t argc, struct images *to)
 {
     const struct cmd_spec *spec = spec_of_effect(s, opcode);
-    if (spec != NULL && is_recording(s) && history_lacks_image(history_of(s), key))
-        add_former_fields(to, history_of(s), key, spec, args, argc);
+    if (spec == NULL || !is_recording(s) || value_without_image(history_of(s), key, 0) == NULL)
+        return;
+    uint64_t before = to->growth;
+    add_undo(to, argc);
+    add_former_fields(to, history_of(s), key, spec, args, argc);
+    history_note_tenant(to, s, key->name, to->growth - before);
+}
+
+static void add_copy(const struct shard *s, const struct db_key *key, uint64_t bytes,
+                     struct images *to)
+{
+    if (is_recording(s) && temporal_records(s, key)) to->growth += bytes;
 }
 
 static const char *refuse_effects(const struct shard *s, struct bytes scope, struct images all)
@@ -468,7 +476,7 @@ static bool delays_change(const struct shard *s, const struct db_key *key, bool 
            refuse_effects(s, scope_of(key->name), one) != NULL;
 }
 
-const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect,
+const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect, add_copy,
                                                 refuse_effects, delays_change};
 
 /* ---- Other refusals */

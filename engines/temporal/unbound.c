@@ -27,6 +27,7 @@ struct tally {
     const struct history *history;
     struct images all;
     struct buf tenants; /* An array of struct tenant, for the workspaces with a BYTES quota. */
+    bool meets_full;    /* The history of one of the workspaces may not grow at all. */
     uint8_t db;
     int32_t to_db; /* Where SWAPDB puts the keys of `db`, or -1. */
 };
@@ -47,6 +48,7 @@ static void add_key(struct tally *t, struct bytes name, struct images one)
     t->all.bytes += one.bytes + name.len;
     t->all.growth += one.growth;
     const struct workspace *ws = workspace_find(t->history->shard, scope_of(name));
+    t->meets_full = t->meets_full || workspace_history_is_full(t->history->shard, scope_of(name));
     if (one.growth > 0 && ws != NULL && ws->totals->quota > 0)
         tenant_of(t, ws->totals)->growth += (int64_t)one.growth;
 }
@@ -68,7 +70,7 @@ static bool spares_neighbours(const struct tally *t)
 /* Frees the tally. Small images add up, within one script too, so each asks for room. */
 static const char *judge(const struct history *h, struct tally *t)
 {
-    bool spares = spares_neighbours(t);
+    bool spares = !t->meets_full && spares_neighbours(t);
     buf_free(&t->tenants);
     if (t->all.growth > 0 && !headroom_has(t->all.growth + headroom_reserve() / 2))
         return ERR_PROCESS;
@@ -189,7 +191,7 @@ const char *history_refuse_unbound(const struct history *h, const struct request
         return refuse_flush(h, &t);
     /* A slot must be able to leave a full node. */
     if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT ||
-        bytes_is(rq->argv[0], "MIGRATE"))
+        (spec->traits & TRAIT_SENDS_KEYS))
         return NULL;
     history_each_written(h, rq, add_named, &t);
     return t.all.bytes == 0 ? NULL : judge(h, &t);

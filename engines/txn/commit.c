@@ -170,9 +170,31 @@ static bool apply_overlay(const struct overlay *o, bool announces)
     return ok;
 }
 
+/* Returns the size of the value if the effect is a RENAME that must log it, and otherwise 0. */
+static size_t renamed_log_bytes(const struct shard *s, const struct saved_args *e)
+{
+    if (e->opcode != OP_RENAME) return 0;
+    struct db_key to = db_key(e->key->key.db, e->argv[1]);
+    const struct record *r = db_peek(s->ks, &e->key->key);
+    if (r == NULL ||
+        (rename_host.may_log_names != NULL && rename_host.may_log_names(s, &e->key->key, &to)))
+        return 0;
+    return record_is_cold(r) ? e->key->stored_bytes : exec_value_log_bytes_as(r, to.name);
+}
+
+static void add_copy(const struct shard *s, const struct saved_args *e, struct images *to)
+{
+    struct db_key key = e->opcode == OP_RENAME ? db_key(e->key->key.db, e->argv[1]) : e->key->key;
+    uint64_t bytes = renamed_log_bytes(s, e);
+    for (uint32_t i = 1; i < e->argc; i++)
+        bytes += e->argv[i].len;
+    image_judge->add_copy(s, &key, bytes, to);
+}
+
 static void add_images(const struct shard *s, const struct saved_args *first, struct images *to)
 {
     for (const struct saved_args *e = first; e != NULL; e = e->next) {
+        add_copy(s, e, to);
         if (e->key->needs_image) continue;
         uint64_t before = to->bytes;
         image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
@@ -198,18 +220,6 @@ static bool fits_history(const struct draft *d, struct reply *reply)
         judge->refusal(d->shard[__builtin_ctzll(d->written)], scope_bytes(&d->scope), all);
     if (error != NULL) reply_error(reply, error);
     return error == NULL;
-}
-
-/* Returns the size of the value if the effect is a RENAME that must log it, and otherwise 0. */
-static size_t renamed_log_bytes(const struct shard *s, const struct saved_args *e)
-{
-    if (e->opcode != OP_RENAME) return 0;
-    struct db_key to = db_key(e->key->key.db, e->argv[1]);
-    const struct record *r = db_peek(s->ks, &e->key->key);
-    if (r == NULL ||
-        (rename_host.may_log_names != NULL && rename_host.may_log_names(s, &e->key->key, &to)))
-        return 0;
-    return record_is_cold(r) ? e->key->stored_bytes : exec_value_log_bytes_as(r, to.name);
 }
 
 /* Asks for the room to log all effects, as one command of the workspace would. */

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "shard/cmd/cmd.h"
+#include "shard/exec/images.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
 #include "shard/exec/undone.h"
@@ -161,7 +162,12 @@ static void keep_estimate(struct exec *x, uint64_t count)
 {
     struct bytes key = x->argv[1];
     if (shard_keeps_keys(x->shard->shared)) return; /* A replica must not change data on its own. */
-    if (x->replay || undone_may_follow || !exec_try_reserve(x, key.len + 64)) return;
+    if (x->replay || undone_may_follow) return;
+    /* The estimate is not worth a copy of the value in its history. */
+    const struct db_key stored = exec_key(x, key);
+    struct images copy = {.bytes = 0};
+    images_add(x, &stored, &copy);
+    if (copy.bytes > 0 || !exec_try_reserve(x, key.len + 64)) return;
     struct change c;
     exec_open(x, key, &c);
     uint8_t *bytes = str_try_edit(&c.e.record, 0);

@@ -23,6 +23,9 @@ extern const struct image_judge {
     /* Adds what an effect without an image keeps instead. `args` are those after the key. */
     void (*add_undo)(const struct shard *s, const struct db_key *key, uint32_t opcode,
                      const struct bytes *args, uint32_t argc, struct images *to);
+    /* Adds the copy that history keeps of an effect itself, if the key is retained. */
+    void (*add_copy)(const struct shard *s, const struct db_key *key, uint64_t bytes,
+                     struct images *to);
     /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
     /* Implements images_delay_change(). */

@@ -163,3 +163,17 @@ def test_one_read_of_many_groups_is_judged_as_a_change():
         with pytest.raises(ReplyError, match=FAR_OVER):
             c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", *keys, *[0] * len(keys))
         assert c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", keys[0], 0)
+
+
+def test_counting_adds_no_history(tenant, c):
+    c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
+    before = tenant.info()["bytes"]
+    assert c.call("PFCOUNT", "seen") > 4900 and tenant.info()["bytes"] == before
+
+
+def test_a_commit_counts_the_history_of_new_names():
+    with start_process(shards=1) as node:
+        c, keys = Workspace(node, "BYTES", "24mb").client(), range(2000)
+        c.pipeline([*[("SET", key, bytes(10_000)) for key in keys], ("TEMPORAL.RETAIN", "new", 10**9)])
+        assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("RENAME", key, f"new{key}") for key in keys], ("TXN", "COMMIT")])[-1])
+        assert c.call("EXISTS", *keys) == len(keys)
