@@ -13,7 +13,7 @@ from moonlib.groups import hand_over, in_sync
 from moonlib.pair import DEBUG
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import encode, parse, to_python
-from moonlib.server import ROOT, start_moon
+from moonlib.server import ROOT, start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace, refusal, scan
 
@@ -235,7 +235,7 @@ def test_slow_triggers_leave_runs_for_a_neighbours_trigger():
     def fire(queue, *command):
         return [["MQ", "CREATE", queue], ["MQ", "TRIGGER", queue, "CMD", len(command), *command, "DEBOUNCE", 0], ["MQ", "PUSH", queue, "f", "v"]]
 
-    with start_moon(shards=1, args=["--workspace-time-share", 1]) as node:
+    with start_process(shards=1, args=["--workspace-time-share", 1]) as node:
         admin, c, neighbour = node.client(), Workspace(node).client(), Workspace(node).client()
         before = len(admin.call("CLIENT", "LIST").splitlines())
         neighbour.call("SET", "k", 1)

@@ -10,7 +10,7 @@ import pytest
 
 from moonlib.pair import DEBUG, Pair, has_reply, shard_of_conn
 from moonlib.resp import encode
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.setups import FULL, IOS, crossing, meeting, name_of
 from moonlib.slots import key_on, shards_of
 from moonlib.together import let_pass, together, until, until_at_rest
@@ -531,7 +531,7 @@ def test_always_does_not_wait_for_the_disk_between_requests():
 
 
 def test_what_a_reset_connection_had_sent_runs_after_a_long_wait_for_a_shard():
-    with start_moon(shards=2, args=DEBUG) as node:
+    with start_process(shards=2, args=DEBUG) as node:
         pair = Pair(node)
         c, busy, key = pair.on(0), pair.on(1), pair.b
         busy.send(encode(["DEBUG", "SLEEP", 3]))
