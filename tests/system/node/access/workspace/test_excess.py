@@ -124,7 +124,7 @@ def test_outside_a_workspace_the_writes_of_such_a_multi_all_run():
 
 @pytest.mark.parametrize("is_bound", [True, False])
 def test_a_multi_changes_no_key_that_it_could_not_read(is_bound):
-    with start_moon(shards=2, args=CACHE) as node:
+    with start_process(shards=2, args=CACHE) as node:
         c = Workspace(node, "SPREAD", "BYTES", "4mb").client() if is_bound else node.client()
         c.call("MSET", "page", LONG, "job", LONG)
         reads = [("GET", "job"), ("MGET", "other", "job"), ("EVAL", "return redis.call('MGET', unpack(KEYS))", 200, *["job"] * 200),
@@ -956,7 +956,7 @@ def test_a_node_whose_indexes_do_not_fit_serves_its_keys(tmp_path, saves):
                          ids=["by its arguments", "computed"])
 def test_large_writes_on_many_shards_do_not_pass_the_quota_together(write):
     quota, allowance, tags = 96 << 20, 8 << 20, range(10)
-    with start_moon(shards=16, args=["--workspace-time-share", 100, "--shard-threads", "all"]) as node:
+    with start_process(shards=16, args=["--workspace-time-share", 100, "--shard-threads", "all"]) as node:
         tenant = Workspace(node, "SPREAD", "BYTES", quota)
         crowd = [tenant.client() for _ in tags]
         for tag in tags:

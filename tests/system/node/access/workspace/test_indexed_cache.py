@@ -52,7 +52,7 @@ def store(c, writes):
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_cache_takes_every_write(kind, on, mode):
     (field, count, make, total), rng, sizes = KINDS[kind], random.Random(1), []
-    with start_moon(shards=2, args=CACHE) as node:
+    with start_process(shards=2, args=CACHE) as node:
         tenant = Workspace(node, mode, "BYTES", QUOTA)
         c, path = tenant.client(), "t" if on == "HASH" else "$.t"
         c.call("FT.CREATE", "i", "ON", on, "SCHEMA", *(word for i in range(count) for word in (path, "AS", f"f{i}", *field.split())))
@@ -128,7 +128,7 @@ def test_a_much_lower_quota_costs_no_keys(full):
 
 @pytest.mark.parametrize("shards", [1, 2])
 def test_a_full_node_evicts_only_what_a_text_index_needs(shards):
-    with start_moon(shards=shards, args=[*CACHE, "--maxmemory", "14mb"]) as node:
+    with start_process(shards=shards, args=[*CACHE, "--maxmemory", "14mb"]) as node:
         c = node.client()
         c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
         sizes = fill(c, 60)

@@ -5,7 +5,7 @@ import signal
 import pytest
 
 from moonlib.resp import encode
-from moonlib.server import start_moon
+from moonlib.server import start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
@@ -22,7 +22,7 @@ LONG = {
 @pytest.mark.parametrize("shards", [1, 4])
 @pytest.mark.parametrize("kind", LONG)
 def test_an_operator_is_served_between_the_long_commands_of_a_pool(kind, shards):
-    with start_moon(shards=shards, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
+    with start_process(shards=shards, args=["--busy-reply-threshold", 100, "--shard-threads", "all"]) as node:
         hog = Workspace(node)
         pool, counts = [hog.client() for _ in range(POOL)], []
         pool[0].call("RPUSH", "k", *range(150_000 if kind == "command" else 1))
