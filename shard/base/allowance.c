@@ -124,9 +124,10 @@ bool allowance_takes_effects(uint64_t tenant)
     int64_t limit = (int64_t)account_limit(tenant);
     if (!effects.is_large) large_effects++;
     effects.is_large = true;
+    uint64_t reserve = headroom_reserve() / ((uint64_t)grown <= account_grant(tenant) ? 2 : 1);
     /* A buffer may double and is copied at the end, on each of those threads at once. */
     if ((limit != 0 && grown / EFFECTS_LIMITS >= limit) ||
-        !headroom_has(3 * (size_t)grown * large_effects + headroom_reserve()))
+        !headroom_has(3 * (size_t)grown * large_effects + reserve))
         return false;
     effects.judged = grown + STEP_BYTES;
     return true;

@@ -119,6 +119,15 @@ def test_the_image_of_a_moved_key_needs_room(form):
         assert "no room for the copy" in str(refused) and peak_bytes(node) < LIMIT
 
 
+def test_a_modest_multi_runs_whole_on_a_nearly_full_node():
+    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "128mb", "--save", ""], prefix=in_container(LIMIT)) as node:
+        admin, c = node.client(), Workspace(node, "BYTES", "2mb").client()
+        for i in range(124):
+            assert not errors(admin.pipeline([("SET", f"{i}:{j}", bytes(8000)) for j in range(128)]))
+        for _ in range(10):
+            assert c.pipeline([("FLUSHALL",), ("MULTI",), *[("SET", key, bytes(4000)) for key in range(100)], ("EXEC",)])[-1] == [b"OK"] * 100
+
+
 def test_without_maxmemory_a_burst_near_the_ceiling_refuses_no_neighbour():
     with start_process(shards=2, appendonly="yes", args=["--workspace-time-share", 100, "--save", ""], prefix=in_container(LIMIT)) as node:
         admin, (neighbour, c) = node.client(), (Workspace(node, "BYTES", "8mb").client() for _ in range(2))
