@@ -229,6 +229,8 @@ void history_add_change(struct images *to, const struct history *h, const struct
                         const struct db_key *key, uint32_t flags, uint64_t least_bytes);
 void history_add_image(struct images *to, const struct record *value, bool is_deleted);
 bool history_fits_node(const struct history *h, struct images all);
+/* Returns true if the process is too short of memory for more images, however small. */
+bool history_fills_process(uint64_t bytes);
 
 /* ---- unbound.c */
 /* Notes whose workspace gets `growth`, for history_refuse_unscoped(). */

@@ -29,14 +29,15 @@
 #define CHAIN_BYTES 176u /* A chain, its places in tables, and the entries around an image. */
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
+#define STEP_BYTES (256 << 10)
 #define IMAGE_PAUSE_MS 1000u
 
 #define ERR_FAR_OVER                                                                               \
     "ERR workspace quota exceeded by far, and this would add to the history of keys. Shorten "     \
     "TEMPORAL.RETAIN, or have the quota raised with WS QUOTA id BYTES n"
 #define ERR_NO_ROOM                                                                                \
-    "OOM there is no room for the copy of this value that its history needs: raise maxmemory, or " \
-    "end its retention with TEMPORAL.RETAIN prefix 0"
+    "OOM there is no room for the copy of this value that its history needs: retry later, "        \
+    "raise maxmemory, or end its retention with TEMPORAL.RETAIN prefix 0"
 
 bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *prefixes,
                         uint32_t count)
@@ -226,6 +227,25 @@ bool history_fits_node(const struct history *h, struct images all)
     return claim_room(history_of(h->shard), copies * all.bytes);
 }
 
+/* An image takes new pages, while a deleted value may leave only holes. The allocator's counters do
+ * not show that, so the kernel is asked after each step. */
+bool history_fills_process(uint64_t bytes)
+{
+    static _Thread_local uint64_t unseen_bytes;
+    if (bytes == 0) return false;
+    if ((unseen_bytes += bytes) >= STEP_BYTES) {
+        unseen_bytes = 0;
+        (void)headroom_measure_waste();
+    }
+    return headroom_is_short(headroom_lately());
+}
+
+static bool has_much_history(const struct shard *s, struct bytes scope)
+{
+    const struct workspace *ws = workspace_find(s, scope);
+    return ws != NULL && ws->totals->history_bytes > STEP_BYTES;
+}
+
 bool history_has_room(const struct history *h, const struct record *value)
 {
     struct images one = {.bytes = 0};
@@ -242,6 +262,7 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
     if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     if (all.bytes > 0 && workspace_history_is_full(s, scope)) return ERR_FAR_OVER;
+    if (has_much_history(s, scope) && history_fills_process(all.bytes)) return ERR_NO_ROOM;
     return all.bytes == 0 || history_fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 
@@ -438,7 +459,7 @@ static void add_copy(const struct shard *s, const struct db_key *key, uint64_t b
 static const char *refuse_effects(const struct shard *s, struct bytes scope, struct images all)
 {
     const char *error = refuse_images(s, scope, all);
-    return error != NULL || scope.len > 0 || all.growth == 0
+    return error != NULL || scope.len > 0 || all.bytes + all.growth == 0
                ? error
                : history_refuse_unscoped(history_of(s), all);
 }

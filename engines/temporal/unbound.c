@@ -75,6 +75,7 @@ static const char *judge(const struct history *h, struct tally *t)
     if (t->all.growth > 0 && !headroom_has(t->all.growth + headroom_reserve() / 2))
         return ERR_PROCESS;
     if (!spares) return ERR_NEIGHBOURS;
+    if (history_fills_process(t->all.bytes)) return ERR_PROCESS;
     return history_fits_node(h, t->all) ? NULL : ERR_PROCESS;
 }
 

@@ -177,3 +177,16 @@ def test_a_commit_counts_the_history_of_new_names():
         c.pipeline([*[("SET", key, bytes(10_000)) for key in keys], ("TEMPORAL.RETAIN", "new", 10**9)])
         assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("RENAME", key, f"new{key}") for key in keys], ("TXN", "COMMIT")])[-1])
         assert c.call("EXISTS", *keys) == len(keys)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("is_bound", [True, False])
+def test_deletions_wait_for_the_holes_that_they_leave(is_bound):
+    """The hashes grow side by side, so they share their pages."""
+    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "128mb", "--workspace-time-share", 100], prefix=in_container(160 << 20)) as node:
+        c, keys = Workspace(node, "SPREAD", "BYTES", "126mb").client() if is_bound else node.client(), range(4000)
+        for field in range(62):
+            assert set(c.pipeline([("HSET", key, field, bytes(400)) for key in keys])) == {1}
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        until(lambda: c.pipeline([*[("DEL", key * 1237 % len(keys)) for key in keys], ("DBSIZE",)])[-1] < 1000, pause=0.2)
+        assert peak_bytes(node) < 152 << 20
