@@ -228,12 +228,13 @@ bool history_fits_node(const struct history *h, struct images all)
 }
 
 /* An image takes new pages, while a deleted value may leave only holes. The allocator's counters do
- * not show that, so the kernel is asked after each step. */
+ * not show that, so the kernel is asked after each step, at most once a millisecond. */
 bool history_fills_process(uint64_t bytes)
 {
-    static _Thread_local uint64_t unseen_bytes;
+    static _Thread_local uint64_t unseen_bytes, seen_ms;
     if (bytes == 0) return false;
-    if ((unseen_bytes += bytes) >= STEP_BYTES) {
+    if ((unseen_bytes += bytes) >= STEP_BYTES && clock_now_ms() != seen_ms) {
+        seen_ms = clock_now_ms();
         unseen_bytes = 0;
         (void)headroom_measure_waste();
     }
