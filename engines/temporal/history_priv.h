@@ -193,6 +193,8 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
 
 /* ---- undo_stream.c. `at` is the position after a note's kind. */
 struct stream;
+/* Returns the size of the undo entries that a request would record, or -1 if it needs an image. */
+int64_t stream_undo_bytes(struct shard *s, const struct request *rq, const struct record *value);
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value);
 /* Applies a note. Those about entries are only added to `deleted`, for rewind_stream(). */

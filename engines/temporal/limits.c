@@ -352,11 +352,27 @@ void history_each_written(const struct history *h, const struct request *rq, wri
     arena_rewind(scratch, mark);
 }
 
+/* Returns false unless the value is a large stream that the command changes without an image. */
+static bool add_stream_undo(struct images *to, const struct history *h, const struct request *rq,
+                            const struct record *value)
+{
+    if (record_type(value) != VALUE_STREAM || record_is_cold(value) ||
+        value_bytes(value) < USUAL_UNDO_BYTES_MAX ||
+        record_is_due(value, reactor_now_ms(&h->shard->reactor)))
+        return false;
+    int64_t bytes = stream_undo_bytes(h->shard, rq, value);
+    if (bytes < 0) return false;
+    to->bytes += CHAIN_BYTES + (uint64_t)bytes;
+    to->growth += CHAIN_BYTES + (uint64_t)bytes;
+    return true;
+}
+
 void history_add_change(struct images *to, const struct history *h, const struct request *rq,
                         const struct db_key *key, uint32_t flags, uint64_t least_bytes)
 {
     const struct record *value = value_without_image(h, key, least_bytes);
     bool is_gone = value != NULL && has_expired(h->shard, value);
+    if (value != NULL && add_stream_undo(to, h, rq, value)) return;
     if (is_gone || (value != NULL && !undo_is_certain(rq->spec, rq->argc, value))) {
         history_add_image(to, value, is_gone || (flags & (KEY_RM | KEY_OW)));
         return;

@@ -261,16 +261,36 @@ static void note_all(struct noting *n)
     *r = first_walk;
 }
 
+/* The first pass. Returns the size of the notes, or -1 if the command needs an image. */
+static int64_t measure(struct noting *n, const struct exec *x, const struct record *value)
+{
+    const struct stream *s = stream_of(value);
+    int64_t most = (int64_t)(min_u64(s->bytes, USUAL_UNDO_BYTES_MAX) + s->bytes / STREAM_SHARES);
+    *n = (struct noting){.x = x, .s = s, .key_len = record_key(value).len, .room = most};
+    if (!stream_reach_of(x, record_key(value), &n->reach) ||
+        (n->reach.has_all_groups && stream_refs_steps(s, x->argc) > EXEC_STEPS))
+        return -1;
+    note_all(n);
+    return n->room < 0 ? -1 : most - n->room;
+}
+
+int64_t stream_undo_bytes(struct shard *s, const struct request *rq, const struct record *value)
+{
+    struct noting n;
+    const struct exec x = {.spec = rq->spec,
+                           .argv = rq->argv,
+                           .argc = rq->argc,
+                           .scratch = &s->scratch,
+                           .now_ms = reactor_now_ms(&s->reactor),
+                           .access = rq->access};
+    return measure(&n, &x, value);
+}
+
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value)
 {
-    struct noting n = {.x = x, .s = stream_of(value), .key_len = record_key(value).len};
-    if (!stream_reach_of(x, record_key(value), &n.reach) ||
-        (n.reach.has_all_groups && stream_refs_steps(n.s, x->argc) > EXEC_STEPS))
-        return false;
-    n.room = (int64_t)(min_u64(n.s->bytes, USUAL_UNDO_BYTES_MAX) + n.s->bytes / STREAM_SHARES);
-    note_all(&n);
-    if (n.room < 0) return false;
+    struct noting n;
+    if (measure(&n, x, value) < 0) return false;
     n.to = to;
     note_all(&n);
     return true;

@@ -165,6 +165,19 @@ def test_one_read_of_many_groups_is_judged_as_a_change():
         assert c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", keys[0], 0)
 
 
+@pytest.mark.parametrize("is_bound", [True, False])
+def test_a_stream_too_large_to_copy_takes_changes_that_need_no_copy(is_bound):
+    with start_process(shards=2, args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
+        c = Workspace(node, "BYTES", "100mb").client() if is_bound else node.client()
+        for first in range(1, 60_000, 500):
+            c.pipeline([("XADD", "s", i, "a", bytes(1000)) for i in range(first, first + 500)])
+        c.pipeline([("XGROUP", "CREATE", "s", "g", 0), ("TEMPORAL.RETAIN", "", 10**9)])
+        assert c.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
+        assert c.pipeline([("XACK", "s", "g", 1), ("XADD", "s", "MAXLEN", 60_000, 70_000, "a", 1)]) == [1, b"70000-0"]
+        with pytest.raises(ReplyError, match="no room for the copy"):
+            c.call("XTRIM", "s", "MAXLEN", 30_000)
+
+
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
