@@ -298,13 +298,25 @@ static bool is_badly_placed(void *p, size_t bytes)
     if ((uintptr_t)p - (uintptr_t)u.next_slab < u.slab_bytes) return false;
     return (u.blocks - u.free) * u.bin_blocks * 8 <= (u.bin_blocks - u.bin_free) * u.blocks * 9;
 }
+/* Returns the flag for the block's own arena, which has the holes. Another would take new pages. */
+static int arena_flag_of(void *p)
+{
+    static _Thread_local size_t mib[2], mib_len;
+    unsigned arena;
+    if (mib_len == 0) {
+        mib_len = COUNT_OF(mib);
+        (void)mallctlnametomib("arenas.lookup", mib, &mib_len);
+    }
+    if (mallctlbymib(mib, mib_len, &arena, &(size_t){sizeof arena}, &p, sizeof p) != 0) return 0;
+    return MALLOCX_ARENA(arena);
+}
 /* A move bypasses the thread's cache, which would hand out the freed block again. Returns NULL if the
  * block stays. */
 static void *heap_begin_move(void *p, size_t bytes)
 {
     bytes = mem__class_bytes(bytes);
     void *to = mem__may_move(p, bytes) && is_badly_placed(p, bytes)
-                   ? mallocx(bytes, MALLOCX_TCACHE_NONE)
+                   ? mallocx(bytes, MALLOCX_TCACHE_NONE | arena_flag_of(p))
                    : NULL;
     return to != NULL ? memcpy(to, p, bytes) : NULL;
 }
