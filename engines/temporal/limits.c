@@ -473,6 +473,15 @@ static void add_copy(const struct shard *s, const struct db_key *key, uint64_t b
     if (is_recording(s) && temporal_records(s, key)) to->growth += bytes;
 }
 
+static void add_woken(const struct shard *s, const struct request *rq, const struct db_key *key,
+                      struct images *to)
+{
+    const struct record *value =
+        is_recording(s) ? value_without_image(history_of(s), key, 0) : NULL;
+    if (value != NULL && !add_stream_undo(to, history_of(s), rq, value))
+        add_image_of_effect(s, key, OP_DEL, 1, to);
+}
+
 static const char *refuse_effects(const struct shard *s, struct bytes scope, struct images all)
 {
     const char *error = refuse_images(s, scope, all);
@@ -514,8 +523,8 @@ static bool delays_change(const struct shard *s, const struct db_key *key, bool 
            refuse_effects(s, scope_of(key->name), one) != NULL;
 }
 
-const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect, add_copy,
-                                                refuse_effects, delays_change};
+const struct image_judge history_image_judge = {
+    add_image_of_effect, add_undo_of_effect, add_copy, add_woken, refuse_effects, delays_change};
 
 /* ---- Other refusals */
 

@@ -26,6 +26,9 @@ extern const struct image_judge {
     /* Adds the copy that history keeps of an effect itself, if the key is retained. */
     void (*add_copy)(const struct shard *s, const struct db_key *key, uint64_t bytes,
                      struct images *to);
+    /* Adds what a blocked request needs for the key that has woken it. */
+    void (*add_woken)(const struct shard *s, const struct request *rq, const struct db_key *key,
+                      struct images *to);
     /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
     /* Implements images_delay_change(). */

@@ -138,13 +138,13 @@ static bool may_write(struct shard *s, const struct request *rq)
 }
 
 /* A key may have come to be retained while the command waited. A job asks when it writes. */
-static bool has_room_in_history(struct exec *x)
+static bool has_room_in_history(struct exec *x, const struct request *rq)
 {
     struct images all = {.bytes = 0};
     if (likely(image_judge == NULL) || !(x->spec->flags & CMD_WRITE) ||
         x->spec->spread == SPREAD_JOB)
         return true;
-    images_add(x, &x->key, &all);
+    image_judge->add_woken(x->shard, rq, &x->key, &all);
     if (x->spec->spread == SPREAD_WAIT_MOVE && !bytes_equal(x->argv[2], x->key.name)) {
         struct db_key to = db_key(x->key.db, x->argv[2]);
         images_add(x, &to, &all);
@@ -185,7 +185,7 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
     x->wait = &run;
     /* The reply of a workspace's read has the same limit as on its first run. */
     reply.may_refuse = (rq->spec->flags & CMD_READONLY) && exec_meter(x)->memory.tenant != 0;
-    if (!exec__refuses_waiter(rq, p->waiter, x->key.name, &reply) && has_room_in_history(x))
+    if (!exec__refuses_waiter(rq, p->waiter, x->key.name, &reply) && has_room_in_history(x, rq))
         run_again(x);
     exec_meter_end();
     if (unlikely(reply.too_large)) reply_refuse_large(&reply);

@@ -2,7 +2,7 @@
 import pytest
 
 from moonlib.container import in_container, peak_bytes
-from moonlib.resp import ReplyError
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_moon, start_process
 from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace
@@ -168,12 +168,16 @@ def test_one_read_of_many_groups_is_judged_as_a_change():
 @pytest.mark.parametrize("is_bound", [True, False])
 def test_a_stream_too_large_to_copy_takes_changes_that_need_no_copy(is_bound):
     with start_process(shards=2, args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
-        c = Workspace(node, "BYTES", "100mb").client() if is_bound else node.client()
+        place = Workspace(node, "BYTES", "100mb") if is_bound else node
+        c, waiter = place.client(), place.client()
         for first in range(1, 60_000, 500):
             c.pipeline([("XADD", "s", i, "a", bytes(1000)) for i in range(first, first + 500)])
-        c.pipeline([("XGROUP", "CREATE", "s", "g", 0), ("TEMPORAL.RETAIN", "", 10**9)])
-        assert c.call("XREADGROUP", "GROUP", "g", "c", "COUNT", 1, "STREAMS", "s", ">")
-        assert c.pipeline([("XACK", "s", "g", 1), ("XADD", "s", "MAXLEN", 60_000, 70_000, "a", 1)]) == [1, b"70000-0"]
+        c.pipeline([("XGROUP", "CREATE", "s", "g", 59_999), ("TEMPORAL.RETAIN", "", 10**9)])
+        assert c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", "s", ">")
+        waiter.send(encode(["XREADGROUP", "GROUP", "g", "c", "BLOCK", 0, "STREAMS", "s", ">"]))
+        until(lambda: b"blocked_clients:1" in node.client().call("INFO", "clients"))
+        assert c.pipeline([("XACK", "s", "g", 60_000), ("XADD", "s", "MAXLEN", 60_000, 70_000, "a", 1)]) == [1, b"70000-0"]
+        assert b"70000-0" in waiter.read_raw()
         with pytest.raises(ReplyError, match="no room for the copy"):
             c.call("XTRIM", "s", "MAXLEN", 30_000)
 
@@ -203,3 +207,16 @@ def test_deletions_wait_for_the_holes_that_they_leave(is_bound):
         c.call("TEMPORAL.RETAIN", "", 10**9)
         until(lambda: c.pipeline([*[("DEL", key * 1237 % len(keys)) for key in keys], ("DBSIZE",)])[-1] < 1000, pause=0.2)
         assert peak_bytes(node) < 152 << 20
+
+
+@pytest.mark.full
+def test_compacting_the_holes_of_graphs_takes_no_new_pages():
+    """Other threads than the shard's have allocated their nodes."""
+    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "128mb", "--workspace-time-share", 100], prefix=in_container(160 << 20)) as node:
+        tenant, keys = Workspace(node, "SPREAD", "BYTES", "126mb"), range(4000)
+        c = tenant.client()
+        while tenant.info()["bytes"] < 113 << 20:
+            c.pipeline([("GRAPH.ADDNODE", key, "N", "a", "x" * 400) for key in keys])
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        until(lambda: c.pipeline([*[("DEL", key * 1237 % len(keys)) for key in keys], ("DBSIZE",)])[-1] < 2000, pause=0.2)
+        assert peak_bytes(node) < 146 << 20
