@@ -180,8 +180,12 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
 void recording_add_late_undo(struct recording *to, const struct db_key *key);
 /* Forgets the notes of a command on this key that has changed nothing. */
 void undo_forget(const struct db_key *key);
-/* Returns true if the command changes this value without a full copy, whatever its arguments say. */
+/* Returns true if the command changes this value without a full copy, undo_former_bytes() aside. */
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
+/* Returns the size of the former values that a change of a hash keeps, once for each mention of a
+ * field after the key. If they outweigh the hash, it is copied instead. */
+uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc,
+                           const struct record *value);
 
 /* The first argument of a note (OP_NOTE) is one of these kinds. */
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */

@@ -180,9 +180,15 @@ void history_add_image(struct images *to, const struct record *value, bool is_de
 }
 
 /* Even a change that needs no image may begin a chain, and has an undo entry for each element. */
-static void add_undo(struct images *to, uint32_t argc)
+static void add_undo(struct images *to, const struct record *value, const struct cmd_spec *spec,
+                     const struct bytes *args, uint32_t argc)
 {
-    uint64_t bytes = CHAIN_BYTES + (uint64_t)argc * UNDO_BYTES;
+    uint64_t bytes = undo_former_bytes(spec, args, argc, value);
+    if (bytes > value_bytes(value)) {
+        history_add_image(to, value, false);
+        return;
+    }
+    bytes += CHAIN_BYTES + (argc + UINT64_C(2)) * UNDO_BYTES;
     to->bytes += bytes;
     to->growth += bytes;
 }
@@ -285,22 +291,6 @@ static const struct record *value_without_image(const struct history *h, const s
                                                                                              : NULL;
 }
 
-/* A change of a hash keeps the former values of its fields. Any argument may name one. */
-static void add_former_fields(struct images *to, const struct history *h, const struct db_key *key,
-                              const struct cmd_spec *spec, const struct bytes *args, uint32_t argc)
-{
-    char tmp[NUM_I64_TEXT_MAX];
-    struct bytes former;
-    if (spec->temporal != HISTORY_FIELDS && spec->temporal != HISTORY_FIELD_PAIRS) return;
-    h = history_at(h, key->slot);
-    const struct record *value = h != NULL ? db_peek(h->shard->ks, key) : NULL;
-    if (value == NULL || record_type(value) != VALUE_HASH || value_bytes(value) < LARGE_BYTES ||
-        (chain_find(h, key) == NULL && !history_lacks_image(h, key)))
-        return;
-    for (uint32_t i = 0; i < argc; i++)
-        if (hash_get(value, args[i], tmp, &former)) to->bytes += former.len;
-}
-
 /* A write first deletes a value that has expired, whatever else it does. */
 static bool has_expired(const struct shard *s, const struct record *value)
 {
@@ -371,14 +361,12 @@ void history_add_change(struct images *to, const struct history *h, const struct
                         const struct db_key *key, uint32_t flags, uint64_t least_bytes)
 {
     const struct record *value = value_without_image(h, key, least_bytes);
-    bool is_gone = value != NULL && has_expired(h->shard, value);
-    if (value != NULL && add_stream_undo(to, h, rq, value)) return;
-    if (is_gone || (value != NULL && !undo_is_certain(rq->spec, rq->argc, value))) {
+    if (value == NULL || add_stream_undo(to, h, rq, value)) return;
+    bool is_gone = has_expired(h->shard, value);
+    if (is_gone || !undo_is_certain(rq->spec, rq->argc, value))
         history_add_image(to, value, is_gone || (flags & (KEY_RM | KEY_OW)));
-        return;
-    }
-    if (value != NULL) add_undo(to, rq->argc);
-    add_former_fields(to, h, key, rq->spec, rq->argv + 2, rq->argc - 2);
+    else
+        add_undo(to, value, rq->spec, rq->argv + 2, rq->argc - 2);
 }
 
 struct command_images {
@@ -459,11 +447,11 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
                                const struct bytes *args, uint32_t argc, struct images *to)
 {
     const struct cmd_spec *spec = spec_of_effect(s, opcode);
-    if (spec == NULL || !is_recording(s) || value_without_image(history_of(s), key, 0) == NULL)
-        return;
+    const struct record *value =
+        is_recording(s) ? value_without_image(history_of(s), key, 0) : NULL;
+    if (spec == NULL || value == NULL) return;
     uint64_t before = to->growth;
-    add_undo(to, argc);
-    add_former_fields(to, history_of(s), key, spec, args, argc);
+    add_undo(to, value, spec, args, argc);
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 

@@ -182,6 +182,15 @@ def test_a_stream_too_large_to_copy_takes_changes_that_need_no_copy(is_bound):
             c.call("XTRIM", "s", "MAXLEN", 30_000)
 
 
+@pytest.mark.parametrize("change", [("HSET", "k", *["doc", 1] * 200), ("HDEL", "k", *["doc"] * 200)], ids=["HSET", "HDEL"])
+@pytest.mark.parametrize("in_txn", [False, True])
+def test_a_field_that_is_named_again_and_again_is_kept_once(tenant, c, change, in_txn):
+    c.pipeline([("FLUSHALL",), ("HSET", "k", "doc", bytes(100_000), *range(4000)), ("TEMPORAL.RETAIN", "", 10**9)])
+    c.pipeline([("TXN", "BEGIN"), change, ("TXN", "COMMIT")] if in_txn else [change])
+    assert c.call("HSTRLEN", "k", "doc") <= 1
+    until(lambda: tenant.info()["bytes"] < 1 << 20)
+
+
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
