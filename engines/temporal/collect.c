@@ -103,6 +103,7 @@ bool history_collect(struct engine_state *e, uint32_t budget_us)
         if (n % CHAINS_PER_CLOCK_READING == 0 && clock_mono_ns(clock) >= until_ns) return true;
     }
     h->sweep = NULL;
+    h->swept_bytes = h->stats.bytes;
     history_free_sandbox(h);
     if (h->rules == NULL && h->chains == NULL)
         history_switch(h, false);

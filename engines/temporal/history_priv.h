@@ -80,6 +80,7 @@ struct history {
     struct image_pause image_pause; /* For the keys outside workspaces. */
     struct shard *sandbox;          /* The shard in which values are rebuilt. */
     struct chain **sweep; /* Where garbage collection continues, or NULL while it rests. */
+    uint64_t swept_bytes; /* What the last sweep left. */
     struct timer sweep_timer;
     struct history_lap {     /* Where compaction continues. */
         struct chain **link; /* NULL between laps. */

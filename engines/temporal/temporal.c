@@ -137,11 +137,23 @@ static void forget_all(struct history *h, const struct engine_record *u)
     history_collect_now(h);
 }
 
+/* Returns true if as much history again would not fit the process. */
+static bool is_crowded(const struct history *h)
+{
+    return (int64_t)(h->stats.bytes * h->shard->count + headroom_reserve()) > headroom_lately();
+}
+
+/* Trimming is not logged, so new entries may take the place of some that only the primary has freed. */
+static bool is_sweep_overdue(const struct history *h)
+{
+    return h->sweep == NULL && h->stats.bytes > h->swept_bytes + h->swept_bytes / 16 &&
+           is_crowded(h);
+}
+
 /* The next records may need the memory, which the primary had freed by then. */
 static void forget_replicated(struct history *h, struct chain *c)
 {
-    bool is_urgent =
-        (int64_t)(h->stats.bytes * h->shard->count + headroom_reserve()) > headroom_lately();
+    bool is_urgent = is_crowded(h);
     chain_forget(h, c);
     while (is_urgent && !h->save.on && chain_trim(h, c, c->end))
         continue;
@@ -161,7 +173,7 @@ enum rc history_apply_to_chain(struct history *h, const struct engine_record *u)
     if (e == NULL) return RC_CORRUPT;
     (void)chain_append(h, c, &key, e);
     /* A snapshot may hold chains whose rule has been removed. */
-    if (!h->on) history_collect_now(h);
+    if (!h->on || is_sweep_overdue(h)) history_collect_now(h);
     history_switch(h, true);
     return RC_OK;
 }

@@ -63,3 +63,15 @@ def test_it_can_be_detached_and_emptied():
         assert c.pipeline([("REPLICAOF", "NO", "ONE"), ("FLUSHALL",)]) == [b"OK", b"OK"]
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
         assert peak_bytes(replica) < LIMIT
+
+
+def test_it_frees_expired_history_before_it_stops():
+    with start_process() as node, start("--replicaof", "127.0.0.1", node.port) as replica:
+        c = node.client()
+        until(lambda: c.pipeline([("SET", 0, 1), ("WAIT", 1, 100)])[1] == 1)
+        c.call("TEMPORAL.RETAIN", "", 80_000)
+        for seconds in (1, 80):
+            let_pass(seconds, "the first burst expires between two regular sweeps")
+            for _ in range(40):
+                assert c.pipeline([*[("SET", key, bytes(100_000)) for key in range(20)], ("WAIT", 1, 0)])[-1] == 1
+        assert "has no memory left" not in replica.log_tail() and peak_bytes(replica) < LIMIT * 7 // 8
