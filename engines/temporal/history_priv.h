@@ -181,6 +181,7 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
 void recording_add_late_undo(struct recording *to, const struct db_key *key);
 /* Forgets the notes of a command on this key that has changed nothing. */
 void undo_forget(const struct db_key *key);
+bool command_sets_expiry(const struct cmd_spec *spec); /* PERSIST and the EXPIRE family. */
 /* Returns true if the command changes this value without a full copy, undo_former_bytes() aside. */
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
 /* Returns the size of the former values that a change of a hash keeps, once for each mention of a
@@ -199,7 +200,8 @@ uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args
 /* ---- undo_stream.c. `at` is the position after a note's kind. */
 struct stream;
 /* Returns the size of the undo entries that a request would record, or -1 if it needs an image. */
-int64_t stream_undo_bytes(struct shard *s, const struct request *rq, const struct record *value);
+int64_t stream_undo_bytes(struct shard *s, const struct request *rq, bool is_effect,
+                          const struct record *value);
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value);
 /* Applies a note. Those about entries are only added to `deleted`, for rewind_stream(). */

@@ -169,14 +169,8 @@ void history_add_image(struct images *to, const struct record *value, bool is_de
     uint64_t own = value_bytes(value), bytes = image_bytes(value) + CHAIN_BYTES;
     /* An image is logged in pieces, and each repeats the key. */
     to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES + count_times(value));
-    /* What takes little more as history than it did as data can always be deleted. Most changes of
-     * streams and of time series turn out to need no image. */
-    if (is_deleted)
-        to->growth += bytes > own + own / 8 ? bytes - own : 0;
-    else if (series_may_undo(value) || record_type(value) == VALUE_STREAM)
-        to->growth += min_u64(bytes, USUAL_UNDO_BYTES_MAX);
-    else
-        to->growth += bytes;
+    /* What takes little more as history than it did as data can always be deleted. */
+    to->growth += !is_deleted ? bytes : bytes > own + own / 8 ? bytes - own : 0;
 }
 
 /* Even a change that needs no image may begin a chain, and has an undo entry for each element. */
@@ -350,7 +344,7 @@ static bool add_stream_undo(struct images *to, const struct history *h, const st
         value_bytes(value) < USUAL_UNDO_BYTES_MAX ||
         record_is_due(value, reactor_now_ms(&h->shard->reactor)))
         return false;
-    int64_t bytes = stream_undo_bytes(h->shard, rq, value);
+    int64_t bytes = stream_undo_bytes(h->shard, rq, false, value);
     if (bytes < 0) return false;
     to->bytes += CHAIN_BYTES + (uint64_t)bytes;
     to->growth += CHAIN_BYTES + (uint64_t)bytes;
@@ -363,6 +357,11 @@ void history_add_change(struct images *to, const struct history *h, const struct
     const struct record *value = value_without_image(h, key, least_bytes);
     if (value == NULL || add_stream_undo(to, h, rq, value)) return;
     bool is_gone = has_expired(h->shard, value);
+    if (!is_gone && series_may_undo(value) && series_command_judges_history(rq->spec) &&
+        !(rq->access & (ACCESS_FOREIGN | ACCESS_EXPIRED)))
+        return;
+    /* A TTL needs an image only if it is in the past, and deletes the value. */
+    if (command_sets_expiry(rq->spec) && value_bytes(value) > USUAL_UNDO_BYTES_MAX) flags |= KEY_RM;
     if (is_gone || !undo_is_certain(rq->spec, rq->argc, value))
         history_add_image(to, value, is_gone || (flags & (KEY_RM | KEY_OW)));
     else
@@ -427,6 +426,32 @@ static const struct cmd_spec *spec_of_effect(const struct shard *s, uint32_t opc
     return opcode < s->opcodes ? s->by_opcode[opcode] : NULL;
 }
 
+/* True for the values whose changes mostly need no image. Only their arguments tell. */
+static bool mostly_has_undo(const struct shard *s, const struct record *value, uint32_t opcode)
+{
+    return (series_may_undo(value) || record_type(value) == VALUE_STREAM) &&
+           !record_is_cold(value) && !has_expired(s, value) && opcode != OP_DEL && opcode != OP_SET;
+}
+
+static bool effect_has_undo(const struct shard *s, const struct record *value, uint32_t opcode,
+                            const struct bytes *args, uint32_t argc)
+{
+    if (opcode == OP_PEXPIREAT || opcode == OP_PERSIST) return true;
+    if (series_may_undo(value))
+        return opcode == OP_EFFECT &&
+               series_undo_bytes(engine_value_of(value), series_operation_of(args[argc - 1])) >= 0;
+    struct shard *own = history_of(s)->shard;
+    struct arena_mark mark = arena_mark(&own->scratch);
+    struct bytes *argv = arena_alloc(&own->scratch, (argc + 2) * sizeof *argv);
+    argv[0] = BYTES_LIT("");
+    argv[1] = record_key(value);
+    memcpy(argv + 2, args, argc * sizeof *args);
+    const struct request rq = {.spec = spec_of_effect(s, opcode), .argv = argv, .argc = argc + 2};
+    bool has = rq.spec != NULL && stream_undo_bytes(own, &rq, true, value) >= 0;
+    arena_rewind(&own->scratch, mark);
+    return has;
+}
+
 static void add_image_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
                                 uint32_t argc, struct images *to)
 {
@@ -440,6 +465,8 @@ static void add_image_of_effect(const struct shard *s, const struct db_key *key,
         add_cold_image(to, s, value);
     else if (is_gone || spec == NULL || !undo_is_certain(spec, argc + 1, value))
         history_add_image(to, value, is_gone || opcode == OP_DEL || opcode == OP_SET);
+    if (mostly_has_undo(s, value, opcode))
+        to->growth = min_u64(to->growth, before + USUAL_UNDO_BYTES_MAX);
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 
@@ -449,9 +476,14 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
     const struct cmd_spec *spec = spec_of_effect(s, opcode);
     const struct record *value =
         is_recording(s) ? value_without_image(history_of(s), key, 0) : NULL;
-    if (spec == NULL || value == NULL) return;
+    if (value == NULL) return;
     uint64_t before = to->growth;
-    add_undo(to, value, spec, args, argc);
+    if (spec != NULL && undo_is_certain(spec, argc + 2, value))
+        add_undo(to, value, spec, args, argc);
+    else if (value_bytes(value) > USUAL_UNDO_BYTES_MAX && mostly_has_undo(s, value, opcode) &&
+             !effect_has_undo(s, value, opcode, args, argc))
+        /* `bytes` has the image already, and only once however many effects need it. */
+        to->growth += min_u64(image_bytes(value), to->bytes - min_u64(to->bytes, to->growth));
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 

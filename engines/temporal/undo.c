@@ -126,19 +126,17 @@ static bool add_series_undo(struct recording *to, const struct exec *x, const st
     return ok;
 }
 
-/* Returns true for PERSIST and the EXPIRE family, on their own key. */
-static bool sets_expiry(const struct exec *x, const struct record *value)
+bool command_sets_expiry(const struct cmd_spec *spec)
 {
-    const struct cmd_spec *spec = x->spec;
     return (spec->acl & ACL_KEYSPACE) && (spec->flags & CMD_NO_VALUE) &&
-           (spec->key_flags & KEY_UPDATE) && bytes_equal(x->argv[1], record_key(value));
+           (spec->key_flags & KEY_UPDATE);
 }
 
 bool recording_add_undo(struct recording *to, const struct exec *x, const struct record *value)
 {
     if (value_bytes(value) < VALUE_BYTES_MIN || record_is_due(value, x->now_ms)) return false;
     struct undo u = {.inverse.note = add_entry, .to = to};
-    if (sets_expiry(x, value)) {
+    if (command_sets_expiry(x->spec) && bytes_equal(x->argv[1], record_key(value))) {
         inverse_of_expiry(&u.inverse, value);
         return true;
     }

@@ -274,14 +274,16 @@ static int64_t measure(struct noting *n, const struct exec *x, const struct reco
     return n->room < 0 ? -1 : most - n->room;
 }
 
-int64_t stream_undo_bytes(struct shard *s, const struct request *rq, const struct record *value)
+int64_t stream_undo_bytes(struct shard *s, const struct request *rq, bool is_effect,
+                          const struct record *value)
 {
     struct noting n;
     const struct exec x = {.spec = rq->spec,
                            .argv = rq->argv,
                            .argc = rq->argc,
                            .scratch = &s->scratch,
-                           .now_ms = reactor_now_ms(&s->reactor),
+                           .now_ms = is_effect ? 0 : reactor_now_ms(&s->reactor),
+                           .replay = is_effect ? REPLAY_RECORD : 0,
                            .access = rq->access};
     return measure(&n, &x, value);
 }

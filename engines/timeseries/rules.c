@@ -9,6 +9,7 @@
 #include "shard/exec/foreign.h"
 #include "shard/exec/images.h"
 
+#define HISTORY_ENTRIES_BYTES 256u /* What history keeps of a change, besides its inverse. */
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
 
@@ -65,6 +66,32 @@ size_t series_log_bytes(const struct series *s, struct bytes key)
     return bytes + (s != NULL ? s->source.len : 0);
 }
 
+/* Adds what the history of a series needs for the change to `all`. Returns an error if that does not fit. */
+static const char *refusal_of_history(struct exec *x, struct bytes key,
+                                      struct series_operation change, struct images *all)
+{
+    if (likely(image_judge == NULL) || exec_is_foreign(x)) return NULL;
+    struct db_key address = exec_key(x, key);
+    struct images image = {.bytes = 0};
+    if (exec_peek_type(x, &address) == series_type.id) images_add(x, &address, &image);
+    if (image.bytes == 0) return NULL;
+    const struct record *r = exec_peek(x, &address);
+    int64_t undo = r != NULL ? series_undo_bytes(engine_value_of(r), change) : -1;
+    uint64_t bytes = undo < 0 ? image.bytes : HISTORY_ENTRIES_BYTES + (uint64_t)undo;
+    all->bytes += bytes;
+    all->growth += bytes;
+    all->may_grow = x->spec->flags & CMD_DENYOOM;
+    return images_refusal(x, scope_of(key), *all);
+}
+
+const char *series_change_alone(struct exec *x, struct bytes key, uint8_t op, struct bytes fixed,
+                                struct bytes rest, const char *event)
+{
+    const char *error =
+        refusal_of_history(x, key, (struct series_operation){op, fixed}, &(struct images){0});
+    return error != NULL ? error : series_change(x, key, op, fixed, rest, event);
+}
+
 /* ---- Links between sources and destinations. */
 
 struct bytes linked_key(struct arena *arena, struct bytes own_key, struct bytes name)
@@ -101,31 +128,32 @@ const char *refusal_to_reach(struct exec *x, struct bytes key, struct bytes othe
 
 /* Like refusal_to_reach(), and adds what the history of the linked series needs to `all`. */
 static const char *refusal_to_change(struct exec *x, struct bytes key, struct bytes other,
-                                     struct images *all)
+                                     struct series_operation change, struct images *all)
 {
     const char *error = refusal_to_reach(x, key, other);
-    if (error != NULL || likely(image_judge == NULL) || exec_is_foreign(x)) return error;
-    struct db_key address = exec_key(x, other);
-    if (exec_peek_type(x, &address) == series_type.id) images_add(x, &address, all);
-    return images_refusal(x, scope_of(key), *all);
+    return error != NULL ? error : refusal_of_history(x, other, change, all);
 }
 
-static const char *refusal_of_destinations(struct exec *x, struct bytes key, const struct series *s)
+/* A destination changes at about the same times as its source. */
+static const char *refusal_of_destinations(struct exec *x, struct bytes key, const struct series *s,
+                                           struct series_operation change, struct images *all)
 {
-    struct images all = {.bytes = 0};
     const char *error = NULL;
     for (uint32_t i = 0; error == NULL && i < s->rules_count; i++)
-        error =
-            refusal_to_change(x, key, linked_key(x->scratch, key, s->rules[i].destination), &all);
+        error = refusal_to_change(x, key, linked_key(x->scratch, key, s->rules[i].destination),
+                                  change, all);
     return error;
 }
 
 /* Returns an error if a destination cannot be updated, because the source must not change without
  * it. That happens if the destination is on the other node of a slot migration, or if the user may
  * not write it. */
-static const char *refusal_to_compact(struct exec *x, struct bytes key, const struct series *s)
+static const char *refusal_to_compact(struct exec *x, struct bytes key, const struct series *s,
+                                      struct series_operation change)
 {
-    const char *error = refusal_of_destinations(x, key, s);
+    struct images all = {.bytes = 0};
+    const char *error = refusal_of_history(x, key, change, &all);
+    if (error == NULL) error = refusal_of_destinations(x, key, s, change, &all);
     for (uint32_t i = 0; error == NULL && !exec_is_foreign(x) && i < s->rules_count; i++) {
         struct db_key other = exec_key(x, linked_key(x->scratch, key, s->rules[i].destination));
         if (links_slot_is_moving(x, other.slot) && exec_peek_type(x, &other) == VALUE_NONE)
@@ -322,8 +350,9 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
                       struct sample sample, const char *event)
 {
     if (likely(s->rules_count == 0))
-        return series_change(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
-    struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s)};
+        return series_change_alone(x, key, SERIES_PUT, PAYLOAD(sample), NO_BYTES, event);
+    const struct series_operation change = {SERIES_PUT, PAYLOAD(sample)};
+    struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s, change)};
     struct consequence all[SERIES_RULES_MAX];
     uint32_t count = s->rules_count;
     if (c.error == NULL && exec_is_foreign(x))
@@ -348,8 +377,9 @@ const char *rules_put(struct exec *x, struct bytes key, const struct series *s,
 const char *rules_remove(struct exec *x, struct bytes key, const struct series *s, int64_t from,
                          int64_t to)
 {
-    struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s)};
     const int64_t range[] = {from, to};
+    const struct series_operation change = {SERIES_REMOVE, PAYLOAD(range)};
+    struct compaction c = {.x = x, .source = s, .error = refusal_to_compact(x, key, s, change)};
     if (c.error == NULL && exec_is_foreign(x))
         return rules_change_foreign(x, key, s, SERIES_REMOVE, PAYLOAD(range), "ts.del");
     for (uint32_t i = 0; c.error == NULL && i < s->rules_count; i++)
@@ -383,12 +413,13 @@ static const char *refusal_to_join(struct exec *x, struct bytes key, struct byte
 const char *rules_may_rename(struct exec *x, const struct engine_value *v, struct bytes key)
 {
     const struct series *s = series_of(v);
+    struct images all = {.bytes = 0};
     bool has_links = s->has_source || s->rules_count > 0;
     const char *error = has_links ? refusal_to_join(x, key, x->argv[2]) : NULL;
     if (error == NULL && s->has_source)
-        error =
-            refusal_to_change(x, key, linked_key(x->scratch, key, s->source), &(struct images){0});
-    return error != NULL ? error : refusal_of_destinations(x, key, s);
+        error = refusal_to_change(x, key, linked_key(x->scratch, key, s->source), SERIES_ANY_CHANGE,
+                                  &all);
+    return error != NULL ? error : refusal_of_destinations(x, key, s, SERIES_ANY_CHANGE, &all);
 }
 
 /* If memory runs out here, the rule is left stale, which TS.INFO shows. */
@@ -497,6 +528,9 @@ void ts_createrule(struct exec *x)
         return;
     if (error == NULL) error = refusal_of_rule(x, source, destination);
     if (error == NULL) error = element_refusal(x, from, bytes_of_head(source) + to.len);
+    struct images all = {.bytes = 0};
+    if (error == NULL) error = refusal_of_history(x, from, SERIES_ANY_CHANGE, &all);
+    if (error == NULL) error = refusal_of_history(x, to, SERIES_ANY_CHANGE, &all);
     exec_log_group_begin(x);
     if (error == NULL) error = rules_link(x, from, to, &rule);
     exec_log_group_end(x);
@@ -514,7 +548,9 @@ void ts_deleterule(struct exec *x)
         series_rule(source, name) == NULL ? ERR_TSDB "compaction rule does not exist" : NULL;
     bool unlinks = error == NULL && links_reach(x, from, to) == LINK_REACHED &&
                    rule_between(source, from, series_peek(x, to), to) != NULL;
-    if (unlinks) error = refusal_to_change(x, from, to, &(struct images){0});
+    struct images all = {.bytes = 0};
+    if (error == NULL) error = refusal_of_history(x, from, SERIES_ANY_CHANGE, &all);
+    if (error == NULL && unlinks) error = refusal_to_change(x, from, to, SERIES_ANY_CHANGE, &all);
     exec_log_group_begin(x);
     if (error == NULL)
         error = series_change(x, from, SERIES_DROP_RULE, NO_BYTES, name, "ts.deleterule:src");

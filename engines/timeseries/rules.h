@@ -25,6 +25,9 @@ struct series *series_read(struct exec *x, struct bytes key);
  * reserved WAL space. */
 const char *series_change(struct exec *x, struct bytes key, uint8_t op, struct bytes fixed,
                           struct bytes rest, const char *event);
+/* The same for a change that no other series follows. It first asks for room in history. */
+const char *series_change_alone(struct exec *x, struct bytes key, uint8_t op, struct bytes fixed,
+                                struct bytes rest, const char *event);
 /* Returns the most WAL bytes that a change of the series may need beyond the request's own size. */
 size_t series_log_bytes(const struct series *s, struct bytes key);
 

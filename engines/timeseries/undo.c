@@ -40,18 +40,16 @@ bool series_may_undo(const struct record *r)
     return record_type(r) == series_type.id;
 }
 
-bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out)
+bool series_command_judges_history(const struct cmd_spec *spec)
 {
-    const struct series *s = series_of(v);
-    struct series_operation next = series_next_operation;
-    struct bytes effect = x->argv[x->argc - 1];
+    return spec->group != NULL && strcmp(spec->group, "timeseries") == 0;
+}
+
+static bool undo_operation(const struct series *s, struct series_operation next, struct buf *out)
+{
     struct sample sample;
     int64_t range[2];
     bool is_known = false;
-    /* A TXN commits its changes as effects, which are the last argument. */
-    if (v->type != &series_type ||
-        (x->replay && (!op_take(&effect, &next.op, &next.payload) || effect.len > 0)))
-        return false;
     if (next.op == SERIES_PUT || next.op == SERIES_RULED_PUT)
         is_known =
             payload_is(next.payload, &sample, sizeof sample) && undo_put(s, sample.time, out);
@@ -61,4 +59,27 @@ bool series_undo(const struct exec *x, const struct engine_value *v, struct buf 
     for (uint32_t i = 0; is_known && i < s->rules_count; i++)
         op_add(out, SERIES_SAVED_RULE, PAYLOAD(s->rules[i].state), s->rules[i].destination);
     return is_known && s->made;
+}
+
+struct series_operation series_operation_of(struct bytes effect)
+{
+    struct series_operation only;
+    return op_take(&effect, &only.op, &only.payload) && effect.len == 0 ? only : SERIES_ANY_CHANGE;
+}
+
+int64_t series_undo_bytes(const struct engine_value *v, struct series_operation next)
+{
+    struct buf undo = {.tag = MEM_EXEC};
+    int64_t bytes = undo_operation(series_of(v), next, &undo) ? (int64_t)undo.len : -1;
+    buf_free(&undo);
+    return bytes;
+}
+
+bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out)
+{
+    if (v->type != &series_type) return false;
+    /* A TXN commits its changes as effects, which are the last argument. */
+    struct series_operation next =
+        x->replay ? series_operation_of(x->argv[x->argc - 1]) : series_next_operation;
+    return undo_operation(series_of(v), next, out);
 }

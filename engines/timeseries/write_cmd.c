@@ -195,9 +195,10 @@ void ts_alter(struct exec *x)
     o.settings.raw = s->settings.raw;
     if (error == NULL && !exec_reserve(x, series_log_bytes(NULL, x->argv[1]) + o.labels.len))
         return;
-    ts_reply_done(x, error != NULL ? error
-                                   : series_change(x, x->argv[1], SERIES_ALTER, PAYLOAD(o.settings),
-                                                   o.labels, "ts.alter"));
+    ts_reply_done(x, error != NULL
+                         ? error
+                         : series_change_alone(x, x->argv[1], SERIES_ALTER, PAYLOAD(o.settings),
+                                               o.labels, "ts.alter"));
 }
 
 /* ---- adding samples */

@@ -195,12 +195,10 @@ static void add_images(const struct shard *s, const struct saved_args *first, st
 {
     for (const struct saved_args *e = first; e != NULL; e = e->next) {
         add_copy(s, e, to);
-        if (e->key->needs_image) continue;
         uint64_t before = to->bytes;
-        image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
-        e->key->needs_image = to->bytes > before;
-        if (!e->key->needs_image)
-            image_judge->add_undo(s, &e->key->key, e->opcode, e->argv + 1, e->argc - 1, to);
+        if (!e->key->needs_image) image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
+        e->key->needs_image |= to->bytes > before;
+        image_judge->add_undo(s, &e->key->key, e->opcode, e->argv + 1, e->argc - 1, to);
     }
 }
 

@@ -20,7 +20,7 @@ extern const struct image_judge {
     /* Adds the image that an effect with `argc` arguments needs, if any. */
     void (*add)(const struct shard *s, const struct db_key *key, uint32_t opcode, uint32_t argc,
                 struct images *to);
-    /* Adds what an effect without an image keeps instead. `args` are those after the key. */
+    /* Adds what only the arguments of that effect tell. `args` are those after the key. */
     void (*add_undo)(const struct shard *s, const struct db_key *key, uint32_t opcode,
                      const struct bytes *args, uint32_t argc, struct images *to);
     /* Adds the copy that history keeps of an effect itself, if the key is retained. */

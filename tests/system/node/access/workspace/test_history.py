@@ -178,7 +178,7 @@ def test_a_stream_too_large_to_copy_takes_changes_that_need_no_copy(is_bound):
         until(lambda: b"blocked_clients:1" in node.client().call("INFO", "clients"))
         assert c.pipeline([("XACK", "s", "g", 60_000), ("XADD", "s", "MAXLEN", 60_000, 70_000, "a", 1)]) == [1, b"70000-0"]
         assert b"70000-0" in waiter.read_raw()
-        with pytest.raises(ReplyError, match="no room for the copy"):
+        with pytest.raises(ReplyError, match=FAR_OVER if is_bound else "no room for the copy"):
             c.call("XTRIM", "s", "MAXLEN", 30_000)
 
 
@@ -189,6 +189,44 @@ def test_a_field_that_is_named_again_and_again_is_kept_once(tenant, c, change, i
     c.pipeline([("TXN", "BEGIN"), change, ("TXN", "COMMIT")] if in_txn else [change])
     assert c.call("HSTRLEN", "k", "doc") <= 1
     until(lambda: tenant.info()["bytes"] < 1 << 20)
+
+
+def test_a_large_series_takes_only_changes_that_need_no_copy():
+    with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        c.pipeline([("TS.CREATE", "k", "ENCODING", "UNCOMPRESSED", "RETENTION", 10**6), ("TS.CREATE", "source"),
+                    ("TS.CREATERULE", "source", "k", "AGGREGATION", "sum", 1), ("TS.MADD", "source", 1, 1, "source", 5000, 1)])
+        for first in range(10, 790_000, 5000):
+            c.call("EVAL", f"for i = {first}, {first + 4999} do redis.call('TS.ADD', KEYS[1], i, 1) end", 1, "k")
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        for change in [("TS.ALTER", "k", "LABELS", "a", 1), ("TS.DEL", "k", 1, 5000), ("TS.ADD", "k", 1_005_000, 1), ("TS.DEL", "source", 1, 5000),
+                       ("TS.DELETERULE", "source", "k"), ("RENAME", "source", "new")]:
+            assert FAR_OVER in str(c.pipeline([change])), change
+        times = list(range(800_000, 801_000))
+        assert c.call("TS.MADD", *[word for time in times for word in ("k", time, 1)]) == times
+        assert c.pipeline([("TS.DEL", "k", 20, 29), ("EXPIRE", "k", 1000)]) == [10, 1] and tenant.info()["bytes"] < 17 << 20
+
+
+@pytest.mark.parametrize("in_txn", [False, True])
+def test_a_large_stream_takes_only_changes_that_need_no_copy(in_txn):
+    with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+
+        def change(*words):
+            """The first TXN meets the rule only when it commits."""
+            if in_txn:
+                c.pipeline([("TXN", "BEGIN"), words])
+            tenant.client().call("TEMPORAL.RETAIN", "", 10**9)
+            return c.pipeline([("TXN", "COMMIT") if in_txn else words])[0]
+
+        for _ in range(30):
+            c.pipeline([("XADD", "s", "*", "a", bytes(1000))] * 490)
+        assert FAR_OVER in str(change("XTRIM", "s", "MAXLEN", 12_700))
+        for words in [("XTRIM", "s", "MAXLEN", 14_600), ("XADD", "s", "*", "a", 1), ("XGROUP", "CREATE", "s", "g", 0), ("EXPIRE", "s", 1000)]:
+            assert not isinstance(change(*words), ReplyError), words
+        assert c.call("XLEN", "s") == 14_601 and tenant.info()["bytes"] < 17 << 20
 
 
 def test_counting_adds_no_history(tenant, c):
