@@ -6,6 +6,7 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/foreign.h"
+#include "shard/exec/images.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
 #include "shard/exec/meter.h"
@@ -153,7 +154,9 @@ static void expire(struct exec *x, int64_t unit_ms, bool absolute)
     int64_t when_ms;
     if (!expire_options(x, &flags) || !expire_when(x, unit_ms, absolute, &when_ms)) return;
     struct change c;
-    open_for_expiry(x, when_ms > exec_passed_ms(x), &c);
+    const struct record *r = flags != 0 ? images_peek(x) : NULL;
+    open_for_expiry(
+        x, when_ms > exec_passed_ms(x) || (r != NULL && !expire_allowed(r, flags, when_ms)), &c);
     if (c.e.record == NULL || !expire_allowed(c.e.record, flags, when_ms)) {
         reply_i64(x->reply, 0);
     } else if (when_ms <= exec_passed_ms(x)) {

@@ -3,6 +3,7 @@
 
 #include "shard/base/xxh3.h"
 #include "shard/cmd/string_run.h"
+#include "shard/exec/images.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/reply_room.h"
 #include "shard/types/str.h"
@@ -280,7 +281,10 @@ __attribute__((noinline)) static void set_with_options(struct exec *x)
 {
     struct set_options o;
     if (!parse_options(x, 3, OF_SET, &o) || !read_time(x, &o)) return;
-    set_general(x, x->argv[1], x->argv[2], &o);
+    if ((o.flags & (SET_NX | SET_GET)) == SET_NX && images_peek(x) != NULL)
+        reply_null(x->reply);
+    else
+        set_general(x, x->argv[1], x->argv[2], &o);
 }
 
 void string_run_set(struct exec *x)
@@ -294,8 +298,9 @@ void string_run_set(struct exec *x)
 void string_run_setnx(struct exec *x)
 {
     struct change c;
-    exec_open(x, x->argv[1], &c);
-    if (c.e.record != NULL) {
+    bool exists = images_peek(x) != NULL;
+    if (!exists) exec_open(x, x->argv[1], &c);
+    if (exists || c.e.record != NULL) {
         reply_i64(x->reply, 0);
         return;
     }
@@ -400,6 +405,15 @@ void string_run_delex(struct exec *x)
 void string_run_delifeq(struct exec *x)
 {
     struct change c;
+    const struct record *r = images_peek(x);
+    if (r != NULL && record_type(r) != VALUE_STRING) {
+        reply_error(x->reply, ERR_WRONGTYPE);
+        return;
+    }
+    if (r != NULL && !is_value(r, false, x->argv[2])) {
+        reply_i64(x->reply, 0);
+        return;
+    }
     if (!exec_open_as(x, x->argv[1], VALUE_STRING, &c)) return;
     bool holds = c.e.record != NULL && is_value(c.e.record, false, x->argv[2]);
     if (holds) delete_open(x, &c);

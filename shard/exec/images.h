@@ -42,6 +42,10 @@ void images_add(const struct exec *x, const struct db_key *key, struct images *t
 const char *images_refusal(const struct exec *x, struct bytes scope, struct images all);
 MUST_CHECK bool images_admit(struct exec *x, struct bytes scope, struct images all);
 
+/* Returns the first key's value if opening it would make history copy it, and otherwise NULL. A write
+ * that is admitted as a deletion checks its condition on this first, or both would stay. */
+const struct record *images_peek(struct exec *x);
+
 /* Returns true if expiry or other upkeep must leave a key alone for now, because its image does not
  * fit, or the WAL is still busy with earlier ones. `is_whole` says that the key would be deleted. */
 bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole);

@@ -58,6 +58,16 @@ bool images_admit(struct exec *x, struct bytes scope, struct images all)
     return refusal == NULL || exec_refuse(x, refusal);
 }
 
+const struct record *images_peek(struct exec *x)
+{
+    struct images image = {.bytes = 0};
+    if (likely(image_judge == NULL) || x->replay || x->ks != x->shard->ks) return NULL;
+    struct db_key key = exec_key(x, x->argv[1]);
+    const struct record *r = exec_peek(x, &key);
+    if (r != NULL && !record_is_cold(r)) images_add(x, &key, &image);
+    return image.bytes > 0 ? r : NULL;
+}
+
 bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole)
 {
     const struct image_judge *judge = image_judge;

@@ -229,6 +229,14 @@ def test_a_large_stream_takes_only_changes_that_need_no_copy(in_txn):
         assert c.call("XLEN", "s") == 14_601 and tenant.info()["bytes"] < 17 << 20
 
 
+def test_a_condition_that_fails_copies_nothing(tenant, c):
+    c.pipeline([("DEL", *KEYS[1:]), ("SET", "k", bytes(200_000)), ("TEMPORAL.RETAIN", "", 10**9)])
+    until(lambda: tenant.info()["bytes"] < 400_000)
+    assert c.pipeline([("SET", "k", 1, "NX"), ("SETNX", "k", 1), ("DELIFEQ", "k", 1), ("EXPIRE", "k", -1, "XX")]) == [None, 0, 0, 0]
+    assert c.call_raw("DELIFEQ", KEYS[0], 1).startswith(b"-WRONGTYPE") and tenant.info()["bytes"] < 400_000
+    assert c.call("DELIFEQ", "k", bytes(200_000)) == 1
+
+
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
