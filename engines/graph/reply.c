@@ -232,6 +232,12 @@ bool greply_cell(struct greply *out, struct gvalue v)
     return put_value(out, v);
 }
 
+bool greply_line(struct greply *out, struct bytes text)
+{
+    reply_bulk(&out->r, text);
+    return charge(out);
+}
+
 static bool put_native_edge(struct greply *out, struct gvalue edge)
 {
     struct gctx *c = out->c;

@@ -18,6 +18,7 @@ struct greply {
 void greply_init(struct greply *out, struct gctx *c, uint8_t proto, bool compact);
 /* These functions may suspend the query. */
 MUST_CHECK bool greply_cell(struct greply *out, struct gvalue v);
+MUST_CHECK bool greply_line(struct greply *out, struct bytes text);
 /* Writes an entity as a plain map, the format of the non-Cypher commands. */
 MUST_CHECK bool greply_native(struct greply *out, struct gvalue entity);
 

@@ -93,8 +93,7 @@ static bool take_line(void *arg, struct gctx *c, const struct gvalue *values, ui
 {
     struct gjob *j = arg;
     j->rows++;
-    reply_bulk(&j->out.r, gv_bytes(values[0]));
-    return gctx_work(c, count);
+    return greply_line(&j->out, gv_bytes(values[0])) && gctx_work(c, count);
 }
 
 /* A client that caches the ids of labels, types and keys sends the version of its cache. If that is
