@@ -10,6 +10,7 @@
 #include "shard/base/assert.h"
 #include "shard/base/headroom.h"
 #include "shard/base/mem.h"
+#include "shard/base/minmax.h"
 
 #if defined(__SANITIZE_ADDRESS__) || defined(MOON_FUZZ)
 #include <sanitizer/common_interface_defs.h>
@@ -45,19 +46,21 @@ extern _Noreturn void jump_to_stack(jmp_buf place, int value) __asm__("_longjmp"
 #endif
 #define IDLE_HEADROOM_STACKS 8u /* Idle stacks leave this many times their size free. */
 #define PROBED_PAGES 16u        /* No frame leaves so many pages untouched. */
+#define SPARE_PARTS 4u          /* Stacks are spare while this many times their size is free. */
+#define SHALLOW_STACK_BYTES ((size_t)2 << 20)
 #define GUARD_BYTES ((size_t)64 << 10)
 
-static struct stacks {
-    size_t bytes;         /* The size of each. */
-    _Atomic size_t count; /* How many are mapped. */
-} large = {.bytes = LARGE_STACK_BYTES}, small = {.bytes = SMALL_STACK_BYTES};
+/* The address space that stacks take. Each kind leaves room by its own total, so that a few deep
+ * stacks do not keep out the shallow ones. */
+static _Atomic size_t of_deep, of_shallow, of_scripts;
 
 struct fiber {
     jmp_buf inside, outside;
     void (*main)(void *arg);
     void *arg, *stack;
-    struct stacks *kind;
-    size_t touched_bytes; /* How far down from its top the stack is known to be resident. */
+    size_t bytes;
+    _Atomic size_t *total; /* The total that counts this stack. */
+    size_t touched_bytes;  /* How far down from its top the stack is known to be resident. */
     bool started;
     /* For AddressSanitizer. */
     void *inside_frames, *outside_frames;
@@ -68,56 +71,74 @@ struct fiber {
 
 static _Thread_local struct fiber *starting; /* makecontext() cannot pass pointers. */
 
-static struct fiber *new_of(struct stacks *kind, void (*main)(void *arg), void *arg)
+static struct fiber *new_of(_Atomic size_t *total, size_t bytes, void (*main)(void *arg), void *arg)
 {
     /* Under a limit on address space, the stacks leave as much free as they take. */
-    if (!headroom_may_map((1 + kind->count) * kind->bytes)) return NULL;
-    void *stack = mmap(NULL, kind->bytes, PROT_READ | PROT_WRITE,
+    if (!headroom_may_map(*total + bytes)) return NULL;
+    void *stack = mmap(NULL, bytes, PROT_READ | PROT_WRITE,
                        MAP_PRIVATE | MAP_ANONYMOUS | MAP_NORESERVE | MAP_STACK, -1, 0);
     if (stack == MAP_FAILED) return NULL;
     if (mprotect(stack, GUARD_BYTES, PROT_NONE) != 0) {
-        munmap(stack, kind->bytes);
+        munmap(stack, bytes);
         return NULL;
     }
-    kind->count++;
-    madvise(stack, kind->bytes, MADV_NOHUGEPAGE);
+    *total += bytes;
+    madvise(stack, bytes, MADV_NOHUGEPAGE);
     struct fiber *f = mem_alloc(MEM_EXEC, sizeof *f);
-    *f = (struct fiber){.main = main, .arg = arg, .stack = stack, .kind = kind};
+    *f = (struct fiber){.main = main, .arg = arg, .stack = stack, .bytes = bytes, .total = total};
     TSAN(f->inside_context = __tsan_create_fiber(0));
     return f;
 }
 
-struct fiber *fiber_new(void (*main)(void *arg), void *arg)
+static size_t size_for(size_t bytes)
 {
-    return new_of(&large, main, arg);
+    return (min_u64(bytes, LARGE_STACK_BYTES) + GUARD_BYTES - 1) / GUARD_BYTES * GUARD_BYTES;
+}
+
+static _Atomic size_t *total_for(size_t bytes)
+{
+    return bytes <= SHALLOW_STACK_BYTES ? &of_shallow : &of_deep;
+}
+
+struct fiber *fiber_new(void (*main)(void *arg), void *arg, size_t bytes)
+{
+    bool has_plenty = headroom_may_map(IDLE_HEADROOM_STACKS * (of_deep + LARGE_STACK_BYTES));
+    bytes = has_plenty ? LARGE_STACK_BYTES : size_for(bytes);
+    /* The reserve is left to shallow stacks and to the heap. */
+    if (bytes > SHALLOW_STACK_BYTES && !headroom_may_map(bytes + headroom_reserve())) return NULL;
+    return new_of(total_for(bytes), bytes, main, arg);
 }
 
 struct fiber *fiber_new_small(void (*main)(void *arg), void *arg)
 {
-    return new_of(&small, main, arg);
+    return new_of(&of_scripts, SMALL_STACK_BYTES, main, arg);
 }
 
 bool fiber_has_room_for_small(size_t more)
 {
-    return headroom_may_map((small.count + 2 * more) * small.bytes);
+    return headroom_may_map(of_scripts + 2 * more * SMALL_STACK_BYTES);
 }
 
-bool fiber_has_spare(void)
+bool fiber_has_spare(size_t bytes)
 {
-    return headroom_may_map((4 + large.count) * large.bytes);
+    return headroom_may_map(SPARE_PARTS * (*total_for(bytes) + size_for(bytes)));
+}
+
+bool fiber_suffices(const struct fiber *f, size_t bytes)
+{
+    return f->bytes >= size_for(bytes);
 }
 
 bool fiber_may_idle(void)
 {
-    return headroom_may_map(IDLE_HEADROOM_STACKS *
-                            (large.count * large.bytes + small.count * small.bytes));
+    return headroom_may_map(IDLE_HEADROOM_STACKS * (of_deep + of_shallow + of_scripts));
 }
 
 size_t fiber_touched_bytes(struct fiber *f)
 {
     size_t page = (size_t)getpagesize(), span = PROBED_PAGES * page;
-    uint8_t *top = (uint8_t *)f->stack + f->kind->bytes, resident[PROBED_PAGES];
-    while (f->touched_bytes + span <= f->kind->bytes &&
+    uint8_t *top = (uint8_t *)f->stack + f->bytes, resident[PROBED_PAGES];
+    while (f->touched_bytes + span <= f->bytes &&
            mincore(top - f->touched_bytes - span, span, resident) == 0) {
         size_t lowest = 0;
         while (lowest < PROBED_PAGES && !(resident[lowest] & 1))
@@ -132,8 +153,8 @@ void fiber_free(struct fiber *f)
 {
     if (f == NULL) return;
     TSAN(__tsan_destroy_fiber(f->inside_context));
-    munmap(f->stack, f->kind->bytes);
-    f->kind->count--;
+    munmap(f->stack, f->bytes);
+    *f->total -= f->bytes;
     mem_free(MEM_EXEC, f, sizeof *f);
 }
 
@@ -149,7 +170,7 @@ static COLD __attribute__((no_sanitize_address)) void start(struct fiber *f)
 {
     ucontext_t context;
     getcontext(&context);
-    context.uc_stack = (stack_t){.ss_sp = f->stack, .ss_size = f->kind->bytes};
+    context.uc_stack = (stack_t){.ss_sp = f->stack, .ss_size = f->bytes};
     context.uc_link = NULL;
     makecontext(&context, enter, 0);
     f->started = true;
@@ -160,7 +181,7 @@ static COLD __attribute__((no_sanitize_address)) void start(struct fiber *f)
 void fiber_resume(struct fiber *f)
 {
     if (_setjmp(f->outside) == 0) {
-        LEAVING(&f->outside_frames, f->stack, f->kind->bytes);
+        LEAVING(&f->outside_frames, f->stack, f->bytes);
         TSAN(f->outside_context = __tsan_get_current_fiber());
         TSAN(__tsan_switch_to_fiber(f->inside_context, 0));
         if (!f->started) start(f);

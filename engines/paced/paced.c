@@ -73,7 +73,8 @@ bool paced_run(struct paced *p, paced_work *work, void *arg, uint64_t until)
 {
     assert(running == NULL);
     if (p->fiber == NULL)
-        *p = (struct paced){.fiber = fiber_new(fiber_main, p), .work = work, .arg = arg};
+        *p = (struct paced){
+            .fiber = fiber_new(fiber_main, p, FIBER_THREAD_BYTES), .work = work, .arg = arg};
     if (p->fiber == NULL) { /* There is no address space for a stack. */
         work(arg);
         return false;

@@ -18,6 +18,12 @@
 /* After a plan with more operators, the stack's memory is returned to the system. */
 #define SHALLOW_OPERATORS_MAX 500
 #define SHALLOW_STACK_BYTES (128u << 10) /* The same holds for a stack that was measured. */
+/* The stack that a query needs. Operators and expressions nest only as deep as the statement is long:
+ * `,()` in a pattern takes the most, 170 bytes for each of its own. The base is for what has a fixed
+ * limit, such as parameters, values and regular expressions. */
+#define STACK_BASE_BYTES ((size_t)1 << 20)
+#define STACK_PER_BYTE 512u
+#define FIRST_STATEMENT_BYTES 1024u /* The first stack is enough for a statement of this length. */
 
 struct gquery_cache {
     struct statement_cache statements;
@@ -38,7 +44,9 @@ struct gquery {
     struct run run;
     enum gquery_state state;
     bool was_cached;
-    bool running;                    /* The query has frames on its fiber's stack. */
+    bool has_sibling;        /* Its workspace had another query under way when it began. */
+    bool has_outgrown_stack; /* It has read its parameters, and goes on with a larger stack. */
+    bool running;            /* The query has frames on its fiber's stack. */
     uint64_t started, slice_started; /* These are values of clock_ticks(). */
     uint32_t budget_us;
 };
@@ -100,14 +108,33 @@ static void read_parameters(struct compiler *cc, void *out)
     cypher_read_parameters(cc, out);
 }
 
-static bool parse(struct gquery *q)
+static size_t stack_for(size_t statement_bytes)
+{
+    return STACK_BASE_BYTES + STACK_PER_BYTE * statement_bytes;
+}
+
+static struct bytes statement_of(const struct gquery *q)
+{
+    return bytes_view(q->text.data + q->parameters.end, q->text.len - q->parameters.end);
+}
+
+/* If the statement needs a larger stack, this returns only if there is none. */
+static bool parse_parameters(struct gquery *q)
 {
     if (!compiler_run(&(struct compiler){.c = &q->c, .pool = &q->c.scratch, .text = q->text},
                       read_parameters, &q->parameters))
         return false;
-    struct bytes text =
-        bytes_view(q->text.data + q->parameters.end, q->text.len - q->parameters.end);
-    q->statement = cache_statement(&q->c, &q->cache->statements, text, &q->was_cached);
+    if (likely(fiber_suffices(q->fiber, stack_for(statement_of(q).len)))) return true;
+    q->has_outgrown_stack = true;
+    fiber_suspend(q->fiber);
+    return false;
+}
+
+static bool parse(struct gquery *q)
+{
+    if (!q->has_outgrown_stack && !parse_parameters(q)) return false;
+    q->has_outgrown_stack = false;
+    q->statement = cache_statement(&q->c, &q->cache->statements, statement_of(q), &q->was_cached);
     if (q->statement == NULL) return false;
     const char *extension = q->statement->statement.extension;
     return !q->c.strict || extension == NULL || gctx_fail(&q->c, "SyntaxError: %s", extension);
@@ -184,12 +211,27 @@ static void fiber_main(void *arg)
     }
 }
 
-/* A workspace that runs a query already leaves the last stack to its neighbours. */
-static struct fiber *fiber_for(struct gquery *q, uint64_t tenant)
+/* Replaces the fiber, or else fails the query. A workspace that runs a query already leaves the last
+ * stacks to its neighbours. */
+static bool take_fiber(struct gquery *q, size_t statement_bytes)
 {
-    bool has_another = tenant != 0 && queries_of[tenant % TENANTS]++ > 0;
-    if (q->fiber != NULL) return q->fiber;
-    return has_another && !fiber_has_spare() ? NULL : fiber_new(fiber_main, q);
+    size_t bytes = stack_for(statement_bytes);
+    struct fiber *fiber =
+        q->has_sibling && !fiber_has_spare(bytes) ? NULL : fiber_new(fiber_main, q, bytes);
+    if (fiber == NULL)
+        return gctx_fail(&q->c,
+                         "There is no memory for another query: try again when others have ended");
+    fiber_free(q->fiber);
+    q->fiber = fiber;
+    return true;
+}
+
+static void resume(struct gquery *q)
+{
+    fiber_resume(q->fiber);
+    if (likely(!q->has_outgrown_stack)) return;
+    if (!take_fiber(q, statement_of(q).len)) q->has_outgrown_stack = false;
+    fiber_resume(q->fiber);
 }
 
 struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
@@ -197,7 +239,8 @@ struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
 {
     struct gquery *q =
         cache->idle_count > 0 ? cache->idle[--cache->idle_count] : mem_zalloc(MEM_EXEC, sizeof *q);
-    struct fiber *fiber = fiber_for(q, options->memory.tenant);
+    struct fiber *fiber = q->fiber;
+    uint64_t tenant = options->memory.tenant;
     struct gpool_block *spare = q->c.spare;
     *q = (struct gquery){
         .c = {.spare = spare,
@@ -210,12 +253,12 @@ struct gquery *gquery_new(struct gquery_cache *cache, struct bytes text,
               .random = options->seed},
         .cache = cache,
         .fiber = fiber,
-        .stack = {.tenant = options->memory.tenant},
+        .stack = {.tenant = tenant},
+        .has_sibling = tenant != 0 && queries_of[tenant % TENANTS]++ > 0,
     };
     q->options = *options;
     q->started = clock_ticks();
-    if (fiber == NULL)
-        gctx_fail(&q->c, "There is no memory for another query: try again when others have ended");
+    if (fiber == NULL) (void)take_fiber(q, FIRST_STATEMENT_BYTES);
     if (text.len > TEXT_BYTES_MAX)
         gctx_fail(&q->c, "The query is longer than 1 GiB: send it in parts");
     uint8_t *copy = q->c.failed ? NULL : gctx_alloc(&q->c, text.len);
@@ -236,7 +279,7 @@ enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us)
     /* The work budget does not see a small query, but a workspace can run thousands of them. */
     uint64_t tenant = q->options.memory.tenant, before = account_work_for(tenant);
     if (q->running && account_is_overrun(tenant)) gctx_fail(&q->c, "%s", ERR_BUDGET);
-    fiber_resume(q->fiber);
+    resume(q);
     (void)account_work_for(before);
     return q->state;
 }

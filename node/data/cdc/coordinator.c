@@ -513,8 +513,9 @@ static void fiber_main(void *coordinator)
 static struct coordinator *coordinator_new(struct worker *w)
 {
     struct coordinator *k = mem_alloc(MEM_CLUSTER, sizeof *k);
-    *k = (struct coordinator){
-        .worker = w, .fiber = fiber_new(fiber_main, k), .nap.fire = on_nap_over};
+    *k = (struct coordinator){.worker = w,
+                              .fiber = fiber_new(fiber_main, k, FIBER_THREAD_BYTES),
+                              .nap.fire = on_nap_over};
     if (k->fiber == NULL) {
         mem_free(MEM_CLUSTER, k, sizeof *k);
         return NULL;

@@ -136,7 +136,7 @@ def test_the_graph_queries_of_a_workspace_leave_a_stack_to_a_neighbour():
     with start_process(prefix=capped(450)) as node:
         tenant, neighbour = Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "4mb").client()
         tenant.client().call("GRAPH.QUERY", "g", "UNWIND range(1, 5000) AS i CREATE ()")
-        clients = [tenant.client() for _ in range(15)]  # Their stacks would take more than the limit.
+        clients = [tenant.client() for _ in range(100)]  # Their stacks would take over a quarter of the limit.
         for client in clients:
             client.send(encode(["GRAPH.RO_QUERY", "g", "MATCH (a), (b), (c) WHERE id(a) + id(b) + id(c) < 0 RETURN count(*)"]))
         refused = until(lambda: select.select([client.socket for client in clients], [], [], 0)[0])
