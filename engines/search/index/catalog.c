@@ -138,6 +138,7 @@ static void enter(struct engine_state *e, struct index **link, struct definition
                   struct suspension suspension)
 {
     struct index *old = *link;
+    if (suspension.cause == NOT_SUSPENDED) suspension = room_complete(e, &def, old);
     /* The old index must leave its shared vector graphs before the new one joins them. */
     if (old != NULL) index_leave_graphs(old);
     struct index *ix = index_new(e->host, def, e);
@@ -149,7 +150,7 @@ static void enter(struct engine_state *e, struct index **link, struct definition
             def->skips_scan && (room_is_suspended(old) || old->may_have_skipped_keys);
         ix->synonyms = old->synonyms;
         old->synonyms = (struct synonyms){0};
-        if (def->version != old->def->version) restore_inherit(ix, old);
+        if (def->version != old->def->version && !room_is_suspended(ix)) restore_inherit(ix, old);
     }
     *link = ix;
     if (old != NULL && has_same_prefixes(old->def, def)) {
@@ -180,6 +181,7 @@ static void hurry_backlog(struct engine_state *e, const struct definition *def)
         if (bytes_equal(ix->def->scope, def->scope)) ix->born_turn = s->reactor.turns;
 }
 
+/* It takes `def` over, and may free it. */
 static void define(struct engine_state *e, struct definition *def)
 {
     hurry_backlog(e, def);
@@ -191,6 +193,7 @@ static void define(struct engine_state *e, struct definition *def)
            !((*link)->def->db == def->db && bytes_equal((*link)->def->name, def->name)))
         link = &(*link)->next;
     enter(e, link, def, (struct suspension){0});
+    search_count_bytes(e, *link);
 }
 
 void catalog_restart(struct engine_state *e, struct index **link)
@@ -242,7 +245,7 @@ size_t search_parsed_bytes(const struct cmd_spec *spec, const struct bytes *argv
     struct definition *def = definition_new(0, 0, argv + 1, argc - 1, &why);
     buf_free(&why);
     if (def == NULL) return 0;
-    size_t bytes = def->bytes + coverage_bytes(def);
+    size_t bytes = def->bytes + def->missing_bytes + coverage_bytes(def);
     definition_free(def);
     return bytes;
 }
@@ -297,10 +300,11 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
         struct definition *def = definition_new(u->db, version, v + 1, u->argc - 1, &why);
         buf_free(&why);
         if (def == NULL) return RC_UNSUPPORTED;
+        bool skips_scan = def->skips_scan;
         define(e, def);
         e->segments_seen = 0; /* A faster shard may have read segments of this index already. */
         /* With SKIPINITIALSCAN no scan will find later keys, so subscribe to key changes now. */
-        if (def->skips_scan) engine_listen(e->host, true);
+        if (skips_scan) engine_listen(e->host, true);
     } else if (u->kind == RECORD_DROP) {
         drop_index(e, u->db, v[1]);
     } else if (u->kind == RECORD_DROP_SCOPE) {
@@ -531,7 +535,6 @@ static void run_define(struct exec *x, const struct bytes *argv, uint32_t argc)
         past_retain(x, def, true);
         exec_log_group_end(x);
         define(e, def);
-        search_count_bytes(e, catalog_look(e, x->key.db, x->argv[1]));
         listen(e);
         reply_ok(x->reply);
     }

@@ -7,6 +7,7 @@
 #include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/limits.h"
+#include "shard/base/minmax.h"
 
 #define DIM_MAX 32768u
 #define M_MAX 512u
@@ -271,9 +272,22 @@ static struct field *add_field(struct definition *d)
     return f;
 }
 
+#define BULKY_BYTES (8u << 10)
+#define PARSED_AT_ONCE_BYTES (1u << 20)
+
+static void forget_parsed(struct definition *d)
+{
+    d->missing_bytes += arena_bytes(&d->arena);
+    arena_free(&d->arena);
+    d->filter = NULL;
+    for (uint32_t i = 0; i < d->fields_count; i++)
+        d->fields[i].json = NULL;
+}
+
 static bool read_path(struct definition *d, struct field *f, struct buf *why)
 {
     if (!d->on_json) return true;
+    if (!d->parses_whole && arena_bytes(&d->arena) > PARSED_AT_ONCE_BYTES) forget_parsed(d);
     struct json_path *path = arena_alloc(&d->arena, sizeof *path);
     f->json = path;
     if (json_path_read(path, f->path, &d->arena, why) && f->kind != FIELD_SPARSE) return true;
@@ -590,18 +604,20 @@ static bool parse(struct definition *d, struct buf *why)
     arena_begin_small(&d->arena, PARSED_BYTES_PER_BYTE * (size_t)d->text_bytes);
     bool ok = read_all(d, why);
     if (!d->on_json && d->filter == NULL) arena_free(&d->arena);
+    if (!d->parses_whole && (d->missing_bytes > 0 || definition_is_bulky(d))) forget_parsed(d);
     mem_retag(MEM_EXEC, MEM_ENGINE, (int64_t)arena_bytes(&d->arena));
     account_work_for(payer);
     return ok;
 }
 
-struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
-                                  uint32_t argc, struct buf *why)
+static struct definition *create(uint8_t db, uint64_t version, const struct bytes *argv,
+                                 uint32_t argc, bool is_whole, struct buf *why)
 {
     int64_t before = mem_thread_bytes();
     struct definition *d = mem_zalloc(MEM_ENGINE, sizeof *d);
     *d = (struct definition){.db = db,
                              .version = version,
+                             .parses_whole = is_whole,
                              .language = BYTES_LIT("english"),
                              .score = 1,
                              .k1 = 1.2,
@@ -621,19 +637,47 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     return NULL;
 }
 
-struct definition *definition_copy(const struct definition *d)
+struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
+                                  uint32_t argc, struct buf *why)
+{
+    return create(db, version, argv, argc, false, why);
+}
+
+static struct definition *copy_of(const struct definition *d, bool is_whole)
 {
     struct buf why = {.tag = MEM_ENGINE};
-    struct definition *copy = definition_new(d->db, d->version, d->argv, d->argc, &why);
+    struct definition *copy = create(d->db, d->version, d->argv, d->argc, is_whole, &why);
     assert(copy != NULL);
     buf_free(&why);
     return copy;
 }
 
+struct definition *definition_copy(const struct definition *d)
+{
+    return copy_of(d, d->missing_bytes == 0);
+}
+
+struct definition *definition_whole_copy(const struct definition *d)
+{
+    return copy_of(d, true);
+}
+
+bool definition_is_bulky(const struct definition *d)
+{
+    return arena_bytes(&d->arena) > BULKY_BYTES;
+}
+
+void definition_make_bare(struct definition *d)
+{
+    size_t bytes = arena_bytes(&d->arena);
+    mem_retag(MEM_ENGINE, MEM_EXEC, (int64_t)bytes);
+    d->bytes -= min_u64(bytes, d->bytes);
+    forget_parsed(d);
+}
+
 void definition_free(struct definition *d)
 {
-    mem_retag(MEM_ENGINE, MEM_EXEC, (int64_t)arena_bytes(&d->arena));
-    arena_free(&d->arena);
+    definition_make_bare(d);
     mem_free(MEM_ENGINE, d->fields, d->fields_cap * sizeof *d->fields);
     mem_free(MEM_ENGINE, d->argv, d->argc * sizeof *d->argv);
     mem_free(MEM_ENGINE, d->text, d->text_bytes + 1);

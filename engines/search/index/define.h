@@ -57,6 +57,7 @@ struct definition {
     struct args prefixes, stop_words;
     bool has_stop_words, skips_scan, no_offsets, no_frequencies, no_field_bits, no_highlight;
     bool no_stem, on_json, has_many_texts;
+    bool parses_whole; /* Parsing keeps all paths, whatever they take. */
     uint32_t stemmed_bytes_min;
     struct bytes language, language_field, score_text, score_field, payload_field;
     double score, k1, b;
@@ -70,6 +71,9 @@ struct definition {
     uint32_t filter_names_count;
     struct arena arena; /* Holds the filter and the paths. */
     size_t bytes;       /* All that was allocated for the definition. */
+    /* If not 0, the definition is bare: it lacks its parsed filter and paths, which take this much.
+     * It then cannot read documents. */
+    size_t missing_bytes;
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
     uint32_t missing_count; /* The number of fields with a missing_bit. */
@@ -84,10 +88,15 @@ struct definition {
 };
 
 /* Parses and copies the arguments, of which argv[0] is the name. Returns NULL with an error reply's
- * text in `why`. */
+ * text in `why`. The result is bare if it would be bulky. */
 MUST_CHECK struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
                                              uint32_t argc, struct buf *why);
+/* The first copy is bare if `d` is, and the second never. */
 struct definition *definition_copy(const struct definition *d);
+struct definition *definition_whole_copy(const struct definition *d);
+/* True if the parsed filter and paths are worth freeing. They can take over 30 times their text. */
+bool definition_is_bulky(const struct definition *d);
+void definition_make_bare(struct definition *d);
 void definition_free(struct definition *d);
 /* Finds a field by the name that queries use. Returns NULL if there is none. */
 const struct field *definition_field(const struct definition *d, struct bytes name);

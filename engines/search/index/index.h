@@ -54,8 +54,9 @@ struct failures {
     struct buf error, key;
 };
 
+enum suspension_cause { NOT_SUSPENDED, OVER_QUOTA, OVER_MEMORY };
 struct suspension { /* See room.h. */
-    enum { NOT_SUSPENDED, OVER_QUOTA, OVER_MEMORY } cause;
+    enum suspension_cause cause;
     uint64_t wanted_bytes;  /* The size of the index when it was suspended. */
     uint64_t needed_bytes;  /* The room that the node must have for another try. */
     uint64_t deleted_bytes; /* How much its documents have shrunk since. */

@@ -353,7 +353,7 @@ static void say_list(struct reply *r, const char *name, const struct args *list)
 
 static void say_rule(struct reply *r, const struct definition *d)
 {
-    bool has_filter = d->filter != NULL, has_language = !bytes_is(d->language, "english");
+    bool has_filter = d->filter_text.data != NULL, has_language = !bytes_is(d->language, "english");
     bool has_score = d->score_field.data != NULL, has_payload = d->payload_field.data != NULL;
     reply_status(r, "index_definition");
     reply_map(r, 3 + (d->language_field.data != NULL) + has_filter + has_language + has_score +

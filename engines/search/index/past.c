@@ -205,7 +205,7 @@ static struct view *view_new(struct engine_state *e, const struct index *live, i
                        .idle.fire = on_idle};
     v->is_work = account_quota(v->memory.tenant) != 0;
     allowance_begin(may_grow, v);
-    v->index = index_new(e->host, definition_copy(live->def), NULL);
+    v->index = index_new(e->host, definition_whole_copy(live->def), NULL);
     settle(v);
     v->slots_version = temporal_slots_version(shard_of(e));
     v->index->view = v;

@@ -69,6 +69,11 @@ static bool is_modest(const struct index *ix, int64_t grown)
     return ws != NULL && headroom_is_share(MODEST_PARTS * (ws->totals->index_bytes + grown));
 }
 
+static bool fits_process(const struct index *ix, size_t more)
+{
+    return headroom_has(more + reserve_bytes(ix->engine)) || is_modest(ix, (int64_t)more);
+}
+
 static bool may_grow(void *index, int64_t grown)
 {
     struct index *ix = index;
@@ -112,7 +117,14 @@ static uint64_t needed_for(const struct index *ix, uint64_t bytes, uint64_t most
     return all + all / 8;
 }
 
-static COLD void suspend(struct index *ix)
+/* Every shard must parse a bare definition before its index can answer. */
+static void add_missing_bytes(struct index *ix)
+{
+    ix->suspension.wanted_bytes += ix->def->missing_bytes;
+    ix->suspension.needed_bytes += ix->def->missing_bytes * engine_shard(ix->host)->count;
+}
+
+static COLD void announce(const struct index *ix)
 {
     const struct shard *s = engine_shard(ix->host);
     log_warning("search", "index %.*s{index} is suspended on shard %u{shard}: %s{reason}",
@@ -121,14 +133,40 @@ static COLD void suspend(struct index *ix)
     const struct workspace *ws = workspace_find(s, ix->def->scope);
     if (ws != NULL) ws->totals->is_squeezed = true;
     ix->engine->has_suspended = true;
+}
+
+static COLD void suspend(struct index *ix)
+{
+    announce(ix);
     search_count_bytes(ix->engine, ix);
     ix->suspension.wanted_bytes = ix->counted_bytes;
     ix->suspension.needed_bytes = needed_for(ix, ix->counted_bytes, workspace_bytes(ix));
+    add_missing_bytes(ix);
     search_count_bytes(ix->engine, catalog_replace(ix, ix->suspension));
     /* The workspace pays for the old index until it is freed, or else its other indexes could each
      * grow as far before that. */
     ix->unfreed_bytes = ix->counted_bytes;
-    workspace_count_index(s, ix->def->name, (int64_t)ix->unfreed_bytes);
+    workspace_count_index(engine_shard(ix->host), ix->def->name, (int64_t)ix->unfreed_bytes);
+}
+
+struct suspension room_complete(struct engine_state *e, struct definition **def,
+                                const struct index *old)
+{
+    size_t more = (*def)->missing_bytes;
+    if (more == 0) return (struct suspension){0};
+    struct index planned = {.host = e->host, .engine = e, .def = *def};
+    bool fits_quota =
+        fits_workspace(&planned, (int64_t)more - (old != NULL ? (int64_t)old->counted_bytes : 0));
+    /* All shards may be about to parse it. */
+    if (fits_quota && fits_process(&planned, more * engine_shard(e->host)->count)) {
+        *def = definition_whole_copy(planned.def);
+        definition_free(planned.def);
+    } else {
+        planned.suspension.cause = fits_quota ? OVER_MEMORY : OVER_QUOTA;
+        add_missing_bytes(&planned);
+        announce(&planned);
+    }
+    return planned.suspension;
 }
 
 /* An index cannot bear a failed allocation. It is suspended between two of them instead. */
@@ -221,7 +259,7 @@ static bool cut_without_room(void *is_cut, int64_t grown)
 
 bool room_try_wants(struct index *ix, const struct record *r, bool *lacks_memory)
 {
-    bool is_cut = false;
+    bool is_cut = ix->def->missing_bytes > 0; /* A bare definition cannot tell. */
     begin_reading(cut_without_room, &is_cut);
     bool wants = index_wants(ix, ix->def->db, r);
     end_reading();
@@ -340,15 +378,48 @@ void room_note_drop(const struct index *dropped)
 
 /* An index that waits for its saved words is still empty, but they take memory. So do the postings
  * of deleted documents. */
+static bool has_content(const struct index *ix)
+{
+    return ix->docs.end > 0 || ix->restore != NULL;
+}
+
+static bool has_only_bulk(const struct index *ix)
+{
+    return !has_content(ix) && definition_is_bulky(ix->def);
+}
+
+/* Frees the content of an index, or else what its definition has parsed. */
+static void give_way(struct index *ix, enum suspension_cause cause)
+{
+    if (has_only_bulk(ix)) definition_make_bare(ix->def);
+    if (room_is_suspended(ix)) {
+        add_missing_bytes(ix);
+        search_count_bytes(ix->engine, ix);
+    } else {
+        ix->suspension.cause = cause;
+        suspend(ix);
+    }
+}
+
+static bool can_give_way(const struct index *ix)
+{
+    return has_content(ix) ? !room_is_suspended(ix) : definition_is_bulky(ix->def);
+}
+
 static struct index *largest_index(struct engine_state *e)
 {
     struct index *largest = NULL;
     for (struct index *ix = e->indexes; ix != NULL; ix = ix->next) {
-        if (ix->docs.end == 0 && ix->restore == NULL) continue;
+        if (!can_give_way(ix)) continue;
         search_count_bytes(e, ix);
         if (largest == NULL || ix->counted_bytes > largest->counted_bytes) largest = ix;
     }
     return largest;
+}
+
+static bool has_only_garbage(const struct index *ix)
+{
+    return ix->docs.end > 0 && ix->docs.count == 0 && ix->restore == NULL && !ix->def->skips_scan;
 }
 
 /* Frees this shard's largest indexes until the process has `bytes` of room. Returns false if that is
@@ -357,13 +428,12 @@ static bool yield(struct engine_state *e, size_t bytes)
 {
     while (!headroom_has(bytes)) {
         struct index *ix = e->dropped == NULL ? largest_index(e) : NULL;
-        if (ix != NULL && ix->docs.count == 0 && ix->restore == NULL && !ix->def->skips_scan) {
+        if (ix != NULL && has_only_garbage(ix))
             (void)catalog_replace(ix, (struct suspension){0});
-        } else if (ix != NULL) {
-            ix->suspension.cause = OVER_MEMORY;
-            suspend(ix);
-        }
-        if (e->dropped == NULL) return false;
+        else if (ix != NULL)
+            give_way(ix, OVER_MEMORY);
+        else if (e->dropped == NULL)
+            return false;
         search_free_dropped(e, 0);
         if (e->dropped != NULL) return false;
     }
@@ -430,7 +500,8 @@ void room_for_keys(struct engine_state *e, size_t bytes)
 static bool has_claimed_memory(const struct index *ix)
 {
     const struct shard *s = engine_shard(ix->host);
-    return ix->docs.end > 0 && workspace_owes_indexes(s, workspace_find(s, ix->def->scope));
+    return (ix->docs.end > 0 || has_only_bulk(ix)) &&
+           workspace_owes_indexes(s, workspace_find(s, ix->def->scope));
 }
 
 void (*search_shed_graphs)(const struct shard *s, int64_t owed_bytes);
@@ -442,11 +513,10 @@ void room_shed(const struct shard *s, int64_t owed)
     uint32_t count = 0;
     for (struct index **link = &e->indexes; *link != NULL && owed > 0 && count < SHED_AT_ONCE;
          link = &(*link)->next) {
-        if (room_is_suspended(*link) || !has_claimed_memory(*link)) continue;
+        if (!has_claimed_memory(*link)) continue;
         owed -= (int64_t)(*link)->counted_bytes;
         count++;
-        (*link)->suspension.cause = OVER_QUOTA;
-        suspend(*link);
+        give_way(*link, OVER_QUOTA);
     }
     if (search_shed_graphs != NULL) search_shed_graphs(s, owed);
 }
@@ -462,9 +532,8 @@ struct index *room_resume(struct index *ix)
 {
     const struct suspension *s = &ix->suspension;
     if (likely(!room_is_suspended(ix)) || s->is_pinned) return ix;
-    bool has_room = fits_workspace(ix, (int64_t)s->needed_bytes) &&
-                    (headroom_has(s->needed_bytes + reserve_bytes(ix->engine)) ||
-                     is_modest(ix, (int64_t)s->needed_bytes));
+    bool has_room =
+        fits_workspace(ix, (int64_t)s->needed_bytes) && fits_process(ix, s->needed_bytes);
     if (!has_room && s->deleted_bytes * EXPANSION < s->wanted_bytes) return ix;
     for (struct index **link = &ix->engine->indexes; s->culprit != 0 && *link != NULL;
          link = &(*link)->next)

@@ -13,6 +13,11 @@ static inline bool room_is_suspended(const struct index *ix)
     return ix->suspension.cause != NOT_SUSPENDED;
 }
 
+/* Replaces a bare definition by a whole one, for an index that takes the place of `old`, if any.
+ * Returns the suspension with which that index begins, which has a cause if there is no room. */
+struct suspension room_complete(struct engine_state *e, struct definition **def,
+                                const struct index *old);
+
 /* Bracket work that adds to an index. If room_end() returns false, `ix` has been dropped, and a
  * suspended index has replaced it. */
 void room_begin(struct index *ix);

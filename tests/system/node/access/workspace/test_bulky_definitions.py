@@ -1,0 +1,71 @@
+"""Parsed paths and filters are far larger than their text. An index that has no room for them is suspended without them."""
+import pytest
+
+from moonlib.container import in_container, peak_bytes
+from moonlib.psync import info
+from moonlib.released import PREVIOUS, released_binary
+from moonlib.server import start_process
+from moonlib.together import until
+from moonlib.workspaces import Workspace, refusal
+from system.node.access.workspace.test_later_quota import MIB, SMALL, stores
+
+pytestmark = pytest.mark.heavy
+LIMIT = 96 * MIB
+
+
+def paths(count, depth):
+    return "ON", "JSON", "SCHEMA", "$.t", "AS", "t", "TAG", *(word for i in range(count) for word in ("$" + ".a" * depth, "AS", i, "TAG"))
+
+
+SHAPES = {
+    "paths": (60, paths(50, 300)),
+    "one index": (1, paths(60, 15_000)),
+    "filters": (800, ("ON", "JSON", "FILTER", "+".join("1" * 500), "SCHEMA", "$.t", "AS", "t", "TAG")),
+}
+
+
+def define(client, count, shape):
+    for name in range(count):
+        client.call("FT.CREATE", name, *shape)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("quota, has_checkpoint", [("16mb", False), ("16mb", True), (0, False)])
+@pytest.mark.parametrize("shape", SHAPES)
+def test_what_the_previous_release_did_not_count_starts_within_the_limit(tmp_path, shape, quota, has_checkpoint):
+    options = {"shards": 2, "folder": tmp_path, "appendonly": "yes"}
+    with start_process(binary=released_binary(PREVIOUS), **options) as old:
+        tenant, neighbour = Workspace(old, "BYTES", quota), Workspace(old, "BYTES", "32mb")
+        define(tenant.client(), *SHAPES[shape])
+        assert stores(neighbour.client(), 24)
+        if has_checkpoint:
+            old.client().call("BGREWRITEAOF")
+            until(lambda: info(old.client(), "persistence")["aof_rewrite_in_progress"] == "0")
+    with start_process(prefix=in_container(LIMIT), args=["--maxmemory", "64mb"], **options) as node:
+        assert neighbour.client(node).call("DBSIZE") == 24 * 16
+        assert "is suspended" in refusal(tenant.client(node), "FT.SEARCH", SHAPES[shape][0] - 1, "*")
+        if quota:
+            until(lambda: stores(neighbour.client(node), 30))
+        assert peak_bytes(node) < LIMIT
+
+
+def test_definitions_give_way_on_every_copy_and_return():
+    with start_process(shards=2, args=SMALL) as node, start_process(shards=2, args=[*SMALL, "--replicaof", "127.0.0.1", node.port]) as replica:
+        tenant = Workspace(node, "BYTES", "30mb")
+        c = tenant.client()
+        define(c, 10, ("FILTER", "@t=='a'", *paths(50, 300)))
+        for tag in "ab":
+            c.call("JSON.SET", tag, "$", f'{{"t": "{tag}"}}')
+        until(lambda: replica.client().call_raw("DBSIZE") == b":2\r\n")
+        tenant.quota("BYTES", "1mb")
+        neighbour = Workspace(node, "BYTES", "30mb")
+        until(lambda: all(tenant.info(server)["bytes"] < 6 * MIB for server in (node, replica)))  # No tenant has connected to the replica.
+        assert stores(neighbour.client(), 24)
+        assert "is suspended" in refusal(c, "FT.SEARCH", 0, "*")
+        assert b"@t=='a'" in c.call_raw("FT.INFO", 0)
+        c.call_raw("FT.DROPINDEX", 1, "DD")
+        assert c.call("EXISTS", "b") == 1
+        neighbour.admin.call("WS", "DROP", neighbour.id)
+        tenant.quota("BYTES", "30mb")
+        c.call("JSON.SET", "a", "$", '{"t": "a"}')
+        assert c.call("FT.SEARCH", 0, "*", "NOCONTENT") == [1, b"a"]
