@@ -1,5 +1,6 @@
 """Indexes that do not fit their quotas take nobody's room while keys arrive on another node."""
 import random
+import time
 
 import pytest
 
@@ -85,9 +86,20 @@ def test_restored_graphs_are_indexed_at_a_search_or_after_the_last_one(kind):
         payload = operator.call("DUMP", "g")
         operator.call("DEL", "g")
         idle, searching = [Workspace(node, "BYTES", "8mb") for _ in range(2)]
-        operator.call("RESTORE", idle.prefix + b"g", 0, payload)
-        for _ in range(10):
-            operator.call("RESTORE", searching.prefix + b"g", 0, payload, "REPLACE")
-            assert operator.call("GRAPH.RO_QUERY", searching.prefix + b"g", searches[0][2])[1] == [[200]]
-        assert idle.info()["bytes"] < MIB
+
+        def restore_without_a_pause():
+            """A second without an arrival ends the wait, so a round in which the machine may have paused that long shows nothing."""
+            until(lambda: idle.info()["keys"] == 0 or idle.info()["bytes"] > 3 * MIB)  # The last round's scan must not find this graph.
+            times = [time.monotonic()]
+            operator.call("RESTORE", idle.prefix + b"g", 0, payload, "REPLACE")
+            for _ in range(10):
+                times.append(time.monotonic())
+                operator.call("RESTORE", searching.prefix + b"g", 0, payload, "REPLACE")
+                assert operator.call("GRAPH.RO_QUERY", searching.prefix + b"g", searches[0][2])[1] == [[200]]
+            idle_bytes = idle.info()["bytes"]
+            times.append(time.monotonic())
+            assert idle_bytes < MIB or max(end - begin for begin, end in zip(times, times[2:], strict=False)) > 0.99
+            return idle_bytes < MIB
+
+        assert any(restore_without_a_pause() for _ in range(5))
         until(lambda: idle.info()["bytes"] > 3 * MIB)
