@@ -788,6 +788,7 @@ static bool check(const struct engine_state *e, struct buf *why)
         next = ix->next;
         struct checking c = {{.e = ix->engine, .ix = ix}, why};
         check_documents(e, ix, why);
+        if (ix->def->skips_scan) continue; /* It may lack any key that is older than itself. */
         if (ix->scans || ix->deferred.count > 0 || ix->emptying != NULL || room_is_suspended(ix))
             continue;
         uint64_t cursor = 0;
