@@ -199,6 +199,7 @@ uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args
 
 /* ---- undo_stream.c. `at` is the position after a note's kind. */
 struct stream;
+uint64_t stream_undo_bytes_max(uint64_t stream_bytes); /* For one change. */
 /* Returns the size of the undo entries that a request would record, or -1 if it needs an image. */
 int64_t stream_undo_bytes(struct shard *s, const struct request *rq, bool is_effect,
                           const struct record *value);

@@ -433,13 +433,15 @@ static bool mostly_has_undo(const struct shard *s, const struct record *value, u
            !record_is_cold(value) && !has_expired(s, value) && opcode != OP_DEL && opcode != OP_SET;
 }
 
-static bool effect_has_undo(const struct shard *s, const struct record *value, uint32_t opcode,
-                            const struct bytes *args, uint32_t argc)
+/* Returns the size of the effect's undo entries, or -1 if it needs an image. */
+static int64_t undo_bytes_of_effect(const struct shard *s, const struct record *value,
+                                    uint32_t opcode, const struct bytes *args, uint32_t argc)
 {
-    if (opcode == OP_PEXPIREAT || opcode == OP_PERSIST) return true;
+    if (opcode == OP_PEXPIREAT || opcode == OP_PERSIST) return 0;
     if (series_may_undo(value))
-        return opcode == OP_EFFECT &&
-               series_undo_bytes(engine_value_of(value), series_operation_of(args[argc - 1])) >= 0;
+        return series_undo_bytes(engine_value_of(value), opcode == OP_EFFECT
+                                                             ? series_operation_of(args[argc - 1])
+                                                             : SERIES_ANY_CHANGE);
     struct shard *own = history_of(s)->shard;
     struct arena_mark mark = arena_mark(&own->scratch);
     struct bytes *argv = arena_alloc(&own->scratch, (argc + 2) * sizeof *argv);
@@ -447,9 +449,24 @@ static bool effect_has_undo(const struct shard *s, const struct record *value, u
     argv[1] = record_key(value);
     memcpy(argv + 2, args, argc * sizeof *args);
     const struct request rq = {.spec = spec_of_effect(s, opcode), .argv = argv, .argc = argc + 2};
-    bool has = rq.spec != NULL && stream_undo_bytes(own, &rq, true, value) >= 0;
+    int64_t bytes = rq.spec != NULL ? stream_undo_bytes(own, &rq, true, value) : -1;
     arena_rewind(&own->scratch, mark);
-    return has;
+    return bytes;
+}
+
+/* The value is that from before the commit. So an effect that seems to need an image may instead take
+ * all the undo entries that one change can have, once earlier effects have done a part of its work. */
+static void add_measured_undo(struct images *to, const struct record *value, int64_t measured)
+{
+    uint64_t own = value_bytes(value);
+    uint64_t bytes = measured >= 0            ? UNDO_BYTES + (uint64_t)measured
+                     : series_may_undo(value) ? min_u64(own, USUAL_UNDO_BYTES_MAX / 2)
+                                              : stream_undo_bytes_max(own);
+    /* `to->bytes` has the image already, and only once however many effects need it. */
+    if (measured < 0 && to->bytes > to->growth)
+        to->growth += min_u64(image_bytes(value), to->bytes - to->growth);
+    to->bytes += bytes;
+    to->growth += bytes;
 }
 
 static void add_image_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
@@ -480,10 +497,8 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
     uint64_t before = to->growth;
     if (spec != NULL && undo_is_certain(spec, argc + 2, value))
         add_undo(to, value, spec, args, argc);
-    else if (value_bytes(value) > USUAL_UNDO_BYTES_MAX && mostly_has_undo(s, value, opcode) &&
-             !effect_has_undo(s, value, opcode, args, argc))
-        /* `bytes` has the image already, and only once however many effects need it. */
-        to->growth += min_u64(image_bytes(value), to->bytes - min_u64(to->bytes, to->growth));
+    else if (mostly_has_undo(s, value, opcode))
+        add_measured_undo(to, value, undo_bytes_of_effect(s, value, opcode, args, argc));
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 

@@ -261,11 +261,16 @@ static void note_all(struct noting *n)
     *r = first_walk;
 }
 
+uint64_t stream_undo_bytes_max(uint64_t stream_bytes)
+{
+    return min_u64(stream_bytes, USUAL_UNDO_BYTES_MAX) + stream_bytes / STREAM_SHARES;
+}
+
 /* The first pass. Returns the size of the notes, or -1 if the command needs an image. */
 static int64_t measure(struct noting *n, const struct exec *x, const struct record *value)
 {
     const struct stream *s = stream_of(value);
-    int64_t most = (int64_t)(min_u64(s->bytes, USUAL_UNDO_BYTES_MAX) + s->bytes / STREAM_SHARES);
+    int64_t most = (int64_t)stream_undo_bytes_max(s->bytes);
     *n = (struct noting){.x = x, .s = s, .key_len = record_key(value).len, .room = most};
     if (!stream_reach_of(x, record_key(value), &n->reach) ||
         (n->reach.has_all_groups && stream_refs_steps(s, x->argc) > EXEC_STEPS))

@@ -237,6 +237,16 @@ def test_a_condition_that_fails_copies_nothing(tenant, c):
     assert c.call("DELIFEQ", "k", bytes(200_000)) == 1
 
 
+def test_a_commit_adds_up_its_small_deletions():
+    """The samples take 0.3 MB, and 13 MB as undo entries."""
+    with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
+        c, starts = Workspace(node, "BYTES", "1mb").client(), range(0, 600_000, 1000)
+        c.pipeline([("EVAL", "for i = 0, 999 do redis.call('TS.ADD', KEYS[1], ARGV[1] + i, 1) end", 1, "k", start) for start in starts])
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("TS.DEL", "k", start, start + 999) for start in starts], ("TXN", "COMMIT")])[-1])
+        assert c.pipeline([("TXN", "BEGIN"), ("TS.DEL", "k", 0, 999), ("TXN", "COMMIT")]) == [b"OK", 1000, b"OK"]
+
+
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
