@@ -61,6 +61,7 @@ static inline bool commit_has_answer(enum commit_verb verb)
 struct commit_claim {
     uint64_t hash;
     uint16_t slot;
+    uint32_t scope; /* For the host: the workspace of the key. */
 };
 struct commit_part { /* The host embeds this struct in its own. */
     struct commit_part *next;

@@ -172,7 +172,8 @@ static uint32_t urgency(const struct shard *s, struct resident r)
 static bool is_locked(void *shard, const struct record *r)
 {
     const struct shard *s = shard;
-    return key_locks_any(&s->locks) && key_locks_has(&s->locks, hash_bytes(record_key(r)));
+    return key_locks_any(&s->locks) &&
+           key_locks_hold(&s->locks, hash_bytes(record_key(r)), record_key(r));
 }
 
 static bool has_waste_grown(struct compaction *c, struct resident r, uint64_t by)

@@ -566,7 +566,7 @@ static bool evict_key(struct exec *x, const struct candidate *victim)
 /* True if the key is locked, and so must not be evicted. */
 static bool is_held(const struct shard *s, const struct candidate *c)
 {
-    return key_locks_has(&s->locks, c->hash);
+    return key_locks_hold(&s->locks, c->hash, record_key(c->record));
 }
 
 /* Evicts up to `keys` keys. Returns false if there is nothing more to do now. */

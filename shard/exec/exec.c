@@ -156,9 +156,10 @@ bool exec_try_reserve(struct exec *x, size_t bytes)
 
 /* True if an expired key must not be deleted now, and only reads as absent. That applies to a
  * locked key, and to all keys on a replica or while clients are paused. */
-static inline bool must_stay(const struct exec *x, uint64_t hash)
+static inline bool must_stay(const struct exec *x, const struct db_key *key)
 {
-    return key_locks_has(&x->shard->locks, hash) || shard_keeps_keys(x->shard->shared);
+    return key_locks_hold(&x->shard->locks, key->hash, key->name) ||
+           shard_keeps_keys(x->shard->shared);
 }
 
 /* True if the command may leave a hash's expired fields for the background task to delete, because
@@ -227,7 +228,7 @@ COLD static struct record *find_due(struct exec *x, const struct db_key *key, st
     if (x->access & ACCESS_EXPIRED) return r;
     bool expired = record_expired(r, x->now_ms);
     bool has_log = x->shard->origin == NULL;
-    if (must_stay(x, key->hash) || (undone_may_follow && has_log && expired) ||
+    if (must_stay(x, key) || (undone_may_follow && has_log && expired) ||
         images_delay_change(x->shard, key, expired) || !exec_try_reserve(x, key->name.len + 64))
         return expired || has_no_field_left(x, r) ? NULL : r;
     undone_may_follow &= !has_log;

@@ -3,7 +3,9 @@
 
 #include "shard/base/account.h"
 #include "shard/base/assert.h"
+#include "shard/base/hash.h"
 #include "shard/base/mem.h"
+#include "shard/base/scope.h"
 
 #define SLOTS_MIN 16u
 
@@ -68,7 +70,20 @@ void key_locks_remove(struct key_locks *l, uint64_t hash, enum key_lock_kind kin
 
 uint32_t key_locks_kinds(const struct key_locks *l, uint64_t hash)
 {
-    return l->count == 0 ? 0 : kinds_of(find(l, hash)) | (uint32_t)l->claims_all << LOCK_CLAIM;
+    return l->count == 0 ? 0 : kinds_of(find(l, hash));
+}
+
+uint32_t key_locks_scope(struct bytes name)
+{
+    struct bytes scope = scope_of(name);
+    return scope.len == 0 ? 0 : (uint32_t)hash_bytes(scope) | UINT32_C(1) << 31;
+}
+
+uint64_t key_locks_find_wide(const struct key_locks *l, struct bytes name)
+{
+    if (likely(l->wide == 0)) return 0;
+    uint64_t all = key_locks_wide(0), own = key_locks_wide(key_locks_scope(name));
+    return key_locks_has(l, all) ? all : key_locks_has(l, own) ? own : 0;
 }
 
 void key_locks_free(struct key_locks *l)

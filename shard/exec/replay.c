@@ -180,7 +180,7 @@ static enum rc may_run(struct shard *s, const struct exec *x, size_t bytes)
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
     uint32_t n = spec_key_positions(x->spec, x->argv, x->argc, at);
     for (uint32_t i = 0; i < n; i++)
-        if (key_locks_has(&s->locks, hash_bytes(x->argv[at[i]]))) return RC_AGAIN;
+        if (key_locks_hold(&s->locks, hash_bytes(x->argv[at[i]]), x->argv[at[i]])) return RC_AGAIN;
     return n > 0 ? RC_OK : RC_AGAIN;
 }
 

@@ -73,11 +73,17 @@ static void stop_keeping(struct shard *sh, const struct wait_key *key)
     mem_free(MEM_EXEC, s, sizeof *s);
 }
 
-/* True if the key with this hash on shard `at` has a LOCK_CLAIM lock. Shard sh then tries again
- * after an unlock. */
-static bool is_claimed(struct shard *sh, struct shard *at, uint64_t hash)
+bool shard_keeps_for_waiters(const struct shard *sh, uint32_t scope)
 {
-    if (likely(!(key_locks_kinds(&at->locks, hash) >> LOCK_CLAIM & 1))) return false;
+    for (const struct serving *s = sh->serving.keys; s != NULL; s = s->next)
+        if (key_locks_scope(waiters_address(s->key).name) == scope) return true;
+    return false;
+}
+
+/* True if the key on shard `at` is claimed. Shard sh then tries again after an unlock. */
+static bool is_claimed(struct shard *sh, struct shard *at, const struct db_key *key)
+{
+    if (likely(!key_locks_claim(&at->locks, key->hash, key->name))) return false;
     unlock_wait_add(&sh->serving.claims, shard_await_unlock(at, sh->index));
     return true;
 }
@@ -220,7 +226,7 @@ static enum served serve_with_both(struct shard *s, struct wait_key *k, struct w
     struct db_key to = db_key(waiters_address(k).db, rq->argv[place == 1 ? 2 : 1]);
     uint32_t shard = slot_shard(to.slot, s->count);
     if (shard == s->index) {
-        if (is_claimed(s, s, to.hash)) return KEPT;
+        if (is_claimed(s, s, &to)) return KEPT;
         (void)serve(s, p, place, k, false);
         return SERVED;
     }
@@ -230,7 +236,7 @@ static enum served serve_with_both(struct shard *s, struct wait_key *k, struct w
     }
     struct shard *at = s->serves_cross->shard[shard];
     if (!may_write(at, rq)) return NOT_NOW;
-    if (is_claimed(s, at, to.hash)) return KEPT;
+    if (is_claimed(s, at, &to)) return KEPT;
     s->on_apart(s, p);
     return SERVED;
 }
@@ -324,7 +330,7 @@ static enum served admit_all_keys(struct shard *s, const struct request *rq)
     for (uint32_t i = 0; i < count && verdict == SERVED; i++) {
         uint32_t shard = slot_shard(keys[i].slot, s->count);
         struct shard *at = shard == s->index ? s : s->serves_cross->shard[shard];
-        verdict = !may_write(at, rq) ? NOT_NOW : is_claimed(s, at, keys[i].hash) ? KEPT : SERVED;
+        verdict = !may_write(at, rq) ? NOT_NOW : is_claimed(s, at, &keys[i]) ? KEPT : SERVED;
     }
     arena_rewind(&s->scratch, mark);
     return verdict;
@@ -367,7 +373,7 @@ static enum served serve_next(struct shard *s, struct wait_key *k, const struct 
     }
     /* A job may be read-only. If it writes, it checks the WAL itself. */
     if (rq->spec->spread != SPREAD_JOB && !may_write(s, rq)) return NOT_NOW;
-    if (is_claimed(s, s, key->hash)) return KEPT;
+    if (is_claimed(s, s, key)) return KEPT;
     if (rq->spec->spread == SPREAD_WAIT_MOVE) return move(s, k, key, p);
     if (p->waiter->job != NULL && p->waiter->job->needs_source)
         return serve_with_both(s, k, p, place);

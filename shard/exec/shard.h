@@ -370,6 +370,8 @@ void shard_reply_refused(struct reply *reply, enum rc rc);
 void shard_run_admitted(struct shard *s, const struct request *rq, struct reply *reply);
 /* Releases a key lock, and wakes the threads that wait for one of this shard's locks. */
 void shard_unlock_key(struct shard *s, uint64_t hash, enum key_lock_kind kind);
+/* True if a key of that key_locks_scope() has a LOCK_KEPT lock. */
+bool shard_keeps_for_waiters(const struct shard *sh, uint32_t scope);
 /* Makes s wake the thread of shard `waiter` when it next releases a lock. Returns the number for
  * unlock_wait_add(). */
 uint64_t shard_await_unlock(struct shard *s, uint32_t waiter);

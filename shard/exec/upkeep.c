@@ -80,7 +80,7 @@ static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)
     if (s->stop) return;
     struct shard *sh = s->x.shard;
     struct bytes name = record_key(r);
-    if (key_locks_any(&sh->locks) && key_locks_has(&sh->locks, hash_bytes(name))) return;
+    if (key_locks_any(&sh->locks) && key_locks_hold(&sh->locks, hash_bytes(name), name)) return;
     if (sh->journal != NULL &&
         journal_reserve(sh->journal, name.len + EXEC_RESERVE_SLACK) != RC_OK) {
         s->stop = true;

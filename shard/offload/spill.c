@@ -136,7 +136,7 @@ static bool is_in_use(const struct tier *t, const struct candidate *c)
 {
     const struct shard *s = t->shard;
     return fetch__is_pinned(t, c->hash) || db_walk_holds(s->ks, c->record) ||
-           (key_locks_any(&s->locks) && key_locks_has(&s->locks, c->hash)) ||
+           key_locks_hold(&s->locks, c->hash, record_key(c->record)) ||
            (t->keeps_up && c->hash == t->last_opened);
 }
 

@@ -240,8 +240,9 @@ static bool purge_slice(struct task *t, uint32_t budget_us)
         p->purge_at++;
     if (ws == NULL || node.stopping || node_loading() || shard_keeps_keys(s->shared)) return false;
     /* Some of the keys to delete may be locked, so try again later. */
-    if (key_locks_any(&s->locks)) {
-        claims_ask_for_gap(worker_self());
+    uint32_t scope = key_locks_scope(scope_bytes(&ws->def.scope));
+    if (claims_touch(s, scope)) {
+        claims_ask_for_gap(worker_self(), scope);
         return true;
     }
     struct arena_mark mark = arena_mark(&s->scratch);

@@ -46,8 +46,8 @@ enum item_kind {
     /* Makes a TXN's draft the part's. Its argument is empty for the peer's own TXN, and otherwise
      * the struct for_conn of a client on the same worker. Its result has the TXN's messages. */
     ITEM_ADOPT,
-    /* Claims all keys, or in a part that peeks or a TXN allows commands about all keys. Its argument
-     * is the coordinator's peer__layout(). */
+    /* Claims all keys, or those of the peer's workspace. In a part that peeks or a TXN it only allows
+     * commands about all keys. Its argument is the coordinator's peer__layout(). */
     ITEM_ALL,
     /* From LEVEL_0_3 on: the first has a guest's keyspace events as its result. The second raises them
      * on the key's own node, and has the key and that result as its arguments. */
@@ -120,7 +120,9 @@ struct part {
     uint64_t since_ms;
     int64_t time_ms; /* The time of its writes in history, or 0 for the time of the node. */
     uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
-    bool peeks, claims_all;
+    uint32_t scope;  /* The key_locks_scope() of its client's workspace. A rebuilt part has 0. */
+    bool peeks;
+    bool claims_all;     /* It has the wide claim of its scope. */
     atomic_bool has_run; /* It is a pipeline's, and one of its requests has run. */
     bool is_in_doubt;    /* Requests for its keys are refused instead of waiting. */
     struct buf doubted;  /* The claims that are marked as in doubt. */
@@ -139,9 +141,10 @@ extern struct across_store {
     struct store_shard shard[SHARDS_MAX];
     bool is_primary;
     atomic_bool awaits_gap; /* A claim of all keys waits, so no other part may take the next gap. */
-    atomic_bool claims_all; /* A part has claimed all keys. */
+    _Atomic uint32_t wide_claims;
     /* The numbers of the last part that has become pending, and of the last that a read awaits. */
     _Atomic uint64_t last_pending, last_awaited;
+    _Atomic uint32_t pending_in[1 << 16]; /* Counts pending parts by the low bits of the scope. */
 } store;
 /* The error for which this thread has just found a part invalid, or empty. */
 extern _Thread_local struct buf store__refusal;
@@ -160,13 +163,18 @@ static inline struct shard *store__shard(uint16_t slot)
 {
     return &node.workers[slot_shard(slot, node.shards)]->shard;
 }
+static inline _Atomic uint32_t *store__pending_in(uint32_t scope)
+{
+    return &store.pending_in[scope % COUNT_OF(store.pending_in)];
+}
 void store__init(void);
 struct part *store__open(struct worker *w, const struct head *h, struct bytes scope);
 /* Returns true if the key has a lock that is not a claim of p, which may be NULL. */
 bool store__is_locked(const struct part *p, const struct db_key *key);
 void store__claim(struct part *p, const struct db_key *key);
-void store__claim_all(struct part *p);  /* All shards are held, and there is no other part. */
-const struct part *store__oldest(void); /* NULL if there is no part. */
+void store__claim_all(struct part *p); /* All shards are held, and it has no rival. */
+/* Returns the oldest part that is in the way of a wide claim of the scope, other than `except`, or NULL. */
+const struct part *store__rival(uint32_t scope, const struct part *except);
 /* Applies an effect, and leaves the thread with the allocator of the key's shard. */
 MUST_CHECK bool store__apply(const struct db_key *key, uint32_t opcode, const struct bytes *args,
                              uint32_t argc);

@@ -1,6 +1,6 @@
 /* node/cluster/across/all.c: the commands about all keys: FLUSHALL, FLUSHDB, SWAPDB, DBSIZE, KEYS and
- * RANDOMKEY. Every group with slots takes part, and claims all its keys. A request that only reads first tries without
- * claims, and is valid if no key that it covers has come or gone. */
+ * RANDOMKEY. Every group with slots takes part, and claims all its keys, or all of the client's workspace.
+ * A request that only reads first tries without claims, and is valid if no key that it covers has come or gone. */
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/migration/migration.h"

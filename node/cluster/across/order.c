@@ -3,6 +3,7 @@
  *
  * A request that meets a claim gets a ticket, and no part that begins later may claim that key before
  * it. A request waits for one key at a time and keeps its ticket, so the oldest never gives way. */
+#include "node/access/workspace/workspace.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/requests/dispatch/claims.h"
 
@@ -111,8 +112,9 @@ void order__tidy(struct worker *worker)
 
 /* ---- Reads that name no key */
 
-static bool is_any_pending(uint64_t last)
+static bool is_any_pending(uint32_t scope, uint64_t last)
 {
+    if (scope != 0 && *store__pending_in(scope) == 0 && *store__pending_in(0) == 0) return false;
     EACH_STORE(s)
     {
         uint64_t first = s->first_pending;
@@ -128,7 +130,7 @@ bool across_stops_read(struct conn *c)
     if (own->awaits_for != c->commands + 1) own->awaits = store.last_pending;
     own->awaits_for = c->commands + 1;
     uint64_t unlocks = claims_listen(c->worker);
-    if (!is_any_pending(own->awaits)) return false;
+    if (!is_any_pending(key_locks_scope(workspace_scope(c)), own->awaits)) return false;
     if (store.last_awaited < own->awaits) store.last_awaited = own->awaits;
     if (claims.in_doubt > 0)
         dispatch__reply_error(c, CLAIM_IN_DOUBT_ERROR);

@@ -392,6 +392,30 @@ static bool claims_all(const struct message *m)
            (m->part == NULL || !m->part->claims_all);
 }
 
+static uint32_t scope_of_part(const struct message *m)
+{
+    return m->part != NULL ? m->part->scope : key_locks_scope(workspace_scope(m->conn));
+}
+
+/* Returns the oldest part that keeps the message from claiming all keys, and then asks for a gap. */
+static const struct part *meet_rival(const struct message *m)
+{
+    const struct part *rival = claims_all(m) ? store__rival(scope_of_part(m), m->part) : NULL;
+    if (rival == NULL) return NULL;
+    if (scope_of_part(m) == 0) store.awaits_gap = true;
+    claims_ask_for_gap(m->conn->worker, scope_of_part(m));
+    return rival;
+}
+
+/* A gap is for a wide claim of its own scope, and for no other new part. */
+static bool must_leave_gap(const struct message *m, const struct worker *w)
+{
+    bool is_of_node = (claims.parts > 0 || store.awaits_gap) &&
+                      reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms;
+    if (claims_all(m)) return is_of_node && scope_of_part(m) != 0;
+    return is_of_node || claims_want_gap_in(w, scope_of_part(m));
+}
+
 static enum status admit_part(const struct message *m, const struct worker *w)
 {
     if (m->part != NULL) {
@@ -403,14 +427,10 @@ static enum status admit_part(const struct message *m, const struct worker *w)
         return STATUS_NO;
     } else if (!migration_is_stable(w, m->head.slot)) {
         return STATUS_LATER;
-    } else if (!claims_all(m) && (claims.parts > 0 || store.awaits_gap) &&
-               reactor_mono_ms(&w->shard.reactor) < claims.yield_until_ms) {
+    } else if (must_leave_gap(m, w)) {
         return STATUS_BUSY;
     }
-    if (!claims_all(m) || claims.parts == (m->part != NULL)) return STATUS_YES;
-    store.awaits_gap = true;
-    claims_ask_for_gap(w);
-    return STATUS_BUSY;
+    return meet_rival(m) == NULL ? STATUS_YES : STATUS_BUSY;
 }
 
 /* Looked up one by one, each key of an MGET or MSET would wait for three cache misses. */
@@ -478,7 +498,7 @@ static enum status admit_items(struct message *m, const struct worker *w)
     EACH_KEY (key, m) {
         if (!migration_is_stable(w, key->slot) || fence_holds_key(key->name)) return STATUS_LATER;
         if (store__is_locked(m->part, key)) return refuse_busy(m, key);
-        if (is_first_claim && claims_must_drain(w, key->slot)) return STATUS_BUSY;
+        if (is_first_claim && !claims_all(m) && claims_must_drain(w, key)) return STATUS_BUSY;
     }
     const struct db_key *awaited = is_first_claim && !(m->head.flags & HEAD_MAY_WAIT)
                                        ? order__first_awaited(m->conn, &m->keys)
@@ -686,13 +706,11 @@ static bool each_awaited_key(struct step *s, bool (*each)(void *ctx, const struc
     if (!(m->head.flags & HEAD_IN_TXN) &&
         (!(m->head.flags & HEAD_MAY_WAIT) || commit_find(table_of(m), m->head.id) != NULL))
         return true;
-    const struct part *other = claims_all(m) ? store__oldest() : NULL;
+    const struct part *other = meet_rival(m);
     if (other != NULL) {
-        store.awaits_gap = true;
-        claims_ask_for_gap(w);
         return other->since_ms + SLOW_PART_MS < reactor_mono_ms(&w->shard.reactor) ||
-               each(ctx, &(struct db_key){.hash = claim_of_slot(SLOT_COUNT),
-                                          .slot = other->commit.slot});
+               each(ctx,
+                    &(struct db_key){.hash = claim_of_presence(0), .slot = other->commit.slot});
     }
     EACH_KEY (key, m)
         if (!each(ctx, key)) return false;

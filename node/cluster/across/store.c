@@ -18,7 +18,6 @@ static_assert((int)COMMIT_PREPARED == PART_PREPARED && (int)COMMIT_APPLIED == PA
                   sizeof(struct commit_id) == PART_ID_BYTES,
               "readers of the WAL must agree on the records");
 
-#define CLAIM_OF_ALL claim_of_slot(SLOT_COUNT + 1)
 #define LOCKS_CAP_MIN 8192u /* Requests for other keys then seldom have to search the table. */
 
 /* A record's name is RESERVED_PREFIX, a hash tag and the id. Its value is a version byte, the
@@ -156,47 +155,75 @@ static bool apply_record(struct commit_id id, uint16_t slot)
 
 /* ---- Claims */
 
+static struct commit_claim claim_of_key(const struct db_key *key)
+{
+    return (struct commit_claim){key->hash, key->slot, key_locks_scope(key->name)};
+}
+
+static struct commit_claim wide_claim_of(const struct part *p)
+{
+    return (struct commit_claim){key_locks_wide(p->scope), p->commit.slot, p->scope};
+}
+
+static bool has_wide_claim(const struct part *p, const struct db_key *key)
+{
+    return p->claims_all && (p->scope == 0 || p->scope == key_locks_scope(key->name));
+}
+
 bool store__is_locked(const struct part *p, const struct db_key *key)
 {
     const struct key_locks *locks = &store__shard(key->slot)->locks;
     /* Parts that only read leave one lock, and looking each key up would miss the cache. */
-    if (locks->count == 1 && key_locks_has(locks, claim_of_slot(SLOT_COUNT)) && !locks->claims_all)
-        return false;
-    return key_locks_has(locks, key->hash) &&
-           (p == NULL || !(p->claims_all || key_locks_has(&p->own, key->hash)));
+    if (locks->count == 1 && key_locks_has(locks, claim_of_presence(0))) return false;
+    return key_locks_hold(locks, key->hash, key->name) &&
+           (p == NULL || !(has_wide_claim(p, key) || key_locks_has(&p->own, key->hash)));
 }
 
 void store__claim(struct part *p, const struct db_key *key)
 {
     p->shards |= shard_bit(store__shard(key->slot)->index);
     if (p->peeks || key_locks_has(&p->own, key->hash)) return;
-    assert(p->claims_all ||
-           !(key_locks_kinds(&store__shard(key->slot)->locks, key->hash) >> LOCK_CLAIM & 1));
+    assert(has_wide_claim(p, key) ||
+           !key_locks_claim(&store__shard(key->slot)->locks, key->hash, key->name));
     p->claimed |= shard_bit(store__shard(key->slot)->index);
     key_locks_add(&p->own, key->hash, LOCK_CLAIM);
-    commit_claim(table_of(p), &p->commit, (struct commit_claim){key->hash, key->slot});
+    commit_claim(table_of(p), &p->commit, claim_of_key(key));
 }
 
 void store__claim_all(struct part *p)
 {
-    assert(claims.parts == 1);
+    assert(store__rival(p->scope, p) == NULL);
     p->claims_all = true;
-    claims.yield_until_ms = 0;
-    store.awaits_gap = false;
-    commit_claim(table_of(p), &p->commit, (struct commit_claim){CLAIM_OF_ALL, p->commit.slot});
+    claims_end_gap(p->scope);
+    if (p->scope == 0) store.awaits_gap = false;
+    commit_claim(table_of(p), &p->commit, wide_claim_of(p));
 }
 
-const struct part *store__oldest(void)
+static bool works_in(const struct part *p, uint32_t scope)
+{
+    if (scope == 0) return true;
+    if (p->scope != 0) return p->scope == scope;
+    EACH_IN (const struct commit_claim, claim, &p->commit.claims)
+        if (claim->scope == scope) return true;
+    return p->claims_all;
+}
+
+const struct part *store__rival(uint32_t scope, const struct part *except)
 {
     const struct part *oldest = NULL;
     EACH_PART(other)
-    if (oldest == NULL || part_of(other)->since_ms < oldest->since_ms) oldest = part_of(other);
+    {
+        const struct part *p = part_of(other);
+        if (p == except || !works_in(p, scope)) continue;
+        if (oldest == NULL || p->since_ms < oldest->since_ms) oldest = p;
+    }
     return oldest;
 }
 
 bool across_has_part_of(uint64_t mono_ms)
 {
-    return store__oldest() != NULL && store__oldest()->since_ms <= mono_ms;
+    const struct part *oldest = store__rival(0, NULL);
+    return oldest != NULL && oldest->since_ms <= mono_ms;
 }
 
 bool across_threatens(const struct draft *d)
@@ -212,6 +239,8 @@ bool across_threatens(const struct draft *d)
     return false;
 }
 
+/* A key that was only peeked at has no name here. It need not meet its workspace's wide claim, whose
+ * part also claims each key that it writes. */
 static bool claim_unless_locked(void *part, const struct db_key *key)
 {
     /* Without a claim, nothing has kept the key's slot here. */
@@ -237,6 +266,7 @@ void store__set_pending(struct part *p, bool on)
 {
     struct store_shard *s = store__of(p->commit.slot);
     if (on == (p->pending != 0)) return;
+    *store__pending_in(p->scope) += on ? 1 : UINT32_MAX;
     if (on) p->older = s->newest;
     *(p->older != NULL ? &p->older->newer : &s->oldest) = on ? p : p->newer;
     *(p->newer != NULL ? &p->newer->older : &s->newest) = on ? p : p->older;
@@ -245,44 +275,58 @@ void store__set_pending(struct part *p, bool on)
     if (!on) claims_wake();
 }
 
-static void set_lock(uint16_t slot, uint64_t hash, bool on)
+static void set_lock(struct shard *s, uint64_t hash, bool on)
 {
-    store__shard(slot)->locks.cap_min = LOCKS_CAP_MIN;
     if (on)
-        key_locks_add(&store__shard(slot)->locks, hash, LOCK_CLAIM);
+        key_locks_add(&s->locks, hash, LOCK_CLAIM);
     else
-        shard_unlock_key(store__shard(slot), hash, LOCK_CLAIM);
+        shard_unlock_key(s, hash, LOCK_CLAIM);
 }
 
-static void lock_all(bool on)
+static bool is_wide(struct commit_claim claim)
 {
-    store.claims_all = on;
+    return claim.hash == key_locks_wide(claim.scope);
+}
+
+static void lock_wide(uint64_t hash, bool on)
+{
+    store.wide_claims += on ? 1 : UINT32_MAX;
     EACH_SHARD (i, shards_all()) {
-        struct shard *s = &node.workers[i]->shard;
-        s->locks.claims_all = on;
-        if (on)
-            key_locks_add(&s->locks, CLAIM_OF_ALL, LOCK_CLAIM);
-        else
-            shard_unlock_key(s, CLAIM_OF_ALL, LOCK_CLAIM);
+        node.workers[i]->shard.locks.wide += on ? 1 : UINT32_MAX;
+        set_lock(&node.workers[i]->shard, hash, on);
     }
 }
 
 static void host_lock(struct commit_table *t, struct commit_claim claim, bool on)
 {
+    struct shard *s = store__shard(claim.slot);
     (void)t;
-    if (claim.hash == CLAIM_OF_ALL) {
-        lock_all(on);
+    if (is_wide(claim)) {
+        lock_wide(claim.hash, on);
         return;
     }
-    set_lock(claim.slot, claim.hash, on);
-    set_lock(claim.slot, claim_of_slot(claim.slot), on);
+    s->locks.cap_min = LOCKS_CAP_MIN;
+    set_lock(s, claim.hash, on);
+    set_lock(s, claim_of_slot(claim.scope, claim.slot), on);
+    if (claim.scope != 0) set_lock(s, claim_of_presence(claim.scope), on);
 }
 
 /* A part locks the hash of no key for as long as it exists, so that no flush deletes its record. */
 static void set_presence(const struct part *p, bool on)
 {
+    struct shard *s = store__shard(p->commit.slot);
     claims.parts += on ? 1 : UINT32_MAX;
-    set_lock(p->commit.slot, claim_of_slot(SLOT_COUNT), on);
+    s->locks.cap_min = LOCKS_CAP_MIN;
+    set_lock(s, claim_of_presence(0), on);
+    if (p->scope != 0) set_lock(s, claim_of_presence(p->scope), on);
+}
+
+static void mark_in_doubt(struct commit_claim claim, bool on)
+{
+    struct shard *s = store__shard(claim.slot);
+    EACH_SHARD (i, is_wide(claim) ? shards_all() : shard_bit(s->index))
+        set_lock(&node.workers[i]->shard, claim_in_doubt(claim.hash), on);
+    set_lock(s, claim_in_doubt(claim_of_slot(claim.scope, claim.slot)), on);
 }
 
 static void set_doubt(struct part *p, bool on)
@@ -292,10 +336,8 @@ static void set_doubt(struct part *p, bool on)
     claims.in_doubt += on ? 1 : UINT32_MAX;
     if (on && !p->commit.is_released && p->commit.claims.len > 0)
         buf_add_bytes(&p->doubted, buf_bytes(&p->commit.claims));
-    EACH_IN (const struct commit_claim, claim, &p->doubted) {
-        set_lock(claim->slot, claim_in_doubt(claim->hash), on);
-        set_lock(claim->slot, claim_in_doubt(claim_of_slot(claim->slot)), on);
-    }
+    EACH_IN (const struct commit_claim, claim, &p->doubted)
+        mark_in_doubt(*claim, on);
     if (!on) buf_free(&p->doubted);
     /* An unlock wakes the requests that already wait, so that they are refused too. */
     EACH_SHARD (i, p->shards) {
@@ -320,7 +362,10 @@ void store__note_doubt(struct part *p)
 static bool meets_pipeline(const struct part *p)
 {
     if (!p->peeks || !draft_has_predicates(&p->draft)) return false;
-    EACH_PART(other) if (other->stage == COMMIT_OPEN && part_of(other)->pending != 0) return true;
+    EACH_PART(other)
+    if (other->stage == COMMIT_OPEN && part_of(other)->pending != 0 &&
+        works_in(part_of(other), p->scope))
+        return true;
     return false;
 }
 
@@ -437,6 +482,7 @@ static struct part *part_new(struct worker *w, struct commit_id id, uint16_t slo
     *p = (struct part){
         .commit = {.id = id, .slot = slot, .claims.tag = MEM_CLUSTER, .peers.tag = MEM_CLUSTER},
         .draft = txn_empty_draft(w, scope),
+        .scope = key_locks_scope(scope),
         .doubted.tag = MEM_CLUSTER,
         .shards = shard_bit(store__shard(slot)->index),
         .since_ms = reactor_mono_ms(&w->shard.reactor)};
@@ -458,7 +504,7 @@ struct part *store__open(struct worker *w, const struct head *h, struct bytes sc
 
 static void add_claims(struct part *p, const struct item *effect)
 {
-    struct commit_claim claim = {CLAIM_OF_ALL, p->commit.slot};
+    struct commit_claim claim = wide_claim_of(p);
     if (draft_is_about_all_keys(effect->kind)) {
         if (!p->claims_all) buf_add(&p->commit.claims, &claim, sizeof claim);
         p->claims_all = true;
@@ -467,7 +513,7 @@ static void add_claims(struct part *p, const struct item *effect)
     }
     for (uint32_t i = 0; i < (effect->kind == OP_DEL ? effect->argc : 1); i++) {
         struct db_key key = db_key(effect->db, effect->argv[i]);
-        claim = (struct commit_claim){key.hash, key.slot};
+        claim = claim_of_key(&key);
         p->shards |= shard_bit(store__shard(key.slot)->index);
         buf_add(&p->commit.claims, &claim, sizeof claim);
     }
@@ -573,7 +619,7 @@ void across_loaded(struct worker *w)
 bool across_holds_slot(uint16_t slot)
 {
     EACH_STORE(s) if (commit_holds_slot(&s->table, slot)) return true;
-    return store.claims_all;
+    return store.wide_claims > 0;
 }
 
 bool across_may_leak(bool names_no_key)

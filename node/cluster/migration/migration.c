@@ -250,7 +250,7 @@ static void iteration_end(struct worker *w)
 {
     if (migration__of(w)->clients != NULL) go_on(w);
     if (unlikely(migration__of(w)->purge_slot < SLOT_COUNT) && key_locks_any(&w->shard.locks))
-        claims_ask_for_gap(w);
+        claims_ask_for_gap(w, 0);
     if (!migration__may_purge(w)) return;
     migration__purge(w);
     if (migration__of(w)->purge_slot == SLOT_COUNT) report_history(w);

@@ -612,7 +612,7 @@ static COLD bool is_parked(struct worker *w, struct blocked *b, uint32_t until)
     const struct request *rq = &b->waiter.rq;
     uint32_t i = b->from;
     until += rq->spec->spread == SPREAD_WAIT_MOVE; /* The destination is on this shard too. */
-    while (i < until && !key_locks_has(&w->shard.locks, hash_bytes(rq->argv[i])))
+    while (i < until && !key_locks_hold(&w->shard.locks, hash_bytes(rq->argv[i]), rq->argv[i]))
         i++;
     if (i == until) return false;
     struct block_note *n = &part_of(b, w->index)->note;

@@ -12,20 +12,24 @@ struct claims claims;
 static _Thread_local bool is_in_doubt;
 static _Thread_local uint64_t met_hash; /* Its hash. */
 
-static struct shard *of_hash(uint16_t slot, uint64_t hash)
+static struct shard *of_hash(const struct db_key *key, uint64_t hash)
 {
-    struct worker *owner = node.workers[slot_shard(slot, node.shards)];
+    struct worker *owner = node.workers[slot_shard(key->slot, node.shards)];
+    const struct key_locks *locks = &owner->shard.locks;
     assert_slow(worker_is_held(owner));
-    if (likely(!key_locks_has(&owner->shard.locks, hash))) return NULL;
-    claims.met_ms[slot % COUNT_OF(claims.met_ms)] = reactor_mono_ms(&worker_self()->shard.reactor);
+    if (likely(!key_locks_hold(locks, hash, key->name))) return NULL;
+    uint64_t wide = key_locks_find_wide(locks, key->name);
+    claims.met_ms[key->slot % COUNT_OF(claims.met_ms)] =
+        reactor_mono_ms(&worker_self()->shard.reactor);
     met_hash = hash;
-    is_in_doubt = claims.in_doubt > 0 && key_locks_has(&owner->shard.locks, claim_in_doubt(hash));
+    is_in_doubt =
+        claims.in_doubt > 0 && key_locks_has(locks, claim_in_doubt(wide != 0 ? wide : hash));
     return &owner->shard;
 }
 
 struct shard *locks__of_key(const struct db_key *key)
 {
-    return of_hash(key->slot, key->hash);
+    return of_hash(key, key->hash);
 }
 
 struct shard *locks__any(uint64_t shards)
@@ -36,38 +40,97 @@ struct shard *locks__any(uint64_t shards)
     return NULL;
 }
 
-void claims_ask_for_gap(const struct worker *w)
+static struct gap *gap_of(uint32_t scope)
 {
-    if (claims.parts > 0) claims.yield_until_ms = reactor_mono_ms(&w->shard.reactor) + YIELD_MS;
+    return &claims.gaps[scope % COUNT_OF(claims.gaps)];
 }
 
-static struct shard *of_slot(const struct worker *w, uint16_t slot)
+void claims_ask_for_gap(const struct worker *w, uint32_t scope)
 {
-    _Atomic uint64_t *since_ms = &claims.awaited_ms[slot];
-    struct shard *met = of_hash(slot, claim_of_slot(slot));
+    if (claims.parts == 0) return;
+    if (scope != 0) gap_of(scope)->scope = scope;
+    *(scope != 0 ? &gap_of(scope)->until_ms : &claims.yield_until_ms) =
+        reactor_mono_ms(&w->shard.reactor) + YIELD_MS;
+}
+
+void claims_end_gap(uint32_t scope)
+{
+    if (scope == 0)
+        claims.yield_until_ms = 0;
+    else if (gap_of(scope)->scope == scope)
+        gap_of(scope)->until_ms = 0;
+}
+
+bool claims_want_gap_in(const struct worker *w, uint32_t scope)
+{
+    return gap_of(scope)->scope == scope &&
+           reactor_mono_ms(&w->shard.reactor) < gap_of(scope)->until_ms;
+}
+
+static _Atomic uint64_t *awaited_since(uint32_t scope, uint16_t slot)
+{
+    return &claims.awaited_ms[(scope ^ slot) % SLOT_COUNT];
+}
+
+static struct shard *of_slot(const struct worker *w, const struct db_key *key)
+{
+    uint32_t scope = key_locks_scope(key->name);
+    _Atomic uint64_t *since_ms = awaited_since(scope, key->slot);
+    struct shard *met = of_hash(key, claim_of_slot(scope, key->slot));
     if (met != NULL && *since_ms == 0) *since_ms = reactor_mono_ms(&w->shard.reactor);
     return met;
 }
 
-bool claims_must_drain(const struct worker *w, uint16_t slot)
+bool claims_must_drain(const struct worker *w, const struct db_key *key)
 {
-    uint64_t since_ms = claims.awaited_ms[slot];
-    const struct shard *owner = &node.workers[slot_shard(slot, node.shards)]->shard;
+    uint32_t scope = key_locks_scope(key->name);
+    uint64_t since_ms = *awaited_since(scope, key->slot);
+    const struct shard *owner = &node.workers[slot_shard(key->slot, node.shards)]->shard;
+    if (claims_want_gap_in(w, scope)) return true;
     if (likely(since_ms == 0)) return false;
-    if (key_locks_has(&owner->locks, claim_of_slot(slot)))
+    if (key_locks_has(&owner->locks, claim_of_slot(scope, key->slot)))
         return since_ms + SLOT_WAIT_MS <= reactor_mono_ms(&w->shard.reactor);
-    claims.awaited_ms[slot] = 0;
+    *awaited_since(scope, key->slot) = 0;
     return false;
+}
+
+static bool has_part_in(const struct shard *s, uint32_t scope)
+{
+    return key_locks_has(&s->locks, claim_of_presence(scope)) ||
+           key_locks_has(&s->locks, key_locks_wide(scope)) ||
+           key_locks_has(&s->locks, key_locks_wide(0));
+}
+
+bool claims_touch(const struct shard *s, uint32_t scope)
+{
+    if (scope == 0 || claims.parts == 0) return key_locks_any(&s->locks);
+    return has_part_in(s, scope) || shard_keeps_for_waiters(s, scope);
+}
+
+/* Returns the workspace to which a write on all shards is confined, or 0. That of a definition, such as
+ * an index, follows from its name, whoever sends it. */
+static uint32_t scope_of_write(const struct request *rq)
+{
+    if (rq->spec->workspace == IN_WS_FLUSH && (rq->access & ACCESS_SCOPED))
+        return key_locks_scope(rq->argv[rq->argc - 1]);
+    bool has_name = rq->spec->workspace == IN_WS_FIRST || rq->spec->workspace == IN_WS_ALL;
+    return has_name && rq->argc > 1 ? key_locks_scope(rq->argv[1]) : 0;
 }
 
 /* A read of one node's keys does not wait for transactions across nodes. */
 static struct shard *met_everywhere(const struct worker *w, const struct request *rq)
 {
     if (claims.parts > 0 && (rq->spec->flags & CMD_READONLY)) return NULL;
-    claims_ask_for_gap(w);
+    uint32_t scope = scope_of_write(rq);
     is_in_doubt = claims.in_doubt > 0;
-    met_hash = claim_of_slot(SLOT_COUNT);
-    return locks__any(shards_all());
+    met_hash = claim_of_presence(scope);
+    EACH_SHARD (i, shards_all()) {
+        if (!claims_touch(&node.workers[i]->shard, scope)) continue;
+        claims_ask_for_gap(w, scope);
+        return &node.workers[i]->shard;
+    }
+    if (scope != 0) claims_end_gap(scope);
+    return NULL;
 }
 
 struct shard *locks__met(struct worker *w, const struct request *rq)
@@ -84,7 +147,7 @@ struct shard *locks__met(struct worker *w, const struct request *rq)
     for (uint32_t i = 0; i < count && met == NULL; i++) {
         struct db_key key = db_key(0, rq->argv[at[i]]);
         met = locks__of_key(&key);
-        if (met == NULL && takes_slots) met = of_slot(w, key.slot);
+        if (met == NULL && takes_slots) met = of_slot(w, &key);
     }
     arena_rewind(&w->args, mark);
     return met;
@@ -127,11 +190,21 @@ bool locks__met_doubt(void)
     return is_in_doubt;
 }
 
+static bool may_write_everywhere(const struct request *rq)
+{
+    EACH_SHARD (i, shards_all())
+        if (!worker_is_held(node.workers[i]) ||
+            has_part_in(&node.workers[i]->shard, scope_of_write(rq)))
+            return false;
+    return true;
+}
+
 const char *claims_refuse_call(struct worker *w, const struct request *rq)
 {
     const char *error = "Script attempted to access a key that it has not declared and that a "
                         "transaction across nodes holds";
-    if (spread_is_everywhere(rq->spec)) return rq->spec->flags & CMD_READONLY ? NULL : error;
+    if (spread_is_everywhere(rq->spec))
+        return (rq->spec->flags & CMD_READONLY) || may_write_everywhere(rq) ? NULL : error;
     struct arena_mark mark = arena_mark(&w->args);
     uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
     bool is_claimed = false;
@@ -139,9 +212,10 @@ const char *claims_refuse_call(struct worker *w, const struct request *rq)
          n--) {
         struct db_key key = db_key(0, rq->argv[at[n - 1]]);
         const struct worker *owner = node.workers[slot_shard(key.slot, node.shards)];
-        uint64_t hash = rq->spec->flags & CMD_LINKED ? claim_of_slot(key.slot) : key.hash;
-        is_claimed =
-            worker_is_held(owner) && (key_locks_kinds(&owner->shard.locks, hash) >> LOCK_CLAIM & 1);
+        uint64_t hash = rq->spec->flags & CMD_LINKED
+                            ? claim_of_slot(key_locks_scope(key.name), key.slot)
+                            : key.hash;
+        is_claimed = worker_is_held(owner) && key_locks_claim(&owner->shard.locks, hash, key.name);
     }
     arena_rewind(&w->args, mark);
     return is_claimed ? error : NULL;

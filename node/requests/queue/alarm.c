@@ -99,8 +99,9 @@ static bool may_change(struct exec *x)
         fence_holds_key(x->key.name) || (w->map != NULL && !migration_is_stable(w, x->key.slot)))
         return false;
     if (!key_locks_any(&s->locks)) return true;
-    return !key_locks_has(&s->locks, x->key.hash) &&
-           !(queue_dead_key(x, x->key.name, &dead) && key_locks_has(&s->locks, dead.hash));
+    return !key_locks_hold(&s->locks, x->key.hash, x->key.name) &&
+           !(queue_dead_key(x, x->key.name, &dead) &&
+             key_locks_hold(&s->locks, dead.hash, dead.name));
 }
 
 static void forget_old_ids(struct queue_edit *e)
