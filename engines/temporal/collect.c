@@ -29,7 +29,7 @@ static bool may_forget(const struct history *h, const struct db_key *key)
 {
     const struct shard *s = h->shard;
     return history_may_log(h) && !shard_keeps_history(s->shared) &&
-           (!key_locks_any(&s->locks) || !key_locks_has(&s->locks, key->hash)) &&
+           (!key_locks_any(&s->locks) || !key_locks_hold(&s->locks, key->hash, key->name)) &&
            engine_reserve(h->host, key->name.len);
 }
 
