@@ -1146,7 +1146,10 @@ static void on_sent(struct io_stream *s, int32_t err)
 {
     struct conn *c = container_of(s, struct conn, stream);
     c->flags &= ~(uint32_t)CONN_SENDING;
-    if (unlikely(c->flags & CONN_TLS) && err == 0 && secure_go_on(c)) return;
+    if (unlikely(c->flags & CONN_TLS)) {
+        if (err == 0 && secure_go_on(c)) return;
+        (void)secure_cut_send(c);
+    }
     if (unlikely(s->send_left > 0) && err == 0) conn__take_back_unsent(c);
     c->sending.len = 0;
     if (err != 0 && !outlasts_socket(c)) return;

@@ -225,6 +225,7 @@ static bool send_wire(struct conn *c, struct secure *s)
 static bool seal(struct conn *c, struct secure *s)
 {
     const char *why = NULL;
+    assert(s->sealed <= c->sending.len);
     size_t left = c->sending.len - s->sealed;
     struct bytes piece =
         bytes_view(c->sending.data + s->sealed, left < PIECE_BYTES ? left : PIECE_BYTES);
@@ -251,7 +252,6 @@ bool secure_go_on(struct conn *c)
     struct secure *s = secure_of(c);
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
     if (seal(c, s)) return true;
-    s->sealed = 0;
     if (s->wire.cap > KEEP_BYTES && c->out.len == 0) buf_free(&s->wire);
     return false;
 }

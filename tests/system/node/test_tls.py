@@ -364,3 +364,13 @@ def test_a_stop_answers_all(certs, pair):
                 assert c.read_raw() == b"+OK\r\n"
             with pytest.raises(Disconnected, match="closed by the server"):
                 c.read_raw()
+
+
+def test_clients_that_leave_in_mid_pipeline_end_no_node(node, certs, pair):
+    """Their requests still arrive after a send to them has failed."""
+    node.client().call("SET", "large", bytes(100_000))
+    requests = (encode(["GET", "large"]) + encode(["ECHO", bytes(20_000)])) * 100
+    for _ in range(100):
+        with client(node, certs.context(pair)) as c:
+            c.send(requests)
+    assert node.client().call("STRLEN", "large") == 100_000
