@@ -3,6 +3,7 @@
 
 #include "engines/engines.h"
 #include "engines/timeseries/labels.h"
+#include "engines/timeseries/undo.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/links.h"
 #include "shard/exec/shard.h"
@@ -23,7 +24,8 @@ static void close_state(struct engine_state *e)
 
 // clang-format off
 static const struct cmd_key_spec named_keys[] = {{.flags = KEY_RO | KEY_ACCESS, .begin_index = 1, .keynum = true, .first_key = 1, .step = 1}};
-#define OF(version) .group = "timeseries", .since = version
+static const char group[] = "timeseries";
+#define OF(version) .group = group, .since = version
 #define ON_KEYS .spread = SPREAD_KEY, .preset = PRESET_DATA, .copy = COPIES_NOTHING
 #define WRITES(more) .flags = CMD_WRITE | (more), .key_flags = KEY_RW | KEY_ACCESS | KEY_UPDATE, ON_KEYS
 #define ADDS(more) WRITES(CMD_DENYOOM | (more)), .keys = {1, 1, 1}, .traits = TRAIT_ONE_ELEMENT
@@ -99,3 +101,8 @@ const struct engine timeseries_engine = {
     .close = close_state,
     .answer = ts_answer,
 };
+
+bool series_command_judges_history(const struct cmd_spec *spec)
+{
+    return spec->group == group;
+}

@@ -40,11 +40,6 @@ bool series_may_undo(const struct record *r)
     return record_type(r) == series_type.id;
 }
 
-bool series_command_judges_history(const struct cmd_spec *spec)
-{
-    return spec->group != NULL && strcmp(spec->group, "timeseries") == 0;
-}
-
 static bool undo_operation(const struct series *s, struct series_operation next, struct buf *out)
 {
     struct sample sample;
