@@ -5,6 +5,7 @@
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
 #include "shard/base/veto.h"
+#include "shard/exec/running.h"
 #include "shard/types/hash.h"
 
 #define UNCOUNTED_BYTES (64 << 10) /* A small value is never refused. */
@@ -108,9 +109,16 @@ static bool rebuild(struct exec *x, const struct db_key *key, int64_t at_ms, str
 {
     *v = (struct past_value){.tenant =
                                  x->access & ACCESS_SCOPED ? work_memory_for(key->name).tenant : 0};
+    uint64_t limit_ms =
+        x->access & ACCESS_SCOPED ? running_tenant_limit_ms(x->shard, scope_of(key->name)) : 0;
+    uint64_t until_ns = limit_ms != 0 ? clock_mono_ns(&clock_real) + limit_ms * 1000000 : 0;
     allowance_begin(may_grow, v);
-    bool ok = temporal_copy(x->shard, key, at_ms, &v->record);
-    if (!ok && allowance_is_spent())
+    bool ok = temporal_copy(x->shard, key, at_ms, until_ns, &v->record);
+    if (!ok && until_ns != 0 && clock_mono_ns(&clock_real) > until_ns)
+        reply_error(x->reply,
+                    "ERR replaying the changes of this key takes longer than busy-reply-threshold: "
+                    "ask for another time, or have it read from outside the workspace");
+    else if (!ok && allowance_is_spent())
         reply_error(x->reply, ERR_BUDGET);
     else if (!ok)
         exec_reply_nomem(x);

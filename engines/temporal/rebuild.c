@@ -35,6 +35,7 @@ struct rebuild {
     struct shard *sandbox;
     struct db_key key; /* The sandbox has the key in database 0. */
     const struct chain *chain;
+    uint64_t until_ns;
     struct buf args;
     /* Restoring a sketch's header or a stream's entries takes a pass over the value, so it is done
      * once, by the oldest note. `deleted` has the notes of the stream's entries. */
@@ -46,7 +47,9 @@ static bool run_entry(struct rebuild *r, const struct entry *e)
 {
     struct bytes arg = r->key.name;
     uint32_t at = 0;
-    if (allowance_refuses(e->args_bytes)) return false;
+    if (allowance_refuses(e->args_bytes) ||
+        (r->until_ns != 0 && clock_mono_ns(&clock_real) > r->until_ns))
+        return false;
     r->args.len = 0;
     do
         buf_add(&r->args, &arg, sizeof arg);
@@ -150,7 +153,7 @@ static bool run_backward(struct rebuild *r, uint32_t end, const struct record *n
 }
 
 bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
-                   struct record **out)
+                   uint64_t until_ns, struct record **out)
 {
     struct history *h = history_of(s);
     const struct chain *c = chain_find(h, key);
@@ -158,6 +161,7 @@ bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_m
     struct rebuild r = {.sandbox = sandbox_of(h),
                         .key = *key,
                         .chain = c,
+                        .until_ns = until_ns,
                         .args.tag = MEM_ENGINE,
                         .deleted.tag = MEM_ENGINE};
     uint32_t end = chain_after(c, at_ms);

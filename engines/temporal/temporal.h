@@ -119,9 +119,10 @@ int64_t temporal_now_ms(const struct shard *s);
  * that the key has no history, so its value then was the current one. */
 uint64_t temporal_version(const struct shard *s, const struct db_key *key, int64_t at_ms);
 /* Gives the value at a time not before the horizon, or NULL if there was none. The caller frees it
- * and checks its expiry. Returns false if memory runs out, or the caller's allowance is spent. */
+ * and checks its expiry. Returns false if memory runs out, or the caller's allowance is spent.
+ * It also fails at `until_ns` on the real monotonic clock, unless that is 0. */
 MUST_CHECK bool temporal_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
-                              struct record **out);
+                              uint64_t until_ns, struct record **out);
 /* Removes the fields of a past value that had expired by at_ms. Returns false if the whole value
  * had expired. */
 bool temporal_outlives(struct record *r, int64_t at_ms);

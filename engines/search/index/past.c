@@ -95,7 +95,7 @@ static void add_copy(struct view *v, struct copy copy)
 static bool read_copy(const struct shard *s, const struct db_key *key, int64_t at_ms,
                       struct copy *c)
 {
-    if (!temporal_copy(s, key, at_ms, &c->hash)) return false;
+    if (!temporal_copy(s, key, at_ms, 0, &c->hash)) return false;
     if (c->hash == NULL) return true;
     /* A hash with field TTLs can change without a write, so it must be reread for every new
      * time. */

@@ -247,6 +247,18 @@ def test_a_commit_adds_up_its_small_deletions():
         assert c.pipeline([("TXN", "BEGIN"), ("TS.DEL", "k", 0, 999), ("TXN", "COMMIT")]) == [b"OK", 1000, b"OK"]
 
 
+def test_a_long_replay_ends_like_a_long_script():
+    with start_process(shards=1, args=["--workspace-time-share", 100, "--busy-reply-threshold", 20]) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        c = tenant.client()
+        c.pipeline([*[("RPUSH", "k", *range(first, first + 5000)) for first in range(0, 200_000, 5000)], ("TEMPORAL.RETAIN", "", 10**9)])
+        assert set(c.pipeline([("LREM", "k", 0, item) for item in range(300)])) == {1}
+        now = c.call("TEMPORAL.SNAPSHOT_AT")
+        with pytest.raises(ReplyError, match="longer than busy-reply-threshold"):
+            c.call("TEMPORAL.GET", "k", "AS_OF", now, "DUMP")
+        assert node.client().call("TEMPORAL.GET", tenant.prefix + b"k", "AS_OF", now, "DUMP")
+
+
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
