@@ -94,6 +94,8 @@ struct workspace_totals { /* All shards of the node share these totals. */
      * a shard needs another slice. */
     _Atomic uint32_t flushes;
     _Atomic bool flushing, flush_has_more;
+    /* When the last flush ended, and since when the oldest request behind it had waited. */
+    _Atomic uint64_t flushed_ms, oldest_behind_ms;
     /* The workers that may still run requests that were admitted before the flush began. */
     _Atomic uint64_t unsettled;
 };

@@ -10,12 +10,15 @@
 /* A flush that has to scan at most this many keys runs in one step, without slices. */
 #define ONE_STEP_KEYS 4096
 #define POLL_MS 10u
+#define YIELD_MS 25u
 
 static void end_flush(struct conn *c)
 {
     struct workspace *ws = workspace_find(&c->worker->shard, workspace_scope(c));
-    if (ws != NULL) ws->totals->flushing = false;
     workspace__binding(c)->flush = 0;
+    if (ws == NULL) return;
+    ws->totals->flushed_ms = reactor_mono_ms(&c->worker->shard.reactor);
+    ws->totals->flushing = false;
 }
 
 void workspace__flush_closed(struct conn *c)
@@ -40,6 +43,9 @@ static void poll_conn(struct conn *c, void *worker)
     const struct workspace *ws = workspace_find(&w->shard, workspace_scope(c));
     bool is_flushing = ws != NULL && ws->totals->flushing;
     if (is_flushing) poll_soon(w);
+    if (ws != NULL && b->flush == 0 && (c->waits & WAIT_FLUSH) &&
+        b->behind_ms < ws->totals->oldest_behind_ms)
+        ws->totals->oldest_behind_ms = b->behind_ms;
     if (!(c->waits & WAIT_FLUSH) || (is_flushing && b->flush == 0)) return;
     conn_resume(c, WAIT_FLUSH);
     dispatch_resend(c);
@@ -51,8 +57,18 @@ void workspace__poll(struct timer *t)
     worker_each_conn(worker_self(), poll_conn, worker_self());
 }
 
+/* Returns since when the current request has waited for flushes. */
+static uint64_t note_wait(const struct conn *c)
+{
+    struct binding *b = workspace__binding(c);
+    if (b->behind != c->commands) b->behind_ms = reactor_mono_ms(&c->worker->shard.reactor);
+    b->behind = c->commands;
+    return b->behind_ms;
+}
+
 void workspace__wait_for_flush(struct conn *c)
 {
+    (void)note_wait(c);
     conn_postpone(c, WAIT_FLUSH);
     poll_soon(c->worker);
 }
@@ -102,10 +118,19 @@ static bool has_settled(struct conn *c, const struct workspace_totals *totals)
     return unsettled == 0;
 }
 
-/* Returns false if another connection is already flushing the workspace. */
+/* After a flush, every worker gets the time to resume an older request. Otherwise a pipeline of
+ * flushes would starve it. */
+static bool must_yield(const struct conn *c, const struct workspace_totals *totals)
+{
+    return reactor_mono_ms(&c->worker->shard.reactor) < totals->flushed_ms + YIELD_MS &&
+           totals->oldest_behind_ms < note_wait(c);
+}
+
+/* Returns false if another connection is already flushing the workspace, or comes first. */
 static bool begin_flush(struct conn *c, struct workspace_totals *totals)
 {
-    if (atomic_exchange(&totals->flushing, true)) return false;
+    if (must_yield(c, totals) || atomic_exchange(&totals->flushing, true)) return false;
+    totals->oldest_behind_ms = UINT64_MAX;
     totals->flushes++;
     totals->flush_has_more = true;
     totals->unsettled = shards_all();

@@ -18,6 +18,7 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t pass_ns; /* The time of that iteration. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
     uint64_t exhausted_ns;       /* Since when its requests have lacked memory, or 0. */
+    uint64_t behind, behind_ms;  /* The last request that waited for a flush, and since when. */
     uint64_t crowded_ns;         /* Since when its writes have waited for other workspaces, or 0. */
     const struct cmd_spec *spec; /* The request that it has sent last. */
     bool stores;                 /* That request stores data at once. */

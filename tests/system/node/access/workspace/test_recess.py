@@ -48,3 +48,19 @@ def test_the_writes_of_clients_that_have_left_run_once_and_in_order():
             c.send(b"".join(encode(["SORT", "k", "ALPHA", "STORE", "out"]) + encode(["APPEND", key, n]) for n in range(4)))
             c.close()
         until(lambda: reader.call("MGET", *range(8)) == [b"0123"] * 8, seconds=60)
+
+
+@pytest.mark.parametrize("request_", [("GET", "k"), ("FLUSHALL",)])
+def test_pipelines_of_flushes_starve_no_other_connection(request_):
+    with start_process(shards=2) as node:
+        admin, tenant = node.client(), Workspace(node, "SPREAD")
+        admin.call("MSET", *range(40_000))  # A flush looks through these in slices.
+        flushers, others = [tenant.client() for _ in range(4)], [tenant.client() for _ in range(2)]
+        listener = tenant.client()
+        listener.call("SUBSCRIBE", "done")
+        for c in flushers:
+            c.send((encode(["SET", "k", 1]) + encode(["FLUSHDB"])) * 200 + encode(["PUBLISH", "done", "flushes"]))
+        for c in others * 4:
+            c.call(*request_)
+        others[0].call("PUBLISH", "done", "others")
+        assert b"others" in listener.read_raw()
