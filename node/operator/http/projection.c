@@ -67,6 +67,9 @@ static bool read_schema(struct projection *p)
     if (p->index.len == 0) return http__refuse(x, 400, "Name the index: {\"index\": \"docs\"}.");
     LINK_ADD(&x->upstream, BYTES_LIT("FT.INFO"), p->index);
     if (!http__good_reply(x, &info)) return false;
+    if (bytes_is(fields_get(fields_get(&info, "index_definition"), "key_type")->text, "JSON"))
+        return http__refuse(x, 400,
+                            "The index is ON JSON. Only the vectors of hashes can be projected.");
     const struct resp_value *attributes = fields_get(&info, "attributes");
     for (uint32_t i = 0; i < attributes->count; i++) {
         const struct resp_value *a = &attributes->items[i];
@@ -149,10 +152,7 @@ static bool read_vectors(struct projection *p, size_t count, visitor *visit)
         for (size_t k = i; i % PIPELINE_KEYS == 0 && k < count && k < i + PIPELINE_KEYS; k++)
             LINK_ADD(&p->x->upstream, BYTES_LIT("HMGET"), pick(p, k, count)->key, p->field,
                      p->label_field);
-        if (!http__reply(p->x, &reply)) return false;
-        if (reply.type == RESP_ERROR && fields_skip(&reply.text, "NOPERM "))
-            return http__refuse(p->x, 403, "%.*s", (int)reply.text.len,
-                                (const char *)reply.text.data);
+        if (!http__good_reply(p->x, &reply)) return false;
         if (reply.count == 2 && decode(p, reply.items[0].text))
             visit(p, pick(p, i, count), &reply.items[1]);
     }

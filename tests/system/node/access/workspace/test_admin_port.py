@@ -61,6 +61,19 @@ def test_a_crowd_of_requests_harms_neither_the_node_nor_a_neighbour(kind):
         until(lambda: node.admin.ask("/api/v1/command", {"command": ["EXISTS", 1]}, basic("u", "p")).status == 200, pause=0.1)
 
 
+def test_a_projection_that_cannot_read_its_vectors_says_why():
+    with start_with_admin(start=start_process) as node:
+        tenant = Workspace(node)
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        vector = ("VECTOR", "FLAT", 6, "TYPE", "FLOAT32", "DIM", 2, "DISTANCE_METRIC", "L2")
+        tenant.client().pipeline([("FT.CREATE", "i", "SCHEMA", "v", *vector), ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$.v", "AS", "v", *vector),
+                                  *[("HSET", i, "v", struct.pack("<2f", i, 1)) for i in range(1000)]])
+        tenant.admin.call("WS", "QUOTA", tenant.id, "OPS", 50)
+        for index, why in [("j", "ON JSON"), ("i", "quota")]:
+            answer = node.admin.ask("/api/v1/projection", {"index": index}, basic("u", "p"))
+            assert answer.status == 400 and why in str(answer.body)
+
+
 def test_the_stacks_of_many_requests_leave_address_space_for_the_rest():
     if is_sanitized():
         pytest.skip("a sanitizer needs unlimited address space")
