@@ -121,6 +121,8 @@ struct part {
     int64_t time_ms; /* The time of its writes in history, or 0 for the time of the node. */
     uint64_t layout; /* If not 0, the part is valid only while the slots have these owners. */
     uint32_t scope;  /* The key_locks_scope() of its client's workspace. A rebuilt part has 0. */
+    uint32_t gaps_asked; /* claims.gaps_asked when it began. */
+    bool lingers;        /* The sweep timer has seen it with its claims released. */
     bool peeks;
     bool claims_all;     /* It has the wide claim of its scope. */
     atomic_bool has_run; /* It is a pipeline's, and one of its requests has run. */

@@ -1,8 +1,9 @@
-/* node/cluster/across/recover.c: finishes the parts whose coordinator is gone, on worker 0. Each shard
+/* node/cluster/across/recover.c: finishes the parts whose coordinator is gone or held up, on worker 0. Each shard
  * watches its own. A sweep takes them, and each gets a round on a fiber. Such a round talks to all primaries, including this one,
  * as a client without a socket. */
 #include "node/cluster/across/across_priv.h"
 #include "node/cluster/member/group.h"
+#include "node/cluster/migration/migration.h"
 #include "node/core/push.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/claims.h"
@@ -74,6 +75,35 @@ static void recover(void *worker, struct commit_part *p)
 
 /* ---- The sweep */
 
+/* A part that is recovering already keeps its pace. */
+static void make_due(const struct worker *w, struct commit_part *p)
+{
+    uint64_t soon_ms = reactor_mono_ms(&w->shard.reactor) + SWEEP_MS;
+    if (p->due_ms + p->grace_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS) p->due_ms = 0;
+}
+
+/* Wide claims, flushes, definitions and slot moves wait for a part even after its claims have ended. */
+static bool may_be_in_the_way(const struct worker *w, const struct part *p)
+{
+    if (p->gaps_asked != claims.gaps_asked) return true;
+    if (!migration_moving[w->index]) return false;
+    EACH_IN (const struct commit_claim, claim, &p->commit.claims)
+        if (!migration_is_stable(w, claim->slot)) return true;
+    return !migration_is_stable(w, p->commit.slot);
+}
+
+/* A client has its reply before COMMIT_END is sent, so its next request can be ahead of that message
+ * on the channel, and wait for the part. A recovery has channels of its own. */
+static void hurry_lingering(const struct worker *w, struct store_shard *s)
+{
+    EACH_PART_OF(commit, s)
+    {
+        struct part *p = container_of(commit, struct part, commit);
+        if (p->lingers && may_be_in_the_way(w, p)) make_due(w, commit);
+        p->lingers = commit->is_released;
+    }
+}
+
 static bool is_any_due(struct store_shard *s, uint64_t now_ms)
 {
     EACH_PART_OF(p, s) if (commit_is_due(&s->table, p, now_ms)) return true;
@@ -99,6 +129,7 @@ static void on_sweep_timer(struct timer *t)
     struct store_shard *s = container_of(t, struct store_shard, sweep_timer);
     struct worker *w = node.workers[s - store.shard];
     s->table.lapse_ms = cluster_group_settings.lease_ms;
+    hurry_lingering(w, s);
     if (!node.stopping && is_any_due(s, reactor_mono_ms(&w->shard.reactor)))
         worker_notify(w, 0, hear_of_due, BYTES_LIT(""));
     if (claims.parts > 0) reactor_arm(&w->shard.reactor, t, SWEEP_MS);
@@ -118,10 +149,7 @@ static void hear_of_leave(struct worker *w, struct bytes body)
     struct head left;
     memcpy(&left, body.data, sizeof left);
     struct commit_part *p = commit_find(&store__of(left.slot)->table, left.id);
-    uint64_t soon_ms = reactor_mono_ms(&w->shard.reactor) + SWEEP_MS;
-    if (p != NULL && p->slot == left.slot &&
-        p->due_ms + p->grace_ms > soon_ms + COMMIT_RECOVERY_PAUSE_MS)
-        p->due_ms = 0;
+    if (p != NULL && p->slot == left.slot) make_due(w, p);
 }
 
 void recover__leave(struct worker *w, const struct head *part)

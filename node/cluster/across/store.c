@@ -483,6 +483,7 @@ static struct part *part_new(struct worker *w, struct commit_id id, uint16_t slo
         .commit = {.id = id, .slot = slot, .claims.tag = MEM_CLUSTER, .peers.tag = MEM_CLUSTER},
         .draft = txn_empty_draft(w, scope),
         .scope = key_locks_scope(scope),
+        .gaps_asked = claims.gaps_asked,
         .doubted.tag = MEM_CLUSTER,
         .shards = shard_bit(store__shard(slot)->index),
         .since_ms = reactor_mono_ms(&w->shard.reactor)};

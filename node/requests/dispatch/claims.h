@@ -42,6 +42,7 @@ extern struct claims {
         _Atomic uint32_t scope;
         _Atomic uint64_t until_ms;
     } gaps[256];
+    _Atomic uint32_t gaps_asked; /* Counts the requests for a gap of either kind. */
     /* When a request last met a lock in a slot. Slots share the entries. */
     _Atomic uint64_t met_ms[1024];
     /* Since when a request has been waiting for a claim_of_slot(), or 0. They share the entries. */

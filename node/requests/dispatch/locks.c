@@ -48,6 +48,7 @@ static struct gap *gap_of(uint32_t scope)
 void claims_ask_for_gap(const struct worker *w, uint32_t scope)
 {
     if (claims.parts == 0) return;
+    claims.gaps_asked++;
     if (scope != 0) gap_of(scope)->scope = scope;
     *(scope != 0 ? &gap_of(scope)->until_ms : &claims.yield_until_ms) =
         reactor_mono_ms(&w->shard.reactor) + YIELD_MS;
