@@ -17,6 +17,7 @@
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/tracking.h"
+#include "node/requests/txn/txn.h"
 #include "shard/base/crc.h"
 #include "shard/base/scope.h"
 #include "shard/rt/sock.h"
@@ -761,13 +762,30 @@ static bool reads_all_nodes(const struct conn *c, const struct request *rq)
              (c->session.access & ACCESS_ONE_ADDRESS)));
 }
 
+/* A TXN's listing of one slot has no key by which cluster_admit() would see that the slot has moved. */
+static bool refuses_listing(struct conn *c, const struct request *rq)
+{
+    const struct worker *w = c->worker;
+    if (!(c->flags & CONN_TXN) || !proxy_is_one_address(c) || !route__covers_all_keys(rq->spec))
+        return false;
+    uint16_t slot = route__slot_of_listing(workspace_scope(c), rq);
+    if (slot == NO_SLOT || w->map->group_of[slot] == w->map->nodes[w->map_me].group) return false;
+    size_t start;
+    struct reply reply = conn__reply_begin(c, &start);
+    txn_reply_not_here(c, slot, &reply);
+    dispatch__refusal_end(c, &reply, start);
+    return true;
+}
+
 /* Admits a request that is to run on this node. A slot move waits for claims, so a request that has
  * one must not wait for the move. */
 static enum admission admit_to_slots(struct conn *c, const struct request *rq)
 {
-    if (unlikely(rq->spec->keys.first == 0) && claims.parts > 0 && reads_all_nodes(c, rq) &&
-        across.stops_read(c))
-        return admit_stopped(c);
+    if (unlikely(rq->spec->keys.first == 0)) {
+        if (refuses_listing(c, rq)) return ADMISSION_REFUSED;
+        if (claims.parts > 0 && reads_all_nodes(c, rq) && across.stops_read(c))
+            return admit_stopped(c);
+    }
     if (unlikely(migration_moving[c->worker->index]) && !pipeline__has_claim(c, rq)) {
         enum migration_verdict verdict = migration_admit(c, rq);
         if (verdict != MIGRATION_ROUTE)
