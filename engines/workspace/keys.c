@@ -70,10 +70,34 @@ static void walk_all(struct walk *w)
 
 /* ---- Listing a workspace's keys. */
 
+static void count(struct walk *w, const struct record *r)
+{
+    (void)r;
+    w->found++;
+}
+
+/* The usage includes the copies of slots that move. It is not kept by slot, which every write would
+ * pay for, so those slots are searched. */
+static int64_t keys_in_slots(struct walk *w, const bool *by_slot)
+{
+    if (by_slot == NULL) return 0;
+    if (scope_is_tagged(w->scope)) return by_slot[slot_of_key(w->scope)] ? keys_here(w) : 0;
+    if (db_count_in(w->x->ks, w->db, by_slot) == 0) return 0;
+    w->unseen = keys_here(w);
+    for (uint16_t slot = 0; slot < SLOT_COUNT && w->unseen > 0; slot++)
+        if (by_slot[slot]) db_slot_each(w->x->ks, w->db, slot, visit_if_inside, w);
+    return w->found;
+}
+
+bool *(*workspace_foreign_slots)(const struct exec *x);
+
 void workspace_run_dbsize(struct exec *x)
 {
-    struct walk w = walk_new(x, NULL);
-    reply_i64(x->reply, keys_here(&w));
+    struct walk w = walk_new(x, count);
+    bool *foreign = workspace_foreign_slots != NULL ? workspace_foreign_slots(x) : NULL;
+    int64_t copies = keys_in_slots(&w, foreign != NULL ? foreign : db_hidden_slots(x->ks));
+    if (foreign != NULL) mem_free(MEM_REPLY, foreign, SLOT_COUNT);
+    reply_i64(x->reply, keys_here(&w) - copies);
 }
 
 static void reply_if_matches(struct walk *w, const struct record *r)

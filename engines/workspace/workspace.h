@@ -243,6 +243,9 @@ int64_t workspace_leaving_bytes(const struct shard *s, struct bytes scope);
 /* ---- keys.c. The last argument of each command begins with the workspace's prefix. */
 cmd_run workspace_run_keys, workspace_run_dbsize, workspace_run_randomkey, workspace_run_flush,
     workspace_run_flush_slice;
+/* Set in a cluster. Marks the slots that other nodes count for this DBSIZE, in SLOT_COUNT bytes of
+ * MEM_REPLY that the caller frees. Returns NULL if the request is about this node alone. */
+extern bool *(*workspace_foreign_slots)(const struct exec *x);
 /* Returns true if the process has room to delete keys with names of this total size in one step. */
 bool workspace_may_flush_at_once(const struct shard *s, size_t names_bytes);
 /* Returns false if the workspace is dropped, and there is no room to delete its rest in one step. It is for a

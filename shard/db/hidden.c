@@ -7,6 +7,11 @@ void db_hide_slots(struct keyspace *ks, const bool *by_slot)
     ks->hidden = by_slot;
 }
 
+const bool *db_hidden_slots(const struct keyspace *ks)
+{
+    return ks->hidden;
+}
+
 bool db_is_hidden(const struct keyspace *ks, uint16_t slot)
 {
     return ks->hidden != NULL && ks->hidden[slot];

@@ -7,6 +7,7 @@
 
 /* The array is borrowed, and may be NULL. */
 void db_hide_slots(struct keyspace *ks, const bool *by_slot);
+const bool *db_hidden_slots(const struct keyspace *ks);
 bool db_is_hidden(const struct keyspace *ks, uint16_t slot);
 uint64_t db_count_in(const struct keyspace *ks, uint8_t db, const bool *by_slot);
 /* Returns true if any database has a key in these slots. */

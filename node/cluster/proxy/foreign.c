@@ -20,6 +20,11 @@ bool *proxy_foreign_slots(const struct worker *w)
     return foreign;
 }
 
+bool *foreign__slots_of(const struct exec *x)
+{
+    return x->access & ACCESS_ONE_ADDRESS ? proxy_foreign_slots(worker_self()) : NULL;
+}
+
 void foreign__run_dbsize(struct exec *x)
 {
     bool *foreign = proxy_foreign_slots(worker_self());

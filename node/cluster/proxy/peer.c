@@ -35,6 +35,7 @@
 #include <pthread.h>
 #include <stdio.h>
 
+#include "engines/workspace/workspace.h"
 #include "node/access/acl/acl.h"
 #include "node/access/workspace/workspace.h"
 #include "node/cluster/catalog/catalog.h"
@@ -385,6 +386,7 @@ void peer__init(void)
     memcpy(commands, all, sizeof all);
     mux_hooks = (struct mux_hooks){upstream__hear, upstream__lose, begin,
                                    note_input,     unblock,        peer__find_payer};
+    workspace_foreign_slots = foreign__slots_of;
     scope_command = derive("hello", "@SCOPE", 2, scope__run);
 }
 

@@ -518,7 +518,8 @@ const char *cluster_scan__step(const struct slotmap *m, const struct request *rq
 uint64_t cluster_scan__next(const struct slotmap *m, struct scan_step step, uint64_t node_cursor);
 
 /* ---- Leaving out keys that this node holds but does not own (foreign.c). */
-cmd_run foreign__run_dbsize; /* Dispatch adds up the shards, as for DBSIZE. */
+bool *foreign__slots_of(const struct exec *x); /* Implements workspace_foreign_slots. */
+cmd_run foreign__run_dbsize;                   /* Dispatch adds up the shards, as for DBSIZE. */
 
 /* ---- Splitting a multi-key command (split.c). */
 struct piece { /* The command with the keys of one group or slot. */
