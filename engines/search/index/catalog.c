@@ -198,7 +198,7 @@ static void define(struct engine_state *e, struct definition *def)
 
 void catalog_restart(struct engine_state *e, struct index **link)
 {
-    enter(e, link, definition_copy((*link)->def), (struct suspension){0});
+    enter(e, link, definition_share((*link)->def), (struct suspension){0});
 }
 
 struct index *catalog_replace(struct index *ix, struct suspension suspension)
@@ -206,7 +206,7 @@ struct index *catalog_replace(struct index *ix, struct suspension suspension)
     struct index **link = &ix->engine->indexes;
     while (*link != ix)
         link = &(*link)->next;
-    enter(ix->engine, link, definition_copy(ix->def), suspension);
+    enter(ix->engine, link, definition_share(ix->def), suspension);
     return *link;
 }
 

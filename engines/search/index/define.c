@@ -643,23 +643,19 @@ struct definition *definition_new(uint8_t db, uint64_t version, const struct byt
     return create(db, version, argv, argc, false, why);
 }
 
-static struct definition *copy_of(const struct definition *d, bool is_whole)
+struct definition *definition_whole_copy(const struct definition *d)
 {
     struct buf why = {.tag = MEM_ENGINE};
-    struct definition *copy = create(d->db, d->version, d->argv, d->argc, is_whole, &why);
+    struct definition *copy = create(d->db, d->version, d->argv, d->argc, true, &why);
     assert(copy != NULL);
     buf_free(&why);
     return copy;
 }
 
-struct definition *definition_copy(const struct definition *d)
+struct definition *definition_share(struct definition *d)
 {
-    return copy_of(d, d->missing_bytes == 0);
-}
-
-struct definition *definition_whole_copy(const struct definition *d)
-{
-    return copy_of(d, true);
+    d->shares++;
+    return d;
 }
 
 bool definition_is_bulky(const struct definition *d)
@@ -669,6 +665,7 @@ bool definition_is_bulky(const struct definition *d)
 
 void definition_make_bare(struct definition *d)
 {
+    assert(d->shares == 0);
     size_t bytes = arena_bytes(&d->arena);
     mem_retag(MEM_ENGINE, MEM_EXEC, (int64_t)bytes);
     d->bytes -= min_u64(bytes, d->bytes);
@@ -677,6 +674,10 @@ void definition_make_bare(struct definition *d)
 
 void definition_free(struct definition *d)
 {
+    if (d->shares > 0) {
+        d->shares--;
+        return;
+    }
     definition_make_bare(d);
     mem_free(MEM_ENGINE, d->fields, d->fields_cap * sizeof *d->fields);
     mem_free(MEM_ENGINE, d->argv, d->argc * sizeof *d->argv);

@@ -74,6 +74,7 @@ struct definition {
     /* If not 0, the definition is bare: it lacks its parsed filter and paths, which take this much.
      * It then cannot read documents. */
     size_t missing_bytes;
+    uint32_t shares; /* Its owners beyond the first: views, and indexes that were replaced. */
     struct field *fields;
     uint32_t fields_count, fields_cap, texts_count;
     uint32_t missing_count; /* The number of fields with a missing_bit. */
@@ -91,9 +92,9 @@ struct definition {
  * text in `why`. The result is bare if it would be bulky. */
 MUST_CHECK struct definition *definition_new(uint8_t db, uint64_t version, const struct bytes *argv,
                                              uint32_t argc, struct buf *why);
-/* The first copy is bare if `d` is, and the second never. */
-struct definition *definition_copy(const struct definition *d);
-struct definition *definition_whole_copy(const struct definition *d);
+/* Adds an owner on the same shard, who also calls definition_free(). Returns `d`. */
+struct definition *definition_share(struct definition *d);
+struct definition *definition_whole_copy(const struct definition *d); /* It is never bare. */
 /* True if the parsed filter and paths are worth freeing. They can take over 30 times their text. */
 bool definition_is_bulky(const struct definition *d);
 void definition_make_bare(struct definition *d);

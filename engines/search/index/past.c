@@ -192,8 +192,23 @@ static void settle(struct view *v)
     (void)may_grow(v, 0);
 }
 
+static void free_some(struct view **link);
+
+/* Nothing else frees views during a transaction, in which each search may fail and leave one. */
+static void free_small_dropped(struct engine_state *e)
+{
+    for (struct view **link = &e->views, *v; (v = *link) != NULL;) {
+        if (v->live == NULL && v->users == 0 && v->index->readings == NULL &&
+            v->index->docs.end <= FREED_AT_ONCE && v->copies.count <= FREED_AT_ONCE)
+            free_some(link);
+        else
+            link = &v->next;
+    }
+}
+
 static struct view *view_new(struct engine_state *e, const struct index *live, int64_t at_ms)
 {
+    free_small_dropped(e);
     struct view *v = mem_alloc(MEM_ENGINE, sizeof *v);
     *v = (struct view){.next = e->views,
                        .engine = e,
@@ -201,11 +216,12 @@ static struct view *view_new(struct engine_state *e, const struct index *live, i
                        .memory = work_memory_for(live->def->name),
                        .at_ms = at_ms,
                        .oldest_ms = at_ms,
+                       .lacks_memory = live->def->missing_bytes > 0,
                        .watch = temporal_watch_past(shard_of(e), at_ms),
                        .idle.fire = on_idle};
     v->is_work = account_quota(v->memory.tenant) != 0;
     allowance_begin(may_grow, v);
-    v->index = index_new(e->host, definition_whole_copy(live->def), NULL);
+    v->index = index_new(e->host, definition_share(live->def), NULL);
     settle(v);
     v->slots_version = temporal_slots_version(shard_of(e));
     v->index->view = v;

@@ -385,7 +385,7 @@ static bool has_content(const struct index *ix)
 
 static bool has_only_bulk(const struct index *ix)
 {
-    return !has_content(ix) && definition_is_bulky(ix->def);
+    return !has_content(ix) && definition_is_bulky(ix->def) && ix->def->shares == 0;
 }
 
 /* Frees the content of an index, or else what its definition has parsed. */
@@ -403,7 +403,8 @@ static void give_way(struct index *ix, enum suspension_cause cause)
 
 static bool can_give_way(const struct index *ix)
 {
-    return has_content(ix) ? !room_is_suspended(ix) : definition_is_bulky(ix->def);
+    return room_is_suspended(ix) ? has_only_bulk(ix)
+                                 : has_content(ix) || definition_is_bulky(ix->def);
 }
 
 static struct index *largest_index(struct engine_state *e)

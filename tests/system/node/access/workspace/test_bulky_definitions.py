@@ -69,3 +69,24 @@ def test_definitions_give_way_on_every_copy_and_return():
         tenant.quota("BYTES", "30mb")
         c.call("JSON.SET", "a", "$", '{"t": "a"}')
         assert c.call("FT.SEARCH", 0, "*", "NOCONTENT") == [1, b"a"]
+
+
+def test_views_and_restarts_of_an_index_copy_no_definition():
+    with start_process(shards=2, args=["--maxmemory", "64mb", "--workspace-time-share", 100], prefix=in_container(LIMIT)) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "24mb").client()
+        c.pipeline([("FT.CREATE", "i", "TEMPORAL", "RETAIN", 10**7, *paths(120, 1000)), ("JSON.SET", "a", "$", '{"t": "a"}')])
+        before, now = peak_bytes(node), c.call("TEMPORAL.SNAPSHOT_AT")
+        assert c.pipeline([("MULTI",), *[("FT.SEARCH", "i", "*", "NOCONTENT", "AS_OF", now)] * 20, ("EXEC",)])[-1] == [[1, b"a"]] * 20
+        node.client().call("SWAPDB", 0, 1)
+        assert peak_bytes(node) < before + 8 * MIB
+
+
+def test_the_failed_views_of_a_transaction_do_not_add_up():
+    with start_process(shards=2, args=["--maxmemory", "64mb", "--workspace-time-share", 100], prefix=in_container(LIMIT)) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "16mb").client()
+        c.pipeline([("HSET", key, "text", bytes(10_000)) for key in range(700)])
+        for name in range(4):
+            c.call("FT.CREATE", name, "TEMPORAL", "RETAIN", 10**7, "SCHEMA", *(word for i in range(500) for word in (i, "TAG")))
+        now = c.call("TEMPORAL.SNAPSHOT_AT")
+        replies = c.pipeline([("MULTI",), *[("FT.SEARCH", i % 4, "*", "NOCONTENT", "AS_OF", now) for i in range(500)], ("EXEC",)])[-1]
+        assert "no room for copies" in str(replies) and peak_bytes(node) < LIMIT * 3 // 4
