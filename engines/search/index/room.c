@@ -157,8 +157,9 @@ struct suspension room_complete(struct engine_state *e, struct definition **def,
     struct index planned = {.host = e->host, .engine = e, .def = *def};
     bool fits_quota =
         fits_workspace(&planned, (int64_t)more - (old != NULL ? (int64_t)old->counted_bytes : 0));
-    /* All shards may be about to parse it. */
-    if (fits_quota && fits_process(&planned, more * engine_shard(e->host)->count)) {
+    /* Each shard also leaves room for those after it, which may be about to parse it. */
+    const struct shard *s = engine_shard(e->host);
+    if (fits_quota && fits_process(&planned, more * (s->count - s->index))) {
         *def = definition_whole_copy(planned.def);
         definition_free(planned.def);
     } else {
