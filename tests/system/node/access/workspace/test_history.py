@@ -259,6 +259,15 @@ def test_a_long_replay_ends_like_a_long_script():
         assert node.client().call("TEMPORAL.GET", tenant.prefix + b"k", "AS_OF", now, "DUMP")
 
 
+def test_a_result_that_replaces_its_source_counts_both_in_history():
+    with start_process(shards=1) as node:
+        c = Workspace(node, "BYTES", QUOTA).client()
+        assert c.pipeline([("SETRANGE", "k", (7 << 20) - 1, 1), ("BITOP", "NOT", "k", "k")]) == [7 << 20] * 2
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        with pytest.raises(ReplyError, match="by far with this result"):
+            c.call("BITOP", "NOT", "k", "k")
+
+
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
