@@ -95,6 +95,10 @@ extern const struct engine search_engine;
 struct index *catalog_find(const struct engine_state *e, uint8_t db, struct bytes name);
 /* Finds an index by its name or by an alias. */
 struct index *catalog_look(const struct engine_state *e, uint8_t db, struct bytes name);
+/* Finds the index that a command names, on another shard that the command holds. */
+struct index *catalog_index_on(const struct exec *x, const struct shard *s);
+/* Returns an error if the history of all its documents would not fit when they are deleted. */
+const char *catalog_refuse_history(const struct exec *x, bool in_slices);
 /* Replaces the index by an empty one, which reads its documents again. */
 void catalog_restart(struct engine_state *e, struct index **link);
 /* Like catalog_restart(), and returns the new index. It stays empty if `suspension` has a cause. */

@@ -167,6 +167,13 @@ static void add_head(const struct sketch *s, struct buf *out)
     buf_add(out, b->layers, b->chain.layers * sizeof *b->layers);
 }
 
+static struct sketch_footprint footprint(const struct sketch *s)
+{
+    const struct bloom *b = bloom_of(s);
+    return (struct sketch_footprint){sizeof b->chain + b->chain.layers * sizeof *b->layers,
+                                     b->layers[b->chain.layers - 1].hashes};
+}
+
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     enum rc rc = op == SKETCH_ADD ? bloom_add(bloom_of(s), NULL, in) : RC_CORRUPT;
@@ -215,6 +222,7 @@ static bool fork_head(struct sketch *s, const struct sketch *origin, bool is_new
 const struct sketch_kind bloom_kind = {.size = sizeof(struct bloom),
                                        .build = build,
                                        .add_head = add_head,
+                                       .footprint = footprint,
                                        .perform = perform,
                                        .clear = clear,
                                        .fork_head = fork_head,

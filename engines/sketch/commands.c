@@ -127,10 +127,11 @@ static const struct cmd_spec rows[] = {
 // clang-format on
 static const struct cmd_table cmds = {.rows = rows, .count = COUNT_OF(rows)};
 
+/* A workspace with a quota has a copy of the spec, with another `run`. */
 bool sketch_command_names_items(const struct cmd_spec *spec)
 {
     for (uint32_t i = 0; i < COUNT_OF(rows); i++)
-        if (rows[i].run == spec->run) return rows[i].copy == COPIES_NOTHING;
+        if (rows[i].group == spec->group) return spec->copy == COPIES_NOTHING;
     return false;
 }
 

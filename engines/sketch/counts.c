@@ -87,6 +87,11 @@ static void add_head(const struct sketch *s, struct buf *out)
     buf_add(out, &counts_of(s)->head, sizeof(struct counts_head));
 }
 
+static struct sketch_footprint footprint(const struct sketch *s)
+{
+    return (struct sketch_footprint){sizeof counts_of(s)->head, counts_of(s)->head.depth};
+}
+
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     uint64_t by;
@@ -113,6 +118,7 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
 const struct sketch_kind counts_kind = {.size = sizeof(struct counts),
                                         .build = build,
                                         .add_head = add_head,
+                                        .footprint = footprint,
                                         .perform = perform,
                                         .word = word};
 

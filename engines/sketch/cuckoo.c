@@ -234,6 +234,12 @@ static void add_head(const struct sketch *s, struct buf *out)
     buf_add(out, &cuckoo_of(s)->head, sizeof(struct cuckoo_head));
 }
 
+static struct sketch_footprint footprint(const struct sketch *s)
+{
+    const struct cuckoo_head *head = &cuckoo_of(s)->head;
+    return (struct sketch_footprint){sizeof *head, 2 * (uint64_t)head->max_moves + 1};
+}
+
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     if (op == SKETCH_ADD) return cuckoo_add(cuckoo_of(s), NULL, in);
@@ -266,6 +272,7 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
 const struct sketch_kind cuckoo_kind = {.size = sizeof(struct cuckoo),
                                         .build = build,
                                         .add_head = add_head,
+                                        .footprint = footprint,
                                         .perform = perform,
                                         .word = word};
 

@@ -47,11 +47,17 @@ struct sketch {
     size_t bytes; /* The memory that sketch_try_resize() has allocated. */
 };
 
+/* What history notes of a change: the head, and at most this many words of planes for each item. */
+struct sketch_footprint {
+    uint64_t head_bytes, item_words;
+};
+
 struct sketch_kind {
     size_t size; /* The size of the kind's struct, which begins with a struct sketch. */
     /* Fills an empty sketch from a SKETCH_HEAD or SKETCH_CREATE. It checks everything, because the bytes may be a client's. */
     enum rc (*build)(struct sketch *s, struct exec *x, uint8_t op, struct bytes in);
     void (*add_head)(const struct sketch *s, struct buf *out);
+    struct sketch_footprint (*footprint)(const struct sketch *s);
     /* Performs an update operation (SKETCH_ADD or a higher one). After RC_NOMEM the content is
      * unchanged. */
     enum rc (*perform)(struct sketch *s, uint8_t op, struct bytes in);
@@ -132,11 +138,12 @@ void sketch__note_word(uint32_t plane, uint64_t at);
 bool sketch_command_names_items(const struct cmd_spec *spec); /* Defined in commands.c. */
 /* Notes a value that is added to the noted t-digest. */
 void sketch__note_value(double value);
-/* Returns false if adding this many items could merge the centroids of a t-digest. A merge rewrites
- * the whole digest, and cannot be undone. */
-bool sketch_may_be_noted(const struct engine_value *v, uint64_t items);
-/* Returns true if the effect only adds and removes items. Other changes cannot be noted. */
-bool sketch_effect_may_be_noted(const struct engine_value *v, struct bytes effect);
+#define SKETCH_NO_NOTES UINT64_MAX
+/* Returns the most that the notes take if this many items are added or removed. It is SKETCH_NO_NOTES
+ * if that could merge the centroids of a t-digest, which rewrites all of it and cannot be undone. */
+uint64_t sketch_notes_bytes(const struct engine_value *v, uint64_t items);
+/* The same for an effect of a commit. One that does more than add and remove items has no notes. */
+uint64_t sketch_effect_notes_bytes(const struct engine_value *v, struct bytes effect);
 /* Starts to note the next change. The sketch must have a header. */
 void sketch_begin_notes(const struct engine_value *v);
 /* Gives the notes of that change. They are valid until sketch_end_notes(). */

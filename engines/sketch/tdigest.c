@@ -308,6 +308,12 @@ static void add_head(const struct sketch *s, struct buf *out)
     buf_add(out, t->centroids, t->count * sizeof *t->centroids);
 }
 
+static struct sketch_footprint footprint(const struct sketch *s)
+{
+    (void)s;
+    return (struct sketch_footprint){sizeof(struct tdigest_head), 1};
+}
+
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     struct tdigest *t = tdigest_of(s);
@@ -362,6 +368,7 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
 const struct sketch_kind tdigest_kind = {.size = sizeof(struct tdigest),
                                          .build = build,
                                          .add_head = add_head,
+                                         .footprint = footprint,
                                          .perform = perform,
                                          .clear = clear,
                                          .fork_head = fork_head,

@@ -224,6 +224,13 @@ static void add_head(const struct sketch *s, struct buf *out)
     }
 }
 
+static struct sketch_footprint footprint(const struct sketch *s)
+{
+    const struct topk *t = topk_of(s);
+    return (struct sketch_footprint){
+        sizeof t->shape + t->shape.k * sizeof *t->heap + t->names_bytes, t->shape.depth};
+}
+
 static enum rc perform(struct sketch *s, uint8_t op, struct bytes in)
 {
     struct topk_increment inc;
@@ -288,6 +295,7 @@ static const char *word(struct wording *w, uint8_t op, struct bytes in)
 const struct sketch_kind topk_kind = {.size = sizeof(struct topk),
                                       .build = build,
                                       .add_head = add_head,
+                                      .footprint = footprint,
                                       .perform = perform,
                                       .clear = clear,
                                       .fork_head = fork_head,

@@ -4,6 +4,7 @@
 #include "engines/sketch/tdigest.h"
 
 #define REPEATED_BYTES (64u << 10) /* Beyond this size, the notes have no word a second time. */
+#define COMMITTED_HEAD_BYTES 1024u
 
 _Thread_local const struct sketch *sketch__noted;
 static _Thread_local struct {
@@ -29,21 +30,33 @@ static struct tdigest *as_tdigest(const struct engine_value *v)
     return sketch_of(v)->kind == &tdigest_kind ? (struct tdigest *)sketch_of(v) : NULL;
 }
 
-bool sketch_may_be_noted(const struct engine_value *v, uint64_t items)
+static uint64_t notes_bytes(const struct engine_value *v, struct sketch_footprint f, uint64_t items)
 {
     const struct tdigest *t = as_tdigest(v);
-    return t == NULL || t->count + items < tdigest_capacity(t);
+    if (t != NULL && t->count + items >= tdigest_capacity(t)) return SKETCH_NO_NOTES;
+    return f.head_bytes + items * f.item_words * sizeof(struct old_word);
 }
 
-bool sketch_effect_may_be_noted(const struct engine_value *v, struct bytes effect)
+uint64_t sketch_notes_bytes(const struct engine_value *v, uint64_t items)
 {
+    return notes_bytes(v, sketch_of(v)->kind->footprint(sketch_of(v)), items);
+}
+
+uint64_t sketch_effect_notes_bytes(const struct engine_value *v, struct bytes effect)
+{
+    struct sketch_footprint f = sketch_of(v)->kind->footprint(sketch_of(v));
     struct bytes payload;
     uint64_t items = 0;
     uint8_t op;
     for (; effect.len > 0; items++)
         if (!op_take(&effect, &op, &payload) || (op != SKETCH_ADD && op != SKETCH_REMOVE))
-            return false;
-    return sketch_may_be_noted(v, items);
+            return SKETCH_NO_NOTES;
+    /* A commit is judged by the value before it, but each effect can put longer names into this head. */
+    if (sketch_of(v)->kind == &topk_kind) {
+        if (f.head_bytes > COMMITTED_HEAD_BYTES) return SKETCH_NO_NOTES;
+        f.head_bytes = COMMITTED_HEAD_BYTES;
+    }
+    return notes_bytes(v, f, items);
 }
 
 void sketch_begin_notes(const struct engine_value *v)

@@ -184,10 +184,14 @@ void undo_forget(const struct db_key *key);
 bool command_sets_expiry(const struct cmd_spec *spec); /* PERSIST and the EXPIRE family. */
 /* Returns true if the command changes this value without a full copy, undo_former_bytes() aside. */
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
-/* Returns the size of the former values that a change of a hash keeps, once for each mention of a
- * field after the key. If they outweigh the hash, it is copied instead. */
+/* Returns the size of what a change keeps of a sketch, or of a hash's former values, once for each
+ * mention of a field after the key. If that outweighs the value, it is copied instead. */
 uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc,
                            const struct record *value);
+/* Returns the size of the fields or members that the undo entries of a change name. */
+uint64_t undo_names_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc);
+/* Returns the most that an effect of a commit notes of a sketch, or 0 if the value is copied instead. */
+uint64_t undo_effect_notes_bytes(const struct record *value, struct bytes effect);
 
 /* The first argument of a note (OP_NOTE) is one of these kinds. */
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */

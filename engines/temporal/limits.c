@@ -30,6 +30,7 @@
 #define KEY_EXCESS_BYTES_MAX (64u << 20) /* For the repeats of one long key in a checkpoint. */
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
 #define STEP_BYTES (256 << 10)
+#define LARGE_REQUEST_BYTES (16u << 10)
 #define IMAGE_PAUSE_MS 1000u
 
 #define ERR_FAR_OVER                                                                               \
@@ -173,6 +174,18 @@ void history_add_image(struct images *to, const struct record *value, bool is_de
     to->growth += !is_deleted ? bytes : bytes > own + own / 8 ? bytes - own : 0;
 }
 
+static void add_growth(struct images *to, uint64_t bytes)
+{
+    to->bytes += bytes;
+    to->growth += bytes;
+}
+
+/* A chain has a copy of its key, and a long one counts again for each entry. */
+static uint64_t chain_bytes(struct bytes key, uint64_t entries)
+{
+    return CHAIN_BYTES + key.len + entries * name_excess(key.len);
+}
+
 /* Even a change that needs no image may begin a chain, and has an undo entry for each element. */
 static void add_undo(struct images *to, const struct record *value, const struct cmd_spec *spec,
                      const struct bytes *args, uint32_t argc)
@@ -182,9 +195,9 @@ static void add_undo(struct images *to, const struct record *value, const struct
         history_add_image(to, value, false);
         return;
     }
-    bytes += CHAIN_BYTES + (argc + UINT64_C(2)) * UNDO_BYTES;
-    to->bytes += bytes;
-    to->growth += bytes;
+    uint64_t entries = record_is_engine(value) ? 2 : argc + UINT64_C(2);
+    add_growth(to, bytes + undo_names_bytes(spec, args, argc) + entries * UNDO_BYTES +
+                       chain_bytes(record_key(value), entries));
 }
 
 /* What each thread is about to take for images. Without it, shards that judge at the same moment
@@ -346,8 +359,7 @@ static bool add_stream_undo(struct images *to, const struct history *h, const st
         return false;
     int64_t bytes = stream_undo_bytes(h->shard, rq, false, value);
     if (bytes < 0) return false;
-    to->bytes += CHAIN_BYTES + (uint64_t)bytes;
-    to->growth += CHAIN_BYTES + (uint64_t)bytes;
+    add_growth(to, chain_bytes(record_key(value), 2) + (uint64_t)bytes);
     return true;
 }
 
@@ -373,7 +385,51 @@ struct command_images {
     const struct request *rq;
     struct bytes scope;
     struct images all;
+    uint64_t args_bytes;     /* 0 unless a workspace's request is large. */
+    uint64_t replaced_bytes; /* The values that it overwrites. */
+    bool keeps_args;
 };
+
+static const struct chain *chain_at(const struct history *h, const struct db_key *key)
+{
+    h = history_at(h, key->slot);
+    return h != NULL ? chain_find(h, key) : NULL;
+}
+
+/* Returns what history takes for one more effect on a retained key, apart from its arguments. */
+static uint64_t effect_bytes(const struct history *h, const struct db_key *key)
+{
+    return UNDO_BYTES +
+           (chain_at(h, key) == NULL ? chain_bytes(key->name, 1) : name_excess(key->name.len));
+}
+
+/* Returns the size of the arguments, or 0 if they are few and short. What those add counts only
+ * against the next request. */
+static uint64_t large_request_bytes(const struct request *rq)
+{
+    uint64_t bytes = 0;
+    for (uint32_t i = 1; i < rq->argc; i++)
+        bytes += rq->argv[i].len + LENGTH_BYTES;
+    return bytes + rq->argc * (uint64_t)UNDO_BYTES >= LARGE_REQUEST_BYTES ? bytes : 0;
+}
+
+static void add_large_write(struct command_images *c, const struct db_key *key, uint32_t flags)
+{
+    const struct history *h = history_at(c->history, key->slot);
+    if (h == NULL || (flags & KEY_RM) || !temporal_records(h->shard, key)) return;
+    const struct record *value = flags & KEY_OW ? db_peek(h->shard->ks, key) : NULL;
+    if (value != NULL && !history_lacks_image(h, key)) c->replaced_bytes += value_bytes(value);
+    add_growth(&c->all, effect_bytes(h, key));
+    c->keeps_args = true;
+}
+
+/* The quota has admitted the arguments as data, and history keeps them a second time. */
+static void add_arguments(struct command_images *c)
+{
+    add_growth(&c->all, c->args_bytes);
+    if (c->all.may_grow && c->args_bytes > c->replaced_bytes)
+        c->all.growth += c->args_bytes - c->replaced_bytes;
+}
 
 static void add_written(void *ctx, const struct db_key *key, uint32_t flags)
 {
@@ -384,6 +440,7 @@ static void add_written(void *ctx, const struct db_key *key, uint32_t flags)
     if (is_bound && c->scope.len == 0) c->scope = scope_of(key->name);
     history_add_change(&c->all, c->history, c->rq, key, flags,
                        is_single && !is_bound ? LARGE_BYTES / 8 : 0);
+    if (c->args_bytes > 0) add_large_write(c, key, flags);
 }
 
 /* Judges the images of a command's keys together. A transaction meets this only in a workspace. */
@@ -393,8 +450,11 @@ static const char *refuse_images_of(const struct history *h, const struct reques
     if (spec->temporal == HISTORY_NONE || spec->spread == SPREAD_SCRIPT ||
         (h->shard->runs_to_end && !(rq->access & ACCESS_SCOPED)))
         return NULL;
-    struct command_images c = {h, rq, BYTES_LIT(""), {.may_grow = spec->flags & CMD_DENYOOM}};
+    struct command_images c = {
+        .history = h, .rq = rq, .scope = BYTES_LIT(""), .all.may_grow = spec->flags & CMD_DENYOOM};
+    if (rq->access & ACCESS_SCOPED) c.args_bytes = large_request_bytes(rq);
     history_each_written(h, rq, add_written, &c);
+    if (c.keeps_args) add_arguments(&c);
     if (spec->opcode == OP_MOVE) add_moved_image(&c.all, h, rq);
     return c.all.bytes == 0 ? NULL : refuse_images(h->shard, c.scope, c.all);
 }
@@ -465,8 +525,7 @@ static void add_measured_undo(struct images *to, const struct record *value, int
     /* `to->bytes` has the image already, and only once however many effects need it. */
     if (measured < 0 && to->bytes > to->growth)
         to->growth += min_u64(image_bytes(value), to->bytes - to->growth);
-    to->bytes += bytes;
-    to->growth += bytes;
+    add_growth(to, bytes);
 }
 
 static void add_image_of_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
@@ -499,13 +558,16 @@ static void add_undo_of_effect(const struct shard *s, const struct db_key *key, 
         add_undo(to, value, spec, args, argc);
     else if (mostly_has_undo(s, value, opcode))
         add_measured_undo(to, value, undo_bytes_of_effect(s, value, opcode, args, argc));
+    else if (opcode == OP_EFFECT)
+        add_growth(to, undo_effect_notes_bytes(value, args[argc - 1]));
     history_note_tenant(to, s, key->name, to->growth - before);
 }
 
 static void add_copy(const struct shard *s, const struct db_key *key, uint64_t bytes,
                      struct images *to)
 {
-    if (is_recording(s) && temporal_records(s, key)) to->growth += bytes;
+    if (is_recording(s) && temporal_records(s, key))
+        to->growth += bytes + effect_bytes(history_of(s), key);
 }
 
 static void add_woken(const struct shard *s, const struct request *rq, const struct db_key *key,
@@ -523,6 +585,14 @@ static const char *refuse_effects(const struct shard *s, struct bytes scope, str
     return error != NULL || scope.len > 0 || all.bytes + all.growth == 0
                ? error
                : history_refuse_unscoped(history_of(s), all);
+}
+
+static bool may_retain(const struct shard *s, struct bytes scope)
+{
+    const struct rule *r = is_recording(s) ? history_of(s)->rules : NULL;
+    while (r != NULL && !scope_holds(scope, r->prefix) && !scope_holds(r->prefix, scope))
+        r = r->next;
+    return r != NULL;
 }
 
 static bool log_is_behind(const struct shard *s)
@@ -558,16 +628,11 @@ static bool delays_change(const struct shard *s, const struct db_key *key, bool 
            refuse_effects(s, scope_of(key->name), one) != NULL;
 }
 
-const struct image_judge history_image_judge = {
-    add_image_of_effect, add_undo_of_effect, add_copy, add_woken, refuse_effects, delays_change};
+const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect, add_copy,
+                                                add_woken,           refuse_effects,     may_retain,
+                                                delays_change};
 
 /* ---- Other refusals */
-
-static const struct chain *chain_at(const struct history *h, const struct db_key *key)
-{
-    h = history_at(h, key->slot);
-    return h != NULL ? chain_find(h, key) : NULL;
-}
 
 /* Returns true if the command changes a long key on this shard that a checkpoint already repeats too
  * often, once for each entry of its history. Deleting the key is always allowed. */

@@ -46,6 +46,23 @@ static bool lacks_image(const struct chain *c)
     return c == NULL || (chain_last(c)->flags & ENTRY_BACKWARD);
 }
 
+/* Returns true if the last rule of the key's chain is gone, and the collector has yet to drop it. */
+static bool is_abandoned(const struct recording *r)
+{
+    return r->chain != NULL && slot_horizon(r->history, r->key.slot) != NEVER &&
+           rules_horizon(r->history, &r->key) == NEVER;
+}
+
+/* Like select_key() for a key that is about to change. An abandoned chain is dropped if it would
+ * need an image, which nobody could read. */
+static bool select_changing_key(struct recording *r, struct db_key key)
+{
+    if (!select_key(r, key)) return false;
+    if (!lacks_image(r->chain) || !is_abandoned(r)) return true;
+    history_forget(r->history, &key);
+    return false;
+}
+
 static _Thread_local int64_t fixed_ms;
 
 void temporal_fix_time(int64_t ms)
@@ -149,7 +166,7 @@ static bool is_image_due(const struct recording *r, const struct record *value)
 bool history_lacks_image(const struct history *h, const struct db_key *key)
 {
     struct recording r = {.history = history_of(h->shard)};
-    return select_key(&r, *key) && lacks_image(r.chain);
+    return select_key(&r, *key) && lacks_image(r.chain) && !is_abandoned(&r);
 }
 
 static bool record_undo(struct recording r, const struct record *was)
@@ -175,7 +192,7 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
     struct history *h = history_from(e);
     struct recording r = {.history = h, .flags = ENTRY_IMAGE};
     undo_forget(key);
-    if (!history_may_log(h) || !select_key(&r, *key)) return;
+    if (!history_may_log(h) || !select_changing_key(&r, *key)) return;
     if (lacks_image(r.chain)) {
         if (!record_undo(r, was)) record_value(&r, was);
         /* If this command has opened the key before, the value may have a change that is not logged
@@ -202,7 +219,7 @@ static void record_if_unknown(void *ctx, struct record *value)
 {
     const struct scan *s = ctx;
     struct recording *r = s->recording;
-    if (select_key(r, db_key(s->db, record_key(value))) && lacks_image(r->chain))
+    if (select_changing_key(r, db_key(s->db, record_key(value))) && lacks_image(r->chain))
         engine_with_value(r->history->host, value, record_scanned, r);
 }
 

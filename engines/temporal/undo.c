@@ -66,12 +66,21 @@ static bool has_undo_by_element(const struct cmd_spec *spec, uint32_t argc,
            !is_key_too_long(value, argc);
 }
 
+uint64_t undo_effect_notes_bytes(const struct record *value, struct bytes effect)
+{
+    if (!is_sketch(value) || value_bytes(value) < VALUE_BYTES_MIN ||
+        effect.len > 64 * SKETCH_ITEMS_MAX)
+        return 0;
+    uint64_t bytes = sketch_effect_notes_bytes(engine_value_of(value), effect);
+    return bytes <= value_bytes(value) ? bytes : 0;
+}
+
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
 {
     if (value_bytes(value) < VALUE_BYTES_MIN) return false;
     if (is_sketch(value))
         return argc <= SKETCH_ITEMS_MAX && sketch_command_names_items(spec) &&
-               sketch_may_be_noted(engine_value_of(value), argc);
+               sketch_notes_bytes(engine_value_of(value), argc - 2) <= value_bytes(value);
     return has_undo_by_element(spec, argc, value);
 }
 
@@ -82,17 +91,26 @@ uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes former;
     uint64_t bytes = 0;
+    if (is_sketch(value)) return sketch_notes_bytes(engine_value_of(value), argc);
     if (naming->step == 0 || record_type(value) != VALUE_HASH || record_is_cold(value)) return 0;
     for (int64_t at = (int64_t)argc - 1 - naming->from_end; at >= 0; at -= naming->step)
         if (hash_get(value, args[at], tmp, &former)) bytes += former.len;
     return bytes;
 }
 
+uint64_t undo_names_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc)
+{
+    const struct naming *naming = &namings[spec->temporal];
+    uint64_t bytes = 0;
+    for (int64_t at = (int64_t)argc - 1 - naming->from_end; naming->step > 0 && at >= 0;
+         at -= naming->step)
+        bytes += args[at].len;
+    return bytes;
+}
+
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)
 {
-    struct bytes effect = x->argv[x->argc - 1];
-    if (x->replay ? effect.len > 64 * SKETCH_ITEMS_MAX ||
-                        !sketch_effect_may_be_noted(engine_value_of(value), effect)
+    if (x->replay ? undo_effect_notes_bytes(value, x->argv[x->argc - 1]) == 0
                   : !undo_is_certain(x->spec, x->argc, value))
         return false;
     sketch_begin_notes(engine_value_of(value));

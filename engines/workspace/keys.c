@@ -225,22 +225,29 @@ static void walk_databases(struct walk *w, uint32_t from, uint32_t until)
     }
 }
 
-/* Judges the names and the history of a flush on all shards, which this thread holds. */
-static const char *refuse_flush(const struct exec *x, struct bytes scope, uint32_t from,
-                                uint32_t until)
+/* Measures the names and the history of a flush on all shards, which this thread holds. */
+static struct walk measure_flush(const struct exec *x, struct bytes scope, uint32_t from,
+                                 uint32_t until)
 {
-    const struct image_judge *judge = image_judge;
     struct exec on = *x;
     struct walk w = {.x = &on, .scope = scope, .visit = measure};
-    const struct workspace *ws = workspace_find(x->shard, scope);
-    if (judge == NULL &&
-        (ws == NULL || workspace_may_flush_at_once(x->shard, (size_t)ws->totals->bytes)))
-        return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
         on.shard = x->shard->shared->shards[i];
         on.ks = on.shard->ks;
         walk_databases(&w, from, until);
     }
+    return (struct walk){.scope = scope, .log_bytes = w.log_bytes, .images = w.images};
+}
+
+static const char *refuse_flush(const struct exec *x, struct bytes scope, uint32_t from,
+                                uint32_t until)
+{
+    const struct image_judge *judge = image_judge;
+    const struct workspace *ws = workspace_find(x->shard, scope);
+    if (judge == NULL &&
+        (ws == NULL || workspace_may_flush_at_once(x->shard, (size_t)ws->totals->bytes)))
+        return NULL;
+    const struct walk w = measure_flush(x, scope, from, until);
     const char *refusal = judge != NULL ? judge->refusal(x->shard, w.scope, w.images) : NULL;
     if (refusal != NULL) return refusal;
     return workspace_may_flush_at_once(x->shard, w.log_bytes) ? NULL : ERR_ONE_STEP;
@@ -275,6 +282,18 @@ void workspace_run_flush(struct exec *x)
     delete_and_reply(&w, refusal);
 }
 
+/* The first shard judges the history of all slices before the first one. */
+static bool may_begin_slices(const struct exec *x, struct bytes scope, uint32_t from,
+                             uint32_t until)
+{
+    static _Thread_local bool may;
+    if (x->shard->index > 0) return may;
+    const struct image_judge *judge = image_judge;
+    if (judge == NULL || !judge->may_retain(x->shard, scope)) return may = true;
+    struct images all = images_of_slices(measure_flush(x, scope, from, until).images);
+    return may = judge->refusal(x->shard, scope, all) == NULL;
+}
+
 /* Runs one slice of a flush. The slices make a single pass over the keyspace, so the flush ends
  * even if clients keep writing. */
 void workspace_run_flush_slice(struct exec *x)
@@ -285,8 +304,11 @@ void workspace_run_flush_slice(struct exec *x)
     struct workspace *ws = workspace_find(x->shard, w.scope);
     if (ws != NULL) {
         struct flush_position *at = &ws->flushed_to;
+        /* Without slices, the flush itself replies the refusal. */
         if (at->flush != ws->totals->flushes)
-            *at = (struct flush_position){.flush = ws->totals->flushes, .db = from};
+            *at = (struct flush_position){.flush = ws->totals->flushes,
+                                          .db = may_begin_slices(x, w.scope, from, until) ? from
+                                                                                          : until};
         for (uint32_t i = 0; i < SLICE_BUCKETS && at->db < until && w.log_bytes < SLICE_BYTES;
              i++) {
             w.db = (uint8_t)at->db;

@@ -15,6 +15,14 @@ struct images {
     const struct workspace_totals *tenant;
 };
 
+/* Returns what to judge before work in slices begins, so that it does not stop halfway. Only the growth
+ * adds up, because the WAL is written between the slices. */
+static inline struct images images_of_slices(struct images all)
+{
+    all.bytes = all.bytes > 0;
+    return all;
+}
+
 /* It is NULL until a node first retains a key. */
 extern const struct image_judge {
     /* Adds the image that an effect with `argc` arguments needs, if any. */
@@ -31,6 +39,8 @@ extern const struct image_judge {
                       struct images *to);
     /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
+    /* Returns false if no rule covers a key of the workspace. */
+    bool (*may_retain)(const struct shard *s, struct bytes scope);
     /* Implements images_delay_change(). */
     bool (*delays)(const struct shard *s, const struct db_key *key, bool is_whole);
 } * _Atomic image_judge;

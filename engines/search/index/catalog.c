@@ -667,22 +667,24 @@ static void walk_documents(struct doomed *d, struct index *ix)
         }
 }
 
-static struct index *index_on(const struct exec *x, const struct shard *s)
+struct index *catalog_index_on(const struct exec *x, const struct shard *s)
 {
     return catalog_look(engine_state_on(s, &search_engine), x->key.db, x->argv[1]);
 }
 
-static const char *refuse_history(const struct exec *x)
+const char *catalog_refuse_history(const struct exec *x, bool in_slices)
 {
     struct exec on = *x;
     struct doomed d = {.each = add_image, .x = &on};
     if (image_judge == NULL) return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
         on.shard = x->shard->shared->shards[i];
-        for (struct index *ix = index_on(x, on.shard); ix != NULL; ix = emptying_original(ix))
+        for (struct index *ix = catalog_index_on(x, on.shard); ix != NULL;
+             ix = emptying_original(ix))
             walk_documents(&d, ix);
     }
-    return image_judge->refusal(x->shard, scope_of(x->argv[1]), d.images);
+    return image_judge->refusal(x->shard, scope_of(x->argv[1]),
+                                in_slices ? images_of_slices(d.images) : d.images);
 }
 
 static bool names_fit(const struct exec *x, size_t bytes)
@@ -697,7 +699,7 @@ static const char *refuse_names(const struct exec *x)
     struct doomed d = {.each = measure_name};
     if (names_fit(x, mem_limited_bytes())) return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
-        struct index *ix = index_on(x, x->shard->shared->shards[i]);
+        struct index *ix = catalog_index_on(x, x->shard->shared->shards[i]);
         if (ix != NULL) walk_documents(&d, ix);
     }
     return names_fit(x, d.log_bytes) ? NULL : ERR_NAMES;
@@ -706,7 +708,7 @@ static const char *refuse_names(const struct exec *x)
 /* An index knows its documents only once it is built. Building may suspend it, which replaces it. */
 static void finish_building(const struct exec *x, struct shard *s)
 {
-    struct index *ix = index_on(x, s);
+    struct index *ix = catalog_index_on(x, s);
     if (ix == NULL || ix->emptying != NULL) return;
     struct slab *own = slab_use(s->slab);
     (void)search_build(ix->engine, ix, UINT64_MAX);
@@ -721,7 +723,7 @@ static const char *refuse_deletion(const struct exec *x)
     if (x->shard->index > 0) return refusal;
     for (uint32_t i = 0; i < x->shard->count; i++)
         finish_building(x, x->shard->shared->shards[i]);
-    if ((refusal = refuse_history(x)) == NULL) refusal = refuse_names(x);
+    if ((refusal = catalog_refuse_history(x, false)) == NULL) refusal = refuse_names(x);
     return refusal;
 }
 
@@ -773,7 +775,7 @@ static void run_drop(struct exec *x, bool deletes)
     struct engine_state *e = engine_state_of(x, &search_engine);
     if (deletes && x->replay) finish_building(x, x->shard);
     const char *refusal = deletes && !x->replay ? refuse_deletion(x) : NULL;
-    struct index *ix = index_on(x, x->shard);
+    struct index *ix = catalog_index_on(x, x->shard);
     bool keeps = refusal != NULL;
     /* A cluster has committed the drop already, so only the deletion can fail. */
     if (keeps && !search_settings.in_cluster) {

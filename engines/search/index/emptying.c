@@ -142,11 +142,31 @@ bool emptying_finish(struct exec *x, struct index *ix, bool *keeps)
     return true;
 }
 
-/* Returns true if there is more to do. */
-static bool run_slice(struct exec *x, struct engine_state *e, struct index *ix)
+enum verdict { VERDICT_GO, VERDICT_BUILD, VERDICT_REFUSE };
+
+/* The history of all documents is judged before the first one goes. They are known once every shard has
+ * built the index. */
+static enum verdict judge_history(const struct exec *x)
 {
+    bool is_building = false;
+    if (image_judge == NULL || !image_judge->may_retain(x->shard, scope_of(x->argv[1])))
+        return VERDICT_GO;
+    for (uint32_t i = 0; i < x->shard->count; i++) {
+        const struct index *ix = catalog_index_on(x, x->shard->shared->shards[i]);
+        if (ix != NULL && ix->emptying != NULL) return VERDICT_GO;
+        is_building |= ix != NULL && index_is_building(ix);
+    }
+    if (is_building) return VERDICT_BUILD;
+    return catalog_refuse_history(x, true) == NULL ? VERDICT_GO : VERDICT_REFUSE;
+}
+
+/* Returns true if there is more to do. Without slices, the command itself replies a refusal. */
+static bool run_slice(struct exec *x, struct engine_state *e, struct index *ix,
+                      enum verdict verdict)
+{
+    if (verdict == VERDICT_REFUSE) return false;
     if (ix->emptying == NULL) {
-        if (!search_build(e, ix, slice_until(SCAN_US))) return true;
+        if (!search_build(e, ix, slice_until(SCAN_US)) || verdict == VERDICT_BUILD) return true;
         if (room_is_suspended(ix) || ix->may_have_skipped_keys || ix->docs.count <= ONE_STEP_DOCS)
             return false;
         ix = begin(e, ix);
@@ -160,9 +180,11 @@ static bool run_slice(struct exec *x, struct engine_state *e, struct index *ix)
 
 void search_run_drop_slice(struct exec *x)
 {
+    static _Thread_local enum verdict verdict; /* One thread runs all shards in their order. */
+    if (x->shard->index == 0) verdict = judge_history(x);
     struct engine_state *e = engine_state_of(x, &search_engine);
     struct index *ix = catalog_look(e, x->key.db, x->argv[1]);
-    if (ix != NULL && run_slice(x, e, ix)) unfinished_slices++;
+    if (ix != NULL && run_slice(x, e, ix, verdict)) unfinished_slices++;
     if (!x->reply->errored) reply_ok(x->reply);
 }
 

@@ -306,3 +306,95 @@ def test_compacting_the_holes_of_graphs_takes_no_new_pages():
         c.call("TEMPORAL.RETAIN", "", 10**9)
         until(lambda: c.pipeline([*[("DEL", key * 1237 % len(keys)) for key in keys], ("DBSIZE",)])[-1] < 2000, pause=0.2)
         assert peak_bytes(node) < 146 << 20
+
+
+SKETCHES = {  # How a sketch is made, and a change that overwrites far more of it than the size of its arguments.
+    "count-min": (("CMS.INITBYDIM", "k", 8000, 200), ("CMS.INCRBY", "k", *[word for item in range(3000) for word in (item, 1)])),
+    "bloom": (("BF.RESERVE", "k", 1e-100, 110_000), ("BF.MADD", "k", *range(2000))),
+}
+
+
+@pytest.fixture(name="hemmed_in")
+def fixture_hemmed_in():
+    """A tenant beside whose quota all memory is claimed, so that it gets only a quarter more."""
+    with start_process(shards=1, args=["--maxmemory", "40mb"]) as node:
+        Workspace(node, "BYTES", "36mb")
+        yield Workspace(node, "BYTES", QUOTA)
+
+
+@pytest.mark.parametrize("kind", SKETCHES)
+def test_what_a_change_overwrites_in_a_sketch_counts(hemmed_in, kind):
+    c, (making, change) = hemmed_in.client(), SKETCHES[kind]
+    c.pipeline([making, ("TEMPORAL.RETAIN", "", 10**9)])
+    assert FAR_OVER in str(c.pipeline([change]))
+    c.call(*change[:4])
+    assert hemmed_in.info()["bytes"] < QUOTA
+
+
+def test_a_commit_copies_a_sketch_whose_notes_would_outweigh_it(hemmed_in):
+    c = hemmed_in.client()
+    c.pipeline([*[("CF.RESERVE", key, 4000) for key in range(60)], ("TEMPORAL.RETAIN", "", 10**9)])
+    assert c.pipeline([("TXN", "BEGIN"), *[("CF.INSERT", key, "ITEMS", *range(3000)) for key in range(60)], ("TXN", "COMMIT")])[-1] == b"OK"
+    assert hemmed_in.info()["bytes"] < 3 << 20
+
+
+def test_a_commit_keeps_the_names_of_a_top_k_list_only_once():
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        c, changes = tenant.client(), [("TOPK.ADD", "k", *["n" * 50_000] * 2), *[("TOPK.ADD", "k", item) for item in range(300)]]
+        c.pipeline([("TOPK.RESERVE", "k", 3, 400_000, 1, 0.9), ("TEMPORAL.RETAIN", "", 10**9)])
+        assert c.pipeline([("TXN", "BEGIN"), *changes, ("TXN", "COMMIT")])[-1] == b"OK"
+        assert tenant.info()["bytes"] < QUOTA
+
+
+def test_a_commit_counts_a_long_key_for_each_entry(hemmed_in):
+    c, keys = hemmed_in.client(), [f"{i}" + "k" * 45_000 for i in range(100)]
+    c.pipeline([*[("RPUSH", key, *range(1000)) for key in keys], ("TEMPORAL.RETAIN", "", 10**9)])
+    assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("LPOP", key) for key in keys[:60]], ("TXN", "COMMIT")])[-1])
+    assert c.pipeline([("TXN", "BEGIN"), ("LPOP", keys[0]), ("TXN", "COMMIT")]) == [b"OK", b"0", b"OK"]
+
+
+def new_keys(count):
+    return "MSET", *[word for key in range(count) for word in (key, 1)]
+
+
+@pytest.mark.parametrize("write", [("SET", "k", bytes(7 << 20)), ("RPUSH", "k", *[bytes(70_000)] * 100), new_keys(40_000),
+                                   ("SREM", "set", 1, *[bytes(70_000)] * 100)], ids=["SET", "RPUSH", "new keys", "missing members"])
+def test_history_keeps_the_arguments_of_a_write_a_second_time(hemmed_in, write):
+    c = hemmed_in.client()
+    c.pipeline([("SADD", "set", *range(1000)), ("TEMPORAL.RETAIN", "", 10**9)])
+    assert FAR_OVER in str(c.pipeline([write]))
+    assert c.pipeline([("DBSIZE",), ("SCARD", "set")]) == [1, 1000]
+    assert c.pipeline([("SET", "k", bytes(3 << 20))] * 2) == [b"OK"] * 2
+    assert hemmed_in.info()["bytes"] < QUOTA * 5 // 4 + (1 << 20)
+
+
+def test_a_commit_counts_the_history_of_new_keys(hemmed_in):
+    hemmed_in.quota("BYTES", "640kb")
+    c = hemmed_in.client()
+    c.call("TEMPORAL.RETAIN", "", 10**9)
+    assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), new_keys(4000), ("TXN", "COMMIT")])[-1])
+    assert c.pipeline([("TXN", "BEGIN"), new_keys(1000), ("TXN", "COMMIT")]) == [b"OK"] * 3
+
+
+@pytest.mark.parametrize("deletion", [("DEL", *KEYS), ("FLUSHALL",)], ids=["DEL", "FLUSHALL"])
+def test_keys_can_be_deleted_as_soon_as_their_rule_is_gone(c, deletion):
+    c.pipeline([("TEMPORAL.RETAIN", "", 10**9), *[("EXPIRE", key, 1000) for key in KEYS]])
+    assert FAR_OVER in str(c.pipeline([deletion]))
+    assert c.pipeline([("TEMPORAL.RETAIN", "", 0), deletion, ("DBSIZE",)])[-1] == 0
+
+
+@pytest.mark.parametrize("deletion", [("FLUSHALL",), ("FT.DROPINDEX", "i", "DD")], ids=["FLUSHALL", "DD"])
+@pytest.mark.parametrize("mode", MODES)
+def test_a_deletion_in_slices_is_judged_before_the_first(mode, deletion):
+    with start_process(shards=2, args=["--maxmemory", "40mb"]) as node:
+        Workspace(node, "BYTES", "36mb")
+        tenant = Workspace(node, mode, "BYTES", QUOTA)
+        c = tenant.client()
+        c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        for i in range(40):
+            c.call("EVAL", "for i = 1, 1000 do redis.call('HSET', KEYS[1] .. i, 'n', 1) end", 1, f"{{{i}}}")
+        assert FAR_OVER in str(c.pipeline([("TEMPORAL.RETAIN", "", 10**9), deletion]))
+        assert c.pipeline([("DBSIZE",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0)]) == [40_000, [40_000]]
+        tenant.quota("BYTES", "20mb")
+        assert c.pipeline([deletion, ("DBSIZE",), ("FT._LIST",)]) == [b"OK", 0, []]
