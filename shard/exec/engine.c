@@ -348,9 +348,14 @@ uint64_t engine_scan(const struct engine_host *h, uint8_t db, uint64_t cursor,
     return db_scan(h->shard->ks, db, cursor, each, ctx);
 }
 
+bool engine_is_held(const struct engine_host *h)
+{
+    return h->shard->engines->is_held;
+}
+
 bool engine_prefetch(const struct engine_host *h, const struct db_key *key)
 {
-    if (!h->shard->engines->is_held) return db_prefetch_value(h->shard->ks, key);
+    if (!engine_is_held(h)) return db_prefetch_value(h->shard->ks, key);
     /* A query on held shards loads values itself. It is cancelled once they take too much. */
     return db_tier(h->shard->ks) == NULL || allowance_takes_effects(account_payer());
 }

@@ -17,6 +17,8 @@ struct shard *engine_shard(const struct engine_host *host);
 /* Returns false if the key's value is on disk, and starts loading it. engine_find() would block on
  * that read, so sliced work should try again in a later slice. */
 bool engine_prefetch(const struct engine_host *host, const struct db_key *key);
+/* True while a query runs inside a transaction. No other query goes on until it has ended. */
+bool engine_is_held(const struct engine_host *h);
 void engines_resized(const struct shard *s, const struct db_key *key, int64_t bytes);
 /* True if some engine needs that key's value when the key changes. */
 bool engines_need_value(const struct shard *s, const struct db_key *key);

@@ -14,7 +14,9 @@
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"
 
-#define VIEWS_MAX 2u /* The most views of an index on one shard. Queries for further times wait. */
+/* The most views of an index that queries use on one shard. Those for further times wait, except in a
+ * transaction, which keeps the others from ending. */
+#define VIEWS_MAX 2u
 #define IDLE_MS 300000
 #define RESERVE_BYTES (8u << 20)  /* What views leave free of the process's memory. */
 #define UNCHECKED_BYTES (4 << 10) /* It is small, because each index has views on each shard. */
@@ -240,16 +242,19 @@ static struct view *choose_view(struct engine_state *e, const struct index *live
                                 int64_t horizon_ms)
 {
     uint64_t watch = temporal_watch_past(shard_of(e), at_ms);
-    struct view *unused = NULL;
-    uint32_t count = 0;
+    struct view *unused = NULL, *same = NULL;
+    uint32_t in_use = 0;
     for (struct view *v = e->views; v != NULL; v = v->next) {
         if (v->live == live && is_outdated(v, horizon_ms)) drop_view(v);
         if (v->live != live) continue;
-        if (v->at_ms == at_ms && v->watch == watch) return v;
+        if (v->at_ms == at_ms && v->watch == watch) same = v;
         if (v->users == 0) unused = v;
-        count++;
+        in_use += v->users > 0;
     }
-    if (unused == NULL) return count < VIEWS_MAX ? view_new(e, live, at_ms) : NULL;
+    if (in_use >= VIEWS_MAX && !engine_is_held(e->host) && (same == NULL || same->users == 0))
+        return NULL;
+    if (same != NULL) return same;
+    if (unused == NULL) return view_new(e, live, at_ms);
     if (unused->stage != VIEW_READS_KEYS || unused->missed_expiry) {
         unused->stage = unused->missed_expiry ? VIEW_READS_KEYS : VIEW_READS_HISTORY;
         unused->missed_expiry = false;

@@ -276,6 +276,34 @@ def test_as_of_inside_a_transaction(c):
     assert rows(c, "g", "MATCH (n) RETURN count(n)", "AS_OF", mark(c)) == [[201]]
 
 
+def test_a_search_in_a_multi_does_not_wait_for_the_searches_that_it_holds_up():
+    with start_moon(shards=2, args=["--busy-reply-threshold", 10_000]) as node:
+        tenant = Workspace(node)
+        c, moments, done = tenant.client(), [], []
+        c.call("FT.CREATE", "ix", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
+        for turn in range(6):
+            c.pipeline([("HSET", i, "t", " ".join(f"w{turn}x{i * j}" for j in range(100))) for i in range(100)])
+            moments.append(mark(c))
+
+        def search():
+            return "FT.SEARCH", "ix", "*", "AS_OF", random.choice(moments), "NOCONTENT"
+
+        def keep_searching():
+            with tenant.client() as other:
+                while not done:
+                    assert other.call(*search())[0] == 100
+
+        def transact():
+            try:
+                for _ in range(15):
+                    _, found = c.pipeline([("MULTI",), ("SET", "k", 1), search(), ("EXEC",)])[-1]
+                    assert not isinstance(found, ReplyError) and found[0] == 100
+            finally:
+                done.append(True)
+
+        together(transact, *[keep_searching] * 5)
+
+
 def test_a_word_that_no_document_has_any_more_is_highlighted(c):
     c.call("FT.CREATE", "ix", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
     c.pipeline([("HSET", f"h{i}", "t", "blue grey") for i in range(50)])
