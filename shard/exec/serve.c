@@ -215,6 +215,14 @@ static enum outcome serve(struct shard *s, struct waiter_entry *p, uint32_t plac
     return ANSWERED;
 }
 
+/* Like serve(), for a command that needs other shards too. They are held. */
+static void serve_apart(struct shard *s, struct waiter_entry *p)
+{
+    bool is_bound = p->waiter->rq.access & ACCESS_SCOPED;
+    size_t bytes = s->on_apart(s, p);
+    if (is_bound) slice_bytes += bytes;
+}
+
 enum served { SERVED, DRAINED, KEPT, NOT_NOW };
 
 /* Serves a blocked command that uses two keys, argv[1] and argv[2], and was waiting on
@@ -237,7 +245,7 @@ static enum served serve_with_both(struct shard *s, struct wait_key *k, struct w
     struct shard *at = s->serves_cross->shard[shard];
     if (!may_write(at, rq)) return NOT_NOW;
     if (is_claimed(s, at, &to)) return KEPT;
-    s->on_apart(s, p);
+    serve_apart(s, p);
     return SERVED;
 }
 
@@ -350,7 +358,7 @@ static enum served serve_on_all_keys(struct shard *s, struct wait_key *k, struct
     struct db_key key = waiters_address(k);
     uintptr_t served = (uintptr_t)&p->in; /* An answer frees p. */
     if (others != 0)
-        s->on_apart(s, p);
+        serve_apart(s, p);
     else
         (void)serve(s, p, place, k, true);
     const struct waiting *next = waiters_first(k, type_of(s, &key), &place);

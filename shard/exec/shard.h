@@ -243,8 +243,8 @@ struct shard {
     /* Set while this shard serves waiters as one of several held shards. */
     struct cross *serves_cross;
     /* Runs and unregisters a blocked command that also changes a key on another shard. Both
-     * shards are held. */
-    void (*on_apart)(struct shard *c, struct waiter_entry *p);
+     * shards are held. It returns the size of the reply. */
+    size_t (*on_apart)(struct shard *c, struct waiter_entry *p);
     struct script *script; /* The shard's Lua state, created for the first script (shard/script). */
     const struct cmd_spec *const *by_opcode;
     uint32_t opcodes;

@@ -500,7 +500,7 @@ static void run_apart(struct worker *w, uint64_t shards, const struct request *r
     w->shard.pressure = pressure;
 }
 
-static void on_apart(struct shard *shard, struct waiter_entry *wp)
+static size_t on_apart(struct shard *shard, struct waiter_entry *wp)
 {
     struct worker *w = worker_self(), *owner = container_of(shard, struct worker, shard);
     struct block_entry *p = container_of(wp, struct block_entry, wp);
@@ -520,8 +520,9 @@ static void on_apart(struct shard *shard, struct waiter_entry *wp)
         /* Other commands always succeed once a key has a value of their type. */
         assert(rq.spec->spread == SPREAD_WAIT_READ);
         buf_free(&out);
-        return;
+        return 0;
     }
+    size_t bytes = out.len;
     shard_unwait(shard, wp);
     p->registered = false;
     if (!run.lost) {
@@ -530,6 +531,7 @@ static void on_apart(struct shard *shard, struct waiter_entry *wp)
     }
     buf_free(&out);
     release(b);
+    return bytes;
 }
 
 /* Called when a key is locked for a blocked move that needs shard `other`. The thread that made the

@@ -108,3 +108,14 @@ def test_the_unread_replies_of_several_workspaces_share_what_is_left(tenant):
     for client in deaf:
         client.send(encode(["GET", "page"]) * 30)
     assert all(client.socket.recv(1) for client in deaf)
+
+
+def test_an_entry_is_copied_in_turns_for_the_readers_of_several_shards(tenant):
+    streams = [f"s{i}" for i in range(4)]
+    readers = [tenant.client() for _ in range(500)]
+    for c in readers:
+        c.send(encode(("XREAD", "BLOCK", 0, "STREAMS", *streams, *[0] * 4)))
+    until(lambda: b"blocked_clients:500" in tenant.admin.call("INFO", "clients"))
+    tenant.client().call("XADD", streams[0], "*", "a", bytes(800_000))
+    until(lambda: b"blocked_clients:0" in tenant.admin.call("INFO", "clients"))
+    assert any(bytes(800_000) in c.read_raw() for c in readers)
