@@ -319,6 +319,15 @@ bool exec_put_value(struct exec *x, struct db_key key, struct record *fresh, enu
     return true;
 }
 
+/* As text, an element takes at most its stored bytes plus the digits of its numbers and their lengths. A
+ * packed number of a list or set also takes less than four times its stored bytes. */
+static size_t text_bytes_max(const struct record *r, size_t bytes, uint64_t elements)
+{
+    size_t most = bytes + (size_t)elements * (NUM_DOUBLE_TEXT_MAX + NUM_I64_TEXT_MAX + 16);
+    bool is_plain = record_type(r) == VALUE_LIST || record_type(r) == VALUE_SET;
+    return is_plain && 4 * bytes < most ? 4 * bytes : most;
+}
+
 size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
 {
     if (record_type(r) == VALUE_STREAM) return exec__stream_log_bytes(r, key);
@@ -340,10 +349,7 @@ size_t exec_value_log_bytes_as(const struct record *r, struct bytes key)
         records += hash_times(r) + 1 + elements / (CHUNK_ARGS * SKIPS_PER_ARG);
         bytes *= 2;
     }
-    /* As text, an element takes at most its stored bytes plus a number's digits and a length
-     * prefix. */
-    return bytes + (size_t)elements * (NUM_DOUBLE_TEXT_MAX + NUM_I64_TEXT_MAX + 16) +
-           EXEC_RESERVE_SLACK + records * (key.len + 64);
+    return text_bytes_max(r, bytes, elements) + EXEC_RESERVE_SLACK + records * (key.len + 64);
 }
 
 size_t exec_value_log_bytes(const struct record *r)

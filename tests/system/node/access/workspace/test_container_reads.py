@@ -43,6 +43,13 @@ def retain_a_list(c, elements):
     return then
 
 
+def test_a_list_of_small_numbers_is_copied_on_a_small_node():
+    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
+        c = Workspace(node, "BYTES", "8mb").client()
+        c.pipeline([("RPUSH", "list", *[1] * 5000)] * 200)
+        assert c.pipeline([("COPY", "list", "copy"), ("LLEN", "copy")]) == [1, 10**6]
+
+
 def test_a_past_value_refuses_no_neighbour():
     with start_process(shards=2, args=SETTINGS) as node:
         admin, c = node.client(), Workspace(node, "BYTES", "16mb").client()
