@@ -265,6 +265,7 @@ struct attempt {
     void (*run)(struct attempt *a);
     struct attempt *next_ready;
     bool is_ready, is_done;
+    bool has_entered;      /* It is in its lane, or needs none. */
     struct proxy_job *job; /* The job that the fiber waits for. */
     struct timer timer;
     struct arena arena;

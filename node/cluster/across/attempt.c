@@ -273,6 +273,7 @@ void attempt__await(struct attempt *a, struct proxy_job *j)
     if (j->flags & JOB_WAKES) { /* A blocked request must not hold up the one that would wake it. */
         lane__leave(a->lane);
         a->lane = NULL;
+        a->has_entered = false;
     }
     a->job = j;
     across_stats.trips += j->count > 0;
@@ -317,11 +318,13 @@ static void resume(struct attempt *a)
     attempt__charge_runner(a);
 }
 
-/* A request that waits for memory must not keep the Lua state of an earlier one. */
+/* A request that waits for memory must not keep the Lua state of an earlier one. One write can wake any
+ * number of blocked requests, so those take their turns again. */
 static bool waits_in_lane(struct attempt *a)
 {
-    bool is_new = a->resumed_ms == 0 && a->lane == NULL;
-    if (!is_new || lane__enter(a)) return false;
+    if (a->has_entered) return false;
+    a->has_entered = true;
+    if (lane__enter(a)) return false;
     close_scripts(a->runner);
     attempt__charge_runner(a);
     return true;

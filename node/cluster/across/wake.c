@@ -1,8 +1,7 @@
 /* node/cluster/across/wake.c: how a client that is blocked on keys of several groups waits. It sends each
- * group a blocking command that takes nothing, and tries again when the first of them answers. That is
- * XREAD for XREAD, and otherwise one of the peers' commands below. These wait in their keys' queues
- * like any client, and answer with a baton (shard/exec/serve.c), which the client passes on after its
- * attempt. */
+ * group a blocking command that takes nothing, and tries again when the first of them answers. These are
+ * the peers' commands below, which wait in their keys' queues like any client. For a client that takes
+ * elements they answer with a baton (shard/exec/serve.c), which it passes on after its attempt. */
 #include <stdio.h>
 
 #include "node/access/acl/acl.h"
@@ -16,12 +15,14 @@
 /* ---- The peers' commands, which run on a shard:
  *
  *   @WAKELIST key [key …] timeout, and @WAKEZSET likewise
- *   @WAKEGROUP GROUP group consumer BLOCK ms STREAMS key [key …] id [id …], from LEVEL_0_3 on */
+ *   @WAKEGROUP GROUP group consumer BLOCK ms STREAMS key [key …] id [id …], from LEVEL_0_3 on
+ *   @WAKEREAD BLOCK ms STREAMS key [key …] id [id …], likewise */
 
 #define GROUP_KEYS_AT 7u
+#define READ_KEYS_AT 4u
 
-enum { WAKE_LIST, WAKE_ZSET, WAKE_GROUP, WAKE_KINDS };
-static const char *const names[] = {"@WAKELIST", "@WAKEZSET", "@WAKEGROUP"};
+enum { WAKE_LIST, WAKE_ZSET, WAKE_GROUP, WAKE_READ, WAKE_KINDS };
+static const char *const names[] = {"@WAKELIST", "@WAKEZSET", "@WAKEGROUP", "@WAKEREAD"};
 static struct cmd_spec specs[WAKE_KINDS];
 
 static bool awaits_element(struct exec *x)
@@ -53,12 +54,31 @@ static void run_wake(struct exec *x)
         reply_ok(x->reply);
 }
 
+static bool awaits_later_entry(struct exec *x)
+{
+    uint32_t keys = (x->argc - READ_KEYS_AT) / 2, first = READ_KEYS_AT, count = keys;
+    exec_wait_keys(x, &first, &count);
+    for (uint32_t i = first; i < first + count; i++) {
+        const struct stream *s;
+        struct stream_id id;
+        if (!stream_arg_id(x, i + keys, 0, &id) || !stream_read(x, i, &s)) return true;
+        if (s != NULL && stream_has_after(s, id)) return false;
+    }
+    return exec_wait_any(x, VALUE_STREAM, first, count);
+}
+
+/* XREAD itself would send a copy of the entry for each waiter. */
+static void run_wake_read(struct exec *x)
+{
+    if (!awaits_later_entry(x) && exec_take_reply(x)) reply_i64(x->reply, 1);
+}
+
 void wake__init(void)
 {
-    static const char *const models[] = {"blpop", "bzpopmin", "xreadgroup"};
+    static const char *const models[] = {"blpop", "bzpopmin", "xreadgroup", "xread"};
     for (uint32_t i = 0; i < WAKE_KINDS; i++) {
         specs[i] = *commands_by_own_name(models[i]);
-        specs[i].run = run_wake;
+        specs[i].run = i == WAKE_READ ? run_wake_read : run_wake;
         specs[i].flags |= CMD_SKIP_MONITOR;
     }
 }
@@ -114,10 +134,10 @@ static void begin_read(const struct attempt *a, const struct request *rq, uint32
         if (bytes_is(*word, "GROUP")) word = (group = word) + 2;
     }
     const struct bytes read[] = {BYTES_LIT("XREAD"), BYTES_LIT("COUNT"), BYTES_LIT("1")};
-    const struct bytes wake = bytes_of(names[WAKE_GROUP]);
-    if (group != NULL && a->map->level >= LEVEL_0_3) {
+    const struct bytes wake = bytes_of(names[group != NULL ? WAKE_GROUP : WAKE_READ]);
+    if (a->map->level >= LEVEL_0_3) {
         buf_add(argv, &wake, sizeof wake);
-        buf_add(argv, group, 3 * sizeof *group);
+        if (group != NULL) buf_add(argv, group, 3 * sizeof *group);
     } else {
         buf_add(argv, read, sizeof read);
     }
