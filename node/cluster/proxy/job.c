@@ -711,12 +711,25 @@ struct bytes job__error(const struct proxy_job *j)
     uint32_t excused = 0;
     for (uint32_t i = 0; i < j->count; i++) {
         struct bytes reply = buf_bytes(&j->fragments[i].reply);
-        if (reply.data[0] != '-' || j->fragments[i].is_optional) continue;
+        /* A list must not silently lack the part for which there was no memory. */
+        bool is_given_up = (j->flags & JOB_MAY_FAIL) && bytes_begins(reply, "-OOM");
+        if (reply.data[0] != '-' || (j->fragments[i].is_optional && !is_given_up)) continue;
         if (!(j->flags & JOB_CATALOG) || !bytes_begins(reply, "-ERR workspace not found") ||
             ++excused == j->count)
             return reply;
     }
     return bytes_view(NULL, 0);
+}
+
+/* The fragments are freed before the reply is copied into the output. */
+static void answer_merged(struct conn *c, struct proxy_job *j)
+{
+    struct buf merged = {.tag = MEM_REPLY};
+    job__merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
+    EACH_FRAGMENT (f, j)
+        buf_free(&f->reply);
+    conn_answer(c, j->pend, buf_bytes(&merged));
+    buf_free(&merged);
 }
 
 static void answer(struct conn *c, struct proxy_job *j)
@@ -725,7 +738,7 @@ static void answer(struct conn *c, struct proxy_job *j)
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
         across.takes_parted(c, j))
         return;
-    if (!(j->flags & JOB_READS) && j->scatter == NULL)
+    if (!(j->flags & (JOB_READS | JOB_MAY_FAIL)) && j->scatter == NULL)
         conn_pend_at(c, j->pend)->is_never_dropped = true;
     if (unlikely(j->watches) && job__error(j).len > 0) multi_note_refused_watch(c);
     if (j->count == 1 && j->merge == replies__first) {
@@ -735,10 +748,7 @@ static void answer(struct conn *c, struct proxy_job *j)
             c, j->pend, bytes_view(f->reply.data + f->merged, f->reply.len - f->merged));
         return;
     }
-    struct buf merged = {.tag = MEM_REPLY};
-    job__merge(j, &(struct reply){.out = &merged, .proto = c->session.proto});
-    conn_answer(c, j->pend, buf_bytes(&merged));
-    buf_free(&merged);
+    answer_merged(c, j);
 }
 
 /* After a forwarded flush has succeeded, reuses its job to send @FLUSHED, which drops the

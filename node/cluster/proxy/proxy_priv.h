@@ -122,7 +122,8 @@ enum job_flag {
      * whole value. */
     JOB_BATCHES = 1 << 29,
     JOB_LISTS = 1 << 30,
-    /* A long reply may be given up, as for a step of a transaction that cannot commit yet. */
+    /* A long reply may be given up, as for a read that is merged, or a step of a transaction that
+     * cannot commit yet. */
     JOB_MAY_FAIL = 1u << 31,
 };
 
@@ -328,6 +329,10 @@ void proxy__linger(struct proxy_client *p);
 
 /* ---- The queue of forwarded requests (job.c). */
 struct proxy_job *job__new(struct conn *c, uint32_t flags, job_merge *merge);
+static inline uint32_t job__flags_of_merged(const struct cmd_spec *spec)
+{
+    return spec->flags & CMD_READONLY ? JOB_MAY_FAIL : 0;
+}
 /* Adds a fragment for the primary that has those keys. This invalidates pointers to the others. */
 struct fragment *job__add(struct proxy_job *j, struct whereabouts keys);
 /* Adds a fragment of one command for that node. */

@@ -72,10 +72,26 @@ struct bytes fragment__next_value(struct fragment *f)
 
 /* ---- Merging the fragments' replies. */
 
+/* The merged reply takes as much as the fragments, and is then copied into the output. Returns false if a
+ * read has no room for that. */
+static bool make_room(const struct proxy_job *j, struct reply *r)
+{
+    size_t bytes = 0;
+    EACH_FRAGMENT (f, j)
+        bytes += f->reply.len;
+    if (likely(bytes <= SMALL_OUTPUT_BYTES) || !(j->flags & JOB_MAY_FAIL)) return true;
+    uint64_t before = account_work_for(j->client->conn->unread.tenant);
+    bool fits = account_takes_reply(2 * bytes);
+    if (fits) (void)buf_room(r->out, bytes);
+    (void)account_work_for(before);
+    return fits;
+}
+
 void job__merge(struct proxy_job *j, struct reply *r)
 {
     size_t start = r->out->len;
     struct bytes error = job__error(j);
+    if (error.len == 0 && !make_room(j, r)) error = BYTES_LIT("-" ERR_BUDGET "\r\n");
     if (error.len == 0) j->merge(j, r);
     if (j->malformed) error = BYTES_LIT(MALFORMED_ERROR "\r\n");
     if (error.len == 0) return;

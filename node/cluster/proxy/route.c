@@ -593,7 +593,8 @@ static enum proxy_verdict to_primaries(struct conn *c, const struct request *rq,
         across.start(c, rq);
         return PROXY_TAKEN;
     }
-    struct proxy_job *j = job__new(c, rule->flags | (flushes ? JOB_FLUSHES : 0), rule->merge);
+    uint32_t flags = rule->flags | (flushes ? JOB_FLUSHES : 0) | job__flags_of_merged(rq->spec);
+    struct proxy_job *j = job__new(c, flags, rule->merge);
     if (rule->merge == replies__keys && rq->spec->txn == IN_TXN_NAMES) /* GRAPH.LIST */
         j->merge = replies__sorted_keys;
     if (rq->spec->traits & TRAIT_FLUSHES_SLOTS) j->merge = replies__ranges;

@@ -85,7 +85,7 @@ enum proxy_verdict cluster_scan__route(struct conn *c, const struct request *rq)
     const char *error = cluster_scan__step(c->worker->map, rq, &c->worker->args, &step);
     if (error != NULL) return route__refuse(c, rq, error);
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT, replies__scan);
+    struct proxy_job *j = job__new(c, JOB_SAME_LAYOUT | JOB_MAY_FAIL, replies__scan);
     j->cursor = step.cursor;
     fragment__add_command(job__add(j, (struct whereabouts){.slot = step.slot}), step.argv,
                           rq->argc);

@@ -142,7 +142,10 @@ void proxy_add_shares(struct call *c, size_t start, enum proxy_merge how, struct
     if (!proxy_needs_shares(c) || (c->reply->errored && how != MERGE_SUCCESS)) return;
     const struct worker *w = call_conn(c)->worker;
     struct buf *out = c->reply->out;
-    struct proxy_job *j = job__new(call_conn(c), JOB_ONE_NODE_EACH, merges[how]);
+    bool lists =
+        how == MERGE_NAMES || how == MERGE_DISTINCT || how == MERGE_LINES || how == MERGE_QUERIES;
+    struct proxy_job *j =
+        job__new(call_conn(c), JOB_ONE_NODE_EACH | (lists ? JOB_MAY_FAIL : 0), merges[how]);
     job__add_answered(j, bytes_view(out->data + start, out->len - start));
     j->fragments->is_optional = true;
     out->len = start;

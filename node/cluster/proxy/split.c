@@ -80,7 +80,8 @@ void split__start(struct conn *c, const struct request *rq)
     struct arena_mark mark = arena_mark(&w->args);
     bool by_group = cluster_crosses_slots() && w->map->marks_count == 0;
     struct pieces all = split__deal(w, by_group ? w->map : NULL, rq, &w->args);
-    struct proxy_job *j = job__new(c, JOB_HAS_RECEIPT, split__merge_of(rq->spec));
+    struct proxy_job *j =
+        job__new(c, JOB_HAS_RECEIPT | job__flags_of_merged(rq->spec), split__merge_of(rq->spec));
     size_t bytes = all.keys * sizeof *all.of_key;
     j->split = rq->spec;
     j->keys = all.keys;

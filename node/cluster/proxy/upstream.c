@@ -379,14 +379,17 @@ static bool is_paced(const struct upstream *u)
 }
 
 /* Gives up a reply for which the workspace or the process has no memory. Only a read may get an error
- * for that. The parts of a search or a transaction go soonest, because they will be copied. The reply of a write may
+ * for that. The parts of a merged read or a transaction go soonest, because they will be copied. The reply of a write may
  * hold popped elements, so it goes only if nothing else keeps it from ending the process. */
 static void limit_reply(struct upstream *u, struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
-    if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
-            ? account_is_exhausted(c->unread.tenant)
-            : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
+    if ((j->flags & JOB_WAKES) && !u->is_error) {
+        replace_value(u,
+                      BYTES_LIT("*0\r\n")); /* XREAD for 0.2 sends an entry, which is read again. */
+    } else if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
+                   ? account_is_exhausted(c->unread.tenant)
+                   : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
         replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
     } else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len)) {
         replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));

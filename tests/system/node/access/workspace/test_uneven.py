@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
-from moonlib.across import keys_on
-from moonlib.cluster import start_cluster
+from moonlib.across import keys_on, slot_of
+from moonlib.cluster import SLOTS, start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.together import let_pass, together
@@ -137,7 +137,7 @@ def test_a_full_node_refuses_messages_that_pile_up_for_a_stalled_one():
 def test_long_invalidations_for_a_full_node_lose_their_keys():
     with uneven(0) as (front, other):
         tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(5)]
-        caches = [tenant.client(resp=3, timeout=10) for tenant in tenants * 60]
+        caches = [tenant.client(resp=3, timeout=10) for tenant in tenants * 100]
         for c in caches:
             c.call("CLIENT", "TRACKING", "ON", "BCAST")
         together(*(functools.partial(tenant.client(other).call, "SET", "{a}" + "k" * 200_000, 1) for tenant in tenants))
@@ -172,3 +172,57 @@ def test_large_pops_wait_on_their_owner_until_their_clients_read():
         let_pass(0.8, "the replies arrive before their clients read")
         for c, key in lists:
             assert c.read_raw().count(elements[0]) + c.call("LLEN", key) == 20
+
+
+@pytest.mark.parametrize("count", [4, 112, 144])
+@pytest.mark.parametrize("asking", [("KEYS", "*"), ("SCAN", 0, "COUNT", 10**6), ("PUBSUB", "CHANNELS")], ids=["KEYS", "SCAN", "PUBSUB"])
+def test_names_from_a_roomy_node_are_merged_whole_or_refused(asking, count):
+    with uneven(0) as (front, other):
+        tenant = Workspace(front, "SPREAD", "BYTES", "24mb")
+        keeper, tags = tenant.client(other, resp=3), [tag for tag in map(str, range(400)) if slot_of(tag) >= SLOTS // 2]
+        names = [f"{{{tag}}}" + "k" * 65_000 for tag in tags[:count]]
+        for name in names:
+            keeper.send(encode(["SUBSCRIBE", name] if asking[0] == "PUBSUB" else ["SET", name, 1]))
+            assert not keeper.read_raw().startswith(b"-")
+
+        def ask():
+            with tenant.client() as c:
+                for _ in range(5):
+                    reply = c.call_raw(*asking)
+                    assert count > 4 if reply.startswith(b"-OOM") else asking[0] == "SCAN" or reply.count(b"}k") == count, reply[:100]
+
+        together(ask, ask)
+
+
+def test_many_tenants_list_their_keys_at_once():
+    """The parts of each reply are copied twice on the client's node."""
+    with uneven(0, megabytes=104) as (front, _):
+        tenants = [Workspace(front, "SPREAD", "BYTES", "6mb") for _ in range(4)]
+        for tenant in tenants:
+            with tenant.client() as c:
+                for i in range(100):
+                    c.call("SET", f"{i}" + "k" * 60_000, 1)
+
+        def repeat(tenant):
+            for _ in range(30):
+                with contextlib.suppress(Disconnected, ReplyError), tenant.client() as c:
+                    c.call_raw("KEYS", "*")
+
+        together(*(functools.partial(repeat, tenant) for tenant in tenants * 4))
+
+
+def test_an_entry_that_wakes_many_readers_is_not_kept_for_each():
+    with uneven(1) as (front, _):
+        tenants = [Workspace(front, "SPREAD", "BYTES", "4mb") for _ in range(4)]
+        keys = {tenant: [*keys_on(tenant, 0), *keys_on(tenant, 1, 3)] for tenant in tenants}
+        readers = [(tenant.client(timeout=10), keys[tenant]) for tenant in tenants * 60]
+        for c, streams in readers:
+            c.send(encode(("XREAD", "BLOCK", 0, "STREAMS", *streams, 0, 0, 0, 0)))
+        let_pass(1, "the readers begin to wait")
+        for tenant in tenants:
+            tenant.client().call("XADD", keys[tenant][1], "*", "a", bytes(250_000))
+        let_pass(1, "the readers wake up")
+        for c, _ in readers:
+            with contextlib.suppress(Disconnected):
+                reply = c.read_raw()
+                assert bytes(250_000) in reply or reply.startswith((b"-OOM", b"-IOERR")), reply[:100]
