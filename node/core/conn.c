@@ -549,7 +549,8 @@ void conn__recall(struct conn *c)
             ? BYTES_LIT("-OOM the node of the key needs its memory. Retry later\r\n")
             : BYTES_LIT("-OOM the connection closes, because the node needs its memory\r\n");
     if ((c->flags & CONN_DISMISSED) && !block_is_under_way(c)) (void)block_let_go(c, error);
-    if (!conn_traits(c).blocks_elsewhere) return;
+    /* A WAIT could outlast the patience of those who need the memory. */
+    if (!(c->flags & CONN_DISMISSED) && !conn_traits(c).blocks_elsewhere) return;
     FOR_MODULES(p, conn_unblock)
     (void)p->conn_unblock(c, error);
 }

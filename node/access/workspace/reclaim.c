@@ -98,13 +98,13 @@ static int64_t lasting_work(struct workspace_totals *t)
     return bytes;
 }
 
-static struct buf list_holdings(const struct shard *s)
+static struct buf list_holdings(const struct shard *s, bool is_lasting)
 {
     struct buf list = {.tag = MEM_NODE};
     const struct workspace *ws;
     for (uint32_t i = 0; (ws = workspace_holder_at(s, i)) != NULL; i++) {
-        const int64_t parts[] = {ws->totals->connections_bytes,
-                                 beyond_grant(ws->totals, lasting_work(ws->totals))};
+        int64_t work = is_lasting ? lasting_work(ws->totals) : holding_of(ws->totals);
+        const int64_t parts[] = {ws->totals->connections_bytes, beyond_grant(ws->totals, work)};
         for (size_t k = 0; k < COUNT_OF(parts); k++)
             if (parts[k] > 0) buf_add(&list, &parts[k], sizeof *parts);
     }
@@ -133,6 +133,7 @@ static int64_t level_of(const struct buf *list, int64_t room)
 
 struct verdict {
     int64_t now_ms, level;
+    int64_t coming_level; /* What `level` will be if all that is held now lasts. */
     int64_t excess; /* By how much the workspaces that are not yet giving back exceed the room. */
 };
 
@@ -178,7 +179,8 @@ static bool judge(struct worker *w, struct workspace_totals *t, struct verdict *
 {
     struct holding *h = &t->holding;
     int64_t seats = t->connections_bytes - max_i64(v->level, own_part_of(t));
-    bool is_over = (seats > 0 || beyond_grant(t, holding_of(t)) > v->level) && is_needed_from(t);
+    bool is_over =
+        (seats > 0 || beyond_grant(t, holding_of(t)) > v->coming_level) && is_needed_from(t);
     int64_t work = is_over ? beyond_grant(t, lasting_work(t)) : 0;
     bool is_due = work > v->level;
     if (is_due && !h->is_reclaimed && v->excess > 0) begin_reclaiming(t, work, v->now_ms);
@@ -219,11 +221,14 @@ static void survey(struct worker *w, int64_t now_ms)
 {
     int64_t left = room_left(), reserve = (int64_t)headroom_reserve();
     int64_t room = max_i64(left - reserve / 2, (int64_t)(memory_budget.process_bytes / KEPT_PARTS));
-    struct verdict verdict = {.now_ms = now_ms, .level = INT64_MAX};
+    struct verdict verdict = {.now_ms = now_ms, .level = INT64_MAX, .coming_level = INT64_MAX};
     struct buf list = {.tag = MEM_NODE};
     bool is_crowded = left < 2 * reserve && all_holdings() > room / 8 * 7, is_overdue = false;
     if (is_crowded) {
-        list = list_holdings(&w->shard);
+        list = list_holdings(&w->shard, false);
+        verdict.coming_level = level_of(&list, room);
+        buf_free(&list);
+        list = list_holdings(&w->shard, true);
         verdict.level = level_of(&list, room);
         verdict.excess = sum_up_to(&list, INT64_MAX) - room;
     }
@@ -276,8 +281,10 @@ static bool only_writes(const struct conn *c)
     if (!workspace_is_bound(c) || !conn_streams_writes(c)) return false;
     uint64_t since_ns = c->worker->shard.reactor.mono_ns - workspace__binding(c)->pass_ns;
     int64_t buffers = (int64_t)(conn_input(c).len > 0 ? c->in.cap : 0);
-    return (c->waits != 0 || c->pends_count > 0 || (c->flags & CONN_READY) ||
-            since_ns / 1000000 < PATIENCE_MS) &&
+    /* A WAIT may be for replicas that will never come. */
+    bool waits_for_node =
+        (c->waits != 0 || c->pends_count > 0) && c->module[CONN_MODULE(wait)] == NULL;
+    return (waits_for_node || (c->flags & CONN_READY) || since_ns / 1000000 < PATIENCE_MS) &&
            held_by(c) - buffers <= WRITER_BYTES && conn_traits(c).names_bytes == 0;
 }
 

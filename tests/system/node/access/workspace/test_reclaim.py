@@ -174,6 +174,18 @@ def test_hundreds_of_tenants_that_each_hold_little_give_back_too():
 
 
 @pytest.mark.full
+@pytest.mark.full
+@pytest.mark.parametrize("wait", [("BLPOP", "l", 0), ("WAIT", 5, 0), ("WAITAOF", 0, 5, 0)], ids=["BLPOP", "WAIT", "WAITAOF"])
+def test_pipelines_behind_a_wait_are_taken_back(wait):
+    """None of the tenants holds too much alone, and none has held it for a second when the neighbour needs it."""
+    with start() as node:
+        neighbour, tenants = Workspace(node, "BYTES", "116mb").client(), [Workspace(node, "BYTES", "1mb") for _ in range(12)]
+        clients = [tenant.client() for tenant in tenants * 20]
+        for client in clients:
+            client.send(b"".join(map(encode, [("SET", "k", 1), wait, *[("SET", "k", bytes(10_000))] * 10])))
+        assert not store(neighbour, 112)
+
+
 def test_a_client_whose_tracked_keys_are_taken_back_stays_and_drops_its_cache():
     with start() as node:
         tenant, neighbour = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "120mb").client()
