@@ -54,10 +54,11 @@ def test_an_index_of_a_graph_that_does_not_fit_holds_no_memory_on_any_copy():
     with start_process(args=SMALL) as node, start_process(args=[*SMALL, "--replicaof", "127.0.0.1", node.port]) as replica:
         tenant, _ = Workspace(node, "BYTES", "1mb"), Workspace(node, "BYTES", "30mb")
         c = tenant.client()
-        search = index_graph(c, "text", words=150)[0]
+        search, *others = index_graph(c, "text", words=150)
         until(lambda: replica.client().call_raw("DBSIZE") == b":1\r\n")
         for server in (node, replica):
-            assert "does not fit" in refusal(tenant.client(server), *search)
+            # An index that has yet to be built takes little too, but would use up the higher quota.
+            assert all("does not fit" in refusal(tenant.client(server), *each) for each in (search, *others))
             until(lambda server=server: tenant.info(server)["bytes"] < MIB // 2)
         c.call("GRAPH.QUERY", "g", "CALL db.idx.fulltext.drop('L1')")
         c.call("GRAPH.QUERY", "g", "UNWIND range(1, 300) AS i CREATE (:L0 {t: 'word'})")
