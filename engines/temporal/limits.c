@@ -31,6 +31,7 @@
 #define PIECE_BYTES 2048u                /* About the smallest piece in which a value is logged. */
 #define STEP_BYTES (256 << 10)
 #define LARGE_REQUEST_BYTES (16u << 10)
+#define GROWTH_MAX 4 /* A deletion adds at most so many times the size of its key and value. */
 #define IMAGE_PAUSE_MS 1000u
 
 #define ERR_FAR_OVER                                                                               \
@@ -587,12 +588,16 @@ static const char *refuse_effects(const struct shard *s, struct bytes scope, str
                : history_refuse_unscoped(history_of(s), all);
 }
 
-static bool may_retain(const struct shard *s, struct bytes scope)
+static bool may_outgrow(const struct shard *s, struct bytes scope)
 {
     const struct rule *r = is_recording(s) ? history_of(s)->rules : NULL;
     while (r != NULL && !scope_holds(scope, r->prefix) && !scope_holds(r->prefix, scope))
         r = r->next;
-    return r != NULL;
+    if (r == NULL) return false;
+    const struct workspace *ws = workspace_find(s, scope);
+    if (ws == NULL) return !headroom_has(GROWTH_MAX * budget_use().lasting);
+    int64_t bytes = ws->totals->bytes - ws->totals->history_bytes - ws->totals->index_bytes;
+    return !workspace_history_may_exceed(s, scope, GROWTH_MAX * bytes);
 }
 
 static bool log_is_behind(const struct shard *s)
@@ -628,9 +633,9 @@ static bool delays_change(const struct shard *s, const struct db_key *key, bool 
            refuse_effects(s, scope_of(key->name), one) != NULL;
 }
 
-const struct image_judge history_image_judge = {add_image_of_effect, add_undo_of_effect, add_copy,
-                                                add_woken,           refuse_effects,     may_retain,
-                                                delays_change};
+const struct image_judge history_image_judge = {
+    add_image_of_effect, add_undo_of_effect, add_copy,     add_woken,
+    refuse_effects,      may_outgrow,        delays_change};
 
 /* ---- Other refusals */
 

@@ -289,7 +289,7 @@ static bool may_begin_slices(const struct exec *x, struct bytes scope, uint32_t 
     static _Thread_local bool may;
     if (x->shard->index > 0) return may;
     const struct image_judge *judge = image_judge;
-    if (judge == NULL || !judge->may_retain(x->shard, scope)) return may = true;
+    if (judge == NULL || !judge->may_outgrow(x->shard, scope)) return may = true;
     struct images all = images_of_slices(measure_flush(x, scope, from, until).images);
     return may = judge->refusal(x->shard, scope, all) == NULL;
 }

@@ -39,8 +39,9 @@ extern const struct image_judge {
                       struct images *to);
     /* Returns the error if they do not fit the process or that workspace, and otherwise NULL. */
     const char *(*refusal)(const struct shard *s, struct bytes scope, struct images all);
-    /* Returns false if no rule covers a key of the workspace. */
-    bool (*may_retain)(const struct shard *s, struct bytes scope);
+    /* Returns false if there is surely room for the history of deleting all keys of the workspace. It is
+     * quick, whereas adding up their images holds the shards. */
+    bool (*may_outgrow)(const struct shard *s, struct bytes scope);
     /* Implements images_delay_change(). */
     bool (*delays)(const struct shard *s, const struct db_key *key, bool is_whole);
 } * _Atomic image_judge;

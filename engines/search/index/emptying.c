@@ -149,7 +149,7 @@ enum verdict { VERDICT_GO, VERDICT_BUILD, VERDICT_REFUSE };
 static enum verdict judge_history(const struct exec *x)
 {
     bool is_building = false;
-    if (image_judge == NULL || !image_judge->may_retain(x->shard, scope_of(x->argv[1])))
+    if (image_judge == NULL || !image_judge->may_outgrow(x->shard, scope_of(x->argv[1])))
         return VERDICT_GO;
     for (uint32_t i = 0; i < x->shard->count; i++) {
         const struct index *ix = catalog_index_on(x, x->shard->shared->shards[i]);

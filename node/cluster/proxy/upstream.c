@@ -385,8 +385,8 @@ static void limit_reply(struct upstream *u, struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
     if ((j->flags & JOB_WAKES) && !u->is_error) {
-        replace_value(u,
-                      BYTES_LIT("*0\r\n")); /* XREAD for 0.2 sends an entry, which is read again. */
+        /* With members of 0.2 the wait is an XREAD, whose entry will be read again. */
+        replace_value(u, BYTES_LIT("*0\r\n"));
     } else if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
                    ? account_is_exhausted(c->unread.tenant)
                    : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
