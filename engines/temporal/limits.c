@@ -278,6 +278,8 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
     if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     if (all.bytes > 0 && workspace_history_is_full(s, scope)) return ERR_FAR_OVER;
     if (has_much_history(s, scope) && history_fills_process(all.bytes)) return ERR_NO_ROOM;
+    if (all.sliced_bytes > STEP_BYTES && headroom_is_short(headroom_lately() - (int64_t)all.growth))
+        return ERR_NO_ROOM;
     return all.bytes == 0 || history_fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;
 }
 
@@ -594,6 +596,7 @@ static bool may_outgrow(const struct shard *s, struct bytes scope)
     while (r != NULL && !scope_holds(scope, r->prefix) && !scope_holds(r->prefix, scope))
         r = r->next;
     if (r == NULL) return false;
+    if (headroom_is_tight()) return true;
     const struct workspace *ws = workspace_find(s, scope);
     if (ws == NULL) return !headroom_has(GROWTH_MAX * budget_use().lasting);
     int64_t bytes = ws->totals->bytes - ws->totals->history_bytes - ws->totals->index_bytes;

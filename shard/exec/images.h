@@ -8,18 +8,22 @@
 
 struct images {
     uint64_t bytes;
-    uint64_t growth; /* What they add to a workspace, less the values that are deleted. */
-    bool may_grow;   /* The change is one that maxmemory refuses. */
+    uint64_t growth;       /* What they add to a workspace, less the values that are deleted. */
+    uint64_t sliced_bytes; /* What later slices of the same work will take. */
+    bool may_grow;         /* The change is one that maxmemory refuses. */
     /* The part of `growth` that falls under BYTES quotas, and the last such workspace. */
     uint64_t tenant_growth;
     const struct workspace_totals *tenant;
 };
 
 /* Returns what to judge before work in slices begins, so that it does not stop halfway. Only the growth
- * adds up, because the WAL is written between the slices. */
+ * adds up, because the WAL is written between the slices. It gets a margin, since each slice is judged
+ * by what those before it have really taken. */
 static inline struct images images_of_slices(struct images all)
 {
+    all.sliced_bytes = all.bytes;
     all.bytes = all.bytes > 0;
+    all.growth += all.growth / 2;
     return all;
 }
 
