@@ -513,7 +513,9 @@ static size_t on_apart(struct shard *shard, struct waiter_entry *wp)
     struct buf out;
     buf_init(&out, MEM_REPLY);
     struct reply reply = {.out = &out, .proto = b->waiter.proto};
-    rq.key = db_key(rq.key.db, rq.argv[1]);
+    uint32_t *at = arena_alloc(&w->args, rq.argc * sizeof *at);
+    (void)spec_key_positions(rq.spec, rq.argv, rq.argc, at);
+    rq.key = db_key(rq.key.db, rq.argv[at[0]]); /* It also tells which workspace pays. */
     run_apart(w, shards, &rq, &run, &reply);
     arena_rewind(&w->args, mark);
     if (run.waits) {
