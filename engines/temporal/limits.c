@@ -168,7 +168,10 @@ static uint64_t image_bytes(const struct record *value)
 
 void history_add_image(struct images *to, const struct record *value, bool is_deleted)
 {
-    uint64_t own = value_bytes(value), bytes = image_bytes(value) + CHAIN_BYTES;
+    /* A long key counts for each entry: the image, its expiry, and the change. */
+    uint64_t entries = 2 + (record_expire_ms(value) >= 0), own = value_bytes(value);
+    uint64_t bytes =
+        image_bytes(value) + CHAIN_BYTES + entries * name_excess(record_key(value).len);
     /* An image is logged in pieces, and each repeats the key. */
     to->bytes += bytes + record_key(value).len * (own / PIECE_BYTES + count_times(value));
     /* What takes little more as history than it did as data can always be deleted. */

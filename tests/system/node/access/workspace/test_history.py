@@ -398,3 +398,10 @@ def test_a_deletion_in_slices_is_judged_before_the_first(mode, deletion):
         assert c.pipeline([("DBSIZE",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0)]) == [40_000, [40_000]]
         tenant.quota("BYTES", "20mb")
         assert c.pipeline([deletion, ("DBSIZE",), ("FT._LIST",)]) == [b"OK", 0, []]
+
+
+def test_a_flush_counts_a_long_key_for_each_entry(hemmed_in):
+    c = hemmed_in.client()
+    c.pipeline([*[("SET", f"{i}" + "k" * 3000, 1) for i in range(2000)], ("TEMPORAL.RETAIN", "", 10**9)])
+    assert FAR_OVER in str(c.pipeline([("FLUSHALL",)]))
+    assert c.pipeline([("DBSIZE",), ("DEL", "0" + "k" * 3000)]) == [2000, 1]
