@@ -107,11 +107,18 @@ struct result {
     bool is_refused;
 };
 
+/* The buffer doubles, and the result is then copied into the reply. */
+static bool may_grow_to(size_t bytes)
+{
+    return bytes <= WORK_STEP_BYTES ||
+           (account_takes_work(account_payer(), 3 * bytes) &&
+            (bytes < FREE_BYTES || budget_takes_reply(bytes, 2 * bytes)));
+}
+
 static void add(struct result *r, struct bytes more)
 {
     size_t need = r->text->len + more.len;
-    if (!r->is_refused && need > r->text->cap && need >= FREE_BYTES)
-        r->is_refused = !budget_takes_reply(need, 2 * need);
+    if (!r->is_refused && need > r->text->cap) r->is_refused = !may_grow_to(need);
     if (!r->is_refused) buf_add_bytes(r->text, more);
 }
 
