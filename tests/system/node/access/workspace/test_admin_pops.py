@@ -67,6 +67,7 @@ def test_a_websocket_gets_its_pop_before_it_is_closed_for_a_large_message():
         tenant = tenant_with_user(node, "BYTES", "8mb")
         tenant.client().call("RPUSH", "jobs", "job")
         tenant.admin.pipeline([("SETBIT", i, 256_000, 1) for i in range(3100)])
+        tenant.admin.call("CONFIG", "SET", "busy-reply-threshold", 600_000)  # On a busy machine, the loop takes many seconds.
         slow_pop = "for i = 1, 5e7 do end return redis.call('LPOP', KEYS[1])"
         with open_socket(node.admin, header=basic("u", "p")) as ws:
             send_at_once(ws, ["EVAL", slow_pop, 1, "jobs"], ["SET", "k", "x" * 8_000_000])
