@@ -293,12 +293,16 @@ static void detach(struct conn *c)
     block_work(w)->count--;
 }
 
-static void finish(struct conn *c, struct bytes wire)
+/* Answers with the command's own reply, unless `wire` is given. */
+static void finish(struct conn *c, const struct bytes *wire)
 {
-    assert((c->waits & WAIT_BLOCKED) && waiter_is_taken(&blocked_of(c)->waiter));
-    uint32_t pend = blocked_of(c)->pend;
+    struct blocked *b = blocked_of(c);
+    assert((c->waits & WAIT_BLOCKED) && waiter_is_taken(&b->waiter));
     detach(c);
-    conn_answer(c, pend, wire);
+    if (wire == NULL && !account_is_flooded(c->unread.tenant))
+        dispatch__answer_from(c, b->pend, &b->reply);
+    else
+        conn_answer(c, b->pend, wire != NULL ? *wire : buf_bytes(&b->reply));
     conn_resume(c, WAIT_BLOCKED);
 }
 
@@ -307,7 +311,7 @@ bool block_let_go(struct conn *c, struct bytes wire)
     struct blocked *b = blocked_of(c);
     if (b == NULL || !waiter_take(&b->waiter)) return false;
     if (wire.len > 0) report_slowlog(c->worker, b, wire.len);
-    finish(c, wire);
+    finish(c, &wire);
     forget_all(c->worker, b);
     release(b);
     return true;
@@ -396,7 +400,7 @@ static void arrive(struct blocked *b)
     assert(worker_is_self(node.workers[b->home]) && waiter_is_taken(&b->waiter));
     struct conn *c = b->conn;
     if (c != NULL && b->commit_wait != NULL) commit_wait_begin_all(c, c->out.len, b->commit_wait);
-    if (c != NULL) finish(c, buf_bytes(&b->reply));
+    if (c != NULL) finish(c, NULL);
     if (c != NULL && b->baton != NULL && !(c->flags & CONN_CLOSING))
         c->module[CONN_MODULE(block)] = b;
     else
@@ -426,6 +430,18 @@ static void start(struct conn *c, struct blocked *b)
 
 /* ---- On the shard of a key that the command waits for */
 
+/* A refusal is written into the buffer that the reply had grown, which must not wait for the client. */
+static void take_reply(struct blocked *b, struct buf *reply)
+{
+    if (reply->cap > SMALL_OUTPUT_BYTES && reply->len < reply->cap / 4) {
+        buf_add_bytes(&b->reply, buf_bytes(reply));
+        buf_free(reply);
+        return;
+    }
+    b->reply = *reply;
+    buf_init(reply, MEM_REPLY);
+}
+
 /* Delivers the reply after this shard has won the right to answer the blocked command. The reply
  * waits until the current writes of `shards` are committed. */
 static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint64_t shards)
@@ -439,8 +455,7 @@ static void answer(struct worker *w, struct blocked *b, struct buf *reply, uint6
         commit_wait_add(&wait, &node.workers[i]->shard);
     if (wait.shards != 0)
         b->commit_wait = memcpy(mem_alloc(MEM_REPLY, sizeof wait), &wait, sizeof wait);
-    b->reply = *reply;
-    buf_init(reply, MEM_REPLY);
+    take_reply(b, reply);
     forget_all(w, b);
     /* Only the connection's own worker thread may touch its socket. */
     if (b->home == w->index && worker_self() == w) {

@@ -395,20 +395,19 @@ static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
     return a->asked;
 }
 
-/* A large reply becomes the connection's output buffer, because copying it would pause the shard. */
-static void answer_joined(struct conn *c, uint32_t pend, struct buf *joined)
+void dispatch__answer_from(struct conn *c, uint32_t pend, struct buf *reply)
 {
-    if (joined->len < MOVED_BYTES_MIN || c->out.len > 0 || conn_pend_at(c, pend) == NULL ||
-        !conn_is_next(c, pend)) {
-        conn_answer(c, pend, buf_bytes(joined));
+    if (reply->len < MOVED_BYTES_MIN || c->out.len > 0 || conn_pend_at(c, pend) == NULL ||
+        !conn_is_next(c, pend) || conn_pend_at(c, pend)->failed) {
+        conn_answer(c, pend, buf_bytes(reply));
         return;
     }
     assert(!conn_pend_at(c, pend)->is_ready);
     buf_free(&c->out);
-    mem_retag(joined->tag, c->out.tag, (int64_t)joined->cap);
-    joined->tag = c->out.tag;
-    c->out = *joined;
-    buf_init(joined, MEM_REPLY);
+    mem_retag(reply->tag, c->out.tag, (int64_t)reply->cap);
+    reply->tag = c->out.tag;
+    c->out = *reply;
+    buf_init(reply, MEM_REPLY);
     conn_answered(c);
 }
 
@@ -433,7 +432,7 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
         if (e->in_exec)
             multi__element(c, e->pend, e->element, buf_bytes(&joined));
         else
-            answer_joined(c, e->pend, &joined);
+            dispatch__answer_from(c, e->pend, &joined);
     }
     buf_free(&joined);
     for (uint32_t i = 0; i < e->count; i++)

@@ -1,10 +1,11 @@
 """Commands that copy a large value or many names. The copy takes no node past its limit, and refuses no neighbour."""
+import contextlib
 import time
 
 import pytest
 
 from moonlib.container import in_container, peak_bytes
-from moonlib.resp import encode, value_of
+from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
@@ -133,3 +134,37 @@ def test_a_publisher_does_not_wait_for_the_emptied_buffers_of_its_subscribers():
             for subscriber in subscribers[channel::10]:
                 subscriber.read_raw()
         assert waits < 5
+
+
+def ask_together(node, tenants, count, request):
+    """Fills the rest of the node, and sends the request on many connections at once."""
+    neighbour = Workspace(node, "SPREAD", "BYTES", "120mb").client()
+    for first in range(0, 3840, 16):
+        used = int(tenants[0].admin.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
+        if used > 118 * MIB or set(neighbour.pipeline_raw([("SET", first + i, bytes(32_000)) for i in range(16)])) != {b"+OK\r\n"}:
+            break
+    clients = [tenant.client() for tenant in tenants * count]
+    for _ in range(3):
+        for c in clients:
+            with contextlib.suppress(Disconnected):
+                c.send(encode(request))
+        for c in clients:
+            with contextlib.suppress(Disconnected):
+                c.read_raw()
+    assert peak_bytes(node) < LIMIT
+
+
+def test_highlighted_texts_are_not_built_unasked_on_every_shard():
+    with start_process(shards=4, args=["--maxmemory", "128mb", "--workspace-time-share", 100], prefix=in_container(LIMIT)) as node:
+        tenants = [Workspace(node, "SPREAD", "BYTES", "2mb") for _ in range(12)]
+        for tenant in tenants:
+            tenant.client().pipeline([("FT.CREATE", "i", "SCHEMA", "t", "TEXT"), *[("HSET", i, "t", "aa " * 30_000) for i in range(10)]])
+        ask_together(node, tenants, 4, ("FT.SEARCH", "i", "aa", "HIGHLIGHT", "TAGS", "<" * 50, ">" * 50))
+
+
+def test_refused_blocking_reads_do_not_keep_their_buffers():
+    with start_process(shards=2, args=["--maxmemory", "128mb", "--workspace-time-share", 100], prefix=in_container(LIMIT)) as node:
+        tenants, streams = [Workspace(node, "BYTES", "20mb") for _ in range(5)], range(12)
+        for tenant in tenants:
+            tenant.client().pipeline([("XADD", stream, "*", "a", bytes(20_000)) for stream in streams] * 70)
+        ask_together(node, tenants, 20, ("XREAD", "BLOCK", 0, "STREAMS", *streams, *[0] * 12))
