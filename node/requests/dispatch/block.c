@@ -75,6 +75,8 @@ struct blocked {
     /* The thread that wins the right to answer the command writes the reply here, and then hands it
      * to the connection's worker. */
     struct buf reply;
+    uint64_t tenant;
+    struct account_charge wasted;    /* The size that a refused reply had reached. */
     struct commit_wait *commit_wait; /* The WAL positions that the reply waits for, or NULL. */
     struct block_note home_note, baton_note;
     /* The entry that was answered with a baton, or NULL. The connection then keeps its reference. */
@@ -139,6 +141,7 @@ static struct blocked *blocked_try_new(struct conn *c, const struct request *rq,
     b->holders = 1; /* This first reference belongs to the connection's worker. */
     b->home = c->worker->index;
     b->conn_id = c->id;
+    b->tenant = c->unread.tenant;
     b->conn_index = c->index;
     b->user = c->session.user;
     b->ticket = receipt_ticket(c, rq->spec->flags);
@@ -163,6 +166,7 @@ static void release(struct blocked *b)
     assert(atomic_load_explicit(&b->holders, memory_order_relaxed) > 0);
     if (atomic_fetch_sub_explicit(&b->holders, 1, memory_order_acq_rel) > 1) return;
     buf_free(&b->reply);
+    if (b->wasted.bytes > 0) account_set_charge(&b->wasted, b->tenant, 0);
     block_kept_free(&b->waiter.kept);
     mem_free(MEM_REPLY, b->commit_wait, sizeof *b->commit_wait);
     mem_free(MEM_CONN, b, b->bytes);
@@ -430,12 +434,15 @@ static void start(struct conn *c, struct blocked *b)
 
 /* ---- On the shard of a key that the command waits for */
 
-/* A refusal is written into the buffer that the reply had grown, which must not wait for the client. */
+/* A refusal is written into the buffer that the reply had grown, which must not wait for the client. The
+ * workspace is charged for it meanwhile, or each of its other reads would build as much in vain. */
 static void take_reply(struct blocked *b, struct buf *reply)
 {
     if (reply->cap > SMALL_OUTPUT_BYTES && reply->len < reply->cap / 4) {
         buf_add_bytes(&b->reply, buf_bytes(reply));
+        size_t bytes = reply->cap;
         buf_free(reply);
+        account_set_charge(&b->wasted, b->tenant, bytes);
         return;
     }
     b->reply = *reply;
