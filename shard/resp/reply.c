@@ -43,9 +43,9 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
     bool is_of_write = !r->may_refuse && r == budget_reply_of_write;
     if (is_of_write ? need - r->start < ASKS_FROM_BYTES
                     : !r->may_refuse || need < ASKS_FROM_BYTES) {
-        if (r->may_refuse && need - r->start > SMALL_OUTPUT_BYTES &&
-            !account_takes_reply(need - out->cap))
-            return refuse(r);
+        /* Under a limit on address space, the allocator can fail although there seemed to be room. */
+        if (r->may_refuse && need - r->start > SMALL_OUTPUT_BYTES)
+            return (account_takes_reply(need - out->cap) && buf_try_room(out, more)) || refuse(r);
         (void)buf_grow(out, more);
         return true;
     }

@@ -303,10 +303,10 @@ static void finish(struct conn *c, const struct bytes *wire)
     struct blocked *b = blocked_of(c);
     assert((c->waits & WAIT_BLOCKED) && waiter_is_taken(&b->waiter));
     detach(c);
-    if (wire == NULL && !account_is_flooded(c->unread.tenant))
+    if (wire == NULL)
         dispatch__answer_from(c, b->pend, &b->reply);
     else
-        conn_answer(c, b->pend, wire != NULL ? *wire : buf_bytes(&b->reply));
+        conn_answer(c, b->pend, *wire);
     conn_resume(c, WAIT_BLOCKED);
 }
 
