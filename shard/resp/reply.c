@@ -10,6 +10,7 @@
 #include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/budget.h"
+#include "shard/base/veto.h"
 
 #define HEAD_BYTES_MAX 24u  /* a type byte, a sign, 19 digits and CRLF */
 #define SHORT_HEAD_BYTES 6u /* A header with three digits, for which reply_later() leaves room. */
@@ -36,6 +37,15 @@ static bool refuse(struct reply *r)
 
 /* Grows the buffer. Returns false if the work budget refuses the reply, which is muted from then
  * on. */
+/* Under a limit on address space, the allocator can fail although there seemed to be room. */
+static bool try_admitted(struct buf *out, size_t more)
+{
+    uint32_t veto = veto_lift();
+    bool has_grown = buf_try_room(out, more);
+    veto_resume(veto);
+    return has_grown;
+}
+
 static COLD bool grow_within_budget(struct reply *r, size_t more)
 {
     struct buf *out = r->out;
@@ -43,9 +53,8 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
     bool is_of_write = !r->may_refuse && r == budget_reply_of_write;
     if (is_of_write ? need - r->start < ASKS_FROM_BYTES
                     : !r->may_refuse || need < ASKS_FROM_BYTES) {
-        /* Under a limit on address space, the allocator can fail although there seemed to be room. */
         if (r->may_refuse && need - r->start > SMALL_OUTPUT_BYTES)
-            return (account_takes_reply(need - out->cap) && buf_try_room(out, more)) || refuse(r);
+            return (account_takes_reply(need - out->cap) && try_admitted(out, more)) || refuse(r);
         (void)buf_grow(out, more);
         return true;
     }

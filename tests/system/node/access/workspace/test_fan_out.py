@@ -110,6 +110,7 @@ def test_the_unread_replies_of_several_workspaces_share_what_is_left(tenant):
     assert all(client.socket.recv(1) for client in deaf)
 
 
+@pytest.mark.full
 def test_an_entry_is_copied_in_turns_for_the_readers_of_several_shards(tenant):
     streams = [f"s{i}" for i in range(4)]
     readers = [tenant.client() for _ in range(500)]
@@ -118,6 +119,9 @@ def test_an_entry_is_copied_in_turns_for_the_readers_of_several_shards(tenant):
     until(lambda: b"blocked_clients:500" in tenant.admin.call("INFO", "clients"))
     tenant.client().call("XADD", streams[0], "*", "a", bytes(800_000))
     until(lambda: b"blocked_clients:0" in tenant.admin.call("INFO", "clients"))
-    kinds = [c.read_raw()[:4] for c in readers]
+    kinds = []
+    for c in readers:
+        with contextlib.suppress(Disconnected):  # Those that have not read for a second may lose their connection.
+            kinds.append(c.read_raw()[:4])
     # A reply that is built just before the limit is reached can be dropped. All later ones are refused unbuilt.
     assert b"*1\r\n" in kinds and kinds.count(b"-IOE") < 25
