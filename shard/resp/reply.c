@@ -35,8 +35,6 @@ static bool refuse(struct reply *r)
     return false;
 }
 
-/* Grows the buffer. Returns false if the work budget refuses the reply, which is muted from then
- * on. */
 /* Under a limit on address space, the allocator can fail although there seemed to be room. */
 static bool try_admitted(struct buf *out, size_t more)
 {
@@ -46,6 +44,8 @@ static bool try_admitted(struct buf *out, size_t more)
     return has_grown;
 }
 
+/* Grows the buffer. Returns false if the work budget refuses the reply, which is muted from then
+ * on. */
 static COLD bool grow_within_budget(struct reply *r, size_t more)
 {
     struct buf *out = r->out;
