@@ -123,5 +123,4 @@ def test_an_entry_is_copied_in_turns_for_the_readers_of_several_shards(tenant):
     for c in readers:
         with contextlib.suppress(Disconnected):  # Those that have not read for a second may lose their connection.
             kinds.append(c.read_raw()[:4])
-    # A reply that is built just before the limit is reached can be dropped. All later ones are refused unbuilt.
-    assert b"*1\r\n" in kinds and kinds.count(b"-IOE") < 25
+    assert set(kinds) - {b"-OOM"} == {b"*1\r\n"}, "each gets the entry, or is refused before its reply is built"
