@@ -658,6 +658,12 @@ static bool fits_every_member(const struct shard *s, const struct workspace *ws,
            (own <= MODEST_DEFINED_BYTES && all <= memory / DEFINED_PARTS);
 }
 
+void workspace_note_definition(const struct shard *s, struct bytes name)
+{
+    const struct workspace *ws = workspace_find(s, scope_of(name));
+    if (ws != NULL) ws->totals->is_squeezed = true;
+}
+
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc)
 {
@@ -673,7 +679,7 @@ const char *workspace_refuse_definition(const struct shard *s, const struct cmd_
         growth.bytes =
             max_i64(growth.bytes, (int64_t)(search_parsed_bytes(spec, argv, argc) * node.shards));
     if (workspace_exceeded(ws, growth) == QUOTAS) {
-        ws->totals->is_squeezed = true;
+        workspace_note_definition(s, argv[1]);
         return fits_every_member(s, ws, growth.bytes) ? workspace__refuse_elements(ws, argv, argc)
                                                       : WORKSPACE_DEFINES_TOO_MUCH;
     }

@@ -44,6 +44,8 @@ static inline bool workspace_is_definition(const struct cmd_spec *spec)
 /* Returns the error text if the BYTES quota of the workspace that it names refuses a definition. */
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc);
+/* Says that `name` is being defined, so that its workspace loses no keys for what that takes. */
+void workspace_note_definition(const struct shard *s, struct bytes name);
 #define WORKSPACE_DEFINES_TOO_MUCH                                                                 \
     "OOM the definitions of this workspace take too much memory on the cluster's nodes. "          \
     "Drop dictionaries, aliases or indexes, or give the nodes more memory"

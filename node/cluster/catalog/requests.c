@@ -139,6 +139,8 @@ bool catalog_own_command(struct conn *c, struct request *rq)
         rq->spec = &applied[i];
         rq->argv++;
         rq->argc--;
+        if (workspace_is_definition(commands_by_id(rq->spec->id)))
+            workspace_note_definition(&worker_self()->shard, rq->argv[1]);
         return true;
     }
     return false;

@@ -4,9 +4,11 @@ import random
 
 import pytest
 
+from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon, start_process
+from moonlib.together import until
 from moonlib.workspaces import MODES, Workspace, refusal
 
 CACHE = ["--maxmemory", "128mb", "--maxmemory-policy", "allkeys-lru", "--enable-debug-command", "yes"]
@@ -166,3 +168,14 @@ def test_a_write_that_does_not_fit_beside_a_vector_index_evicts_nothing():
         c.call("FT.CREATE", "i", "SCHEMA", "t", *KINDS["hnsw"][0].split())
         size = store(c, [write("HASH", key, vector(rng)) for key in range(4000)])
         assert "quota" in refusal(c, "SET", "large", bytes(QUOTA * 7 // 8)) and c.call("DBSIZE") == size
+
+
+def test_a_new_index_costs_no_keys_on_any_node():
+    with start_cluster(2, shards=2, args=CACHE) as cluster:
+        tenant, rng = Workspace(cluster.nodes[0].server, "SPREAD", "BYTES", "1mb"), random.Random(1)
+        c = tenant.client()
+        until(lambda: all(c.call_raw("DEL", key) == b":0\r\n" for key in ("{a}", "{b}")))  # Each node must first learn of the workspace.
+        assert store(c, [write("HASH", key, words(50)(rng)) for key in range(1000)]) == 1000
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        until(lambda: c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [1000])
+        assert all("quota" in refusal(c, "SET", key, "y") for key in ("{a}", "{b}")) and c.call("DBSIZE") == 1000
