@@ -28,6 +28,20 @@
 _Thread_local struct exec_meter exec__meter;
 static _Thread_local struct running_query listed;
 
+uint64_t exec_tenant_of(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                        struct arena *scratch)
+{
+    if (spec->keys.first > 0 && (uint32_t)spec->keys.first < argc)
+        return work_memory_for(argv[spec->keys.first]).tenant;
+    if (spec_key_specs(spec) == 0) return 0;
+    struct arena_mark mark = arena_mark(scratch);
+    uint32_t *at = arena_alloc(scratch, argc * sizeof *at);
+    bool has_key = spec_key_positions(spec, argv, argc, at) > 0;
+    uint64_t tenant = has_key ? work_memory_for(argv[at[0]]).tenant : 0;
+    arena_rewind(scratch, mark);
+    return tenant;
+}
+
 struct exec_meter *exec_meter(const struct exec *x)
 {
     struct exec_meter *m = &exec__meter;
@@ -37,10 +51,9 @@ struct exec_meter *exec_meter(const struct exec *x)
     *m = (struct exec_meter){.steps_left = is_logged ? INT64_MAX / 2 : EXEC_STEPS,
                              .is_open = !is_logged,
                              .is_unlimited = is_logged};
-    if (has_key || x->spec->find_keys != NULL)
-        m->memory = work_memory_for(has_key ? x->argv[x->spec->keys.first] : x->key.name);
-    else
-        m->memory.tenant = account_payer();
+    if (has_key || (x->access & ACCESS_SCOPED))
+        m->memory.tenant = exec_tenant_of(x->spec, x->argv, x->argc, x->scratch);
+    if (!has_key && m->memory.tenant == 0) m->memory.tenant = account_payer();
     if (!is_logged) budget_reply_tenant = m->memory.tenant;
     return m;
 }

@@ -26,6 +26,9 @@ struct exec_meter {
     uint64_t end_ns;   /* When a listed command of a workspace must end, or 0. */
 };
 struct exec_meter *exec_meter(const struct exec *x);
+/* Returns the workspace of a request's first key (budget.h), wherever that is among its arguments, or 0. */
+uint64_t exec_tenant_of(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                        struct arena *scratch);
 /* These two functions charge steps and working memory. They send no reply: if they return false,
  * the command must fail with ERR_STEPS or ERR_BUDGET. The memory stays charged until the command
  * ends. */

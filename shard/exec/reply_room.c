@@ -46,11 +46,7 @@ bool exec__afford_large_reply(struct exec *x, size_t bytes)
     struct buf *out = x->reply->out;
     if (out == NULL || x->reply->muted || x->replay || (x->access & ACCESS_FOREIGN)) return true;
     bool is_scoped = x->access & ACCESS_SCOPED;
-    /* A blocked command may be served while the thread works for another client. */
-    uint64_t payer =
-        account_work_for(is_scoped ? work_memory_for(x->key.name).tenant : account_payer());
     bool has_room = process_takes(x, bytes) && (!is_scoped || workspace_takes(out, bytes)) &&
                     buf_try_room(out, bytes + HEADERS_BYTES);
-    (void)account_work_for(payer);
     return has_room || exec_refuse(x, ERR_BUDGET);
 }

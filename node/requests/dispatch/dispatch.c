@@ -17,6 +17,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
+#include "shard/exec/meter.h"
 
 const struct effect_feed *dispatch_feed;
 struct receipt_hooks receipt_hooks;
@@ -474,18 +475,6 @@ HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *
 
 /* ---- Running the batch */
 
-/* Returns the workspace of a bound connection's request by its first key, or 0 if it has none. */
-static uint64_t tenant_of(struct worker *w, const struct request *rq)
-{
-    if (request_has_key(rq)) return work_memory_for(rq->argv[rq->spec->keys.first]).tenant;
-    struct arena_mark mark = arena_mark(&w->args);
-    uint32_t *at = arena_alloc(&w->args, rq->argc * sizeof *at);
-    bool has_key = spec_key_positions(rq->spec, rq->argv, rq->argc, at) > 0;
-    uint64_t tenant = has_key ? work_memory_for(rq->argv[at[0]]).tenant : 0;
-    arena_rewind(&w->args, mark);
-    return tenant;
-}
-
 /* True for DEL, EXPIRE, FLUSHALL and their like, which neither load a value nor reply with one. */
 static bool deletes_whole_keys(const struct cmd_spec *spec)
 {
@@ -543,7 +532,9 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     if (answer__gave_back(w, q)) return;
     struct reply reply = {.out = &w->part_reply, .proto = q->proto};
     worker_runs_for(w, asker_of(q));
-    uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED) ? tenant_of(w, &q->rq) : 0,
+    uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED)
+                          ? exec_tenant_of(q->rq.spec, q->rq.argv, q->rq.argc, &w->args)
+                          : 0,
              before = account_work_for(tenant);
     if (unlikely(tenant != 0) && meets_recess(tenant)) {
         return_unrun(w, q, before);

@@ -184,3 +184,13 @@ def test_too_many_shards_for_the_limit_on_memory_do_not_start(tmp_path):
         program = Path(f"/proc/{node.pid}/exe").resolve()
     ended = subprocess.run([*capped(800), program, "--shards", "16", "--dir", tmp_path], capture_output=True, text=True, timeout=60, check=False)
     assert ended.returncode == 1 and "Set `shards 7`, or raise the limit" in ended.stdout + ended.stderr
+
+
+def test_a_read_whose_keys_follow_a_keyword_has_its_limit_whoever_wakes_it():
+    with start_process(args=["--maxmemory-work", "8mb"]) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        c = tenant.client()
+        c.send(encode(("XREAD", "BLOCK", 0, "STREAMS", "s", 0)))
+        until(lambda: b"blocked_clients:1" in tenant.admin.call("INFO", "clients"))
+        tenant.admin.call("XADD", tenant.prefix + b"s", "*", "a", bytes(6 << 20))
+        assert c.read_raw()[:60].startswith(f"-{NO_MEMORY}".encode())
