@@ -602,6 +602,8 @@ static bool may_outgrow(const struct shard *s, struct bytes scope)
     if (headroom_is_tight()) return true;
     const struct workspace *ws = workspace_find(s, scope);
     if (ws == NULL) return !headroom_has(GROWTH_MAX * budget_use().lasting);
+    /* An offloaded value counts with its compressed size, which bounds nothing. */
+    if (ws->totals->quota > 0 && db_tier(s->ks) != NULL) return true;
     int64_t bytes = ws->totals->bytes - ws->totals->history_bytes - ws->totals->index_bytes;
     return !workspace_history_may_exceed(s, scope, GROWTH_MAX * bytes);
 }

@@ -405,3 +405,17 @@ def test_a_flush_counts_a_long_key_for_each_entry(hemmed_in):
     c.pipeline([*[("SET", f"{i}" + "k" * 3000, 1) for i in range(2000)], ("TEMPORAL.RETAIN", "", 10**9)])
     assert FAR_OVER in str(c.pipeline([("FLUSHALL",)]))
     assert c.pipeline([("DBSIZE",), ("DEL", "0" + "k" * 3000)]) == [2000, 1]
+
+
+def test_an_index_is_dropped_with_all_its_offloaded_documents_or_none():
+    """They take little on disk, and five times the quota as history."""
+    args = ["--maxmemory", "1gb", "--disk-offload", "yes", "--disk-offload-memory-percent", 0]
+    with start_process(shards=2, args=args) as node:
+        tenant = Workspace(node, "BYTES", QUOTA)
+        c = tenant.client()
+        c.call("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC")
+        for first in range(0, 2000, 100):
+            assert c.pipeline([("HSET", first + i, "n", i, "t", bytes(20_000)) for i in range(100)]) == [2] * 100
+            until(lambda: tenant.info()["bytes"] < QUOTA // 4)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        assert c.call_raw("FT.DROPINDEX", "i", "DD")[:1] == b"-" and c.call("DBSIZE") == 2000
