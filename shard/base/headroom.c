@@ -15,12 +15,14 @@
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
 #define UNASKED_BYTES (512u << 10)
 #define WATCH_NS UINT64_C(4000000)
+#define SHORT_WATCH_NS UINT64_C(1000000)
 #define KERNEL_WATCH_NS UINT64_C(40000000)
 #define ELEMENT_PART 32u /* Three copies of an element must fit beside a full node's data. */
 
 _Atomic uint64_t headroom_has_ceiling;
 static _Atomic uint64_t gap = PTRDIFF_MAX;
 static _Atomic uint64_t granted, live_at_look, waste, watched_ns;
+static _Atomic uint64_t widest_gap; /* Since freed pages were last returned to the kernel. */
 static _Atomic int64_t left_at_look = INT64_MAX;
 static _Atomic uint64_t kernel_bytes, kernel_watched_ns;
 static _Atomic bool counts_mappings, is_in_cgroup;
@@ -72,11 +74,13 @@ static void look(void)
     left_at_look = granted == 0 ? INT64_MAX : (int64_t)usable_bytes() - (int64_t)(live + waste);
     gap = granted == 0 ? PTRDIFF_MAX
                        : minus(limit - limit / HEADROOM_LAST_PART, pages.resident + kernel);
+    if (gap > widest_gap) widest_gap = gap;
 }
 
 void headroom_refresh(void)
 {
     mem__release();
+    widest_gap = 0;
     look();
 }
 
@@ -166,10 +170,24 @@ int64_t headroom_for_workspaces(void)
 }
 
 /* Blocks that are freed and allocated in turn make the process grow, although the counters stand
- * still. */
+ * still. So does capacity that is touched at last. */
+void headroom_follow(void)
+{
+    if (headroom_left() >= headroom_reserve()) return;
+    look();
+    if (headroom_is_short(headroom_for_workspaces()) && gap + granted / LOOKS / 2 < widest_gap)
+        headroom_refresh();
+}
+
 void headroom_watch(uint64_t now_ns)
 {
-    if (granted == 0 || now_ns < watched_ns + WATCH_NS) return;
+    static _Atomic uint64_t followed_ns;
+    if (granted == 0 || now_ns < followed_ns + SHORT_WATCH_NS) return;
+    followed_ns = now_ns;
+    if (now_ns < watched_ns + WATCH_NS) {
+        if (headroom_is_short(left_at_look)) headroom_follow();
+        return;
+    }
     watched_ns = now_ns;
     if (headroom_left() >= 2 * headroom_reserve()) return;
     if (is_in_cgroup && now_ns >= kernel_watched_ns + KERNEL_WATCH_NS) {

@@ -391,11 +391,10 @@ static void look(struct worker *w)
 {
     struct reclaim *r = module_state(w, reclaim);
     uint64_t now_ms = reactor_mono_ms(&w->shard.reactor), then_ms = surveyed_ms;
+    headroom_watch(w->shard.reactor.mono_ns);
     if (now_ms >= then_ms + LOOK_MS &&
-        atomic_compare_exchange_strong(&surveyed_ms, &then_ms, now_ms)) {
-        headroom_watch(w->shard.reactor.mono_ns);
+        atomic_compare_exchange_strong(&surveyed_ms, &then_ms, now_ms))
         survey(w, (int64_t)now_ms);
-    }
     if (likely(r->surveys_seen == surveys)) return;
     r->surveys_seen = surveys;
     r->now_ms = (int64_t)now_ms;
