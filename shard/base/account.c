@@ -47,8 +47,6 @@ static _Atomic uint64_t all_weights;
 static struct account nobodys;
 static pthread_mutex_t opening = PTHREAD_MUTEX_INITIALIZER;
 
-/* What this thread has charged since it last read the headroom. */
-static _Thread_local int64_t unseen_bytes;
 _Thread_local uint64_t account__payer;
 _Atomic bool account__is_in_use;
 _Atomic int64_t account_promised_bytes;
@@ -110,11 +108,20 @@ static bool holds_much(const struct account *a)
     return a->bytes > LEAST_FREE_BYTES || budget__held_by(a->tenant) > LEAST_FREE_BYTES;
 }
 
+/* The grants of many workspaces can fill the process within one iteration of the event loop. */
+static void keep_headroom_current(int64_t charged_bytes)
+{
+    static _Thread_local int64_t unseen_bytes;
+    if (likely((unseen_bytes += charged_bytes) < STEP_BYTES)) return;
+    unseen_bytes = 0;
+    headroom_follow();
+}
+
 void account__charge(struct account *a, int64_t bytes)
 {
     if (a == NULL || a == &nobodys) return;
     int64_t now = atomic_fetch_add(&a->bytes, bytes) + bytes, peak = a->peak;
-    if (bytes > 0) unseen_bytes += bytes;
+    if (bytes > 0) keep_headroom_current(bytes);
     if (now > peak) a->peak = now;
     if (peak - now > a->returned) a->returned = peak - now;
     for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)
@@ -193,11 +200,11 @@ static bool fits_room(const struct account *a, double wanted, double limits)
 }
 
 /* The room is what the workspace could take before the process is full. Reading the headroom is
- * costly, so a yes holds until the use has moved. */
+ * costly, so a yes holds until the use has moved, or others have left the process short. */
 static bool is_within_room(struct account *a, int64_t used, double wanted, double limits)
 {
     if (llabs(used - a->used_then) < STEP_BYTES && wanted < (double)(used + STEP_BYTES) &&
-        fits_room(a, wanted, limits))
+        fits_room(a, wanted, limits) && !headroom_is_short(headroom_lately()))
         return true;
     double room = (double)used + free_bytes();
     int64_t others = (int64_t)budget_use().work - a->bytes;
@@ -205,14 +212,6 @@ static bool is_within_room(struct account *a, int64_t used, double wanted, doubl
     a->others = others > 0 ? others : 0;
     a->used_then = used;
     return fits_room(a, wanted, limits);
-}
-
-/* The grants of many workspaces can fill the process within one iteration of the event loop. */
-static void keep_headroom_current(void)
-{
-    if (likely(unseen_bytes < STEP_BYTES)) return;
-    unseen_bytes = 0;
-    (void)headroom_left();
 }
 
 static bool is_ending(void)
@@ -277,9 +276,9 @@ static bool is_within(uint64_t tenant, int64_t more, double limits)
 {
     struct account *a = find(tenant);
     if (a == NULL || a->quota == 0) return true;
-    int64_t used = a->bytes - budget__held_by(tenant);
+    /* Work that was admitted for more than it has taken would hide the workspace's other memory. */
+    int64_t used = a->bytes - (likely(headroom_lately() > 0) ? budget__held_by(tenant) : 0);
     double wanted = (double)used + (double)more;
-    keep_headroom_current();
     if (likely(wanted <= LAST_FREE_BYTES)) return true;
     double granted = (double)grant_of(a);
     /* The steps beyond exhaustion stay apart in a full process too. */

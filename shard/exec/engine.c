@@ -485,8 +485,7 @@ struct answering {
     uint64_t tenant; /* The workspace that the query's memory is charged to (account.h). */
 };
 
-/* Runs one slice of a query. Returns true if there is more to do. */
-static bool answer_slice(struct answering *a, uint32_t budget_us)
+static bool run_slice(struct answering *a, uint32_t budget_us)
 {
     a->answer.cancelled = atomic_load_explicit(a->cancelled, memory_order_relaxed);
     uint64_t begin_ticks = clock_ticks();
@@ -496,6 +495,14 @@ static bool answer_slice(struct answering *a, uint32_t budget_us)
     a->shard->ticks = clock_ticks(); /* Do not charge this time to the next command. */
     a->done(a->shard, a->ctx, a->shard->ticks - begin_ticks, !more);
     return more;
+}
+
+/* Runs one slice of a query. Returns true if there is more to do. If the slice has cost the query its
+ * memory, it ends at once, or all others would grow by a slice before anything is freed. */
+static bool answer_slice(struct answering *a, uint32_t budget_us)
+{
+    if (!run_slice(a, budget_us)) return false;
+    return a->answer.cancelled || !*a->cancelled || run_slice(a, budget_us);
 }
 
 static void push_answering(struct engines *all, struct answering *a)

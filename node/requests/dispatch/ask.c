@@ -191,12 +191,17 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     struct asked_shard *p = ctx;
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
-    size_t bytes = worker_answer_out(container_of(s, struct worker, shard), p->ask)->len;
-    if (!work_memory_resize(&p->memory, bytes) || account_is_overrun(p->memory.tenant)) {
+    struct buf *out = worker_answer_out(container_of(s, struct worker, shard), p->ask);
+    if (!work_memory_resize(&p->memory, out->len) || account_is_overrun(p->memory.tenant)) {
         p->question->too_large = true;
         p->question->running.killed = true;
     }
     if (!last) return;
+    if (p->question
+            ->too_large) { /* Nobody will read this part, and a slower shard may take long. */
+        buf_free(out);
+        work_memory_release(&p->memory);
+    }
     if (p->question->commits != commits) p->question->overtaken = true;
     worker_answer_on_commit(container_of(s, struct worker, shard), p->ask, shard_commit_lsn(s));
 }

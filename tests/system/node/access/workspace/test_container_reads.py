@@ -168,3 +168,18 @@ def test_refused_blocking_reads_do_not_keep_their_buffers():
         for tenant in tenants:
             tenant.client().pipeline([("XADD", stream, "*", "a", bytes(20_000)) for stream in streams] * 70)
         ask_together(node, tenants, 20, ("XREAD", "BLOCK", 0, "STREAMS", *streams, *[0] * 12))
+
+
+@pytest.mark.parametrize("case", ["series", "documents"])
+def test_a_crowd_of_queries_stops_short_of_the_last_memory(case):
+    """Each query is too small for the work budget to notice. The margin is for a machine on which all shards really run at once."""
+    with start_process(shards=4, args=["--maxmemory", "128mb", "--workspace-time-share", 100], prefix=in_container(LIMIT)) as node:
+        tenants = [Workspace(node, "SPREAD" if case == "series" else "TAGGED", "BYTES", "2mb") for _ in range(24)]
+        for c in (tenant.client() for tenant in tenants):
+            if case == "series":
+                c.pipeline([("TS.CREATE", i, "LABELS", "a", "b") for i in range(8)])
+                c.pipeline([("EVAL", "for i = 1, 12000 do redis.call('TS.ADD', KEYS[1], i, 1) end", 1, i) for i in range(8)])
+            else:
+                c.pipeline([("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC"), *[("HSET", i, "n", i, "t", bytes(200_000)) for i in range(8)]])
+        ask_together(node, tenants, 12, ("TS.MRANGE", "-", "+", "FILTER", "a=b") if case == "series" else ("FT.SEARCH", "i", "*"))
+        assert peak_bytes(node) < LIMIT * 31 // 32
