@@ -280,7 +280,10 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
     if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     if (all.bytes > 0 && workspace_history_is_full(s, scope)) return ERR_FAR_OVER;
-    if (has_much_history(s, scope) && history_fills_process(all.bytes)) return ERR_NO_ROOM;
+    /* A slice may use up the reserve, because holes and replicas take what no sum foresees. */
+    if (has_much_history(s, scope) && history_fills_process(all.bytes) &&
+        (!all.is_slice || headroom_lately() < 0))
+        return ERR_NO_ROOM;
     if (all.sliced_bytes > STEP_BYTES && headroom_is_short(headroom_lately() - (int64_t)all.growth))
         return ERR_NO_ROOM;
     return all.bytes == 0 || history_fits_node(history_of(s), all) ? NULL : ERR_NO_ROOM;

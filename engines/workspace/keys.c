@@ -190,11 +190,11 @@ static bool parse_flush(struct exec *x, uint32_t *from_out, uint32_t *until_out)
     return false;
 }
 
-static const char *refuse_history(const struct walk *w)
+static const char *refuse_history(const struct walk *w, bool is_slice)
 {
     const struct image_judge *judge = image_judge;
     const struct db_key *keys = (const void *)w->doomed.data;
-    struct images all = {.bytes = 0};
+    struct images all = {.is_slice = is_slice};
     if (judge == NULL) return NULL;
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++)
         judge->add(w->x->shard, &keys[i], OP_DEL, 1, &all);
@@ -317,7 +317,7 @@ void workspace_run_flush_slice(struct exec *x)
         }
         if (at->db < until) ws->totals->flush_has_more = true;
     }
-    delete_and_reply(&w, refuse_history(&w));
+    delete_and_reply(&w, refuse_history(&w, true));
 }
 
 bool workspace_may_purge_at_once(const struct exec *x, struct bytes scope)
@@ -336,7 +336,7 @@ static bool may_lack_history(const struct walk *w)
     const struct db_key *keys = (const void *)w->doomed.data;
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++)
         if (is_read_for_history(w->x->shard, &keys[i])) return true;
-    return refuse_history(w) != NULL;
+    return refuse_history(w, false) != NULL;
 }
 
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)

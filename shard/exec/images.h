@@ -11,6 +11,7 @@ struct images {
     uint64_t growth;       /* What they add to a workspace, less the values that are deleted. */
     uint64_t sliced_bytes; /* What later slices of the same work will take. */
     bool may_grow;         /* The change is one that maxmemory refuses. */
+    bool is_slice;         /* It is part of work that was admitted as a whole. */
     /* The part of `growth` that falls under BYTES quotas, and the last such workspace. */
     uint64_t tenant_growth;
     const struct workspace_totals *tenant;

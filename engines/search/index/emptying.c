@@ -117,7 +117,7 @@ static bool delete_some(struct exec *x, struct index *ix, uint32_t most)
     const struct doc *doc = doc_from(docs, y->next);
     size_t bytes = 0;
     uint32_t count = 0;
-    struct images images = {.bytes = 0};
+    struct images images = {.is_slice = true};
     for (; doc != NULL && count < most; doc = doc_from(docs, doc->number + 1), count++) {
         struct db_key key = db_key(ix->def->db, doc_key(doc));
         images_add(x, &key, &images);
