@@ -65,7 +65,7 @@ uint64_t account_quota(uint64_t tenant);
  * that is more. */
 int64_t account_holding(uint64_t tenant);
 
-/* ---- The limits. They leave out what the work budget has admitted, which has a limit of its own.
+/* ---- The limits. They leave out what the work budget has admitted, until the process has no headroom.
  * They shrink when the process has little memory left, so that a workspace never takes over half of that. */
 
 /* The free memory that counts as taken, because writes that cannot be refused may need it at any moment. */
