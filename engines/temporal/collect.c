@@ -41,9 +41,10 @@ static void sweep_step(struct history *h)
         return;
     }
     struct db_key key = chain_key(c);
-    /* While the slot is migrating, keep all history. */
-    int64_t horizon_ms = slot_horizon(h, key.slot) == NEVER ? 0 : rules_horizon(h, &key);
-    if (is_obsolete(h, c, &key, horizon_ms) && may_forget(h, &key)) {
+    /* A slot that is on its way here may bring an earlier horizon, and its source drops whole chains. */
+    bool is_moving = slot_horizon(h, key.slot) == NEVER;
+    int64_t horizon_ms = is_moving ? rules_expired(h, &key) : rules_horizon(h, &key);
+    if (!is_moving && is_obsolete(h, c, &key, horizon_ms) && may_forget(h, &key)) {
         history_forget(h, &key);
         return;
     }

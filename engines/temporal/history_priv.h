@@ -38,6 +38,7 @@ struct rule {
     struct rule *next;
     int64_t retain_ms;
     int64_t horizon_ms; /* The earliest time that the rule keeps readable. It never decreases. */
+    int64_t expired_ms; /* The same by age alone, which holds for the rule of any other node too. */
     /* Both are stored after the struct. index.data is NULL for a rule of TEMPORAL.RETAIN. */
     struct bytes prefix, index;
     uint8_t db;
@@ -156,6 +157,8 @@ void rules_free(struct history *h);
 void rules_advance(struct history *h); /* Moves the horizons with the clock. */
 void rules_advance_to(struct history *h, int64_t now_ms);
 int64_t rules_horizon(const struct history *h, const struct db_key *key);
+int64_t rules_expired(const struct history *h,
+                      const struct db_key *key); /* The same for expired_ms. */
 void rules_restate(const struct history *h, engine_put *put, void *to);
 
 /* ---- migration.c */

@@ -3,6 +3,7 @@
  * the slot gets its own horizon (earliest readable time). During the migration that horizon is
  * NEVER. */
 #include "engines/temporal/history_priv.h"
+#include "shard/base/minmax.h"
 
 static struct slot_horizons *slots_of(struct history *h)
 {
@@ -104,13 +105,15 @@ void temporal_pause(struct shard *s, bool on)
  * later horizon would protect, so it adopts the source's horizon. */
 static void import_rule(struct history *h, const struct rule *theirs)
 {
-    struct rule **link = rules_find(h, theirs), removed = *theirs;
+    struct rule **link = rules_find(h, theirs), removed = *theirs, adopted = *theirs;
     if (*link == NULL) return;
+    adopted.expired_ms = (*link)->expired_ms; /* Earlier arrivals may be trimmed that far. */
+    adopted.horizon_ms = max_i64(adopted.horizon_ms, adopted.expired_ms);
     bool same = (*link)->retain_ms == theirs->retain_ms;
     bool replaces = same && !h->owns_slots && !(*link)->source_has_it;
     removed.retain_ms = 0;
     if (replaces) rules_set_logged(h, &removed);
-    if (same) rules_set_logged(h, theirs);
+    if (same) rules_set_logged(h, &adopted);
     (*rules_find(h, theirs))->source_has_it = same;
 }
 

@@ -4,6 +4,7 @@
 #include <inttypes.h>
 
 #include "engines/temporal/history_priv.h"
+#include "shard/base/minmax.h"
 #include "shard/base/scope.h"
 #include "shard/base/steady.h"
 
@@ -69,10 +70,14 @@ void rules_free(struct history *h)
 
 /* ---- horizons */
 
+static int64_t expired_at(const struct rule *r, int64_t now_ms)
+{
+    return steady_cautious(now_ms * 1000, r->retain_ms * 1000) / 1000 - r->retain_ms;
+}
+
 static int64_t horizon_at(const struct rule *r, int64_t now_ms)
 {
-    now_ms = steady_cautious(now_ms * 1000, r->retain_ms * 1000) / 1000;
-    return now_ms - r->retain_ms > r->horizon_ms ? now_ms - r->retain_ms : r->horizon_ms;
+    return max_i64(expired_at(r, now_ms), r->horizon_ms);
 }
 
 void rules_advance(struct history *h)
@@ -84,19 +89,32 @@ void rules_advance_to(struct history *h, int64_t now_ms)
 {
     int64_t earliest_ms = 0;
     for (struct rule *r = h->rules; r != NULL; r = r->next) {
-        r->horizon_ms = horizon_at(r, now_ms);
+        r->expired_ms = max_i64(r->expired_ms, expired_at(r, now_ms));
+        r->horizon_ms = max_i64(r->horizon_ms, r->expired_ms);
         if (r == h->rules || r->horizon_ms < earliest_ms) earliest_ms = r->horizon_ms;
     }
     stat_set(&h->stats.horizon_ms, (uint64_t)earliest_ms);
+}
+
+static bool covers(const struct rule *r, const struct db_key *key)
+{
+    return r->db == key->db && r->prefix.len <= key->name.len &&
+           bytes_equal(bytes_view(key->name.data, r->prefix.len), r->prefix);
 }
 
 int64_t rules_horizon(const struct history *h, const struct db_key *key)
 {
     int64_t ms = NEVER;
     for (const struct rule *r = h->rules; r != NULL; r = r->next)
-        if (r->db == key->db && r->horizon_ms < ms && r->prefix.len <= key->name.len &&
-            bytes_equal(bytes_view(key->name.data, r->prefix.len), r->prefix))
-            ms = r->horizon_ms;
+        if (r->horizon_ms < ms && covers(r, key)) ms = r->horizon_ms;
+    return ms;
+}
+
+int64_t rules_expired(const struct history *h, const struct db_key *key)
+{
+    int64_t ms = NEVER;
+    for (const struct rule *r = h->rules; r != NULL; r = r->next)
+        if (r->expired_ms < ms && covers(r, key)) ms = r->expired_ms;
     return ms;
 }
 

@@ -14,7 +14,7 @@ from moonlib.copies import move_slots
 from moonlib.groups import hand_over, in_sync
 from moonlib.psync import catch_up, follow, info
 from moonlib.resp import Disconnected, ReplyError
-from moonlib.server import ROOT, start_moon
+from moonlib.server import ROOT, start_moon, start_process
 from moonlib.slots import key_on
 from moonlib.together import client_of, together, until
 from moonlib.workspaces import Workspace
@@ -277,7 +277,7 @@ def test_as_of_inside_a_transaction(c):
 
 
 def test_a_search_in_a_multi_does_not_wait_for_the_searches_that_it_holds_up():
-    with start_moon(shards=2, args=["--busy-reply-threshold", 10_000]) as node:
+    with start_process(shards=2, args=["--busy-reply-threshold", 10_000]) as node:
         tenant = Workspace(node)
         c, moments, done = tenant.client(), [], []
         c.call("FT.CREATE", "ix", "TEMPORAL", "RETAIN", DAY, "SCHEMA", "t", "TEXT")
@@ -504,6 +504,16 @@ def test_history_moves_with_its_slot():
         hand_over(replica)
         cluster.settle()
         move(replica, first)
+
+
+def test_history_expires_while_its_slot_is_on_its_way():
+    with start_cluster(primaries=2) as cluster:
+        source, target = cluster.nodes
+        target.call("TEMPORAL.RETAIN", "", 500)
+        target.call("CLUSTER", "SETSLOT", source.call("CLUSTER", "KEYSLOT", "b"), "IMPORTING", source.id)
+        for value in [*(bytes([i]) * 100_000 for i in range(50)), "last"]:
+            soon(lambda value=value: target.connection.pipeline([("ASKING",), ("SET", "b", value)]) == [b"OK", b"OK"])
+        soon(lambda: 0 < stat(target, "used_memory") < 500_000)
 
 
 @pytest.mark.full
