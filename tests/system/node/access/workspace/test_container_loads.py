@@ -328,7 +328,7 @@ def test_a_deferred_message_needs_room_in_history(tmp_path):
 
 def test_a_commit_needs_room_for_the_fields_that_it_deletes(tmp_path):
     with limited(tmp_path, 2) as node:
-        c = Workspace(node, "BYTES", "115mb").client()
+        c = Workspace(node, "BYTES", "1gb").client()  # The process is to refuse it, not the quota.
         for i in range(1600):
             c.call("HSET", "k", i, "x" * 50_000)
         c.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("TXN", "BEGIN"), *[("HDEL", "k", *range(i, i + 50)) for i in range(0, 1500, 50)]])
@@ -394,9 +394,9 @@ def test_linked_series_need_room_in_history(tmp_path):
             c.call("TS.CREATE", f"to{i}", "LABELS", "a", os.urandom(320_000).hex())
             c.call("TS.CREATERULE", "from", f"to{i}", "AGGREGATION", "sum", 10)
         c.pipeline([("TS.ADD", "from", 1, 1), ("TEMPORAL.RETAIN", "to", 10**9)])
-        for command in (("RENAME", "from", "other"), ("TS.ADD", "from", 100, 1)):
-            assert b"no room for the copy" in c.call_raw(*command)
-        assert c.call("TS.GET", "from")[0] == 1 and peak_bytes(node) < LIMIT
+        assert b"no room for the copy" in c.call_raw("RENAME", "from", "other")
+        assert c.call("TS.ADD", "from", 100, 1) == 100  # A sample needs no copy of its series.
+        assert c.call("TS.GET", "to0")[0] == 0 and c.call("TEMPORAL.HISTORY", "to0") != [] and peak_bytes(node) < LIMIT
 
 
 @pytest.mark.parametrize("command", [("FLUSHALL",), ("FT.DROPINDEX", "i", "DD")], ids=lambda command: command[0])
