@@ -6,6 +6,7 @@
 #include "engines/search/loading.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
+#include "engines/search/vector/team.h"
 #include "engines/workspace/workspace.h"
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
@@ -13,6 +14,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/base/stat.h"
 #include "shard/base/veto.h"
 #include "shard/exec/engines.h"
@@ -135,8 +137,31 @@ static COLD void announce(const struct index *ix)
     ix->engine->has_suspended = true;
 }
 
+/* A charge keeps the workspace's totals until it is taken back. */
+static void charge_left_vectors(uint64_t tenant, int64_t bytes)
+{
+    struct workspace_totals *totals = workspace_retain_totals(tenant);
+    if (totals == NULL) return;
+    workspace_totals_count_index(totals, bytes);
+    if (bytes > 0) return;
+    workspace_release_totals(totals);
+    workspace_release_totals(totals);
+}
+
+/* Vectors stay until every other shard has left their graph too, which takes seconds. Returns their bytes. */
+static uint64_t keep_paying_for_vectors(const struct index *ix)
+{
+    uint64_t tenant = work_memory_for(ix->def->scope).tenant, bytes = 0;
+    for (uint32_t i = 0; tenant != 0 && i < ix->def->fields_count; i++)
+        if (ix->def->fields[i].kind == FIELD_VECTOR)
+            bytes += vectors_charge_until_freed(ix->stores[i].vectors, charge_left_vectors, tenant);
+    return bytes;
+}
+
 static COLD void suspend(struct index *ix)
 {
+    /* Hundreds of other indexes may be about to take the same step. */
+    ix->engine->unchecked_bytes = UNCHECKED_BYTES;
     announce(ix);
     search_count_bytes(ix->engine, ix);
     ix->suspension.wanted_bytes = ix->counted_bytes;
@@ -145,7 +170,7 @@ static COLD void suspend(struct index *ix)
     search_count_bytes(ix->engine, catalog_replace(ix, ix->suspension));
     /* The workspace pays for the old index until it is freed, or else its other indexes could each
      * grow as far before that. */
-    ix->unfreed_bytes = ix->counted_bytes;
+    ix->unfreed_bytes = ix->counted_bytes - min_u64(keep_paying_for_vectors(ix), ix->counted_bytes);
     workspace_count_index(engine_shard(ix->host), ix->def->name, (int64_t)ix->unfreed_bytes);
 }
 

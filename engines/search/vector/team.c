@@ -156,9 +156,22 @@ void vectors_leave(struct vectors *v)
     pthread_mutex_unlock(&waiting_lock);
 }
 
+uint64_t vectors_charge_until_freed(struct vectors *v, vector_charge *charge, uint64_t payer)
+{
+    assert(v->charge == NULL && !v->is_freed);
+    v->charge = charge;
+    v->payer = payer;
+    v->left_bytes = (int64_t)vectors_bytes(v);
+    charge(payer, v->left_bytes);
+    return (uint64_t)v->left_bytes;
+}
+
 static void member_free(struct vectors *v)
 {
-    budget_count_as_work(-v->left_bytes);
+    if (v->charge != NULL)
+        v->charge(v->payer, -v->left_bytes);
+    else
+        budget_count_as_work(-v->left_bytes);
     insert_free(v);
     seen_free(&v->spare);
     store_clear(&v->store);
@@ -189,12 +202,16 @@ static bool give_up_share(struct vectors *v)
     assert(v->searches == 0);
     vectors_leave(v);
     v->is_freed = true;
-    /* No quota counts this memory any more, so it must not refuse or evict the keys of others. */
-    v->left_bytes = (int64_t)vectors_bytes(v);
-    budget_count_as_work(v->left_bytes);
+    if (v->charge == NULL) {
+        /* No quota counts this memory any more, so it must not refuse or evict the keys of others. */
+        v->left_bytes = (int64_t)vectors_bytes(v);
+        budget_count_as_work(v->left_bytes);
+    }
     if (atomic_fetch_sub(&g->users, 1) > 1) return false;
-    budget_count_as_work(-v->left_bytes);
-    v->left_bytes = 0;
+    if (v->charge == NULL) {
+        budget_count_as_work(-v->left_bytes);
+        v->left_bytes = 0;
+    }
     sample_stop(v);
     return true;
 }

@@ -1,6 +1,7 @@
 """Commands that copy a large value or many names. The copy takes no node past its limit, and refuses no neighbour."""
 import contextlib
 import time
+from pathlib import Path
 
 import pytest
 
@@ -136,13 +137,16 @@ def test_a_publisher_does_not_wait_for_the_emptied_buffers_of_its_subscribers():
         assert waits < 5
 
 
+def fill_the_rest(node):
+    c, admin = Workspace(node, "SPREAD", "BYTES", "120mb").client(), node.client()
+    for first in range(0, 3840, 16):
+        if used(admin) > 118 * MIB or set(c.pipeline_raw([("SET", first + i, bytes(32_000)) for i in range(16)])) != {b"+OK\r\n"}:
+            break
+
+
 def ask_together(node, tenants, count, request):
     """Fills the rest of the node, and sends the request on many connections at once."""
-    neighbour = Workspace(node, "SPREAD", "BYTES", "120mb").client()
-    for first in range(0, 3840, 16):
-        used = int(tenants[0].admin.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
-        if used > 118 * MIB or set(neighbour.pipeline_raw([("SET", first + i, bytes(32_000)) for i in range(16)])) != {b"+OK\r\n"}:
-            break
+    fill_the_rest(node)
     clients = [tenant.client() for tenant in tenants * count]
     for _ in range(3):
         for c in clients:
@@ -183,3 +187,15 @@ def test_a_crowd_of_queries_stops_short_of_the_last_memory(case):
                 c.pipeline([("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC"), *[("HSET", i, "n", i, "t", bytes(200_000)) for i in range(8)]])
         ask_together(node, tenants, 12, ("TS.MRANGE", "-", "+", "FILTER", "a=b") if case == "series" else ("FT.SEARCH", "i", "*"))
         assert peak_bytes(node) < LIMIT * 31 // 32
+
+
+@pytest.mark.parametrize("quota", ["8mb", "60mb"])
+def test_hundreds_of_vector_indexes_that_do_not_fit_leave_little_behind(quota):
+    """The vectors of a suspended index stay until every shard has left their graph."""
+    with limited() as node:
+        c, field = Workspace(node, "BYTES", quota).client(), ("VECTOR", "HNSW", 6, "TYPE", "UINT8", "DIM", 8, "DISTANCE_METRIC", "L2")
+        assert c.pipeline([("HSET", i, "v", f"{i:0>8}") for i in range(50_000)]) == [1] * 50_000
+        fill_the_rest(node)
+        created = c.pipeline([("FT.CREATE", i, "SCHEMA", "v", *field) for i in range(400)]).count(b"OK")
+        until(lambda: Path(node.log_path).read_text("utf-8").count("is suspended") > created * 0.9)  # A query would resume them.
+        assert created > 100 and peak_bytes(node) < LIMIT * 15 // 16
