@@ -4,6 +4,8 @@
 #include "engines/queue/dead_letters.h"
 
 #include "engines/workspace/workspace.h"
+#include "shard/base/account.h"
+#include "shard/base/allowance.h"
 #include "shard/base/budget.h"
 #include "shard/base/dead_name.h"
 #include "shard/base/headroom.h"
@@ -19,9 +21,11 @@
 #define BATCH_EXCESS_BYTES (1u << 20)
 #define MOVE_COPIES 4u /* The new value, its effect, the WAL and the backlog for replicas. */
 
+/* The records of all moves of one command stay in memory until it ends, so they are measured together. */
 static bool try_reserve_move(struct exec *x, size_t bytes)
 {
-    return headroom_has_copies(MOVE_COPIES, bytes) && exec_try_reserve(x, bytes);
+    return allowance_takes_effects(account_payer()) && headroom_has_copies(MOVE_COPIES, bytes) &&
+           exec_try_reserve(x, bytes);
 }
 
 /* Returns how many of `wanted` messages may move at once. The log repeats the key for each. */
@@ -221,8 +225,10 @@ bool queue_move_dead(struct exec *x, struct bytes key, const struct queue *q, ui
     /* A second stream here would be in the way of the first. The queue's timer tries again. */
     if (doubt_of(x, key) != NULL) return false;
     x->reply = &muted;
+    allowance_begin_effects();
     while (moved < batch_of(key, max) && move_first(x, key, q))
         moved++;
+    allowance_end_effects();
     x->reply = reply;
     return moved > 0;
 }
@@ -273,6 +279,7 @@ static void replay(struct exec *x, struct bytes key, int64_t count)
     const char *error = queue == NULL ? ERR_NOQUEUE : NULL;
     int64_t moved = 0;
     struct buf room = {.tag = MEM_EXEC};
+    allowance_begin_effects();
     while (s != NULL && error == NULL && moved < count) {
         struct stream_iter it;
         stream_iter_start(s, STREAM_ID_MIN, STREAM_ID_MAX, false, &it);
@@ -280,6 +287,7 @@ static void replay(struct exec *x, struct bytes key, int64_t count)
         error = replay_entry(x, key, dead, &it, &room);
         moved += error == NULL;
     }
+    allowance_end_effects();
     buf_free(&room);
     if (moved == 0 && error != NULL)
         reply_error(x->reply, error);

@@ -8,7 +8,7 @@ import pytest
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import start_process
-from moonlib.together import until
+from moonlib.together import together, until
 from moonlib.workspaces import Workspace, refusal
 
 pytestmark = pytest.mark.full
@@ -199,3 +199,21 @@ def test_hundreds_of_vector_indexes_that_do_not_fit_leave_little_behind(quota):
         created = c.pipeline([("FT.CREATE", i, "SCHEMA", "v", *field) for i in range(400)]).count(b"OK")
         until(lambda: Path(node.log_path).read_text("utf-8").count("is suspended") > created * 0.9)  # A query would resume them.
         assert created > 100 and peak_bytes(node) < LIMIT * 15 // 16
+
+
+def test_dead_letters_move_no_faster_than_their_log_fits():
+    """The log repeats the key three times for each message."""
+    def refuse_and_replay(c):
+        for command, reply in [(("NACK", key, *taken[c]), 10_000), (("DLQLEN", key), 10_000), (("DLQ", "REPLAY", key), 0), (("LEN", key), 10_000)]:
+            until(lambda command=command, reply=reply: c.call_raw("MQ", *command) == b":%d\r\n" % reply)  # A request may get OOM.
+
+    with limited(appendonly="yes") as node:
+        key, taken = "q" * 950, {}
+        for c in (Workspace(node, "BYTES", "2mb").client() for _ in range(6)):
+            c.call("MQ", "CREATE", key, "MAXDELIVERY", 1, "LEASE", 10**6)
+            for _ in range(100):
+                c.pipeline([("MQ", "PUSH", key, "f", "")] * 100)
+            taken[c] = [message[0] for message in c.call("MQ", "POP", key, "COUNT", 10_000)]
+        fill_the_rest(node)
+        together(*[lambda c=c: refuse_and_replay(c) for c in taken])
+        assert peak_bytes(node) < LIMIT * 31 // 32
