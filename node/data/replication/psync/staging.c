@@ -187,8 +187,17 @@ static enum rc build_key(struct shard *s, struct staged_key *k, struct rdb_in *i
     return rc;
 }
 
+/* The old data is freed in slices, and large collections take longer than their successors do to load. */
+static bool awaits_old_data(const struct shard *s)
+{
+    if (likely(s->shared->freeing == 0) || !headroom_is_tight()) return false;
+    for (uint32_t i = 0; i < node.shards; i++)
+        if (stat_get(&node.workers[i]->shard.stats.lazy_pending) > 0) return true;
+    return false;
+}
+
 /* Builds the next few keys of a batch. Returns RC_NOTFOUND when the batch is done, or RC_AGAIN
- * if WAL backpressure requires a wait. */
+ * if it must wait for the WAL or for memory. */
 static enum rc build_some(struct shard *s, struct staged_batch *b)
 {
     assert(b->keys_done * sizeof(struct staged_key) <= b->keys.len &&
@@ -201,13 +210,15 @@ static enum rc build_some(struct shard *s, struct staged_batch *b)
     struct arrival *arrival = &builders[s->index].arrival;
     if ((count == 0 && arrival->shard == NULL) || atomic_load(&b->load->rc) != RC_OK)
         return RC_NOTFOUND;
-    if (s->journal != NULL && journal_behind(s->journal)) return RC_AGAIN;
+    if ((s->journal != NULL && journal_behind(s->journal)) || awaits_old_data(s)) return RC_AGAIN;
     if (arrival->shard != NULL) {
         enum rc rc = arrival_step(arrival);
         return rc == RC_AGAIN ? RC_OK : rc;
     }
-    /* The allocator refuses small values only when many come without a pause. */
-    if (b->keys_done == 0 && !headroom_fits_pages(b->bytes.len)) return RC_NOMEM;
+    /* The allocator refuses small values only when many come without a pause. A compressed batch can
+     * take a hundred times its size. */
+    if (b->keys_done == 0 ? !headroom_fits_pages(b->bytes.len) : headroom_is_gone())
+        return RC_NOMEM;
     for (uint32_t i = 0; i < count; i++)
         ahead[i] = keys[i].key;
     exec_load(s->ks, ahead, count, true);

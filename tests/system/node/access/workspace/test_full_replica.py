@@ -6,6 +6,7 @@ import pytest
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, mock_limit, peak_bytes
 from moonlib.groups import in_sync, set_mode
+from moonlib.psync import follow
 from moonlib.server import start_process
 from moonlib.together import let_pass, until
 from system.node.access.workspace.test_reclaim import LIMIT, SETTINGS, start, store
@@ -75,3 +76,14 @@ def test_it_frees_expired_history_before_it_stops():
             for _ in range(40):
                 assert c.pipeline([*[("SET", key, bytes(100_000)) for key in range(20)], ("WAIT", 1, 0)])[-1] == 1
         assert "has no memory left" not in replica.log_tail() and peak_bytes(replica) < LIMIT * 7 // 8
+
+
+def test_a_full_sync_waits_until_the_old_data_is_freed():
+    with start_process(shards=2) as node, start_process(shards=2, args=SETTINGS, prefix=in_container(LIMIT)) as replica:
+        c, copy = node.client(), replica.client()
+        c.pipeline([("SETBIT", i, 256_000, 1) for i in range(2800)])
+        c.pipeline([("EVAL", "for i = 1, 25000 do redis.call('ZADD', KEYS[1], i, 'member' .. i) end", 1, f"z{i}") for i in range(20)])
+        for _ in range(4):
+            follow(copy, node.port)
+            copy.pipeline([("REPLICAOF", "NO", "ONE"), ("SET", "diverged", 1)])
+        assert peak_bytes(replica) < LIMIT * 15 // 16 and "does not fit" not in replica.log_tail()
