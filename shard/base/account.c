@@ -108,20 +108,11 @@ static bool holds_much(const struct account *a)
     return a->bytes > LEAST_FREE_BYTES || budget__held_by(a->tenant) > LEAST_FREE_BYTES;
 }
 
-/* The grants of many workspaces can fill the process within one iteration of the event loop. */
-static void keep_headroom_current(int64_t charged_bytes)
-{
-    static _Thread_local int64_t unseen_bytes;
-    if (likely((unseen_bytes += charged_bytes) < STEP_BYTES)) return;
-    unseen_bytes = 0;
-    headroom_follow();
-}
-
 void account__charge(struct account *a, int64_t bytes)
 {
     if (a == NULL || a == &nobodys) return;
     int64_t now = atomic_fetch_add(&a->bytes, bytes) + bytes, peak = a->peak;
-    if (bytes > 0) keep_headroom_current(bytes);
+    if (bytes > 0) headroom_note_growth((size_t)bytes);
     if (now > peak) a->peak = now;
     if (peak - now > a->returned) a->returned = peak - now;
     for (bool is_heavy; (is_heavy = holds_much(a)) != a->is_heavy;)

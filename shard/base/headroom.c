@@ -14,6 +14,7 @@
 #define LARGE_BACKLOG_BYTES (16u << 20)
 #define BURST_BYTES (64u << 20) /* What one loop iteration may add to the WAL and the backlog. */
 #define UNASKED_BYTES (512u << 10)
+#define UNSEEN_BYTES (384u << 10)
 #define WATCH_NS UINT64_C(4000000)
 #define SHORT_WATCH_NS UINT64_C(1000000)
 #define KERNEL_WATCH_NS UINT64_C(40000000)
@@ -171,12 +172,20 @@ int64_t headroom_for_workspaces(void)
 
 /* Blocks that are freed and allocated in turn make the process grow, although the counters stand
  * still. So does capacity that is touched at last. */
-void headroom_follow(void)
+static void follow(void)
 {
     if (headroom_left() >= headroom_reserve()) return;
     look();
     if (headroom_is_short(headroom_for_workspaces()) && gap + granted / LOOKS / 2 < widest_gap)
         headroom_refresh();
+}
+
+void headroom_note_growth(size_t bytes)
+{
+    static _Thread_local size_t unseen_bytes;
+    if (likely((unseen_bytes += bytes) < UNSEEN_BYTES)) return;
+    unseen_bytes = 0;
+    follow();
 }
 
 void headroom_watch(uint64_t now_ns)
@@ -185,7 +194,7 @@ void headroom_watch(uint64_t now_ns)
     if (granted == 0 || now_ns < followed_ns + SHORT_WATCH_NS) return;
     followed_ns = now_ns;
     if (now_ns < watched_ns + WATCH_NS) {
-        if (headroom_is_short(left_at_look)) headroom_follow();
+        if (headroom_is_short(left_at_look)) follow();
         return;
     }
     watched_ns = now_ns;

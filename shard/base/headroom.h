@@ -41,8 +41,9 @@ int64_t headroom_below_ceiling(void);
 /* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it each
  * millisecond. */
 void headroom_watch(uint64_t now_ns);
-/* The same at once, for a thread that has allocated much since its last call. In a tight process it asks the kernel. */
-void headroom_follow(void);
+/* Says that this thread has allocated `bytes`, whatever it has freed. One iteration of an event loop can fill the
+ * process, so this does the same after every few hundred kilobytes. */
+void headroom_note_growth(size_t bytes);
 /* Returns the headroom at the last reading, which can be negative. It is cheap. */
 int64_t headroom_lately(void);
 /* The same for workspaces. With a ceiling, they must stop before the writes of all clients do. */

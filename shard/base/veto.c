@@ -198,6 +198,7 @@ bool veto__judge_process(enum mem_tag tag, size_t more)
     }
     bool is_exempt = exemptions > 0 && !(is_large_replay && judges_large_blocks);
     veto__credit = CREDIT_BYTES;
+    headroom_note_growth(CREDIT_BYTES + more);
     /* The WAL reserves several times what it will touch, and a write asks for room before that. */
     if (is_exempt || undos > 0 || tag == MEM_JOURNAL) return false;
     bool fits = more >= VETO__LARGE_BYTES ? claim_block(more) : fits_small_block(tag, more);
