@@ -252,20 +252,37 @@ static struct record *base_of(const struct txn_key *k)
     return k->partial.renamed->key->stale ? NULL : draft__stored(k->partial.renamed->key);
 }
 
+/* Returns a whole copy with the key's effects so far, or NULL if memory runs out. */
+static struct record *try_whole_copy(struct txn_key *k, const struct record *stored)
+{
+    struct record *old = k->copy;
+    k->copy = value_try_copy(stored, k->key.name);
+    bool ok = k->copy != NULL && (!k->written || repeat_effects(k));
+    struct record *whole = k->copy;
+    k->copy = old;
+    if (!ok && whole != NULL) exec_free_copy(&(struct exec){.shard = k->overlay->shard}, whole);
+    return ok ? whole : NULL;
+}
+
+/* A failure leaves the key as it was, because later commands still read it. */
 static bool copy_whole(const struct command *c, struct txn_key *k, const struct record *stored)
 {
     const struct saved_args *renamed = k->partial.renamed;
+    struct record *whole = NULL;
+    if (stored != NULL) {
+        int64_t more = (int64_t)value_bytes(stored) - k->bytes;
+        if (!draft__fits(c->draft, more > 0 ? (size_t)more : 0, c->reply)) return false;
+        if ((whole = try_whole_copy(k, stored)) == NULL) {
+            shard_reply_refused(c->reply, RC_NOMEM);
+            return false;
+        }
+    }
     draft__drop_copy(k);
     k->partial.renamed = renamed;
-    recount(c->draft, k);
     k->kind = COPY_WHOLE;
-    if (stored == NULL) return true;
-    if (!draft__fits(c->draft, value_bytes(stored), c->reply)) return false;
-    k->copy = value_try_copy(stored, k->key.name);
-    bool ok = k->copy != NULL && (!k->written || repeat_effects(k));
+    k->copy = whole;
     recount(c->draft, k);
-    if (!ok) shard_reply_refused(c->reply, RC_NOMEM);
-    return ok;
+    return true;
 }
 
 static void watch(struct txn_key *k, const struct record *stored)

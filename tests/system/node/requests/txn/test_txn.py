@@ -465,6 +465,16 @@ def test_a_value_that_goes_to_the_disk_meanwhile_has_not_changed():
 
 # ---- limits, rights, roles
 
+@pytest.mark.parametrize("written", [0, 1])
+def test_a_key_whose_copy_was_refused_is_still_there(a, b, written):
+    run(b, ("HSET", "h", *range(20_000)))
+    with setting(b, "txn-max-bytes", 60000):
+        run(a, BEGIN, *["HSET h f 1"] * written)
+        fails(a, "COPY h other", "raise txn-max-bytes")
+        assert run(a, "EXISTS h", "HLEN h", "HEXISTS h f") == [1, 10_000 + written, written]
+        fails(a, COMMIT, "EXECABORT")
+
+
 def test_limits(a, b):
     with setting(b, "txn-max-keys", 2):
         run(a, BEGIN, "MSET a 1 b 2", "GET a")
