@@ -214,6 +214,11 @@ int64_t headroom_lately(void)
     return left_at_look;
 }
 
+uint64_t headroom_waste_lately(void)
+{
+    return minus(waste, kernel_bytes);
+}
+
 uint64_t headroom_gap(void)
 {
     return minus(gap, headroom_has_ceiling ? memory_budget.process_bytes / 16 : 0);

@@ -29,6 +29,7 @@ bool headroom_fits_block(size_t more);
 uint64_t headroom_left(void);
 /* Asks the kernel, and returns the resident memory that is not allocated. */
 uint64_t headroom_measure_waste(void);
+uint64_t headroom_waste_lately(void); /* The same at the last reading. It is cheap. */
 /* Returns the headroom that tenants and backlogs leave alone, because all threads together may
  * allocate that much before they next ask. */
 uint64_t headroom_reserve(void);

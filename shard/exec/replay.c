@@ -12,6 +12,7 @@
 #include "shard/base/log.h"
 #include "shard/base/veto.h"
 #include "shard/db/cold.h"
+#include "shard/exec/compaction.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -303,6 +304,16 @@ bool shard_prefetch_for(struct shard *s, const struct journal_record_raw *u, boo
 #define FREEING_PART 64u
 #define FREEING_WAIT_MS 3000u /* A cursor can keep a dropped index for much longer. */
 
+#define HOLES_PART 4u /* A cache that compacts all the time has fewer holes than this. */
+
+/* The primary may have closed the holes of a large deletion before it took the next writes. */
+static bool has_holes_to_close(void)
+{
+    uint64_t limit = memory_budget.process_bytes, holes = headroom_waste_lately();
+    return unlikely(holes > limit / HOLES_PART) && limit != 0 && compaction_settings.enabled &&
+           holes + headroom_reserve() >= headroom_left();
+}
+
 static uint64_t longest_wait_ms(const struct shard *s)
 {
     if (unlikely(memory_budget.is_overdue) && headroom_is_short((int64_t)headroom_left()))
@@ -310,7 +321,7 @@ static uint64_t longest_wait_ms(const struct shard *s)
     int64_t freeing = s->shared->freeing;
     bool waits = unlikely(freeing > (int64_t)(memory_budget.process_bytes / FREEING_PART)) &&
                  (uint64_t)freeing + headroom_reserve() >= headroom_left();
-    return waits ? FREEING_WAIT_MS : 0;
+    return waits || has_holes_to_close() ? FREEING_WAIT_MS : 0;
 }
 
 #define COMPLAINT_MS 10000u

@@ -1,5 +1,7 @@
 """A replica that has no memory left stops applying writes. It holds up nobody, is not promoted, and goes on once it has memory."""
 import contextlib
+import os
+import signal
 
 import pytest
 
@@ -87,3 +89,18 @@ def test_a_full_sync_waits_until_the_old_data_is_freed():
             follow(copy, node.port)
             copy.pipeline([("REPLICAOF", "NO", "ONE"), ("SET", "diverged", 1)])
         assert peak_bytes(replica) < LIMIT * 15 // 16 and "does not fit" not in replica.log_tail()
+
+
+def test_a_replica_that_was_behind_closes_its_holes_before_it_goes_on():
+    fill = "local v = string.rep('x', 900) for i = 1, 200 do redis.call('HSET', KEYS[i % 8 == 0 and 1 or 2], ARGV[1] .. i, v) end"
+    with start_process(shards=2) as node, start_process(shards=2, args=SETTINGS, prefix=in_container(LIMIT)) as replica:
+        c = node.client()
+        follow(replica.client(), node.port)
+        for i in range(550):
+            c.call("EVAL", fill, 2, "{a}kept", "{a}deleted", f"{i}.")
+        until(lambda: c.call("WAIT", 1, 100) == 1)
+        os.kill(replica.pid, signal.SIGSTOP)
+        c.pipeline([("DEL", "{a}deleted"), *[("SETBIT", f"{{a}}{i}", 120_000_000, 1) for i in range(6)]])
+        os.kill(replica.pid, signal.SIGCONT)
+        until(lambda: c.call("WAIT", 1, 100) == 1)
+        assert peak_bytes(replica) < LIMIT * 15 // 16
