@@ -55,9 +55,19 @@ static void sweep_step(struct history *h)
         h->sweep = &c->next;
 }
 
+static void count_as_freeing(struct history *h, int64_t bytes)
+{
+    h->shard->shared->freeing += bytes - h->freeing_bytes;
+    h->freeing_bytes = bytes;
+}
+
+/* Trimming is not logged. So a crowded replica waits for the sweep before it applies writes for
+ * which its primary had that memory back (shard_awaits_freeing()). */
 void history_collect_now(struct history *h)
 {
     h->sweep = &h->chains;
+    if (h->started && !h->paused && !history_may_log(h) && history_is_crowded(h))
+        count_as_freeing(h, (int64_t)h->stats.bytes);
     if (h->started) engine_wake(h->host);
 }
 
@@ -104,6 +114,7 @@ bool history_collect(struct engine_state *e, uint32_t budget_us)
         if (n % CHAINS_PER_CLOCK_READING == 0 && clock_mono_ns(clock) >= until_ns) return true;
     }
     h->sweep = NULL;
+    count_as_freeing(h, 0);
     h->swept_bytes = h->stats.bytes;
     history_free_sandbox(h);
     if (h->rules == NULL && h->chains == NULL)

@@ -80,8 +80,9 @@ struct history {
     _Atomic uint64_t *claim;        /* The memory that is set aside for this shard's next images. */
     struct image_pause image_pause; /* For the keys outside workspaces. */
     struct shard *sandbox;          /* The shard in which values are rebuilt. */
-    struct chain **sweep; /* Where garbage collection continues, or NULL while it rests. */
-    uint64_t swept_bytes; /* What the last sweep left. */
+    struct chain **sweep;  /* Where garbage collection continues, or NULL while it rests. */
+    uint64_t swept_bytes;  /* What the last sweep left. */
+    int64_t freeing_bytes; /* What the running sweep adds to shard_shared.freeing. */
     struct timer sweep_timer;
     struct history_lap {     /* Where compaction continues. */
         struct chain **link; /* NULL between laps. */
@@ -263,6 +264,8 @@ void history_free_sandbox(struct history *h);
 MUST_CHECK struct record *history_try_copy(const struct record *value);
 
 /* ---- collect.c */
+/* Returns true if as much history again would not fit the process. */
+bool history_is_crowded(const struct history *h);
 void history_collect_now(struct history *h);
 bool history_collect(struct engine_state *e, uint32_t budget_us);
 

@@ -137,8 +137,7 @@ static void forget_all(struct history *h, const struct engine_record *u)
     history_collect_now(h);
 }
 
-/* Returns true if as much history again would not fit the process. */
-static bool is_crowded(const struct history *h)
+bool history_is_crowded(const struct history *h)
 {
     return (int64_t)(h->stats.bytes * h->shard->count + headroom_reserve()) > headroom_lately();
 }
@@ -147,13 +146,13 @@ static bool is_crowded(const struct history *h)
 static bool is_sweep_overdue(const struct history *h)
 {
     return h->sweep == NULL && h->stats.bytes > h->swept_bytes + h->swept_bytes / 16 &&
-           is_crowded(h);
+           history_is_crowded(h);
 }
 
 /* The next records may need the memory, which the primary had freed by then. */
 static void forget_replicated(struct history *h, struct chain *c)
 {
-    bool is_urgent = is_crowded(h);
+    bool is_urgent = history_is_crowded(h);
     chain_forget(h, c);
     while (is_urgent && !h->save.on && chain_trim(h, c, c->end))
         continue;
