@@ -104,3 +104,19 @@ def test_a_replica_that_was_behind_closes_its_holes_before_it_goes_on():
         os.kill(replica.pid, signal.SIGCONT)
         until(lambda: c.call("WAIT", 1, 100) == 1)
         assert peak_bytes(replica) < LIMIT * 15 // 16
+
+
+def test_a_replica_that_was_behind_frees_expired_history_before_it_goes_on():
+    with start_process(shards=2) as node, start_process(shards=2, args=SETTINGS, prefix=in_container(LIMIT)) as replica:
+        c = node.client()
+        follow(replica.client(), node.port)
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        for _ in range(33):
+            c.pipeline([("SET", f"{{a}}{i % 100}", "x" * 3000) for i in range(1000)])
+            until(lambda: c.call("WAIT", 1, 100) == 1)
+        os.kill(replica.pid, signal.SIGSTOP)
+        c.pipeline([("TEMPORAL.RETAIN", "", 1), *[("SETBIT", f"{{a}}large{i}", 120_000_000, 1) for i in range(4)]])
+        let_pass(0.1, "the history expires")
+        os.kill(replica.pid, signal.SIGCONT)
+        until(lambda: c.call("WAIT", 1, 100) == 1)
+        assert peak_bytes(replica) < LIMIT * 15 // 16
