@@ -1,6 +1,7 @@
 /* EVAL, EVALSHA, their _RO forms, and SCRIPT. A script runs to completion on the shard of its keys,
  * inside shard_run(). The commands that it calls also go through shard_run() and overwrite struct
  * exec, so EVAL first copies out what it needs. */
+#include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/clock.h"
 #include "shard/base/limits.h"
@@ -178,7 +179,11 @@ static void reply_failure(lua_State *l, const struct run *r)
     const char *text = raw_text(l, "err"), *source = raw_text(l, "source"),
                *line = raw_text(l, "line");
     if (text == NULL) text = "ERR unknown error";
-    if (source != NULL && line != NULL)
+    size_t len =
+        strlen(text) + (source != NULL && line != NULL ? strlen(source) + strlen(line) : 0);
+    if (len > SMALL_OUTPUT_BYTES && !account_takes_reply(2 * len))
+        reply_errorf(r->reply, "%.1000s... (cut for lack of memory)", text);
+    else if (source != NULL && line != NULL)
         reply_errorf(r->reply, "%s script: %.*s, on %s:%s.", text, (int)r->name.len,
                      (const char *)r->name.data, source, line);
     else
