@@ -197,8 +197,8 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
         p->question->running.killed = true;
     }
     if (!last) return;
-    if (p->question
-            ->too_large) { /* Nobody will read this part, and a slower shard may take long. */
+    /* Nobody will read a refused part, and a slower shard may take long. */
+    if (p->question->too_large) {
         buf_free(out);
         work_memory_release(&p->memory);
     }
