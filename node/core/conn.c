@@ -28,6 +28,7 @@
 #define TIGHT_KEEP_BYTES (32u << 10)
 /* A larger `held` buffer is compacted once most of it has been sent. */
 #define HELD_TIDY_BYTES (64u << 10)
+#define MOVED_BYTES_MIN (256u << 10) /* A reply of this size is not copied to `out`. */
 /* Output of this size is sent without waiting for further answers. */
 #define LINGER_BYTES_MAX (16u << 10)
 /* Longest wait for further answers before a send: a few iterations of a busy shard. */
@@ -993,6 +994,24 @@ void conn_answered(struct conn *c)
 {
     conn__dirty(c);
     leave_head(c);
+}
+
+void conn_answer_from(struct conn *c, uint32_t number, struct buf *reply)
+{
+    const struct pend *p = conn_pend_at(c, number);
+    if (reply->len < MOVED_BYTES_MIN || c->out.len > 0 || p == NULL || p->failed ||
+        !conn_is_next(c, number)) {
+        conn_answer(c, number, buf_bytes(reply));
+        return;
+    }
+    assert(!p->is_ready);
+    buf_free(&c->out);
+    mem_retag(reply->tag, c->out.tag, (int64_t)reply->cap);
+    reply->tag = c->out.tag;
+    c->out = *reply;
+    buf_init(reply, MEM_REPLY);
+    conn__fit_output(c);
+    conn_answered(c);
 }
 
 /* ---- Sending output */

@@ -382,6 +382,9 @@ uint32_t conn_pend(struct conn *c);
 struct pend *conn_pend_at(struct conn *c, uint32_t number);
 /* Fills a placeholder with its reply, and moves all replies that are now in order to `out`. */
 void conn_answer(struct conn *c, uint32_t number, struct bytes wire);
+/* Like conn_answer(), but a large reply becomes the connection's output buffer. A copy would pause the
+ * shard, and need memory that others may have taken since the reply was admitted. The caller frees `reply` either way. */
+void conn_answer_from(struct conn *c, uint32_t number, struct buf *reply);
 /* If conn_is_next() is true, the placeholder heads the queue and its reply may be written
  * directly to `out`. Then call conn_answered(). */
 bool conn_is_next(struct conn *c, uint32_t number);
@@ -400,6 +403,8 @@ void conn__pay_for_socket(struct conn *c);
 bool conn__is_unaffordable(const struct conn *c, size_t more);
 
 /* ---- Output that waits for a slow send (conn_pieces.c) */
+/* Frees the spare room of `out`, which must not be empty, and charges the rest to c's workspace. */
+void conn__fit_output(struct conn *c);
 void conn__set_aside(struct conn *c); /* Queues `out` if it is large. */
 /* Moves the oldest queued output into c->sending. Returns false if it cannot be read. */
 MUST_CHECK bool conn__take_piece(struct conn *c);

@@ -83,14 +83,19 @@ static void queue_out(struct conn *c)
     (void)insert(c, c->pieces_tail, &c->out);
 }
 
-void conn__set_aside(struct conn *c)
+void conn__fit_output(struct conn *c)
 {
-    if (likely(c->out.len < PIECE_BYTES_MIN) || !may_all_leave(c)) return;
     size_t cap = mem_good_size(c->out.len);
     uint64_t before = account_work_for(c->unread.tenant);
     c->out.data = mem_resize(MEM_CONN, c->out.data, c->out.cap, cap);
     (void)account_work_for(before);
     c->out.cap = cap;
+}
+
+void conn__set_aside(struct conn *c)
+{
+    if (likely(c->out.len < PIECE_BYTES_MIN) || !may_all_leave(c)) return;
+    conn__fit_output(c);
     queue_out(c);
 }
 

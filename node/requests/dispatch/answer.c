@@ -280,13 +280,18 @@ static void keep_returned(struct conn *c, const struct msg_answer *a)
 static void take_reply(struct conn *c, uint32_t from, const struct msg_answer *a)
 {
     assert_slow(from != c->worker->index);
-    const uint8_t *reply = a->block != NULL ? a->block : (const uint8_t *)(a + 1);
     if (unlikely(a->len >= COUNTED_BYTES_MIN)) {
         count_taken(c, from, a->len);
         conn_pend_at(c, a->pend)->is_never_dropped = a->is_never_dropped;
     }
     if (unlikely(a->lsn != 0)) commit_wait_begin(c, c->out.len, from, a->lsn);
-    conn_answer(c, a->pend, bytes_view(reply, a->len));
+    if (likely(a->block == NULL)) {
+        conn_answer(c, a->pend, bytes_view(a + 1, a->len));
+        return;
+    }
+    struct buf reply = {a->block, a->len, a->block_bytes, MEM_REPLY};
+    conn_answer_from(c, a->pend, &reply);
+    buf_free(&reply);
 }
 
 static void take_answer(struct worker *w, uint32_t from, const struct msg_answer *a)
@@ -303,9 +308,11 @@ static void take_answer(struct worker *w, uint32_t from, const struct msg_answer
          * now. */
         if (c->due == 0 && c->out.len > 0) conn__dirty(c);
         if (unlikely(c->returned_count > 0)) dispatch_resend(c);
+    } else if (a->kind != ANSWER_REPLY) {
+        answer__drop_returned((void *)a->block);
+    } else if (a->block != NULL) {
+        mem_free(MEM_REPLY, a->block, a->block_bytes);
     }
-    if (a->kind == ANSWER_REPLY && a->block != NULL) mem_free(MEM_REPLY, a->block, a->block_bytes);
-    if (a->kind != ANSWER_REPLY && c == NULL) answer__drop_returned((void *)a->block);
 }
 
 void dispatch_take_answers(struct worker *w)

@@ -304,7 +304,7 @@ static void finish(struct conn *c, const struct bytes *wire)
     assert((c->waits & WAIT_BLOCKED) && waiter_is_taken(&b->waiter));
     detach(c);
     if (wire == NULL)
-        dispatch__answer_from(c, b->pend, &b->reply);
+        conn_answer_from(c, b->pend, &b->reply);
     else
         conn_answer(c, b->pend, *wire);
     conn_resume(c, WAIT_BLOCKED);

@@ -188,9 +188,6 @@ void dispatch__count_call(struct worker *w, const struct request *rq, uint64_t t
 /* Finishes a reply that shard s has just written for c. */
 void dispatch__reply_end(struct conn *c, const struct shard *s, const struct reply *reply,
                          size_t start);
-/* Like conn_answer(), but a large reply becomes the connection's output buffer. A copy would pause the
- * shard, and need memory that others may have taken since the reply was admitted. */
-void dispatch__answer_from(struct conn *c, uint32_t pend, struct buf *reply);
 #define ERR_WAIT_NOMEM "OOM no memory to let the command wait for its keys. Retry later"
 
 /* ---- Commands that hold several shards (cross.c) */

@@ -8,8 +8,6 @@
 #include "shard/base/account.h"
 #include "shard/exec/engines.h"
 
-#define MOVED_BYTES_MIN (256u << 10)
-
 /* Per-worker state for follow-up calls. A join function may ask all workers again; the last join
  * then writes the reply. Mailbox space was checked only before the first call, so a follow-up call
  * may have to wait for it. */
@@ -395,22 +393,6 @@ static bool run_join(struct worker *w, struct everywhere *e, struct call *call)
     return a->asked;
 }
 
-void dispatch__answer_from(struct conn *c, uint32_t pend, struct buf *reply)
-{
-    if (reply->len < MOVED_BYTES_MIN || c->out.len > 0 || conn_pend_at(c, pend) == NULL ||
-        !conn_is_next(c, pend) || conn_pend_at(c, pend)->failed) {
-        conn_answer(c, pend, buf_bytes(reply));
-        return;
-    }
-    assert(!conn_pend_at(c, pend)->is_ready);
-    buf_free(&c->out);
-    mem_retag(reply->tag, c->out.tag, (int64_t)reply->cap);
-    reply->tag = c->out.tag;
-    c->out = *reply;
-    buf_init(reply, MEM_REPLY);
-    conn_answered(c);
-}
-
 void everywhere__part_done(struct worker *w, struct everywhere *e)
 {
     assert(worker_is_held(w) && e->asker == w->index && e->left > 0);
@@ -432,7 +414,7 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
         if (e->in_exec)
             multi__element(c, e->pend, e->element, buf_bytes(&joined));
         else
-            dispatch__answer_from(c, e->pend, &joined);
+            conn_answer_from(c, e->pend, &joined);
     }
     buf_free(&joined);
     for (uint32_t i = 0; i < e->count; i++)

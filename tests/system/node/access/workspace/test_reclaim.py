@@ -327,12 +327,15 @@ def test_a_busy_pool_with_tls_shrinks_and_cannot_grow_again(tmp_path):
         assert peak_bytes(node) < LIMIT
 
 
-def test_a_large_reply_that_is_being_read_is_not_taken_for_a_hoard():
-    with start() as node:
-        c, neighbour = Workspace(node, "BYTES", "32mb").client(), Workspace(node, "BYTES", "92mb").client()
-        c.call("SETRANGE", "large", 12 * MIB, "x")
+@pytest.mark.parametrize("lending", ["yes", "no"])
+def test_a_large_reply_that_is_being_read_is_not_taken_for_a_hoard(lending):
+    """Without lending, the reply to one of the two clients comes from the other shard as a message."""
+    with start("--shard-lending", lending) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "92mb").client()
+        clients = [tenant.client(), tenant.client()]
+        clients[0].call("SETRANGE", "large", 12 * MIB, "x")
         assert not store(neighbour, 84)
-        for _ in range(20):
+        for c in clients * 10:
             c.send(encode(("GET", "large")))
             assert len(c.read_raw()) > 12 * MIB
 
