@@ -9,9 +9,11 @@
 #include "engines/cdc/group.h"
 #include "engines/cdc/images.h"
 #include "node/core/commands.h"
+#include "node/data/cdc/fold.h"
 #include "node/data/replication/group/flow.h"
 #include "shard/base/crc.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/base/steady.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/db/reserved.h"
@@ -69,29 +71,23 @@ static size_t words_bytes(const struct bytes *words, uint32_t count)
     return bytes;
 }
 
-static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uint32_t count,
-                const struct bytes *rest, uint32_t rest_count)
+static size_t size_of(size_t words_bytes)
+{
+    return (sizeof(struct cdc_change) + words_bytes + 7) & ~(size_t)7;
+}
+
+/* Appends a change of `size` bytes, for which there must be room. Returns the place of its words. */
+static uint8_t *append(struct adding *a, size_t size, uint8_t key_at, uint32_t argc)
 {
     const struct journal_record *u = &a->u;
     struct buf *all = &a->to->all;
-    size_t size = sizeof(struct cdc_change) + words_bytes(&a->first_word, 1) +
-                  words_bytes(words, count) + words_bytes(rest, rest_count);
-    size = (size + 7) & ~(size_t)7;
-    if (size > LONG_BYTES && (a->to->spare_bytes -= (int64_t)size) < 0) {
-        a->rc = RC_TOOBIG;
-        return;
-    }
-    if (!cdc_try_room(all, size, 1)) {
-        a->rc = RC_NOMEM;
-        return;
-    }
     struct cdc_change *c = cdc_change_at(all, all->len);
     *c = (struct cdc_change){.size = size,
                              .lsn = a->to->lsn + a->to->count++,
                              .txid = u->txid,
                              .parts = u->shards_mask,
                              .ms = steady_time_of(u->wall_ms * 1000) / 1000,
-                             .argc = count + rest_count,
+                             .argc = argc,
                              .log = u->log,
                              .slot = u->slot,
                              .db = u->db,
@@ -100,9 +96,50 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
                              .key_at = key_at,
                              .joined = u->joined,
                              .is_move = a->to->in_move};
-    put_words(put_words(put_words(c->words, &a->first_word, 1), words, count), rest, rest_count);
     all->len += size;
     a->u.joined = true;
+    return c->words;
+}
+
+static void fold_group(struct cdc_changes *to, enum fold_cause cause)
+{
+    if (to->all.len == to->group_at) return;
+    to->all.len =
+        to->group_at + cdc_fold(to->all.data + to->group_at, to->all.len - to->group_at, cause);
+}
+
+/* Folds the record group together with a further change, of which only the key is needed. */
+static void add_folded(struct adding *a, struct bytes key, enum fold_cause cause)
+{
+    const struct bytes words[] = {WORD(""), bytes_view(key.data, min_u64(key.len, CDC_PREFIX_MAX))};
+    size_t size = size_of(words_bytes(words, COUNT_OF(words)));
+    fold_group(a->to, cause);
+    if (!cdc_try_room(&a->to->all, size, 1)) {
+        a->rc = RC_NOMEM;
+        return;
+    }
+    put_words(append(a, size, 0, 1), words, COUNT_OF(words));
+    fold_group(a->to, cause);
+}
+
+static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uint32_t count,
+                const struct bytes *rest, uint32_t rest_count)
+{
+    size_t size = size_of(words_bytes(&a->first_word, 1) + words_bytes(words, count) +
+                          words_bytes(rest, rest_count));
+    bool is_long = size > LONG_BYTES, is_too_long = is_long && (int64_t)size > a->to->spare_bytes;
+    if (!is_too_long && cdc_try_room(&a->to->all, size, 1)) {
+        if (is_long) a->to->spare_bytes -= (int64_t)size;
+        uint8_t *at = put_words(append(a, size, key_at, count + rest_count), &a->first_word, 1);
+        put_words(put_words(at, words, count), rest, rest_count);
+    } else if (a->scope == CHANGE_KEY) {
+        add_folded(a, key_at < count ? words[key_at] : rest[key_at - count],
+                   is_too_long ? FOLD_LONG_NAMES : FOLD_NO_MEMORY);
+    } else if (a->scope == CHANGE_NOTHING) {
+        add_folded(a, WORD(""), FOLD_NO_MEMORY);
+    } else {
+        a->rc = is_too_long ? RC_TOOBIG : RC_NOMEM;
+    }
     a->first_word.len = 0;
 }
 

@@ -7,6 +7,8 @@
 #include "shard/base/slot.h"
 #include "shard/journal/journal.h"
 
+#define CDC_PREFIX_MAX 1024u
+
 struct cdc_blocks { /* A set of hash slots, with one bit per SLOT_BLOCK slots. */
     uint64_t bits[SLOT_COUNT / SLOT_BLOCK / 64];
 };
@@ -20,19 +22,23 @@ enum change_scope {
     CHANGE_FUNCTIONS,
     /* Says that its transaction is a part of one across nodes. Consumers get it only on request. */
     CHANGE_PART,
+    /* Stands for changes of keys that could not be kept. Its one argument is a prefix of all those keys. */
+    CHANGE_FOLDED,
     /* A tick (a position marker; see ticker.h). Its arguments are those of the WAL record. */
     CHANGE_TICK,
     /* Marks that the node was copying hash slots from its primary at this point of the WAL. */
     CHANGE_COPYING,
 };
+enum fold_cause { FOLD_NONE, FOLD_NO_MEMORY, FOLD_LONG_NAMES };
 struct cdc_change {
     size_t size; /* Size including the arguments and padding. */
     /* `parts` is a bit mask of the shards' WALs that take part in the transaction. */
     uint64_t lsn, txid, parts;
     int64_t ms;
-    uint32_t argc; /* Number of arguments, including the command name. */
+    /* Number of arguments, including the command name. After a fold, the number of changes. */
+    uint32_t argc;
     uint16_t log, slot;
-    uint8_t db, opcode, scope, key_at;
+    uint8_t db, opcode, scope, key_at, fold_cause;
     bool joined;
     bool is_move; /* The change only moves a key between groups, as part of a slot migration. */
     /* The arguments, each preceded by its u32 length. An extra one comes first: the key's previous
@@ -50,6 +56,18 @@ static inline struct bytes cdc_next_word(const uint8_t **at)
     *at += sizeof len + len;
     return bytes_view(*at - len, len);
 }
+static inline struct bytes cdc_change_key(const struct cdc_change *c)
+{
+    const uint8_t *at = c->words;
+    for (uint32_t i = 0; i <= c->key_at; i++)
+        (void)cdc_next_word(&at);
+    return cdc_next_word(&at);
+}
+/* Returns how many changes it counts as in a cursor. */
+static inline uint32_t cdc_change_count(const struct cdc_change *c)
+{
+    return c->fold_cause != FOLD_NONE ? c->argc : 1;
+}
 
 /* Returns the checksum that is the last argument of a CDC.APPLY for an engine's value. */
 uint32_t cdc_checksum(uint8_t type, struct bytes effect);
@@ -64,7 +82,7 @@ struct cdc_changes {
     bool in_move, in_shift;
     bool after_entries; /* The previous effect held packed stream entries. */
 };
-/* Appends at least one change for the record. Fails with RC_UNSUPPORTED, RC_CORRUPT or RC_NOMEM. */
+/* Appends at least one change for the record, and folds its record group (fold.h) if that does not fit. Fails with RC_UNSUPPORTED, RC_CORRUPT or RC_NOMEM. */
 MUST_CHECK enum rc cdc_changes_add(struct cdc_changes *to, const struct journal_record *u);
 
 /* Like buf_try_room(), for changes or events. A transaction is handled whole, so this also fails if

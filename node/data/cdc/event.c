@@ -4,6 +4,7 @@
 
 #include "engines/cdc/json.h"
 #include "node/core/node.h"
+#include "shard/base/minmax.h"
 #include "shard/types/engine_value.h"
 #include "version.h"
 
@@ -29,14 +30,6 @@ struct event {
     uint32_t ranges;
     const struct cdc_view *view;
 };
-
-static struct bytes key_of(const struct cdc_change *c)
-{
-    const uint8_t *at = c->words;
-    for (uint32_t i = 0; i <= c->key_at; i++)
-        (void)cdc_next_word(&at);
-    return cdc_next_word(&at);
-}
 
 static struct cdc_blocks blocks_of(const struct cdc_view *v, const struct cdc_change *c)
 {
@@ -66,12 +59,19 @@ static uint32_t find_ranges(const struct cdc_view *v, const struct cdc_change *c
     return count;
 }
 
+/* True if a key can have both prefixes. */
+static bool overlaps(const struct cdc_view *v, struct bytes prefix)
+{
+    return memcmp(prefix.data, v->prefix, min_u64(prefix.len, v->prefix_len)) == 0;
+}
+
 /* Returns true if the change passes the consumer's filters. Every group has the same function
  * libraries, so in a cluster's stream only the owner of hash slot 0 reports their changes. */
 static bool passes(const struct cdc_view *v, const struct cdc_change *c)
 {
     if (c->scope >= CHANGE_TICK || (c->is_move && v->hides_moves)) return false;
     if (c->scope == CHANGE_PART) return v->shows_parts;
+    if (c->scope == CHANGE_FOLDED) return overlaps(v, cdc_change_key(c));
     if (c->scope == CHANGE_FUNCTIONS)
         return v->shard <= 0 && v->db < 0 && v->prefix_len == 0 && is_owned(v, 0);
     bool several_dbs = c->opcode == OP_FLUSHALL || c->opcode == OP_SWAPDB || c->opcode == OP_MOVE;
@@ -79,8 +79,8 @@ static bool passes(const struct cdc_view *v, const struct cdc_change *c)
     if (c->scope == CHANGE_DATABASES) return find_ranges(v, c) > 0;
     if (v->only_owned_keys && !is_owned(v, c->slot)) return false;
     if (v->shard >= 0 && slot_shard(c->slot, node.shards) != v->shard) return false;
-    return v->prefix_len == 0 || (key_of(c).len >= v->prefix_len &&
-                                  memcmp(key_of(c).data, v->prefix, v->prefix_len) == 0);
+    return v->prefix_len == 0 ||
+           (cdc_change_key(c).len >= v->prefix_len && overlaps(v, cdc_change_key(c)));
 }
 
 static const char *op_of(const struct event *e)
@@ -147,7 +147,7 @@ static void json_after(struct buf *out, const struct event *e)
         buf_addf(out, "%s[%u,%u]", i == 0 ? "],\"slots\":[" : ",", flushed[i][0], flushed[i][1]);
     JSON_PUT(out, "],\"key\":");
     if (e->change->scope == CHANGE_KEY)
-        cdc_json_bytes(out, key_of(e->change));
+        cdc_json_bytes(out, cdc_change_key(e->change));
     else
         JSON_PUT(out, "null");
     json_changes(out, e);
@@ -246,7 +246,7 @@ static size_t event_bytes(const struct event *e)
     const struct cdc_change *c = e->change;
     if (e->view->as_resp) return FRAME_BYTES + c->size + (size_t)c->argc * NUM_I64_TEXT_MAX / 2;
     return FRAME_BYTES + json_bytes(bytes_view(c, c->size)) +
-           (c->scope == CHANGE_KEY ? json_bytes(key_of(c)) : 0);
+           (c->scope == CHANGE_KEY ? json_bytes(cdc_change_key(c)) : 0);
 }
 
 enum rc cdc_add_events(struct buf *out, const struct cdc_view *view, const struct cdc_cursor *at,
@@ -256,10 +256,12 @@ enum rc cdc_add_events(struct buf *out, const struct cdc_view *view, const struc
     struct event e = {.at = at, .view = view};
     for (size_t i = 0; i < changes->len; i += cdc_change_at(changes, i)->size) {
         struct cdc_change *c = cdc_change_at(changes, i);
-        if (passes(view, c) && (c->scope != CHANGE_PART || at->checkpoint == 0))
-            e.total++;
-        else
+        if (!passes(view, c) || (c->scope == CHANGE_PART && at->checkpoint != 0))
             c->scope = CHANGE_NOTHING;
+        else if (c->scope == CHANGE_FOLDED)
+            return c->fold_cause == FOLD_LONG_NAMES ? RC_TOOBIG : RC_NOMEM;
+        else
+            e.total++;
     }
     for (size_t i = 0; i < changes->len; i += e.change->size) {
         e.change = cdc_change_at(changes, i);

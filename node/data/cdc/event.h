@@ -6,8 +6,6 @@
 #include "node/data/cdc/change.h"
 #include "node/data/cdc/cursor.h"
 
-#define CDC_PREFIX_MAX 1024u
-
 struct cdc_view {
     int64_t shard, db; /* Filters by shard and by database; -1 means all. */
     bool as_resp;
@@ -27,7 +25,7 @@ struct cdc_view {
  * WAL has only the two names, not the value. */
 bool cdc_view_lacks_value(const struct cdc_view *view, const struct buf *changes);
 /* Appends an event for each change of this transaction that passes the view's filters. Adds
- * their number to *events. Fails with RC_NOMEM, and `out` must then not be sent. */
+ * their number to *events. Fails with RC_NOMEM, or with RC_TOOBIG for FOLD_LONG_NAMES, and `out` must then not be sent. */
 MUST_CHECK enum rc cdc_add_events(struct buf *out, const struct cdc_view *view,
                                   const struct cdc_cursor *at, struct buf *changes,
                                   uint64_t *events);

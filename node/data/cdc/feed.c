@@ -7,6 +7,7 @@
  * returned as one, together with everything between their records. */
 #include "node/data/cdc/feed.h"
 
+#include "node/data/cdc/fold.h"
 #include "node/data/persistence/lives.h"
 #include "shard/base/log.h"
 #include "shard/journal/follow.h"
@@ -256,8 +257,13 @@ static enum rc load(struct source *s, uint64_t until)
         lsn = log_decoder_pos(s->decoder).lsn;
     } while (lsn < s->end && (lsn == s->place.lsn || s->changes.image.len > 0));
     if (s->place.skip > s->changes.count) return RC_NOTFOUND;
-    for (uint32_t i = 0; i < s->place.skip; i++)
-        s->at += cdc_change_at(&s->changes.all, s->at)->size;
+    uint32_t skipped = 0;
+    while (skipped < s->place.skip) {
+        const struct cdc_change *c = cdc_change_at(&s->changes.all, s->at);
+        skipped += cdc_change_count(c);
+        s->at += c->size;
+    }
+    if (skipped != s->place.skip) return RC_NOTFOUND;
     s->group_end = s->at;
     s->loaded = true;
     return RC_OK;
@@ -315,8 +321,8 @@ static struct cdc_change *head(const struct source *s)
 static void step(struct source *s)
 {
     assert(s->loaded && s->at < s->group_end);
+    s->place.skip += cdc_change_count(head(s));
     s->at += head(s)->size;
-    s->place.skip++;
 }
 
 /* ---- Taking a transaction's records from each of its WALs. */
@@ -347,8 +353,26 @@ static void take_databases(struct cdc_feed *f, uint64_t logs)
     buf_add(&f->taken, all, all->size);
 }
 
+/* Each WAL has left room for a copy of its own record group, but not of those of the others. */
+static void fold_unless_room(struct cdc_feed *f, uint64_t logs)
+{
+    size_t bytes = 0;
+    EACH_LOG (l, logs) {
+        bytes += f->sources[l].group_end - f->sources[l].at;
+    }
+    if (cdc_try_room(&f->taken, bytes, 0)) return;
+    EACH_LOG (l, logs) {
+        struct source *s = &f->sources[l];
+        uint8_t *group = s->changes.all.data + s->at;
+        size_t len = cdc_fold(group, s->group_end - s->at, FOLD_NO_MEMORY);
+        s->at = s->group_end - len;
+        memmove(head(s), group, len);
+    }
+}
+
 static void take_groups(struct cdc_feed *f, uint64_t logs)
 {
+    fold_unless_room(f, logs);
     for (uint64_t stopped = logs; stopped != 0;) {
         EACH_LOG (l, stopped) {
             if (!take_keys(f, &f->sources[l])) stopped &= ~BIT(l);

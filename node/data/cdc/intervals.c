@@ -8,13 +8,17 @@
  * asks another member. */
 #include "node/data/cdc/intervals.h"
 
+#include "node/data/cdc/fold.h"
 #include "node/data/cdc/slots.h"
 #include "node/data/cdc/ticker.h"
 #include "node/operator/config/config.h"
+#include "shard/base/minmax.h"
 
 #define SCANS 16u
 #define SLICE_TRANSACTIONS 16384u
 #define KEEP_BYTES (4u << 20)
+#define FOLDED_BYTES_MIN                                                                           \
+    (256u << 10) /* A smaller transaction is not to blame for a large interval. */
 
 struct scan {
     struct cdc_feed *feed; /* NULL if the scan is not in use. */
@@ -39,6 +43,11 @@ void intervals_close(uint64_t idle_since_ms)
     for (struct scan *s = scans; s < scans + SCANS; s++)
         if (s->feed != NULL && s->used_ms < idle_since_ms) close_scan(s);
     if (idle_since_ms == UINT64_MAX) close_scan(&base);
+}
+
+void intervals_forget(struct interval *v)
+{
+    close_scan(container_of(v, struct scan, interval));
 }
 
 static enum rc open_at_base(const struct cdc_log *log, struct scan *s)
@@ -74,6 +83,31 @@ bool intervals_tick_of(const struct buf *changes, struct cdc_tick *out, uint64_t
     return false;
 }
 
+/* Folds the interval's largest transaction if it is larger than `next`, and otherwise that. Returns false
+ * if this gains nothing. */
+static bool fold_largest(struct buf *transactions, struct buf *next)
+{
+    size_t len, most = 0, most_at = 0;
+    for (size_t at = 0; at < transactions->len; at += sizeof len + len) {
+        memcpy(&len, transactions->data + at, sizeof len);
+        if (len <= most) continue;
+        most = len;
+        most_at = at;
+    }
+    if (max_u64(most, next->len) < FOLDED_BYTES_MIN) return false;
+    if (most <= next->len) {
+        len = next->len;
+        next->len = cdc_fold(next->data, len, FOLD_NO_MEMORY);
+        return next->len < len;
+    }
+    uint8_t *changes = transactions->data + most_at + sizeof len;
+    len = cdc_fold(changes, most, FOLD_NO_MEMORY);
+    memcpy(changes - sizeof len, &len, sizeof len);
+    memmove(changes + len, changes + most, transactions->len - most_at - sizeof len - most);
+    transactions->len -= most - len;
+    return len < most;
+}
+
 /* Reads the WAL up to the next tick (position marker). Returns RC_CLOSED if the budget runs out
  * first. */
 static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
@@ -90,7 +124,8 @@ static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
             s->is_copy |= cdc_change_at(changes, i)->scope == CHANGE_COPYING;
         s->is_whole &= keeps && !s->is_copy;
         if (!s->is_whole) continue;
-        if (!cdc_try_room(&v->transactions, sizeof changes->len + changes->len, 1)) return RC_NOMEM;
+        while (!cdc_try_room(&v->transactions, sizeof changes->len + changes->len, 1))
+            if (!fold_largest(&v->transactions, changes)) return RC_NOMEM;
         buf_add(&v->transactions, &changes->len, sizeof changes->len);
         buf_add_bytes(&v->transactions, buf_bytes(changes));
     }

@@ -17,6 +17,8 @@ struct interval { /* The changes between two ticks (position markers). */
  * in the WAL yet. RC_CLOSED: the search used up its slice, so call again. RC_NOTFOUND: this
  * member's WAL lacks it. */
 MUST_CHECK enum rc intervals_find(const struct cdc_log *log, uint64_t from, struct interval **out);
+/* Frees an interval that could not be used. It may have been folded, and is then read anew next time. */
+void intervals_forget(struct interval *v);
 /* Returns true and decodes the tick if these changes hold one. `owned_out` may be NULL. */
 bool intervals_tick_of(const struct buf *changes, struct cdc_tick *out, uint64_t *owned_out);
 

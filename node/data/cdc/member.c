@@ -308,8 +308,10 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
         job->has_more = must_wait(&job->rq.stream, &v->end);
         if (job->has_more)
             return job->moved ? JOB_DONE : end_with_number(job, PART_WAITS, v->end.after_group);
-        if ((rc = add_interval(log, job, v)) != RC_OK && job->events > 0) break;
-        place->tick = v->end.time;
+        uint64_t end = v->end.time;
+        if ((rc = add_interval(log, job, v)) != RC_OK) intervals_forget(v);
+        if (rc == RC_TOOBIG || (rc != RC_OK && job->events > 0)) break;
+        place->tick = end;
         if (rc != RC_OK) return cdc_reader_refuse_events(job);
         job->moved = true;
     }

@@ -179,7 +179,7 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         if (cdc_view_lacks_value(&job->rq.view, changes)) return RC_EXISTS;
         rc = cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes,
                             &job->events);
-        if (rc != RC_OK) return RC_CLOSED;
+        if (rc != RC_OK) return rc == RC_NOMEM ? RC_CLOSED : rc;
         if (cdc_job_is_full(job)) break;
     }
     if (rc == RC_AGAIN && !keeps) job->rq.start = CDC_FROM_CURSOR;

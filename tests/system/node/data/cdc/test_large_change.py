@@ -1,12 +1,13 @@
-"""A consumer gets past a change whose JSON the node has no memory for."""
+"""A consumer gets past changes that the node has no memory for."""
 import json
 
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.container import in_container
+from moonlib.container import in_container, peak_bytes
+from moonlib.resp import ReplyError
 from moonlib.server import start_process
-from moonlib.workspaces import refusal
+from moonlib.workspaces import Workspace, refusal
 
 
 @pytest.mark.parametrize("shards", [1, pytest.param(16, marks=pytest.mark.full)])
@@ -33,3 +34,51 @@ def test_earlier_events_arrive_and_the_error_names_both_ways_on(stream, shards):
         c.call("DEL", "{k}large")
         cursor, event = c.call("CDC.READ", "*", cursor, "BLOCK", 5000, "FORMAT", "RESP", "LIMIT", 1)
         assert len(event[3][2]) == 14_000_000 and read(cursor)[1][0] == "{k}after"
+
+
+def keys_until(client, cursor, last, *options):
+    """Each call reads one transaction, so the cursors beside a large one are used too."""
+    keys = []
+    while last not in keys:
+        cursor, *events = client.call("CDC.READ", "*", cursor, "BLOCK", 5000, "FORMAT", "RESP", "LIMIT", 1, *options)
+        keys += [event[3][1] for event in events]
+    return keys
+
+
+def many_changes(tenant):
+    tenant.client().call("EVAL", "for i = 1, 300000 do redis.call('INCR', KEYS[i % #KEYS + 1]) end", 8, *range(8))
+    return "OOM .* To skip them"
+
+
+def repeated_name(tenant):
+    """Only a stream outside a workspace may have so long a name."""
+    short, key = "{k}", "{k}" + "k" * 100_000
+    tenant.admin.pipeline([("EVAL", "for i = 1, 2000 do redis.call('XADD', KEYS[1], i, 'f', 1) end", 1, short), ("RENAME", short, key),
+                           ("XGROUP", "CREATE", key, "g", 0), ("XREADGROUP", "GROUP", "g", "a", "STREAMS", key, ">")])
+    assert len(tenant.admin.call("XAUTOCLAIM", key, "g", "b", 0, 0, "COUNT", 2000, "JUSTID")[1]) == 2000
+    return "OOM .* To skip them|CURSORTOOOLD .* very long name"
+
+
+@pytest.mark.parametrize(("stream", "mode", "work"), [
+    ("node", "TAGGED", many_changes), ("group", "SPREAD", many_changes), pytest.param("node", "SPREAD", many_changes, marks=pytest.mark.full),
+    ("node", "TAGGED", repeated_name), pytest.param("group", "TAGGED", repeated_name, marks=pytest.mark.full)])
+def test_a_huge_transaction_does_not_stop_the_stream_of_another_prefix(stream, mode, work):
+    options = {"appendonly": "yes", "shards": 2, "prefix": in_container(160 << 20),
+               "args": ["--maxmemory", "128mb", "--auto-aof-rewrite-percentage", 0, "--busy-reply-threshold", 60_000]}
+    with start_process(**options) if stream == "node" else start_cluster(primaries=1, **options) as started:
+        node = started if stream == "node" else started.nodes[0].server
+        c, tenant, neighbour = node.client(), Workspace(node, mode, "BYTES", "16mb"), Workspace(node, "BYTES", "96mb")
+        writer, names = neighbour.client(), [neighbour.prefix + name for name in (b"before", b"after")]
+        c.call("CDC.SLOT", "CREATE", "s", "$")
+        writer.call("SET", "before", 1)
+        refused = work(tenant)
+        c.call("CDC.SLOT", "CREATE", "tick", "$")
+        writer.call("SET", "after", 1)
+        c.call("CDC.SLOT", "CREATE", "next", "$")
+        c.pipeline([("SETRANGE", f"{{filler}}{i}", 1 << 20, "x") for i in range(64)])
+        assert keys_until(c, "@s", names[1], "MATCH", neighbour.prefix) == names
+        with pytest.raises(ReplyError, match=refused) as error:
+            keys_until(c, "@s", names[1])
+        if str(error.value).startswith("OOM"):
+            assert keys_until(c, str(error.value).split()[-1], names[1]) == names[1:]
+        assert peak_bytes(node) < 160 << 20
