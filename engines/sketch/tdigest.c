@@ -4,6 +4,7 @@
 #include <math.h>
 
 #include "shard/base/compact.h"
+#include "shard/base/minmax.h"
 
 #define WAITING_MAX 512u
 
@@ -56,12 +57,16 @@ static void settle(const struct tdigest *digest)
     }
 }
 
+static uint64_t room_for(const struct tdigest *t, uint64_t count)
+{
+    if (count <= t->room) return t->room;
+    return max_u64(min_u64(2 * (uint64_t)t->room, tdigest_capacity(t)), count);
+}
+
 static enum rc make_room(struct tdigest *t, uint64_t count)
 {
     if (count <= t->room) return RC_OK;
-    uint64_t room =
-        2 * (uint64_t)t->room < tdigest_capacity(t) ? 2 * (uint64_t)t->room : tdigest_capacity(t);
-    if (room < count) room = count;
+    uint64_t room = room_for(t, count);
     struct centroid *all =
         sketch_try_resize(&t->sketch, t->centroids, t->room * sizeof *all, room * sizeof *all);
     if (all == NULL) return RC_NOMEM;
@@ -108,11 +113,20 @@ static void merge_if_full(struct tdigest *t)
     }
 }
 
+static uint64_t count_after(const struct tdigest *t, uint64_t values)
+{
+    return min_u64(t->count + values, tdigest_capacity(t));
+}
+
+uint64_t tdigest_growth_bytes(const struct tdigest *t, uint64_t values)
+{
+    return (room_for(t, count_after(t, values)) - t->room) * sizeof *t->centroids;
+}
+
 enum rc tdigest_prepare(struct tdigest *t, uint64_t values)
 {
     if ((double)values > TDIGEST_WEIGHT_MAX - t->weight) return RC_TOOBIG;
-    return make_room(t, t->count + values < tdigest_capacity(t) ? t->count + values
-                                                                : tdigest_capacity(t));
+    return make_room(t, count_after(t, values));
 }
 
 enum rc tdigest_add(struct tdigest *t, double value)

@@ -40,6 +40,7 @@ static inline uint64_t tdigest_capacity(const struct tdigest *t)
 enum rc tdigest_add(struct tdigest *t, double value);
 /* Reserves memory, so that the next `values` calls of tdigest_add() cannot run out of it. */
 enum rc tdigest_prepare(struct tdigest *t, uint64_t values);
+uint64_t tdigest_growth_bytes(const struct tdigest *t, uint64_t values); /* What that would add. */
 /* To undo additions since which nothing was merged, take back each value, and then rewind to the
  * old header. In between, the digest is not usable. Returns false if the value is missing. */
 MUST_CHECK bool tdigest_take_back(struct tdigest *t, double value);

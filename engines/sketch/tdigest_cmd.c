@@ -77,9 +77,11 @@ void td_add(struct exec *x)
         if (!isfinite(values[i]) &&
             !exec_refuse(x, ERR_TD "val parameter needs to be a finite number"))
             return;
-    if (!succeeded(x, tdigest_prepare((struct tdigest *)e.s, count))) return;
+    struct tdigest *t = (struct tdigest *)e.s;
+    bool has_room = edit_has_room(x, tdigest_growth_bytes(t, count));
+    if (!succeeded(x, has_room ? tdigest_prepare(t, count) : RC_NOMEM)) return;
     for (uint32_t i = 0; i < count; i++) {
-        (void)tdigest_add((struct tdigest *)e.s, values[i]);
+        (void)tdigest_add(t, values[i]);
         edit_note(&e, SKETCH_ADD, PAYLOAD(values[i]), NO_BYTES);
     }
     if (edit_close(&e, "tdigest.add")) reply_ok(x->reply);

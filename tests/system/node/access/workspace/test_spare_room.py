@@ -29,6 +29,16 @@ def test_a_growing_string_stays_within_the_quota(command):
         assert tenant.info()["bytes"] <= 13 * MIB and c.call("STRLEN", "k") > 11 * MIB
 
 
+def test_a_growing_digest_stays_within_the_quota():
+    with start_process() as node:
+        tenant = Workspace(node, "BYTES", 1200_000)
+        c = tenant.client()
+        c.call("TDIGEST.CREATE", "k", "COMPRESSION", 100_000)
+        replies = (c.call_raw("TDIGEST.ADD", "k", *range(i * 1000, i * 1000 + 1000)) for i in itertools.count())
+        refused = next(reply for reply in replies if reply.startswith(b"-"))
+        assert b"quota" in refused and 600_000 < tenant.info()["bytes"] <= 1200_000
+
+
 def used(client):
     return int(client.call("INFO", "memory").split(b"\nused_memory:")[1].split()[0])
 
