@@ -137,25 +137,25 @@ static COLD void announce(const struct index *ix)
     ix->engine->has_suspended = true;
 }
 
-/* A charge keeps the workspace's totals until it is taken back. */
-static void charge_left_vectors(uint64_t tenant, int64_t bytes)
+static void refund_vectors(void *totals, uint64_t bytes)
 {
-    struct workspace_totals *totals = workspace_retain_totals(tenant);
-    if (totals == NULL) return;
-    workspace_totals_count_index(totals, bytes);
-    if (bytes > 0) return;
-    workspace_release_totals(totals);
+    workspace_totals_count_index(totals, -(int64_t)bytes);
     workspace_release_totals(totals);
 }
 
 /* Vectors stay until every other shard has left their graph too, which takes seconds. Returns their bytes. */
 static uint64_t keep_paying_for_vectors(const struct index *ix)
 {
-    uint64_t tenant = work_memory_for(ix->def->scope).tenant, bytes = 0;
-    for (uint32_t i = 0; tenant != 0 && i < ix->def->fields_count; i++)
-        if (ix->def->fields[i].kind == FIELD_VECTOR)
-            bytes += vectors_charge_until_freed(ix->stores[i].vectors, charge_left_vectors, tenant);
-    return bytes;
+    uint64_t tenant = work_memory_for(ix->def->scope).tenant, all = 0;
+    for (uint32_t i = 0; tenant != 0 && i < ix->def->fields_count; i++) {
+        if (ix->def->fields[i].kind != FIELD_VECTOR) continue;
+        struct workspace_totals *totals = workspace_retain_totals(tenant);
+        if (totals == NULL) break;
+        uint64_t bytes = vectors_refund_when_freed(ix->stores[i].vectors, refund_vectors, totals);
+        workspace_totals_count_index(totals, (int64_t)bytes);
+        all += bytes;
+    }
+    return all;
 }
 
 static COLD void suspend(struct index *ix)

@@ -159,8 +159,8 @@ struct vectors {
     bool is_held;          /* Linking is suspended, because saved links are expected (saved.h). */
     bool is_freed;         /* The member has released its reference to the graph. */
     int64_t left_bytes;    /* What it has left behind for the last member to free. */
-    vector_charge *charge; /* If it is not NULL, `payer` is charged for left_bytes. */
-    uint64_t payer;
+    vector_refund *refund; /* If it is not NULL, `payer` is charged for left_bytes. */
+    void *payer;
     uint32_t restored, restore_turn, restore_kept;
     size_t restore_at;
     uint32_t *tail; /* The nodes that wait to be linked. */

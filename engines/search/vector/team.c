@@ -156,20 +156,19 @@ void vectors_leave(struct vectors *v)
     pthread_mutex_unlock(&waiting_lock);
 }
 
-uint64_t vectors_charge_until_freed(struct vectors *v, vector_charge *charge, uint64_t payer)
+uint64_t vectors_refund_when_freed(struct vectors *v, vector_refund *refund, void *payer)
 {
-    assert(v->charge == NULL && !v->is_freed);
-    v->charge = charge;
+    assert(v->refund == NULL && !v->is_freed);
+    v->refund = refund;
     v->payer = payer;
     v->left_bytes = (int64_t)vectors_bytes(v);
-    charge(payer, v->left_bytes);
     return (uint64_t)v->left_bytes;
 }
 
 static void member_free(struct vectors *v)
 {
-    if (v->charge != NULL)
-        v->charge(v->payer, -v->left_bytes);
+    if (v->refund != NULL)
+        v->refund(v->payer, (uint64_t)v->left_bytes);
     else
         budget_count_as_work(-v->left_bytes);
     insert_free(v);
@@ -202,13 +201,13 @@ static bool give_up_share(struct vectors *v)
     assert(v->searches == 0);
     vectors_leave(v);
     v->is_freed = true;
-    if (v->charge == NULL) {
+    if (v->refund == NULL) {
         /* No quota counts this memory any more, so it must not refuse or evict the keys of others. */
         v->left_bytes = (int64_t)vectors_bytes(v);
         budget_count_as_work(v->left_bytes);
     }
     if (atomic_fetch_sub(&g->users, 1) > 1) return false;
-    if (v->charge == NULL) {
+    if (v->refund == NULL) {
         budget_count_as_work(-v->left_bytes);
         v->left_bytes = 0;
     }

@@ -18,10 +18,10 @@ struct vectors *vectors_join(const struct vector_opts *opts, struct bytes name, 
  * still find all their vectors, by scanning. The memory of all members is freed with the last one.
  * vectors_free() implies this call. */
 void vectors_leave(struct vectors *v);
-/* Makes `payer` pay for a member that is about to be freed, until its memory really is. `charge` gets the
- * member's bytes now, and their negative on the thread of the last member. Returns those bytes. */
-typedef void vector_charge(uint64_t payer, int64_t bytes);
-uint64_t vectors_charge_until_freed(struct vectors *v, vector_charge *charge, uint64_t payer);
+/* Returns the bytes of a member that is about to be freed, which the caller charges to `payer`. Once its
+ * memory really is free, `refund` gets them on the thread of the last member. */
+typedef void vector_refund(void *payer, uint64_t bytes);
+uint64_t vectors_refund_when_freed(struct vectors *v, vector_refund *refund, void *payer);
 bool vectors_team_is_closed(const struct vectors *v);
 /* True if all members have joined and none has left. */
 bool vectors_team_is_whole(const struct vectors *v);
