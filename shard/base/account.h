@@ -130,7 +130,7 @@ bool account_is_crowded_out(uint64_t tenant);
 bool account_is_overrun(uint64_t tenant);
 #define ERR_OVERRUN                                                                                \
     "OOM the unread replies of this workspace leave no memory for this request. Read them, or "    \
-    "have its quota raised with WS QUOTA id BYTES n"
+    "have its quota raised with WS QUOTA id BYTES n. If it has few, the node needs more memory"
 /* True beyond eight times the limit, which only the replies of commands that have run can reach. */
 bool account_is_flooded(uint64_t tenant);
 /* True if the replies of writes that have run may be kept: up to eight times the full limit, as long as the
