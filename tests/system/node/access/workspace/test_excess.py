@@ -514,7 +514,9 @@ def test_the_effects_of_one_transaction_are_limited(way):
             assert is_refused(replies[-1], "too much at once") and int(c.call("GET", "n")) == sum(not is_refused(r) for r in replies[1::2]) > 4
         else:
             call = "'SET', KEYS[1]" if way == "script" else "'PUBLISH', 'news'"
-            assert "too much at once" in refusal(c, "EVAL", f"for i = 1, 1000 do redis.call({call}, ARGV[1]) end", 1, "d", LONG)
+            error = refusal(c, "EVAL", f"for i = 1, 1000 do redis.call({call}, ARGV[1]) end", 1, "d", LONG)
+            # Messages for a replica that is slow to take them reach their own limit first.
+            assert "too much at once" in error or (way == "messages" and "not yet delivered" in error)
         assert is_unharmed(neighbour)
         until(lambda: c.call_raw("EVAL", "return redis.call('SET', KEYS[1], 1)", 1, "d") == b"+OK\r\n")
         assert is_unharmed(neighbour)
