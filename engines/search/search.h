@@ -82,8 +82,10 @@ struct engine_state {
     uint64_t changed_docs, changed_key;
     bool has_suspended;         /* Some index has been suspended since the start (room.h). */
     _Atomic size_t yield_bytes; /* The room that another shard needs for its keys, or 0. */
-    int64_t unchecked_bytes;    /* The indexes' growth since the process's memory was checked. */
-    uint64_t index_bytes;       /* The sum of the indexes' counted_bytes. */
+    _Atomic uint64_t
+        guests_part; /* What the documents of workspaces take in indexes outside them (room.c). */
+    int64_t unchecked_bytes; /* The indexes' growth since the process's memory was checked. */
+    uint64_t index_bytes;    /* The sum of the indexes' counted_bytes. */
     uint64_t bytes, indexes_count, docs_count,
         restored_docs; /* Counters for INFO, which other threads read. */
 };

@@ -76,6 +76,44 @@ static bool fits_process(const struct index *ix, size_t more)
     return headroom_has(more + reserve_bytes(ix->engine)) || is_modest(ix, (int64_t)more);
 }
 
+/* ---- An index outside workspaces can hold their documents, its guests. No quota counts those entries. */
+
+void room_note_guest(struct index *ix, struct bytes key, const struct record *r)
+{
+    if (likely(ix->def->scope.len > 0 || scope_of(key).len == 0)) return;
+    if (account_quota(work_memory_for(key).tenant) != 0) ix->guest_bytes += value_bytes(r);
+}
+
+/* Returns the most of the index that can be due to guests. */
+static uint64_t guests_part(struct index *ix)
+{
+    return ix->guest_bytes > 0 ? min_u64(index_bytes(ix), EXPANSION * ix->guest_bytes) : 0;
+}
+
+/* Returns that of all indexes of the node, by the last count of each other shard. */
+static uint64_t count_guests_parts(struct engine_state *e)
+{
+    const struct shard *s = engine_shard(e->host);
+    uint64_t bytes = 0;
+    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
+        bytes += guests_part(ix);
+    e->guests_part = bytes;
+    for (uint32_t i = 0; i < s->count && e->guests_part > 0; i++) {
+        const struct shard *at = s->shared->shards[i];
+        const struct engine_state *other = at != NULL ? engine_state_on(at, &search_engine) : NULL;
+        if (other != NULL && other != e) bytes += other->guests_part;
+    }
+    return bytes;
+}
+
+static bool displaces_quotas(struct index *ix, uint64_t all_parts)
+{
+    return guests_part(ix) * engine_shard(ix->host)->count > all_parts / LIGHT_PART &&
+           workspace_quotas_yield_to((int64_t)all_parts, 0);
+}
+
+/* ---- Growth and suspension */
+
 static bool may_grow(void *index, int64_t grown)
 {
     struct index *ix = index;
@@ -84,11 +122,16 @@ static bool may_grow(void *index, int64_t grown)
         ix->suspension.cause = OVER_QUOTA;
     else if (lacks_memory || (!headroom_has(reserve_bytes(ix->engine)) && !is_modest(ix, grown)))
         ix->suspension.cause = OVER_MEMORY;
+    else if (ix->guest_bytes > 0 && displaces_quotas(ix, count_guests_parts(ix->engine)))
+        ix->suspension.cause = OVER_PROMISES;
     return !room_is_suspended(ix);
 }
 
 static const char *cause_of(const struct index *ix)
 {
+    if (ix->suspension.cause == OVER_PROMISES)
+        return "the documents of workspaces in it take memory that their quotas need. Create it "
+               "with a PREFIX that leaves them out, or raise maxmemory";
     return ix->suspension.cause == OVER_QUOTA
                ? "it does not fit the BYTES quota of its workspace. Delete documents or other "
                  "indexes, or have the quota raised with WS QUOTA id BYTES n"
@@ -548,9 +591,18 @@ void room_shed(const struct shard *s, int64_t owed)
     if (search_shed_graphs != NULL) search_shed_graphs(s, owed);
 }
 
+static void shed_guests(struct engine_state *e)
+{
+    uint64_t all_parts = count_guests_parts(e);
+    for (struct index **link = &e->indexes; all_parts > 0 && *link != NULL; link = &(*link)->next)
+        if (displaces_quotas(*link, all_parts)) give_way(*link, OVER_PROMISES);
+}
+
 void search_shed_excess(const struct shard *s)
 {
+    struct engine_state *e = engine_state_on(s, &search_engine);
     room_shed(s, workspace_owed_bytes());
+    if (e != NULL && !e->loads) shed_guests(e);
 }
 
 /* ---- Queries */
@@ -559,8 +611,9 @@ struct index *room_resume(struct index *ix)
 {
     const struct suspension *s = &ix->suspension;
     if (likely(!room_is_suspended(ix)) || s->is_pinned) return ix;
-    bool has_room =
-        fits_workspace(ix, (int64_t)s->needed_bytes) && fits_process(ix, s->needed_bytes);
+    int64_t needed = (int64_t)s->needed_bytes;
+    bool has_room = fits_workspace(ix, needed) && fits_process(ix, s->needed_bytes) &&
+                    (s->cause != OVER_PROMISES || !workspace_quotas_yield_to(needed, needed));
     if (!has_room && s->deleted_bytes * EXPANSION < s->wanted_bytes) return ix;
     for (struct index **link = &ix->engine->indexes; s->culprit != 0 && *link != NULL;
          link = &(*link)->next)

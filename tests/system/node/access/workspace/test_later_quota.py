@@ -5,7 +5,8 @@ import pytest
 
 from moonlib.server import start_process
 from moonlib.together import until
-from moonlib.workspaces import Workspace, refusal
+from moonlib.watch import used_memory
+from moonlib.workspaces import MODES, Workspace, refusal
 
 MIB = 1 << 20
 SMALL = ["--maxmemory", "32mb", "--workspace-time-share", 100]
@@ -50,6 +51,12 @@ def test_the_indexes_of_graphs_give_way_and_return(kind, shards):
         assert all(c.call(*search)[1] == [[199]] for c in clients for search in searches)
 
 
+def rests_below(tenant, server, most):
+    """The indexes are tried in turn, so the size also dips between two of them."""
+    sizes = {tenant.info(server)["bytes"] for _ in range(20)}
+    return len(sizes) == 1 and sizes.pop() < most
+
+
 def test_an_index_of_a_graph_that_does_not_fit_holds_no_memory_on_any_copy():
     with start_process(args=SMALL) as node, start_process(args=[*SMALL, "--replicaof", "127.0.0.1", node.port]) as replica:
         tenant, _ = Workspace(node, "BYTES", "1mb"), Workspace(node, "BYTES", "30mb")
@@ -59,12 +66,29 @@ def test_an_index_of_a_graph_that_does_not_fit_holds_no_memory_on_any_copy():
         for server in (node, replica):
             # An index that has yet to be built takes little too, but would use up the higher quota.
             assert all("does not fit" in refusal(tenant.client(server), *each) for each in (search, *others))
-            until(lambda server=server: tenant.info(server)["bytes"] < MIB // 2)
+            until(lambda server=server: rests_below(tenant, server, MIB // 2))
         c.call("GRAPH.QUERY", "g", "CALL db.idx.fulltext.drop('L1')")
         c.call("GRAPH.QUERY", "g", "UNWIND range(1, 300) AS i CREATE (:L0 {t: 'word'})")
         tenant.quota("BYTES", "8mb")
         until(lambda: tenant.info(replica)["quota_bytes"] == 8 * MIB)
         assert [tenant.client(server).call(*search)[1] for server in (node, replica)] == [[[500]]] * 2
+
+
+@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
+@pytest.mark.parametrize("mode", MODES)
+def test_an_operators_index_of_a_tenants_documents_leaves_a_neighbour_its_quota(mode, policy):
+    with start_process(shards=2, args=[*SMALL, "--maxmemory-policy", policy]) as node:
+        tenant, neighbour = Workspace(node, mode, "BYTES", "8mb"), Workspace(node, "BYTES", "19mb")
+        admin, c, search = tenant.admin, tenant.client(), ("FT.SEARCH", "all", "*", "LIMIT", 0, 0)
+        admin.call("FT.CREATE", "all", "SCHEMA", "t", "TEXT")
+        assert stores(neighbour.client(), 8)
+        for i in range(400):
+            c.call("HSET", i, "t", random.randbytes(4000).hex(" ", 4))
+        until(lambda: used_memory(admin) < 24 * MIB)
+        assert stores(neighbour.client(), 17) and neighbour.info()["keys"] == 17 * 16
+        assert "documents of workspaces" in refusal(admin, *search)
+        admin.call("CONFIG", "SET", "maxmemory", "128mb")
+        until(lambda: node.client().call_raw(*search) == b"*1\r\n:400\r\n")
 
 
 RESULTS = {
