@@ -73,6 +73,10 @@ static void *heap_zalloc(size_t bytes)
 {
     return calloc(1, bytes);
 }
+static void *heap_alloc_unpadded(size_t bytes)
+{
+    return malloc(bytes);
+}
 static void *heap_resize(void *p, size_t old_bytes, size_t bytes)
 {
     (void)old_bytes;
@@ -190,6 +194,12 @@ static void *heap_alloc(size_t bytes)
 static void *heap_zalloc(size_t bytes)
 {
     return calloc(1, bytes);
+}
+/* jemalloc shifts a large block at random, into an extra page that no quota counts. It does not shift an
+ * aligned one, which takes about half a microsecond longer. That suits the pages of indexes, but not values. */
+static void *heap_alloc_unpadded(size_t bytes)
+{
+    return mallocx(bytes, MALLOCX_ALIGN(4096));
 }
 #define COPY_PIECE_BYTES ((size_t)1 << 20)
 /* If a huge block has to move, its old pages are returned to the kernel as they are copied.
@@ -677,6 +687,7 @@ USES_THREAD_COUNTERS void account_free_name(enum mem_tag tag, void *p, size_t by
 /* ---- All blocks */
 
 #define LARGE_DATA_BYTES (1u << 20)
+#define PADDED_BYTES_MIN (16u << 10)
 _Thread_local void (*mem_before_large_data)(size_t bytes);
 
 static inline void announce(enum mem_tag tag, size_t bytes)
@@ -690,7 +701,10 @@ USES_THREAD_COUNTERS void *mem__alloc(enum mem_tag tag, size_t bytes)
     if (may_be_charged(tag) && account__payer != 0) return resize_charged(tag, NULL, 0, bytes);
     if (unlikely(bytes > PTRDIFF_MAX)) return NULL;
     announce(tag, bytes);
-    return count_new(tag, heap_alloc(bytes + (bytes == 0)), mem__class_bytes(bytes));
+    void *p = unlikely(tag == MEM_ENGINE && bytes >= PADDED_BYTES_MIN)
+                  ? heap_alloc_unpadded(bytes)
+                  : heap_alloc(bytes + (bytes == 0));
+    return count_new(tag, p, mem__class_bytes(bytes));
 }
 
 /* Pages that are allocated and not yet resident hide as many holes, and one small request can touch them
