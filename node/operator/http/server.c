@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "engines/workspace/workspace.h"
 #include "node/cluster/member/cluster.h"
 #include "node/core/certificates.h"
 #include "node/operator/admin/info.h"
@@ -88,14 +89,14 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms)
 /* ---- Admitting requests, on their own threads */
 
 /* The threads leave as much free as they take, of address space and of resident memory. */
-static bool has_room_for_stacks(size_t count)
+static bool has_room_for_stacks(size_t count, size_t promised_bytes)
 {
-    return headroom_may_map(count * STACK_BYTES + headroom_reserve());
+    return headroom_may_map(count * STACK_BYTES + promised_bytes + headroom_reserve());
 }
 
 static bool has_room_for_threads(size_t count)
 {
-    return has_room_for_stacks(count) &&
+    return has_room_for_stacks(count, 0) &&
            headroom_has(count * THREAD_BYTES + headroom_reserve() / 2);
 }
 
@@ -135,13 +136,16 @@ bool http__enter(struct http_stream *s, const char *user)
     return true;
 }
 
+/* The C library keeps the stacks of ended threads, so their address space cannot be taken back for data. */
 bool http__enter_as_tenant(struct exchange *x)
 {
     x->stream->of_tenant = x;
     struct held held = count_held(x->stream);
-    return held.of_tenants <= SPARE_THREADS || (held.of_tenants <= HELD_BY_TENANTS_MAX &&
-                                                has_room_for_stacks(held.all + 2 * SPARE_THREADS) &&
-                                                headroom_has(headroom_reserve() / 4));
+    if (held.of_tenants <= SPARE_THREADS) return true;
+    size_t promised = held.own > SPARE_THREADS ? (size_t)workspace_promised_bytes(NULL) : 0;
+    return held.of_tenants <= HELD_BY_TENANTS_MAX &&
+           has_room_for_stacks(held.all + 2 * SPARE_THREADS, promised) &&
+           headroom_has(headroom_reserve() / 4);
 }
 
 void http__leave(struct http_stream *s)

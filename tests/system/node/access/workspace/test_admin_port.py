@@ -88,6 +88,20 @@ def test_the_stacks_of_many_requests_leave_address_space_for_the_rest():
         assert set(neighbour.pipeline([("SET", i, bytes(100_000)) for i in range(100)])) == {b"OK"}
 
 
+def test_idle_websockets_leave_address_space_for_the_quotas():
+    if is_sanitized():
+        pytest.skip("a sanitizer needs unlimited address space")
+    with start_with_admin(shards=2, args=SETTINGS, prefix=["prlimit", f"--as={320 << 20}", "--core=0"]) as node, contextlib.ExitStack() as closing:
+        tenant, neighbour = Workspace(node, "BYTES", "8mb"), Workspace(node, "BYTES", "116mb").client()
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        statuses = set()
+        for _ in range(60):
+            client = closing.enter_context(socket.create_connection(("127.0.0.1", node.admin.port)))
+            client.sendall(UPGRADE.encode())
+            statuses.add(client.recv(12)[9:])
+        assert statuses == {b"101", b"503"} and not store(neighbour, 110)
+
+
 def test_idle_connections_with_tls_are_closed_before_they_fill_the_process(tmp_path):
     certs = Certificates(tmp_path)
     args = ["--maxmemory", "128mb", "--save", "", "--admin-tls", "yes", *certs.args(certs.make("node", "DNS:node"))]
