@@ -52,6 +52,11 @@ void log_decoder_close(struct log_decoder *d)
     mem_free(MEM_JOURNAL, d, sizeof *d);
 }
 
+size_t log_decoder_bytes(const struct log_decoder *d)
+{
+    return d->chain.cap + d->plain.cap + d->args.cap * sizeof(struct bytes);
+}
+
 void log_decoder_give(struct log_decoder *d, struct bytes frames)
 {
     assert(d->frames.len == 0);

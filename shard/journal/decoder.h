@@ -22,6 +22,7 @@ struct log_decoder;
 MUST_CHECK enum rc log_decoder_open(const struct log_pos *from, uint64_t end,
                                     struct log_decoder **out);
 void log_decoder_close(struct log_decoder *d);
+size_t log_decoder_bytes(const struct log_decoder *d); /* What its buffers take. */
 /* Supplies the next frames, which are borrowed until log_decoder_next() returns RC_AGAIN. Do not
  * supply more before that. */
 void log_decoder_give(struct log_decoder *d, struct bytes frames);

@@ -107,6 +107,11 @@ void journal__follow_on_disk(struct log_follower *f)
     f->on_disk = true;
 }
 
+size_t log_follower_bytes(const struct log_follower *f)
+{
+    return READ_BYTES + f->window.cap;
+}
+
 void log_follower_close(struct log_follower *f)
 {
     if (f->fd >= 0) (void)f->io->ops->file_close(f->io, f->fd);

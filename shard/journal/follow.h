@@ -40,6 +40,7 @@ MUST_CHECK enum rc log_follower_next(struct log_follower *f, uint64_t until,
 struct journal_frame_head;
 MUST_CHECK enum rc log_follower_peek(struct log_follower *f, uint64_t until,
                                      struct journal_frame_head *out);
+size_t log_follower_bytes(const struct log_follower *f); /* What its buffers take. */
 void log_follower_close(struct log_follower *f);
 
 /* ---- Holds keep WAL files from being deleted. Their owner (change capture) stores them in

@@ -27,8 +27,9 @@
 #define LONG_BYTES 1024u
 #define SPARE_BYTES (64 << 20)
 #define SPARE_PER_BYTE 8
-#define UNCHECKED_BYTES (4u << 20) /* A buffer grows to this size however full the process is. */
-#define STEP_BYTES (1u << 20)      /* A larger one is checked after each such step. */
+#define UNCHECKED_BYTES (64u << 10) /* A buffer grows to this size however full the process is. */
+#define MODEST_BYTES (4u << 20)     /* Up to this size, it may use the process's reserve. */
+#define STEP_BYTES (1u << 20)       /* It is checked when it grows, and after each such step. */
 
 bool cdc_try_room(struct buf *b, size_t more, size_t copies)
 {
@@ -40,8 +41,8 @@ bool cdc_try_room(struct buf *b, size_t more, size_t copies)
     /* The events of other consumers may not have been copied yet either. */
     uint64_t replies = b->tag == MEM_REPLY ? mem_live_bytes(MEM_REPLY) : 0;
     size_t others = replies > b->cap ? replies - b->cap : 0;
-    return headroom_has(growth + copies * (bytes + others) + headroom_reserve() / 2) &&
-           buf_try_room(b, more);
+    size_t reserve = bytes + others > MODEST_BYTES ? headroom_reserve() / 2 : 0;
+    return headroom_has(growth + copies * (bytes + others) + reserve) && buf_try_room(b, more);
 }
 
 struct adding {

@@ -9,11 +9,15 @@
 
 #include "node/data/cdc/fold.h"
 #include "node/data/persistence/lives.h"
+#include "shard/base/budget.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/journal/follow.h"
 #include "shard/journal/record.h"
 
 #define KEEP_BYTES (4u << 20)
+#define RESTING_PARTS 32u
+#define RESTING_BYTES_MAX (64u << 20)
 #define BIT(log) (UINT64_C(1) << (log))
 #define EACH_LOG(l, bits)                                                                          \
     for (uint64_t rest_ = (bits), l; rest_ != 0 && (l = (uint64_t)__builtin_ctzll(rest_), true);   \
@@ -39,9 +43,13 @@ struct cdc_feed {
     const struct cdc_log *log;
     struct cdc_cursor cursor;
     struct buf taken, begun;
-    uint32_t count;
+    size_t resting_bytes; /* Its part of all_resting_bytes. */
+    bool is_drained;      /* It has returned all that there was. */
+    uint32_t count;       /* It is 0 while the feed rests without buffers. */
     struct source sources[SHARDS_MAX];
 };
+
+static size_t all_resting_bytes;
 
 /* ---- Positioning a feed at a cursor, and moving between WAL generations. */
 
@@ -215,11 +223,32 @@ enum rc cdc_feed_open(const struct cdc_log *log, const struct cdc_cursor *from,
     return rc;
 }
 
-void cdc_feed_close(struct cdc_feed *f)
+/* The cursor lies before a transaction that has only begun, so nothing is lost. */
+static void free_buffers(struct cdc_feed *f)
 {
     close_sources(f);
     buf_free(&f->taken);
     buf_free(&f->begun);
+    all_resting_bytes -= f->resting_bytes;
+    f->resting_bytes = 0;
+}
+
+/* One feed in the middle of a large frame keeps it, or it would decode that again for each batch. */
+void cdc_feed_rest(struct cdc_feed *f)
+{
+    size_t others = all_resting_bytes - f->resting_bytes,
+           most = min_u64(memory_budget.process_bytes / RESTING_PARTS, RESTING_BYTES_MAX);
+    f->resting_bytes = f->taken.cap;
+    for (const struct source *s = f->sources; s < f->sources + f->count; s++)
+        f->resting_bytes += log_follower_bytes(s->follower) + log_decoder_bytes(s->decoder) +
+                            s->changes.all.cap + s->changes.image.cap;
+    all_resting_bytes = others + f->resting_bytes;
+    if ((f->is_drained ? all_resting_bytes : others) > most) free_buffers(f);
+}
+
+void cdc_feed_close(struct cdc_feed *f)
+{
+    free_buffers(f);
     mem_free(MEM_JOURNAL, f, sizeof *f);
 }
 
@@ -468,19 +497,33 @@ static enum rc advance(struct cdc_feed *f)
     return heads == 0 && f->begun.len == 0 ? next_generation(f) : RC_CORRUPT;
 }
 
+/* A waiting feed is polled each millisecond, and must not open its files for that. */
+static bool has_news(const struct cdc_feed *f)
+{
+    const struct cdc_cursor *c = &f->cursor;
+    struct log_generation g;
+    journal_generation_from(f->log->set, c->generation, &g);
+    if (c->checkpoint != 0 || g.number != c->generation) return true;
+    for (uint32_t l = 0; l < c->logs; l++)
+        if (g.log[l].end != UINT64_MAX || f->log->visible(l) > c->log[l].lsn) return true;
+    return false;
+}
+
 enum rc cdc_feed_next(struct cdc_feed *f, struct buf **changes_out)
 {
+    enum rc rc = f->count > 0 ? RC_OK : has_news(f) ? open_sources(f) : RC_AGAIN;
+    *changes_out = &f->taken;
+    if (rc != RC_OK) return rc;
     if (f->begun.len == 0) {
         f->taken.len = 0;
         if (f->taken.cap > KEEP_BYTES) buf_shrink(&f->taken, 0);
     }
-    enum rc rc;
     do
         rc = advance(f);
     while (rc == RC_OK && f->begun.len > 0);
     struct cdc_place *places = f->cursor.checkpoint != 0 ? f->cursor.snapshot : f->cursor.log;
     for (uint32_t l = 0; f->begun.len == 0 && l < f->count; l++)
         places[l] = f->sources[l].place;
-    *changes_out = &f->taken;
+    f->is_drained = rc == RC_AGAIN;
     return rc;
 }

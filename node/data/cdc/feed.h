@@ -31,6 +31,9 @@ MUST_CHECK enum rc cdc_feed_open(const struct cdc_log *log, const struct cdc_cur
 MUST_CHECK enum rc cdc_feed_next(struct cdc_feed *f, struct buf **changes_out);
 /* Returns the position after the changes returned so far. */
 const struct cdc_cursor *cdc_feed_cursor(const struct cdc_feed *f);
+/* Call it when a feed is kept for later. All those share a part of the process's memory, beyond
+ * which this one frees its buffers, and reads its frames again when it goes on. */
+void cdc_feed_rest(struct cdc_feed *f);
 void cdc_feed_close(struct cdc_feed *f);
 
 #endif

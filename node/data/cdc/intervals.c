@@ -115,6 +115,7 @@ static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
     struct interval *v = &s->interval;
     for (struct buf *changes; !s->has_end; --*budget) {
         enum rc rc = *budget == 0 ? RC_CLOSED : cdc_feed_next(s->feed, &changes);
+        if (rc == RC_AGAIN || rc == RC_CLOSED) cdc_feed_rest(s->feed);
         if (rc != RC_OK) return rc;
         s->has_end = intervals_tick_of(changes, &v->end, s != &base ? v->owned : NULL);
         /* A tick that shares its transaction with changes is not a valid stream position. */
@@ -129,6 +130,7 @@ static enum rc read_interval(struct scan *s, bool keeps, uint32_t *budget)
         buf_add(&v->transactions, &changes->len, sizeof changes->len);
         buf_add_bytes(&v->transactions, buf_bytes(changes));
     }
+    cdc_feed_rest(s->feed);
     return RC_OK;
 }
 

@@ -311,6 +311,10 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
         uint64_t end = v->end.time;
         if ((rc = add_interval(log, job, v)) != RC_OK) intervals_forget(v);
         if (rc == RC_TOOBIG || (rc != RC_OK && job->events > 0)) break;
+        if (rc != RC_OK && cdc_reader_awaits_room(job)) {
+            buf_free(&job->out);
+            return go_on(job, now_ms);
+        }
         place->tick = end;
         if (rc != RC_OK) return cdc_reader_refuse_events(job);
         job->moved = true;

@@ -26,6 +26,10 @@
 #define SLICE_TRANSACTIONS 16384u
 #define BATCH_BYTES (4u << 20)
 #define BATCH_PARTS 256u
+#define LARGE_BATCH_BYTES (64u << 10)
+#define DELIVERY_MS 1000u /* The memory of a batch is expected back within this time. */
+#define RETRY_MS 20u
+#define ROOM_WAIT_MS_MAX 10000u
 #define IDLE_FEEDS 32u
 #define IDLE_FEED_MS 5000u
 #define ERR_NO_LOG                                                                                 \
@@ -55,7 +59,8 @@ static struct {
     /* Where a job last reached the end of the WAL. Generation 0 means that none has. */
     struct cdc_cursor last_end;
     uint64_t now_ms, upkeep_ms, active_ms;
-    bool moves_base; /* cdc_member_upkeep() has more to do. */
+    uint64_t delivered_ms; /* When a large batch last left for its consumer. */
+    bool moves_base;       /* cdc_member_upkeep() has more to do. */
 } reader = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 /* ---- Cached feeds (open WAL readers). They stay open between jobs, because the next job usually
@@ -144,9 +149,23 @@ enum progress cdc_reader_refuse_events(struct cdc_job *job)
     return cdc_job_end_with_text(job);
 }
 
+bool cdc_reader_awaits_room(struct cdc_job *job)
+{
+    if (job->retry_ms == 0) job->refused_ms = reader.now_ms;
+    job->retry_ms = reader.now_ms + RETRY_MS;
+    return reader.now_ms < reader.delivered_ms + DELIVERY_MS &&
+           reader.now_ms < job->refused_ms + ROOM_WAIT_MS_MAX && !job->hurried && !node.stopping;
+}
+
 /* The earlier events must be delivered first. A feed cannot go back, so the job reads them again. */
 enum progress cdc_reader_step_back(struct cdc_job *job)
 {
+    bool waits = job->events == 0 && job->rq.route != CDC_OF_MEMBER && cdc_reader_awaits_room(job);
+    if (waits) {
+        close_feed(&job->feed);
+        buf_free(&job->out);
+        return JOB_WAITS;
+    }
     if (job->events == 0) job->rq.cursor = *cdc_feed_cursor(job->feed);
     close_feed(&job->feed);
     if (job->events == 0) return cdc_reader_refuse_events(job);
@@ -303,13 +322,16 @@ static uint64_t turn(struct cdc_job *fresh)
         job->next = reader.jobs;
     }
     for (struct cdc_job **link = &reader.jobs, *job; (job = *link) != NULL;) {
-        enum progress progress = run(job);
+        bool rests = reader.now_ms < job->retry_ms && !job->hurried;
+        enum progress progress = rests ? JOB_WAITS : run(job);
+        if (job->feed != NULL) cdc_feed_rest(job->feed);
         goes_on |= progress == JOB_GOES_ON;
         if (progress != JOB_DONE) {
             link = &job->next;
             continue;
         }
         *link = job->next;
+        if (job->out.len > LARGE_BATCH_BYTES) reader.delivered_ms = reader.now_ms;
         if (job->feed != NULL) put_aside(job->feed);
         cdc_job_return(job);
     }

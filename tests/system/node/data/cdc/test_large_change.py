@@ -1,5 +1,6 @@
 """A consumer gets past changes that the node has no memory for."""
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -7,6 +8,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import ReplyError
 from moonlib.server import start_process
+from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
 
 
@@ -81,4 +83,35 @@ def test_a_huge_transaction_does_not_stop_the_stream_of_another_prefix(stream, m
             keys_until(c, "@s", names[1])
         if str(error.value).startswith("OOM"):
             assert keys_until(c, str(error.value).split()[-1], names[1]) == names[1:]
+        assert peak_bytes(node) < 160 << 20
+
+
+def read_all(node, prefix):
+    """Returns the number of events before that of the last key."""
+    with node.client() as c:
+        cursor, count = "@s", 0
+        while True:
+            cursor, *events = c.call("CDC.READ", "*", cursor, "BLOCK", 0, "FORMAT", "RESP", "MATCH", prefix)
+            count += len(events)
+            if events and events[-1][3][1].endswith(b"last"):
+                return count - 1
+
+
+@pytest.mark.parametrize("stream", ["node", "group"])
+@pytest.mark.parametrize("whose", ["tenant", "neighbour"])
+def test_a_crowd_of_consumers_shares_the_memory_for_large_changes(stream, whose):
+    options = {"appendonly": "yes", "shards": 2, "prefix": in_container(160 << 20), "args": ["--maxmemory", "128mb", "--auto-aof-rewrite-percentage", 0]}
+    with start_process(**options) if stream == "node" else start_cluster(primaries=1, **options) as started, ThreadPoolExecutor(60) as pool:
+        node = started if stream == "node" else started.nodes[0].server
+        tenant, neighbour = Workspace(node, "BYTES", "16mb"), Workspace(node, "BYTES", "96mb")
+        c, writer = tenant.client(), neighbour.client()
+        writer.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(88)])
+        tenant.admin.call("CDC.SLOT", "CREATE", "s", "$")
+        counts = [pool.submit(read_all, node, (tenant if whose == "tenant" else neighbour).prefix) for _ in range(60)]
+        until(lambda: b"blocked_clients:60" in tenant.admin.call("INFO", "clients"))
+        for _ in range(2):
+            c.call("SET", "k", bytes(1_000_000))
+        for client in (c, writer):
+            client.call("SET", "last", 1)
+        assert {count.result() for count in counts} == {2 if whose == "tenant" else 0}
         assert peak_bytes(node) < 160 << 20
