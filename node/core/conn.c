@@ -40,6 +40,9 @@
 #define ERR_CLOSES                                                                                 \
     "-OOM the connections of this workspace take too much memory, so this one is closed. Read "    \
     "replies and messages sooner, or have the quota raised with WS QUOTA id BYTES n\r\n"
+#define ERR_CLOSES_UNBOUND                                                                         \
+    "-OOM the node has no memory for the messages of this connection, so it is closed. Read "      \
+    "them sooner, or give the node more memory\r\n"
 #define ERR_REPLY_DROPPED                                                                          \
     "-IOERR the command has run, but the unread replies of this workspace leave no memory for "    \
     "its reply. Read them, or have the quota raised with WS QUOTA id BYTES n\r\n"
@@ -322,17 +325,19 @@ static COLD void close_for_memory(struct conn *c, const char *what)
 {
     static _Thread_local int64_t logged_s; /* A peer returns at once, so few of them are logged. */
     int64_t now_s = reactor_now_ms(&c->worker->shard.reactor) / 1000;
+    bool is_bound = c->unread.tenant != 0;
     if (c->flags & CONN_CLOSE_AFTER_REPLY) return;
     if (!conn_is_peer(c) || logged_s != now_s)
         log_warning(
             "net",
-            "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of its workspace "
-            "take too much memory",
-            (unsigned long long)c->id, c->peer, what);
+            "closing client id=%llu{client_id} addr=%s{peer}: the %s{what} of %s{whom} take too "
+            "much memory",
+            (unsigned long long)c->id, c->peer, what, is_bound ? "its workspace" : "clients");
     logged_s = now_s;
     account_mark(c->unread.tenant, MARK_CLOSED);
     /* A peer's client would take the error for the reply to a request that may have run. */
-    if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, BYTES_LIT(ERR_CLOSES), BYTES_LIT(""));
+    struct bytes error = is_bound ? BYTES_LIT(ERR_CLOSES) : BYTES_LIT(ERR_CLOSES_UNBOUND);
+    if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, error, BYTES_LIT(""));
     conn_close_after_reply(c);
 }
 
@@ -883,14 +888,21 @@ bool conn__is_unaffordable(const struct conn *c, size_t more)
     return bytes > TINY_BYTES && account_is_flooded(c->unread.tenant);
 }
 
-/* Makes room for a push in b, if c's workspace can pay for it. All workers copy a message at the same
+/* Nobody pays for the copies that clients outside workspaces get, although a workspace may cause them. */
+static bool lacks_room_for_push(const struct conn *c, const struct buf *b, size_t len)
+{
+    if (c->unread.tenant != 0) return conn__is_unaffordable(c, len);
+    return b->len + len > SMALL_OUTPUT_BYTES && !headroom_has(b->len + len);
+}
+
+/* Makes room for a push in b, if c's workspace, or else the process, can pay for it. All workers copy a message at the same
  * moment, so for a long one they take turns, and each sees what the others have taken. */
 static bool affords_push(const struct conn *c, struct buf *b, size_t len)
 {
     static pthread_mutex_t turn = PTHREAD_MUTEX_INITIALIZER;
     bool is_long = len > SMALL_OUTPUT_BYTES;
     if (is_long) (void)pthread_mutex_lock(&turn);
-    bool affords = !conn__is_unaffordable(c, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
+    bool affords = !lacks_room_for_push(c, b, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
     if (is_long) (void)pthread_mutex_unlock(&turn);
     return affords;
 }
@@ -913,8 +925,9 @@ void conn_push_parts(struct conn *c, struct bytes head, struct bytes rest)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
     bool is_behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
-    if (likely(c->unread.tenant == 0) ||
-        affords_push(c, is_behind ? &c->held : &c->out, head.len + rest.len))
+    struct buf *to = is_behind ? &c->held : &c->out;
+    size_t len = head.len + rest.len;
+    if (likely(c->unread.tenant == 0 && to->cap - to->len >= len) || affords_push(c, to, len))
         add_push(c, is_behind, head, rest);
     else
         close_for_memory(c, "unread messages");

@@ -4,6 +4,7 @@ import contextlib
 
 import pytest
 
+from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
 from moonlib.together import together, until
@@ -124,3 +125,17 @@ def test_an_entry_is_copied_in_turns_for_the_readers_of_several_shards(tenant):
         with contextlib.suppress(Disconnected):  # Those that have not read for a second may lose their connection.
             kinds.append(c.read_raw()[:4])
     assert set(kinds) - {b"-OOM"} == {b"*1\r\n"}, "each gets the entry, or is refused before its reply is built"
+
+
+@pytest.mark.parametrize("listen", [("MONITOR",), ("PSUBSCRIBE", "*")], ids=lambda words: words[0])
+def test_the_copies_for_an_operators_listeners_stay_within_the_process(listen):
+    with start_process(shards=2, args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
+        neighbour, c = Workspace(node, "BYTES", "96mb").client(), Workspace(node, "BYTES", "16mb").client()
+        neighbour.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(80)])
+        clients = [node.client() for _ in range(80)]
+        for client in clients:
+            client.call(*listen)
+        c.call("PUBLISH", "news", "x" * 2_000_000)
+        until(lambda: "of clients take too much memory" in node.log_tail())
+        assert {client.read_raw().startswith(b"-OOM") for client in clients} == {True, False}
+        assert peak_bytes(node) < 160 << 20
