@@ -1,9 +1,9 @@
-/* Input and output of a connection, on its worker. Input is parsed in place in the receive
+/* Input and replies of a connection, on its worker. Input is parsed in place in the receive
  * buffer, and leftovers are copied once. Replies are appended to `out`, or to `held` while an
- * earlier answer from another shard is outstanding. There is one send per connection and loop
- * iteration, for which the buffers are swapped rather than copied. */
+ * earlier answer from another shard is outstanding. conn_send.c sends them. */
 #include "node/core/conn.h"
 #include "node/core/conn_memory.h"
+#include "node/core/conn_priv.h"
 
 #include <pthread.h>
 #include <stdio.h>
@@ -25,14 +25,7 @@
 
 /* Reading from the socket pauses when this much input is waiting to run. */
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
-#define TIGHT_KEEP_BYTES (32u << 10)
-/* A larger `held` buffer is compacted once most of it has been sent. */
-#define HELD_TIDY_BYTES (64u << 10)
 #define MOVED_BYTES_MIN (256u << 10) /* A reply of this size is not copied to `out`. */
-/* Output of this size is sent without waiting for further answers. */
-#define LINGER_BYTES_MAX (16u << 10)
-/* Longest wait for further answers before a send: a few iterations of a busy shard. */
-#define LINGER_NS_MAX 200000u
 /* If a workspace takes too much, a connection that holds little is closed last, or never. */
 #define SMALL_INPUT_BYTES (4u << 10)
 #define TINY_BYTES 512u
@@ -57,14 +50,15 @@ static void on_early_data(struct io_stream *s, const uint8_t *data, size_t len);
 static void on_sealed(struct io_stream *s, const uint8_t *data, size_t len);
 static void on_close(struct io_stream *s, int32_t err);
 static void on_sealed_close(struct io_stream *s, int32_t err);
-static void on_sent(struct io_stream *s, int32_t err);
 static void on_gone(struct io_stream *s);
 static const struct io_stream_events conn_events = {
-    .on_data = on_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
+    .on_data = on_data, .on_close = on_close, .on_sent = conn__on_sent, .on_gone = on_gone};
 static const struct io_stream_events early_events = {
-    .on_data = on_early_data, .on_close = on_close, .on_sent = on_sent, .on_gone = on_gone};
-static const struct io_stream_events tls_events = {
-    .on_data = on_sealed, .on_close = on_sealed_close, .on_sent = on_sent, .on_gone = on_gone};
+    .on_data = on_early_data, .on_close = on_close, .on_sent = conn__on_sent, .on_gone = on_gone};
+static const struct io_stream_events tls_events = {.on_data = on_sealed,
+                                                   .on_close = on_sealed_close,
+                                                   .on_sent = conn__on_sent,
+                                                   .on_gone = on_gone};
 
 static uint32_t take_index(struct worker *w)
 {
@@ -296,26 +290,11 @@ bool conn__try_room(const struct conn *c, struct buf *b, size_t more)
     return has_room;
 }
 
-__attribute__((noinline)) static void grow(const struct conn *c, struct buf *b, size_t more)
+__attribute__((noinline)) void conn__grow(const struct conn *c, struct buf *b, size_t more)
 {
     uint64_t before = account_work_for(c->unread.tenant);
     (void)buf_grow(b, more);
     (void)account_work_for(before);
-}
-
-static inline void add(const struct conn *c, struct buf *b, const void *data, size_t len)
-{
-    if (unlikely(b->cap - b->len < len)) grow(c, b, len);
-    buf_add(b, data, len);
-}
-
-/* A workspace must not wait, or be refused, for the buffers of requests that are done. */
-static inline bool is_too_large_to_keep(const struct conn *c, const struct buf *empty, size_t most)
-{
-    if (unlikely(empty->cap > most)) return true;
-    if (likely(c->unread.tenant == 0) || empty->cap <= IDLE_KEEP_BYTES) return false;
-    return (empty->cap > TIGHT_KEEP_BYTES && headroom_is_tight()) ||
-           !account_has_spare(c->unread.tenant);
 }
 
 static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest);
@@ -425,7 +404,7 @@ void conn__throttle(struct conn *c)
 
 static inline void copy_chunk(struct conn *c)
 {
-    if (c->chunk != NULL) add(c, &c->in, c->chunk, c->chunk_len);
+    if (c->chunk != NULL) conn__add(c, &c->in, c->chunk, c->chunk_len);
     c->chunk = NULL;
 }
 
@@ -512,7 +491,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
             conn_close_now(c);
             return;
         }
-        add(c, &c->in, data, len);
+        conn__add(c, &c->in, data, len);
         if (unlikely(c->flags & CONN_SKIPS)) oversized_skip(c);
         if (unlikely(c->flags & CONN_SKIPS)) return;
         pause_if_long(c);
@@ -575,9 +554,7 @@ void conn__close_if_drained(struct conn *c)
         conn_close_now(c);
 }
 
-/* Handles a failed socket. A client that closes without reading causes that with the first reply,
- * while its later requests may still be waiting. Returns false if c is closed. */
-static bool outlasts_socket(struct conn *c)
+bool conn__outlasts_socket(struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
     /* In a recess, another shard sends a workspace's requests back unrun. */
@@ -595,7 +572,7 @@ static bool outlasts_socket(struct conn *c)
 static void on_close(struct io_stream *s, int32_t err)
 {
     struct conn *c = container_of(s, struct conn, stream);
-    if (err != 0 && !outlasts_socket(c)) return;
+    if (err != 0 && !conn__outlasts_socket(c)) return;
     c->flags |= CONN_EOF;
     conn__close_if_drained(c);
 }
@@ -715,7 +692,7 @@ static COLD void trim_input(struct conn *c)
     struct buf rest = {.tag = MEM_CONN};
     if (c->in.len == 0 || c->in.cap / 4 < c->in.len + c->parser.bytes_wanted + TIGHT_KEEP_BYTES)
         return;
-    add(c, &rest, c->in.data, c->in.len);
+    conn__add(c, &rest, c->in.data, c->in.len);
     buf_free(&c->in);
     c->in = rest;
 }
@@ -759,7 +736,7 @@ static void bind_for_input(struct conn *c)
 static void keep_rest_of_chunk(struct conn *c)
 {
     if (may_keep_input(c, c->chunk_len - c->consumed))
-        add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
+        conn__add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
     else
         drop_input(c);
 }
@@ -776,7 +753,8 @@ void conn__settle(struct conn *c)
     c->parsed = c->consumed = 0;
     c->waits &= ~(uint32_t)WAIT_TURN;
     c->iteration_bytes = c->iteration_commands = 0;
-    if (c->in.len == 0 && is_too_large_to_keep(c, &c->in, FREE_SLICE_BYTES)) buf_shrink(&c->in, 0);
+    if (c->in.len == 0 && conn__is_too_large_to_keep(c, &c->in, FREE_SLICE_BYTES))
+        buf_shrink(&c->in, 0);
     if (c->in.len > 0) bind_for_input(c);
     if (unlikely(c->owes_input)) charge_input(c);
 }
@@ -911,7 +889,7 @@ static void add_push(struct conn *c, bool is_behind, struct bytes head, struct b
 {
     struct buf *to = is_behind ? &c->held : &c->out;
     size_t start = to->len, len = head.len + rest.len;
-    if (unlikely(to->cap - start < len)) grow(c, to, len);
+    if (unlikely(to->cap - start < len)) conn__grow(c, to, len);
     buf_add_bytes(to, head);
     buf_add_bytes(to, rest);
     c->pushed += len;
@@ -952,7 +930,7 @@ struct pend *conn_pend_at(struct conn *c, uint32_t number)
 static void append_out(struct conn *c, const uint8_t *data, size_t len)
 {
     if (len == 0) return;
-    add(c, &c->out, data, len);
+    conn__add(c, &c->out, data, len);
     conn__dirty(c);
 }
 
@@ -990,7 +968,7 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     if (number != c->pends_head) {
         p->off = c->held.len;
         p->len = wire.len;
-        add(c, &c->held, wire.data, wire.len);
+        conn__add(c, &c->held, wire.data, wire.len);
         c->held_bytes += wire.len;
         return;
     }
@@ -1025,189 +1003,4 @@ void conn_answer_from(struct conn *c, uint32_t number, struct buf *reply)
     buf_init(reply, MEM_REPLY);
     conn__fit_output(c);
     conn_answered(c);
-}
-
-/* ---- Sending output */
-
-void conn__dirty(struct conn *c)
-{
-    if (c->flags & (CONN_DIRTY | CONN_CLOSING)) return;
-    c->flags |= CONN_DIRTY;
-    c->dirty_next = c->worker->dirty;
-    c->worker->dirty = c;
-}
-
-/* Closes c once the kernel has all of its output. */
-static void end(struct conn *c)
-{
-    if ((c->flags & CONN_TLS) && c->worker->stage != WORKER_STOPS && secure_say_goodbye(c)) return;
-    if (unlikely(c->worker->stage != WORKER_RUNS))
-        stop__farewell(c);
-    else if (c->flags & CONN_DISMISSED)
-        conn_dismiss(c);
-    else
-        conn_close_now(c);
-}
-
-static bool is_over(const struct conn *c, enum client_class class, size_t bytes, int64_t *since_ms)
-{
-    uint64_t hard = config.output_limit[class].hard, soft = config.output_limit[class].soft;
-    if (hard != 0 && bytes > hard) return true;
-    if (soft == 0 || bytes <= soft) {
-        *since_ms = 0;
-        return false;
-    }
-    int64_t now = reactor_now_ms(&c->worker->shard.reactor);
-    if (*since_ms == 0) *since_ms = now;
-    return now - *since_ms > (int64_t)config.output_limit[class].soft_seconds * 1000;
-}
-
-/* Push messages and replies have separate limits. Replicas are exempt from the limit on replies,
- * because replication applies its own, and so are peers, whose client's node does. */
-static bool over_output_limit(struct conn *c)
-{
-    size_t bytes = conn_output_bytes(c);
-    /* Any pushes beyond the unsent output have already been sent. */
-    if (c->pushed > bytes) c->pushed = bytes;
-    if (unlikely(c->pushed > 0) && is_over(c, CLIENT_PUBSUB, c->pushed, &c->pushed_since_ms))
-        return true;
-    return is_over(c, CLIENT_NORMAL, bytes - c->pushed, &c->soft_since_ms) && !conn_is_peer(c) &&
-           !conn_traits(c).replica;
-}
-
-static void send(struct conn *c, size_t uncounted_bytes)
-{
-    assert(!(c->flags & CONN_SENDING));
-    c->out_bytes += uncounted_bytes;
-    stat_bump(&c->worker->shard.stats.net_out_bytes, uncounted_bytes);
-    c->flags |= CONN_SENDING;
-    c->lingers_ns = 0;
-    if (unlikely(c->deal != c->worker->deal)) balance_offer(c);
-    if (unlikely(c->flags & CONN_TLS)) {
-        secure_send(c);
-        return;
-    }
-    io_stream_send(c->io, &c->stream, c->sending.data, c->sending.len);
-}
-
-static void send_prefix(struct conn *c, size_t len)
-{
-    c->sending.len = 0;
-    if (len == c->out.len) {
-        struct buf swap = c->sending;
-        c->sending = c->out;
-        c->out = swap;
-    } else {
-        add(c, &c->sending, c->out.data, len);
-        buf_consume(&c->out, len);
-    }
-    c->out_begin += len;
-    send(c, len);
-}
-
-/* A large `out` buffer is split off here too, because a fast reader's sends finish within the loop iteration. */
-static void send_piece(struct conn *c)
-{
-    bool is_counted = c->pieces->is_counted;
-    conn__set_aside(c);
-    if (conn__take_piece(c))
-        send(c, is_counted ? 0 : c->sending.len);
-    else
-        conn_close_now(c);
-}
-
-/* Compacts `held`, the buffer of replies that wait for an earlier one. Under a pipeline that always
- * has an answer in flight, the buffer would otherwise never empty. */
-static void tidy_held(struct conn *c)
-{
-    struct buf held;
-    buf_init(&held, MEM_CONN);
-    for (uint32_t i = 0; i < c->pends_count; i++) {
-        struct pend *p = conn_pend_at(c, c->pends_head + i);
-        if (!p->is_ready) continue;
-        size_t off = held.len;
-        add(c, &held, c->held.data + p->off, p->len);
-        p->off = off;
-    }
-    buf_free(&c->held);
-    c->held = held;
-}
-
-/* True if the send should wait for answers that other shards will deliver soon, so that one send
- * carries them all. The wait is bounded, so an endless pipeline still gets replies. */
-static bool is_answered_soon(struct conn *c)
-{
-    if ((c->due == 0 && !(c->flags & CONN_LINGERS)) || c->out.len >= LINGER_BYTES_MAX ||
-        c->pushed > 0 || (c->waits & WAIT_BLOCKED) || (c->flags & CONN_CLOSE_AFTER_REPLY))
-        return false;
-    if (c->flags & CONN_LINGERS) return true;
-    uint64_t now_ns = c->worker->shard.reactor.mono_ns;
-    if (c->lingers_ns == 0) c->lingers_ns = now_ns;
-    return now_ns - c->lingers_ns < LINGER_NS_MAX;
-}
-
-void conn_flush(struct conn *c)
-{
-    if (c->flags & CONN_CLOSING) return;
-    if (unlikely(over_output_limit(c))) {
-        log_warning("net",
-                    "closing client id=%llu{client_id} addr=%s{peer}: output buffer of %zu{bytes} "
-                    "bytes over "
-                    "client-output-buffer-limit",
-                    (unsigned long long)c->id, c->peer, conn_output_bytes(c));
-        conn_close_now(c);
-        return;
-    }
-    if (unlikely(c->held.len > HELD_TIDY_BYTES) && c->held.len > 2 * c->held_bytes) tidy_held(c);
-    if (c->flags & CONN_SENDING) {
-        conn__set_aside(c);
-        return;
-    }
-    if (is_answered_soon(c)) return;
-    size_t may = c->marks != NULL ? (size_t)(c->open_end - c->out_begin) : c->out.len;
-    if (unlikely(c->flags & CONN_COMMITS)) may = c->may_send(c, may);
-    if (unlikely(c->pieces != NULL)) {
-        send_piece(c);
-    } else if (may > 0) {
-        send_prefix(c, may);
-    } else if ((c->flags & CONN_CLOSE_AFTER_REPLY) && c->out.len == 0 && c->pends_count == 0) {
-        end(c);
-    }
-}
-
-static void on_sent(struct io_stream *s, int32_t err)
-{
-    struct conn *c = container_of(s, struct conn, stream);
-    c->flags &= ~(uint32_t)CONN_SENDING;
-    if (unlikely(c->flags & CONN_TLS)) {
-        if (err == 0 && secure_go_on(c)) return;
-        (void)secure_cut_send(c);
-    }
-    if (unlikely(s->send_left > 0) && err == 0) conn__take_back_unsent(c);
-    c->sending.len = 0;
-    if (err != 0 && !outlasts_socket(c)) return;
-    c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
-    if (unlikely(c->on_sent != NULL)) c->on_sent(c);
-    if (is_too_large_to_keep(c, &c->sending, OUT_RESUME_BYTES)) buf_shrink(&c->sending, 0);
-    if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
-    if (unlikely(c->returned_count > 0))
-        dispatch_resend(c);
-    else if ((c->waits & WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
-        conn_resume(c, WAIT_OUTPUT);
-    /* Lower the output allowance as unsent output drains. Otherwise one loop iteration could use
-     * the whole old allowance and put it all into a single buffer. */
-    size_t left = conn_output_bytes(c),
-           fits = OUT_PAUSE_BYTES + (left > OUT_PAUSE_BYTES ? left : 0);
-    if (fits < c->output_fits) c->output_fits = fits;
-    if (left < OUT_RESUME_BYTES) c->is_over_budget = false;
-    if (unlikely(c->unread.held > 0) && left < OUT_RESUME_BYTES) work_memory_release(&c->unread);
-}
-
-void conn__try_again(struct conn *c)
-{
-    if (!conn_takes_output(c)) return;
-    if (c->returned_count > 0)
-        dispatch_resend(c);
-    else
-        conn_resume(c, WAIT_OUTPUT);
 }

@@ -1,0 +1,34 @@
+/* node/core/conn_priv.h: what conn.c and conn_send.c share. */
+#ifndef MOON_NODE_CORE_CONN_PRIV_H
+#define MOON_NODE_CORE_CONN_PRIV_H
+
+#include "node/core/conn.h"
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
+
+#define TIGHT_KEEP_BYTES (32u << 10)
+
+/* These two charge the growth of a buffer to c's workspace. */
+void conn__grow(const struct conn *c, struct buf *b, size_t more);
+static inline void conn__add(const struct conn *c, struct buf *b, const void *data, size_t len)
+{
+    if (unlikely(b->cap - b->len < len)) conn__grow(c, b, len);
+    buf_add(b, data, len);
+}
+
+/* A workspace must not wait, or be refused, for the buffers of requests that are done. */
+static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct buf *empty,
+                                              size_t most)
+{
+    if (unlikely(empty->cap > most)) return true;
+    if (likely(c->unread.tenant == 0) || empty->cap <= IDLE_KEEP_BYTES) return false;
+    return (empty->cap > TIGHT_KEEP_BYTES && headroom_is_tight()) ||
+           !account_has_spare(c->unread.tenant);
+}
+
+/* Handles a failed socket. A client that closes without reading causes that with the first reply,
+ * while its later requests may still be waiting. Returns false if c is closed. */
+bool conn__outlasts_socket(struct conn *c);
+void conn__on_sent(struct io_stream *s, int32_t err);
+
+#endif
