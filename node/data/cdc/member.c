@@ -287,6 +287,13 @@ static enum rc add_interval(const struct cdc_log *log, struct cdc_job *job,
     return rc;
 }
 
+/* A wait outlasts the job, because its coordinator asks again. */
+static struct room_wait *room_wait_of(uint64_t tick)
+{
+    static struct room_wait waits[61];
+    return &waits[tick % COUNT_OF(waits)];
+}
+
 static bool must_wait(struct stream_cursor *c, const struct cdc_tick *t)
 {
     const struct stream_place *source = stream_cursor_find(c, t->after_group);
@@ -311,7 +318,7 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
         uint64_t end = v->end.time;
         if ((rc = add_interval(log, job, v)) != RC_OK) intervals_forget(v);
         if (rc == RC_TOOBIG || (rc != RC_OK && job->events > 0)) break;
-        if (rc != RC_OK && cdc_reader_awaits_room(job)) {
+        if (rc != RC_OK && cdc_reader_awaits_room(job, room_wait_of(end))) {
             buf_free(&job->out);
             return go_on(job, now_ms);
         }

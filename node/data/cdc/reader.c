@@ -27,9 +27,9 @@
 #define BATCH_BYTES (4u << 20)
 #define BATCH_PARTS 256u
 #define LARGE_BATCH_BYTES (64u << 10)
-#define DELIVERY_MS 1000u /* The memory of a batch is expected back within this time. */
+#define DELIVERY_MS 5000u /* The memory of a batch is expected back within this time. */
 #define RETRY_MS 20u
-#define ROOM_WAIT_MS_MAX 10000u
+#define ROOM_WAIT_MS_MAX 20000u
 #define IDLE_FEEDS 32u
 #define IDLE_FEED_MS 5000u
 #define ERR_NO_LOG                                                                                 \
@@ -149,18 +149,20 @@ enum progress cdc_reader_refuse_events(struct cdc_job *job)
     return cdc_job_end_with_text(job);
 }
 
-bool cdc_reader_awaits_room(struct cdc_job *job)
+bool cdc_reader_awaits_room(struct cdc_job *job, struct room_wait *w)
 {
-    if (job->retry_ms == 0) job->refused_ms = reader.now_ms;
+    if (reader.now_ms > w->last_ms + DELIVERY_MS) w->first_ms = reader.now_ms;
+    w->last_ms = reader.now_ms;
     job->retry_ms = reader.now_ms + RETRY_MS;
     return reader.now_ms < reader.delivered_ms + DELIVERY_MS &&
-           reader.now_ms < job->refused_ms + ROOM_WAIT_MS_MAX && !job->hurried && !node.stopping;
+           reader.now_ms < w->first_ms + ROOM_WAIT_MS_MAX && !job->hurried && !node.stopping;
 }
 
 /* The earlier events must be delivered first. A feed cannot go back, so the job reads them again. */
 enum progress cdc_reader_step_back(struct cdc_job *job)
 {
-    bool waits = job->events == 0 && job->rq.route != CDC_OF_MEMBER && cdc_reader_awaits_room(job);
+    bool waits = job->events == 0 && job->rq.route != CDC_OF_MEMBER &&
+                 cdc_reader_awaits_room(job, &job->room_wait);
     if (waits) {
         close_feed(&job->feed);
         buf_free(&job->out);

@@ -44,6 +44,10 @@ struct cdc_request {
     int64_t limit, block_ms; /* block_ms is -1 for no wait and 0 for no timeout. */
 };
 
+struct room_wait { /* When the same events first and last found no room. */
+    uint64_t first_ms, last_ms;
+};
+
 struct cdc_job {
     struct cdc_request rq;
     atomic_bool hurried; /* The worker sets this to make the job finish now. */
@@ -61,7 +65,8 @@ struct cdc_job {
     struct cdc_job *next;
     struct cdc_feed *feed;
     uint64_t until_ms, ticket;
-    uint64_t refused_ms, retry_ms; /* See cdc_reader_awaits_room(). */
+    uint64_t retry_ms; /* It rests until then. */
+    struct room_wait room_wait;
     uint64_t fitting_events; /* If not 0, the transaction after so many events does not fit. */
 };
 enum progress { JOB_DONE, JOB_WAITS, JOB_GOES_ON };
@@ -85,7 +90,7 @@ MUST_CHECK enum rc cdc_reader_feed(const struct cdc_cursor *cursor, struct cdc_f
 enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc);
 /* Call it if a job's first events do not fit. Returns true if it should try again, because batches of other consumers
  * are on their way. It then rests for a moment. */
-bool cdc_reader_awaits_room(struct cdc_job *job);
+bool cdc_reader_awaits_room(struct cdc_job *job, struct room_wait *w);
 /* Ends a job without events whose next ones do not fit. job->rq must have the position after them. */
 enum progress cdc_reader_refuse_events(struct cdc_job *job);
 /* Handles a failure of cdc_add_events() for the transaction that job->feed has just returned. */
