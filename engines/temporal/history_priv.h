@@ -263,6 +263,13 @@ void history_free_sandbox(struct history *h);
 /* Copies a value for a rebuild. Returns NULL if memory runs out, or the allowance refuses it. */
 MUST_CHECK struct record *history_try_copy(const struct record *value);
 
+/* A second site gets only what its source has admitted, and a refusal would end its import. So its history
+ * is refused only if the process has no room at all. */
+static inline bool history_follows_site(const struct shard *s)
+{
+    return (s->shared->key_holds & KEY_HOLD_STANDBY) != 0;
+}
+
 /* ---- collect.c */
 /* Returns true if as much history again would not fit the process. */
 bool history_is_crowded(const struct history *h);

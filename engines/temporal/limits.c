@@ -275,6 +275,7 @@ bool history_has_room(const struct history *h, const struct record *value)
 
 static const char *refuse_images(const struct shard *s, struct bytes scope, struct images all)
 {
+    if (history_follows_site(s)) return headroom_has(all.bytes + all.growth) ? NULL : ERR_NO_ROOM;
     /* With offload even a deletion counts: the value may just have been loaded, and history stays in
      * memory. */
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);

@@ -72,6 +72,8 @@ static const char *judge(const struct history *h, struct tally *t)
 {
     bool spares = !t->meets_full && spares_neighbours(t);
     buf_free(&t->tenants);
+    if (history_follows_site(h->shard))
+        return headroom_has(t->all.bytes + t->all.growth) ? NULL : ERR_PROCESS;
     if (t->all.growth > 0 && !headroom_has(t->all.growth + headroom_reserve() / 2))
         return ERR_PROCESS;
     if (!spares) return ERR_NEIGHBOURS;

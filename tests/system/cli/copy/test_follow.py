@@ -17,7 +17,8 @@ from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, call, ctl, done, everything, make_engines, meddle, move_slots, redis_writes
 from moonlib.groups import groups_of, hand_over, in_sync
 from moonlib.resp import ReplyError, encode
-from moonlib.server import ROOT, free_port, start_moon, start_oracle
+from moonlib.server import ROOT, free_port, start_moon, start_oracle, start_process
+from moonlib.workspaces import Workspace
 
 QUICK = ["--repl-diskless-sync-delay", "0"]
 
@@ -341,3 +342,18 @@ def test_a_library_that_moon_refuses_is_named_first():
         t.call("FUNCTION", "LOAD", LIBRARY.replace("shop", "other"))  # This other library has a function of the same name.
         code, out, _ = ctl("import", url, "-p", target.port, "--dry-run")
         assert code == 5 and "the library shop" in out
+
+
+def test_a_second_site_keeps_the_history_that_its_source_has_admitted(tmp_path):
+    """The source lends the tenant memory above its quota. On the site, a neighbour's quota claims that memory."""
+    with start_process() as source, start_process(args=["--maxmemory", "32mb"]) as site:
+        tenant, _ = Workspace(source, "BYTES", "1mb"), Workspace(source, "BYTES", "30mb")
+        c = tenant.client()
+        assert set(c.pipeline([("SADD", i, *range(200)) for i in range(1000)])) == {200}
+        with follow(tmp_path, source, site) as run:
+            await_following(run, site)
+            c.call("FT.CREATE", "i", "TEMPORAL", "RETAIN", 3_600_000, "SCHEMA", "t", "TEXT")
+            assert set(c.pipeline([("DEL", i) for i in range(1000)])) == {1} and tenant.info()["bytes"] > 3 << 19
+            soon(lambda: run.process.poll() is not None or call(site, "DBSIZE") == 0)
+            assert run.process.poll() is None, run.said()
+            assert tenant.info(site)["bytes"] > 3 << 19
