@@ -296,7 +296,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         /* When a key is reloaded, a document that had already failed to index is not counted as a
          * failure again. */
         ix->hides_failures = ix->loads && !had && document_is_type(c->type_before);
-        if (covered) room_note_guest(ix, c->key->name, c->record);
+        room_note_guest(ix, c->key->name, (int64_t)(covered * c->bytes - had * c->bytes_before));
         covered ? room_begin(ix) : room_begin_reading(ix);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
@@ -460,7 +460,7 @@ static void index_scanned(void *ctx, struct record *r)
     s->ix->loads = true;
     s->ix->built_docs++;
     s->ix->hides_failures = docs_find(&s->ix->failed, &key) != NULL;
-    room_note_guest(s->ix, key.name, r);
+    room_note_guest(s->ix, key.name, (int64_t)value_bytes(r));
     room_begin(s->ix);
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
     if (!room_end(s->ix)) {

@@ -121,7 +121,7 @@ struct index {
     uint32_t abandoned_ticks;
     /* What this index has added to the engine's totals for INFO. */
     uint64_t counted_docs, counted_bytes;
-    /* Outside workspaces: the sizes of all documents that it has taken from those with a BYTES quota. */
+    /* Outside workspaces: the size of its documents that belong to those with a BYTES quota. */
     uint64_t guest_bytes;
     /* What it takes beside its definition and its fields, and what all three took at first. */
     uint64_t base_bytes, empty_bytes;

@@ -78,10 +78,11 @@ static bool fits_process(const struct index *ix, size_t more)
 
 /* ---- An index outside workspaces can hold their documents, its guests. No quota counts those entries. */
 
-void room_note_guest(struct index *ix, struct bytes key, const struct record *r)
+void room_note_guest(struct index *ix, struct bytes key, int64_t grown)
 {
     if (likely(ix->def->scope.len > 0 || scope_of(key).len == 0)) return;
-    if (account_quota(work_memory_for(key).tenant) != 0) ix->guest_bytes += value_bytes(r);
+    if (account_quota(work_memory_for(key).tenant) != 0)
+        ix->guest_bytes = (uint64_t)max_i64((int64_t)ix->guest_bytes + grown, 0);
 }
 
 /* Returns the most of the index that can be due to guests. */

@@ -25,8 +25,8 @@ bool room_end(struct index *ix);
 /* Returns true if a document may be added. If the workspace has no room at all, it suspends `ix`, like
  * room_end(). Otherwise each of many indexes would take its first step beyond the limit. */
 bool room_for_document(struct index *ix);
-/* Call it before a document is added or changed. */
-void room_note_guest(struct index *ix, struct bytes key, const struct record *r);
+/* Call it before a document is added, changed or removed, with the change of its size. */
+void room_note_guest(struct index *ix, struct bytes key, int64_t grown);
 /* Like room_begin() and room_end(), for work that only reads a document. A lack of memory must not
  * pass for a fault of the document, which the index would then silently lack. */
 void room_begin_reading(struct index *ix);
