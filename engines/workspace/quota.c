@@ -87,8 +87,8 @@ bool workspace_quotas_yield_to(int64_t bytes, int64_t more)
 {
     int64_t max = (int64_t)memory_budget.maxmemory, unused = workspace__unused_quotas();
     if (max == 0 || bytes <= max / 8 || unused == 0) return false;
-    int64_t used = (int64_t)budget_use().lasting + more, lacking = used + unused - max;
-    return used > max - max / 4 && lacking > 0 && lacking <= bytes;
+    int64_t lacking = (int64_t)budget_use().lasting + more + unused - max;
+    return lacking > 0 && lacking <= bytes;
 }
 
 /* Quotas may add up to more than the node has. Without maxmemory, what it would usually be is the bound. */

@@ -204,8 +204,8 @@ bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes
 int64_t workspace_owed_bytes(void);
 /* Returns true if so much of maxmemory is free, and no quota claims it. */
 bool workspace_is_unclaimed(int64_t bytes);
-/* Returns true if `bytes` that no quota counts are over an eighth of maxmemory, the node is filling up, and only
- * without them could it hold all quotas. `more` of them are yet to be allocated. */
+/* Returns true if `bytes` that no quota counts are over an eighth of maxmemory, and only
+ * without them could the node hold all quotas. `more` of them are yet to be allocated. */
 bool workspace_quotas_yield_to(int64_t bytes, int64_t more);
 bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws);
 /* The search engine sets this. It suspends such indexes of the shard, to free that many bytes. */
