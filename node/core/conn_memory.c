@@ -21,6 +21,8 @@
 #include "shard/rt/sock.h"
 
 #define CONNS_SHARE 4u
+#define HOARDS_SHARE 32u
+#define HOARD_BYTES (256u << 10)
 #define SOCKET_BYTES_MIN (8u << 10)
 #define SEGMENT_PARTS (256u << 10) /* A segment has 4 KiB for each GiB of the container. */
 #define LOOK_MS 1000
@@ -150,6 +152,12 @@ bool conn__memory_is_short(const struct conn *c)
     int64_t now_ms = reactor_now_ms(&c->worker->shard.reactor);
     return c->is_over_budget ||
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
+}
+
+bool conn_hoards_messages(const struct conn *c)
+{
+    return c->pushed > HOARD_BYTES && conn_output_bytes(c) > HOARD_BYTES &&
+           mem_live_bytes(MEM_CONN) > memory_budget.process_bytes / HOARDS_SHARE;
 }
 
 void conn_pace_early(struct conn *c)

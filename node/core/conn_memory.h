@@ -35,6 +35,8 @@ size_t conn__charge_socket(struct conn *c);
 bool conn__keeps_anonymous_input(struct conn *c);
 /* True if c's workspace can pay for c keeping `bytes` of input. */
 bool conn__affords_input(const struct conn *c, size_t bytes);
+/* True if c has left many push messages unread, and connections take much of the process. */
+bool conn_hoards_messages(const struct conn *c);
 /* True if c is a peer that may keep its input whatever its workspace holds. */
 bool conn__keeps_peer_input(const struct conn *c);
 

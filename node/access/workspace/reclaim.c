@@ -8,6 +8,7 @@
 #include "engines/search/aggregate/cursors.h"
 #include "engines/search/index/views.h"
 #include "node/access/workspace/workspace_priv.h"
+#include "node/core/conn_memory.h"
 #include "node/core/secure.h"
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
@@ -418,6 +419,18 @@ static void note_second(struct workspace_totals *t)
                              t->connections_bytes > 0 || bytes > KEPT_BYTES_MIN || h->is_overdue);
 }
 
+/* A workspace's writes and messages fill the operator's listeners too, and nobody pays for those. */
+static void close_if_deaf(struct conn *c, void *unused)
+{
+    (void)unused;
+    if (c->unread.tenant != 0 || !is_idle(c) || !conn_hoards_messages(c)) return;
+    log_warning("net",
+                "closing client id=%llu{client_id} addr=%s{peer}: it does not read its messages, "
+                "and workspaces need their memory",
+                (unsigned long long)c->id, c->peer);
+    conn_close_now(c);
+}
+
 static void cron(struct worker *w, int64_t now_ms)
 {
     struct reclaim *r = module_state(w, reclaim);
@@ -427,6 +440,7 @@ static void cron(struct worker *w, int64_t now_ms)
         note_second(ws->totals);
     if (!node_loading()) search_shed_excess(&w->shard);
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
+    if (workspace_endangers_others(NULL)) worker_each_conn(w, close_if_deaf, NULL);
     if (r->unlogged > 0)
         log_warning("net",
                     "closed %u{clients} clients of workspaces: each holds memory that other "

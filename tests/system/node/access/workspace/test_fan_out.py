@@ -8,6 +8,7 @@ from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
 from moonlib.together import together, until
+from moonlib.watch import used_memory
 from moonlib.workspaces import Workspace
 
 pytestmark = pytest.mark.heavy
@@ -139,3 +140,15 @@ def test_the_copies_for_an_operators_listeners_stay_within_the_process(listen):
         until(lambda: "of clients take too much memory" in node.log_tail())
         assert {client.read_raw().startswith(b"-OOM") for client in clients} == {True, False}
         assert peak_bytes(node) < 160 << 20
+
+
+def test_an_operators_listeners_that_do_not_read_leave_a_neighbour_its_quota():
+    with start_process(shards=2, args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
+        neighbour, c = Workspace(node, "BYTES", "112mb").client(), Workspace(node, "BYTES", "8mb").client()
+        clients = [node.client() for _ in range(10)]
+        for client in clients:
+            client.call("PSUBSCRIBE", "*")
+        for _ in range(1200):
+            c.call("PUBLISH", "news", bytes(10_000))
+        until(lambda: used_memory(node.client()) < 24 << 20)
+        assert set(neighbour.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(100)])) == {1_000_001}
