@@ -139,7 +139,7 @@ static void add(struct adding *a, uint8_t key_at, const struct bytes *words, uin
     } else if (a->scope == CHANGE_NOTHING) {
         add_folded(a, WORD(""), FOLD_NO_MEMORY);
     } else {
-        a->rc = is_too_long ? RC_TOOBIG : RC_NOMEM;
+        a->rc = RC_NOMEM;
     }
     a->first_word.len = 0;
 }

@@ -247,7 +247,7 @@ static enum progress read_snapshot(struct cdc_job *job, const struct group_slot 
                  ? RC_EXISTS
                  : cdc_add_events(&job->out, &view, cdc_feed_cursor(job->feed), changes,
                                   &job->events);
-        if (rc == RC_NOMEM) return cdc_reader_step_back(job);
+        if (rc == RC_NOMEM || rc == RC_TOOBIG) return cdc_reader_step_back(job, rc);
     }
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
@@ -317,18 +317,18 @@ static enum progress read_intervals(const struct cdc_log *log, struct cdc_job *j
             return job->moved ? JOB_DONE : end_with_number(job, PART_WAITS, v->end.after_group);
         uint64_t end = v->end.time;
         if ((rc = add_interval(log, job, v)) != RC_OK) intervals_forget(v);
-        if (rc == RC_TOOBIG || (rc != RC_OK && job->events > 0)) break;
-        if (rc != RC_OK && cdc_reader_awaits_room(job, room_wait_of(end))) {
+        if (rc != RC_OK && job->events > 0) break;
+        if (rc == RC_NOMEM && cdc_reader_awaits_room(job, room_wait_of(end))) {
             buf_free(&job->out);
             return go_on(job, now_ms);
         }
         place->tick = end;
-        if (rc != RC_OK) return cdc_reader_refuse_events(job);
+        if (rc != RC_OK) return cdc_reader_refuse_events(job, rc);
         job->moved = true;
     }
     job->has_more = rc == RC_NOTFOUND || job->rq.until_tick != 0;
     if (rc == RC_NOTFOUND) return job->moved ? JOB_DONE : end_with_number(job, PART_HOLE, limit);
-    if (rc == RC_NOMEM && job->events > 0) return JOB_DONE;
+    if ((rc == RC_NOMEM || rc == RC_TOOBIG) && job->events > 0) return JOB_DONE;
     if (rc != RC_OK && rc != RC_AGAIN && rc != RC_CLOSED) return cdc_reader_fail(job, rc);
     if (rc == RC_CLOSED) return go_on(job, now_ms);
     return job->events > 0 || (rc == RC_OK && whole) ? JOB_DONE : wait_or_fail(job, now_ms);

@@ -111,9 +111,6 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc)
             "CURSORTOOOLD before change capture was used, a key outside your filter was renamed "
             "into it: run BGREWRITEAOF, empty your copy and read again from cursor 0");
     log_warning("cdc", "the WAL cannot be read: %s{error}", rc_text(rc));
-    if (rc == RC_TOOBIG)
-        return end_with(job, "CURSORTOOOLD a change repeats a very long name in too many events: "
-                             "run BGREWRITEAOF, empty your copy and read again from cursor 0");
     if (rc == RC_NOMEM)
         return end_with(job, CDC_NO_MEMORY
                         "try again with LIMIT 1. If that fails too, free memory, or run "
@@ -136,15 +133,23 @@ void cdc_request_format_cursor(const struct cdc_request *rq, struct buf *out)
         stream_cursor_format(rq->slot, &rq->stream, &rq->cursor, out);
 }
 
-enum progress cdc_reader_refuse_events(struct cdc_job *job)
+static const char *refusal_of(const struct cdc_job *job, enum rc rc)
+{
+    if (rc == RC_TOOBIG)
+        return "CURSORTOOOLD a change repeats a very long name in too many events: run "
+               "BGREWRITEAOF, empty your copy and read again from cursor 0";
+    return job->rq.view.as_resp
+               ? CDC_NO_MEMORY "the next events are too large. Free memory and try again"
+               : CDC_NO_MEMORY "the next events are too large. Read them with FORMAT RESP LIMIT 1, "
+                               "which takes less";
+}
+
+enum progress cdc_reader_refuse_events(struct cdc_job *job, enum rc rc)
 {
     buf_free(&job->out);
     job->text.len = 0;
-    buf_addf(&job->text,
-             CDC_NO_MEMORY
-             "the next events are too large. %s. To skip them, which loses them, read from cursor ",
-             job->rq.view.as_resp ? "Free memory and try again"
-                                  : "Read them with FORMAT RESP LIMIT 1, which takes less");
+    buf_addf(&job->text, "%s. To skip them, which loses them, read from cursor ",
+             refusal_of(job, rc));
     cdc_request_format_cursor(&job->rq, &job->text);
     return cdc_job_end_with_text(job);
 }
@@ -159,9 +164,9 @@ bool cdc_reader_awaits_room(struct cdc_job *job, struct room_wait *w)
 }
 
 /* The earlier events must be delivered first. A feed cannot go back, so the job reads them again. */
-enum progress cdc_reader_step_back(struct cdc_job *job)
+enum progress cdc_reader_step_back(struct cdc_job *job, enum rc rc)
 {
-    bool waits = job->events == 0 && job->rq.route != CDC_OF_MEMBER &&
+    bool waits = rc == RC_NOMEM && job->events == 0 && job->rq.route != CDC_OF_MEMBER &&
                  cdc_reader_awaits_room(job, &job->room_wait);
     if (waits) {
         close_feed(&job->feed);
@@ -170,7 +175,7 @@ enum progress cdc_reader_step_back(struct cdc_job *job)
     }
     if (job->events == 0) job->rq.cursor = *cdc_feed_cursor(job->feed);
     close_feed(&job->feed);
-    if (job->events == 0) return cdc_reader_refuse_events(job);
+    if (job->events == 0) return cdc_reader_refuse_events(job, rc);
     buf_free(&job->out);
     job->fitting_events = job->events;
     job->events = 0;
@@ -186,7 +191,8 @@ bool cdc_job_is_full(const struct cdc_job *job)
 }
 
 /* Reads one slice of transactions, and makes events of them if `keeps`. Returns RC_OK if there
- * may be more, RC_AGAIN at the end of the WAL, or RC_CLOSED if events do not fit. */
+ * may be more, RC_AGAIN at the end of the WAL, RC_CLOSED if events do not fit, or RC_TOOBIG if they
+ * repeat a long name. */
 static enum rc read_slice(struct cdc_job *job, bool keeps)
 {
     enum rc rc = RC_OK;
@@ -200,7 +206,7 @@ static enum rc read_slice(struct cdc_job *job, bool keeps)
         if (cdc_view_lacks_value(&job->rq.view, changes)) return RC_EXISTS;
         rc = cdc_add_events(&job->out, &job->rq.view, cdc_feed_cursor(job->feed), changes,
                             &job->events);
-        if (rc != RC_OK) return rc == RC_NOMEM ? RC_CLOSED : rc;
+        if (rc != RC_OK) return rc == RC_NOMEM ? RC_CLOSED : RC_TOOBIG;
         if (cdc_job_is_full(job)) break;
     }
     if (rc == RC_AGAIN && !keeps) job->rq.start = CDC_FROM_CURSOR;
@@ -215,7 +221,8 @@ static enum progress run_at_cursor(struct cdc_job *job)
      * that splits no transaction. */
     bool seeks = rq->start == CDC_FROM_END, hurried = job->hurried || node.stopping;
     if (rc == RC_OK && (seeks || rq->verb == CDC_READ)) rc = read_slice(job, !seeks);
-    if (rc == RC_CLOSED) return cdc_reader_step_back(job);
+    if (rc == RC_CLOSED || rc == RC_TOOBIG)
+        return cdc_reader_step_back(job, rc == RC_CLOSED ? RC_NOMEM : rc);
     if (rc != RC_OK && rc != RC_AGAIN) return cdc_reader_fail(job, rc);
     rq->cursor = *cdc_feed_cursor(job->feed);
     if (rq->route == CDC_OF_STREAM) {

@@ -91,9 +91,9 @@ enum progress cdc_reader_fail(struct cdc_job *job, enum rc rc);
 /* Call it if a job's first events do not fit. Returns true if it should try again, because batches of other consumers
  * are on their way. It then rests for a moment. */
 bool cdc_reader_awaits_room(struct cdc_job *job, struct room_wait *w);
-/* Ends a job without events whose next ones do not fit. job->rq must have the position after them. */
-enum progress cdc_reader_refuse_events(struct cdc_job *job);
+/* Ends a job without events whose next ones cdc_add_events() has refused with rc. job->rq must have the position after them. */
+enum progress cdc_reader_refuse_events(struct cdc_job *job, enum rc rc);
 /* Handles a failure of cdc_add_events() for the transaction that job->feed has just returned. */
-enum progress cdc_reader_step_back(struct cdc_job *job);
+enum progress cdc_reader_step_back(struct cdc_job *job, enum rc rc);
 
 #endif

@@ -53,12 +53,11 @@ def many_changes(tenant):
 
 
 def repeated_name(tenant):
-    """Only a stream outside a workspace may have so long a name."""
+    """The RENAME logs each entry under the new name. Only a stream outside a workspace may have so long a name."""
     short, key = "{k}", "{k}" + "k" * 100_000
-    tenant.admin.pipeline([("EVAL", "for i = 1, 2000 do redis.call('XADD', KEYS[1], i, 'f', 1) end", 1, short), ("RENAME", short, key),
-                           ("XGROUP", "CREATE", key, "g", 0), ("XREADGROUP", "GROUP", "g", "a", "STREAMS", key, ">")])
-    assert len(tenant.admin.call("XAUTOCLAIM", key, "g", "b", 0, 0, "COUNT", 2000, "JUSTID")[1]) == 2000
-    return "OOM .* To skip them|CURSORTOOOLD .* very long name"
+    tenant.admin.pipeline([("EVAL", "for i = 1, 2000 do redis.call('XADD', KEYS[1], i, 'f', 1) end", 1, short), ("RENAME", short, key)])
+    assert tenant.admin.call("XLEN", key) == 2000
+    return "(OOM|CURSORTOOOLD .* very long name).* To skip them"
 
 
 @pytest.mark.parametrize(("stream", "mode", "work"), [
@@ -81,8 +80,7 @@ def test_a_huge_transaction_does_not_stop_the_stream_of_another_prefix(stream, m
         assert keys_until(c, "@s", names[1], "MATCH", neighbour.prefix) == names
         with pytest.raises(ReplyError, match=refused) as error:
             keys_until(c, "@s", names[1])
-        if str(error.value).startswith("OOM"):
-            assert keys_until(c, str(error.value).split()[-1], names[1]) == names[1:]
+        assert keys_until(c, str(error.value).split()[-1], names[1]) == names[1:]
         assert peak_bytes(node) < 160 << 20
 
 
