@@ -866,14 +866,10 @@ bool conn__is_unaffordable(const struct conn *c, size_t more)
     return bytes > TINY_BYTES && account_is_flooded(c->unread.tenant);
 }
 
-/* Nobody pays for the copies that clients outside workspaces get, although a workspace may cause them.
- * So beside quotas, listeners that are behind leave the process its reserve. */
 static bool lacks_room_for_push(const struct conn *c, const struct buf *b, size_t len)
 {
     if (c->unread.tenant != 0) return conn__is_unaffordable(c, len);
-    if (b->len + len <= SMALL_OUTPUT_BYTES) return false;
-    bool hoards = account__is_in_use && conn_hoards_messages(c);
-    return !headroom_has(b->len + len + (hoards ? headroom_reserve() : 0));
+    return b->len + len > SMALL_OUTPUT_BYTES && !headroom_has(b->len + len + conn__must_leave(c));
 }
 
 /* Makes room for a push in b, if c's workspace, or else the process, can pay for it. All workers copy a message at the same

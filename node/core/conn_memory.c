@@ -154,10 +154,21 @@ bool conn__memory_is_short(const struct conn *c)
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
 }
 
+static bool conns_take_much(void)
+{
+    return mem_live_bytes(MEM_CONN) > memory_budget.process_bytes / HOARDS_SHARE;
+}
+
 bool conn_hoards_messages(const struct conn *c)
 {
-    return c->pushed > HOARD_BYTES && conn_output_bytes(c) > HOARD_BYTES &&
-           mem_live_bytes(MEM_CONN) > memory_budget.process_bytes / HOARDS_SHARE;
+    return c->pushed > HOARD_BYTES && conn_output_bytes(c) > HOARD_BYTES && conns_take_much();
+}
+
+/* Nobody pays for the copies that clients outside workspaces get, although a workspace may cause them. */
+size_t conn__must_leave(const struct conn *c)
+{
+    if (!account__is_in_use || !conns_take_much()) return 0;
+    return (size_t)account_promised_bytes + (conn_hoards_messages(c) ? headroom_reserve() : 0);
 }
 
 void conn_pace_early(struct conn *c)

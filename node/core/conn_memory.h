@@ -37,6 +37,8 @@ bool conn__keeps_anonymous_input(struct conn *c);
 bool conn__affords_input(const struct conn *c, size_t bytes);
 /* True if c has left many push messages unread, and connections take much of the process. */
 bool conn_hoards_messages(const struct conn *c);
+/* Returns the headroom that the push messages for c, a client outside workspaces, must leave to the quotas. */
+size_t conn__must_leave(const struct conn *c);
 /* True if c is a peer that may keep its input whatever its workspace holds. */
 bool conn__keeps_peer_input(const struct conn *c);
 

@@ -5,9 +5,10 @@ import contextlib
 import pytest
 
 from moonlib.container import in_container, peak_bytes
+from moonlib.psync import catch_up, follow
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
-from moonlib.together import together, until
+from moonlib.together import let_pass, together, until
 from moonlib.watch import used_memory
 from moonlib.workspaces import Workspace
 
@@ -152,3 +153,25 @@ def test_an_operators_listeners_that_do_not_read_leave_a_neighbour_its_quota():
             c.call("PUBLISH", "news", bytes(10_000))
         until(lambda: used_memory(node.client()) < 24 << 20)
         assert set(neighbour.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(100)])) == {1_000_001}
+
+
+@pytest.mark.parametrize(("listen", "count", "write", "writes"), [(("PSUBSCRIBE", "*"), 10, ("PUBLISH", "news", "x" * 10_000), 1200),
+                                                                  (("CDC.SUBSCRIBE", "*", "$"), 16, ("SET", "k", "x" * 2_000_000), 10)],
+                         ids=["messages", "changes"])
+def test_an_operators_listeners_on_a_replica_leave_room_for_a_short_record_that_takes_a_quota(listen, count, write, writes):
+    settings = {"shards": 2, "appendonly": "yes", "args": ["--maxmemory", "128mb"]}
+    with start_process(**settings) as node, start_process(**settings, prefix=in_container(160 << 20)) as replica:
+        follow(replica.client(), node.port)
+        neighbour, c = Workspace(node, "BYTES", "64mb").client(), Workspace(node, "BYTES", "56mb").client()
+        neighbour.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(60)])
+        catch_up(node.client(), replica.client())
+        clients = [replica.client(resp=3) for _ in range(count)]
+        for client in clients:
+            assert not client.call_raw(*listen).startswith(b"-")
+        for _ in range(writes):
+            c.call(*write)
+        catch_up(node.client(), replica.client())
+        let_pass(0.2, "the changes are read from the WAL")
+        assert c.call("SETRANGE", "large", 48_000_000, "x") == 48_000_001
+        catch_up(node.client(), replica.client())
+        assert peak_bytes(replica) < 160 << 20
