@@ -237,10 +237,12 @@ void search_note_arrival(struct shard *s)
     }
 }
 
-/* A full node or workspace evicts keys until its memory has shrunk, so the background would be too late. */
+/* A full node or workspace evicts keys until its memory has shrunk, so the background would be too late. And a
+ * workspace can overwrite its documents faster than the background cleans up, in an operator's index too. */
 static void settle_removal(struct engine_state *e, struct index *ix)
 {
-    if (ix->def->scope.len == 0 && engine_shard(e->host)->pressure != PRESSURE_EVICTS) return;
+    bool has_tenants = ix->def->scope.len > 0 || ix->guest_bytes > 0;
+    if (!has_tenants && engine_shard(e->host)->pressure != PRESSURE_EVICTS) return;
     veto_begin_exemption();
     if (ix->text != NULL && ix->restore == NULL) text_clean_removed(ix->text);
     veto_end_exemption();

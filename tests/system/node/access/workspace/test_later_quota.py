@@ -91,6 +91,28 @@ def test_an_operators_index_of_a_tenants_documents_leaves_a_neighbour_its_quota(
         until(lambda: node.client().call_raw(*search) == b"*1\r\n:400\r\n")
 
 
+FIELDS = {"text": (["TEXT"], lambda: random.randbytes(4000).hex(" ", 4)),
+          "tags": (["TAG"], lambda: random.randbytes(4000).hex(",", 4)),
+          "vectors": (["VECTOR", "HNSW", 6, "TYPE", "UINT8", "DIM", 32000, "DISTANCE_METRIC", "L2"], lambda: random.randbytes(32000))}
+
+
+@pytest.mark.parametrize("kind", [kind if kind == "text" else pytest.param(kind, marks=pytest.mark.full) for kind in FIELDS])
+def test_overwritten_documents_of_a_tenant_do_not_pile_up_in_an_operators_index(kind, tmp_path):
+    field, value = FIELDS[kind]
+    search, settings = ("FT.SEARCH", "all", "*", "LIMIT", 0, 0), {"shards": 2, "args": SMALL, "appendonly": "yes", "folder": str(tmp_path)}
+    with start_process(**settings) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "4mb"), Workspace(node, "BYTES", "26mb")
+        tenant.admin.call("FT.CREATE", "all", "SCHEMA", "f", *field)
+        c, other = tenant.client(), neighbour.client()
+        assert stores(other, 20)
+        for _ in range(5):
+            assert set(c.pipeline([("HSET", i % 5, "f", value()) for i in range(100)])) <= {0, 1}
+            other.call("SET", "k", 1)
+        assert node.client().call(*search) == [5]
+    with start_process(**settings) as node:
+        until(lambda: node.client().call_raw(*search) == b"*1\r\n:5\r\n")
+
+
 RESULTS = {
     "JSON": (120, "32kb", [("JSON.SET", "j", "$", str([0] * 200)), ("JSON.SET", "j", "$[*]", '"' + "x" * 1000 + '"')]),
     "small JSON": (700, "4kb", [("JSON.SET", "j", "$", str([0] * 15)), ("JSON.SET", "j", "$[*]", '"' + "x" * 1000 + '"')]),
