@@ -17,6 +17,7 @@
 /* An upper bound on the size of a SET's WAL record, apart from its arguments. */
 #define RECORD_HEAD_BYTES 64u
 #define GROWTH_FREE_BYTES (1u << 20)
+#define OFFLOADING_BYTES (128u << 10)
 #define LARGE_LOG_BYTES (512u << 10)
 #define LOG_SLACK_BYTES 4096u
 
@@ -142,13 +143,22 @@ static void remove_old(struct exec *x)
     exec_delete(x, &c, NOTIFY_GENERIC, "del");
 }
 
+/* Writes wait for offloading only at maxmemory. Large ones fill a small process before that, with the buffers of
+ * their WAL, and a refusal would end an import. */
+static void offload_for(struct exec *x, const struct db_key *key, size_t log_bytes)
+{
+    if (log_bytes >= OFFLOADING_BYTES && !(x->access & ACCESS_SCOPED))
+        db_make_room(x->ks, key, 2 * log_bytes + headroom_reserve() / 2);
+}
+
 static void put(struct exec *x, const struct restore *o, struct record *r)
 {
     struct db_key key = exec_key(x, x->argv[1]);
     enum value_type was = exec_peek_type(x, &key), now = record_type(r);
+    size_t log_bytes = exec_value_log_bytes(r) + 2 * key.name.len;
+    offload_for(x, &key, log_bytes);
     if (!links_are_allowed(x, r, key.name) || !exec_afford_key_of(x, r, key.name) ||
-        !store_fits_value(x, r, &key) ||
-        !exec_reserve(x, exec_value_log_bytes(r) + 2 * key.name.len)) {
+        !store_fits_value(x, r, &key) || !exec_reserve(x, log_bytes)) {
         exec_free_record(x, r);
         return;
     }

@@ -58,6 +58,13 @@ void db_end_making_room(void)
     veto_make_room = NULL;
 }
 
+void db_make_room(const struct keyspace *ks, const struct db_key *key, size_t bytes)
+{
+    if (likely(ks->tier == NULL)) return;
+    ks->tier->opened(ks->tier, key);
+    ks->tier->make_room(ks->tier, bytes);
+}
+
 bool db_prefetch_value(const struct keyspace *ks, const struct db_key *key)
 {
     return ks->tier == NULL || ks->tier->fetch(ks->tier, key, true);

@@ -31,6 +31,8 @@ struct rdb_in {
     bool reports;
     const uint8_t *summed; /* `crc` covers the bytes before this pointer. */
     uint64_t crc;
+    uint64_t
+        inflation_bytes; /* By how much the skipped strings would grow if they were unpacked. */
     enum rc rc;
     uint64_t bad_at;
     char bad[200];
