@@ -196,6 +196,8 @@ bool veto__judge_process(enum mem_tag tag, size_t more)
         veto_make_room(more);
         exemptions--;
     }
+    /* It cannot be refused, so freed pages must go back to the kernel before it is touched. */
+    if (is_large_replay && more > headroom_left()) headroom_refresh();
     bool is_exempt = exemptions > 0 && !(is_large_replay && judges_large_blocks);
     veto__credit = CREDIT_BYTES;
     headroom_note_growth(CREDIT_BYTES + more);
