@@ -204,7 +204,8 @@ static void weigh(struct shard *s)
     take_debt(s);
     if (over <= 0) e->debt_bytes = 0;
     if (over <= 0 && e->starved) e->starved = false;
-    s->pressure = PRESSURE_NONE;
+    bool offloads = tier != NULL && (s->shared->key_holds & KEY_HOLD_STANDBY);
+    s->pressure = offloads ? PRESSURE_OFFLOADS : PRESSURE_NONE;
     e->over = 0;
     if (is_process_full(s) && over <= 0 && e->started) s->pressure = PRESSURE_FULL;
     /* Nothing is evicted or refused during startup: existing data is loaded in full, whatever the
@@ -688,6 +689,10 @@ bool shard_make_room(struct shard *s)
 {
     if (s->runs_to_end) return true;
     if (s->pressure == PRESSURE_FULL) return false;
+    if (s->pressure == PRESSURE_OFFLOADS) {
+        db_keep_up(s->ks, 0);
+        return true;
+    }
     if (runs_alone(s) && may_evict(s) && (!s->evict->spares || s->evict->over > 0)) {
         take_debt(s);
         if (left_over(s->evict) > 0) (void)evict_for(s, s->evict->slice_ns, PAY_NS_MAX);

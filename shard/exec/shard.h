@@ -31,6 +31,8 @@ struct evict_policy {
 /* The memory situation, as computed for the current loop iteration. */
 enum shard_pressure {
     PRESSURE_NONE,
+    /* A second site with offloading. Like a replica, it must not refuse a write, so that offloads first. */
+    PRESSURE_OFFLOADS,
     PRESSURE_EVICTS, /* Above the limit, with evictable keys: a write evicts first. */
     /* Above the limit, with nothing to evict: commands that need memory are refused. */
     PRESSURE_FULL,
