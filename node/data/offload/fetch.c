@@ -111,7 +111,8 @@ static void pin_all(struct fetch *fetch)
         const struct record *cold = tier_find_cold(o->tier, &k->key);
         stat_bump(&o->memory_hits, cold == NULL);
         if (cold == NULL) continue;
-        if (is_ahead && (is_full || cold_disk_bytes(cold) > READ_AHEAD_BYTES_MAX)) {
+        if (is_ahead &&
+            (is_full || headroom_is_tight() || cold_disk_bytes(cold) > READ_AHEAD_BYTES_MAX)) {
             fetch->put_off = k->request;
             fetch->asked = fetch->keys.len;
             break;

@@ -81,20 +81,21 @@ static void stall(struct worker *w, struct client *client)
 }
 
 /* ---- What a workspace pins. Values stay pinned while their request waits for anything else, so
- * many connections could load far more than fits. */
+ * many connections, or one long pipeline, could load far more than fits. */
 
-/* Indexed by the hash of a workspace, like the work budget's table. */
+/* Indexed by the hash of a workspace, like the work budget's table. All other clients count as 0. */
 static _Atomic uint64_t pinned_bytes[TENANTS];
 
 static void charge(const struct client *client, uint64_t before, uint64_t now)
 {
-    if (client->tenant != 0) pinned_bytes[client->tenant % TENANTS] += now - before;
+    pinned_bytes[client->tenant % TENANTS] += now - before;
 }
 
 static bool pins_too_much(uint64_t tenant)
 {
-    uint64_t bytes = tenant != 0 ? pinned_bytes[tenant % TENANTS] : 0;
+    uint64_t bytes = pinned_bytes[tenant % TENANTS];
     if (likely(bytes < PINNED_FREE_BYTES)) return false;
+    if (tenant == 0) return !headroom_has(headroom_reserve());
     uint64_t limit = account_limit(tenant);
     return limit != 0 &&
            (bytes / PINNED_LIMITS >= limit || !headroom_has(bytes + headroom_reserve()));

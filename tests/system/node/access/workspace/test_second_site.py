@@ -32,3 +32,14 @@ def test_values_that_compress_well_arrive_no_faster_than_they_are_offloaded(when
             until(lambda: run.process.poll() is not None or copy.call("DBSIZE") == KEYS, pause=0.1)
             assert run.process.poll() is None, run.said()
         assert peak_bytes(site) < LIMIT
+
+
+def test_a_pipeline_outside_workspaces_does_not_pin_all_of_its_values():
+    """An import that catches up is one."""
+    with start_process(shards=2, args=[*ON, "--maxmemory", "128mb"], prefix=in_container(LIMIT)) as node:
+        c = node.client()
+        for i in range(KEYS):
+            c.call("BF.INSERT", i, "CAPACITY", 2_600_000, "ERROR", 0.01, "ITEMS", 1)
+        for item in range(2, 5):
+            assert set(c.pipeline([("BF.ADD", i, item) for i in range(KEYS)])) == {1}
+        assert peak_bytes(node) < LIMIT
