@@ -4,6 +4,7 @@
 #include "shard/base/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
+#include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
