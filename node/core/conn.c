@@ -859,6 +859,16 @@ void conn_reply_end(struct conn *c, const struct reply *r, size_t start)
         end_in_other_mode(c, r, start);
 }
 
+void conn__offer(struct conn *c)
+{
+    balance_offer(c);
+}
+
+void conn__resend(struct conn *c)
+{
+    dispatch_resend(c);
+}
+
 bool conn__is_unaffordable(const struct conn *c, size_t more)
 {
     size_t bytes = conn_output_bytes(c) + more;

@@ -29,6 +29,9 @@ static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct
 /* Handles a failed socket. A client that closes without reading causes that with the first reply,
  * while its later requests may still be waiting. Returns false if c is closed. */
 bool conn__outlasts_socket(struct conn *c);
+/* Only conn.c may call the dispatcher. These are its dispatch_resend() and balance_offer(). */
+void conn__resend(struct conn *c);
+COLD void conn__offer(struct conn *c);
 void conn__on_sent(struct io_stream *s, int32_t err);
 
 #endif

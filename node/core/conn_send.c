@@ -5,7 +5,6 @@
 #include "node/core/secure.h"
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
-#include "node/requests/dispatch/dispatch.h"
 #include "shard/base/log.h"
 
 /* A larger `held` buffer is compacted once most of it has been sent. */
@@ -68,7 +67,7 @@ static void send(struct conn *c, size_t uncounted_bytes)
     stat_bump(&c->worker->shard.stats.net_out_bytes, uncounted_bytes);
     c->flags |= CONN_SENDING;
     c->lingers_ns = 0;
-    if (unlikely(c->deal != c->worker->deal)) balance_offer(c);
+    if (unlikely(c->deal != c->worker->deal)) conn__offer(c);
     if (unlikely(c->flags & CONN_TLS)) {
         secure_send(c);
         return;
@@ -177,7 +176,7 @@ void conn__on_sent(struct io_stream *s, int32_t err)
     if (conn__is_too_large_to_keep(c, &c->sending, OUT_RESUME_BYTES)) buf_shrink(&c->sending, 0);
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (unlikely(c->returned_count > 0))
-        dispatch_resend(c);
+        conn__resend(c);
     else if ((c->waits & WAIT_OUTPUT) && conn_output_bytes(c) < OUT_RESUME_BYTES)
         conn_resume(c, WAIT_OUTPUT);
     /* Lower the output allowance as unsent output drains. Otherwise one loop iteration could use
@@ -193,7 +192,7 @@ void conn__try_again(struct conn *c)
 {
     if (!conn_takes_output(c)) return;
     if (c->returned_count > 0)
-        dispatch_resend(c);
+        conn__resend(c);
     else
         conn_resume(c, WAIT_OUTPUT);
 }
