@@ -60,6 +60,9 @@ void full_free(struct record *r)
         cold_release(r);
         return;
     }
+    /* A value that a snapshot is walking may have shrunk since, so that it is freed at once. */
+    while (!value_walk_lets_go(r, UINT32_MAX)) {
+    }
     while (!full_ops_of(r)->free_slice(full_of(r), UINT32_MAX)) {
     }
 }

@@ -124,8 +124,40 @@ static void test_sees_what_was_there(void **state)
     assert_int_equal(mem_thread_data_bytes(), 0);
 }
 
+/* A command frees a value at once if few elements are left. */
+static void free_shrunk(enum value_type type, uint32_t left)
+{
+    static uint32_t model[NAMES], before[NAMES];
+    static struct seeing s;
+    memset(model, 0, sizeof model);
+    struct record *r = make(type);
+    for (uint32_t i = 0; i < NAMES; i++)
+        put(&r, model, i, 1 + i % 100);
+    memcpy(before, model, sizeof before);
+    s = (struct seeing){.walk.see = see};
+    value_walk_begin(&s.walk, r);
+    for (uint32_t i = left; i < NAMES; i++)
+        put(&r, model, i, 0);
+    record_free(r);
+    assert_null(s.walk.table);
+    assert_false(value_walk_step(&s.walk, 1));
+    check(&s, before);
+}
+
+static void test_ends_before_a_shrunk_value_is_freed(void **state)
+{
+    (void)state;
+    for (uint32_t left = 0; left <= 10; left += 10) {
+        free_shrunk(VALUE_SET, left);
+        free_shrunk(VALUE_HASH, left);
+        free_shrunk(VALUE_ZSET, left);
+    }
+    assert_int_equal(mem_thread_data_bytes(), 0);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(test_sees_what_was_there)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(test_sees_what_was_there),
+                                       cmocka_unit_test(test_ends_before_a_shrunk_value_is_freed)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
