@@ -301,9 +301,7 @@ void gquery_free(struct gquery *q)
     bool deep = q->stack.held > SHALLOW_STACK_BYTES ||
                 (q->plan != NULL && q->plan->plan.op_count > SHALLOW_OPERATORS_MAX);
     work_memory_release(&q->stack);
-    gpool_free(&q->c, &q->c.scratch);
-    work_memory_release(&q->c.memory);
-    budget_count_as_work(-(int64_t)q->c.fresh_counted);
+    gctx_release(&q->c);
     cache_release_plan(q->plan);
     cache_release_statement(q->statement);
     if (deep || q->cache->idle_count == IDLE_QUERIES_MAX || !fiber_may_idle())

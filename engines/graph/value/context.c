@@ -103,10 +103,17 @@ void gpool_disown(struct gpool *p)
         account_disown(b, b->bytes);
 }
 
-void gctx_free(struct gctx *c)
+void gctx_release(struct gctx *c)
 {
     gpool_free(c, &c->scratch);
     work_memory_release(&c->memory);
+    if (c->fresh_counted != 0) budget_count_as_work(-(int64_t)c->fresh_counted);
+    c->fresh_counted = 0;
+}
+
+void gctx_free(struct gctx *c)
+{
+    gctx_release(c);
     while (c->spare != NULL) {
         struct gpool_block *b = c->spare;
         c->spare = b->prev;

@@ -45,7 +45,9 @@ struct gctx {
     char error[GRAPH_ERROR_BYTES];
 };
 
-/* Frees `scratch` and the spare blocks. */
+/* Frees `scratch`, and ends all that the context counts as work. */
+void gctx_release(struct gctx *c);
+/* The same, and frees the spare blocks. */
 void gctx_free(struct gctx *c);
 /* Calls account_disown() for each block of the pool. */
 void gpool_disown(struct gpool *p);
