@@ -252,7 +252,7 @@ static void settle_removal(struct engine_state *e, struct index *ix)
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     const struct saved *s = NULL;
-    size_t at = 0;
+    size_t at = 0, step_bytes = 0;
     bool changed = false, is_edit = false;
     if (unlikely(c->now_ms == 0 || e->loads) && c->bytes > c->bytes_before)
         room_for_keys(e, c->bytes - c->bytes_before);
@@ -291,6 +291,8 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
             room_blame(ix, c->key, c->record);
             continue;
         }
+        if (!room_in_step(ix, had ? &e->was : NULL, covered ? &e->now : NULL, &step_bytes))
+            continue;
         is_edit |= spares;
         ix->changing = c->record != NULL ? c->record : c->was;
         ix->loads = c->now_ms == 0;

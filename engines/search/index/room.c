@@ -32,6 +32,8 @@
 #define COSTLY_PART (4 * EXPANSION)
 /* An index that reads less than this part of what another reads is not to blame. */
 #define LIGHT_PART 16u
+/* One change stops indexing large values after this much, which takes a second or two. */
+#define STEP_BYTES_MAX (32u << 20)
 #define MODEST_PARTS 4
 #define SHED_AT_ONCE 256u
 #define YIELD_MS_MAX 2000u
@@ -382,6 +384,29 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
            room_for_copy(ix, bytes);
 }
 
+static size_t values_bytes(const struct index *ix, const struct values *v)
+{
+    size_t bytes = 0;
+    for (uint32_t i = 0; v != NULL && i < ix->def->fields_count; i++)
+        bytes += v->v[i].len;
+    return bytes;
+}
+
+/* Its next query builds a suspended index again, in slices. */
+bool room_in_step(struct index *ix, const struct values *was, const struct values *now,
+                  size_t *step_bytes)
+{
+    if (ix->def->scope.len == 0) return true;
+    size_t bytes = values_bytes(ix, was) + values_bytes(ix, now);
+    *step_bytes += bytes;
+    if (likely(bytes < COSTLY_BYTES) || *step_bytes - bytes < STEP_BYTES_MAX ||
+        account_quota(work_memory_for(ix->def->scope).tenant) == 0)
+        return true;
+    ix->suspension.cause = OVER_QUOTA;
+    suspend(ix);
+    return false;
+}
+
 /* ---- A costly document. Copies reach the limit in different indexes, because they index in another
  * order. So all that read much of the document are suspended, and they resume together. */
 
@@ -389,13 +414,11 @@ bool room_for_old_values(struct index *ix, size_t bytes, size_t document_bytes)
 static size_t bytes_read(struct index *ix, const struct index *failed, const struct record *r)
 {
     struct values *v = &ix->engine->now;
-    size_t bytes = 0;
     bool is_cut = false;
     if (!bytes_equal(ix->def->scope, failed->def->scope) || !room_try_wants(ix, r, &is_cut))
         return 0;
     is_cut = !read_unless_cut(ix, r, cut_short);
-    for (uint32_t i = 0; i < ix->def->fields_count; i++)
-        bytes += v->v[i].len;
+    size_t bytes = values_bytes(ix, v);
     return is_cut ? bytes + value_bytes(r) : bytes;
 }
 
