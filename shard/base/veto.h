@@ -20,6 +20,11 @@ void veto_end(void);
 /* Returns the error for the memory that the running command was refused, or NULL. */
 const char *veto_error(void);
 
+static inline bool veto_is_on(void)
+{
+    return veto__tags != 0;
+}
+
 /* Lifts the veto. Work that must not fail, such as loading an offloaded value, passes the result to
  * veto_resume() afterwards. */
 static inline uint32_t veto_lift(void)

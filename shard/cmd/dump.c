@@ -98,6 +98,8 @@ static struct record *build(struct exec *x, struct rdb_in *in, uint8_t type, str
                             int64_t expire_ms)
 {
     struct record *r = NULL;
+    if ((x->access & ACCESS_SCOPED) && !exec_meter(x)->is_unlimited)
+        in->tenant = exec_meter(x)->memory.tenant;
     bool ok = rdb_load_value(in, type, key, expire_ms, &r) && r != NULL;
     if (ok && in->at != in->end) {
         record_free(r);

@@ -2,6 +2,10 @@
  * module ID, which gives the phase in which it is loaded. */
 #include "shard/rdb/module.h"
 
+#include "shard/base/account.h"
+#include "shard/base/headroom.h"
+#include "shard/base/pin.h"
+#include "shard/base/veto.h"
 #include "shard/rdb/outlet.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/value.h"
@@ -11,6 +15,7 @@ static const char letters[] = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvw
 #define NAME_LETTERS 9u
 #define VERSION_BITS 10u
 #define PACKED_BYTES_MAX (256u << 10)
+#define UNJUDGED_BYTES (1u << 20)
 
 static uint64_t id_of(const char *name, uint32_t version)
 {
@@ -298,7 +303,18 @@ static bool take_reader(struct rdb_in *in, struct reader *r)
                        r->version, r->form->oldest, r->form->newest);
 }
 
-static enum rc load_effects(struct rdb_in *in, struct engine_value *v)
+/* A graph ends the allocator's veto, and its indexes can take many times its payload. So a workspace's value is
+ * judged after each effect, and counts as its work until it is whole. */
+static bool may_build_on(uint64_t tenant, const struct engine_value *v, struct pin *built)
+{
+    size_t bytes = tenant != 0 && !veto_is_on() ? v->type->bytes(v) : 0;
+    if (bytes <= UNJUDGED_BYTES) return true;
+    if (bytes > built->bytes) pin_add(built, tenant, bytes - built->bytes);
+    uint64_t limit = account_limit(tenant);
+    return (limit == 0 || bytes <= 2 * limit) && headroom_has(headroom_reserve() / 2);
+}
+
+static enum rc apply_effects(struct rdb_in *in, struct engine_value *v, struct pin *built)
 {
     for (;;) {
         uint64_t kind;
@@ -308,7 +324,16 @@ static enum rc load_effects(struct rdb_in *in, struct engine_value *v)
         if (kind != RDB_FIELD_TEXT || !rdb_take_text(in, RDB_PASSING, &effect)) return RC_CORRUPT;
         enum rc rc = engine_value_apply(v, effect);
         if (rc != RC_OK) return rc;
+        if (!may_build_on(in->tenant, v, built)) return RC_NOMEM;
     }
+}
+
+static enum rc load_effects(struct rdb_in *in, struct engine_value *v)
+{
+    struct pin built = {.bytes = 0};
+    enum rc rc = apply_effects(in, v, &built);
+    pin_release(&built);
+    return rc;
 }
 
 static enum rc load_form(struct rdb_in *in, const struct rdb_form *form, struct rdb_loading l)
