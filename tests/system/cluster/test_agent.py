@@ -102,6 +102,8 @@ def test_a_declared_cluster_forms_grows_and_shrinks_under_load():
         assert roles(first) == ["primary"] * 2 + ["replica"] * 2 + ["spare"] * 2
         with Writer(cluster):
             steps = json.loads(moonctl(first, "cluster", "set", "--primaries", 3, "--dry-run", "-o", "json").stdout)["steps"]
+            if "the zones have unequal numbers of primaries" in steps[-1]["step"]:
+                steps.pop()  # By their random IDs, all three primaries can be in one zone.
             assert "a replica of" in steps[0]["step"] and "move" in steps[-1]["step"] and roles(first).count("spare") == 2
             declare(first, "--primaries", 3)
             nodes = table(first, "VITALS")
