@@ -8,8 +8,6 @@
 
 #define SEND_BYTES (64u << 10)
 #define UNANSWERED_MAX 8192u
-/* The target's backpressure goes by the size of requests, so it misses what compressed values grow by. */
-#define INFLATION_BYTES_MAX (8u << 20)
 /* Batches are small because the target serves no other client while it loads one. */
 #define BATCH_BYTES (32u << 10)
 /* The overhead of one key in a batch: three RESP headers, the expiry and the type. */
@@ -232,11 +230,6 @@ void sink_replace(struct sink *s, const struct snapshot *from)
                                   BYTES_LIT("REPLACE"),
                                   BYTES_LIT("ABSTTL")};
     sink_send(s, f->db, f->key, words, f->expire_ms >= 0 ? 6 : 5);
-    struct lane *l = sink_lane(s, f->key);
-    l->inflation_bytes += from->in.inflation_bytes;
-    if (l->inflation_bytes < INFLATION_BYTES_MAX) return;
-    l->inflation_bytes = 0;
-    read_replies(s, l, 0);
 }
 
 static void send_batch(struct sink *s)

@@ -15,8 +15,7 @@ struct lane {
      * length, and the start of its key. */
     struct buf keys;
     size_t keys_read;
-    uint64_t inflation_bytes; /* Of the values that were sent since the target last caught up. */
-    uint64_t sum;             /* The sum of the numbers with which queued commands were answered. */
+    uint64_t sum; /* The sum of the numbers with which queued commands were answered. */
 };
 struct batch {       /* The keys of one slot and database that sink_load() has not sent yet. */
     struct buf text; /* The arguments of BACKUP.LOAD, in RESP. */

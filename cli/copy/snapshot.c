@@ -208,7 +208,6 @@ enum rdb_what snapshot_next(struct snapshot *s)
 {
     uint64_t db;
     drop_read(s);
-    s->in.inflation_bytes = 0;
     if (s->is_past_head && s->in.rc == RC_OK && take_short_string(s)) return RDB_KEY;
     enum rdb_what what = rdb_next(&s->file);
     if (what == RDB_ABOUT && bytes_is(s->file.key, "repl-stream-db") &&

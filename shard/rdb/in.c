@@ -337,10 +337,7 @@ bool rdb_skip_text(struct rdb_in *in)
     if (!take_length(in, &len, &special)) return false;
     if (likely(!special)) return rdb_skip(in, len);
     if (len <= INT32) return rdb_skip(in, UINT64_C(1) << len);
-    if (len != PACKED)
-        return rdb_fail_at(in, from, RC_CORRUPT, "no string is of form %llu",
-                           (unsigned long long)len);
-    if (!rdb_take_length(in, &len) || !rdb_take_length(in, &unpacked)) return false;
-    if (unpacked > len) in->inflation_bytes += least(unpacked - len, STRING_BYTES_MAX);
-    return rdb_skip(in, len);
+    if (len == PACKED)
+        return rdb_take_length(in, &len) && rdb_take_length(in, &unpacked) && rdb_skip(in, len);
+    return rdb_fail_at(in, from, RC_CORRUPT, "no string is of form %llu", (unsigned long long)len);
 }

@@ -32,8 +32,6 @@ struct rdb_in {
     const uint8_t *summed; /* `crc` covers the bytes before this pointer. */
     uint64_t crc;
     uint64_t tenant; /* The workspace whose command builds the value, or 0. */
-    /* By how much the skipped strings would grow if they were unpacked. */
-    uint64_t inflation_bytes;
     enum rc rc;
     uint64_t bad_at;
     char bad[200];
