@@ -15,7 +15,7 @@
  * declares a node failed. */
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
-#define RECALLED_S_MAX 10u
+#define AFTER_EOF_S_MAX 10u
 #define FIRST_WINDOW_BYTES (64u << 10)
 #define WINDOWS_PARTS 16u /* A window's bytes can lie in several buffers, which grow by doubling. */
 #define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
@@ -613,12 +613,11 @@ static bool has_reader(const struct upstream *u)
            (!proxy_blocks(c) || u->sent->reply.len > 0) && conn_is_read(c);
 }
 
-/* As on a single node, a search ends one second after its client has closed its sending side. A
- * recalled request gets longer, because its answer may hold popped elements. */
+/* A search or a recalled request is given up after its client has closed its sending side. The
+ * client may still read, so a node that is only busy gets time to answer. */
 static bool is_abandoned(const struct proxy_job *j)
 {
-    if (j->flags & JOB_ASKS) return j->eof_s > 0;
-    return (j->flags & JOB_UNBLOCKED) && j->eof_s >= RECALLED_S_MAX;
+    return (j->flags & (JOB_ASKS | JOB_UNBLOCKED)) && j->eof_s >= AFTER_EOF_S_MAX;
 }
 
 void upstreams__cron(struct proxy_client *p)
@@ -626,7 +625,7 @@ void upstreams__cron(struct proxy_client *p)
     struct proxy_job *j = p->jobs;
     bool cancelled = j != NULL && is_abandoned(j);
     p->saw_eof = (p->conn->flags & CONN_EOF) != 0;
-    if (j != NULL && j->eof_s < RECALLED_S_MAX) j->eof_s += p->saw_eof;
+    if (j != NULL && j->eof_s < AFTER_EOF_S_MAX) j->eof_s += p->saw_eof;
     upstreams__move(p);
     jobs__limit_bad_way(p);
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {

@@ -435,10 +435,23 @@ def test_a_closed_client_gets_its_pop_from_a_late_owner(nodes, keys):
     try:
         c.send(encode(["BLPOP", *keys, 0]))
         c.socket.shutdown(socket.SHUT_WR)
-        let_pass(2.5, "a closed client's search would be cancelled by now")
+        let_pass(2.5, "a command that ran so long would be cancelled by now")
     finally:
         nodes[1].signal(signal.SIGCONT)
     assert (c.read_all(), far.call("LLEN", FAR)) == (encode([FAR, "job"]), 0)
+
+
+def test_a_closed_client_gets_its_search_from_a_late_node(nodes):
+    c = nodes[0].client()
+    c.pipeline([("FT.CREATE", "i", "SCHEMA", "t", "TAG"), ("HSET", FAR, "t", "x"), ("FT.SEARCH", "i", "*")])
+    nodes[1].signal(signal.SIGSTOP)
+    try:
+        c.send(encode(["FT.SEARCH", "i", "*", "NOCONTENT"]))
+        c.socket.shutdown(socket.SHUT_WR)
+        let_pass(2.5, "a search that ran so long would be cancelled by now")
+    finally:
+        nodes[1].signal(signal.SIGCONT)
+    assert value_of(c.read_all()) == [1, FAR.encode()]
 
 
 def test_the_pops_of_a_closed_client_try_the_keys_of_other_shards():
