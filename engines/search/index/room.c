@@ -132,6 +132,9 @@ static bool may_grow(void *index, int64_t grown)
 
 static const char *cause_of(const struct index *ix)
 {
+    if (ix->suspension.lacked_time)
+        return "too many indexes read a large value of one write. A query builds it again if it "
+               "fits the BYTES quota of its workspace";
     if (ix->suspension.cause == OVER_PROMISES)
         return "the documents of workspaces in it take memory that their quotas need. Create it "
                "with a PREFIX that leaves them out, or raise maxmemory";
@@ -403,6 +406,7 @@ bool room_in_step(struct index *ix, const struct values *was, const struct value
         account_quota(work_memory_for(ix->def->scope).tenant) == 0)
         return true;
     ix->suspension.cause = OVER_QUOTA;
+    ix->suspension.lacked_time = true;
     suspend(ix);
     return false;
 }

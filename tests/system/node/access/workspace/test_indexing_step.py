@@ -13,7 +13,7 @@ def test_only_some_indexes_take_a_large_value_at_once_and_the_others_catch_up():
         c.call("FT.CREATE", "light", "SCHEMA", "n", "NUMERIC")
         assert c.call("HSET", "d", "t", "a,b," * 250_000, "n", 1) == 2
         log = node.log_tail()
-        assert "is suspended" in log and "light is suspended" not in log
+        assert "too many indexes read a large value" in log and "light is suspended" not in log
         for name in (0, INDEXES // 2, INDEXES - 1):
             until(lambda name=name: c.call_raw("FT.SEARCH", name, "@t:{b}", "NOCONTENT") == b"*2\r\n:1\r\n$1\r\nd\r\n")
         assert c.call("FT.SEARCH", "light", "@n:[1 1]", "NOCONTENT") == [1, b"d"]
