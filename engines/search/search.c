@@ -126,9 +126,10 @@ static void save(struct engine_state *e, const struct db_key *key, const struct 
                  const struct exec *opener)
 {
     struct saved *s = NULL;
+    struct index_pass pass = {0};
     for (const struct covered *c = coverage_find(&e->coverage, key); c != NULL; c = c->next) {
         struct index *ix = c->index;
-        if (docs_find(&ix->docs, key) == NULL) continue;
+        if (docs_find(&ix->docs, key) == NULL || !room_has_time_to_read(ix, r, &pass)) continue;
         if (s == NULL) s = begin_saved(e, key);
         if (ix->def->on_json) room_begin_reading(ix);
         if (!ix->def->on_json || opener == NULL || ix->stand_ins != NULL ||
@@ -252,7 +253,8 @@ static void settle_removal(struct engine_state *e, struct index *ix)
 static void on_change(struct engine_state *e, const struct engine_change *c)
 {
     const struct saved *s = NULL;
-    size_t at = 0, step_bytes = 0;
+    struct index_pass pass = {0};
+    size_t at = 0;
     bool changed = false, is_edit = false;
     if (unlikely(c->now_ms == 0 || e->loads) && c->bytes > c->bytes_before)
         room_for_keys(e, c->bytes - c->bytes_before);
@@ -274,6 +276,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
             continue;
         }
         if (defers) defer(ix, c);
+        if (!defers && !room_has_time_to_read(ix, c->record, &pass)) continue;
         bool covered = !defers && is_document(c->record) && room_wants(ix, c->key->db, c->record);
         if (!covered && (!had || room_is_suspended(ix))) continue;
         if (!had && !room_for_document(ix)) {
@@ -291,7 +294,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
             room_blame(ix, c->key, c->record);
             continue;
         }
-        if (!room_in_step(ix, had ? &e->was : NULL, covered ? &e->now : NULL, &step_bytes))
+        if (!room_has_time_to_change(ix, had ? &e->was : NULL, covered ? &e->now : NULL, &pass))
             continue;
         is_edit |= spares;
         ix->changing = c->record != NULL ? c->record : c->was;

@@ -62,7 +62,7 @@ struct suspension { /* See room.h. */
     uint64_t deleted_bytes; /* How much its documents have shrunk since. */
     uint64_t culprit;       /* The hash of the key of a document that was too costly, or 0. */
     bool is_pinned;         /* A TXN's query runs, whose documents a new index would lack. */
-    bool lacked_time;       /* It was suspended by room_in_step(), and may well fit. */
+    bool lacked_time;       /* One change had no time left for it, so it may well fit. */
 };
 
 struct index {

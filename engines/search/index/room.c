@@ -2,6 +2,8 @@
 
 #include <unistd.h>
 
+#include "engines/json/path.h"
+#include "engines/search/index/document.h"
 #include "engines/search/index/views.h"
 #include "engines/search/loading.h"
 #include "engines/search/question.h"
@@ -11,6 +13,7 @@
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/budget.h"
+#include "shard/base/clock.h"
 #include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
@@ -32,8 +35,10 @@
 #define COSTLY_PART (4 * EXPANSION)
 /* An index that reads less than this part of what another reads is not to blame. */
 #define LIGHT_PART 16u
-/* One change stops indexing large values after this much, which takes a second or two. */
-#define STEP_BYTES_MAX (32u << 20)
+/* After this much CPU time, one change reaches only the indexes that read less than LIGHT_BYTES. */
+#define PASS_NS_MAX UINT64_C(500000000)
+#define UNTIMED_NS UINT64_C(1000000)
+#define LIGHT_BYTES (4u << 10)
 #define MODEST_PARTS 4
 #define SHED_AT_ONCE 256u
 #define YIELD_MS_MAX 2000u
@@ -133,7 +138,7 @@ static bool may_grow(void *index, int64_t grown)
 static const char *cause_of(const struct index *ix)
 {
     if (ix->suspension.lacked_time)
-        return "too many indexes read a large value of one write. A query builds it again if it "
+        return "too many indexes read a large document in one write. A query builds it again if it "
                "fits the BYTES quota of its workspace";
     if (ix->suspension.cause == OVER_PROMISES)
         return "the documents of workspaces in it take memory that their quotas need. Create it "
@@ -395,32 +400,63 @@ static size_t values_bytes(const struct index *ix, const struct values *v)
     return bytes;
 }
 
-/* Its next query builds a suspended index again, in slices. */
-bool room_in_step(struct index *ix, const struct values *was, const struct values *now,
-                  size_t *step_bytes)
+/* The thread's CPU time is costly to read, but does not count a pause of the process. */
+static bool is_late(struct index_pass *pass)
 {
-    if (ix->def->scope.len == 0) return true;
-    size_t bytes = values_bytes(ix, was) + values_bytes(ix, now);
-    *step_bytes += bytes;
-    if (likely(bytes < COSTLY_BYTES) || *step_bytes - bytes < STEP_BYTES_MAX ||
-        account_quota(work_memory_for(ix->def->scope).tenant) == 0)
-        return true;
+    uint64_t now = clock_ticks();
+    if (pass->began_ticks == 0) pass->began_ticks = now;
+    if (likely(clock_ticks_to_ns(now - pass->began_ticks) < UNTIMED_NS)) return false;
+    uint64_t cpu_ns = clock_thread_cpu_ns();
+    if (pass->cpu_ns == 0) pass->cpu_ns = cpu_ns;
+    return cpu_ns - pass->cpu_ns > PASS_NS_MAX;
+}
+
+/* Its next query builds a suspended index again, in slices. */
+static bool stays_in_late_pass(struct index *ix)
+{
+    if (account_quota(work_memory_for(ix->def->scope).tenant) == 0) return true;
     ix->suspension.cause = OVER_QUOTA;
     ix->suspension.lacked_time = true;
     suspend(ix);
     return false;
 }
 
+/* Such an index may pass over all of a document, however little it finds. */
+static bool searches_in(const struct index *ix, const struct record *r)
+{
+    const struct definition *d = ix->def;
+    bool searches = d->filter != NULL;
+    for (uint32_t i = 0; i < d->fields_count; i++)
+        searches |= d->fields[i].json != NULL && !d->fields[i].json->is_static;
+    return searches && document_fits(d, r);
+}
+
+bool room_has_time_to_read(struct index *ix, const struct record *r, struct index_pass *pass)
+{
+    return ix->def->scope.len == 0 || !is_late(pass) || !searches_in(ix, r) ||
+           stays_in_late_pass(ix);
+}
+
+bool room_has_time_to_change(struct index *ix, const struct values *was, const struct values *now,
+                             struct index_pass *pass)
+{
+    return ix->def->scope.len == 0 ||
+           likely(values_bytes(ix, was) + values_bytes(ix, now) < LIGHT_BYTES) || !is_late(pass) ||
+           stays_in_late_pass(ix);
+}
+
 /* ---- A costly document. Copies reach the limit in different indexes, because they index in another
  * order. So all that read much of the document are suspended, and they resume together. */
 
 /* A field is read no further than the size of its document, and then counts as that much. */
-static size_t bytes_read(struct index *ix, const struct index *failed, const struct record *r)
+static size_t bytes_read(struct index *ix, const struct index *failed, const struct record *r,
+                         struct index_pass *pass)
 {
     struct values *v = &ix->engine->now;
     bool is_cut = false;
-    if (!bytes_equal(ix->def->scope, failed->def->scope) || !room_try_wants(ix, r, &is_cut))
-        return 0;
+    if (!bytes_equal(ix->def->scope, failed->def->scope)) return 0;
+    if (is_late(pass) && searches_in(ix, r)) return value_bytes(r);
+    if (!room_try_wants(ix, r, &is_cut)) return 0;
     is_cut = !read_unless_cut(ix, r, cut_short);
     size_t bytes = values_bytes(ix, v);
     return is_cut ? bytes + value_bytes(r) : bytes;
@@ -432,9 +468,10 @@ void room_blame(const struct index *failed, const struct db_key *key, const stru
     const struct covered *first = coverage_find(&failed->engine->coverage, key);
     struct suspension all = {
         .cause = OVER_QUOTA, .wanted_bytes = failed->counted_bytes, .culprit = key->hash};
+    struct index_pass pass = {0};
     size_t sum = 0, most = 0;
     for (const struct covered *c = first; c != NULL; c = c->next) {
-        size_t bytes = bytes_read(c->index, failed, r);
+        size_t bytes = bytes_read(c->index, failed, r, &pass);
         sum += bytes;
         if (bytes > most) most = bytes;
     }
@@ -444,7 +481,7 @@ void room_blame(const struct index *failed, const struct db_key *key, const stru
     uint64_t in_workspace = workspace_bytes(failed);
     for (const struct covered *c = first; c != NULL; c = c->next) {
         struct index *ix = c->index;
-        if (bytes_read(ix, failed, r) <= most / LIGHT_PART) continue;
+        if (bytes_read(ix, failed, r, &pass) <= most / LIGHT_PART) continue;
         if (!room_is_suspended(ix)) {
             ix->suspension.cause = OVER_QUOTA;
             suspend(ix);

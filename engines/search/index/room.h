@@ -25,10 +25,15 @@ bool room_end(struct index *ix);
 /* Returns true if a document may be added. If the workspace has no room at all, it suspends `ix`, like
  * room_end(). Otherwise each of many indexes would take its first step beyond the limit. */
 bool room_for_document(struct index *ix);
-/* Adds the values that a change removes and adds, either of which may be NULL, to *step_bytes. Returns false, and
- * suspends `ix`, if they are large and the other indexes of its workspace have held up the shard long enough. */
-bool room_in_step(struct index *ix, const struct values *was, const struct values *now,
-                  size_t *step_bytes);
+/* One pass over the indexes of a document, during which the shard does nothing else. It starts zeroed. */
+struct index_pass {
+    uint64_t began_ticks, cpu_ns;
+};
+/* These return false, and suspend `ix`, if the pass has held up the shard long enough and `ix` has much to do
+ * for a workspace with a BYTES quota. `r`, `was` and `now` may be NULL. */
+bool room_has_time_to_read(struct index *ix, const struct record *r, struct index_pass *pass);
+bool room_has_time_to_change(struct index *ix, const struct values *was, const struct values *now,
+                             struct index_pass *pass);
 /* Call it before a document is added, changed or removed, with the change of its size. */
 void room_note_guest(struct index *ix, struct bytes key, int64_t grown);
 /* Like room_begin() and room_end(), for work that only reads a document. A lack of memory must not

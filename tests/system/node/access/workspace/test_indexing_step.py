@@ -1,9 +1,14 @@
 """One write of a tenant does not hold its shard for as long as hundreds of indexes need to read it."""
+import json
+
+import pytest
+
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
 INDEXES = 100
+HAYSTACK = json.dumps({"n": 1, "name": "x", "t": [{"a": 1}] * 300_000})
 
 
 def test_only_some_indexes_take_a_large_value_at_once_and_the_others_catch_up():
@@ -13,7 +18,34 @@ def test_only_some_indexes_take_a_large_value_at_once_and_the_others_catch_up():
         c.call("FT.CREATE", "light", "SCHEMA", "n", "NUMERIC")
         assert c.call("HSET", "d", "t", "a,b," * 250_000, "n", 1) == 2
         log = node.log_tail()
-        assert "too many indexes read a large value" in log and "light is suspended" not in log
+        assert "too many indexes read a large document" in log and "light is suspended" not in log
         for name in (0, INDEXES // 2, INDEXES - 1):
             until(lambda name=name: c.call_raw("FT.SEARCH", name, "@t:{b}", "NOCONTENT") == b"*2\r\n:1\r\n$1\r\nd\r\n")
         assert c.call("FT.SEARCH", "light", "@n:[1 1]", "NOCONTENT") == [1, b"d"]
+
+
+def cpu_seconds(node):
+    figures = dict(line.split(b":") for line in node.client().call("INFO", "cpu").split()[2:])
+    return float(figures[b"used_cpu_user"]) + float(figures[b"used_cpu_sys"])
+
+
+@pytest.mark.parametrize("write", [("JSON.SET", "new", "$", HAYSTACK), ("JSON.SET", "old", "$.n", 2), ("DEL", "old")], ids=["add", "change", "delete"])
+def test_nor_do_all_indexes_search_a_large_document_for_small_values(write):
+    """Builds differ in speed, so it creates as many indexes as read the document in three seconds."""
+    def create(name):
+        c.call("FT.CREATE", name, "ON", "JSON", "SCHEMA", "$..name", "AS", "t", "TAG")
+        until(lambda: c.call_raw("FT.SEARCH", name, "@t:{x}", "LIMIT", 0, 0) == b"*1\r\n:1\r\n")
+
+    with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
+        c = Workspace(node, "BYTES", "256mb").client()
+        c.call("FT.CREATE", "light", "ON", "JSON", "SCHEMA", "$.n", "AS", "n", "NUMERIC")
+        c.call("JSON.SET", "old", "$", HAYSTACK)
+        began, count = cpu_seconds(node), 0
+        while cpu_seconds(node) - began < 3:
+            create(count)
+            count += 1
+        c.call(*write)
+        log = node.log_tail()
+        assert "too many indexes read a large document" in log and "light is suspended" not in log
+        for name in (0, count - 1):
+            until(lambda name=name: c.call_raw("FT.SEARCH", name, "@t:{x}", "LIMIT", 0, 0) == b"*1\r\n:%d\r\n" % c.call("DBSIZE"))
