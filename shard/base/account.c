@@ -24,6 +24,7 @@
 #define CLOSED_S 5u
 #define DRAINING_S 2u
 #define GAP_PARTS_MAX 16
+#define LAST_GAP_PARTS 256
 #define WRITERS_PARTS 16
 #define CROWD 64 /* So many busy workspaces can fill a process with their least grants. */
 #define STEP_BYTES (256 << 10)
@@ -221,10 +222,12 @@ static uint64_t own_part(const struct account *a)
     return weighted_part(a, headroom_gap() / 2);
 }
 
-/* Enough workspaces can fill the process even with the least grant. */
+/* Enough workspaces can fill the process even with the least grant. A few cannot, even if one of them
+ * has used up the gap, which ends early below a ceiling. */
 static uint64_t least_grant(void)
 {
-    uint64_t part = is_ending() ? 0 : headroom_gap() / (uint64_t)max_i64(busy_count, 1);
+    uint64_t left = max_u64(headroom_gap(), memory_budget.process_bytes / LAST_GAP_PARTS);
+    uint64_t part = is_ending() ? 0 : left / (uint64_t)max_i64(busy_count, 1);
     return min_u64(max_u64(part, LAST_FREE_BYTES), LEAST_FREE_BYTES);
 }
 
