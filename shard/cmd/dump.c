@@ -93,14 +93,33 @@ static bool outgrows_limits(const struct exec *x, const struct record *r, size_t
     return (x->access & ACCESS_SCOPED) || (limit != 0 && mem_limited_bytes() > limit);
 }
 
+struct building {
+    struct exec *x;
+    struct bytes key;
+    bool has_replied;
+};
+
+static bool fits_quota(void *building, size_t bytes)
+{
+    struct building *b = building;
+    struct db_key key = exec_key(b->x, b->key);
+    b->has_replied = !store_fits_quota(b->x, bytes, b->key, &key);
+    return !b->has_replied;
+}
+
 /* Builds a record from all bytes of `in`, after exec_build_for(). Returns NULL after replying an error. */
 static struct record *build(struct exec *x, struct rdb_in *in, uint8_t type, struct bytes key,
                             int64_t expire_ms)
 {
     struct record *r = NULL;
+    struct building building = {.x = x, .key = key};
     if ((x->access & ACCESS_SCOPED) && !exec_meter(x)->is_unlimited)
         in->tenant = exec_meter(x)->memory.tenant;
+    in->fits_quota = fits_quota;
+    in->quota_ctx = &building;
     bool ok = rdb_load_value(in, type, key, expire_ms, &r) && r != NULL;
+    in->quota_ctx = NULL;
+    if (building.has_replied) return NULL;
     if (ok && in->at != in->end) {
         record_free(r);
         ok = false;

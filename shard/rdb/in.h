@@ -32,6 +32,9 @@ struct rdb_in {
     const uint8_t *summed; /* `crc` covers the bytes before this pointer. */
     uint64_t crc;
     uint64_t tenant; /* The workspace whose command builds the value, or 0. */
+    /* With a tenant, this returns false if its quota would refuse a value of `bytes`. */
+    bool (*fits_quota)(void *quota_ctx, size_t bytes);
+    void *quota_ctx;
     enum rc rc;
     uint64_t bad_at;
     char bad[200];

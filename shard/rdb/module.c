@@ -2,8 +2,9 @@
  * module ID, which gives the phase in which it is loaded. */
 #include "shard/rdb/module.h"
 
-#include "shard/base/account.h"
+#include "shard/base/budget.h"
 #include "shard/base/headroom.h"
+#include "shard/base/minmax.h"
 #include "shard/base/pin.h"
 #include "shard/base/veto.h"
 #include "shard/rdb/outlet.h"
@@ -303,15 +304,22 @@ static bool take_reader(struct rdb_in *in, struct reader *r)
                        r->version, r->form->oldest, r->form->newest);
 }
 
+/* Returns what a workspace may still build. Below a ceiling, it must stop before its neighbours' writes do. */
+static int64_t room_to_build(void)
+{
+    uint64_t kept = headroom_reserve() / 2;
+    if (headroom_has_ceiling) kept += memory_budget.process_bytes / 16;
+    return headroom_has(kept) ? (int64_t)headroom_left() - (int64_t)kept : 0;
+}
+
 /* A graph ends the allocator's veto, and its indexes can take many times its payload. So a workspace's value is
  * judged after each effect, and counts as its work until it is whole. */
-static bool may_build_on(uint64_t tenant, const struct engine_value *v, struct pin *built)
+static bool may_build_on(const struct rdb_in *in, const struct engine_value *v, struct pin *built)
 {
-    size_t bytes = tenant != 0 && !veto_is_on() ? v->type->bytes(v) : 0;
+    size_t bytes = in->tenant != 0 && !veto_is_on() ? v->type->bytes(v) : 0;
     if (bytes <= UNJUDGED_BYTES) return true;
-    if (bytes > built->bytes) pin_add(built, tenant, bytes - built->bytes);
-    uint64_t limit = account_limit(tenant);
-    return (limit == 0 || bytes <= 2 * limit) && headroom_has(headroom_reserve() / 2);
+    if (bytes > built->bytes) pin_add(built, in->tenant, bytes - built->bytes);
+    return in->fits_quota(in->quota_ctx, bytes) && room_to_build() > 0;
 }
 
 static enum rc apply_effects(struct rdb_in *in, struct engine_value *v, struct pin *built)
@@ -322,9 +330,12 @@ static enum rc apply_effects(struct rdb_in *in, struct engine_value *v, struct p
         if (!rdb_take_length(in, &kind)) return in->rc;
         if (kind == RDB_FIELD_END) return RC_OK;
         if (kind != RDB_FIELD_TEXT || !rdb_take_text(in, RDB_PASSING, &effect)) return RC_CORRUPT;
+        engine_effect_bytes_max =
+            in->tenant != 0 ? max_i64(room_to_build(), UNJUDGED_BYTES) : INT64_MAX;
         enum rc rc = engine_value_apply(v, effect);
+        engine_effect_bytes_max = INT64_MAX;
         if (rc != RC_OK) return rc;
-        if (!may_build_on(in->tenant, v, built)) return RC_NOMEM;
+        if (!may_build_on(in, v, built)) return RC_NOMEM;
     }
 }
 

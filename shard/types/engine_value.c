@@ -9,6 +9,7 @@
 #define SAVES_PER_STEP 64u
 
 static const struct engine_type *types[ENGINE_TYPE_LAST + 1];
+_Thread_local int64_t engine_effect_bytes_max = INT64_MAX;
 
 void engine_type_register(const struct engine_type *type)
 {

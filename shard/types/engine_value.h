@@ -191,6 +191,9 @@ MUST_CHECK struct record *engine_record_try_new(const struct engine_type *type, 
 /* Counts all of the value's memory as data after a change. `data_before` is mem_thread_data_bytes()
  * before the change. */
 void engine_value_recount(struct engine_value *v, int64_t data_before);
+/* An effect that can take many times its size, and ends the allocator's veto, fails with RC_NOMEM once it has
+ * allocated more than this. Only a caller that can drop the value lowers it. */
+extern _Thread_local int64_t engine_effect_bytes_max;
 MUST_CHECK enum rc engine_value_apply(struct engine_value *v,
                                       struct bytes effect); /* This also recounts the value. */
 /* Passes the current version to `each` in one or more pieces, all but the last of at least

@@ -4,6 +4,7 @@
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 #include "shard/resp/to_json.h"
+#include "shard/types/engine_value.h"
 
 #define SAVED_INDEXES 3 /* The position of the indexes in graph_save()'s list of tables. */
 
@@ -284,7 +285,8 @@ enum rc graph_apply(struct graph *g, struct bytes effect)
     bool ok = true;
     c.txn->replays = true;
     while (ok && r.at != r.end) {
-        ok = apply_one(&c, &r);
+        ok = apply_one(&c, &r) && ((int64_t)c.txn->heap.fresh_bytes <= engine_effect_bytes_max ||
+                                   gctx_fail(&c, ERR_BUDGET));
         gpool_free(&c, &c.scratch);
     }
     if (ok) graph_commit(c.txn);
