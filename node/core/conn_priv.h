@@ -16,14 +16,15 @@ static inline void conn__add(const struct conn *c, struct buf *b, const void *da
     buf_add(b, data, len);
 }
 
-/* A workspace must not wait, or be refused, for the buffers of requests that are done. */
+/* A workspace must not wait, or be refused, for the buffers of requests that are done. Nor may those of
+ * thousands of workspaces fill a process. */
 static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct buf *empty,
                                               size_t most)
 {
     if (unlikely(empty->cap > most)) return true;
     if (likely(c->unread.tenant == 0) || empty->cap <= IDLE_KEEP_BYTES) return false;
     return (empty->cap > TIGHT_KEEP_BYTES && headroom_is_tight()) ||
-           !account_has_spare(c->unread.tenant);
+           headroom_is_short(headroom_lately()) || !account_has_spare(c->unread.tenant);
 }
 
 /* Handles a failed socket. A client that closes without reading causes that with the first reply,

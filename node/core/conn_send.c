@@ -174,6 +174,9 @@ void conn__on_sent(struct io_stream *s, int32_t err)
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);
     if (unlikely(c->on_sent != NULL)) c->on_sent(c);
     if (conn__is_too_large_to_keep(c, &c->sending, OUT_RESUME_BYTES)) buf_shrink(&c->sending, 0);
+    if (unlikely(c->unread.tenant != 0) && c->out.len == 0 &&
+        conn__is_too_large_to_keep(c, &c->out, SIZE_MAX))
+        buf_shrink(&c->out, 0);
     if (c->out.len > 0 || c->pieces != NULL || (c->flags & CONN_CLOSE_AFTER_REPLY)) conn__dirty(c);
     if (unlikely(c->returned_count > 0))
         conn__resend(c);

@@ -217,9 +217,16 @@ static uint64_t weighted_part(const struct account *a, uint64_t bytes)
     return weight_of(a->quota) * min_u64(bytes, all) / all;
 }
 
+/* A crowd can use up nearly all of the gap, but not the memory beyond it. */
+static uint64_t own_part_in_crowd(const struct account *a)
+{
+    uint64_t left = max_u64(headroom_gap(), memory_budget.process_bytes / HEADROOM_LAST_PART);
+    return weighted_part(a, left / 2);
+}
+
 static uint64_t own_part(const struct account *a)
 {
-    return weighted_part(a, headroom_gap() / 2);
+    return busy_count >= CROWD ? own_part_in_crowd(a) : weighted_part(a, headroom_gap() / 2);
 }
 
 /* Enough workspaces can fill the process even with the least grant. A few cannot, even if one of them
@@ -415,12 +422,10 @@ bool account_takes_work(uint64_t tenant, size_t more)
     return !account_would_exhaust(tenant, more) && headroom_has(more + headroom_reserve() / 4);
 }
 
-/* A crowd can use up nearly all of the gap, but not the memory beyond it. */
 static bool fits_own_part(uint64_t tenant, uint64_t more)
 {
     const struct account *a = account__of(tenant);
-    uint64_t left = max_u64(headroom_gap(), memory_budget.process_bytes / HEADROOM_LAST_PART);
-    return a == NULL || (uint64_t)account_holding(tenant) + more <= 2 * weighted_part(a, left / 2);
+    return a == NULL || (uint64_t)account_holding(tenant) + more <= 2 * own_part_in_crowd(a);
 }
 
 bool account_may_begin_work(uint64_t tenant)
