@@ -85,7 +85,10 @@ struct engine_state {
     _Atomic uint64_t
         guests_part; /* What the documents of workspaces take in indexes outside them (room.c). */
     int64_t unchecked_bytes; /* The indexes' growth since the process's memory was checked. */
-    uint64_t index_bytes;    /* The sum of the indexes' counted_bytes. */
+    struct {
+        uint64_t turn, tenant, ns;
+    } passes; /* The time that one workspace's indexes have taken in a loop iteration (room.c). */
+    uint64_t index_bytes; /* The sum of the indexes' counted_bytes. */
     uint64_t bytes, indexes_count, docs_count,
         restored_docs; /* Counters for INFO, which other threads read. */
 };

@@ -37,6 +37,7 @@
 #define LIGHT_PART 16u
 /* After this much CPU time, one change reaches only the indexes that read less than LIGHT_BYTES. */
 #define PASS_NS_MAX UINT64_C(500000000)
+#define FEW_INDEXES 4u
 #define UNTIMED_NS UINT64_C(1000000)
 #define LIGHT_BYTES (4u << 10)
 #define MODEST_PARTS 4
@@ -138,7 +139,7 @@ static bool may_grow(void *index, int64_t grown)
 static const char *cause_of(const struct index *ix)
 {
     if (ix->suspension.lacked_time)
-        return "too many indexes read a large document in one write. A query builds it again if it "
+        return "too many indexes read the documents of one command. A query builds it again if it "
                "fits the BYTES quota of its workspace";
     if (ix->suspension.cause == OVER_PROMISES)
         return "the documents of workspaces in it take memory that their quotas need. Create it "
@@ -401,14 +402,30 @@ static size_t values_bytes(const struct index *ix, const struct values *v)
 }
 
 /* The thread's CPU time is costly to read, but does not count a pause of the process. */
-static bool is_late(struct index_pass *pass)
+static uint64_t time_of(struct index_pass *pass)
 {
     uint64_t now = clock_ticks();
     if (pass->began_ticks == 0) pass->began_ticks = now;
-    if (likely(clock_ticks_to_ns(now - pass->began_ticks) < UNTIMED_NS)) return false;
+    uint64_t ns = clock_ticks_to_ns(now - pass->began_ticks);
+    if (likely(ns < UNTIMED_NS && pass->cpu_ns == 0)) return ns;
     uint64_t cpu_ns = clock_thread_cpu_ns();
     if (pass->cpu_ns == 0) pass->cpu_ns = cpu_ns;
-    return cpu_ns - pass->cpu_ns > PASS_NS_MAX;
+    return UNTIMED_NS + cpu_ns - pass->cpu_ns;
+}
+
+/* One command can change many documents, so a workspace's passes in a loop iteration are also added up. */
+static bool is_late(const struct index *ix, struct index_pass *pass)
+{
+    struct engine_state *e = ix->engine;
+    if (pass->began_ticks == 0) pass->tenant = work_memory_for(ix->def->scope).tenant;
+    uint64_t turn = engine_shard(e->host)->reactor.turns, ns = max_u64(time_of(pass), pass->ns);
+    if (e->passes.turn != turn || e->passes.tenant != pass->tenant) e->passes.ns = 0;
+    e->passes.turn = turn;
+    e->passes.tenant = pass->tenant;
+    e->passes.ns += ns - pass->ns;
+    pass->ns = ns;
+    return ns > PASS_NS_MAX ||
+           (e->passes.ns > 2 * PASS_NS_MAX && pass->indexes > FEW_INDEXES && !e->loads);
 }
 
 /* Its next query builds a suspended index again, in slices. */
@@ -433,16 +450,17 @@ static bool searches_in(const struct index *ix, const struct record *r)
 
 bool room_has_time_to_read(struct index *ix, const struct record *r, struct index_pass *pass)
 {
-    return ix->def->scope.len == 0 || !is_late(pass) || !searches_in(ix, r) ||
-           stays_in_late_pass(ix);
+    if (ix->def->scope.len == 0) return true;
+    pass->indexes++;
+    return !is_late(ix, pass) || !searches_in(ix, r) || stays_in_late_pass(ix);
 }
 
 bool room_has_time_to_change(struct index *ix, const struct values *was, const struct values *now,
                              struct index_pass *pass)
 {
     return ix->def->scope.len == 0 ||
-           likely(values_bytes(ix, was) + values_bytes(ix, now) < LIGHT_BYTES) || !is_late(pass) ||
-           stays_in_late_pass(ix);
+           likely(values_bytes(ix, was) + values_bytes(ix, now) < LIGHT_BYTES) ||
+           !is_late(ix, pass) || stays_in_late_pass(ix);
 }
 
 /* ---- A costly document. Copies reach the limit in different indexes, because they index in another
@@ -455,7 +473,7 @@ static size_t bytes_read(struct index *ix, const struct index *failed, const str
     struct values *v = &ix->engine->now;
     bool is_cut = false;
     if (!bytes_equal(ix->def->scope, failed->def->scope)) return 0;
-    if (is_late(pass) && searches_in(ix, r)) return value_bytes(r);
+    if (is_late(ix, pass) && searches_in(ix, r)) return value_bytes(r);
     if (!room_try_wants(ix, r, &is_cut)) return 0;
     is_cut = !read_unless_cut(ix, r, cut_short);
     size_t bytes = values_bytes(ix, v);

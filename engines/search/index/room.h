@@ -27,7 +27,8 @@ bool room_end(struct index *ix);
 bool room_for_document(struct index *ix);
 /* One pass over the indexes of a document, during which the shard does nothing else. It starts zeroed. */
 struct index_pass {
-    uint64_t began_ticks, cpu_ns;
+    uint64_t tenant, began_ticks, cpu_ns, ns;
+    uint32_t indexes;
 };
 /* These return false, and suspend `ix`, if the pass has held up the shard long enough and `ix` has much to do
  * for a workspace with a BYTES quota. `r`, `was` and `now` may be NULL. */
