@@ -2,6 +2,7 @@
 
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
+#include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
 #include "shard/exec/shard.h"
@@ -92,7 +93,11 @@ bool edit_has_room(struct exec *x, uint64_t bytes)
     if (limit != 0 && bytes > limit / 8 && budget_use().lasting + bytes > limit) return false;
     const struct workspace *ws = workspace_find(s, scope_of(x->argv[1]));
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
-    return quota == 0 || exec_is_foreign(x) || ws->totals->bytes + (int64_t)bytes <= quota;
+    if (quota == 0 || exec_is_foreign(x)) return true;
+    /* The second check also counts what commands on other shards are about to add. */
+    return ws->totals->bytes + (int64_t)bytes <= quota &&
+           (store_has_room == NULL ||
+            store_has_room(s, scope_of(x->argv[1]), (int64_t)mem_good_size(bytes)));
 }
 
 bool edit_open(struct edit *e, struct exec *x, enum sketch_type type)
@@ -104,6 +109,7 @@ bool edit_open(struct edit *e, struct exec *x, enum sketch_type type)
         return false;
     e->x = x;
     e->s = if_whole(e->key.value);
+    if (e->s != NULL) e->s->opened_bytes = e->s->bytes;
     /* The logged operations never exceed this size, so the buffer can be in scratch memory and is
      * never grown or freed. */
     e->effect = (struct buf){.data = arena_alloc(x->scratch, bytes), .cap = bytes};

@@ -39,7 +39,8 @@ enum rc sketch_add_plane(struct sketch *s, struct exec *x, uint64_t bytes)
 {
     if (bytes == 0) return RC_CORRUPT;
     if (bytes > SKETCH_PLANE_BYTES_MAX || s->planes_count == SKETCH_PLANES_MAX) return RC_TOOBIG;
-    if (x != NULL && !edit_has_room(x, s->bytes * !s->has_head + bytes)) return RC_NOMEM;
+    size_t grown = s->bytes > s->opened_bytes ? s->bytes - s->opened_bytes : 0;
+    if (x != NULL && !edit_has_room(x, grown + plane_block_bytes(bytes))) return RC_NOMEM;
     if (bytes >= ANNOUNCED_BYTES && mem_before_large_data != NULL) mem_before_large_data(bytes);
     uint8_t *data = mem_try_zalloc(MEM_ENGINE, plane_block_bytes(bytes));
     if (data == NULL) return RC_NOMEM;

@@ -39,6 +39,8 @@ struct sketch {
     bool frozen, head_unsaved;
     struct ops_resume resume;
     struct sketch_fork *fork; /* NULL unless this sketch is a TXN's copy-on-write fork. */
+    size_t
+        opened_bytes; /* `bytes` before the running command, which is what the quota has counted. */
     /* The fields from here to the end of the kind's own struct are the content, which a SKETCH_HEAD
      * operation replaces. */
     bool has_head;

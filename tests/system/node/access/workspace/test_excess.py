@@ -954,8 +954,9 @@ def test_a_node_whose_indexes_do_not_fit_serves_its_keys(tmp_path, saves):
         assert out and "memory of the node" in node.log_tail() and c.call("HSTRLEN", "d", "t") > 250_000
 
 
-@pytest.mark.parametrize("write", [lambda tag: ("SETRANGE", f"{{{tag}}}new", 8 << 20, "x"), lambda tag: ("COPY", tag, f"{{{tag}}}new")],
-                         ids=["by its arguments", "computed"])
+@pytest.mark.parametrize("write", [lambda tag: ("SETRANGE", f"{{{tag}}}new", 8 << 20, "x"), lambda tag: ("COPY", tag, f"{{{tag}}}new"),
+                                   lambda tag: ("CMS.INITBYDIM", f"{{{tag}}}new", 1 << 19, 6), lambda tag: ("BF.RESERVE", f"{{{tag}}}new", 0.001, 6_000_000)],
+                         ids=["by its arguments", "computed", "a sketch", "a filter"])
 def test_large_writes_on_many_shards_do_not_pass_the_quota_together(write):
     quota, allowance, tags = 96 << 20, 8 << 20, range(10)
     with start_process(shards=16, args=["--workspace-time-share", 100, "--shard-threads", "all"]) as node:
@@ -969,6 +970,15 @@ def test_large_writes_on_many_shards_do_not_pass_the_quota_together(write):
             stored = sum(not c.read_raw().startswith(b"-") for c in crowd)
             assert tenant.info()["bytes"] <= quota * 5 // 4 + allowance
             assert crowd[0].call("DEL", *[f"{{{tag}}}new" for tag in tags]) == stored > 0
+
+
+def test_a_filter_that_expands_often_in_one_command_stays_within_the_quota():
+    with start_process() as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        c.call("CF.RESERVE", "f", 4 << 20, "EXPANSION", 1)
+        c.call_raw("CF.INSERT", "f", "ITEMS", *["same"] * 24)
+        assert 8 << 20 < tenant.info()["bytes"] <= 16 << 20
 
 
 def test_a_cache_with_a_text_index_evicts_only_what_it_must():
