@@ -124,7 +124,9 @@ void catalog_log_synonyms(struct engine_state *e, uint8_t db, const struct bytes
 /* ---- dicts.c. argv is a dictionary's name, then words. These return how many words were added or
  * removed. A dictionary is deleted with its last word. */
 uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
-uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc);
+/* Also appends the struct bytes of each removed word to `removed`, which may be NULL. */
+uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc,
+                      struct buf *removed);
 void dicts_drop(struct engine_state *e, const struct dictionary *d);
 void dicts_drop_scope(struct engine_state *e, struct bytes scope);
 void dicts_free(struct engine_state *e);

@@ -28,10 +28,11 @@ static void run_retain(struct exec *x)
         reply_error(x->reply, error);
         return;
     }
-    if (r.retain_ms > 0 && *rules_find(h, &r) == NULL &&
-        !temporal_rules_fit(x, scope_of(r.prefix), &r.prefix, 1))
+    bool is_new = *rules_find(h, &r) == NULL;
+    if (is_new && r.retain_ms > 0 && !temporal_rules_fit(x, scope_of(r.prefix), &r.prefix, 1))
         return;
-    rules_change(x, r);
+    /* Every shard would log the removal of a rule that cannot exist, however long its prefix. */
+    if (!is_new || r.prefix.len <= TEMPORAL_PREFIX_BYTES_MAX) rules_change(x, r);
     reply_ok(x->reply);
 }
 

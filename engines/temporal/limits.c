@@ -18,7 +18,6 @@
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
 #define WORKSPACE_RULES_MAX 64u
-#define PREFIX_BYTES_MAX 4096u
 #define NUMBER_BYTES 16u     /* What a number takes in an image beyond its packed form. */
 #define DENSE_ITEM_BYTES 24u /* A value whose items take more is hardly larger as an image. */
 #define LENGTH_BYTES 4u
@@ -47,9 +46,9 @@ bool temporal_rules_fit(struct exec *x, struct bytes scope, const struct bytes *
     const struct history *h = history_of(x->shard);
     uint64_t in_workspace = count;
     for (uint32_t i = 0; i < count; i++) {
-        if (prefixes[i].len <= PREFIX_BYTES_MAX) continue;
+        if (prefixes[i].len <= TEMPORAL_PREFIX_BYTES_MAX) continue;
         reply_errorf(x->reply, "ERR a retained prefix has at most %u bytes: use a shorter one",
-                     PREFIX_BYTES_MAX);
+                     TEMPORAL_PREFIX_BYTES_MAX);
         return false;
     }
     for (const struct rule *r = h->rules; r != NULL; r = r->next)

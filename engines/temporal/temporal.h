@@ -6,6 +6,7 @@
 #include "shard/engine.h"
 
 #define TEMPORAL_RETAIN_MS_MAX (INT64_C(100) * 366 * 86400 * 1000)
+#define TEMPORAL_PREFIX_BYTES_MAX 4096u
 /* Reads the arguments of TEMPORAL.RETAIN. Returns NULL or the error. */
 const char *temporal_retain_fault(struct bytes prefix, struct bytes ms, int64_t *ms_out);
 #define ERR_AS_OF "ERR AS_OF takes a Unix time in milliseconds, as TEMPORAL.SNAPSHOT_AT returns it"

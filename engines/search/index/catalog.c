@@ -317,7 +317,7 @@ static enum rc change(struct engine_state *e, const struct engine_record *u, uin
     } else if (u->kind == RECORD_WORDS) {
         dicts_add(e, u->db, v + 1, u->argc - 1);
     } else if (u->kind == RECORD_UNWORDS) {
-        dicts_remove(e, u->db, v + 1, u->argc - 1);
+        dicts_remove(e, u->db, v + 1, u->argc - 1, NULL);
     } else if (u->kind == RECORD_SYNONYMS && u->argc >= 3) {
         struct index *ix = catalog_find(e, u->db, v[1]);
         if (ix != NULL) index_add_synonyms(ix, v + 2, u->argc - 2);

@@ -84,7 +84,8 @@ uint32_t dicts_add(struct engine_state *e, uint8_t db, const struct bytes *argv,
     return count;
 }
 
-uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc)
+uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *argv, uint32_t argc,
+                      struct buf *removed)
 {
     struct dictionary **link = find(e, db, argv[0]);
     uint32_t count = 0;
@@ -92,6 +93,7 @@ uint32_t dicts_remove(struct engine_state *e, uint8_t db, const struct bytes *ar
     for (uint32_t i = 1; i < argc; i++) {
         if (!dict_has(*link, argv[i])) continue;
         lexicon_remove(&(*link)->words, argv[i]);
+        if (removed != NULL) buf_add(removed, &argv[i], sizeof *argv);
         count++;
     }
     recount(e, *link);
@@ -130,6 +132,23 @@ const char *search_words_fault(const struct bytes *words, uint32_t count)
     return NULL;
 }
 
+static uint32_t add_logged(struct engine_state *e, const struct exec *x)
+{
+    catalog_log_dict(e, true, x->key.db, x->argv + 1, x->argc - 1);
+    return dicts_add(e, x->key.db, x->argv + 1, x->argc - 1);
+}
+
+/* No quota admits a removal, and every shard logs it. So only the words that were there are logged. */
+static uint32_t remove_logged(struct engine_state *e, const struct exec *x)
+{
+    struct buf removed = {.tag = MEM_ENGINE};
+    buf_add(&removed, &x->argv[1], sizeof *x->argv);
+    uint32_t count = dicts_remove(e, x->key.db, x->argv + 1, x->argc - 1, &removed);
+    if (count > 0) catalog_log_dict(e, false, x->key.db, (const void *)removed.data, 1 + count);
+    buf_free(&removed);
+    return count;
+}
+
 /* Adds or removes words, on every shard alike. The shards' replies are summed, so only shard 0
  * reports the count. */
 static void run_change(struct exec *x, bool adds)
@@ -140,9 +159,7 @@ static void run_change(struct exec *x, bool adds)
         reply_error(x->reply, error);
         return;
     }
-    catalog_log_dict(e, adds, x->key.db, x->argv + 1, x->argc - 1);
-    uint32_t count = adds ? dicts_add(e, x->key.db, x->argv + 1, x->argc - 1)
-                          : dicts_remove(e, x->key.db, x->argv + 1, x->argc - 1);
+    uint32_t count = adds ? add_logged(e, x) : remove_logged(e, x);
     reply_i64(x->reply, x->shard_index == 0 ? count : 0);
 }
 

@@ -74,3 +74,20 @@ def test_a_rule_under_a_quota_has_a_short_prefix():
         assert c.call("TEMPORAL.RETAIN", "x" * 256, 1000) == b"OK"
         assert b"at most 256 bytes" in c.call_raw("TEMPORAL.RETAIN", "x" * 257, 1000)
         assert b"wrong number" in c.call_raw("TEMPORAL.RETAIN")
+
+
+@pytest.mark.parametrize("removal", [("FT.DICTDEL", "d", *["gone"] * 100_000, *range(100_000)), ("TEMPORAL.RETAIN", bytes(2 << 20), 0)], ids=["words", "a rule"])
+def test_what_a_removal_does_not_find_goes_into_no_wal(removal, tmp_path):
+    """Every shard would buffer a copy of the request."""
+    def wal_bytes():
+        return sum(len(path.read_bytes().rstrip(b"\0")) for path in tmp_path.rglob("log-*") if path.is_file())
+
+    with start_process(shards=4, appendonly="yes", folder=tmp_path, args=["--appendfsync", "always"]) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        c.call("FT.DICTADD", "d", "kept", "gone")
+        assert c.call(*removal) in (1, b"OK")
+        words = c.call("FT.DICTDUMP", "d")
+        assert b"kept" in words and 0 < wal_bytes() < 1 << 20
+    with start_process(shards=2, appendonly="yes", folder=tmp_path) as node:
+        assert tenant.client(node).call("FT.DICTDUMP", "d") == words
