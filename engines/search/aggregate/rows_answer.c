@@ -7,7 +7,9 @@
 #include "engines/search/query/awaited.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
+#include "shard/base/account.h"
 #include "shard/base/hash.h"
+#include "shard/exec/engines.h"
 
 #define MATCHED_TERMS_MAX 100u /* The limit is that of RediSearch. */
 #define COSTLY_STEPS 32u       /* With this many pipeline steps, one row can take milliseconds. */
@@ -435,6 +437,17 @@ static void read_mode(struct making *m)
         m->mode == ROWS_OF_KEYS || (m->mode == ROWS_STAMPED && (m->loads_late || is_fused));
 }
 
+/* All shards copy the texts of the expressions at the same moment, so each asks for all copies. */
+static bool has_room_to_parse(const struct making *m)
+{
+    const struct bytes *argv = m->asked.argv;
+    size_t bytes = 0;
+    for (uint32_t i = 4; i < m->asked.argc; i++)
+        if (bytes_is(argv[i - 1], "APPLY") || bytes_is(argv[i - 1], "FILTER")) bytes += argv[i].len;
+    bytes *= engine_shard(m->e->host)->count;
+    return bytes < WORK_STEP_BYTES || account_takes_work(work_memory_for(argv[1]).tenant, bytes);
+}
+
 /* Returns false without an error while the index is being built. Its definition may change
  * meanwhile, so the next call parses everything again. */
 static bool begin(struct making *m, const struct engine_answer *answer, uint64_t until)
@@ -446,6 +459,10 @@ static bool begin(struct making *m, const struct engine_answer *answer, uint64_t
     if (m->ix == NULL) {
         struct bytes name = scope_strip(m->asked.argv[1]);
         buf_addf(&m->why, "%.*s: no such index", (int)name.len, (const char *)name.data);
+        return false;
+    }
+    if (!has_room_to_parse(m)) {
+        buf_addf(&m->why, ERR_BUDGET);
         return false;
     }
     if (!aggregate_read(a, m->asked.argv, m->asked.argc, m->ix->def, &m->arena, &m->why))

@@ -563,3 +563,14 @@ def test_a_crowd_of_forwarded_queries_is_charged_where_they_run(write, count, qu
             client.send(encode(query))
         assert b"-" in {client.socket.recv(1) for client in crowd}
         assert peak_bytes(owner) - before < PEAK_BYTES
+
+
+@pytest.mark.parametrize("steps", [["FILTER", '@t=="%s"' % ("a" * (6 << 20))], ["APPLY", '"%s"' % ("a" * (200 << 10)), "AS", "x"] * 30], ids=["one", "many"])
+def test_the_shards_do_not_each_copy_a_long_expression(steps):
+    with start_process(shards=16, args=["--shard-threads", "all"]) as node:
+        c = Workspace(node, "SPREAD", "BYTES", "16mb").client()
+        c.pipeline([("FT.CREATE", "i", "SCHEMA", "t", "TEXT"), *[("HSET", i, "t", "a") for i in range(64)]])
+        before = peak_bytes(node)
+        assert c.call_raw("FT.AGGREGATE", "i", "*", "LOAD", 1, "@t", *steps).startswith(b"-OOM")
+        assert is_sanitized() or peak_bytes(node) - before < 48 << 20
+        assert c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@t", "FILTER", '@t!="%s"' % ("a" * 100_000), "GROUPBY", 0, "REDUCE", "COUNT", 0)[1][1] == b"64"
