@@ -216,7 +216,7 @@ static void sweep(struct tier *t)
 static void end_lap(struct tier *t)
 {
     struct spill *s = &t->spill;
-    uint64_t now_ms = reactor_mono_ms(&t->shard->reactor);
+    uint64_t now_ms = tier__now_ms(t);
     if (s->laps_over >= LAST_LAP && !s->lap.is_partial) {
         tier__add_missed(t, -s->lap.missed_before);
         if (t->over_limit > 0) tier__set_drained(t);

@@ -164,8 +164,7 @@ static bool wants_to_spill(const struct tier *t)
     if (!tier__is_over_threshold(t)) return false;
     bool drained = (atomic_load(&drained_shards) & bit_of(t)) && t->missed_bytes == 0;
     if (t->over_limit > 0 && !drained) return true;
-    return s->lap.is_open ||
-           (s->may_find && reactor_mono_ms(&t->shard->reactor) >= s->rest_until_ms);
+    return s->lap.is_open || (s->may_find && tier__now_ms(t) >= s->rest_until_ms);
 }
 
 /* A surplus was on disk before it was loaded, and a load cannot refuse a value. If they had to stay in
@@ -181,7 +180,7 @@ static bool may_overdraw(struct tier *t)
 static void give_up_value(struct tier *t)
 {
     if (t->spill.record == NULL) return;
-    t->spill.rest_until_ms = reactor_mono_ms(&t->shard->reactor) + (uint64_t)TICK_MS * RETRY_TICKS;
+    t->spill.rest_until_ms = tier__now_ms(t) + (uint64_t)TICK_MS * RETRY_TICKS;
     if (t->spill.is_surplus) t->spill.surplus_rest_until_ms = t->spill.rest_until_ms;
     spill__abandon(&t->spill);
 }

@@ -140,6 +140,13 @@ static inline bool tier__is_over_threshold(const struct tier *t)
     return t->over_threshold > 0 || tier_settings.threshold == 0;
 }
 
+/* The reactor's time stands still while a command offloads, so a rest would last as long as the command. */
+static inline uint64_t tier__now_ms(const struct tier *t)
+{
+    const struct reactor *r = &t->shard->reactor;
+    return t->keeps_up ? clock_mono_ns(r->clock) / 1000000 : reactor_mono_ms(r);
+}
+
 /* ---- Memory accounting (tier.c) */
 /* Set for good once a load has more data than fit unless values of any size are offloaded. */
 extern _Atomic bool tier__takes_large;

@@ -1,6 +1,7 @@
 """What a tenant may store on the source does not end the import of a second site."""
 import os
 import signal
+import time
 
 import pytest
 
@@ -43,3 +44,15 @@ def test_a_pipeline_outside_workspaces_does_not_pin_all_of_its_values():
         for item in range(2, 5):
             assert set(c.pipeline([("BF.ADD", i, item) for i in range(KEYS)])) == {1}
         assert peak_bytes(node) < LIMIT
+
+
+def test_offloading_goes_on_within_one_iteration_after_it_has_met_the_key_in_use():
+    """The script stands for a long batch of an import. The key that it replaces is always the least used."""
+    script = "for i = 2, 2 * ARGV[2] + 1 do redis.call('RESTORE', math.floor(i / 2), 0, ARGV[1], 'REPLACE', 'IDLETIME', 1000 * i) end"
+    with start_process(shards=1, args=["--disk-offload", "yes", "--maxmemory", "150mb"], prefix=in_container(LIMIT)) as node:
+        c = node.client()
+        c.call("SETRANGE", 1, 2 << 20, "x")
+        began = time.monotonic()
+        c.call("EVAL", script, 0, c.call("DUMP", 1), KEYS)
+        assert time.monotonic() - began < 10, "it has waited for room without offloading"
+        assert c.call("DBSIZE") == KEYS and peak_bytes(node) < LIMIT
