@@ -371,8 +371,8 @@ bool room_to_read(struct index *ix, const struct record *r)
 
 bool room_for_document(struct index *ix)
 {
-    if (likely(fits_workspace(ix, 0))) return true;
-    ix->suspension.cause = OVER_QUOTA;
+    bool is_due = ix->engine->unchecked_bytes >= UNCHECKED_BYTES;
+    if (likely(!is_due && fits_workspace(ix, 0)) || may_grow(ix, 0)) return true;
     suspend(ix);
     return false;
 }

@@ -22,8 +22,8 @@ struct suspension room_complete(struct engine_state *e, struct definition **def,
  * suspended index has replaced it. */
 void room_begin(struct index *ix);
 bool room_end(struct index *ix);
-/* Returns true if a document may be added. If the workspace has no room at all, it suspends `ix`, like
- * room_end(). Otherwise each of many indexes would take its first step beyond the limit. */
+/* Returns true if a document may be added. If the workspace or the process has no room at all, it suspends
+ * `ix`, like room_end(). Otherwise each of many indexes would take its first step beyond the limit. */
 bool room_for_document(struct index *ix);
 /* One pass over the indexes of a document, during which the shard does nothing else. It starts zeroed. */
 struct index_pass {

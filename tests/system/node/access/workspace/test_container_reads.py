@@ -189,16 +189,16 @@ def test_a_crowd_of_queries_stops_short_of_the_last_memory(case):
         assert peak_bytes(node) < LIMIT * 31 // 32
 
 
-@pytest.mark.parametrize("quota", ["8mb", "60mb"])
-def test_hundreds_of_vector_indexes_that_do_not_fit_leave_little_behind(quota):
+@pytest.mark.parametrize(("quota", "count", "peak_mib"), [("8mb", 400, 150), ("60mb", 400, 150), ("60mb", 1500, 155)])
+def test_hundreds_of_vector_indexes_that_do_not_fit_leave_little_behind(quota, count, peak_mib):
     """The vectors of a suspended index stay until every shard has left their graph."""
     with limited() as node:
         c, field = Workspace(node, "BYTES", quota).client(), ("VECTOR", "HNSW", 6, "TYPE", "UINT8", "DIM", 8, "DISTANCE_METRIC", "L2")
         assert c.pipeline([("HSET", i, "v", f"{i:0>8}") for i in range(50_000)]) == [1] * 50_000
         fill_the_rest(node)
-        created = c.pipeline([("FT.CREATE", i, "SCHEMA", "v", *field) for i in range(400)]).count(b"OK")
+        created = c.pipeline([("FT.CREATE", i, "SCHEMA", "v", *field) for i in range(count)]).count(b"OK")
         until(lambda: Path(node.log_path).read_text("utf-8").count("is suspended") > created * 0.9)  # A query would resume them.
-        assert created > 100 and peak_bytes(node) < LIMIT * 15 // 16
+        assert created > 100 and peak_bytes(node) < peak_mib * MIB
 
 
 def test_dead_letters_move_no_faster_than_their_log_fits():
