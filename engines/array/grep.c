@@ -197,6 +197,11 @@ static void search(struct exec *x, struct grep *g, const struct array *a, struct
     int64_t count = 0;
     while (count < g->limit && g->steps_left >= 0 && array_next(&w)) {
         if (!matches(g, w.text)) continue;
+        if (!buf_try_room(&found, sizeof w.index)) {
+            buf_free(&found);
+            exec_reply_nomem(x);
+            return;
+        }
         buf_add(&found, &w.index, sizeof w.index);
         count++;
     }

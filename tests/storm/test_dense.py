@@ -106,6 +106,7 @@ KINDS = {
 }
 IN_SLICES = ["vectors", "short vectors", "documents", "many series", "graph", "graph of vectors"]  # Many of their requests are under way at once.
 STEPS_MAX = {"integer sets": len(SMALL_SETS) // 50, "series": 100, "vectors": 100, "stream": 300, "digest": 30, "filter": 1}
+WATCHERS = [("TEMPORAL.RETAIN", "", 10 ** 9), ("FT.CREATE", "h", "SCHEMA", 1, "TAG"), ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$..*", "AS", "n", "NUMERIC")]
 WAYS = {
     "plain": lambda words: [words],
     "in MULTI": lambda words: [("MULTI",), words, words, ("EXEC",)],
@@ -124,10 +125,10 @@ def start_capped(*more, shards):
     return start_process(shards=shards, appendonly="yes", args=args, prefix=["prlimit", f"--as={ADDRESS_SPACE}", "--core=0"])
 
 
-def fill(tenant, client, kind):
+def fill(tenant, client, kind, quota=QUOTA):
     for i in range(STEPS_MAX.get(kind, 10 ** 4)):
         assert not (reply := client.call_raw(*KINDS[kind][0](i))).startswith(b"-"), reply
-        if (i < 100 or i % 10 == 0) and tenant.info()["bytes"] > QUOTA * 0.7:
+        if (i < 100 or i % 10 == 0) and tenant.info()["bytes"] > quota * 0.7:
             return
 
 
@@ -141,7 +142,8 @@ def send_and_drop(client, commands):
         client.send(encode(["PING", mark]))
         while not tail.endswith((mark + b"\r\n", CROWDED)):
             more = client.socket.recv(1 << 20)
-            assert more, "the connection was closed"
+            if not more:
+                raise Disconnected("the connection was closed")
             first, tail = first or more[:80], tail[-200:] + more[-200:]
         if not tail.endswith(CROWDED):
             return first
@@ -175,7 +177,7 @@ def test_nor_with_history_indexes_events_and_a_replica(kind):
         tenant, neighbour = Workspace(node, "SPREAD", "BYTES", QUOTA), Workspace(node, "BYTES", "1mb").client()
         c, other, way = tenant.client(), tenant.client(), list(WAYS)[1 + SEED % 3]
         fill(tenant, c, kind)
-        c.pipeline([("TEMPORAL.RETAIN", "", 10 ** 9), ("FT.CREATE", "h", "SCHEMA", 1, "TAG"), ("FT.CREATE", "j", "ON", "JSON", "SCHEMA", "$..*", "AS", "n", "NUMERIC")])
+        c.pipeline(WATCHERS)
         then = c.call("TEMPORAL.SNAPSHOT_AT")
         for words in [*COMMON, *KINDS[kind][1], ("FT.SEARCH", "h", "*"), ("FT.SEARCH", "j", "*"), ("DEL", "k"), ("TEMPORAL.HISTORY", "k"), ("TEMPORAL.GET", "k", "AS_OF", then)]:
             print(words[:3], flush=True)
@@ -231,3 +233,25 @@ def test_nor_when_a_crowd_sends_it_to_a_full_node(kind):
             send_at_once(tenant, neighbour, WAYS[list(WAYS)[(SEED - 1) % len(WAYS)]](words))
             assert peak_bytes(node) < LIMIT, words
             assert neighbour.call("DBSIZE") == NEIGHBOURS_KEYS, words
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.full
+@pytest.mark.parametrize("is_watched", [False, True])
+@pytest.mark.parametrize("kind", KINDS)
+def test_nor_when_the_value_takes_half_of_a_full_node(kind, is_watched):
+    """Scratch memory of the value's own size no longer fits. A watched value has history and indexes."""
+    args = ["--save", "", "--maxmemory", "128mb", "--workspace-time-share", 100, "--busy-reply-threshold", 500]
+    with start_process(shards=1 + is_watched, appendonly="yes", args=args, prefix=in_container(LIMIT)) as node:
+        tenant = Workspace(node, "BYTES", 4 * QUOTA)
+        fill(tenant, tenant.client(), kind, 4 * QUOTA)
+        room = (120 << 20) - used_at_rest(tenant.admin)
+        tenant.quota("BYTES", tenant.info()["bytes"] + (4 << 20))
+        neighbour = Workspace(node, "BYTES", room).client()
+        assert set(neighbour.pipeline([("SETBIT", i, 256_000, 1) for i in range(room // 34_000)])) == {0}
+        for words in [*WATCHERS * is_watched, *COMMON[:3], *KINDS[kind][1]]:
+            for way in reversed(WAYS):
+                with tenant.client() as c, contextlib.suppress(Disconnected):  # A TXN that holds the neighbour's memory loses its connection.
+                    send_and_drop(c, [*WAYS[way](words), ("DEL", "to")])
+                assert peak_bytes(node) < LIMIT, (words[:4], way)
+                assert neighbour.call("SET", "k", 1) == b"OK", (words[:4], way)

@@ -378,6 +378,7 @@ struct best {
     struct buf kept;
     uint32_t max, seen;
     bool is_full; /* `max` proposals score `least` or more. */
+    bool lacks_memory;
     float least;
     struct bytes
         offered; /* Unless its data is NULL, the matches of this text were offered already. */
@@ -398,6 +399,8 @@ static uint32_t sort_best(struct best *b)
 static void offer(struct best *b, const struct proposed *p)
 {
     if (b->is_full && p->score <= b->least) return;
+    b->lacks_memory = !buf_try_room(&b->kept, sizeof *p);
+    if (b->lacks_memory) return;
     buf_add(&b->kept, p, sizeof *p);
     if (b->kept.len / sizeof *p >= 2 * (size_t)b->max + 16) (void)sort_best(b);
 }
@@ -437,7 +440,7 @@ static void propose(const struct record *r, struct bytes typed, bool fuzzy, stru
     /* Members with other scores, as ZADD can add, are out of order, so a seek might go back. */
     bool may_seek = fuzzy && has_one_score(r);
     iterate(r, fuzzy ? BYTES_LIT("") : typed, &it);
-    while (zset_iter_next(&it, tmp, &member, &zero)) {
+    while (!b->lacks_memory && zset_iter_next(&it, tmp, &member, &zero)) {
         struct proposed p = {.place = b->seen++};
         /* Skip members that are not suggestions, such as one added by ZADD. */
         if (!read_member(member, &p.s)) continue;
@@ -489,8 +492,10 @@ void search__run_sug_get(struct exec *x)
     propose(r, buf_bytes(&typed), g.fuzzy, &best);
     best.offered = buf_bytes(&typed);
     if (dotted.len != typed.len) propose(r, buf_bytes(&dotted), g.fuzzy, &best);
-    uint32_t count = sort_best(&best);
-    reply_proposed(x, &g, (const void *)best.kept.data, count);
+    if (best.lacks_memory)
+        exec_reply_nomem(x);
+    else
+        reply_proposed(x, &g, (const void *)best.kept.data, sort_best(&best));
     buf_free(&typed);
     buf_free(&dotted);
     buf_free(&best.kept);
