@@ -89,6 +89,9 @@ KINDS = {
                    ("FT.AGGREGATE", "i", "*", "LOAD", "*", "SORTBY", 1, "@n", "MAX", 10 ** 6), ("FT.AGGREGATE", "i", "*", "GROUPBY", 1, "@g", "REDUCE", "TOLIST", 1, "@t"),
                    ("FT.AGGREGATE", "i", "*", "LOAD", "*", "WITHCURSOR", "COUNT", 1), ("FT.TAGVALS", "i", "g"), ("FT.SPELLCHECK", "i", "w1x", "DISTANCE", 4),
                    ("FT.PROFILE", "i", "SEARCH", "QUERY", "w1*"), ("FT.DROPINDEX", "i", "DD")]),
+    "short documents": (lambda i: script("redis.call('HSET', i, 'n', i)")(i) if i else ("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC"),
+                        [("FT.SEARCH", "i", "*", "NOCONTENT", "LIMIT", 0, 10 ** 6), ("FT.SEARCH", "i", "*", "SORTBY", "n", "LIMIT", 250_000, 10),
+                         ("FT.SEARCH", "i", "*", "LIMIT", 0, 50_000), ("FT.AGGREGATE", "i", "*", "SORTBY", 1, "@n", "MAX", 10 ** 6)]),
     "many series": (script("redis.call('TS.ADD', i, 1, 1, 'LABELS', 'a', 1, 'b', i)"),
                     [("TS.MGET", "WITHLABELS", "FILTER", "a=1"), ("TS.QUERYINDEX", "a=1"), ("TS.MRANGE", "-", "+", "FILTER", "a=1", "GROUPBY", "b", "REDUCE", "sum")]),
     "graph of vectors": (lambda i: ("GRAPH.QUERY", "k", "UNWIND range(1, 2000) AS i CREATE (:N {t: 'a', v: vecf32([rand(), i])})" if i else
@@ -111,7 +114,7 @@ WAYS = {
     "plain": lambda words: [words],
     "in MULTI": lambda words: [("MULTI",), words, words, ("EXEC",)],
     "in a script": lambda words: [("EVAL", "return redis.call(unpack(ARGV))", 0, *words)],
-    "in a TXN": lambda words: [("TXN", "BEGIN"), words, ("TXN", "ABORT")],
+    "in a TXN": lambda words: [("TXN", "BEGIN"), ("HSET", "doc", "n", 1), words, ("TXN", "ABORT")],  # A search after a write holds all shards.
 }
 
 
@@ -189,7 +192,7 @@ def test_nor_with_history_indexes_events_and_a_replica(kind):
 
 @pytest.mark.timeout(600)
 @pytest.mark.full
-@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in ("integer sets", "keys")])
+@pytest.mark.parametrize("kind", [kind for kind in KINDS if kind not in ("integer sets", "keys", "short documents")])
 def test_no_restore_of_a_dense_value_harms_a_node(kind):
     """The value comes from a node with more memory. Tenants with a small and a large quota restore it at once."""
     with start_process() as source:

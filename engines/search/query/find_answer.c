@@ -291,7 +291,7 @@ struct finding {
     struct versions versions;
     uint32_t yields;
     struct buf text;
-    size_t unjudged_bytes; /* The size of the keys and sort texts since may_keep() last asked. */
+    size_t unjudged_bytes; /* The size of the hits and sort texts since may_keep() last asked. */
     struct awaited awaited;
     enum find_mode mode;
     struct showing show;
@@ -302,13 +302,14 @@ struct finding {
     struct buf *out;
 };
 
-/* Returns false, and fails the search, if there is no room for one more key or sort text. All that are
- * kept are copied into the answer, whose buffer doubles. */
+/* Returns false, and fails the search, if there is no room for one more hit or sort text. All that are
+ * kept are copied into the answer, whose buffer doubles. So does the array of hits. */
 HOT_INLINE bool may_keep(struct finding *f, size_t bytes)
 {
     if (likely((f->unjudged_bytes += bytes) < UNJUDGED_BYTES)) return true;
     if (f->w.why.len > 0) return false;
-    size_t more = bytes + 2 * (bytes + arena_bytes(&f->hits.texts[f->hits.texts_at]));
+    size_t more = bytes + 2 * (bytes + arena_bytes(&f->hits.texts[f->hits.texts_at]) +
+                               f->hits.count * sizeof(struct hit));
     if (more >= UNJUDGED_BYTES && !account_takes_work(account_payer(), more)) {
         buf_addf(&f->w.why, "%s", ERR_BUDGET);
         return false;
@@ -408,7 +409,7 @@ static void on_match(void *ctx, const struct doc *doc, double score, double dist
     struct finding *f = ctx;
     f->total++;
     struct hit one = hit_of(f, doc, score, distance);
-    if (!may_keep(f, one.key.len)) return;
+    if (!may_keep(f, sizeof one + one.key.len)) return;
     if (unlikely(f->mode == FIND_FIELDS) && hits_want(&f->hits, &one))
         one.fields = fields_of_match(f, doc);
     hits_add(&f->hits, &one);

@@ -6,7 +6,9 @@
 
 #include "engines/search/query/field_map.h"
 #include "engines/search/query/hybrid.h"
+#include "shard/base/account.h"
 #include "shard/base/limits.h"
+#include "shard/base/minmax.h"
 
 #define LOADED_AT_ONCE 4096u /* One load request asks for the fields of at most this many hits. */
 #define FREED_HITS 32768u    /* Freeing more hits than this takes several slices. */
@@ -543,12 +545,27 @@ static void collected(struct call *c, void *asking)
     }
 }
 
+/* Twice the wanted hits are held between two prunings, in an array that doubles. */
+static bool has_room_to_collect(const struct asking *a, const struct bytes *parts, uint32_t count)
+{
+    size_t bytes = 0, wanted = max_u64(a->query.knn.k, (uint64_t)a->find.offset + a->find.count);
+    for (uint32_t i = 0; i < count; i++)
+        bytes += parts[i].len;
+    bytes = min_u64(4 * bytes, bytes + 4 * wanted * sizeof(struct hit));
+    return bytes < WORK_STEP_BYTES || account_takes_work(a->memory.tenant, bytes);
+}
+
 static void join_find(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
     struct asking *a = arg;
     struct bytes part[ANSWER_PARTS_MAX];
     profile_note(&a->profile, "Matching time");
     if (c->conn == NULL || answers_failed(c, part, parts, count)) {
+        give_up(c, a);
+        return;
+    }
+    if (!has_room_to_collect(a, part, count)) {
+        reply_error(c->reply, ERR_BUDGET);
         give_up(c, a);
         return;
     }
