@@ -6,6 +6,7 @@
 #include "engines/search/records.h"
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
+#include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
@@ -343,16 +344,20 @@ bool workspace__nears_refusal(struct workspace_totals *t)
            taken + (int64_t)headroom_reserve() / 4 > headroom_for_workspaces();
 }
 
+static const char *refuse_for_process(const struct workspace *ws)
+{
+    ws->totals->refusals++;
+    return workspace_has_too_many_holes(ws->totals)
+               ? "OOM this workspace's deletions have left holes in memory, which other "
+                 "workspaces need. Retry later, delete more data, or have the node restarted"
+               : "OOM the node is nearly out of memory, so this workspace cannot grow. "
+                 "Delete data, retry later, or give the node more memory";
+}
+
 static bool fits_process(const struct workspace *ws, int64_t bytes, struct reply *reply)
 {
     if (likely(is_within_share(ws->totals, bytes))) return true;
-    ws->totals->refusals++;
-    reply_error(reply,
-                workspace_has_too_many_holes(ws->totals)
-                    ? "OOM this workspace's deletions have left holes in memory, which other "
-                      "workspaces need. Retry later, delete more data, or have the node restarted"
-                    : "OOM the node is nearly out of memory, so this workspace cannot grow. "
-                      "Delete data, retry later, or give the node more memory");
+    reply_error(reply, refuse_for_process(ws));
     return false;
 }
 
@@ -664,31 +669,53 @@ void workspace_note_definition(const struct shard *s, struct bytes name)
     if (ws != NULL) ws->totals->is_squeezed = true;
 }
 
-const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
-                                        const struct bytes *argv, uint32_t argc)
+static const char *refuse_for_quota(const struct workspace *ws)
 {
     static _Thread_local char refusal[256];
-    const struct workspace *ws = workspace_find(s, scope_of(argv[1]));
-    if (ws != NULL && ws->def.quota[QUOTA_BYTES] > 0 && has_long_name(spec, argv))
-        return "ERR in a workspace with a quota, the name of an index or a dictionary has at most "
-               "256 bytes";
-    if (ws == NULL) return NULL;
-    struct workspace_usage growth = {.bytes = asked_bytes(spec, argv, argc)};
-    /* Only what may fit is parsed. */
-    if (ws->def.quota[QUOTA_BYTES] > 0 && workspace_exceeded(ws, growth) == QUOTAS)
-        growth.bytes =
-            max_i64(growth.bytes, (int64_t)(search_parsed_bytes(spec, argv, argc) * node.shards));
-    if (workspace_exceeded(ws, growth) == QUOTAS) {
-        workspace_note_definition(s, argv[1]);
-        return fits_every_member(s, ws, growth.bytes) ? workspace__refuse_elements(ws, argv, argc)
-                                                      : WORKSPACE_DEFINES_TOO_MUCH;
-    }
     ws->totals->refusals++;
     (void)snprintf(refusal, sizeof refusal,
                    "ERR workspace quota of %lld bytes exceeded; indexes take %lld. Delete data, or "
                    "have it raised with WS QUOTA id BYTES n",
                    (long long)ws->def.quota[QUOTA_BYTES], (long long)ws->totals->index_bytes);
     return refusal;
+}
+
+/* A quota may be larger than the process. The shards' WAL buffers take about as much again. */
+static const char *refuse_defined_bytes(const struct workspace *ws, struct bytes name,
+                                        int64_t bytes)
+{
+    if (workspace_exceeded(ws, (struct workspace_usage){.bytes = bytes}) != QUOTAS)
+        return refuse_for_quota(ws);
+    if (ws->def.quota[QUOTA_KEYS] == 0 && ws->def.quota[QUOTA_BYTES] == 0) return NULL;
+    if (!is_within_share(ws->totals, bytes)) return refuse_for_process(ws);
+    if (bytes < WORK_STEP_BYTES ||
+        account_takes_work(work_memory_for(name).tenant, 2 * (size_t)bytes))
+        return NULL;
+    ws->totals->refusals++;
+    return "OOM the node has no memory for a copy of this definition on each of its shards. Send "
+           "a smaller one, or give the node more memory";
+}
+
+const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
+                                        const struct bytes *argv, uint32_t argc)
+{
+    const struct workspace *ws = workspace_find(s, scope_of(argv[1]));
+    if (ws == NULL) return NULL;
+    bool has_quota = ws->def.quota[QUOTA_BYTES] > 0;
+    if (has_quota && has_long_name(spec, argv))
+        return "ERR in a workspace with a quota, the name of an index or a dictionary has at most "
+               "256 bytes";
+    int64_t bytes = asked_bytes(spec, argv, argc);
+    const char *refusal = refuse_defined_bytes(ws, argv[1], bytes);
+    /* Only what may fit is parsed. */
+    if (refusal == NULL && has_quota) {
+        bytes = max_i64(bytes, (int64_t)(search_parsed_bytes(spec, argv, argc) * node.shards));
+        refusal = refuse_defined_bytes(ws, argv[1], bytes);
+    }
+    if (refusal != NULL) return refusal;
+    workspace_note_definition(s, argv[1]);
+    return fits_every_member(s, ws, bytes) ? workspace__refuse_elements(ws, argv, argc)
+                                           : WORKSPACE_DEFINES_TOO_MUCH;
 }
 
 /* One thread runs a definition on all shards in their order. They must agree, so the first one

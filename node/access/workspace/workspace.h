@@ -41,7 +41,7 @@ static inline bool workspace_is_definition(const struct cmd_spec *spec)
 {
     return spec->proxy == VIA_CATALOG && (spec->flags & CMD_DENYOOM);
 }
-/* Returns the error text if the BYTES quota of the workspace that it names refuses a definition. */
+/* Returns the error text if a definition exceeds the BYTES quota or the share of the process of the workspace that it names. */
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc);
 /* Says that `name` is being defined, so that its workspace loses no keys for what that takes. */

@@ -5,7 +5,7 @@ import re
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.container import in_container
+from moonlib.container import in_container, peak_bytes
 from moonlib.server import start_process
 from moonlib.workspaces import Workspace
 
@@ -91,3 +91,41 @@ def test_what_a_removal_does_not_find_goes_into_no_wal(removal, tmp_path):
         assert b"kept" in words and 0 < wal_bytes() < 1 << 20
     with start_process(shards=2, appendonly="yes", folder=tmp_path) as node:
         assert tenant.client(node).call("FT.DICTDUMP", "d") == words
+
+
+GROWING = {
+    "indexes": lambda i: ("FT.CREATE", i, "PREFIX", 1, f"p{i}", "SCHEMA", *(word for field in range(100) for word in (field, "TAG"))),
+    "words": lambda i: ("FT.DICTADD", "d", *(f"{i}.{word:0100}" for word in range(300))),
+    "synonyms": lambda i: ("FT.SYNUPDATE", "first", i, *(f"{i}x{word:0100}" for word in range(100))),
+}
+
+
+@pytest.mark.parametrize("kind", GROWING)
+def test_definitions_under_a_generous_quota_stop_before_a_neighbours_writes_do(kind):
+    with start_process(shards=2, prefix=in_container(160 << 20)) as node:
+        c, neighbour = Workspace(node, "BYTES", "1gb").client(), Workspace(node, "BYTES", "100mb").client()
+        assert set(neighbour.pipeline([("SETBIT", i, 700_000, 1) for i in range(800)])) == {0}
+        c.call("FT.CREATE", "first", "SCHEMA", "t", "TEXT")
+        replies = (c.call_raw(*GROWING[kind](i)) for i in itertools.count())
+        refusals = list(itertools.islice((reply for reply in replies if reply.startswith(b"-")), 50))
+        assert neighbour.call("SET", "new", 1) == b"OK"
+        assert all(b"this workspace cannot grow" in reply for reply in refusals)
+        assert c.call("FT.DROPINDEX", "first") == b"OK"
+
+
+LARGE = {
+    "words": ("FT.DICTADD", "d", *range(260_000)),
+    "synonyms": ("FT.SYNUPDATE", "first", "g", *(f"{i:0100}" for i in range(30_000))),
+    "stop words": ("FT.CREATE", "i", "STOPWORDS", 90_000, *range(90_000), "SCHEMA", "t", "TEXT"),
+    "prefixes": ("FT.CREATE", "i", "PREFIX", 3000, *(f"{i:01000}" for i in range(3000)), "SCHEMA", "t", "TEXT"),
+}
+
+
+@pytest.mark.parametrize("kind", LARGE)
+def test_one_definition_is_refused_if_the_process_cannot_hold_it_on_every_shard(kind):
+    with start_process(shards=16, appendonly="yes", prefix=in_container(160 << 20)) as node:
+        c = Workspace(node, "BYTES", "1gb").client()
+        c.call("FT.CREATE", "first", "SCHEMA", "t", "TEXT")
+        assert b"on each of its shards" in c.call_raw(*LARGE[kind])
+        assert peak_bytes(node) < 80 << 20
+        assert c.call("FT.DICTADD", "d", *range(10_000)) == 10_000
