@@ -2,6 +2,7 @@
 
 #include "engines/workspace/workspace.h"
 #include "shard/base/budget.h"
+#include "shard/base/headroom.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"
@@ -95,7 +96,7 @@ bool edit_has_room(struct exec *x, uint64_t bytes)
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
     if (quota == 0 || exec_is_foreign(x)) return true;
     /* The second check also counts what commands on other shards are about to add. */
-    return ws->totals->bytes + (int64_t)bytes <= quota &&
+    return ws->totals->bytes + (int64_t)bytes <= quota && headroom_spares_ceiling(bytes, bytes) &&
            (store_has_room == NULL ||
             store_has_room(s, scope_of(x->argv[1]), (int64_t)mem_good_size(bytes)));
 }

@@ -164,6 +164,15 @@ uint64_t headroom_reserve(void)
     return part < BURST_BYTES ? part : BURST_BYTES;
 }
 
+bool headroom_spares_ceiling(size_t more, size_t whole)
+{
+    int64_t needed =
+        (int64_t)(min_u64(more, INT64_MAX / 2) + min_u64(whole, headroom_reserve() / 2));
+    if (!headroom_has_ceiling || needed <= headroom_below_ceiling()) return true;
+    headroom_refresh();
+    return needed <= headroom_below_ceiling();
+}
+
 int64_t headroom_for_workspaces(void)
 {
     if (!headroom_has_ceiling) return left_at_look;

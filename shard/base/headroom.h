@@ -39,6 +39,9 @@ extern _Atomic uint64_t headroom_has_ceiling; /* It is tested in one step with m
 /* Returns what may be allocated until then, which can be negative. It costs as much as
  * headroom_has(). */
 int64_t headroom_below_ceiling(void);
+/* Returns true if a workspace may add `more` to a value that then has `whole` bytes. Below a ceiling, it
+ * leaves its neighbours as much, or half the reserve. It costs as much as headroom_has(). */
+bool headroom_spares_ceiling(size_t more, size_t whole);
 /* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it each
  * millisecond. */
 void headroom_watch(uint64_t now_ns);

@@ -73,6 +73,7 @@ static const char *judge_value(size_t more)
     uint64_t limit = account_limit(veto.tenant);
     if (limit != 0 && bytes > VALUE_LIMITS * (double)limit) return ERR_VALUE;
     if (!headroom_has(more + headroom_reserve() / 2)) return ERR_BUDGET;
+    if (limit != 0 && bytes > 0 && !headroom_spares_ceiling(more, (size_t)bytes)) return ERR_BUDGET;
     count_value_as_work(bytes > 0 ? (int64_t)bytes : 0);
     return NULL;
 }

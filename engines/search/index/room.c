@@ -79,9 +79,18 @@ static bool is_modest(const struct index *ix, int64_t grown)
     return ws != NULL && headroom_is_share(MODEST_PARTS * (ws->totals->index_bytes + grown));
 }
 
+/* A workspace's writes stop before a ceiling, and so must the build of its index. */
+static bool leaves_reserves(const struct index *ix, size_t more)
+{
+    if (!headroom_has(more + reserve_bytes(ix->engine))) return false;
+    bool is_built = !ix->scans && !room_is_suspended(ix);
+    return is_built || account_quota(work_memory_for(ix->def->scope).tenant) == 0 ||
+           headroom_spares_ceiling(more, headroom_reserve() / 4);
+}
+
 static bool fits_process(const struct index *ix, size_t more)
 {
-    return headroom_has(more + reserve_bytes(ix->engine)) || is_modest(ix, (int64_t)more);
+    return leaves_reserves(ix, more) || is_modest(ix, (int64_t)more);
 }
 
 /* ---- An index outside workspaces can hold their documents, its guests. No quota counts those entries. */
@@ -129,7 +138,7 @@ static bool may_grow(void *index, int64_t grown)
     bool lacks_memory = allowance_lacks_memory();
     if (!lacks_memory && !fits_workspace(ix, grown))
         ix->suspension.cause = OVER_QUOTA;
-    else if (lacks_memory || (!headroom_has(reserve_bytes(ix->engine)) && !is_modest(ix, grown)))
+    else if (lacks_memory || (!leaves_reserves(ix, 0) && !is_modest(ix, grown)))
         ix->suspension.cause = OVER_MEMORY;
     else if (ix->guest_bytes > 0 && displaces_quotas(ix, count_guests_parts(ix->engine)))
         ix->suspension.cause = OVER_PROMISES;

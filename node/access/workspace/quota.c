@@ -6,7 +6,6 @@
 #include "engines/search/records.h"
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
-#include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
@@ -368,6 +367,15 @@ static bool may_be_padded(struct exec *x)
     return type == VALUE_NONE || type == VALUE_STRING;
 }
 
+/* Unlike the arguments, padding is not yet in memory. */
+static bool padding_fits_process(struct exec *x, const struct workspace *ws, int64_t bytes)
+{
+    if (bytes < LARGE_WRITE_BYTES || headroom_spares_ceiling((size_t)bytes, (size_t)bytes))
+        return true;
+    reply_error(x->reply, refuse_for_process(ws));
+    return false;
+}
+
 /* ---- Large writes on several shards may each fit alone. Together they may take a workspace only
  * as far above its quota as history may. */
 
@@ -423,6 +431,7 @@ static bool fits(struct exec *x, struct admitted *out)
     if (unlikely(growth.bytes > 0) && !may_be_padded(x)) growth.bytes = 0;
     const struct workspace *ws =
         growth.keys > 0 ? workspace_find(x->shard, scope_of(x->argv[at[0]])) : NULL;
+    int64_t padding = growth.bytes;
     for (uint32_t i = 1; i < x->argc; i++)
         growth.bytes += (int64_t)x->argv[i].len;
     if (ws == NULL) return true;
@@ -450,7 +459,7 @@ static bool fits(struct exec *x, struct admitted *out)
     }
     evict_before(x, ws, growth);
     return workspace_admits(ws, growth, x->reply) && fits_at_worst(x, ws, growth.bytes) &&
-           fits_beside_others(x, ws, growth.bytes);
+           fits_beside_others(x, ws, growth.bytes) && padding_fits_process(x, ws, padding);
 }
 
 bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int64_t bytes,
@@ -680,17 +689,24 @@ static const char *refuse_for_quota(const struct workspace *ws)
     return refusal;
 }
 
-/* A quota may be larger than the process. The shards' WAL buffers take about as much again. */
-static const char *refuse_defined_bytes(const struct workspace *ws, struct bytes name,
-                                        int64_t bytes)
+/* Each shard also logs the request, in a buffer that doubles. */
+static bool fits_all_shards(const struct bytes *argv, uint32_t argc, size_t bytes)
+{
+    if (bytes < WORK_STEP_BYTES) return true;
+    for (uint32_t i = 1; i < argc; i++)
+        bytes += 2 * argv[i].len * node.shards;
+    return headroom_has(bytes + headroom_reserve() / 2) && headroom_spares_ceiling(bytes, bytes);
+}
+
+/* A quota may be larger than the process. */
+static const char *refuse_defined_bytes(const struct workspace *ws, const struct bytes *argv,
+                                        uint32_t argc, int64_t bytes)
 {
     if (workspace_exceeded(ws, (struct workspace_usage){.bytes = bytes}) != QUOTAS)
         return refuse_for_quota(ws);
     if (ws->def.quota[QUOTA_KEYS] == 0 && ws->def.quota[QUOTA_BYTES] == 0) return NULL;
     if (!is_within_share(ws->totals, bytes)) return refuse_for_process(ws);
-    if (bytes < WORK_STEP_BYTES ||
-        account_takes_work(work_memory_for(name).tenant, 2 * (size_t)bytes))
-        return NULL;
+    if (fits_all_shards(argv, argc, (size_t)bytes)) return NULL;
     ws->totals->refusals++;
     return "OOM the node has no memory for a copy of this definition on each of its shards. Send "
            "a smaller one, or give the node more memory";
@@ -706,11 +722,11 @@ const char *workspace_refuse_definition(const struct shard *s, const struct cmd_
         return "ERR in a workspace with a quota, the name of an index or a dictionary has at most "
                "256 bytes";
     int64_t bytes = asked_bytes(spec, argv, argc);
-    const char *refusal = refuse_defined_bytes(ws, argv[1], bytes);
+    const char *refusal = refuse_defined_bytes(ws, argv, argc, bytes);
     /* Only what may fit is parsed. */
     if (refusal == NULL && has_quota) {
         bytes = max_i64(bytes, (int64_t)(search_parsed_bytes(spec, argv, argc) * node.shards));
-        refusal = refuse_defined_bytes(ws, argv[1], bytes);
+        refusal = refuse_defined_bytes(ws, argv, argc, bytes);
     }
     if (refusal != NULL) return refusal;
     workspace_note_definition(s, argv[1]);
