@@ -197,6 +197,7 @@ struct spell_job {
     struct asked q;
     uint32_t at; /* The word that is being checked. */
     bool has_begun;
+    uint64_t end_ns; /* 0 means no limit. */
     bool is_half;    /* Only the similar words remain to be counted. */
     struct buf like; /* The similar words so far. */
     struct text_steps steps;
@@ -295,11 +296,14 @@ bool answer_spell(struct engine_state *e, struct engine_answer *a, uint32_t budg
     if (j->why.len == 0 && !search_build(e, ix, until)) return true;
     if (j->why.len == 0) (void)room_refuses(ix, &j->why);
     if (j->why.len == 0 && !j->has_begun) {
+        uint64_t timeout_ms = (uint64_t)search_settings.timeout_ms;
         j->has_begun = true;
+        if (timeout_ms > 0) j->end_ns = until + timeout_ms * UINT64_C(1000000);
         search_note_use(ix, j->s.find.dialect);
         buf_add_byte(a->out, '+');
         write_u64(a->out, ix->docs.count);
     }
+    if (j->why.len == 0 && j->end_ns != 0 && slice_over(j->end_ns)) buf_addf(&j->why, ERR_LATE);
     while (j->why.len == 0 && j->at < j->s.count) {
         if (!look_at_word(j, e, ix, a->out)) j->at++;
         if (j->at < j->s.count && slice_over(until)) return true;

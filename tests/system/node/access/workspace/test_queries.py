@@ -574,3 +574,12 @@ def test_the_shards_do_not_each_copy_a_long_expression(steps):
         assert c.call_raw("FT.AGGREGATE", "i", "*", "LOAD", 1, "@t", *steps).startswith(b"-OOM")
         assert is_sanitized() or peak_bytes(node) - before < 48 << 20
         assert c.call("FT.AGGREGATE", "i", "*", "LOAD", 1, "@t", "FILTER", '@t!="%s"' % ("a" * 100_000), "GROUPBY", 0, "REDUCE", "COUNT", 0)[1][1] == b"64"
+
+
+def test_a_spell_check_ends_after_the_timeout_of_searches():
+    with start_process(args=["--search-timeout", 20]) as node:
+        c = Workspace(node, "BYTES", "64mb").client()
+        c.call("FT.CREATE", "i", "SCHEMA", "t", "TEXT")
+        c.call("FT.DICTADD", "d", *(f"{i * 2654435761 % 2**40:010x}" for i in range(20_000)))
+        words = " ".join(f"w{i:08x}" for i in range(400))
+        assert c.call_raw("FT.SPELLCHECK", "i", words, "DISTANCE", 4, "TERMS", "INCLUDE", "d").startswith(b"-Timeout")
