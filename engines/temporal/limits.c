@@ -263,6 +263,15 @@ static bool has_much_history(const struct shard *s, struct bytes scope)
     return ws != NULL && ws->totals->history_bytes > STEP_BYTES;
 }
 
+/* With offload, a quota can lie far above maxmemory. History stays in memory, and must leave room for loads. */
+static bool displaces_loads(const struct shard *s, struct bytes scope, uint64_t growth)
+{
+    const struct workspace *ws = db_tier(s->ks) != NULL ? workspace_find(s, scope) : NULL;
+    uint64_t most = s->shared->maxmemory / 3 * 2;
+    return ws != NULL && ws->totals->quota > 0 && most != 0 &&
+           (uint64_t)ws->totals->history_bytes + growth > most;
+}
+
 bool history_has_room(const struct history *h, const struct record *value)
 {
     struct images one = {.bytes = 0};
@@ -280,6 +289,7 @@ static const char *refuse_images(const struct shard *s, struct bytes scope, stru
     bool grows = all.growth > 0 || (all.bytes > 0 && db_tier(s->ks) != NULL);
     if (grows && !workspace_history_may_exceed(s, scope, (int64_t)all.growth)) return ERR_FAR_OVER;
     if (all.bytes > 0 && workspace_history_is_full(s, scope)) return ERR_FAR_OVER;
+    if (grows && displaces_loads(s, scope, all.bytes)) return ERR_NO_ROOM;
     /* A slice may use up the reserve, because holes and replicas take what no sum foresees. */
     if (has_much_history(s, scope) && history_fills_process(all.bytes) &&
         (!all.is_slice || headroom_lately() < 0))

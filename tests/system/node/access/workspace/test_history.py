@@ -419,3 +419,14 @@ def test_an_index_is_dropped_with_all_its_offloaded_documents_or_none():
             until(lambda: tenant.info()["bytes"] < QUOTA // 4)
         c.call("TEMPORAL.RETAIN", "", 10**9)
         assert c.call_raw("FT.DROPINDEX", "i", "DD")[:1] == b"-" and c.call("DBSIZE") == 2000
+
+
+def test_under_a_quota_that_counts_on_the_disk_history_leaves_a_third_of_maxmemory():
+    """A replica needs that room for the values that it loads, and a neighbour for its writes."""
+    with start_process(shards=2, args=["--maxmemory", "48mb", "--disk-offload", "yes", "--workspace-time-share", 100]) as node:
+        tenant, neighbour = Workspace(node, "BYTES", "1gb"), Workspace(node, "BYTES", "8mb").client()
+        c = tenant.client()
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        refusal = next(reply for i in range(1000) if (reply := c.call_raw("SET", "k", f"{i:0200000}")) != b"+OK\r\n")
+        assert neighbour.call("SET", "k", bytes(100_000)) == b"OK"
+        assert b"history" in refusal and 28 << 20 < tenant.info()["bytes"] < 34 << 20
