@@ -510,6 +510,11 @@ int64_t mem_thread_bytes(void)
     return sum;
 }
 
+int64_t mem_thread_engine_bytes(void)
+{
+    return atomic_load_explicit(&mem__self.live[MEM_ENGINE], memory_order_relaxed);
+}
+
 int64_t mem_thread_data_bytes(void)
 {
     const struct mem__thread *t = &mem__self;

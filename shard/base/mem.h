@@ -65,7 +65,8 @@ const char *mem_tag_name(enum mem_tag tag);
 /* Bytes this thread has live under MEM_DATA + MEM_TABLE, slabs included: before/after differences
  * give the cost of a change. May be negative in a thread that frees what another allocated. */
 int64_t mem_thread_data_bytes(void);
-int64_t mem_thread_bytes(void); /* The same for all tags. */
+int64_t mem_thread_bytes(void);        /* The same for all tags. */
+int64_t mem_thread_engine_bytes(void); /* The same for MEM_ENGINE. */
 /* If set, it is called before this thread's MEM_DATA grows by a megabyte or more at once. It may sleep. */
 extern _Thread_local void (*mem_before_large_data)(size_t bytes);
 /* Counts `bytes` of allocated memory under the tag `to` instead of `from`. Move them back before

@@ -42,8 +42,7 @@ void veto_begin(uint64_t tenant)
 
 static int64_t thread_value_bytes(void)
 {
-    return mem_thread_data_bytes() +
-           atomic_load_explicit(&mem__self.live[MEM_ENGINE], memory_order_relaxed);
+    return mem_thread_data_bytes() + mem_thread_engine_bytes();
 }
 
 void veto_cover_value(void)

@@ -61,7 +61,7 @@ void db_end_making_room(void)
 void db_make_room(const struct keyspace *ks, const struct db_key *key, size_t bytes)
 {
     if (likely(ks->tier == NULL)) return;
-    ks->tier->opened(ks->tier, key);
+    if (key != NULL) ks->tier->opened(ks->tier, key);
     ks->tier->make_room(ks->tier, bytes);
 }
 

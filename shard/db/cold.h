@@ -55,7 +55,8 @@ void db_keep_up_with_loads(const struct keyspace *ks);
  * does not fit. Call the second if the first has returned true. */
 bool db_begin_making_room(const struct keyspace *ks, const struct db_key *key);
 void db_end_making_room(void);
-/* Offloads values other than this key's until the process has room for `bytes`, or that gains nothing. It blocks. */
+/* Offloads values other than this key's until the process has room for `bytes`, or that gains nothing. It blocks.
+ * `key` may be NULL. */
 void db_make_room(const struct keyspace *ks, const struct db_key *key, size_t bytes);
 
 /* Returns false if the key's value is on disk, and reads it once memory allows. It then stays in

@@ -247,6 +247,17 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_reco
 
 /* Applies an engine's record. The engine logs nothing when it replays, so this function logs the
  * record. */
+/* A snapshot ends with history, which stays in memory. The values that make way for it may be on other shards. */
+static void make_room_for_engine(struct shard *s, const struct journal_record *u)
+{
+    static _Thread_local size_t unseen_bytes;
+    if (likely(db_tier(s->ks) == NULL)) return;
+    db_keep_up(s->ks, 0);
+    if ((unseen_bytes += log_bytes(u)) < DB_KEEP_UP_BYTES) return;
+    db_make_room(s->ks, NULL, 2 * unseen_bytes);
+    unseen_bytes = 0;
+}
+
 static enum rc apply_engine(struct shard *s, const struct journal_record *u, struct buf *why)
 {
     const char *bad =
@@ -257,6 +268,7 @@ static enum rc apply_engine(struct shard *s, const struct journal_record *u, str
     if (rc != RC_OK && !s->tx.admitted) return rc;
     bool known = u->slot != JOURNAL_SLOT_ALL || u->logs == s->count;
     if (known && u->slot == JOURNAL_SLOT_ALL && u->log != s->index) return RC_OK;
+    make_room_for_engine(s, u);
     veto_begin_exemption();
     known = known && engine_apply(s, u, &bad);
     veto_end_exemption();
@@ -489,7 +501,10 @@ static bool replay_record(void *ctx, const struct journal_record *record)
     if (unlikely(p->takes != NULL) && p->takes(p->takes_ctx, record)) return true;
     p->bad_opcode = record->opcode;
     if (s->on_replay != NULL) s->on_replay(s, record);
-    if (unlikely(record->engine != 0)) return engine_apply(s, record, &p->bad);
+    if (unlikely(record->engine != 0)) {
+        make_room_for_engine(s, record);
+        return engine_apply(s, record, &p->bad);
+    }
     if (unlikely(record->opcode == OP_TX)) return true;
     if (unlikely(record->opcode == OP_RENAME || record->opcode == OP_RENAMED) &&
         rename__replay(s, record, &p->bad))

@@ -282,12 +282,21 @@ static bool has_room_for_wanted(void)
     return headroom_has((size_t)wanted_bytes + headroom_reserve() / 2);
 }
 
+/* Returns what history and indexes have grown on this thread since the last call. Values must make room for that too. */
+static int64_t engines_growth(void)
+{
+    static _Thread_local int64_t seen_bytes;
+    int64_t grown = mem_thread_engine_bytes() - seen_bytes;
+    seen_bytes += grown;
+    return grown;
+}
+
 /* Offloads synchronously while data is being loaded. It frees twice the memory that loading has
  * added, and blocks on the disk if necessary. */
 static void keep_up(struct db_tier *plug, size_t built_bytes)
 {
     struct tier *t = tier__of(plug);
-    t->kept_up_to -= (int64_t)built_bytes;
+    t->kept_up_to -= (int64_t)built_bytes + engines_growth();
     int64_t grown = db_grown_bytes(t->shard->ks) - t->kept_up_to;
     if (grown >= 0 && grown < KEEP_UP_BYTES) return;
     t->kept_up_to += grown;
@@ -340,9 +349,11 @@ bool tier__awaits_room(struct tier *t, struct room_wait *w, size_t bytes)
     return waits;
 }
 
+/* Holes can fill the process while its data are below the threshold. */
 static bool spill_for_room(struct tier *t)
 {
     weigh(t);
+    if (t->over_threshold < GAIN_BYTES) t->over_threshold = GAIN_BYTES;
     t->is_short = true;
     bool has_gained = spill_now(t, GAIN_BYTES);
     t->is_short = false;
@@ -370,6 +381,7 @@ void tier_poll(struct tier *t)
 {
     fetch__poll(t);
     keep_up_with_loads(&t->plug);
+    (void)engines_growth();
     if (!t->loaded_now && t->over_limit <= 0) t->kept_up_to = db_grown_bytes(t->shard->ks);
     t->loaded_now = false;
     weigh(t);

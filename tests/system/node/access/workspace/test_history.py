@@ -430,3 +430,23 @@ def test_under_a_quota_that_counts_on_the_disk_history_leaves_a_third_of_maxmemo
         refusal = next(reply for i in range(1000) if (reply := c.call_raw("SET", "k", f"{i:0200000}")) != b"+OK\r\n")
         assert neighbour.call("SET", "k", bytes(100_000)) == b"OK"
         assert b"history" in refusal and 28 << 20 < tenant.info()["bytes"] < 34 << 20
+
+
+def test_a_full_sync_offloads_values_to_make_room_for_history():
+    """History comes last, and the values may be on other shards."""
+    def start(*args):
+        settings = ["--save", "", "--maxmemory", "128mb", "--disk-offload", "yes", "--workspace-time-share", 100]
+        return start_process(shards=4, appendonly="yes", args=[*settings, *args], prefix=in_container(limit))
+
+    limit = 152 << 20
+    with start() as node:
+        c, neighbour = (Workspace(node, "BYTES", "400mb").client() for _ in range(2))
+        for first in range(0, 11_000, 200):
+            neighbour.pipeline([("SET", first + i, bytes(10_000)) for i in range(200)])
+        c.call("TEMPORAL.RETAIN", "", 10**9)
+        for key in range(700):
+            until(lambda key=key: c.pipeline([("SET", key, bytes(100_000)), ("DEL", key)]) == [b"OK", 1])
+        for _ in range(4):
+            with start("--replicaof", "127.0.0.1", node.port) as replica:
+                until(lambda replica=replica: "after a full sync" in replica.log_tail())
+                assert peak_bytes(replica) < limit
