@@ -171,9 +171,12 @@ static bool send_batch(struct receiver *r, uint32_t shard)
     size_t bytes = b->bytes.len + b->block_bytes;
     bool large = bytes > (size_t)BATCH_BYTES * BATCHES_PER_SHARD;
     bool is_tight = b->is_tight = large && !headroom_has(bytes * GROWTH * node.shards);
+    /* Batches that wait must not take the memory that their keys need. */
+    uint32_t most = node.shards * BATCHES_PER_SHARD;
+    if (large || !headroom_has(bytes * most + headroom_reserve())) most = node.shards;
     r->batch[shard] = NULL;
     staging_send(shard, b);
-    return wait_for_shards(r, is_tight ? 0 : node.shards * (large ? 1 : BATCHES_PER_SHARD));
+    return wait_for_shards(r, is_tight ? 0 : most);
 }
 
 static bool take_key(struct receiver *r)

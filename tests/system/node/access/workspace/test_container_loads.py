@@ -612,3 +612,19 @@ def test_a_workspace_pays_for_the_stacks_of_its_graph_queries(tmp_path):
         assert peak_bytes(node) < 64 * MIB  # All of their stacks would take more.
         for client in clients:
             client.close()
+
+
+def test_a_full_sync_reads_no_further_ahead_than_the_replica_has_room():
+    """Hashes with field TTLs cannot be offloaded, so they leave little beside them."""
+    def start(*args):
+        return start_process(shards=2, appendonly="yes", args=["--save", "", "--maxmemory", "128mb", "--disk-offload", "yes", *args], prefix=in_container(160 << 20))
+
+    with start() as node:
+        c = Workspace(node, "SPREAD", "BYTES", "1gb").client()
+        for key in range(200):
+            until(lambda key=key: c.call_raw("SET", key, os.urandom(1_400_000)) == b"+OK\r\n")
+        for key in range(190):
+            until(lambda key=key: c.call_raw("HSETEX", f"h{key}", "EX", 9999, "FIELDS", 1, "f", bytes(500_000)) == b":1\r\n")
+        with start("--replicaof", "127.0.0.1", node.port) as replica:
+            until(lambda: "after a full sync" in replica.log_tail() or "does not fit" in replica.log_tail())
+            assert "does not fit" not in replica.log_tail()
