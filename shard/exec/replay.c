@@ -245,8 +245,6 @@ static enum rc apply_command(struct shard *s, struct run *r, struct journal_reco
     return RC_OK;
 }
 
-/* Applies an engine's record. The engine logs nothing when it replays, so this function logs the
- * record. */
 /* A snapshot ends with history, which stays in memory. The values that make way for it may be on other shards. */
 static void make_room_for_engine(struct shard *s, const struct journal_record *u)
 {
@@ -258,6 +256,8 @@ static void make_room_for_engine(struct shard *s, const struct journal_record *u
     unseen_bytes = 0;
 }
 
+/* Applies an engine's record. The engine logs nothing when it replays, so this function logs the
+ * record. */
 static enum rc apply_engine(struct shard *s, const struct journal_record *u, struct buf *why)
 {
     const char *bad =
