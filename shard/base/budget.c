@@ -156,6 +156,11 @@ bool budget_takes_reply(size_t bytes, size_t buffer_bytes)
     return takes || planted(REPLIES_FREE);
 }
 
+uint64_t budget_reply_edge(void)
+{
+    return 2 * account_quota(budget_reply_tenant != 0 ? budget_reply_tenant : account_payer());
+}
+
 bool budget_takes_reply_of_write(size_t bytes)
 {
     uint64_t limit = account_limit(budget_reply_tenant);

@@ -28,6 +28,8 @@ uint64_t budget_resting_work(struct memory_use use, uint32_t shards);
  * is explained by the amount of stored data is always allowed, as long as the process has the
  * memory. */
 bool budget_takes_reply(size_t bytes, size_t buffer_bytes);
+/* Returns the size beyond which stored data no longer explain a workspace's reply, or 0 without a quota. */
+uint64_t budget_reply_edge(void);
 /* The workspace of the command that runs on this thread, identified as in struct work_memory. The
  * workspace's share of the budget also limits the command's reply. */
 extern _Thread_local uint64_t budget_reply_tenant;

@@ -39,9 +39,15 @@ void *buf_grow(struct buf *b, size_t more)
 
 bool buf_try_room(struct buf *b, size_t more)
 {
+    return buf_try_room_up_to(b, more, SIZE_MAX);
+}
+
+bool buf_try_room_up_to(struct buf *b, size_t more, size_t most)
+{
     if (b->cap - b->len >= more) return true;
     size_t cap = cap_for(b, more);
     if (cap == 0) return false;
+    if (cap > most && most >= b->len + more) cap = most;
     uint8_t *data = mem_try_resize(b->tag, b->data, b->cap, cap);
     if (data == NULL) return false;
     b->data = data;

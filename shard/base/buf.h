@@ -27,6 +27,8 @@ static inline void *buf_room(struct buf *b, size_t more)
     return buf_grow(b, more);
 }
 MUST_CHECK bool buf_try_room(struct buf *b, size_t more);
+/* The same, but the buffer grows only to `most` bytes if that is enough. */
+MUST_CHECK bool buf_try_room_up_to(struct buf *b, size_t more, size_t most);
 static inline void buf_add(struct buf *b, const void *data, size_t len)
 {
     if (len == 0) return;

@@ -61,7 +61,10 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
     bool takes = is_of_write ? budget_takes_reply_of_write(need - r->start)
                              : budget_takes_reply(budget_earlier_replies + need - r->start,
                                                   need > 2 * out->cap ? 2 * need : 2 * out->cap);
-    return (takes && buf_try_room(out, more)) || refuse(r);
+    /* A reply is judged only when its buffer is full, so that must happen at the edge. */
+    uint64_t edge = is_of_write ? 0 : budget_reply_edge();
+    size_t most = edge != 0 && need - r->start > edge / 2 ? r->start + edge : SIZE_MAX;
+    return (takes && buf_try_room_up_to(out, more, most)) || refuse(r);
 }
 
 HOT_INLINE bool has_room(struct reply *r, size_t more)

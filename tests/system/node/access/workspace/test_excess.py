@@ -993,3 +993,11 @@ def test_a_cache_with_a_text_index_evicts_only_what_it_must():
         assert c.call("FT.SEARCH", "i", "*", "LIMIT", 0, 0) == [sizes[-1]]
         c.call("HSET", "long", "t", words.randbytes(40_000).hex(" ", 4))
         until(lambda: c.call_raw("HSET", "short", "t", "word") == b":1\r\n")
+
+
+def test_a_reply_is_refused_at_twice_the_quota_and_not_when_its_doubled_buffer_is_full():
+    with start_process(args=["--maxmemory", "64mb"]) as node:
+        c = Workspace(node, "BYTES", "16mb").client()
+        assert set(c.pipeline([("SET", key, bytes(200_000)) for key in range(65)])) == {b"OK"}
+        assert len(c.call("MGET", *[0] * 135)) == 135
+        assert c.call_raw("MGET", *[0] * 220)[:4] == b"-OOM"
