@@ -1,5 +1,6 @@
 """One request of a tenant whose text, parameters or rules multiply its memory, on a node with little of it."""
 import json
+import signal
 import socket
 import struct
 from pathlib import Path
@@ -559,8 +560,12 @@ def test_a_crowd_of_forwarded_queries_is_charged_where_they_run(write, count, qu
         tenant.client().pipeline([write(i) for i in range(count)])
         entry, owner = sorted((node.server for node in cluster.nodes), key=lambda server: used_memory(server.client()))
         before, crowd = peak_bytes(owner), [tenant.client(entry) for _ in range(800)]
-        for client in crowd:
-            client.send(encode(query))
+        entry.signal(signal.SIGSTOP)  # Otherwise a slow sender's queries end before they become a crowd.
+        try:
+            for client in crowd:
+                client.send(encode(query))
+        finally:
+            entry.signal(signal.SIGCONT)
         assert b"-" in {client.socket.recv(1) for client in crowd}
         assert peak_bytes(owner) - before < PEAK_BYTES
 

@@ -8,7 +8,7 @@ from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import ReplyError
 from moonlib.server import start_process
-from moonlib.together import until
+from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace, refusal
 
 
@@ -72,6 +72,7 @@ def test_a_huge_transaction_does_not_stop_the_stream_of_another_prefix(stream, m
         writer, names = neighbour.client(), [neighbour.prefix + name for name in (b"before", b"after")]
         c.call("CDC.SLOT", "CREATE", "s", "$")
         writer.call("SET", "before", 1)
+        let_pass(0.005, "changes of different shards are ordered only by their millisecond")
         refused = work(tenant)
         c.call("CDC.SLOT", "CREATE", "tick", "$")
         writer.call("SET", "after", 1)
