@@ -91,10 +91,8 @@ bool intake_is_refused(struct intake *i)
 
 static _Thread_local struct {
     uint32_t depth;
-    bool is_large;
     int64_t began, judged;
 } effects;
-static _Atomic uint32_t large_effects; /* The threads whose effects are being judged. */
 
 void allowance_begin_effects(void)
 {
@@ -106,9 +104,7 @@ void allowance_begin_effects(void)
 void allowance_end_effects(void)
 {
     assert(effects.depth > 0);
-    if (--effects.depth > 0 || !effects.is_large) return;
-    effects.is_large = false;
-    large_effects--;
+    effects.depth--;
 }
 
 /* A charged block is a size class larger. */
@@ -122,13 +118,7 @@ bool allowance_takes_effects(uint64_t tenant)
     int64_t grown = effects.depth > 0 ? mem_thread_bytes() - effects.began : 0;
     if (likely(grown <= effects.judged)) return true;
     int64_t limit = (int64_t)account_limit(tenant);
-    if (!effects.is_large) large_effects++;
-    effects.is_large = true;
-    uint64_t reserve = headroom_reserve() / ((uint64_t)grown <= account_grant(tenant) ? 2 : 1);
-    /* A buffer may double and is copied at the end, on each of those threads at once. */
-    if ((limit != 0 && grown / EFFECTS_LIMITS >= limit) ||
-        !headroom_has(3 * (size_t)grown * large_effects + reserve))
-        return false;
+    if ((limit != 0 && grown / EFFECTS_LIMITS >= limit) || headroom_is_gone()) return false;
     effects.judged = grown + STEP_BYTES;
     return true;
 }

@@ -440,7 +440,7 @@ static bool fits(struct exec *x, struct admitted *out)
     int64_t companions = companions_of(x);
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
-    if (!fits_process(ws, growth.bytes, x->reply)) return false;
+    if (!x->shard->runs_to_end && !fits_process(ws, growth.bytes, x->reply)) return false;
     out->workspace = ws;
     /* Most writes fit even if all their keys are new. */
     if (likely(growth.bytes < LARGE_WRITE_BYTES) && workspace_exceeded(ws, growth) == QUOTAS)

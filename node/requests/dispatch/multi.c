@@ -23,9 +23,11 @@
 #include "shard/base/account.h"
 #include "shard/base/allowance.h"
 #include "shard/base/hash.h"
+#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/minmax.h"
 #include "shard/base/planted.h"
+#include "shard/exec/log_value.h"
 #include "shard/resp/scan.h"
 #include "shard/script/script.h"
 
@@ -349,11 +351,27 @@ static bool admits_writes(struct shard *shard, const struct body *b)
            (b->scripts && shard_may_run(shard, CMD_WRITE | CMD_DENYOOM, 0) == RC_OK);
 }
 
+/* The writes store their arguments once, and the WAL and each replica's stream copy them. Nothing
+ * asks for that memory once the transaction has begun. */
+static bool fits_process(const struct shard *shard, const struct body *b, size_t queue_bytes)
+{
+    if (likely(queue_bytes < WORK_STEP_BYTES) || !((b->flags & CMD_DENYOOM) || b->scripts))
+        return true;
+    return headroom_fits_pages(queue_bytes *
+                               (shard_has_effects(shard) ? shard_log_copies(shard) : 1));
+}
+
 /* Admits the transaction as a whole. The caller clears runs_to_end after the last command. */
-static bool admit_all(struct cross *cross, const struct body *b, struct reply *reply)
+static bool admit_all(struct cross *cross, struct buf *queue, struct reply *reply)
 {
     struct shard *shard = cross->home;
+    const struct body *b = body_of(queue);
     assert(!shard->runs_to_end);
+    if (!fits_process(shard, b, queue->len)) {
+        memory_budget.refusals++;
+        reply_error(reply, ABORTED ": " ERR_BUDGET);
+        return false;
+    }
     struct buf why = {.tag = MEM_REPLY};
     struct reply refusal = {.out = &why, .proto = 2};
     /* Each WAL reserves an equal share of the transaction's space. A command that needs more
@@ -520,7 +538,7 @@ static void run_body(struct conn *c, struct multi *m, struct reply *reply)
     bool changed = watched_changed(s, m->watched, m->watcher) || (m->watched != 0 && m->is_spoiled);
     if (changed && !planted(WATCH_UNCHECKED)) {
         reply_null_array(reply);
-    } else if (admit_all(s, b, reply)) {
+    } else if (admit_all(s, &m->queue, reply)) {
         reply_array(reply, b->data_count);
         bool is_tenant = c->unread.tenant != 0;
         if (unlikely(is_tenant)) allowance_begin_effects();
