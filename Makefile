@@ -74,6 +74,8 @@ CCACHE := $(shell dir=$$(ccache --get-config cache_dir 2>/dev/null) && mkdir -p 
 endif
 # ccache learns the headers from the compiler's own list, instead of running the preprocessor first.
 export CCACHE_DEPEND ?= 1
+# Python sets a locale for its children, so the builds of tests/run would otherwise share nothing with those made by hand.
+export CCACHE_SLOPPINESS ?= locale
 
 # These warnings are on in every build. They are errors only with WERROR or CI.
 WARN := -Wall -Wextra -Wshadow -Wconversion -Wvla -Walloca -Wformat=2 -Wundef -Wstrict-prototypes \
@@ -112,6 +114,8 @@ CODE_tsan := -O1 -DMOON_SANITIZE -DMOON_TEST $(SAN_tsan)
 CODE_fuzz := -O1 -DMOON_SANITIZE -DMOON_TEST -DMOON_FUZZ $(SAN_fuzz) -fsanitize=fuzzer-no-link
 
 WERROR ?= $(CI)
+# This does the work of -Werror, which would keep ccache from sharing objects with other builds. ccache repeats warnings.
+FAIL_ON_WARNING = 2>$@.said; status=$$?; cat $@.said >&2; [ $$status = 0 ] && ! grep -qE 'warning:|\[-W' $@.said
 COMPILE = $(CC) $(CODE) $(CODE_$(MODE)) $(WARN) $(WARN_$(MODE)) -I. -I$(OUT) $(CFLAGS)
 LINK_release := -O2 $(if $(LTO),$(LTO)=auto) -Wl,--gc-sections
 # The unit tests are a few hundred programs. If mold is installed, it links them several times as fast.
@@ -229,8 +233,8 @@ $(OUT)/%.h.gch: $(OUT)/.flags
 
 $(OUT)/%.o: %.c $(OUT)/.flags | $(OUT)/version.h $(PRECOMPILED)
 	$(if $(V),,$(info $()  CC   $@))
-	$(Q)[ -d $(@D) ] || mkdir -p $(@D); exec $(CCACHE) $(COMPILE) $(call flags_of,$<) $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) \
-	    $(if $(WERROR),-Werror) -MMD -MP -c -o $@ $<
+	$(Q)[ -d $(@D) ] || mkdir -p $(@D); $(if $(WERROR),,exec) $(CCACHE) $(COMPILE) $(call flags_of,$<) \
+	    $(if $(PRECOMPILED),-include $(OUT)/$(call tier_of,$<).h) -MMD -MP -c -o $@ $< $(if $(WERROR),$(FAIL_ON_WARNING))
 
 # -w: warnings in generated code are not ours to fix. On Debian 13 protoc-c advises using protoc, which would be another
 # package.
