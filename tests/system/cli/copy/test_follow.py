@@ -284,7 +284,9 @@ def redis_with_search(oracle, stream, dump=None, replies=()):
                         behind.sendall(request + encode(["ECHO", "the end"]))
                         reply = b""
                         while not reply.endswith(b"$7\r\nthe end\r\n"):
-                            reply += behind.recv(65536)
+                            if not (more := behind.recv(65536)):
+                                return
+                            reply += more
                         self.request.sendall(reply.removesuffix(b"$7\r\nthe end\r\n"))
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", free_port()), Relay) as server:
