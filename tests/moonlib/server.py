@@ -83,7 +83,7 @@ def is_free(port):
 
 def free_port():
     """Returns a free port. It and the bus port 10,000 above it are below the kernel's ephemeral ports, which may be in use or in TIME_WAIT.
-    A port is not repeated soon, and each lane of tests/run has its own range."""
+    A port is not repeated soon, and each job of tests/run has its own range."""
     while True:
         port = PORTS_FIRST + next(PORTS_TAKEN) % PORTS_COUNT
         if is_free(port) and is_free(port + 10000):
@@ -235,7 +235,7 @@ def start_process(shards=1, io=None, args=(), folder=None, port=None, appendonly
                   default_admin_port=False):
     """Starts Moon on 127.0.0.1, or on a host of network.py with that host's prefix. `io` is epoll or uring; with None, MOON_TEST_IO or Moon
     itself chooses. MOON_TEST_ARGS adds settings to every node. The admin port is closed unless the test names one or asks for the default,
-    because all test lanes would compete for 9100."""
+    because concurrent tests would compete for 9100."""
     if is_sanitized(binary) and any(str(word).startswith("--as=") for word in prefix):
         raise unittest.SkipTest("a sanitizer needs its address space")
     io = io or os.environ.get("MOON_TEST_IO")

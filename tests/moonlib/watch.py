@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 
-# The usual run gets a looser limit, because other test lanes run concurrently and delays from the host or from page faults are not
+# The usual run gets a looser limit, because other tests run concurrently and delays from the host or from page faults are not
 # subtracted.
 PING_SECONDS_MAX = 0.2 if os.environ.get("MOON_TEST_FULL") else 1.0
 PAUSE_SECONDS = 0.005
