@@ -130,5 +130,7 @@ bool acl_start(void);
 void acl_password_changed(void);
 /* Writes the "user ..." lines for CONFIG REWRITE. */
 void acl_write_lines(struct buf *out);
+/* Deletes the file `users`, because the configuration or the Raft log now holds all users. */
+void acl_forget_kept(void);
 
 #endif

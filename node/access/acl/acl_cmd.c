@@ -20,6 +20,7 @@ struct review {
     /* The connection that made the change, which gets its reply before it is closed. */
     uint64_t asker;
     int64_t reply; /* The integer reply, or -1 for OK. */
+    bool is_kept;  /* The change will outlive a restart. */
     /* If set, this function identifies the requesting connection instead of `asker`. */
     bool (*is_asker)(const struct conn *c);
 };
@@ -122,7 +123,11 @@ static void review_join(struct call *c, void *arg, const struct bytes *answers, 
     struct review *review = arg;
     (void)answers;
     (void)count;
-    if (review->reply < 0)
+    if (!review->is_kept)
+        reply_error(c->reply,
+                    "ERR The change is in force, but a restart would undo it, because the file "
+                    "`users` cannot be written. Check the disk; the node keeps trying");
+    else if (review->reply < 0)
         reply_ok(c->reply);
     else
         reply_i64(c->reply, review->reply);
@@ -130,10 +135,10 @@ static void review_join(struct call *c, void *arg, const struct bytes *answers, 
 }
 
 /* Reviews the connections of all workers and then replies. */
-static void review_and_reply(struct call *c, int64_t reply)
+static void review_and_reply(struct call *c, int64_t reply, bool is_kept)
 {
     struct review *review = mem_alloc(MEM_EXEC, sizeof *review);
-    *review = (struct review){.asker = call_conn(c)->id, .reply = reply};
+    *review = (struct review){.asker = call_conn(c)->id, .reply = reply, .is_kept = is_kept};
     worker_everywhere(c, review_on_worker, review_join, review);
 }
 
@@ -161,12 +166,13 @@ static void set_user(struct call *c, struct buf *why)
             user__free(u);
             return;
         }
+        u->kept_epoch = acl__kept_epoch;
         put = acl__put(u);
         barrier_end();
         if (!put) buf_addf(why, "too many users");
     }
     if (put)
-        review_and_reply(c, -1);
+        review_and_reply(c, -1, acl__keep(c->argv + 2, 1));
     else
         user__free(u);
 }
@@ -197,7 +203,7 @@ static void run_deluser(struct call *c)
     for (uint32_t i = 2; i < c->argc; i++)
         removed += acl__remove(c->argv[i]);
     barrier_end();
-    review_and_reply(c, removed);
+    review_and_reply(c, removed, removed == 0 || acl__keep(c->argv + 2, c->argc - 2));
 }
 
 /* ---- SAVE, LOAD */
@@ -232,7 +238,7 @@ static void run_load(struct call *c)
         acl__complete(&all);
         acl__replace(&all);
         barrier_end();
-        review_and_reply(c, -1);
+        review_and_reply(c, -1, true);
     } else {
         users__free(&all);
     }

@@ -94,6 +94,7 @@ void rights__print_databases(const struct acl_rights *r, struct buf *out);
 struct acl_user {
     uint16_t id;
     bool on, no_password, skip_sanitize;
+    uint32_t kept_epoch;    /* Equals acl__kept_epoch if the file `users` is to hold this user. */
     struct scope workspace; /* The workspace that the user's connections are bound to, if any. */
     struct buf passwords;   /* A list of password hashes in hex. */
     struct acl_rights rights;
@@ -160,6 +161,18 @@ bool acl__read_file(struct acl_users *out, struct buf *why);
 /* Adds the default user if it is missing, and makes it honour requirepass. */
 void acl__complete(struct acl_users *all);
 bool acl__write_file(struct buf *why);
+/* Makes a user from one line "user name rules…". On NULL, *why has the reason. */
+struct acl_user *acl__parse_line(struct bytes line, struct buf *why);
+
+/* ---- The users that a single node keeps by itself (kept.c) */
+
+extern _Atomic uint32_t acl__kept_epoch;
+/* Stores these users as they are now, or that they are gone. On false it has logged the reason, and
+ * acl__keep_up() tries again. */
+bool acl__keep(const struct bytes *names, uint32_t count);
+void acl__keep_up(void); /* Worker 0 calls it once a second. */
+/* Adds the stored users that the configuration does not define. A fault is appended to *why. */
+void acl__load_kept(bool default_is_configured, struct buf *why);
 
 /* ---- The log of denials (log.c) */
 

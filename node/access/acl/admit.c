@@ -135,7 +135,14 @@ static void describe(const struct conn *c, struct conn_traits *t)
     t->user = acl_user_name(c->session.user);
 }
 
+static void cron(struct worker *w, int64_t now_ms)
+{
+    (void)now_ms;
+    if (w->index == 0 && !node_loading()) acl__keep_up();
+}
+
 const struct worker_module acl_module = {.init = init,
+                                         .cron = cron,
                                          .admit[ADMIT_RIGHTS] = is_allowed,
                                          .admit_call[CALL_RIGHTS] = forbids_call,
                                          .conn_opened = begin_session,

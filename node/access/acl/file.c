@@ -2,9 +2,7 @@
  * aclfile. It runs on the main thread at startup, and on a worker for ACL SAVE, ACL LOAD and
  * CONFIG REWRITE. */
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
-#include <unistd.h>
 
 #include "node/access/acl/acl_priv.h"
 #include "node/core/commands.h"
@@ -24,6 +22,7 @@ _Atomic uint32_t acl_file_uses;
 static struct buf *taken;
 static uint32_t taken_count;
 static struct acl_users lines;
+static bool password_is_configured; /* The configuration has requirepass, if only an empty one. */
 
 /* ---- the default user as requirepass alone defines it */
 
@@ -66,7 +65,9 @@ void acl_password_changed(void)
     const struct acl_user *old = users__by_id(ACL_DEFAULT);
     struct acl_user *u = user__copy(old);
     set_password(u);
+    u->kept_epoch = acl__kept_epoch;
     (void)acl__put(u);
+    (void)acl__keep(&BYTES_LIT("default"), 1);
 }
 
 /* ---- Parsing the "user" lines of the configuration */
@@ -126,6 +127,7 @@ void acl_validate_lines(struct buf *reasons)
     struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
     buf_init(&why, MEM_NODE);
     commands_init();
+    password_is_configured = config__source_of("requirepass") != FROM_PRESET;
     for (uint32_t i = 0; i < taken_count; i++) {
         size_t at = 0;
         why.len = 0;
@@ -186,6 +188,21 @@ static void take_file_line(struct acl_users *to, struct bytes line, uint32_t num
     }
 }
 
+struct acl_user *acl__parse_line(struct bytes line, struct buf *why)
+{
+    struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
+    struct acl_users one = {.at = NULL};
+    uint32_t n = split(line, words);
+    if (n < 2 || n == WORDS_MAX || !bytes_is(words[0], "user"))
+        buf_addf(why, "a line does not describe a user");
+    else
+        (void)take_user(&one, words + 1, n - 1, "rule", why);
+    struct acl_user *u = one.count > 0 ? one.at[--one.count] : NULL;
+    users__free(&one);
+    mem_free(MEM_NODE, words, WORDS_MAX * sizeof *words);
+    return u;
+}
+
 bool acl__read_file(struct acl_users *out, struct buf *why)
 {
     struct buf text;
@@ -220,9 +237,7 @@ bool acl__write_file(struct buf *why)
         user__print(acl__users.at[i], &text);
         buf_add_byte(&text, '\n');
     }
-    /* Create the file first, in case it was removed. */
-    int fd = open(acl_opts.file, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    bool ok = fd >= 0 && close(fd) == 0 && config_replace_file(acl_opts.file, buf_bytes(&text));
+    bool ok = config_replace_file(acl_opts.file, buf_bytes(&text));
     acl_file_uses += ok;
     if (!ok) buf_addf(why, "There was an error trying to save the ACLs: %s", strerror(errno));
     buf_free(&text);
@@ -253,13 +268,14 @@ bool acl_start(void)
         else
             (void)acl__read_file(&lines, &why);
     }
-    bool ok = why.len == 0;
-    if (ok) {
+    if (why.len == 0) {
+        bool has_default = users__find(&lines, BYTES_LIT("default")) != NULL;
         acl__complete(&lines);
         acl__replace(&lines);
-    } else {
-        log_warning("start", "users: %.*s{reason}", (int)why.len, (const char *)why.data);
+        acl__load_kept(has_default || password_is_configured, &why);
     }
+    bool ok = why.len == 0;
+    if (!ok) log_warning("start", "users: %.*s{reason}", (int)why.len, (const char *)why.data);
     buf_free(&why);
     return ok;
 }

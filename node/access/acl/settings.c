@@ -18,4 +18,5 @@ static const struct directive rows[] = {
 // clang-format on
 
 CONFIG_SUBJECT(users, .settle = acl_validate_lines, .changed = follow_password, .line_word = "user",
-               .take_line = acl_take_line, .write_lines = acl_write_lines);
+               .take_line = acl_take_line, .write_lines = acl_write_lines,
+               .rewritten = acl_forget_kept);

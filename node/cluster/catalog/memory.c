@@ -7,7 +7,6 @@
  * setting holds on this node until the cluster sets it again. If the file is lost, the node
  * merges again as if it had just joined. */
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -74,8 +73,7 @@ static void write_file(void)
                  (const char *)d->words[0].data, (int)d->words[1].len,
                  (const char *)d->words[1].data);
     }
-    int fd = open(path, O_WRONLY | O_CREAT | O_CLOEXEC, 0600);
-    if (fd < 0 || close(fd) != 0 || !config_replace_file(path, buf_bytes(&text)))
+    if (!config_replace_file(path, buf_bytes(&text)))
         log_warning("catalog", "cannot write %s{path}: %s{error}", path, strerror(errno));
     buf_free(&text);
 }

@@ -196,6 +196,7 @@ static void own_done(bool ok)
     if (!ok || !topo_cluster_equal(merging_into, catalog__wanted->cluster)) return;
     memory__users_are_taken();
     memory__set_merged(MERGED_USERS);
+    acl_forget_kept();
     catalog__wake();
 }
 

@@ -96,6 +96,7 @@ static enum rc commit(struct io *io)
     enum rc rc = journal_checkpoint_commit(run.cp, io, &stats, &why);
     if (rc == RC_OK) {
         late_log_counts();
+        lives_note_wal();
         atomic_store(&run.base_bytes, stats.bytes);
         atomic_store(&checkpoint_imported_bytes, 0);
         atomic_store(&run.before_bytes, 0);

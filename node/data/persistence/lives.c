@@ -97,6 +97,16 @@ void lives_save(void)
     (void)save(&text);
 }
 
+bool lives_had_wal(void)
+{
+    return access(FILE_NAME, F_OK) == 0;
+}
+
+void lives_note_wal(void)
+{
+    if (!lives_had_wal()) (void)save(&(struct buf){.tag = MEM_NODE});
+}
+
 enum ancestry_answer lives_contained(struct ancestry_mark seen)
 {
     return has_begun ? ancestry_contains(&lives, seen) : ANCESTRY_UNKNOWN;

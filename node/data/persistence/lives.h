@@ -13,6 +13,10 @@ void lives_begin(int64_t recovered_us);
 /* Stores how far the WAL has come, before a checkpoint replaces it. The checkpoint of a node
  * without keys has no frame that would tell. It blocks. */
 void lives_save(void);
+/* The file `ancestry` also shows that the node has had a WAL. lives_note_wal() creates it for a WAL
+ * that was switched on after the start. Both block. */
+void lives_note_wal(void);
+bool lives_had_wal(void);
 /* Returns the mark of a frame that this process has written. */
 struct ancestry_mark lives_mark(int64_t stamp_us);
 /* Appends the text of the newest eras, up to that frame. 0 means a frame of the last moments. */

@@ -265,9 +265,27 @@ __attribute__((noinline)) static void take_tag_rules(void)
     slot_set_base_rules(&tags);
 }
 
+/* A member of a cluster needs no such check: without its WAL it never leads on its own authority. */
+static bool wal_is_lost(void)
+{
+    if (config.cluster_enabled || !lives_had_wal() || access("log/MANIFEST", F_OK) == 0)
+        return false;
+    if (config.log_repair)
+        log_warning("recovery", "the WAL of this node is gone: log-repair starts it without");
+    else
+        log_warning(
+            "recovery",
+            "the WAL of this node is gone: %s{dir}/log has no MANIFEST. Put the folder back, "
+            "or mount its disk. To give up its data and start empty or from a dump, as before "
+            "you restore a backup, delete %s/ancestry",
+            node.dir, node.dir);
+    return !config.log_repair;
+}
+
 static bool load_data(struct io *io, const sigset_t *signals, bool *failed_out)
 {
-    if (!open_logs(io, signals, failed_out)) return false;
+    *failed_out = wal_is_lost();
+    if (*failed_out || !open_logs(io, signals, failed_out)) return false;
     take_tag_rules();
     enter_phase(NODE_REPLAYS);
     *failed_out = !wait_workers(signals, "replaying") && !atomic_load(&node.stopping);

@@ -93,8 +93,8 @@ void config_log_warnings(void);
 void config_text(const char *directive, char out[static 256]);
 
 extern _Atomic uint32_t config_rewrites; /* Counts the successful runs of CONFIG REWRITE. */
-/* Atomically replaces an existing file, given by its absolute path. Returns false with errno set
- * on failure. */
+/* Atomically replaces or creates a file, whose path has a slash. Returns false with errno set on
+ * failure. */
 bool config_replace_file(const char *path, struct bytes text);
 
 #endif

@@ -179,9 +179,9 @@ static bool fill_temp(int fd, struct bytes text, const struct stat *was)
 bool config_replace_file(const char *path, struct bytes text)
 {
     char temp[300];
-    struct stat was;
+    struct stat was = {.st_mode = S_IRUSR | S_IWUSR, .st_uid = geteuid(), .st_gid = getegid()};
     (void)snprintf(temp, sizeof temp, "%s.%d.tmp", path, (int)getpid());
-    if (stat(path, &was) != 0) return false;
+    if (stat(path, &was) != 0 && errno != ENOENT) return false;
     (void)unlink(temp); /* An earlier process may have died and left the temporary file. */
     int fd = open(temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     if (fd < 0) return false;
@@ -238,6 +238,8 @@ bool config__rewrite(bool all, struct buf *why)
         buf_free(&out);
     }
     config_rewrites += ok;
+    for (const struct config_subject *const *s = config__subjects; ok && *s != NULL; s++)
+        if ((*s)->rewritten != NULL) (*s)->rewritten();
     if (!ok) buf_addf(why, "Rewriting config file: %s", strerror(error));
     (void)pthread_mutex_unlock(&one);
     buf_free(&old);

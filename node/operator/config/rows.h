@@ -90,6 +90,7 @@ struct config_subject {
     const char *line_word;
     void (*take_line)(const struct bytes *words, int n, const char *where);
     void (*write_lines)(struct buf *out);
+    void (*rewritten)(void); /* Runs after CONFIG REWRITE has saved those lines. */
 };
 #define X(subject) extern const struct config_subject config__##subject;
 #include "node/operator/config/subjects.def"
