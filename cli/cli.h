@@ -33,6 +33,7 @@ enum cli_exit cli_bench(int argc, char **argv);
 enum cli_exit cli_cluster(int argc, char **argv);
 enum cli_exit cli_completion(int argc, char **argv);
 enum cli_exit cli_config(int argc, char **argv);
+bool cli_setting_looks_secret(struct bytes name);
 enum cli_exit cli_data(int argc, char **argv);
 enum cli_exit cli_demo(int argc, char **argv);
 enum cli_exit cli_doctor(int argc, char **argv);

@@ -15,6 +15,7 @@ struct config_args {
     struct peer node;
     const char *words[WORDS_MAX + 1]; /* The action comes first, and NULL ends the list. */
     size_t count;
+    const struct resp_value *plain_names; /* The settings that the node does not treat as secret. */
     bool all, dry_run, rewrite, show_secrets, yes;
 };
 
@@ -25,9 +26,22 @@ static bool matches_any(struct bytes name, const char *patterns)
     return false;
 }
 
+bool cli_setting_looks_secret(struct bytes name)
+{
+    return matches_any(name, "[a-z]*pass [a-z]*auth [a-z]*secret [a-z]*headers");
+}
+
+/* Other servers do not name their secrets, so these are guessed. */
+static bool is_secret(const struct config_args *c, struct bytes name)
+{
+    for (uint32_t i = 0; i < c->plain_names->count; i++)
+        if (bytes_equal_nocase(c->plain_names->items[i].text, name)) return false;
+    return c->plain_names->count > 0 || cli_setting_looks_secret(name);
+}
+
 static struct cell shown(const struct config_args *c, struct bytes name, struct bytes value)
 {
-    bool hidden = !c->show_secrets && value.len > 0 && matches_any(name, "*pass *auth *secret");
+    bool hidden = !c->show_secrets && value.len > 0 && is_secret(c, name);
     return hidden ? AS_WORDS("(hidden)", STYLE_DIM) : AS_TEXT(value);
 }
 
@@ -214,6 +228,8 @@ static enum cli_exit run(struct config_args *c, enum action action)
                             : "set takes pairs of name and value; quote a value with blanks");
     enum cli_exit code = peer_open(&c->node);
     if (code != CLI_OK) return code;
+    const struct resp_value *docs = PEER_TRY(&c->node, "COMMAND", "DOCS", "config|set");
+    c->plain_names = fields_get(fields_get(docs, "config|set"), "plain_names");
     c->all |= action == DIFF;
     struct members members = members_read(&c->node, !c->all);
     code = check_all(&members); /* Nothing is set unless all members answer. */

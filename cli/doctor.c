@@ -267,7 +267,7 @@ static enum cli_exit examine(struct peer *node, bool strict)
     check_cluster(info, settings);
     if (members.cluster) check_identity(settings);
     check_settings(settings, info);
-    doctor_check_host(info, cli_keep(fields_get(settings, "dir")->text));
+    doctor_check_host(info, settings);
     output_end();
     members_free(&members);
     return worst >= (strict ? VERDICT_WARNING : VERDICT_PROBLEM) ? CLI_UNHEALTHY : CLI_OK;

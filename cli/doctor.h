@@ -15,9 +15,10 @@ static inline enum verdict warn_if(bool bad)
     return bad ? VERDICT_WARNING : VERDICT_OK;
 }
 
-/* Checks the kernel, limits and disk, if the node with this INFO and data directory runs on this
+struct resp_value;
+/* Checks the kernel, limits, disk and permissions, if the node with this INFO and these settings runs on this
  * machine (doctor_host.c). */
-void doctor_check_host(struct bytes info, const char *dir);
+void doctor_check_host(struct bytes info, const struct resp_value *settings);
 /* Checks whether the cluster would survive the loss of each zone. `infos` has each member's INFO
  * (doctor_zones.c). */
 struct members;

@@ -2,6 +2,7 @@
  * reported. */
 #include "cli/doctor.h"
 
+#include <ftw.h>
 #include <limits.h>
 #include <math.h>
 #include <stdio.h>
@@ -108,10 +109,61 @@ static void check_disk(const char *dir, struct bytes info)
                   "%.1f GiB free in %s", free_bytes / GIB, dir);
 }
 
+static char open_file[PATH_MAX];
+
+/* Stops the walk at the first file that other users can reach and read. */
+static int find_open_file(const char *path, const struct stat *file, int kind, struct FTW *walk)
+{
+    (void)walk;
+    if (kind == FTW_D) return (file->st_mode & S_IXOTH) != 0 ? FTW_CONTINUE : FTW_SKIP_SUBTREE;
+    if (kind != FTW_F || !S_ISREG(file->st_mode) || (file->st_mode & S_IROTH) == 0)
+        return FTW_CONTINUE;
+    snprintf(open_file, sizeof open_file, "%s", path);
+    return FTW_STOP;
+}
+
+/* Reports a file, or a folder with a file, that every local user can read. Returns true if so. */
+static bool check_closed(const char *dir, struct bytes name)
+{
+    char given[PATH_MAX], path[PATH_MAX], advice[PATH_MAX + 64];
+    struct stat folder;
+    snprintf(given, sizeof given, "%s/%.*s", bytes_begins(name, "/") ? "" : dir, BYTES_ARG(name));
+    if (name.len == 0 || realpath(given, path) == NULL) return false;
+    for (const char *slash = strchr(path + 1, '/'); slash != NULL; slash = strchr(slash + 1, '/')) {
+        snprintf(given, sizeof given, "%.*s", (int)(slash - path), path);
+        if (stat(given, &folder) != 0 || (folder.st_mode & S_IXOTH) == 0) return false;
+    }
+    if (nftw(path, find_open_file, 8, FTW_ACTIONRETVAL) != FTW_STOP) return false;
+    snprintf(advice, sizeof advice, "Close it to them: chmod o= '%s'", path);
+    doctor_report("permissions", VERDICT_WARNING, advice, "every local user can read %s",
+                  open_file);
+    return true;
+}
+
+static void check_permissions(const char *dir, struct bytes info, const struct resp_value *settings)
+{
+    static const char *const secret_files[] = {"encryption-key-file", "tls-key-file",
+                                               "tls-client-key-file", "aclfile"};
+    const char *lines = text_of("", cli_keep(fields_text(info, "config_file")));
+    bool is_open = check_closed(dir, BYTES_LIT("."));
+    for (size_t i = 0; i < COUNT_OF(secret_files); i++)
+        is_open |= check_closed(dir, fields_get(settings, secret_files[i])->text);
+    for (struct bytes rest = bytes_of(lines); rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), name = fields_cut(&line, ' ');
+        if (!bytes_is(name, "user") && !cli_setting_looks_secret(name)) continue;
+        is_open |= check_closed(dir, fields_text(info, "config_file"));
+        break;
+    }
+    if (!is_open)
+        doctor_report("permissions", VERDICT_OK, "",
+                      "other local users can read neither data nor keys");
+}
+
 /* The node is local if the process with its pid has the data directory as its working directory. On
  * another machine that pid is some other process, or none. */
-void doctor_check_host(struct bytes info, const char *dir)
+void doctor_check_host(struct bytes info, const struct resp_value *settings)
 {
+    const char *dir = cli_keep(fields_get(settings, "dir")->text);
     char process[32], cwd[40];
     struct stat works_in, data;
     snprintf(process, sizeof process, "/proc/%d", (int)fields_number(info, "process_id"));
@@ -125,5 +177,6 @@ void doctor_check_host(struct bytes info, const char *dir)
     }
     check_process(process, info);
     check_disk(dir, info);
+    check_permissions(dir, info, settings);
     check_kernel();
 }

@@ -3,6 +3,7 @@
 #include "cli/args.h"
 #include "cli/cli.h"
 
+#include "shard/base/file_mode.h"
 #include "version.h"
 
 #include <locale.h>
@@ -131,6 +132,7 @@ int main(int argc, char **argv)
         print_usage(stderr);
         return CLI_USAGE;
     }
+    file_mode_restrict();
     /* Set only LC_CTYPE, for the display widths of characters. Numbers keep the C locale's
      * format. */
     (void)setlocale(LC_CTYPE, "C.UTF-8");

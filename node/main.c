@@ -17,6 +17,7 @@
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/cpu.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/base/sandbox.h"
@@ -83,7 +84,7 @@ static void pin(pthread_t thread, uint32_t index, const cpu_set_t *cpus)
 
 static bool enter_dir(void)
 {
-    if (mkdir(config.dir, 0755) != 0 && errno != EEXIST) {
+    if (mkdir(config.dir, FOLDER_MODE) != 0 && errno != EEXIST) {
         log_warning("start", "cannot create the data directory %s{dir}: %s{error}", config.dir,
                     strerror(errno));
         return false;
@@ -130,6 +131,7 @@ static void write_pid_file(void)
                     strerror(errno));
         return;
     }
+    (void)fchmod(fileno(f), file_mode_shared(FILE_MODE));
     (void)fprintf(f, "%d\n", (int)getpid());
     (void)fclose(f);
 }
@@ -346,6 +348,7 @@ int main(int argc, char **argv)
     int child_status = engines_run_child(argc, argv);
     if (child_status >= 0) return child_status;
     main_thread = pthread_self();
+    file_mode_restrict();
     sandbox_probe();
     link_stopping = &node.stopping;
     sigset_t signals = block_signals();

@@ -15,6 +15,7 @@
 #include <string.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/rt/cipher.h"
 
@@ -186,7 +187,7 @@ static enum rc metas_read(struct store *s, const struct names *names, bool *pris
 static enum rc metas_open(struct store *s)
 {
     for (enum target t = TARGET_META0; t <= TARGET_META1; t++) {
-        s->fd[t] = s->io->ops->file_open(s->io, s->path[t], O_RDWR | O_CREAT, 0600);
+        s->fd[t] = s->io->ops->file_open(s->io, s->path[t], O_RDWR | O_CREAT, SECRET_FILE_MODE);
         if (s->fd[t] < 0) return refuse_io(s, s->path[t], "open", s->fd[t]);
     }
     s->fd[TARGET_DIR] = s->io->ops->file_open(s->io, s->dir, O_RDONLY | O_DIRECTORY, 0);

@@ -5,6 +5,7 @@
 
 #include "raftlog/raftlog.h"
 #include "raftlog/store_priv.h"
+#include "shard/base/file_mode.h"
 #include "shard/rt/io.h"
 
 static enum rc complain(enum rc rc, char *why, size_t why_bytes, const char *path, const char *text)
@@ -32,7 +33,7 @@ enum rc rl_lock(struct io *io, const char *dir, int *fd_out, char *why_out, size
     if (err < 0) return complain(rc_from_errno(err), why_out, why_bytes, dir, strerror(-err));
     if (snprintf(path, sizeof path, "%s/lock", dir) >= (int)sizeof path)
         return complain(RC_TOOBIG, why_out, why_bytes, dir, "the name is too long");
-    int fd = io->ops->file_open(io, path, O_RDWR | O_CREAT, 0644);
+    int fd = io->ops->file_open(io, path, O_RDWR | O_CREAT, FILE_MODE);
     if (fd < 0) return complain(rc_from_errno(fd), why_out, why_bytes, path, strerror(-fd));
     if (io->ops->file_lock(io, fd) < 0) {
         (void)io->ops->file_close(io, fd);

@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 
+#include "shard/base/file_mode.h"
 #include "shard/rt/cipher.h"
 
 size_t rl_sealed_bytes(const struct store_ids *ids, size_t plain_bytes)
@@ -87,7 +88,7 @@ static int replace_file(struct store *s, const char *path, struct bytes content)
     const struct io_ops *ops = s->io->ops;
     char tmp[STORE_PATH_MAX];
     (void)snprintf(tmp, sizeof tmp, "%s/snap.tmp", s->dir);
-    int fd = ops->file_open(s->io, tmp, O_WRONLY | O_CREAT | O_TRUNC, 0600);
+    int fd = ops->file_open(s->io, tmp, O_WRONLY | O_CREAT | O_TRUNC, SECRET_FILE_MODE);
     if (fd < 0) return fd;
     int64_t wrote = 1;
     for (size_t at = 0; at < content.len && wrote > 0; at += (size_t)wrote)

@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 
 static const uint8_t zeros[4096];
@@ -75,7 +76,7 @@ static void step_issue(struct store *s, struct step *step)
     s->op.done = step_next;
     switch (step->kind) {
     case STEP_OPEN:
-        ops->open(io, &s->op, s->path[step->target], step->flags, 0600);
+        ops->open(io, &s->op, s->path[step->target], step->flags, SECRET_FILE_MODE);
         return;
     case STEP_ALLOCATE:
         ops->fallocate(io, &s->op, fd, 0, step->len);
@@ -166,7 +167,7 @@ static int64_t step_block(struct store *s, struct step *step)
     struct iovec rest;
     switch (step->kind) {
     case STEP_OPEN:
-        return ops->file_open(io, s->path[step->target], step->flags, 0600);
+        return ops->file_open(io, s->path[step->target], step->flags, SECRET_FILE_MODE);
     case STEP_ALLOCATE: /* struct io has no blocking allocate. */
         return -EOPNOTSUPP;
     case STEP_WRITE:

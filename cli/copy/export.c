@@ -13,6 +13,7 @@
 #include "cli/output.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
+#include "shard/base/file_mode.h"
 #include "shard/rdb/types.h"
 
 #define USAGE "moonctl export rdb FILE [OPTION…]"
@@ -271,7 +272,7 @@ static enum cli_exit run(struct export *e)
 {
     char part[PATH_MAX];
     snprintf(part, sizeof part, "%s.part", e->words[1]);
-    int fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    int fd = open(part, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, SECRET_FILE_MODE);
     e->file = fd >= 0 ? fdopen(fd, "w") : NULL;
     if (e->file == NULL)
         return cli_fail(CLI_FAILED, NULL, "export: cannot write %s: %s", e->words[1],

@@ -8,6 +8,7 @@
 
 #include "raftlog/raftlog.h"
 #include "shard/base/crc.h"
+#include "shard/base/file_mode.h"
 
 #define FORMAT 1u
 static const char magic[8] = {'M', 'O', 'O', 'N', 'M', 'E', 'M', 'B'};
@@ -119,7 +120,7 @@ static void replace(struct member_file *f)
 {
     f->busy = true;
     f->op.done = opened;
-    f->io->ops->open(f->io, &f->op, f->temporary, O_WRONLY | O_CREAT | O_TRUNC, 0644);
+    f->io->ops->open(f->io, &f->op, f->temporary, O_WRONLY | O_CREAT | O_TRUNC, FILE_MODE);
 }
 
 void member_file_save(struct member_file *f, const struct member *m)

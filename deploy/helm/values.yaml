@@ -20,6 +20,10 @@ auth:
   enabled: true # false: any client that reaches the pods has all rights
   password: "" # random at the first install, and kept afterwards
   existingSecret: "" # the name of a Secret with the key `password`
+  aclSecret: "" # the name of a Secret with the key `users.acl`, an ACL file with further users
+
+encryption:
+  existingSecret: "" # the name of a Secret with the key `keys`, a key file, turns encryption at rest on
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt turns TLS on for clients, nodes and the admin port. The certificate must be
@@ -62,6 +66,7 @@ metrics:
   dashboard: false # a ConfigMap with files/dashboard.json, for Grafana's sidecar
   labels: {} # labels by which your Prometheus selects the ServiceMonitor and the PrometheusRule
 
+serviceAccountName: "" # an existing account for all pods, such as one that may write to the backups' bucket
 networkPolicy: true # only Moon's pods reach the cluster bus
 terminationGracePeriodSeconds: 120
 clusterDomain: cluster.local

@@ -10,6 +10,7 @@
 #include "node/core/conn_memory.h"
 #include "node/core/worker_priv.h"
 #include "node/operator/config/config.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/rt/sock.h"
 
@@ -164,8 +165,9 @@ static uint32_t socket_group(void)
 bool listen__bind(void)
 {
     if (config.unixsocket[0] != 0) {
-        int fd = sock_listen_unix(config.unixsocket, config.unixsocketperm, socket_group(),
-                                  (int)config.tcp_backlog);
+        uint32_t mode =
+            config.unixsocketperm != 0 ? config.unixsocketperm : file_mode_shared(ACCESSPERMS);
+        int fd = sock_listen_unix(config.unixsocket, mode, socket_group(), (int)config.tcp_backlog);
         if (fd < 0) {
             log_warning("net", "cannot listen on the Unix socket %s{path}: %s{error}",
                         config.unixsocket, strerror(-fd));

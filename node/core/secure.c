@@ -17,7 +17,6 @@
 #define PIECE_BYTES (64u << 10) /* The most plaintext that is encrypted in one step. */
 #define STEPS_US_MAX 1000u      /* Time for handshakes in one loop iteration. */
 #define KEEP_BYTES 512u
-#define COMPLAIN_MS 1000 /* Minimum time between two server-log lines about TLS failures. */
 
 struct secure { /* TLS state of one connection. */
     struct conn *conn;
@@ -35,8 +34,6 @@ struct secure { /* TLS state of one connection. */
 struct secures {                      /* TLS state of one worker. */
     struct secure *step, **step_tail; /* Queue of connections that wait for a handshake step. */
     struct secure *oldest, *newest;
-    int64_t complained_ms;
-    uint64_t silent; /* Failures not logged since complained_ms. */
 };
 
 static struct secure *secure_of(const struct conn *c)
@@ -145,7 +142,10 @@ static void find_oldest_anonymous(struct conn *c, void *oldest)
         *found = c;
 }
 
-static void complain(struct conn *c, const char *why);
+static void complain(struct conn *c, const char *why)
+{
+    log_warning("tls", "closing client addr=%s{peer}: %s{reason}", c->peer, why);
+}
 
 /* The oldest ones go, so that a client which logs in at once is served. */
 static void admit_anonymous(struct secure *s)
@@ -274,22 +274,6 @@ bool secure_say_goodbye(struct conn *c)
 }
 
 /* ---- Decrypting input */
-
-/* Logs a TLS failure, at most once a second, so that many bad clients cannot flood the server
- * log. */
-static void complain(struct conn *c, const char *why)
-{
-    struct secures *all = secures_of(c);
-    int64_t now = reactor_now_ms(&c->worker->shard.reactor);
-    if (now - all->complained_ms < COMPLAIN_MS) {
-        all->silent++;
-        return;
-    }
-    log_warning("tls", "closing client addr=%s{peer}: %s{reason}%s", c->peer, why,
-                all->silent > 0 ? " (earlier TLS failures were not logged)" : "");
-    all->complained_ms = now;
-    all->silent = 0;
-}
 
 static bool on_plain(void *ctx, struct bytes text)
 {

@@ -14,6 +14,9 @@
  * Reopening, for another path or after rotation, moves the new file to the old number with dup3, so
  * a concurrent write goes to one of the two files. Append mode keeps lines from interleaving.
  *
+ * No client can flood the log: above the level verbose, each kind of line may take 64 kB at once
+ * and then 2 kB a second. So a flood hides no line of another kind.
+ *
  * Debian's log rotation for Redis renames the file and sends no signal. So before each line,
  * log_follow checks whether the path still names the open file, which adds a stat to the write. */
 #include "shard/base/log.h"
@@ -31,6 +34,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/num.h"
 #include "shard/base/utf8.h"
 
@@ -89,7 +93,7 @@ static bool redirect(int fd)
 
 static bool open_file(const char *path)
 {
-    int fd = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOCTTY, 0644);
+    int fd = open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC | O_NOCTTY, FILE_MODE);
     if (fd < 0) return false;
     bool done = redirect(fd);
     close(fd);
@@ -479,31 +483,71 @@ static void line_write(const struct line *l)
      * lost. */
 }
 
+/* ---- The limit on each kind of line, which is one format with one pointer to its room. */
+
+#define KINDS 2048u /* More than the program has. */
+#define KIND_BURST_MS 32000u
+#define KIND_BYTES_PER_MS 2u
+#define KIND_PAUSE_MS 1000u
+
+static struct kind {
+    _Atomic uintptr_t key;
+    _Atomic uint64_t paid_at_ms; /* When the rate will have paid for the lines written so far. */
+    atomic_bool is_muted;
+} kinds[KINDS];
+
+static struct kind *kind_of(const char *room, const char *fmt)
+{
+    uintptr_t key = (uintptr_t)fmt * 31 + (uintptr_t)room;
+    for (uint32_t i = 0;; i++) {
+        struct kind *k = &kinds[(key + i) % KINDS];
+        uintptr_t found = 0;
+        if (atomic_compare_exchange_strong(&k->key, &found, key) || found == key || i == KINDS)
+            return k;
+    }
+}
+
+static void write_formatted(enum log_level level, const char *room, struct message *m,
+                            struct line *l)
+{
+    l->len = 0;
+    switch ((enum log_format)atomic_load_explicit(&log_format, memory_order_relaxed)) {
+    case LOG_LOGFMT:
+        line_logfmt(l, level, room, m);
+        break;
+    case LOG_JSON:
+        line_json(l, level, room, m);
+        break;
+    case LOG_TEXT:
+        line_text(l, level, room, m->text);
+        break;
+    }
+    line_write(l);
+}
+
 void log_write(enum log_level level, const char *room, const char *fmt, ...)
 {
     if (level < log_get_level() || level >= LOG_NOTHING) return;
+    struct kind *kind = kind_of(room, fmt);
+    uint64_t now_ms = clock_mono_ns(&clock_real) / 1000000, paid_at_ms = kind->paid_at_ms;
+    if (kind->is_muted && paid_at_ms + KIND_PAUSE_MS > now_ms + KIND_BURST_MS) return;
     int former_errno = errno; /* Preserve errno, which callers may read after logging. */
-    enum log_format format =
-        (enum log_format)atomic_load_explicit(&log_format, memory_order_relaxed);
     struct message m;
+    struct line l;
     va_list args;
     parse_format(&m, fmt);
     va_start(args, fmt);
-    format_message(&m, format != LOG_TEXT, args);
+    format_message(&m, atomic_load_explicit(&log_format, memory_order_relaxed) != LOG_TEXT, args);
     va_end(args);
-    struct line l;
-    l.len = 0;
-    switch (format) {
-    case LOG_LOGFMT:
-        line_logfmt(&l, level, room, &m);
-        break;
-    case LOG_JSON:
-        line_json(&l, level, room, &m);
-        break;
-    case LOG_TEXT:
-        line_text(&l, level, room, m.text);
-        break;
+    write_formatted(level, room, &m, &l);
+    paid_at_ms = (paid_at_ms > now_ms ? paid_at_ms : now_ms) + l.len / KIND_BYTES_PER_MS;
+    if (level >= LOG_NOTICE) kind->paid_at_ms = paid_at_ms;
+    kind->is_muted = kind->paid_at_ms > now_ms + KIND_BURST_MS;
+    if (kind->is_muted) {
+        m.count = 0;
+        (void)snprintf(m.text, sizeof m.text,
+                       "lines like the last come too fast, and are left out for a second");
+        write_formatted(level, room, &m, &l);
     }
-    line_write(&l);
     errno = former_errno;
 }

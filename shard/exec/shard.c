@@ -8,6 +8,7 @@
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
+#include "shard/exec/errors.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/meter.h"
 #include "shard/resp/value.h"
@@ -318,6 +319,8 @@ __attribute__((noinline)) void shard_count_error(struct shard *s, const uint8_t 
     for (uint32_t i = 0; i < CORE_ERRORS_MAX; i++) {
         struct shard_error_count *e = &s->errors[i];
         if (i == s->errors_used) {
+            if (i >= CORE_ERRORS_MAX - ERRORS_WATCHED && !error_is_watched(bytes_view(wire + 1, n)))
+                return;
             memcpy(e->prefix, wire + 1, n);
             e->prefix[n] = 0;
             atomic_store_explicit(&s->errors_used, i + 1, memory_order_release);

@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/journal/journal_priv.h"
 
 #define PIECE_BYTES (1u << 20)
@@ -323,7 +324,7 @@ static enum rc copy_file(struct copying *k, const struct file *f)
     char path[JOURNAL_PATH_MAX];
     struct io *io = k->io;
     journal__file_path(path, k->target, f->name);
-    int to = io->ops->file_open(io, path, O_WRONLY | O_CREAT | O_TRUNC, 0640);
+    int to = io->ops->file_open(io, path, O_WRONLY | O_CREAT | O_TRUNC, FILE_MODE);
     if (to < 0) return journal__error(k->why, to, "cannot create", path);
     int64_t err = copy_bytes(k, f, to);
     if (err == 0) err = io->ops->file_truncate(io, to, f->bytes);

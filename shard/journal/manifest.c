@@ -25,6 +25,7 @@
 
 #include "shard/base/assert.h"
 #include "shard/base/crc.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/num.h"
 #include "shard/journal/journal_priv.h"
 
@@ -304,7 +305,7 @@ enum rc journal__manifest_read(struct io *io, const char *dir, const char *name,
 enum rc journal__write_file(struct io *io, const char *path, const struct buf *text,
                             struct buf *why)
 {
-    int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT | O_TRUNC, 0644);
+    int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT | O_TRUNC, FILE_MODE);
     if (fd < 0) return journal__error(why, fd, "cannot create", path);
     enum rc rc = RC_OK;
     for (size_t done = 0; done < text->len && rc == RC_OK;) {
@@ -330,7 +331,7 @@ void journal__reserve_take(struct io *io, const char *dir)
 {
     char path[JOURNAL_PATH_MAX];
     journal__path(path, dir, "RESERVE");
-    int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT, 0644);
+    int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT, FILE_MODE);
     if (fd < 0) return;
     uint8_t *zeros = io->ops->file_size(io, fd) < (int64_t)RESERVE_BYTES
                          ? mem_try_zalloc(MEM_JOURNAL, RESERVE_BYTES)

@@ -5,6 +5,7 @@
 #include <fcntl.h>
 
 #include "shard/base/crc.h"
+#include "shard/base/file_mode.h"
 #include "shard/journal/journal_priv.h"
 #include "shard/journal/ship.h"
 
@@ -31,7 +32,7 @@ void journal__note_end(const struct journal_set *set, struct io *io, struct jour
     struct end_record r = {.lsn = end.lsn, .begins_file = begins_file};
     r.crc = record_crc(set, end.generation, end.log, &r);
     journal__path(path, set->dir, "ENDS");
-    int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT, 0644);
+    int fd = io->ops->file_open(io, path, O_WRONLY | O_CREAT, FILE_MODE);
     if (fd < 0) return;
     (void)io->ops->file_pwrite(io, fd, &r, sizeof r, end.log * sizeof r);
     (void)io->ops->file_close(io, fd);

@@ -12,6 +12,7 @@
 #include <inttypes.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/journal/writer_priv.h"
 
@@ -50,7 +51,7 @@ static void start_open(struct journal *j)
     int flags = O_RDWR | O_CREAT | O_CLOEXEC;
     if (s->direct) flags |= O_DIRECT;
     if (!j->reopen) flags |= O_EXCL; /* Never overwrite an existing file: it holds log data. */
-    j->io->ops->open(j->io, &j->step_op, j->make_path, flags, 0644);
+    j->io->ops->open(j->io, &j->step_op, j->make_path, flags, FILE_MODE);
 }
 
 static void start_head(struct journal *j)

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/planted.h"
 #include "shard/base/rng.h"
@@ -48,7 +49,7 @@ static enum rc take_lock(struct journal_set *set, struct buf *why)
     if (err == 0) err = set->io->ops->file_mkdir(set->io, set->dir);
     if (err < 0) return journal__error(why, err, "cannot create", set->dir);
     journal__path(path, set->dir, "LOCK");
-    set->lock_fd = set->io->ops->file_open(set->io, path, O_RDWR | O_CREAT, 0644);
+    set->lock_fd = set->io->ops->file_open(set->io, path, O_RDWR | O_CREAT, FILE_MODE);
     if (set->lock_fd < 0) return journal__error(why, set->lock_fd, "cannot open", path);
     err = set->io->ops->file_lock(set->io, set->lock_fd);
     if (err == -EWOULDBLOCK) {
@@ -297,7 +298,7 @@ static void note_repair(struct journal_set *set)
     set->was_cut = set->given_up;
     if (!set->opts.by_tool) set->was_cut |= io->ops->file_unlink(io, path) == 0;
     int fd = set->opts.by_tool && set->given_up
-                 ? io->ops->file_open(io, path, O_WRONLY | O_CREAT, 0644)
+                 ? io->ops->file_open(io, path, O_WRONLY | O_CREAT, FILE_MODE)
                  : -1;
     if (fd >= 0) (void)io->ops->file_close(io, fd);
 }

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/stat.h"
 #include "shard/rt/io_hole.h"
@@ -136,8 +137,8 @@ int store_open_file(const char *dir)
 {
     char path[PATH_MAX + 32];
     if (dir[0] == '\0') dir = ".";
-    if (mkdir(dir, 0755) != 0 && errno != EEXIST) return -1;
-    int fd = open(dir, O_TMPFILE | O_RDWR | O_CLOEXEC, 0600);
+    if (mkdir(dir, FOLDER_MODE) != 0 && errno != EEXIST) return -1;
+    int fd = open(dir, O_TMPFILE | O_RDWR | O_CLOEXEC, SECRET_FILE_MODE);
     if (fd >= 0) return fd;
     /* Not all file systems have O_TMPFILE. */
     (void)snprintf(path, sizeof path, "%s/offload-XXXXXX", dir);

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
+#include "shard/base/file_mode.h"
 #include "shard/rt/io_hole.h"
 
 /* The kernel transfers at most this much per call (MAX_RW_COUNT). Asking for more only gives a
@@ -109,7 +110,7 @@ int io__file_unlink(struct io *io, const char *path)
 int io__file_mkdir(struct io *io, const char *path)
 {
     (void)io;
-    if (mkdir(path, 0755) == 0) return 0;
+    if (mkdir(path, FOLDER_MODE) == 0) return 0;
     int err = -errno;
     struct stat st;
     bool there = err == -EEXIST && stat(path, &st) == 0 && S_ISDIR(st.st_mode);

@@ -136,8 +136,14 @@ static enum rc load_pem(SSL_CTX *ctx, pem_user *use, const char *what, const cha
     ERR_clear_error();
     BIO *pem = BIO_new_mem_buf(text.data, (int)text.len);
     bool ok = pem != NULL && use(ctx, pem, pass);
+    bool is_der =
+        text.len > 1 && text.data[0] == 0x30 && text.data[1] >= 0x80; /* A long SEQUENCE. */
     BIO_free(pem);
     text_file_free(&text);
+    if (!ok && is_der)
+        ERR_raise_data(ERR_LIB_USER, 1,
+                       "it is DER or PFX, and must be PEM: convert it with `openssl x509 -inform "
+                       "der`, `openssl pkey -inform der` or `openssl pkcs12 -nodes`");
     return ok ? RC_OK : fail_file(what, path, why_out, why_bytes);
 }
 

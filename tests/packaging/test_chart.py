@@ -19,7 +19,8 @@ CHART = f"{ROOT}/deploy/helm"
 VALUES = {
     "defaults": {},
     "one-open-node": {"cluster": {"enabled": False}, "auth": {"enabled": False}, "persistence": {"enabled": False}},
-    "everything": {"cluster": {"primaries": 1, "replicas": 2}, "auth": {"password": 'a "b" #c:\\'}, "config": "hz 20\r\ntimeout 300\n",
+    "everything": {"cluster": {"primaries": 1, "replicas": 2}, "auth": {"password": 'a "b" #c:\\', "aclSecret": "users"},
+                   "config": "hz 20\r\ntimeout 300\n", "encryption": {"existingSecret": "keys"}, "serviceAccountName": "moon",
                    "tls": {"existingSecret": "certs", "clientCertificates": True}, "persistence": {"storageClass": "fast"},
                    "podAnnotations": {"a": "b"}, "tolerations": [{"operator": "Exists"}], "admin": {"hosts": ["moon.example"]},
                    "metrics": {"serviceMonitor": True, "rules": True, "dashboard": True, "login": True, "scrapeSecret": "s", "labels": {"a": "b"}}},
@@ -56,6 +57,15 @@ def test_helm_and_kubeconform_accept_it(name, conform):
 def test_kubeconform_accepts_the_backup_pod(name, backup, conform):
     objects = helm("template", "cache", values={**VALUES[name], "backup": backup})
     assert conform(objects) and "kind: Deployment" in objects
+
+
+def test_the_pods_have_the_secrets_that_their_settings_name():
+    objects = {o["kind"]: o for o in yaml.safe_load_all(helm("template", "cache", values={**VALUES["everything"], "backup": {"url": "s3://acme"}})) if o}
+    for kind, named_in in ("StatefulSet", helm("template", "cache", values=VALUES["everything"])), ("Deployment", str(objects["Deployment"])):
+        pod = objects[kind]["spec"]["template"]["spec"]
+        closed = {volume["name"] for volume in pod["volumes"] if volume.get("secret", {}).get("defaultMode") == 0o440}
+        mounted = {mount["mountPath"] for mount in pod["containers"][0]["volumeMounts"] if mount["name"] in closed}
+        assert {"/etc/moon-keys"} <= set(re.findall(r"(/etc/moon-\w+)/", named_in)) <= mounted and pod["serviceAccountName"] == "moon"
 
 
 @pytest.mark.parametrize("values", [{"replicaCount": 3}, {"maxmemory": "2Gi"}, {"cluster": {"primaries": 0}}, {"backup": {"url": "/backup"}},

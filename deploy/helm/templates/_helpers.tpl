@@ -72,3 +72,23 @@ primaries {{ int .primaries }} replicas {{ int .replicas }} mode {{ dig "mode" "
 {{- end -}}
 {{- end -}}
 {{- end }}
+
+{{/* The Secrets that are mounted at /etc/moon-NAME, as a map from NAME. */}}
+{{- define "moon.mounted" -}}
+{{- with .Values.tls.existingSecret }}tls: {{ quote . }}{{ end }}
+{{ with .Values.auth.aclSecret }}acl: {{ quote . }}{{ end }}
+{{ with (.Values.encryption | default dict).existingSecret }}keys: {{ quote . }}{{ end }}
+{{- end }}
+
+{{- define "moon.secretMounts" -}}
+{{- range $name, $_ := include "moon.mounted" . | fromYaml }}
+            - {name: {{ $name }}, mountPath: /etc/moon-{{ $name }}, readOnly: true}
+{{- end }}
+{{- end }}
+
+{{/* The files belong to root, so they can be closed to others only if the pod has an fsGroup. */}}
+{{- define "moon.secretVolumes" -}}
+{{- range $name, $secret := include "moon.mounted" . | fromYaml }}
+        - {name: {{ $name }}, secret: {secretName: {{ quote $secret }}{{ if ($.Values.podSecurityContext | default dict).fsGroup }}, defaultMode: 288{{ end }}}}
+{{- end }}
+{{- end }}

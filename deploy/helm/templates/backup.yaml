@@ -26,6 +26,9 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
       nodeSelector: {{ toJson .Values.nodeSelector }}
@@ -35,6 +38,7 @@ spec:
           image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           {{- $schedule := printf "--every=%s --interval=%s --keep=%s" ($backup.every | default "1d") ($backup.interval | default "5s") ($backup.keep | default "7d") }}
+          {{- if (.Values.encryption | default dict).existingSecret }}{{ $schedule = print $schedule " --key-file=/etc/moon-keys/keys" }}{{ end }}
           {{- $where := printf "--host=%s.%s.svc.%s%s" $name .Release.Namespace .Values.clusterDomain (include "moon.tlsOptions" .) }}
           command: {{ concat (list "moonctl" "backup" "run" $backup.url) (splitList " " (printf "%s %s" $schedule $where)) | toJson }}
           {{- with $backup.existingSecret }}
@@ -57,15 +61,11 @@ spec:
             {{- if $backup.existingClaim }}
             - {name: backup, mountPath: /backup}
             {{- end }}
-            {{- if .Values.tls.existingSecret }}
-            - {name: tls, mountPath: /etc/moon-tls, readOnly: true}
-            {{- end }}
+            {{- include "moon.secretMounts" . }}
       volumes:
         - {name: scratch, emptyDir: {}}
         {{- with $backup.existingClaim }}
         - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
         {{- end }}
-        {{- with .Values.tls.existingSecret }}
-        - {name: tls, secret: {secretName: {{ quote . }}}}
-        {{- end }}
+        {{- include "moon.secretVolumes" . }}
 {{- end }}

@@ -10,6 +10,13 @@
     protected-mode no
     admin-protected-mode no
     {{- end }}
+    {{- if .Values.auth.aclSecret }}
+    aclfile /etc/moon-acl/users.acl
+    {{- end }}
+    {{- if (.Values.encryption | default dict).existingSecret }}
+    encryption-at-rest aes-256-gcm
+    encryption-key-file /etc/moon-keys/keys
+    {{- end }}
     {{- if .Values.tls.existingSecret }}
     port 0
     tls-port 6379

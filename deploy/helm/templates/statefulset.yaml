@@ -27,6 +27,9 @@ spec:
     spec:
       enableServiceLinks: false # the MOON_… variables of service links would be read as settings
       automountServiceAccountToken: false
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       imagePullSecrets: {{ toJson .Values.image.pullSecrets }}
@@ -100,15 +103,11 @@ spec:
             - {name: data, mountPath: /data}
             - {name: scratch, mountPath: /scratch}
             - {name: config, mountPath: /etc/moon, readOnly: true}
-            {{- if .Values.tls.existingSecret }}
-            - {name: tls, mountPath: /etc/moon-tls, readOnly: true}
-            {{- end }}
+            {{- include "moon.secretMounts" . }}
       volumes:
         - {name: scratch, emptyDir: {}}
         - {name: config, configMap: {name: {{ $name }}}}
-        {{- with .Values.tls.existingSecret }}
-        - {name: tls, secret: {secretName: {{ quote . }}}}
-        {{- end }}
+        {{- include "moon.secretVolumes" . }}
   {{- if not .Values.persistence.enabled }}
         - {name: data, emptyDir: {}}
   {{- else }}

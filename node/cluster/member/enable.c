@@ -16,6 +16,7 @@
 #include "node/operator/config/rows.h"
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 
@@ -64,7 +65,7 @@ void cluster__follow_mark(struct io *io)
 /* Creates the marker file durably. Returns 0 or -errno. */
 static int write_mark(struct io *io)
 {
-    int fd = io->ops->file_open(io, mark_path().text, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
+    int fd = io->ops->file_open(io, mark_path().text, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
     if (fd < 0) return fd;
     (void)io->ops->file_close(io, fd);
     return rl_sync_dir(io, node.dir);

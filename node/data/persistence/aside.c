@@ -17,6 +17,7 @@
 #include "node/core/node.h"
 #include "node/core/worker.h"
 #include "node/data/persistence/log_check.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 #include "shard/base/thread.h"
@@ -171,7 +172,7 @@ static bool build(const char *name, enum aside_kind kind, const struct lineage *
     struct journal_copied copied;
     enum rc rc = RC_OK;
     bool ok =
-        (mkdir(all.text, 0750) == 0 || errno == EEXIST) &&
+        (mkdir(all.text, FOLDER_MODE) == 0 || errno == EEXIST) &&
         (rc = journal_copy_run(&copy, &opts, node.workers[0]->shard.io, &copied, why)) == RC_OK &&
         write_about(path_of(name, UNFINISHED "/ABOUT"), kind, l) && sync_folder(part.text) &&
         rename(part.text, path_of(name, "").text) == 0 && sync_folder(all.text) &&
@@ -205,7 +206,8 @@ bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES])
     choose_name(ASIDE_DAMAGED, name_out);
     struct path all = path_of("", ""), copy = path_of(name_out, "");
     if (lstat("log", &wal) != 0 || !S_ISDIR(wal.st_mode)) return false;
-    bool ok = (mkdir(all.text, 0750) == 0 || errno == EEXIST) && mkdir(copy.text, 0750) == 0 &&
+    bool ok = (mkdir(all.text, FOLDER_MODE) == 0 || errno == EEXIST) &&
+              mkdir(copy.text, FOLDER_MODE) == 0 &&
               write_about(path_of(name_out, "/ABOUT"), ASIDE_DAMAGED, NULL) &&
               sync_folder(all.text) && sync_folder(node.dir) &&
               rename("log", path_of(name_out, "/log").text) == 0;

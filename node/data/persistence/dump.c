@@ -31,6 +31,7 @@
 #include "node/requests/dispatch/barrier.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "shard/base/crc.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/thread.h"
 #include "shard/rdb/rdb.h"
@@ -338,7 +339,7 @@ static void *write_file(void *arg)
     (void)arg;
     struct file f = {.fd = -1};
     (void)snprintf(f.path, sizeof f.path, "temp-%d.rdb", (int)getpid());
-    f.fd = open(f.path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0644);
+    f.fd = open(f.path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, FILE_MODE);
     int err = f.fd < 0 ? errno : dump_file_begin(&f.out, f.fd);
     if (err != 0) fail(&f, err);
     write_all(&f);

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include "shard/base/file_mode.h"
 #include "shard/base/mem.h"
 
 #define MAGIC "MOONENC1"
@@ -162,7 +163,7 @@ int dump_file_decrypt(struct io *io, const char *source, const char *target)
     struct dump_file f = {.fd = -1};
     const char *why = NULL;
     int from = open(source, O_RDONLY | O_CLOEXEC);
-    int to = open(target, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
+    int to = open(target, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, SECRET_FILE_MODE);
     int64_t size = from < 0 || to < 0 ? -errno : io->ops->file_size(io, from);
     int64_t err = size < 0 ? size : dump_file_open(&f, io, from, (uint64_t)size);
     if (err == 0) err = copy(&f, io, to, &why);

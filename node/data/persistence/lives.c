@@ -8,6 +8,7 @@
 
 #include "node/core/node.h"
 #include "node/core/worker.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/log.h"
 #include "shard/base/rng.h"
 #include "shard/base/text_file.h"
@@ -38,7 +39,7 @@ static void load(uint64_t position)
 
 static bool write_and_sync(const char *path, int flags, struct bytes text)
 {
-    int fd = open(path, flags | O_CLOEXEC, 0644);
+    int fd = open(path, flags | O_CLOEXEC, FILE_MODE);
     bool ok = fd >= 0 && (text.len == 0 || write(fd, text.data, text.len) == (ssize_t)text.len) &&
               fsync(fd) == 0;
     return fd >= 0 && close(fd) == 0 && ok;

@@ -5,6 +5,7 @@
 #include "node/core/commands.h"
 #include "node/operator/admin/info.h"
 #include "node/operator/admin/slowlog.h"
+#include "shard/exec/errors.h"
 
 void commandstats_info(struct info_writer *w, const struct info_sums *t)
 {
@@ -46,6 +47,9 @@ static void add_errors(struct shard_error_count *all, const struct shard *s)
         while (at < CORE_ERRORS_MAX - 1 && all[at].count > 0 &&
                strcmp(all[at].prefix, e->prefix) != 0)
             at++;
+        if (all[at].count == 0 && at >= CORE_ERRORS_MAX - ERRORS_WATCHED &&
+            !error_is_watched(bytes_of(e->prefix)))
+            continue;
         if (all[at].count == 0) memcpy(all[at].prefix, e->prefix, sizeof e->prefix);
         all[at].count += count;
     }

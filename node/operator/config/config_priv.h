@@ -82,8 +82,8 @@ void config__settle_huge_pages(void);
  * With an empty text, a line is kept only if it states the value itself. */
 void config__remember(const struct directive *d, struct bytes text);
 /* Appends the file `old`, updated to the current values. With `all` it also writes the settings
- * that have their default. */
-void config__render(struct bytes old, bool all, struct buf *out);
+ * that have their default. Returns true if it has written a secret or a user. */
+bool config__render(struct bytes old, bool all, struct buf *out);
 /* Rewrites the loaded file in place. On failure *why gives the reason. */
 bool config__rewrite(bool all, struct buf *why);
 /* renames.c collects the `rename-command` lines, and applies them once all settings are known. */

@@ -376,11 +376,13 @@ enum config_source config__source_of(const char *name)
     return g != NULL ? g->source : FROM_PRESET;
 }
 
-/* Tells whether d's value results from the file although no single line states it: either its
- * lines add up, or the value was adjusted after loading. */
+/* Tells whether d's value results from the configuration although no line of the file may state it:
+ * its lines add up, it was adjusted after loading, or it is a secret that the environment or an
+ * included file keeps out of that file. */
 static bool follows(const struct directive *d)
 {
     const struct given *g = in_force(d->name);
+    if (d->sensitive) return g != NULL && g->source != FROM_ARGUMENTS;
     if (!d->repeats) {
         struct buf value;
         buf_init(&value, MEM_NODE);

@@ -5,9 +5,6 @@
 #include "shard/base/log.h"
 #include "shard/base/time_text.h"
 
-/* A client that flushes in a loop must not fill the disk. Workspaces are counted apart, so that a
- * tenant cannot hide another client's line. */
-#define LINES_PER_SECOND 20u
 #define NAME_BYTES_MAX 64u
 #define CLIENTS_REMEMBERED 64u
 
@@ -21,19 +18,6 @@ static uint32_t words_of(const struct cmd_spec *spec)
     bool drops = spec->proxy == VIA_CATALOG && (spec->flags & CMD_SHRINKS) &&
                  spec->temporal == HISTORY_RECORDED;
     return drops || (spec->traits & TRAIT_FLUSHES_SLOTS) ? 3 : 0;
-}
-
-static bool may_log(int64_t now_us, bool is_tenant)
-{
-    static _Thread_local struct {
-        int64_t second;
-        uint32_t lines;
-    } budgets[2];
-    if (budgets[is_tenant].second != now_us / 1000000) budgets[is_tenant].lines = 0;
-    budgets[is_tenant].second = now_us / 1000000;
-    if (budgets[is_tenant].lines == LINES_PER_SECOND)
-        log_notice("erase", "more flushes and drops in this second are not logged");
-    return budgets[is_tenant].lines++ < LINES_PER_SECOND;
 }
 
 static void add_words(struct buf *out, const struct request *rq, uint32_t count)
@@ -53,14 +37,16 @@ static void note(const struct worker *w, const struct request *rq, uint16_t user
     /* The WAL stamps a change with the time at which its event-loop iteration began. */
     int64_t before_us = w->shard.reactor.wall_us - 1;
     uint32_t count = words_of(rq->spec);
-    if (count == 0 || user == ACL_NODE || !may_log(before_us, is_tenant)) return;
+    if (count == 0 || user == ACL_NODE) return;
     struct buf words = {.tag = MEM_REPLY};
     struct time_text ms = time_text_of(before_us);
     char moment[sizeof ms.text + 8];
     (void)snprintf(moment, sizeof moment, "%.*s%03dZ", (int)strlen(ms.text) - 1, ms.text,
                    (int)(before_us % 1000));
     add_words(&words, rq, count);
-    log_notice("erase",
+    /* The log limits each pointer to a room by itself, so a tenant cannot hide other lines. */
+    static const char rooms[2][sizeof "erase"] = {"erase", "erase"};
+    log_notice(rooms[is_tenant],
                "%.*s{command} in database %u{db} is requested by user %s{user} from %s{peer}; the "
                "moment before it is %s{before}",
                (int)words.len, (const char *)words.data, db, erasures_user_name(user),

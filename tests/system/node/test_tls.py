@@ -61,7 +61,7 @@ def wait_log(node, pattern):
 
 
 def until_logged(node, pattern, provoke):
-    """Provokes refusals until one is logged. Only one refusal a second is logged, and an earlier one may have used that up."""
+    """Provokes refusals until one is logged. Earlier ones may have used up the log's limit."""
     def logged():
         assert provoke()
         return re.search(pattern, node.log_tail())

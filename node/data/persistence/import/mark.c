@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "node/data/persistence/import/import_priv.h"
+#include "shard/base/file_mode.h"
 
 #define MARK "log/IMPORT"
 #define MARK_FRESH "log/IMPORT.tmp"
@@ -35,7 +36,7 @@ static enum rc mark(struct io *io, const char *word, struct buf *why)
 {
     char line[IMPORT_PATH_MAX + 16];
     int len = snprintf(line, sizeof line, "%s %s\n", word, import__plan.names);
-    int fd = io->ops->file_open(io, MARK_FRESH, O_WRONLY | O_CREAT | O_TRUNC, 0644);
+    int fd = io->ops->file_open(io, MARK_FRESH, O_WRONLY | O_CREAT | O_TRUNC, FILE_MODE);
     if (fd < 0) return say(why, MARK_FRESH, fd);
     int64_t n = io->ops->file_pwrite(io, fd, line, (size_t)len, 0);
     if (n >= 0 && n != len) n = -ENOSPC;

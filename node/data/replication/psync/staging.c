@@ -13,6 +13,7 @@
 #include "node/data/replication/psync/backlog.h"
 #include "node/data/replication/psync/feed.h"
 #include "node/operator/config/config.h"
+#include "shard/base/file_mode.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/db/reserved.h"
@@ -65,7 +66,7 @@ bool staging_claim(void)
     assert(worker_is_self(NULL));
     if (is_in_place()) return true;
     atomic_store(&node.load.stages, true);
-    int fd = open(MARKER_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, 0644);
+    int fd = open(MARKER_FILE, O_WRONLY | O_CREAT | O_CLOEXEC, FILE_MODE);
     bool ok = fd >= 0 && fsync(fd) == 0;
     if (fd >= 0) (void)close(fd);
     return ok || !stat_get(&node.workers[0]->shard.log_stats.is_on);
