@@ -4,12 +4,12 @@
 #ifndef MOON_CLI_BACKUP_ROOM_H
 #define MOON_CLI_BACKUP_ROOM_H
 
-#include "cli/backup/retained.h"
+#include "cli/backup/load.h"
 
 struct room {
     const struct load *load; /* It says which keys are restored, and into which target. */
     struct weight *slots;
-    struct retained retained;
+    struct buf rules; /* The target's retention rules. */
     uint32_t last_db; /* The highest database with a restored key. */
 };
 void room_open(struct room *r, const struct load *l);
