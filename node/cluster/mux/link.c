@@ -13,7 +13,6 @@
 
 #include "node/cluster/member/silence.h"
 #include "shard/base/account.h"
-#include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
 
@@ -532,9 +531,6 @@ static bool flush(struct mux_link *l, bool gathers)
 {
     if (l->taken > 0) buf_consume(input_of(l), l->taken);
     l->taken = 0;
-    if (unlikely(input_of(l)->cap > TIGHT_KEEP_BYTES) && input_of(l)->len == 0 &&
-        headroom_is_tight())
-        buf_free(input_of(l));
     if (l->socket != NULL && l->socket->broken == NULL) {
         if (gathers && l->quick_unsent > 0 && l->socket->out.len < GATHER_BYTES_MAX) return false;
         flow_link_flush(l->socket);

@@ -763,15 +763,14 @@ static void follow_flush(struct proxy_job *j)
     job__send(j);
 }
 
-/* The reply of a write is not given up, so it must not pile up where memory is short. */
-static bool is_long(const struct conn *c, const struct proxy_job *j)
+/* The replies of many connections must not pile up here while each waits for its rest. */
+static bool is_long(const struct conn *c, const struct fragment *f)
 {
-    size_t len = j->fragments->reply.len;
-    return len >= MUX_CREDIT_BYTES ||
-           (len >= LEAST_WINDOW_BYTES && !(j->flags & JOB_READS) && proxy__is_frugal(c));
+    return f->reply.len >= MUX_CREDIT_BYTES ||
+           (f->reply.len >= SMALL_OUTPUT_BYTES && !account_has_spare(c->unread.tenant));
 }
 
-bool job__can_pass_on(const struct proxy_job *j)
+static bool can_pass_on(const struct proxy_job *j)
 {
     if (j->count != 1 || j->merge != replies__first || (j->flags & JOB_FLUSHES) ||
         j->deliver != NULL || j->fragments->inquires || reply_is(&j->fragments->reply, "-"))
@@ -786,7 +785,7 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
 {
     struct fragment *f = j->fragments;
     if (j->count != 1 || f->state != FRAGMENT_SENT ||
-        !(f->merged > 0 ? f->reply.len > 1 : is_long(c, j)) || !job__can_pass_on(j) ||
+        !(f->merged > 0 ? f->reply.len > 1 : is_long(c, f)) || !can_pass_on(j) ||
         !conn_is_next(c, j->pend) || !conn__try_room(c, &c->out, f->reply.len))
         return;
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);

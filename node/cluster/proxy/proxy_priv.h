@@ -354,8 +354,6 @@ void jobs__free_spares(struct worker *w);
 /* Returns the job's error in RESP, or empty bytes if there is none. */
 struct bytes job__error(const struct proxy_job *j);
 void jobs__advance(struct proxy_client *p);
-/* True if the job's reply need not be whole before its client gets the beginning. */
-bool job__can_pass_on(const struct proxy_job *j);
 void jobs__limit_bad_way(struct proxy_client *p); /* Call it once a second. */
 void fragment__add_command(struct fragment *f, const struct bytes *argv, uint32_t argc);
 /* Adds a client's command to the fragment. If it is a script, both this node and the other will
@@ -392,9 +390,6 @@ bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
 void upstreams__move(struct proxy_client *p); /* Closes idle channels that have a better way. */
 void upstreams__give_credit(struct proxy_client *p);
-/* True if c's workspace has a quota, and a few full windows of replies would be too much for it or for the process. */
-bool proxy__is_frugal(const struct conn *c);
-#define LEAST_WINDOW_BYTES (2u << 10)
 void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */

@@ -275,19 +275,13 @@ static bool goes_across(struct conn *c, const struct request *rq, struct whereab
            !(cluster_opts.proxy_splits_keys && split__merge_of(rq->spec) != NULL);
 }
 
-/* The replies of a batch cannot wait on their nodes, because it holds claims until they have arrived. */
-static bool may_batch(const struct conn *c, const struct request *rq)
-{
-    return pipeline__takes(c, rq) && (likely(c->unread.tenant == 0) || !proxy__is_frugal(c));
-}
-
 /* Returns true if a request for this node's own keys is to be forwarded too, so that it can join the
  * batch of the jobs before it. */
 static bool joins_batch(struct conn *c, const struct request *rq)
 {
     struct proxy_client *p = proxy__of(c);
     return p->last_job->fragments->state == FRAGMENT_UNSENT && p->batch.skips == 0 &&
-           tracking_of(c) == NULL && may_batch(c, rq) && p->batch.locals++ < LOCALS_MAX;
+           tracking_of(c) == NULL && pipeline__takes(c, rq) && p->batch.locals++ < LOCALS_MAX;
 }
 
 /* The first job of a pipeline waits for the rest of this iteration, in which a batch may form. */
@@ -295,7 +289,7 @@ static void forward(struct conn *c, const struct request *rq, struct whereabouts
 {
     struct proxy_job *j = job_for(c, rq, keys);
     bool is_first = j->client->jobs == NULL;
-    if ((!is_first || conn_input(c).len > c->consumed + rq->wire_bytes) && may_batch(c, rq))
+    if ((!is_first || conn_input(c).len > c->consumed + rq->wire_bytes) && pipeline__takes(c, rq))
         j->flags |= JOB_BATCHES;
     if ((rq->spec->flags & (CMD_READONLY | CMD_FAST)) == CMD_READONLY) j->flags |= JOB_LISTS;
     (is_first && (j->flags & JOB_BATCHES) ? job__hold : job__submit)(j);

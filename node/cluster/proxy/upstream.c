@@ -16,12 +16,10 @@
 #define SILENT_S_MAX 300u
 #define OPTIONAL_SILENT_S_MAX 1u
 #define AFTER_EOF_S_MAX 10u
-#define FIRST_WINDOW_BYTES (64u << 10)
-#define WINDOWS_PARTS 16u /* A window's bytes can lie in several buffers, which grow by doubling. */
+#define FIRST_WINDOW_BYTES (16u << 10)
 #define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
 #define SHORT_PUSH_BYTES 1024u
 #define SHORT_REPLY_BYTES 256u /* An error in its place would save nothing. */
-#define CUT_ERROR_BYTES 1000u
 #define SHORT_SCRIPT_BYTES 2048u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 #define ERR_UNPUBLISHED                                                                            \
@@ -46,21 +44,6 @@ static bool has_quota(const struct conn *c)
     return c != NULL && account_quota(c->unread.tenant) != 0;
 }
 
-/* All clients may use their credit at once, and the replies of writes cannot be refused. So the windows of workspaces
- * share a part of the free memory. Returns as much of `wanted` as one gets. */
-static size_t fit_window(size_t wanted)
-{
-    uint64_t share = headroom_gap() / WINDOWS_PARTS / max_u64(node.clients, 1);
-    return min_u64(wanted, max_u64(share, LEAST_WINDOW_BYTES));
-}
-
-/* True if the channel got its window when far more memory was free. */
-static bool has_stale_window(const struct upstream *u)
-{
-    size_t half = u->channel.window / 2;
-    return u->channel.tenant != 0 && u->channel.has_credit && fit_window(half) < half;
-}
-
 static struct upstream *upstream_new(struct proxy_client *p, struct topo_id id)
 {
     struct proxy_worker *pw = module_state(p->worker, proxy);
@@ -75,7 +58,7 @@ static struct upstream *upstream_new(struct proxy_client *p, struct topo_id id)
                            .sent_tail = &u->sent};
     p->upstreams = u;
     mux_open(p->worker, &u->channel, id,
-             has_quota(p->conn) ? fit_window(FIRST_WINDOW_BYTES) : MUX_CREDIT_BYTES);
+             has_quota(p->conn) ? FIRST_WINDOW_BYTES : MUX_CREDIT_BYTES);
     return u;
 }
 
@@ -171,23 +154,15 @@ static bool has_script(const struct upstream *u, const uint8_t *sha)
     return false;
 }
 
-static bool affords_script(uint64_t tenant, size_t bytes)
-{
-    return tenant == 0 || bytes <= SHORT_SCRIPT_BYTES ||
-           (account_has_room(tenant, (int64_t)bytes) &&
-            headroom_left() > bytes + headroom_reserve() / 2);
-}
-
 /* Sends the other node the text of the scripts that a forwarded request calls by hash, if this node
- * has them. A workspace without memory for a long one gets NOSCRIPT if the other node lacks it. */
+ * has them. */
 static void write_scripts(struct upstream *u, const struct proxy_job *j, struct buf *out)
 {
     for (size_t at = 0; at < j->scripts.len; at += SHA1_TEXT) {
         struct bytes sha = bytes_view(j->scripts.data + at, SHA1_TEXT);
         struct buf text = {.tag = MEM_CONN};
         if (has_script(u, sha.data) || !script_text_of(sha, &text)) continue;
-        if (affords_script(u->channel.tenant, out->len + text.len))
-            resp_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
+        resp_write_command(out, (struct bytes[]){BYTES_LIT("@LEARN"), buf_bytes(&text)}, 2);
         buf_free(&text);
         if (u->scripts.len == SCRIPTS_MAX * SHA1_TEXT) u->scripts.len = 0;
         buf_add_bytes(&u->scripts, sha);
@@ -353,62 +328,27 @@ static void end_value(struct upstream *u)
     end_push(u);
 }
 
-/* The rest of the value that is arriving is dropped. `with` may be a part of it. */
+/* The rest of the value that is arriving is dropped. */
 static void replace_value(struct upstream *u, struct bytes with)
 {
-    struct buf own = {.tag = u->value->tag};
-    buf_add_bytes(&own, with);
     buf_free(u->value);
-    *u->value = own;
+    buf_add_bytes(u->value, with);
     u->value = NULL;
 }
 
-/* An error is not passed on while it arrives, and a script can make one of any length. */
-static void cut_error(struct upstream *u)
-{
-    u->value->len = CUT_ERROR_BYTES;
-    buf_add_bytes(u->value, BYTES_LIT("... (cut for lack of memory)\r\n"));
-    replace_value(u, buf_bytes(u->value));
-}
-
-/* True if credit bounds what the arriving reply takes here, because its rest waits on the other node. */
-static bool is_paced(const struct upstream *u)
-{
-    return u->channel.has_credit && u->channel.window <= FIRST_WINDOW_BYTES &&
-           (u->value->len <= u->channel.window || job__can_pass_on(u->sent->job));
-}
-
 /* Gives up a reply for which the workspace or the process has no memory. Only a read may get an error
- * for that. The parts of a merged read or a transaction go soonest, because they will be copied. The reply of a write may
- * hold popped elements, so it goes only if nothing else keeps it from ending the process. */
-static void limit_reply(struct upstream *u, struct conn *c)
+ * for that, because the reply of a write may hold popped elements. Credit bounds that one. */
+static void limit_reply(struct upstream *u, const struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
-    if ((j->flags & JOB_WAKES) && !u->is_error) {
+    bool is_read = j->scatter != NULL || (j->flags & (JOB_READS | JOB_MAY_FAIL));
+    if ((j->flags & JOB_WAKES) && !u->is_error)
         /* With members of 0.2 the wait is an XREAD, whose entry will be read again. */
         replace_value(u, BYTES_LIT("*0\r\n"));
-    } else if (j->scatter != NULL || (j->flags & JOB_MAY_FAIL)
-                   ? account_is_exhausted(c->unread.tenant)
-                   : (j->flags & JOB_READS) && account_is_overrun(c->unread.tenant)) {
+    else if (is_read && account_is_exhausted(c->unread.tenant))
         replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
-    } else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len)) {
+    else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len))
         replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));
-    } else if (u->is_error && u->value->len > SMALL_OUTPUT_BYTES &&
-               !account_has_room(c->unread.tenant, 0)) {
-        cut_error(u);
-    } else if (!is_paced(u) && account_is_flooded(c->unread.tenant) &&
-               !account_keeps_replies_of_writes(c->unread.tenant)) {
-        u->lost = true;
-        conn_close_now(c);
-    }
-}
-
-/* One write can send a long invalidation to every connection at once. Without its keys, it is about all. */
-static void limit_invalidation(struct upstream *u, const struct conn *c)
-{
-    if (u->push.len > SHORT_PUSH_BYTES && !channel_is_sent_back(buf_bytes(&u->push)) &&
-        !account_has_room(c->unread.tenant, (int64_t)u->scan.text_due))
-        replace_value(u, BYTES_LIT(">0\r\n"));
 }
 
 /* A reply counts for the client's workspace while it arrives. A read that is being passed on is bounded
@@ -419,10 +359,8 @@ static void add_to_value(struct upstream *u, struct bytes more)
     uint64_t before = account_work_for(c->unread.tenant);
     buf_add_bytes(u->value, more);
     (void)account_work_for(before);
-    if (u->is_push)
-        limit_invalidation(u, c);
-    else if (unlikely(u->value->len > SHORT_REPLY_BYTES) && !u->sent->inquires &&
-             !conn_is_peer(c) && (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
+    if (unlikely(u->value->len > SHORT_REPLY_BYTES) && !u->is_push && !u->sent->inquires &&
+        !conn_is_peer(c) && (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);
 }
 
@@ -468,21 +406,6 @@ static void wake_reader(const struct conn *c)
     if (proxy__of(c) != NULL) proxy__wake(proxy__of(c));
 }
 
-bool proxy__is_frugal(const struct conn *c)
-{
-    return has_quota(c) && (headroom_for_workspaces() < 2 * (int64_t)headroom_reserve() ||
-                            !account_has_spare(c->unread.tenant));
-}
-
-/* The other node has reserved the memory for the replies of pops, and refuses further ones when it has no more. Short
- * replies are taken while the workspace has room, because a client may write a long pipeline before it reads. */
-static bool leaves_reply_there(const struct conn *c, const struct proxy_job *j)
-{
-    if (!(c->flags & CONN_SENDING) || (j->flags & JOB_READS)) return false;
-    if (j->fragments->merged > 0) return proxy__is_frugal(c);
-    return conn_output_bytes(c) >= LEAST_WINDOW_BYTES && !account_has_spare(c->unread.tenant);
-}
-
 /* Returns true if what arrives on u would only pile up here. What this node needs for itself, and
  * invalidations, never wait. */
 static bool must_wait(const struct upstream *u)
@@ -491,7 +414,7 @@ static bool must_wait(const struct upstream *u)
     struct conn *c = p->conn;
     if (u->sent == NULL || u->sent->job->deliver != NULL) return false;
     if (u->sent->job != p->jobs && p->unsent == 0) return true;
-    if (conn_takes_output(c) && !leaves_reply_there(c, u->sent->job)) return false;
+    if (conn_takes_output(c)) return false;
     /* The client may write its whole pipeline before it reads, so its socket is still read. */
     conn_wait(c, WAIT_OUTPUT);
     conn__throttle(c);
@@ -499,12 +422,11 @@ static bool must_wait(const struct upstream *u)
     return true;
 }
 
-/* A workspace's windows start small, and grow only while there is memory to spare. */
-static size_t next_window(const struct conn *c, const struct mux_channel *ch)
+/* A workspace's windows start small, and grow only while it has memory to spare. */
+static size_t next_window(const struct mux_channel *ch)
 {
-    if (likely(!has_quota(c))) return MUX_CREDIT_BYTES;
-    return fit_window(proxy__is_frugal(c) ? FIRST_WINDOW_BYTES
-                                          : min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES));
+    return account_has_spare(ch->tenant) ? min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES)
+                                         : FIRST_WINDOW_BYTES;
 }
 
 /* A script can publish faster than this node passes its messages on. The rest waits where it has run. */
@@ -541,7 +463,7 @@ static void ask_for_more(struct upstream *u)
         expect_message(u, u->push.len + u->scan.text_due);
     if (u->message_bytes != admitted && !headroom_has_copies(MESSAGE_COPIES, u->message_bytes))
         give_up_message(u);
-    mux_give_credit(&u->channel, next_window(u->client->conn, &u->channel));
+    mux_give_credit(&u->channel, next_window(&u->channel));
 }
 
 void upstreams__give_credit(struct proxy_client *p)
@@ -573,19 +495,11 @@ void upstreams__poll(struct proxy_client *p)
 
 /* ---- Timeouts, checked once a second. */
 
-/* Credit cannot be taken back, but a new channel starts with less. A request across nodes keeps its channels between its jobs. */
-static bool is_outdated(const struct upstream *u)
-{
-    const struct conn *c = u->client->conn;
-    return mux_is_outdated(&u->channel) || (has_stale_window(u) && c->pends_count == 0 &&
-                                            u->client->batch.claim == NULL && proxy__is_frugal(c));
-}
-
 /* Returns true if a new channel would be better, and nothing is lost with this one. */
 static bool may_move(const struct upstream *u)
 {
     const struct proxy_client *p = u->client;
-    return is_open(u) && is_outdated(u) && u->sent == NULL && p->jobs == NULL &&
+    return is_open(u) && mux_is_outdated(&u->channel) && u->sent == NULL && p->jobs == NULL &&
            p->watch.tag != u->tag && p->txn_places.len == 0 && !p->listens && u->tracking == 0 &&
            !conn_is_peer(p->conn);
 }
