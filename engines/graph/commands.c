@@ -3,7 +3,6 @@
 
 #include "engines/engines.h"
 #include "engines/graph/job.h"
-#include "engines/search/index/views.h"
 
 // clang-format off
 #define OF_GRAPH .group = "graph", .since = "1.0.0"
@@ -97,7 +96,6 @@ static bool answer(struct engine_state *e, struct engine_answer *a, uint32_t bud
 static void init(void)
 {
     search_ask_graphs = graph_ask_linked;
-    search_shed_graphs = gshed_begin;
 }
 
 const struct engine graph_engine = {

@@ -469,7 +469,7 @@ bool gjob_work(struct engine_state *e, uint32_t budget_us)
         move_to(j, j->state == GQUERY_SUSPENDED ? &e->running : NULL);
         if (j->state != GQUERY_SUSPENDED) exec_job_wake(&j->deferred);
     }
-    return gshed_work(e) || gpostpone_work(e) || e->chores != NULL || e->savings != NULL ||
+    return gpostpone_work(e) || e->chores != NULL || e->savings != NULL ||
            e->running.next != &e->running;
 }
 

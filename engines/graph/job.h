@@ -19,12 +19,7 @@ struct engine_state {
     struct gchore *chores;
     struct gsaving *savings; /* The graphs being serialized for DUMP or COPY (transfer.c). */
     bool writer_ended;       /* The queued writers have yet to be woken. */
-    struct { /* The scan for indexes to suspend (shed.c). It runs while bytes are owed. */
-        int64_t owed_bytes;
-        uint64_t cursor;
-        uint32_t db;
-    } shed;
-    struct { /* The scan for indexes to build (postpone.c). */
+    struct {                 /* The scan for indexes to build (postpone.c). */
         bool waits;
         struct timer timer;
         uint64_t cursor;
@@ -36,8 +31,6 @@ void gjob_close(struct engine_state *e);
 bool gjob_work(struct engine_state *e, uint32_t budget_us);
 /* Drops a reference to the graph. Any remaining cleanup or freeing is done in slices. */
 void gjob_drop_graph(struct engine_state *e, struct graph *g);
-void gshed_begin(const struct shard *s, int64_t owed_bytes);
-bool gshed_work(struct engine_state *e); /* Returns true to be called again. */
 void gpostpone_if_restored(struct graph *g, const struct exec *x, struct bytes key);
 void gpostpone_close(struct engine_state *e);
 bool gpostpone_work(struct engine_state *e); /* Returns true to be called again. */

@@ -1,6 +1,6 @@
 /* Under a BYTES quota, the full-text and vector indexes of restored graphs wait until no more arrive,
- * as they do at a start. Otherwise they would be built in the room of the keys that follow, and leave
- * holes when they give way. A search or a write ends a graph's wait. The others are found by a scan. */
+ * as they do at a start. Otherwise they would be built in the room of the keys that follow, which no
+ * quota refuses. A search or a write ends a graph's wait. The others are found by a scan. */
 #include "engines/graph/job.h"
 #include "engines/graph/store/derived.h"
 #include "engines/workspace/workspace.h"

@@ -240,10 +240,9 @@ void search_note_arrival(struct shard *s)
 
 /* A full node or workspace evicts keys until its memory has shrunk, so the background would be too late. And a
  * workspace can overwrite its documents faster than the background cleans up, in an operator's index too. */
-static void settle_removal(struct engine_state *e, struct index *ix)
+static void settle_removal(struct engine_state *e, struct index *ix, struct bytes key)
 {
-    bool has_tenants = ix->def->scope.len > 0 || ix->guest_bytes > 0;
-    if (!has_tenants && engine_shard(e->host)->pressure != PRESSURE_EVICTS) return;
+    if (scope_of(key).len == 0 && engine_shard(e->host)->pressure != PRESSURE_EVICTS) return;
     veto_begin_exemption();
     if (ix->text != NULL && ix->restore == NULL) text_clean_removed(ix->text);
     veto_end_exemption();
@@ -303,7 +302,6 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         /* When a key is reloaded, a document that had already failed to index is not counted as a
          * failure again. */
         ix->hides_failures = ix->loads && !had && document_is_type(c->type_before);
-        room_note_guest(ix, c->key->name, (int64_t)(covered * c->bytes - had * c->bytes_before));
         covered ? room_begin(ix) : room_begin_reading(ix);
         index_change(ix, c->key, had ? &e->was : NULL, covered ? &e->now : NULL,
                      covered ? record_expire_ms(c->record) : -1);
@@ -314,7 +312,7 @@ static void on_change(struct engine_state *e, const struct engine_change *c)
         ix->hides_failures = false;
         if (covered && unlikely(c->record->flags & RECORD_TIMED))
             stand_ins_watch(ix, c->key, c->record);
-        if (had) settle_removal(e, ix);
+        if (had) settle_removal(e, ix, c->key->name);
         ix->changes++;
         search_keep_alive(ix);
         count_docs(e, ix);
@@ -467,7 +465,6 @@ static void index_scanned(void *ctx, struct record *r)
     s->ix->loads = true;
     s->ix->built_docs++;
     s->ix->hides_failures = docs_find(&s->ix->failed, &key) != NULL;
-    room_note_guest(s->ix, key.name, (int64_t)value_bytes(r));
     room_begin(s->ix);
     index_change(s->ix, &key, NULL, &s->e->now, record_expire_ms(r));
     if (!room_end(s->ix)) {
@@ -948,17 +945,11 @@ static const struct engine_indexes indexes = {.is_query = is_query,
                                               .slice = search_run_drop_slice,
                                               .unfinished_slices = search_unfinished_slices};
 
-static void init(void)
-{
-    search__init();
-    workspace_shed_indexes = room_shed;
-}
-
 const struct engine search_engine = {
     .indexes = &indexes,
     .name = "search",
     .id = ENGINE_ID(search),
-    .init = init,
+    .init = search__init,
     .cmds = &cmds,
     .open = open_state,
     .close = close_state,

@@ -82,9 +82,7 @@ struct engine_state {
     uint64_t changed_docs, changed_key;
     bool has_suspended;         /* Some index has been suspended since the start (room.h). */
     _Atomic size_t yield_bytes; /* The room that another shard needs for its keys, or 0. */
-    _Atomic uint64_t
-        guests_part; /* What the documents of workspaces take in indexes outside them (room.c). */
-    int64_t unchecked_bytes; /* The indexes' growth since the process's memory was checked. */
+    int64_t unchecked_bytes;    /* The indexes' growth since the process's memory was checked. */
     struct {
         uint64_t turn, tenant, ns;
     } passes; /* The time that one workspace's indexes have taken in a loop iteration (room.c). */

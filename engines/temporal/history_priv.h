@@ -13,7 +13,6 @@
 
 /* The undo entries of one change of a small stream or time series take about its size, up to this. */
 #define USUAL_UNDO_BYTES_MAX (64u << 10)
-#define LARGE_BYTES (1u << 20) /* Images of this size ask for room in the process. */
 
 /* The history of a key, oldest first and never empty. The key did not exist before the first entry,
  * unless that entry is ENTRY_BACKWARD. As long as a chain exists, every change of its key is added
@@ -77,9 +76,7 @@ struct history {
     int64_t pass_us;
     /* The bytes logged in the current event-loop iteration, which pass_us identifies. */
     size_t iteration_bytes;
-    _Atomic uint64_t *claim;        /* The memory that is set aside for this shard's next images. */
-    struct image_pause image_pause; /* For the keys outside workspaces. */
-    struct shard *sandbox;          /* The shard in which values are rebuilt. */
+    struct shard *sandbox; /* The shard in which values are rebuilt. */
     struct chain **sweep;  /* Where garbage collection continues, or NULL while it rests. */
     uint64_t swept_bytes;  /* What the last sweep left. */
     int64_t freeing_bytes; /* What the running sweep adds to shard_shared.freeing. */
@@ -185,17 +182,11 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
 void recording_add_late_undo(struct recording *to, const struct db_key *key);
 /* Forgets the notes of a command on this key that has changed nothing. */
 void undo_forget(const struct db_key *key);
-bool command_sets_expiry(const struct cmd_spec *spec); /* PERSIST and the EXPIRE family. */
-/* Returns true if the command changes this value without a full copy, undo_former_bytes() aside. */
+/* Returns true if the command changes this value without a full copy, unless the second function
+ * finds that the former values of the fields that it names outweigh one. */
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
-/* Returns the size of what a change keeps of a sketch, or of a hash's former values, once for each
- * mention of a field after the key. If that outweighs the value, it is copied instead. */
-uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc,
-                           const struct record *value);
-/* Returns the size of the fields or members that the undo entries of a change name. */
-uint64_t undo_names_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc);
-/* Returns the most that an effect of a commit notes of a sketch, or 0 if the value is copied instead. */
-uint64_t undo_effect_notes_bytes(const struct record *value, struct bytes effect);
+bool undo_outweighs_copy(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                         const struct record *value);
 
 /* The first argument of a note (OP_NOTE) is one of these kinds. */
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */
@@ -207,10 +198,8 @@ uint64_t undo_effect_notes_bytes(const struct record *value, struct bytes effect
 
 /* ---- undo_stream.c. `at` is the position after a note's kind. */
 struct stream;
-uint64_t stream_undo_bytes_max(uint64_t stream_bytes); /* For one change. */
-/* Returns the size of the undo entries that a request would record, or -1 if it needs an image. */
-int64_t stream_undo_bytes(struct shard *s, const struct request *rq, bool is_effect,
-                          const struct record *value);
+/* Returns false if the request needs an image of the stream. */
+bool stream_has_undo(struct shard *s, const struct request *rq, const struct record *value);
 bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value);
 /* Applies a note. Those about entries are only added to `deleted`, for rewind_stream(). */
@@ -225,50 +214,23 @@ void history_switch(struct history *h, bool on);
 bool history_covers(const struct engine_state *e, const struct db_key *key);
 void history_before(struct engine_state *e, const struct db_key *key, const struct record *was);
 void history_flushed(struct engine_state *e, uint8_t db, int32_t with, const uint64_t *slots);
-
-/* ---- limits.c */
-/* Returns true if the process has the memory for an image of the value. */
-bool history_has_room(const struct history *h, const struct record *value);
-/* Gives back the memory that the last judgement has set aside. */
-void history_end_claim(struct history *h);
 /* Returns true if the key's history is retained and its next change must first record a full copy
  * (image) or undo entries. */
 bool history_lacks_image(const struct history *h, const struct db_key *key);
+
+/* ---- limits.c, images.c */
 const char *history_refusal(struct engine_state *e, const struct request *rq);
+const char *history_refuse_images(const struct history *h, const struct request *rq);
+/* Returns true if the quota and the process have room for one more image of the value. */
+bool history_has_room(const struct history *h, const struct record *value);
 extern const struct image_judge history_image_judge;
 /* Returns the history of the slot's shard, or NULL if the command does not hold that shard. */
 const struct history *history_at(const struct history *h, uint16_t slot);
-/* Visits the keys that a command writes. If they have different roles, it takes the first and the last. */
-typedef void written_key(void *ctx, const struct db_key *key, uint32_t flags);
-void history_each_written(const struct history *h, const struct request *rq, written_key *each,
-                          void *ctx);
-/* Adds what the command keeps of one such key. It leaves out the image of a value below least_bytes. */
-void history_add_change(struct images *to, const struct history *h, const struct request *rq,
-                        const struct db_key *key, uint32_t flags, uint64_t least_bytes);
-void history_add_image(struct images *to, const struct record *value, bool is_deleted);
-bool history_fits_node(const struct history *h, struct images all);
-/* Returns true if the process is too short of memory for more images, however small. */
-bool history_fills_process(uint64_t bytes);
-
-/* ---- unbound.c */
-/* Notes whose workspace gets `growth`, for history_refuse_unscoped(). */
-void history_note_tenant(struct images *to, const struct shard *s, struct bytes key,
-                         uint64_t growth);
-/* Judges the images of a TXN's commit, a dropped index and the like outside workspaces. */
-const char *history_refuse_unscoped(const struct history *h, struct images all);
-const char *history_refuse_unbound(const struct history *h, const struct request *rq);
 
 /* ---- rebuild.c */
 void history_free_sandbox(struct history *h);
 /* Copies a value for a rebuild. Returns NULL if memory runs out, or the allowance refuses it. */
 MUST_CHECK struct record *history_try_copy(const struct record *value);
-
-/* A second site gets only what its source has admitted, and a refusal would end its import. So its history
- * is refused only if the process has no room at all. */
-static inline bool history_follows_site(const struct shard *s)
-{
-    return (s->shared->key_holds & KEY_HOLD_STANDBY) != 0;
-}
 
 /* ---- collect.c */
 /* Returns true if as much history again would not fit the process. */

@@ -66,13 +66,11 @@ static bool has_undo_by_element(const struct cmd_spec *spec, uint32_t argc,
            !is_key_too_long(value, argc);
 }
 
-uint64_t undo_effect_notes_bytes(const struct record *value, struct bytes effect)
+static bool effect_has_notes(const struct record *sketch, struct bytes effect)
 {
-    if (!is_sketch(value) || value_bytes(value) < VALUE_BYTES_MIN ||
-        effect.len > 64 * SKETCH_ITEMS_MAX)
-        return 0;
-    uint64_t bytes = sketch_effect_notes_bytes(engine_value_of(value), effect);
-    return bytes <= value_bytes(value) ? bytes : 0;
+    if (effect.len > 64 * SKETCH_ITEMS_MAX) return false;
+    uint64_t bytes = sketch_effect_notes_bytes(engine_value_of(sketch), effect);
+    return bytes > 0 && bytes <= value_bytes(sketch);
 }
 
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value)
@@ -84,33 +82,22 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
     return has_undo_by_element(spec, argc, value);
 }
 
-uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc,
-                           const struct record *value)
+bool undo_outweighs_copy(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
+                         const struct record *value)
 {
     const struct naming *naming = &namings[spec->temporal];
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes former;
     uint64_t bytes = 0;
-    if (is_sketch(value)) return sketch_notes_bytes(engine_value_of(value), argc);
-    if (naming->step == 0 || record_type(value) != VALUE_HASH || record_is_cold(value)) return 0;
-    for (int64_t at = (int64_t)argc - 1 - naming->from_end; at >= 0; at -= naming->step)
-        if (hash_get(value, args[at], tmp, &former)) bytes += former.len;
-    return bytes;
-}
-
-uint64_t undo_names_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc)
-{
-    const struct naming *naming = &namings[spec->temporal];
-    uint64_t bytes = 0;
-    for (int64_t at = (int64_t)argc - 1 - naming->from_end; naming->step > 0 && at >= 0;
-         at -= naming->step)
-        bytes += args[at].len;
-    return bytes;
+    if (naming->step == 0 || record_type(value) != VALUE_HASH) return false;
+    for (int64_t at = (int64_t)argc - 1 - naming->from_end; at > 1; at -= naming->step)
+        if (hash_get(value, argv[at], tmp, &former)) bytes += former.len;
+    return bytes > value_bytes(value);
 }
 
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)
 {
-    if (x->replay ? undo_effect_notes_bytes(value, x->argv[x->argc - 1]) == 0
+    if (x->replay ? !effect_has_notes(value, x->argv[x->argc - 1])
                   : !undo_is_certain(x->spec, x->argc, value))
         return false;
     sketch_begin_notes(engine_value_of(value));
@@ -144,7 +131,8 @@ static bool add_series_undo(struct recording *to, const struct exec *x, const st
     return ok;
 }
 
-bool command_sets_expiry(const struct cmd_spec *spec)
+/* True for PERSIST and the EXPIRE family. */
+static bool command_sets_expiry(const struct cmd_spec *spec)
 {
     return (spec->acl & ACL_KEYSPACE) && (spec->flags & CMD_NO_VALUE) &&
            (spec->key_flags & KEY_UPDATE);
@@ -162,7 +150,7 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
     if (record_is_engine(value)) return add_series_undo(to, x, value);
     if (record_type(value) == VALUE_STREAM) return recording_add_stream_undo(to, x, value);
     if (!has_undo_by_element(x->spec, x->argc, value) ||
-        undo_former_bytes(x->spec, x->argv + 2, x->argc - 2, value) > value_bytes(value))
+        undo_outweighs_copy(x->spec, x->argv, x->argc, value))
         return false;
     uint8_t how = x->spec->temporal;
     const struct naming *naming = &namings[how];

@@ -261,34 +261,27 @@ static void note_all(struct noting *n)
     *r = first_walk;
 }
 
-uint64_t stream_undo_bytes_max(uint64_t stream_bytes)
-{
-    return min_u64(stream_bytes, USUAL_UNDO_BYTES_MAX) + stream_bytes / STREAM_SHARES;
-}
-
-/* The first pass. Returns the size of the notes, or -1 if the command needs an image. */
-static int64_t measure(struct noting *n, const struct exec *x, const struct record *value)
+/* The first pass. Returns false if the command needs an image. */
+static bool measure(struct noting *n, const struct exec *x, const struct record *value)
 {
     const struct stream *s = stream_of(value);
-    int64_t most = (int64_t)stream_undo_bytes_max(s->bytes);
-    *n = (struct noting){.x = x, .s = s, .key_len = record_key(value).len, .room = most};
+    uint64_t most = min_u64(s->bytes, USUAL_UNDO_BYTES_MAX) + s->bytes / STREAM_SHARES;
+    *n = (struct noting){.x = x, .s = s, .key_len = record_key(value).len, .room = (int64_t)most};
     if (!stream_reach_of(x, record_key(value), &n->reach) ||
         (n->reach.has_all_groups && stream_refs_steps(s, x->argc) > EXEC_STEPS))
-        return -1;
+        return false;
     note_all(n);
-    return n->room < 0 ? -1 : most - n->room;
+    return n->room >= 0;
 }
 
-int64_t stream_undo_bytes(struct shard *s, const struct request *rq, bool is_effect,
-                          const struct record *value)
+bool stream_has_undo(struct shard *s, const struct request *rq, const struct record *value)
 {
     struct noting n;
     const struct exec x = {.spec = rq->spec,
                            .argv = rq->argv,
                            .argc = rq->argc,
                            .scratch = &s->scratch,
-                           .now_ms = is_effect ? 0 : reactor_now_ms(&s->reactor),
-                           .replay = is_effect ? REPLAY_RECORD : 0,
+                           .now_ms = reactor_now_ms(&s->reactor),
                            .access = rq->access};
     return measure(&n, &x, value);
 }
@@ -297,7 +290,7 @@ bool recording_add_stream_undo(struct recording *to, const struct exec *x,
                                const struct record *value)
 {
     struct noting n;
-    if (measure(&n, x, value) < 0) return false;
+    if (!measure(&n, x, value)) return false;
     n.to = to;
     note_all(&n);
     return true;

@@ -9,7 +9,6 @@
 #include "shard/exec/foreign.h"
 #include "shard/exec/images.h"
 
-#define HISTORY_ENTRIES_BYTES 256u /* What history keeps of a change, besides its inverse. */
 #define ERR_NO_MEMORY                                                                              \
     "OOM out of memory: the allocator refused to store this change of a time series"
 
@@ -76,11 +75,7 @@ static const char *refusal_of_history(struct exec *x, struct bytes key,
     if (exec_peek_type(x, &address) == series_type.id) images_add(x, &address, &image);
     if (image.bytes == 0) return NULL;
     const struct record *r = exec_peek(x, &address);
-    int64_t undo = r != NULL ? series_undo_bytes(engine_value_of(r), change) : -1;
-    uint64_t bytes = undo < 0 ? image.bytes : HISTORY_ENTRIES_BYTES + (uint64_t)undo;
-    all->bytes += bytes;
-    all->growth += bytes;
-    all->may_grow = x->spec->flags & CMD_DENYOOM;
+    if (r == NULL || !series_has_undo(engine_value_of(r), change)) images_add(x, &address, all);
     return images_refusal(x, scope_of(key), *all);
 }
 

@@ -56,18 +56,19 @@ static bool undo_operation(const struct series *s, struct series_operation next,
     return is_known && s->made;
 }
 
-struct series_operation series_operation_of(struct bytes effect)
+/* Returns the effect's operation if it has only one. */
+static struct series_operation series_operation_of(struct bytes effect)
 {
     struct series_operation only;
     return op_take(&effect, &only.op, &only.payload) && effect.len == 0 ? only : SERIES_ANY_CHANGE;
 }
 
-int64_t series_undo_bytes(const struct engine_value *v, struct series_operation next)
+bool series_has_undo(const struct engine_value *v, struct series_operation next)
 {
     struct buf undo = {.tag = MEM_EXEC};
-    int64_t bytes = undo_operation(series_of(v), next, &undo) ? (int64_t)undo.len : -1;
+    bool has_undo = undo_operation(series_of(v), next, &undo);
     buf_free(&undo);
-    return bytes;
+    return has_undo;
 }
 
 bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out)

@@ -10,8 +10,6 @@ struct series_operation {
     struct bytes payload;
 };
 #define SERIES_ANY_CHANGE ((struct series_operation){.op = 0})
-/* Returns the effect's operation if it has only one. */
-struct series_operation series_operation_of(struct bytes effect);
 /* The operation for which a command is opening a series, while it does so. */
 extern _Thread_local struct series_operation series_next_operation;
 
@@ -19,8 +17,8 @@ bool series_may_undo(const struct record *r); /* True for a time series. */
 /* Appends an effect that restores the value that `x` is opening, whether or not the change then
  * succeeds. Returns false if the value is no series, or there is no short effect. */
 bool series_undo(const struct exec *x, const struct engine_value *v, struct buf *out);
-/* Returns the size of that effect for a series, or -1 if there is none. */
-int64_t series_undo_bytes(const struct engine_value *v, struct series_operation next);
+/* Returns true if a series has such an effect for this operation. */
+bool series_has_undo(const struct engine_value *v, struct series_operation next);
 /* True for the commands that ask for room in history before each change of a series. */
 bool series_command_judges_history(const struct cmd_spec *spec);
 

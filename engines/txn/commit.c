@@ -182,23 +182,12 @@ static size_t renamed_log_bytes(const struct shard *s, const struct saved_args *
     return record_is_cold(r) ? e->key->stored_bytes : exec_value_log_bytes_as(r, to.name);
 }
 
-static void add_copy(const struct shard *s, const struct saved_args *e, struct images *to)
-{
-    struct db_key key = e->opcode == OP_RENAME ? db_key(e->key->key.db, e->argv[1]) : e->key->key;
-    uint64_t bytes = renamed_log_bytes(s, e);
-    for (uint32_t i = 1; i < e->argc; i++)
-        bytes += e->argv[i].len;
-    image_judge->add_copy(s, &key, bytes, to);
-}
-
 static void add_images(const struct shard *s, const struct saved_args *first, struct images *to)
 {
     for (const struct saved_args *e = first; e != NULL; e = e->next) {
-        add_copy(s, e, to);
         uint64_t before = to->bytes;
         if (!e->key->needs_image) image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
         e->key->needs_image |= to->bytes > before;
-        image_judge->add_undo(s, &e->key->key, e->opcode, e->argv + 1, e->argc - 1, to);
     }
 }
 

@@ -330,5 +330,4 @@ const struct engine workspace_engine = {
     .apply = apply,
     .restate = restate,
     .clear = clear,
-    .work = workspace__shed,
 };

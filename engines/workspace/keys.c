@@ -150,13 +150,6 @@ static void doom(struct walk *w, const struct record *r)
     w->log_bytes += name.len + DEL_RECORD_BYTES;
 }
 
-/* Judging such a key reads the disk, so a step that will be repeated must not judge many. */
-static bool is_read_for_history(const struct shard *s, const struct db_key *key)
-{
-    const struct record *r = image_judge != NULL ? db_peek(s->ks, key) : NULL;
-    return r != NULL && record_is_cold(r);
-}
-
 /* If `is_tight`, the keys whose history does not fit stay, and it returns false if any has. */
 static bool delete_doomed(const struct walk *w, bool is_tight)
 {
@@ -165,7 +158,6 @@ static bool delete_doomed(const struct walk *w, bool is_tight)
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++) {
         struct change c;
         if (is_tight && images_delay_change(w->x->shard, &keys[i], true)) {
-            if (is_read_for_history(w->x->shard, &keys[i])) return false;
             are_all_gone = false;
             continue;
         }
@@ -290,7 +282,8 @@ static bool may_begin_slices(const struct exec *x, struct bytes scope, uint32_t 
     if (x->shard->index > 0) return may;
     const struct image_judge *judge = image_judge;
     if (judge == NULL || !judge->may_outgrow(x->shard, scope)) return may = true;
-    struct images all = images_of_slices(measure_flush(x, scope, from, until).images);
+    struct images all = measure_flush(x, scope, from, until).images;
+    all.in_slices = true;
     return may = judge->refusal(x->shard, scope, all) == NULL;
 }
 
@@ -330,15 +323,6 @@ bool workspace_may_purge_at_once(const struct exec *x, struct bytes scope)
     return may;
 }
 
-/* Returns true if the keys must be judged one by one. */
-static bool may_lack_history(const struct walk *w)
-{
-    const struct db_key *keys = (const void *)w->doomed.data;
-    for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++)
-        if (is_read_for_history(w->x->shard, &keys[i])) return true;
-    return refuse_history(w, false) != NULL;
-}
-
 bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
 {
     struct walk w = {
@@ -353,7 +337,7 @@ bool workspace_purge(struct exec *x, struct workspace *ws, uint32_t buckets)
     }
     bool has_room = w.log_bytes == 0 || exec_try_reserve(x, w.log_bytes);
     /* A workspace that is created again must start empty, and has asked for the room before. */
-    bool is_tight = ws->state == WORKSPACE_DROPPED && may_lack_history(&w);
+    bool is_tight = ws->state == WORKSPACE_DROPPED && refuse_history(&w, false) != NULL;
     if (has_room) is_tight = !delete_doomed(&w, is_tight);
     buf_free(&w.doomed);
     return has_room && !is_tight && buckets == 0;

@@ -10,13 +10,10 @@
 #include "shard/resp/reply.h"
 #include "shard/types/cold.h"
 
-/* Indexes are checked whenever the excess has risen by this part of maxmemory. */
-#define SHED_STEPS 256
 #define CREDIT_PARTS 64
 #define CREDIT_BYTES_MAX (256 << 10)
 
 bool (*workspace_takes_leases)(const struct shard *s, struct bytes scope, struct reply *reply);
-void (*workspace_shed_indexes)(const struct shard *s, int64_t owed_bytes);
 
 enum workspace_quota workspace_exceeded(const struct workspace *ws, struct workspace_usage growth)
 {
@@ -83,14 +80,6 @@ bool workspace_is_unclaimed(int64_t bytes)
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
 }
 
-bool workspace_quotas_yield_to(int64_t bytes, int64_t more)
-{
-    int64_t max = (int64_t)memory_budget.maxmemory, unused = workspace__unused_quotas();
-    if (max == 0 || bytes <= max / 8 || unused == 0) return false;
-    int64_t lacking = (int64_t)budget_use().lasting + more + unused - max;
-    return lacking > 0 && lacking <= bytes;
-}
-
 /* Quotas may add up to more than the node has. Without maxmemory, what it would usually be is the bound. */
 int64_t workspace_promised_bytes(const struct workspace_totals *except)
 {
@@ -127,54 +116,7 @@ bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
 {
     const struct workspace *ws = workspace_find(s, scope);
-    if (ws == NULL || may_exceed(ws->totals, ws->def.quota[QUOTA_BYTES], bytes)) return true;
-    /* The history of a dropped workspace is the operator's, so it may take whatever is free. */
-    return ws->state == WORKSPACE_DROPPED && headroom_has((size_t)bytes + headroom_reserve()) &&
-           workspace_is_unclaimed(bytes);
-}
-
-int64_t workspace_owed_bytes(void)
-{
-    int64_t max = (int64_t)memory_budget.maxmemory;
-    if (max == 0) return 0;
-    int64_t of_keys = headroom_is_tight() ? max / 16 : min_i64(memory_budget.keys_excess, max / 16);
-    return memory_budget.excess + of_keys - max / 8;
-}
-
-/* A workspace keeps its first quarter, unless those quarters alone are more than maxmemory leaves out. */
-bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws)
-{
-    bool quarters_fit = workspace__modest_excess() <= (int64_t)memory_budget.maxmemory / 8;
-    if (ws == NULL || (quarters_fit && ws->totals->bytes / 5 <= ws->totals->quota / 4))
-        return false;
-    struct bytes scope = scope_bytes(&ws->def.scope);
-    return !workspace_may_exceed(s, scope, -workspace_leaving_bytes(s, scope));
-}
-
-/* No quota refuses the keys of a restore, an import or a migration. They push indexes that were built
- * before them above the quota, too fast for the check of each second. Those may be on any shard. */
-void workspace__note_displacement(struct engine_state *e)
-{
-    const struct shard *s = engine_shard(e->host);
-    int64_t excess = memory_budget.excess, max = (int64_t)memory_budget.maxmemory;
-    e->least_excess = min_i64(e->least_excess, excess);
-    if (max == 0 || excess - e->least_excess < max / SHED_STEPS) return;
-    e->least_excess = excess;
-    for (uint32_t i = 0; i < s->count; i++) {
-        const struct shard *at = s->shared->shards[i];
-        struct engine_state *other = at != NULL ? engine_state_on(at, &workspace_engine) : NULL;
-        if (other != NULL) engine_wake_remote(other->host);
-    }
-}
-
-/* It begins at half the limit, because more keys arrive while the indexes are found and freed. */
-bool workspace__shed(struct engine_state *e, uint32_t budget_us)
-{
-    (void)budget_us;
-    int64_t owed = workspace_owed_bytes() + (int64_t)memory_budget.maxmemory / 16;
-    if (owed > 0 && workspace_shed_indexes != NULL)
-        workspace_shed_indexes(engine_shard(e->host), owed);
-    return false;
+    return ws == NULL || may_exceed(ws->totals, ws->def.quota[QUOTA_BYTES], bytes);
 }
 
 /* Keys cannot be taken back when a later quota claims their memory. So they take only what maxmemory leaves out. */
@@ -186,33 +128,6 @@ bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_
     int64_t max = (int64_t)memory_budget.maxmemory;
     return workspace_may_exceed(s, scope, bytes) &&
            (over <= 0 || max == 0 || memory_budget.keys_excess + min_i64(over, bytes) <= max / 16);
-}
-
-static bool leaves_process_room(const struct workspace_totals *t, int64_t bytes)
-{
-    return (uint64_t)(bytes + workspace_promised_bytes(t)) + headroom_reserve() / 2 <=
-           headroom_left();
-}
-
-/* History cannot be taken back either, and the keys that it replaces leave holes. */
-bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
-{
-    const struct workspace *ws = workspace_find(s, scope);
-    if (!workspace_may_exceed(s, scope, bytes)) return false;
-    if (ws == NULL || ws->totals->quota == 0 || ws->totals->bytes + bytes <= ws->totals->quota)
-        return true;
-    return leaves_process_room(ws->totals, bytes);
-}
-
-/* A workspace with little history goes on deleting, or its keys could never leave. */
-bool workspace_history_is_full(const struct shard *s, struct bytes scope)
-{
-    const struct workspace *ws = workspace_find(s, scope);
-    if (ws == NULL || ws->totals->excess == 0 || ws->totals->history_bytes <= CREDIT_BYTES_MAX)
-        return false;
-    int64_t excess = memory_budget.excess + memory_budget.keys_excess;
-    return (excess >= (int64_t)memory_budget.maxmemory / 8 && !workspace_is_unclaimed(0)) ||
-           !leaves_process_room(ws->totals, 0);
 }
 
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope)

@@ -18,7 +18,7 @@
 #define EXCESS_STEP_BYTES 512 /* What is rounded off adds up over thousands of workspaces. */
 #define UNUSED_BYTES_MAX (INT64_C(1) << 42) /* Of one quota, so that the sum cannot overflow. */
 
-static _Atomic int64_t unused_quotas, modest_excess;
+static _Atomic int64_t unused_quotas;
 
 static void set_part(_Atomic int64_t *sum, _Atomic int64_t *part, int64_t bytes, int64_t step)
 {
@@ -88,8 +88,6 @@ static void add_bytes(struct workspace_totals *t, int64_t bytes)
     set_part(&unused_quotas, &t->unused, min_i64(-over, UNUSED_BYTES_MAX), STEP_BYTES);
     int64_t fixed = t->index_bytes + t->history_bytes, keys_over = over - fixed - t->surplus;
     set_part(&memory_budget.excess, &t->excess, min_i64(over, fixed), EXCESS_STEP_BYTES);
-    set_part(&modest_excess, &t->modest_excess, over <= quota / 4 ? min_i64(over, fixed) : 0,
-             EXCESS_STEP_BYTES);
     set_part(&memory_budget.keys_excess, &t->keys_excess,
              keys_over <= quota / 4 + WORKSPACE_ALLOWANCE_BYTES ? keys_over : 0, EXCESS_STEP_BYTES);
     if (unlikely(t->surplus > 0)) set_surplus(t, t->surplus);
@@ -114,11 +112,6 @@ void workspace__set_quota(struct workspace_totals *t, int64_t bytes)
 int64_t workspace__unused_quotas(void)
 {
     return unused_quotas;
-}
-
-int64_t workspace__modest_excess(void)
-{
-    return modest_excess;
 }
 
 static struct database_usage usage_in(const struct workspace *ws, uint32_t db)
@@ -229,8 +222,6 @@ __attribute__((noinline)) static void count_change(struct engine_state *e,
         add_usage(e, key->name, key->db, keys, (int64_t)c->bytes - (int64_t)c->bytes_before,
                   keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
     if (c->bytes > c->bytes_before) workspace__note_growth(s, t, c->is_replayed);
-    if (c->bytes > c->bytes_before && t->excess > 0 && t->index_bytes > 0)
-        workspace__note_displacement(e);
     if (leaves_holes(c)) t->stranded_bytes += (int64_t)(c->bytes_before - c->bytes);
     workspace__sample_holes(t);
     if (keys < 0) shard_release_tables(s, key);

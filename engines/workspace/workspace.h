@@ -61,9 +61,8 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int64_t quota; /* BYTES, or 0 unless it is active. */
     /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
     _Atomic int64_t unused, excess, keys_excess;
-    _Atomic int64_t modest_excess; /* Its part of workspace__modest_excess(). */
-    _Atomic int64_t surplus;       /* See shard/exec/evict.h. */
-    atomic_bool is_replayed;       /* It last grew by a replay, on a node that offloads. */
+    _Atomic int64_t surplus; /* See shard/exec/evict.h. */
+    atomic_bool is_replayed; /* It last grew by a replay, on a node that offloads. */
     atomic_bool
         overflows; /* A replay took it above its quota, and no client has made it grow since. */
     /* Since its last write, a new quota, a definition or a suspended index may have left it above its
@@ -110,12 +109,6 @@ enum workspace_state {
     WORKSPACE_DROPPED,
 };
 
-/* After the history of an offloaded value did not fit, upkeep reads no such value for a while. */
-struct image_pause {
-    uint64_t until_ms;
-    uint64_t disk_bytes; /* Smaller values are still read. */
-};
-
 struct workspace { /* A workspace on one shard. */
     struct workspace_definition def;
     enum workspace_state state;
@@ -133,7 +126,6 @@ struct workspace { /* A workspace on one shard. */
         uint32_t flush, db;
         uint64_t cursor;
     } flushed_to;
-    struct image_pause image_pause;
 };
 
 extern const struct engine workspace_engine;
@@ -199,23 +191,10 @@ void workspace_note_arrival(const struct shard *s, struct bytes key);
  * `scope` may be empty. */
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
-/* A later quota can claim the memory that indexes have grown into. These return how much all indexes
- * must give back, if it is positive, and whether those of this workspace are among them. */
-int64_t workspace_owed_bytes(void);
 /* Returns true if so much of maxmemory is free, and no quota claims it. */
 bool workspace_is_unclaimed(int64_t bytes);
-/* Returns true if `bytes` that no quota counts are over an eighth of maxmemory, and only
- * without them could the node hold all quotas. `more` of them are yet to be allocated. */
-bool workspace_quotas_yield_to(int64_t bytes, int64_t more);
-bool workspace_owes_indexes(const struct shard *s, const struct workspace *ws);
-/* The search engine sets this. It suspends such indexes of the shard, to free that many bytes. */
-extern void (*workspace_shed_indexes)(const struct shard *s, int64_t owed_bytes);
 /* Like workspace_may_exceed() for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
-/* Like workspace_may_exceed(), but the process must also keep room for the quotas of the others. */
-bool workspace_history_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
-/* True if any more history would cost its neighbours, even one that is expected to replace as much data. */
-bool workspace_history_is_full(const struct shard *s, struct bytes scope);
 /* True if loaded values, among others, have taken the workspace further than keys may. */
 bool workspace_is_overloaded(const struct shard *s, struct bytes scope);
 /* Returns false if a write that is not refused at a full quota must wait all the same: its `bytes` could

@@ -12,9 +12,8 @@ struct engine_state {
     struct buf workspaces; /* Pointers to the workspaces, sorted by id. */
     struct buf holders;    /* The listed ones among them, as of `listings_seen`. */
     uint64_t listings_seen;
-    int64_t least_excess; /* The lowest that the shard has seen since it last asked for shedding. */
-    bool counts;          /* True once the shard has a workspace. Usage is counted only then. */
-    bool has_inactive;    /* A hint: it may be true even if all workspaces are active. */
+    bool counts;       /* True once the shard has a workspace. Usage is counted only then. */
+    bool has_inactive; /* A hint: it may be true even if all workspaces are active. */
 };
 
 struct database_usage { /* What a workspace has in one database of a shard. */
@@ -27,19 +26,12 @@ struct workspace *workspace__at(const struct engine_state *e, uint32_t i);
 /* Creates the workspace if it is unknown. */
 struct workspace *workspace__get(struct engine_state *e, struct bytes scope);
 
-/* ---- quota.c */
-/* Call it when keys have grown in a workspace that has indexes above its quota. */
-void workspace__note_displacement(struct engine_state *e);
-bool workspace__shed(struct engine_state *e, uint32_t budget_us);
-
 /* ---- usage.c */
 void workspace__set_quota(struct workspace_totals *t, int64_t bytes);
 void workspace__note_growth(const struct shard *s, struct workspace_totals *t, bool is_replayed);
 void workspace__note_refusal(struct workspace_totals *t);
 /* Returns about how much the BYTES quotas promise beyond what is used. */
 int64_t workspace__unused_quotas(void);
-/* Returns the excess of the workspaces that are at most a quarter above their quotas. */
-int64_t workspace__modest_excess(void);
 void workspace__sample_holes(struct workspace_totals *t); /* Call it after its size has changed. */
 void workspace__count_all(struct engine_state *e);
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes);

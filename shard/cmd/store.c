@@ -3,7 +3,6 @@
 #include "shard/base/account.h"
 #include "shard/base/budget.h"
 #include "shard/base/scope.h"
-#include "shard/exec/images.h"
 #include "shard/types/cold.h"
 
 #define UNCHECKED_BYTES (256u << 10)
@@ -13,22 +12,11 @@
 bool (*store_has_room)(const struct shard *s, struct bytes scope, int64_t bytes);
 bool (*store_takes_value)(struct exec *x, const struct record *r, const struct db_key *key);
 
-/* History keeps both the replaced value and a copy of the new one. */
-static uint64_t history_bytes(struct exec *x, uint64_t bytes, const struct db_key *replaced)
-{
-    struct images old = {.bytes = 0}, fresh = {.bytes = 0};
-    if (likely(image_judge == NULL)) return 0;
-    images_add(x, replaced, &old);
-    image_judge->add_copy(x->shard, replaced, bytes, &fresh);
-    return old.bytes + fresh.growth;
-}
-
 static bool has_room(struct exec *x, uint64_t bytes, struct bytes key,
                      const struct db_key *replaced)
 {
     const struct record *old = replaced != NULL ? exec_peek(x, replaced) : NULL;
     int64_t growth = (int64_t)bytes - (old != NULL ? (int64_t)value_stored_bytes(old) : 0);
-    if (replaced != NULL) growth += (int64_t)history_bytes(x, bytes, replaced);
     return growth <= 0 || store_has_room == NULL || store_has_room(x->shard, scope_of(key), growth);
 }
 

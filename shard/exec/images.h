@@ -8,37 +8,18 @@
 
 struct images {
     uint64_t bytes;
-    uint64_t growth;       /* What they add to a workspace, less the values that are deleted. */
-    uint64_t sliced_bytes; /* What later slices of the same work will take. */
-    bool may_grow;         /* The change is one that maxmemory refuses. */
-    bool is_slice;         /* It is part of work that was admitted as a whole. */
-    /* The part of `growth` that falls under BYTES quotas, and the last such workspace. */
-    uint64_t tenant_growth;
-    const struct workspace_totals *tenant;
+    uint64_t growth;  /* How much larger they are than their values, where that matters. */
+    bool is_retained; /* One of the keys has history, whether or not it needs an image. */
+    bool keeps_keys;  /* One of those is changed, and not deleted. */
+    bool in_slices;   /* They are those of a whole deletion that will run in slices. */
+    bool is_slice;    /* They are those of one such slice, which no quota stops. */
 };
-
-/* Returns what to judge before work in slices begins, so that it does not stop halfway. Only the growth
- * adds up, because the WAL is written between the slices. It gets a margin, since each slice is judged
- * by what those before it have really taken. */
-static inline struct images images_of_slices(struct images all)
-{
-    all.sliced_bytes = all.bytes;
-    all.bytes = all.bytes > 0;
-    all.growth += all.growth / 2;
-    return all;
-}
 
 /* It is NULL until a node first retains a key. */
 extern const struct image_judge {
     /* Adds the image that an effect with `argc` arguments needs, if any. */
     void (*add)(const struct shard *s, const struct db_key *key, uint32_t opcode, uint32_t argc,
                 struct images *to);
-    /* Adds what only the arguments of that effect tell. `args` are those after the key. */
-    void (*add_undo)(const struct shard *s, const struct db_key *key, uint32_t opcode,
-                     const struct bytes *args, uint32_t argc, struct images *to);
-    /* Adds the copy that history keeps of an effect itself, if the key is retained. */
-    void (*add_copy)(const struct shard *s, const struct db_key *key, uint64_t bytes,
-                     struct images *to);
     /* Adds what a blocked request needs for the key that has woken it. */
     void (*add_woken)(const struct shard *s, const struct request *rq, const struct db_key *key,
                       struct images *to);
@@ -47,8 +28,6 @@ extern const struct image_judge {
     /* Returns false if there is surely room for the history of deleting all keys of the workspace. It is
      * quick, whereas adding up their images holds the shards. */
     bool (*may_outgrow)(const struct shard *s, struct bytes scope);
-    /* Implements images_delay_change(). */
-    bool (*delays)(const struct shard *s, const struct db_key *key, bool is_whole);
 } * _Atomic image_judge;
 
 /* For a command that changes keys which its arguments do not name. The first adds the image that a

@@ -71,7 +71,11 @@ const struct record *images_peek(struct exec *x)
 bool images_delay_change(const struct shard *s, const struct db_key *key, bool is_whole)
 {
     const struct image_judge *judge = image_judge;
-    return unlikely(judge != NULL) && judge->delays(s, key, is_whole);
+    struct images one = {.bytes = 0};
+    if (likely(judge == NULL)) return false;
+    judge->add(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, 1, &one);
+    return one.bytes > 0 && ((s->journal != NULL && journal_behind(s->journal)) ||
+                             judge->refusal(s, scope_of(key->name), one) != NULL);
 }
 
 static void expire_one(void *ctx, uint8_t db, uint16_t slot, struct record *r)

@@ -319,12 +319,6 @@ static void suspend(struct gderived *d, const char *error, uint32_t culprit, siz
                                          .culprit = culprit};
 }
 
-size_t gderived_suspend(struct gderived *d)
-{
-    if (!is_suspended(d)) suspend(d, OVER_QUOTA, GRAPH_NONE, gderived_bytes(d));
-    return d->content != CONTENT_NONE ? gderived_bytes(d) : 0;
-}
-
 bool gderived_suspend_if_outgrown(struct gderived *d)
 {
     if (likely(!d->has_new_page) || is_suspended(d)) return false;

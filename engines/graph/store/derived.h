@@ -39,8 +39,6 @@ MUST_CHECK struct gderived *gderived_move(struct gderived *d);
 size_t gderived_bytes(const struct gderived *d);
 /* Counts the index's memory for that workspace (budget.h) from now on, or for none. */
 void gderived_charge(struct gderived *d, uint64_t tenant);
-/* Suspends the index until a search finds room for it. Returns the bytes that this will free. */
-size_t gderived_suspend(struct gderived *d);
 /* A replay cannot be refused, so it calls this after each change. Returns true if the index is newly suspended. */
 bool gderived_suspend_if_outgrown(struct gderived *d);
 /* Frees a slice of a suspended index that no search is reading. Returns false if there was none. */
@@ -58,8 +56,6 @@ void graph_request_upkeep(const struct graph_txn *t);
 /* Calls gderived_charge() for each index of the graph. */
 struct graph;
 void graph_charge_derived(struct graph *g, uint64_t tenant);
-/* The same for gderived_suspend(). Returns the sum. */
-size_t graph_suspend_derived(struct graph *g);
 /* Says whether upkeep should build the indexes. Returns false if the graph has none. */
 bool graph_set_derived_due(struct graph *g, bool is_due);
 

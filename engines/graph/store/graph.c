@@ -287,15 +287,6 @@ void graph_charge_derived(struct graph *g, uint64_t tenant)
         gderived_charge(d->content, tenant);
 }
 
-size_t graph_suspend_derived(struct graph *g)
-{
-    size_t bytes = 0;
-    for (const struct derived *d = g->derived; d != NULL; d = d->next)
-        bytes += gderived_suspend(d->content);
-    g->shedding_due |= bytes > 0;
-    return bytes;
-}
-
 bool graph_set_derived_due(struct graph *g, bool is_due)
 {
     if (g->derived == NULL || g->fork != NULL) return false;

@@ -675,7 +675,7 @@ struct index *catalog_index_on(const struct exec *x, const struct shard *s)
 const char *catalog_refuse_history(const struct exec *x, bool in_slices)
 {
     struct exec on = *x;
-    struct doomed d = {.each = add_image, .x = &on};
+    struct doomed d = {.each = add_image, .x = &on, .images.in_slices = in_slices};
     if (image_judge == NULL) return NULL;
     for (uint32_t i = 0; i < x->shard->count; i++) {
         on.shard = x->shard->shared->shards[i];
@@ -683,8 +683,7 @@ const char *catalog_refuse_history(const struct exec *x, bool in_slices)
              ix = emptying_original(ix))
             walk_documents(&d, ix);
     }
-    return image_judge->refusal(x->shard, scope_of(x->argv[1]),
-                                in_slices ? images_of_slices(d.images) : d.images);
+    return image_judge->refusal(x->shard, scope_of(x->argv[1]), d.images);
 }
 
 static bool names_fit(const struct exec *x, size_t bytes)

@@ -54,7 +54,7 @@ struct failures {
     struct buf error, key;
 };
 
-enum suspension_cause { NOT_SUSPENDED, OVER_QUOTA, OVER_MEMORY, OVER_PROMISES };
+enum suspension_cause { NOT_SUSPENDED, OVER_QUOTA, OVER_MEMORY };
 struct suspension { /* See room.h. */
     enum suspension_cause cause;
     uint64_t wanted_bytes;  /* The size of the index when it was suspended. */
@@ -122,8 +122,6 @@ struct index {
     uint32_t abandoned_ticks;
     /* What this index has added to the engine's totals for INFO. */
     uint64_t counted_docs, counted_bytes;
-    /* Outside workspaces: the size of its documents that belong to those with a BYTES quota. */
-    uint64_t guest_bytes;
     /* What it takes beside its definition and its fields, and what all three took at first. */
     uint64_t base_bytes, empty_bytes;
     /* The current change comes from a scan or a WAL replay, so it does not wait for vectors to be

@@ -4,7 +4,6 @@
 
 #include "engines/json/path.h"
 #include "engines/search/index/document.h"
-#include "engines/search/index/views.h"
 #include "engines/search/loading.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
@@ -40,8 +39,6 @@
 #define FEW_INDEXES 4u
 #define UNTIMED_NS UINT64_C(1000000)
 #define LIGHT_BYTES (4u << 10)
-#define MODEST_PARTS 4
-#define SHED_AT_ONCE 256u
 #define YIELD_MS_MAX 2000u
 
 static bool fits_workspace(const struct index *ix, int64_t more)
@@ -72,62 +69,9 @@ static size_t reserve_bytes(const struct engine_state *e)
     return RESERVE_BYTES + (logs < most ? logs : most);
 }
 
-/* The small indexes of a workspace are not suspended because others have filled the process. */
-static bool is_modest(const struct index *ix, int64_t grown)
-{
-    const struct workspace *ws = workspace_find(engine_shard(ix->host), ix->def->scope);
-    return ws != NULL && headroom_is_share(MODEST_PARTS * (ws->totals->index_bytes + grown));
-}
-
-/* A workspace's writes stop before a ceiling, and so must the build of its index. */
-static bool leaves_reserves(const struct index *ix, size_t more)
-{
-    if (!headroom_has(more + reserve_bytes(ix->engine))) return false;
-    bool is_built = !ix->scans && !room_is_suspended(ix);
-    return is_built || account_quota(work_memory_for(ix->def->scope).tenant) == 0 ||
-           headroom_spares_ceiling(more, headroom_reserve() / 4);
-}
-
 static bool fits_process(const struct index *ix, size_t more)
 {
-    return leaves_reserves(ix, more) || is_modest(ix, (int64_t)more);
-}
-
-/* ---- An index outside workspaces can hold their documents, its guests. No quota counts those entries. */
-
-void room_note_guest(struct index *ix, struct bytes key, int64_t grown)
-{
-    if (likely(ix->def->scope.len > 0 || scope_of(key).len == 0)) return;
-    if (account_quota(work_memory_for(key).tenant) != 0)
-        ix->guest_bytes = (uint64_t)max_i64((int64_t)ix->guest_bytes + grown, 0);
-}
-
-/* Returns the most of the index that can be due to guests. */
-static uint64_t guests_part(struct index *ix)
-{
-    return ix->guest_bytes > 0 ? min_u64(index_bytes(ix), EXPANSION * ix->guest_bytes) : 0;
-}
-
-/* Returns that of all indexes of the node, by the last count of each other shard. */
-static uint64_t count_guests_parts(struct engine_state *e)
-{
-    const struct shard *s = engine_shard(e->host);
-    uint64_t bytes = 0;
-    for (struct index *ix = e->indexes; ix != NULL; ix = ix->next)
-        bytes += guests_part(ix);
-    e->guests_part = bytes;
-    for (uint32_t i = 0; i < s->count && e->guests_part > 0; i++) {
-        const struct shard *at = s->shared->shards[i];
-        const struct engine_state *other = at != NULL ? engine_state_on(at, &search_engine) : NULL;
-        if (other != NULL && other != e) bytes += other->guests_part;
-    }
-    return bytes;
-}
-
-static bool displaces_quotas(struct index *ix, uint64_t all_parts)
-{
-    return guests_part(ix) * engine_shard(ix->host)->count > all_parts / LIGHT_PART &&
-           workspace_quotas_yield_to((int64_t)all_parts, 0);
+    return headroom_has(more + reserve_bytes(ix->engine));
 }
 
 /* ---- Growth and suspension */
@@ -138,10 +82,8 @@ static bool may_grow(void *index, int64_t grown)
     bool lacks_memory = allowance_lacks_memory();
     if (!lacks_memory && !fits_workspace(ix, grown))
         ix->suspension.cause = OVER_QUOTA;
-    else if (lacks_memory || (!leaves_reserves(ix, 0) && !is_modest(ix, grown)))
+    else if (lacks_memory || !fits_process(ix, 0))
         ix->suspension.cause = OVER_MEMORY;
-    else if (ix->guest_bytes > 0 && displaces_quotas(ix, count_guests_parts(ix->engine)))
-        ix->suspension.cause = OVER_PROMISES;
     return !room_is_suspended(ix);
 }
 
@@ -150,9 +92,6 @@ static const char *cause_of(const struct index *ix)
     if (ix->suspension.lacked_time)
         return "too many indexes read the documents of one command. A query builds it again if it "
                "fits the BYTES quota of its workspace";
-    if (ix->suspension.cause == OVER_PROMISES)
-        return "the documents of workspaces in it take memory that their quotas need. Create it "
-               "with a PREFIX that leaves them out, or raise maxmemory";
     return ix->suspension.cause == OVER_QUOTA
                ? "it does not fit the BYTES quota of its workspace. Delete documents or other "
                  "indexes, or have the quota raised with WS QUOTA id BYTES n"
@@ -535,7 +474,8 @@ void room_note_drop(const struct index *dropped)
         if (ix->suspension.culprit == culprit) ix->suspension.wanted_bytes = 0;
 }
 
-/* ---- Giving way to keys */
+/* ---- Giving way to keys. A start builds indexes while it loads keys, and they must not take the
+ * room of the keys that follow, or a node that was full could never start again. */
 
 /* An index that waits for its saved words is still empty, but they take memory. So do the postings
  * of deleted documents. */
@@ -550,14 +490,14 @@ static bool has_only_bulk(const struct index *ix)
 }
 
 /* Frees the content of an index, or else what its definition has parsed. */
-static void give_way(struct index *ix, enum suspension_cause cause)
+static void give_way(struct index *ix)
 {
     if (has_only_bulk(ix)) definition_make_bare(ix->def);
     if (room_is_suspended(ix)) {
         add_missing_bytes(ix);
         search_count_bytes(ix->engine, ix);
     } else {
-        ix->suspension.cause = cause;
+        ix->suspension.cause = OVER_MEMORY;
         suspend(ix);
     }
 }
@@ -593,7 +533,7 @@ static bool yield(struct engine_state *e, size_t bytes)
         if (ix != NULL && has_only_garbage(ix))
             (void)catalog_replace(ix, (struct suspension){0});
         else if (ix != NULL)
-            give_way(ix, OVER_MEMORY);
+            give_way(ix);
         else if (e->dropped == NULL)
             return false;
         search_free_dropped(e, 0);
@@ -659,44 +599,6 @@ void room_for_keys(struct engine_state *e, size_t bytes)
     }
 }
 
-static bool has_claimed_memory(const struct index *ix)
-{
-    const struct shard *s = engine_shard(ix->host);
-    return (ix->docs.end > 0 || has_only_bulk(ix)) &&
-           workspace_owes_indexes(s, workspace_find(s, ix->def->scope));
-}
-
-void (*search_shed_graphs)(const struct shard *s, int64_t owed_bytes);
-
-void room_shed(const struct shard *s, int64_t owed)
-{
-    struct engine_state *e = engine_state_on(s, &search_engine);
-    if (e == NULL || e->loads) return;
-    uint32_t count = 0;
-    for (struct index **link = &e->indexes; *link != NULL && owed > 0 && count < SHED_AT_ONCE;
-         link = &(*link)->next) {
-        if (!has_claimed_memory(*link)) continue;
-        owed -= (int64_t)(*link)->counted_bytes;
-        count++;
-        give_way(*link, OVER_QUOTA);
-    }
-    if (search_shed_graphs != NULL) search_shed_graphs(s, owed);
-}
-
-static void shed_guests(struct engine_state *e)
-{
-    uint64_t all_parts = count_guests_parts(e);
-    for (struct index **link = &e->indexes; all_parts > 0 && *link != NULL; link = &(*link)->next)
-        if (displaces_quotas(*link, all_parts)) give_way(*link, OVER_PROMISES);
-}
-
-void search_shed_excess(const struct shard *s)
-{
-    struct engine_state *e = engine_state_on(s, &search_engine);
-    room_shed(s, workspace_owed_bytes());
-    if (e != NULL && !e->loads) shed_guests(e);
-}
-
 /* ---- Queries */
 
 struct index *room_resume(struct index *ix)
@@ -704,8 +606,7 @@ struct index *room_resume(struct index *ix)
     const struct suspension *s = &ix->suspension;
     if (likely(!room_is_suspended(ix)) || s->is_pinned) return ix;
     int64_t needed = (int64_t)s->needed_bytes;
-    bool has_room = fits_workspace(ix, needed) && fits_process(ix, s->needed_bytes) &&
-                    (s->cause != OVER_PROMISES || !workspace_quotas_yield_to(needed, needed));
+    bool has_room = fits_workspace(ix, needed) && fits_process(ix, s->needed_bytes);
     if (!has_room && s->deleted_bytes * EXPANSION < s->wanted_bytes) return ix;
     for (struct index **link = &ix->engine->indexes; s->culprit != 0 && *link != NULL;
          link = &(*link)->next)

@@ -35,8 +35,6 @@ struct index_pass {
 bool room_has_time_to_read(struct index *ix, const struct record *r, struct index_pass *pass);
 bool room_has_time_to_change(struct index *ix, const struct values *was, const struct values *now,
                              struct index_pass *pass);
-/* Call it before a document is added, changed or removed, with the change of its size. */
-void room_note_guest(struct index *ix, struct bytes key, int64_t grown);
 /* Like room_begin() and room_end(), for work that only reads a document. A lack of memory must not
  * pass for a fault of the document, which the index would then silently lack. */
 void room_begin_reading(struct index *ix);
@@ -67,9 +65,6 @@ void room_note_drop(const struct index *dropped);
 /* Call it when keys or saved words have grown by `bytes` in a load or on a replica, where no write can be refused.
  * If memory is short, it suspends and frees the shard's largest indexes, and then has the other shards do so. */
 void room_for_keys(struct engine_state *e, size_t bytes);
-struct shard;
-/* Does what search_shed_excess() does, to free `owed` bytes. */
-void room_shed(const struct shard *s, int64_t owed);
 void room_yield_if_asked(struct engine_state *e);
 /* Frees at once the dropped indexes that were created in that loop iteration or later, unless
  * queries still read them. search.c defines it. */

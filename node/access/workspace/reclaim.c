@@ -438,7 +438,6 @@ static void cron(struct worker *w, int64_t now_ms)
     (void)now_ms;
     for (uint32_t i = 0; w->index == 0 && (ws = workspace_at(&w->shard, i)) != NULL; i++)
         note_second(ws->totals);
-    if (!node_loading()) search_shed_excess(&w->shard);
     if (headroom_is_tight()) worker_each_conn(w, close_if_in_crowd, r);
     if (workspace_endangers_others(NULL)) worker_each_conn(w, close_if_deaf, NULL);
     if (r->unlogged > 0)

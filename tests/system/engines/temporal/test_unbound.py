@@ -1,4 +1,4 @@
-"""An operator's deletions turn small keys into history of three times their size. That costs neither the process nor a tenant's neighbours."""
+"""An operator's deletions turn small keys into history of three times their size. That must not end the process."""
 import pytest
 
 from moonlib.container import in_container, peak_bytes
@@ -18,32 +18,19 @@ def retain(c, count):
 
 @pytest.fixture(name="crowded", params=MODES)
 def fixture_crowded(request):
-    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "40mb", "--maxmemory-policy", "allkeys-lru"]) as node:
+    with start_process(shards=2, appendonly="yes", args=["--maxmemory", "16mb", "--maxmemory-policy", "allkeys-lru"]) as node:
         tenant = Workspace(node, request.param, "BYTES", "4mb")
-        Workspace(node, "BYTES", "34mb")
         retain(tenant.client(), KEYS)
         yield node, tenant
 
 
-def test_a_refused_command_changes_nothing(crowded):
-    node, tenant = crowded
-    c, names = node.client(), [tenant.prefix + b"%d" % i for i in range(KEYS)]
-    for requests in ([("FLUSHALL",)], [("FLUSHDB", "ASYNC")], [("SWAPDB", 1, 0)], [("MULTI",), ("FLUSHALL",), ("EXEC",)],
-                     [("EVAL", "return redis.call('FLUSHALL')", 0)], [("MULTI",), ("DEL", *names), ("EXEC",)], [("UNLINK", *names)]):
-        assert "OOM the history" in str(c.pipeline(requests)[-1]), requests[0][0]
-        assert c.call("DBSIZE") == KEYS, requests[0][0]
-    assert "OOM the history" in str(c.pipeline([("DEL", name) for name in names])[-1])
-    assert "OOM the history" in str(c.pipeline([("TXN", "BEGIN"), ("DEL", *names[-100:]), ("TXN", "COMMIT")])[-1])
-    assert tenant.info()["bytes"] < 5 * MIB + 100_000
-    c.call("CONFIG", "SET", "maxmemory", "80mb")
-    assert c.pipeline([("FLUSHALL",), ("DBSIZE",)])[1] == 0
-
-
-@pytest.mark.full
 def test_deletions_stop_before_the_limit_of_the_process():
     with start_process(shards=2, appendonly="yes", prefix=in_container(64 * MIB)) as node, node.client() as c:
         retain(c, 400_000)
-        assert "no room for the copy" in str(c.pipeline([("FLUSHALL",)]))
+        for requests in ([("FLUSHALL",)], [("FLUSHDB", "ASYNC")], [("SWAPDB", 1, 0)], [("MULTI",), ("FLUSHALL",), ("EXEC",)],
+                         [("EVAL", "return redis.call('FLUSHALL')", 0)]):
+            assert "no room for the copy" in str(c.pipeline(requests)[-1]), requests
+            assert c.call("DBSIZE") == 400_000, requests
         replies = [c.pipeline([("UNLINK", *range(first, first + 1000))]) for first in range(0, 400_000, 1000)]
         assert "no room for the copy" in str(replies) and peak_bytes(node) < 64 * MIB
 

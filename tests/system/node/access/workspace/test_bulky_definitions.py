@@ -7,7 +7,7 @@ from moonlib.released import PREVIOUS, released_binary
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
-from system.node.access.workspace.test_later_quota import MIB, SMALL, stores
+from system.node.access.workspace.test_later_quota import MIB, stores
 
 pytestmark = pytest.mark.heavy
 LIMIT = 96 * MIB
@@ -47,28 +47,6 @@ def test_what_the_previous_release_did_not_count_starts_within_the_limit(tmp_pat
         if quota:
             until(lambda: stores(neighbour.client(node), 30))
         assert peak_bytes(node) < LIMIT
-
-
-def test_definitions_give_way_on_every_copy_and_return():
-    with start_process(shards=2, args=SMALL) as node, start_process(shards=2, args=[*SMALL, "--replicaof", "127.0.0.1", node.port]) as replica:
-        tenant = Workspace(node, "BYTES", "30mb")
-        c = tenant.client()
-        define(c, 10, ("FILTER", "@t=='a'", *paths(50, 300)))
-        for tag in "ab":
-            c.call("JSON.SET", tag, "$", f'{{"t": "{tag}"}}')
-        until(lambda: replica.client().call_raw("DBSIZE") == b":2\r\n")
-        tenant.quota("BYTES", "1mb")
-        neighbour = Workspace(node, "BYTES", "30mb")
-        until(lambda: all(tenant.info(server)["bytes"] < 6 * MIB for server in (node, replica)))  # No tenant has connected to the replica.
-        assert stores(neighbour.client(), 24)
-        assert "is suspended" in refusal(c, "FT.SEARCH", 0, "*")
-        assert b"@t=='a'" in c.call_raw("FT.INFO", 0)
-        c.call_raw("FT.DROPINDEX", 1, "DD")
-        assert c.call("EXISTS", "b") == 1
-        neighbour.admin.call("WS", "DROP", neighbour.id)
-        tenant.quota("BYTES", "30mb")
-        c.call("JSON.SET", "a", "$", '{"t": "a"}')
-        assert c.call("FT.SEARCH", 0, "*", "NOCONTENT") == [1, b"a"]
 
 
 def test_views_and_restarts_of_an_index_copy_no_definition():

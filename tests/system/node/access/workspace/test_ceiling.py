@@ -25,16 +25,3 @@ def test_a_large_value_is_refused_before_a_neighbours_writes_are(kind):
         refused = next(key for key in itertools.count(2) if c.call_raw(*MAKERS[kind](key)).startswith(b"-OOM"))
         assert neighbour.call("SETRANGE", "new", 4 << 20, "x") == (4 << 20) + 1
         assert (refused, c.call("EXISTS", refused)) == (8, 0)
-
-
-def test_an_index_is_suspended_before_a_neighbours_writes_are_refused():
-    with start_process(shards=2, args=["--save", "", "--workspace-time-share", 100], prefix=in_container(LIMIT)) as node:
-        admin, c, neighbour = node.client(), Workspace(node, "BYTES", "10gb").client(), Workspace(node, "BYTES", "16mb").client()
-        admin.pipeline([("SETRANGE", key, 8_380_000, "x") for key in range(99)])
-        c.pipeline([("HSET", key, "t", " ".join(f"w{key}x{word}" for word in range(1000))) for key in range(300)])
-        for name in range(6):
-            c.call_raw("FT.CREATE", name, "SCHEMA", "t", "TEXT")
-            if (reply := c.call_raw("FT.SEARCH", name, "w1x1", "TIMEOUT", 0)).startswith(b"-"):
-                break
-        assert neighbour.call("SETRANGE", "new", 4 << 20, "x") == (4 << 20) + 1
-        assert b"suspended" in reply

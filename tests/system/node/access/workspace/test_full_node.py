@@ -92,22 +92,6 @@ def test_the_pieces_make_the_document(tmp_path):
         assert json.loads(node.client().call("TEMPORAL.GET", "k", "AS_OF", then)) == document
 
 
-SWELLING = {  # Each takes several times as much memory as history.
-    "numbers": lambda: [("RPUSH", "k", *[-2 ** 62] * 2000)] * 1100,
-    "times": lambda: [("HSETEX", "k", "EX", 9999 + i, "FIELDS", 1, f"{i}{NAME}", 1) for i in range(23_000)],
-    "consumers": lambda: [("XGROUP", "CREATE", "k", NAME, 0, "MKSTREAM"), *[("XGROUP", "CREATECONSUMER", "k", NAME, i) for i in range(40_000)]],
-}
-
-
-@pytest.mark.parametrize("value", SWELLING)
-def test_a_deletion_is_refused_if_its_history_is_far_above_the_quota(tmp_path, value):
-    with start(tmp_path, 2) as node, Workspace(node, "BYTES", "24mb").client() as c:
-        assert not [reply for reply in c.pipeline_raw(SWELLING[value]()) if reply.startswith(b"-")]
-        c.call("TEMPORAL.RETAIN", "k", 10 ** 9)
-        assert "quota exceeded by far" in refusal(c, "DEL", "k")
-        assert c.pipeline([("TEMPORAL.RETAIN", "k", 0), ("DEL", "k")]) == [b"OK", 1]
-
-
 @pytest.mark.parametrize("write", [lambda i: ("HSETEX", "k", "EX", 9999 + i, "FIELDS", 1, i, bytes(8000)), lambda _: ("RPUSH", "k", *["user000123"] * 600)],
                          ids=["times", "strings"])
 def test_a_deletion_whose_history_fits_is_not_refused(tmp_path, write):
@@ -117,14 +101,9 @@ def test_a_deletion_whose_history_fits_is_not_refused(tmp_path, write):
 
 def test_a_stream_with_long_names_takes_changes_that_need_no_image(tmp_path):
     with start(tmp_path, 2) as node, Workspace(node, "BYTES", "16mb").client() as c:
-        c.pipeline([*SWELLING["consumers"](), ("TEMPORAL.RETAIN", "k", 10 ** 9)])
+        c.pipeline([("XGROUP", "CREATE", "k", NAME, 0, "MKSTREAM"), *[("XGROUP", "CREATECONSUMER", "k", NAME, i) for i in range(40_000)],
+                    ("TEMPORAL.RETAIN", "k", 10 ** 9)])
         assert c.pipeline([("XADD", "k", "1-0", "f", 1), ("XACK", "k", NAME, "1-0")]) == [b"1-0", 0]
-
-
-def test_the_first_change_of_a_retained_queue_needs_room_for_its_image(tmp_path):
-    with start(tmp_path, 2) as node, Workspace(node, "BYTES", "24mb").client() as c:
-        c.pipeline([("MQ", "CREATE", "k"), *[("MQ", "PUSH", "k", "f", bytes(8000))] * 2700, ("TEMPORAL.RETAIN", "k", 10 ** 9)])
-        assert "quota exceeded by far" in refusal(c, "MQ", "POP", "k")
 
 
 def test_a_history_that_there_is_no_memory_to_show_is_refused(tmp_path):

@@ -79,17 +79,6 @@ def test_history_takes_no_memory_that_is_promised_to_a_neighbour():
         assert tenant.info()["bytes"] < (2 << 20) * 5 // 4 + 100_000
 
 
-def test_a_drop_waits_until_the_operators_history_fits():
-    with start_process(args=["--maxmemory", "40mb"]) as node:
-        tenant = Workspace(node, "BYTES", QUOTA)
-        Workspace(node, "BYTES", "36mb")
-        tenant.client().pipeline([("RPUSH", KEYS[0], *[-4000] * 8000), *[("COPY", KEYS[0], i) for i in range(250)]])
-        tenant.admin.pipeline([("TEMPORAL.RETAIN", "", 10**9), ("WS", "DROP", tenant.id)])
-        assert tenant.info()["keys"] > 0 and tenant.info()["bytes"] < QUOTA * 5 // 4 + 100_000
-        tenant.admin.call("TEMPORAL.RETAIN", "", 0)
-        until(lambda: tenant.admin.call("DBSIZE") == 0)
-
-
 def test_each_key_of_a_pop_counts_beside_disk_offload():
     with start_process(shards=1, args=["--disk-offload", "yes"]) as node:
         c, key = Workspace(node, "BYTES", "1mb").client(), "{a}kept" + "x" * 50_000
@@ -155,16 +144,6 @@ def test_the_first_changes_of_many_values_stop_above_the_quota(kind, in_txn):
         assert QUOTA < tenant.info()["bytes"] < MOST + (1 << 20)
 
 
-def test_one_read_of_many_groups_is_judged_as_a_change():
-    with start_process(shards=1) as node:
-        c, keys = Workspace(node, "BYTES", "30mb").client(), range(1800)
-        c.pipeline([*[("XADD", "t", "*", "a", 1)] * 90, ("XGROUP", "CREATE", "t", "g", 0), ("XREADGROUP", "GROUP", "g", "c", "STREAMS", "t", ">")])
-        assert c.pipeline([*[("COPY", "t", key) for key in keys], ("TEMPORAL.RETAIN", "", 10**9)]).count(1) == len(keys)
-        with pytest.raises(ReplyError, match=FAR_OVER):
-            c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", *keys, *[0] * len(keys))
-        assert c.call("XREADGROUP", "GROUP", "g", "c", "STREAMS", keys[0], 0)
-
-
 @pytest.mark.parametrize("is_bound", [True, False])
 def test_a_stream_too_large_to_copy_takes_changes_that_need_no_copy(is_bound):
     with start_process(shards=2, args=["--maxmemory", "128mb"], prefix=in_container(160 << 20)) as node:
@@ -178,7 +157,7 @@ def test_a_stream_too_large_to_copy_takes_changes_that_need_no_copy(is_bound):
         until(lambda: b"blocked_clients:1" in node.client().call("INFO", "clients"))
         assert c.pipeline([("XACK", "s", "g", 60_000), ("XADD", "s", "MAXLEN", 60_000, 70_000, "a", 1)]) == [1, b"70000-0"]
         assert b"70000-0" in waiter.read_raw()
-        with pytest.raises(ReplyError, match=FAR_OVER if is_bound else "no room for the copy"):
+        with pytest.raises(ReplyError, match="no room for the copy"):
             c.call("XTRIM", "s", "MAXLEN", 30_000)
 
 
@@ -191,7 +170,7 @@ def test_a_field_that_is_named_again_and_again_is_kept_once(tenant, c, change, i
     until(lambda: tenant.info()["bytes"] < 1 << 20)
 
 
-def test_a_large_series_takes_only_changes_that_need_no_copy():
+def test_a_large_series_takes_usual_changes_without_a_copy():
     with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
         tenant = Workspace(node, "BYTES", "16mb")
         c = tenant.client()
@@ -200,16 +179,13 @@ def test_a_large_series_takes_only_changes_that_need_no_copy():
         for first in range(10, 790_000, 5000):
             c.call("EVAL", f"for i = {first}, {first + 4999} do redis.call('TS.ADD', KEYS[1], i, 1) end", 1, "k")
         c.call("TEMPORAL.RETAIN", "", 10**9)
-        for change in [("TS.ALTER", "k", "LABELS", "a", 1), ("TS.DEL", "k", 1, 5000), ("TS.ADD", "k", 1_005_000, 1), ("TS.DEL", "source", 1, 5000),
-                       ("TS.DELETERULE", "source", "k"), ("RENAME", "source", "new")]:
-            assert FAR_OVER in str(c.pipeline([change])), change
         times = list(range(800_000, 801_000))
         assert c.call("TS.MADD", *[word for time in times for word in ("k", time, 1)]) == times
         assert c.pipeline([("TS.DEL", "k", 20, 29), ("EXPIRE", "k", 1000)]) == [10, 1] and tenant.info()["bytes"] < 17 << 20
 
 
 @pytest.mark.parametrize("in_txn", [False, True])
-def test_a_large_stream_takes_only_changes_that_need_no_copy(in_txn):
+def test_a_large_stream_takes_usual_changes_without_a_copy(in_txn):
     with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
         tenant = Workspace(node, "BYTES", "16mb")
         c = tenant.client()
@@ -223,7 +199,6 @@ def test_a_large_stream_takes_only_changes_that_need_no_copy(in_txn):
 
         for _ in range(30):
             c.pipeline([("XADD", "s", "*", "a", bytes(1000))] * 490)
-        assert FAR_OVER in str(change("XTRIM", "s", "MAXLEN", 12_700))
         for words in [("XTRIM", "s", "MAXLEN", 14_600), ("XADD", "s", "*", "a", 1), ("XGROUP", "CREATE", "s", "g", 0), ("EXPIRE", "s", 1000)]:
             assert not isinstance(change(*words), ReplyError), words
         assert c.call("XLEN", "s") == 14_601 and tenant.info()["bytes"] < 17 << 20
@@ -235,16 +210,6 @@ def test_a_condition_that_fails_copies_nothing(tenant, c):
     assert c.pipeline([("SET", "k", 1, "NX"), ("SETNX", "k", 1), ("DELIFEQ", "k", 1), ("EXPIRE", "k", -1, "XX")]) == [None, 0, 0, 0]
     assert c.call_raw("DELIFEQ", KEYS[0], 1).startswith(b"-WRONGTYPE") and tenant.info()["bytes"] < 400_000
     assert c.call("DELIFEQ", "k", bytes(200_000)) == 1
-
-
-def test_a_commit_adds_up_its_small_deletions():
-    """The samples take 0.3 MB, and 13 MB as undo entries."""
-    with start_process(shards=1, args=["--workspace-time-share", 100]) as node:
-        c, starts = Workspace(node, "BYTES", "1mb").client(), range(0, 600_000, 1000)
-        c.pipeline([("EVAL", "for i = 0, 999 do redis.call('TS.ADD', KEYS[1], ARGV[1] + i, 1) end", 1, "k", start) for start in starts])
-        c.call("TEMPORAL.RETAIN", "", 10**9)
-        assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("TS.DEL", "k", start, start + 999) for start in starts], ("TXN", "COMMIT")])[-1])
-        assert c.pipeline([("TXN", "BEGIN"), ("TS.DEL", "k", 0, 999), ("TXN", "COMMIT")]) == [b"OK", 1000, b"OK"]
 
 
 def test_a_long_replay_ends_like_a_long_script():
@@ -259,27 +224,10 @@ def test_a_long_replay_ends_like_a_long_script():
         assert node.client().call("TEMPORAL.GET", tenant.prefix + b"k", "AS_OF", now, "DUMP")
 
 
-def test_a_result_that_replaces_its_source_counts_both_in_history():
-    with start_process(shards=1) as node:
-        c = Workspace(node, "BYTES", QUOTA).client()
-        assert c.pipeline([("SETRANGE", "k", (7 << 20) - 1, 1), ("BITOP", "NOT", "k", "k")]) == [7 << 20] * 2
-        c.call("TEMPORAL.RETAIN", "", 10**9)
-        with pytest.raises(ReplyError, match="by far with this result"):
-            c.call("BITOP", "NOT", "k", "k")
-
-
 def test_counting_adds_no_history(tenant, c):
     c.pipeline([("PFADD", "seen", *range(5000)), ("TEMPORAL.RETAIN", "", 10**9)])
     before = tenant.info()["bytes"]
     assert c.call("PFCOUNT", "seen") > 4900 and tenant.info()["bytes"] == before
-
-
-def test_a_commit_counts_the_history_of_new_names():
-    with start_process(shards=1) as node:
-        c, keys = Workspace(node, "BYTES", "24mb").client(), range(2000)
-        c.pipeline([*[("SET", key, bytes(10_000)) for key in keys], ("TEMPORAL.RETAIN", "new", 10**9)])
-        assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("RENAME", key, f"new{key}") for key in keys], ("TXN", "COMMIT")])[-1])
-        assert c.call("EXISTS", *keys) == len(keys)
 
 
 @pytest.mark.full
@@ -308,27 +256,12 @@ def test_compacting_the_holes_of_graphs_takes_no_new_pages():
         assert peak_bytes(node) < 146 << 20
 
 
-SKETCHES = {  # How a sketch is made, and a change that overwrites far more of it than the size of its arguments.
-    "count-min": (("CMS.INITBYDIM", "k", 8000, 200), ("CMS.INCRBY", "k", *[word for item in range(3000) for word in (item, 1)])),
-    "bloom": (("BF.RESERVE", "k", 1e-100, 110_000), ("BF.MADD", "k", *range(2000))),
-}
-
-
 @pytest.fixture(name="hemmed_in")
 def fixture_hemmed_in():
     """A tenant beside whose quota all memory is claimed, so that it gets only a quarter more."""
     with start_process(shards=1, args=["--maxmemory", "40mb"]) as node:
         Workspace(node, "BYTES", "36mb")
         yield Workspace(node, "BYTES", QUOTA)
-
-
-@pytest.mark.parametrize("kind", SKETCHES)
-def test_what_a_change_overwrites_in_a_sketch_counts(hemmed_in, kind):
-    c, (making, change) = hemmed_in.client(), SKETCHES[kind]
-    c.pipeline([making, ("TEMPORAL.RETAIN", "", 10**9)])
-    assert FAR_OVER in str(c.pipeline([change]))
-    c.call(*change[:4])
-    assert hemmed_in.info()["bytes"] < QUOTA
 
 
 def test_a_commit_copies_a_sketch_whose_notes_would_outweigh_it(hemmed_in):
@@ -347,34 +280,17 @@ def test_a_commit_keeps_the_names_of_a_top_k_list_only_once():
         assert tenant.info()["bytes"] < QUOTA
 
 
-def test_a_commit_counts_a_long_key_for_each_entry(hemmed_in):
-    c, keys = hemmed_in.client(), [f"{i}" + "k" * 45_000 for i in range(100)]
-    c.pipeline([*[("RPUSH", key, *range(1000)) for key in keys], ("TEMPORAL.RETAIN", "", 10**9)])
-    assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), *[("LPOP", key) for key in keys[:60]], ("TXN", "COMMIT")])[-1])
-    assert c.pipeline([("TXN", "BEGIN"), ("LPOP", keys[0]), ("TXN", "COMMIT")]) == [b"OK", b"0", b"OK"]
-
-
-def new_keys(count):
-    return "MSET", *[word for key in range(count) for word in (key, 1)]
-
-
-@pytest.mark.parametrize("write", [("SET", "k", bytes(7 << 20)), ("RPUSH", "k", *[bytes(70_000)] * 100), new_keys(40_000),
-                                   ("SREM", "set", 1, *[bytes(70_000)] * 100)], ids=["SET", "RPUSH", "new keys", "missing members"])
-def test_history_keeps_the_arguments_of_a_write_a_second_time(hemmed_in, write):
-    c = hemmed_in.client()
-    c.pipeline([("SADD", "set", *range(1000)), ("TEMPORAL.RETAIN", "", 10**9)])
-    assert FAR_OVER in str(c.pipeline([write]))
-    assert c.pipeline([("DBSIZE",), ("SCARD", "set")]) == [1, 1000]
-    assert c.pipeline([("SET", "k", bytes(3 << 20))] * 2) == [b"OK"] * 2
-    assert hemmed_in.info()["bytes"] < QUOTA * 5 // 4 + (1 << 20)
-
-
-def test_a_commit_counts_the_history_of_new_keys(hemmed_in):
-    hemmed_in.quota("BYTES", "640kb")
-    c = hemmed_in.client()
-    c.call("TEMPORAL.RETAIN", "", 10**9)
-    assert FAR_OVER in str(c.pipeline([("TXN", "BEGIN"), new_keys(4000), ("TXN", "COMMIT")])[-1])
-    assert c.pipeline([("TXN", "BEGIN"), new_keys(1000), ("TXN", "COMMIT")]) == [b"OK"] * 3
+def test_the_write_that_crosses_the_limit_stops_the_next():
+    """The value fits the quota, and its first change copies it."""
+    with start_process(shards=1) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c = tenant.client()
+        c.pipeline([("SADD", "set", *range(1000)), *[("RPUSH", "k", bytes(100_000))] * 150, ("TEMPORAL.RETAIN", "", 10**9)])
+        assert c.call("LSET", "k", 0, 1) == b"OK"
+        before = tenant.info()["bytes"]
+        assert before > 28 << 20
+        assert FAR_OVER in str(c.pipeline([("SREM", "set", 1)])) and "quota" in str(c.pipeline([("SET", "k", 1)]))
+        assert tenant.info()["bytes"] == before
 
 
 @pytest.mark.parametrize("deletion", [("DEL", *KEYS), ("FLUSHALL",)], ids=["DEL", "FLUSHALL"])
@@ -398,13 +314,6 @@ def test_a_deletion_in_slices_is_judged_before_the_first(mode, deletion):
         assert c.pipeline([("DBSIZE",), ("FT.SEARCH", "i", "*", "LIMIT", 0, 0)]) == [40_000, [40_000]]
         tenant.quota("BYTES", "20mb")
         assert c.pipeline([deletion, ("DBSIZE",), ("FT._LIST",)]) == [b"OK", 0, []]
-
-
-def test_a_flush_counts_a_long_key_for_each_entry(hemmed_in):
-    c = hemmed_in.client()
-    c.pipeline([*[("SET", f"{i}" + "k" * 3000, 1) for i in range(2000)], ("TEMPORAL.RETAIN", "", 10**9)])
-    assert FAR_OVER in str(c.pipeline([("FLUSHALL",)]))
-    assert c.pipeline([("DBSIZE",), ("DEL", "0" + "k" * 3000)]) == [2000, 1]
 
 
 def test_an_index_is_dropped_with_all_its_offloaded_documents_or_none():

@@ -5,8 +5,7 @@ import pytest
 
 from moonlib.server import start_process
 from moonlib.together import until
-from moonlib.watch import used_memory
-from moonlib.workspaces import MODES, Workspace, refusal
+from moonlib.workspaces import Workspace, refusal
 
 MIB = 1 << 20
 SMALL = ["--maxmemory", "32mb", "--workspace-time-share", 100]
@@ -31,26 +30,6 @@ def stores(client, megabytes):
     return all(client.call_raw("SET", i, bytes(65_000)) == b"+OK\r\n" for i in range(16 * megabytes))
 
 
-@pytest.mark.parametrize("shards", [2, pytest.param(16, marks=pytest.mark.full)])
-@pytest.mark.parametrize("kind", INDEXES)
-def test_the_indexes_of_graphs_give_way_and_return(kind, shards):
-    with start_process(shards=shards, args=SMALL) as node:
-        tenants = [Workspace(node, "BYTES", "1mb") for _ in range(3)]
-        clients = [tenant.client() for tenant in tenants]
-        for c in clients:
-            c.call("SELECT", 3)
-            searches = index_graph(c, kind)
-            assert all(c.call(*search)[1] == [[200]] for search in searches)
-        neighbour = Workspace(node, "BYTES", "27mb")
-        until(lambda: stores(neighbour.client(), 25 if shards == 2 else 23), pause=0.2)  # Each shard takes some of maxmemory.
-        assert any(c.call_raw(*search).startswith(b"-OOM the index does not fit") for c in clients for search in searches)
-        for c in clients:
-            assert len(c.call("GRAPH.RO_QUERY", "g", "CALL db.indexes()")[1]) == len(LABELS)
-            c.call("GRAPH.DELNODE", "g", 7)
-        neighbour.admin.call("WS", "DROP", neighbour.id)
-        assert all(c.call(*search)[1] == [[199]] for c in clients for search in searches)
-
-
 def rests_below(tenant, server, most):
     """The indexes are tried in turn, so the size also dips between two of them."""
     sizes = {tenant.info(server)["bytes"] for _ in range(20)}
@@ -72,23 +51,6 @@ def test_an_index_of_a_graph_that_does_not_fit_holds_no_memory_on_any_copy():
         tenant.quota("BYTES", "8mb")
         until(lambda: tenant.info(replica)["quota_bytes"] == 8 * MIB)
         assert [tenant.client(server).call(*search)[1] for server in (node, replica)] == [[[500]]] * 2
-
-
-@pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])
-@pytest.mark.parametrize("mode", MODES)
-def test_an_operators_index_of_a_tenants_documents_leaves_a_neighbour_its_quota(mode, policy):
-    with start_process(shards=2, args=[*SMALL, "--maxmemory-policy", policy]) as node:
-        tenant, neighbour = Workspace(node, mode, "BYTES", "8mb"), Workspace(node, "BYTES", "19mb")
-        admin, c, search = tenant.admin, tenant.client(), ("FT.SEARCH", "all", "*", "LIMIT", 0, 0)
-        admin.call("FT.CREATE", "all", "SCHEMA", "t", "TEXT")
-        assert stores(neighbour.client(), 8)
-        for i in range(400):
-            c.call("HSET", i, "t", random.randbytes(4000).hex(" ", 4))
-        until(lambda: used_memory(admin) < 24 * MIB)
-        assert stores(neighbour.client(), 17) and neighbour.info()["keys"] == 17 * 16
-        assert "documents of workspaces" in refusal(admin, *search)
-        admin.call("CONFIG", "SET", "maxmemory", "128mb")
-        until(lambda: node.client().call_raw(*search) == b"*1\r\n:400\r\n")
 
 
 FIELDS = {"text": (["TEXT"], lambda: random.randbytes(4000).hex(" ", 4)),

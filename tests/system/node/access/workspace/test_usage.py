@@ -72,11 +72,10 @@ SMALL_EXCESS = {
 @pytest.mark.parametrize("kind", SMALL_EXCESS)
 def test_the_small_excess_of_many_workspaces_leaves_a_neighbour_its_quota(kind):
     with start_process(shards=2, args=["--maxmemory", "64mb"]) as node:
-        neighbour = Workspace(node, "BYTES", "1mb" if kind == "index" else "51mb")  # Only indexes can give memory back.
+        neighbour = Workspace(node, "BYTES", "51mb")
         for _ in range(300):
             with Workspace(node, "SPREAD", "BYTES", "32kb").client() as c:
                 c.pipeline_raw(SMALL_EXCESS[kind])
-        neighbour.quota("BYTES", "51mb")
         c = neighbour.client()
         until(lambda: {c.call_raw("SET", key, bytes(258_000)) for key in range(196)} == {b"+OK\r\n"}, pause=0.2)
 
