@@ -283,11 +283,11 @@ def redis_with_search(oracle, stream, dump=None, replies=()):
                     elif b"\r\nACK\r\n" not in request and request.strip():
                         behind.sendall(request + encode(["ECHO", "the end"]))
                         reply = b""
-                        while not reply.endswith(b"$7\r\nthe end\r\n"):
+                        while b"$7\r\nthe end\r\n" not in reply:  # After MONITOR, more follows.
                             if not (more := behind.recv(65536)):
                                 return
                             reply += more
-                        self.request.sendall(reply.removesuffix(b"$7\r\nthe end\r\n"))
+                        self.request.sendall(reply.partition(b"$7\r\nthe end\r\n")[0])
 
     with socketserver.ThreadingTCPServer(("127.0.0.1", free_port()), Relay) as server:
         server.daemon_threads, server.port = True, server.server_address[1]
