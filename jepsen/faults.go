@@ -18,7 +18,7 @@ type trait int
 const (
 	survivable trait = 1 << iota // The fault hits one node, so a healthy cluster must keep serving.
 	kills                        // The fault restarts nodes.
-	onDisk                       // The fault needs the simulated faulty disk, which every member of the first group has.
+	onDisk                       // The fault strikes the disk of a member of the first group.
 	forgets                      // The fault makes nodes lose data.
 	timed                        // The fault checks how soon the cluster serves, so nothing else may happen meanwhile.
 )

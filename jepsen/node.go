@@ -66,9 +66,9 @@ func (n *node) setClock(ahead time.Duration) {
 
 func (n *node) commandLine() []string {
 	r := n.round
-	preload, io := r.folder+"/faulty_clock.so", "auto"
-	if n.group.Load() == firstGroup || r.seed%2 == 0 { // io_uring would bypass the faulty disk.
-		preload, io = preload+":"+r.folder+"/faulty_power.so:"+r.folder+"/faulty_disk.so", "epoll"
+	preload, io := fmt.Sprintf("%[1]s/faulty_clock.so:%[1]s/faulty_power.so:%[1]s/faulty_disk.so:%[1]s/faulty_ring.so", r.folder), "auto"
+	if n.group.Load() != firstGroup && r.seed%2 == 0 {
+		io = "epoll"
 	}
 	words := []string{"netns", "exec", n.String(), "env", "LD_PRELOAD=" + preload, "MOON_CLOCK=" + n.clockFile(),
 		"MOON_FAULT=" + n.diskOrder(), "MOON_UNDO=" + n.undoFile(), "ASAN_OPTIONS=detect_leaks=0:verify_asan_link_order=0"}

@@ -63,7 +63,7 @@ func undoWrites(path string, writes []undo) {
 func (n *node) losePower(rng *rand.Rand) {
 	records, err := os.ReadFile(n.undoFile())
 	if os.IsNotExist(err) {
-		return // The node runs on io_uring.
+		return // The node has not started since its last power loss.
 	}
 	must(err)
 	unsynced := unsyncedWrites(records)

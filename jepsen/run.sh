@@ -11,8 +11,8 @@ for tool in go gcc ip ss nft; do
 done
 echo 'building the harness' >&2
 mkdir -p "$out"
-for library in faulty_clock faulty_disk faulty_power; do
-    gcc -shared -fPIC -O1 -o "$out/$library.new" "$root/tests/moonlib/$library.c"
+for library in faulty_clock faulty_disk faulty_power faulty_ring; do
+    gcc -shared -fPIC -O1 -o "$out/$library.new" "$root/tests/moonlib/$library.c" -luring
     mv "$out/$library.new" "$out/$library.so" # another run may be loading it
 done
 (cd "$root/jepsen" && go build -buildvcs=false -o "$out/jepsen" .)

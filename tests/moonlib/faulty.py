@@ -5,6 +5,7 @@ import subprocess
 import pytest
 
 from moonlib.server import start_moon
+from moonlib.setups import FULL
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
@@ -12,8 +13,8 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 class Faulty:
     """A node on a disk that the test controls with tell("hang"), tell("stall", log=1), tell("fail") and heal()."""
 
-    def __init__(self, library, folder, monkeypatch, shards, fsync, args=()):
-        self.folder, self.shards, self.args = folder / "data", shards, ["--appendfsync", fsync, *args]
+    def __init__(self, library, folder, monkeypatch, shards, io, fsync, args=()):
+        self.folder, self.shards, self.io, self.args = folder / "data", shards, io, ["--appendfsync", fsync, *args]
         self.order = folder / "order"
         self.folder.mkdir(exist_ok=True)
         monkeypatch.setenv("MOON_FAULT", str(self.order))
@@ -23,8 +24,7 @@ class Faulty:
             self.node = self.start()
 
     def start(self):
-        # io_uring bypasses libc, so the preloaded library cannot intercept it.
-        return start_moon(shards=self.shards, io="epoll", appendonly="yes", folder=str(self.folder), args=self.args)
+        return start_moon(shards=self.shards, io=self.io, appendonly="yes", folder=str(self.folder), args=self.args)
 
     def tell(self, what, log=None):
         words = "log-" if log is None else f"log-00000001-{log:02d}-"
@@ -43,7 +43,8 @@ class Faulty:
 
 def build_library(name, folder):
     built = folder / f"{name}.so"
-    subprocess.run(["gcc", "-shared", "-fPIC", "-O1", "-o", str(built), os.path.join(HERE, f"{name}.c")], check=True)
+    more = ["faulty_ring.c", "-luring"] if name == "faulty_disk" else []
+    subprocess.run(["gcc", "-shared", "-fPIC", "-O1", "-o", str(built), f"{name}.c", *more], cwd=HERE, check=True)
     return built
 
 
@@ -52,12 +53,13 @@ def fixture_library(tmp_path_factory):
     return build_library("faulty_disk", tmp_path_factory.mktemp("faulty"))
 
 
-@pytest.fixture(name="faulty")
-def fixture_faulty(library, tmp_path, monkeypatch):
+# The usual run uses the backend that a node chooses by itself.
+@pytest.fixture(name="faulty", params=["auto", "epoll"] if FULL else ["auto"])
+def fixture_faulty(request, library, tmp_path, monkeypatch):
     made = []
 
     def make(shards, fsync, args=()):
-        made.append(Faulty(library, tmp_path, monkeypatch, shards, fsync, args))
+        made.append(Faulty(library, tmp_path, monkeypatch, shards, request.param, fsync, args))
         return made[-1]
 
     yield make

@@ -1,10 +1,10 @@
-/* A preloaded library that makes the disk hang or fail, for a node on the epoll backend. It
- * intercepts the node's file calls. The file named by MOON_FAULT holds an action and a pattern. The
- * action applies to writes and syncs of files whose name contains the pattern:
+/* A preloaded library that makes the disk hang or fail. It intercepts the node's file calls, with
+ * faulty_ring.c also those of io_uring. The file named by MOON_FAULT holds an action and a pattern.
+ * The action applies to writes and syncs of files whose name contains the pattern:
  *
  *   (no file)      normal operation
- *   hang log       calls block until the file changes; buffered writes still return, because
- *                  they are not asynchronous and a hung disk shows in the syncs
+ *   hang log       syncs and synchronous writes block until the file changes; buffered writes
+ *                  still return
  *   stall log-1-0- like hang, but buffered writes block their thread too
  *   fail log-1-0-  calls fail with EIO
  *
@@ -88,7 +88,7 @@ ssize_t pwritev2(int fd, const struct iovec *iov, int count, off_t offset, int f
     static ssize_t (*real)(int, const struct iovec *, int, off_t, int);
     if (real == NULL)
         real = (ssize_t(*)(int, const struct iovec *, int, off_t, int))dlsym(RTLD_NEXT, "pwritev2");
-    return fails(fd, 1) ? -1 : real(fd, iov, count, offset, flags);
+    return fails(fd, flags & RWF_DSYNC) ? -1 : real(fd, iov, count, offset, flags);
 }
 
 ssize_t pwritev(int fd, const struct iovec *iov, int count, off_t offset)

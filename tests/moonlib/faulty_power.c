@@ -1,4 +1,4 @@
-/* A disk that loses what was not synced, for a node on the epoll backend. Loaded before libc, it appends a record to
+/* A disk that loses what was not synced. Loaded before libc and faulty_disk.c, it appends a record to
  * the file named by MOON_UNDO for each write to a regular file and for each finished sync. After the process has been
  * killed, jepsen/power.go undoes the writes that no sync covers. Names, sizes set by ftruncate or fallocate, and writes
  * through stdio count as durable at once. */

@@ -55,7 +55,7 @@ def test_a_primary_and_raft_leader_whose_disk_hangs_gives_way(library, tmp_path,
     monkeypatch.setenv("MOON_FAULT", str(order))
     monkeypatch.setenv("LD_PRELOAD", str(library))
     monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
-    with pair(["--appendfsync", fsync, "--cluster-node-timeout", "4000"], io="epoll") as cluster:
+    with pair(["--appendfsync", fsync, "--cluster-node-timeout", "4000"]) as cluster:
         if cluster.leader() in cluster.group[1:]:
             hand_over(cluster.leader())
         ask(cluster.group, "SET", "key", "acknowledged")
@@ -75,7 +75,7 @@ def test_a_primary_whose_wal_fails_under_always_gives_way(library, tmp_path, mon
     monkeypatch.setenv("MOON_FAULT", str(order))
     monkeypatch.setenv("LD_PRELOAD", str(library))
     monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
-    with pair(["--appendfsync", "always"], io="epoll") as cluster:
+    with pair(["--appendfsync", "always"]) as cluster:
         ask(cluster.group, "SET", "key", "acknowledged")
         primary, replica = in_sync(cluster.group)
         wal = next(folder for folder, _, names in os.walk(primary.folder) if any(name.startswith("log-0") for name in names))

@@ -567,7 +567,7 @@ def test_a_change_of_users_waits_for_a_slow_disk(tmp_path, slow_role, in_multi):
     """A node that is still saving is busy, not silent, so the reply waits for it longer than three seconds."""
     order = tmp_path / "order"
     faulty = ["env", f"LD_PRELOAD={build_library('faulty_disk', tmp_path)}", f"MOON_FAULT={order}", "ASAN_OPTIONS=verify_asan_link_order=0"]
-    with start_cluster(primaries=6, io="epoll", prefix=faulty) as cluster:
+    with start_cluster(primaries=6, prefix=faulty) as cluster:
         asked, slow = cluster.leader(), cluster.with_role(slow_role)[0]
         asked.call("ACL", "SETUSER", "gone", "on", ">pw")
         order.write_text(f"hang {slow.folder}/raft/member\n")

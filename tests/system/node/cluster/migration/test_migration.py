@@ -455,7 +455,7 @@ def test_a_migration_waits_for_the_disk_of_its_target(tmp_path, monkeypatch):
         source, order = cluster.nodes[0], tmp_path / "order"
         monkeypatch.setenv("MOON_FAULT", str(order))
         monkeypatch.setenv("LD_PRELOAD", str(build_library("faulty_disk", tmp_path)))
-        target = cluster.add(shards=8, io="epoll", args=ARGS)
+        target = cluster.add(shards=8, args=ARGS)
         cluster.settle()
         source.call("EVAL", "for i = 1, 5000 do redis.call('set', KEYS[1] .. i, ARGV[1]) end", 1, "{a}", "v" * 100000)
         begin(source, target, 15495, 15495)

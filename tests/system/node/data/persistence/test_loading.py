@@ -463,7 +463,7 @@ def test_requests_that_arrive_while_the_log_is_opened_stay_apart(data, tmp_path,
     monkeypatch.setenv("LD_PRELOAD", str(build_library("faulty_disk", tmp_path)))
     monkeypatch.setenv("MOON_FAULT", str(order))
     monkeypatch.setenv("ASAN_OPTIONS", os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0")
-    with Loading(data, tmp_path, shards=1, io="epoll") as node:
+    with Loading(data, tmp_path, shards=1) as node:
         clients = [node.client() for _ in range(3)]
         clients[0].call("CONFIG", "SET", "key-load-delay", 0)
         until(lambda: list(node.folder.glob("log/log-00000002-*")))

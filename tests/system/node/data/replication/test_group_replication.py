@@ -42,7 +42,7 @@ def fixture_pair(library, tmp_path_factory):
     order = tmp_path_factory.mktemp("disk") / "order"
     with proxied(2, appendonly="yes", args=[*STEADY, "--appendfsync", "no"]) as cluster:
         cluster.disk = order
-        cluster.replica = add_replica(cluster, cluster.primary, cluster.proxy, shards=4, io="epoll", prefix=[
+        cluster.replica = add_replica(cluster, cluster.primary, cluster.proxy, shards=4, prefix=[
             "env", f"LD_PRELOAD={library}", f"MOON_FAULT={order}", "ASAN_OPTIONS=verify_asan_link_order=0"])
         yield cluster
 
@@ -146,6 +146,23 @@ def test_in_sync_mode_a_write_and_its_readers_wait_for_the_replica(group):
             assert primary.call("GET", "other") is None and are_silent(writer, looker, popper)
         assert [writer.read_raw(), looker.read_raw()] == [b":2\r\n", b":1\r\n"] and popper.read_raw().endswith(b"a\r\n")
         assert reader(replica).call("LLEN", "list") == 1
+
+
+@pytest.mark.parametrize("write", [["FLUSHALL"], ["FLUSHDB", "ASYNC"], ["DEL", "a"], ["EVAL", "return redis.call('flushall')", 0]], ids=lambda words: words[0])
+def test_in_sync_mode_no_reader_sees_a_deletion_that_a_failover_could_undo(group, write):
+    primary, replica, proxy = group
+    set_mode([primary, replica], "sync")
+    primary.call("SET", "a", 1)
+    reads = [["GET", "a"], ["EXISTS", "a"], ["DBSIZE"], ["KEYS", "*"], ["EVAL", "return redis.call('get', 'a')", 1, "a"]]
+    with contextlib.ExitStack() as stack:
+        writer, *readers = (stack.enter_context(primary.client()) for _ in range(1 + len(reads)))
+        with proxy.stalled():
+            send_write(primary, writer, *write)
+            for client, read in zip(readers, reads):
+                client.send(encode(read))
+            assert are_silent(writer, *readers)
+        assert not writer.read_raw().startswith(b"-")
+        assert [client.read_raw() for client in readers] == [b"$-1\r\n", b":0\r\n", b":0\r\n", b"*0\r\n", b"$-1\r\n"]
 
 
 def test_a_connection_may_ask_for_more_than_its_group(group, pair):
