@@ -69,6 +69,14 @@ static bool displaces_loads(const struct shard *s, const struct workspace *ws, u
            (uint64_t)ws->totals->history_bytes + bytes > most;
 }
 
+/* Like any write, a small copy may exceed maxmemory a little. */
+static bool outgrows_maxmemory(const struct shard *s, uint64_t bytes)
+{
+    uint64_t limit = s->shared->maxmemory;
+    return bytes >= LARGE_BYTES && limit != 0 && bytes > limit / 8 &&
+           budget_use().lasting + bytes > limit;
+}
+
 static bool fits_process(const struct shard *s, struct images all)
 {
     /* The WAL is written between slices, and their deleted values are freed. Otherwise the WAL's
@@ -179,6 +187,7 @@ static const char *refuse_named(const struct history *h, const struct request *r
     struct bytes scope = is_bound ? scope_of(rq->argv[at[0]]) : BYTES_LIT("");
     arena_rewind(scratch, mark);
     if (spec->opcode == OP_MOVE) add_moved(h, rq, &all);
+    if ((spec->flags & CMD_DENYOOM) && outgrows_maxmemory(h->shard, all.bytes)) return ERR_NO_ROOM;
     return refuse_images(h->shard, scope, all);
 }
 
