@@ -356,7 +356,7 @@ static struct graph *read_past(struct exec *x, int64_t at_ms)
 {
     struct past_value past;
     struct graph *g = NULL;
-    if (account_is_exhausted(payer_of(x))) {
+    if (account_must_stop(payer_of(x), 0)) {
         reply_error(x->reply, ERR_BUDGET);
         return NULL;
     }

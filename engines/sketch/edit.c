@@ -96,7 +96,7 @@ bool edit_has_room(struct exec *x, uint64_t bytes)
     int64_t quota = ws != NULL ? ws->def.quota[QUOTA_BYTES] : 0;
     if (quota == 0 || exec_is_foreign(x)) return true;
     /* The second check also counts what commands on other shards are about to add. */
-    return ws->totals->bytes + (int64_t)bytes <= quota && headroom_spares_ceiling(bytes, bytes) &&
+    return ws->totals->bytes + (int64_t)bytes <= quota && headroom_has(bytes) &&
            (store_has_room == NULL ||
             store_has_room(s, scope_of(x->argv[1]), (int64_t)mem_good_size(bytes)));
 }

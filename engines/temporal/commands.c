@@ -92,7 +92,7 @@ static bool may_grow(void *value, int64_t grown)
     struct past_value *v = value;
     if (grown <= v->work_bytes + UNCOUNTED_BYTES) return true;
     int64_t more = grown + WORK_STEP_BYTES - v->work_bytes;
-    if (account_would_exhaust(v->tenant, (size_t)grown) || !account_takes_work(0, (size_t)more))
+    if (account_must_stop(v->tenant, (size_t)grown) || !account_takes_work(0, (size_t)more))
         return false;
     budget_count_as_work(more);
     v->work_bytes += more;

@@ -3,6 +3,7 @@
 #include "engines/temporal/history_priv.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/long_names.h"
 
 #define RULES_MAX 1024u /* Limited because a write to a key without history checks every rule. */
@@ -115,7 +116,9 @@ const char *history_refusal(struct engine_state *e, const struct request *rq)
     if (error != NULL) return error;
     if (h->shard->pressure != PRESSURE_NONE && rq->spec->temporal == HISTORY_GROWS &&
         writes_retained_key(h, rq) && !shard_make_room(h->shard))
-        return ERR_OOM
-            " It would add to the history of a key: raise maxmemory or shorten TEMPORAL.RETAIN";
+        return strcmp(shard_oom_error(), ERR_OOM) != 0 ? shard_oom_error()
+                                                       : ERR_OOM
+                   " It would add to the history of a key: raise maxmemory or shorten "
+                   "TEMPORAL.RETAIN";
     return NULL;
 }

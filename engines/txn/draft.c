@@ -203,7 +203,7 @@ static bool holds_memory(struct draft *d, size_t bytes)
     if (d->memory.held == 0) d->memory = work_memory_for(scope_bytes(&d->scope));
     if (d->memory.tenant == 0) return work_memory_resize(&d->memory, bytes);
     return bytes - d->memory.held <= (d->is_part ? WORK_STEP_BYTES : DRAFT_TENANT_STEP_BYTES) ||
-           work_memory_change_idle(&d->memory, bytes);
+           work_memory_keep(&d->memory, bytes);
 }
 
 bool draft__fits(struct draft *d, size_t bytes, struct reply *reply)
@@ -465,7 +465,7 @@ void draft_discard(struct draft *d)
     EACH_SHARD (i, d->shards)
         inbox_add(&discarded[i], &d->overlay[i]->discarded);
     free_saved(&d->messages);
-    work_memory_release_idle(&d->memory);
+    work_memory_release(&d->memory);
     *d = (struct draft){.shard = d->shard, .queues = d->queues, .scope = d->scope};
 }
 

@@ -68,7 +68,7 @@ static void list_remove(struct buf *list, size_t at)
 static pthread_mutex_t totals_lock = PTHREAD_MUTEX_INITIALIZER;
 static struct buf all_totals = {.tag = MEM_ENGINE};
 
-static struct workspace_totals *retain_totals(const struct shard *s, struct bytes scope)
+static struct workspace_totals *retain_totals(struct bytes scope)
 {
     size_t at;
     (void)pthread_mutex_lock(&totals_lock);
@@ -77,7 +77,6 @@ static struct workspace_totals *retain_totals(const struct shard *s, struct byte
         t = mem_zalloc(MEM_ENGINE, sizeof *t);
         t->scope = scope_copy(scope);
         t->tenant = work_memory_for(scope).tenant;
-        t->holes.freeing = &s->shared->freeing;
         list_insert(&all_totals, at, t);
     }
     t->references++;
@@ -123,32 +122,6 @@ struct workspace *workspace_at(const struct shard *s, uint32_t i)
     return workspace__at(engine_state_on(s, &workspace_engine), i);
 }
 
-static _Atomic uint64_t listings; /* Counts the changes that outdate the lists of holders. */
-
-void workspace_list_as_holder(struct workspace_totals *t, bool is_listed)
-{
-    if (t->holding.is_listed == is_listed) return;
-    t->holding.is_listed = is_listed;
-    listings++;
-}
-
-static void find_holders(struct engine_state *e)
-{
-    const struct workspace *ws;
-    e->listings_seen = listings;
-    e->holders.len = 0;
-    for (uint32_t i = 0; (ws = workspace__at(e, i)) != NULL; i++)
-        if (ws->totals->holding.is_listed) buf_add(&e->holders, &ws, sizeof(void *));
-}
-
-struct workspace *workspace_holder_at(const struct shard *s, uint32_t i)
-{
-    struct engine_state *e = engine_state_on(s, &workspace_engine);
-    if (e == NULL) return NULL;
-    if (i == 0 && e->listings_seen != listings) find_holders(e);
-    return i < count_of(&e->holders) ? items_of(&e->holders)[i] : NULL;
-}
-
 struct workspace *workspace_find(const struct shard *s, struct bytes scope)
 {
     const struct engine_state *e = engine_state_on(s, &workspace_engine);
@@ -169,9 +142,8 @@ struct workspace *workspace__get(struct engine_state *e, struct bytes scope)
     if (ws != NULL) return ws;
     ws = mem_zalloc(MEM_ENGINE, sizeof *ws);
     ws->def.scope = scope_copy(scope);
-    ws->totals = retain_totals(engine_shard(e->host), scope);
+    ws->totals = retain_totals(scope);
     list_insert(&e->workspaces, at, ws);
-    listings++;
     e->has_inactive = true;
     return ws;
 }
@@ -180,16 +152,14 @@ static void forget(struct engine_state *e, size_t at)
 {
     struct workspace *ws = items_of(&e->workspaces)[at];
     list_remove(&e->workspaces, at);
-    listings++;
     workspace_release_totals(ws->totals);
     mem_free(MEM_ENGINE, ws->usage, ws->databases * sizeof *ws->usage);
     mem_free(MEM_ENGINE, ws, sizeof *ws);
 }
 
-/* The memory of its connections can be taken back only while it is known. */
-static bool holds_memory(const struct workspace_totals *t)
+static bool is_in_use(const struct workspace_totals *t)
 {
-    return t->keys > 0 || t->history_bytes > 0 || t->index_bytes > 0 || t->connections_bytes > 0;
+    return t->keys > 0 || t->history_bytes > 0 || t->index_bytes > 0 || t->connections > 0;
 }
 
 bool workspaces_sweep(const struct shard *s)
@@ -201,7 +171,7 @@ bool workspaces_sweep(const struct shard *s)
         struct workspace *ws = items_of(&e->workspaces)[i];
         if (ws->state == WORKSPACE_ACTIVE) continue;
         e->has_inactive = true;
-        ws->empty_s = holds_memory(ws->totals) ? 0 : ws->empty_s + 1;
+        ws->empty_s = is_in_use(ws->totals) ? 0 : ws->empty_s + 1;
         if (ws->empty_s > REMEMBER_DROPPED_S) forget(e, i);
     }
     return e->has_inactive;
@@ -221,7 +191,7 @@ static void define(struct engine_state *e, const struct workspace_definition *de
     struct workspace *ws = workspace__get(e, scope_bytes(&def->scope));
     ws->def = *def;
     int64_t quota = state == WORKSPACE_ACTIVE ? def->quota[QUOTA_BYTES] : 0;
-    budget_set_quota(scope_bytes(&def->scope), (uint64_t)quota);
+    account_set_quota(ws->totals->tenant, (uint64_t)quota);
     workspace__set_quota(ws->totals, quota);
     /* A full sync or a restore may have loaded the keys first. */
     workspace__note_growth(engine_shard(e->host), ws->totals, true);
@@ -305,8 +275,7 @@ static void clear(struct engine_state *e)
 static struct engine_state *open_state(struct engine_host *host)
 {
     struct engine_state *e = mem_alloc(MEM_ENGINE, sizeof *e);
-    *e = (struct engine_state){
-        .host = host, .workspaces.tag = MEM_ENGINE, .holders.tag = MEM_ENGINE};
+    *e = (struct engine_state){.host = host, .workspaces.tag = MEM_ENGINE};
     return e;
 }
 
@@ -314,7 +283,6 @@ static void close_state(struct engine_state *e)
 {
     for (size_t i = count_of(&e->workspaces); i-- > 0;)
         forget(e, i);
-    buf_free(&e->holders);
     mem_free(MEM_ENGINE, e, sizeof *e);
 }
 

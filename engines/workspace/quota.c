@@ -2,7 +2,6 @@
  * check. */
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/evict.h"
@@ -71,29 +70,13 @@ bool workspace_takes_late(struct shard *s, struct bytes scope, int64_t keys, str
 }
 
 /* An eighth of maxmemory stays free for the writes of clients without a quota. */
-bool workspace_is_unclaimed(int64_t bytes)
+static bool is_unclaimed(int64_t bytes)
 {
     int64_t max = (int64_t)memory_budget.maxmemory,
             excess = memory_budget.excess + memory_budget.keys_excess;
     if (max == 0) return true;
     int64_t used = (int64_t)budget_use().lasting + (excess < max / 8 ? excess : max / 8);
     return workspace__unused_quotas() <= max - max / 8 - used - bytes;
-}
-
-/* Quotas may add up to more than the node has. Without maxmemory, what it would usually be is the bound. */
-int64_t workspace_promised_bytes(const struct workspace_totals *except)
-{
-    int64_t unused = workspace__unused_quotas() - (except != NULL ? except->unused : 0);
-    uint64_t max =
-        headroom_has_ceiling ? memory_budget.process_bytes / 5 * 4 : memory_budget.maxmemory;
-    return max_i64(min_i64(unused, (int64_t)max - (int64_t)budget_use().lasting), 0);
-}
-
-bool workspace_endangers_others(const struct workspace_totals *t)
-{
-    if (memory_budget.maxmemory == 0 || headroom_has_ceiling) return false;
-    int64_t promised = workspace_promised_bytes(t);
-    return promised > 0 && !headroom_has((size_t)promised + headroom_reserve() / 2);
 }
 
 /* What lies above quotas is left out of maxmemory up to a limit for all workspaces (budget.h). More
@@ -105,7 +88,7 @@ static bool may_exceed(const struct workspace_totals *t, int64_t quota, int64_t 
     if (over <= quota / 4 &&
         memory_budget.excess + memory_budget.keys_excess + min_i64(over, bytes) <= max / 8)
         return true;
-    return over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && workspace_is_unclaimed(bytes);
+    return over - quota / 4 <= WORKSPACE_ALLOWANCE_BYTES && is_unclaimed(bytes);
 }
 
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes)
@@ -119,7 +102,7 @@ bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t byt
     return ws == NULL || may_exceed(ws->totals, ws->def.quota[QUOTA_BYTES], bytes);
 }
 
-/* Keys cannot be taken back when a later quota claims their memory. So they take only what maxmemory leaves out. */
+/* Keys above quotas take only what maxmemory leaves out (budget.h). More would evict or refuse neighbours. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes)
 {
     const struct workspace *ws = workspace_find(s, scope);

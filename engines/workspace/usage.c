@@ -2,12 +2,10 @@
  * names on every write, including in replay and on replicas. */
 #include "engines/workspace/workspace_priv.h"
 #include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/minmax.h"
 #include "shard/db/cold.h"
 #include "shard/db/upkeep.h"
-#include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/shard.h"
@@ -93,11 +91,9 @@ static void add_bytes(struct workspace_totals *t, int64_t bytes)
     if (unlikely(t->surplus > 0)) set_surplus(t, t->surplus);
 }
 
-static void add_unmovable_bytes(struct workspace_totals *t, int64_t bytes)
+static void add_bytes_beside_keys(struct workspace_totals *t, int64_t bytes)
 {
-    if (bytes < 0) t->stranded_bytes -= bytes;
     add_bytes(t, bytes);
-    workspace__sample_holes(t);
     if (unlikely(t->overflows)) set_surplus(t, INT64_MAX);
 }
 
@@ -195,23 +191,6 @@ void workspace__resized(struct engine_state *e, const struct db_key *key, int64_
     if (bytes > 0) set_surplus(t, t->surplus + bytes);
 }
 
-#define OWN_PAGES_BYTES (64u << 10) /* So large a string shares no page with another. */
-
-/* Holes can fill the last room for all writes before compaction closes them, which leaves alone what a snapshot is saving. */
-static bool is_nearly_full(void)
-{
-    if (!headroom_has_ceiling) return headroom_is_short((int64_t)headroom_gap());
-    return headroom_is_short(headroom_lately() - (int64_t)(memory_budget.process_bytes / 16));
-}
-
-/* Compaction may be late for streams and the values of engines, or find them in use. */
-static bool leaves_holes(const struct engine_change *c)
-{
-    if (c->bytes >= c->bytes_before) return false;
-    if (c->type_before == VALUE_STRING && c->bytes_before >= OWN_PAGES_BYTES) return false;
-    return c->type_before >= VALUE_STREAM || !compaction_settings.enabled || is_nearly_full();
-}
-
 __attribute__((noinline)) static void count_change(struct engine_state *e,
                                                    const struct engine_change *c)
 {
@@ -222,8 +201,6 @@ __attribute__((noinline)) static void count_change(struct engine_state *e,
         add_usage(e, key->name, key->db, keys, (int64_t)c->bytes - (int64_t)c->bytes_before,
                   keys > 0 && db_slot_count(s->ks, key->db, key->slot) == 1);
     if (c->bytes > c->bytes_before) workspace__note_growth(s, t, c->is_replayed);
-    if (leaves_holes(c)) t->stranded_bytes += (int64_t)(c->bytes_before - c->bytes);
-    workspace__sample_holes(t);
     if (keys < 0) shard_release_tables(s, key);
 }
 
@@ -238,7 +215,7 @@ void workspace_count_history(const struct shard *s, struct bytes key, int64_t by
     if (scope.len == 0) return;
     struct workspace *ws = workspace__get(engine_state_on(s, &workspace_engine), scope);
     ws->totals->history_bytes += bytes;
-    add_unmovable_bytes(ws->totals, bytes);
+    add_bytes_beside_keys(ws->totals, bytes);
 }
 
 void workspace_count_index(const struct shard *s, struct bytes name, int64_t bytes)
@@ -252,7 +229,7 @@ void workspace_count_index(const struct shard *s, struct bytes name, int64_t byt
 void workspace_totals_count_index(struct workspace_totals *t, int64_t bytes)
 {
     t->index_bytes += bytes;
-    add_unmovable_bytes(t, bytes);
+    add_bytes_beside_keys(t, bytes);
 }
 
 /* ---- many keys at once */

@@ -47,17 +47,7 @@ struct workspace_totals { /* All shards of the node share these totals. */
     _Atomic int32_t graph_indexes, graph_slowlogs;
     /* The ops rate limit: past operations have used up the quota until this time. */
     _Atomic uint64_t ops_until_ns;
-    _Atomic int64_t connections, connections_bytes; /* What they took when they were bound. */
-    struct holding {                                /* See node/access/workspace/reclaim.c. */
-        _Atomic int64_t before[2];   /* Its working memory at the last two whole seconds. */
-        _Atomic int64_t seats, work; /* What it has yet to give back. */
-        atomic_bool is_listed;       /* See workspace_holder_at(). */
-        atomic_bool is_overdue;      /* It holds too much, even if not yet for long. */
-        atomic_bool is_reclaimed;    /* Its working memory is being taken back. */
-        _Atomic int64_t kept;        /* How much of that it may keep. */
-        _Atomic uint32_t rounds;     /* Counts the slices of its caches that were freed. */
-        _Atomic int64_t since_ms;    /* Since when it has owed memory that no cache holds, or 0. */
-    } holding;
+    _Atomic int64_t connections;
     _Atomic int64_t quota; /* BYTES, or 0 unless it is active. */
     /* Its parts of workspace__unused_quotas() and of the sums in memory_budget. */
     _Atomic int64_t unused, excess, keys_excess;
@@ -70,20 +60,6 @@ struct workspace_totals { /* All shards of the node share these totals. */
     atomic_bool is_squeezed;
     _Atomic int64_t credit_base; /* See workspace_has_credit(). It is 0 while it is unknown. */
     _Atomic uint64_t dead_letters_turn; /* See engines/queue/dead_letters.c. */
-    /* All that it has ever freed where compaction cannot close the holes. */
-    _Atomic int64_t stranded_bytes;
-    struct holes {                      /* See holes.c. */
-        _Atomic int64_t bytes, others;  /* The node's waste: its own, and what was there before. */
-        _Atomic int64_t used, stranded; /* Its counts at the last sample. */
-        const _Atomic int64_t *freeing; /* Points to shard_shared.freeing. */
-    } holes;
-    struct shortage {
-        atomic_bool has_begun;       /* It has written while the process was tight. */
-        _Atomic int64_t most, least; /* The headroom that such writes have met. */
-        /* Its `bytes` plus `stranded_bytes` as far as they are judged, and what it is blamed for. */
-        _Atomic int64_t size, taken;
-        _Atomic int64_t stopped_size; /* That sum when it went above its share, or 0. */
-    } shortage;
     /* The workspace's slow commands have used up its share of worker time until this time. */
     _Atomic uint64_t paid_until_ns;
     /* The workspace's multi-shard holds have used up their free allowance until this time. */
@@ -137,9 +113,6 @@ struct workspace *workspace_find(const struct shard *s, struct bytes scope);
 struct workspace *workspace_active(const struct shard *s, struct bytes scope);
 /* Returns the i-th workspace, oldest first, or NULL past the last one. */
 struct workspace *workspace_at(const struct shard *s, uint32_t i);
-/* The same among those that are listed as holders of connections or working memory. A walk must begin at 0. */
-struct workspace *workspace_holder_at(const struct shard *s, uint32_t i);
-void workspace_list_as_holder(struct workspace_totals *t, bool is_listed); /* On any thread. */
 /* Logs and applies a definition, ACTIVE or DROPPED, in a command that runs on every shard. */
 void workspace_put(struct exec *x, const struct workspace_definition *def,
                    enum workspace_state state);
@@ -191,8 +164,6 @@ void workspace_note_arrival(const struct shard *s, struct bytes key);
  * `scope` may be empty. */
 bool workspace_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 bool workspace_totals_may_exceed(const struct workspace_totals *t, int64_t bytes);
-/* Returns true if so much of maxmemory is free, and no quota claims it. */
-bool workspace_is_unclaimed(int64_t bytes);
 /* Like workspace_may_exceed() for keys: dead letters, pending entries and the result of one write. */
 bool workspace_keys_may_exceed(const struct shard *s, struct bytes scope, int64_t bytes);
 /* True if loaded values, among others, have taken the workspace further than keys may. */
@@ -204,12 +175,6 @@ bool workspace_may_grow_value(const struct shard *s, const struct record *r, siz
 size_t workspace_room_to_load(const struct shard *s, const struct record *r, size_t bytes);
 /* True for the writes that a full workspace needs to get smaller. No quota refuses them. */
 bool workspace_runs_when_full(const struct cmd_spec *spec);
-/* Returns what the workspaces may still store below maxmemory. `except` may be NULL. */
-int64_t workspace_promised_bytes(const struct workspace_totals *except);
-/* True if the process could not hold what the other workspaces may still store below maxmemory. */
-bool workspace_endangers_others(const struct workspace_totals *t);
-/* True if its holes take it above its quota, and the node needs that room for the quotas of others. */
-bool workspace_has_too_many_holes(struct workspace_totals *t);
 /* A workspace that may not grow can still run writes that seldom make it grow, such as an overwrite or a
  * lease. They are measured: they have credit until they have added a small part of the quota with these `bytes`, and
  * deletions pay that back. A write that was allowed to grow renews the credit. */

@@ -10,10 +10,8 @@
 struct engine_state {
     struct engine_host *host;
     struct buf workspaces; /* Pointers to the workspaces, sorted by id. */
-    struct buf holders;    /* The listed ones among them, as of `listings_seen`. */
-    uint64_t listings_seen;
-    bool counts;       /* True once the shard has a workspace. Usage is counted only then. */
-    bool has_inactive; /* A hint: it may be true even if all workspaces are active. */
+    bool counts;           /* True once the shard has a workspace. Usage is counted only then. */
+    bool has_inactive;     /* A hint: it may be true even if all workspaces are active. */
 };
 
 struct database_usage { /* What a workspace has in one database of a shard. */
@@ -32,7 +30,6 @@ void workspace__note_growth(const struct shard *s, struct workspace_totals *t, b
 void workspace__note_refusal(struct workspace_totals *t);
 /* Returns about how much the BYTES quotas promise beyond what is used. */
 int64_t workspace__unused_quotas(void);
-void workspace__sample_holes(struct workspace_totals *t); /* Call it after its size has changed. */
 void workspace__count_all(struct engine_state *e);
 void workspace__resized(struct engine_state *e, const struct db_key *key, int64_t bytes);
 void workspace__on_change(struct engine_state *e, const struct engine_change *c);

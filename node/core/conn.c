@@ -5,11 +5,11 @@
 #include "node/core/conn_memory.h"
 #include "node/core/conn_priv.h"
 
-#include <pthread.h>
 #include <stdio.h>
 #include <unistd.h>
 
 #include "node/core/commands.h"
+#include "node/core/memory_wait.h"
 #include "node/core/oversized.h"
 #include "node/core/push.h"
 #include "node/core/secure.h"
@@ -25,10 +25,8 @@
 
 /* Reading from the socket pauses when this much input is waiting to run. */
 #define IN_PAUSE_BYTES (4 * ITERATION_CONN_BYTES_MAX)
-#define MOVED_BYTES_MIN (256u << 10) /* A reply of this size is not copied to `out`. */
-/* If a workspace takes too much, a connection that holds little is closed last, or never. */
-#define SMALL_INPUT_BYTES (4u << 10)
-#define TINY_BYTES 512u
+#define MOVED_BYTES_MIN (256u << 10)   /* A reply of this size is not copied to `out`. */
+#define UNBOUND_INPUT_BYTES (4u << 10) /* See bind_for_input(). */
 #define FEW_REQUESTS 4u
 #define ERR_CLOSES                                                                                 \
     "-OOM the connections of this workspace take too much memory, so this one is closed. Read "    \
@@ -36,9 +34,6 @@
 #define ERR_CLOSES_UNBOUND                                                                         \
     "-OOM the node has no memory for the messages of this connection, so it is closed. Read "      \
     "them sooner, or give the node more memory\r\n"
-#define ERR_REPLY_DROPPED                                                                          \
-    "-IOERR the command has run, but the unread replies of this workspace leave no memory for "    \
-    "its reply. Read them, or have the quota raised with WS QUOTA id BYTES n\r\n"
 
 bool acl_free[ACL_USERS_MAX] = {[ACL_NODE] = true, [ACL_PEER] = true};
 const struct authority *authority;
@@ -237,7 +232,6 @@ static void on_gone(struct io_stream *s)
     struct conn *c = container_of(s, struct conn, stream);
     secure_free(c);
     work_memory_release(&c->unread);
-    account_set_charge(&c->in_socket, 0, 0);
     buf_free(&c->in);
     buf_free(&c->out);
     while (c->pieces != NULL)
@@ -313,7 +307,6 @@ static COLD void close_for_memory(struct conn *c, const char *what)
             "much memory",
             (unsigned long long)c->id, c->peer, what, is_bound ? "its workspace" : "clients");
     logged_s = now_s;
-    account_mark(c->unread.tenant, MARK_CLOSED);
     /* A peer's client would take the error for the reply to a request that may have run. */
     struct bytes error = is_bound ? BYTES_LIT(ERR_CLOSES) : BYTES_LIT(ERR_CLOSES_UNBOUND);
     if (!conn_is_peer(c)) add_push(c, c->pends_count > 0, error, BYTES_LIT(""));
@@ -337,7 +330,7 @@ static bool is_blocked(const struct conn *c)
     return c->waits != 0 || (c->flags & CONN_CLOSE_AFTER_REPLY);
 }
 
-static bool blocks_elsewhere(const struct conn *c)
+bool conn__blocks_elsewhere(const struct conn *c)
 {
     return c->module[CONN_MODULE(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
 }
@@ -348,19 +341,15 @@ static bool blocks_elsewhere(const struct conn *c)
  * pipeline. */
 static bool is_read_on(const struct conn *c)
 {
-    return unlikely((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || blocks_elsewhere(c)) &&
+    return unlikely((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || conn__blocks_elsewhere(c)) &&
            !conn__memory_is_short(c) && account_has_room(c->unread.tenant, (int64_t)c->in.cap);
 }
 
-static inline bool must_be_frugal(const struct conn *c)
+/* While its account is full, a connection's pipeline waits with its client. */
+static size_t pause_bytes(const struct conn *c)
 {
-    return unlikely(c->unread.tenant != 0) && headroom_is_tight();
-}
-
-/* In a tight process, a workspace's pipeline waits with its client. */
-static inline size_t pause_bytes(const struct conn *c)
-{
-    return must_be_frugal(c) ? TIGHT_KEEP_BYTES : IN_PAUSE_BYTES;
+    bool is_full = (c->waits & WAIT_MEMORY) || account_is_full(c->unread.tenant, 0);
+    return unlikely(is_full) ? SMALL_OUTPUT_BYTES : IN_PAUSE_BYTES;
 }
 
 /* Pauses reading if much input is waiting. A single larger request is read to its end, since
@@ -368,8 +357,7 @@ static inline size_t pause_bytes(const struct conn *c)
 static void pause_if_long(struct conn *c)
 {
     size_t waiting = c->in.len - c->in_done;
-    if (c->flags & CONN_RECV_PAUSED) return;
-    if (waiting < pause_bytes(c) && !(is_blocked(c) && account_is_exhausted(c->unread.tenant)))
+    if (waiting < SMALL_OUTPUT_BYTES || (c->flags & CONN_RECV_PAUSED) || waiting < pause_bytes(c))
         return;
     if (!is_blocked(c) && waiting < c->parser.bytes_wanted) return;
     if (is_read_on(c)) return;
@@ -384,14 +372,19 @@ static bool awaits_request(const struct conn *c, size_t bytes)
            c->in.len - c->in_done < c->parser.bytes_wanted;
 }
 
-static bool awaits_large_request(const struct conn *c)
+/* Decides about an unfinished request, before `more` bytes of it are added to the input. */
+static void admit_input(struct conn *c, size_t more)
 {
-    return awaits_request(c, FREE_REQUEST_BYTES);
+    if (likely(!awaits_request(c, SMALL_OUTPUT_BYTES))) return;
+    if (c->parser.bytes_wanted >= FREE_REQUEST_BYTES)
+        oversized_check(c, more);
+    else if (c->parser.bytes_wanted > c->in.cap)
+        (void)memory_wait_admits(c, 0);
 }
 
 void conn__throttle(struct conn *c)
 {
-    if (unlikely(awaits_large_request(c))) oversized_check(c, 0);
+    admit_input(c, 0);
     bool blocked = is_blocked(c) && !is_read_on(c);
     if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= pause_bytes(c) / 2) {
         pause_if_long(c);
@@ -406,53 +399,6 @@ static inline void copy_chunk(struct conn *c)
 {
     if (c->chunk != NULL) conn__add(c, &c->in, c->chunk, c->chunk_len);
     c->chunk = NULL;
-}
-
-bool conn_streams_writes(const struct conn *c)
-{
-    if (c->last_spec == NULL || (c->flags & (CONN_MULTI | CONN_TXN))) return false;
-    if ((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || blocks_elsewhere(c)) return false;
-    /* While the first write waits, the last command is still the login. */
-    return (c->last_spec->flags & CMD_WRITE) ||
-           (c->waits != 0 && !(c->last_spec->flags & CMD_READONLY));
-}
-
-/* Returns false if c's workspace cannot pay for keeping `bytes` of input. c is then closing. */
-__attribute__((noinline)) static bool may_keep_input(struct conn *c, size_t bytes)
-{
-    if (bytes <= TINY_BYTES || conn__keeps_peer_input(c)) return true;
-    if (unlikely(!c->session.authenticated || c->commands == 0) && !conn__keeps_anonymous_input(c))
-        return false;
-    if (conn__affords_input(c, bytes) ||
-        (conn_streams_writes(c) && account_ask_to_drain(c->unread.tenant)))
-        return true;
-    if (bytes <= SMALL_INPUT_BYTES && !account_is_flooded(c->unread.tenant)) return true;
-    if ((awaits_large_request(c) || c->in.cap == c->admitted_cap) && bytes <= c->in.cap)
-        return true; /* It was admitted, and is paid for. */
-    close_for_memory(c, "waiting requests");
-    return false;
-}
-
-/* Gives up the input that may_keep_input() has refused. Requests that have begun are answered, unless
- * they only read and the process cannot keep their replies. */
-static COLD void drop_input(struct conn *c)
-{
-    c->chunk = NULL;
-    if (c->parsed == 0) {
-        c->in.len = c->in_done = 0;
-        buf_shrink(&c->in, 0);
-    }
-    if (c->flags & CONN_CLOSING) return;
-    if ((c->flags & CONN_OWES_WRITE) || conn_output_bytes(c) <= SMALL_OUTPUT_BYTES ||
-        account_keeps_replies_of_writes(c->unread.tenant))
-        conn_dismiss(c);
-    else
-        conn_close_now(c);
-}
-
-void conn__pay_for_socket(struct conn *c)
-{
-    if (!may_keep_input(c, conn__charge_socket(c))) drop_input(c);
 }
 
 static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
@@ -470,10 +416,6 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
         c->chunk = data;
         c->chunk_len = len;
     } else {
-        if (!may_keep_input(c, conn_input(c).len + len)) {
-            drop_input(c);
-            return;
-        }
         copy_chunk(c);
         if (c->in.len - c->in_done + len > config.client_query_buffer_limit) {
             log_warning("net",
@@ -484,7 +426,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
             conn_close_now(c);
             return;
         }
-        if (unlikely(awaits_large_request(c))) oversized_check(c, len);
+        admit_input(c, len);
         if (unlikely(c->in.len >= FREE_REQUEST_BYTES) && !conn__try_room(c, &c->in, len)) {
             log_warning("net", "closing client id=%llu{client_id}: no memory for its input",
                         (unsigned long long)c->id);
@@ -501,11 +443,7 @@ static void on_data(struct io_stream *s, const uint8_t *data, size_t len)
     conn__ready(c);
     /* conn__settle() does not run for a paused connection, so copy its input before the receive
      * buffer is reused. */
-    if (likely(c->flags & CONN_READY)) return;
-    if (may_keep_input(c, c->chunk != NULL ? c->chunk_len : 0))
-        copy_chunk(c);
-    else
-        drop_input(c);
+    if (unlikely(!(c->flags & CONN_READY))) copy_chunk(c);
 }
 
 /* A worker that opens its WAL polls for I/O several times without running requests, and each
@@ -686,12 +624,11 @@ __attribute__((flatten)) bool conn__fill(struct worker *w, struct conn *c)
     return done || has_had_share(c);
 }
 
-/* The buffer of an endless pipeline is never empty, and would keep its largest size. */
+/* A short request that waits must not keep the buffer of a long one. */
 static COLD void trim_input(struct conn *c)
 {
     struct buf rest = {.tag = MEM_CONN};
-    if (c->in.len == 0 || c->in.cap / 4 < c->in.len + c->parser.bytes_wanted + TIGHT_KEEP_BYTES)
-        return;
+    if (c->in.cap / 4 < c->in.len + c->parser.bytes_wanted) return;
     conn__add(c, &rest, c->in.data, c->in.len);
     buf_free(&c->in);
     c->in = rest;
@@ -705,7 +642,7 @@ static void consume(struct conn *c)
     if (c->in_done < c->in.len - c->in_done) return;
     buf_consume(&c->in, c->in_done);
     c->in_done = 0;
-    if (must_be_frugal(c)) trim_input(c);
+    if (c->in.len > 0 && conn__is_too_large_to_keep(c, &c->in, SIZE_MAX)) trim_input(c);
 }
 
 /* Charges c's workspace for the input that arrived before c entered it. */
@@ -713,8 +650,9 @@ static COLD void charge_input(struct conn *c)
 {
     c->owes_input = false;
     if (c->in.cap == 0) return;
-    if (!may_keep_input(c, conn_input(c).len)) {
-        drop_input(c);
+    if (conn_input(c).len > SMALL_OUTPUT_BYTES && account_must_stop(c->unread.tenant, 0)) {
+        /* It has been read already, so waiting would keep it. */
+        close_for_memory(c, "waiting requests");
         return;
     }
     uint64_t before = account_work_for(c->unread.tenant);
@@ -730,22 +668,15 @@ static COLD void charge_input(struct conn *c)
 static void bind_for_input(struct conn *c)
 {
     if (c->unread.tenant != 0 || conn_is_peer(c) || oversized_bind == NULL) return;
-    if (awaits_request(c, headroom_is_tight() ? TINY_BYTES : SMALL_INPUT_BYTES)) oversized_bind(c);
-}
-
-static void keep_rest_of_chunk(struct conn *c)
-{
-    if (may_keep_input(c, c->chunk_len - c->consumed))
-        conn__add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
-    else
-        drop_input(c);
+    if (awaits_request(c, UNBOUND_INPUT_BYTES)) oversized_bind(c);
 }
 
 void conn__settle(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
     if (c->chunk != NULL) {
-        if (c->consumed < c->chunk_len) keep_rest_of_chunk(c);
+        if (c->consumed < c->chunk_len)
+            conn__add(c, &c->in, c->chunk + c->consumed, c->chunk_len - c->consumed);
         c->chunk = NULL;
     } else if (c->consumed > 0) {
         consume(c);
@@ -869,29 +800,14 @@ void conn__resend(struct conn *c)
     dispatch_resend(c);
 }
 
-bool conn__is_unaffordable(const struct conn *c, size_t more)
-{
-    size_t bytes = conn_output_bytes(c) + more;
-    if (bytes > SMALL_OUTPUT_BYTES) return account_would_exhaust(c->unread.tenant, more);
-    return bytes > TINY_BYTES && account_is_flooded(c->unread.tenant);
-}
-
-static bool lacks_room_for_push(const struct conn *c, const struct buf *b, size_t len)
-{
-    if (c->unread.tenant != 0) return conn__is_unaffordable(c, len);
-    return b->len + len > SMALL_OUTPUT_BYTES && !headroom_has(b->len + len + conn__must_leave(c));
-}
-
-/* Makes room for a push in b, if c's workspace, or else the process, can pay for it. All workers copy a message at the same
- * moment, so for a long one they take turns, and each sees what the others have taken. */
+/* A message cannot wait. So a connection that has left some unread gets it only if there is room. */
 static bool affords_push(const struct conn *c, struct buf *b, size_t len)
 {
-    static pthread_mutex_t turn = PTHREAD_MUTEX_INITIALIZER;
-    bool is_long = len > SMALL_OUTPUT_BYTES;
-    if (is_long) (void)pthread_mutex_lock(&turn);
-    bool affords = !lacks_room_for_push(c, b, len) && conn__try_room(c, b, len + sizeof ERR_CLOSES);
-    if (is_long) (void)pthread_mutex_unlock(&turn);
-    return affords;
+    bool is_small = conn_output_bytes(c) + len <= SMALL_OUTPUT_BYTES;
+    bool grows = b->cap - b->len < len;
+    return (is_small || (!account_must_stop(c->unread.tenant, len) &&
+                         (!grows || headroom_has(b->len + len)))) &&
+           conn__try_room(c, b, len + sizeof ERR_CLOSES);
 }
 
 static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest)
@@ -911,7 +827,7 @@ static void add_push(struct conn *c, bool is_behind, struct bytes head, struct b
 void conn_push_parts(struct conn *c, struct bytes head, struct bytes rest)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
-    bool is_behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
+    bool is_behind = c->pends_count > 0 && !block_waits(c) && !conn__blocks_elsewhere(c);
     struct buf *to = is_behind ? &c->held : &c->out;
     size_t len = head.len + rest.len;
     if (likely(c->unread.tenant == 0 && to->cap - to->len >= len) || affords_push(c, to, len))
@@ -969,9 +885,6 @@ void conn_answer(struct conn *c, uint32_t number, struct bytes wire)
     if (p == NULL) return;
     assert(!p->is_ready);
     if (unlikely(p->failed)) wire = BYTES_LIT(OUTCOME_UNKNOWN);
-    if (unlikely(c->unread.tenant != 0) && wire.len > SMALL_OUTPUT_BYTES && !p->muted &&
-        !p->is_never_dropped && !conn_is_peer(c) && account_is_flooded(c->unread.tenant))
-        wire = BYTES_LIT(ERR_REPLY_DROPPED);
     p->is_ready = true;
     if (p->muted) wire.len = 0;
     if (number != c->pends_head) {

@@ -19,7 +19,6 @@
 #include "shard/resp/parse.h"
 #include "shard/resp/reply.h"
 #include "shard/rt/io.h"
-#include "shard/snapshot/spill.h"
 
 struct worker;
 struct join;
@@ -35,9 +34,6 @@ struct pend {
     bool muted; /* CLIENT REPLY OFF or SKIP was in force, so the answer is dropped. */
     /* The reply depends on a WAL that has failed, so OUTCOME_UNKNOWN takes its place. */
     bool failed;
-    /* A lack of memory must not drop the reply, because the request may have removed what it holds, or
-     * because its beginning has been sent. */
-    bool is_never_dropped;
     /* Assembles the reply of an EXEC that includes commands that run on the connection, such as
      * SELECT (dispatch/multi.c). */
     struct join *join;
@@ -50,8 +46,6 @@ struct pend {
 struct out_piece {
     struct out_piece *next;
     struct buf bytes;
-    struct spill_range on_disk, unread; /* They take the place of `bytes` after conn__spill(). */
-    bool is_counted; /* The statistics have it already, from a send that was cut short. */
 };
 
 /* The thread of the admin port that stands between a connection and its client. That thread writes these fields. */
@@ -103,8 +97,7 @@ enum conn_flag {
     CONN_DISMISSED = 1 << 26, /* See conn_dismiss(). */
     /* In a workspace: a write has begun, and its client may not have received the reply yet. */
     CONN_OWES_WRITE = 1 << 27,
-    CONN_SPILLS = 1 << 28, /* See conn__spill(). */
-    CONN_SKIPS = 1 << 30,  /* The rest of a refused request is being dropped (oversized.h). */
+    CONN_SKIPS = 1 << 30, /* The rest of a refused request is being dropped (oversized.h). */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
 enum wait_reason {
@@ -124,7 +117,7 @@ enum wait_reason {
     WAIT_SHARD = 1 << 9, /* Waits for a shard that is running a long command (dispatch/hold.c). */
     /* Waits for its workspace's flush in slices, as do requests that were sent back. */
     WAIT_FLUSH = 1 << 10,
-    WAIT_ROOM = 1 << 11, /* A large request waits unread for the memory of other workspaces. */
+    WAIT_MEMORY = 1 << 11, /* Waits for its turn in a full account (memory_wait.h). */
 };
 /* A connection that waits for one of these reasons is in its worker's backpressure queue
  * (dispatch/backpressure.h). */
@@ -215,15 +208,8 @@ struct conn {
     /* With CONN_SKIPS: the bytes to drop next, and the number of arguments to drop after them. */
     size_t skipped_bytes;
     int64_t skipped_args;
-    size_t admitted_cap;      /* in.cap when a large request was last admitted. */
-    int64_t crowded_since_ms; /* When it first got WAIT_ROOM, or 0 since it has had room. */
-    /* out_bytes and account_room_requests at the last conn__cron(). */
-    uint64_t cron_out_bytes;
-    uint32_t cron_room_requests;
-    struct account_charge in_socket; /* See conn__charge_socket(). */
-    uint32_t socket_bytes;           /* The limit on its socket's input, or 0. */
-    struct buf preface;              /* See conn_push_first(). */
-    const struct relay *relay;       /* Set for the user of a workspace on the admin port. */
+    struct buf preface;        /* See conn_push_first(). */
+    const struct relay *relay; /* Set for the user of a workspace on the admin port. */
     char peer[64], local[64];
 };
 
@@ -291,17 +277,11 @@ void conn_close_after_reply(struct conn *c);
  * kernel has finished with its buffers. */
 void conn_close_now(struct conn *c);
 /* Runs no more requests of c, and closes it once its client has received the replies to those that have begun. A
- * blocking command gets an error. A client that reads nothing for conn_patience_ms() is not waited for. */
+ * blocking command gets an error. A client that has read nothing for ACCOUNT_STALL_MS is not waited for. */
 void conn_dismiss(struct conn *c);
-/* Returns how long a dismissed client of that workspace may read nothing. Any thread may call it. */
-int64_t conn_patience_ms(uint64_t tenant, bool owes_write);
 #define STOPPED_READING_MS 1000
-/* Set while the writes of others wait for the memory of dismissed clients. None then gets more than STOPPED_READING_MS. */
-extern _Atomic bool conn_memory_is_awaited;
 /* True unless output has waited for c's client for STOPPED_READING_MS, and none of it was read. */
 bool conn_is_read(const struct conn *c);
-/* True if c sends writes, and nothing but the node makes them wait. Pausing its socket is enough to bound such input. */
-bool conn_streams_writes(const struct conn *c);
 /* Returns the bytes of output in memory that the kernel has not yet taken, including held replies. */
 static inline size_t conn_output_bytes(const struct conn *c)
 {
@@ -397,22 +377,13 @@ void conn__cron(struct conn *c, int64_t now_ms);
 #define IDLE_KEEP_BYTES 512 /* Larger buffers are freed after an idle second. */
 /* Resumes a connection that waited for memory. Other clients may have read their replies meanwhile. */
 void conn__try_again(struct conn *c);
-/* Closes c if its workspace cannot pay for the input that waits in its socket. */
-void conn__pay_for_socket(struct conn *c);
-/* True if c's workspace cannot pay for c's output with `more` bytes. */
-bool conn__is_unaffordable(const struct conn *c, size_t more);
 
 /* ---- Output that waits for a slow send (conn_pieces.c) */
 /* Frees the spare room of `out`, which must not be empty, and charges the rest to c's workspace. */
 void conn__fit_output(struct conn *c);
-void conn__set_aside(struct conn *c); /* Queues `out` if it is large. */
-/* Moves the oldest queued output into c->sending. Returns false if it cannot be read. */
-MUST_CHECK bool conn__take_piece(struct conn *c);
+void conn__set_aside(struct conn *c);  /* Queues `out` if it is large. */
+void conn__take_piece(struct conn *c); /* Moves the oldest queued output into c->sending. */
 void conn__drop_piece(struct conn *c);
-/* Moves the large output of a dismissed connection to disk. Returns true if it is there, or will be after a later call. */
-bool conn__spill(struct conn *c);
-/* Queues the rest of a send that was cut short, and frees c->sending. */
-void conn__take_back_unsent(struct conn *c);
 
 /* ---- Shutdown of a connection (stop.c) */
 /* During shutdown, once the kernel has all of c's output: sends the FIN, provided that the WALs

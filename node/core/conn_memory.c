@@ -14,17 +14,11 @@
 #include "node/core/worker.h"
 #include "shard/base/account.h"
 #include "shard/base/cgroup.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
 #include "shard/rt/io_pace.h"
-#include "shard/rt/sock.h"
 
 #define CONNS_SHARE 4u
-#define HOARDS_SHARE 32u
-#define HOARD_BYTES (256u << 10)
-#define SOCKET_BYTES_MIN (8u << 10)
-#define SEGMENT_PARTS (256u << 10) /* A segment has 4 KiB for each GiB of the container. */
 #define LOOK_MS 1000
 
 static void lower(uint64_t *most, uint64_t to)
@@ -120,12 +114,6 @@ uint32_t receive_buffers_for_memory(void)
     return count;
 }
 
-/* A socket must hold several segments, whose size is agreed when it connects. Those of loopback have 64 KiB. */
-void fit_listener_to_memory(int fd)
-{
-    sock_limit_segments(fd, cgroup_memory_limit() / SEGMENT_PARTS);
-}
-
 /* The limits are reread because they can change while the process runs. */
 uint64_t process_memory_bytes(int64_t now_ms)
 {
@@ -154,98 +142,14 @@ bool conn__memory_is_short(const struct conn *c)
            mem_live_bytes(MEM_CONN) > process_memory_bytes(now_ms) / CONNS_SHARE;
 }
 
-static bool conns_take_much(void)
-{
-    return mem_live_bytes(MEM_CONN) > memory_budget.process_bytes / HOARDS_SHARE;
-}
-
-bool conn_hoards_messages(const struct conn *c)
-{
-    return c->pushed > HOARD_BYTES && conn_output_bytes(c) > HOARD_BYTES && conns_take_much();
-}
-
-/* Nobody pays for the copies that clients outside workspaces get, although a workspace may cause them. */
-size_t conn__must_leave(const struct conn *c)
-{
-    if (!account__is_in_use || !conns_take_much()) return 0;
-    return (size_t)account_promised_bytes + (conn_hoards_messages(c) ? headroom_reserve() : 0);
-}
-
 void conn_pace_early(struct conn *c)
 {
     if (c->stream.fd >= 0) io_stream_pace(c->io, &c->stream);
 }
 
-static bool pays_for_socket(const struct conn *c)
-{
-    return c->stream.fd >= 0 && account_quota(c->unread.tenant) != 0 &&
-           memory_budget.process_bytes < machine_memory_bytes();
-}
-
-/* All clients may send at once while a shard is busy, so their sockets share half of the free memory. */
-static void size_socket(struct conn *c)
-{
-    uint32_t bytes = SOCK_UNREAD_BYTES;
-    while (bytes > SOCKET_BYTES_MIN && (uint64_t)bytes * node.clients > headroom_gap() / 2)
-        bytes /= 2;
-    if (bytes != c->socket_bytes) sock_keep_buffers_small(c->stream.fd, bytes);
-    c->socket_bytes = bytes;
-}
-
-/* A container is also charged for what waits in a socket, which can be megabytes. So a workspace's
- * unread replies stay in the process, where they count toward its limit, and its waiting requests
- * stay with the client. */
 void conn_pace(struct conn *c)
 {
-    if (c->unread.tenant == 0 || c->stream.fd < 0) return;
-    io_stream_pace(c->io, &c->stream);
-    if (pays_for_socket(c)) size_socket(c);
-}
-
-size_t conn__charge_socket(struct conn *c)
-{
-    if (c->socket_bytes != 0 && c->stream.fd >= 0) size_socket(c);
-    uint32_t stuck = c->flags & (CONN_RECV_PAUSED | CONN_SENDING);
-    if (stuck != 0 && !pays_for_socket(c)) stuck = 0;
-    size_t input = (stuck & CONN_RECV_PAUSED) ? sock_unread_bytes(c->stream.fd) : 0,
-           output = (stuck & CONN_SENDING) ? sock_unreceived_bytes(c->stream.fd) : 0;
-    account_set_charge(&c->in_socket, c->unread.tenant, input + output);
-    return input;
-}
-
-/* In a full process the new bytes count too, because thousands of workspaces may each bring some. */
-bool conn__affords_input(const struct conn *c, size_t bytes)
-{
-    return !account_is_overrun(c->unread.tenant) &&
-           (headroom_lately() > 0 || bytes <= c->in.cap ||
-            !account_would_exhaust(c->unread.tenant, bytes - c->in.cap));
-}
-
-/* Credit bounds the input of one peer, but not that of hundreds, nor of a node of 0.2. */
-bool conn__keeps_peer_input(const struct conn *c)
-{
-    bool may_be_tenant = c->unread.tenant != 0 || (account__is_in_use && c->commands == 0);
-    return conn_is_peer(c) && (!may_be_tenant || headroom_left() >= headroom_reserve() / 2);
-}
-
-bool conn__keeps_anonymous_input(struct conn *c)
-{
-    bool may_be_tenant = account__is_in_use && c->unread.tenant == 0;
-    if (conn_is_peer(c) && may_be_tenant && !headroom_has(headroom_reserve() / 4)) {
-        conn_dismiss(c); /* Its requests are sent again. */
-        return false;
-    }
-    if (c->session.user == ACL_NODE && !conn_is_peer(c)) return true;
-    if (c->session.authenticated ? !may_be_tenant || headroom_has(0)
-                                 : headroom_has(headroom_reserve() / 2))
-        return true;
-    log_warning("net",
-                "closing client id=%llu{client_id} addr=%s{peer}: it has not logged in or run a "
-                "request, and the "
-                "node has no memory for its input",
-                (unsigned long long)c->id, c->peer);
-    conn_close_now(c);
-    return false;
+    if (c->unread.tenant != 0) conn_pace_early(c);
 }
 
 static bool has_just_read(const struct conn *c)
@@ -258,7 +162,7 @@ static bool has_just_read(const struct conn *c)
  * to a quarter, which leaves another quarter for cursors. */
 static bool keep_unread(struct conn *c)
 {
-    uint64_t others = (uint64_t)memory_budget.held - c->unread.held;
+    uint64_t others = (uint64_t)work_memory_held() - c->unread.held;
     uint64_t quarter = budget_limit(budget_use()) / 4;
     uint64_t room = quarter > others ? quarter - others : 0;
     if (c->unread.tenant != 0 || conn_output_bytes(c) <= room)

@@ -1,12 +1,10 @@
-/* node/core/conn_priv.h: what conn.c and conn_send.c share. */
+/* node/core/conn_priv.h: what the files that serve a connection share. */
 #ifndef MOON_NODE_CORE_CONN_PRIV_H
 #define MOON_NODE_CORE_CONN_PRIV_H
 
 #include "node/core/conn.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
-
-#define TIGHT_KEEP_BYTES (32u << 10)
 
 /* These two charge the growth of a buffer to c's workspace. */
 void conn__grow(const struct conn *c, struct buf *b, size_t more);
@@ -16,17 +14,17 @@ static inline void conn__add(const struct conn *c, struct buf *b, const void *da
     buf_add(b, data, len);
 }
 
-/* A workspace must not wait, or be refused, for the buffers of requests that are done. Nor may those of
- * thousands of workspaces fill a process. */
-static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct buf *empty,
+/* No request must wait for the buffers of requests that are done. */
+static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct buf *b,
                                               size_t most)
 {
-    if (unlikely(empty->cap > most)) return true;
-    if (likely(c->unread.tenant == 0) || empty->cap <= IDLE_KEEP_BYTES) return false;
-    return (empty->cap > TIGHT_KEEP_BYTES && headroom_is_tight()) ||
-           headroom_is_short(headroom_lately()) || !account_has_spare(c->unread.tenant);
+    if (unlikely(b->cap > most)) return true;
+    return unlikely(b->cap > SMALL_OUTPUT_BYTES) &&
+           ((c->waits & WAIT_MEMORY) || account_all_are_full ||
+            !account_has_spare(c->unread.tenant));
 }
 
+bool conn__blocks_elsewhere(const struct conn *c); /* Its request blocks on another node. */
 /* Handles a failed socket. A client that closes without reading causes that with the first reply,
  * while its later requests may still be waiting. Returns false if c is closed. */
 bool conn__outlasts_socket(struct conn *c);

@@ -60,11 +60,11 @@ static bool over_output_limit(struct conn *c)
            !conn_traits(c).replica;
 }
 
-static void send(struct conn *c, size_t uncounted_bytes)
+static void send(struct conn *c, size_t bytes)
 {
     assert(!(c->flags & CONN_SENDING));
-    c->out_bytes += uncounted_bytes;
-    stat_bump(&c->worker->shard.stats.net_out_bytes, uncounted_bytes);
+    c->out_bytes += bytes;
+    stat_bump(&c->worker->shard.stats.net_out_bytes, bytes);
     c->flags |= CONN_SENDING;
     c->lingers_ns = 0;
     if (unlikely(c->deal != c->worker->deal)) conn__offer(c);
@@ -93,12 +93,9 @@ static void send_prefix(struct conn *c, size_t len)
 /* A large `out` buffer is split off here too, because a fast reader's sends finish within the loop iteration. */
 static void send_piece(struct conn *c)
 {
-    bool is_counted = c->pieces->is_counted;
     conn__set_aside(c);
-    if (conn__take_piece(c))
-        send(c, is_counted ? 0 : c->sending.len);
-    else
-        conn_close_now(c);
+    conn__take_piece(c);
+    send(c, c->sending.len);
 }
 
 /* Compacts `held`, the buffer of replies that wait for an earlier one. Under a pipeline that always
@@ -166,9 +163,8 @@ void conn__on_sent(struct io_stream *s, int32_t err)
     c->flags &= ~(uint32_t)CONN_SENDING;
     if (unlikely(c->flags & CONN_TLS)) {
         if (err == 0 && secure_go_on(c)) return;
-        (void)secure_cut_send(c);
+        secure_end_send(c);
     }
-    if (unlikely(s->send_left > 0) && err == 0) conn__take_back_unsent(c);
     c->sending.len = 0;
     if (err != 0 && !conn__outlasts_socket(c)) return;
     c->active_ms = reactor_now_ms(&c->worker->shard.reactor);

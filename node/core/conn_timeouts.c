@@ -1,19 +1,15 @@
 /* Once a second, closes a connection that is dismissed, or idle or stuck for too long, and shrinks its buffers. */
 #include "node/core/conn.h"
 
-#include "node/core/oversized.h"
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
 #include "shard/base/account.h"
 #include "shard/base/log.h"
-#include "shard/base/minmax.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
 
 #define LAST_REPLY_MS 10000 /* A dismissed connection waits so long for a request to end. */
 #define REPORT_MS 1000      /* So often a peer hears that its client reads (mux_keep_waiting()). */
-
-_Atomic bool conn_memory_is_awaited;
 
 static int64_t idle_ms_of(const struct conn *c)
 {
@@ -25,13 +21,6 @@ static bool is_delivering(const struct conn *c)
 {
     return (c->flags & CONN_SENDING) ||
            (sock_unreceived_bytes(c->stream.fd) > 0 && sock_silent_ms(c->stream.fd) >= 0);
-}
-
-/* A read can be sent again, but what a write has popped is lost with the connection. */
-int64_t conn_patience_ms(uint64_t tenant, bool owes_write)
-{
-    bool can_wait = !conn_memory_is_awaited && account_keeps_replies_of_writes(tenant);
-    return owes_write && can_wait ? LAST_REPLY_MS : STOPPED_READING_MS;
 }
 
 /* Returns for how long the client has read none of the output that is being delivered. */
@@ -53,19 +42,9 @@ static bool has_replies(const struct conn *c)
     return c->pends_count > 0 || conn_output_bytes(c) > 0 || c->pieces != NULL;
 }
 
-/* TCP reports a reader's progress only in large steps, so a slow one can seem silent for many seconds. */
-static int64_t patience_on_disk_ms(const struct conn *c)
+static bool awaits_replies(const struct conn *c)
 {
-    bool can_wait =
-        (c->flags & CONN_OWES_WRITE) && account_keeps_replies_of_writes(c->unread.tenant);
-    return max_i64(can_wait ? (int64_t)config.client_write_timeout_ms : 0, LAST_REPLY_MS);
-}
-
-static bool awaits_replies(const struct conn *c, bool is_on_disk)
-{
-    if (is_on_disk) return unread_ms(c) < patience_on_disk_ms(c);
-    if (is_delivering(c))
-        return unread_ms(c) < conn_patience_ms(c->unread.tenant, c->flags & CONN_OWES_WRITE);
+    if (is_delivering(c)) return unread_ms(c) < ACCOUNT_STALL_MS;
     return has_replies(c) && idle_ms_of(c) < LAST_REPLY_MS;
 }
 
@@ -90,8 +69,7 @@ void conn_dismiss(struct conn *c)
         conn_close_after_reply(c);
     }
     conn__recall(c);
-    bool is_on_disk = ((c->flags & CONN_OWES_WRITE) || conn_is_read(c)) && conn__spill(c);
-    if (awaits_replies(c, is_on_disk)) return;
+    if (awaits_replies(c)) return;
     /* The client's node may then send the rest again. */
     if (conn_is_peer(c) && !has_replies(c) && !(c->flags & (CONN_SENDING | CONN_CLOSING)) &&
         !(c->waits & WAIT_BLOCKED))
@@ -104,7 +82,7 @@ static bool waits_for_node(const struct conn *c)
 {
     struct conn_traits t = conn_traits(c);
     return c->pends_count > 0 ||
-           (c->waits & (WAIT_PAUSE | WAIT_DISK | WAIT_ROOM | WAITS_IN_QUEUE)) ||
+           (c->waits & (WAIT_PAUSE | WAIT_DISK | WAIT_MEMORY | WAITS_IN_QUEUE)) ||
            (c->flags & CONN_PEER) || t.subscriber || t.monitor || t.replica || t.change_feed;
 }
 
@@ -136,42 +114,7 @@ static bool is_stuck(const struct conn *c, int64_t idle_ms)
     if (!(c->flags & CONN_SENDING) || most_ms == 0 || idle_ms <= most_ms) return false;
     if ((c->flags & CONN_OWES_WRITE) && unread_ms(c) <= most_ms) return false;
     return (conn_output_bytes(c) > OUT_PAUSE_BYTES && conn__memory_is_short(c)) ||
-           conn__is_unaffordable(c, 0);
-}
-
-/* A large request displaces a large send that has lasted a whole second. It also displaces an idle
- * connection, such as one with an open MULTI, if its workspace holds more than its quota. */
-static bool is_in_the_way(const struct conn *c)
-{
-    if (likely(c->cron_room_requests == account_room_requests) || (c->waits & WAIT_ROOM))
-        return false;
-    uint64_t tenant = c->unread.tenant, quota = account_quota(tenant),
-             held = (uint64_t)account_holding(tenant);
-    if (quota == 0 || held <= account_grant(tenant)) return false;
-    if (c->flags & CONN_SENDING)
-        return c->out_bytes == c->cron_out_bytes && conn_output_bytes(c) >= FREE_REQUEST_BYTES;
-    return held > quota && c->waits == 0 && c->pends_count == 0 &&
-           idle_ms_of(c) >= 2 * STOPPED_READING_MS && conn_memory_bytes(c) >= FREE_REQUEST_BYTES;
-}
-
-static void share_room(struct conn *c)
-{
-    bool must_go = !(c->flags & CONN_CLOSING) && is_in_the_way(c);
-    if (must_go && account_holding(c->unread.tenant) > (int64_t)account_quota(c->unread.tenant))
-        account_mark(c->unread.tenant, MARK_DISPLACED);
-    if (must_go && !(c->flags & CONN_DISMISSED)) {
-        log_warning("net",
-                    "closing client id=%llu{client_id} addr=%s{peer}: it is slow or idle, and the "
-                    "request of another needs its memory",
-                    (unsigned long long)c->id, c->peer);
-        conn_dismiss(c);
-    }
-    /* A read that finds no room on disk can be sent again. */
-    if (must_go && (c->flags & (CONN_SENDING | CONN_OWES_WRITE)) == CONN_SENDING && !conn__spill(c))
-        conn_close_now(c);
-    c->cron_out_bytes = c->out_bytes;
-    c->cron_room_requests = account_room_requests;
-    if (c->waits & WAIT_ROOM) conn_resume(c, WAIT_ROOM);
+           (conn_output_bytes(c) > SMALL_OUTPUT_BYTES && !account_has_room(c->unread.tenant, 0));
 }
 
 void conn__cron(struct conn *c, int64_t now_ms)
@@ -188,11 +131,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
     }
     if ((c->flags & CONN_OWES_WRITE) && !has_replies(c) && !is_delivering(c))
         c->flags &= ~(uint32_t)CONN_OWES_WRITE;
-    if (c->flags & CONN_DISMISSED)
-        conn_dismiss(c);
-    else
-        conn__pay_for_socket(c);
-    share_room(c);
+    if (c->flags & CONN_DISMISSED) conn_dismiss(c);
     if (c->flags & CONN_CLOSING) return;
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) conn__try_again(c);
     if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);

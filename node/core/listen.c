@@ -136,7 +136,6 @@ static bool bind_tcp(const char *address, uint32_t port, uint32_t kind, uint32_t
                     address, port, strerror(-fd));
         return false;
     }
-    fit_listener_to_memory(fd);
     doors[doors_count++] = (struct door){.fd = fd, .kind = kind};
     return true;
 }

@@ -158,8 +158,6 @@ struct worker_module {
     bool (*conn_may_move)(struct conn *c);
     /* Returns the module's memory for c, for CLIENT LIST and memory limits. */
     size_t (*conn_bytes)(const struct conn *c);
-    /* Frees a slice of what the module caches for a workspace, and returns its size. `round` counts the calls. */
-    size_t (*free_cache)(struct worker *w, struct bytes scope, uint32_t round);
 
     /* Called at the start of a checkpoint, with all shards paused. The module may write its
      * state into the checkpoint. */

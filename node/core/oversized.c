@@ -2,16 +2,16 @@
 #include "node/core/oversized.h"
 
 #include "node/core/commands.h"
+#include "node/core/memory_wait.h"
 #include "node/core/worker.h"
 #include "shard/base/account.h"
 #include "shard/base/headroom.h"
 
 /* A request's arguments are listed once by the parser, and once more with a workspace's prefix. */
 #define ARGUMENT_BYTES (2 * sizeof(struct bytes))
+#define MANY_ARGUMENTS 4096u /* Their lists take memory even if the input has its buffer already. */
 #define SLACK_BYTES (8u << 20)
-#define TENANT_SLACK_BYTES (256u << 10)
-#define ROOM_WAIT_MS 4000
-#define STARVED_MS 1000
+#define LEAST_SLACK_BYTES (64u << 10)
 #define HEADER_BYTES_MAX 24u
 #define ERR_TOO_LARGE                                                                              \
     "OOM the request is too large for the memory that the node has left. Send less at once"
@@ -60,30 +60,31 @@ static void refuse(struct conn *c, const char *error)
     skip_request(c);
 }
 
-static bool fits_workspace(struct conn *c)
-{
-    const struct resp_parser *p = &c->parser;
-    size_t bytes = p->bytes_wanted + (p->args_seen + (size_t)p->args_left) * ARGUMENT_BYTES;
-    if (c->unread.tenant == 0 && oversized_bind != NULL) oversized_bind(c);
-    if (conn_is_peer(c)) /* Prefixes and values of other nodes have made its request larger. */
-        return !account_would_exhaust(c->unread.tenant, bytes > c->in.cap ? bytes - c->in.cap : 0);
-    return account_has_room(c->unread.tenant, (int64_t)bytes - (int64_t)c->in.cap);
-}
-
-/* There must be room for the rest of the input, and for what the command stores. As in Redis,
- * arguments that are only announced cost nothing. */
-static bool fits_process(struct conn *c, size_t more)
+/* As in Redis, arguments that are only announced cost nothing. */
+static size_t known_bytes(const struct conn *c)
 {
     const struct resp_parser *p = &c->parser;
     size_t has = c->in.len - c->in_done, announced = (size_t)p->args_left * RESP_ARG_BYTES_MIN;
-    size_t bytes = p->bytes_wanted > has + announced ? p->bytes_wanted - announced : has;
-    if (!headroom_has(2 * bytes - has + p->args_seen * ARGUMENT_BYTES) &&
-        !account_is_modest(c->unread.tenant, bytes))
-        return false;
-    /* A workspace pays for the whole argument at once, so that its next request finds the room
-     * taken. The slack is for input that arrives before the next argument is parsed. */
-    if (account_quota(c->unread.tenant) != 0)
-        return conn__try_room(c, &c->in, bytes - has + TENANT_SLACK_BYTES);
+    return p->bytes_wanted > has + announced ? p->bytes_wanted - announced : has;
+}
+
+static bool fits_workspace(const struct conn *c)
+{
+    const struct resp_parser *p = &c->parser;
+    size_t bytes = p->bytes_wanted + (p->args_seen + (size_t)p->args_left) * ARGUMENT_BYTES;
+    uint64_t limit = account_limit(c->unread.tenant);
+    return limit == 0 || bytes / ACCOUNT_STOP_LIMITS <= limit;
+}
+
+/* There must be room for the rest of the input, and for what the command stores. */
+static bool fits_process(struct conn *c, size_t more)
+{
+    size_t has = c->in.len - c->in_done, bytes = known_bytes(c);
+    if (!headroom_has(2 * bytes - has + c->parser.args_seen * ARGUMENT_BYTES)) return false;
+    /* The whole argument is paid for at once, so that the next request finds the room taken. Only a workspace
+     * must do so for a huge one. The slack is for input that arrives before the next argument is parsed. */
+    if (bytes < SLACK_BYTES || account_quota(c->unread.tenant) != 0)
+        return conn__try_room(c, &c->in, bytes - has + more + LEAST_SLACK_BYTES);
     return conn__try_room(c, &c->in, more + (has < SLACK_BYTES ? 0 : SLACK_BYTES));
 }
 
@@ -93,36 +94,19 @@ static bool has_reply(const struct conn *c)
     return !conn_is_peer(c) || commands_find(name_of(c)) != NULL || bytes_is(name_of(c), "@PART");
 }
 
-/* Successive requests that find no room share one wait. conn__cron() resumes c. */
-static bool waits_for_room(struct conn *c)
-{
-    if (!account_ask_for_room(c->unread.tenant, c->parser.bytes_wanted, c->in.cap)) return false;
-    int64_t now_ms = (int64_t)reactor_mono_ms(&c->worker->shard.reactor);
-    if (c->crowded_since_ms == 0) c->crowded_since_ms = now_ms;
-    if (now_ms >= c->crowded_since_ms + ROOM_WAIT_MS) return false;
-    if (now_ms >= c->crowded_since_ms + STARVED_MS) account_mark(c->unread.tenant, MARK_STARVED);
-    conn_wait(c, WAIT_ROOM);
-    c->flags |= CONN_RECV_PAUSED;
-    io_stream_pause(c->io, &c->stream);
-    return true;
-}
-
 void oversized_check(struct conn *c, size_t more)
 {
     /* The client's own node has admitted a peer's request, but may have more room for a workspace. */
     if (c->parser.args_left == 0 || (conn_is_peer(c) && account_quota(c->unread.tenant) == 0))
         return;
-    bool has_room = fits_workspace(c);
-    if (!has_room && c->parser.bytes_wanted <= account_quota(c->unread.tenant)) {
-        headroom_refresh();
-        has_room = fits_workspace(c);
-    }
-    if (!has_room && waits_for_room(c)) return;
-    if (has_room) c->crowded_since_ms = 0;
-    const char *error = !has_room ? ERR_ACCOUNT : !fits_process(c, more) ? ERR_TOO_LARGE : NULL;
-    if (error == NULL)
-        c->admitted_cap = c->in.cap;
-    else if (has_reply(c))
+    if (c->unread.tenant == 0 && oversized_bind != NULL) oversized_bind(c);
+    bool fits = fits_workspace(c);
+    size_t bytes = known_bytes(c);
+    if (fits && bytes <= c->in.cap && c->parser.args_seen < MANY_ARGUMENTS) return;
+    if (fits && bytes > c->in.cap && !memory_wait_admits(c, bytes - c->in.cap)) return;
+    const char *error = !fits ? ERR_ACCOUNT : !fits_process(c, more) ? ERR_TOO_LARGE : NULL;
+    if (error == NULL) return;
+    if (has_reply(c))
         refuse(c, error);
     else if (bytes_is(name_of(c), "@LEARN")) /* If the script is unknown here, EVALSHA says so. */
         skip_request(c);

@@ -14,7 +14,7 @@
 extern void (*oversized_bind)(struct conn *c);
 
 /* Makes room for the unfinished request that c's input begins with, before `more` bytes are added to the
- * input. If that fails, it replies with an error and sets CONN_SKIPS, or c gets WAIT_ROOM. */
+ * input. If that fails, it replies with an error and sets CONN_SKIPS, or c gets WAIT_MEMORY. */
 void oversized_check(struct conn *c, size_t more);
 /* Drops what c->in has of the refused request, and clears CONN_SKIPS at its end. */
 void oversized_skip(struct conn *c);

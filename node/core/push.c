@@ -45,7 +45,7 @@ bool push_has_room(const struct worker *w, size_t bytes)
 {
     size_t ahead = atomic_load_explicit(&push_work(w)->ahead, memory_order_relaxed) + bytes;
     if (likely(ahead <= PUSH_AHEAD_BYTES)) return true;
-    return !account_is_overrun(account_payer()) &&
+    return !account_must_stop(account_payer(), 0) &&
            (ahead <= 2 * PUSH_AHEAD_BYTES || headroom_has(2 * bytes + headroom_reserve() / 2));
 }
 

@@ -12,6 +12,7 @@
 #include "node/operator/config/tls.h"
 #include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/minmax.h"
 #include "shard/rt/tls.h"
 
 #define PIECE_BYTES (64u << 10) /* The most plaintext that is encrypted in one step. */
@@ -116,8 +117,9 @@ static void leave_steps(struct secure *s)
     if (s->next_step == NULL) all->step_tail = link;
 }
 
-/* ---- Anonymous connections. No workspace pays for them, so together they get the share of one. */
+/* ---- Anonymous connections. No workspace pays for them, so together they leave as much free as they take. */
 
+#define ANONYMOUS_BYTES_MIN (1 << 20)
 static _Atomic int64_t anonymous_bytes;
 
 static void count_anonymous(struct secure *s, size_t bytes)
@@ -151,7 +153,7 @@ static void complain(struct conn *c, const char *why)
 static void admit_anonymous(struct secure *s)
 {
     count_anonymous(s, sizeof *s->conn + secure_bytes(s->conn));
-    while (unlikely(!headroom_is_share(anonymous_bytes))) {
+    while (unlikely(anonymous_bytes > max_i64(headroom_lately(), ANONYMOUS_BYTES_MIN))) {
         struct conn *oldest = NULL;
         worker_each_conn(s->conn->worker, find_oldest_anonymous, &oldest);
         if (oldest == NULL || oldest == s->conn) return;
@@ -256,11 +258,9 @@ bool secure_go_on(struct conn *c)
     return false;
 }
 
-size_t secure_cut_send(struct conn *c)
+void secure_end_send(struct conn *c)
 {
-    size_t left = c->sending.len - secure_of(c)->sealed;
     secure_of(c)->sealed = 0;
-    return left;
 }
 
 bool secure_say_goodbye(struct conn *c)

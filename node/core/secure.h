@@ -33,8 +33,7 @@ bool secure_hear_end(struct conn *c);
 void secure_send(struct conn *c);
 /* Continues after a completed send. Returns true if the next piece is now being sent. */
 bool secure_go_on(struct conn *c);
-/* Returns how much of c->sending is not yet encrypted. The caller must empty that buffer. */
-size_t secure_cut_send(struct conn *c);
+void secure_end_send(struct conn *c); /* Call it when c->sending is sent, or has failed. */
 /* Prepares to close c, once all output is sent. Returns true if close_notify is being sent
  * first. */
 bool secure_say_goodbye(struct conn *c);

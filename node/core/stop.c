@@ -59,8 +59,6 @@ static void add_unsent(struct conn *c, void *ctx)
 {
     size_t *bytes = ctx;
     size_t unsent = conn_output_bytes(c) - sent_bytes(c);
-    for (const struct out_piece *p = c->pieces; p != NULL; p = p->next)
-        unsent += (size_t)(p->unread.end - p->unread.begin);
     if (unsent > 0 || (c->flags & CONN_FIN)) *bytes += unsent + sock_unreceived_bytes(c->stream.fd);
 }
 

@@ -1,27 +1,41 @@
-/* shard/base/account.h: charges working memory to the workspace that a thread is working for.
+/* shard/base/account.h: the ledger of working memory. Any thread may call these functions.
  *
- * While a thread works for a workspace with a BYTES quota, the allocator charges every block of
- * working memory (MEM_CONN, MEM_REPLY, MEM_EXEC) to that workspace's account. The block remembers
- * the account, so whoever frees it gives the bytes back. Code that allocates does nothing for that.
+ * Each workspace with a BYTES quota has an account. While a thread works for it, the allocator charges
+ * every block of working memory (MEM_CONN, MEM_REPLY, MEM_EXEC) to that account. The block remembers the
+ * account, so the bytes return whichever thread frees it. All other clients share one account, whose
+ * blocks are only counted, so that they pay nothing for the ledger.
  *
- * `tenant` is that of struct work_memory (budget.h). 0, and a workspace without a quota, are never
- * charged or refused. Any thread may call these functions. */
+ * A `tenant` is the hash of a workspace's prefix, or 0 outside workspaces. */
 #ifndef MOON_BASE_ACCOUNT_H
 #define MOON_BASE_ACCOUNT_H
 
-#include <stdbool.h>
-#include <stddef.h>
-#include <stdint.h>
+#include <stdatomic.h>
 
+#include "shard/base/bytes.h"
 #include "shard/base/mem.h"
 
 #define ERR_ACCOUNT                                                                                \
     "OOM the request is too large for this workspace, beside its subscriptions, watched keys and " \
     "unread replies. Send less at once, or have its quota raised with WS QUOTA id BYTES n. "       \
     "If the request is far below the quota, the node needs more memory"
+#define ERR_OVERRUN                                                                                \
+    "OOM the unread replies of this workspace leave no memory for this request. Read them, or "    \
+    "have its quota raised with WS QUOTA id BYTES n. If it has few, the node needs more memory"
 
 /* A workspace's limit for working memory is its quota, or this if that is more. */
 #define ACCOUNT_LIMIT_MIN_BYTES (16u << 20)
+#define ACCOUNT_STOP_LIMITS 4 /* At so many times the limit, work is stopped. */
+/* A connection with this little input or output holds no memory worth waiting for. */
+#define SMALL_OUTPUT_BYTES (16u << 10)
+
+uint64_t account_of_name(struct bytes name); /* Returns the tenant of a key, channel or index. */
+void account_set_quota(uint64_t tenant, uint64_t bytes);
+uint64_t account_quota(uint64_t tenant);
+uint64_t account_limit(uint64_t tenant); /* It is 0 without a quota. */
+int64_t account_holding(uint64_t tenant);
+int64_t account_all_holdings(void); /* The sum over all workspaces. It visits each account. */
+
+/* ---- Charging */
 
 extern _Thread_local uint64_t account__payer __attribute__((tls_model("initial-exec")));
 /* Makes this thread work for `tenant`. Returns the one that it worked for, to be restored. */
@@ -41,15 +55,6 @@ static inline uint64_t account_payer(void)
  * what counts toward the quota itself. mem.c defines it. */
 void account_disown(void *p, size_t bytes);
 
-/* Like mem_try_alloc() and mem_free(), for the many small blocks that a connection keeps for long: those of
- * subscribed, watched and tracked names. A few can keep many pages resident, so the pages are measured. mem.c defines both. */
-MUST_CHECK void *account_try_alloc_name(enum mem_tag tag, size_t bytes);
-void account_free_name(enum mem_tag tag, void *p, size_t bytes);
-/* These return the unused part of those pages, and a workspace's share of it. */
-int64_t account_all_holes(void);
-int64_t account_holes(uint64_t tenant);
-int64_t account_names_bytes(uint64_t tenant); /* Without the holes. */
-
 /* A charge for memory that the allocator does not hand out. It starts zeroed, and must end at 0 bytes. */
 struct account_charge {
     struct account *account;
@@ -57,87 +62,79 @@ struct account_charge {
 };
 void account_set_charge(struct account_charge *c, uint64_t tenant, size_t bytes);
 
-/* Returns the workspace's limit when memory is plentiful, or 0 if it has no quota. */
-uint64_t account_limit(uint64_t tenant);
-void account_set_quota(uint64_t tenant, uint64_t bytes);
-uint64_t account_quota(uint64_t tenant);
-/* Returns what it is charged now, even after its quota has gone, or what it holds of the work budget if
- * that is more. */
-int64_t account_holding(uint64_t tenant);
+/* ---- Waiting. A request whose account is full joins that account's line. The first of a line always
+ * runs, and stays first until it has given its memory back. So waiting cannot deadlock, and only one
+ * request at a time adds to a full account. */
 
-/* ---- The limits. They leave out what the work budget has admitted, until the process has no headroom.
- * They shrink when the process has little memory left, so that a workspace never takes over half of that. */
-
-/* The free memory that counts as taken, because writes that cannot be refused may need it at any moment. */
-extern _Atomic int64_t account_promised_bytes;
-/* Returns what a workspace gets however little room it has: 2 MiB, or less if those that hold memory
- * must share half of headroom_gap(). */
-uint64_t account_grant(uint64_t tenant);
-/* Half of the gap is set aside in proportion to the quotas, whoever is busy, so that a crowd of small workspaces
- * cannot take the part of a larger one. This returns that part. It is at most the quota, and 2 MiB. */
-uint64_t account_own_part(uint64_t tenant);
-/* True if many workspaces have left the process short of memory, and this one holds over twice that part. */
-bool account_is_in_crowd(uint64_t tenant);
-/* In a tight process, a marked workspace gets less for a while, or it would take again what it has just lost. */
-enum account_mark {
-    MARK_CLOSED,  /* It lost a connection at its limit, and gets no more than an equal grant. */
-    MARK_HOARDED, /* Memory was taken back from it, and it gets a quarter of that. */
-    /* It has given way to the large request of another. For a few seconds, it begins nothing beyond its grant. */
-    MARK_DISPLACED,
-    /* Its large request has waited in vain. For a few seconds, it gets as much of the free memory as if it were alone. */
-    MARK_STARVED,
-    MARKS
+struct account_ticket { /* A place in a line. It starts zeroed, apart from `id` and `wake`. */
+    struct account *line;
+    struct account_ticket *prev, *next;
+    uint64_t id; /* Not 0, and unique among all tickets. */
+    /* Called when the ticket has become the first, on any thread and under the lock of the lines. */
+    void (*wake)(struct account_ticket *t);
 };
-void account_mark(uint64_t tenant, enum account_mark mark);
-void account_age_mark(uint64_t tenant); /* Call it once a second. */
-/* Other workspaces can shrink a workspace's limit below what its pipelines of writes have already sent, and only running them frees that
- * input. Returns true if they may go on, because the workspace holds no large part of what is left. */
-bool account_ask_to_drain(uint64_t tenant);
-/* It says no earlier, so that a pipeline waits for its writes on a slow shard before they cost it its connection. */
-bool account_ask_to_begin_write(uint64_t tenant);
-/* True if a request or reply of `more` bytes keeps the workspace within the last step of its grant. */
-bool account_is_modest(uint64_t tenant, size_t more);
-/* True if the reply of a read may grow by `more` bytes for the workspace that the thread works for. A
- * process that is short of memory takes only modest ones. */
-bool account_takes_reply(size_t more);
-/* True if the grant has shrunk, and the workspace holds over half of it. */
-bool account_crowds_others(uint64_t tenant);
-/* True if the workspace stays within its limit with `more` bytes, which may be negative. */
+/* Not 0 while the process is short of memory and all work together exceeds maxmemory-work. The shared
+ * account is then full, and its line is for every client. process.c sets it. */
+extern _Atomic uint32_t account_all_are_full;
+/* True if a request that is about to take `more` bytes needs its turn. */
+bool account_is_full(uint64_t tenant, size_t more);
+/* Returns true if that request may run. Otherwise `t` has a place in a line, which it keeps when it
+ * asks again. */
+bool account_admit(struct account_ticket *t, uint64_t tenant, size_t more);
+void account_leave(struct account_ticket *t);
+bool account_is_first(const struct account_ticket *t);
+bool account_has_waiters(const struct account_ticket *first);
+/* For a thread that does not have the ticket: true if the request of ticket `id` may run now. */
+bool account_may_run(uint64_t tenant, uint64_t id);
+
+/* How urgently a tenant must give memory back. The holders with the highest debt are the victims. */
+enum account_debt {
+    DEBT_NONE,
+    DEBT_SHARED, /* The shared line has stalled, or the process has passed its threshold. */
+    DEBT_OWN,    /* The tenant is also over its own limit, or its own line has stalled. */
+};
+#define ACCOUNT_STALL_MS 5000
+enum account_debt account_debt(uint64_t tenant);
+bool account_holds_up_line(const struct account_ticket *t); /* It is first in a stalled line. */
+
+/* ---- The fixed limits, for what cannot wait. A tenant without a quota has none of its own. */
+
+/* True if the workspace stays within its limit with `more` bytes. */
 bool account_has_room(uint64_t tenant, int64_t more);
-/* Call it after a refusal. Returns true if `bytes`, of which `paid_bytes` are charged already, lack room only
- * because of what others hold. That is counted, so that their slow readers give way. */
-bool account_ask_for_room(uint64_t tenant, size_t bytes, size_t paid_bytes);
-extern _Atomic uint32_t account_room_requests;
 /* True if half of the limit is free. It is for memory that the caller can do without. */
 bool account_has_spare(uint64_t tenant);
-/* True beyond four times the limit. Nothing more may be done for the workspace then. */
-bool account_is_exhausted(uint64_t tenant);
-/* The same without `own_input`, and without the input of requests that wait for their turn. The second
- * function marks charged bytes as such, and is used like account_set_charge(). */
-bool account_is_exhausted_beside_input(uint64_t tenant, size_t own_input);
-void account_set_waiting(struct account_charge *c, uint64_t tenant, size_t bytes);
-int64_t account_waiting_bytes(uint64_t tenant);
-bool account_would_exhaust(uint64_t tenant, size_t more);
-/* True if one command may take `more` working memory: its workspace, if any, is not exhausted by that,
- * and the process has room. It is as costly as headroom_has(). */
+/* True if `more` bytes take the workspace beyond four times its limit. Its work must then end. */
+bool account_must_stop(uint64_t tenant, size_t more);
+/* True if neither that nor the process's limit refuses `more` bytes. It is as costly as headroom_has(). */
 bool account_takes_work(uint64_t tenant, size_t more);
-/* A script, a query or a request across nodes takes some memory unasked, and thousands of workspaces may each have one.
- * Returns false if the process is too full to begin another, beyond the part that the quota sets aside. */
-bool account_may_begin_work(uint64_t tenant);
-/* True if so many workspaces have filled the process that even a short reply is too much, beyond that part. */
-bool account_is_crowded_out(uint64_t tenant);
-/* True beyond six times the limit, which only input and requests that are under way can reach. */
-bool account_is_overrun(uint64_t tenant);
-#define ERR_OVERRUN                                                                                \
-    "OOM the unread replies of this workspace leave no memory for this request. Read them, or "    \
-    "have its quota raised with WS QUOTA id BYTES n. If it has few, the node needs more memory"
-/* True beyond eight times the limit, which only the replies of commands that have run can reach. */
-bool account_is_flooded(uint64_t tenant);
-/* True if the replies of writes that have run may be kept: up to eight times the full limit, as long as the
- * process has room. It is as costly as headroom_has(). */
-bool account_keeps_replies_of_writes(uint64_t tenant);
-/* A connection with this little output is spared when its workspace takes too much memory. */
-#define SMALL_OUTPUT_BYTES (16u << 10)
+
+/* ---- Reservations. Queries, scripts, transactions and cursors state their size as they grow, because
+ * the allocator does not charge the shared account, nor Lua's memory or uncommitted values. All
+ * reservations together stay within maxmemory-work, and those of one workspace within half of it. */
+
+struct work_memory { /* A zeroed struct holds nothing and belongs to no workspace. */
+    size_t held;
+    uint64_t tenant;
+    struct account *account; /* Where `held` is booked, or NULL for the shared account. */
+    bool is_kept;
+};
+static inline struct work_memory work_memory_for(struct bytes name)
+{
+    return (struct work_memory){.tenant = account_of_name(name)};
+}
+MUST_CHECK bool work_memory_change(struct work_memory *m, size_t bytes);
+/* States that the work needs `bytes` in total. If this returns false, the work must fail with
+ * ERR_BUDGET. A small request always succeeds, and costs one comparison. */
+#define WORK_STEP_BYTES (256u << 10)
+MUST_CHECK static inline bool work_memory_resize(struct work_memory *m, size_t bytes)
+{
+    return likely(bytes - m->held < WORK_STEP_BYTES) || work_memory_change(m, bytes);
+}
+/* The same for what outlasts its request, such as a cursor or an open TXN. Even a small size is counted.
+ * It gets only the workspace's limit, and all of it together leaves half of maxmemory-work to requests. */
+MUST_CHECK bool work_memory_keep(struct work_memory *m, size_t bytes);
+void work_memory_release(struct work_memory *m);
+int64_t work_memory_held(void); /* The sum of all reservations. */
 
 /* ---- For the allocator */
 
@@ -146,8 +143,5 @@ extern _Atomic bool account__is_in_use; /* Some workspace has had a quota. */
 struct account *account__of(uint64_t tenant);
 struct account *account__nobodys(void);                 /* The account of disowned blocks. */
 void account__charge(struct account *a, int64_t bytes); /* `a` may be NULL. */
-void account__count_names(struct account *a, int64_t bytes);
-/* The work budget calls this when the workspace's part of it has changed. */
-void account__note_held(uint64_t tenant);
 
 #endif

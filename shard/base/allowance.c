@@ -9,8 +9,6 @@
 
 #define STEP_BYTES (64 << 10)
 #define UNCLAIMED_BYTES (512u << 10)
-/* Rewriting all its data takes a workspace's quota once for the WAL, and twice for its replicas. */
-#define EFFECTS_LIMITS 4
 #define FREE_EFFECTS_BYTES (256 << 10)
 
 static _Thread_local struct allowance {
@@ -118,7 +116,7 @@ bool allowance_takes_effects(uint64_t tenant)
     int64_t grown = effects.depth > 0 ? mem_thread_bytes() - effects.began : 0;
     if (likely(grown <= effects.judged)) return true;
     int64_t limit = (int64_t)account_limit(tenant);
-    if ((limit != 0 && grown / EFFECTS_LIMITS >= limit) || headroom_is_gone()) return false;
+    if ((limit != 0 && grown / ACCOUNT_STOP_LIMITS >= limit) || headroom_is_gone()) return false;
     effects.judged = grown + STEP_BYTES;
     return true;
 }

@@ -49,12 +49,6 @@ bool allowance_takes_effects(uint64_t tenant);
     "OOM this MULTI or script has written and published too much at once for its workspace. Its "  \
     "earlier commands have run. Split it, or have the quota raised with WS QUOTA id BYTES n"
 
-/* Like work_memory_change() and work_memory_release() (budget.h), for the TXN or AS_OF view of a
- * workspace, which may stay idle for long. All of them together leave a quarter of the budget to other work. */
-struct work_memory;
-bool work_memory_change_idle(struct work_memory *m, size_t bytes);
-void work_memory_release_idle(struct work_memory *m);
-
 /* The bytes of the replies that the running EXEC has written before its current command. They count
  * toward the size of that command's reply. */
 extern _Thread_local size_t budget_earlier_replies;

@@ -1,15 +1,12 @@
-/* shard/base/budget.h: the node's one budget for work in progress: queries, cursors, transactions,
- * scripts, replies and HTTP bodies. Any thread may call these functions.
+/* shard/base/budget.h: divides the node's memory into data and work, and sizes the budget that all work
+ * shares. Any thread may call these functions.
  *
  * An allocation's tag classifies it as either lasting memory, such as the data, or work memory.
- * maxmemory applies to the lasting part, so work never evicts a key. Each piece of work declares
- * how much it holds, and fails if the total would exceed the limit. A workspace gets at most half
- * of it. */
+ * maxmemory applies to the lasting part, so work never evicts a key. */
 #ifndef MOON_BASE_BUDGET_H
 #define MOON_BASE_BUDGET_H
 
-#include "shard/base/bytes.h"
-#include "shard/base/mem.h"
+#include "shard/base/account.h"
 
 #define ERR_BUDGET                                                                                 \
     "OOM the request needs more working memory than is left. Ask for less at once, retry later, "  \
@@ -46,43 +43,11 @@ extern struct budget {
     _Atomic int64_t excess;
     /* The same for keys. They get only half of that eighth, because a full cache can evict them. */
     _Atomic int64_t keys_excess;
-    _Atomic int64_t held;            /* The memory that all pieces of work hold. */
     _Atomic int64_t lasting_as_work; /* See budget_count_as_work(). */
     /* The work memory that is always in use, for idle connections and scratch buffers. It counts
      * toward maxmemory (exec/evict.c). */
     _Atomic uint64_t resting_work;
     _Atomic uint64_t refusals;
-    /* A workspace holds working memory that the node is about to take back. */
-    _Atomic bool is_overdue;
 } memory_budget;
-#define OVERDUE_WAIT_MS 5000u /* How long writes wait for that. It takes up to four seconds. */
-
-/* ---- The memory of one piece of work. A zeroed struct holds nothing and belongs to no
- * workspace. */
-
-struct work_memory {
-    size_t held;
-    uint64_t tenant; /* The hash of the workspace's prefix, or 0 outside a workspace. */
-};
-/* Returns an empty account for work on the key or index `name`, whose prefix determines the
- * workspace. */
-struct work_memory work_memory_for(struct bytes name);
-MUST_CHECK bool work_memory_change(struct work_memory *m, size_t bytes);
-/* Declares that the work needs `bytes` in total. If this returns false, the work must fail with
- * ERR_BUDGET. A small request always succeeds, and costs one comparison. */
-#define WORK_STEP_BYTES (256u << 10)
-MUST_CHECK static inline bool work_memory_resize(struct work_memory *m, size_t bytes)
-{
-    return likely(bytes - m->held < WORK_STEP_BYTES) || work_memory_change(m, bytes);
-}
-/* Like work_memory_resize(), for work that outlasts its request, such as a cursor. Even a small
- * size is counted. */
-MUST_CHECK bool work_memory_keep(struct work_memory *m, size_t bytes);
-void work_memory_release(struct work_memory *m);
-
-/* Sets a workspace's BYTES quota, which also limits its work memory. 0 means no quota. */
-void budget_set_quota(struct bytes scope, uint64_t bytes);
-/* True if the workspace's work could take so many times as much again as it holds. */
-bool budget_takes_growth(uint64_t tenant, uint32_t times);
 
 #endif

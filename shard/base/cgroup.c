@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "shard/base/attr.h"
 #include "shard/base/minmax.h"
 
 typedef bool reader(const char *folder, uint64_t *result); /* Returns true to go on upwards. */
@@ -115,11 +116,29 @@ uint32_t cgroup_cpus(void)
 
 /* ---- Memory */
 
+/* Returns a figure of the cgroup's memory.stat, or 0. */
+static uint64_t statistic_in(const char *folder, const char *wanted)
+{
+    char name[64];
+    unsigned long long value, found = 0;
+    FILE *f = open_in(folder, "memory.stat");
+    if (f == NULL) return 0;
+    while (found == 0 && fscanf(f, "%63s %llu", name, &value) == 2)
+        if (strcmp(name, wanted) == 0) found = value;
+    (void)fclose(f);
+    return found;
+}
+
+/* Above memory.high the kernel all but stops a process that has no swap. In version 1, only the
+ * statistics show the limit of a parent that is not mounted in the container. */
 static bool read_limit(const char *folder, uint64_t *least)
 {
-    uint64_t bytes = number_in(folder, "memory.max", false);
-    if (bytes == 0) bytes = number_in(folder, "memory.limit_in_bytes", false);
-    if (bytes != 0) *least = min_u64(*least, bytes);
+    uint64_t of_v1 = number_in(folder, "memory.limit_in_bytes", false);
+    const uint64_t limits[] = {number_in(folder, "memory.max", false),
+                               number_in(folder, "memory.high", false), of_v1,
+                               of_v1 != 0 ? statistic_in(folder, "hierarchical_memory_limit") : 0};
+    for (size_t i = 0; i < COUNT_OF(limits); i++)
+        if (limits[i] != 0) *least = min_u64(*least, limits[i]);
     return true;
 }
 

@@ -51,6 +51,12 @@ static uint64_t usable_bytes(void)
     return memory_budget.process_bytes / 16 * 15;
 }
 
+static bool is_work_over_budget(void)
+{
+    struct memory_use use = budget_use();
+    return use.work > budget_limit(use);
+}
+
 /* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
  * They do not count under a cgroup's limit. Blocks that are allocated and not yet touched are in
  * `live`, so they must not also lower the limit. */
@@ -76,6 +82,7 @@ static void look(void)
     gap = granted == 0 ? PTRDIFF_MAX
                        : minus(limit - limit / HEADROOM_LAST_PART, pages.resident + kernel);
     if (gap > widest_gap) widest_gap = gap;
+    account_all_are_full = headroom_is_short(left_at_look) && is_work_over_budget();
 }
 
 void headroom_refresh(void)
@@ -164,16 +171,8 @@ uint64_t headroom_reserve(void)
     return part < BURST_BYTES ? part : BURST_BYTES;
 }
 
-bool headroom_spares_ceiling(size_t more, size_t whole)
-{
-    int64_t needed =
-        (int64_t)(min_u64(more, INT64_MAX / 2) + min_u64(whole, headroom_reserve() / 2));
-    if (!headroom_has_ceiling || needed <= headroom_below_ceiling()) return true;
-    headroom_refresh();
-    return needed <= headroom_below_ceiling();
-}
-
-int64_t headroom_for_workspaces(void)
+/* With a ceiling, the process counts as short of memory before all writes are refused. */
+static int64_t left_for_work(void)
 {
     if (!headroom_has_ceiling) return left_at_look;
     return left_at_look - (int64_t)(memory_budget.process_bytes / 16 + headroom_reserve() / 4);
@@ -185,7 +184,7 @@ static void follow(void)
 {
     if (headroom_left() >= headroom_reserve()) return;
     look();
-    if (headroom_is_short(headroom_for_workspaces()) && gap + granted / LOOKS / 2 < widest_gap)
+    if (headroom_is_short(left_for_work()) && gap + granted / LOOKS / 2 < widest_gap)
         headroom_refresh();
 }
 
@@ -214,7 +213,7 @@ void headroom_watch(uint64_t now_ns)
     }
     look();
     /* This gives freed pages back to the kernel before the process counts as short. */
-    if (!headroom_is_short(headroom_for_workspaces())) return;
+    if (!headroom_is_short(left_for_work())) return;
     headroom_refresh();
 }
 
@@ -235,19 +234,14 @@ uint64_t headroom_gap(void)
 
 bool headroom_is_tight(void)
 {
-    return headroom_for_workspaces() < (int64_t)headroom_reserve();
+    return left_for_work() < (int64_t)headroom_reserve();
 }
 
-static bool was_share(int64_t bytes)
+bool headroom_is_spent(void)
 {
-    return bytes <= headroom_for_workspaces() || bytes <= (int64_t)(headroom_gap() / 16);
-}
-
-bool headroom_is_share(int64_t bytes)
-{
-    if (likely(was_share(bytes))) return true;
-    headroom_refresh();
-    return was_share(bytes);
+    return unlikely(left_at_look < 0) &&
+           !headroom_fits_pages(memory_budget.process_bytes / 16 -
+                                memory_budget.process_bytes / HEADROOM_LAST_PART);
 }
 
 bool headroom_is_gone(void)

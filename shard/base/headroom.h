@@ -39,9 +39,6 @@ extern _Atomic uint64_t headroom_has_ceiling; /* It is tested in one step with m
 /* Returns what may be allocated until then, which can be negative. It costs as much as
  * headroom_has(). */
 int64_t headroom_below_ceiling(void);
-/* Returns true if a workspace may add `more` to a value that then has `whole` bytes. Below a ceiling, it
- * leaves its neighbours as much, or half the reserve. It costs as much as headroom_has(). */
-bool headroom_spares_ceiling(size_t more, size_t whole);
 /* Keeps headroom_lately() current while the process is near its limit. A busy shard calls it each
  * millisecond. */
 void headroom_watch(uint64_t now_ns);
@@ -50,19 +47,16 @@ void headroom_watch(uint64_t now_ns);
 void headroom_note_growth(size_t bytes);
 /* Returns the headroom at the last reading, which can be negative. It is cheap. */
 int64_t headroom_lately(void);
-/* The same for workspaces. With a ceiling, they must stop before the writes of all clients do. */
-int64_t headroom_for_workspaces(void);
 /* Returns what could still become resident at the last reading, up to the last sixty-fourth of the
  * limit. With a ceiling, it ends a sixteenth lower. It is cheap, and so are the next three while the process has room. */
 uint64_t headroom_gap(void);
 #define HEADROOM_LAST_PART 64u /* No write may take this part of the limit. */
+/* Returns true if only the last sixteenth is left. Workspaces may then begin no write that needs memory. */
+bool headroom_is_spent(void);
 /* Returns true if only the last sixty-fourth is left. */
 bool headroom_is_gone(void);
 /* Returns true if the process has begun to use its reserve. */
 bool headroom_is_tight(void);
-/* Returns true if one workspace may take `bytes` that no quota bounds: no more than it leaves, or a
- * sixteenth of the gap. So no number of workspaces takes all, and the largest stop first. */
-bool headroom_is_share(int64_t bytes);
 /* Returns true if a process with so much headroom has used up half of its reserve. */
 bool headroom_is_short(int64_t left);
 /* Returns true if a backlog of `bytes` for replicas is large, and the process is so near its limit

@@ -140,18 +140,6 @@ static void heap_end_move(void *p, size_t bytes)
     free(p);
 }
 static void heap_release(void) {}
-static void *heap_alloc_name(size_t bytes)
-{
-    return malloc(bytes);
-}
-static void heap_free_name(void *p, size_t bytes)
-{
-    heap_free(p, bytes);
-}
-uint64_t mem__pages_of_names(void)
-{
-    return 0;
-}
 static const char heap_name[] = "libc";
 static bool heap_background(bool on)
 {
@@ -335,37 +323,6 @@ static void heap_end_move(void *p, size_t bytes)
     sdallocx(p, mem__class_bytes(bytes), MALLOCX_TCACHE_NONE);
 }
 
-/* Names have an arena of their own, and bypass the threads' caches, so its pages hold nothing else. */
-static int names_flags = MALLOCX_TCACHE_NONE;
-static const volatile size_t *_Atomic names_pages;
-
-static void open_names_arena(void)
-{
-    unsigned arena;
-    const size_t *pages;
-    char name[48];
-    if (mallctl("arenas.create", &arena, &(size_t){sizeof arena}, NULL, 0) != 0) return;
-    names_flags |= MALLOCX_ARENA(arena);
-    heap_stats(
-        &(struct mem_stats){0}); /* The arena is unknown by name until the sums are refreshed. */
-    (void)snprintf(name, sizeof name, "experimental.arenas.%u.pactivep", arena);
-    if (mallctl(name, &pages, &(size_t){sizeof pages}, NULL, 0) == 0) names_pages = pages;
-}
-static void *heap_alloc_name(size_t bytes)
-{
-    static pthread_once_t once = PTHREAD_ONCE_INIT;
-    (void)pthread_once(&once, open_names_arena);
-    return mallocx(bytes, names_flags);
-}
-static void heap_free_name(void *p, size_t bytes)
-{
-    sdallocx(p, bytes, MALLOCX_TCACHE_NONE);
-}
-uint64_t mem__pages_of_names(void)
-{
-    const volatile size_t *pages = names_pages;
-    return pages != NULL ? *pages * (uint64_t)sysconf(_SC_PAGESIZE) : 0;
-}
 static const char heap_name[] = "jemalloc";
 static bool heap_background(bool on)
 {
@@ -661,32 +618,6 @@ void account_disown(void *p, size_t bytes)
     if (from == NULL || from == to) return;
     account__charge(from, -(int64_t)mem__class_bytes(block_bytes(bytes, from)));
     memcpy((uint8_t *)p + mem__class_bytes(bytes), &to, sizeof(struct account *));
-}
-
-USES_THREAD_COUNTERS void *account_try_alloc_name(enum mem_tag tag, size_t bytes)
-{
-    struct account *to = may_be_charged(tag) ? account__of(account__payer) : NULL;
-    if (to == NULL) return mem_try_alloc(tag, bytes);
-    if (unlikely(mem__fault()) || veto__refuses(tag, bytes)) return NULL;
-    uint8_t *p = heap_alloc_name(block_bytes(bytes, to));
-    veto__settle(bytes);
-    if (p == NULL) return NULL;
-    memcpy(p + mem__class_bytes(bytes), &to, sizeof(struct account *));
-    count_block(tag, bytes, to, 1);
-    account__count_names(to, (int64_t)mem__class_bytes(block_bytes(bytes, to)));
-    return p;
-}
-
-USES_THREAD_COUNTERS void account_free_name(enum mem_tag tag, void *p, size_t bytes)
-{
-    struct account *from = may_be_charged(tag) ? charge_of(p, bytes) : NULL;
-    if (from == NULL) {
-        mem_free(tag, p, bytes);
-        return;
-    }
-    account__count_names(from, -(int64_t)mem__class_bytes(block_bytes(bytes, from)));
-    count_block(tag, bytes, from, -1);
-    heap_free_name(p, block_bytes(bytes, from));
 }
 
 /* ---- All blocks */

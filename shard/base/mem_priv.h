@@ -80,12 +80,8 @@ void mem__end_move(void *p, size_t bytes);
 bool budget__explains(size_t old_bytes, size_t bytes);
 /* Returns the heap's free pages to the kernel. */
 void mem__release(void);
-/* Returns the size of the pages that hold the names of all workspaces (account.h), or 0 if it is unknown. */
-uint64_t mem__pages_of_names(void);
 /* Reads the first three numbers of /proc/self/statm: the mapped, resident and shared memory. */
 void mem__read_statm(uint64_t bytes_out[static 3]);
-/* Returns what a workspace holds of the work budget. It is defined in budget.c. */
-int64_t budget__held_by(uint64_t tenant);
 /* Returns the spare memory of this thread's slab set to the kernel. */
 void slab__purge(void);
 

@@ -71,8 +71,7 @@ static const char *judge_value(size_t more)
     double bytes = (double)(thread_value_bytes() - veto.data_before) + (double)more;
     uint64_t limit = account_limit(veto.tenant);
     if (limit != 0 && bytes > VALUE_LIMITS * (double)limit) return ERR_VALUE;
-    if (!headroom_has(more + headroom_reserve() / 2)) return ERR_BUDGET;
-    if (limit != 0 && bytes > 0 && !headroom_spares_ceiling(more, (size_t)bytes)) return ERR_BUDGET;
+    if (!headroom_has(more + headroom_reserve() / 4)) return ERR_BUDGET;
     count_value_as_work(bytes > 0 ? (int64_t)bytes : 0);
     return NULL;
 }
@@ -145,22 +144,12 @@ void veto__drop_claim(void)
     claim = 0;
 }
 
-/* A workspace that takes much leaves half of the reserve, and room for all capacity that is not yet
- * touched. Much of that never is, so it refuses nobody else. */
-static bool fits_block(size_t bytes, size_t claimed)
-{
-    uint64_t tenant = account_payer();
-    if (tenant == 0 || account_is_modest(tenant, bytes))
-        return headroom_fits_pages(bytes + claimed);
-    return headroom_fits_block(bytes + claimed + headroom_reserve() / 2);
-}
-
 /* A block that cannot fit makes no claim, which could refuse a block of another thread. */
 static bool claim_block(size_t bytes)
 {
-    if (bytes > PTRDIFF_MAX / 2 || !fits_block(bytes, 0)) return false;
+    if (bytes > PTRDIFF_MAX / 2 || !headroom_fits_pages(bytes)) return false;
     claim = bytes;
-    if (fits_block(bytes, atomic_fetch_add(&all_claims, bytes))) return true;
+    if (headroom_fits_pages(bytes + atomic_fetch_add(&all_claims, bytes))) return true;
     veto__drop_claim();
     return false;
 }

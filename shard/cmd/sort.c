@@ -556,7 +556,7 @@ static bool has_room_to_look(const struct sort *s, const struct record *r)
     if (r == NULL) return true;
     uint64_t bytes = (value_len(r) * LOOK_BYTES + 3 * value_bytes(r)) * (s->gets + 1);
     return bytes < WORK_STEP_BYTES ||
-           (!account_would_exhaust(work_memory_for(s->x->argv[1]).tenant, bytes) &&
+           (!account_must_stop(work_memory_for(s->x->argv[1]).tenant, bytes) &&
             headroom_has(2 * bytes));
 }
 

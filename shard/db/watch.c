@@ -1,7 +1,5 @@
 #include "shard/db/watch.h"
 
-#include "shard/base/account.h"
-
 #define CAP_MIN 16u
 
 struct pair {
@@ -102,7 +100,7 @@ static struct watched *take_key(struct watches *ws, const struct db_key *key)
     if (ws->keys >= ws->keys_cap && !grow_keys(ws)) return NULL;
     struct watched **at = find_key(ws, key);
     if (*at != NULL) return *at;
-    struct watched *k = account_try_alloc_name(MEM_EXEC, sizeof *k + key->name.len);
+    struct watched *k = mem_try_alloc(MEM_EXEC, sizeof *k + key->name.len);
     if (k == NULL) return NULL;
     *k = (struct watched){
         .hash = key->hash, .slot = key->slot, .db = key->db, .len = (uint32_t)key->name.len};
@@ -137,7 +135,7 @@ static void forget_key(struct watches *ws, struct watched *k)
     struct db_key key = address(k);
     *find_key(ws, &key) = k->next;
     ws->keys--;
-    account_free_name(MEM_EXEC, k, sizeof *k + k->len);
+    mem_free(MEM_EXEC, k, sizeof *k + k->len);
 }
 
 static void forget_watcher(struct watches *ws, struct watcher *w)
@@ -167,7 +165,7 @@ bool watch_add(struct watches *ws, uint64_t watcher, const struct db_key *key, b
         return false;
     }
     if (is_pair(k, w)) return true;
-    struct pair *p = account_try_alloc_name(MEM_EXEC, sizeof *p);
+    struct pair *p = mem_try_alloc(MEM_EXEC, sizeof *p);
     if (p == NULL) {
         forget_key(ws, k);
         if (w->pairs == NULL) forget_watcher(ws, w);
@@ -187,7 +185,7 @@ static void drop_pair(struct watches *ws, struct pair *p)
         link = &(*link)->of_key;
     *link = p->of_key;
     struct watched *k = p->key;
-    account_free_name(MEM_EXEC, p, sizeof *p);
+    mem_free(MEM_EXEC, p, sizeof *p);
     ws->count--;
     forget_key(ws, k);
 }

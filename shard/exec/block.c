@@ -180,7 +180,7 @@ bool exec__refuses_waiter(const struct request *rq, const struct waiter *waiter,
         if (waiter->job->lacks_memory) reply_error(reply, ERR_BUDGET);
         return waiter->job->lacks_memory;
     }
-    if (likely(!(rq->access & ACCESS_SCOPED)) || !account_is_overrun(work_memory_for(key).tenant))
+    if (likely(!(rq->access & ACCESS_SCOPED)) || !account_must_stop(work_memory_for(key).tenant, 0))
         return false;
     reply_error(reply, ERR_OVERRUN);
     return true;

@@ -28,6 +28,7 @@
 #include "shard/exec/evict.h"
 
 #include <math.h>
+#include <stdio.h>
 
 #include "shard/base/budget.h"
 #include "shard/base/headroom.h"
@@ -181,6 +182,21 @@ static bool is_process_full(struct shard *s)
         e->at_ceiling = is_at_ceiling(s); /* A deletion counts at once. */
     }
     return e->at_ceiling;
+}
+
+const char *shard_oom_error(void)
+{
+    static _Thread_local char error[256];
+    bool is_at_maxmemory =
+        memory_budget.maxmemory != 0 && !headroom_has_ceiling &&
+        budget_use().lasting + memory_budget.resting_work > memory_budget.maxmemory;
+    if (is_at_maxmemory || (!headroom_has_ceiling && headroom_lately() >= 0)) return ERR_OOM;
+    (void)snprintf(error, sizeof error,
+                   ERR_OOM_PREFIX
+                   "what the process's limit of %llu MiB allows. Delete keys, or give the "
+                   "container or process more memory",
+                   (unsigned long long)memory_budget.process_bytes >> 20);
+    return error;
 }
 
 static void take_share(struct shard *s, int64_t over);

@@ -44,4 +44,8 @@ void shard_evict_everywhere(const struct shard *any);
 struct db_key;
 void shard_release_tables(struct shard *s, const struct db_key *removed);
 
+/* Returns the error for a write that lacks memory. It names the limit that applies, and is valid until the next call. */
+const char *shard_oom_error(void);
+#define ERR_OOM_PREFIX "OOM command not allowed when used memory > "
+
 #endif

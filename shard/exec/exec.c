@@ -830,7 +830,7 @@ HOT_INLINE bool lacks_room_to_log(const struct exec *x, size_t bytes)
     size_t copies = shard_log_copies(x->shard->origin != NULL ? x->shard->origin : x->shard);
     /* Each shard that the command holds reserves its own buffers. */
     if (x->cross != NULL) copies += 2 * (size_t)(__builtin_popcountll(x->cross->mask) - 1);
-    return !headroom_has(copies * bytes + headroom_reserve());
+    return !headroom_has(copies * bytes);
 }
 
 bool exec_lacks_room_to_log(const struct exec *x, size_t bytes)

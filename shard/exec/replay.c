@@ -328,8 +328,6 @@ static bool has_holes_to_close(void)
 
 static uint64_t longest_wait_ms(const struct shard *s)
 {
-    if (unlikely(memory_budget.is_overdue) && headroom_is_short((int64_t)headroom_left()))
-        return OVERDUE_WAIT_MS;
     int64_t freeing = s->shared->freeing;
     bool waits = unlikely(freeing > (int64_t)(memory_budget.process_bytes / FREEING_PART)) &&
                  (uint64_t)freeing + headroom_reserve() >= headroom_left();
@@ -338,13 +336,11 @@ static uint64_t longest_wait_ms(const struct shard *s)
 
 #define COMPLAINT_MS 10000u
 
-/* The kernel would end the process, and with it a copy that is only behind. While workspaces still owe
- * memory, as slow readers can for long, the replica stops early enough for the writes that are under way. */
+/* The kernel would end the process, and with it a copy that is only behind. */
 static bool has_no_memory_left(const struct shard *s)
 {
     static _Atomic uint64_t complained_ms;
-    bool is_owed = unlikely(memory_budget.is_overdue) && !headroom_has(headroom_reserve() / 4);
-    if (likely(!is_owed && !headroom_is_gone())) return false;
+    if (likely(!headroom_is_gone())) return false;
     uint64_t now_ms = clock_mono_ns(s->reactor.clock) / 1000000, then_ms = complained_ms;
     if ((then_ms == 0 || now_ms >= then_ms + COMPLAINT_MS) &&
         atomic_compare_exchange_strong(&complained_ms, &then_ms, now_ms))

@@ -33,12 +33,9 @@ static bool process_takes(const struct exec *x, size_t bytes)
 static bool workspace_takes(const struct buf *out, size_t bytes)
 {
     size_t need = out->len + bytes, growth = need > out->cap ? need - out->cap : 0;
-    if (bytes < LARGE_BYTES) return growth == 0 || account_takes_reply(growth);
-    if (growth > 0 && account_would_exhaust(account_payer(), growth)) {
-        (void)account_ask_for_room(account_payer(), growth, 0); /* A retry can then succeed. */
-        return false;
-    }
-    return budget_takes_reply(budget_earlier_replies + bytes, SENT_COPIES * need);
+    if (growth > 0 && account_must_stop(account_payer(), growth)) return false;
+    return bytes < LARGE_BYTES ||
+           budget_takes_reply(budget_earlier_replies + bytes, SENT_COPIES * need);
 }
 
 bool exec__afford_large_reply(struct exec *x, size_t bytes)

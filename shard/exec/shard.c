@@ -9,6 +9,7 @@
 #include "shard/base/log.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/errors.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/exec_priv.h"
 #include "shard/exec/meter.h"
 #include "shard/resp/value.h"
@@ -90,7 +91,7 @@ COLD static bool engines_admit_request(struct shard *s, const struct request *rq
     bool one_key = spec->keys.first > 0 && spec->keys.first == spec->keys.last;
     if (ask_engines(s, spec->flags, one_key ? &rq->key : NULL, log_bytes(rq)))
         return !engines_refuse(s, rq, reply);
-    reply_error(reply, ERR_OOM);
+    reply_error(reply, shard_oom_error());
     return false;
 }
 
@@ -103,7 +104,7 @@ HOT_INLINE bool admit_write(struct shard *s, const struct request *rq, struct re
 bool shard_admit(struct shard *s, uint32_t flags, size_t bytes, struct reply *reply)
 {
     if (lacks_memory(s, flags) || !engines_admit(s, flags, bytes)) {
-        reply_error(reply, ERR_OOM);
+        reply_error(reply, shard_oom_error());
         return false;
     }
     return !(flags & CMD_WRITE) || admit_bytes(s, bytes, reply);
@@ -194,7 +195,7 @@ HOT_INLINE void run_any(struct shard *s, const struct request *rq, struct reply 
     if (!part) stat_bump(&s->stats.commands, 1);
     reply->errored = false;
     if (lacks_memory(s, spec->flags)) {
-        reply_error(reply, ERR_OOM);
+        reply_error(reply, shard_oom_error());
         if (!part) stat_bump(&s->cmd_stats[spec->id].rejected, 1);
         return;
     }
@@ -227,7 +228,7 @@ enum rc shard_may_run(struct shard *s, uint32_t flags, size_t log_bytes_wanted)
 void shard_reply_refused(struct reply *reply, enum rc rc)
 {
     if (rc == RC_NOMEM)
-        reply_error(reply, ERR_OOM);
+        reply_error(reply, shard_oom_error());
     else
         exec__reply_refused(reply, rc);
 }

@@ -54,7 +54,7 @@ static COLD bool grow_within_budget(struct reply *r, size_t more)
     if (is_of_write ? need - r->start < ASKS_FROM_BYTES
                     : !r->may_refuse || need < ASKS_FROM_BYTES) {
         if (r->may_refuse && need - r->start > SMALL_OUTPUT_BYTES)
-            return (account_takes_reply(need - out->cap) && try_admitted(out, more)) || refuse(r);
+            return try_admitted(out, more) || refuse(r);
         (void)buf_grow(out, more);
         return true;
     }

@@ -13,8 +13,4 @@ void io_stream_pace(struct io *io, struct io_stream *s);
  * the stream has fallen silent. */
 void io_stream_renew(struct io *io, struct io_stream *s);
 
-/* Returns true if the kernel does not refer to the send in flight. The caller may then take its last
- * s->send_left bytes back, by setting that to 0. Otherwise on_sent comes soon, and may find such a rest. */
-bool io_stream_cut_send(struct io *io, struct io_stream *s);
-
 #endif

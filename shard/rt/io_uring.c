@@ -53,7 +53,6 @@ enum stream_state {
     ENDED = 1 << 5,  /* on_close was called. */
     QUEUED = 1 << 6, /* The stream is on `todo` or `starved`. */
     RECV_CANCELLED = 1 << 7,
-    SEND_CUT = 1 << 8,    /* See io_stream_cut_send(). */
     NEW = 1 << 9,         /* The stream has no entry in the fixed-file table yet. */
     PACED = 1 << 10,      /* Each receive takes one buffer. Otherwise it is multishot. */
     OUTDATED = 1 << 11,   /* The receive in the kernel must be replaced by a new one. */
@@ -205,7 +204,7 @@ static bool stream_start(struct uring *u, struct io_stream *s)
         if (!start_cancel(u, s, TAG_RECV, RECV_CANCELLED)) return false;
     }
     /* A cancel misses a send that the kernel is just retrying, as it does after the peer's FIN. */
-    if ((state & SEND_FLYING) && (state & (CLOSING | SEND_CUT))) {
+    if ((state & SEND_FLYING) && (state & CLOSING)) {
         (void)start_cancel(u, s, TAG_SEND, 0);
         return false;
     }
@@ -301,14 +300,11 @@ static void on_send(struct uring *u, struct io_stream *s, int32_t res)
         s->send_left -= (size_t)res;
     }
     bool again = res == -EAGAIN || res == -EINTR || (res > 0 && s->send_left > 0);
-    if (unlikely(s->state & SEND_CUT)) {
-        /* A cancelled send reports the bytes that it has sent, and fails only if there are none. */
-        if (again || res == -ECANCELED) res = 0;
-    } else if (again) {
+    if (again) {
         stream_queue(u, s);
         return;
     }
-    s->state &= ~(uint32_t)(SENDING | SEND_CUT);
+    s->state &= ~(uint32_t)SENDING;
     s->events->on_sent(s, res < 0 ? res : 0);
 }
 
@@ -355,14 +351,6 @@ void io_stream_renew(struct io *io, struct io_stream *s)
     if (io->ops->kind != IO_URING || (~s->state & (RECEIVING | RECEIVED))) return;
     s->state |= OUTDATED;
     stream_queue(uring_of(io), s);
-}
-
-bool io_stream_cut_send(struct io *io, struct io_stream *s)
-{
-    if (io->ops->kind != IO_URING) return true;
-    s->state |= SEND_CUT;
-    stream_queue(uring_of(io), s);
-    return false;
 }
 
 static void uring_stream_resume(struct io *io, struct io_stream *s)

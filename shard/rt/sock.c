@@ -25,9 +25,6 @@
 #include "shard/base/sandbox.h"
 
 #define WAIT_STEP_MS 10u
-#define UNSENT_BYTES (16 << 10)
-#define ETHERNET_SEGMENT_BYTES 1460u
-#define UNREAD_SEGMENTS_MIN 8u /* With fewer, a sender waits for its timers. */
 
 static void set_int(int fd, int level, int name, int value)
 {
@@ -211,28 +208,6 @@ bool sock_is_broken(int fd)
 {
     struct pollfd p = {.fd = fd};
     return poll(&p, 1, 0) > 0 && (p.revents & (POLLHUP | POLLERR));
-}
-
-void sock_keep_buffers_small(int fd, uint32_t unread_bytes)
-{
-    uint32_t segment = 0;
-    (void)getsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment, &(socklen_t){sizeof segment});
-    int bytes =
-        (int)min_u64(max_u64(unread_bytes, UNREAD_SEGMENTS_MIN * segment), SOCK_UNREAD_BYTES);
-    set_int(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES);
-    set_int(fd, SOL_SOCKET, SO_RCVBUF, bytes / 2); /* The kernel doubles it. */
-}
-
-void sock_limit_segments(int listener, uint64_t bytes)
-{
-    if (bytes * UNREAD_SEGMENTS_MIN < SOCK_UNREAD_BYTES)
-        set_int(listener, IPPROTO_TCP, TCP_MAXSEG, (int)max_u64(bytes, ETHERNET_SEGMENT_BYTES));
-}
-
-size_t sock_unread_bytes(int fd)
-{
-    int bytes = 0;
-    return ioctl(fd, FIONREAD, &bytes) == 0 ? (size_t)bytes : 0;
 }
 
 int64_t sock_silent_ms(int fd)

@@ -37,14 +37,6 @@ int sock_pair(int ends_out[2]);
 /* True if the peer has reset the connection, or closed it in both directions. Input may be left unread. */
 bool sock_is_broken(int fd);
 void sock_set_nodelay(int fd);
-/* Makes the kernel take little more output than it can send, and limits the receive buffer. That keeps
- * room for a few segments, up to SOCK_UNREAD_BYTES. Output in flight is not limited. */
-void sock_keep_buffers_small(int fd, uint32_t unread_bytes);
-#define SOCK_UNREAD_BYTES (128u << 10)
-/* Makes the connections of a listener use TCP segments of at most `bytes`, but no smaller ones than Ethernet has. */
-void sock_limit_segments(int listener, uint64_t bytes);
-/* Returns how much input waits in the socket. */
-size_t sock_unread_bytes(int fd);
 /* 0 seconds turns keepalive off. The probe interval and count are the same as in Redis. */
 void sock_set_keepalive(int fd, uint32_t seconds);
 /* Formats the peer's address: "127.0.0.1:6379", "[::1]:6379", or "/path:0" for Unix. The result is

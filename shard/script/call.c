@@ -10,6 +10,7 @@
 #include "shard/base/slot.h"
 #include "shard/db/cold.h"
 #include "shard/exec/cross.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/links.h"
 #include "shard/script/script_priv.h"
 
@@ -265,6 +266,13 @@ static const char *run_across(struct script *s, const struct request *rq, struct
     return NULL;
 }
 
+static const char *reject_for_memory(struct shard *s, const struct request *rq)
+{
+    static _Thread_local char why[256];
+    (void)snprintf(why, sizeof why, "-%s", shard_oom_error());
+    return reject(s, rq, why);
+}
+
 /* A call can name one long string any number of times, and each is copied for its prefix and for
  * the WAL. */
 static const char *confine(struct script *s, struct request *rq)
@@ -338,8 +346,9 @@ static const char *run_command(struct script *s, const struct bytes *argv, uint3
     why = script__host()->refuse_keys(&rq, r->one_slot ? &r->slot : NULL);
     if (why != NULL) return leaves(s) ? NULL : why;
     if ((rq.spec->flags & CMD_WRITE) && !r->wrote) {
-        if (shard_is_full(sh) && (rq.spec->flags & CMD_DENYOOM))
-            return reject(sh, &rq, "-" ERR_OOM);
+        if ((shard_is_full(sh) || (r->scope.len > 0 && !r->allow_oom && headroom_is_spent())) &&
+            (rq.spec->flags & CMD_DENYOOM))
+            return reject_for_memory(sh, &rq);
         if (!begin_writing(s, &rq, &reply)) return NULL;
     }
     run_placed(s, &rq, &reply);

@@ -7,6 +7,7 @@
 #include "shard/base/limits.h"
 #include "shard/base/scope.h"
 #include "shard/base/slot.h"
+#include "shard/exec/evict.h"
 #include "shard/exec/running.h"
 #include "shard/script/library.h"
 #include "shard/script/script_priv.h"
@@ -179,11 +180,7 @@ static void reply_failure(lua_State *l, const struct run *r)
     const char *text = raw_text(l, "err"), *source = raw_text(l, "source"),
                *line = raw_text(l, "line");
     if (text == NULL) text = "ERR unknown error";
-    size_t len =
-        strlen(text) + (source != NULL && line != NULL ? strlen(source) + strlen(line) : 0);
-    if (len > SMALL_OUTPUT_BYTES && !account_takes_reply(2 * len))
-        reply_errorf(r->reply, "%.1000s... (cut for lack of memory)", text);
-    else if (source != NULL && line != NULL)
+    if (source != NULL && line != NULL)
         reply_errorf(r->reply, "%s script: %.*s, on %s:%s.", text, (int)r->name.len,
                      (const char *)r->name.data, source, line);
     else
@@ -359,8 +356,11 @@ static bool may_run(struct shard *s, uint32_t flags, bool read_only, struct repl
         return false;
     }
     if (shard_is_full(s) && !(flags & (SCRIPT_ALLOW_OOM | SCRIPT_NO_WRITES))) {
-        reply_error(reply, "OOM allow-oom flag is not set on the script, can not run it when used "
-                           "memory > 'maxmemory'");
+        reply_errorf(
+            reply,
+            "OOM allow-oom flag is not set on the script, can not run it when used memory > %s",
+            strcmp(shard_oom_error(), ERR_OOM) == 0 ? "'maxmemory'"
+                                                    : shard_oom_error() + strlen(ERR_OOM_PREFIX));
         return false;
     }
     return true;

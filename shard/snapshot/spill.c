@@ -5,9 +5,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <linux/magic.h>
 #include <stdlib.h>
-#include <sys/statfs.h>
 #include <unistd.h>
 
 #include "shard/base/assert.h"
@@ -53,19 +51,6 @@ void spill_free(struct spill *s)
     buf_free(&s->newest);
     buf_free(&s->batch_sizes);
     mem_free(MEM_JOURNAL, s, sizeof *s);
-}
-
-void spill_discard(const struct spill *s, struct spill_range range)
-{
-    (void)fallocate(s->fd, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, range.begin,
-                    range.end - range.begin);
-}
-
-uint64_t spill_room_bytes(void)
-{
-    struct statfs fs;
-    if (statfs(".", &fs) != 0 || fs.f_type == TMPFS_MAGIC) return 0;
-    return fs.f_bavail * (uint64_t)fs.f_bsize / 4;
 }
 
 /* ---- Writing */

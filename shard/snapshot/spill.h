@@ -33,9 +33,6 @@ struct spill_range {
 MUST_CHECK enum rc spill_write(struct spill *s, struct bytes block, struct spill_range *out);
 /* Reads the first block of `from` into an empty buffer, and removes it from that range. */
 MUST_CHECK enum rc spill_read(const struct spill *s, struct spill_range *from, struct buf *out);
-void spill_discard(const struct spill *s, struct spill_range range); /* Frees its space on disk. */
-/* Returns a quarter of the data directory's free space, or 0 if its files are in memory. */
-uint64_t spill_room_bytes(void);
 
 /* Bytes that are all written before any is read. Near the limit of the process, the later ones wait
  * in a file. Any one thread at a time may use it. */

@@ -1,8 +1,4 @@
 """Helpers for workspaces and for connections bound to them."""
-import contextlib
-
-from moonlib.resp import Disconnected
-
 MODES = ["TAGGED", "SPREAD"]
 
 
@@ -22,10 +18,8 @@ class Workspace:
         return {name.decode(): value for name, value in admin.call("WS", "INFO", self.id).items()}
 
     def has_room_again(self):
-        """True if three quarters of the least limit for the memory of connections are free. The rest is for the shards' scratch memory."""
-        with self.client() as client, contextlib.suppress(Disconnected):
-            return client.call_raw("EXISTS", bytes(12 << 20)) == b":0\r\n"
-        return False
+        """True if all workspaces together hold under a quarter of the least limit, which leaves some for the shards' scratch memory."""
+        return int(self.admin.call("INFO", "memory").split(b"work_memory_workspaces:")[1].split()[0]) < 4 << 20
 
     def quota(self, *words):
         assert self.admin.call("WS", "QUOTA", self.id, *words) == b"OK"

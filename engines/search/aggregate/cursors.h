@@ -7,6 +7,8 @@
 
 void search_sweep_cursors(void);             /* Ends the cursors that were idle for too long. */
 void search_end_cursors(struct bytes scope); /* Ends all cursors of one workspace. */
+/* Ends those for which `must_end` returns true. It gets each cursor's workspace and size, under a lock. */
+void search_end_cursors_if(bool (*must_end)(void *ctx, uint64_t tenant, size_t bytes), void *ctx);
 
 /* In a cluster, a cursor's id begins with a number for its node, so that any member finds it. Ids stay
  * below 2^53, which JavaScript holds exactly. */

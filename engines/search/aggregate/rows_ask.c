@@ -105,13 +105,24 @@ void search_sweep_cursors(void)
         result_free(old);
 }
 
-void search_end_cursors(struct bytes scope)
+void search_end_cursors_if(bool (*must_end)(void *ctx, uint64_t tenant, size_t bytes), void *ctx)
 {
     (void)pthread_mutex_lock(&cursors.lock);
     for (struct result *s = cursors.all; s != NULL; s = s->next)
-        if (scope_holds(scope, s->argv[1])) s->until_ms = 0;
+        if (must_end(ctx, s->guard.memory.tenant, s->guard.memory.held)) s->until_ms = 0;
     (void)pthread_mutex_unlock(&cursors.lock);
     search_sweep_cursors();
+}
+
+static bool is_of_tenant(void *wanted, uint64_t tenant, size_t bytes)
+{
+    (void)bytes;
+    return tenant == *(uint64_t *)wanted;
+}
+
+void search_end_cursors(struct bytes scope)
+{
+    search_end_cursors_if(is_of_tenant, &(uint64_t){account_of_name(scope)});
 }
 
 static uint32_t count_cursors(uint8_t db, struct bytes index, uint32_t *all_out)

@@ -183,7 +183,7 @@ static bool may_grow(void *view, int64_t grown)
     if (v->live == NULL || bytes - v->checked_bytes < UNCHECKED_BYTES) return true;
     v->checked_bytes = bytes;
     v->lacks_memory |= !headroom_has(RESERVE_BYTES) ||
-                       (v->is_work && !work_memory_change_idle(&v->memory, (size_t)bytes));
+                       (v->is_work && !work_memory_keep(&v->memory, (size_t)bytes));
     return !v->lacks_memory;
 }
 
@@ -413,7 +413,7 @@ static void free_some(struct view **link)
     if (has_more) return;
     *link = v->next;
     count_as_work(v, 0);
-    work_memory_release_idle(&v->memory);
+    work_memory_release(&v->memory);
     mem_free(MEM_ENGINE, v, sizeof *v);
 }
 

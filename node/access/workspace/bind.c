@@ -13,19 +13,12 @@
 #include "node/requests/dispatch/recess.h"
 #include "node/requests/dispatch/script.h"
 #include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
-#define SENT_KEY_BYTES 64u
-#define MANY_KEYS 512u
-#define FEW_KEYS 64u
 #define WAITED_KEY_BYTES 256u
 #define RETAINED_BYTES_MAX 256u
 #define GONE "ERR workspace not found: it was dropped. Reconnect to use another workspace"
-#define EXHAUSTED                                                                                  \
-    "OOM the connections of this workspace take too much memory. Read their replies or close "     \
-    "them, or have its quota raised with WS QUOTA id BYTES n"
 
 static _Thread_local char refusal[256];
 
@@ -45,10 +38,11 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
         return "ERR a connection with a transaction, subscriptions, tracking or MONITOR cannot "
                "enter a workspace. Send RESET first";
     const char *error = workspace_take_seat(c, scope);
-    if (error != NULL && !conn_is_peer(c)) return error;
+    if (error != NULL) return error;
     struct binding *b = c->module[CONN_MODULE(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
     b->scope = scope_copy(scope);
     b->traffic = workspace__traffic(c);
+    work_memory_release(&c->unread);
     c->unread = work_memory_for(scope);
     c->owes_input = true;
     conn_pace(c);
@@ -108,34 +102,12 @@ static const char *charge(struct conn *c, const struct workspace *ws, const stru
     return refusal;
 }
 
-/* True for RESET, QUIT, FLUSHALL and the like. A pop frees memory too, but its reply may be large. */
-static bool frees_memory(const struct cmd_spec *spec)
+/* A blocked request gives up its turn and keeps its memory, which is many times the bytes of its keys' names. */
+static bool is_too_large_to_block(const struct conn *c, const struct request *rq)
 {
-    return (spec->flags & CMD_NO_AUTH) ||
-           ((spec->flags & CMD_SHRINKS) && spec_key_specs(spec) == 0);
-}
-
-/* True for MULTI, SELECT, CLIENT REPLY, UNSUBSCRIBE and the like. If one were refused, the pipeline behind it would run
- * with another meaning. Refusing EXEC, or a command that would be queued, only discards the transaction. */
-static bool steers_connection(const struct conn *c, const struct cmd_spec *spec)
-{
-    if (spec->acl & ACL_TRANSACTION)
-        return !(spec->traits & TRAIT_RUNS_MULTI) &&
-               ((spec->flags & CMD_AT_ONCE) || !(c->flags & CONN_MULTI));
-    return !(c->flags & CONN_MULTI) &&
-           (spec->traits & (TRAIT_SELECTS_DB | TRAIT_KEEPS_CACHING | TRAIT_SETS_MODE));
-}
-
-/* A waiter, or a request that is split by shard or node, takes many times the bytes of its keys' names.
- * Any number of workspaces may each have one. */
-static bool lacks_room_for_keys(const struct conn *c, const struct request *rq)
-{
-    if (likely(rq->argc <= FEW_KEYS)) return false;
-    bool waits = rq->spec->flags & CMD_BLOCKING;
-    size_t bytes = (size_t)rq->argc * (waits ? WAITED_KEY_BYTES : SENT_KEY_BYTES);
-    if (!waits && (rq->argc <= MANY_KEYS || account_is_modest(c->unread.tenant, 2 * bytes)))
-        return false;
-    return !headroom_has(bytes + headroom_reserve() / 2);
+    if (likely(!(rq->spec->flags & CMD_BLOCKING))) return false;
+    size_t bytes = rq->wire_bytes + (size_t)rq->argc * WAITED_KEY_BYTES;
+    return bytes > SMALL_OUTPUT_BYTES && !account_takes_work(c->unread.tenant, bytes);
 }
 
 /* No quota counts a retention rule, and every shard has a copy. Longer ones that exist still load, and can be removed. */
@@ -166,18 +138,9 @@ static const char *rewrite(struct conn *c, struct request *rq)
     }
     /* What sets up a peer must not wait, because a commit that holds claims may follow it. */
     bool is_setup = conn_is_peer(c) && (rq->spec->flags & CMD_NO_AUTH);
-    workspace__binding(c)->stores =
-        (rq->spec->flags & (CMD_DENYOOM | CMD_BLOCKING)) == CMD_DENYOOM &&
-        !(c->flags & (CONN_MULTI | CONN_TXN));
-    workspace__binding(c)->spec = rq->spec;
-    workspace__binding(c)->lacks_room = false;
     recess_note_admission(c->unread.tenant);
     if (!is_setup && !workspace__has_turn(c, ws)) return NULL;
-    /* A peer's other commands without data are never refused either. */
-    if (workspace__binding(c)->is_out_of_memory && !frees_memory(rq->spec) &&
-        !steers_connection(c, rq->spec) && (!conn_is_peer(c) || rq->spec->run != NULL))
-        return EXHAUSTED;
-    if (lacks_room_for_keys(c, rq) || workspace__binding(c)->lacks_room) return ERR_BUDGET;
+    if (is_too_large_to_block(c, rq)) return ERR_ACCOUNT;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
         const char *error = confine(rq, scope, &w->args);

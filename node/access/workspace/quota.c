@@ -24,7 +24,6 @@
 /* The most that an element takes in a value beyond its bytes, for each of its arguments. */
 #define ARGUMENT_BYTES 32
 #define LARGE_WRITE_BYTES (256 << 10)
-#define RESTING_BYTES (16 << 10)
 #define DEFINED_PARTS 10
 #define MODEST_DEFINED_BYTES (32 << 10) /* On each shard. */
 #define SECOND_NS UINT64_C(1000000000)
@@ -288,74 +287,16 @@ static bool fits_at_worst(struct exec *x, const struct workspace *ws, int64_t by
     return false;
 }
 
-/* Returns what the workspace has taken since the process became tight. Whenever the process reaches a
- * new size, it is blamed for that as far as it has grown or left holes meanwhile. */
-static int64_t taken_by(struct workspace_totals *t)
-{
-    struct shortage *s = &t->shortage;
-    int64_t size = t->bytes + t->stranded_bytes, left = headroom_lately();
-    if (!s->has_begun) {
-        s->most = s->least = left;
-        s->size = size;
-        s->taken = s->stopped_size = 0;
-        s->has_begun = true;
-    }
-    int64_t least = s->least;
-    if (left > s->most) s->most = s->least = least = left;
-    if (left < least && atomic_compare_exchange_strong(&s->least, &least, left)) {
-        int64_t risen = size - s->size, blame = min_i64(risen, least - left);
-        s->taken = s->taken + blame > 0 ? s->taken + blame : 0;
-        /* A passing peak hides the growth behind it, so some of the rest counts next time. */
-        s->size = size - min_i64(risen - blame, (int64_t)headroom_reserve() / 4);
-    }
-    int64_t given_back = size < s->size ? s->size - size : 0;
-    return min_i64(s->taken - given_back, s->most - left);
-}
-
-/* A share shrinks when others fill the process. A workspace that is thereby left above its share may go
- * on writing for as long as it neither grows nor leaves holes. */
-static bool has_share_or_rests(struct workspace_totals *t)
-{
-    struct shortage *s = &t->shortage;
-    int64_t size = t->bytes + t->stranded_bytes;
-    bool has_share = headroom_is_share(taken_by(t));
-    if (has_share || s->stopped_size == 0) s->stopped_size = has_share ? 0 : size;
-    return has_share || size <= s->stopped_size + RESTING_BYTES;
-}
-
-/* Neither a quota nor maxmemory counts holes and buffers, so the process can fill up before them. */
-static bool is_within_share(struct workspace_totals *t, int64_t bytes)
-{
-    /* The buffers of any write count toward a ceiling, which would refuse all clients. */
-    bool may_rest = bytes < (headroom_has_ceiling ? RESTING_BYTES : LARGE_WRITE_BYTES);
-    if (workspace_has_too_many_holes(t)) return false;
-    if (unlikely(headroom_is_tight()))
-        return may_rest ? has_share_or_rests(t) : headroom_is_share(taken_by(t));
-    if (unlikely(t->shortage.has_begun)) t->shortage.has_begun = false;
-    return true;
-}
-
-/* The margin is for the writes that are on their way to other shards. */
-bool workspace__nears_refusal(struct workspace_totals *t)
-{
-    int64_t taken = headroom_is_tight() ? taken_by(t) : 0;
-    return taken > (int64_t)(headroom_gap() / 32) &&
-           taken + (int64_t)headroom_reserve() / 4 > headroom_for_workspaces();
-}
-
 static const char *refuse_for_process(const struct workspace *ws)
 {
     ws->totals->refusals++;
-    return workspace_has_too_many_holes(ws->totals)
-               ? "OOM this workspace's deletions have left holes in memory, which other "
-                 "workspaces need. Retry later, delete more data, or have the node restarted"
-               : "OOM the node is nearly out of memory, so this workspace cannot grow. "
-                 "Delete data, retry later, or give the node more memory";
+    return "OOM the node is nearly out of memory, so this workspace cannot grow. "
+           "Delete data, retry later, or give the node more memory";
 }
 
-static bool fits_process(const struct workspace *ws, int64_t bytes, struct reply *reply)
+static bool fits_process(const struct workspace *ws, struct reply *reply)
 {
-    if (likely(is_within_share(ws->totals, bytes))) return true;
+    if (likely(!headroom_is_spent())) return true;
     reply_error(reply, refuse_for_process(ws));
     return false;
 }
@@ -370,8 +311,7 @@ static bool may_be_padded(struct exec *x)
 /* Unlike the arguments, padding is not yet in memory. */
 static bool padding_fits_process(struct exec *x, const struct workspace *ws, int64_t bytes)
 {
-    if (bytes < LARGE_WRITE_BYTES || headroom_spares_ceiling((size_t)bytes, (size_t)bytes))
-        return true;
+    if (bytes < LARGE_WRITE_BYTES || headroom_has((size_t)bytes)) return true;
     reply_error(x->reply, refuse_for_process(ws));
     return false;
 }
@@ -440,7 +380,7 @@ static bool fits(struct exec *x, struct admitted *out)
     int64_t companions = companions_of(x);
     growth.keys += companions;
     growth.bytes *= 1 + companions; /* Each repeats the key and the labels. */
-    if (!x->shard->runs_to_end && !fits_process(ws, growth.bytes, x->reply)) return false;
+    if (!x->shard->runs_to_end && !fits_process(ws, x->reply)) return false;
     out->workspace = ws;
     /* Most writes fit even if all their keys are new. */
     if (likely(growth.bytes < LARGE_WRITE_BYTES) && workspace_exceeded(ws, growth) == QUOTAS)
@@ -482,7 +422,7 @@ bool workspace_make_room(uint64_t shards, struct bytes scope, int64_t keys, int6
     if (!workspace_admits(ws, growth, reply)) return false;
     if (bytes <= 0) return true;
     end_squeeze(ws);
-    return fits_process(ws, bytes, reply);
+    return fits_process(ws, reply);
 }
 
 /* The indexes of a graph can take a workspace over its quota, and only a statement drops them. */
@@ -533,14 +473,14 @@ static bool fits_aside(const struct shard *s, const struct workspace *ws, int64_
                        bool is_consumer, struct reply *reply)
 {
     bool is_far = is_far_over(s, ws, bytes);
-    if (likely(!is_far && is_within_share(ws->totals, bytes))) {
+    if (likely(!is_far && (s->runs_to_end || !headroom_is_spent()))) {
         workspace_renew_credit(ws->totals);
         return true;
     }
     bool gets_credit = is_consumer || !is_far || ws->totals->surplus == 0;
     return (gets_credit && workspace_has_credit(ws->totals, bytes)) ||
            (is_far ? workspace_admits(ws, (struct workspace_usage){.bytes = bytes + 1}, reply)
-                   : fits_process(ws, bytes, reply));
+                   : fits_process(ws, reply));
 }
 
 bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply)
@@ -695,7 +635,7 @@ static bool fits_all_shards(const struct bytes *argv, uint32_t argc, size_t byte
     if (bytes < WORK_STEP_BYTES) return true;
     for (uint32_t i = 1; i < argc; i++)
         bytes += 2 * argv[i].len * node.shards;
-    return headroom_has(bytes + headroom_reserve() / 2) && headroom_spares_ceiling(bytes, bytes);
+    return headroom_has(bytes + headroom_reserve() / 2);
 }
 
 /* A quota may be larger than the process. */
@@ -705,7 +645,7 @@ static const char *refuse_defined_bytes(const struct workspace *ws, const struct
     if (workspace_exceeded(ws, (struct workspace_usage){.bytes = bytes}) != QUOTAS)
         return refuse_for_quota(ws);
     if (ws->def.quota[QUOTA_KEYS] == 0 && ws->def.quota[QUOTA_BYTES] == 0) return NULL;
-    if (!is_within_share(ws->totals, bytes)) return refuse_for_process(ws);
+    if (headroom_is_spent()) return refuse_for_process(ws);
     if (fits_all_shards(argv, argc, (size_t)bytes)) return NULL;
     ws->totals->refusals++;
     return "OOM the node has no memory for a copy of this definition on each of its shards. Send "

@@ -16,8 +16,6 @@
 #include "node/requests/dispatch/ask_held.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/recess.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/limits.h"
 #include "shard/rt/brief.h"
 
@@ -27,10 +25,6 @@
 #define DEBT_NS_MAX (15000 * MS_NS)
 /* A workspace counts as active for this long after its last request. */
 #define ACTIVE_NS (1000 * MS_NS)
-/* Requests wait this long for the workspace's other clients to read their replies. Idle buffers are
- * freed within that time too. */
-#define MEMORY_WAIT_NS (3000 * MS_NS)
-#define SHORT_INPUT_BYTES 512u
 #define ITERATION_COMMANDS 96u
 #define TURN_NS 30000u
 /* Limits the pending input of the connections that one loop iteration resumes. */
@@ -248,79 +242,6 @@ static bool is_in_debt(const struct workspace *ws, uint64_t now_ns)
     return ws->totals->paid_until_ns > now_ns + CREDIT_NS || recess_is_on(ws->totals->tenant);
 }
 
-/* A charged block is a size class larger. */
-static size_t input_bytes_of(const struct conn *c)
-{
-    return c->in.cap + c->in.cap / 4 + c->in_socket.bytes;
-}
-
-static void set_waiting(const struct conn *c, bool waits)
-{
-    struct binding *b = workspace__binding(c);
-    b->waits_for_turn = waits;
-    account_set_waiting(&b->waiting_input, c->unread.tenant, waits ? input_bytes_of(c) : 0);
-}
-
-/* Only running requests frees their input, so they do not wait for that. */
-static bool lacks_memory(const struct conn *c)
-{
-    if (likely(!account_is_exhausted(c->unread.tenant))) return false;
-    bool waits = workspace__binding(c)->waits_for_turn;
-    if (waits) set_waiting(c, true); /* More input may have arrived. */
-    return account_is_exhausted_beside_input(c->unread.tenant, waits ? 0 : input_bytes_of(c));
-}
-
-/* A transaction keeps memory for each of its commands. */
-static bool lacks_room_to_begin(const struct conn *c)
-{
-    const struct cmd_spec *spec = workspace__binding(c)->spec;
-    if (spec == NULL) return false;
-    if ((c->flags & (CONN_MULTI | CONN_TXN)) &&
-        (spec->run != NULL || (spec->traits & TRAIT_RUNS_MULTI)))
-        return !account_may_begin_work(c->unread.tenant);
-    return dispatch_lacks_room(spec, c->unread.tenant);
-}
-
-static bool waits_for_memory(const struct conn *c, uint64_t now_ns)
-{
-    struct binding *b = workspace__binding(c);
-    b->lacks_room = lacks_room_to_begin(c);
-    bool is_exhausted = lacks_memory(c), lacks = is_exhausted || b->lacks_room;
-    /* A transaction holds memory while it waits, so all its commands share one wait. */
-    if (!lacks && !(c->flags & CONN_MULTI)) b->exhausted_ns = 0;
-    if (unlikely(lacks) && b->exhausted_ns == 0) b->exhausted_ns = now_ns;
-    b->is_out_of_memory =
-        unlikely(is_exhausted) && !(b->stores && account_ask_to_begin_write(c->unread.tenant));
-    /* A long pipeline would keep more memory by waiting than the process has for it. */
-    bool waits = b->is_out_of_memory || (b->lacks_room && conn_input(c).len <= SHORT_INPUT_BYTES);
-    return waits && now_ns < b->exhausted_ns + MEMORY_WAIT_NS;
-}
-
-/* Only a request that has found room ends the wait. Its own admission may be what takes that room,
- * and then it would begin to wait again for ever. */
-static bool waits_on_for_memory(const struct conn *c, uint64_t now_ns)
-{
-    return (lacks_memory(c) || lacks_room_to_begin(c)) && waits_for_memory(c, now_ns);
-}
-
-/* A write is not refused for memory that is being taken back from other workspaces. */
-static bool waits_for_others(const struct conn *c, const struct workspace *ws, uint64_t now_ns)
-{
-    struct binding *b = workspace__binding(c);
-    if (likely(!memory_budget.is_overdue)) b->crowded_ns = 0;
-    if (likely(!memory_budget.is_overdue) || !b->stores || ws->totals->holding.is_overdue ||
-        !workspace__nears_refusal(ws->totals))
-        return false;
-    workspace__awaited_ms = now_ns / MS_NS;
-    if (b->crowded_ns == 0) b->crowded_ns = now_ns;
-    return now_ns < b->crowded_ns + OVERDUE_WAIT_MS * UINT64_C(1000000);
-}
-
-static bool must_wait(const struct conn *c, const struct workspace *ws, uint64_t now_ns)
-{
-    return is_in_debt(ws, now_ns) || waits_for_others(c, ws, now_ns);
-}
-
 static bool is_within_turn(const struct shard *s, struct workspace *ws)
 {
     if (ws->pass != s->reactor.turns) {
@@ -342,13 +263,11 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws)
     note_request(ws->totals, r->mono_ns);
     /* A request that has arrived is charged for its transfer before it runs, but waits only for
      * earlier charges. */
-    bool has_turn = !waits_for_memory(c, r->mono_ns) && !must_wait(c, ws, r->mono_ns) &&
-                    is_within_turn(&w->shard, ws);
+    bool has_turn = !is_in_debt(ws, r->mono_ns) && is_within_turn(&w->shard, ws);
     if (has_turn) {
         charge_transfer(c, ws, r->mono_ns);
         if (b->pass != r->turns) count_trip(ws, r->mono_ns);
         b->pass = r->turns;
-        b->pass_ns = r->mono_ns;
         return true;
     }
     workspace_await_turn(c);
@@ -370,7 +289,7 @@ void workspace_await_turn(struct conn *c)
     struct workspace_worker *own = module_state(c->worker, workspace);
     conn_postpone(c, WAIT_ORDER);
     if (!workspace__binding(c)->waits_for_turn) buf_add(&own->waiting, &c, sizeof(struct conn *));
-    set_waiting(c, true);
+    workspace__binding(c)->waits_for_turn = true;
     task_wake(&c->worker->shard.reactor.tasks, &own->turns);
 }
 
@@ -394,15 +313,14 @@ bool workspace__give_turns(struct task *t, uint32_t budget_us)
         if (c == NULL) continue;
         const struct workspace *ws =
             bytes < ITERATION_BYTES ? workspace_find(own->shard, workspace_scope(c)) : NULL;
-        if (bytes >= ITERATION_BYTES || (ws != NULL && must_wait(c, ws, r->mono_ns)) ||
-            waits_on_for_memory(c, r->mono_ns)) {
+        if (bytes >= ITERATION_BYTES || (ws != NULL && is_in_debt(ws, r->mono_ns))) {
             more |= bytes >= ITERATION_BYTES;
             waiting[kept++] = c;
             continue;
         }
         bytes += conn_input(c).len;
         c->active_ms = reactor_now_ms(r);
-        set_waiting(c, false);
+        workspace__binding(c)->waits_for_turn = false;
         /* Limit parsing to one turn's worth of requests. Any further ones would be postponed and
          * parsed again. */
         c->iteration_commands = ITERATION_CONN_COMMANDS_MAX - ITERATION_COMMANDS - 1;
@@ -425,5 +343,4 @@ void workspace__stop_waiting(struct conn *c)
     struct conn **waiting = waiting_of(module_state(c->worker, workspace), &count);
     for (size_t i = 0; i < count && workspace__binding(c)->waits_for_turn; i++)
         if (waiting[i] == c) waiting[i] = NULL;
-    set_waiting(c, false);
 }

@@ -17,12 +17,6 @@ struct bytes workspace_scope(const struct conn *c);
 /* Counts c as a connection of this workspace from now on, or of none if the prefix is empty. Returns NULL, or
  * the error that refuses it. */
 MUST_CHECK const char *workspace_take_seat(struct conn *c, struct bytes scope);
-/* A peer is bound even without a seat. This tries again, and is also true if c is not bound. */
-static inline bool workspace_has_seat(struct conn *c)
-{
-    return !workspace_is_bound(c) || c->module[CONN_MODULE(seat)] != NULL ||
-           workspace_take_seat(c, workspace_scope(c)) == NULL;
-}
 
 /* Binds c to a workspace until it closes. Returns NULL, or the error text. */
 const char *workspace_bind(struct conn *c, struct bytes scope);
@@ -41,7 +35,7 @@ static inline bool workspace_is_definition(const struct cmd_spec *spec)
 {
     return spec->proxy == VIA_CATALOG && (spec->flags & CMD_DENYOOM);
 }
-/* Returns the error text if a definition exceeds the BYTES quota or the share of the process of the workspace that it names. */
+/* Returns the error text if a definition exceeds the BYTES quota of the workspace that it names, or the process's memory. */
 const char *workspace_refuse_definition(const struct shard *s, const struct cmd_spec *spec,
                                         const struct bytes *argv, uint32_t argc);
 /* Says that `name` is being defined, so that its workspace loses no keys for what that takes. */

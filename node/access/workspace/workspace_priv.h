@@ -15,17 +15,9 @@ struct binding { /* The state of a connection that is bound to a workspace. */
     uint64_t charged;
     uint64_t flush;   /* conn.commands of the flush that this connection runs in slices, or 0. */
     uint64_t pass;    /* The loop iteration of the connection's last request. */
-    uint64_t pass_ns; /* The time of that iteration. */
     uint64_t traffic; /* The connection's total bytes in and out at its last request. */
-    uint64_t exhausted_ns;       /* Since when its requests have lacked memory, or 0. */
-    uint64_t behind, behind_ms;  /* The last request that waited for a flush, and since when. */
-    uint64_t crowded_ns;         /* Since when its writes have waited for other workspaces, or 0. */
-    const struct cmd_spec *spec; /* The request that it has sent last. */
-    bool stores;                 /* That request stores data at once. */
-    /* It is refused when it has waited for long enough: for its workspace's memory, or the process's. */
-    bool is_out_of_memory, lacks_room;
+    uint64_t behind, behind_ms; /* The last request that waited for a flush, and since when. */
     bool waits_for_turn;
-    struct account_charge waiting_input;
 };
 static inline struct binding *workspace__binding(const struct conn *c)
 {
@@ -40,8 +32,6 @@ static inline uint64_t workspace__traffic(const struct conn *c)
 /* Returns the workspace prefix of the connection whose request this worker is running, for commands
  * without keys. */
 struct bytes workspace__caller_scope(void);
-/* True if a tight process is about to refuse the writes of this workspace. */
-bool workspace__nears_refusal(struct workspace_totals *t);
 bool workspace__takes_leases(const struct shard *s, struct bytes scope, struct reply *reply);
 
 struct workspace_worker {
@@ -70,16 +60,6 @@ bool workspace__has_turn(struct conn *c, struct workspace *ws);
 bool workspace__give_turns(struct task *t, uint32_t budget_us);
 void workspace__on_turn_timer(struct timer *t);
 void workspace__stop_waiting(struct conn *c);
-
-/* ---- The memory of connections (seats.c, reclaim.c) */
-/* Returns the prefix of the workspace that c counts toward, which may be empty. */
-struct bytes workspace__seat_scope(const struct conn *c);
-int64_t workspace__seat_bytes(const struct conn *c);
-extern _Atomic int64_t workspace__all_seats_bytes; /* No other counter has the memory of TLS. */
-/* Returns false if one more connection might soon be closed for its memory. */
-bool workspace__may_add_seat(const struct workspace_totals *t);
-/* When a write last waited for memory that is being taken back, on the monotonic clock. */
-extern _Atomic uint64_t workspace__awaited_ms;
 
 /* ---- Flushing a workspace in slices (flush.c) */
 /* Stalls c until the workspace's flush has ended. */

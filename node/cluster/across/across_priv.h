@@ -261,11 +261,9 @@ struct attempt {
     struct worker *worker;
     struct conn *conn; /* NULL once the client has gone. */
     struct runner *runner;
-    struct lane *lane; /* The lane that it waits or runs in, or NULL. */
     void (*run)(struct attempt *a);
     struct attempt *next_ready;
-    bool is_ready, is_done;
-    bool has_entered;      /* It is in its lane, or needs none. */
+    bool is_ready, has_begun, is_done;
     struct proxy_job *job; /* The job that the fiber waits for. */
     struct timer timer;
     struct arena arena;
@@ -352,6 +350,7 @@ void attempt__forget(struct conn *c);
 uint64_t attempt__now_ms(const struct attempt *a);
 void attempt__sleep(struct attempt *a, uint32_t ms);
 void attempt__suspend(struct attempt *a); /* Sleeps without a time limit. */
+void attempt__yield(struct attempt *a);   /* Gives other clients a turn while a script computes. */
 void attempt__wake(struct attempt *a);    /* Ends its sleep. */
 /* Submits the job, and suspends the fiber until it is done or the client has gone. The reply of
  * each fragment is then in its `taker`. */
@@ -361,13 +360,6 @@ void attempt__ask(struct attempt *a, uint16_t slot, const struct bytes *argv, ui
                   struct buf *out);
 struct shard *attempt__script_shard(struct attempt *a);
 struct attempt *attempt__of_script(const struct shard *s);
-
-/* ---- The lanes of workspaces (lane.c). `l` may be NULL. */
-bool lane__enter(struct attempt *a); /* Returns false if it must wait until the lane wakes it. */
-void lane__advance(struct lane *l);  /* Wakes the next request if there is room for it. */
-/* Gives other clients a turn while a script computes. Its lane admits nobody meanwhile. */
-void lane__pause(struct attempt *a);
-void lane__leave(struct lane *l);
 
 /* ---- A client's request (request.c). */
 /* Returns an attempt with a copy of the request, or NULL after refusing it. */

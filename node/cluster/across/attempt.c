@@ -150,7 +150,7 @@ void attempt__charge_runner(struct attempt *a)
 
 static bool has_too_many_spares(const struct across_worker *aw)
 {
-    int64_t part = (headroom_for_workspaces() - (int64_t)headroom_reserve()) / SPARE_PARTS;
+    int64_t part = (headroom_lately() - (int64_t)headroom_reserve()) / SPARE_PARTS;
     return aw->spare_count > SPARE_RUNNERS_MAX ||
            (int64_t)(aw->spare_bytes * node.shards) > max_i64(part, SPARE_BYTES_LEAST);
 }
@@ -177,6 +177,26 @@ static void give_back(struct across_worker *aw, struct runner *r)
 }
 
 /* ---- Starting, suspending and resuming */
+
+/* A request is small when it is admitted, and takes its memory later. So those of a workspace begin one after
+ * the other. These count them on this thread, by the low bits of the tenant. */
+static _Thread_local struct {
+    uint32_t running, computing;
+} begun[256];
+
+static bool must_let_others_grow(const struct attempt *a)
+{
+    uint64_t tenant = a->memory.tenant;
+    return begun[(uint8_t)tenant].running > 0 && account_quota(tenant) != 0 &&
+           (begun[(uint8_t)tenant].computing > 0 || !account_has_spare(tenant));
+}
+
+void attempt__yield(struct attempt *a)
+{
+    begun[(uint8_t)a->memory.tenant].computing++;
+    attempt__sleep(a, 0);
+    begun[(uint8_t)a->memory.tenant].computing--;
+}
 
 void attempt__wake(struct attempt *a)
 {
@@ -221,13 +241,13 @@ static void end(struct attempt *a)
     struct across_worker *aw = module_state(a->worker, across);
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
     if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]--;
+    begun[(uint8_t)a->memory.tenant].running -= a->has_begun;
     give_back(aw, a->runner);
     struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->messages, &a->error};
     for (size_t i = 0; i < COUNT_OF(bufs); i++)
         buf_free(bufs[i]);
     arena_free(&a->arena);
     work_memory_release(&a->memory);
-    lane__leave(a->lane);
     mem_free(MEM_CONN, a, sizeof *a);
 }
 
@@ -270,11 +290,6 @@ static void take_replies(struct proxy_job *j)
 void attempt__await(struct attempt *a, struct proxy_job *j)
 {
     uint64_t excused_from_ms = attempt__now_ms(a) + TRIP_MS_MAX;
-    if (j->flags & JOB_WAKES) { /* A blocked request must not hold up the one that would wake it. */
-        lane__leave(a->lane);
-        a->lane = NULL;
-        a->has_entered = false;
-    }
     a->job = j;
     across_stats.trips += j->count > 0;
     for (uint32_t i = 0; i < j->count; i++)
@@ -318,16 +333,16 @@ static void resume(struct attempt *a)
     attempt__charge_runner(a);
 }
 
-/* A request that waits for memory must not keep the Lua state of an earlier one. One write can wake any
- * number of blocked requests, so those take their turns again. */
-static bool waits_in_lane(struct attempt *a)
+/* A blocking request must not hold up the one that would wake it, so it does not count. */
+static bool may_resume(struct attempt *a)
 {
-    if (a->has_entered) return false;
-    a->has_entered = true;
-    if (lane__enter(a)) return false;
-    close_scripts(a->runner);
-    attempt__charge_runner(a);
-    return true;
+    if (a->has_begun || a->is_blocking) return true;
+    if (a->conn != NULL && must_let_others_grow(a)) {
+        reactor_arm(&a->worker->shard.reactor, &a->timer, 1);
+        return false;
+    }
+    begun[(uint8_t)a->memory.tenant].running++;
+    return a->has_begun = true;
 }
 
 static void go_on(struct worker *w)
@@ -336,12 +351,9 @@ static void go_on(struct worker *w)
     for (struct attempt *a; (a = aw->ready) != NULL;) {
         aw->ready = a->next_ready;
         a->is_ready = false;
-        if (waits_in_lane(a)) continue;
+        if (!may_resume(a)) continue;
         resume(a);
-        if (a->is_done)
-            end(a);
-        else
-            lane__advance(a->lane);
+        if (a->is_done) end(a);
     }
 }
 

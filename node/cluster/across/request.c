@@ -276,8 +276,7 @@ static void add_call(void *attempt, const struct request *rq, uint8_t proto, con
 struct attempt *request__take(struct conn *c, const struct request *rq,
                               void (*run_fiber)(struct attempt *a))
 {
-    struct attempt *a =
-        account_may_begin_work(c->unread.tenant) ? attempt__new(c, run_fiber) : NULL;
+    struct attempt *a = attempt__new(c, run_fiber);
     if (a != NULL && across__conn(c)->left_ticks != 0) a->began_ticks = across__conn(c)->left_ticks;
     across__conn(c)->left_ticks = 0;
     if (a == NULL) {
@@ -301,7 +300,6 @@ struct attempt *request__take(struct conn *c, const struct request *rq,
         add_call(a, &own, c->session.proto, NULL);
         a->is_blocking = route__may_block(rq);
         a->pend = conn_pend(c);
-        conn_pend_at(c, a->pend)->is_never_dropped = !(rq->spec->flags & CMD_READONLY);
     }
     a->has_socket = true;
     a->replies_early = !a->is_blocking && conn_pend_at(c, a->pend)->join == NULL;

@@ -66,7 +66,7 @@ static bool goes_on(struct shard *s, const char *killed)
 {
     struct attempt *a = attempt__of_script(s);
     uint64_t tenant_ms = node.shared.script_ms_max;
-    if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) lane__pause(a);
+    if (attempt__now_ms(a) >= a->resumed_ms + TURN_MS) attempt__yield(a);
     if (killed != NULL && !a->has_socket && a->failure != FAILED_FINAL)
         a->running->was_killed = true;
     if (killed != NULL) steps__fail(a, FAILED_FINAL, killed);
@@ -80,7 +80,7 @@ static bool goes_on(struct shard *s, const char *killed)
                     "ERR A script across nodes may run for ten seconds. Nothing was changed. "
                     "Give its keys one hash tag, so that it runs on one node");
     attempt__charge_runner(a);
-    if (account_is_overrun(a->memory.tenant)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
+    if (account_must_stop(a->memory.tenant, 0)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     if (steps__touch(a)) (void)steps__flush(a);
     return a->failure == FAILED_NOT && a->conn != NULL && !a->guesses->is_wrong;
 }

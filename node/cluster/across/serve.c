@@ -20,6 +20,7 @@
 #include "shard/base/planted.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
+#include "shard/exec/evict.h"
 
 /* A claim of all keys does not wait for a part of this age, because it would stop other groups for
  * just as long. */
@@ -168,7 +169,7 @@ static void add_result(struct message *m, struct bytes wire)
     if ((int64_t)bytes > txn_settings.bytes_max)
         refuse_with(m, ACROSS_TOO_LARGE);
     else if (!work_memory_resize(&m->memory, 3 * bytes) ||
-             (bytes > SMALL_OUTPUT_BYTES && account_is_overrun(m->conn->unread.tenant)))
+             (bytes > SMALL_OUTPUT_BYTES && account_must_stop(m->conn->unread.tenant, 0)))
         refuse_with(m, ERR_BUDGET);
     else
         wire__add_chunk(&m->results, wire);
@@ -186,7 +187,7 @@ static void run(struct message *m, const struct request *rq, uint8_t proto, bool
     if (is_unreported)
         workspace_charge_time(&m->conn->worker->shard, rq,
                               clock_ticks_to_ns(clock_ticks() - began));
-    if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) && reply_is(wire, "-" ERR_OOM)) {
+    if (!goes_on && (m->item_flags & ITEM_MAY_BE_REFUSED) && reply_is(wire, "-" ERR_OOM_PREFIX)) {
         stat_bump(&m->conn->worker->shard.cmd_stats[rq->spec->id].rejected, 1);
         goes_on = true;
     }

@@ -214,7 +214,7 @@ static bool can_be_dropped(const struct attempt *a)
 static bool must_give_up(const struct attempt *a)
 {
     return a->result_bytes > SMALL_OUTPUT_BYTES && can_be_dropped(a) &&
-           account_is_overrun(a->memory.tenant);
+           account_must_stop(a->memory.tenant, 0);
 }
 
 static void take_results(struct attempt *a, struct member *m, bool may_wait)

@@ -193,11 +193,6 @@ static void recheck(struct timer *t)
 
 bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends, uint64_t ms)
 {
-    if (!account_may_begin_work(a->memory.tenant)) { /* The wait would keep its stack. */
-        a->reply.len = 0;
-        reply_error(&(struct reply){.out = &a->reply, .proto = 2}, ACROSS_OOM_ERROR);
-        return false;
-    }
     struct recheck r = {.timer.fire = recheck, .attempt = a, .rq = rq};
     struct arena_mark mark = arena_mark(&a->arena);
     uint32_t *at, keys = route__keys(&a->arena, rq, &at);

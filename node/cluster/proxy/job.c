@@ -738,8 +738,6 @@ static void answer(struct conn *c, struct proxy_job *j)
     if ((j->flags & (JOB_PARTED | JOB_BLOCKS | JOB_UNBLOCKED)) == (JOB_PARTED | JOB_BLOCKS) &&
         across.takes_parted(c, j))
         return;
-    if (!(j->flags & (JOB_READS | JOB_MAY_FAIL)) && j->scatter == NULL)
-        conn_pend_at(c, j->pend)->is_never_dropped = true;
     if (unlikely(j->watches) && job__error(j).len > 0) multi_note_refused_watch(c);
     if (j->count == 1 && j->merge == replies__first) {
         struct fragment *f = j->fragments;
@@ -767,7 +765,8 @@ static void follow_flush(struct proxy_job *j)
 static bool is_long(const struct conn *c, const struct fragment *f)
 {
     return f->reply.len >= MUX_CREDIT_BYTES ||
-           (f->reply.len >= SMALL_OUTPUT_BYTES && !account_has_spare(c->unread.tenant));
+           (f->reply.len >= SMALL_OUTPUT_BYTES &&
+            (account_all_are_full || !account_has_spare(c->unread.tenant)));
 }
 
 static bool can_pass_on(const struct proxy_job *j)
@@ -791,7 +790,6 @@ static void pass_on(struct conn *c, const struct proxy_job *j)
     buf_add(&c->out, f->reply.data + f->merged, f->reply.len - f->merged);
     conn__dirty(c);
     f->reply.len = f->merged = 1;
-    conn_pend_at(c, j->pend)->is_never_dropped = true;
 }
 
 void jobs__advance(struct proxy_client *p)

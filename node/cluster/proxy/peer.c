@@ -282,8 +282,6 @@ bool peer__admits(struct conn *c, const struct request *rq)
     if (rq->spec->flags & CMD_NO_AUTH) return true;
     if (p->peer.lacks_user)
         dispatch_refuse(c, rq, RESEND_USER_ERROR);
-    else if (!workspace_has_seat(c) && rq->argv[0].data[0] != '@')
-        dispatch_refuse(c, rq, RESEND_SEAT_ERROR);
     else if (p->peer.fenced || (p->peer.layout != 0 && p->peer.layout != peer__layout(m)))
         dispatch_refuse(c, rq, RESEND_ERROR);
     else if (node_loading()) /* Another member may serve the slots meanwhile. */

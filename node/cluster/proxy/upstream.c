@@ -345,7 +345,7 @@ static void limit_reply(struct upstream *u, const struct conn *c)
     if ((j->flags & JOB_WAKES) && !u->is_error)
         /* With members of 0.2 the wait is an XREAD, whose entry will be read again. */
         replace_value(u, BYTES_LIT("*0\r\n"));
-    else if (is_read && account_is_exhausted(c->unread.tenant))
+    else if (is_read && account_must_stop(c->unread.tenant, 0))
         replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
     else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len))
         replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));

@@ -86,7 +86,7 @@ static void name_keys(struct fetch *fetch)
 static bool has_room_for_wave(const struct fetch *fetch, uint64_t tenant)
 {
     uint64_t bytes = *fetch->request_bytes;
-    return bytes < FREE_BYTES || (!account_would_exhaust(tenant, bytes) && headroom_has(bytes));
+    return bytes < FREE_BYTES || (!account_must_stop(tenant, bytes) && headroom_has(bytes));
 }
 
 /* One wave on each shard takes at most half of what the process has left. */

@@ -34,7 +34,6 @@ void role_set_replica(bool replica)
     uint32_t before = replica ? atomic_fetch_or(&node.role_limits, ROLE_REPLICA)
                               : atomic_fetch_and(&node.role_limits, ~(uint32_t)ROLE_REPLICA);
     if (((before & ROLE_REPLICA) != 0) == replica) return;
-    module_use(MODULE_reclaim); /* It keeps room for the writes that a replica cannot refuse. */
     assert(replica || atomic_load(&node.shared.key_holds) > 0);
     atomic_fetch_add(&node.shared.key_holds, replica ? 1 : UINT32_MAX);
     temporal_set_replica(replica);

@@ -70,7 +70,6 @@ void site_observe(const struct topology *t)
     bool is_new = atomic_exchange(&epoch, site.record.epoch) != site.record.epoch;
     if (changed & SITE_STANDBY) {
         node.shared.key_holds ^= KEY_HOLD_STANDBY;
-        module_use(MODULE_reclaim);
         site.equal_ms = clock_now_ms();
         site.has_report = false;
         facts_forget(NULL);

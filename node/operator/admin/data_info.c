@@ -11,6 +11,7 @@
 #include "node/operator/admin/slowlog.h"
 #include "node/operator/config/config.h"
 #include "shard/base/budget.h"
+#include "shard/base/cgroup.h"
 #include "shard/exec/compaction.h"
 #include "shard/script/script.h"
 
@@ -19,6 +20,20 @@ static uint64_t address_space_limit(void)
 {
     struct rlimit l;
     return getrlimit(RLIMIT_AS, &l) == 0 && l.rlim_cur != RLIM_INFINITY ? l.rlim_cur : 0;
+}
+
+/* The least of maxmemory and what the process may take, and where that comes from. */
+static void limit_info(struct info_writer *w)
+{
+    uint64_t max = memory_budget.maxmemory, process = memory_budget.process_bytes,
+             container = cgroup_memory_limit(), machine = machine_memory_bytes();
+    bool is_maxmemory = max != 0 && max < process;
+    info_u64(w, "effective_memory_limit", is_maxmemory ? max : process);
+    info_str(w, "effective_memory_limit_source",
+             is_maxmemory           ? "maxmemory"
+             : process >= machine   ? "machine"
+             : process >= container ? "container"
+                                    : "ulimit");
 }
 
 static void account_info(struct info_writer *w)
@@ -38,10 +53,12 @@ static void account_info(struct info_writer *w)
     info_u64(w, "mem_not_counted_for_evict",
              mem_live_bytes(MEM_JOURNAL) + mem_live_bytes(MEM_RAFT) + mem_live_bytes(MEM_CLUSTER) +
                  (use.work > resting ? use.work - resting : 0));
+    limit_info(w);
     info_u64(w, "process_memory_limit", memory_budget.process_bytes);
     info_u64(w, "process_address_space_limit", address_space_limit());
     info_u64(w, "work_memory_limit", budget_limit(use));
-    info_i64(w, "work_memory_held", memory_budget.held);
+    info_i64(w, "work_memory_held", work_memory_held());
+    info_i64(w, "work_memory_workspaces", account_all_holdings());
     info_u64(w, "work_memory_refusals", memory_budget.refusals);
 }
 

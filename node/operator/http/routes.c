@@ -175,7 +175,7 @@ static void answer(struct exchange *x)
         x->request.body_bytes_max = PUBLIC_BODY_BYTES_MAX;
     else if (!http__log_in(x))
         return;
-    if (account_is_exhausted(account_payer()))
+    if (account_must_stop(account_payer(), 0))
         (void)refuse_for_memory(x);
     else if (route == &no_route || read_body(x))
         route->handler(x);

@@ -89,14 +89,9 @@ int http__poll(struct pollfd *fds, uint32_t count, int64_t deadline_ms)
 /* ---- Admitting requests, on their own threads */
 
 /* The threads leave as much free as they take, of address space and of resident memory. */
-static bool has_room_for_stacks(size_t count, size_t promised_bytes)
-{
-    return headroom_may_map(count * STACK_BYTES + promised_bytes + headroom_reserve());
-}
-
 static bool has_room_for_threads(size_t count)
 {
-    return has_room_for_stacks(count, 0) &&
+    return headroom_may_map(count * STACK_BYTES + headroom_reserve()) &&
            headroom_has(count * THREAD_BYTES + headroom_reserve() / 2);
 }
 
@@ -136,16 +131,13 @@ bool http__enter(struct http_stream *s, const char *user)
     return true;
 }
 
-/* The C library keeps the stacks of ended threads, so their address space cannot be taken back for data. */
 bool http__enter_as_tenant(struct exchange *x)
 {
     x->stream->of_tenant = x;
     struct held held = count_held(x->stream);
     if (held.of_tenants <= SPARE_THREADS) return true;
-    size_t promised = held.own > SPARE_THREADS ? (size_t)workspace_promised_bytes(NULL) : 0;
     return held.of_tenants <= HELD_BY_TENANTS_MAX &&
-           has_room_for_stacks(held.all + 2 * SPARE_THREADS, promised) &&
-           headroom_has(headroom_reserve() / 4);
+           has_room_for_threads(held.all + 2 * SPARE_THREADS);
 }
 
 void http__leave(struct http_stream *s)
@@ -245,7 +237,7 @@ static bool trim_unpaid(void)
     size_t most =
         max_u64(memory_budget.process_bytes / UNPAID_PARTS, (size_t)SPARE_THREADS * THREAD_BYTES);
     for (struct unpaid u; (u = find_unpaid(1)).bytes > most; drop(u.oldest))
-        if (headroom_for_workspaces() - account_promised_bytes >= 2 * (int64_t)headroom_reserve() ||
+        if (headroom_lately() >= 2 * (int64_t)headroom_reserve() ||
             idle_ms(u.oldest) < UNPAID_GRACE_MS)
             return true;
     return false;

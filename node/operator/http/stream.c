@@ -49,19 +49,13 @@ static bool wait_for_client(struct http_stream *s, short events, int64_t deadlin
     return http__poll(fds, 2, deadline_ms) > 0 && fds[0].revents != 0;
 }
 
-static bool may_still_read(const struct http_stream *s)
-{
-    bool owes_write = s->of_tenant != NULL && s->of_tenant->has_writes;
-    return sock_silent_ms(s->fd) < conn_patience_ms(account_payer(), owes_write);
-}
-
 /* A dismissed request still sends its replies, as long as the client reads them. */
 static bool wait_for_reader(struct http_stream *s)
 {
     struct pollfd p = {.fd = s->fd, .events = POLLOUT};
     int64_t deadline_ms = http__now_ms() + STALL_MS;
     int ready = wait_for_client(s, POLLOUT, deadline_ms);
-    while (ready == 0 && http__now_ms() < deadline_ms && may_still_read(s))
+    while (ready == 0 && http__now_ms() < deadline_ms && sock_silent_ms(s->fd) < ACCOUNT_STALL_MS)
         ready = http__poll(&p, 1, http__now_ms() + STOPPED_READING_MS / 10);
     return ready > 0;
 }

@@ -2,7 +2,7 @@
  * socket pair and hands one end to a worker. The worker opens a connection on it, logs it in,
  * and sends two integers: an enum http_admission, and the user's workspace (account.h). The thread then
  * works for that workspace. Its memory counts as that connection's, so the worker takes it back by closing the
- * connection (node/access/workspace/reclaim.c). */
+ * connection (node/core/memory_wait.c). */
 #include "node/operator/http/http_priv.h"
 
 #include <errno.h>
@@ -134,7 +134,6 @@ static enum http_admission refuse_crowd(struct exchange *x)
     return HTTP_UNAVAILABLE;
 }
 
-/* A container is also charged for what waits in a socket. */
 static void work_for_tenant(struct exchange *x, uint64_t tenant)
 {
     const struct http_request *r = &x->request;
@@ -143,8 +142,6 @@ static void work_for_tenant(struct exchange *x, uint64_t tenant)
     account_set_charge(&x->head, tenant, r->head.cap + r->headers.cap + r->target.cap);
     work_memory_release(&x->memory);
     x->memory.tenant = tenant;
-    if (x->is_charged && memory_budget.process_bytes < machine_memory_bytes())
-        sock_keep_buffers_small(x->stream->fd, SOCK_UNREAD_BYTES);
 }
 
 static enum http_admission read_greeting(struct exchange *x)
@@ -266,13 +263,12 @@ static size_t promise(struct exchange *x, size_t bytes)
     return all;
 }
 
-/* A workspace gets little unasked, because it can have a hundred requests under way. */
 bool http__may_allocate(struct exchange *x, size_t bytes)
 {
     size_t all = promise(x, bytes);
-    if (x->is_charged ? account_is_modest(account_payer(), all) : bytes < FREE_BYTES) return true;
     if (bytes < SMALL_OUTPUT_BYTES ||
-        (!account_would_exhaust(account_payer(), bytes) && headroom_has(all + headroom_reserve())))
+        (!account_must_stop(account_payer(), bytes) &&
+         ((x->is_charged ? all : bytes) < FREE_BYTES || headroom_has(all + headroom_reserve()))))
         return true;
     http__release(x);
     return false;
@@ -291,7 +287,9 @@ bool http__affords(struct exchange *x)
 bool http__hold_input(struct exchange *x, size_t held_bytes, size_t more_bytes)
 {
     if (!x->is_charged) return work_memory_resize(&x->memory, held_bytes + more_bytes);
-    return (held_bytes <= 4 * SMALL_OUTPUT_BYTES || !account_is_exhausted(account_payer())) &&
+    /* A thread cannot stand in a line, so its input is refused if the others have reached the limit. */
+    return (held_bytes <= 4 * SMALL_OUTPUT_BYTES ||
+            account_has_room(account_payer(), -mem_thread_bytes())) &&
            http__may_allocate(x, more_bytes);
 }
 

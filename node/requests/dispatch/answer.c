@@ -13,8 +13,9 @@
  * and the data between shards is bounded even if the client does not read. With small answers
  * this costs two numbers per message.
  *
- * A shard sends a request back in the same way if its key is locked, if its workspace is in a recess,
- * or if it is a write and the WAL has fallen behind within the batch. */
+ * A shard sends a request back in the same way if its key is locked, if its workspace is in a recess
+ * or its account is full, or if it is a write and the WAL has fallen behind within the batch. */
+#include "node/core/memory_wait.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/recess.h"
@@ -182,10 +183,7 @@ void answer__send(struct worker *w, const struct queued *q)
                            .pend = q->pend,
                            .len = out->len,
                            .lsn = commit_wait_of_reply(&w->shard, w->shard.commit_lsn, out, 0)};
-    if (unlikely(out->len >= COUNTED_BYTES_MIN)) {
-        count_answer(&w->peers[q->from], q, out->len);
-        a.is_never_dropped = !(q->rq.spec->flags & CMD_READONLY);
-    }
+    if (unlikely(out->len >= COUNTED_BYTES_MIN)) count_answer(&w->peers[q->from], q, out->len);
     if (!fits_ring(w, q->from, &a)) {
         a.block = out->data;
         a.block_bytes = out->cap;
@@ -241,7 +239,7 @@ static void send_round(struct worker *w, struct conn *c)
 void dispatch_resend(struct conn *c)
 {
     if (c->returned_count == 0 || c->due > 0 || (c->waits & (WAITS_IN_QUEUE | WAIT_FLUSH))) return;
-    if (!conn_takes_output(c)) return;
+    if (!conn_takes_output(c) || !memory_wait_admits_resend(c)) return;
     send_round(c->worker, c);
     if (c->returned_count == 0) conn_resume(c, WAIT_OUTPUT);
 }
@@ -280,10 +278,7 @@ static void keep_returned(struct conn *c, const struct msg_answer *a)
 static void take_reply(struct conn *c, uint32_t from, const struct msg_answer *a)
 {
     assert_slow(from != c->worker->index);
-    if (unlikely(a->len >= COUNTED_BYTES_MIN)) {
-        count_taken(c, from, a->len);
-        conn_pend_at(c, a->pend)->is_never_dropped = a->is_never_dropped;
-    }
+    if (unlikely(a->len >= COUNTED_BYTES_MIN)) count_taken(c, from, a->len);
     if (unlikely(a->lsn != 0)) commit_wait_begin(c, c->out.len, from, a->lsn);
     if (likely(a->block == NULL)) {
         conn_answer(c, a->pend, bytes_view(a + 1, a->len));

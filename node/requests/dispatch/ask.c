@@ -192,7 +192,7 @@ static void slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)
     if (!p->in_call) worker_answer_took(p->ask, ticks);
     p->in_call = false;
     struct buf *out = worker_answer_out(container_of(s, struct worker, shard), p->ask);
-    if (!work_memory_resize(&p->memory, out->len) || account_is_overrun(p->memory.tenant)) {
+    if (!work_memory_resize(&p->memory, out->len) || account_must_stop(p->memory.tenant, 0)) {
         p->question->too_large = true;
         p->question->running.killed = true;
     }
@@ -218,7 +218,7 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
                                          .out = worker_answer_out(w, ask),
                                          .plan = q->plan,
                                          .is_borrowed = !worker_is_self(w)};
-    if (account_is_overrun(q->tenant)) q->running.killed = q->too_large = true;
+    if (account_must_stop(q->tenant, 0)) q->running.killed = q->too_large = true;
     uint64_t before = account_work_for(q->tenant);
     engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, slice_done,
                         &q->part[w->index]);

@@ -59,7 +59,7 @@ static void check_limits(struct held *h)
         running_hold(&h->running, &h->worker->shard);
     else if (h->error == NULL && h->end_ns != 0 && clock_mono_ns(&clock_real) > h->end_ns)
         h->error = TOO_SLOW;
-    if (h->error == NULL && account_is_overrun(account_payer())) h->error = "-" ERR_BUDGET;
+    if (h->error == NULL && account_must_stop(account_payer(), 0)) h->error = "-" ERR_BUDGET;
     /* The values that it loads from disk stay in memory until the transaction ends. */
     if (h->error == NULL && db_tier(h->worker->shard.ks) != NULL &&
         !allowance_takes_effects(account_payer()))

@@ -420,7 +420,6 @@ static void start(struct conn *c, struct blocked *b)
     block_pass_baton(c);
     b->conn = c;
     b->pend = conn_pend(c);
-    conn_pend_at(c, b->pend)->is_never_dropped = rq->spec->flags & CMD_WRITE;
     c->module[CONN_MODULE(block)] = b;
     conn_wait(c, WAIT_BLOCKED);
     block_work(w)->count++;

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "node/core/cluster_hooks.h"
+#include "node/core/memory_wait.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/admit.h"
 #include "node/requests/dispatch/block.h"
@@ -14,7 +15,6 @@
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/recess.h"
 #include "shard/base/account.h"
-#include "shard/base/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
 #include "shard/exec/meter.h"
@@ -390,6 +390,25 @@ HOT_INLINE bool may_not_run(struct queued *q)
     return false;
 }
 
+/* True for the requests that wait while their account is full. Those that manage a connection or the node do
+ * not, nor those that free more than they take: a plain write its input, and DEL and its like their keys. */
+static bool may_take_memory(const struct cmd_spec *spec)
+{
+    if (spec->run == NULL) return ask_is_query(spec) || spec->run_conn == multi__exec;
+    if (spec->flags & CMD_SHRINKS) return !(spec->flags & CMD_NO_VALUE) && spec_key_specs(spec) > 0;
+    return (spec->flags & (CMD_DENYOOM | CMD_BLOCKING)) != CMD_DENYOOM ||
+           spec->spread == SPREAD_JOB;
+}
+
+static bool waits_for_memory(struct conn *c, const struct cmd_spec *spec)
+{
+    if (likely(!account_is_full(c->unread.tenant, 0) &&
+               c->module[CONN_MODULE(memory_wait)] == NULL))
+        return false;
+    bool is_queued = (c->flags & CONN_MULTI) && !(spec->flags & CMD_AT_ONCE);
+    return (is_queued || may_take_memory(spec)) && !memory_wait_admits(c, 0);
+}
+
 /* With one of these flags, a connection's remaining requests in the batch are skipped. */
 #define CONN_STOPS (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)
 
@@ -422,6 +441,10 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
         backpressure__postpone(c, WAIT_LOG, 0);
         return;
     }
+    if (spec != NULL && unlikely(waits_for_memory(c, spec))) {
+        conn_postpone(c, WAIT_TURN);
+        return;
+    }
     if (likely(q->rq.argc > 0)) {
         c->commands++;
         w->running = c;
@@ -446,9 +469,10 @@ HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
 {
     const uint32_t special =
         CONN_STOPS | CONN_GONE | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS | CONN_PEER;
-    return admit__is_open(w, c) && ((c->flags & special) | c->pends_count | c->waits) == 0 &&
-           rq->spec != NULL && spec_is_simple(rq->spec, rq->argc) &&
-           conn_output_bytes(c) <= c->output_fits &&
+    uint32_t is_full = atomic_load_explicit(&account_all_are_full, memory_order_relaxed);
+    return admit__is_open(w, c) &&
+           ((c->flags & special) | c->pends_count | c->waits | is_full) == 0 && rq->spec != NULL &&
+           spec_is_simple(rq->spec, rq->argc) && conn_output_bytes(c) <= c->output_fits &&
            !((rq->spec->flags & MAY_WRITE) && backpressure__behind(w));
 }
 
@@ -475,42 +499,13 @@ HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *
 
 /* ---- Running the batch */
 
-/* True for DEL, EXPIRE, FLUSHALL and their like, which neither load a value nor reply with one. */
-static bool deletes_whole_keys(const struct cmd_spec *spec)
+/* A request that was admitted before its account became full goes back to wait with its connection. Outside
+ * workspaces only reads do, because a write must run even if its client leaves meanwhile. */
+static bool meets_full_account(const struct queued *q, uint64_t tenant)
 {
-    return (spec->flags & CMD_SHRINKS) &&
-           ((spec->flags & CMD_NO_VALUE) || spec_key_specs(spec) == 0);
-}
-
-bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant)
-{
-    if (spec->spread == SPREAD_SCRIPT || spec->spread == SPREAD_JOB || ask_is_query(spec))
-        return !(spec->flags & CMD_SHRINKS) && !account_may_begin_work(tenant);
-    return spec->run != NULL && account_is_crowded_out(tenant) && !deletes_whole_keys(spec);
-}
-
-#define MAILED_FREE_BYTES 4096u
-
-/* Short replies are charged only when they have left the mailbox. These are the latest of one workspace. */
-static _Thread_local struct {
-    uint64_t tenant, batch_id;
-    size_t bytes;
-} mailed;
-
-static bool has_mailed_too_much(const struct worker *w, uint64_t tenant)
-{
-    if (mailed.tenant != tenant || mailed.batch_id != w->batch_id) mailed.bytes = 0;
-    mailed.tenant = tenant;
-    mailed.batch_id = w->batch_id;
-    return mailed.bytes > MAILED_FREE_BYTES && headroom_is_short(headroom_lately()) &&
-           account_would_exhaust(tenant, mailed.bytes);
-}
-
-static bool is_overrun(const struct worker *w, const struct cmd_spec *spec, uint64_t tenant)
-{
-    return has_mailed_too_much(w, tenant) ||
-           (account_is_overrun(tenant) &&
-            !((spec->flags & CMD_DENYOOM) && account_ask_to_drain(tenant)));
+    if (likely(tenant == 0 && !account_all_are_full)) return false;
+    return !account_may_run(tenant, q->conn_id) && may_take_memory(q->rq.spec) &&
+           (tenant != 0 || (q->rq.spec->flags & CMD_READONLY));
 }
 
 static bool meets_recess(uint64_t tenant)
@@ -536,17 +531,12 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
                           ? exec_tenant_of(q->rq.spec, q->rq.argv, q->rq.argc, &w->args)
                           : 0,
              before = account_work_for(tenant);
-    if (unlikely(tenant != 0) && meets_recess(tenant)) {
+    if ((unlikely(tenant != 0) && meets_recess(tenant)) ||
+        unlikely(meets_full_account(q, tenant))) {
         return_unrun(w, q, before);
         return;
     }
-    if (unlikely(tenant != 0) && is_overrun(w, q->rq.spec, tenant)) {
-        w->shard.commit_lsn = 0;
-        reply_error(&reply, ERR_OVERRUN);
-    } else if (unlikely(tenant != 0) && dispatch_lacks_room(q->rq.spec, tenant)) {
-        w->shard.commit_lsn = 0;
-        reply_error(&reply, ERR_BUDGET);
-    } else if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
+    if (unlikely(q->rq.spec->spread == SPREAD_SCRIPT)) {
         if (!script__run_peer(w, &q->rq, tenant, message__ticket(q), &reply)) {
             return_unrun(w, q, before);
             return;
@@ -555,7 +545,6 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
         shard_run(&w->shard, &q->rq, &reply);
         receipt_issue(message__ticket(q), shard_bit(w->index), reply.out, 0);
     }
-    if (unlikely(tenant != 0)) mailed.bytes += w->part_reply.len;
     worker_runs_for_nobody(w);
     if (unlikely(reply.errored))
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);

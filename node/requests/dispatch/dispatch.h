@@ -122,7 +122,4 @@ static inline void dispatch_flush_feed(void)
     if (unlikely(dispatch_feed != NULL)) dispatch_feed->flush();
 }
 
-/* True if the process is too full to begin this command for the workspace. */
-bool dispatch_lacks_room(const struct cmd_spec *spec, uint64_t tenant);
-
 #endif

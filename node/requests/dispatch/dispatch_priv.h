@@ -53,8 +53,7 @@ struct msg_answer {
     uint64_t conn_id;
     uint32_t conn_index, pend;
     uint8_t kind;
-    bool is_never_dropped; /* See struct pend. It is set only for a long reply. */
-    size_t len;            /* Length of the reply, which follows this struct or is in `block`. */
+    size_t len; /* Length of the reply, which follows this struct or is in `block`. */
     /* A reply too large for the ring, or a request that is sent back. The receiver frees it. */
     uint8_t *block;
     size_t block_bytes;

@@ -119,7 +119,6 @@ static void end_multi(struct conn *c)
 {
     c->flags &= ~(uint32_t)CONN_MULTI;
     multi_of(c)->queue.len = 0;
-    work_memory_release(&multi_of(c)->memory);
     if (multi_of(c)->queue.cap > KEEP_BYTES) buf_free(&multi_of(c)->queue);
 }
 
@@ -147,7 +146,6 @@ static void conn_closed(struct conn *c)
     watch__forget(c);
     if (m->rests) leave_resting(c);
     buf_free(&m->queue);
-    work_memory_release(&m->memory);
     mem_free(MEM_CONN, m, sizeof *m);
     c->module[CONN_MODULE(multi)] = NULL;
 }
@@ -220,7 +218,7 @@ static bool is_over_limit(const struct conn *c, const struct request *rq)
 }
 
 /* As in Redis, a command that could not run now is refused when queued, which aborts the
- * transaction. Reads and deletions need no free memory: the work budget bounds the queue. */
+ * transaction. Reads and deletions need no free memory: fits_budget() bounds the queue. */
 static bool may_queue(const struct conn *c, const struct request *rq, struct reply *reply)
 {
     struct worker *w = c->worker;
@@ -242,14 +240,18 @@ static bool may_queue(const struct conn *c, const struct request *rq, struct rep
     return false;
 }
 
+/* A queue takes its turn while its account is full, so only its own size can refuse it. */
 static bool fits_budget(const struct conn *c, const struct request *rq, struct reply *reply)
 {
     struct multi *m = multi_of(c);
     size_t bytes = sizeof(struct entry) + message__args_bytes(rq->argv, rq->argc) + 7;
     if (m->aborted || likely(m->queue.len + bytes < WORK_STEP_BYTES)) return true;
-    if (m->memory.held == 0) m->memory.tenant = c->unread.tenant;
-    if (work_memory_resize(&m->memory, m->queue.len + bytes) && buf_try_room(&m->queue, bytes))
+    size_t more = m->queue.cap - m->queue.len >= bytes ? 0 : bytes;
+    uint64_t limit = account_limit(c->unread.tenant);
+    if ((limit == 0 || (m->queue.len + bytes) / ACCOUNT_STOP_LIMITS <= limit) &&
+        (more == 0 || (headroom_has(m->queue.len / 4 + more) && buf_try_room(&m->queue, more))))
         return true;
+    memory_budget.refusals++;
     reply_error(reply, ERR_BUDGET);
     return false;
 }
@@ -288,7 +290,6 @@ void multi__abort(struct conn *c)
     const struct body head = *body_of(&m->queue);
     buf_free(&m->queue);
     buf_add(&m->queue, &head, sizeof head);
-    work_memory_release(&m->memory);
 }
 
 static void conn_refused(struct conn *c, const struct cmd_spec *spec)
@@ -355,8 +356,9 @@ static bool admits_writes(struct shard *shard, const struct body *b)
  * asks for that memory once the transaction has begun. */
 static bool fits_process(const struct shard *shard, const struct body *b, size_t queue_bytes)
 {
-    if (likely(queue_bytes < WORK_STEP_BYTES) || !((b->flags & CMD_DENYOOM) || b->scripts))
-        return true;
+    if (!((b->flags & CMD_DENYOOM) || b->scripts)) return true;
+    if (account_payer() != 0 && !b->scripts && headroom_is_spent()) return false;
+    if (likely(queue_bytes < WORK_STEP_BYTES)) return true;
     return headroom_fits_pages(queue_bytes *
                                (shard_has_effects(shard) ? shard_log_copies(shard) : 1));
 }
@@ -402,15 +404,13 @@ static struct request request_of(struct worker *w, const struct entry *e)
     return rq;
 }
 
-/* Returns false if the replies of the running EXEC have used up the work budget, so that `e` must
- * not run. A write fails only in a workspace, at twice that size, as it would at a quota. */
+/* Returns false if the replies of the running EXEC have used up the work budget, so that a read must not run. */
 static bool has_room_for_reply(const struct conn *c, const struct entry *e, size_t bytes,
                                size_t buffer_bytes)
 {
-    bool reads = e->spec->flags & CMD_READONLY;
-    if (likely(bytes < FREE_REPLY_BYTES) || (!reads && c->unread.tenant == 0)) return true;
+    if (likely(bytes < FREE_REPLY_BYTES) || !(e->spec->flags & CMD_READONLY)) return true;
     budget_reply_tenant = c->unread.tenant;
-    bool has_room = budget_takes_reply(reads ? bytes : bytes / 2, buffer_bytes);
+    bool has_room = budget_takes_reply(bytes, buffer_bytes);
     budget_reply_tenant = 0;
     return has_room;
 }
@@ -651,7 +651,7 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
 static bool may_reply(const struct conn *c, const struct entry *e, const struct join *j)
 {
     if (likely(j->bytes < WORK_STEP_BYTES) || e->spec->follow != NULL) return true;
-    return !account_is_exhausted(c->unread.tenant) &&
+    return !account_must_stop(c->unread.tenant, 0) &&
            has_room_for_reply(c, e, j->bytes, 4 * j->bytes);
 }
 
@@ -832,7 +832,7 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
     struct buf out = {.tag = MEM_REPLY};
     struct reply apart = {.out = &out, .proto = reply->proto};
     size_t start = reply->out->len;
-    bool joins = b->count > b->data_count, writes = b->flags & MAY_WRITE;
+    bool joins = b->count > b->data_count;
     run_body(c, m, joins ? &apart : reply);
     /* With connection commands to follow, the reply is not written yet, and the receipt lacks it. */
     receipt_issue(receipt_ticket(c, b->flags),
@@ -849,7 +849,6 @@ static void run_exec(struct conn *c, struct multi *m, struct reply *reply)
         borrow__give_back(w);
         j->awaits_commit = (shards & ~shard_bit(w->index)) != 0;
         uint32_t number = conn_pend(c);
-        conn_pend_at(c, number)->is_never_dropped = writes;
         join_replies(c, number, j, buf_bytes(&out));
     } else if (joins) {
         if (j != NULL) join_free(j);
@@ -897,7 +896,6 @@ uint32_t multi_send_away(struct conn *c, multi_taker *each, void *ctx)
     struct multi *m = multi_of(c);
     const struct body *b = body_of(&m->queue);
     uint32_t number = conn_pend(c);
-    conn_pend_at(c, number)->is_never_dropped = b->flags & MAY_WRITE;
     fill_in(c, m);
     for (size_t at = sizeof *b; at < m->queue.len; at += entry_at(&m->queue, at)->bytes) {
         const struct entry *e = entry_at(&m->queue, at);

@@ -8,7 +8,6 @@
 
 struct multi {
     struct buf queue;
-    struct work_memory memory; /* The queue counts toward the work budget. */
     uint64_t watcher;
     /* Masks of the shards with keys of queued commands, and with watched keys. */
     uint64_t keys, watched;

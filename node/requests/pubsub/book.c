@@ -3,7 +3,6 @@
  * it adds one chain per new entry, by splitting the next chain in turn. Neither has a lock. */
 #include "node/requests/pubsub/book.h"
 
-#include "shard/base/account.h"
 #include "shard/base/assert.h"
 #include "shard/base/mem.h"
 
@@ -135,7 +134,7 @@ struct page *book_open(struct book *b, uint64_t hash, struct bytes name)
 {
     struct page *p = book_find(b, hash, name);
     if (p != NULL) return p;
-    p = account_try_alloc_name(MEM_CONN, sizeof *p + name.len);
+    p = mem_try_alloc(MEM_CONN, sizeof *p + name.len);
     if (p == NULL) return NULL;
     if (b->pages >= b->chains) add_chain(b);
     struct page **chain = &b->chain[chain_of(b, hash)];
@@ -153,7 +152,7 @@ void book_close(struct book *b, struct page *p)
         link = &(*link)->next;
     *link = p->next;
     idset_free(&p->who);
-    account_free_name(MEM_CONN, p, sizeof *p + p->len);
+    mem_free(MEM_CONN, p, sizeof *p + p->len);
     if (--b->pages > 0) return;
     mem_free(MEM_CONN, b->chain, b->cap * sizeof *b->chain);
     *b = (struct book){.pages = 0};

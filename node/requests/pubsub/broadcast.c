@@ -89,7 +89,7 @@ bool channel_may_queue(struct bytes name)
     uint64_t tenant = work_memory_for(name).tenant;
     bool is_full = headroom_is_tight() && is_backlog_over(FULL_BACKLOG_PARTS);
     if (account_quota(tenant) == 0) return !is_full;
-    return !has_had_share(tenant) && !(is_full && account_is_exhausted(tenant));
+    return !has_had_share(tenant) && !(is_full && account_must_stop(tenant, 0));
 }
 
 static struct usage *usage_of(uint64_t hash)

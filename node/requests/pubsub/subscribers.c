@@ -221,7 +221,7 @@ bool channel_waits_once(struct conn *c)
 /* A peer's client has been admitted on its own node, and tracked prefixes have been as a whole. */
 static bool has_room(const struct conn *c, enum channel_kind kind)
 {
-    return conn_is_peer(c) || (kind == CHANNEL_KEYS ? !account_is_exhausted(c->unread.tenant)
+    return conn_is_peer(c) || (kind == CHANNEL_KEYS ? !account_must_stop(c->unread.tenant, 0)
                                                     : account_has_room(c->unread.tenant, 0));
 }
 

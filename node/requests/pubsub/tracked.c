@@ -162,45 +162,6 @@ void tracked_trim(struct worker *w)
     }
 }
 
-/* ---- Giving back the memory of one workspace */
-
-/* How many hash chains of each shelf one call of tracked_free_slice() goes through. */
-#define SLICE_CHAINS 128u
-
-static size_t free_in_chain(struct shelf *s, uint32_t chain, struct bytes scope,
-                            struct idset *readers)
-{
-    size_t freed = 0;
-    const struct entry *e;
-    for (struct page *p = s->book.chain[chain], *next; p != NULL; p = next) {
-        next = p->next;
-        if (!scope_holds(scope, page_name(p))) continue;
-        freed += sizeof *p + p->len;
-        struct idset who = take_page(s, p);
-        for (uint32_t i = 0; (e = idset_next(&who, &i)) != NULL;)
-            (void)idset_add(readers, e->id, e->with);
-        idset_free(&who);
-    }
-    return freed;
-}
-
-/* The readers are told to drop all their keys, since naming each would take the same memory again. */
-size_t tracked_free_slice(struct worker *w, struct bytes scope, uint32_t round)
-{
-    struct idset readers = {.count = 0};
-    size_t freed = 0;
-    for (struct shelf *s = shelves; s < shelves + SHELVES && tracked_keys() > 0; s++) {
-        (void)pthread_mutex_lock(&s->lock);
-        for (uint32_t i = 0; i < SLICE_CHAINS && i < s->book.chains; i++)
-            freed += free_in_chain(s, (round * SLICE_CHAINS + i) % s->book.chains, scope, &readers);
-        (void)pthread_mutex_unlock(&s->lock);
-    }
-    if (readers.count > 0)
-        report(w, &readers, BYTES_LIT(""), (struct tracking_news){.is_about_all = true});
-    idset_free(&readers);
-    return freed;
-}
-
 /* ---- Emptying the table: its entries are detached at once and freed in slices */
 
 struct old_pages {

@@ -17,8 +17,6 @@ void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key
  * connection that changed it on w's shard, or 0. */
 void tracked_changed(struct worker *w, uint64_t hash, struct bytes key, uint64_t by);
 void tracked_trim(struct worker *w); /* Shrinks the table toward its limit by invalidating keys. */
-/* Invalidates some keys of one workspace, and others in the next round. Returns the memory that they took. */
-size_t tracked_free_slice(struct worker *w, struct bytes scope, uint32_t round);
 
 /* tracked_forget_all() empties the table without notifying any client, and moves its entries to
  * `old`. tracked_free_some() frees them in slices, and returns true while more remain. */

@@ -295,7 +295,7 @@ void tracking_report(struct conn *c, struct bytes keys)
     buf_init(&body, MEM_REPLY);
     buf_add(&body, &r, sizeof r);
     /* Without its keys, the message invalidates all of them. */
-    if (!account_would_exhaust(c->unread.tenant, keys.len)) buf_add_bytes(&body, keys);
+    if (!account_must_stop(c->unread.tenant, keys.len)) buf_add_bytes(&body, keys);
     uint64_t before = account_work_for(c->unread.tenant);
     worker_notify(w, t->to.home, hear_redirected, buf_bytes(&body));
     (void)account_work_for(before);
@@ -662,7 +662,6 @@ const struct worker_module tracking_module = {.on_demand = true,
                                               .cron = cron,
                                               .conn_closed = tracking_leave,
                                               .conn_bytes = conn_bytes,
-                                              .free_cache = tracked_free_slice,
                                               .close = close_module,
                                               .admit[ADMIT_TRACKING] = admit,
                                               .admit_call[CALL_TRACKING] = admit_call,

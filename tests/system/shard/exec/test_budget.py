@@ -178,7 +178,7 @@ def test_without_maxmemory_writes_stop_before_the_limit_of_the_process():
         until(lambda: figures(c)["process_memory_limit"] <= limit)
         assert c.pipeline([("TXN", "BEGIN"), ("SET", "k", 1), ("TXN", "COMMIT"), ("GET", "k")])[-1] == b"1"
         replies = [r for i in range(200) for r in c.pipeline_raw([("SET", f"{i}:{k}", "x" * 10000) for k in range(100)])]
-        assert replies[5000] == b"+OK\r\n" and b"maxmemory" in replies[-1]
+        assert replies[5000] == b"+OK\r\n" and b"the process's limit" in replies[-1]
         assert peak_mb(node) << 20 < figures(c)["process_memory_limit"]
         c.call("FLUSHALL")
         until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")

@@ -74,17 +74,10 @@ def test_a_reply_is_within_the_share_of_its_tenant():
     with start_moon(shards=2) as node, node.client() as admin, Workspace(node, "BYTES", "1mb").client() as c:
         admin.call("SETRANGE", "large", 50 << 20, "x")
         c.pipeline([("SET", "k", "v" * 100_000), ("RPUSH", "l", *["k"] * 500)])
-        for request in [("MGET", *["k"] * 500), ("SORT", "l", "BY", "none", "GET", "*"), ("SORT", "l", "BY", "none", "GET", "*", "STORE", "to")]:
+        for request in [("MGET", *["k"] * 500), ("SORT", "l", "BY", "none", "GET", "*")]:
             assert refusal(c, *request).startswith("OOM")
+        assert "by this command alone" in refusal(c, "SORT", "l", "BY", "none", "GET", "*", "STORE", "to")
         assert len(c.call("MGET", *["k"] * 100)) == 100
-
-
-def test_a_queue_of_multi_is_within_the_budget():
-    with start_moon(args=["--maxmemory-work", "4mb"]) as node, node.client() as c:
-        c.call("HIMPORT", "PREPARE", "wide", "f" * 200_000)
-        replies = c.pipeline_raw([("MULTI",), *[("HIMPORT", "SET", "h", "wide", 1)] * 50, ("EXEC",)])
-        assert sum(r.startswith(b"-OOM") for r in replies) == 1 and replies[-1].startswith(b"-EXECABORT")
-        assert figure(c, "work_memory_held") == 0 and c.call("DBSIZE") == 0
 
 
 @pytest.mark.parametrize("copying", [[("TXN", "BEGIN"), ("XADD", "s", "*", "a", 1), ("TXN", "COMMIT")], [("COPY", "s", "t", "REPLACE")]])

@@ -80,65 +80,6 @@ static void test_an_undo_is_never_refused(void **state)
 
 #define LIMIT_BYTES (512u << 20)
 
-/* Leaves no headroom, but a gap, because the block is never touched. */
-static void *fill_process(void)
-{
-    void *ballast = mem_alloc(MEM_JOURNAL, LIMIT_BYTES);
-    headroom_set_limit(LIMIT_BYTES);
-    return ballast;
-}
-
-static void lift_limit(void *ballast)
-{
-    mem_free(MEM_JOURNAL, ballast, LIMIT_BYTES);
-    headroom_set_limit(0);
-}
-
-static void test_the_grants_of_many_workspaces_fit_the_gap(void **state)
-{
-    (void)state;
-    const uint64_t first = TENANT + 2, count = 1000;
-    void *ballast = fill_process();
-    for (uint64_t t = first; t < first + count; t++) {
-        account_set_quota(t, 1);
-        account__charge(account__of(t), 1 << 20);
-    }
-    assert_true(account_grant(first) * count <= headroom_gap() / 2);
-    assert_true(account_crowds_others(first));
-    for (uint64_t t = first; t < first + count; t++)
-        account__charge(account__of(t), -(1 << 20));
-    assert_int_equal(account_grant(first), 2 << 20);
-    lift_limit(ballast);
-}
-
-static void test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte(void **state)
-{
-    (void)state;
-    struct work_memory first = {.tenant = TENANT}, second = first, other = {.tenant = TENANT + 1};
-    void *ballast = fill_process();
-    assert_true(work_memory_resize(&first, 600 << 10));
-    assert_false(work_memory_resize(&second, 600 << 10));
-    assert_true(work_memory_resize(&other, 600 << 10));
-    lift_limit(ballast);
-    assert_true(work_memory_resize(&second, 600 << 10));
-    work_memory_release(&first);
-    work_memory_release(&second);
-    work_memory_release(&other);
-}
-
-static void test_in_a_full_process_requests_wait_before_those_under_way_fail(void **state)
-{
-    (void)state;
-    uint64_t before = account_work_for(TENANT);
-    void *reply = mem_alloc(MEM_REPLY, 2u << 20);
-    (void)account_work_for(before);
-    void *ballast = fill_process();
-    assert_true(account_is_exhausted(TENANT));
-    assert_false(account_is_overrun(TENANT));
-    lift_limit(ballast);
-    mem_free(MEM_REPLY, reply, 2u << 20);
-}
-
 static void test_the_limit_of_the_process_refuses_all_but_exempt_work(void **state)
 {
     (void)state;
@@ -179,9 +120,6 @@ int main(void)
         cmocka_unit_test(test_a_value_of_small_blocks_stops_at_twice_the_limit),
         cmocka_unit_test(test_a_command_that_owns_a_block_is_not_abandoned),
         cmocka_unit_test(test_an_undo_is_never_refused),
-        cmocka_unit_test(test_the_grants_of_many_workspaces_fit_the_gap),
-        cmocka_unit_test(test_in_a_full_process_the_requests_of_a_workspace_share_one_megabyte),
-        cmocka_unit_test(test_in_a_full_process_requests_wait_before_those_under_way_fail),
         cmocka_unit_test(test_the_limit_of_the_process_refuses_all_but_exempt_work),
         cmocka_unit_test(test_in_a_full_process_values_stop_growing_but_tables_do_not),
     };

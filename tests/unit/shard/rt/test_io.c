@@ -293,34 +293,6 @@ static void test_big_send_slow_reader(void **state)
     close(fd[1]);
 }
 
-static void test_cut_send_reports_its_rest(void **state)
-{
-    struct io *io = *state;
-    int fd[2];
-    struct peer p;
-    pair_open(fd);
-    peer_open(&p, io, fd[0], false);
-    const size_t total = 9u << 20;
-    p.sending = mem_alloc(MEM_TEST, p.sending_len = total);
-    for (size_t i = 0; i < total; i++)
-        p.sending[i] = pattern(i);
-    io_stream_send(io, &p.s, p.sending, total);
-    size_t back = 0;
-    for (uint32_t i = 0; i < TURNS_MAX && back == 0; i++) {
-        io_turn(io, 1000);
-        back = pull_pattern(fd[1], back, 20000);
-    }
-    bool is_free = io_stream_cut_send(io, &p.s);
-    for (uint32_t i = 0; i < TURNS_MAX && !is_free && p.sents == 0; i++)
-        io_turn(io, 1000);
-    assert_int_equal(p.sents, !is_free);
-    assert_int_equal(p.sent_err, 0);
-    assert_true(p.s.send_left > 0);
-    assert_int_equal(pull_pattern(fd[1], back, total), total - p.s.send_left);
-    peer_close(&p);
-    close(fd[1]);
-}
-
 static void test_pause_and_resume(void **state)
 {
     struct io *io = *state;
@@ -936,7 +908,6 @@ static scenario *const scenarios[] = {
     test_buffers_run_dry,
     test_streams_take_turns_with_buffers,
     test_big_send_slow_reader,
-    test_cut_send_reports_its_rest,
     test_pause_and_resume,
     test_close_during_send,
     test_send_to_closed_peer,

@@ -4,7 +4,6 @@ import http.client
 import json
 import socket
 import struct
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -16,7 +15,7 @@ from moonlib.server import is_sanitized, start_process
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
 
-from .test_reclaim import SETTINGS, long, resident, store
+from .test_small_node import SETTINGS, long, resident, store
 
 LIMIT, CROWD, NEIGHBOURS_KEYS = 160 << 20, 60, 3500
 LOGIN = f"Host: localhost\r\nAuthorization: {basic('u', 'p')['Authorization']}\r\n"
@@ -220,16 +219,6 @@ def test_a_neighbour_gets_the_memory_that_http_clients_hold(kind, transport, tmp
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("kind", ["uploads", "unread replies"])
-def test_a_workspace_without_a_quota_gives_back_too(kind):
-    with start_small() as node, contextlib.ExitStack() as closing:
-        tenant_with_user(node)
-        neighbour = Workspace(node, "BYTES", "120mb").client()
-        hoard(node, closing, kind)
-        assert len(store(neighbour, 112)) == 0
-
-
-@pytest.mark.full
 @pytest.mark.parametrize("kind", ["uploads", "idle connections", "idle WebSockets"])
 def test_a_replica_does_not_wait_for_http_clients(kind):
     with start_small() as node, start_small("--replicaof", "127.0.0.1", node.port) as replica, contextlib.ExitStack() as closing:
@@ -241,19 +230,6 @@ def test_a_replica_does_not_wait_for_http_clients(kind):
         assert len(store(neighbour.client(), 110)) == 0
         until(lambda: neighbour.info(replica)["keys"] == 110 * 128)
         assert "has no memory left" not in replica.log_tail() and peak_bytes(replica) < LIMIT
-
-
-@pytest.mark.full
-def test_last_replies_that_nobody_reads_delay_a_neighbour_only_briefly():
-    with start_small() as node, contextlib.ExitStack() as closing:
-        tenant_with_user(node, "BYTES", "8mb")
-        neighbour = Workspace(node, "BYTES", "120mb").client()
-        for _ in range(120):
-            send(node, closing, post("batch", {"commands": [["GETRANGE", "large", 0, 100_000], ["BLPOP", "none", 0]]}))
-        let_pass(2.1, "memory counts as lasting after two whole seconds")
-        store(neighbour, 112)
-        let_pass(2, "the clients get a second to begin reading")
-        assert len(store(neighbour, 112)) == 0
 
 
 def response_of(client):
@@ -270,19 +246,3 @@ def test_idle_connections_keep_next_to_nothing():
             client.sendall(request)
             assert json.load(response_of(client)) == {"reply": 0}
         assert resident(admin) - before < 3 << 20
-
-
-def test_a_batch_that_is_cut_short_delivers_what_it_has_popped():
-    with start_small() as node, contextlib.ExitStack() as closing:
-        c, neighbour = tenant_with_user(node, "BYTES", "16mb").client(), Workspace(node, "BYTES", "120mb").client()
-        c.call("RPUSH", "jobs", *["x" * 10_000] * 100)
-        client = send(node, closing, post("batch", {"commands": [["LPOP", "jobs", 100], ["BLPOP", "none", 20], ["PING"]]}))
-        until(lambda: c.call("LLEN", "jobs") == 0)
-        hoard(node, closing, "uploads")
-        with ThreadPoolExecutor() as pool:
-            pool.submit(store, neighbour, 112)
-            response, body = response_of(client), b""
-            while piece := response.read(16_384):
-                body += piece
-                let_pass(0.03, "the client reads slowly")
-        assert response.status == 502 and len(json.loads(body)["replies"][0]) == 100

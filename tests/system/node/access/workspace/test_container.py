@@ -13,7 +13,7 @@ import pytest
 from moonlib.certs import Certificates
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
-from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError, encode
+from moonlib.resp import HANG_SECONDS, Client, ReplyError, encode
 from moonlib.server import free_port, start_process
 from moonlib.together import let_pass, until
 from moonlib.workspaces import Workspace
@@ -83,31 +83,6 @@ def leave_holes(c, form="plain"):
     return "no error"
 
 
-@pytest.mark.parametrize(("form", "shards"), [*[(form, 2) for form in FORMS], ("plain", 16)])
-def test_a_workspace_that_leaves_holes_is_stopped_until_it_deletes_them(form, shards):
-    with full_node(100, "--activedefrag", "no", shards=shards) as node:
-        c = Workspace(node, "SPREAD", "BYTES", "20mb").client()
-        assert "left holes in memory" in leave_holes(c, form)
-        assert not errors(Workspace(node, "BYTES", "1mb").client().pipeline(FORMS[form]([("SET", "k", "x" * 100_000)])))
-        c.call("FLUSHALL")
-        until(lambda: c.call_raw("SET", "k", 1) == b"+OK\r\n")
-
-
-@pytest.mark.parametrize(("compacts", "megabytes"), [("no", 112), ("yes", 123)])
-def test_without_maxmemory_churn_is_stopped_before_a_neighbour(compacts, megabytes):
-    with start_process(shards=2, args=["--workspace-time-share", 100, "--activedefrag", compacts], prefix=in_container(LIMIT)) as node:
-        neighbour, *tenants = (Workspace(node, "BYTES", "8mb").client() for _ in range(4))
-        fill(node.client(), megabytes)
-        names, refused = itertools.count(), set()
-        for size, c in itertools.product(SIZES[6:] * 3, tenants):
-            keys = list(itertools.islice(names, 500_000 // size))
-            for at in range(0, len(keys), 20):
-                refused.update(errors(c.pipeline([("SET", key, "x" * size) for key in keys[at:at + 20]])))
-            assert not errors(neighbour.pipeline([("SET", "k", "x" * 300_000), ("DEL", "k")]))
-            c.call("DEL", *[key for key in keys if key % max(8, 30_000 // size)])
-        assert any("nearly out of memory" in error for error in refused)
-
-
 @pytest.mark.parametrize("form", ["plain", "MULTI", "script"])
 def test_the_image_of_a_moved_key_needs_room(form):
     with start_process(args=[*SETTINGS, "--save", ""], appendonly="yes", prefix=in_container(LIMIT)) as node:
@@ -140,19 +115,6 @@ def test_without_maxmemory_a_burst_near_the_ceiling_refuses_no_neighbour():
             c.pipeline([("SET", "k", "x" * (1_500_000 + i * 10_000)), ("DEL", "k")])
             assert neighbour.call("SET", "k", "x" * 1000) == b"OK"
         assert peak_bytes(node) < LIMIT
-
-
-def test_forwarded_writes_are_stopped_where_they_leave_holes():
-    with start_cluster(1, args=[*SETTINGS, "--activedefrag", "no"], prefix=in_container(LIMIT)) as cluster:
-        owner, front = cluster.primaries[0].server, cluster.add().server
-        cluster.wait_ok()
-        neighbour, c = (Workspace(front, "BYTES", quota).client() for quota in ("2mb", "20mb"))
-        neighbour.pipeline([("SET", i, "x" * 1000) for i in range(1000)])
-        fill(owner.client(), 100)
-        assert "left holes in memory" in leave_holes(c)
-        for command in MODEST:
-            neighbour.call(*command)
-        assert peak_bytes(owner) < LIMIT
 
 
 def test_a_reply_that_is_passed_on_is_not_ended_by_an_error():
@@ -198,21 +160,6 @@ def test_the_holes_of_a_queue_are_closed():
         until(lambda: figure(c, "used_memory_rss") < before - 30 * MIB)
         assert c.call("DEBUG", "CHECK") == b"OK"
         assert len(c.call("MQ", "POP", "q", "COUNT", 100)) == 100
-
-
-@pytest.mark.parametrize("leak", ["request", "TXN"])
-def test_many_workspaces_give_up_what_their_idle_connections_hold(leak):
-    with full_node() as node:
-        for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(60)]:
-            for i in range(8):
-                with contextlib.suppress(Disconnected, OSError):
-                    c = node.client()
-                    c.pipeline([("WS", "AUTH", tenant.id)])
-                    writes = [("TXN", "BEGIN"), *[("SET", f"{i}:{j}", "x" * 20_000) for j in range(10)]]
-                    c.socket.sendall(b"".join(map(encode, writes)) if leak == "TXN" else encode(("SET", "k", "x" * 200_000))[:-9])
-                    tenant.info()
-        admin = node.client()
-        until(lambda: "holds memory that other workspaces need" in node.log_tail() and figure(admin, "used_memory_rss") < 150 * MIB)
 
 
 def test_one_unread_reply_of_each_workspace_does_not_fill_the_process():

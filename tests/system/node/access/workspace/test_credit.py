@@ -1,14 +1,9 @@
 """Writes that a full workspace may still run, because they seldom make it grow. They are measured, and refused once they have."""
-import contextlib
-import socket
-import struct
-from pathlib import Path
 
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.container import in_container
-from moonlib.resp import ReplyError, encode, value_of
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_process
 from moonlib.together import until, until_at_rest
 from moonlib.workspaces import Workspace, refusal
@@ -231,55 +226,3 @@ def test_a_quarter_above_a_large_quota_refuses_no_neighbour(grows):
             until_refused(c, lambda _: ("XREADGROUP", "GROUP", "g", "a", "COUNT", 1000, "STREAMS", "s", ">"))
         assert set(neighbour.pipeline([("SET", i, bytes(1000)) for i in range(900)])) == {b"OK"}
         assert "quota" in refusal(c, "SET", "k", bytes(1 << 20))
-
-
-def queued_bytes(port):
-    """Returns the unsent and the unread bytes of each connection that this port has accepted."""
-    rows = [line.split() for line in Path("/proc/net/tcp").read_text("ascii").splitlines()[1:]]
-    return [[int(word, 16) for word in row[4].split(":")] for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01"]
-
-
-def unsent_bytes(port):
-    return sum(unsent for unsent, _ in queued_bytes(port))
-
-
-def block_and_flood(crowd):
-    for client in crowd:
-        client.send(encode(("BLPOP", "none", 0)) + encode(("PING",)))
-        client.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))  # A FIN would wait behind the flood.
-        client.socket.setblocking(False)
-    flood = encode(("SET", "k", bytes(1000))) * 1000
-    for client in crowd * 3:
-        with contextlib.suppress(BlockingIOError, ConnectionError):
-            client.socket.send(flood)
-
-
-def test_waiting_requests_count_in_the_sockets_of_a_container():
-    with start_process(shards=2, prefix=in_container(96 << 20)) as node:
-        tenant = Workspace(node, "BYTES", QUOTA)
-        crowd = [tenant.client() for _ in range(300)]
-        for client in crowd[:10]:
-            client.pipeline([("SET", "k", bytes(200_000))] * 80)  # A receive buffer grows with such traffic.
-        block_and_flood(crowd)
-        until_at_rest(node.pid)
-        assert max(unread for _, unread in queued_bytes(node.port)) <= 128 << 10
-
-        def taken():
-            return sum(unread for _, unread in queued_bytes(node.port)) + int(tenant.admin.call("INFO", "memory").split(b"resident_connections:")[1].split()[0])
-
-        until(lambda: taken() < 40 << 20, tell=taken)
-        for client in crowd:
-            client.close()
-        until(tenant.has_room_again)
-
-
-def test_unread_replies_do_not_wait_in_the_sockets_of_a_container():
-    with start_process(shards=2, prefix=in_container(512 << 20)) as node:
-        tenant = Workspace(node, "BYTES", QUOTA)
-        tenant.client().call("SET", "k", bytes(4000))
-        crowd = [tenant.client() for _ in range(10)]
-        for client in crowd:
-            client.send(encode(("GET", "k")) * 250)
-        until_at_rest(node.pid)
-        assert unsent_bytes(node.port) < len(crowd) * (128 << 10)
-        assert all(len(value_of(client.read_raw())) == 4000 for client in crowd for _ in range(250))

@@ -93,26 +93,6 @@ def test_what_a_removal_does_not_find_goes_into_no_wal(removal, tmp_path):
         assert tenant.client(node).call("FT.DICTDUMP", "d") == words
 
 
-GROWING = {
-    "indexes": lambda i: ("FT.CREATE", i, "PREFIX", 1, f"p{i}", "SCHEMA", *(word for field in range(100) for word in (field, "TAG"))),
-    "words": lambda i: ("FT.DICTADD", "d", *(f"{i}.{word:0100}" for word in range(300))),
-    "synonyms": lambda i: ("FT.SYNUPDATE", "first", i, *(f"{i}x{word:0100}" for word in range(100))),
-}
-
-
-@pytest.mark.parametrize("kind", GROWING)
-def test_definitions_under_a_generous_quota_stop_before_a_neighbours_writes_do(kind):
-    with start_process(shards=2, prefix=in_container(160 << 20)) as node:
-        c, neighbour = Workspace(node, "BYTES", "1gb").client(), Workspace(node, "BYTES", "100mb").client()
-        assert set(neighbour.pipeline([("SETBIT", i, 700_000, 1) for i in range(800)])) == {0}
-        c.call("FT.CREATE", "first", "SCHEMA", "t", "TEXT")
-        replies = (c.call_raw(*GROWING[kind](i)) for i in itertools.count())
-        refusals = list(itertools.islice((reply for reply in replies if reply.startswith(b"-")), 50))
-        assert neighbour.call("SET", "new", 1) == b"OK"
-        assert all(b"this workspace cannot grow" in reply for reply in refusals)
-        assert c.call("FT.DROPINDEX", "first") == b"OK"
-
-
 LARGE = {
     "words": ("FT.DICTADD", "d", *range(260_000)),
     "synonyms": ("FT.SYNUPDATE", "first", "g", *(f"{i:0100}" for i in range(30_000))),

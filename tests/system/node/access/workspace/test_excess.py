@@ -4,6 +4,7 @@ import itertools
 import random
 import re
 import select
+import selectors
 import socket
 from pathlib import Path
 
@@ -49,12 +50,16 @@ def is_unharmed(neighbour):
 
 
 def first_replies(clients):
-    """Waits for the first bytes of each client's reply. They are empty if its connection was closed."""
-    def read(client):
-        with contextlib.suppress(ConnectionResetError):
-            return client.socket.recv(4, socket.MSG_WAITALL)
-        return b""
-    return [read(client) for client in clients]
+    """Closes each client once its reply has begun, and returns those first bytes. They are empty if the node has closed it."""
+    replies, selector = dict.fromkeys(clients, b""), selectors.DefaultSelector()
+    for client in clients:
+        selector.register(client.socket, selectors.EVENT_READ, client)
+    while selector.get_map():
+        for key, _ in selector.select():
+            selector.unregister(key.fileobj)
+            with key.data as client, contextlib.suppress(ConnectionResetError):
+                replies[client] = client.socket.recv(4, socket.MSG_WAITALL)
+    return list(replies.values())
 
 
 def suspended(client, names):
@@ -65,7 +70,7 @@ def suspended(client, names):
 
 # ---- Requests and replies
 
-@pytest.mark.parametrize("item, repeats, count", [(b"x", 20_000_000, 1), (b"\r\n$1\r\n", 20_000, 200), (b"x", 8, 1_000_000)],
+@pytest.mark.parametrize("item, repeats, count", [(b"x", 70_000_000, 1), (b"\r\n$1\r\n", 20_000, 600), (b"x", 8, 2_000_000)],
                          ids=["one argument", "large arguments", "many arguments"])
 def test_a_request_that_is_too_large_is_skipped(item, repeats, count):
     with start_moon(shards=2) as node:
@@ -90,7 +95,7 @@ def test_the_first_request_of_a_user_is_charged_to_its_workspace():
         tenant = Workspace(node, "BYTES", "1mb")
         tenant.admin.call("ACL", "SETUSER", "ann", "on", ">pw", "~*", "+@all", b"workspace=" + tenant.id)
         c.call("AUTH", "ann", "pw")
-        assert "too large for this workspace" in refusal(c, "SET", "k", bytes(20_000_000))
+        assert "too large for this workspace" in refusal(c, "SET", "k", bytes(70_000_000))
 
 
 def test_the_unfinished_requests_of_a_workspace_share_one_limit():
@@ -99,9 +104,14 @@ def test_the_unfinished_requests_of_a_workspace_share_one_limit():
         first, second = tenant.client(), tenant.client()
         first.send(wire[:-10])
         until(lambda: figure(tenant.admin, "total_net_input_bytes") > 10_000_000)
-        assert "too large for this workspace" in refusal(second, "SET", "k", bytes(10_000_000))
-        first.close()
-        until(lambda: second.call_raw("SET", "k", bytes(10_000_000)) == b"+OK\r\n")
+        second.send(wire[:100_000])
+        third = tenant.client()
+        third.send(wire[:100_000])
+        let_pass(0.2, "the third request waits for its turn")
+        assert figure(tenant.admin, "work_memory_workspaces") < 30 << 20
+        for c, sent in (first, -10), (second, 100_000), (third, 100_000):
+            c.send(wire[sent:])
+            assert c.read_raw() == b"+OK\r\n"
 
 
 @pytest.mark.parametrize("command", [("GET", "page"), ("GETEX", "page"), ("EVAL", "return redis.call('GET', KEYS[1])", 1, "page")], ids=lambda c: c[0])
@@ -188,7 +198,7 @@ def test_the_names_that_connections_keep_share_one_limit(command, undo):
 
 def test_a_blocked_request_stays_charged():
     with start_moon() as node:
-        tenant, name = Workspace(node, "BYTES", "1mb"), "x" * 10_000_000
+        tenant, name = Workspace(node, "BYTES", "1mb"), "x" * 24_000_000
         waiter, c = tenant.client(), tenant.client()
         waiter.send(encode(["BLPOP", "l", name, 0]))
         until(lambda: figure(tenant.admin, "blocked_clients") == 1)
@@ -277,10 +287,8 @@ def test_clients_that_do_not_read_stop_their_own_workspace():
         c.call("SET", "page", LONG)
         for client in deaf:
             client.send(encode(["GET", "page"]) * 30)
-        until(lambda: b"take too much memory" in c.call_raw("EXISTS", "page"))
-        # Eight times the limit, and the workspace's part of the work budget. Freed pages stay resident for a second.
-        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < (8 * 16 + 16) << 20
-        until(lambda: figure(tenant.admin, "used_memory_rss") < 160 << 20)
+        until(lambda: figure(tenant.admin, "work_memory_workspaces") > 16 << 20)
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < 2 * 16 << 20
         for client in deaf:
             client.close()
         until(tenant.has_room_again)
@@ -291,10 +299,9 @@ def test_small_unfinished_requests_of_many_clients_share_one_limit():
         tenant, neighbour = Workspace(node, "BYTES", "1mb"), neighbour_in(node)
         clients, wire = [tenant.client() for _ in range(700)], encode(["SET", "k", LONG[:250_000]])
         for c in clients:
-            with contextlib.suppress(Disconnected, OSError):
-                c.send(wire[:-9])
-        until(lambda: "waiting requests of its workspace" in node.log_tail())
-        assert is_unharmed(neighbour)
+            c.socket.send(wire[:-9], socket.MSG_DONTWAIT)
+        until(lambda: "other requests wait for that memory" in node.log_tail())
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < 4 * 16 << 20
         for c in clients:
             c.close()
         until(tenant.has_room_again)
@@ -383,9 +390,9 @@ def test_the_replies_of_requests_that_are_under_way_share_one_limit(command):
         if command[0] == "XREAD":
             until(lambda: figure(tenant.admin, "blocked_clients") == len(clients))
             c.call("XADD", "s", "*", "f", LONG)
-        assert all(first_replies(clients)) and is_unharmed(neighbour)
-        for client in clients:
-            client.close()
+        let_pass(0.5, "the node takes what it will")
+        assert is_unharmed(neighbour) and figure(tenant.admin, "used_memory") < 8 * 16 << 20
+        assert all(first_replies(clients))
         until(tenant.has_room_again)
 
 
@@ -421,8 +428,6 @@ def test_a_write_that_is_refused_for_unread_replies_has_not_run(way):
             until(lambda: figure(tenant.admin, "blocked_clients") == len(clients))
             c.call_raw(*{"group": ("XADD", "s", "*", "f", LONG), "move": ("RPUSH", "l", LONG)}[way])
         refused = [reply == b"-OOM" for reply in first_replies(clients)]
-        for client in clients:
-            client.close()
         until(tenant.has_room_again)
         if way == "script":
             assert int(c.call("GET", "n")) == refused.count(False)
@@ -489,7 +494,7 @@ def test_the_series_of_a_compaction_policy_repeat_no_more_than_fits():
 
 @pytest.mark.parametrize("way", ["SCRIPT LOAD", "EVAL", "functions"])
 def test_the_scripts_of_a_workspace_take_a_part_of_its_limit(way):
-    with start_moon(shards=2) as node:
+    with start_moon(shards=2, args=["--maxmemory-work", "32mb"]) as node:
         tenant, neighbour = Workspace(node, "SPREAD", "BYTES", "1mb"), neighbour_in(node)
         c, kept, before = tenant.client(), neighbour.call("SCRIPT", "LOAD", "return 7"), figure(tenant.admin, "used_memory")
         for i in range(20 if way == "functions" else 50):

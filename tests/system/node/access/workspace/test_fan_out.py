@@ -5,7 +5,6 @@ import contextlib
 import pytest
 
 from moonlib.container import in_container, peak_bytes
-from moonlib.psync import catch_up, follow
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
 from moonlib.together import let_pass, together, until
@@ -103,14 +102,18 @@ def test_the_scripts_of_all_shards_share_the_room_for_their_effects(tenant):
     assert all(c.read_raw().startswith(b"-OOM") for c in clients)
 
 
-def test_the_unread_replies_of_several_workspaces_share_what_is_left(tenant):
+def test_the_unread_replies_of_several_workspaces_stay_near_their_limits(tenant):
     deaf = []
     for each in [tenant, *[Workspace(tenant.server, "BYTES", "1mb") for _ in range(4)]]:
         each.client().call("SET", "page", NAME * 4)
         deaf += [each.client() for _ in range(80)]
     for client in deaf:
         client.send(encode(["GET", "page"]) * 30)
-    assert all(client.socket.recv(1) for client in deaf)
+    let_pass(1, "the node takes what it will")
+    assert used_memory(tenant.admin) < 5 * 24 << 20
+    for client in deaf:
+        client.close()
+    until(tenant.has_room_again)
 
 
 @pytest.mark.full
@@ -151,27 +154,5 @@ def test_an_operators_listeners_that_do_not_read_leave_a_neighbour_its_quota():
             client.call("PSUBSCRIBE", "*")
         for _ in range(1200):
             c.call("PUBLISH", "news", bytes(10_000))
-        until(lambda: used_memory(node.client()) < 24 << 20)
-        assert set(neighbour.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(100)])) == {1_000_001}
-
-
-@pytest.mark.parametrize(("listen", "count", "write", "writes"), [(("PSUBSCRIBE", "*"), 10, ("PUBLISH", "news", "x" * 10_000), 1200),
-                                                                  (("CDC.SUBSCRIBE", "*", "$"), 16, ("SET", "k", "x" * 2_000_000), 10)],
-                         ids=["messages", "changes"])
-def test_an_operators_listeners_on_a_replica_leave_room_for_a_short_record_that_takes_a_quota(listen, count, write, writes):
-    settings = {"shards": 2, "appendonly": "yes", "args": ["--maxmemory", "128mb"]}
-    with start_process(**settings) as node, start_process(**settings, prefix=in_container(160 << 20)) as replica:
-        follow(replica.client(), node.port)
-        neighbour, c = Workspace(node, "BYTES", "64mb").client(), Workspace(node, "BYTES", "56mb").client()
-        neighbour.pipeline([("SETRANGE", i, 1_000_000, "x") for i in range(60)])
-        catch_up(node.client(), replica.client())
-        clients = [replica.client(resp=3) for _ in range(count)]
-        for client in clients:
-            assert not client.call_raw(*listen).startswith(b"-")
-        for _ in range(writes):
-            c.call(*write)
-        catch_up(node.client(), replica.client())
-        let_pass(0.2, "the changes are read from the WAL")
-        assert c.call("SETRANGE", "large", 48_000_000, "x") == 48_000_001
-        catch_up(node.client(), replica.client())
-        assert peak_bytes(replica) < 160 << 20
+        until(lambda: set(neighbour.pipeline_raw([("SETRANGE", i, 1_000_000, "x") for i in range(100)])) == {b":1000001\r\n"}, pause=0.2)
+        assert peak_bytes(node) < 160 << 20

@@ -11,7 +11,7 @@ from moonlib.groups import in_sync, set_mode
 from moonlib.psync import follow
 from moonlib.server import start_process
 from moonlib.together import let_pass, until
-from system.node.access.workspace.test_reclaim import LIMIT, SETTINGS, start, store
+from system.node.access.workspace.test_small_node import LIMIT, SETTINGS, start, store
 
 pytestmark = pytest.mark.full
 MEGABYTES, KEYS = 180, 180 * 128

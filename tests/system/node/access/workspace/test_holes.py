@@ -150,21 +150,6 @@ def test_the_holes_of_steady_turnover_are_closed(kind):
 
 
 @pytest.mark.full
-def test_turnover_of_documents_of_one_size_is_not_blamed_for_the_holes_of_others():
-    with start("--activedefrag", "no") as node, node.client() as other:
-        tenant, _, tags = Workspace(node, "BYTES", "32mb"), Workspace(node, "BYTES", "88mb"), MOVED["tags"]
-        client, live = tenant.client(), 6000
-        client.call(*tags.setup[0])
-        for first in range(0, 6 * live, 100):
-            numbers = range(first, first + 100)
-            assert not refusals(client, [command for i in numbers for command in tags.remove(i - live, "") + tags.add(i, text_of((i, 2200)))])
-            keys = range(first, first + 30)
-            other.pipeline([("SET", key, bytes(3000 + first // 4)) for key in keys])
-            if first % 3000 == 2900:
-                other.call("DEL", *[key for key in range(first - 2900, first + 30) if key % 4])
-
-
-@pytest.mark.full
 def test_the_holes_of_expired_history_are_closed():
     """History of two lifetimes shares its pages."""
     with beside_a_neighbour(85) as tenant:

@@ -11,15 +11,12 @@ from pathlib import Path
 import pytest
 
 from moonlib.across import keys_on
-from moonlib.certs import Certificates
-from moonlib.container import in_container, peak_bytes
-from moonlib.psync import follow
-from moonlib.resp import Client, Disconnected, encode
-from moonlib.server import free_port, start_process
+from moonlib.container import peak_bytes
+from moonlib.resp import Disconnected, encode
 from moonlib.together import let_pass, together, until
 from moonlib.workspaces import Workspace
 
-from .test_reclaim import LIMIT, SETTINGS, start, store
+from .test_small_node import LIMIT, start, store
 from .test_uneven import uneven
 
 pytestmark = pytest.mark.full
@@ -81,18 +78,6 @@ def test_a_full_owner_is_not_reported_lost_to_scripts_that_publish():
         together(*(functools.partial(run, *each) for each in pools))
 
 
-def test_unread_replies_of_writes_give_way_to_a_neighbours_data():
-    with start() as node:
-        neighbour, *tenants = [Workspace(node, "BYTES", quota) for quota in ["120mb", *["1mb"] * 6]]
-        deaf = [tenant.client() for tenant in tenants * 6]
-        for c in deaf[:len(tenants)]:
-            c.call("SET", "k", bytes(500_000))
-        for c in deaf:
-            c.send(encode(("GETEX", "k")))
-        let_pass(2.1, "memory counts as lasting after two whole seconds")
-        assert not store(neighbour.client(timeout=60), 114) and peak_bytes(node) < LIMIT
-
-
 def test_a_half_closed_client_gets_its_pop_although_its_next_request_is_paused():
     with start() as node:
         tenant, elements = Workspace(node, "BYTES", "16mb"), [bytes(200_000)] * 30
@@ -106,18 +91,6 @@ def test_a_half_closed_client_gets_its_pop_although_its_next_request_is_paused()
         c.socket.shutdown(socket.SHUT_WR)
         let_pass(0.2, "the node sees the end of the input")
         assert c.read_raw() == encode(elements) and c.socket.recv(1) == b""
-
-
-def test_a_closed_connection_frees_the_reply_that_its_half_closed_client_does_not_read():
-    with start() as node:
-        tenant, descriptors = Workspace(node, "BYTES", "4mb"), Path(f"/proc/{node.pid}/fd")
-        c = tenant.client()
-        c.call("SET", "k", bytes(900_000))
-        count = len(list(descriptors.iterdir()))
-        c.send(encode(("GET", "k")) + encode(("BLPOP", "l", 0)))
-        let_pass(0.2, "the send gets stuck")
-        c.socket.shutdown(socket.SHUT_WR)
-        until(lambda: len(list(descriptors.iterdir())) < count, seconds=10)
 
 
 @contextlib.contextmanager
@@ -152,123 +125,9 @@ def spill_files(node):
     return [link for link in Path(f"/proc/{node.pid}/fd").iterdir() if "/spill-" in os.path.realpath(link)]
 
 
-def test_slowly_read_replies_give_way_to_a_neighbours_data():
-    with start() as node:
-        neighbour = Workspace(node, "BYTES", "108mb")
-        with slow_readers(node, "LRANGE", 0, -1):
-            assert not store(neighbour.client(timeout=60), 100)
-
-
-@pytest.mark.parametrize("command", [("LPOP", 30), ("LRANGE", 0, -1)], ids=lambda command: command[0])
-def test_slowly_read_replies_give_way_to_a_neighbours_large_requests(command):
-    with start() as node:
-        neighbour = Workspace(node, "BYTES", "100mb").client(timeout=60)
-        with slow_readers(node, *command) as are_whole:
-            assert [neighbour.call("SET", key, bytes(6_000_000)) for key in range(10)] == [b"OK"] * 10
-        assert len(are_whole) >= 8 and all(are_whole)
-
-
-def test_slow_reads_give_way_to_large_requests_without_a_disk_too():
-    with start_process(shards=2, args=SETTINGS, prefix=["prlimit", "--fsize=1000000", *in_container(LIMIT)]) as node:
-        neighbour = Workspace(node, "BYTES", "100mb").client(timeout=60)
-        with slow_readers(node, "LRANGE", 0, -1):
-            assert [neighbour.call("SET", key, bytes(6_000_000)) for key in range(10)] == [b"OK"] * 10
-
-
-def test_a_large_request_is_served_beside_neighbours_that_need_not_give_way():
-    with start() as node:
-        neighbour, *tenants = [Workspace(node, "BYTES", quota) for quota in ["70mb", *["14mb"] * 4]]
-        c, idle = neighbour.client(timeout=60), [tenant.client() for tenant in tenants * 5]
-        assert not store(c, 55)
-        for each in idle:
-            each.pipeline([("MULTI",), *[("SET", "k", bytes(100_000))] * 10])
-        assert c.call("SET", "large", bytes(6_000_000)) == b"OK"
-        assert [each.call("DISCARD") for each in idle] == [b"OK"] * len(idle)
-
-
-def test_idle_multis_give_way_to_a_large_request_and_a_modest_reader_does_not():
-    with start() as node:
-        neighbour, modest, *tenants = [Workspace(node, "BYTES", quota) for quota in ["100mb", *["2mb"] * 5]]
-        c, reader, idle = neighbour.client(timeout=60), modest.client(), [tenant.client() for tenant in tenants * 10]
-        assert not store(c, 55) and reader.call("SET", "k", bytes(600_000))
-        reader.send(encode(("GET", "k")))
-        for each in idle:
-            each.pipeline([("MULTI",), *[("SET", "k", bytes(100_000))] * 10])
-        assert c.call("SET", "large", bytes(6_000_000)) and "slow or idle" in node.log_tail()
-        # Those that have given way cannot take the memory again at once.
-        for each in idle:
-            each.close()
-        let_pass(0.5, "the node frees the remaining transactions")
-        probes = [tenant.client() for tenant in tenants]
-        assert any(each.call_raw("PING", bytes(2_200_000)).startswith(b"-OOM") for each in probes)
-        until(lambda: all(each.call_raw("PING", bytes(2_200_000)).startswith(b"$") for each in probes))
-        assert len(reader.read_raw()) > 600_000 and reader.call("PING")
-
-
-def test_replies_on_disk_outlast_a_long_pause():
-    with start() as node:
-        neighbour, *tenants = [Workspace(node, "BYTES", quota) for quota in ["104mb", *["3mb"] * 7]]
-        readers = [tenant.client() for tenant in tenants * 2]
-        for c in readers:
-            c.call("SETRANGE", "k", 1_999_999, "x")
-            c.send(encode(("GETDEL", "k")))
-            assert select.select([c.socket], [], [], 30)[0]
-        assert not store(neighbour.client(timeout=60), 100)
-        until(lambda: spill_files(node))
-        let_pass(12, "a reply in memory would be given up after ten seconds")
-        assert all(len(c.read_raw()) > 2_000_000 for c in readers)
-
-
 def check_pops_on_disk(node, **options):
     neighbour = Workspace(node, "BYTES", "108mb")
     with slow_readers(node, "LPOP", 30, **options) as are_whole:
         assert not store(neighbour.client(timeout=60), 100) and spill_files(node)
     assert len(are_whole) >= 8 and all(are_whole) and peak_bytes(node) < LIMIT
     until(lambda: not spill_files(node))
-
-
-@pytest.mark.parametrize("io", ["epoll", "uring"])
-def test_slowly_read_pops_wait_on_disk(io):
-    with start_process(shards=2, io=io, args=SETTINGS, prefix=in_container(LIMIT)) as node:
-        check_pops_on_disk(node)
-
-
-def test_slowly_read_pops_wait_on_disk_with_tls_and_encryption(tmp_path):
-    certs, port, key_file = Certificates(tmp_path), free_port(), tmp_path / "key"
-    key_file.write_text(os.urandom(32).hex())
-
-    def connect(tenant):
-        c = Client(port, tls=certs.context())
-        c.call("WS", "AUTH", tenant.id)
-        return c
-
-    with start(*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no",
-               "--encryption-at-rest", "aes-256-gcm", "--encryption-key-file", key_file) as node:
-        check_pops_on_disk(node, connect=connect)
-
-
-@pytest.mark.parametrize("full", [0, 1], ids=["front", "owner"])
-def test_slowly_read_pops_from_another_node_give_way(full):
-    with uneven(0, megabytes=112 * full) as nodes:  # Only a full node leaves the replies on their owner.
-        neighbour = Workspace(nodes[0], "SPREAD", "BYTES", "108mb")
-        with slow_readers(nodes[0], "LPOP", 30, owner=nodes[1], count=8) as are_whole, neighbour.client(nodes[full], timeout=60) as c:
-            for key in keys_on(neighbour, full, 1600):
-                c.call("SET", key, bytes(64_000))
-            assert spill_files(nodes[full])
-        assert len(are_whole) >= 8 and all(are_whole)
-
-
-@pytest.mark.parametrize("has_disk", [True, False])
-def test_a_replica_waits_for_slow_readers_of_pops_only_without_a_disk(has_disk):
-    no_files = [] if has_disk else ["prlimit", "--fsize=1000000"]
-    with start_process(shards=2, args=SETTINGS, prefix=[*no_files, *in_container(LIMIT)]) as old, start_process(shards=2) as new:
-        neighbour, admin = Workspace(old, "BYTES", "112mb"), new.client()
-        follow(admin, old.port)
-        with slow_readers(old, "LPOP", 30) as are_whole:
-            neighbour.admin.call("FAILOVER")
-            until(lambda: admin.call("ROLE")[0] == b"master" and admin.call("WAIT", 1, 100) == 1)
-            admin.pipeline([("SET", neighbour.prefix + b"%d" % key, bytes(2_000_000)) for key in range(55)])
-            until(lambda: admin.call("WAIT", 1, 1000) == 1 if has_disk else "no memory left" in old.log_tail())
-            assert not are_whole
-        until(lambda: admin.call("WAIT", 1, 1000) == 1)
-        assert all(are_whole) and peak_bytes(old) < LIMIT * 31 // 32

@@ -11,9 +11,9 @@ import pytest
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, mock_file, peak_bytes
 from moonlib.resp import Disconnected, encode
-from moonlib.together import let_pass, together, until
+from moonlib.together import let_pass, together
 from moonlib.workspaces import Workspace
-from system.node.access.workspace.test_reclaim import LIMIT, MIB, SETTINGS, start, store
+from system.node.access.workspace.test_small_node import LIMIT, MIB, SETTINGS, start, store
 
 VALUE = bytes(2000)
 
@@ -80,27 +80,6 @@ def test_a_small_search_fits_into_what_a_crowd_leaves():
         assert c.call("FT.SEARCH", "i", "all")[0] == 50
 
 
-@pytest.mark.full
-def test_a_connection_that_is_closed_for_its_input_learns_which_writes_have_run():
-    with start("--appendonly", "yes") as node:
-        tenants, closed = [Workspace(node, "SPREAD", "BYTES", "1mb") for _ in range(20)], {}
-        assert not store(Workspace(node, "SPREAD", "BYTES", "102mb").client(), 96)
-
-        def count(tenant, key):
-            commands, last = [("INCR", key), ("SET", "pad", VALUE), ("ECHO", bytes(300))] * 100, 0
-            try:
-                with tenant.client() as c:
-                    with contextlib.suppress(Disconnected):
-                        c.send(b"".join(map(encode, commands)))
-                    for _ in commands:
-                        last += c.read_raw().startswith(b":")
-            except Disconnected:
-                closed[tenant.prefix + key.encode()] = last
-
-        together(*[lambda i=i: [count(tenants[i % 20], f"{i}:{j}") for j in range(6)] for i in range(200)])
-        assert closed and [int(n or 0) for n in node.client().call("MGET", *closed)] == list(closed.values())
-
-
 SCRIPT = "local t = {} for i = 1, 3000 do t[i] = {i} end for i = 1, 3 do redis.call('INCR', KEYS[i]) end return #t"
 
 
@@ -137,18 +116,6 @@ def test_a_large_value_in_a_transaction_across_nodes_evicts_no_neighbour():
 
 UNDONE = {"discard": [("MULTI",), ("SET", "never", VALUE), ("DISCARD",)], "abort": [("TXN", "BEGIN"), ("SET", "never", VALUE), ("TXN", "ABORT")],
           "select": [("SELECT", 1), ("SET", "never", VALUE), ("SELECT", 0)]}
-
-
-@pytest.mark.parametrize("way", UNDONE)
-def test_a_workspace_without_memory_can_still_steer_its_connections(way):
-    with start("--client-write-timeout-ms", 0) as node:
-        tenant = Workspace(node, "BYTES", "1mb")
-        c, deaf = tenant.client(), [tenant.client() for _ in range(400)]
-        c.call("SET", "k", bytes(250_000))
-        for client in deaf:
-            client.send(encode(("GET", "k")) * 3)
-        until(lambda: c.call_raw("PING").startswith(b"-OOM"))
-        assert [c.call_raw(*command) for command in UNDONE[way][::2]] == [b"+OK\r\n"] * 2
 
 
 @pytest.mark.full

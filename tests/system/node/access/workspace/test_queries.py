@@ -58,7 +58,7 @@ REFUSED = {
     "a value for many matches": ([("JSON.SET", "j", "$", str([0] * 1500))], lambda: ("JSON.SET", "j", "$[*]", f'"{LONG[:2000]}"'), "quota"),
     "values for many matches": ([("JSON.SET", i, "$", str([0] * 400)) for i in range(3)],
                                 lambda: ("JSON.MSET", *[w for i in range(3) for w in (i, "$[*]", f'"{LONG[:2000]}"')]), "quota"),
-    "many rules": (RULES, lambda: ("TS.MADD", *[w for i in range(600) for w in ("s", i + 1, 1)]), "OOM"),
+    "many rules": (RULES, lambda: ("TS.MADD", *[w for i in range(2400) for w in ("s", i + 1, 1)]), "OOM"),
 }
 
 

@@ -29,16 +29,6 @@ def test_compaction_reaches_into_a_large_value(kind):
         assert peak_bytes(node) < LIMIT - MARGIN
 
 
-def test_empty_filters_hide_no_holes():
-    with start("--activedefrag", "no") as node:
-        neighbour = Workspace(node, "BYTES", "92mb").client()
-        neighbour.pipeline([("CMS.INITBYDIM", key, 2 * MIB - 1000, 1) for key in range(11)])
-        turn_over(Workspace(node, "BYTES", "32mb"), HASH)
-        for key in range(11):
-            neighbour.call("CMS.INCRBY", key, *(word for item in range(4000) for word in (item, 1)))
-        assert peak_bytes(node) < LIMIT - MARGIN
-
-
 GRAPH = MOVED["texts of graphs"]._replace(setup=MOVED["texts of graphs"].setup[:1])
 READS_GRAPH = ("GRAPH.RO_QUERY", "g", "MATCH (a:N) UNWIND range(1, 20) AS n WITH a WHERE NOT a.t STARTS WITH toString(a.i + n - n) + 'x' RETURN count(a)")
 VECTORS = Kind(lambda i, text: [("VADD", "v", "VALUES", 2, i % 101, i % 997 + 1, text, "EF", 8)], lambda _, text: [("VREM", "v", text)],

@@ -12,7 +12,7 @@ from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.together import let_pass, together
 from moonlib.workspaces import Workspace
-from system.node.access.workspace.test_reclaim import LIMIT
+from system.node.access.workspace.test_small_node import LIMIT
 
 pytestmark = pytest.mark.full
 VALUE = bytes(20_000)

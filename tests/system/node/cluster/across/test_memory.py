@@ -1,7 +1,7 @@
 """A workspace pays for its requests across nodes while they run, and they leave nothing behind."""
 import pytest
 
-from moonlib.across import PROXY, is_idle, keys_on
+from moonlib.across import PROXY, keys_on
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container
 from moonlib.resp import encode
@@ -50,22 +50,3 @@ def test_blocked_requests_hold_up_no_others(cluster):
     assert run_pool(tenant, 1, 1) == [b":1\r\n"]
     tenant.client().call("RPUSH", 0, *range(60))
     assert all(c.read_raw().startswith(b"*2") for c in waiters)
-
-
-@pytest.mark.parametrize("way", ["script", "multi"])
-def test_a_request_whose_results_are_given_up_writes_nothing(cluster, way):
-    tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "8mb")
-    c, (near,), (far, large) = tenant.client(), keys_on(tenant, 0), keys_on(tenant, 1, 2)
-    c.call("SET", large, bytes(2 << 20))
-    script = ("EVAL", "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) return #redis.call('GET', KEYS[3])", 3, near, far, large)
-    commands = [script] if way == "script" else [("MULTI",), ("INCR", near), ("INCR", far), script, ("EXEC",)]
-    filler, done = Workspace(cluster.nodes[0], "SPREAD"), 0
-    with filler.client() as f:
-        for key in keys_on(filler, 0, 140):  # Only the clients' node fills up.
-            if b"OOM the unread replies" in (reply := c.pipeline_raw(commands)[-1]):
-                break
-            done += not reply.startswith(b"-")
-            f.call("SETRANGE", key, 1_000_000, "x")
-    assert done > 0 and b"OOM the unread replies" in reply
-    until(lambda: is_idle(cluster.nodes))
-    assert c.call("MGET", near, far) == [b"%d" % (done if way == "script" else 2 * done)] * 2
