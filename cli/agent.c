@@ -42,6 +42,12 @@ const struct resp_value *agent_problems(struct peer *node)
     return problems->type == RESP_ARRAY ? problems : &none;
 }
 
+struct problem agent_problem_of(const struct resp_value *row)
+{
+    struct bytes code = text_of(row, "kind");
+    return (struct problem){code, problems_severity_in_cluster(code), text_of(row, "problem")};
+}
+
 /* ---- Showing the agent's state. */
 
 struct moment {

@@ -7,11 +7,11 @@
 #include <stdio.h>
 
 #include "cli/agent.h"
-#include "cli/findings.h"
 #include "cli/members.h"
 #include "cli/output.h"
 #include "cli/tag_rules.h"
 #include "shard/base/clock.h"
+#include "shard/resp/problems.h"
 #include "shard/rt/sock.h"
 
 #define FSYNC_MS_MAX 100
@@ -37,6 +37,57 @@ void doctor_report(const char *check, enum verdict verdict, const char *advice, 
     if (output_format == OUTPUT_TABLE && advice[0] != 0) OUTPUT_ROW(empty, empty, next);
 }
 
+/* Prints a problem of the list. `finding` replaces its own words for the fact, unless it is NULL. */
+static void report_problem(struct bytes address, const struct problem *p, const char *finding)
+{
+    const uint8_t *colon =
+        memmem(p->text.data, p->text.len, ": ", 2); /* Addresses have colons too. */
+    size_t fact = colon != NULL ? (size_t)(colon - p->text.data) : p->text.len,
+           skipped = fact + (colon != NULL ? 2 : 0);
+    const char *advice = cli_keep(bytes_view(p->text.data + skipped, p->text.len - skipped));
+    enum verdict verdict = p->severity == SEVERITY_CRITICAL ? VERDICT_PROBLEM : VERDICT_WARNING;
+    if (finding != NULL)
+        doctor_report(cli_keep(p->code), verdict, advice, "%s", finding);
+    else
+        doctor_report(cli_keep(p->code), verdict, advice, "%.*s: %.*s", BYTES_ARG(address),
+                      BYTES_ARG(bytes_view(p->text.data, fact)));
+}
+
+/* Prints a node's list. For the node that was asked, three checks always show their figure. */
+static void report_problems(const struct member *m, struct bytes info, bool is_self)
+{
+    struct {
+        const char *code, *field;
+        char finding[64];
+    } figures[] = {{"certificate", "tls_certificate_expires_in_seconds", ""},
+                   {"ca-certificate", "tls_ca_expires_in_seconds", ""},
+                   {"clients", "connected_clients", ""}};
+    for (size_t i = 0; i < COUNT_OF(figures) && is_self; i++) {
+        double number = fields_number(info, figures[i].field);
+        if (i == 2)
+            snprintf(figures[i].finding, sizeof figures[i].finding, "%.0f of %.0f connections",
+                     number, fields_number(info, "maxclients"));
+        else if (number != 0)
+            snprintf(figures[i].finding, sizeof figures[i].finding, "%.1f days left",
+                     number / 86400);
+    }
+    struct buf list = {.tag = MEM_BASE};
+    struct problem p;
+    problems_of_condition(info, &list);
+    if (is_self) problems_of_votes(info, &(struct problems_census){0}, &list);
+    for (struct bytes rest = buf_bytes(&list); problems_next(&rest, &p);) {
+        char *finding = NULL;
+        for (size_t i = 0; i < COUNT_OF(figures) && is_self; i++)
+            if (bytes_is(p.code, figures[i].code)) finding = figures[i].finding;
+        if (p.severity > SEVERITY_INFO) report_problem(bytes_of(m->address), &p, finding);
+        if (finding != NULL) finding[0] = 0;
+    }
+    for (size_t i = 0; i < COUNT_OF(figures); i++)
+        if (figures[i].finding[0] != 0)
+            doctor_report(figures[i].code, VERDICT_OK, "", "%s", figures[i].finding);
+    buf_free(&list);
+}
+
 static void check_node(struct bytes info)
 {
     struct bytes io = fields_text(info, "multiplexing_api");
@@ -44,11 +95,6 @@ static void check_node(struct bytes info)
                   "io_uring needs less CPU. It takes `io auto`, Linux 6.1, and no seccomp filter "
                   "against it; the node's log says what is missing.",
                   "shards use %.*s", BYTES_ARG(io));
-    double clients = fields_number(info, "connected_clients"),
-           most = fields_number(info, "maxclients");
-    doctor_report("clients", warn_if(clients > 0.8 * most),
-                  "More are turned away: raise maxclients, or look for a leak with CLIENT LIST.",
-                  "%.0f of %.0f connections", clients, most);
     bool logs = fields_number(info, "aof_enabled") != 0;
     doctor_report("durability", warn_if(!logs),
                   "Unless this is a cache: moonctl config set appendonly yes --rewrite", "%s",
@@ -59,20 +105,6 @@ static void check_node(struct bytes info)
         doctor_report("fsync", warn_if(fsync_ms > FSYNC_MS_MAX),
                       "Writes wait for a slow disk: put `dir` on a faster or less busy one.",
                       "the last took %.1f ms", fsync_ms);
-}
-
-/* Reports certificate expiry. Other members are reported, with their address, only if they need
- * attention. */
-static void check_certificates(const struct member *m, struct bytes info, bool is_self)
-{
-    for (size_t i = 0; i < COUNT_OF(certificate_kinds); i++) {
-        const struct certificate_kind *kind = &certificate_kinds[i];
-        double days = fields_number(info, kind->field) / 86400;
-        enum verdict verdict = days < 0 ? VERDICT_PROBLEM : warn_if(days < CERTIFICATE_DAYS_MIN);
-        if (days == 0 || (!is_self && verdict == VERDICT_OK)) continue;
-        doctor_report(i == 0 ? "certificate" : "ca-certificate", verdict, kind->remedy,
-                      "%s%s%.1f days left", is_self ? "" : m->address, is_self ? "" : ": ", days);
-    }
 }
 
 static bool binds_beyond_loopback(const struct resp_value *settings, const char *name)
@@ -188,26 +220,21 @@ static void check_member(const struct members *members, struct member *m, struct
                          struct bytes own_version)
 {
     struct bytes version = fields_text(info, "moon_version");
-    struct buf reasons;
-    buf_init(&reasons, MEM_BASE);
-    if (m->peer->failure != CLI_OK) buf_addf(&reasons, "%s", m->peer->why);
-    fields_why_not_ready(info, &reasons);
-    struct bytes rest = buf_bytes(&reasons),
-                 first = reasons.len > 0 ? fields_cut(&rest, '\n') : BYTES_LIT("ready");
-    doctor_report("node", reasons.len > 0 ? VERDICT_PROBLEM : VERDICT_OK,
+    struct buf reasons = {.tag = MEM_BASE};
+    struct problem first = {.text = m->peer->failure != CLI_OK ? bytes_of(m->peer->why)
+                                                               : BYTES_LIT("ready")};
+    problems_of_readiness(info, &reasons);
+    struct bytes rest = buf_bytes(&reasons);
+    bool is_unready = m->peer->failure != CLI_OK || problems_next(&rest, &first);
+    doctor_report("node", is_unready ? VERDICT_PROBLEM : VERDICT_OK,
                   "See `moonctl status` and that node's log.", "%s: %.*s", m->address,
-                  BYTES_ARG(first));
+                  BYTES_ARG(first.text));
     buf_free(&reasons);
     if (info.len > 0 && !bytes_equal(version, own_version))
         doctor_report("version", VERDICT_WARNING, "Finish the upgrade, replicas first.",
                       "%s runs %.*s, this node %.*s", m->address, BYTES_ARG(version),
                       BYTES_ARG(own_version));
-    check_certificates(m, info, m == members->self);
-    if (fields_number(info, "aside_copies") > 0)
-        doctor_report("aside", VERDICT_WARNING,
-                      "They may hold writes that are nowhere else: see `moonctl data list DIR`.",
-                      "%s has set aside %.0f copies of its files", m->address,
-                      fields_number(info, "aside_copies"));
+    report_problems(m, info, m == members->self);
     double skew_s = clock_skew_s(m->peer);
     if (skew_s > SKEW_S_MAX)
         doctor_report("clock", VERDICT_WARNING,
@@ -221,26 +248,12 @@ static void check_member(const struct members *members, struct member *m, struct
                       "%s has none", m->address);
 }
 
-/* Reports what the node's agent has found in the whole cluster. Each finding has the form
- * "fact: advice". */
 static void check_agent(struct peer *node)
 {
     const struct resp_value *problems = agent_problems(node);
     for (uint32_t i = 0; i < problems->count; i++) {
-        const struct resp_value *row = &problems->items[i];
-        struct bytes kind = fields_get(row, "kind")->text,
-                     advice = fields_get(row, "problem")->text;
-        bool is_outage =
-            bytes_is(kind, "unserved") || bytes_is(kind, "hangs") || bytes_is(kind, "refuses");
-        const uint8_t *colon =
-            memmem(advice.data, advice.len, ": ", 2); /* Addresses have colons too. */
-        struct bytes fact =
-            bytes_view(advice.data, colon != NULL ? (size_t)(colon - advice.data) : advice.len);
-        size_t skipped = fact.len + (colon != NULL ? 2 : 0);
-        advice = bytes_view(advice.data + skipped, advice.len - skipped);
-        doctor_report(cli_keep(kind), is_outage ? VERDICT_PROBLEM : VERDICT_WARNING,
-                      cli_keep(advice), "%.*s: %.*s", BYTES_ARG(fields_get(row, "node")->text),
-                      BYTES_ARG(fact));
+        struct problem p = agent_problem_of(&problems->items[i]);
+        report_problem(fields_get(&problems->items[i], "node")->text, &p, NULL);
     }
 }
 

@@ -1,8 +1,8 @@
 /* The check of `moonctl doctor` that says which zones the cluster could not do without. It judges
  * by the members that answer, so a zone can become essential while another node is down. */
 #include "cli/doctor.h"
-#include "cli/findings.h"
 #include "cli/members.h"
+#include "shard/resp/problems.h"
 
 struct cluster {
     const struct members *members;
@@ -23,7 +23,7 @@ static uint32_t voters_left(const struct cluster *c, struct bytes zone)
 {
     uint32_t count = 0;
     for (size_t i = 0; i < c->members->count; i++)
-        count += outlives(c, i, zone) && findings_votes(c->infos[i]);
+        count += outlives(c, i, zone) && problems_has_vote(c->infos[i]);
     return count;
 }
 

@@ -4,8 +4,8 @@
 #include <stdio.h>
 
 #include "cli/agent.h"
-#include "cli/findings.h"
 #include "cli/output.h"
+#include "shard/resp/problems.h"
 
 #define RETRY_S 0.25
 #define WATCH_S 2
@@ -13,39 +13,41 @@
 struct survey {
     struct members members;
     struct bytes *infos;        /* Each member's INFO, or empty if it does not answer. */
-    struct buf problems, notes; /* Each line has an address, a tab and a sentence. */
-    struct findings_census census;
+    struct buf problems, notes; /* Each line has an address, a sentence, a code and a severity. */
+    struct problems_census census;
     bool votes_reported; /* All nodes see the same Raft log, so one finding is enough. */
 };
 
-static void add_lines(struct buf *to, const struct member *m, struct buf *lines)
+static void add_problem(struct survey *s, struct bytes address, const struct problem *p)
 {
-    for (struct bytes rest = buf_bytes(lines); rest.len > 0;) {
-        struct bytes line = fields_cut(&rest, '\n');
-        buf_addf(to, "%s\t%.*s\n", m->address, BYTES_ARG(line));
-    }
-    buf_free(lines);
+    buf_addf(p->severity >= SEVERITY_WARNING ? &s->problems : &s->notes, "%.*s\t%.*s\t%.*s\t%s\n",
+             BYTES_ARG(address), BYTES_ARG(p->text), BYTES_ARG(p->code),
+             severity_names[p->severity]);
 }
 
 static void find_problems(struct survey *s, struct member *m, struct bytes info,
                           bool readiness_only)
 {
-    struct buf found = {.tag = MEM_BASE}, notes = {.tag = MEM_BASE};
+    struct buf found = {.tag = MEM_BASE};
+    enum severity of_absence = m->slots > 0 ? SEVERITY_CRITICAL : SEVERITY_WARNING;
     if (m->peer->failure != CLI_OK)
-        buf_addf(&found, "%s\n", m->peer->why);
+        problems_add(&found, "unreachable", of_absence, "%s", m->peer->why);
     else if (m->failed)
-        buf_addf(&found,
-                 "the cluster has marked it as failed; if it is gone for good: CLUSTER FORGET %s\n",
-                 m->id);
-    fields_why_not_ready(info, &found);
-    if (!readiness_only) findings_of_node(info, &found, &notes);
+        problems_add(
+            &found, "unreachable", of_absence,
+            "the cluster has marked it as failed; if it is gone for good: CLUSTER FORGET %s",
+            m->id);
+    problems_of_readiness(info, &found);
+    if (!readiness_only) problems_of_condition(info, &found);
     size_t before = found.len;
     bool is_apart = s->census.has_leader && fields_text(info, "cluster_raft_leader").len == 0;
     if (!readiness_only && (is_apart || !s->votes_reported))
-        findings_of_votes(info, &s->census, &found);
+        problems_of_votes(info, &s->census, &found);
     s->votes_reported |= found.len > before && !is_apart;
-    add_lines(&s->problems, m, &found);
-    add_lines(&s->notes, m, &notes);
+    struct problem p;
+    for (struct bytes rest = buf_bytes(&found); problems_next(&rest, &p);)
+        add_problem(s, bytes_of(m->address), &p);
+    buf_free(&found);
 }
 
 /* Notes the replica or standby whose last complete comparison is the oldest. */
@@ -62,14 +64,14 @@ static void note_comparisons(struct survey *s)
     if (oldest != NULL)
         buf_addf(&s->notes,
                  "%s\tits keys were last compared with the original %.0f s ago, the longest of "
-                 "all copies\n",
+                 "all copies\tdiffers\tinfo\n",
                  oldest->address, most_s);
 }
 
-static void count_member(struct findings_census *census, const struct peer *p, struct bytes info)
+static void count_member(struct problems_census *census, const struct peer *p, struct bytes info)
 {
     census->has_leader |= fields_text(info, "cluster_raft_leader").len > 0;
-    census->voters += findings_votes(info);
+    census->voters += problems_has_vote(info);
     if (p->failure == CLI_OK) return;
     bool is_refused = strstr(p->why, strerrordesc_np(ECONNREFUSED)) != NULL;
     census->stopped += is_refused;
@@ -89,10 +91,10 @@ static struct survey take_survey(struct peer *node, bool local)
         find_problems(&s, &s.members.all[i], s.infos[i], local);
     if (!local) note_comparisons(&s);
     const struct resp_value *problems = s.members.cluster && !local ? agent_problems(node) : NULL;
-    for (uint32_t i = 0; problems != NULL && i < problems->count; i++)
-        buf_addf(&s.problems, "%.*s\t%.*s\n",
-                 BYTES_ARG(fields_get(&problems->items[i], "node")->text),
-                 BYTES_ARG(fields_get(&problems->items[i], "problem")->text));
+    for (uint32_t i = 0; problems != NULL && i < problems->count; i++) {
+        struct problem p = agent_problem_of(&problems->items[i]);
+        add_problem(&s, fields_get(&problems->items[i], "node")->text, &p);
+    }
     return s;
 }
 
@@ -114,14 +116,15 @@ static void show_lines(const char *name, const char *columns, const struct buf *
     output_table(name, columns);
     for (struct bytes rest = buf_bytes(lines); rest.len > 0;) {
         struct bytes line = fields_cut(&rest, '\n'), address = fields_cut(&line, '\t');
-        OUTPUT_ROW(AS_TEXT(address), AS_TEXT(line));
+        struct bytes text = fields_cut(&line, '\t'), code = fields_cut(&line, '\t');
+        OUTPUT_ROW(AS_TEXT(address), AS_TEXT(text), AS_TEXT(code), AS_TEXT(line));
     }
 }
 
 static void show_problems(const struct survey *s)
 {
-    show_lines("problems", "node problem", &s->problems);
-    if (s->notes.len > 0) show_lines("notes", "node note", &s->notes);
+    show_lines("problems", "node problem code severity", &s->problems);
+    if (s->notes.len > 0) show_lines("notes", "node note code severity", &s->notes);
 }
 
 /* ---- moonctl status */
@@ -227,7 +230,8 @@ static enum cli_exit wait_for_health(struct peer *node, bool local, double wait_
     while (s.problems.len > 0 && node->failure != CLI_AUTH && cli_now_s() < deadline_s) {
         struct bytes rest = buf_bytes(&s.problems), problem = fields_cut(&rest, '\n');
         (void)fields_cut(&problem, '\t');
-        cli_progress("waiting, %.0f s left: %.*s", deadline_s - cli_now_s(), BYTES_ARG(problem));
+        struct bytes text = fields_cut(&problem, '\t');
+        cli_progress("waiting, %.0f s left: %.*s", deadline_s - cli_now_s(), BYTES_ARG(text));
         free_survey(&s);
         cli_sleep(RETRY_S);
         s = take_survey(node, local);

@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 #include "cluster/agent/plan.h"
+#include "shard/resp/problems.h"
 
 #define FAILURES_REPORTED 3u /* A job is reported once it has failed this often. */
 
@@ -24,12 +25,17 @@ static void report(struct survey *s, const struct agent_node *about, const char 
 {
     char text[800];
     va_list args;
+    char *codes = s->counts.problems;
+    if (strstr(codes, kind) == NULL)
+        (void)snprintf(codes + strlen(codes), sizeof s->counts.problems - strlen(codes), "%s,",
+                       kind);
     if (s->lines == NULL) return;
     va_start(args, format);
     (void)vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    buf_addf(s->lines, "%s\t%s\t%s\n",
-             about != NULL ? agent_address_of(&about->topo->info).text : "cluster", kind, text);
+    buf_addf(s->lines, "%s\t%s\t%s\t%s\n",
+             about != NULL ? agent_address_of(&about->topo->info).text : "cluster", kind, text,
+             severity_names[problems_severity_in_cluster(bytes_of(kind))]);
 }
 
 /* Both ends may name the same link, which is then reported once. */

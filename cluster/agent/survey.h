@@ -6,9 +6,9 @@
 #include "cluster/agent/view.h"
 #include "cluster/topology/show.h"
 
-/* Counts the problems. If `lines` is not NULL, each problem is appended as a line of three
- * tab-separated fields: the node's address, a word for the kind of problem, and a sentence that
- * names the next step. */
+/* Counts the problems. If `lines` is not NULL, each problem is appended as a line of four
+ * tab-separated fields: the node's address, its code, a sentence that names the next step, and its
+ * severity. */
 struct cluster_health agent_survey(const struct agent_view *v, struct buf *lines);
 /* Returns true if the node has taken up its role, so that a rolling restart may go on to the
  * next node. */

@@ -384,6 +384,8 @@ static void add_control(const struct cluster_control *c, struct buf *b)
     buf_addf(b, "cluster_groups_in_one_place:%u\r\n", c->health.groups_in_one_place);
     buf_addf(b, "cluster_copies_min:%u\r\n", c->health.copies_min);
     buf_addf(b, "cluster_shape_met:%d\r\n", !c->health.shape_unmet);
+    buf_addf(b, "cluster_problems:%.*s\r\n",
+             (int)strlen(c->health.problems) - (c->health.problems[0] != 0), c->health.problems);
     buf_addf(b, "cluster_node_placed:%d\r\n", !c->health.unplaced);
 }
 

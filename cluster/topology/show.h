@@ -42,7 +42,8 @@ struct cluster_health {
     uint32_t groups_refusing; /* Groups whose primary is up and refuses writes. */
     uint32_t copies_min;      /* The fewest in-sync copies of any group that owns slots. */
     bool shape_unmet;
-    bool unplaced; /* This node has not been given its role yet. */
+    char problems[96]; /* The codes of the survey's problems, each followed by a comma. */
+    bool unplaced;     /* This node has not been given its role yet. */
 };
 
 /* The fields of CLUSTER INFO that Redis does not have. */

@@ -104,27 +104,3 @@ const struct resp_value *fields_get(const struct resp_value *map, const char *ke
         if (bytes_is(map->items[2 * i].text, key)) return &map->items[2 * i + 1];
     return &none;
 }
-
-void fields_why_not_ready(struct bytes info, struct buf *reasons)
-{
-    static const struct {
-        const char *name, *value, *reason;
-    } faults[] = {
-        {"loading", "1", "the data is still being loaded"},
-        {"aof_last_write_status", "err",
-         "writes are refused because the WAL cannot be written: check the disk"},
-        {"master_sync_in_progress", "1", "this replica is receiving a full copy"},
-        {"master_link_status", "down", "this replica has no link to its primary"},
-        {"cluster_definitions", "pending",
-         "this node has not applied the users, indexes and functions of the cluster yet: see its "
-         "log"},
-        {"cluster_node_placed", "0",
-         "this node does not have its role and its copy yet: see `moonctl cluster jobs`"},
-        {"cluster_raft_awaits_vote", "1",
-         "this node does not have its vote in the Raft log yet: see `moonctl raft status`"},
-        {"cluster_state", "fail", "the cluster does not serve all slots: see CLUSTER NODES"},
-    };
-    for (size_t i = 0; i < COUNT_OF(faults); i++)
-        if (bytes_is(fields_text(info, faults[i].name), faults[i].value))
-            buf_addf(reasons, "%s\n", faults[i].reason);
-}

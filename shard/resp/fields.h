@@ -35,7 +35,4 @@ bool fields_replica(struct bytes info, uint32_t index, struct fields_replica *ou
  * the key is missing. */
 const struct resp_value *fields_get(const struct resp_value *map, const char *key);
 
-/* Appends a line for each reason why the node with this INFO and CLUSTER INFO cannot serve. */
-void fields_why_not_ready(struct bytes info, struct buf *reasons);
-
 #endif

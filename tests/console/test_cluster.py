@@ -103,6 +103,12 @@ def test_trouble_is_named_on_every_page(ui, cluster):
         until(lambda: killer.call_raw("SCRIPT", "KILL").startswith(b"+"), pause=0.1)
     expect(health).to_have_text("Healthy")
 
+    second.call("CONFIG", "SET", "maxmemory", 1, "LOCAL")
+    expect(ui.card("Problems")).to_contain_text(f"{address(second)}: memory is full and writes are refused (memory-full)", timeout=30000)
+    expect(health).to_have_text("Outage")
+    second.call("CONFIG", "SET", "maxmemory", 0, "LOCAL")
+    expect(health).to_have_text("Healthy")
+
     [replica] = cluster.replicas_of(third)
     replica.signal(signal.SIGSTOP)
     ui.sees(f"{address(replica)} does not answer", card="Problems")

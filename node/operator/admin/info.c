@@ -114,6 +114,21 @@ static void write_named_engines(const struct call *c, struct info_writer *w,
     buf_free(&all);
 }
 
+/* This section is written only if it is named, because it takes all the others to find it. */
+static void write_problems(const struct call *c, struct info_writer *w, const struct info_sums *t)
+{
+    uint32_t at = 1;
+    while (at < c->argc && !bytes_is(c->argv[at], "problems"))
+        at++;
+    if (at == c->argc) return;
+    struct buf all = {.tag = MEM_REPLY};
+    for (size_t i = 0; i < COUNT_OF(parts); i++)
+        if (parts[i].by_default) parts[i].write(&(struct info_writer){.out = &all}, t);
+    info_section(w, "Problems");
+    problems_info(w, &all);
+    buf_free(&all);
+}
+
 static void run_info(struct call *c)
 {
     struct buf text;
@@ -129,6 +144,7 @@ static void run_info(struct call *c)
         parts[i].write(&w, &t);
     }
     if (c->argc > 1) write_named_engines(c, &w, &t);
+    write_problems(c, &w, &t);
     if (c->conn != NULL && (call_conn(c)->flags & CONN_SENTINEL_PORT) &&
         wanted(c, &(struct section){.section = "Sentinel", .by_default = true}))
         sentinel_port.info(call_conn(c), &w);

@@ -21,6 +21,9 @@ typedef void info_lines(struct info_writer *w, const struct info_sums *t);
 #include "node/operator/admin/sections.def"
 #undef X
 
+/* Writes the node's problems. It appends CLUSTER INFO to `info`, which has the default sections. */
+void problems_info(struct info_writer *w, struct buf *info);
+
 /* Returns true if the client of the running INFO must see a single primary without replicas. */
 bool info_is_standalone(void);
 

@@ -133,7 +133,7 @@ void agent_report_problems(struct loop *l, struct buf *out)
 {
     struct agent_view v;
     agent_look(l, NULL, &v);
-    buf_addf(out, "node\tkind\tproblem\n");
+    buf_addf(out, "node\tkind\tproblem\tseverity\n");
     (void)agent_survey(&v, out);
     agent_view_free(&v);
 }

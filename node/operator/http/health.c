@@ -3,6 +3,7 @@
 #include "node/operator/http/http_priv.h"
 
 #include "node/core/node.h"
+#include "shard/resp/problems.h"
 
 bool http__read_info(struct exchange *x, const char *section, struct buf *out)
 {
@@ -29,19 +30,29 @@ void http__health(struct exchange *x)
     http__respond(x, 200, HTTP_TEXT, BYTES_LIT("OK\n"));
 }
 
+static void add_reasons(struct bytes info, struct buf *out)
+{
+    struct buf list = {.tag = MEM_CONN};
+    struct problem p;
+    problems_of_readiness(info, &list);
+    for (struct bytes rest = buf_bytes(&list); problems_next(&rest, &p);)
+        buf_addf(out, "%.*s\n", (int)p.text.len, (const char *)p.text.data);
+    buf_free(&list);
+}
+
 /* Writes the reasons why the node is not ready into x->body. Returns false if it has refused the
  * request. */
 static bool find_reasons(struct exchange *x)
 {
     if (node_loading()) {
-        fields_why_not_ready(BYTES_LIT("loading:1"), &x->body);
+        add_reasons(BYTES_LIT("loading:1"), &x->body);
         return true;
     }
     struct buf info;
     buf_init(&info, MEM_CONN);
     x->who.kind = HTTP_NODE;
     bool ok = http__connect(x) == HTTP_ADMITTED && http__read_info(x, "default", &info);
-    if (ok) fields_why_not_ready(buf_bytes(&info), &x->body);
+    if (ok) add_reasons(buf_bytes(&info), &x->body);
     buf_free(&info);
     return ok;
 }

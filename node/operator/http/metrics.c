@@ -8,6 +8,7 @@
 
 #include "node/core/commands.h"
 #include "node/core/worker.h"
+#include "shard/resp/problems.h"
 
 #define SAME ""
 /* The fields of INFO with this prefix add up to the resident size. */
@@ -171,10 +172,35 @@ static void add_readiness(struct buf *out, struct bytes info)
 {
     struct buf reasons;
     buf_init(&reasons, MEM_CONN);
-    fields_why_not_ready(info, &reasons);
+    problems_of_readiness(info, &reasons);
     add_plain(&(struct family){out, "moon", "ready", .help = "1 if /readyz answers 200."},
               reasons.len == 0);
     buf_free(&reasons);
+}
+
+static void add_problem(struct family *f, struct bytes code, enum severity severity)
+{
+    begin_sample(f);
+    add_label(f->out, '{', "code", code);
+    buf_addf(f->out, ",severity=\"%s\"} 1\n", severity_names[severity]);
+}
+
+static void add_problems(struct buf *out, struct bytes info)
+{
+    struct family f = {out, "moon", "problem",
+                       .help =
+                           "1 for each problem of this node, or of its cluster as it sees that."};
+    struct buf list = {.tag = MEM_CONN};
+    struct problem p, last = {.code = BYTES_LIT("")};
+    problems_of_node(info, &list);
+    for (struct bytes rest = buf_bytes(&list); problems_next(&rest, &p); last = p)
+        if (p.severity > SEVERITY_INFO && !bytes_equal(p.code, last.code))
+            add_problem(&f, p.code, p.severity);
+    for (struct bytes codes = fields_text(info, "cluster_problems"); codes.len > 0;) {
+        struct bytes code = fields_cut(&codes, ',');
+        add_problem(&f, code, problems_severity_in_cluster(code));
+    }
+    buf_free(&list);
 }
 
 #define DURATION "moon_command_duration_seconds"
@@ -219,6 +245,7 @@ void http__metrics(struct exchange *x)
         struct bytes info = buf_bytes(&text);
         add_table(&x->body, info, false);
         add_readiness(&x->body, info);
+        add_problems(&x->body, info);
         add_memory_kinds(&x->body, info);
         add_replica_lag(&x->body, info);
         add_durations(&x->body);

@@ -169,7 +169,7 @@ static void test_nodes_that_do_not_answer(void **state)
 static void expect_info(struct shown *s, const char *name, uint8_t proto)
 {
     struct buf want;
-    char control[800];
+    char control[1000];
     load(name, proto, &want);
     struct bytes got = show(s, cluster_show_info, proto);
     const char *first = memchr(want.data, '\n', want.len);
@@ -194,8 +194,8 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
         "cluster_raft_has_leader:0\r\ncluster_nodes_slow:0\r\n"
         "cluster_nodes_with_bad_links:0\r\ncluster_groups_refusing:0\r\n"
         "cluster_groups_short:0\r\ncluster_groups_in_one_place:0\r\n"
-        "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_node_placed:1\r\n"
-        "cluster_newest_level:4\r\ncluster_feature_level:4\r\n\r\n",
+        "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_problems:\r\n"
+        "cluster_node_placed:1\r\ncluster_newest_level:4\r\ncluster_feature_level:4\r\n\r\n",
         (unsigned long long)s->v.control.version);
     assert_int_equal(got.len, got_from + lines + (size_t)n);
     assert_memory_equal(got.data + got_from + lines, control, (size_t)n);

@@ -31,6 +31,7 @@ export interface Cluster {
   enabled: boolean;
   info: Fields;
   members: Member[];
+  /** Each has a node, a kind (its code), a severity and a sentence. */
   problems: Fields[];
 }
 
@@ -74,10 +75,34 @@ function inOrder(members: Member[]): Member[] {
 const denied = new Set<string>();
 const answers = new Map<string, Reply | undefined>();
 
+/** The answers of the other members to INFO problems, by id. */
+const troubles = new Map<string, Reply | undefined>();
+/** Every member reports these, so one report is enough. */
+const OF_ALL = ["cluster-down", "no-leader", "no-spare-vote"];
+
+function problemsOf({ address, isMe, id }: Member): Fields[] {
+  return lines(isMe ? answers.get("INFO problems") : troubles.get(id)).flatMap((line) => {
+    const [, kind = "", severity = "info", problem = ""] = /^problem\d+:code=(.*?),severity=(.*?),text=(.*)/.exec(line) ?? [];
+    return severity === "info" || (!isMe && OF_ALL.includes(kind)) ? [] : [{ node: address, kind, severity, problem }];
+  });
+}
+
+/** Asks the other members in turn, and meanwhile one that has a problem. The poll does not wait for them. */
+function askOthers(members: Member[], turn: number) {
+  const others = members.filter((member) => !member.isMe && !member.silent && !Number(member.vitals.waiting));
+  const troubled = others.filter((member) => problemsOf(member).length);
+  for (const node of new Set([others[turn % others.length], troubled[turn % troubled.length]]))
+    if (node)
+      callOn(node, ["INFO", "problems"]).then(
+        ([reply]) => troubles.set(node.id, reply),
+        () => troubles.delete(node.id),
+      );
+}
+
 async function look(round: number): Promise<Partial<Cluster>> {
   const quick = cluster.get().enabled ? ["CLUSTER INFO", "CLUSTER NODES"] : ["HELLO"];
   const slow = cluster.get().enabled && round % 2 ? ["CLUSTER VITALS", "CLUSTER AGENT PROBLEMS"] : [];
-  const asked = [...quick, ...slow].filter((line) => !denied.has(line));
+  const asked = [...quick, ...slow, ...(round % 2 || !cluster.get().enabled ? ["INFO problems"] : [])].filter((line) => !denied.has(line));
   const commands = (asked.length ? asked : ["HELLO"]).map((line) => line.split(" "));
   const { replies } = await requestAtOnce<{ replies: Reply[] }>("POST", "batch", { commands });
   asked.forEach((line, i) => {
@@ -86,16 +111,17 @@ async function look(round: number): Promise<Partial<Cluster>> {
     answers.set(line, has(reply, "error") ? undefined : reply);
   });
   if (!cluster.get().enabled) {
-    if (text(record(answers.get("HELLO")).mode) !== "cluster") return {};
+    if (text(record(answers.get("HELLO")).mode) !== "cluster") return { problems: problemsOf(ALONE) };
     cluster.set({ ...cluster.get(), enabled: true });
     return look(1);
   }
   const vitals = new Map(rowsOf(answers.get("CLUSTER VITALS")).map((row) => [row.id, row]));
   const members = lines(answers.get("CLUSTER NODES")).map((line) => parseMember(line, vitals));
+  if (round % 2 && !denied.has("INFO problems")) askOthers(members, round >> 1);
   return {
     info: parseInfo(answers.get("CLUSTER INFO")),
     members: members.length ? inOrder(members) : [ALONE],
-    problems: rowsOf(answers.get("CLUSTER AGENT PROBLEMS")),
+    problems: [...(members.length ? members : [ALONE]).flatMap(problemsOf), ...rowsOf(answers.get("CLUSTER AGENT PROBLEMS"))],
   };
 }
 

@@ -2,13 +2,12 @@
 import { useState } from "react";
 import { cluster } from "../lib/cluster";
 import { findings } from "../lib/health";
-import { live } from "../lib/live";
 import { href } from "../lib/route";
 import { useStore } from "../lib/store";
 import { LinkButton, Status } from "../ui/basics";
 
 const SHOWN = 2;
-const useFindings = () => findings(useStore(cluster), useStore(live).info);
+const useFindings = () => findings(useStore(cluster));
 
 export function HealthBadge() {
   const [worst] = useFindings();

@@ -20,7 +20,7 @@ ON = ["--cluster-enabled", "yes"]
 OFF = b"-ERR This instance has cluster support disabled\r\n"
 ID = re.compile(rb"[0-9a-f]{40}")
 # Matches the lines of CLUSTER INFO that Redis lacks, and cluster_size, which Redis updates only two seconds after its start.
-OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|nodes_\w+|copies_min|shape_met|node_placed|"
+OURS = re.compile(rb"cluster_(meta_version|raft_\w+|groups_\w+|nodes_\w+|copies_min|shape_met|node_placed|problems|"
                   rb"migrations_active|feature_level|newest_level|definitions\w*|admission|size):[^\r]*\r\n")
 
 
