@@ -57,6 +57,7 @@ enum cli_exit cli_cluster_recover(int argc, char **argv);
 enum cli_exit cli_cluster_set(int argc, char **argv);
 enum cli_exit cli_cluster_tag_rules(int argc, char **argv);
 enum cli_exit cli_cluster_transactions(int argc, char **argv);
+enum cli_exit cli_cluster_restart(int argc, char **argv);
 enum cli_exit cli_cluster_upgrade(int argc, char **argv);
 
 /* Prints "moonctl: what: why" to stderr, and then `next` (the suggested next step) on its own line

@@ -16,6 +16,7 @@ static const struct cli_verb actions[] = {
     {"transactions", "Show the transactions across nodes that have not ended",
      cli_cluster_transactions},
     {"recover", "Go on after most voters were lost for good", cli_cluster_recover},
+    {"restart", "Restart all nodes in turn, with their installed program", cli_cluster_restart},
     {"upgrade", "Show how far an upgrade is, or finish it", cli_cluster_upgrade},
 };
 

@@ -6,6 +6,7 @@
 #include "cli/membership.h"
 #include "cli/output.h"
 #include "cli/reshard.h"
+#include "cli/steps.h"
 
 #define RETRY_S 0.2
 #define NAMES_MAX 1000u
@@ -76,6 +77,25 @@ static bool is_primary(struct peer *asked, const struct member *who)
 
 /* Fails over to a replica, retrying until it has caught up. It returns only when the node that the
  * user named knows the new primary, because that node may be stopped next. */
+static enum cli_exit await_promotion(struct members *members, struct member *to, double wait_s)
+{
+    struct peer *replica = member_peer(to), *named = members->self->peer;
+    for (double deadline_s = cli_now_s() + wait_s;; cli_sleep(RETRY_S)) {
+        const struct resp_value *answer = PEER_TRY(replica, "CLUSTER", "FAILOVER");
+        if (is_primary(named, to) && is_primary(replica, to)) break;
+        bool late = cli_now_s() > deadline_s;
+        if (late || peer_exit_of(answer->text) == CLI_AUTH) peer_expect(replica, answer);
+        if (replica->failure != CLI_OK) return peer_check(replica);
+        if (named->failure != CLI_OK) return peer_check(named);
+        if (late)
+            return cli_fail(CLI_TIMEOUT, "See `moonctl status`.",
+                            "the failover has not ended after %g seconds", wait_s);
+        cli_progress("waiting for %s: %.*s", to->address, BYTES_ARG(answer->text));
+    }
+    cli_progress_end();
+    return CLI_OK;
+}
+
 static enum cli_exit promote(const struct change *c, struct members *members,
                              const struct member *from, struct member *to)
 {
@@ -85,21 +105,20 @@ static enum cli_exit promote(const struct change *c, struct members *members,
             to->address, from->slots, from->address);
     if (c->dry_run) return show_result("dry run", to);
     if (!c->yes && !cli_confirm("Go on?")) return CLI_REFUSED;
-    struct peer *replica = member_peer(to), *named = members->self->peer;
-    for (double deadline_s = cli_now_s() + c->wait_s;; cli_sleep(RETRY_S)) {
-        const struct resp_value *answer = PEER_TRY(replica, "CLUSTER", "FAILOVER");
-        if (is_primary(named, to) && is_primary(replica, to)) break;
-        bool late = cli_now_s() > deadline_s;
-        if (late || peer_exit_of(answer->text) == CLI_AUTH) peer_expect(replica, answer);
-        if (replica->failure != CLI_OK) return peer_check(replica);
-        if (named->failure != CLI_OK) return peer_check(named);
-        if (late)
-            return cli_fail(CLI_TIMEOUT, "See `moonctl status`.",
-                            "the failover has not ended after %g seconds", c->wait_s);
-        cli_progress("waiting for %s: %.*s", to->address, BYTES_ARG(answer->text));
-    }
-    cli_progress_end();
-    return show_result("done", to);
+    enum cli_exit code = await_promotion(members, to, c->wait_s);
+    return code == CLI_OK ? show_result("done", to) : code;
+}
+
+enum cli_exit step_hand_over(struct peer *primary, double wait_s)
+{
+    struct members members = members_read(primary, false);
+    struct member *to = best_replica(&members);
+    enum cli_exit code = to != NULL
+                             ? await_promotion(&members, to, wait_s)
+                             : cli_fail(CLI_UNHEALTHY, "See `moonctl health`.",
+                                        "%s has no replica that could take over", primary->address);
+    members_free(&members);
+    return code;
 }
 
 static enum cli_exit fail_over(const struct change *c, struct members *members)

@@ -5,6 +5,7 @@
 
 #include "cli/agent.h"
 #include "cli/output.h"
+#include "cli/steps.h"
 #include "shard/resp/problems.h"
 
 #define RETRY_S 0.25
@@ -223,20 +224,44 @@ enum cli_exit cli_status(int argc, char **argv)
 
 /* ---- moonctl health and ping */
 
-static enum cli_exit wait_for_health(struct peer *node, bool local, double wait_s)
+/* Surveys until there is no problem, the time is up, or, unless `is_patient`, a node is unreachable. */
+static struct survey await_health(struct peer *node, bool local, double wait_s, bool is_patient)
 {
     double deadline_s = cli_now_s() + wait_s;
     struct survey s = take_survey(node, local);
-    while (s.problems.len > 0 && node->failure != CLI_AUTH && cli_now_s() < deadline_s) {
-        struct bytes rest = buf_bytes(&s.problems), problem = fields_cut(&rest, '\n');
-        (void)fields_cut(&problem, '\t');
-        struct bytes text = fields_cut(&problem, '\t');
-        cli_progress("waiting, %.0f s left: %.*s", deadline_s - cli_now_s(), BYTES_ARG(text));
+    while (s.problems.len > 0 && node->failure != CLI_AUTH && cli_now_s() < deadline_s &&
+           (is_patient || s.census.silent + s.census.stopped == 0)) {
+        struct bytes rest = buf_bytes(&s.problems), address = fields_cut(&rest, '\t'),
+                     text = fields_cut(&rest, '\t');
+        cli_progress("waiting, %.0f s left: %.*s: %.*s", deadline_s - cli_now_s(),
+                     BYTES_ARG(address), BYTES_ARG(text));
         free_survey(&s);
         cli_sleep(RETRY_S);
         s = take_survey(node, local);
     }
     cli_progress_end();
+    return s;
+}
+
+enum cli_exit step_await_health(struct peer *node, double wait_s)
+{
+    struct survey s = await_health(node, false, wait_s, false);
+    enum cli_exit code = node->failure == CLI_AUTH ? peer_check(node) : CLI_OK;
+    for (struct bytes rest = buf_bytes(&s.problems); code == CLI_OK && rest.len > 0;) {
+        struct bytes line = fields_cut(&rest, '\n'), address = fields_cut(&line, '\t'),
+                     text = fields_cut(&line, '\t');
+        fprintf(stderr, "%.*s: %.*s\n", BYTES_ARG(address), BYTES_ARG(text));
+    }
+    if (code == CLI_OK && s.problems.len > 0)
+        code = cli_fail(CLI_UNHEALTHY, "Mend that, and run this command again.",
+                        "%s: paused, because the cluster is not healthy", node->verb);
+    free_survey(&s);
+    return code;
+}
+
+static enum cli_exit wait_for_health(struct peer *node, bool local, double wait_s)
+{
+    struct survey s = await_health(node, local, wait_s, true);
     enum cli_exit code = node->failure == CLI_AUTH ? peer_check(node)
                          : s.problems.len > 0      ? CLI_UNHEALTHY
                                                    : CLI_OK;

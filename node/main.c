@@ -13,6 +13,7 @@
 #include "node/core/background.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
+#include "node/core/restart.h"
 #include "node/core/worker_priv.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -226,6 +227,8 @@ static void wait_for_stop(const sigset_t *signals)
             continue;
         }
         const char *name = signal_number == SIGINT ? "SIGINT" : "SIGTERM";
+        if (!atomic_load(&node.stopping))
+            restart_is_wanted = false; /* The signal is from outside. */
         if (!saves && stop_is_put_off(signals, name)) {
             saves = true;
             continue;
@@ -336,7 +339,8 @@ static bool serve(struct io *io, const sigset_t *signals)
         log_ready();
         wait_for_stop(signals);
     }
-    notify_service("STOPPING=1\nSTATUS=Flushing the WAL");
+    /* After STOPPING, the service manager would wait for the process to exit. */
+    notify_service("%sSTATUS=Flushing the WAL", restart_is_wanted ? "" : "STOPPING=1\n");
     FOR_MODULES(p, stop)
     p->stop();
     stop_shards();
@@ -349,6 +353,7 @@ int main(int argc, char **argv)
     if (child_status >= 0) return child_status;
     main_thread = pthread_self();
     file_mode_restrict();
+    restart_remember(argc, argv);
     sandbox_probe();
     link_stopping = &node.stopping;
     sigset_t signals = block_signals();
@@ -390,7 +395,8 @@ int main(int argc, char **argv)
     write_pid_file();
     bool failed = !serve(io, &signals);
     if (config.pidfile[0] != 0) (void)unlink(config.pidfile);
-    if (failed) return 1;
+    if (!failed && restart_is_wanted) restart_now();
+    if (failed || restart_is_wanted) return 1;
     log_notice("stop", "Moon is now ready to exit, bye bye...");
     return 0;
 }

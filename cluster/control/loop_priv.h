@@ -67,8 +67,9 @@ enum parting_stage {
 };
 struct parting {
     enum parting_stage stage;
-    uint64_t met_ms;   /* When a status last came from a node with another history, or 0. */
-    uint64_t began_ms; /* When the loop first ticked. */
+    uint64_t met_ms;      /* When a status last came from a node with another history, or 0. */
+    uint64_t began_ms;    /* When the loop first ticked. */
+    uint64_t replaced_ms; /* Since when members say that this node was replaced, or 0. */
     /* The topology's version, since when it has that, and its checksum or 0. */
     uint64_t version, version_ms;
     uint32_t digest;

@@ -10,6 +10,7 @@
  * docs/adr/0240-ancestry.md gives the reasons. */
 #include "cluster/membership/parting.h"
 
+#include "cluster/agent/items.h"
 #include "cluster/control/loop_priv.h"
 #include "shard/base/log.h"
 
@@ -24,6 +25,9 @@
 
 #define WHY_DUPLICATE "another process runs with the same node id: was a data directory copied?"
 #define WHY_CLONE "another process runs with the same node id, and has just answered"
+#define WHY_REPLACED "the cluster has replaced this node"
+#define REPLACED_MS                                                                                \
+    2000u /* A node believes that after it has been without a leader for this long. */
 #define STOP_CLONE                                                                                 \
     "another process runs with the same node id, so this one has stopped: end whichever is the "   \
     "copy"
@@ -181,7 +185,7 @@ static void take_other_history(struct loop *l)
     buf_free(&l->parting.snapshot);
 }
 
-/* ---- Clones */
+/* ---- Clones, and nodes that were replaced */
 
 /* A restart at a new address looks like a clone until the old link has failed. An answer to a probe
  * that was sent after the newcomer appeared proves that there are two processes. */
@@ -196,10 +200,39 @@ const char *parting__doubt_newcomer(struct loop *l, struct peer *p, const struct
     return can_prove ? LOOP_WHY_PROBING : WHY_DUPLICATE;
 }
 
+/* A node of this cluster that a later topology does not list was forgotten. It may return as a spare
+ * only if the agent assigns the roles. */
+static bool was_replaced(const struct loop *l, const struct bus_node *node)
+{
+    const struct topology *t = loop__topology(l);
+    return loop__is_ours(l, node) && topology_node_find(t, node->id) == NULL &&
+           node->meta_version < topology_version(t) && agent_item(t, AGENT_SHAPE_NAME) != NULL;
+}
+
+/* A node that was only frozen can still hear of its removal over its old links. */
+static bool agent_has_forgotten_us(const struct loop *l)
+{
+    const struct topology *t = loop__topology(l);
+    struct wire_pool pool;
+    struct agent_job job;
+    wire_pool_init(&pool);
+    bool has = agent_job_of(t, agent_last_job(t), &pool, &job) && job.action == AGENT_FORGET &&
+               topo_id_equal(job.node, ctl_me(l->ctl));
+    wire_pool_free(&pool);
+    return has;
+}
+
+bool membership_is_replaced(const struct loop *l)
+{
+    if (ctl_is_forgotten(l->ctl)) return l->removals == NULL && agent_has_forgotten_us(l);
+    return l->parting.replaced_ms != 0 && l->now_ms - l->parting.replaced_ms >= REPLACED_MS;
+}
+
 const char *parting__veto(const struct loop *l, const struct peer *p, const struct bus_node *node)
 {
     if (l->parting.stage >= PARTING_IS_CLONE)
         return "this node has stopped, because another process has its id";
+    if (was_replaced(l, node)) return WHY_REPLACED;
     return p != NULL && p->rival.is_proven && p->rival.incarnation == node->incarnation ? WHY_CLONE
                                                                                         : NULL;
 }
@@ -209,11 +242,14 @@ void parting__on_refusal(struct loop *l, const char *why)
     if (l->parting.stage == PARTING_NONE && strstr(why, WHY_CLONE) != NULL &&
         ctl_listed_incarnation(l->ctl) == 0)
         l->parting.stage = PARTING_IS_CLONE;
+    if (l->parting.replaced_ms == 0 && strstr(why, "refuses us: " WHY_REPLACED) != NULL)
+        l->parting.replaced_ms = l->now_ms;
 }
 
 void parting__tick(struct loop *l)
 {
     if (l->parting.began_ms == 0) l->parting.began_ms = l->now_ms;
+    if (!topo_id_is_none(l->quorum.leader) || l->removals != NULL) l->parting.replaced_ms = 0;
     review_digest(l);
     bool log_has_parted = ctl__log_has_parted(l->ctl);
     if (l->parting.stage == PARTING_NONE && log_has_parted)

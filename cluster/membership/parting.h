@@ -9,5 +9,8 @@
 bool membership_awaits_aside(const struct loop *l);
 /* Lets the node replace its Raft log and topology. It joins again at its next start. */
 void membership_is_set_aside(struct loop *l);
+/* Returns true if the cluster has forgotten this node while it was away, and would take it back as a
+ * new one. */
+bool membership_is_replaced(const struct loop *l);
 
 #endif

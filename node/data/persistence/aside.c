@@ -123,7 +123,7 @@ struct aside_facts aside_facts(void)
 
 /* ---- Making a copy. */
 
-static void choose_name(enum aside_kind kind, char out[static ASIDE_NAME_BYTES])
+void aside_choose_name(enum aside_kind kind, char out[static ASIDE_NAME_BYTES])
 {
     struct tm tm;
     int64_t us = clock_wall_us(&clock_real);
@@ -133,7 +133,7 @@ static void choose_name(enum aside_kind kind, char out[static ASIDE_NAME_BYTES])
                    kind_names[kind]);
 }
 
-static bool sync_folder(const char *path)
+bool aside_sync_folder(const char *path)
 {
     int fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     bool ok = fd >= 0 && fsync(fd) == 0;
@@ -150,12 +150,13 @@ uint64_t aside_count_keys(void)
     return keys;
 }
 
-static bool write_about(struct path path, enum aside_kind kind, const struct lineage *l)
+static bool write_about(struct path path, enum aside_kind kind, bool is_loaded,
+                        const struct lineage *l)
 {
     FILE *f = fopen(path.text, "we");
     if (f == NULL) return false;
     (void)fprintf(f, "reason:%s\n", kind_names[kind]);
-    if (kind != ASIDE_DAMAGED) (void)fprintf(f, "keys:%" PRIu64 "\n", aside_count_keys());
+    if (is_loaded) (void)fprintf(f, "keys:%" PRIu64 "\n", aside_count_keys());
     if (l != NULL)
         (void)fprintf(f, "group:%s\nposition:%" PRIu64 "-%" PRIu64 "\n", topo_id_hex(l->group).text,
                       l->history, lineage_offset(l));
@@ -174,9 +175,9 @@ static bool build(const char *name, enum aside_kind kind, const struct lineage *
     bool ok =
         (mkdir(all.text, FOLDER_MODE) == 0 || errno == EEXIST) &&
         (rc = journal_copy_run(&copy, &opts, node.workers[0]->shard.io, &copied, why)) == RC_OK &&
-        write_about(path_of(name, UNFINISHED "/ABOUT"), kind, l) && sync_folder(part.text) &&
-        rename(part.text, path_of(name, "").text) == 0 && sync_folder(all.text) &&
-        sync_folder(node.dir);
+        write_about(path_of(name, UNFINISHED "/ABOUT"), kind, true, l) &&
+        aside_sync_folder(part.text) && rename(part.text, path_of(name, "").text) == 0 &&
+        aside_sync_folder(all.text) && aside_sync_folder(node.dir);
     if (!ok && why->len == 0) buf_addf(why, "%s", rc != RC_OK ? rc_text(rc) : strerror(errno));
     return ok;
 }
@@ -187,7 +188,7 @@ bool aside_make(enum aside_kind kind, const struct lineage *lineage,
     assert(worker_is_self(NULL));
     struct buf why = {.tag = MEM_NODE};
     (void)pthread_mutex_lock(&lock);
-    choose_name(kind, name_out);
+    aside_choose_name(kind, name_out);
     bool ok = build(name_out, kind, lineage, &why);
     visit_copies(name_out);
     fails = !ok;
@@ -199,24 +200,42 @@ bool aside_make(enum aside_kind kind, const struct lineage *lineage,
     return ok;
 }
 
-/* The copy has its final name before it gets the WAL, because an unfinished one is deleted. */
+bool aside_can_move(const char *folder)
+{
+    struct stat it, parent;
+    if (lstat(folder, &it) != 0) return errno == ENOENT;
+    return S_ISDIR(it.st_mode) && stat(".", &parent) == 0 && it.st_dev == parent.st_dev;
+}
+
+static bool make_folder(const char *path)
+{
+    return mkdir(path, FOLDER_MODE) == 0 || errno == EEXIST;
+}
+
+/* The copy has its final name before it gets the files, because an unfinished one is deleted. */
+bool aside_move(enum aside_kind kind, const char *name, const char *const *files)
+{
+    struct path all = path_of("", ""), copy = path_of(name, "");
+    bool ok = make_folder(all.text) && make_folder(copy.text) &&
+              write_about(path_of(name, "/ABOUT"), kind, false, NULL) &&
+              aside_sync_folder(all.text) && aside_sync_folder(node.dir);
+    for (char rest[300]; ok && *files != NULL; files++) {
+        (void)snprintf(rest, sizeof rest, "/%s", *files);
+        ok = rename(*files, path_of(name, rest).text) == 0 || errno == ENOENT;
+    }
+    return ok && aside_sync_folder(copy.text) && aside_sync_folder(node.dir);
+}
+
 bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES])
 {
-    struct stat wal;
-    choose_name(ASIDE_DAMAGED, name_out);
-    struct path all = path_of("", ""), copy = path_of(name_out, "");
-    if (lstat("log", &wal) != 0 || !S_ISDIR(wal.st_mode)) return false;
-    bool ok = (mkdir(all.text, FOLDER_MODE) == 0 || errno == EEXIST) &&
-              mkdir(copy.text, FOLDER_MODE) == 0 &&
-              write_about(path_of(name_out, "/ABOUT"), ASIDE_DAMAGED, NULL) &&
-              sync_folder(all.text) && sync_folder(node.dir) &&
-              rename("log", path_of(name_out, "/log").text) == 0;
-    if (!ok) {
+    aside_choose_name(ASIDE_DAMAGED, name_out);
+    if (!aside_can_move("log")) return false;
+    bool ok = aside_move(ASIDE_DAMAGED, name_out, (const char *const[]){"log", NULL});
+    if (!ok)
         log_warning("aside", "the damaged WAL cannot be set aside: %s{error}", strerror(errno));
-        remove_copy(name_out);
-    }
+    if (!ok && access("log", F_OK) == 0) remove_copy(name_out);
     visit_copies(NULL);
-    return ok && sync_folder(copy.text) && sync_folder(node.dir);
+    return ok;
 }
 
 void aside_announce(const char *name)

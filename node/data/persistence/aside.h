@@ -15,9 +15,10 @@ enum aside_kind {
     /* An async failover dropped the node's last writes, or an import may. Only the newest few
      * such copies are kept. */
     ASIDE_FAILOVER,
-    ASIDE_REPLACED, /* The data is replaced by that of a REPLICAOF primary, or by an import. */
-    ASIDE_DIFFERS,  /* A comparison has found slots that differ from the primary's. */
-    ASIDE_DAMAGED,  /* A member could not open its WAL, and copies its group's data. */
+    /* The data is replaced by that of a REPLICAOF primary or an import, or the node by another. */
+    ASIDE_REPLACED,
+    ASIDE_DIFFERS, /* A comparison has found slots that differ from the primary's. */
+    ASIDE_DAMAGED, /* A member could not open its WAL, and copies its group's data. */
 };
 #define ASIDE_NAME_BYTES 64u
 
@@ -27,6 +28,12 @@ MUST_CHECK bool aside_make(enum aside_kind kind, const struct lineage *lineage,
                            char name_out[static ASIDE_NAME_BYTES]);
 /* Moves the WAL, which must not be open, into a safety copy of kind ASIDE_DAMAGED. It blocks. */
 MUST_CHECK bool aside_move_wal(char name_out[static ASIDE_NAME_BYTES]);
+/* Moves those of the files, which end with NULL, that exist into the copy of that name. It blocks, and
+ * may be repeated after a crash. On false errno has the reason. */
+MUST_CHECK bool aside_move(enum aside_kind kind, const char *name, const char *const *files);
+bool aside_can_move(const char *folder); /* Returns false for a symbolic link or a mount point. */
+void aside_choose_name(enum aside_kind kind, char out[static ASIDE_NAME_BYTES]);
+MUST_CHECK bool aside_sync_folder(const char *path);
 /* Writes to the server log that a safety copy was made, and what the operator can do with it. */
 void aside_announce(const char *name);
 uint64_t aside_count_keys(void);     /* Returns the number of keys in all databases. */

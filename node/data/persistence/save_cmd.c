@@ -2,9 +2,12 @@
  * starts all snapshots, so the client's worker forwards the request to it. */
 #include "node/cluster/member/handover.h"
 #include "node/core/commands.h"
+#include "node/core/restart.h"
 #include "node/data/persistence/checkpoint.h"
 #include "node/data/persistence/dump.h"
 #include "node/operator/config/config.h"
+
+#define CHECK_MS_MAX 30000u
 
 struct asked {
     struct everywhere *ask;
@@ -12,8 +15,11 @@ struct asked {
     const char *status;
     enum { SAVE_NOW, SAVE_SCHEDULE, SAVE_CANCEL } how;
     /* Only SHUTDOWN uses the fields below. */
-    bool save, now;
-    uint32_t from; /* The worker of the client's connection. */
+    bool save, now, restarts, is_dry_run;
+    struct restart_check check;
+    uint64_t check_until_ms;
+    struct buf why_not; /* Why the node cannot restart. */
+    uint32_t from;      /* The worker of the client's connection. */
     struct timer poll;
 };
 
@@ -146,7 +152,7 @@ static void run_lastsave(struct call *c)
     reply_i64(c->reply, f.saved_s);
 }
 
-/* ---- SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] | ABORT */
+/* ---- SHUTDOWN [NOSAVE | SAVE] [NOW] [FORCE] [RESTART [DRYRUN]] | ABORT */
 
 static bool parse_shutdown(const struct call *c, bool *abort_out, struct asked *out)
 {
@@ -162,12 +168,16 @@ static bool parse_shutdown(const struct call *c, bool *abort_out, struct asked *
             out->now = true;
         else if (bytes_is(c->argv[i], "force"))
             force = true;
+        else if (bytes_is(c->argv[i], "restart"))
+            out->restarts = true;
+        else if (bytes_is(c->argv[i], "dryrun") && out->restarts)
+            out->is_dry_run = true;
         else
             return false;
     }
     *abort_out = abort;
     out->save = save || (!nosave && !abort && dump_is_due_at_stop());
-    return !(save && nosave) && !(abort && (save || nosave || force || out->now));
+    return !(save && nosave) && !(abort && (save || nosave || force || out->now || out->restarts));
 }
 
 static void stop_after_handover(struct timer *t)
@@ -191,11 +201,36 @@ static void begin_shutdown(struct worker *w, struct everywhere *e, void *arg)
     (void)w;
     a->ask = e;
     a->poll.fire = stop_after_handover;
+    if (!node.stopping) restart_is_wanted = a->restarts;
     if (!a->now) handover_begin();
     stop_after_handover(&a->poll);
 }
 
-/* Replies only if the final dump failed. On success the connection just closes, once the WAL is
+static void stop_after_check(struct timer *t)
+{
+    struct asked *a = container_of(t, struct asked, poll);
+    struct worker *w = worker_self();
+    if (!restart_check_is_over(&a->check, node.stopping || clock_now_ms() > a->check_until_ms,
+                               &a->why_not))
+        reactor_arm(&w->shard.reactor, t, HANDOVER_POLL_MS);
+    else if (a->why_not.len > 0 || a->is_dry_run)
+        worker_answer(w, a->ask);
+    else
+        begin_shutdown(w, a->ask, a);
+}
+
+static void begin_restart(struct worker *w, struct everywhere *e, void *arg)
+{
+    struct asked *a = arg;
+    (void)w;
+    a->ask = e;
+    a->poll.fire = stop_after_check;
+    a->check_until_ms = clock_now_ms() + CHECK_MS_MAX;
+    restart_check_begin(&a->check, &a->why_not);
+    stop_after_check(&a->poll);
+}
+
+/* Replies only to a dry run, or if the check or the final dump failed. On success the connection just closes, once the WAL is
  * synced. */
 static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *parts, uint32_t count)
 {
@@ -203,23 +238,33 @@ static void reply_if_unsaved(struct call *c, void *arg, const struct bytes *part
     (void)parts;
     (void)count;
     handover_exempt[a->from]--;
-    if (a->error != NULL) reply_error(c->reply, "ERR Errors trying to SHUTDOWN. Check logs.");
+    if (a->error != NULL) restart_is_wanted = false;
+    if (a->error != NULL)
+        reply_error(c->reply, "ERR Errors trying to SHUTDOWN. Check logs.");
+    else if (a->why_not.len > 0)
+        reply_errorf(c->reply, "ERR This node cannot restart: %.*s", (int)a->why_not.len,
+                     (const char *)a->why_not.data);
+    else if (a->is_dry_run)
+        reply_status(c->reply, restart_has_new_program() ? "new program" : "same program");
+    buf_free(&a->why_not);
     mem_free(MEM_NODE, a, sizeof *a);
 }
 
 static void run_shutdown(struct call *c)
 {
     bool abort;
-    struct asked a = {.from = call_conn(c)->worker->index};
+    struct asked a = {.from = call_conn(c)->worker->index, .why_not.tag = MEM_NODE};
     if (!parse_shutdown(c, &abort, &a)) {
         reply_error(c->reply, ERR_SYNTAX);
     } else if (abort) {
         reply_error(c->reply, "ERR No shutdown in progress.");
-    } else if (a.save || (config.cluster_enabled && !a.now && !node_loading())) {
+    } else if (a.save || a.restarts || (config.cluster_enabled && !a.now && !node_loading())) {
         handover_exempt[a.from]++;
         /* Use worker 0 only if a dump is needed, because a script may be keeping it busy. */
-        ask_worker(c, a.save ? 0 : a.from, begin_shutdown, reply_if_unsaved, a);
+        ask_worker(c, a.save ? 0 : a.from, a.restarts ? begin_restart : begin_shutdown,
+                   reply_if_unsaved, a);
     } else {
+        restart_is_wanted = false;
         node_stop();
     }
 }
@@ -235,7 +280,7 @@ static const struct cmd_spec rows[] = {
     {.name = "SAVE", .run_conn = run_save, .arity = 1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_NO_ASYNC_LOADING | CMD_NO_MULTI, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N the number of keys", .preset = PRESET_ADMIN,
      .summary = "Saves all keys to an RDB file, and replies when it is written.", .syntax = ""},
     {.name = "SHUTDOWN", .run_conn = run_shutdown, .arity = -1, .flags = CMD_ADMIN | CMD_NOSCRIPT | CMD_LOADING | CMD_STALE | CMD_NO_MULTI | CMD_ALLOW_BUSY, .acl = ACL_ADMIN | ACL_DANGEROUS, .group = "server", .since = "1.0.0", .complexity = "O(N), N what is left to write", .preset = PRESET_ADMIN, .traits = TRAIT_STOPS_NODE,
-     .summary = "Flushes the WAL and stops the node.", .syntax = "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]"},
+     .summary = "Flushes the WAL and stops the node, or restarts it with the installed program.", .syntax = "[NOSAVE | SAVE] [NOW] [FORCE] [ABORT] [RESTART [DRYRUN]]"},
 };
 // clang-format on
 
