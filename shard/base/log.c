@@ -483,7 +483,7 @@ static void line_write(const struct line *l)
      * lost. */
 }
 
-/* ---- The limit on each kind of line, which is one format with one pointer to its room. */
+/* ---- The limit on each kind of line, which is one format in one room. */
 
 #define KINDS 2048u /* More than the program has. */
 #define KIND_BURST_MS 32000u

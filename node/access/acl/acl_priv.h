@@ -161,6 +161,8 @@ bool acl__read_file(struct acl_users *out, struct buf *why);
 /* Adds the default user if it is missing, and makes it honour requirepass. */
 void acl__complete(struct acl_users *all);
 bool acl__write_file(struct buf *why);
+/* Works like user__print(), but leaves out a sole password that the environment has given. */
+void acl__print_to_store(const struct acl_user *u, struct buf *out);
 /* Makes a user from one line "user name rules…". On NULL, *why has the reason. */
 struct acl_user *acl__parse_line(struct bytes line, struct buf *why);
 

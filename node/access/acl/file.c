@@ -22,6 +22,7 @@ _Atomic uint32_t acl_file_uses;
 static struct buf *taken;
 static uint32_t taken_count;
 static struct acl_users lines;
+static bool password_is_private;    /* The value of requirepass is that of the environment. */
 static bool password_is_configured; /* The configuration has requirepass, if only an empty one. */
 
 /* ---- the default user as requirepass alone defines it */
@@ -48,7 +49,7 @@ static struct acl_user *new_default(void)
 }
 
 /* If requirepass is set, it overrides `nopass` for the default user, so that an overlooked line
- * cannot leave the node open. */
+ * cannot leave the node open. It is also the password of a default user who has none. */
 void acl__complete(struct acl_users *all)
 {
     struct acl_user *u = users__find(all, BYTES_LIT("default"));
@@ -57,13 +58,32 @@ void acl__complete(struct acl_users *all)
     } else if (u->no_password && config.requirepass[0] != 0) {
         log_warning("acl", "'user default … nopass' has no effect: requirepass is in force");
         set_password(u);
+    } else if (u->on && u->passwords.len == 0 && config.requirepass[0] != 0) {
+        set_password(u);
     }
+}
+
+/* A member's files keep the hash, because a start without the variable would otherwise lock the
+ * default user out of the whole cluster. */
+void acl__print_to_store(const struct acl_user *u, struct buf *out)
+{
+    struct acl_user *copy = user__copy(u);
+    if (u->id == ACL_DEFAULT && password_is_private && !config.cluster_enabled) {
+        set_password(copy);
+        bool has_only_that =
+            !u->no_password && bytes_equal(buf_bytes(&copy->passwords), buf_bytes(&u->passwords));
+        (void)user__apply(copy, BYTES_LIT("resetpass"));
+        if (has_only_that) u = copy;
+    }
+    user__print(u, out);
+    user__free(copy);
 }
 
 void acl_password_changed(void)
 {
     const struct acl_user *old = users__by_id(ACL_DEFAULT);
     struct acl_user *u = user__copy(old);
+    password_is_private = false;
     set_password(u);
     u->kept_epoch = acl__kept_epoch;
     (void)acl__put(u);
@@ -127,6 +147,7 @@ void acl_validate_lines(struct buf *reasons)
     struct bytes *words = mem_alloc(MEM_NODE, WORDS_MAX * sizeof *words);
     buf_init(&why, MEM_NODE);
     commands_init();
+    password_is_private = config__source_of("requirepass") == FROM_ENVIRONMENT;
     password_is_configured = config__source_of("requirepass") != FROM_PRESET;
     for (uint32_t i = 0; i < taken_count; i++) {
         size_t at = 0;
@@ -304,7 +325,7 @@ void acl_write_lines(struct buf *out)
         const struct acl_user *u = acl__users.at[i];
         /* requirepass already describes this user. */
         if (u->id == ACL_DEFAULT && is_as_new(u)) continue;
-        user__print(u, out);
+        acl__print_to_store(u, out);
         buf_add_byte(out, '\n');
     }
 }

@@ -36,7 +36,7 @@ static bool add_line(struct buf *out, struct bytes name)
     const struct acl_user *u = users__find(&acl__users, name);
     struct buf line = {.tag = MEM_NODE}, sealed = {.tag = MEM_NODE};
     if (is_kept(u))
-        user__print(u, &line);
+        acl__print_to_store(u, &line);
     else
         buf_addf(&line, "gone %.*s", (int)name.len, (const char *)name.data);
     bool ok = !cipher_writes() || cipher_seal(&sealed, buf_bytes(&line));

@@ -5,6 +5,9 @@
 #include "shard/base/log.h"
 #include "shard/base/time_text.h"
 
+#define LINE                                                                                       \
+    "%.*s{command} in database %u{db} is requested by user %s{user} from %s{peer}; the moment "    \
+    "before it is %s{before}"
 #define NAME_BYTES_MAX 64u
 #define CLIENTS_REMEMBERED 64u
 
@@ -44,12 +47,9 @@ static void note(const struct worker *w, const struct request *rq, uint16_t user
     (void)snprintf(moment, sizeof moment, "%.*s%03dZ", (int)strlen(ms.text) - 1, ms.text,
                    (int)(before_us % 1000));
     add_words(&words, rq, count);
-    /* The log limits each pointer to a room by itself, so a tenant cannot hide other lines. */
-    static const char rooms[2][sizeof "erase"] = {"erase", "erase"};
-    log_notice(rooms[is_tenant],
-               "%.*s{command} in database %u{db} is requested by user %s{user} from %s{peer}; the "
-               "moment before it is %s{before}",
-               (int)words.len, (const char *)words.data, db, erasures_user_name(user),
+    /* The log limits each format by itself, so a tenant cannot hide another client's line. */
+    log_notice("erase", is_tenant ? LINE " (in a workspace)" : LINE, (int)words.len,
+               (const char *)words.data, db, erasures_user_name(user),
                c != NULL ? c->peer : "a script", moment);
     buf_free(&words);
 }

@@ -261,7 +261,9 @@ def test_a_node_is_no_clone_after_a_checkpoint_and_a_crash(is_emptied, tmp_path)
 
 
 def test_the_file_of_the_first_format_is_read(tmp_path):
-    with start_moon(**OPTIONS, folder=shutil.copytree(os.path.join(ROOT, "tests", "fixtures", "ancestry-v1"), str(tmp_path / "n"))) as node:
+    start_moon(**OPTIONS, folder=str(tmp_path)).stop()
+    shutil.copy(os.path.join(ROOT, "tests", "fixtures", "ancestry-v1", "ancestry"), tmp_path)
+    with start_moon(**OPTIONS, folder=str(tmp_path)) as node:
         assert b"site_ancestry:9150143718279465217-0,311770913260714063-1767225600000000," in call(node, "SITE", "INFO")
 
 
