@@ -1,5 +1,5 @@
 /* cluster/bus/loss.c: tells a link that keeps losing packets, on the control thread. It goes by
- * what the kernel has to send again, which no busy or paused process can cause. */
+ * what the kernel has to send again and the other end did lack, which no paused process can cause. */
 #include "cluster/bus/bus_priv.h"
 #include "shard/rt/packets.h"
 
@@ -15,10 +15,10 @@ void bus__measure_loss(struct bus_link *l)
     l->loss.sampled_ms = l->bus->now_ms;
     struct packets now = packets_of(l->stream.fd);
     uint64_t sent = now.sent - l->loss.sent;
-    uint64_t resent = now.resent - l->loss.resent;
+    int32_t resent = (int32_t)(now.resent - (uint32_t)l->loss.resent);
     l->loss.sent = now.sent;
     l->loss.resent = now.resent;
-    if (resent > 0 && 100 * resent >= RESENT_PERCENT * sent)
+    if (resent > 0 && 100 * (uint64_t)resent >= RESENT_PERCENT * sent)
         l->loss.score = l->loss.score + 2 < SCORE_MAX ? l->loss.score + 2 : SCORE_MAX;
     else
         l->loss.score -= l->loss.score > 0;

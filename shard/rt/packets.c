@@ -11,5 +11,6 @@ struct packets packets_of(int fd)
     struct tcp_info info = {0};
     socklen_t size = sizeof info;
     (void)getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size);
-    return (struct packets){info.tcpi_data_segs_out, info.tcpi_total_retrans};
+    return (struct packets){info.tcpi_data_segs_out,
+                            info.tcpi_total_retrans - info.tcpi_dsack_dups};
 }

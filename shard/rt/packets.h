@@ -4,7 +4,8 @@
 
 #include <stdint.h>
 
-/* The counts wrap around. `sent` includes the packets that were sent again. */
+/* The counts wrap around. `sent` includes the packets that were sent again. `resent` falls when the
+ * receiver reports that it had such a packet already, and had only been slow to say so. */
 struct packets {
     uint32_t sent, resent;
 };
