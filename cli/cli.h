@@ -24,7 +24,8 @@ enum cli_exit {
 /* One row per verb, in main.c. run() gets argv[0] = the verb's name. */
 struct cli_verb {
     const char *name;
-    const char *summary; /* One line, without a full stop. */
+    const char
+        *summary; /* One line, without a full stop. NULL hides a verb that another has replaced. */
     enum cli_exit (*run)(int argc, char **argv);
 };
 

@@ -30,8 +30,8 @@ static const struct cli_verb verbs[] = {
      cli_import},
     {"keys", "Find keys, the biggest and the hottest; delete by prefix", cli_keys},
     {"node", "List the members of a cluster; add, drain or remove some", cli_node},
-    {"ping", "Exit 0 if the node answers", cli_ping},
-    {"pitr", "Restore the data of a node as it was at a moment", cli_pitr},
+    {"ping", NULL, cli_ping},
+    {"pitr", NULL, cli_pitr},
     {"raft", "Show how the Raft log of a node does", cli_raft},
     {"restore", "Load a backup into a running node or cluster, as of any moment", cli_restore},
     {"shell", "Run commands, with hints and completion", cli_shell},
@@ -53,7 +53,7 @@ static void print_usage(FILE *to)
 {
     fputs("usage: moonctl VERB [OPTION…]\n\nverbs:\n", to);
     for (size_t i = 0; i < COUNT_OF(verbs); i++) {
-        fprintf(to, "  %-10s %s\n", verbs[i].name, verbs[i].summary);
+        if (verbs[i].summary != NULL) fprintf(to, "  %-10s %s\n", verbs[i].name, verbs[i].summary);
     }
     fputs("\nexamples:\n"
           "  moonctl status                  the node on port 6379, or its cluster\n"
@@ -139,7 +139,7 @@ int main(int argc, char **argv)
     const char *word = argv[1];
     if (strcmp(word, "--words") == 0) { /* completion.c asks for this list. */
         for (size_t i = 0; i < COUNT_OF(verbs); i++)
-            puts(verbs[i].name);
+            if (verbs[i].summary != NULL) puts(verbs[i].name);
         return CLI_OK;
     }
     if (strcmp(word, "--help") == 0 || strcmp(word, "-h") == 0) word = "help";

@@ -177,12 +177,11 @@ static void print_help(void)
         "damaged.\n\nDirectives and their built-in values:\n");
     for (uint32_t i = 0; i < config__count; i++) {
         const struct directive *d = &config__table[i];
-        const char *note = d->mode == MODE_REFUSED ? "  (not there yet)"
-                           : d->mode == MODE_KEPT || d->mode == MODE_SILENT
-                               ? "  (accepted, no effect)"
-                               : "";
-        (void)printf("  --%s %s%s\n", d->name, d->preset[0] != 0 ? d->preset : "\"\"", note);
+        if (d->mode == MODE_LIVE || d->mode == MODE_START)
+            (void)printf("  --%s %s\n", d->name, d->preset[0] != 0 ? d->preset : "\"\"");
     }
+    (void)printf("Other servers' directives are accepted without effect: the manual's page on the "
+                 "configuration lists them.\n");
 }
 
 /* Stores the absolute form of a path, or an empty text if the file does not exist or the path is

@@ -65,12 +65,9 @@ def get(client, name):
 
 def rows():
     """Maps the name of every directive to its note, as the program itself lists them."""
-    text = subprocess.run([moon_binary(), "--help"], capture_output=True, text=True, check=True, timeout=60).stdout
-    found = {}
-    for line in text.splitlines():
-        if match := re.match(r"  --([\w-]+) .*?(\((?:not there yet|accepted, no effect)\))?$", line):
-            found[match.group(1)] = match.group(2) or ""
-    return found
+    text = subprocess.run([moon_binary(), "--list-settings"], capture_output=True, text=True, check=True, timeout=60).stdout
+    notes = {"ignored": "(accepted, no effect)", "refused": "(not there yet)"}
+    return {name: notes.get(mode, "") for _, name, mode, *_ in (line.split("\t") for line in text.splitlines())}
 
 
 def test_a_name_is_given_once():

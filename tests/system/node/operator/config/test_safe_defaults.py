@@ -1,4 +1,5 @@
 """What other local users, clients and readers of the screen get from a node with default settings."""
+import hashlib
 import os
 import re
 import shutil
@@ -10,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.certs import Certificates
-from moonlib.server import Server, StartFailed, free_port, moonctl_binary, start_moon
+from moonlib.server import Server, StartFailed, free_port, moon_binary, moonctl_binary, start_moon
 from moonlib.together import until
 
 USUAL_UMASK = ["sh", "-c", 'umask 022 && exec "$@"', "sh"]
@@ -67,6 +68,26 @@ def test_rewrite_copies_no_secret_and_closes_the_file_for_a_new_one(tmp_path):
         assert "timeout 77" in config.read_text() and "-secret" not in config.read_text() and config.stat().st_mode & 0o777 == 0o644
         c.pipeline([("CONFIG", "SET", "requirepass", "typed"), ("CONFIG", "REWRITE")])
         assert "requirepass typed" in config.read_text() and config.stat().st_mode & 0o777 == 0o640
+
+
+def test_the_hash_of_a_password_of_the_environment_is_not_stored_either(tmp_path):
+    config = tmp_path / "moon.conf"
+    config.write_text("")
+    hashed = hashlib.sha256(b"first").hexdigest()
+    with start_moon(folder=str(tmp_path), args=["--config", config], prefix=["env", "MOON_REQUIREPASS=first"]) as node, node.client() as c:
+        c.pipeline([("AUTH", "first"), ("ACL", "SETUSER", "default", "-flushall")])
+        assert "-flushall" in (kept := (tmp_path / "users").read_text()) and hashed not in kept
+        c.call("CONFIG", "REWRITE")
+        assert "-flushall" in config.read_text() and hashed not in config.read_text()
+    with start_moon(folder=str(tmp_path), args=["--config", config], prefix=["env", "MOON_REQUIREPASS=second"]) as node, node.client() as c:
+        assert c.call_raw("AUTH", "first").startswith(b"-WRONGPASS") and c.call("AUTH", "second") and c.call_raw("FLUSHALL").startswith(b"-NOPERM")
+
+
+def test_help_lists_what_has_an_effect_and_one_verb_for_each_task():
+    settings, verbs = (subprocess.check_output([program, "--help"], text=True) for program in (moon_binary(), moonctl_binary()))
+    assert "--maxmemory " in settings and "--activerehashing" not in settings and "\n  health " in verbs and "\n  ping " not in verbs and "pitr" not in verbs
+    with start_moon(args=["--activerehashing", "no"]) as node:
+        assert ctl(node, "ping") == "PONG\n"
 
 
 def test_moonctl_hides_what_the_node_calls_secret():

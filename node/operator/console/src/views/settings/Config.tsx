@@ -34,7 +34,7 @@ const shown = (setting: Setting, value: string) => (setting.size && Number(plain
 const meaningOf = ({ mode, meaning }: Setting) =>
   meaning || (mode === "ignored" ? "Moon accepts this setting of Redis so that old files load. It changes nothing." : "");
 const KINDS: Record<string, (setting: Setting) => boolean> = {
-  All: () => true,
+  All: ({ mode }) => MODES[mode] !== "no effect",
   Changed: isChanged,
   "Without effect": ({ mode }) => MODES[mode] === "no effect",
 };
@@ -82,7 +82,8 @@ export function Config({ node, initialFilter }: { node: Member; initialFilter: s
   const plainNames = docOfLine(useQuery(commandDocs).data ?? [], "CONFIG SET")?.plainNames;
   const isSecret = ({ name }: Setting) => !plainNames?.includes(name);
   const matches = (setting: Setting) =>
-    KINDS[kind]?.(setting) && `${setting.name} ${setting.alias} ${setting.meaning}`.toLowerCase().includes(filter.trim().toLowerCase());
+    (KINDS[kind]?.(setting) || setting.name === filter) &&
+    `${setting.name} ${setting.alias} ${setting.meaning}`.toLowerCase().includes(filter.trim().toLowerCase());
   const edit = (setting: Setting) =>
     openDialog("Change a setting", <SettingForm setting={setting} node={node} secret={isSecret(setting)} onDone={query.reload} />);
   const rewrite = () =>
