@@ -20,6 +20,7 @@ static struct remembered *entry_of(struct commit_id id)
 void outcome__remember(struct commit_id id, enum commit_outcome outcome)
 {
     (void)pthread_mutex_lock(&table_lock);
+    assert_slow(memcmp(&entry_of(id)->id, &id, sizeof id) != 0 || entry_of(id)->outcome == outcome);
     *entry_of(id) = (struct remembered){id, outcome};
     (void)pthread_mutex_unlock(&table_lock);
 }

@@ -56,6 +56,7 @@ static void recover(void *worker, struct commit_part *p)
     struct worker *w = worker;
     struct recovery *vacant = NULL;
     struct part *part = container_of(p, struct part, commit);
+    assert(w->index == 0 && p->stage != COMMIT_OPEN && store.is_primary);
     if (reactor_mono_ms(&w->shard.reactor) > part->since_ms + ACROSS_PATIENCE_MS)
         store__note_doubt(part);
     for (struct recovery *r = running; r < running + RECOVERIES_MAX; r++) {

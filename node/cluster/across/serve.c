@@ -622,6 +622,7 @@ static void run_verb(struct message *m, struct worker *w, enum commit_verb verb,
     if ((m->status = admit_verb(m, w, &message)) != STATUS_YES) return;
     if (m->part != NULL) agree_on_time(m, w);
     struct commit_reply r = commit_take(table_of(m), &message, reactor_mono_ms(&w->shard.reactor));
+    assert(r.answer != COMMIT_YES || r.awaits_replicas || verb == COMMIT_APPLY);
     m->status = (enum status)r.answer;
     if (store__refusal.len > 0) refuse(m, buf_bytes(&store__refusal));
     buf_free(&store__refusal);

@@ -290,6 +290,14 @@ static bool is_any_due(const struct attempt *a)
     return false;
 }
 
+/* Waiting is free of deadlocks only above all groups in which the attempt has claims. */
+static inline bool outranks_all_parts(const struct member *m)
+{
+    for (const struct member *later = m->next; later != NULL; later = later->next)
+        if (later->has_part) return false;
+    return true;
+}
+
 /* Sends the members that are due their items, and takes the results. */
 static void send_items(struct attempt *a, bool may_wait)
 {
@@ -301,6 +309,7 @@ static void send_items(struct attempt *a, bool may_wait)
                     (tries >= COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
         EACH_MEMBER (m, a) {
             if (!m->is_due) continue;
+            assert_slow(!may_wait || outranks_all_parts(m));
             struct head head = {a->id, m->slot, COMMIT_NOTHING,
                                 (uint8_t)(flags | (m->has_part ? 0 : HEAD_FIRST)),
                                 (uint32_t)(a->item_bytes >> 20) * GRACE_MS_PER_MIB};
@@ -412,6 +421,7 @@ static void take_applied(struct proxy_job *j)
 static void apply_afterwards(struct attempt *a, struct commit_round *r, struct proxy_job *j)
 {
     struct conn *c = a->conn;
+    assert(r->stage == ROUND_APPLIES && !r->is_recovery);
     j->owner = memcpy(mem_alloc(MEM_CONN, sizeof *r), r, sizeof *r);
     *r = (struct commit_round){.stage = ROUND_OVER, .outcome = COMMIT_COMMITTED};
     j->flags |= JOB_ONCE;
@@ -458,6 +468,7 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
         struct answer said = take_answer(a, of[i]);
         if (said.status == STATUS_YES) take_time(a, said.chunks);
         r->members[i].answer = answer_of(said.status);
+        assert_slow(r->members[i].verb != COMMIT_APPLY || r->members[i].answer != COMMIT_NO);
     }
 }
 
@@ -505,12 +516,16 @@ bool steps__commit(struct attempt *a)
     commit_round_begin(&r, a->id);
     EACH_MEMBER (m, a) {
         assert(m->items.len == 0 && (m->has_part || !m->writes) && !(a->peeks && m->writes));
+        assert(m->next == NULL || m->rank <= m->next->rank);
+        assert_slow(!m->has_voted || m->is_named);
         if (!m->has_part) continue;
+        assert(r.count <= a->map->groups_count);
         of[r.count] = m;
         commit_round_add(&r, m->slot, m->writes, m->has_voted);
     }
     if (r.count == 0) r.outcome = COMMIT_COMMITTED;
     if (r.count > 0) steps__run_round(a, &r, of);
+    assert(a->conn == NULL || r.count == 0 || r.stage == ROUND_OVER);
     enum commit_outcome outcome = r.outcome;
     for (uint32_t i = r.home + 1; outcome == COMMIT_UNKNOWN && i < r.count; i++) {
         if (!of[i]->writes) continue;

@@ -131,6 +131,13 @@ static struct stored read_record(const struct record_name *name)
     return s;
 }
 
+static inline bool has_record(const struct part *p)
+{
+    struct record_name name;
+    struct db_key key = record_key_of(p->commit.id, p->commit.slot, &name);
+    return db_peek(store__shard(key.slot)->ks, &key) != NULL;
+}
+
 static bool apply_record(struct commit_id id, uint16_t slot)
 {
     struct arena *arena = &worker_self()->args;
@@ -183,6 +190,7 @@ void store__claim(struct part *p, const struct db_key *key)
 {
     p->shards |= shard_bit(store__shard(key->slot)->index);
     if (p->peeks || key_locks_has(&p->own, key->hash)) return;
+    assert_slow(worker_holds(worker_self()) & shard_bit(store__shard(key->slot)->index));
     assert(has_wide_claim(p, key) ||
            !key_locks_claim(&store__shard(key->slot)->locks, key->hash, key->name));
     p->claimed |= shard_bit(store__shard(key->slot)->index);
@@ -192,7 +200,7 @@ void store__claim(struct part *p, const struct db_key *key)
 
 void store__claim_all(struct part *p)
 {
-    assert(store__rival(p->scope, p) == NULL);
+    assert(store__rival(p->scope, p) == NULL && worker_holds(worker_self()) == shards_all());
     p->claims_all = true;
     claims_end_gap(p->scope);
     if (p->scope == 0) store.awaits_gap = false;
@@ -266,6 +274,7 @@ void store__set_pending(struct part *p, bool on)
 {
     struct store_shard *s = store__of(p->commit.slot);
     if (on == (p->pending != 0)) return;
+    assert(on ? p->newer == NULL : *store__pending_in(p->scope) > 0);
     *store__pending_in(p->scope) += on ? 1 : UINT32_MAX;
     if (on) p->older = s->newest;
     *(p->older != NULL ? &p->older->newer : &s->oldest) = on ? p : p->newer;
@@ -290,6 +299,7 @@ static bool is_wide(struct commit_claim claim)
 
 static void lock_wide(uint64_t hash, bool on)
 {
+    assert(on || store.wide_claims > 0);
     store.wide_claims += on ? 1 : UINT32_MAX;
     EACH_SHARD (i, shards_all()) {
         node.workers[i]->shard.locks.wide += on ? 1 : UINT32_MAX;
@@ -315,6 +325,7 @@ static void host_lock(struct commit_table *t, struct commit_claim claim, bool on
 static void set_presence(const struct part *p, bool on)
 {
     struct shard *s = store__shard(p->commit.slot);
+    assert(on ? store.is_primary : claims.parts > 0);
     claims.parts += on ? 1 : UINT32_MAX;
     s->locks.cap_min = LOCKS_CAP_MIN;
     set_lock(s, claim_of_presence(0), on);
@@ -374,6 +385,7 @@ static bool host_is_valid(struct commit_table *t, struct commit_part *commit)
     struct part *p = part_of(commit);
     struct reply reply = {.out = &store__refusal, .proto = 2};
     (void)t;
+    assert(commit->stage == COMMIT_OPEN && !commit->is_inherited && store__refusal.len == 0);
     if (across_threatens(&p->draft) || meets_pipeline(p) ||
         (p->layout != 0 && p->layout != peer__layout(worker_self()->map)))
         return false;
@@ -393,6 +405,8 @@ static void host_write(struct commit_table *t, struct commit_part *commit, uint3
     if (what & COMMIT_AFTER_READS) logs.mask |= p->draft.shards;
     if (what & COMMIT_AFTER_CLAIMS) logs.mask |= p->claims_all ? shards_all() : p->claimed;
     assert((logs.mask & ~worker_holds(worker_self())) == 0 && store.is_primary);
+    assert(!(what & COMMIT_EFFECTS) || (commit->stage >= COMMIT_DECIDED && !commit->is_released));
+    assert_slow(has_record(p) == ((what & COMMIT_ERASE) != 0));
     if ((what & COMMIT_ERASE) && commit->stage != COMMIT_DECIDED)
         outcome__remember(commit->id, what & COMMIT_EFFECTS ? COMMIT_COMMITTED : COMMIT_ABORTED);
     EACH_SHARD (i, logs.mask)
@@ -420,7 +434,7 @@ static void host_announce(struct commit_table *t, struct commit_part *commit)
 {
     struct part *p = part_of(commit);
     (void)t;
-    assert((p->shards & ~worker_holds(worker_self())) == 0);
+    assert((p->shards & ~worker_holds(worker_self())) == 0 && commit->stage >= COMMIT_DECIDED);
     set_doubt(p, false);
     draft_announce(&p->draft);
     draft_discard(&p->draft);
@@ -452,6 +466,7 @@ static void host_free(struct commit_table *t, struct commit_part *commit)
 {
     struct part *p = part_of(commit);
     (void)t;
+    assert(commit->is_released && commit->claims.len == 0);
     set_doubt(p, false);
     draft_discard(&p->draft);
     EACH_SHARD (i, p->shards)
@@ -561,6 +576,8 @@ void store__reset(bool is_primary)
     struct slab *own = slab_use(worker_self()->shard.slab);
     struct buf names = {.tag = MEM_CLUSTER};
     EACH_STORE(s) commit_clear(&s->table);
+    assert(claims.parts == 0 && claims.in_doubt == 0 && store.wide_claims == 0);
+    EACH_STORE(s) assert(s->oldest == NULL && s->table.unconfirmed == 0 && s->table.inherited == 0);
     store.is_primary = is_primary;
     if (is_primary) list_records(&names);
     EACH_IN (const struct record_name, name, &names)
