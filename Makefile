@@ -164,7 +164,7 @@ one = $(if $(T),$(filter %/$(T).c tests/unit/$(T).c,$1),$1)
 bins = $(patsubst %.c,$(OUT)/%,$(call one,$1))
 none_named = $(if $(and $(T),$(if $(call one,$1),,x)),$(error no test named $(T)))
 
-.PHONY: all dev run test pytest check check-tsan unit-programs tsan-programs sim sim-programs fuzz fuzz-programs \
+.PHONY: all dev run test pytest check check-tsan unit-programs tsan-programs sim sim-programs simulator fuzz fuzz-programs \
     bench bench-programs proc-programs headers lint format tuned install install-service deb dist version docs kustomize clean help FORCE
 
 all: $(PROGRAMS) $(call libs_of,$(ROOMS))
@@ -178,6 +178,7 @@ help:
 	@echo 'make check [T=shard/ds/test_table]   unit tests under ASan and UBSan'
 	@echo 'make check-tsan [T=…]    the unit tests with threads under TSan'
 	@echo 'make sim [T=…]           simulations with their fixed seeds'
+	@echo 'make simulator           the simulator for whole nodes; make dev includes it'
 	@echo 'make fuzz [T=…] [FUZZ_SECONDS=10]    every fuzz target for some seconds'
 	@echo 'make bench [BENCH=--quick]   moon beside redis-server; tests/bench/README.md'
 	@echo 'make bench T=bench_resp  one microbenchmark of tests/bench, release build'
@@ -328,6 +329,22 @@ $(foreach s,$(filter-out $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS),$(SIM_SRCS)) $(BE
 $(foreach s,$(FUZZ_SRCS),\
     $(eval $(call link_rule,$(s:%.c=$(OUT)/%),$(call objs_of,$s),$(NODE_ROOMS),$(HELP_LIB),-fsanitize=fuzzer)))
 
+# The simulator for whole nodes (tests/simulator) serves every mode. It replaces functions of libc, whose callers may pass
+# NULL where its headers forbid that, and whose arguments it often does not need.
+SIMULATOR := $(if $(findstring x86,$(ARCH)),build/simulator/simrun build/simulator/libsim.so)
+SIMULATOR_CC = $(CCACHE) gcc -std=gnu17 -D_GNU_SOURCE -U_FORTIFY_SOURCE -O2 $(DEBUG) -I. -fPIC -fno-strict-aliasing \
+    -fno-delete-null-pointer-checks -fvisibility=hidden -ftls-model=initial-exec -Wall -Wextra -Wshadow -Wno-unused-parameter \
+    -Wno-nonnull -Wno-nonnull-compare -Wno-missing-attributes
+simulator_objs = $(patsubst tests/%.c,build/%.o,$1)
+build/simulator/%.o: tests/simulator/%.c $(wildcard tests/simulator/*.h)
+	@mkdir -p $(@D)
+	$(Q)$(SIMULATOR_CC) -c -o $@ $< $(if $(WERROR),$(FAIL_ON_WARNING))
+build/simulator/simrun: $(patsubst %,build/simulator/%.o,simrun scheduler wire)
+	$(Q)gcc -o $@ $^
+build/simulator/libsim.so: $(call simulator_objs,$(filter-out %/simrun.c,$(wildcard tests/simulator/*.c)))
+	$(Q)gcc -shared -Wl,-z,now,-Bsymbolic -o $@ $^
+simulator: $(SIMULATOR)
+
 # ---- Other targets
 
 run:
@@ -337,7 +354,7 @@ test:
 	@sh deploy/setup test
 
 dev:
-	@$(MAKE) -s $(if $(filter -j%,$(MAKEFLAGS)),,-j$$(nproc)) MODE=dev all build/dev/tests/proc/proc_raft
+	@$(MAKE) -s $(if $(filter -j%,$(MAKEFLAGS)),,-j$$(nproc)) MODE=dev all simulator build/dev/tests/proc/proc_raft
 
 pytest: dev
 	@sh deploy/setup venv
@@ -446,7 +463,7 @@ kustomize:
 	helm template moon deploy/helm --no-hooks --set auth.existingSecret=moon >deploy/kustomize/moon.yaml
 
 clean:
-	rm -rf build/release build/dev build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/deb build/dist build/lint build/test-logs
+	rm -rf build/release build/dev build/tuned build/aarch64 build/debug build/asan build/tsan build/fuzz build/simulator build/deb build/dist build/lint build/test-logs
 
 -include $(patsubst %.c,$(OUT)/%.d,$(foreach r,$(ROOMS),$(call room_all,$r)) \
     $(HELP_SRCS) $(UNIT_SRCS) $(SIM_SRCS) $(SIM_CLUSTER_SRCS) $(SIM_GROUP_SRCS) $(FUZZ_SRCS) $(BENCH_SRCS) $(PROC_SRCS) \

@@ -1,5 +1,6 @@
-"""Shared by all Python tests. It puts this folder on the import path for moonlib, and adds `--full`, which selects the long form, and
-`--one-address`."""
+"""Shared by all Python tests. It puts this folder on the import path for moonlib, and adds the options that select the long form, a cluster's
+one address, and the simulator's seed."""
+import argparse
 import gc
 import os
 
@@ -13,13 +14,23 @@ def pytest_addoption(parser):
     parser.addoption("--full", action="store_true", help="the long form of the tests that have one")
     parser.addoption("--one-address", action="store_true", help="a cluster's one address stands in for each node")
     parser.addoption("--part", type=int, help="with --one-address: only one part of the tests, which any number selects")
+    parser.addoption("--real", action="store_true", help="tests of clusters run on the real kernel, as in the long form, and not in the simulator")
+    parser.addoption("--seed", help="the simulator's seed (1), or a range such as 1-100")
+    parser.addoption("--stall-ms", type=int, default=20, help="the longest time for which the simulator holds a thread up (20)")
+    parser.addoption("--simulated", help=argparse.SUPPRESS)
 
 
 def pytest_configure(config):
     setups.FULL |= config.getoption("--full")
-    if config.getoption("--one-address"):
-        from moonlib.one_address import Plugin  # Importing it reads MOON_BUILD.
-        config.pluginmanager.register(Plugin(config.getoption("--part")))
+    from moonlib import simulated_runs  # Importing it reads MOON_BUILD.
+    if config.option.one_address:
+        from moonlib.one_address import Plugin
+        config.pluginmanager.register(Plugin(config.option.part))
+    elif config.option.simulated:
+        config.pluginmanager.register(simulated_runs.Inside(config, config.option.simulated))
+    elif config.option.seed or not (config.option.real or setups.FULL):
+        seeds = (config.option.seed or "1").split("-")
+        config.pluginmanager.register(simulated_runs.Outside(config, range(int(seeds[0]), int(seeds[-1]) + 1)))
 
 
 def pytest_collection_modifyitems(config, items):

@@ -73,12 +73,14 @@ def commit_number():
 
 
 ASAN = ("build-asan",)  # Some tests plant bugs in a node, or need another program of the ASan build.
+SEEDED = ("seeded",)
 PROBE = ("engines/engine",)
 CROWDS = ("cluster/crowds", "node/one_cpu")  # These tests crowd the CPUs themselves, so they need the machine alone.
-PART = ["--part", str(commit_number())]
+COMMIT = commit_number()
+PART = ["--part", str(COMMIT)]
 
 USUAL = [
-    make("build-node", "moon, moonctl, members of a Raft log", f"MODE={MODE}", "all", f"build/{MODE}/tests/proc/proc_raft"),
+    make("build-node", "moon, moonctl, the simulator, members of a Raft log", f"MODE={MODE}", "all", "simulator", f"build/{MODE}/tests/proc/proc_raft"),
     Stage("build-venv", "the packages of tests/requirements.txt", ["sh", "deploy/setup", "venv"]),
     make("build-asan", "unit tests, simulations, a node to plant mistakes in", "MODE=asan", "unit-programs", "sim-programs", "build/asan/moon",
          "build/asan/tests/proc/proc_engine", needs=("build-node",)),  # Most tests wait for the node, so that is built first.
@@ -91,8 +93,11 @@ USUAL = [
     pytest("system-probe", "a node with an engine made for tests", "tests/system", PROBE, also="system", needs=ASAN),
     one_address("one-address", f"a part of the system tests, with --one-address {' '.join(PART)}", "tests/system", PART),
     pytest("crash", "kill -9 and what was promised", "tests/crash", needs=ASAN),
-    pytest("history", "concurrent clients, their histories judged", "tests/history", needs=ASAN),
+    pytest("history", "concurrent clients, their histories judged", "tests/history", without=SEEDED, needs=ASAN),
+    pytest("seeded", "storms of faults on six nodes, in the simulator", "tests/history", SEEDED, args=["--seed", "1-8"]),
+    pytest("simulator", "it acts as a kernel, and its seeds repeat", "tests/simulator"),
     pytest("storm", "all commands, settings and events at once", "tests/storm"),
+    pytest("storm-real", "the same on a cluster, on the real kernel", "tests/storm", ("storm",), args=["--real", "-k", "cluster"], also="storm"),
     pytest("compat", "same script against redis-server", "tests/compat"),
     pytest("graph", "Cypher against a tenth of the openCypher TCK, and plain references", "tests/graph"),
     pytest("clients", "redis-py does its work", "tests/clients", ("redis_py",)),
@@ -138,6 +143,13 @@ FULL = [
     pytest("compat-full", "the same, long, against Redis 8.8", "tests/compat", needs=REFERENCE, env={**LONG, **NEWEST_REDIS}, whole=True),
     pytest("system-long", "the same, all shards and backends", "tests/system", without=CROWDS, needs=(*ASAN, *RELEASED, *REFERENCE),
            env={**LONG, **NEWEST_REDIS}),
+    pytest("system-seeds", "the usual form with other seeds, and longer stalls", "tests/system", args=["--seed", f"{COMMIT}-{COMMIT + 2}", "--stall-ms", "100"],
+           without=PROBE),
+    make("build-debug", "a node with all assertions, which the simulator can run", "MODE=debug", "all"),
+    pytest("seeded-long", "the same, 500 other seeds", "tests/history", SEEDED, args=["--seed", f"{COMMIT}-{COMMIT + 499}"],
+           needs=("build-debug",), env={"MOON_BIN": f"{ROOT}/build/debug/moon"}),
+    Stage("planted", "the usual tests catch the faults of tests/planted", ["tests/planted/run"], needs=("build-venv",)),
+    pytest("simulator-long", "ten seeds repeat twenty times", "tests/simulator", env=LONG),
     *(one_address(f"one-address-{name}", f"tests/{name} at a cluster's one address", f"tests/{name}", also="one-address-all")
       for name in ("system", "sdk", "console")),
     one_address("one-address-amplifier", "the amplifier at a cluster's one address", "tests/storm", only=("amplified",), also="one-address-all"),

@@ -11,6 +11,7 @@ import shutil
 import tempfile
 from typing import NamedTuple
 
+from moonlib import simulator
 from moonlib.resp import ReplyError
 from moonlib.server import start_moon
 from moonlib.together import until
@@ -111,6 +112,7 @@ class Cluster:
     """A set of nodes that are stopped together. `options` are passed to start_moon() for each node."""
 
     def __init__(self, **options):
+        simulator.enter()
         self.options = options
         self.folder = tempfile.mkdtemp(prefix="moon-cluster-")
         self.started = []

@@ -12,6 +12,7 @@ import subprocess
 import unittest
 from pathlib import Path
 
+from moonlib import simulator
 from moonlib.server import is_sanitized
 
 MOCK = """mount -t tmpfs mock /sys/fs/cgroup && mkdir /sys/fs/cgroup/memory &&
@@ -20,6 +21,7 @@ echo "$0" > /sys/fs/cgroup/memory.max && echo "$0" > /sys/fs/cgroup/memory/memor
 
 def with_mocks(script, value):
     """Returns the prefix of a command that the script starts in a mount namespace of its own. The value is the script's $0."""
+    simulator.leave("it needs the real size of a process")
     prefix = ["unshare", "--map-root-user", "--mount", "--propagation", "private", "sh", "-c", script, str(value)]
     if subprocess.run([*prefix, "true"], check=False).returncode != 0:
         raise unittest.SkipTest("this user may not make a mount namespace")
@@ -35,6 +37,7 @@ def in_container(limit_bytes):
 
 def peak_bytes(server):
     """Returns the kernel's record of the most resident memory that a running server has had, without the pages of its files."""
+    simulator.leave("it needs the real size of a process")
     status = Path(f"/proc/{server.pid}/status").read_text("ascii")
     peak, of_files = (int(re.search(rf"{name}:\s*(\d+)", status)[1]) for name in ("VmHWM", "RssFile"))
     return (peak - of_files) << 10

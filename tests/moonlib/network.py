@@ -13,6 +13,8 @@ import time
 
 import pytest
 
+from moonlib import simulator
+
 LIBC = ctypes.CDLL(None)
 NOBODY = "02:00:00:00:00:ff"  # a hardware address that no host has
 HUB = "02:00:00:00:00:fe"
@@ -112,8 +114,38 @@ class Network:
             ip("-n", self.names[self.cuts.pop()], "neigh", "flush", "dev", "eth0", "nud", "permanent")
 
 
+class NetworkInSimulator(Network):
+    """The same hosts in the simulator, which numbers them by the last byte of their address."""
+
+    def prefix(self, host):
+        return ["env", f"SIM_HOST={self.number(host)}"]
+
+    def number(self, host):
+        return self.hosts.index(host) + 1
+
+    def drop(self, source, *targets):
+        for target in targets:
+            self.cuts.add((self.number(source), self.number(target)))
+            simulator.cut(self.number(source), self.number(target), True)
+
+    def slow(self, *_, **__):
+        simulator.leave("it drops chosen packets")
+
+    def heal(self):
+        while self.cuts:
+            simulator.cut(*self.cuts.pop(), False)
+
+
 @contextlib.contextmanager
 def network(count):
+    simulator.enter()
+    if simulator.IS_INSIDE:
+        net = NetworkInSimulator(count)
+        try:
+            yield net
+        finally:
+            net.heal()
+        return
     net = Network(count)
     with contextlib.ExitStack() as stack:
         stack.callback(net.remove)

@@ -18,7 +18,7 @@ import time
 import unittest
 import zlib
 
-from moonlib import setups
+from moonlib import setups, simulator
 from moonlib.resp import HANG_SECONDS, Client, Disconnected, ReplyError
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -236,9 +236,13 @@ def start_process(shards=1, io=None, args=(), folder=None, port=None, appendonly
     """Starts Moon on 127.0.0.1, or on a host of network.py with that host's prefix. `io` is epoll or uring; with None, MOON_TEST_IO or Moon
     itself chooses. MOON_TEST_ARGS adds settings to every node. The admin port is closed unless the test names one or asks for the default,
     because concurrent tests would compete for 9100."""
-    if is_sanitized(binary) and any(str(word).startswith("--as=") for word in prefix):
-        raise unittest.SkipTest("a sanitizer needs its address space")
+    if any(str(word).startswith("--as=") for word in prefix):
+        simulator.leave("it limits the address space")
+        if is_sanitized(binary):
+            raise unittest.SkipTest("a sanitizer needs its address space")
     io = io or os.environ.get("MOON_TEST_IO")
+    if io == "uring":
+        simulator.leave("it asks for io_uring")
     # A node whose folder is thrown away writes no dump when it stops.
     thrown_away = folder is None and appendonly == "no" and not {"--save", "--config"} & set(map(str, args))
     has_admin_port = default_admin_port or {"--admin-port", "--config"} & set(map(str, args))

@@ -17,22 +17,26 @@ import subprocess
 import sys
 import time
 
+from moonlib import simulator
+
 # The usual run gets a looser limit, because other tests run concurrently and delays from the host or from page faults are not
 # subtracted.
 PING_SECONDS_MAX = 0.2 if os.environ.get("MOON_TEST_FULL") else 1.0
 PAUSE_SECONDS = 0.005
 SILENT_SECONDS = 60
+COMPUTING = "it measures how long a node computes"
 
 
 class Watch:
     """Pings every shard in turn through one connection each, relying on connections being assigned to shards round-robin."""
 
     def __init__(self, server, shards=1, password=None):
-        self.argv = [sys.executable, "-S", __file__, str(server.port), str(server.pid), str(shards), password or ""]
+        self.argv = [sys.executable, "-Sm", "moonlib.watch", str(server.port), str(server.pid), str(shards), password or ""]
         self.found = None
 
     def __enter__(self):
-        self.process = subprocess.Popen(self.argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        simulator.leave(COMPUTING)
+        self.process = subprocess.Popen(self.argv, cwd=os.path.dirname(os.path.dirname(__file__)), stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert self.process.stdout.readline() == b"ready\n", "the bystander could not connect"
         return self
 
@@ -68,6 +72,7 @@ class Stopwatch:
     thread that has ended, its last known value counts."""
 
     def __init__(self, pid):
+        simulator.leave(COMPUTING)
         self.files = schedstat_files(pid)
         self.starved = starved_ns(self.files)
         self.began = self.now()
@@ -95,6 +100,7 @@ class Stopwatch:
 
 def cpu_seconds(client):
     """Returns the CPU time that the client's server has used so far."""
+    simulator.leave(COMPUTING)
     return sum(map(float, re.findall(rb"used_cpu_(?:sys|user):([\d.]+)", client.call("INFO", "cpu"))))
 
 
