@@ -5,8 +5,8 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/cipher.h"
 

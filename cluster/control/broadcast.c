@@ -3,11 +3,11 @@
 #include "cluster/control/broadcast.h"
 
 #include "cluster/control/loop_priv.h"
-#include "shard/base/account.h"
 #include "shard/base/buf_array.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 /* Beyond this backlog, a node also gets notices of what it misses because its link breaks. */

@@ -10,7 +10,7 @@
 #include "cluster/control/ctl_halt.h"
 #include "shard/base/assert.h"
 #include "shard/base/log.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 
 #define PATIENCE_MS 5000u
 #define ANSWER_MS 1000u /* A forwarded proposal is resent after this long. */

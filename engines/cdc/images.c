@@ -6,7 +6,7 @@
 #include "engines/cdc/group.h"
 #include "engines/cdc/json.h"
 #include "engines/engines.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/xxh3.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/shard.h"

@@ -12,8 +12,8 @@
 #include "engines/graph/store/valid.h"
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/workspace.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
+#include "shard/base/memory/account.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/images.h"
 

@@ -3,9 +3,9 @@
 
 #include "engines/graph/commands.h"
 #include "engines/workspace/workspace.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
-#include "shard/base/pin.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/pin.h"
 
 #define ENTRIES 10u
 #define SLOW_NS 10000000u

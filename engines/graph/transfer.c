@@ -9,10 +9,10 @@
  * Slices run outside the allocator's veto, so both sides ask for each piece, and charge the workspace. */
 #include "engines/graph/job.h"
 #include "engines/workspace/workspace.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/crc.h"
-#include "shard/base/pin.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/pin.h"
 #include "shard/rdb/module.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/cold.h"
@@ -75,9 +75,9 @@ static void drop_saving(struct gsaving *s)
 static bool try_add_piece(struct gsaving *s, struct bytes content)
 {
     if (!account_takes_work(s->tenant, content.len)) return false;
-    uint64_t before = account_work_for(s->tenant);
+    uint64_t before = account_enter(s->tenant);
     struct gpiece *p = mem_try_alloc(MEM_EXEC, sizeof *p + content.len);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     if (p == NULL) return false;
     atomic_init(&p->next, NULL);
     p->len = content.len;

@@ -2,8 +2,8 @@
 #include "engines/json/document.h"
 #include "engines/json/path.h"
 #include "engines/json/text.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/num.h"
-#include "shard/base/veto.h"
 #include "shard/rdb/rdb.h"
 
 #define VERSION_WITH_INDEX 2u

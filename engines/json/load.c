@@ -3,7 +3,7 @@
  * long for a run is appended empty, and then filled in the same way. */
 #include "engines/json/document.h"
 #include "engines/json/text.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 
 #define RUN_BYTES (32u << 10)
 #define STRING_RUN_BYTES (1u << 20)

@@ -6,7 +6,7 @@
 
 #include "engines/json/edit.h"
 #include "shard/base/arena.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
 #define JSON_PATH_BYTES_MAX (64u << 10)
 

@@ -3,7 +3,7 @@
 #include <math.h>
 
 #include "engines/json/path_priv.h"
-#include "shard/base/allowance.h"
+#include "shard/base/memory/allowance.h"
 
 /* A numeric subexpression is cached only if it cost more steps than this. */
 #define FIGURE_STEPS_MIN 32

@@ -2,8 +2,8 @@
 #include <math.h>
 
 #include "engines/json/call.h"
-#include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
+#include "shard/base/memory/account.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 

@@ -8,8 +8,8 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
-#include "shard/base/headroom.h"
 #include "shard/base/mem.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #if defined(__SANITIZE_ADDRESS__) || defined(MOON_FUZZ)

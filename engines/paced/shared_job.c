@@ -5,8 +5,8 @@
 
 #include <pthread.h>
 
-#include "shard/base/account.h"
 #include "shard/base/cpu.h"
+#include "shard/base/memory/account.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/job.h"
 #include "shard/exec/shard.h"
@@ -155,11 +155,11 @@ static bool may_have_grown(struct shared_job *e)
 /* Returns true if the job goes on. One that has stopped growing always does. */
 static bool step(struct shared_job *e, uint32_t budget_us)
 {
-    uint64_t before = account_work_for(e->memory.tenant);
+    uint64_t before = account_enter(e->memory.tenant);
     int64_t began_bytes = mem_thread_bytes();
     bool more = e->step(e, budget_us);
     int64_t grown_bytes = mem_thread_bytes() - began_bytes;
-    (void)account_work_for(before);
+    (void)account_enter(before);
     e->grown_bytes += grown_bytes;
     e->lacks_memory = more && grown_bytes > 0 && !may_have_grown(e);
     return more && !e->lacks_memory;

@@ -6,7 +6,7 @@
 #ifndef MOON_PACED_SHARED_JOB_H
 #define MOON_PACED_SHARED_JOB_H
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/engine.h"
 
 struct exec_job;

@@ -1,8 +1,8 @@
 #include "engines/sketch/edit.h"
 
 #include "engines/workspace/workspace.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 #include "shard/exec/meter.h"

@@ -1,10 +1,10 @@
 /* TEMPORAL.RETAIN, RULES, GET and HISTORY, and the table of commands. */
 #include "engines/temporal/history_priv.h"
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/scope.h"
-#include "shard/base/veto.h"
 #include "shard/exec/running.h"
 #include "shard/types/hash.h"
 

@@ -3,8 +3,8 @@
  * estimated, because taking it cannot fail. This runs on the thread that holds the keys' shards. */
 #include "engines/temporal/history_priv.h"
 #include "engines/timeseries/undo.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"

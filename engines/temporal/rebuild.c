@@ -3,7 +3,7 @@
  * same code that recovery uses. */
 #include "engines/sketch/sketch.h"
 #include "engines/temporal/history_priv.h"
-#include "shard/base/allowance.h"
+#include "shard/base/memory/allowance.h"
 #include "shard/exec/replay.h"
 #include "shard/types/stream.h"
 

@@ -4,7 +4,7 @@
  * neither. */
 #include "engines/json/json.h"
 #include "engines/temporal/history_priv.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/steady.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"

@@ -1,6 +1,6 @@
 /* The temporal engine: start and stop, its records in the WAL and in snapshots, and INFO. */
 #include "engines/temporal/history_priv.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 
 #include <stdlib.h>
 

@@ -2,10 +2,10 @@
 
 #include <stdlib.h>
 
-#include "shard/base/account.h"
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
 #include "shard/base/compact.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/xxh3.h"
 #include "shard/exec/shard.h"
 

@@ -3,7 +3,7 @@
 #define MOON_TIMESERIES_RANGE_H
 
 #include "engines/timeseries/series.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
 #define RANGE_AGGREGATORS_MAX 16u
 #define RANGE_TIMES_MAX 128u

@@ -6,9 +6,9 @@
 #include "engines/timeseries/defaults.h"
 #include "engines/timeseries/range.h"
 #include "engines/timeseries/rules.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/clock.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"
 

@@ -3,8 +3,8 @@
  * randomness, so the committed data matches the commands' replies. */
 #include "engines/txn/draft_priv.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/planted.h"
-#include "shard/base/veto.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/images.h"
 #include "shard/exec/log_value.h"

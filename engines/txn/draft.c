@@ -3,9 +3,9 @@
 #include "engines/txn/draft_priv.h"
 
 #include "engines/engines.h"
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/db/cold.h"
 
 #define LOADED_LIMITS 4 /* Loaded values may take so many times the limit of a workspace. */

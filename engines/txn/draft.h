@@ -16,7 +16,7 @@
 #ifndef MOON_TXN_DRAFT_H
 #define MOON_TXN_DRAFT_H
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/scope.h"
 #include "shard/engine.h"
 #include "shard/exec/shard.h"

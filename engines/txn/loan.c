@@ -5,7 +5,7 @@
  * Each loan repeats all earlier effects, so a key gets a whole copy once its loans have cost as much. */
 #include "shard/db/loan.h"
 #include "engines/txn/draft_priv.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 #include "shard/exec/long_names.h"
 #include "shard/types/str.h"
 

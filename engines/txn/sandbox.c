@@ -4,9 +4,9 @@
 #include "engines/search/version.h"
 #include "engines/txn/draft_priv.h"
 #include "engines/workspace/workspace.h"
-#include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
-#include "shard/base/aside.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/aside.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/links.h"
@@ -101,7 +101,7 @@ static bool has_mounted(const struct exec *x, struct bytes name)
 
 static struct sandbox *sandbox_new(struct shard *origin)
 {
-    uint64_t payer = account_work_for(0); /* It stays for all workspaces. */
+    uint64_t payer = account_enter(0); /* It stays for all workspaces. */
     struct sandbox *b = mem_zalloc(MEM_EXEC, sizeof *b);
     struct shard *s = &b->shard;
     links_txn_has = has_mounted;
@@ -125,7 +125,7 @@ static struct sandbox *sandbox_new(struct shard *origin)
     arena_init_shared(&s->scratch);
     rng_seed_random(&s->rng);
     shard_tap_add(s, &b->tap);
-    (void)account_work_for(payer);
+    (void)account_enter(payer);
     return b;
 }
 

@@ -4,7 +4,7 @@
 #include "engines/engines.h"
 #include "engines/workspace/records.h"
 #include "engines/workspace/workspace_priv.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec.h"
 #include "shard/exec/shard.h"
@@ -122,11 +122,23 @@ struct workspace *workspace_at(const struct shard *s, uint32_t i)
     return workspace__at(engine_state_on(s, &workspace_engine), i);
 }
 
+__attribute__((noinline)) static struct workspace *search(struct engine_state *e,
+                                                          struct bytes scope)
+{
+    size_t at;
+    return e->found_last = list_find(&e->workspaces, scope, &at);
+}
+
+static inline struct workspace *find(struct engine_state *e, struct bytes scope)
+{
+    struct workspace *last = e->found_last;
+    return likely(last != NULL && scope_equal(&last->def.scope, scope)) ? last : search(e, scope);
+}
+
 struct workspace *workspace_find(const struct shard *s, struct bytes scope)
 {
-    const struct engine_state *e = engine_state_on(s, &workspace_engine);
-    size_t at;
-    return e == NULL || scope.len == 0 ? NULL : list_find(&e->workspaces, scope, &at);
+    struct engine_state *e = engine_state_on(s, &workspace_engine);
+    return e == NULL || scope.len == 0 ? NULL : find(e, scope);
 }
 
 struct workspace *workspace_active(const struct shard *s, struct bytes scope)
@@ -138,8 +150,9 @@ struct workspace *workspace_active(const struct shard *s, struct bytes scope)
 struct workspace *workspace__get(struct engine_state *e, struct bytes scope)
 {
     size_t at;
-    struct workspace *ws = list_find(&e->workspaces, scope, &at);
+    struct workspace *ws = find(e, scope);
     if (ws != NULL) return ws;
+    (void)list_find(&e->workspaces, scope, &at);
     ws = mem_zalloc(MEM_ENGINE, sizeof *ws);
     ws->def.scope = scope_copy(scope);
     ws->totals = retain_totals(scope);
@@ -152,6 +165,7 @@ static void forget(struct engine_state *e, size_t at)
 {
     struct workspace *ws = items_of(&e->workspaces)[at];
     list_remove(&e->workspaces, at);
+    e->found_last = NULL;
     workspace_release_totals(ws->totals);
     mem_free(MEM_ENGINE, ws->usage, ws->databases * sizeof *ws->usage);
     mem_free(MEM_ENGINE, ws, sizeof *ws);

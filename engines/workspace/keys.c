@@ -1,7 +1,7 @@
 /* Commands on all keys of one workspace on one shard. A TAGGED workspace has all its keys in one
  * slot; for a SPREAD one, all slots are searched. */
 #include "engines/workspace/workspace.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/images.h"

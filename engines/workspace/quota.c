@@ -1,7 +1,7 @@
 /* Checks whether a workspace may grow. Its totals are shared by all shards, so any shard can
  * check. */
 #include "engines/workspace/workspace_priv.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/evict.h"

@@ -1,8 +1,8 @@
 /* Counts the keys and bytes of each workspace. Usage is never logged: it is derived from the key
  * names on every write, including in replay and on replicas. */
 #include "engines/workspace/workspace_priv.h"
-#include "shard/base/budget.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 #include "shard/db/cold.h"
 #include "shard/db/upkeep.h"

@@ -9,9 +9,10 @@
 
 struct engine_state {
     struct engine_host *host;
-    struct buf workspaces; /* Pointers to the workspaces, sorted by id. */
-    bool counts;           /* True once the shard has a workspace. Usage is counted only then. */
-    bool has_inactive;     /* A hint: it may be true even if all workspaces are active. */
+    struct buf workspaces;        /* Pointers to the workspaces, sorted by id. */
+    struct workspace *found_last; /* One request looks its workspace up several times. */
+    bool counts;       /* True once the shard has a workspace. Usage is counted only then. */
+    bool has_inactive; /* A hint: it may be true even if all workspaces are active. */
 };
 
 struct database_usage { /* What a workspace has in one database of a shard. */

@@ -16,9 +16,9 @@
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/block.h"
 #include "node/requests/dispatch/dispatch.h"
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/offload/stats.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
@@ -106,15 +106,18 @@ void conn_review(struct conn *c)
 {
     if (c->flags & CONN_CLOSING) return;
     struct conn_traits t = conn_traits(c);
-    bool on = t.all_inspected || t.subscriber || t.tracks || (c->session.access & ACCESS_SCOPED);
-    c->flags = on ? c->flags | CONN_INSPECTED : c->flags & ~(uint32_t)CONN_INSPECTED;
+    bool is_bound = c->session.access & ACCESS_SCOPED,
+         has_reason = t.all_inspected || t.subscriber || t.tracks;
+    c->flags &= ~(uint32_t)(CONN_INSPECTED | CONN_ONLY_BOUND);
+    if (is_bound || has_reason) c->flags |= CONN_INSPECTED;
+    if (is_bound && !has_reason && !conn_is_peer(c)) c->flags |= CONN_ONLY_BOUND;
     c->inspected_for_now = t.all_inspected;
 }
 
 static void inspect_for_now(struct conn *c, void *unused)
 {
     (void)unused;
-    c->flags |= CONN_INSPECTED;
+    c->flags = (c->flags | CONN_INSPECTED) & ~(uint32_t)CONN_ONLY_BOUND;
     c->inspected_for_now = true;
 }
 
@@ -278,17 +281,17 @@ void conn_close_after_reply(struct conn *c)
 
 bool conn__try_room(const struct conn *c, struct buf *b, size_t more)
 {
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     bool has_room = buf_try_room(b, more);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     return has_room;
 }
 
 __attribute__((noinline)) void conn__grow(const struct conn *c, struct buf *b, size_t more)
 {
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     (void)buf_grow(b, more);
-    (void)account_work_for(before);
+    (void)account_enter(before);
 }
 
 static void add_push(struct conn *c, bool is_behind, struct bytes head, struct bytes rest);
@@ -531,9 +534,24 @@ __attribute__((flatten)) static inline struct db_key address(uint8_t db, struct 
     return db_key(db, name);
 }
 
+/* Addresses the name that a workspace's key is stored under, so that it is hashed once and can be
+ * prefetched. Admission puts that name among the arguments. */
+HOT_INLINE struct db_key address_in_scope(struct worker *w, const struct conn *c, struct bytes key)
+{
+    uint8_t *text = arena_alloc(&w->args, sizeof c->scope.text + key.len);
+    memcpy(text, c->scope.text, sizeof c->scope.text);
+    memcpy(text + c->scope.len, key.data, key.len);
+    struct bytes name = bytes_view(text, c->scope.len + key.len);
+    return (struct db_key){.name = name,
+                           .hash = hash_bytes(name),
+                           .slot = scope_is_tagged(scope_bytes(&c->scope)) ? c->scope_slot
+                                                                           : slot_of_key(name),
+                           .db = c->session.db};
+}
+
 /* Finds a request's command and addresses its first key. */
 HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *rq,
-                        const struct resp_request *in)
+                        const struct resp_request *in, bool is_bound)
 {
     const struct cmd_spec *spec = likely(in->argc > 0) ? commands_find(in->argv[0]) : NULL;
     if (spec != NULL && unlikely(spec->subs != NULL) && in->argc > 1) {
@@ -549,7 +567,10 @@ HOT_INLINE void prepare(struct worker *w, const struct conn *c, struct request *
         rq->key.slot = 0;
         return;
     }
-    rq->key = address(c->session.db, in->argv[spec->keys.first]);
+    if (is_bound && spec_is_simple(spec, in->argc) && spec->workspace == IN_WS_KEYS)
+        rq->key = address_in_scope(w, c, in->argv[spec->keys.first]);
+    else
+        rq->key = address(c->session.db, in->argv[spec->keys.first]);
     if (worker_shard_of(w, rq->key.slot) == w->index) db_prefetch_slot(w->shard.ks, &rq->key);
 }
 
@@ -563,7 +584,8 @@ __attribute__((noinline)) static const char *keep_text(struct arena *arena, cons
 
 /* Parses up to `most` requests into the batch, but begins none at or after offset `until` of the
  * input. Returns true if c must not be parsed further in this batch. */
-HOT_INLINE bool parse_requests(struct worker *w, struct conn *c, uint32_t most, size_t until)
+HOT_INLINE bool parse_requests(struct worker *w, struct conn *c, uint32_t most, size_t until,
+                               bool is_bound)
 {
     const bool known = c->session.authenticated;
     const struct resp_limits limits = {
@@ -584,7 +606,7 @@ HOT_INLINE bool parse_requests(struct worker *w, struct conn *c, uint32_t most, 
         q->conn = c;
         q->bad = NULL;
         q->end = at += request.wire_bytes;
-        prepare(w, c, &q->rq, &request);
+        prepare(w, c, &q->rq, &request, is_bound);
         /* Parse only one request at a time for an unauthenticated client. The command may log it
          * in, which changes the parser's limits for the next request. */
         stops = !known;
@@ -596,6 +618,13 @@ HOT_INLINE bool parse_requests(struct worker *w, struct conn *c, uint32_t most, 
     c->parsed = at;
     c->drained = result != RESP_DONE || at >= in.len;
     return stops || c->drained;
+}
+
+/* It is a function of its own, so that other clients pay nothing for it. */
+__attribute__((noinline)) static bool parse_bound_requests(struct worker *w, struct conn *c,
+                                                           uint32_t most, size_t until)
+{
+    return parse_requests(w, c, most, until, true);
 }
 
 static bool has_had_share(const struct conn *c)
@@ -616,8 +645,11 @@ __attribute__((flatten)) bool conn__fill(struct worker *w, struct conn *c)
     bool few = unlikely(c->flags & CONN_PARSES_FEW);
     c->flags &= ~(uint32_t)CONN_PARSES_FEW;
     if (few && share > FEW_REQUESTS) share = FEW_REQUESTS;
-    bool done = few | parse_requests(w, c, share < BATCH_MAX - first ? share : BATCH_MAX - first,
-                                     from + (ITERATION_CONN_BYTES_MAX - c->iteration_bytes));
+    uint32_t most = share < BATCH_MAX - first ? share : BATCH_MAX - first;
+    size_t until = from + (ITERATION_CONN_BYTES_MAX - c->iteration_bytes);
+    bool done =
+        few | (unlikely(c->flags & CONN_ONLY_BOUND) ? parse_bound_requests(w, c, most, until)
+                                                    : parse_requests(w, c, most, until, false));
     size_t bytes = c->parsed - from;
     c->iteration_bytes += (uint32_t)(bytes > UINT32_MAX / 2 ? UINT32_MAX / 2 : bytes);
     c->iteration_commands += w->batch_count - first;
@@ -655,9 +687,9 @@ static COLD void charge_input(struct conn *c)
         close_for_memory(c, "waiting requests");
         return;
     }
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     uint8_t *charged = mem_try_resize(c->in.tag, c->in.data, c->in.cap, c->in.cap);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     if (charged != NULL)
         c->in.data = charged;
     else

@@ -12,9 +12,10 @@
 
 #include "node/core/module.h"
 #include "node/core/session.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/buf.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/scope.h"
 #include "shard/exec/spec.h"
 #include "shard/resp/parse.h"
 #include "shard/resp/reply.h"
@@ -97,6 +98,8 @@ enum conn_flag {
     CONN_DISMISSED = 1 << 26, /* See conn_dismiss(). */
     /* In a workspace: a write has begun, and its client may not have received the reply yet. */
     CONN_OWES_WRITE = 1 << 27,
+    /* CONN_INSPECTED is set only because the client is in a workspace; see conn_review(). */
+    CONN_ONLY_BOUND = 1 << 28,
     CONN_SKIPS = 1 << 30, /* The rest of a refused request is being dropped (oversized.h). */
 };
 /* The reasons for which a connection's requests wait. Input is not parsed while any is set. */
@@ -160,6 +163,9 @@ struct conn {
      * `tenant` is 0. */
     struct work_memory unread;
     bool is_over_budget;
+    /* The prefix of the client's workspace, and the slot of all its keys if that prefix is tagged. */
+    struct scope scope;
+    uint16_t scope_slot;
     /* `in` dates from before the client entered its workspace, and is not charged yet. */
     bool owes_input;
     size_t pushed;           /* Upper bound on the unsent bytes of push messages (push.h). */

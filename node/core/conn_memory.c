@@ -12,10 +12,10 @@
 #include <unistd.h>
 
 #include "node/core/worker.h"
-#include "shard/base/account.h"
 #include "shard/base/cgroup.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
 #include "shard/rt/io_pace.h"
 
 #define CONNS_SHARE 4u

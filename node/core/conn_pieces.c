@@ -23,9 +23,9 @@ static bool may_all_leave(struct conn *c)
 void conn__fit_output(struct conn *c)
 {
     size_t cap = mem_good_size(c->out.len);
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     c->out.data = mem_resize(MEM_CONN, c->out.data, c->out.cap, cap);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     c->out.cap = cap;
 }
 

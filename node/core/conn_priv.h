@@ -3,8 +3,8 @@
 #define MOON_NODE_CORE_CONN_PRIV_H
 
 #include "node/core/conn.h"
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 
 /* These two charge the growth of a buffer to c's workspace. */
 void conn__grow(const struct conn *c, struct buf *b, size_t more);

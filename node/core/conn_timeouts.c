@@ -3,8 +3,8 @@
 
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
-#include "shard/base/account.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
 #include "shard/rt/io_pace.h"
 #include "shard/rt/sock.h"
 

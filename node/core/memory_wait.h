@@ -1,4 +1,4 @@
-/* node/core/memory_wait.h: connections that wait for working memory (shard/base/account.h). These
+/* node/core/memory_wait.h: connections that wait for working memory (shard/base/memory/account.h). These
  * functions run on the connection's worker. */
 #ifndef MOON_NODE_CORE_MEMORY_WAIT_H
 #define MOON_NODE_CORE_MEMORY_WAIT_H

@@ -4,8 +4,8 @@
 #include "node/core/commands.h"
 #include "node/core/memory_wait.h"
 #include "node/core/worker.h"
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 
 /* A request's arguments are listed once by the parser, and once more with a workspace's prefix. */
 #define ARGUMENT_BYTES (2 * sizeof(struct bytes))

@@ -7,8 +7,8 @@
 #include "node/core/push.h"
 
 #include "node/requests/dispatch/commit_wait.h"
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 
 #define SHARED_BYTES_MIN 256u
 

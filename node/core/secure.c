@@ -10,8 +10,8 @@
 #include "node/core/worker.h"
 #include "node/operator/config/config.h"
 #include "node/operator/config/tls.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/tls.h"
 

@@ -4,10 +4,10 @@
  * are detected. */
 #include "shard/base/arena.h"
 
-#include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/assert.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define ARENA_BLOCK_BYTES ((size_t)32 << 10)
@@ -68,11 +68,11 @@ void arena_begin_small(struct arena *a, size_t bytes)
 
 void arena_init_shared(struct arena *a)
 {
-    uint64_t payer = account_work_for(0);
+    uint64_t payer = account_enter(0);
     arena_init(a);
     (void)arena_alloc(a, 1);
     arena_rewind(a, (struct arena_mark){0});
-    (void)account_work_for(payer);
+    (void)account_enter(payer);
 }
 
 size_t arena_bytes(const struct arena *a)

@@ -6,7 +6,7 @@
 #include <stdio.h>
 
 #include "shard/base/assert.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 
 #define BUF_BYTES_MIN 64u
 

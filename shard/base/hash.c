@@ -6,7 +6,8 @@
  * AES, which is a keyed pseudorandom function too and takes a fifth of the instructions.
  *
  * Clients choose the keys, so the faster hashes with one or two AES rounds are not safe enough.
- * Above two blocks, the latency of the chained rounds outweighs the instructions saved. */
+ * Above two blocks, the latency of chained rounds would outweigh the instructions saved. So keys of up
+ * to 96 bytes, such as those with a workspace's prefix, have their blocks encrypted side by side, as in PMAC. */
 #include "shard/base/hash.h"
 #include "shard/base/codec.h"
 
@@ -102,13 +103,15 @@ HOT_INLINE uint64_t sip13(const uint8_t *data, size_t len, bool nocase)
 
 #ifdef __x86_64__
 #define AES_BYTES_MAX 32u
+#define AES_WIDE_BYTES_MAX 96u
 #define AES_ROUNDS 10u
 
 static struct {
     __m128i round[AES_ROUNDS];
     /* Each input length has its own secret initial state, which makes CBC-MAC safe for
      * variable-length inputs. */
-    __m128i start[AES_BYTES_MAX + 1];
+    __m128i start[AES_WIDE_BYTES_MAX + 1];
+    __m128i mask[AES_WIDE_BYTES_MAX / 16]; /* A secret for each position of a block. */
     size_t below; /* Inputs shorter than this use AES. It is 0 until hash_use_aes(). */
 } aes;
 
@@ -128,8 +131,10 @@ void hash_use_aes(void)
     if (!__builtin_cpu_supports("aes")) return;
     for (uint32_t i = 0; i < AES_ROUNDS; i++)
         aes.round[i] = derive(&counter);
-    for (uint32_t i = 0; i <= AES_BYTES_MAX; i++)
+    for (uint32_t i = 0; i <= AES_WIDE_BYTES_MAX; i++)
         aes.start[i] = derive(&counter);
+    for (uint32_t i = 0; i < COUNT_OF(aes.mask); i++)
+        aes.mask[i] = derive(&counter);
     aes.below = AES_BYTES_MAX + 1;
 }
 
@@ -157,12 +162,25 @@ HOT_INLINE uint64_t aes_mac(const uint8_t *data, size_t len)
     }
     return (uint64_t)_mm_cvtsi128_si64(aes_encrypt(_mm_xor_si128(state, last)));
 }
+
+HOT_INLINE uint64_t aes_wide_mac(const uint8_t *data, size_t len)
+{
+    __m128i sum = _mm_xor_si128(aes.start[len], _mm_loadu_si128((const void *)(data + len - 16)));
+    for (size_t i = 0; i < (len - 1) / 16; i++) {
+        __m128i block = _mm_loadu_si128((const void *)(data + 16 * i));
+        sum = _mm_xor_si128(sum, aes_encrypt(_mm_xor_si128(block, aes.mask[i])));
+    }
+    return (uint64_t)_mm_cvtsi128_si64(aes_encrypt(sum));
+}
 #else
 void hash_use_aes(void) {}
 #endif
 
-__attribute__((noinline)) static uint64_t sip_bytes(struct bytes data)
+__attribute__((noinline)) static uint64_t hash_longer(struct bytes data)
 {
+#ifdef __x86_64__
+    if (data.len <= AES_WIDE_BYTES_MAX && aes.below != 0) return aes_wide_mac(data.data, data.len);
+#endif
     return sip13(data.data, data.len, false);
 }
 
@@ -171,7 +189,7 @@ uint64_t hash_bytes(struct bytes data)
 #ifdef __x86_64__
     if (likely(data.len < aes.below)) return aes_mac(data.data, data.len);
 #endif
-    return sip_bytes(data);
+    return hash_longer(data);
 }
 
 uint64_t hash_nocase(struct bytes data)

@@ -24,16 +24,16 @@
 #include <jemalloc/jemalloc.h>
 #endif
 
-#include "shard/base/account.h"
-#include "shard/base/aside.h"
 #include "shard/base/assert.h"
 #include "shard/base/compact.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/aside.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/minmax.h"
 #include "shard/base/thread.h"
-#include "shard/base/veto.h"
 
 _Thread_local struct mem__thread mem__self;
 

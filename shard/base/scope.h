@@ -23,6 +23,12 @@ static inline bool scope_is_tagged(struct bytes scope)
     return scope.len == SCOPE_BYTES_MAX;
 }
 
+/* A prefix has at least 33 bytes, and its id and mode lie within those. */
+static inline bool scope_equal(const struct scope *s, struct bytes scope)
+{
+    return s->len == scope.len && (scope.len == 0 || memcmp(s->text, scope.data, 33) == 0);
+}
+
 /* The result is empty if the name is in no workspace. */
 struct bytes scope_of(struct bytes name);
 struct bytes scope_strip(struct bytes name); /* Returns the name without its workspace prefix. */

@@ -41,7 +41,7 @@
 #include "shard/base/compact.h"
 #include "shard/base/mem.h"
 #include "shard/base/mem_priv.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 
 #define STEP_BYTES 8u
 #define CLASS_COUNT (SLAB_BYTES_MAX / STEP_BYTES + 1) /* Class 0 is not used. */

@@ -7,8 +7,8 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/sandbox.h"
 
 #define URGENT_NICE (-5)

@@ -1,7 +1,7 @@
 /* DUMP and RESTORE convert a value to and from Redis's serialization. BACKUP.LOAD is RESTORE for
  * many keys at once. The commands run on the shard of their keys. */
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/db/cold.h"

@@ -2,8 +2,8 @@
  * lists. */
 #include "shard/types/list.h"
 
-#include "shard/base/headroom.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/cmd/changes.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/mpop_args.h"

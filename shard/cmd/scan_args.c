@@ -1,6 +1,6 @@
 #include "shard/cmd/scan_args.h"
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
 bool scan_parse_cursor(struct exec *x, uint32_t i, uint64_t *cursor_out)
 {

@@ -6,8 +6,8 @@
 #include <math.h>
 #include <stdlib.h>
 
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/exec/foreign.h"

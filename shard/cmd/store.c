@@ -1,7 +1,7 @@
 #include "shard/cmd/store.h"
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/scope.h"
 #include "shard/types/cold.h"
 

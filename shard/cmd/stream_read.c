@@ -5,8 +5,8 @@
  * means the end of the stream when the command arrived. */
 #include <stdio.h>
 
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/cmd/cmd.h"
 #include "shard/cmd/store.h"
 #include "shard/cmd/stream_args.h"

@@ -1,9 +1,9 @@
 #include "shard/db/cold.h"
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/db/db_priv.h"
 #include "shard/types/cold.h"
 

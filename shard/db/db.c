@@ -2,7 +2,7 @@
  * bytes. */
 #include "shard/db/db.h"
 
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 #include "shard/db/db_priv.h"
 #include "shard/db/loan.h"
 #include "shard/db/upkeep.h"

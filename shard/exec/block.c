@@ -4,8 +4,8 @@
 
 #include <math.h>
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/num.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/exec_priv.h"

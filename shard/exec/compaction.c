@@ -20,9 +20,9 @@
  * the lap ends. A heavily written cache fragments faster than that. */
 #include "shard/exec/compaction.h"
 
-#include "shard/base/budget.h"
 #include "shard/base/compact.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/engines.h"

@@ -3,9 +3,9 @@
 
 #include <stdio.h>
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/exec/foreign.h"
 
 const char *element_refusal(const struct exec *x, struct bytes key, size_t bytes)

@@ -8,9 +8,9 @@
 
 #include <stdio.h>
 
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/ask_hints.h"
 #include "shard/exec/engine_key.h"
@@ -38,8 +38,17 @@ struct engines {
     /* engine_answer_held() is running, so this shard's event loop is paused. */
     bool is_held;
     uint32_t count;
+    uint64_t listening; /* A bit for each host that listens. */
+    uint64_t judging;   /* Those among them that may refuse a write. */
+    struct engine_host *by_id[ENGINE_ID_MAX + 1];
     struct engine_host host[];
 };
+
+/* Runs the next statement for each host that listens, in their order. */
+#define EACH_LISTENER(h, s)                                                                        \
+    for (uint64_t left_ = (s)->engines->listening; left_ != 0; left_ &= left_ - 1)                 \
+        for (const struct engine_host *h = &(s)->engines->host[__builtin_ctzll(left_)]; h != NULL; \
+             h = NULL)
 
 static engine_ask_all *ask_all;
 _Thread_local const struct exec *engine_opener;
@@ -114,6 +123,7 @@ void engine__open_all(struct shard *s, const struct engine *const *table)
         *h = (struct engine_host){
             .shard = s, .engine = table[i], .work = {.run = run_work, .name = table[i]->name}};
         if (table[i]->open != NULL) h->state = table[i]->open(h);
+        s->engines->by_id[table[i]->id] = h;
         s->engines->count++;
     }
 }
@@ -134,10 +144,8 @@ void engine__close_all(struct shard *s)
 
 static const struct engine_host *find_host(const struct shard *s, const struct engine *engine)
 {
-    const struct engines *all = s->engines;
-    for (uint32_t i = 0; all != NULL && i < all->count; i++)
-        if (all->host[i].engine == engine) return &all->host[i];
-    return NULL;
+    const struct engine_host *h = s->engines != NULL ? s->engines->by_id[engine->id] : NULL;
+    return h != NULL && h->engine == engine ? h : NULL;
 }
 
 struct engine_state *engine_state_on(const struct shard *s, const struct engine *engine)
@@ -188,12 +196,9 @@ void engines_resized(const struct shard *s, const struct db_key *key, int64_t by
 static void report_before(void *ctx, const struct db_key *key, const struct record *was)
 {
     const struct shard *s = ctx;
-    const struct engines *all = s->engines;
     if (was != NULL && record_is_cold(was) && engines_need_value(s, key)) was = db_find(s->ks, key);
-    for (uint32_t i = 0; i < all->count; i++) {
-        const struct engine_host *h = &all->host[i];
+    EACH_LISTENER (h, s)
         if (h->listens && h->engine->before != NULL) h->engine->before(h->state, key, was);
-    }
 }
 
 void engine_listen(struct engine_host *h, bool on)
@@ -201,16 +206,17 @@ void engine_listen(struct engine_host *h, bool on)
     struct shard *s = h->shard;
     if (h->listens == on) return;
     h->listens = on;
+    uint64_t bit = UINT64_C(1) << (h - s->engines->host);
+    s->engines->listening ^= bit;
+    if (h->engine->admit != NULL || h->engine->refusal != NULL) s->engines->judging ^= bit;
     s->engines_listen += on ? 1 : UINT32_MAX;
     db_on_open(s->ks, s->engines_listen > 0 ? report_before : NULL, s);
 }
 
 static void report_change(const struct shard *s, const struct engine_change *c)
 {
-    for (uint32_t i = 0; i < s->engines->count; i++) {
-        const struct engine_host *h = &s->engines->host[i];
+    EACH_LISTENER (h, s)
         if (h->listens && h->engine->on_change != NULL) h->engine->on_change(h->state, c);
-    }
 }
 
 void engine__changed(struct exec *x, struct change *c, enum engine_why why,
@@ -274,22 +280,23 @@ bool engines_flush_request(struct exec *x, int32_t db)
     return true;
 }
 
+bool engine__any_judges(const struct shard *s)
+{
+    return s->engines->judging != 0;
+}
+
 bool engine__admits(struct shard *s, const struct engine_write *w)
 {
-    for (uint32_t i = 0; i < s->engines->count; i++) {
-        const struct engine_host *h = &s->engines->host[i];
-        if (h->listens && h->engine->admit != NULL && !h->engine->admit(h->state, w)) return false;
-    }
+    EACH_LISTENER (h, s)
+        if (h->engine->admit != NULL && !h->engine->admit(h->state, w)) return false;
     return true;
 }
 
 bool engines_refuse(const struct shard *s, const struct request *rq, struct reply *reply)
 {
     const char *error = NULL;
-    for (uint32_t i = 0; error == NULL && i < s->engines->count; i++) {
-        const struct engine_host *h = &s->engines->host[i];
-        if (h->listens && h->engine->refusal != NULL) error = h->engine->refusal(h->state, rq);
-    }
+    EACH_LISTENER (h, s)
+        if (error == NULL && h->engine->refusal != NULL) error = h->engine->refusal(h->state, rq);
     if (error != NULL) reply_error(reply, error);
     return error != NULL;
 }
@@ -489,9 +496,9 @@ static bool run_slice(struct answering *a, uint32_t budget_us)
 {
     a->answer.cancelled = atomic_load_explicit(a->cancelled, memory_order_relaxed);
     uint64_t begin_ticks = clock_ticks();
-    uint64_t before = account_work_for(a->tenant);
+    uint64_t before = account_enter(a->tenant);
     bool more = a->host->engine->answer(a->host->state, &a->answer, budget_us);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     a->shard->ticks = clock_ticks(); /* Do not charge this time to the next command. */
     a->done(a->shard, a->ctx, a->shard->ticks - begin_ticks, !more);
     return more;

@@ -19,7 +19,7 @@
  * node's least useful keys are evicted first. A sparing shard evicts for its own writes only if the
  * node gets far above its limit.
  *
- * What counts. The limit applies to lasting memory (shard/base/budget.h) plus a little working
+ * What counts. The limit applies to lasting memory (shard/base/memory/budget.h) plus a little working
  * memory, since idle connections and scratch buffers always exist. That allowance rises only on a
  * write, so a read never evicts a key.
  *
@@ -30,11 +30,11 @@
 #include <math.h>
 #include <stdio.h>
 
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/scope.h"
-#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/db/upkeep.h"
 #include "shard/exec/compaction.h"

@@ -6,9 +6,9 @@
 #include <limits.h>
 #include <math.h>
 
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/scope.h"
-#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/engine_key.h"

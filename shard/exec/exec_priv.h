@@ -52,6 +52,7 @@ COLD void engine__changed(struct exec *x, struct change *c, enum engine_why why,
                           const struct record *was);
 COLD void engine__flushed(struct exec *x, uint8_t db, int32_t with);
 COLD bool engine__admits(struct shard *s, const struct engine_write *w);
+bool engine__any_judges(const struct shard *s); /* Some listener may refuse a write. */
 void engine__open_all(struct shard *s, const struct engine *const *table);
 void engine__close_all(struct shard *s);
 /* Helpers for replaying a WAL record about all slots (replay.c). exec__is_meant() tells whether the

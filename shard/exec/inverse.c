@@ -1,8 +1,8 @@
 /* The inverses of changes to collections (inverse.h). It runs inside commands, on their thread. */
 #include "shard/exec/inverse.h"
 
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/exec/long_names.h"
 #include "shard/exec/shard.h"

@@ -1,10 +1,10 @@
 /* The table of locked keys (key_locks.h). It uses linear probing, and is at most half full. */
 #include "shard/exec/key_locks.h"
 
-#include "shard/base/account.h"
 #include "shard/base/assert.h"
 #include "shard/base/hash.h"
 #include "shard/base/mem.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/scope.h"
 
 #define SLOTS_MIN 16u
@@ -32,9 +32,9 @@ static void resize(struct key_locks *l, uint32_t cap)
     if (cap < l->cap_min) cap = l->cap_min;
     if (cap == l->cap) return;
     /* A table of the least size stays for all workspaces, so none pays for it. */
-    uint64_t payer = account_work_for(cap > l->cap_min && cap > SLOTS_MIN ? account_payer() : 0);
+    uint64_t payer = account_enter(cap > l->cap_min && cap > SLOTS_MIN ? account_payer() : 0);
     l->slots = mem_zalloc(MEM_EXEC, cap * sizeof *l->slots);
-    (void)account_work_for(payer);
+    (void)account_enter(payer);
     l->cap = cap;
     for (uint32_t i = 0; i < old.cap; i++)
         if (kinds_of(&old.slots[i]) != 0) *find(l, old.slots[i].hash) = old.slots[i];

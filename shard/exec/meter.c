@@ -5,11 +5,11 @@
 #include <setjmp.h>
 #include <stdlib.h>
 
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
 #include "shard/base/glob.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/planted.h"
-#include "shard/base/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/exec_priv.h"
@@ -285,12 +285,26 @@ static void load_and_run(struct exec *x, cmd_run *run)
 }
 
 /* The thread may be working for nobody, or for a writer that has woken this command. */
-__attribute__((noinline)) void exec_run_under_veto(struct exec *x, cmd_run *run)
+__attribute__((noinline)) static void run_for_tenant(struct exec *x, cmd_run *run)
 {
     uint64_t tenant = exec_meter(x)->memory.tenant,
-             before = account_work_for(tenant != 0 ? tenant : account_payer());
+             before = account_enter(tenant != 0 ? tenant : account_payer());
     load_and_run(x, run);
-    (void)account_work_for(before);
+    (void)account_enter(before);
+}
+
+/* These store only their arguments or read only their values, and are never woken by another client. */
+static bool needs_no_veto(const struct cmd_spec *spec)
+{
+    return (spec->acl & ACL_STRING) && (spec->flags & (CMD_WRITE | CMD_FAST));
+}
+
+__attribute__((noinline)) void exec_run_under_veto(struct exec *x, cmd_run *run)
+{
+    if (needs_no_veto(x->spec) && account_payer() != 0 && likely(db_tier(x->ks) == NULL))
+        run(x);
+    else
+        run_for_tenant(x, run);
 }
 
 __attribute__((noinline)) void exec__meter_close(void)

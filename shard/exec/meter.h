@@ -5,7 +5,7 @@
 #ifndef MOON_EXEC_METER_H
 #define MOON_EXEC_METER_H
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/exec.h"
 
 /* The base number of steps that one command may take, at about 5 ns each. A command adds enough

@@ -7,10 +7,10 @@
  * u16, { log u16, logs u16 } … }, names the WALs that those slots came from. */
 #include "shard/exec/replay.h"
 
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/compaction.h"
 #include "shard/exec/engine_key.h"

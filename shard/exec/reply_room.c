@@ -2,10 +2,10 @@
  * on the way, and lie below those at which a script is ended (shard/script/state.c). */
 #include "shard/exec/reply_room.h"
 
-#include "shard/base/allowance.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/types/value.h"
 
 #define HEADERS_BYTES 256u

@@ -3,7 +3,7 @@
 #ifndef MOON_EXEC_REPLY_ROOM_H
 #define MOON_EXEC_REPLY_ROOM_H
 
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/exec/exec.h"
 
 #define SMALL_REPLY_BYTES (SMALL_OUTPUT_BYTES / 2)

@@ -5,8 +5,8 @@
 #include <stdlib.h>
 
 #include "shard/base/arena_steps.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/errors.h"
 #include "shard/exec/evict.h"
@@ -97,7 +97,9 @@ COLD static bool engines_admit_request(struct shard *s, const struct request *rq
 
 HOT_INLINE bool admit_write(struct shard *s, const struct request *rq, struct reply *reply)
 {
-    if (unlikely(s->engines_listen != 0) && !engines_admit_request(s, rq, reply)) return false;
+    if (unlikely(s->engines_listen != 0) && engine__any_judges(s) &&
+        !engines_admit_request(s, rq, reply))
+        return false;
     return admit_bytes(s, log_bytes(rq), reply);
 }
 

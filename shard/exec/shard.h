@@ -140,6 +140,13 @@ struct request {
     uint8_t access;      /* Bits of enum exec_access. */
 };
 
+/* True if the key of a simple call has its workspace's prefix already, and its argument has not. */
+static inline bool request_has_prefixed_key(const struct request *rq)
+{
+    return spec_is_simple(rq->spec, rq->argc) &&
+           rq->key.name.len > rq->argv[rq->spec->keys.first].len;
+}
+
 /* True if the request has enough arguments to contain its command's first key. rq->spec must be
  * set. */
 static inline bool request_has_key(const struct request *rq)

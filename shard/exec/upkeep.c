@@ -1,7 +1,7 @@
 /* A shard's background work: active expiry, and freeing large values in slices. Both are tasks
  * with a time budget on the shard's thread, and change keys through the same API as commands. */
 #include "shard/db/upkeep.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/scope.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/exec_priv.h"

@@ -11,8 +11,8 @@
  * When everything is written, the newest chunk is reused from its start, so a busy log stays in
  * the CPU cache. */
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/journal/writer_priv.h"
 
 #define SPARE_KEPT 2u

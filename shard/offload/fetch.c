@@ -2,7 +2,7 @@
  * from its own copy of the key's stub (the reference to the bytes on disk). The key may be
  * overwritten, deleted or moved on disk meanwhile, so the result is used only if the key still
  * points to the same bytes. */
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/offload/tier_priv.h"
 

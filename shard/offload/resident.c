@@ -1,6 +1,6 @@
 /* Switches a key's value between memory and disk. Neither direction counts as a change of the key:
  * nothing is written to the WAL, and watchers are not notified. */
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 #include "shard/exec/engines.h"
 #include "shard/offload/tier_priv.h"
 #include "shard/types/value.h"

@@ -3,9 +3,9 @@
  * nothing is left, and it writes values in the order in which a snapshot will read them. */
 #include <stdlib.h>
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/exec/evict.h"
 #include "shard/offload/tier_priv.h"

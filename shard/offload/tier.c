@@ -12,10 +12,10 @@
 
 #include <unistd.h>
 
-#include "shard/base/aside.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/aside.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/exec/evict.h"
 #include "shard/offload/tier_priv.h"
 

@@ -4,10 +4,10 @@
 #include <stdio.h>
 
 #include "shard/base/crc.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/num.h"
-#include "shard/base/veto.h"
 
 #define PIECE_BYTES (256u << 10)
 

@@ -2,11 +2,11 @@
  * module ID, which gives the phase in which it is loaded. */
 #include "shard/rdb/module.h"
 
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/pin.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/minmax.h"
-#include "shard/base/pin.h"
-#include "shard/base/veto.h"
 #include "shard/rdb/outlet.h"
 #include "shard/rdb/rdb.h"
 #include "shard/types/value.h"

@@ -6,11 +6,11 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/veto.h"
 
 #define HEAD_BYTES_MAX 24u  /* a type byte, a sign, 19 digits and CRLF */
 #define SHORT_HEAD_BYTES 6u /* A header with three digits, for which reply_later() leaves room. */

@@ -9,9 +9,9 @@
  * FLUSH. */
 #include <pthread.h>
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/script/script_priv.h"
 
 #define BUCKETS 4096u

@@ -3,10 +3,10 @@
 #include <math.h>
 #include <stdio.h>
 
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/slot.h"
 #include "shard/db/cold.h"
 #include "shard/exec/cross.h"

@@ -1,10 +1,10 @@
 /* EVAL, EVALSHA, their _RO forms, and SCRIPT. A script runs to completion on the shard of its keys,
  * inside shard_run(). The commands that it calls also go through shard_run() and overwrite struct
  * exec, so EVAL first copies out what it needs. */
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
 #include "shard/base/clock.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
 #include "shard/base/scope.h"
 #include "shard/base/slot.h"
 #include "shard/exec/evict.h"

@@ -8,7 +8,7 @@
 #include <lua5.4/lua.h>
 #include <lua5.4/lualib.h>
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/sha.h"
 #include "shard/exec/shard.h"
 #include "shard/script/library.h"

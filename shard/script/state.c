@@ -1,11 +1,11 @@
 /* A shard's Lua state: its memory, which is counted and limited, and its compiled functions.
  * Anything that may raise a Lua error, including lack of memory, runs inside lua_pcall, so the
  * state is never left inconsistent. */
-#include "shard/base/account.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/script/script_priv.h"
 
 #define CHUNK_NAME "@user_script"
@@ -43,11 +43,11 @@ bool script__fits_budget(struct script *s, size_t more)
     if (s->run == NULL || bytes <= s->bytes_before ||
         work_memory_resize(&s->memory, bytes - s->bytes_before))
         return true;
-    uint64_t before = account_work_for(s->memory.tenant);
+    uint64_t before = account_enter(s->memory.tenant);
     bool fits =
         s->run->wrote && (fits_handed_out(s, bytes, more) ||
                           (leaves_room(s, more) && budget_takes_reply(bytes / 4, 4 * more)));
-    (void)account_work_for(before);
+    (void)account_enter(before);
     if (fits) {
         s->bytes_before = bytes > s->memory.held ? bytes - s->memory.held : 0;
         return true;

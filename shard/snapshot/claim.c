@@ -2,7 +2,7 @@
 
 #include <stdatomic.h>
 
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define ELEMENT_COPIES 3u

@@ -4,7 +4,7 @@
 
 #include <unistd.h>
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/db/reserved.h"
 #include "shard/rdb/form.h"
 #include "shard/rdb/outlet.h"

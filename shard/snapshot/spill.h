@@ -6,7 +6,7 @@
 
 #include <sys/types.h>
 
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/exec/tap.h"
 
 /* Returns true if a snapshot that has this many bytes waiting in memory should keep no more there. */

@@ -1,6 +1,6 @@
 #include "shard/snapshot/walk.h"
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/engines.h"
 #include "shard/types/value.h"
 

@@ -2,7 +2,7 @@
  * value (value_walk.h). */
 #include "shard/types/engine_value.h"
 
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 #include "shard/types/types_priv.h"
 #include "shard/types/value_walk.h"
 

@@ -2,8 +2,8 @@
 
 #include <pthread.h>
 
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/types/hash_priv.h"
 #include "shard/types/set.h"
 #include "shard/types/types_priv.h"

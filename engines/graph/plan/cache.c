@@ -2,9 +2,9 @@
  * index of its graph changes, or the graph has doubled or halved in size. */
 #include "engines/graph/plan/cache.h"
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/mem.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/xxh3.h"
 
 /* Larger statements are not cached: they carry their data in their text, and will not repeat. */

@@ -7,9 +7,9 @@
 #include "engines/graph/plan/cache.h"
 #include "engines/graph/plan/rows.h"
 #include "engines/paced/fiber.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/mem.h"
+#include "shard/base/memory/account.h"
 
 #define WORK_BETWEEN_CLOCKS 512
 #define IDLE_QUERIES_MAX 16
@@ -277,10 +277,10 @@ enum gquery_state gquery_step(struct gquery *q, uint32_t budget_us)
     q->c.holds_thread = budget_us == 0;
     q->slice_started = clock_ticks();
     /* The work budget does not see a small query, but a workspace can run thousands of them. */
-    uint64_t tenant = q->options.memory.tenant, before = account_work_for(tenant);
+    uint64_t tenant = q->options.memory.tenant, before = account_enter(tenant);
     if (q->running && account_must_stop(tenant, 0)) gctx_fail(&q->c, "%s", ERR_BUDGET);
     resume(q);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     return q->state;
 }
 

@@ -18,11 +18,11 @@
 #include "engines/search/field/lap.h"
 #include "engines/search/vector/inspect.h"
 #include "engines/workspace/workspace.h"
-#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define PAGE_IDS 128

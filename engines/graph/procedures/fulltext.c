@@ -6,8 +6,8 @@
 #include "engines/graph/store/valid.h"
 #include "engines/search/query/proximity.h"
 #include "engines/search/query/query.h"
-#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
+#include "shard/base/memory/allowance.h"
 
 #define QUERY_BYTES_MAX 65536
 #define STEP_WORK 1000 /* One step of the text index counts as this many units of query work. */

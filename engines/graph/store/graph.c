@@ -8,7 +8,7 @@
 #include "engines/graph/store/derived.h"
 #include "engines/graph/store/store_priv.h"
 #include "shard/base/compact.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 /* The blocks that are usually freed when a transaction ends. Background cleanup frees the rest. */

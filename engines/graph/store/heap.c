@@ -1,6 +1,6 @@
 #include "engines/graph/store/heap.h"
 #include "shard/base/compact.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 
 /* The initial capacity for block references, enough for a small statement. */
 #define FIRST_REFS 32u

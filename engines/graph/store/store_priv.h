@@ -9,7 +9,7 @@
 #include "engines/graph/store/slots.h"
 #include "engines/graph/store/tree.h"
 #include "shard/base/assert.h"
-#include "shard/base/pin.h"
+#include "shard/base/memory/pin.h"
 
 #define GRAPH_TYPES_MAX 0x7FFFu
 /* The most labels, the most property keys, and the most bytes of a name. */

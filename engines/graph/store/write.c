@@ -1,9 +1,9 @@
 /* Changes of names, nodes and edges. A change that fails may be left half done, so its transaction
  * must be rolled back. */
 #include "engines/graph/store/store_priv.h"
-#include "shard/base/account.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/xxh3.h"
 
 bool graph_name_add(struct gctx *c, enum graph_names kind, struct bytes name, uint32_t *id_out)

@@ -5,9 +5,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "shard/base/account.h"
 #include "shard/base/mem.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/veto.h"
 
 #ifdef MOON_SANITIZE
 #define BLOCK_BYTES 0

@@ -4,8 +4,8 @@
 #define MOON_GRAPH_CONTEXT_H
 
 #include "shard/base/attr.h"
-#include "shard/base/budget.h"
 #include "shard/base/bytes.h"
+#include "shard/base/memory/budget.h"
 
 #define GRAPH_ERROR_BYTES 400
 

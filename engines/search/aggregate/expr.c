@@ -4,8 +4,8 @@
 
 #include <math.h>
 
-#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
+#include "shard/base/memory/allowance.h"
 #include "shard/base/num.h"
 
 enum expr_kind { EXPR_VALUE, EXPR_NAME, EXPR_CALL, EXPR_NOT, EXPR_MINUS, EXPR_BINARY };

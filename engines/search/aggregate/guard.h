@@ -10,8 +10,8 @@
 #include <setjmp.h>
 
 #include "shard/base/arena.h"
-#include "shard/base/budget.h"
 #include "shard/base/buf.h"
+#include "shard/base/memory/budget.h"
 
 struct guard {
     struct arena_meter meter;

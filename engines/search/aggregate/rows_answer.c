@@ -7,8 +7,8 @@
 #include "engines/search/query/awaited.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
-#include "shard/base/account.h"
 #include "shard/base/hash.h"
+#include "shard/base/memory/account.h"
 #include "shard/exec/engines.h"
 
 #define MATCHED_TERMS_MAX 100u /* The limit is that of RediSearch. */

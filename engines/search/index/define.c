@@ -4,9 +4,9 @@
 
 #include "engines/search/index/document.h"
 #include "engines/temporal/temporal.h"
-#include "shard/base/account.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/minmax.h"
 
 #define DIM_MAX 32768u
@@ -600,13 +600,13 @@ static void copy_args(struct definition *d, const struct bytes *argv, uint32_t a
 /* The parsed filter and paths are no working memory: they count toward the quota and maxmemory. */
 static bool parse(struct definition *d, struct buf *why)
 {
-    uint64_t payer = account_work_for(0);
+    uint64_t payer = account_enter(0);
     arena_begin_small(&d->arena, PARSED_BYTES_PER_BYTE * (size_t)d->text_bytes);
     bool ok = read_all(d, why);
     if (!d->on_json && d->filter == NULL) arena_free(&d->arena);
     if (!d->parses_whole && (d->missing_bytes > 0 || definition_is_bulky(d))) forget_parsed(d);
     mem_retag(MEM_EXEC, MEM_ENGINE, (int64_t)arena_bytes(&d->arena));
-    account_work_for(payer);
+    account_enter(payer);
     return ok;
 }
 

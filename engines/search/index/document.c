@@ -9,8 +9,8 @@
 #include "engines/json/json.h"
 #include "engines/json/text.h"
 #include "engines/search/vector/blob.h"
-#include "shard/base/allowance.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/types/hash.h"
 
 #define JOINT 0xff

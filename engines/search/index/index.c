@@ -11,10 +11,10 @@
 #include "engines/search/vector/blob.h"
 #include "engines/search/vector/inspect.h"
 #include "engines/search/vector/team.h"
-#include "shard/base/allowance.h"
 #include "shard/base/arena_steps.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
+#include "shard/base/memory/allowance.h"
 #include "shard/ds/geo.h"
 #include "shard/exec/engines.h"
 

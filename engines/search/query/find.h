@@ -15,7 +15,7 @@
 #include "engines/search/query/show.h"
 #include "engines/search/question.h"
 #include "engines/search/search.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
 /* What a shard returns with each hit. A request from an older node has no mode. */
 enum find_mode { FIND_KEYS, FIND_STAMPS, FIND_FIELDS };

@@ -7,9 +7,9 @@
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/text/words.h"
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
 #include "shard/base/arena_steps.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
 #include "shard/exec/engines.h"
 #include "shard/types/hash.h"
 

@@ -6,8 +6,8 @@
 
 #include "engines/search/query/field_map.h"
 #include "engines/search/query/hybrid.h"
-#include "shard/base/account.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/minmax.h"
 
 #define LOADED_AT_ONCE 4096u /* One load request asks for the fields of at most this many hits. */

@@ -3,8 +3,8 @@
 #include "engines/search/index/room.h"
 #include "engines/search/index/stand_ins.h"
 #include "engines/search/query/similar.h"
-#include "shard/base/budget.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/budget.h"
 #include "shard/types/hash.h"
 
 #define NO_FIELD ((enum field_kind)UINT8_MAX)

@@ -9,8 +9,8 @@
 #include "engines/search/query/find.h"
 #include "engines/search/query/plan.h"
 #include "engines/search/query/prune.h"
-#include "shard/base/allowance.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/budget.h"
 
 struct near { /* The state of one VECTOR_RANGE clause. */
     struct near *next;

@@ -6,7 +6,7 @@
 #include <strings.h>
 
 #include "engines/search/aggregate/rows.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #define WALKS_MAX 4u /* The most graph traversals for one KNN. After that, all shards scan. */
 /* After this many rounds the shards stop sharing one KNN search, and each repeats its own if

@@ -18,8 +18,8 @@
 
 #include "engines/json/path.h"
 #include "engines/search/text/words.h"
-#include "shard/base/allowance.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/budget.h"
 
 /* The longest tag that can be concatenated from pieces, so that repeating a parameter cannot make
  * it huge. */

@@ -9,9 +9,9 @@
 #include "engines/search/question.h"
 #include "engines/search/text/pattern.h"
 #include "engines/search/text/words.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/limits.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 
 #define TERMS_MAX 100u
 #define REPEATED_FIELDS_BYTES_MAX (4u << 20)

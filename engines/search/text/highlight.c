@@ -8,9 +8,9 @@
 
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
 #include "shard/base/buf.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 
 struct highlighter {
     struct text *text;

@@ -3,8 +3,8 @@
 #include <stdlib.h>
 
 #include "engines/search/text/spans.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
+#include "shard/base/memory/account.h"
 
 #define STEP_PLACES 20000u /* The clock is read after comparing this many word positions. */
 /* The most word positions in one document, which must be compared without a pause. */

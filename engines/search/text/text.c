@@ -6,12 +6,12 @@
 
 #include "engines/search/text/text_priv.h"
 #include "engines/search/text/words.h"
-#include "shard/base/allowance.h"
 #include "shard/base/assert.h"
 #include "shard/base/buf.h"
 #include "shard/base/clock.h"
 #include "shard/base/codec.h"
 #include "shard/base/hash.h"
+#include "shard/base/memory/allowance.h"
 
 enum { BATCH_WORDS = 32, FREED_TERMS = 64, PINNED_PASSED = 64 };
 /* Working arrays with room for more are freed after use, so that a long document leaves nothing behind. */

@@ -8,7 +8,7 @@
 #include "engines/search/text/postings.h"
 #include "engines/search/text/text.h"
 #include "engines/search/text/words.h"
-#include "shard/base/allowance.h"
+#include "shard/base/memory/allowance.h"
 #include "shard/ds/table.h"
 
 /* A dictionary entry: a word, or a stem that differs from its words. */

@@ -7,8 +7,8 @@
 
 #include "engines/search/vector/graph.h"
 #include "engines/search/vector/inspect.h"
-#include "shard/base/budget.h"
 #include "shard/base/mem.h"
+#include "shard/base/memory/budget.h"
 
 #define LINKS_MAX 1024u /* The limit for m, the links per node. More would not improve recall. */
 /* Scanning this many vectors takes as long as one graph search. */

@@ -182,5 +182,8 @@ struct reply;
 void acl__reply_log(struct reply *r, int64_t count_max);
 void acl__reset_log(void);
 void acl__note_login(const struct conn *c, struct bytes name, struct bytes command);
+/* True if the user may run the command in that workspace, whatever its arguments. It is the quick test
+ * for most requests, and acl_check() decides about the others. */
+bool users__may_plainly(uint16_t user, const struct cmd_spec *spec, struct bytes scope);
 
 #endif

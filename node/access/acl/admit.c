@@ -46,7 +46,7 @@ static void bind_early(struct conn *c)
     if (scope.len > 0) (void)workspace_bind(c, scope);
 }
 
-static enum admission is_allowed(struct conn *c, struct request *rq)
+__attribute__((noinline)) static enum admission check_request(struct conn *c, struct request *rq)
 {
     if (unlikely(was_admitted(c, rq))) return ADMISSION_RUN;
     /* The default user may have become passwordless since the connection was opened. */
@@ -61,6 +61,16 @@ static enum admission is_allowed(struct conn *c, struct request *rq)
     rq->key.db = c->session.db;
     const char *error = forbids_sent(c, rq);
     return error == NULL ? ADMISSION_RUN : dispatch_refuse(c, rq, error);
+}
+
+static enum admission is_allowed(struct conn *c, struct request *rq)
+{
+    bool is_plain = c->session.authenticated &&
+                    users__may_plainly(c->session.user, rq->spec, scope_bytes(&c->scope));
+    if (unlikely(!is_plain)) return check_request(c, rq);
+    rq->key.db = c->session.db;
+    c->last_spec = rq->spec;
+    return ADMISSION_RUN;
 }
 
 static uint16_t user_of_script(const struct worker *w)

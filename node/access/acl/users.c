@@ -221,6 +221,14 @@ bool acl_log_in_by_hash(struct conn *c, struct bytes name, const char *hash)
 
 /* ---- permission checks */
 
+bool users__may_plainly(uint16_t user, const struct cmd_spec *spec, struct bytes scope)
+{
+    const struct acl_user *u = by_id[user];
+    return u != NULL && u->rights.all_keys && spec->rights == 0 && !(spec->flags & CMD_PUBSUB) &&
+           rights__may_command(&u->rights, spec) && rights__may_all_databases(&u->rights) &&
+           (u->workspace.len == 0 || (scope_equal(&u->workspace, scope) && workspace_allows(spec)));
+}
+
 struct acl_verdict acl_check(uint16_t user, const struct request *rq)
 {
     const struct acl_user *u = by_id[user];

@@ -12,7 +12,8 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/recess.h"
 #include "node/requests/dispatch/script.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/minmax.h"
 
 /* Hash buckets of a dropped workspace that are purged in one slice: about 300 keys. */
 #define PURGE_BUCKETS 64u
@@ -24,8 +25,7 @@ static _Thread_local char refusal[256];
 
 struct bytes workspace_scope(const struct conn *c)
 {
-    const struct binding *b = c != NULL ? c->module[CONN_MODULE(workspace)] : NULL;
-    return b != NULL ? scope_bytes(&b->scope) : BYTES_LIT("");
+    return c != NULL && workspace_is_bound(c) ? scope_bytes(&c->scope) : BYTES_LIT("");
 }
 
 const char *workspace_bind(struct conn *c, struct bytes scope)
@@ -40,7 +40,8 @@ const char *workspace_bind(struct conn *c, struct bytes scope)
     const char *error = workspace_take_seat(c, scope);
     if (error != NULL) return error;
     struct binding *b = c->module[CONN_MODULE(workspace)] = mem_zalloc(MEM_CONN, sizeof *b);
-    b->scope = scope_copy(scope);
+    c->scope = scope_copy(scope);
+    c->scope_slot = slot_of_key(scope);
     b->traffic = workspace__traffic(c);
     work_memory_release(&c->unread);
     c->unread = work_memory_for(scope);
@@ -85,6 +86,14 @@ static const char *confine(struct request *rq, struct bytes scope, struct arena 
     else
         return NULL;
     return refusal;
+}
+
+/* The parser has made the arguments for this request alone. */
+static const char *take_prefixed_key(struct request *rq, struct bytes scope)
+{
+    ((struct bytes *)(uintptr_t)rq->argv)[rq->spec->keys.first] = rq->key.name;
+    rq->wire_bytes = (uint32_t)min_u64((uint64_t)rq->wire_bytes + scope.len, UINT32_MAX);
+    return NULL;
 }
 
 static const char *charge(struct conn *c, const struct workspace *ws, const struct cmd_spec *spec)
@@ -143,7 +152,8 @@ static const char *rewrite(struct conn *c, struct request *rq)
     if (is_too_large_to_block(c, rq)) return ERR_ACCOUNT;
     /* The client's own node has added the prefixes, which it needs for routing, and counts OPS. */
     if (!conn_is_peer(c)) {
-        const char *error = confine(rq, scope, &w->args);
+        const char *error = request_has_prefixed_key(rq) ? take_prefixed_key(rq, scope)
+                                                         : confine(rq, scope, &w->args);
         if (error == NULL) error = refuse_rule(ws, rq);
         if (error == NULL) error = charge(c, ws, rq->spec);
         if (error != NULL) return error;

@@ -4,7 +4,7 @@
 
 #include "engines/json/json.h"
 #include "node/access/workspace/workspace_priv.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/exec/log_value.h"
 #include "shard/exec/tap.h"

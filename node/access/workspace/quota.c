@@ -6,10 +6,10 @@
 #include "engines/search/records.h"
 #include "node/access/workspace/workspace_priv.h"
 #include "node/core/commands.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
+#include "shard/base/memory/veto.h"
 #include "shard/base/minmax.h"
-#include "shard/base/veto.h"
 #include "shard/exec/evict.h"
 #include "shard/exec/job.h"
 #include "shard/exec/links.h"
@@ -138,6 +138,12 @@ static int64_t spare_room(const struct record_out *block, size_t end)
     return (int64_t)(slab_good_size(end) - end);
 }
 
+static bool may_pad(const struct cmd_spec *spec)
+{
+    return spec->opcode == OP_APPEND || spec->opcode == OP_SETRANGE ||
+           spec->opcode == OP_BITFIELD || (spec->traits & TRAIT_BIT_OFFSET);
+}
+
 /* Returns the spare room and the zero padding that APPEND, SETRANGE, SETBIT or BITFIELD would add,
  * which may be far larger than the arguments. */
 static int64_t padding_of(struct exec *x)
@@ -260,11 +266,10 @@ static void evict_before(const struct exec *x, const struct workspace *ws,
 
 /* The arguments do not tell what a document adds to indexes, so even a write that seemed to fit may
  * owe keys. */
-static void evict_after(const struct exec *x, const struct workspace *ws, int64_t goal,
-                        bool owes_keys)
+__attribute__((noinline)) static void evict_after(const struct exec *x, const struct workspace *ws,
+                                                  int64_t goal, bool owes_keys)
 {
     const struct workspace_usage none = {0};
-    if (likely(!is_over_goal(ws, goal, none))) return;
     if (!owes_keys && (evictable_index_bytes(ws->totals) == 0 || !may_pay_later(x, ws, none)))
         return;
     while (!ws->totals->is_squeezed && is_over_goal(ws, goal, none) && evict_own_key(x, ws))
@@ -362,8 +367,23 @@ struct admitted {
     bool owes_keys;                    /* The workspace has to evict keys after the write. */
 };
 
+/* Returns the workspace of a small write of one key that fits even if the key is new, or else NULL. Most
+ * writes are such, and fits() would come to the same result. */
+static const struct workspace *fits_plainly(const struct exec *x)
+{
+    const struct cmd_spec *spec = x->spec;
+    if (!spec_is_simple(spec, x->argc) || x->argc > SPARED_MAX || may_pad(spec)) return NULL;
+    struct workspace_usage growth = {.keys = 1};
+    for (uint32_t i = 1; i < x->argc; i++)
+        growth.bytes += (int64_t)x->argv[i].len;
+    const struct workspace *ws = workspace_find(x->shard, scope_of(x->argv[spec->keys.first]));
+    bool has_room =
+        ws != NULL && growth.bytes < LARGE_WRITE_BYTES && workspace_exceeded(ws, growth) == QUOTAS;
+    return has_room && !headroom_is_spent() ? ws : NULL;
+}
+
 /* Returns true if the write fits the quotas. */
-static bool fits(struct exec *x, struct admitted *out)
+__attribute__((noinline)) static bool fits(struct exec *x, struct admitted *out)
 {
     uint32_t *at = arena_alloc(x->scratch, x->argc * sizeof *at);
     struct workspace_usage growth = {.keys = spec_key_positions(x->spec, x->argv, x->argc, at),
@@ -442,19 +462,21 @@ static void run_admitted(struct exec *x, const struct admitted *a)
     exec_run_under_veto(x, x->spec->run);
     shard_note_tenant_write(s, false);
     if (ws == NULL) return;
-    evict_after(x, ws, goal, a->owes_keys);
+    if (unlikely(is_over_goal(ws, goal, (struct workspace_usage){0})))
+        evict_after(x, ws, goal, a->owes_keys);
     workspace_renew_credit(ws->totals);
 }
 
-void workspace__run_within_quota(struct exec *x)
+__attribute__((flatten)) void workspace__run_within_quota(struct exec *x)
 {
     x->spec = commands_by_id(x->spec->id);
     bool is_under_way =
         x->spec->spread == SPREAD_JOB && exec_may_defer(x) && exec_deferred(x) != NULL;
-    struct admitted a = {NULL, false};
+    struct admitted a = {fits_plainly(x), false};
     arriving.is_running = true;
     (void)veto_lift(); /* Keys may be evicted. */
-    if (is_under_way || drops_graph_index(x) || fits(x, &a)) run_admitted(x, &a);
+    if (a.workspace != NULL || is_under_way || drops_graph_index(x) || fits(x, &a))
+        run_admitted(x, &a);
     end_arrival();
 }
 

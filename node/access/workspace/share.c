@@ -153,7 +153,8 @@ static uint64_t pause_after(struct workspace_totals *totals, struct hold_time h)
                       (each_ns < PAUSE_NS_MAX ? each_ns : PAUSE_NS_MAX));
 }
 
-static void charge_hold(const struct shard *s, const struct workspace *ws, struct hold_time h)
+__attribute__((noinline)) static void charge_hold(const struct shard *s, const struct workspace *ws,
+                                                  struct hold_time h)
 {
     if (!has_neighbour(ws->totals, h.begin_ns)) return;
     uint64_t share_ns = h.cpu_ns * 100 / workspace__time_share;
@@ -255,7 +256,7 @@ static bool is_within_turn(const struct shard *s, struct workspace *ws)
     return ws->iteration_commands <= ITERATION_COMMANDS && used_ns < TURN_NS;
 }
 
-bool workspace__has_turn(struct conn *c, struct workspace *ws)
+__attribute__((flatten)) bool workspace__has_turn(struct conn *c, struct workspace *ws)
 {
     struct worker *w = c->worker;
     struct reactor *r = &w->shard.reactor;
@@ -284,7 +285,7 @@ bool workspace_owes_time(const struct conn *c)
     return is_in_debt(ws, s->reactor.mono_ns);
 }
 
-void workspace_await_turn(struct conn *c)
+__attribute__((noinline)) void workspace_await_turn(struct conn *c)
 {
     struct workspace_worker *own = module_state(c->worker, workspace);
     conn_postpone(c, WAIT_ORDER);

@@ -9,7 +9,6 @@
 #define WORKSPACE_BOUND "ERR connection already bound to a workspace"
 
 struct binding { /* The state of a connection that is bound to a workspace. */
-    struct scope scope;
     /* The conn.commands last charged to the OPS quota, so that a stalled request is charged
      * once. */
     uint64_t charged;

@@ -5,7 +5,7 @@
 #include "node/cluster/across/across_priv.h"
 #include "node/data/replication/group/flow.h"
 #include "shard/base/arena_steps.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define TRIP_MS_MAX 20u /* A longer wait for an answer is not the fault of the script that asks. */
@@ -216,9 +216,9 @@ static void on_timer(struct timer *t)
 
 struct attempt *attempt__new(struct conn *c, void (*run)(struct attempt *a))
 {
-    uint64_t payer = account_work_for(0); /* A runner outlives the request. */
+    uint64_t payer = account_enter(0); /* A runner outlives the request. */
     struct runner *runner = take_runner(module_state(c->worker, across), c->unread.tenant);
-    (void)account_work_for(payer);
+    (void)account_enter(payer);
     if (runner == NULL) return NULL;
     struct attempt *a = runner->attempt = mem_alloc(MEM_CONN, sizeof *a);
     const struct buf empty = {.tag = MEM_CONN};
@@ -323,9 +323,9 @@ static void resume(struct attempt *a)
     worker_runs_for_nobody(w);
     w->running = a->conn;
     a->resumed_ms = reactor_mono_ms(&w->shard.reactor);
-    uint64_t before = account_work_for(a->memory.tenant);
+    uint64_t before = account_enter(a->memory.tenant);
     fiber_resume(r->fiber);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     w->running = NULL;
     /* Measuring takes a system call, so it is repeated only for those who pay. */
     if (r->stack_bytes == 0 || r->charge.account != NULL)

@@ -16,7 +16,7 @@
 #include "node/operator/admin/pause.h"
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/txn/txn.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"

@@ -15,7 +15,7 @@
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/txn/txn.h"
 #include "shard/base/log.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 #include "shard/exec/cross.h"
 #include "shard/exec/inverse.h"
 #include "shard/exec/replay.h"

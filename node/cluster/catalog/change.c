@@ -8,7 +8,7 @@
 #include "node/cluster/member/handover.h"
 #include "node/core/commands.h"
 #include "node/requests/dispatch/dispatch.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/scope.h"
 
 /* How long a change may wait while no change of this node commits. A long queue that advances, such

@@ -9,7 +9,7 @@
 #include "node/cluster/member/fence.h"
 #include "node/data/persistence/saving.h"
 #include "node/data/replication/group/flow.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/base/thread.h"
 #include "shard/db/reserved.h"

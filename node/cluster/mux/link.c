@@ -12,7 +12,7 @@
 #include "node/cluster/mux/mux_priv.h"
 
 #include "node/cluster/member/silence.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
 
@@ -240,10 +240,10 @@ bool link__is_unused(const struct mux_link *l)
 
 void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_t window)
 {
-    uint64_t payer = account_work_for(0); /* The link outlives the channel. */
+    uint64_t payer = account_enter(0); /* The link outlives the channel. */
     struct mux_link *l = link_to(w, to);
     uint32_t number = link__take_channel(l, ch);
-    (void)account_work_for(payer);
+    (void)account_enter(payer);
     *ch = (struct mux_channel){.link = l,
                                .number = number,
                                .is_late = l->peer_stops,
@@ -289,9 +289,9 @@ void mux_write(struct mux_channel *ch, struct bytes data)
 {
     size_t sent = ch->held.len == 0 ? send_some(ch, data) : 0;
     if (likely(sent == data.len)) return;
-    uint64_t before = account_work_for(ch->tenant);
+    uint64_t before = account_enter(ch->tenant);
     buf_add(&ch->held, data.data + sent, data.len - sent);
-    (void)account_work_for(before);
+    (void)account_enter(before);
 }
 
 static void take_credit(struct mux_channel *ch, uint32_t bytes)

@@ -9,7 +9,7 @@
 #include "engines/temporal/temporal.h"
 #include "engines/workspace/workspace.h"
 #include "node/cluster/placement/placement_priv.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/scope.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"

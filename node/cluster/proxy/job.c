@@ -12,7 +12,7 @@
 #include "node/core/commands.h"
 #include "node/requests/pubsub/tracking.h"
 #include "node/requests/queue/trigger.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
 

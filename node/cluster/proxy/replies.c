@@ -80,10 +80,10 @@ static bool make_room(const struct proxy_job *j, struct reply *r)
     EACH_FRAGMENT (f, j)
         bytes += f->reply.len;
     if (likely(bytes <= SMALL_OUTPUT_BYTES) || !(j->flags & JOB_MAY_FAIL)) return true;
-    uint64_t before = account_work_for(j->client->conn->unread.tenant);
+    uint64_t before = account_enter(j->client->conn->unread.tenant);
     bool fits = account_takes_work(account_payer(), 2 * bytes);
     if (fits) (void)buf_room(r->out, bytes);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     return fits;
 }
 

@@ -4,8 +4,8 @@
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/tracking.h"
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/sha.h"
 #include "shard/resp/value.h"
@@ -356,9 +356,9 @@ static void limit_reply(struct upstream *u, const struct conn *c)
 static void add_to_value(struct upstream *u, struct bytes more)
 {
     struct conn *c = u->client->conn;
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     buf_add_bytes(u->value, more);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     if (unlikely(u->value->len > SHORT_REPLY_BYTES) && !u->is_push && !u->sent->inquires &&
         !conn_is_peer(c) && (u->sent->merged == 0 || !(u->sent->job->flags & JOB_READS)))
         limit_reply(u, c);

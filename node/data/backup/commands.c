@@ -13,7 +13,7 @@
 #include "node/data/replication/group/flow.h"
 #include "node/operator/admin/info.h"
 #include "node/operator/config/config.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/steady.h"
 #include "shard/db/reserved.h"
 #include "shard/rt/cipher.h"

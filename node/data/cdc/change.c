@@ -12,7 +12,7 @@
 #include "node/data/cdc/fold.h"
 #include "node/data/replication/group/flow.h"
 #include "shard/base/crc.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/steady.h"
 #include "shard/cmd/stream_args.h"

@@ -12,7 +12,7 @@
 #include "node/data/cdc/ticker.h"
 #include "node/data/persistence/renames.h"
 #include "node/data/replication/group/flow.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/xxh3.h"
 #include "shard/journal/follow.h"
 

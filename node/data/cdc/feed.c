@@ -9,8 +9,8 @@
 
 #include "node/data/cdc/fold.h"
 #include "node/data/persistence/lives.h"
-#include "shard/base/budget.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 #include "shard/journal/follow.h"
 #include "shard/journal/record.h"

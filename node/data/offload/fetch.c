@@ -3,9 +3,9 @@
  * fetch back. */
 #include "node/core/node.h"
 #include "node/data/offload/offload_priv.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/types/cold.h"
 
 /* A value that is larger than this on disk is not read ahead. It is loaded only when its request is

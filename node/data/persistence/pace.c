@@ -11,10 +11,10 @@
 
 #include "engines/temporal/temporal.h"
 #include "node/core/node.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/limits.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/steady.h"
 #include "shard/db/cold.h"
 #include "shard/exec/replay.h"

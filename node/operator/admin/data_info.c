@@ -10,8 +10,8 @@
 #include "node/operator/admin/memory.h"
 #include "node/operator/admin/slowlog.h"
 #include "node/operator/config/config.h"
-#include "shard/base/budget.h"
 #include "shard/base/cgroup.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/compaction.h"
 #include "shard/script/script.h"
 

@@ -13,7 +13,7 @@
 #include "node/core/commands.h"
 #include "node/operator/admin/slowlog.h"
 #include "node/operator/config/config.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #define KEYS_MAX 64
 #define KEYS_DEFAULT 10

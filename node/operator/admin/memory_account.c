@@ -6,9 +6,9 @@
 #include "node/core/conn_memory.h"
 #include "node/core/worker.h"
 #include "node/operator/admin/memory.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/exec/compaction.h"
 #include "shard/exec/engines.h"
 

@@ -5,7 +5,7 @@
 #include "node/core/conn_memory.h"
 #include "node/operator/admin/info.h"
 #include "node/operator/config/config.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/resp/problems.h"
 
 /* ---- Writes that are refused for lack of memory. A script, a tenant or one large request can

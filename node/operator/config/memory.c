@@ -2,7 +2,7 @@
  * returns to the system. They are parsed at startup and by CONFIG SET. */
 #include "node/core/node.h"
 #include "node/operator/config/rows.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/exec/compaction.h"
 #include "shard/offload/stats.h"
 

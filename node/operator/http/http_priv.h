@@ -10,7 +10,7 @@
 #include "node/operator/http/commands.h"
 #include "node/operator/http/http.h"
 #include "node/operator/http/request.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/sha.h"
 #include "shard/link/link.h"
 #include "shard/resp/fields.h"

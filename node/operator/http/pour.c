@@ -3,7 +3,7 @@
 #include "node/operator/http/http_priv.h"
 
 #include "shard/base/base64.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/utf8.h"
 

@@ -3,7 +3,7 @@
  * client without credentials cannot make the node hold much memory. */
 #include "node/operator/http/http_priv.h"
 
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #define HEAD_MS 10000
 #define BODY_MS 60000
@@ -202,7 +202,7 @@ bool http__exchange(struct http_stream *s)
     http_request_free(&x.request);
     account_set_charge(&x.head, 0, 0);
     work_memory_release(&x.memory);
-    (void)account_work_for(0);
+    (void)account_enter(0);
     s->relay.held_bytes = 0;
     return x.keep_alive;
 }

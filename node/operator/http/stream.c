@@ -5,8 +5,8 @@
 #include <errno.h>
 #include <unistd.h>
 
-#include "shard/base/account.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/sock.h"
 #include "shard/rt/tls.h"

@@ -13,8 +13,8 @@
 #include "node/access/workspace/workspace.h"
 #include "node/core/conn_memory.h"
 #include "node/requests/dispatch/dispatch.h"
-#include "shard/base/account.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/rt/inbox.h"
 #include "shard/rt/sock.h"
@@ -138,7 +138,7 @@ static void work_for_tenant(struct exchange *x, uint64_t tenant)
 {
     const struct http_request *r = &x->request;
     x->is_charged = account_quota(tenant) != 0;
-    (void)account_work_for(tenant);
+    (void)account_enter(tenant);
     account_set_charge(&x->head, tenant, r->head.cap + r->headers.cap + r->target.cap);
     work_memory_release(&x->memory);
     x->memory.tenant = tenant;

@@ -7,8 +7,8 @@
 #include "engines/engines.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/dispatch/dispatch_priv.h"
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 #include "shard/db/hidden.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"
@@ -219,10 +219,10 @@ static void begin_part(struct worker *w, struct everywhere *ask, void *arg)
                                          .plan = q->plan,
                                          .is_borrowed = !worker_is_self(w)};
     if (account_must_stop(q->tenant, 0)) q->running.killed = q->too_large = true;
-    uint64_t before = account_work_for(q->tenant);
+    uint64_t before = account_enter(q->tenant);
     engine_answer_begin(&w->shard, q->engine, answer, &q->running.killed, slice_done,
                         &q->part[w->index]);
-    (void)account_work_for(before);
+    (void)account_enter(before);
 }
 
 static void plan_slice_done(struct shard *s, void *ctx, uint64_t ticks, bool last)

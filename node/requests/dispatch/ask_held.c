@@ -7,9 +7,9 @@
 
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
-#include "shard/base/account.h"
-#include "shard/base/allowance.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/budget.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engines.h"
 #include "shard/exec/running.h"

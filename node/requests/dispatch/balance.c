@@ -250,8 +250,8 @@ static bool is_at_rest(const struct conn *c)
  * idle. */
 static bool may_move(struct conn *c)
 {
-    const uint32_t harmless =
-        CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_LOCAL | CONN_OFFLOADS;
+    const uint32_t harmless = CONN_UNIX | CONN_TLS | CONN_MULTI | CONN_INSPECTED | CONN_ONLY_BOUND |
+                              CONN_LOCAL | CONN_OFFLOADS;
     if (c->pinned || (c->flags & ~(harmless | PASSING)) || c->worker->stage != WORKER_RUNS ||
         (c->waits & ~(uint32_t)(WAIT_TURN | WAIT_ORDER)))
         return false;

@@ -32,7 +32,7 @@
 
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/exec/job.h"
 
 #define AFTER_EOF_MS 1000u

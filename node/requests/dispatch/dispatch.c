@@ -14,7 +14,7 @@
 #include "node/requests/dispatch/claims.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/recess.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/planted.h"
 #include "shard/exec/links.h"
 #include "shard/exec/meter.h"
@@ -449,9 +449,9 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
         c->commands++;
         w->running = c;
         if (spec != NULL) c->last_spec = spec;
-        uint64_t before = account_work_for(c->unread.tenant);
+        uint64_t before = account_enter(c->unread.tenant);
         admit_and_place(w, c, &q->rq);
-        (void)account_work_for(before);
+        (void)account_enter(before);
         if (unlikely(conn_is_postponed(c))) {
             c->commands--;
             return;
@@ -464,36 +464,74 @@ __attribute__((noinline)) static void run_queued_conn(struct worker *w, struct q
 /* ---- The fast path. Most requests have one key and need not wait for anything. For them, all the
  * decisions of run_queued_conn() reduce to one test and the choice of a shard. */
 
-HOT_INLINE bool is_unhindered(const struct worker *w, const struct conn *c,
-                              const struct request *rq)
+#define CONN_SPECIAL (CONN_STOPS | CONN_GONE | CONN_MULTI | CONN_TXN | CONN_OFFLOADS | CONN_PEER)
+
+HOT_INLINE bool need_not_wait(const struct worker *w, const struct conn *c,
+                              const struct request *rq, uint32_t special)
 {
-    const uint32_t special =
-        CONN_STOPS | CONN_GONE | CONN_MULTI | CONN_TXN | CONN_INSPECTED | CONN_OFFLOADS | CONN_PEER;
     uint32_t is_full = atomic_load_explicit(&account_all_are_full, memory_order_relaxed);
-    return admit__is_open(w, c) &&
-           ((c->flags & special) | c->pends_count | c->waits | is_full) == 0 && rq->spec != NULL &&
+    return ((c->flags & special) | c->pends_count | c->waits | is_full) == 0 && rq->spec != NULL &&
            spec_is_simple(rq->spec, rq->argc) && conn_output_bytes(c) <= c->output_fits &&
            !((rq->spec->flags & MAY_WRITE) && backpressure__behind(w));
 }
 
-/* Returns false, with nothing done, if the key's shard has key locks or cannot be borrowed. */
-HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *q)
+/* Returns the worker of the key's shard, or NULL if that shard has key locks or cannot be borrowed. */
+HOT_INLINE struct worker *free_owner(struct worker *w, const struct request *rq)
 {
-    uint32_t shard = worker_shard_of(w, q->rq.key.slot);
+    uint32_t shard = worker_shard_of(w, rq->key.slot);
     struct worker *owner = w;
-    assert_slow(q->bad == NULL && c->consumed <= q->end);
     if (shard != w->index) {
-        if (!(w->borrowed >> shard & 1) && !dispatch__borrows(w, &q->rq, shard)) return false;
+        if (!(w->borrowed >> shard & 1) && !dispatch__borrows(w, rq, shard)) return NULL;
         owner = w->peers[shard].worker;
     }
-    if (key_locks_any(&owner->shard.locks)) return false;
+    return key_locks_any(&owner->shard.locks) ? NULL : owner;
+}
+
+HOT_INLINE void begin_request(struct worker *w, struct conn *c, struct queued *q)
+{
+    assert_slow(q->bad == NULL && c->consumed <= q->end);
     c->commands++;
     c->last_spec = q->rq.spec;
     w->running = c;
     q->rq.key.db = c->session.db;
     q->rq.access = c->session.access;
+}
+
+/* These two return false, with nothing done, if the request must go through run_queued_conn(). */
+HOT_INLINE bool run_unhindered(struct worker *w, struct conn *c, struct queued *q)
+{
+    if (unlikely(!admit__is_open(w, c) ||
+                 !need_not_wait(w, c, &q->rq, CONN_SPECIAL | CONN_INSPECTED)))
+        return false;
+    struct worker *owner = free_owner(w, &q->rq);
+    if (unlikely(owner == NULL)) return false;
+    begin_request(w, c, q);
     run_in_place(w, c, &q->rq, owner, false);
     c->consumed = q->end;
+    return true;
+}
+
+/* A workspace's request needs only two of the steps of admission. */
+__attribute__((noinline, flatten)) static bool run_bound(struct worker *w, struct conn *c,
+                                                         struct queued *q)
+{
+    struct request *rq = &q->rq;
+    if (w->map != NULL || role_is_limited() || !need_not_wait(w, c, rq, CONN_SPECIAL) ||
+        !request_has_prefixed_key(rq) || !account_has_room(c->unread.tenant, 0))
+        return false;
+    struct worker *owner = free_owner(w, rq);
+    if (unlikely(owner == NULL)) return false;
+    begin_request(w, c, q);
+    uint64_t before = account_enter(c->unread.tenant);
+    enum admission outcome = admit_at(ADMIT_WORKSPACE, c, rq);
+    if (outcome == ADMISSION_RUN && !acl_may_all(c->session.user))
+        outcome = admit_at(ADMIT_RIGHTS, c, rq);
+    if (likely(outcome == ADMISSION_RUN)) run_in_place(w, c, rq, owner, false);
+    (void)account_enter(before);
+    if (unlikely(outcome == ADMISSION_WAIT))
+        c->commands--;
+    else
+        c->consumed = q->end;
     return true;
 }
 
@@ -518,7 +556,7 @@ COLD static void return_unrun(struct worker *w, const struct queued *q, uint64_t
 {
     worker_runs_for_nobody(w);
     answer__give_back(w, q, NULL);
-    (void)account_work_for(payer_before);
+    (void)account_enter(payer_before);
 }
 
 __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct queued *q)
@@ -530,7 +568,7 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
     uint64_t tenant = unlikely(q->rq.access & ACCESS_SCOPED)
                           ? exec_tenant_of(q->rq.spec, q->rq.argv, q->rq.argc, &w->args)
                           : 0,
-             before = account_work_for(tenant);
+             before = account_enter(tenant);
     if ((unlikely(tenant != 0) && meets_recess(tenant)) ||
         unlikely(meets_full_account(q, tenant))) {
         return_unrun(w, q, before);
@@ -550,7 +588,7 @@ __attribute__((noinline)) static void run_queued_peer(struct worker *w, struct q
         shard_count_error(&w->shard, w->part_reply.data, w->part_reply.len);
     answer__send(w, q);
     if (shard_has_ready(&w->shard)) shard_serve_waiters(&w->shard);
-    (void)account_work_for(before);
+    (void)account_enter(before);
 }
 
 /* The whole fast path is inlined here, up to the command's own function. Mark any large function
@@ -569,7 +607,8 @@ __attribute__((flatten)) static void run_group(struct worker *w, struct queued *
         w->in_turn = c;
         if (unlikely(c == NULL))
             run_queued_peer(w, q);
-        else if (unlikely(!is_unhindered(w, c, &q->rq) || !run_unhindered(w, c, q)))
+        else if (unlikely(!run_unhindered(w, c, q)) &&
+                 !((c->flags & CONN_ONLY_BOUND) && run_bound(w, c, q)))
             run_queued_conn(w, q);
     }
 }

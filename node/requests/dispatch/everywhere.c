@@ -5,7 +5,7 @@
 #include "node/requests/dispatch/backpressure.h"
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/exec/engines.h"
 
 /* Per-worker state for follow-up calls. A join function may ask all workers again; the last join
@@ -407,9 +407,9 @@ void everywhere__part_done(struct worker *w, struct everywhere *e)
         .spec = e->spec, .reply = &reply, .conn = c, .db = c != NULL ? c->session.db : 0};
     for (uint32_t i = 0; c != NULL && i < node.shards; i++)
         if (e->lsn[i] != 0) commit_wait_begin(c, c->out.len, i, e->lsn[i]);
-    uint64_t before = account_work_for(c != NULL ? c->unread.tenant : 0);
+    uint64_t before = account_enter(c != NULL ? c->unread.tenant : 0);
     bool asked = run_join(w, e, &call);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     if (c != NULL && !asked && !(c->flags & CONN_CLOSING)) {
         if (e->in_exec)
             multi__element(c, e->pend, e->element, buf_bytes(&joined));

@@ -18,7 +18,7 @@
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/recess.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 /* How long hold_begin_soon() waits, in clock ticks. A tick is a nanosecond or less. */
 #define SOON_TICKS 400000u
@@ -126,7 +126,7 @@ struct errand {
 static struct errand step_aside(struct worker *w)
 {
     assert(worker_is_self(w) && !w->hold.on);
-    struct errand e = {w->running, w->running_for, account_work_for(0)};
+    struct errand e = {w->running, w->running_for, account_enter(0)};
     worker_runs_for_nobody(w);
     borrow__give_back(w);
     dispatch_flush_feed();
@@ -138,7 +138,7 @@ static void step_back(struct worker *w, struct errand e)
     assert_slow(w->running == NULL);
     w->running = e.running;
     w->running_for = e.running_for;
-    (void)account_work_for(e.tenant);
+    (void)account_enter(e.tenant);
     w->shard.ticks = clock_ticks(); /* Do not charge the wait to the next command. */
 }
 

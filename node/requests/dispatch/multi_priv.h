@@ -4,7 +4,7 @@
 #define MOON_NODE_REQUESTS_DISPATCH_MULTI_PRIV_H
 
 #include "node/core/worker.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
 struct multi {
     struct buf queue;

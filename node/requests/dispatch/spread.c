@@ -1,7 +1,7 @@
 /* Runs a data command on held shards, according to its spread. A command about all keys, such as
  * KEYS, runs on each shard in turn, and its results are merged here. */
 #include "node/requests/dispatch/dispatch_priv.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/db/cursor.h"
 
 #define COUNT_PRESET 10 /* The default COUNT of SCAN, as in shard/cmd/scan_args.c. */

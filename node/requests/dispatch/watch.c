@@ -4,7 +4,7 @@
 #include "node/requests/dispatch/borrow.h"
 #include "node/requests/dispatch/dispatch_priv.h"
 #include "node/requests/dispatch/multi_priv.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #define NO_MEMORY "OOM out of memory: the allocator refused to watch these keys"
 

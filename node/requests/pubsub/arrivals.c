@@ -7,11 +7,11 @@
 #include "node/cluster/member/cluster.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/pubsub_priv.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define NAME_BYTES_MAX                                                                             \
@@ -74,9 +74,9 @@ static void publish_some(struct timer *again)
     while (taken != NULL && !w->pushes_behind) {
         struct arrival *a = container_of(taken, struct arrival, link);
         taken = taken->next;
-        uint64_t before = account_work_for(a->tenant);
+        uint64_t before = account_enter(a->tenant);
         publish(w, a);
-        (void)account_work_for(before);
+        (void)account_enter(before);
         waiting_bytes[a->kind] -= a->bytes;
         mem_free(MEM_REPLY, a, a->bytes);
     }
@@ -145,10 +145,10 @@ static void admit(struct broadcast_reader *r, struct record_head head, struct by
     a.kind = account_quota(a.tenant) != 0 ? CHARGED : UNCHARGED;
     r->due = (size_t)head.channel_bytes - name.len + head.message_bytes;
     size_t bytes = sizeof a + name.len + r->due;
-    uint64_t before = account_work_for(a.tenant);
+    uint64_t before = account_enter(a.tenant);
     bool is_kept =
         head.kind < BROADCAST_MISSED && has_room(&a, bytes) && buf_try_room(&r->message, bytes);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     if (is_kept) {
         buf_add(&r->message, &a, sizeof a);
         buf_add_bytes(&r->message, name);

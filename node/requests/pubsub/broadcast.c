@@ -12,10 +12,10 @@
 #include "node/core/cluster_hooks.h"
 #include "node/requests/pubsub/channels.h"
 #include "node/requests/pubsub/pubsub_priv.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define BUSY_MESSAGES 8u /* A channel is busy after this many messages without a pause. */
@@ -160,13 +160,13 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
     (void)pthread_mutex_lock(&outbox.lock);
     bool waits = is_counted && may_wait(usage_of(hash), clock_mono_ns(&clock_real) / 1000, &head);
     if (outbox.loop != NULL) {
-        uint64_t payer = account_work_for(0);    /* All workspaces share these buffers. */
+        uint64_t payer = account_enter(0);       /* All workspaces share these buffers. */
         if (!stays && outbox.batch[1].len > 0) { /* These go along, so that none is overtaken. */
             buf_add_bytes(batch, buf_bytes(&outbox.batch[1]));
             outbox.batch[1].len = 0;
         }
         add_record(m, batch, head, channel, message);
-        (void)account_work_for(payer);
+        (void)account_enter(payer);
         atomic_store_explicit(&outbox.bytes, outbox.batch[0].len + outbox.batch[1].len,
                               memory_order_relaxed);
         if (!outbox.posted && (!waits || batch->len > WAITING_BYTES_MAX)) {

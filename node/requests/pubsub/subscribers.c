@@ -13,9 +13,9 @@
 #include "node/core/push.h"
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/matcher.h"
-#include "shard/base/account.h"
 #include "shard/base/clock.h"
 #include "shard/base/hash.h"
+#include "shard/base/memory/account.h"
 
 /* ---- A table of subscribed names of one kind, such as channels or patterns */
 

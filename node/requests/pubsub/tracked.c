@@ -8,8 +8,8 @@
 #include "node/core/push.h"
 #include "node/requests/pubsub/book.h"
 #include "node/requests/pubsub/tracking.h"
-#include "shard/base/account.h"
 #include "shard/base/hash.h"
+#include "shard/base/memory/account.h"
 #include "shard/base/scope.h"
 
 #define SHELVES 64u /* Lock stripes, so that threads rarely contend. */
@@ -113,9 +113,9 @@ static bool enter(const struct for_conn *who, uint64_t hash, struct bytes key)
 void tracked_read(struct worker *w, const struct for_conn *who, struct bytes key)
 {
     /* A script may read on a thread that is not its client's, so the name says who pays. */
-    uint64_t tenant = work_memory_for(key).tenant, before = account_work_for(tenant);
+    uint64_t tenant = work_memory_for(key).tenant, before = account_enter(tenant);
     bool is_entered = account_has_spare(tenant) && enter(who, hash_bytes(key), key);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     /* Without a table entry, invalidate at once so that the client does not cache the value. */
     if (!is_entered) {
         struct idset one = {.count = 0};

@@ -15,7 +15,7 @@
 #include "node/requests/dispatch/forward.h"
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracked.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 #include "shard/db/reserved.h"
 
 #define KEEP_BYTES (64u << 10)
@@ -296,9 +296,9 @@ void tracking_report(struct conn *c, struct bytes keys)
     buf_add(&body, &r, sizeof r);
     /* Without its keys, the message invalidates all of them. */
     if (!account_must_stop(c->unread.tenant, keys.len)) buf_add_bytes(&body, keys);
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     worker_notify(w, t->to.home, hear_redirected, buf_bytes(&body));
-    (void)account_work_for(before);
+    (void)account_enter(before);
     buf_free(&body);
 }
 

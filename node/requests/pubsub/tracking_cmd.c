@@ -8,7 +8,7 @@
 #include "node/operator/admin/client.h"
 #include "node/requests/pubsub/subscribers.h"
 #include "node/requests/pubsub/tracking.h"
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #define OPT_MODES (TRACKING_OPTIN | TRACKING_OPTOUT)
 
@@ -214,12 +214,12 @@ static void listen_on_worker(struct worker *w, void *arg, struct buf *out)
 static void subscribe(struct conn *c, const struct asked *a)
 {
     size_t at = 0;
-    uint64_t before = account_work_for(c->unread.tenant);
+    uint64_t before = account_enter(c->unread.tenant);
     for (uint32_t i = 0; i < a->prefixes || i == 0; i++) {
         struct bytes prefix = a->prefixes > 0 ? next_prefix(a, &at) : scope_bytes(&a->scope);
         if (channel_subscribe(c, CHANNEL_KEYS, prefix) == CHANNEL_NOMEM) conn_close_after_reply(c);
     }
-    (void)account_work_for(before);
+    (void)account_enter(before);
 }
 
 static void turn_on(struct conn *c, const struct asked *a, const struct for_conn *to)

@@ -9,8 +9,8 @@
 #include "node/access/workspace/workspace.h"
 #include "node/core/commands.h"
 #include "node/requests/pubsub/channels.h"
-#include "shard/base/account.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/account.h"
 #include "shard/rt/sock.h"
 
 #define DEBOUNCE_DEFAULT_MS 1000
@@ -214,9 +214,9 @@ static bool publish(struct exec *x, struct bytes key, struct bytes message)
 {
     if (!channel_may_queue(key)) return false;
     struct bytes channel = channel_of(x, key);
-    uint64_t before = account_work_for(work_memory_for(key).tenant);
+    uint64_t before = account_enter(work_memory_for(key).tenant);
     (void)channel_publish_everywhere(worker_self(), CHANNEL_PLAIN, channel, message);
-    (void)account_work_for(before);
+    (void)account_enter(before);
     return true;
 }
 

@@ -4,7 +4,7 @@
 #include <fcntl.h>
 
 #include "node/data/persistence/import/import_priv.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 
 #define WINDOW_BYTES (256u << 10) /* Every shard has one. */
 #define KEPT_WINDOW_BYTES (4u << 20)

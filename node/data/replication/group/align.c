@@ -5,7 +5,7 @@
  * shrunk by a step, the primary logs an empty transaction on all shards. No flow passes it before all
  * have reached it. */
 #include "node/data/replication/group/primary.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
 #define STEPS_PART 16u /* The steps of all shards together are this part of the process's limit. */
 

@@ -4,7 +4,7 @@
 #include "node/data/persistence/saving.h"
 #include "node/data/replication/group/primary.h"
 #include "node/operator/config/config.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/script/script.h"
 
 #define SEND_BYTES (512u << 10)          /* The size at which a send buffer is full. */

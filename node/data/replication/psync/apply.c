@@ -9,7 +9,7 @@
 #include "node/requests/dispatch/dispatch.h"
 #include "node/requests/pubsub/channels.h"
 #include "shard/base/log.h"
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 #include "shard/db/cold.h"
 #include "shard/exec/engine_key.h"
 #include "shard/exec/links.h"

@@ -4,8 +4,8 @@
 
 #include "node/data/replication/hooks.h"
 #include "node/data/replication/options.h"
-#include "shard/base/headroom.h"
 #include "shard/base/log.h"
+#include "shard/base/memory/headroom.h"
 
 #define LOOK_BYTES (1u << 20) /* The process's memory is checked after this much of the stream. */
 

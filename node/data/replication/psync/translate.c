@@ -7,7 +7,7 @@
 
 #include "engines/engines.h"
 #include "node/data/replication/options.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/planted.h"
 #include "shard/cmd/stream_args.h"
 #include "shard/exec/log_stream.h"

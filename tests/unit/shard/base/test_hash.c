@@ -126,9 +126,9 @@ static void test_nocase_folds_every_ascii_letter_in_every_place(void **state)
 static void test_aes_mixes_every_bit_of_every_length(void **state)
 {
     (void)state;
-    uint64_t of_zeros[41];
+    uint64_t of_zeros[101];
     hash_use_aes();
-    for (size_t len = 0; len <= 40; len++) {
+    for (size_t len = 0; len <= 100; len++) {
         uint8_t *data = mem_zalloc(MEM_TEST, len);
         of_zeros[len] = hash_bytes(bytes_view(data, len));
         for (size_t shorter = 0; shorter < len; shorter++)

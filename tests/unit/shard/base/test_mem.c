@@ -1,5 +1,5 @@
-#include "shard/base/account.h"
 #include "shard/base/mem.h"
+#include "shard/base/memory/account.h"
 
 #include <pthread.h>
 #include <setjmp.h>
@@ -14,8 +14,8 @@
 
 #include <cmocka.h>
 
-#include "shard/base/aside.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/aside.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/rng.h"
 
 static void test_good_size_is_a_class(void **state)
@@ -332,22 +332,22 @@ static void test_a_block_is_charged_until_anybody_frees_it(void **state)
     account_set_quota(bob, 1);
     for (size_t bytes = 0; bytes < 100000; bytes += 1 + bytes / 9) {
         void *nobodys = mem_alloc(MEM_CONN, bytes);
-        (void)account_work_for(ann);
+        (void)account_enter(ann);
         void *p = mem_zalloc(MEM_CONN, bytes), *data = mem_alloc(MEM_DATA, bytes);
         memset(p, 0xff, bytes);
         mem_free(MEM_CONN, nobodys, bytes);
         assert_true(is_charged(ann, (int64_t)mem_live_bytes(MEM_CONN)) && is_charged(bob, 0));
-        (void)account_work_for(bob);
+        (void)account_enter(bob);
         p = mem_resize(MEM_CONN, p, bytes, 2 * bytes);
         assert_true(is_charged(ann, 0) && is_charged(bob, (int64_t)mem_live_bytes(MEM_CONN)));
-        (void)account_work_for(0);
+        (void)account_enter(0);
         mem_free(MEM_CONN, p, 2 * bytes);
         mem_free(MEM_DATA, data, bytes);
     }
     pthread_t t;
-    (void)account_work_for(ann);
+    (void)account_enter(ann);
     void *reply = mem_alloc(MEM_REPLY, ACCOUNT_LIMIT_MIN_BYTES / 2);
-    (void)account_work_for(0);
+    (void)account_enter(0);
     assert_int_equal(pthread_create(&t, NULL, thread_frees_reply, reply), 0);
     pthread_join(t, NULL);
     assert_true(is_charged(ann, 0) && is_charged(bob, 0));

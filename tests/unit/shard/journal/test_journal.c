@@ -9,7 +9,7 @@
 
 #include <cmocka.h>
 
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/slot.h"
 #include "shard/rt/cipher.h"
 #include "tests/lib/draws.h"

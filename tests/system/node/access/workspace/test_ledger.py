@@ -1,4 +1,4 @@
-"""What a node promises about working memory: docs/guides/workspace.md."""
+"""What a node promises about working memory: shard/base/memory/README.md."""
 import contextlib
 import os
 import re
@@ -13,7 +13,7 @@ from moonlib.container import in_container, mock_file, peak_bytes
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_process
 from moonlib.together import together, until, until_at_rest
-from moonlib.workspaces import Workspace, refusal
+from moonlib.workspaces import MODES, Workspace, refusal
 
 MIB = 1 << 20
 REPLACE = "redis.call('DEL', KEYS[1]) for i = 1, ARGV[2] do redis.call('RPUSH', KEYS[1], ARGV[1]) end"
@@ -183,6 +183,24 @@ def test_a_client_that_does_not_read_holds_up_nobody_while_the_process_has_room(
             assert each.socket.recv(1, socket.MSG_PEEK)
         assert c.call("STRLEN", "page") == 10 * MIB
         assert all(len(each.read_raw()) > 10 * MIB for each in deaf)
+
+
+# ---- The fast path of a workspace's simple requests
+
+@pytest.mark.parametrize("mode", MODES)
+def test_rights_and_pauses_apply_from_the_next_request_on(mode):
+    with start_process(shards=2) as node, node.client() as c:
+        tenant = Workspace(node, mode, "BYTES", "1mb")
+        tenant.admin.call("ACL", "SETUSER", "u", "on", ">p", "+@all", "~*", b"workspace=" + tenant.id)
+        assert c.pipeline([("AUTH", "u", "p"), ("SET", "k", 1), ("INCR", "k"), ("SET", "", 3), ("GET", "")]) == [b"OK", b"OK", 2, b"OK", b"3"]
+        assert tenant.admin.call("MGET", tenant.prefix + b"k", "k") == [b"2", None]
+        tenant.admin.call("ACL", "SETUSER", "u", "-get")
+        assert refusal(c, "GET", "k").startswith("NOPERM")
+        tenant.admin.call("ACL", "SETUSER", "u", "resetkeys", b"~" + tenant.prefix + b"k")
+        assert c.call("INCR", "k") == 3 and refusal(c, "INCR", "other").startswith("NOPERM")
+        began = time.monotonic()
+        tenant.admin.call("CLIENT", "PAUSE", 200, "WRITE")
+        assert c.call("INCR", "k") == 4 and time.monotonic() - began > 0.19
 
 
 # ---- One effective limit

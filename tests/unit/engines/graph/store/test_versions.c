@@ -8,7 +8,7 @@
 #include <cmocka.h>
 
 #include "engines/graph/store/graph.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/rng.h"
 #include "shard/base/xxh3.h"
 

@@ -1,13 +1,13 @@
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 
 #include <setjmp.h>
 #include <stdarg.h>
 
 #include <cmocka.h>
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 
 #define TENANT 7u
 #define TOO_MUCH ((size_t)5 * ACCOUNT_LIMIT_MIN_BYTES)

@@ -1,11 +1,11 @@
-/* shard/base/veto.h: when the allocator refuses memory that the kernel would grant.
+/* shard/base/memory/veto.h: when the allocator refuses memory that the kernel would grant.
  *
  * mem_try_…() and slab_try_alloc() then fail exactly as if the heap were full, so code that handles that
  * failure needs no check of its own. They fail on any thread before the process passes its memory limit.
  * While a command is under the veto, they fail earlier, once its workspace or the process's reserve has no
  * room. The veto ends when the command opens a key to change it. */
-#ifndef MOON_BASE_VETO_H
-#define MOON_BASE_VETO_H
+#ifndef MOON_BASE_MEMORY_VETO_H
+#define MOON_BASE_MEMORY_VETO_H
 
 #include "shard/base/mem.h"
 

@@ -1,4 +1,4 @@
-/* shard/base/account.h: the ledger of working memory. Any thread may call these functions.
+/* shard/base/memory/account.h: the ledger of working memory. Any thread may call these functions.
  *
  * Each workspace with a BYTES quota has an account. While a thread works for it, the allocator charges
  * every block of working memory (MEM_CONN, MEM_REPLY, MEM_EXEC) to that account. The block remembers the
@@ -6,8 +6,8 @@
  * blocks are only counted, so that they pay nothing for the ledger.
  *
  * A `tenant` is the hash of a workspace's prefix, or 0 outside workspaces. */
-#ifndef MOON_BASE_ACCOUNT_H
-#define MOON_BASE_ACCOUNT_H
+#ifndef MOON_BASE_MEMORY_ACCOUNT_H
+#define MOON_BASE_MEMORY_ACCOUNT_H
 
 #include <stdatomic.h>
 
@@ -39,7 +39,7 @@ int64_t account_all_holdings(void); /* The sum over all workspaces. It visits ea
 
 extern _Thread_local uint64_t account__payer __attribute__((tls_model("initial-exec")));
 /* Makes this thread work for `tenant`. Returns the one that it worked for, to be restored. */
-static inline uint64_t account_work_for(uint64_t tenant)
+static inline uint64_t account_enter(uint64_t tenant)
 {
     uint64_t before = account__payer;
     account__payer = tenant;

@@ -1,11 +1,11 @@
 /* Measures a thread's allocations by its own counters (mem.c), so allocating costs nothing more. */
-#include "shard/base/allowance.h"
+#include "shard/base/memory/allowance.h"
 
-#include "shard/base/account.h"
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 
 #define STEP_BYTES (64 << 10)
 #define UNCLAIMED_BYTES (512u << 10)

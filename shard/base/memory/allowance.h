@@ -1,9 +1,9 @@
-/* shard/base/allowance.h: limits on memory that is measured rather than predicted.
+/* shard/base/memory/allowance.h: limits on memory that is measured rather than predicted.
  *
  * An allowance watches what this thread allocates during one piece of work that cannot pause, such
  * as indexing a document. The work's loops ask whether it is spent, and then give up. */
-#ifndef MOON_BASE_ALLOWANCE_H
-#define MOON_BASE_ALLOWANCE_H
+#ifndef MOON_BASE_MEMORY_ALLOWANCE_H
+#define MOON_BASE_MEMORY_ALLOWANCE_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,15 +1,15 @@
 /* The accounts lie in a fixed table, so that a block can outlive its workspace. An entry is reused
  * once it has no quota, no memory and no line. */
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #include <pthread.h>
 
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
 #include "shard/base/clock.h"
 #include "shard/base/compact.h"
 #include "shard/base/hash.h"
-#include "shard/base/headroom.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/scope.h"
 
@@ -143,7 +143,7 @@ static bool is_over(const struct account *a, int64_t more)
     return a != NULL && more > limit_of(a) - holding_of(a);
 }
 
-bool account_has_room(uint64_t tenant, int64_t more)
+__attribute__((flatten)) bool account_has_room(uint64_t tenant, int64_t more)
 {
     return !is_over(account__of(tenant), more);
 }

@@ -1,7 +1,7 @@
-/* shard/base/headroom.h: how much more the process can allocate before the kernel refuses or ends
+/* shard/base/memory/headroom.h: how much more the process can allocate before the kernel refuses or ends
  * it. Any thread may call these functions. */
-#ifndef MOON_BASE_HEADROOM_H
-#define MOON_BASE_HEADROOM_H
+#ifndef MOON_BASE_MEMORY_HEADROOM_H
+#define MOON_BASE_MEMORY_HEADROOM_H
 
 #include <stdbool.h>
 #include <stddef.h>

@@ -1,9 +1,9 @@
 /* Reads the allocator's counters, so nothing here is for each request. */
-#include "shard/base/budget.h"
+#include "shard/base/memory/budget.h"
 
-#include "shard/base/allowance.h"
-#include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/memory/allowance.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 #include "shard/base/planted.h"
 

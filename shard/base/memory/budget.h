@@ -1,12 +1,12 @@
-/* shard/base/budget.h: divides the node's memory into data and work, and sizes the budget that all work
+/* shard/base/memory/budget.h: divides the node's memory into data and work, and sizes the budget that all work
  * shares. Any thread may call these functions.
  *
  * An allocation's tag classifies it as either lasting memory, such as the data, or work memory.
  * maxmemory applies to the lasting part, so work never evicts a key. */
-#ifndef MOON_BASE_BUDGET_H
-#define MOON_BASE_BUDGET_H
+#ifndef MOON_BASE_MEMORY_BUDGET_H
+#define MOON_BASE_MEMORY_BUDGET_H
 
-#include "shard/base/account.h"
+#include "shard/base/memory/account.h"
 
 #define ERR_BUDGET                                                                                 \
     "OOM the request needs more working memory than is left. Ask for less at once, retry later, "  \

@@ -1,12 +1,12 @@
 /* A command is judged once for each WORK_STEP_BYTES that it asks for, so a small one only adds up
  * sizes. Replies have a limit of their own (budget_takes_reply()). */
-#include "shard/base/veto.h"
+#include "shard/base/memory/veto.h"
 
-#include "shard/base/account.h"
 #include "shard/base/assert.h"
-#include "shard/base/budget.h"
-#include "shard/base/headroom.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
+#include "shard/base/memory/headroom.h"
 
 #define VALUE_TAGS (1u << MEM_DATA | 1u << MEM_TABLE | 1u << MEM_ENGINE)
 #define FREE_BYTES (1u << 20) /* A command gets this much however full the node is. */

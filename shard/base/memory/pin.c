@@ -1,8 +1,8 @@
 /* A pin remembers the account, which stays valid while it has bytes, even if the quota is removed. */
-#include "shard/base/pin.h"
+#include "shard/base/memory/pin.h"
 
-#include "shard/base/account.h"
-#include "shard/base/budget.h"
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/budget.h"
 
 void pin_add(struct pin *p, uint64_t tenant, size_t bytes)
 {

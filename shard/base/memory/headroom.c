@@ -1,13 +1,13 @@
 /* The allocator's counters say what is allocated, and the kernel says what else the process takes.
  * The kernel is asked again whenever the counters have moved, because a node that loads or indexes
  * can fill its memory within a fraction of a second. */
-#include "shard/base/headroom.h"
+#include "shard/base/memory/headroom.h"
 
 #include <sys/resource.h>
 
-#include "shard/base/budget.h"
 #include "shard/base/cgroup.h"
 #include "shard/base/mem_priv.h"
+#include "shard/base/memory/budget.h"
 #include "shard/base/minmax.h"
 
 #define LOOKS 128u /* The kernel is asked this often while the memory fills up. */
