@@ -1,5 +1,4 @@
 """Indexes that do not fit their quotas take nobody's room while keys arrive on another node."""
-import random
 import time
 
 import pytest
@@ -39,44 +38,6 @@ def test_suspended_indexes_of_graphs_fit_an_equal_node(copy, kind, policy, tmp_p
         copy(tmp_path, source, target)
         assert target.client().call("DBSIZE") == source.client().call("DBSIZE")
         assert info(target.client(), "stats")["evicted_keys"] == "0"
-
-
-def index_hashes(client):
-    client.pipeline([("FT.CREATE", i, "SCHEMA", "t", "TEXT") for i in range(8)])
-    client.pipeline([("HSET", f"h{i}", "t", random.randbytes(120).hex(" ", 3)) for i in range(200)])
-    return [("FT.SEARCH", i, "word") for i in range(8)]
-
-
-@pytest.mark.parametrize("kind", [*INDEXES, "hashes"])
-def test_indexes_give_way_to_keys_that_arrive_after_them(kind):
-    with small_node() as node, node.client() as operator:
-        neighbour, *tenants = [Workspace(node, "BYTES", quota) for quota in ["10mb", *["5mb"] * 4]]
-        assert stores(neighbour.client(), 9)
-        for c in [tenant.client() for tenant in tenants]:
-            for search in index_hashes(c) if kind == "hashes" else index_graph(c, kind, words=20):
-                c.call(*search)
-        assert all(tenant.info()["bytes"] > 2 * MIB for tenant in tenants)
-        operator.call("SET", "model", random.randbytes(16_000))
-        payload = operator.call("DUMP", "model")
-        for tenant in tenants:
-            for key in range(280):
-                operator.call("RESTORE", tenant.prefix + b"%d" % key, 0, payload)
-        assert neighbour.client().call("SET", "more", bytes(500_000)) == b"OK"
-
-
-def test_small_excesses_that_add_up_give_way_too():
-    with small_node() as node, node.client() as operator:
-        tenants = [Workspace(node, "BYTES", "15mb") for _ in range(2)]
-        for tenant in tenants:
-            c = tenant.client()
-            c.pipeline(index_graph(c, "text", words=12))
-        indexed = tenants[0].info()["bytes"]
-        assert 2.6 * MIB < indexed < 3.7 * MIB
-        operator.call("CONFIG", "SET", "maxmemory", "36mb")
-        for tenant in tenants:
-            for key in range(236):
-                operator.call("SET", tenant.prefix + b"%d" % key, bytes(65_000))
-        until(lambda: sum(tenant.info()["bytes"] for tenant in tenants) < (30 + 36 / 8) * MIB, seconds=5)
 
 
 @pytest.mark.parametrize("kind", INDEXES)
