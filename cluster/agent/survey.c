@@ -101,12 +101,13 @@ static const char *shared_place(const struct agent_view *v, const struct agent_g
     return g->staying < 2 ? NULL : machine ? "on one machine" : zone ? "in one zone" : NULL;
 }
 
-/* Returns true if members have restarted, and none can be promoted without an operator. */
+/* Returns true if members have restarted, and none can be promoted without an operator. A member
+ * that only this node cannot reach may be serving. */
 static bool awaits_recovery(const struct agent_group *g)
 {
     bool any = false;
     EACH_MEMBER_OF (m, g) {
-        if (m->alive && m->in_sync) return false;
+        if (m->in_sync && !m->topo->down) return false;
         any |= agent_says(m, VITALS_GROUP_WAITS | VITALS_GROUP_UNPROVEN);
     }
     return any && !agent_is_stranded(g) && agent_fullest_replica(g) != NULL;

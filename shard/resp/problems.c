@@ -291,7 +291,8 @@ void problems_of_votes(struct bytes info, const struct problems_census *census, 
     if (fields_text(info, "cluster_raft_role").len == 0) return;
     struct bytes failure = fields_text(info, "cluster_raft_failure");
     if (failure.len > 0)
-        problems_add(list, "raft-stopped", SEVERITY_CRITICAL, "its Raft log has stopped: %.*s",
+        problems_add(list, "raft-stopped", SEVERITY_CRITICAL,
+                     "its Raft log has stopped: %.*s. Mend that, and restart the node",
                      (int)failure.len, (const char *)failure.data);
     else if (fields_text(info, "cluster_raft_leader").len == 0)
         problems_add(list, "no-leader", SEVERITY_CRITICAL, "%s", why_no_leader(info, census));

@@ -34,7 +34,7 @@ DAY_US = 86400 * 10**6
 def moonctl(node: Server | None, verb: str, *words: object, code: int | None = 0) -> subprocess.CompletedProcess:
     """The port comes before any word that ends the options."""
     at = words.index("--") if "--" in words else len(words)
-    argv = [moonctl_binary(), verb, *words[:at], *(["-p", node.port] if node else []), *words[at:]]
+    argv = [moonctl_binary(), verb, *words[:at], *(["-h", getattr(node, "server", node).host, "-p", node.port] if node else []), *words[at:]]
     done = subprocess.run(list(map(str, argv)), capture_output=True, text=True, stdin=subprocess.DEVNULL, check=False)
     assert code in (None, done.returncode), done
     return done
