@@ -27,7 +27,7 @@ LIST = TESTS / "real-kernel.txt"
 SIMRUN = f"{ROOT}/build/simulator/simrun"
 PUT_ASIDE = "it runs in the simulator"
 SENT_BACK = "it runs on the real kernel, because "
-STALL_PPM = 20_000
+WEATHER = {"delay_us": 100, "loss_ppm": 0, "preempt_percent": 10, "stall_ppm": 20_000, "sync_us": 1000, "keeps_undo": 0}
 # tests/run sets these, and a command by hand means the same without them.
 DEFAULTS = {"MOON_BUILD": "dev", "MOON_BIN": f"{BUILD}/moon", "MOONCTL_BIN": f"{BUILD}/moonctl", "MOON_REFERENCE_BIN": f"{ROOT}/build/tools/redis-server"}
 
@@ -186,7 +186,10 @@ class Inside:
         sys.dont_write_bytecode = True  # From here on, what a run does must not depend on a cache.
         simulator.leave = lambda why: pytest.skip(SENT_BACK + why)
         simulator.LIBRARY.sim_begin()
-        simulator.set_weather(stall_ppm=STALL_PPM, stall_us=1000 * self.config.option.stall_ms)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_setup(self):
+        simulator.set_weather(**WEATHER, stall_us=1000 * self.config.option.stall_ms)
 
     def pytest_runtest_logreport(self, report):
         with open(self.folder / "reports", "a", encoding="utf-8") as file:

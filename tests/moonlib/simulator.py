@@ -22,7 +22,8 @@ def leave(why):
 
 
 def set_weather(**settings):
-    for name, value in settings.items():
+    """The settings last until the next test. On the real kernel this does nothing."""
+    for name, value in settings.items() if IS_INSIDE else ():
         LIBRARY.sim_set(name.encode(), value)
 
 

@@ -39,7 +39,7 @@ def client_of(node, work, timeout=HANG_SECONDS):
 def callers():
     """Describes in one line the calls in test code that led to until(), innermost first. CI keeps only the first lines of a failure."""
     tests = pathlib.Path(__file__).parent.parent
-    frames = [f for f in traceback.extract_stack() if f.filename.startswith(f"{tests}/") and f.name not in ("callers", "until", "soon")]
+    frames = [f for f in traceback.extract_stack() if f.filename.startswith(f"{tests}/") and f.name not in ("callers", "until", "soon", "pytest_runtest_protocol", "pytest_runtestloop")]
     return " <- ".join(f"{pathlib.Path(f.filename).name}:{f.lineno}: {f.line}" for f in reversed(frames))
 
 

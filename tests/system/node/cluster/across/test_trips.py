@@ -4,6 +4,7 @@ import time
 
 import pytest
 
+from moonlib import simulator
 from moonlib.across import PROXY, apart, counter, is_idle, slot_of
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
@@ -329,6 +330,7 @@ def test_the_calls_of_a_loop_share_their_round_trips(front, script, calls, most_
         assert sum(int(value or 0) for value in front.call("MGET", *keys)) == calls
         return count
 
+    simulator.set_weather(stall_ppm=0)  # A slow script needs further trips to keep its claims.
     soon(lambda: trips() <= most_trips)
 
 
