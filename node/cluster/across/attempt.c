@@ -183,11 +183,15 @@ static void give_back(struct across_worker *aw, struct runner *r)
 static _Thread_local struct {
     uint32_t running, computing;
 } begun[256];
+static _Thread_local uint32_t all_begun;
+#define BEGUN_WHEN_FULL 8u
 
 static bool must_let_others_grow(const struct attempt *a)
 {
     uint64_t tenant = a->memory.tenant;
-    return begun[(uint8_t)tenant].running > 0 && account_quota(tenant) != 0 &&
+    if (account_quota(tenant) == 0) return false;
+    if (all_begun >= BEGUN_WHEN_FULL && headroom_left() < headroom_reserve()) return true;
+    return begun[(uint8_t)tenant].running > 0 &&
            (begun[(uint8_t)tenant].computing > 0 || !account_has_spare(tenant));
 }
 
@@ -242,6 +246,7 @@ static void end(struct attempt *a)
     if (a->conn != NULL) across__conn(a->conn)->attempt = NULL;
     if (a->memory.tenant != 0) attempts_of[(uint16_t)a->memory.tenant]--;
     begun[(uint8_t)a->memory.tenant].running -= a->has_begun;
+    all_begun -= a->has_begun;
     give_back(aw, a->runner);
     struct buf *bufs[] = {&a->calls, &a->wanted, &a->reply, &a->messages, &a->error};
     for (size_t i = 0; i < COUNT_OF(bufs); i++)
@@ -338,9 +343,12 @@ static bool may_resume(struct attempt *a)
 {
     if (a->has_begun || a->is_blocking) return true;
     if (a->conn != NULL && must_let_others_grow(a)) {
+        close_scripts(a->runner); /* It must not keep the Lua state of an earlier request. */
+        attempt__charge_runner(a);
         reactor_arm(&a->worker->shard.reactor, &a->timer, 1);
         return false;
     }
+    all_begun++;
     begun[(uint8_t)a->memory.tenant].running++;
     return a->has_begun = true;
 }

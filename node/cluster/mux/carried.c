@@ -7,6 +7,8 @@
  * socket whose client does not read. While its input is paused, it gives the other node no credit. */
 #include "node/cluster/mux/mux_priv.h"
 
+#include "shard/base/memory/account.h"
+#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 /* Backpressure: above this much unsent output on a link, the connections that have written to it
@@ -21,6 +23,8 @@
  * the other node knows no credit. */
 enum { CREDIT, WINDOW, HEARD };
 enum { STREAM_IDLE, STREAM_SENDS, STREAM_LACKS_CREDIT }; /* Only the second is on link.sending. */
+
+static _Atomic uint32_t all_streams;
 
 static struct conn *conn_of(struct io_stream *s)
 {
@@ -87,13 +91,22 @@ static void stream_ignore(struct io *io, struct io_stream *s)
     (void)io, (void)s;
 }
 
+/* A window starts small, and grows as the connection takes its input. What was granted arrives even if its
+ * request must wait, so all channels together get a quarter of the free memory. */
+static int64_t next_window(struct io_stream *s)
+{
+    if (!account_has_spare(conn_of(s)->unread.tenant)) return LEAST_INPUT_BYTES;
+    uint64_t most = min_u64(headroom_gap() / 4 / all_streams, MUX_CREDIT_BYTES);
+    return (int64_t)max_u64(min_u64(s->backend[WINDOW] + s->backend[HEARD], most),
+                            LEAST_INPUT_BYTES);
+}
+
 static void give_credit(struct io *io, struct io_stream *s)
 {
     int64_t was = (int64_t)s->backend[WINDOW], left = was - (int64_t)s->backend[HEARD];
     if (was == 0 || left > was / 2 || (conn_of(s)->flags & (CONN_RECV_PAUSED | CONN_CLOSING)))
         return;
-    /* A window starts small, and grows as the connection takes its input. */
-    int64_t window = min_i64(was + (int64_t)s->backend[HEARD], MUX_CREDIT_BYTES);
+    int64_t window = max_i64(next_window(s), left);
     for (int64_t more = window - left; more > 0; more -= MUX_CREDIT_BYTES)
         link__signal(container_of(io, struct mux_link, io), s->slot, FRAME_CREDIT,
                      min_u64((uint64_t)more, MUX_CREDIT_BYTES));
@@ -132,6 +145,7 @@ void carried__finish(struct mux_link *l)
     }
     for (struct io_stream *s; (s = l->closed) != NULL; l->streams--) {
         l->closed = s->backend_next;
+        all_streams--;
         s->events->on_gone(s);
     }
 }
@@ -170,6 +184,7 @@ static void open_channel(struct mux_link *l, uint32_t channel, uint32_t credit)
     c->stream.backend[WINDOW] = credit > 0 ? LEAST_INPUT_BYTES : 0;
     *link__end(l, channel) = c;
     l->streams++;
+    all_streams++;
     mux_hooks.opened(c);
 }
 

@@ -99,7 +99,8 @@ static bool has_room(const struct arrival *a, size_t bytes)
     size_t all = waiting_bytes[a->kind] + bytes;
     if (likely(all <= FEW_BYTES)) return true;
     bool is_share = a->kind == CHARGED
-                        ? !account_must_stop(a->tenant, bytes)
+                        ? !account_must_stop(a->tenant, bytes) &&
+                              (account_has_room(a->tenant, 0) || !headroom_is_tight())
                         : all - bytes < BROADCAST_BACKLOG_BYTES && all <= headroom_left() / 2;
     return is_share && headroom_has_copies(COPIES, bytes);
 }

@@ -217,6 +217,8 @@ static void deliver(struct conn *c, struct bytes keys, bool redirected)
     struct buf *wire = &trackings_of(c->worker)->wire;
     struct reply reply = {.out = wire, .proto = c->session.proto};
     wire->len = 0;
+    /* A message cannot wait, but without its keys it is short and invalidates all. */
+    if (keys.len > SMALL_OUTPUT_BYTES && !account_has_spare(c->unread.tenant)) keys.len = 0;
     if (conn_is_peer(c)) {
         /* A replica sends no invalidation for a forwarded client, because the primary sends it. */
         if (!cluster_is_primary(c->worker)) return;

@@ -157,8 +157,9 @@ bool account_has_spare(uint64_t tenant)
 bool account_must_stop(uint64_t tenant, size_t more)
 {
     const struct account *a = account__of(tenant);
-    return a != NULL &&
-           (int64_t)min_u64(more, INT64_MAX) > ACCOUNT_STOP_LIMITS * limit_of(a) - holding_of(a);
+    if (a == NULL) return false;
+    if (unlikely(account_all_are_full) && headroom_is_gone()) return true;
+    return (int64_t)min_u64(more, INT64_MAX) > ACCOUNT_STOP_LIMITS * limit_of(a) - holding_of(a);
 }
 
 bool account_takes_work(uint64_t tenant, size_t more)
@@ -305,6 +306,13 @@ static bool grow_if(bool fits, struct work_memory *m, size_t bytes)
     return fits;
 }
 
+/* When work is what fills the process, it leaves the last sixteenth for the replies of what has begun. */
+static bool takes_little(uint64_t tenant, size_t more)
+{
+    return !account_must_stop(tenant, more) &&
+           (account_all_are_full ? headroom_has(more) : headroom_fits_pages(more));
+}
+
 /* Small decreases are not returned, so work whose size fluctuates need not ask again. */
 bool work_memory_change(struct work_memory *m, size_t bytes)
 {
@@ -317,9 +325,7 @@ bool work_memory_change(struct work_memory *m, size_t bytes)
     /* Memory that earlier work has freed is still resident, and another thread's heap cannot reuse it. */
     if ((uint64_t)all_reserved + more > budget / 8) mem_release_soon();
     if (bytes <= FREE_BYTES)
-        return grow_if(m->tenant == 0 ||
-                           (!account_must_stop(m->tenant, more) && headroom_fits_pages(more)),
-                       m, bytes);
+        return grow_if(m->tenant == 0 || takes_little(m->tenant, more), m, bytes);
     return grow_if(fits_budget(m->tenant, more, budget) && headroom_has(more), m, bytes);
 }
 

@@ -73,8 +73,8 @@ struct account_ticket { /* A place in a line. It starts zeroed, apart from `id` 
     /* Called when the ticket has become the first, on any thread and under the lock of the lines. */
     void (*wake)(struct account_ticket *t);
 };
-/* Not 0 while the process is short of memory and all work together exceeds maxmemory-work. The shared
- * account is then full, and its line is for every client. process.c sets it. */
+/* Not 0 while the process uses its reserve, and all work exceeds both what is left and half of maxmemory-work.
+ * The shared account is then full, and its line is for every client. headroom.c sets it. */
 extern _Atomic uint32_t account_all_are_full;
 /* True if a request that is about to take `more` bytes needs its turn. */
 bool account_is_full(uint64_t tenant, size_t more);
@@ -103,7 +103,8 @@ bool account_holds_up_line(const struct account_ticket *t); /* It is first in a 
 bool account_has_room(uint64_t tenant, int64_t more);
 /* True if half of the limit is free. It is for memory that the caller can do without. */
 bool account_has_spare(uint64_t tenant);
-/* True if `more` bytes take the workspace beyond four times its limit. Its work must then end. */
+/* True if `more` bytes take the workspace beyond four times its limit, or if work has taken the last of the
+ * process. Its work must then end. */
 bool account_must_stop(uint64_t tenant, size_t more);
 /* True if neither that nor the process's limit refuses `more` bytes. It is as costly as headroom_has(). */
 bool account_takes_work(uint64_t tenant, size_t more);

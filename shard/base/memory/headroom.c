@@ -51,10 +51,12 @@ static uint64_t usable_bytes(void)
     return memory_budget.process_bytes / 16 * 15;
 }
 
-static bool is_work_over_budget(void)
+/* A container may leave less than maxmemory-work beside the data, and requests that have begun still grow. */
+static bool does_work_fill_process(int64_t left)
 {
+    if (left >= (int64_t)headroom_reserve()) return false;
     struct memory_use use = budget_use();
-    return use.work > budget_limit(use);
+    return use.work > budget_limit(use) / 2 && (int64_t)use.work > left;
 }
 
 /* Stacks, mappings that are never resident and the pages of files use up a limit on address space.
@@ -82,7 +84,7 @@ static void look(void)
     gap = granted == 0 ? PTRDIFF_MAX
                        : minus(limit - limit / HEADROOM_LAST_PART, pages.resident + kernel);
     if (gap > widest_gap) widest_gap = gap;
-    account_all_are_full = headroom_is_short(left_at_look) && is_work_over_budget();
+    account_all_are_full = does_work_fill_process(left_at_look);
 }
 
 void headroom_refresh(void)

@@ -1,4 +1,4 @@
-"""Pools on an empty node write to a node that is nearly full, which has to drop some of their requests."""
+"""Pools on an empty node write to a node that is nearly full, which makes their requests wait."""
 import contextlib
 import functools
 import re
@@ -40,7 +40,8 @@ def test_each_write_runs_once_and_in_order_or_is_refused(around):
             key, = keys_on(neighbour, 1)
             while time.monotonic() < end:
                 with neighbour.client(timeout=60) as c:
-                    assert c.pipeline([("TXN", "BEGIN"), ("SET", key, bytes(5000)), ("TXN", "COMMIT")]) == [b"OK"] * 3
+                    replies = c.pipeline_raw([("TXN", "BEGIN"), ("SET", key, bytes(5000)), ("TXN", "COMMIT")])
+                    assert replies == [b"+OK\r\n"] * 3 or replies[1].startswith(b"-OOM"), replies
 
         together(visit, *(functools.partial(count, *each) for each in pools))
         assert sum(counted) > len(pools)

@@ -1,22 +1,17 @@
 """A node that is short of memory still delivers the reply of a write that has run, unless its client has stopped reading."""
 import contextlib
 import functools
-import os
 import select
 import socket
-import threading
-from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
 from moonlib.across import keys_on
-from moonlib.container import peak_bytes
 from moonlib.resp import Disconnected, encode
-from moonlib.together import let_pass, together, until
+from moonlib.together import let_pass, together
 from moonlib.workspaces import Workspace
 
-from .test_small_node import LIMIT, start, store
+from .test_small_node import start
 from .test_uneven import uneven
 
 pytestmark = pytest.mark.full
@@ -91,43 +86,3 @@ def test_a_half_closed_client_gets_its_pop_although_its_next_request_is_paused()
         c.socket.shutdown(socket.SHUT_WR)
         let_pass(0.2, "the node sees the end of the input")
         assert c.read_raw() == encode(elements) and c.socket.recv(1) == b""
-
-
-@contextlib.contextmanager
-def slow_readers(node, *command, connect=Workspace.client, owner=None, count=4):
-    """Sixteen clients of `count` workspaces get a list of 3 MB, and read 160 KB of it each second. After the
-    block they read the rest, and the list that it yields says which of them have got every byte."""
-    tenants, ends, are_whole = [Workspace(node, "SPREAD", "BYTES", "4mb") for _ in range(count)], threading.Event(), []
-
-    def read(c, expected):
-        received = bytearray()
-        with c, contextlib.suppress(OSError):
-            while len(received) < len(expected) and not received.startswith(b"-OOM") and (more := c.socket.recv(16384)):
-                received += more
-                ends.wait(len(more) / 160_000)
-        if not received.startswith(b"-OOM"):
-            are_whole.append(received == expected)
-
-    with ThreadPoolExecutor(16) as pool, contextlib.ExitStack() as ending:
-        ending.callback(ends.set)
-        for tenant, c in [(tenant, connect(tenant)) for tenant in tenants * (16 // count)]:
-            key, elements = keys_on(tenant, 1)[0].encode(), [os.urandom(100_000) for _ in range(30)]
-            with (owner or node).client() as admin:
-                admin.pipeline([("DEL", tenant.prefix + key), *[("RPUSH", tenant.prefix + key, element) for element in elements]])
-            c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32768)
-            c.send(encode((command[0], key, *command[1:])))
-            assert select.select([c.socket], [], [], 30)[0]
-            pool.submit(read, c, encode(elements))
-        yield are_whole
-
-
-def spill_files(node):
-    return [link for link in Path(f"/proc/{node.pid}/fd").iterdir() if "/spill-" in os.path.realpath(link)]
-
-
-def check_pops_on_disk(node, **options):
-    neighbour = Workspace(node, "BYTES", "108mb")
-    with slow_readers(node, "LPOP", 30, **options) as are_whole:
-        assert not store(neighbour.client(timeout=60), 100) and spill_files(node)
-    assert len(are_whole) >= 8 and all(are_whole) and peak_bytes(node) < LIMIT
-    until(lambda: not spill_files(node))

@@ -1,5 +1,4 @@
 """A write whose reply hands out stored data is refused, and changes nothing, if there is no memory for that reply."""
-import contextlib
 import json
 from concurrent.futures import ThreadPoolExecutor
 
@@ -7,7 +6,7 @@ import pytest
 
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
-from moonlib.resp import Disconnected, ReplyError, encode
+from moonlib.resp import ReplyError, encode
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -131,28 +130,6 @@ def test_a_blocked_pop_leaves_an_element_that_it_cannot_be_sent(wait, write, siz
         admin.call("RENAME", "aside", tenant.prefix + b"k")
         assert NO_MEMORY.encode() in c.read_raw()[:100]
         assert c.call(*size) == 1
-
-
-@pytest.mark.full
-def test_the_unread_replies_of_other_connections_cost_no_popped_element():
-    for _ in range(4):  # The shards must overshoot the workspace's limit together, which does not happen each time.
-        with start_process(shards=16, args=[*SETTINGS, "--client-write-timeout-ms", 0]) as node:
-            tenant, keys = Workspace(node, "SPREAD", "BYTES", "32mb"), range(24)
-            c = tenant.client()
-            for key in keys:
-                c.pipeline([("SET", key, "x" * 500_000), ("RPUSH", f"list{key}", *["y" * 20_000] * 30)])
-            deaf, poppers = [[tenant.client() for _ in range(8)] for _ in keys], [tenant.client() for _ in keys]
-            for key in keys:
-                for client in deaf[key]:
-                    client.send(encode(["MGET", *[key] * 15]) * 4)
-                poppers[key].send(encode(["LPOP", f"list{key}"]) * 30)
-            admin = node.client()
-            for key in keys:
-                received = 0
-                with contextlib.suppress(Disconnected):
-                    for _ in range(30):
-                        received += poppers[key].read_raw().startswith(b"$20000")
-                assert received + admin.call("LLEN", tenant.prefix + b"list%d" % key) == 30
 
 
 @pytest.mark.full

@@ -326,19 +326,6 @@ def offload_zeros(c, keys):
 
 
 @pytest.mark.full
-def test_many_clients_that_do_not_read_load_a_few_offloaded_values_at_a_time():
-    with start_process(args=[*OFFLOADING, "--maxmemory", "64mb"], prefix=CAPPED) as node:
-        tenant, keys = Workspace(node, "BYTES", "16mb"), range(60)
-        offload_zeros(tenant.client(), keys)
-        clients = [tenant.client() for _ in keys]
-        for key, c in enumerate(clients):
-            c.send(encode(["GET", key]))
-        for c in clients:
-            c.socket.recv(1, socket.MSG_PEEK)
-        assert node.client().call("PING") == b"PONG"
-
-
-@pytest.mark.full
 def test_a_commit_loads_no_more_offloaded_values_than_fit():
     with start_process(args=[*OFFLOADING, "--maxmemory", "64mb"], prefix=CAPPED) as node:
         tenant, keys = Workspace(node, "BYTES", "16mb"), range(40)

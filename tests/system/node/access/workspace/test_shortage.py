@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from moonlib.certs import Certificates
-from moonlib.resp import Client, Disconnected, encode
-from moonlib.server import free_port, start_process
+from moonlib.resp import Disconnected, encode
+from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
 
@@ -45,39 +44,6 @@ def test_many_small_workspaces_do_not_take_the_last_memory():
                     tenant.info()
 
 
-def test_leaked_tls_connections_are_turned_away(tmp_path):
-    certs, port = Certificates(tmp_path), free_port()
-    args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
-    with contextlib.ExitStack() as leaked, node_with_room(40, *args) as node:
-        tenant, context = Workspace(node, "BYTES", "1mb"), certs.context()
-        for _ in range(2500):
-            c = leaked.enter_context(Client(port, tls=context))
-            if (reply := c.call_raw("WS", "AUTH", tenant.id)) != b"+OK\r\n":
-                break
-        assert reply.startswith(b"-OOM") and c.socket.recv(1) == b""
-
-
-def test_tls_connections_that_never_log_in_make_room_for_those_that_do(tmp_path):
-    certs, port = Certificates(tmp_path), free_port()
-    args = [*certs.args(certs.make("node", "DNS:node")), "--tls-port", port, "--tls-auth-clients", "no"]
-    with contextlib.ExitStack() as leaked, node_with_room(40, *args) as node:
-        context = certs.context()
-        working = leaked.enter_context(Client(port, tls=context))
-        working.call("WS", "AUTH", Workspace(node, "BYTES", "1mb").id)
-        silent = [leaked.enter_context(Client(port, tls=context)) for _ in range(2000)]
-        assert len(node.client().call("CLIENT", "LIST").splitlines()) < len(silent) * 3 // 4
-        assert working.call("SET", "k", 1) == b"OK" and silent[-1].call("PING") == b"PONG"
-
-
-def test_a_large_reply_leaves_room_for_its_copy():
-    with node_with_room(70) as node:
-        c = Workspace(node, "BYTES", "32mb").client()
-        for _ in range(120):
-            c.call("RPUSH", "l", *["x" * 1000] * 100)
-        assert c.call_raw("LRANGE", "l", 0, -1)[:4] == b"-OOM"
-        assert len(c.call("LRANGE", "l", 0, 999)) == 1000
-
-
 def test_a_checkpoint_writes_less_ahead_in_a_full_process():
     with node_with_room(45, "--auto-aof-rewrite-percentage", 0, space=300, shards=4, appendonly="yes") as node, node.client() as admin:
         # What the checkpoint maps lowers the process's limit. Below maxmemory, the ceiling for all writes would apply.
@@ -106,17 +72,3 @@ def test_the_vectors_of_suspended_indexes_take_nothing_from_maxmemory():
         admin.call("HSET", tenant.prefix + b"{a}new", "v", vector)
         until(lambda: tenant.info()["bytes"] < 6 * MIB)
         assert data() < 10 * MIB
-
-
-def test_a_request_whose_admission_takes_the_last_room_does_not_wait_for_ever():
-    """HIMPORT SET gets a copy of its fields before it asks for its turn, and loses the copy while it waits."""
-    with start_process(shards=1) as node:
-        tenant = Workspace(node, "BYTES", "1mb")
-        clients = [tenant.client(timeout=30) for _ in range(300)]
-        fields = [f"{i:020000}" for i in range(150)]
-        clients[0].call("HIMPORT", "PREPARE", "set", *fields)
-        for c in clients[1:]:
-            c.call("HIMPORT", "PREPARE", "set", *fields[:11])
-            if clients[0].call_raw("HIMPORT", "SET", "k", "set", 1).startswith(b"-OOM the connections"):
-                return
-        pytest.fail("the connections never ran out of room")

@@ -52,9 +52,9 @@ def test_pipelines_wait_for_a_full_owner():
 
 def test_a_full_owner_refuses_a_large_request_unread():
     with uneven(1) as (front, _):
-        tenant = Workspace(front, "SPREAD", "BYTES", "20mb")
+        tenant = Workspace(front, "SPREAD", "BYTES", "60mb")
         c, keys = tenant.client(), keys_on(tenant, 1)
-        first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(12 << 20)), ("INCR", keys[0])])
+        first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(40 << 20)), ("INCR", keys[0])])
         assert (first, last) == (b":1\r\n", b":2\r\n") and refused.startswith(b"-OOM the request is too large")
 
 
