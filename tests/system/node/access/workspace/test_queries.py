@@ -58,7 +58,7 @@ REFUSED = {
     "a value for many matches": ([("JSON.SET", "j", "$", str([0] * 1500))], lambda: ("JSON.SET", "j", "$[*]", f'"{LONG[:2000]}"'), "quota"),
     "values for many matches": ([("JSON.SET", i, "$", str([0] * 400)) for i in range(3)],
                                 lambda: ("JSON.MSET", *[w for i in range(3) for w in (i, "$[*]", f'"{LONG[:2000]}"')]), "quota"),
-    "many rules": (RULES, lambda: ("TS.MADD", *[w for i in range(2400) for w in ("s", i + 1, 1)]), "OOM"),
+    "many rules": (RULES, lambda: ("TS.MADD", *[w for i in range(2400) for w in ("s", i + 1, 1)]), "quota"),
 }
 
 
@@ -79,8 +79,6 @@ def is_unharmed(neighbour):
 
 @pytest.mark.parametrize("case", REFUSED)
 def test_a_request_that_multiplies_its_memory_is_refused(case):
-    if case == "many rules" and not CAPPED:
-        pytest.skip("it fits a node without a cap")
     state, request, error = REFUSED[case]
     with start_process(shards=2, appendonly="yes", args=CACHE, prefix=CAPPED) as node:
         neighbour, c = settle_neighbour(node), Workspace(node, "BYTES", "1mb").client()
