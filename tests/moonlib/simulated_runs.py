@@ -6,6 +6,7 @@ A test that turns out to need the real kernel comes back, and runs a third time.
 """
 import collections
 import functools
+import gc
 import json
 import os
 import pathlib
@@ -25,6 +26,7 @@ from moonlib.server import BUILD, MODE, ROOT, is_sanitized, moon_binary, moonctl
 TESTS = pathlib.Path(ROOT, "tests")
 LIST = TESTS / "real-kernel.txt"
 SIMRUN = f"{ROOT}/build/simulator/simrun"
+BYTECODE = f"{ROOT}/build/pycache"
 PUT_ASIDE = "it runs in the simulator"
 SENT_BACK = "it runs on the real kernel, because "
 WEATHER = {"delay_us": 100, "loss_ppm": 0, "preempt_percent": 10, "stall_ppm": 20_000, "sync_us": 1000, "keeps_undo": 0}
@@ -54,9 +56,17 @@ def chosen_variables():
 
 def environment_inside():
     """Returns the same environment under tests/run as by hand, because a run repeats only with the same one."""
-    return {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8", "PYTHONPYCACHEPREFIX": f"{ROOT}/build/pycache", "MALLOC_MMAP_THRESHOLD_": str(128 << 20),
+    return {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8", "PYTHONPYCACHEPREFIX": BYTECODE, "MALLOC_MMAP_THRESHOLD_": str(128 << 20),
             "MALLOC_TRIM_THRESHOLD_": str(256 << 20), **chosen_variables(), "MOON_BUILD": MODE, "MOON_BIN": moon_binary(), "MOONCTL_BIN": moonctl_binary(),
             **({"MOON_TEST_FULL": "1"} if setups.FULL else {}), **{name: os.environ[name] for name in ["SIM_TRACE"] if name in os.environ}}
+
+
+@functools.cache
+def compile_imports(path):
+    """Compiling a module moves Python's objects, and so changes the order of its sets. A run must therefore find all bytecode in the
+    cache. Under tests/run, this process has already put it there."""
+    if sys.pycache_prefix != BYTECODE or sys.dont_write_bytecode:
+        subprocess.run([sys.executable, "-m", "pytest", "--collect-only", path], cwd=ROOT, env=environment_inside(), capture_output=True, check=False)
 
 
 class Outside:
@@ -120,6 +130,7 @@ class Outside:
         return " ".join([*variables, "build/venv/bin/pytest", shlex.join([*tests, *options])])
 
     def simulate(self, items, seed):
+        compile_imports(items[0].path)
         command, left = self.command(items, seed), {item.nodeid: item for item in items}
         with tempfile.TemporaryDirectory(prefix="run-", dir=os.path.dirname(SIMRUN)) as name:
             folder = pathlib.Path(name)
@@ -183,7 +194,10 @@ class Inside:
         items[:] = [item for item in items if item.nodeid in wanted]
 
     def pytest_collection_finish(self):
-        sys.dont_write_bytecode = True  # From here on, what a run does must not depend on a cache.
+        # From here on, nothing may depend on the cache of bytecode: neither later imports, nor when the garbage collector runs.
+        sys.dont_write_bytecode, sys.pycache_prefix = True, "/nonexistent"
+        gc.collect()
+        gc.freeze()
         simulator.leave = lambda why: pytest.skip(SENT_BACK + why)
         simulator.LIBRARY.sim_begin()
 
