@@ -105,6 +105,7 @@ bool history_collect(struct engine_state *e, uint32_t budget_us)
     struct history *h = history_from(e);
     const struct clock *clock = h->shard->reactor.clock;
     uint64_t until_ns = clock_mono_ns(clock) + (uint64_t)budget_us * 1000;
+    history_end_claim(h);
     slot_horizons_log(h);
     if (!h->started || h->sweep == NULL) return false;
     rules_advance(h);

@@ -13,6 +13,7 @@
 
 /* The undo entries of one change of a small stream or time series take about its size, up to this. */
 #define USUAL_UNDO_BYTES_MAX (64u << 10)
+#define LARGE_BYTES (1u << 20) /* Images of this size ask the process for their room. */
 
 /* The history of a key, oldest first and never empty. The key did not exist before the first entry,
  * unless that entry is ENTRY_BACKWARD. As long as a chain exists, every change of its key is added
@@ -76,10 +77,11 @@ struct history {
     int64_t pass_us;
     /* The bytes logged in the current event-loop iteration, which pass_us identifies. */
     size_t iteration_bytes;
-    struct shard *sandbox; /* The shard in which values are rebuilt. */
-    struct chain **sweep;  /* Where garbage collection continues, or NULL while it rests. */
-    uint64_t swept_bytes;  /* What the last sweep left. */
-    int64_t freeing_bytes; /* What the running sweep adds to shard_shared.freeing. */
+    _Atomic uint64_t *claim; /* The memory that is set aside for this shard's next images. */
+    struct shard *sandbox;   /* The shard in which values are rebuilt. */
+    struct chain **sweep;    /* Where garbage collection continues, or NULL while it rests. */
+    uint64_t swept_bytes;    /* What the last sweep left. */
+    int64_t freeing_bytes;   /* What the running sweep adds to shard_shared.freeing. */
     struct timer sweep_timer;
     struct history_lap {     /* Where compaction continues. */
         struct chain **link; /* NULL between laps. */
@@ -182,11 +184,12 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
 void recording_add_late_undo(struct recording *to, const struct db_key *key);
 /* Forgets the notes of a command on this key that has changed nothing. */
 void undo_forget(const struct db_key *key);
-/* Returns true if the command changes this value without a full copy, unless the second function
- * finds that the former values of the fields that it names outweigh one. */
+/* Returns true if the command changes this value without a full copy, undo_former_bytes() aside. */
 bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct record *value);
-bool undo_outweighs_copy(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
-                         const struct record *value);
+/* Returns the size of the former values that a change of a hash keeps. `args` are those after the
+ * key. If they outweigh the hash, it is copied instead. */
+uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc,
+                           const struct record *value);
 
 /* The first argument of a note (OP_NOTE) is one of these kinds. */
 #define NOTE_SKETCH "s"   /* The old header and words of a sketch. */
@@ -223,6 +226,8 @@ const char *history_refusal(struct engine_state *e, const struct request *rq);
 const char *history_refuse_images(const struct history *h, const struct request *rq);
 /* Returns true if the quota and the process have room for one more image of the value. */
 bool history_has_room(const struct history *h, const struct record *value);
+/* Gives back the memory that the last admission has set aside. */
+void history_end_claim(struct history *h);
 extern const struct image_judge history_image_judge;
 /* Returns the history of the slot's shard, or NULL if the command does not hold that shard. */
 const struct history *history_at(const struct history *h, uint16_t slot);

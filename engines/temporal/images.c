@@ -12,10 +12,9 @@
 #include "shard/exec/log_value.h"
 #include "shard/types/cold.h"
 
-#define CHAIN_BYTES 176u       /* A chain, its places in tables, and the entries around an image. */
-#define PACKED_ITEM_BYTES 24u  /* A value whose items take more is hardly larger as an image. */
-#define UNPACKING_BYTES 8u     /* What an image adds to each item of the other values. */
-#define LARGE_BYTES (1u << 20) /* Images of this size ask the process for their room. */
+#define CHAIN_BYTES 176u      /* A chain, its places in tables, and the entries around an image. */
+#define PACKED_ITEM_BYTES 24u /* A value whose items take more is hardly larger as an image. */
+#define UNPACKING_BYTES 8u    /* What an image adds to each item of the other values. */
 #define GROWTH_MAX 4 /* A deletion adds at most so many times the size of its key and value. */
 
 #define ERR_FAR_OVER                                                                               \
@@ -45,8 +44,16 @@ static void add_image(struct images *to, const struct record *value)
 {
     uint64_t own = value_bytes(value), bytes = CHAIN_BYTES + image_bytes(value);
     to->is_retained = true;
+    to->count++;
     to->bytes += bytes;
     if (bytes > own + own / 8) to->growth += bytes - own;
+}
+
+/* Undo entries are small, apart from the former values of fields. */
+static void add_former(struct images *to, const struct cmd_spec *spec, const struct bytes *args,
+                       uint32_t argc, const struct record *value)
+{
+    to->bytes += min_u64(undo_former_bytes(spec, args, argc, value), value_bytes(value));
 }
 
 /* ---- The limits */
@@ -77,6 +84,30 @@ static bool outgrows_maxmemory(const struct shard *s, uint64_t bytes)
            budget_use().lasting + bytes > limit;
 }
 
+/* What each thread is about to take for images. Without it, shards that ask at the same moment would
+ * all count on the same free memory. */
+static _Atomic uint64_t claims[SHARDS_MAX];
+
+void history_end_claim(struct history *h)
+{
+    if (h->claim != NULL) *h->claim = 0;
+    h->claim = NULL;
+}
+
+/* The claim ends when a large value has been opened, or else with the collector's next turn. */
+static bool claim_room(struct history *h, uint64_t bytes)
+{
+    uint64_t all = 0;
+    history_end_claim(h);
+    h->claim = &claims[reactor_core() % SHARDS_MAX];
+    *h->claim = bytes;
+    for (uint32_t i = 0; i < SHARDS_MAX; i++)
+        all += claims[i];
+    if (!headroom_has(all)) history_end_claim(h);
+    if (h->claim != NULL) engine_wake(h->host);
+    return h->claim != NULL;
+}
+
 static bool fits_process(const struct shard *s, struct images all)
 {
     /* The WAL is written between slices, and their deleted values are freed. Otherwise the WAL's
@@ -84,7 +115,8 @@ static bool fits_process(const struct shard *s, struct images all)
     const struct shard_tap *own = &history_of(s)->tap;
     uint64_t copies = own->next != NULL || s->taps.first != own ? 5 : 2;
     uint64_t bytes = all.in_slices ? all.growth + all.growth / 2 : copies * all.bytes;
-    if (all.bytes >= LARGE_BYTES) return headroom_has(bytes);
+    if (all.bytes >= LARGE_BYTES)
+        return all.in_slices ? headroom_has(bytes) : claim_room(history_of(s), bytes);
     return all.is_slice || s->runs_to_end ? !headroom_is_gone() : headroom_lately() > 0;
 }
 
@@ -130,8 +162,7 @@ static bool is_copied(struct shard *s, const struct request *rq, const struct re
     if (value_bytes(value) < USUAL_UNDO_BYTES_MAX || is_copied_anyway(s, value)) return true;
     if (record_type(value) == VALUE_STREAM) return !stream_has_undo(s, rq, value);
     if (series_may_undo(value)) return !series_command_judges_history(rq->spec);
-    return !undo_is_certain(rq->spec, rq->argc, value) ||
-           undo_outweighs_copy(rq->spec, rq->argv, rq->argc, value);
+    return !undo_is_certain(rq->spec, rq->argc, value);
 }
 
 static void add_written(const struct shard *s, const struct request *rq, const struct db_key *key,
@@ -143,8 +174,11 @@ static void add_written(const struct shard *s, const struct request *rq, const s
     if (value == NULL && !(rq->spec->flags & CMD_DENYOOM)) return;
     to->is_retained = true;
     to->keeps_keys |= !(rq->spec->key_flags & KEY_RM);
-    if (value != NULL && history_lacks_image(h, key) && is_copied(h->shard, rq, value))
+    if (value == NULL || !history_lacks_image(h, key)) return;
+    if (is_copied(h->shard, rq, value))
         add_image(to, value);
+    else
+        add_former(to, rq->spec, rq->argv + 2, rq->argc - 2, value);
 }
 
 /* Returns the database of a command's last key. */
@@ -285,7 +319,7 @@ static bool is_recording(const struct shard *s)
 }
 
 static void add_effect(const struct shard *s, const struct db_key *key, uint32_t opcode,
-                       uint32_t argc, struct images *to)
+                       const struct bytes *args, uint32_t argc, struct images *to)
 {
     const struct history *h = is_recording(s) ? history_at(history_of(s), key->slot) : NULL;
     if (h == NULL || !temporal_records(h->shard, key)) return;
@@ -294,8 +328,10 @@ static void add_effect(const struct shard *s, const struct db_key *key, uint32_t
     const struct record *value = db_peek(h->shard->ks, key);
     if (value == NULL || !history_lacks_image(h, key)) return;
     const struct cmd_spec *spec = opcode < s->opcodes ? s->by_opcode[opcode] : NULL;
-    if (spec == NULL || is_copied_anyway(s, value) || !undo_is_certain(spec, argc + 1, value))
+    if (spec == NULL || is_copied_anyway(s, value) || !undo_is_certain(spec, argc + 2, value))
         add_image(to, value);
+    else
+        add_former(to, spec, args, argc, value);
 }
 
 static void add_woken(const struct shard *s, const struct request *rq, const struct db_key *key,

@@ -200,6 +200,7 @@ void history_before(struct engine_state *e, const struct db_key *key, const stru
     } else if (r.chain->opened_ticks != h->shard->ticks) {
         if (was == NULL || is_image_due(&r, was)) record_value(&r, was);
     }
+    if (h->claim != NULL && was != NULL && value_bytes(was) >= LARGE_BYTES) history_end_claim(h);
     if (r.chain != NULL) r.chain->opened_ticks = h->shard->ticks;
     shard_tap_group_end(h->shard, &h->tap);
 }

@@ -82,17 +82,17 @@ bool undo_is_certain(const struct cmd_spec *spec, uint32_t argc, const struct re
     return has_undo_by_element(spec, argc, value);
 }
 
-bool undo_outweighs_copy(const struct cmd_spec *spec, const struct bytes *argv, uint32_t argc,
-                         const struct record *value)
+uint64_t undo_former_bytes(const struct cmd_spec *spec, const struct bytes *args, uint32_t argc,
+                           const struct record *value)
 {
     const struct naming *naming = &namings[spec->temporal];
     char tmp[NUM_I64_TEXT_MAX];
     struct bytes former;
     uint64_t bytes = 0;
-    if (naming->step == 0 || record_type(value) != VALUE_HASH) return false;
-    for (int64_t at = (int64_t)argc - 1 - naming->from_end; at > 1; at -= naming->step)
-        if (hash_get(value, argv[at], tmp, &former)) bytes += former.len;
-    return bytes > value_bytes(value);
+    if (naming->step == 0 || record_type(value) != VALUE_HASH) return 0;
+    for (int64_t at = (int64_t)argc - 1 - naming->from_end; at >= 0; at -= naming->step)
+        if (hash_get(value, args[at], tmp, &former)) bytes += former.len;
+    return bytes;
 }
 
 static bool begin_sketch_undo(const struct exec *x, const struct record *value)
@@ -150,7 +150,7 @@ bool recording_add_undo(struct recording *to, const struct exec *x, const struct
     if (record_is_engine(value)) return add_series_undo(to, x, value);
     if (record_type(value) == VALUE_STREAM) return recording_add_stream_undo(to, x, value);
     if (!has_undo_by_element(x->spec, x->argc, value) ||
-        undo_outweighs_copy(x->spec, x->argv, x->argc, value))
+        undo_former_bytes(x->spec, x->argv + 2, x->argc - 2, value) > value_bytes(value))
         return false;
     uint8_t how = x->spec->temporal;
     const struct naming *naming = &namings[how];

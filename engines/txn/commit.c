@@ -185,9 +185,10 @@ static size_t renamed_log_bytes(const struct shard *s, const struct saved_args *
 static void add_images(const struct shard *s, const struct saved_args *first, struct images *to)
 {
     for (const struct saved_args *e = first; e != NULL; e = e->next) {
-        uint64_t before = to->bytes;
-        if (!e->key->needs_image) image_judge->add(s, &e->key->key, e->opcode, e->argc, to);
-        e->key->needs_image |= to->bytes > before;
+        uint64_t before = to->count;
+        if (!e->key->needs_image)
+            image_judge->add(s, &e->key->key, e->opcode, e->argv + 1, e->argc - 1, to);
+        e->key->needs_image |= to->count > before;
     }
 }
 

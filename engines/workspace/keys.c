@@ -189,7 +189,7 @@ static const char *refuse_history(const struct walk *w, bool is_slice)
     struct images all = {.is_slice = is_slice};
     if (judge == NULL) return NULL;
     for (size_t i = 0; i < w->doomed.len / sizeof *keys; i++)
-        judge->add(w->x->shard, &keys[i], OP_DEL, 1, &all);
+        judge->add(w->x->shard, &keys[i], OP_DEL, NULL, 0, &all);
     return judge->refusal(w->x->shard, w->scope, all);
 }
 
@@ -206,7 +206,7 @@ static void measure(struct walk *w, const struct record *r)
     w->log_bytes += record_key(r).len + DEL_RECORD_BYTES;
     if (judge == NULL) return;
     struct db_key key = db_key(w->db, record_key(r));
-    judge->add(w->x->shard, &key, OP_DEL, 1, &w->images);
+    judge->add(w->x->shard, &key, OP_DEL, NULL, 0, &w->images);
 }
 
 static void walk_databases(struct walk *w, uint32_t from, uint32_t until)

@@ -258,7 +258,7 @@ static const char *why_expired_fields_stay(const struct exec *x, const struct re
     struct images image = {.bytes = 0};
     if (likely(r == NULL || !record_is_due(r, x->now_ms) || image_judge == NULL)) return NULL;
     struct db_key key = exec_key(x, x->argv[1]);
-    image_judge->add(x->shard, &key, OP_HPEXPIREAT, 1, &image);
+    image_judge->add(x->shard, &key, OP_HPEXPIREAT, NULL, 0, &image);
     return images_refusal(x, scope_of(key.name), image);
 }
 

@@ -7,7 +7,7 @@
 #include "shard/exec/shard.h"
 
 struct images {
-    uint64_t bytes;
+    uint64_t count, bytes;
     uint64_t growth;  /* How much larger they are than their values, where that matters. */
     bool is_retained; /* One of the keys has history, whether or not it needs an image. */
     bool keeps_keys;  /* One of those is changed, and not deleted. */
@@ -17,9 +17,9 @@ struct images {
 
 /* It is NULL until a node first retains a key. */
 extern const struct image_judge {
-    /* Adds the image that an effect with `argc` arguments needs, if any. */
-    void (*add)(const struct shard *s, const struct db_key *key, uint32_t opcode, uint32_t argc,
-                struct images *to);
+    /* Adds what history needs for an effect, if anything. `args` are those after the key. */
+    void (*add)(const struct shard *s, const struct db_key *key, uint32_t opcode,
+                const struct bytes *args, uint32_t argc, struct images *to);
     /* Adds what a blocked request needs for the key that has woken it. */
     void (*add_woken)(const struct shard *s, const struct request *rq, const struct db_key *key,
                       struct images *to);

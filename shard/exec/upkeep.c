@@ -44,7 +44,7 @@ const struct image_judge *_Atomic image_judge;
 void images_add(const struct exec *x, const struct db_key *key, struct images *to)
 {
     const struct image_judge *judge = image_judge;
-    if (judge != NULL && !x->replay) judge->add(x->shard, key, OP_DEL, 1, to);
+    if (judge != NULL && !x->replay) judge->add(x->shard, key, OP_DEL, NULL, 0, to);
 }
 
 const char *images_refusal(const struct exec *x, struct bytes scope, struct images all)
@@ -73,7 +73,7 @@ bool images_delay_change(const struct shard *s, const struct db_key *key, bool i
     const struct image_judge *judge = image_judge;
     struct images one = {.bytes = 0};
     if (likely(judge == NULL)) return false;
-    judge->add(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, 1, &one);
+    judge->add(s, key, is_whole ? OP_DEL : OP_HPEXPIREAT, NULL, 0, &one);
     return one.bytes > 0 && ((s->journal != NULL && journal_behind(s->journal)) ||
                              judge->refusal(s, scope_of(key->name), one) != NULL);
 }

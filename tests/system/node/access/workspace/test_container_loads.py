@@ -297,7 +297,7 @@ def test_a_write_without_undo_entries_needs_room_in_history(tmp_path):
             c.call("RPUSH", "k", bytes(MIB))
         c.call("TEMPORAL.RETAIN", "", 10**9)
         for command in (("HSET", "k", "of another", "type"), ("RPUSH", "k", *range(100))):
-            assert b"would add to the history" in c.call_raw(*command)
+            assert b"no room for the copy" in c.call_raw(*command)
         assert c.call("RPUSH", "k", 1) == 81 and peak_bytes(node) < LIMIT
 
 
