@@ -26,7 +26,7 @@ def far_connection():
     """Returns a connection to a process on host 1 that echoes, and that process. The process connects, so packets take time."""
     echo = "import socket\ns = socket.create_connection(('10.231.0.254', 7000))\nwhile data := s.recv(100): s.sendall(data)"
     with socket.create_server(("", 7000)) as listener:
-        process = subprocess.Popen(["env", "SIM_HOST=1", sys.executable, "-S", "-c", echo])
+        process = subprocess.Popen(["env", "SIM_HOST=1", sys.executable, "-ES", "-c", echo])
         return listener.accept()[0], process
 
 
@@ -112,4 +112,5 @@ DRIVERS = [an_hour_passes_at_once, a_shell_runs_a_pipeline, a_timer_rings, a_chi
            a_power_failure_loses_only_what_was_not_synced]
 
 if __name__ == "__main__":
+    simulator.LIBRARY.sim_begin()
     globals()[sys.argv[1]]()

@@ -35,7 +35,7 @@ def traces_in(output):
 
 @pytest.mark.parametrize("name", [driver.__name__ for driver in DRIVERS])
 def test_it_acts_as_a_kernel(name):
-    (status, said), again = (run(SIMRUN, "1", sys.executable, "-BS", "tests/simulator/drivers.py", name) for _ in range(2))
+    (status, said), again = (run(SIMRUN, "1", sys.executable, "-BES", "tests/simulator/drivers.py", name) for _ in range(2))
     assert status == 0 and again == (0, said), said
 
 
