@@ -12,6 +12,8 @@ static struct entry {
     uint64_t from, to, version;
     bool is_spoilt; /* The slot moved again before its holder had handed it over. */
 } ledger[SLOT_COUNT];
+/* All that have begun. The lock also guards changes of their `group`, `version` and `owned`. */
+static struct tracker *trackers;
 
 #define EACH_SLOT_NUMBER(slot) for (uint32_t slot = 0; slot < SLOT_COUNT; slot++)
 
@@ -63,6 +65,10 @@ void tracker_end(struct tracker *t)
     (void)pthread_mutex_lock(&lock);
     EACH_SLOT_NUMBER(slot)
     if (ledger[slot].holder == t) ledger[slot] = (struct entry){.holder = NULL};
+    struct tracker **link = &trackers;
+    while (*link != NULL && *link != t)
+        link = &(*link)->next;
+    if (*link != NULL) *link = t->next;
     (void)pthread_mutex_unlock(&lock);
 }
 
@@ -75,6 +81,8 @@ void tracker_begin(struct tracker *t, struct bytes owners)
     t->group = o.head.own_group;
     t->wide_flows = UINT64_MAX;
     (void)pthread_mutex_lock(&lock);
+    t->next = trackers;
+    trackers = t;
     EACH_SLOT_NUMBER(slot)
     {
         if ((t->owner[slot] = owner_of(&o, slot)) != t->group) continue;
@@ -100,16 +108,29 @@ static void lose(struct tracker *t, uint32_t slot, uint64_t to, uint64_t version
     put(&t->pending, slot, false);
 }
 
+/* True if the follower of the slot's former owner is past the move that `t` sees at `version`. If
+ * it has not handed the slot over by then, it never will: its snapshot may have skipped the move.
+ * Nodes skip maps, so two streams can show the same move at different versions. */
+static bool is_giver_past(const struct tracker *t, uint32_t slot, uint64_t version)
+{
+    for (const struct tracker *giver = trackers; giver != NULL; giver = giver->next) {
+        if (giver->group != t->owner[slot]) continue;
+        bool has_lost = giver->version > t->version && !slot_set_has(&giver->owned, slot);
+        if (has_lost || giver->version >= version) return true;
+    }
+    return false;
+}
+
 /* Takes over a slot that the followed group has gained. Returns false if the caller should wait for
  * another follower to hand it over. */
-static bool gain(struct tracker *t, uint32_t slot, bool gives_up)
+static bool gain(struct tracker *t, uint32_t slot, uint64_t version, bool gives_up)
 {
     const struct entry *e = &ledger[slot];
     bool is_free = e->holder == NULL;
     bool is_passed = is_free && e->from == t->owner[slot] && e->to == t->group &&
                      e->version > t->version && !slot_set_has(&t->wanted, slot);
     if (!is_passed && !gives_up && t->owner[slot] != 0 && !(is_free && e->to == 0) &&
-        !slot_set_has(&t->wanted, slot))
+        !slot_set_has(&t->wanted, slot) && !is_giver_past(t, slot, version))
         return false;
     slot_set_add(&t->owned, slot);
     slot_set_add(is_passed && hold(t, slot) ? &t->live : &t->wanted, slot);
@@ -130,21 +151,21 @@ bool tracker_take_owners(struct tracker *t, struct bytes owners, bool gives_up)
 {
     struct owners o = owners_open(owners);
     bool is_done = true;
-    take_group(t, o.head.own_group);
     (void)pthread_mutex_lock(&lock);
+    take_group(t, o.head.own_group);
     EACH_SLOT_NUMBER(slot)
     {
         uint64_t owner = owner_of(&o, slot);
         bool owns = owner == t->group, owned = slot_set_has(&t->owned, slot);
         if (owned && !owns) lose(t, slot, owner, o.head.version);
-        if (owns && !owned && !gain(t, slot, gives_up))
+        if (owns && !owned && !gain(t, slot, o.head.version, gives_up))
             is_done = false;
         else
             t->owner[slot] = owner;
         if (!owns) put(&t->wanted, slot, false);
     }
-    (void)pthread_mutex_unlock(&lock);
     if (is_done) t->version = o.head.version;
+    (void)pthread_mutex_unlock(&lock);
     return is_done;
 }
 

@@ -9,6 +9,7 @@
 #include "shard/rdb/landmark.h"
 
 struct tracker {
+    struct tracker *next;
     /* The slots that the followed group owns according to its stream. Each is live, wanted or
      * pending. */
     struct slot_set owned;

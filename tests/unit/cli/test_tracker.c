@@ -57,6 +57,26 @@ static void test_a_node_that_becomes_a_replica_gets_no_slots(void **state)
     assert_int_equal(slot_set_count(&taker.owned), 0);
 }
 
+/* The slots go to SECOND and come back. Its follower begins with a snapshot from after both moves,
+ * or after a third, and does so before or while the other follower waits. */
+static void test_nobody_waits_for_a_move_that_a_snapshot_has_skipped(void **state)
+{
+    for (int run = 0; run < 4; run++) {
+        uint64_t version = run & 1 ? 5 : 3, owner = run & 1 ? SECOND : FIRST;
+        tracker_begin(&taker, owners(1, FIRST, FIRST));
+        tracker_begin(&giver, owners(run & 2 ? version : 1, SECOND, run & 2 ? owner : FIRST));
+        assert_true(tracker_take_owners(&taker, owners(2, FIRST, SECOND), false));
+        if (!(run & 2)) {
+            assert_false(tracker_take_owners(&taker, owners(4, FIRST, FIRST), false));
+            tracker_begin(&giver, owners(version, SECOND, owner));
+        }
+        assert_true(tracker_take_owners(&taker, owners(4, FIRST, FIRST), false));
+        assert_int_equal(slot_set_count(&taker.wanted), MOVED_SLOTS);
+        assert_int_equal(slot_set_count(&taker.live), SLOT_COUNT - MOVED_SLOTS);
+        (void)end_both(state);
+    }
+}
+
 static void test_slots_that_were_copied_again_are_followed_from_any_offset(void **state)
 {
     (void)state;
@@ -76,6 +96,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_teardown(test_a_node_gets_its_group_after_its_snapshot, end_both),
         cmocka_unit_test_teardown(test_a_node_that_becomes_a_replica_gets_no_slots, end_both),
+        cmocka_unit_test_teardown(test_nobody_waits_for_a_move_that_a_snapshot_has_skipped,
+                                  end_both),
         cmocka_unit_test_teardown(test_slots_that_were_copied_again_are_followed_from_any_offset,
                                   end_both),
     };
