@@ -4,7 +4,7 @@
 
 #include <linux/futex.h>
 
-#define RUN_TIME_MAX (4 * 3600 * SECOND)
+#define RUN_TIME_MAX (8 * 3600 * SECOND)
 #define TRACED_BYTES 48u
 
 /* This is splitmix64. */
@@ -108,7 +108,7 @@ struct thread *choose(void)
         if (count > 0) return runnable[draw(count)];
         W->now = MIN(next, next_alarm);
     }
-    give_up(W->now == NEVER ? "all threads wait for ever" : "it has run for four virtual hours");
+    give_up(W->now == NEVER ? "all threads wait for ever" : "it has run for eight virtual hours");
 }
 
 void pass_baton(struct thread *to)

@@ -185,14 +185,13 @@ def test_a_consumer_of_changes_that_lags():
 def test_six_quiet_hours_show_no_problem():
     """It runs with --full --seed 1."""
     with Cluster(appendonly="yes") as cluster:
-        primaries = three_primaries(cluster)
-        for primary in primaries:
-            add(cluster, primary)
-        moonctl(primaries[0], "health", "--wait", "60s")
+        primary = add(cluster)
+        primary.call("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+        add(cluster, primary)
+        add(cluster, primary)
+        moonctl(primary, "health", "--wait", "60s")
         for minute in range(6 * 60):
-            for node in primaries:
-                node.error("SET", minute, "x" * 1000, "EX", 600)
+            primary.call("SET", minute, "x" * 1000, "EX", 600)
             let_pass(60, "a quiet minute")
-            shown = {name for node in cluster.nodes for name in node.admin.metrics() if name.startswith("moon_problem")}
-            assert not shown, minute
-        moonctl(primaries[0], "health")
+            assert not [name for node in cluster.nodes for name in node.admin.metrics() if name.startswith("moon_problem")], minute
+        moonctl(primary, "health")
