@@ -16,6 +16,7 @@ from moonlib.group_replication import STEADY, BusProxy, add_proxied_primary, add
 from moonlib.groups import group_info, in_sync
 from moonlib.network import network
 from moonlib.offload import ALL_COLD, number
+from moonlib.resp import Disconnected
 from moonlib.server import free_port
 from moonlib.together import let_pass
 from system.node.cluster.across.test_faults import hold_at, stages
@@ -115,14 +116,21 @@ def test_a_transaction_whose_coordinator_and_deciding_group_are_down():
             home.start()
 
 
+def takes_writes(node: Node) -> bool:
+    """A primary that is deposed closes the connections whose writes are pending."""
+    with contextlib.suppress(Disconnected), node.client() as c:
+        return c.call_raw("SET", "k", 1) == b"+OK\r\n"
+    return False
+
+
 def test_a_replica_that_cannot_reach_its_primary():
     """The primary serves all the while, so the replica must not advise to take over."""
     with apart(3) as cluster:
         cluster.form(1, 1, 1)
         group = cluster.groups[0]
         cluster.cut(*group)
-        soon(lambda: any(not node.error("SET", "k", 1) and group_info(node)["in_sync"] == "1" for node in group))
-        replica = soon(lambda: next((node for node in group if node.error("SET", "k", 1)), None))
+        soon(lambda: any(takes_writes(node) and group_info(node)["in_sync"] == "1" for node in group))
+        replica = soon(lambda: next((node for node in group if not takes_writes(node)), None))
         replica.admin = Admin(9100, replica.server.host)
         with problem(replica, "unplaced", "warning"):
             assert replica.admin.ask("/readyz").status == 503
