@@ -14,8 +14,8 @@
  * Reopening, for another path or after rotation, moves the new file to the old number with dup3, so
  * a concurrent write goes to one of the two files. Append mode keeps lines from interleaving.
  *
- * No client can flood the log: above the level verbose, each kind of line may take 64 kB at once
- * and then 2 kB a second. So a flood hides no line of another kind.
+ * No client can flood the log: unless loglevel asks for every detail, each kind of line may take
+ * 64 kB at once and then 2 kB a second. So a flood hides no line of another kind.
  *
  * Debian's log rotation for Redis renames the file and sends no signal. So before each line,
  * log_follow checks whether the path still names the open file, which adds a stat to the write. */
@@ -541,7 +541,7 @@ void log_write(enum log_level level, const char *room, const char *fmt, ...)
     va_end(args);
     write_formatted(level, room, &m, &l);
     paid_at_ms = (paid_at_ms > now_ms ? paid_at_ms : now_ms) + l.len / KIND_BYTES_PER_MS;
-    if (level >= LOG_NOTICE) kind->paid_at_ms = paid_at_ms;
+    if (log_get_level() >= LOG_NOTICE) kind->paid_at_ms = paid_at_ms;
     kind->is_muted = kind->paid_at_ms > now_ms + KIND_BURST_MS;
     if (kind->is_muted) {
         m.count = 0;

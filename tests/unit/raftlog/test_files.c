@@ -363,7 +363,8 @@ static void test_power_loss_while_a_copy_of_meta_is_mended(void **state)
 int main(void)
 {
     (void)snprintf(log_path, sizeof log_path, "/tmp/moon-raftlog-%d.log", (int)getpid());
-    if (!log_open(log_path, LOG_WARNING, LOG_TEXT)) return 1;
+    /* At this level no line is left out, however many there are. */
+    if (!log_open(log_path, LOG_VERBOSE, LOG_TEXT)) return 1;
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(test_fixture_reads_as_ever),
         cmocka_unit_test(test_fixture_is_written_as_ever),

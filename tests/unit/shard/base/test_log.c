@@ -268,7 +268,7 @@ static void *thread_logs(void *unused)
 static void test_lines_of_threads_do_not_mix(void **state)
 {
     (void)state;
-    start(LOG_NOTICE, LOG_LOGFMT);
+    start(LOG_VERBOSE, LOG_LOGFMT); /* At this level no line is left out. */
     pthread_t threads[THREADS];
     for (size_t i = 0; i < THREADS; i++) {
         assert_int_equal(pthread_create(&threads[i], NULL, thread_logs, NULL), 0);
