@@ -54,6 +54,14 @@ def test_each_alert_fires_for_its_fault_alone(tmp_path):
     subprocess.run(["promtool", "test", "rules", tmp_path / "cases.yaml"], check=True)
 
 
+def test_an_outage_alerts_when_a_node_is_scraped_once_a_minute(tmp_path):
+    case = {"interval": "1m", "input_series": [{"series": 'moon_problem{code="disk-full",severity="critical"}', "values": "1x10"}],
+            "promql_expr_test": [{"expr": 'count(ALERTS{alertname="MoonOutage",alertstate="firing"})', "eval_time": "5m45s",
+                                  "exp_samples": [{"labels": "{}", "value": 1}]}]}
+    (tmp_path / "case.yaml").write_text(yaml.dump({"rule_files": [str(ALERTS)], "evaluation_interval": "15s", "tests": [case]}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "case.yaml"], check=True)
+
+
 def test_promtool_accepts_the_rules_and_the_queries_of_the_dashboard(tmp_path):
     queries = [target["expr"] for panel in json.loads(DASHBOARD.read_text())["panels"] for target in panel["targets"]]
     rules = [{"record": f"query{i}", "expr": query.replace("$__rate_interval", "1m")} for i, query in enumerate(queries)]

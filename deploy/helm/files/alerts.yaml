@@ -4,7 +4,8 @@ groups:
     rules:
       # The nodes decide what is a problem. The manual's list of problems has each code with its remedy.
       - alert: MoonOutage
-        expr: max_over_time(moon_problem{severity="critical"}[30s])
+        # The range bridges short recoveries. It can be empty if scrapes are over 30 seconds apart.
+        expr: moon_problem{severity="critical"} or max_over_time(moon_problem{severity="critical"}[30s])
         for: 1m
         labels: {severity: critical}
         annotations:
