@@ -255,7 +255,7 @@ bool acl__write_file(struct buf *why)
     struct buf text;
     buf_init(&text, MEM_NODE);
     for (uint32_t i = 0; i < acl__users.count; i++) {
-        user__print(acl__users.at[i], &text);
+        acl__print_to_store(acl__users.at[i], &text);
         buf_add_byte(&text, '\n');
     }
     bool ok = config_replace_file(acl_opts.file, buf_bytes(&text));

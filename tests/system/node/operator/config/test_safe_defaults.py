@@ -83,6 +83,14 @@ def test_the_hash_of_a_password_of_the_environment_is_not_stored_either(tmp_path
         assert c.call_raw("AUTH", "first").startswith(b"-WRONGPASS") and c.call("AUTH", "second") and c.call_raw("FLUSHALL").startswith(b"-NOPERM")
 
 
+def test_acl_save_leaves_the_password_of_the_environment_to_the_environment(tmp_path):
+    (tmp_path / "users.acl").write_text("")
+    for password in ("first", "second"):
+        with start_moon(folder=str(tmp_path), args=["--aclfile", "users.acl"], prefix=["env", f"MOON_REQUIREPASS={password}"]) as node:
+            assert node.client().pipeline([("AUTH", password), ("ACL", "SAVE"), ("ACL", "LOAD"), ("AUTH", password)]) == [b"OK"] * 4
+            assert "#" not in (tmp_path / "users.acl").read_text() and node.client().call_raw("PING").startswith(b"-NOAUTH")
+
+
 def test_help_lists_what_has_an_effect_and_one_verb_for_each_task():
     settings, verbs = (subprocess.check_output([program, "--help"], text=True) for program in (moon_binary(), moonctl_binary()))
     assert "--maxmemory " in settings and "--activerehashing" not in settings and "\n  health " in verbs and "\n  ping " not in verbs and "pitr" not in verbs
