@@ -701,10 +701,33 @@ bool shard_evict_from(struct shard *s, struct bytes scope, const struct bytes *s
     return evict_key(&x, &victim);
 }
 
+#define REFUSAL_COUNTS_NS UINT64_C(5000000000)
+
+/* The last time that any shard found no room for a write. */
+static struct {
+    _Atomic uint64_t until_ns, maxmemory, used_bytes;
+} refusal;
+
+static bool refuse(const struct shard *s)
+{
+    refusal.maxmemory = s->shared->maxmemory;
+    refusal.used_bytes = budget_use().lasting;
+    refusal.until_ns = clock_mono_ns(s->reactor.clock) + REFUSAL_COUNTS_NS;
+    return false;
+}
+
+bool shard_node_refuses_writes(const struct shard *any)
+{
+    uint64_t maxmemory = any->shared->maxmemory;
+    bool was_raised = refusal.maxmemory != 0 && (maxmemory == 0 || maxmemory > refusal.maxmemory);
+    return clock_mono_ns(any->reactor.clock) < refusal.until_ns && !was_raised &&
+           budget_use().lasting > refusal.used_bytes / 2;
+}
+
 bool shard_make_room(struct shard *s)
 {
     if (s->runs_to_end) return true;
-    if (s->pressure == PRESSURE_FULL) return false;
+    if (s->pressure == PRESSURE_FULL) return refuse(s);
     if (s->pressure == PRESSURE_OFFLOADS) {
         db_keep_up(s->ks, 0);
         return true;
@@ -713,7 +736,7 @@ bool shard_make_room(struct shard *s)
         take_debt(s);
         if (left_over(s->evict) > 0) (void)evict_for(s, s->evict->slice_ns, PAY_NS_MAX);
     }
-    return !s->evict->starved || wake_others(s);
+    return !s->evict->starved || wake_others(s) || refuse(s);
 }
 
 bool shard_node_must_evict(const struct shard *s)

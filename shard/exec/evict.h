@@ -37,6 +37,9 @@ void shard_note_tenant_write(struct shard *s, bool runs);
 
 /* True if the node is above maxmemory and its policy may evict. */
 bool shard_node_must_evict(const struct shard *s);
+/* True for five seconds after a write has found no room, unless maxmemory was raised or half of the
+ * memory freed since. A node whose keys expire has room again and again. Any thread may ask. */
+bool shard_node_refuses_writes(const struct shard *any);
 /* Lets every shard of the node evict for one slice. The caller holds all of them. */
 void shard_evict_everywhere(const struct shard *any);
 

@@ -80,7 +80,9 @@ static void find_in_memory(struct bytes info, struct buf *list)
         problems_add(list, "memory-full", SEVERITY_CRITICAL,
                      "memory is full and writes are refused%s: see `moonctl keys big`, or raise %s",
                      evicts ? ", because no more keys can be evicted" : "",
-                     share > 0.9 ? "maxmemory" : "the memory limit of its process");
+                     share > 0.9 ? "maxmemory"
+                     : limit > 0 ? "maxmemory or the memory limit of its process"
+                                 : "the memory limit of its process");
     else if (share > 0.9 && !evicts)
         problems_add(list, "memory-high", SEVERITY_NOTICE,
                      "it uses over 90 %% of maxmemory, and will refuse writes there: see `moonctl "
@@ -89,7 +91,8 @@ static void find_in_memory(struct bytes info, struct buf *list)
     if (rule.len > 0 && fields_number(info, "cluster_size") > 1)
         problems_add(
             list, "tag-rule", share > 0.8 ? SEVERITY_WARNING : SEVERITY_NOTICE,
-            "a tag rule keeps keys in one slot that take over half of its memory: raise maxmemory. "
+            "a tag rule keeps keys in one slot that take over half of its memory: raise maxmemory "
+            "on all nodes. "
             "With that room, `moonctl cluster tag-rules remove --force -- %.*s` spreads them",
             SIZE_OF(rule));
 }
@@ -273,8 +276,8 @@ static const char *why_no_leader(struct bytes info, const struct problems_census
 {
     if (census->has_leader)
         return "the others have a Raft leader, but this node is cut off from them or was "
-               "forgotten: check its network, and its log for refused links. If it was forgotten, "
-               "stop it and empty its data directory";
+               "forgotten: check its network, and its log for refused links. If the others no "
+               "longer list it, stop it and move its data directory aside";
     if (2 * (double)census->voters <= fields_number(info, "cluster_raft_members") &&
         census->stopped > 0 && census->silent == 0)
         return "the Raft log has no leader, so no failover can happen: start the nodes that are "

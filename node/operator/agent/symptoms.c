@@ -6,45 +6,8 @@
 #include "node/operator/admin/info.h"
 #include "node/operator/config/config.h"
 #include "shard/base/memory/budget.h"
+#include "shard/exec/evict.h"
 #include "shard/resp/problems.h"
-
-/* ---- Writes that are refused for lack of memory. A script, a tenant or one large request can
- * cause OOM replies on a node that takes writes, so these only make a worker try for itself. */
-
-enum trial { UNTRIED, REFUSED, ADMITTED };
-static struct {
-    _Atomic uint64_t replies; /* The shard's count of OOM replies at its last trial. */
-    _Atomic enum trial trial;
-} memory[SHARDS_MAX];
-
-static uint64_t oom_replies(const struct shard *s)
-{
-    uint32_t used = atomic_load_explicit(&s->errors_used, memory_order_acquire);
-    for (uint32_t i = 0; i < used; i++)
-        if (strcmp(s->errors[i].prefix, "OOM") == 0) return stat_get(&s->errors[i].count);
-    return 0;
-}
-
-static void try_memory(struct worker *w)
-{
-    uint64_t replies = oom_replies(&w->shard);
-    if (replies <= memory[w->index].replies && memory[w->index].trial != REFUSED)
-        memory[w->index].trial = UNTRIED;
-    else
-        memory[w->index].trial =
-            shard_may_run(&w->shard, CMD_DENYOOM, 0) == RC_NOMEM ? REFUSED : ADMITTED;
-    memory[w->index].replies = replies;
-}
-
-static bool refuses_for_memory(void)
-{
-    if (worker_self() != NULL && worker_self()->shard.pressure == PRESSURE_NONE) return false;
-    for (uint32_t i = 0; i < node.shards; i++) {
-        bool has_news = oom_replies(&node.workers[i]->shard) > memory[i].replies;
-        if (memory[i].trial == REFUSED || (memory[i].trial == UNTRIED && has_news)) return true;
-    }
-    return false;
-}
 
 /* ---- A tag rule that puts half of the node's memory into one slot. Only one slot can be so large. */
 
@@ -113,7 +76,9 @@ static void cron(struct worker *w, int64_t now_ms)
 {
     (void)now_ms;
     if (node_loading()) return;
-    try_memory(w);
+    /* A trial renews the refusal, so that it outlasts the clients that have given up. */
+    if (w->shard.pressure != PRESSURE_NONE && shard_node_refuses_writes(&w->shard))
+        (void)shard_make_room(&w->shard);
     if (config.cluster_enabled) find_crowded_rule(w);
 }
 
@@ -124,7 +89,7 @@ const struct worker_module symptoms_module = {.cron = cron};
 void symptoms_info(struct info_writer *w, const struct info_sums *t)
 {
     (void)t;
-    info_i64(w, "refuses_for_memory", refuses_for_memory());
+    info_i64(w, "refuses_for_memory", shard_node_refuses_writes(&node.workers[0]->shard));
     info_i64(w, "refuses_for_replicas", (node.role_limits & ROLE_FEW_REPLICAS) != 0);
     (void)pthread_mutex_lock(&lock);
     if (crowded.rule.len > 0)

@@ -98,6 +98,16 @@ def test_full_memory(policy):
                 node.client().call("FLUSHALL", "SYNC")
 
 
+def test_writes_that_are_refused_now_and_then():
+    with start_with_admin(args=["--maxmemory", "20mb"], shards=2) as node, node.client() as c:
+        for _ in range(3):
+            until(lambda: fill(node, "k", 3000))
+            c.call("DEL", *(f"k{i}" for i in range(400)))
+            c.call("SET", "small", 1)
+            assert b"code=memory-full" in c.call("INFO", "problems")
+        moonctl(node, "health", "--wait", "60s")
+
+
 def test_a_process_at_its_limit():
     with start_with_admin(prefix=["prlimit", f"--as={260 << 20}"]) as node, node.client() as c:
         until(lambda: fill(node, f"{time.time()}", 2000) and c.call_raw("SET", "small", 1).startswith(b"-OOM")
