@@ -52,6 +52,8 @@ static enum cli_exit choose(struct roll *r, struct members *members)
                         "cluster restart: no node can restart itself");
     fprintf(stderr, "%zu of %zu nodes restart, one at a time, with %s.\n", r->count, members->count,
             any_is_new ? "the program that was installed there" : "the program that they run now");
+    fprintf(stderr, "That undoes what commands have set on one node alone, unless CONFIG REWRITE "
+                    "has saved it.\n");
     return CLI_OK;
 }
 
@@ -68,7 +70,9 @@ static enum cli_exit weigh_risks(const struct roll *r, struct members *members)
                         m->address);
         } else if (bytes_is(fields_text(info, "data_is_kept"), "0") && fields_keys(info) > 0) {
             return cli_fail(
-                CLI_REFUSED, "Give it a replica, or set appendonly yes.",
+                CLI_REFUSED,
+                "Give it a replica in a cluster, or set appendonly yes in its configuration and "
+                "with CONFIG SET.",
                 "cluster restart: %s has neither a WAL nor a replica, and could lose its keys",
                 m->address);
         } else {
@@ -97,6 +101,7 @@ static enum cli_exit restart(const struct roll *r, struct members *members, stru
     for (double deadline_s = cli_now_s() + r->wait_s; cli_now_s() < deadline_s; cli_sleep(POLL_S)) {
         struct bytes now = peer_connect(p) ? fields_text(peer_info(p), "run_id") : BYTES_LIT("");
         if (now.len > 0 && !bytes_is(now, run_id)) return CLI_OK;
+        if (p->failure == CLI_AUTH) return peer_check(p);
         cli_progress("waiting for %s to start", m->address);
     }
     return cli_fail(CLI_TIMEOUT, NEXT_RUN,

@@ -10,10 +10,12 @@
 #include <unistd.h>
 
 #include "engines/child.h"
+#include "node/access/acl/acl.h"
 #include "node/core/background.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
 #include "node/core/restart.h"
+#include "node/core/secure.h"
 #include "node/core/worker_priv.h"
 #include "node/operator/config/config.h"
 #include "node/requests/dispatch/dispatch.h"
@@ -316,6 +318,18 @@ static bool load_keys(struct buf *why)
     return config.encrypts == ENCRYPT_OFF;
 }
 
+/* Does what a start can fail at, as far as that leaves the running node alone. */
+static bool can_restart(void)
+{
+    const char *had_wal = getenv(RESTART_CHECK_VARIABLE);
+    if (had_wal != NULL && strcmp(had_wal, "yes") == 0 && !config.appendonly) {
+        (void)printf("it would start without its WAL, and lose its keys. Set appendonly yes in its "
+                     "configuration, or switch the WAL off first with CONFIG SET appendonly no\n");
+        return false;
+    }
+    return log_open("", LOG_WARNING, LOG_TEXT) && secure_load() && acl_start();
+}
+
 static bool bind_ports(void)
 {
     if (!listen__bind()) return false;
@@ -362,11 +376,13 @@ int main(int argc, char **argv)
     if (!config_load(argc, argv, &why) || !load_keys(&why)) return fail_config(&why);
     /* Change directory first, because a relative logfile path is relative to it. */
     if (!config.check_log && !enter_dir()) return 1;
+    if (config.checks_restart && !can_restart()) return 1;
     if (!log_open(config.logfile, config.loglevel, config.log_format)) {
         (void)fprintf(stderr, "moon: cannot open the log file %s: %s\n", config.logfile,
                       strerror(errno));
         return 1;
     }
+    if (config.checks_restart) return 0;
     log_set_thread("main");
     config_log_warnings();
     if (!plant_mistakes()) return 1;

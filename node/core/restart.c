@@ -53,7 +53,21 @@ bool restart_has_new_program(void)
            installed.st_ino != running.st_ino || installed.st_dev != running.st_dev;
 }
 
-void restart_check_begin(struct restart_check *check, struct buf *why)
+static int spawn_check(pid_t *pid, const posix_spawn_file_actions_t *files, bool has_wal)
+{
+    static char yes[] = RESTART_CHECK_VARIABLE "=yes", no[] = RESTART_CHECK_VARIABLE "=no";
+    size_t count = 0;
+    while (environ[count] != NULL)
+        count++;
+    char **variables = mem_alloc(MEM_NODE, (count + 2) * sizeof *variables);
+    variables[0] = has_wal ? yes : no;
+    memcpy(variables + 1, environ, (count + 1) * sizeof *variables);
+    int error = posix_spawn(pid, program, files, NULL, check_words, variables);
+    mem_free(MEM_NODE, variables, (count + 2) * sizeof *variables);
+    return error;
+}
+
+void restart_check_begin(struct restart_check *check, bool has_wal, struct buf *why)
 {
     int ends[2];
     posix_spawn_file_actions_t files;
@@ -66,7 +80,7 @@ void restart_check_begin(struct restart_check *check, struct buf *why)
     (void)posix_spawn_file_actions_addchdir_np(&files, folder);
     (void)posix_spawn_file_actions_adddup2(&files, ends[1], STDOUT_FILENO);
     (void)posix_spawn_file_actions_adddup2(&files, ends[1], STDERR_FILENO);
-    int error = posix_spawn(&check->pid, program, &files, NULL, check_words, environ);
+    int error = spawn_check(&check->pid, &files, has_wal);
     (void)posix_spawn_file_actions_destroy(&files);
     (void)close(ends[1]);
     if (error == 0) {
@@ -88,7 +102,10 @@ bool restart_check_is_over(struct restart_check *check, bool gives_up, struct bu
     (void)close(check->output);
     for (ssize_t i = 0; i < n; i++)
         if ((uint8_t)said[i] < ' ') said[i] = ' ';
-    if (status != 0)
+    if (!gives_up && WIFSIGNALED(status))
+        buf_addf(why, "%s has crashed (%s): install it again", program,
+                 strsignal(WTERMSIG(status)));
+    else if (status != 0)
         buf_addf(why, "%s --check-config %s: %.*s", program,
                  gives_up ? "did not end" : "has failed", n > 0 ? (int)n - 1 : 0, said);
     return true;

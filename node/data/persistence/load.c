@@ -277,7 +277,7 @@ static bool wal_is_lost(void)
             "recovery",
             "the WAL of this node is gone: %s{dir}/log has no MANIFEST. Put the folder back, "
             "or mount its disk. To give up its data and start empty or from a dump, as before "
-            "you restore a backup, delete %s/ancestry",
+            "you restore a backup, delete %s/ancestry and what is left of log",
             node.dir, node.dir);
     return !config.log_repair;
 }

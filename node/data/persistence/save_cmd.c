@@ -226,7 +226,7 @@ static void begin_restart(struct worker *w, struct everywhere *e, void *arg)
     a->ask = e;
     a->poll.fire = stop_after_check;
     a->check_until_ms = clock_now_ms() + CHECK_MS_MAX;
-    restart_check_begin(&a->check, &a->why_not);
+    restart_check_begin(&a->check, config.appendonly, &a->why_not);
     stop_after_check(&a->poll);
 }
 

@@ -58,7 +58,9 @@ struct config {
     /* Settings of the WAL. */
     bool appendonly;
     bool log_repair; /* Truncate a damaged WAL and report the loss, instead of refusing to start. */
-    bool check_log;  /* Run an offline tool such as --check-log on `dir`, then exit. */
+    /* This process only finds out whether a running node could restart (node/core/restart.h). */
+    bool checks_restart;
+    bool check_log; /* Run an offline tool such as --check-log on `dir`, then exit. */
     /* The arguments of --copy-log (node/data/persistence/log_copy.c). The first is NULL if it was not
      * given. */
     const char *copy_log[5];

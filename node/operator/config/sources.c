@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "node/core/node.h"
+#include "node/core/restart.h"
 #include "node/operator/config/config_priv.h"
 #include "shard/base/text_file.h"
 #include "version.h"
@@ -368,6 +369,8 @@ bool config_load(int argc, char **argv, struct buf *why)
     take_environment();
     store_path("/proc/self/exe", node.executable, sizeof node.executable);
     if (!config__validate(why)) return false;
+    config.checks_restart = a.check_only && getenv(RESTART_CHECK_VARIABLE) != NULL;
+    if (config.checks_restart) return true;
     if (a.check_only) {
         struct bytes warnings = config__warnings();
         (void)fprintf(stderr, "%.*s", (int)warnings.len, (const char *)warnings.data);

@@ -94,6 +94,28 @@ def test_nothing_stops_if_a_node_would_not_come_back(path, tmp_path):
         assert c.call("SHUTDOWN", "RESTART", "DRYRUN") == b"new program"
 
 
+@pytest.mark.parametrize("lines, said", [
+    ("aclfile users.acl", "+nosuch"), ("encryption-key-file /dev/null/gone", "gone"), ("logfile gone/log", "gone/log"),
+    ("tls-port 1\ntls-auth-clients no\ntls-cert-file gone.crt\ntls-key-file gone.key", "gone.crt")])
+def test_the_check_reads_the_files_that_a_start_needs(tmp_path, lines, said):
+    config = tmp_path / "moon.conf"
+    config.write_text("")
+    (tmp_path / "users.acl").write_text("user app on +nosuch\n")
+    with start_moon(folder=str(tmp_path), args=["--config", config]) as node:
+        config.write_text(lines)
+        assert said in moonctl(node, "cluster", "restart", "--dry-run", code=5).stderr
+    subprocess.run([moon_binary(), "--check-config", config], check=True)
+
+
+def test_a_wal_that_the_configuration_lacks_is_not_dropped(path):
+    with start_moon(binary=str(path), appendonly="no", args=["--save", ""]) as node, node.client() as c:
+        c.pipeline([("CONFIG", "SET", "appendonly", "yes"), ("SET", "k", "v")])
+        assert "would start without its WAL" in moonctl(node, "cluster", "restart", "--yes", code=5).stderr
+        assert c.call("GET", "k") == b"v"
+        c.call("CONFIG", "SET", "appendonly", "no")
+        soon(lambda: c.call_raw("SHUTDOWN", "RESTART", "DRYRUN") == b"+same program\r\n")
+
+
 def test_a_single_node_restarts_with_its_arguments_from_its_first_directory(tmp_path, monkeypatch):
     monkeypatch.setenv("MOONCTL_AUTH", "sesame")
     (tmp_path / "moon.conf").write_text("timeout 70\n")
@@ -145,4 +167,4 @@ def test_without_a_shape_a_forgotten_node_stays_away_and_health_names_the_remedy
         soon(lambda: not first.error("CLUSTER", "FORGET", node.id))
         node.start()
         soon(lambda: "not known here" in node.log())
-        assert "empty its data directory" in moonctl(node, "health", code=10).stdout and len(first.view()) == 3
+        assert "move its data directory aside" in moonctl(node, "health", code=10).stdout and len(first.view()) == 3
