@@ -161,7 +161,8 @@ static void set_user(struct call *c, struct buf *why)
     const struct acl_user *old = users__find(&acl__users, c->argv[2]);
     struct acl_user *u = old != NULL ? user__copy(old) : user__new(c->argv[2]);
     bool put = false;
-    if (user__apply_all(u, c->argv + 3, c->argc - 3, "ACL SETUSER modifier", why)) {
+    if (user__apply_all(u, c->argv + 3, c->argc - 3, "ACL SETUSER modifier", why) &&
+        acl__can_keep(u, why)) {
         if (!change_begin(c)) {
             user__free(u);
             return;

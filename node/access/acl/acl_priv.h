@@ -169,6 +169,8 @@ struct acl_user *acl__parse_line(struct bytes line, struct buf *why);
 /* ---- The users that a single node keeps by itself (kept.c) */
 
 extern _Atomic uint32_t acl__kept_epoch;
+/* Returns false, with the reason in *why, if the next start would not read this user as it is. */
+bool acl__can_keep(const struct acl_user *u, struct buf *why);
 /* Stores these users as they are now, or that they are gone. On false it has logged the reason, and
  * acl__keep_up() tries again. */
 bool acl__keep(const struct bytes *names, uint32_t count);

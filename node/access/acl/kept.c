@@ -29,6 +29,33 @@ static bool is_kept(const struct acl_user *u)
     return u != NULL && u->kept_epoch == acl__kept_epoch;
 }
 
+static bool keeps_users(void)
+{
+    return !config.cluster_enabled && acl_opts.file[0] == 0;
+}
+
+static bool is_one_line(struct bytes text)
+{
+    return memchr(text.data, '\n', text.len) == NULL && memchr(text.data, '\r', text.len) == NULL;
+}
+
+bool acl__can_keep(const struct acl_user *u, struct buf *why)
+{
+    if (!keeps_users()) return true;
+    struct buf line = {.tag = MEM_NODE}, again = {.tag = MEM_NODE};
+    user__print(u, &line);
+    struct acl_user *read = acl__parse_line(buf_bytes(&line), &again);
+    if (read != NULL) user__print(read, &again);
+    bool can = is_one_line(buf_bytes(&line)) && bytes_equal(buf_bytes(&line), buf_bytes(&again));
+    if (!can)
+        buf_addf(why, "This user cannot be stored as a line of text. Look for an empty name, for "
+                      "white space in the name or a rule, or for a pattern that ends a selector");
+    if (read != NULL) user__free(read);
+    buf_free(&line);
+    buf_free(&again);
+    return can;
+}
+
 /* ---- Writing, under `lock`. */
 
 static bool add_line(struct buf *out, struct bytes name)
@@ -72,7 +99,8 @@ static bool append(const struct bytes *names, uint32_t count)
     struct buf text = {.tag = MEM_NODE};
     bool ok = true, syncs = config.appendfsync == JOURNAL_ALWAYS;
     for (uint32_t i = 0; i < count && ok; i++)
-        if (user__refuse_name(names[i]) == NULL) ok = add_line(&text, names[i]);
+        if (user__refuse_name(names[i]) == NULL && is_one_line(names[i]))
+            ok = add_line(&text, names[i]);
     int fd = ok && text.len < room_bytes ? open(PATH, O_WRONLY | O_APPEND | O_CLOEXEC) : -1;
     ok = fd >= 0 && write(fd, text.data, text.len) == (ssize_t)text.len &&
          (!syncs || fdatasync(fd) == 0);
@@ -85,7 +113,7 @@ static bool append(const struct bytes *names, uint32_t count)
 
 bool acl__keep(const struct bytes *names, uint32_t count)
 {
-    if (config.cluster_enabled || acl_opts.file[0] != 0) return true;
+    if (!keeps_users()) return true;
     (void)pthread_mutex_lock(&lock);
     bool ok = (!is_stale && append(names, count)) || write_anew();
     (void)pthread_mutex_unlock(&lock);

@@ -75,6 +75,15 @@ def test_users_and_the_default_password_outlive_a_kill(tmp_path, encrypted):
             until(lambda: len((tmp_path / "users").read_text().splitlines()) == 4)
 
 
+def test_no_command_stores_a_line_that_the_next_start_misreads(tmp_path):
+    with start(tmp_path) as node, node.client() as c:
+        for words in (["app\r"], ["a\tb"], ["", "on"], ["app", "+select|a\nb"], ["app", "(~a) +get)"]):
+            assert b"cannot be stored" in c.call_raw("ACL", "SETUSER", *words)
+        c.pipeline([("ACL", "SETUSER", "leaver"), ("ACL", "DELUSER", "leaver", "two\nlines")])
+    with start(tmp_path) as node:
+        assert len(users_of(node)) == 1
+
+
 def test_the_configuration_wins_at_a_start(tmp_path):
     config = tmp_path / "moon.conf"
     config.write_text("requirepass first\nuser app on >first +ping\n")
