@@ -333,9 +333,26 @@ static bool is_blocked(const struct conn *c)
     return c->waits != 0 || (c->flags & CONN_CLOSE_AFTER_REPLY);
 }
 
-bool conn__blocks_elsewhere(const struct conn *c)
+static bool blocks_elsewhere(const struct conn *c)
 {
     return c->module[CONN_MODULE(proxy)] != NULL && conn_traits(c).blocks_elsewhere;
+}
+
+/* True if c's requests wait, and its client has replies to read. */
+static bool awaits_reader(const struct conn *c)
+{
+    return c->waits != 0 && (c->flags & CONN_SENDING) && !conn_is_peer(c);
+}
+
+/* The oldest gives no memory back before its client has written the whole pipeline. So its input may
+ * grow as one request may. A workspace's client gets that only once it has stopped reading. */
+static bool affords_rest_of_pipeline(const struct conn *c)
+{
+    uint64_t tenant = c->unread.tenant;
+    bool has_turn = memory_wait_has_turn(c);
+    if (account_quota(tenant) == 0) return has_turn && !conn__memory_is_short(c);
+    return (has_turn || !account_is_full(tenant, c->in.cap)) && !conn_is_read(c) &&
+           account_takes_work(tenant, c->in.cap);
 }
 
 /* True if c's socket must still be read although its requests wait. A client in a blocking command
@@ -344,7 +361,8 @@ bool conn__blocks_elsewhere(const struct conn *c)
  * pipeline. */
 static bool is_read_on(const struct conn *c)
 {
-    return unlikely((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || conn__blocks_elsewhere(c)) &&
+    if (awaits_reader(c) && affords_rest_of_pipeline(c)) return true;
+    return unlikely((c->waits & (WAIT_BLOCKED | WAIT_OUTPUT)) || blocks_elsewhere(c)) &&
            !conn__memory_is_short(c) && account_has_room(c->unread.tenant, (int64_t)c->in.cap);
 }
 
@@ -388,6 +406,9 @@ static void admit_input(struct conn *c, size_t more)
 void conn__throttle(struct conn *c)
 {
     admit_input(c, 0);
+    if (unlikely(c->flags & CONN_RECV_PAUSED) && awaits_reader(c) && !(c->waits & WAIT_MEMORY) &&
+        !conn_is_read(c))
+        (void)memory_wait_admits(c, c->in.cap);
     bool blocked = is_blocked(c) && !is_read_on(c);
     if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= pause_bytes(c) / 2) {
         pause_if_long(c);
@@ -859,7 +880,7 @@ static void add_push(struct conn *c, bool is_behind, struct bytes head, struct b
 void conn_push_parts(struct conn *c, struct bytes head, struct bytes rest)
 {
     if (c->flags & (CONN_CLOSING | CONN_CLOSE_AFTER_REPLY)) return;
-    bool is_behind = c->pends_count > 0 && !block_waits(c) && !conn__blocks_elsewhere(c);
+    bool is_behind = c->pends_count > 0 && !block_waits(c) && !blocks_elsewhere(c);
     struct buf *to = is_behind ? &c->held : &c->out;
     size_t len = head.len + rest.len;
     if (likely(c->unread.tenant == 0 && to->cap - to->len >= len) || affords_push(c, to, len))

@@ -4,8 +4,8 @@
  * Many clients write a whole pipeline before they read, and some never read the replies to their
  * writes. So a client outside a workspace is paused only after a read, and its socket is still read
  * meanwhile (conn.c). All connections together may take a quarter of the process's memory. Beyond
- * that, or beyond a workspace's share of the budget, a client with much unread output is neither
- * served nor read, and is closed after client-write-timeout-ms. */
+ * that, or beyond a workspace's share of the budget, a client with much unread output is not served.
+ * It is read only as far as its account allows, and is closed after client-write-timeout-ms. */
 #include "node/core/conn_memory.h"
 
 #include <sys/resource.h>

@@ -24,7 +24,6 @@ static inline bool conn__is_too_large_to_keep(const struct conn *c, const struct
             !account_has_spare(c->unread.tenant));
 }
 
-bool conn__blocks_elsewhere(const struct conn *c); /* Its request blocks on another node. */
 /* Handles a failed socket. A client that closes without reading causes that with the first reply,
  * while its later requests may still be waiting. Returns false if c is closed. */
 bool conn__outlasts_socket(struct conn *c);

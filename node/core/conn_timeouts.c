@@ -134,7 +134,7 @@ void conn__cron(struct conn *c, int64_t now_ms)
     if (c->flags & CONN_DISMISSED) conn_dismiss(c);
     if (c->flags & CONN_CLOSING) return;
     if (unlikely(c->waits & WAIT_OUTPUT) && c->due == 0) conn__try_again(c);
-    if (unlikely(c->waits & (WAIT_BLOCKED | WAIT_OUTPUT))) conn__throttle(c);
+    if (unlikely(c->waits != 0)) conn__throttle(c);
     if (is_stuck(c, idle_ms)) {
         log_warning("net",
                     "closing client id=%llu{client_id} addr=%s{peer}: its replies made no progress "

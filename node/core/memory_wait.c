@@ -64,11 +64,19 @@ static struct place *take_place(struct conn *c)
     return p;
 }
 
-/* While others wait, a turn is for one request, or for one MULTI. */
+/* True within a batch, if c's requests so far have left no memory worth waiting for. */
+static bool runs_lightly(const struct conn *c)
+{
+    return c->iteration_commands > 0 && c->pends_count == 0 &&
+           conn_output_bytes(c) <= SMALL_OUTPUT_BYTES;
+}
+
+/* While others wait, a turn is for one request, one MULTI, or one batch of light requests. */
 static bool is_turn_over(const struct place *p)
 {
-    return p->has_turn && p->conn->commands != p->commands_at_turn &&
-           !(p->conn->flags & CONN_MULTI) && account_has_waiters(&p->ticket);
+    const struct conn *c = p->conn;
+    return p->has_turn && c->commands != p->commands_at_turn && !(c->flags & CONN_MULTI) &&
+           !runs_lightly(c) && account_has_waiters(&p->ticket);
 }
 
 static bool admit(struct place *p, size_t more)
@@ -97,12 +105,23 @@ bool memory_wait_admits_resend(struct conn *c)
     return likely(!account_is_full(c->unread.tenant, 0)) || admit(take_place(c), 0);
 }
 
-/* A request that waits for another client must not keep that client waiting. */
+bool memory_wait_has_turn(const struct conn *c)
+{
+    return place_of(c) != NULL && place_of(c)->has_turn;
+}
+
+static bool runs_elsewhere(const struct conn *c)
+{
+    return c->module[CONN_MODULE(proxy)] != NULL && conn_traits(c).runs_elsewhere;
+}
+
+/* A request that waits for another client must not keep that client waiting. Nor may a forwarded one
+ * keep its peer waiting, which can stand in the same line, or behind a client that waits for this node. */
 static bool uses_turn(const struct place *p)
 {
     const struct conn *c = p->conn;
-    if (conn_output_bytes(c) > SMALL_OUTPUT_BYTES) return true;
-    if ((c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || conn__blocks_elsewhere(c)) return false;
+    if (conn_output_bytes(c) - c->held_bytes > SMALL_OUTPUT_BYTES) return true;
+    if ((c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || runs_elsewhere(c)) return false;
     if (c->pends_count > 0) return true;
     bool has_input = max_u64(c->parser.bytes_wanted, conn_input(c).len) > SMALL_OUTPUT_BYTES;
     return !is_turn_over(p) && ((c->flags & (CONN_READY | CONN_MULTI)) || has_input);
@@ -124,6 +143,9 @@ static bool look_after(struct place *p)
         account_leave(&p->ticket);
         p->has_turn = false;
     }
+    /* Its client may have to write the rest of a pipeline before it reads. */
+    if (p->has_turn && (c->flags & CONN_SENDING) && (c->flags & CONN_RECV_PAUSED))
+        conn__throttle(c);
     if (!(c->waits & WAIT_MEMORY))
         return p->has_turn || (p->ticket.line != NULL && (c->flags & CONN_READY));
     bool has_new_turn = account_is_first(&p->ticket) && !is_turn_over(p);
@@ -150,6 +172,14 @@ static void go_on(struct worker *w)
         mem_free(MEM_NODE, p, sizeof *p);
     }
     s->tail = link;
+}
+
+/* A whole line would wait while the thread of its first sleeps, at the beginning or end of a turn. */
+static bool must_go_on(const struct worker *w)
+{
+    for (const struct place *p = state_of(w)->places; p != NULL; p = p->next)
+        if (account_is_first(&p->ticket) && !(p->has_turn && uses_turn(p))) return true;
+    return false;
 }
 
 /* Memory is freed on all threads, and none of them reports it. */
@@ -182,6 +212,14 @@ static bool holds_up_line(const struct conn *c)
     return place_of(c) != NULL && account_holds_up_line(&place_of(c)->ticket);
 }
 
+/* A client whose requests wait for the node, such as for their turn or for the WAL, is silent but not idle. */
+static bool is_idle(const struct conn *c, const struct conn_traits *t)
+{
+    bool is_blocked = (c->waits & (WAIT_BLOCKED | WAIT_PAUSE)) || t->blocks_elsewhere;
+    if (!is_blocked && (c->waits != 0 || (c->flags & CONN_READY))) return false;
+    return reactor_now_ms(&c->worker->shard.reactor) - c->active_ms >= STOPPED_READING_MS;
+}
+
 /* The input of a connection that waits for memory is not its fault, and one that keeps reading or sending
  * frees its memory by itself. Replicas and change feeds have limits of their own. */
 static uint64_t weight_of(const struct conn *c)
@@ -189,8 +227,7 @@ static uint64_t weight_of(const struct conn *c)
     if (likely(account_debt(c->unread.tenant) == DEBT_NONE) || (c->flags & CONN_DISMISSED))
         return 0;
     struct conn_traits t = conn_traits(c);
-    bool is_idle = reactor_now_ms(&c->worker->shard.reactor) - c->active_ms >= STOPPED_READING_MS;
-    bool is_stuck = (c->flags & CONN_SENDING) ? !conn_is_read(c) : is_idle;
+    bool is_stuck = (c->flags & CONN_SENDING) ? !conn_is_read(c) : is_idle(c, &t);
     if (!holds_up_line(c) && (!is_stuck || t.replica || t.change_feed)) return 0;
     size_t input = (c->waits & WAIT_MEMORY) || conn_input(c).len == 0 ? 0 : c->in.cap;
     size_t bytes = conn_output_bytes(c) + input + multi_bytes(c) + t.names_bytes +
@@ -267,5 +304,6 @@ const struct worker_module memory_wait_module = {.on_demand = true,
                                                  .open = open_module,
                                                  .close = go_on,
                                                  .go_on = go_on,
+                                                 .pending = must_go_on,
                                                  .cron = cron,
                                                  .conn_closed = conn_closed};

@@ -16,5 +16,6 @@ static inline bool memory_wait_admits(struct conn *c, size_t more)
 }
 /* The same for requests that another shard has sent back. They belong to the turn that sent them. */
 bool memory_wait_admits_resend(struct conn *c);
+bool memory_wait_has_turn(const struct conn *c); /* True if c goes on in a full account. */
 
 #endif

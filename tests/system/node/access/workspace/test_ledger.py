@@ -134,6 +134,33 @@ def test_a_workspace_at_its_limit_gets_no_subscriptions_but_its_requests_run():
         until(tenant.has_room_again)
 
 
+def test_the_next_turn_begins_at_once():
+    """At one request for each tick of a timer, this would take minutes."""
+    with start_process(shards=2) as node:
+        tenant = Workspace(node, "BYTES", "1mb")
+        hoarder, clients = tenant.client(), [tenant.client() for _ in range(4)]
+        assert any(hoarder.call_raw("WATCH", f"{i}" + "n" * 10_000).startswith(b"-OOM") for i in range(5000))
+        deadline = time.monotonic() + 30
+
+        def read(c):
+            for _ in range(20):
+                assert c.pipeline([("GET", "k")] * 1000) == [None] * 1000 and time.monotonic() < deadline
+
+        together(*[lambda c=c: read(c) for c in clients])
+
+
+def write_before_reading(c, pairs):
+    value = b"x" * 1000
+    replies = b"+OK\r\n$1000\r\n%s\r\n" % value * pairs
+    c.send((encode(("SET", "k", value)) + encode(("GET", "k"))) * pairs)
+    assert c.read_bytes(len(replies)) == replies
+
+
+def test_a_pipeline_beyond_the_limit_is_read_to_its_end():
+    with start_process(shards=2, args=["--save", ""]) as node:
+        write_before_reading(Workspace(node, "BYTES", "1mb").client(), 30_000)
+
+
 def test_a_blocked_client_does_not_keep_its_waker_waiting():
     with start_process(shards=2) as node:
         tenant = Workspace(node, "BYTES", "1mb")
@@ -172,6 +199,18 @@ def test_clients_that_do_not_read_hold_up_only_their_workspace_and_only_for_five
         assert c.read_raw() == b":10485760\r\n" and time.monotonic() > began + 5
         assert "other requests wait for that memory" in node.log_tail()
         assert idle.call("PING") == b"PONG"
+
+
+def test_a_client_that_waits_for_the_node_is_not_idle():
+    with start_process(shards=2) as node:
+        tenant = Workspace(node, "BYTES", "16mb")
+        c, deaf = tenant.client(), [tenant.client() for _ in range(2)]
+        c.call("SET", "page", bytes(10 * MIB))
+        assert not errors(c.pipeline([("MULTI",), *[("SET", "k", bytes(100_000))] * 65]))
+        for each in deaf:
+            each.send(encode(("GET", "page")))
+            assert each.socket.recv(1, socket.MSG_PEEK)
+        assert c.call("EXEC") == [b"OK"] * 65
 
 
 def test_a_client_that_does_not_read_holds_up_nobody_while_the_process_has_room():

@@ -1,4 +1,6 @@
 """A workspace pays for its requests across nodes while they run, and they leave nothing behind."""
+import signal
+
 import pytest
 
 from moonlib.across import PROXY, keys_on
@@ -50,3 +52,17 @@ def test_blocked_requests_hold_up_no_others(cluster):
     assert run_pool(tenant, 1, 1) == [b":1\r\n"]
     tenant.client().call("RPUSH", 0, *range(60))
     assert all(c.read_raw().startswith(b"*2") for c in waiters)
+
+
+def test_a_forwarded_request_gives_up_its_turn():
+    with start_cluster(2, args=[*PROXY, "--cluster-node-timeout", 60_000]) as cluster:
+        tenant = Workspace(cluster.nodes[0], "SPREAD", "BYTES", "20mb")
+        hoarder, far, near = (tenant.client() for _ in range(3))
+        assert any(hoarder.call_raw("SUBSCRIBE", f"{i}" + "n" * 10_000).startswith(b"-OOM") for i in range(5000))
+        tenant.quota("BYTES", "1mb")
+        assert far.call("GET", *keys_on(tenant, 1)) is None
+        cluster.nodes[1].server.signal(signal.SIGSTOP)
+        far.send(encode(("GET", *keys_on(tenant, 1))))
+        assert near.pipeline([("GET", *keys_on(tenant, 0))] * 100) == [None] * 100
+        cluster.nodes[1].server.signal(signal.SIGCONT)
+        assert far.read_raw() == b"$-1\r\n" and far.call("PING") == b"PONG"
