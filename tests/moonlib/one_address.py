@@ -59,12 +59,12 @@ class Plugin:
     def pytest_report_header(self):
         return None if self.part is None else f"to repeat this part: pytest --one-address --part {self.part % PARTS} with the same folders"
 
-    def pytest_ignore_collect(self, collection_path):
-        return collection_path.is_relative_to(TESTS) and str(collection_path.relative_to(TESTS)) in self.entries or None
-
     def is_chosen(self, item):
         """A part has no listed tests, many of which fail only after a long wait, and no costly ones."""
         function = function_of(item.nodeid)
+        path = item.path.relative_to(TESTS)
+        if any(str(name) in self.entries for name in (path, *path.parents)):
+            return False
         if self.part is None:
             return True
         is_costly = item.get_closest_marker("speed") or item.get_closest_marker("heavy")
