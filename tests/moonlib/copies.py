@@ -73,9 +73,10 @@ class Running:
 
 
 class Relay:
-    """A port that leads to a server, and can hold a request back."""
+    """A port that leads to a server, and can hold a request back, or the replies after their first `reply_bytes`."""
 
-    def __init__(self, server):
+    def __init__(self, server, reply_bytes=None):
+        self.reply_bytes = reply_bytes
         self.listener, self.target = socket.create_server(("127.0.0.1", free_port())), server.port
         self.port = self.listener.getsockname()[1]
         self.word, self.holds, self.goes_on = None, False, threading.Event()
@@ -102,10 +103,12 @@ class Relay:
             back.join()
 
     def pump(self, source, sink, has_requests):
+        passed = 0
         with contextlib.suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while data := source.recv(1 << 18):
-                if has_requests and self.word and self.word in data:
+                passed += len(data)
+                if (self.word and self.word in data) if has_requests else (self.reply_bytes and passed > self.reply_bytes):
                     self.holds = True
                     self.goes_on.wait()
                 sink.sendall(data)

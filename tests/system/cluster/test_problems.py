@@ -1,6 +1,7 @@
 """The list of problems (docs/operating/problems.md). Each test causes some, sees them wherever they are shown, and follows their remedy."""
 import contextlib
 import json
+import os
 import re
 import shlex
 import signal
@@ -15,6 +16,7 @@ from moonlib.admin import Admin, start_with_admin
 from moonlib.certs import Certificates
 from moonlib.clocks import fixture_new_clock  # noqa: F401 (fixture)
 from moonlib.cluster import Cluster, Node, soon
+from moonlib.copies import Relay
 from moonlib.faulty import fixture_faulty, fixture_library  # noqa: F401 (fixtures)
 from moonlib.groups import in_sync
 from moonlib.offload import ALL_COLD
@@ -192,13 +194,13 @@ def test_damaged_offloaded_values(tmp_path):
 
 
 def test_a_full_copy_and_a_start_that_take_long(tmp_path):
-    with start_with_admin(args=["--repl-diskless-sync-delay", 0]) as primary, \
+    with start_with_admin() as primary, Relay(primary, reply_bytes=1 << 20) as relay, \
             start_with_admin(appendonly="yes", folder=str(tmp_path)) as replica:
-        fill(primary, "k", 5000, 1000)
-        replica.client().call("CONFIG", "SET", "key-load-delay", 100000)
-        replica.client().call("REPLICAOF", "127.0.0.1", primary.port)
+        primary.client().pipeline([("SET", f"k{i}", os.urandom(16000)) for i in range(200)])  # Random bytes do not compress.
+        replica.client().call("REPLICAOF", "127.0.0.1", relay.port)
         with problem(replica, "full-sync", "warning"):
-            replica.client().call("CONFIG", "SET", "key-load-delay", 0)
+            soon(lambda: relay.holds)
+            relay.goes_on.set()
         replica.client().call("REPLICAOF", "NO", "ONE")
         fill(replica, "k", 5000, 1000)
     admin = Admin(free_port())
