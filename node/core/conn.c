@@ -403,12 +403,18 @@ static void admit_input(struct conn *c, size_t more)
         (void)memory_wait_admits(c, 0);
 }
 
+/* A workspace's client that is stuck in its pipeline needs a turn to be read on. Other clients need none. */
+static void admit_rest_of_pipeline(struct conn *c)
+{
+    if (awaits_reader(c) && !(c->waits & WAIT_MEMORY) && account_quota(c->unread.tenant) != 0 &&
+        !conn_is_read(c))
+        (void)memory_wait_admits(c, c->in.cap);
+}
+
 void conn__throttle(struct conn *c)
 {
     admit_input(c, 0);
-    if (unlikely(c->flags & CONN_RECV_PAUSED) && awaits_reader(c) && !(c->waits & WAIT_MEMORY) &&
-        !conn_is_read(c))
-        (void)memory_wait_admits(c, c->in.cap);
+    if (unlikely(c->flags & CONN_RECV_PAUSED)) admit_rest_of_pipeline(c);
     bool blocked = is_blocked(c) && !is_read_on(c);
     if ((blocked || (c->flags & CONN_READY)) && c->in.len - c->in_done >= pause_bytes(c) / 2) {
         pause_if_long(c);
