@@ -765,8 +765,7 @@ static void follow_flush(struct proxy_job *j)
 static bool is_long(const struct conn *c, const struct fragment *f)
 {
     return f->reply.len >= MUX_CREDIT_BYTES ||
-           (f->reply.len >= SMALL_OUTPUT_BYTES &&
-            (account_all_are_full || !account_has_spare(c->unread.tenant)));
+           (f->reply.len >= SMALL_OUTPUT_BYTES && proxy__is_short(c));
 }
 
 static bool can_pass_on(const struct proxy_job *j)

@@ -390,6 +390,8 @@ bool upstreams__unblock(struct conn *c, struct bytes error);
 void upstreams__poll(struct proxy_client *p);
 void upstreams__move(struct proxy_client *p); /* Closes idle channels that have a better way. */
 void upstreams__give_credit(struct proxy_client *p);
+/* True if the replies of other nodes must not pile up here for c. */
+bool proxy__is_short(const struct conn *c);
 void upstreams__cron(struct proxy_client *p);
 
 /* ---- Asking a lost primary's successor what became of a request (inquiry.c). */

@@ -165,6 +165,13 @@ static bool is_plain(const struct conn *c, const struct survey *s)
     return config.strict_order && !s->has_keyless && !s->keys.marked && !proxy_watches(c);
 }
 
+/* A reply that this node assembles cannot wait on the other one. Across nodes it arrives before the
+ * commit, so a lack of memory for it changes nothing. */
+static bool needs_reply_first(const struct conn *c, const struct survey *s)
+{
+    return s->has_own && s->writes && proxy__is_short(c);
+}
+
 static void forward_exec(struct conn *c, const struct survey *s)
 {
     uint32_t flags = proxy__of(c)->watch.keys.slot != NO_SLOT ? JOB_WATCHED : JOB_UNWATCH;
@@ -236,7 +243,8 @@ enum proxy_verdict transaction__exec(struct conn *c, const struct request *rq, b
     bool aborted = multi__is_aborted(c);
     bool is_partial = s.is_partial && !route__is_one_group(c->worker->map);
     bool stays = s.keys.slot == NO_SLOT || (may_stay && route__is_local(c, s.keys, s.writes));
-    bool spans = s.keys.apart || s.may_roam || s.covers_all_keys;
+    bool spans =
+        s.keys.apart || s.may_roam || s.covers_all_keys || (!stays && needs_reply_first(c, &s));
     if (!aborted && !is_partial && (watches_widely(c) || (spans && across.is_on(c))))
         return exec_across(c, rq, &s);
     if (stays && !aborted && !watches_there(c) && !has_lost_watch && !is_partial)

@@ -20,6 +20,7 @@
 #define MESSAGE_COPIES 3u /* Publishing a message makes so many. */
 #define SHORT_PUSH_BYTES 1024u
 #define SHORT_REPLY_BYTES 256u /* An error in its place would save nothing. */
+#define CUT_ERROR_BYTES 1000u
 #define SHORT_SCRIPT_BYTES 2048u
 #define SCRIPTS_MAX 64u /* The number of script hashes that a channel remembers having sent. */
 #define ERR_UNPUBLISHED                                                                            \
@@ -336,6 +337,21 @@ static void replace_value(struct upstream *u, struct bytes with)
     u->value = NULL;
 }
 
+bool proxy__is_short(const struct conn *c)
+{
+    return account_all_are_full || !account_has_spare(c->unread.tenant);
+}
+
+/* An error is not passed on while it arrives, and a script can make one of any length. */
+static void cut_error(struct upstream *u)
+{
+    struct buf head = {.tag = MEM_CONN};
+    buf_add(&head, u->value->data, CUT_ERROR_BYTES);
+    buf_add_bytes(&head, BYTES_LIT("... (cut for lack of memory)\r\n"));
+    replace_value(u, buf_bytes(&head));
+    buf_free(&head);
+}
+
 /* Gives up a reply for which the workspace or the process has no memory. Only a read may get an error
  * for that, because the reply of a write may hold popped elements. Credit bounds that one. */
 static void limit_reply(struct upstream *u, const struct conn *c)
@@ -349,6 +365,8 @@ static void limit_reply(struct upstream *u, const struct conn *c)
         replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
     else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len))
         replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));
+    else if (u->is_error && u->value->len > SMALL_OUTPUT_BYTES && proxy__is_short(c))
+        cut_error(u);
 }
 
 /* A reply counts for the client's workspace while it arrives. A read that is being passed on is bounded
