@@ -651,7 +651,8 @@ bool multi_neighbour(struct conn *c, int32_t distance, struct request *out)
 static bool may_reply(const struct conn *c, const struct entry *e, const struct join *j)
 {
     if (likely(j->bytes < WORK_STEP_BYTES) || e->spec->follow != NULL) return true;
-    return !account_must_stop(c->unread.tenant, 0) &&
+    /* Replies that other nodes have sent are not charged once they are joined. */
+    return !account_must_stop(c->unread.tenant, j->bytes) &&
            has_room_for_reply(c, e, j->bytes, 4 * j->bytes);
 }
 
