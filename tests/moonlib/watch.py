@@ -74,7 +74,7 @@ class Stopwatch:
     def __init__(self, pid):
         simulator.leave(COMPUTING)
         self.files = schedstat_files(pid)
-        self.starved = starved_ns(self.files)
+        self.starved = [0] * len(self.files)  # io_uring's threads end at any time.
         self.began = self.now()
 
     def now(self):
