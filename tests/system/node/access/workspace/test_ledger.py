@@ -89,6 +89,7 @@ def test_the_writes_of_a_workspace_that_arrive_together_take_turns(size):
         assert peak_bytes(node) < 80 * MIB
 
 
+@pytest.mark.full
 def test_the_writes_of_a_full_cache_that_arrive_together_take_turns():
     with full_cache() as node:
         write_together([node.client() for _ in range(60)], MIB)
