@@ -15,7 +15,10 @@
  * cluster starts at its founder's level, and CLUSTER UPGRADE FINISH raises it. The features of a
  * level are neither used nor sent while the cluster is below it, so until then every node can
  * return to the older program. */
-#define TOPOLOGY_LEVEL LEVEL_0_3
+#define TOPOLOGY_LEVEL LEVEL_0_4
+/* The level of release 0.4. Whatever a member of 0.3 could not follow is used only while
+ * `map->level` or topology_level() is at least this. */
+#define LEVEL_0_4 5u
 /* The level of release 0.3. Whatever a member of 0.2 could not follow is used only while
  * `map->level` or topology_level() is at least this. */
 #define LEVEL_0_3 4u

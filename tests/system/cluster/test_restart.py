@@ -62,20 +62,19 @@ def test_six_nodes_roll_under_load_and_pause_while_one_is_dead(path):
 
 
 @pytest.mark.full
-def test_a_cluster_goes_back_to_the_release_before_and_upgrades_node_by_node(path):
+def test_a_cluster_upgrades_node_by_node_and_goes_back_to_the_release_before(path):
+    install(released_binary("3f48f0e9"), path)
     with start_cluster(3, 1, binary=str(path), appendonly="yes", args=QUICK) as cluster, Writer(cluster):
         first = cluster.nodes[0]
-        install(released_binary("3f48f0e9"), path)
-        moonctl(first, "health", "--wait", "60s")
-        moonctl(first, "cluster", "restart", "--yes")
-        assert running(cluster.nodes, path) == 6
-        assert "no node can restart itself" in moonctl(first, "cluster", "restart", "--yes", code=5).stderr
         install(moon_binary(), path)
         for node in cluster.nodes:
             node.stop()
             node.start()
             moonctl(node, "health", "--wait", "60s")
+        install(released_binary("3f48f0e9"), path)
         moonctl(first, "cluster", "restart", "--yes")
+        assert running(cluster.nodes, path) == 6
+        assert "no node can restart itself" in moonctl(first, "cluster", "restart", "--yes", code=5).stderr
 
 
 def test_nothing_stops_if_a_node_would_not_come_back(path, tmp_path):

@@ -22,11 +22,11 @@ def upgrade(node, *words, **more):
 
 def test_a_new_cluster_is_at_the_newest_level():
     with start_cluster(primaries=2) as cluster:
-        assert [node.info()["feature_level"] for node in cluster.nodes] == ["4", "4"]
+        assert [node.info()["feature_level"] for node in cluster.nodes] == ["5", "5"]
         for action in ("status", "finish"):
             status = json.loads(upgrade(cluster.nodes[1], action, "-o", "json").stdout)
-            assert (status["state"], status["level"]) == ("finished", 4)
-            assert {(node["id"], node["level"]) for node in status["nodes"]} == {(node.id, 4) for node in cluster.nodes}
+            assert (status["state"], status["level"]) == ("finished", 5)
+            assert {(node["id"], node["level"]) for node in status["nodes"]} == {(node.id, 5) for node in cluster.nodes}
 
 
 class Load(threading.Thread):
@@ -109,14 +109,14 @@ def test_the_previous_release_is_upgraded_under_load_goes_back_and_finishes():
         assert first.info()["feature_level"] == "3" and "upgrade finish" in moonctl(first, "doctor").stdout
         with first.client() as early:
             assert early.call("MSET", "a", 1, "b", 2) == b"OK"
-            assert json.loads(upgrade(first, "finish", "--yes", "--force", "-o", "json").stdout)["level"] == 4
-            soon(lambda: all(node.info()["feature_level"] == "4" for node in cluster.nodes))
+            assert json.loads(upgrade(first, "finish", "--yes", "--force", "-o", "json").stdout)["level"] == 5
+            soon(lambda: all(node.info()["feature_level"] == "5" for node in cluster.nodes))
             assert early.call("RENAME", "a", "b") == b"OK" and all(map(runs_everything, cluster.nodes))
         load.goes_on()
         written = load.end()
         assert last.call("EXISTS", *written) == len(written) <= last.call("FT.SEARCH", "idx", "hello", "LIMIT", 0, 0)[0]
         last.stop()
-        with pytest.raises(StartFailed, match="feature level 4"):
+        with pytest.raises(StartFailed, match="feature level 5"):
             last.start(binary=old)
 
 
@@ -240,13 +240,13 @@ def test_requests_across_nodes_stay_whole_through_the_upgrade_and_after_it():
         for group in groups:
             set_mode(group, "sync")
         load = Across(cluster.nodes)
-        for level in 3, 4:  # In the second round each member replays, and takes over, what was logged at the new level.
+        for level in 3, 5:  # In the second round each member replays, and takes over, what was logged at the new level.
             for node in cluster.nodes:
                 load.goes_on()
                 assert node.info()["feature_level"] == str(level)
                 replace(node, None, groups)
             soon(lambda: upgrade(cluster.nodes[0], "finish", "--yes", "--force").returncode == 0)
-            soon(lambda: all(node.info()["feature_level"] == "4" for node in cluster.nodes))
+            soon(lambda: all(node.info()["feature_level"] == "5" for node in cluster.nodes))
         load.end(cluster.nodes[0])
 
 

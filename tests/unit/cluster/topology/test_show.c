@@ -195,7 +195,7 @@ static void expect_info(struct shown *s, const char *name, uint8_t proto)
         "cluster_nodes_with_bad_links:0\r\ncluster_groups_refusing:0\r\n"
         "cluster_groups_short:0\r\ncluster_groups_in_one_place:0\r\n"
         "cluster_copies_min:0\r\ncluster_shape_met:1\r\ncluster_problems:\r\n"
-        "cluster_node_placed:1\r\ncluster_newest_level:4\r\ncluster_feature_level:4\r\n\r\n",
+        "cluster_node_placed:1\r\ncluster_newest_level:5\r\ncluster_feature_level:5\r\n\r\n",
         (unsigned long long)s->v.control.version);
     assert_int_equal(got.len, got_from + lines + (size_t)n);
     assert_memory_equal(got.data + got_from + lines, control, (size_t)n);

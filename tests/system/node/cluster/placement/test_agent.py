@@ -233,7 +233,7 @@ def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
         front = old.nodes[0]
         soon(lambda: not front.error("CLUSTER", "UPGRADE", "FINISH"))
         old.add(binary=None)
-        soon(lambda: all(node.info()["feature_level"] == "4" for node in old.nodes))
+        soon(lambda: all(node.info()["feature_level"] == "5" for node in old.nodes))
         old.wait_ok()
         front.call("DEBUG", "FAMILY-WINDOW", WINDOW_MS)
         drive(front, lambda: sets("mail:"), 2 * WINDOWS)
