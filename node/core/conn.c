@@ -182,6 +182,7 @@ struct conn *conn__open(struct worker *w, int fd, uint32_t kind)
     sock_local_name(fd, c->local, sizeof c->local);
     if (kind != CONN_UNIX) {
         sock_set_nodelay(fd);
+        if (headroom_unsent_max() > 0) sock_limit_unsent(fd, headroom_unsent_max());
         sock_set_keepalive(fd, config.tcp_keepalive_s);
     }
     enum rc rc = w->shard.io->ops->stream_open(w->shard.io, &c->stream, fd);

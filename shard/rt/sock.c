@@ -222,6 +222,11 @@ void sock_set_nodelay(int fd)
     set_int(fd, IPPROTO_TCP, TCP_NODELAY, 1);
 }
 
+void sock_limit_unsent(int fd, uint32_t bytes)
+{
+    set_int(fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, (int)bytes);
+}
+
 void sock_set_keepalive(int fd, uint32_t seconds)
 {
     set_int(fd, SOL_SOCKET, SO_KEEPALIVE, seconds != 0);

@@ -37,6 +37,8 @@ int sock_pair(int ends_out[2]);
 /* True if the peer has reset the connection, or closed it in both directions. Input may be left unread. */
 bool sock_is_broken(int fd);
 void sock_set_nodelay(int fd);
+/* Makes sends wait while the kernel has about this many bytes that the peer has no room for. */
+void sock_limit_unsent(int fd, uint32_t bytes);
 /* 0 seconds turns keepalive off. The probe interval and count are the same as in Redis. */
 void sock_set_keepalive(int fd, uint32_t seconds);
 /* Formats the peer's address: "127.0.0.1:6379", "[::1]:6379", or "/path:0" for Unix. The result is

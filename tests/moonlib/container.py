@@ -43,6 +43,12 @@ def peak_bytes(server):
     return (peak - of_files) << 10
 
 
+def unsent_bytes(server):
+    """Returns what the kernel holds of the replies to a server's clients."""
+    rows = [line.split() for line in Path("/proc/net/tcp").read_text("ascii").splitlines()[1:]]
+    return sum(int(row[4].split(":")[0], 16) for row in rows if int(row[1].split(":")[1], 16) == server.port)
+
+
 def mock_file(server, name, text):
     """Writes one of the cgroup files that a server from in_container() sees."""
     assert "mock /sys/fs/cgroup tmpfs" in Path(f"/proc/{server.pid}/mounts").read_text("utf-8")

@@ -18,6 +18,7 @@
 #define WATCH_NS UINT64_C(4000000)
 #define SHORT_WATCH_NS UINT64_C(1000000)
 #define KERNEL_WATCH_NS UINT64_C(40000000)
+#define UNSENT_PART 8192u
 #define ELEMENT_PART 32u /* Three copies of an element must fit beside a full node's data. */
 
 _Atomic uint64_t headroom_has_ceiling;
@@ -266,6 +267,11 @@ bool headroom_lacks_for_backlog(uint64_t bytes)
 size_t headroom_element_max(void)
 {
     return granted == 0 ? PTRDIFF_MAX : max_u64(granted / ELEMENT_PART, ELEMENT_MAX_LEAST);
+}
+
+uint32_t headroom_unsent_max(void)
+{
+    return is_in_cgroup ? (uint32_t)min_u64(granted / UNSENT_PART, INT32_MAX) : 0;
 }
 
 bool headroom_may_map(size_t bytes)

@@ -64,6 +64,9 @@ bool headroom_is_short(int64_t left);
 bool headroom_lacks_for_backlog(uint64_t bytes);
 /* Returns the size of the largest element that a workspace with a BYTES quota may store. */
 size_t headroom_element_max(void);
+/* Returns how many unsent bytes the kernel may take for one client, or 0 for any number. A container
+ * is charged for them, and no account sees them. */
+uint32_t headroom_unsent_max(void);
 #define ELEMENT_MAX_LEAST (4u << 20)
 #define ERR_ELEMENT                                                                                \
     "ERR an element of %zu bytes is too large: it cannot be saved in pieces, so this workspace's " \

@@ -9,7 +9,7 @@ import time
 
 import pytest
 
-from moonlib.container import in_container, mock_file, peak_bytes
+from moonlib.container import in_container, mock_file, peak_bytes, unsent_bytes
 from moonlib.resp import ReplyError, encode
 from moonlib.server import start_process
 from moonlib.together import together, until, until_at_rest
@@ -100,11 +100,21 @@ def test_a_burst_of_readers_stays_within_the_container():
         page, readers = os.urandom(200_000), [node.client() for _ in range(300)]
         readers[0].call("SET", "page", page)
         assert all(c.call("PING") for c in readers)
-        node.signal(signal.SIGSTOP)
-        for c in readers:
-            c.send(encode(("GET", "page")))
-        node.signal(signal.SIGCONT)
-        assert all(c.read_raw()[9:-2] == page for c in readers)
+
+        def ask():
+            node.signal(signal.SIGSTOP)
+            for c in readers:
+                c.send(encode(("GET", "page")))
+            node.signal(signal.SIGCONT)
+
+        def read(c):
+            assert c.read_raw()[9:-2] == page
+
+        together(*[lambda c=c: read(c) for c in readers], ask)
+        ask()
+        until(lambda: unsent_bytes(node) > 0)
+        until_at_rest(node.pid)
+        assert peak_bytes(node) + unsent_bytes(node) < 160 * MIB
 
 
 def test_large_transactions_that_do_not_fit_together_take_turns():
