@@ -95,7 +95,8 @@ def test_the_writes_of_a_full_cache_that_arrive_together_take_turns():
         write_together([node.client() for _ in range(60)], MIB)
 
 
-def test_a_burst_of_readers_stays_within_the_container():
+@pytest.mark.parametrize("reads", [True, False])
+def test_a_burst_of_readers_stays_within_the_container(reads):
     with full_cache() as node:
         page, readers = os.urandom(200_000), [node.client() for _ in range(300)]
         readers[0].call("SET", "page", page)
@@ -110,9 +111,8 @@ def test_a_burst_of_readers_stays_within_the_container():
         def read(c):
             assert c.read_raw()[9:-2] == page
 
-        together(*[lambda c=c: read(c) for c in readers], ask)
-        ask()
-        until(lambda: unsent_bytes(node) > 0)
+        together(*[lambda c=c: read(c) for c in readers if reads], ask)
+        until(lambda: reads or unsent_bytes(node) > 0)
         until_at_rest(node.pid)
         assert peak_bytes(node) + unsent_bytes(node) < 160 * MIB
 
