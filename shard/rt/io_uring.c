@@ -26,7 +26,6 @@
 #include <unistd.h>
 
 #include "shard/base/assert.h"
-#include "shard/base/clock.h"
 #include "shard/base/log.h"
 #include "shard/base/mem.h"
 #include "shard/rt/io_pace.h"
@@ -38,7 +37,6 @@
 #define URING_FIXED_MAX 16384u
 #define URING_CQ_MIN 8192u
 #define URING_GROUP 0 /* the ID of the only buffer group */
-#define SLOW_TURN_NS 5000000u
 #define SLOT_NONE UINT32_MAX
 
 enum tag { TAG_RECV, TAG_SEND, TAG_ACCEPT, TAG_OP, TAG_WAKE, TAG_IGNORE };
@@ -66,7 +64,6 @@ struct uring {
     unsigned enter_flags;
     struct io__todo todo;
     struct io__todo starved; /* These have found no receive buffer, so they go before `todo`. */
-    uint64_t starved_ticks;
     struct io__listeners listeners;
     /* Whether a listener was ever added, and whether the poll for new connections is in the
      * kernel. */
@@ -214,13 +211,10 @@ static bool stream_start(struct uring *u, struct io_stream *s)
     return true;
 }
 
-/* A multishot receive can take all buffers. After a slow turn each stream gets one, so that none waits
- * a turn for every stream before it. */
+/* A multishot receive can take all buffers. Those who found none then get one each. So none waits a turn
+ * for every stream before it, and the owner of a stream sees a request begin before its bulk arrives. */
 static void put_starved_first(struct uring *u, struct io__todo *todo)
 {
-    bool is_slow = clock_ticks_to_ns(clock_ticks() - u->starved_ticks) >= SLOW_TURN_NS;
-    for (struct io_stream *s = u->starved.head; is_slow && s != NULL; s = s->backend_next)
-        s->state |= PACED_ONCE;
     u->starved.tail->backend_next = todo->head;
     todo->head = u->starved.head;
     u->starved = (struct io__todo){0};
@@ -259,9 +253,8 @@ static void on_recv(struct uring *u, struct io_stream *s, int32_t res, uint32_t 
     if (!(flags & IORING_CQE_F_MORE)) {
         s->state &= ~(uint32_t)RECEIVING;
         if (res == -ENOBUFS && !(s->state & (RECEIVED | QUEUED))) {
-            s->state |= QUEUED;
+            s->state |= QUEUED | PACED_ONCE;
             io__todo_push(&u->starved, s);
-            u->starved_ticks = clock_ticks();
         }
         /* The next io_turn() restarts the receive or finishes closing the stream. */
         stream_queue(u, s);

@@ -5,6 +5,7 @@ import re
 import select
 import signal
 import socket
+import threading
 import time
 
 import pytest
@@ -89,10 +90,16 @@ def test_the_writes_of_a_workspace_that_arrive_together_take_turns(size):
         assert peak_bytes(node) < 80 * MIB
 
 
-@pytest.mark.full
-def test_the_writes_of_a_full_cache_that_arrive_together_take_turns():
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_the_writes_of_a_full_cache_that_arrive_together_take_turns(is_busy):
+    """A busy node first sees the requests when their sockets are full."""
     with full_cache() as node:
-        write_together([node.client() for _ in range(60)], MIB)
+        clients = [node.client() for _ in range(60)]
+        assert all(c.call("PING") for c in clients)
+        if is_busy:
+            node.signal(signal.SIGSTOP)
+            threading.Timer(0.3, node.signal, [signal.SIGCONT]).start()
+        write_together(clients, MIB)
 
 
 @pytest.mark.parametrize("reads", [True, False])
@@ -143,6 +150,21 @@ def test_a_workspace_at_its_limit_gets_no_subscriptions_but_its_requests_run():
         assert Workspace(node, "BYTES", "1mb").client().call("WATCH", "k") == b"OK"
         hoarder.close()
         until(tenant.has_room_again)
+
+
+def test_connections_that_have_gone_leave_nothing_in_their_account():
+    """Only the scratch memory of the shards stays, and that does not grow with use."""
+    with start_process(shards=2) as node:
+        tenant, value = Workspace(node, "SPREAD", "BYTES", "32mb"), bytes(30_000)
+        with tenant.client() as c:
+            c.pipeline([("FT.CREATE", "i", "SCHEMA", "n", "NUMERIC"), *[("HSET", i, "n", i, "v", value) for i in range(10)]])
+        ways = [[("WATCH", value)], [("SUBSCRIBE", value)], [("MULTI",), ("SET", "k", value)], [("TXN", "BEGIN"), ("SET", "k", value)],
+                [("FT.SEARCH", "i", "*")], [("EVAL", "return ARGV[1]", 0, value)], [("GRAPH.QUERY", "g", "UNWIND range(1, 2000) AS i RETURN i")]]
+        for commands in ways * 30:
+            with tenant.client() as c:
+                assert not errors(c.pipeline(commands))
+        until(lambda: info(tenant.admin, "work_memory_held") == "0" and int(info(tenant.admin, "work_memory_workspaces")) < 256 << 10,
+              tell=lambda: info(tenant.admin, "work_memory_workspaces"))
 
 
 def test_the_next_turn_begins_at_once():
