@@ -131,13 +131,22 @@ bool http__enter(struct http_stream *s, const char *user)
     return true;
 }
 
+/* What the data may still take. It is 0 if only the process limits them. */
+static size_t room_for_data(void)
+{
+    uint64_t max = headroom_has_ceiling ? 0 : memory_budget.maxmemory;
+    return max - min_u64(budget_use().lasting, max);
+}
+
+/* The C library keeps the stacks of ended threads, so their address space never returns to the data. */
 bool http__enter_as_tenant(struct exchange *x)
 {
     x->stream->of_tenant = x;
     struct held held = count_held(x->stream);
     if (held.of_tenants <= SPARE_THREADS) return true;
     return held.of_tenants <= HELD_BY_TENANTS_MAX &&
-           has_room_for_threads(held.all + 2 * SPARE_THREADS);
+           has_room_for_threads(held.all + 2 * SPARE_THREADS) &&
+           (held.own <= SPARE_THREADS || headroom_may_map(room_for_data() + headroom_reserve()));
 }
 
 void http__leave(struct http_stream *s)

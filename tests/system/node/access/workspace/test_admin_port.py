@@ -87,7 +87,6 @@ def test_the_stacks_of_many_requests_leave_address_space_for_the_rest():
         assert set(neighbour.pipeline([("SET", i, bytes(100_000)) for i in range(100)])) == {b"OK"}
 
 
-@pytest.mark.full
 def test_idle_websockets_leave_address_space_for_the_quotas():
     if is_sanitized():
         pytest.skip("a sanitizer needs unlimited address space")
