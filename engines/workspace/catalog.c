@@ -97,6 +97,18 @@ struct workspace_totals *workspace_retain_totals(uint64_t tenant)
     return found;
 }
 
+int64_t workspace_quotas_in_use(void)
+{
+    int64_t sum = 0;
+    (void)pthread_mutex_lock(&totals_lock);
+    for (size_t i = 0; i < count_of(&all_totals); i++) {
+        const struct workspace_totals *t = items_of(&all_totals)[i];
+        if (t->keys > 0 && __builtin_add_overflow(sum, (int64_t)t->quota, &sum)) sum = INT64_MAX;
+    }
+    (void)pthread_mutex_unlock(&totals_lock);
+    return sum;
+}
+
 void workspace_release_totals(struct workspace_totals *t)
 {
     size_t at;

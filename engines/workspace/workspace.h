@@ -123,6 +123,8 @@ bool workspaces_sweep(const struct shard *s);
  * released. Any thread may call the functions that take no shard but only totals. */
 struct workspace_totals *workspace_retain_totals(uint64_t tenant);
 void workspace_release_totals(struct workspace_totals *t);
+/* Adds up the BYTES quotas of the workspaces that have keys on this node. Any thread may call it. */
+int64_t workspace_quotas_in_use(void);
 
 /* ---- definition.c. Parsers return NULL or the error. */
 const char *workspace_parse(const struct bytes *argv, uint32_t argc,

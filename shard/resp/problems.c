@@ -87,6 +87,16 @@ static void find_in_memory(struct bytes info, struct buf *list)
         problems_add(list, "memory-high", SEVERITY_NOTICE,
                      "it uses over 90 %% of maxmemory, and will refuse writes there: see `moonctl "
                      "keys big`, or raise maxmemory");
+    double quotas = fields_number(info, "workspace_quotas"),
+           room = fields_number(info, "effective_memory_limit");
+    if (quotas > room && !is(info, "offload_enabled", "1"))
+        problems_add(
+            list, "oversold", SEVERITY_NOTICE,
+            "the quotas of its workspaces add up to %.0f MiB, but its limit (%.*s) is %.0f "
+            "MiB, so one can take the room of another: lower them with WS QUOTA id BYTES "
+            "n, or raise the limit",
+            quotas / (1 << 20), SIZE_OF(fields_text(info, "effective_memory_limit_source")),
+            room / (1 << 20));
     struct bytes rule = fields_text(info, "tag_rule_crowded");
     if (rule.len > 0 && fields_number(info, "cluster_size") > 1)
         problems_add(

@@ -18,6 +18,7 @@
 #include "shard/base/memory/budget.h"
 #include "shard/db/cold.h"
 #include "shard/db/reserved.h"
+#include "shard/exec/evict.h"
 #include "shard/journal/record.h"
 #include "shard/resp/fields.h"
 #include "shard/types/str.h"
@@ -149,7 +150,7 @@ static void store(struct worker *w, struct label label, struct bytes records, st
         buf_add_byte(&value, PARCEL_MARK);
         buf_add(&value, records.data, len);
         const struct bytes args[] = {bytes_view(n.text, n.len + sizeof label), buf_bytes(&value)};
-        if (!keys__apply(RESERVED_DB, OP_SET, args, 2)) buf_addf(why, ERR_OOM);
+        if (!keys__apply(RESERVED_DB, OP_SET, args, 2)) buf_addf(why, "%s", shard_oom_error());
         records = bytes_view(records.data + len, records.len - len);
     }
     keys__end_writing();

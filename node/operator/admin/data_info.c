@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <sys/resource.h>
 
+#include "engines/workspace/workspace.h"
 #include "node/core/client_evict.h"
 #include "node/core/commands.h"
 #include "node/core/conn_memory.h"
@@ -54,6 +55,7 @@ static void account_info(struct info_writer *w)
              mem_live_bytes(MEM_JOURNAL) + mem_live_bytes(MEM_RAFT) + mem_live_bytes(MEM_CLUSTER) +
                  (use.work > resting ? use.work - resting : 0));
     limit_info(w);
+    info_i64(w, "workspace_quotas", workspace_quotas_in_use());
     info_u64(w, "process_memory_limit", memory_budget.process_bytes);
     info_u64(w, "process_address_space_limit", address_space_limit());
     info_u64(w, "work_memory_limit", budget_limit(use));

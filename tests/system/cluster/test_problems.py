@@ -23,6 +23,7 @@ from moonlib.offload import ALL_COLD
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, Server, dying_with_us, free_port, moonctl_binary
 from moonlib.together import until
+from moonlib.workspaces import Workspace
 from system.node.data.persistence.test_disk_faults import fill as fill_disk
 from system.node.data.persistence.test_disk_faults import fixture_small_disk  # noqa: F401 (fixture)
 from system.node.data.persistence.test_scrub import offloaded, overwrite
@@ -98,6 +99,17 @@ def test_full_memory(policy):
         if policy == "noeviction":
             with problem(node, "memory-high", "notice"):
                 node.client().call("FLUSHALL", "SYNC")
+
+
+def test_quotas_that_add_up_to_more_than_the_limit():
+    with start_with_admin(args=["--maxmemory", "100mb"], shards=2) as node:
+        first, second, _without_keys = (Workspace(node, "BYTES", "60mb") for _ in range(3))
+        for tenant in (first, second):
+            tenant.client().call("SET", "k", 1)
+        with problem(node, "oversold", "notice") as said:
+            assert "120 MiB, but its limit (maxmemory) is 100 MiB" in said
+            assert re.search(r"warning +oversold", moonctl(node, "doctor").stdout)
+            second.quota("BYTES", "40mb")
 
 
 def test_writes_that_are_refused_now_and_then():
