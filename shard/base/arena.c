@@ -7,11 +7,9 @@
 #include "shard/base/arena_steps.h"
 #include "shard/base/assert.h"
 #include "shard/base/memory/account.h"
-#include "shard/base/memory/headroom.h"
 #include "shard/base/minmax.h"
 
 #define ARENA_BLOCK_BYTES ((size_t)32 << 10)
-#define SMALL_BLOCK_BYTES 2000u
 
 struct arena_block {
     struct arena_block *prev;
@@ -96,21 +94,12 @@ void arena_free(struct arena *a)
     arena_init(a);
 }
 
-#ifndef MOON_SANITIZE
-/* A small search has several arenas on each shard. Whole blocks would use up what a tight process grants its workspace. */
-static size_t next_block_bytes(const struct arena *a)
-{
-    if (likely(account_payer() == 0) || !headroom_is_tight()) return ARENA_BLOCK_BYTES;
-    return a->head == NULL ? SMALL_BLOCK_BYTES : min_u64(2 * a->head->bytes, ARENA_BLOCK_BYTES);
-}
-#endif
-
 __attribute__((noinline)) void *arena_alloc_slow(struct arena *a, size_t bytes)
 {
     size_t block_bytes = bytes + sizeof(struct arena_block);
     assert(block_bytes > bytes);
 #ifndef MOON_SANITIZE
-    block_bytes = max_u64(block_bytes, next_block_bytes(a));
+    block_bytes = max_u64(block_bytes, ARENA_BLOCK_BYTES);
 #endif
     if (a->meter != NULL) {
         a->meter->grows(a->meter, block_bytes);

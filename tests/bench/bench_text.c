@@ -90,7 +90,7 @@ static uint64_t ask(struct text *t, const struct text_term *q)
     text_count(t, q, &counts);
     struct text_scorer scorer = {.weight = 1};
     text_totals(t, &scorer.docs, &scorer.words);
-    struct leaf *p = text_leaf(t, q, buf_bytes(&counts), &scorer, NULL);
+    struct leaf *p = text_leaf(t, q, buf_bytes(&counts), &scorer);
     for (uint64_t bytes = 0; part_prepare(p, &bytes);)
         continue;
     uint64_t total = 0;

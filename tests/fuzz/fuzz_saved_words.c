@@ -58,7 +58,7 @@ static void ask(struct text *t, enum text_how how, const char *words)
     struct text_scorer scorer = {.weight = 1};
     text_count(t, &q, &counts);
     text_totals(t, &scorer.docs, &scorer.words);
-    struct leaf *p = text_leaf(t, &q, buf_bytes(&counts), &scorer, NULL);
+    struct leaf *p = text_leaf(t, &q, buf_bytes(&counts), &scorer);
     for (uint64_t bytes = 0; part_prepare(p, &bytes);)
         continue;
     struct doc_window w = {.base = p->ops->next(p, 0), .scores = scores};

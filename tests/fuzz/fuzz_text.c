@@ -24,7 +24,7 @@ static uint32_t ask(struct text *t, const struct text_term *q)
     assert(bytes_equal(buf_bytes(&sum), buf_bytes(&counts)));
     struct text_scorer scorer = {.weight = 1};
     text_totals(t, &scorer.docs, &scorer.words);
-    struct leaf *p = text_leaf(t, q, buf_bytes(&sum), &scorer, NULL);
+    struct leaf *p = text_leaf(t, q, buf_bytes(&sum), &scorer);
     for (uint64_t bytes = 0; part_prepare(p, &bytes);)
         continue;
     static double scores[WINDOW_DOCS];

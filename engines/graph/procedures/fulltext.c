@@ -75,9 +75,10 @@ static bool find_term(struct fulltext *f, const struct gderived *d, const struct
     const struct gid *shared = gidset_find(&f->shared, d->on.key);
     count_term(f, d, &term, &counts, &scorer);
     if (shared != NULL) count_term(f, shared->item, &term, &counts, &scorer);
-    struct intake intake = intake_begin();
+    allowance_begin_query();
     struct leaf *part =
-        f->c->failed ? NULL : text_leaf(d->text, &term, buf_bytes(&counts), &scorer, &intake);
+        f->c->failed ? NULL : text_leaf(d->text, &term, buf_bytes(&counts), &scorer);
+    (void)allowance_end();
     if (part == NULL && !f->c->failed) gctx_fail(f->c, "%s", ERR_BUDGET);
     if (part != NULL) {
         for (uint64_t bytes = 0; gctx_work(f->c, STEP_WORK) && part_prepare(part, &bytes);)

@@ -224,18 +224,19 @@ static void write_returned(struct showing *w, const struct record *r, struct buf
     struct args a = work->find.returns;
     /* RETURN can name a field many times, so the output counts against the work budget. */
     struct work_memory memory = work_memory_for(work->find.index);
-    struct intake paths = intake_begin();
+    allowance_begin_query();
     for (struct shown s; work->why.len == 0 && find_next_shown(&a, &s);) {
         struct bytes value =
             document_show(w->def, r, s.name, work->find.dialect, &work->arena, &w->paths);
         if (value.data == document_misfit.data)
             buf_addf(&work->why, "%s", DOCUMENT_TOO_COSTLY);
         else if (value.data == document_no_room.data ||
-                 !work_memory_resize(&memory, 3 * out->len) || intake_is_refused(&paths))
+                 !work_memory_resize(&memory, 3 * out->len) || allowance_is_spent())
             buf_addf(&work->why, "%s", ERR_BUDGET);
         write_counted(w, s.as, out);
         write_value(w, s.name, value, out);
     }
+    (void)allowance_end();
     work_memory_release(&memory);
 }
 

@@ -405,7 +405,7 @@ static void rewind_parts(struct match *m, struct node *n)
         } else if (n->part != NULL) {
             n->part->ops->free(n->part);
             n->part = NULL;
-            bool opened = match__open_leaf(m, n, NULL, NULL);
+            bool opened = match__open_leaf(m, n, NULL);
             assert(opened && n->part != NULL); /* It was opened with the same arguments before. */
         }
         rewind_parts(m, n->kids);

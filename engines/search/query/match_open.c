@@ -72,7 +72,7 @@ static bool refuse_memory(struct buf *why)
     return false;
 }
 
-bool match__open_leaf(struct match *m, struct node *n, struct intake *intake, struct buf *why)
+bool match__open_leaf(struct match *m, struct node *n, struct buf *why)
 {
     struct index *ix = m->ix;
     uint32_t at = 0;
@@ -82,7 +82,7 @@ bool match__open_leaf(struct match *m, struct node *n, struct intake *intake, st
         if (ix->text != NULL && n->term.fields != 0) {
             struct text_scorer scorer = m->scorer;
             scorer.weight = n->weight;
-            n->part = text_leaf(ix->text, &n->term, m->word_counts[n->number], &scorer, intake);
+            n->part = text_leaf(ix->text, &n->term, m->word_counts[n->number], &scorer);
             if (n->part == NULL) return refuse_memory(why);
         }
     } else if (n->kind == NODE_TAG) {
@@ -144,14 +144,12 @@ static bool is_ignored(const struct match *m, const struct node *n)
 static bool open_node(struct match *m, struct node *n, struct buf *why)
 {
     bool had = n->kids != NULL;
-    if (intake_is_refused(&m->opening)) return refuse_memory(why);
+    if (allowance_is_spent()) return refuse_memory(why);
     if (n->kind == NODE_MISSING) return open_missing(m, n, why);
     if (n->kind == NODE_PATH && !m->ix->def->on_json)
         buf_addf(why, "exists() needs an index ON JSON");
     if (n->kind == NODE_PATH) return m->ix->def->on_json;
-    if (!had)
-        return n->kind == NODE_ALL || n->kind == NODE_NONE ||
-               match__open_leaf(m, n, &m->opening, why);
+    if (!had) return n->kind == NODE_ALL || n->kind == NODE_NONE || match__open_leaf(m, n, why);
     for (struct node **link = &n->kids; *link != NULL;) {
         struct node *kid = *link;
         kid->weight *= n->weight;
@@ -259,7 +257,6 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
                 struct match **out, struct buf *why)
 {
     struct match *m = mem_zalloc(MEM_EXEC, sizeof *m);
-    m->opening = intake_begin();
     m->host = host;
     m->word = WINDOW_WORDS;
     m->ix = ix;
@@ -277,8 +274,10 @@ bool match_open(struct engine_host *host, struct index *ix, struct query *q, str
     ix->readings = &m->reading;
     read_counts(m, counts);
     if (q->plan != NULL) (void)plan_number_nears(q->root, 0);
-    if (!query_check_fields(ix->def, q->root, why) || !open_node(m, q->root, why) ||
-        !open_nearest(m, why)) {
+    allowance_begin_query();
+    bool is_open = query_check_fields(ix->def, q->root, why) && open_node(m, q->root, why);
+    (void)allowance_end();
+    if (!is_open || !open_nearest(m, why)) {
         match_close(m);
         return false;
     }

@@ -91,7 +91,6 @@ struct match {
     match_many *many;  /* The batch callback, or NULL. */
     void *many_ctx;
     struct pruning pruning;
-    struct intake opening;
     uint64_t pattern_bytes;
     struct work_memory memory;
     bool is_over_budget;
@@ -105,8 +104,8 @@ struct match {
     uint64_t pruned[WINDOW_WORDS];
 };
 
-/* Without an `intake`, no memory is refused. */
-bool match__open_leaf(struct match *m, struct node *n, struct intake *intake, struct buf *why);
+/* Outside an allowance, no memory is refused. */
+bool match__open_leaf(struct match *m, struct node *n, struct buf *why);
 bool match__filters_keys(const struct query *q);
 
 #endif

@@ -37,7 +37,6 @@ struct parser {
     uint32_t depth, parts, words;
     uint32_t text_words; /* The words in the terms, of which a phrase has several. */
     size_t param_bytes_left;
-    struct intake intake;
     bool is_dialect_1;
 };
 
@@ -256,7 +255,7 @@ static struct node *make(struct parser *p, enum node_kind kind, struct args fiel
 {
     if (++p->parts > QUERY_PARTS_MAX)
         return refuse(p, "Query has too many parts: split it into several");
-    if (intake_is_refused(&p->intake)) return refuse(p, ERR_BUDGET);
+    if (allowance_is_spent()) return refuse(p, ERR_BUDGET);
     struct node *n = arena_alloc(p->arena, sizeof *n);
     *n = (struct node){.kind = kind, .fields = fields, .weight = 1, .slop = -1};
     return n;
@@ -1139,12 +1138,13 @@ bool query_read(struct query *q, struct bytes text, enum query_syntax syntax, st
                        .arena = arena,
                        .why = why,
                        .param_bytes_left = REPEATED_BYTES_MAX,
-                       .intake = intake_begin(),
                        .is_dialect_1 = syntax == QUERY_DIALECT_1};
     for (uint32_t i = 1; i < params.count; i += 2)
         p.param_bytes_left += params.v[i].len;
     *q = (struct query){.knn_at = text.len};
+    allowance_begin_query();
     bool ok = syntax == QUERY_LENIENT ? (q->root = read_lenient(&p)) != NULL : read_query(&p, q);
+    (void)allowance_end();
     q->words = p.words;
     return ok;
 }

@@ -31,7 +31,7 @@ static const char *scorer_name(enum text_scoring how)
 static double frequency_of(const struct index *ix, const struct node *n, uint32_t doc)
 {
     struct text_scorer scorer = {.how = TEXT_DISMAX, .weight = 1};
-    struct leaf *part = text_leaf(ix->text, &n->term, BYTES_LIT(""), &scorer, NULL);
+    struct leaf *part = text_leaf(ix->text, &n->term, BYTES_LIT(""), &scorer);
     uint32_t at = doc % WINDOW_DOCS;
     uint64_t among[WINDOW_WORDS] = {0};
     double *scores = mem_zalloc(MEM_EXEC, WINDOW_DOCS * sizeof *scores);

@@ -223,7 +223,7 @@ static bool is_in_fields(const struct index *ix, const struct asked_word *of, st
     struct node n = {.fields = of->fields,
                      .term = {.how = TEXT_EXACT, .text = buf_bytes(&escaped)}};
     struct text_term term = query_term_of(ix->def, &n);
-    struct leaf *part = text_leaf(ix->text, &term, BYTES_LIT(""), &(struct text_scorer){0}, NULL);
+    struct leaf *part = text_leaf(ix->text, &term, BYTES_LIT(""), &(struct text_scorer){0});
     uint64_t any = 0;
     for (uint32_t base = part->ops->next(part, 0); base != NO_DOC && any == 0;
          base = part->ops->next(part, base + WINDOW_DOCS)) {

@@ -400,7 +400,7 @@ static struct worth worth_by(const struct text *t, const struct text_scorer *sco
 }
 
 struct leaf *text_leaf(struct text *t, const struct text_term *term, struct bytes counts,
-                       const struct text_scorer *scorer, struct intake *intake)
+                       const struct text_scorer *scorer)
 {
     text__close(t);
     struct worth worth = worth_by(t, scorer);
@@ -413,10 +413,10 @@ struct leaf *text_leaf(struct text *t, const struct text_term *term, struct byte
     bool has_fields = (term->fields & all) != 0;
     if (has_fields && text__is_pattern(q.how)) return text__expansion(t, &q, &rare, &worth);
     struct leaf *p;
-    if (has_fields && !text__ask(t, &q, intake, &asked)) {
+    if (has_fields && !text__ask(t, &q, &asked)) {
         p = NULL;
     } else if (asked.count > 1) {
-        p = text__phrase(t, &q, &asked, &rare, &worth, intake);
+        p = text__phrase(t, &q, &asked, &rare, &worth);
     } else {
         static const struct picks none;
         p = any_new(t, asked.count == 0 ? &none : &asked.slots[0], q.fields, &rare, &worth);

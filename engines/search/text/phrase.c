@@ -414,7 +414,7 @@ static void slot_open(struct slot *s, const struct text *t, const struct picks *
 }
 
 struct leaf *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
-                          struct counts *counts, const struct worth *worth, struct intake *intake)
+                          struct counts *counts, const struct worth *worth)
 {
     static const struct part_ops ops = {.look = phrase_look,
                                         .next = phrase_next,
@@ -433,7 +433,7 @@ struct leaf *text__phrase(struct text *t, const struct text_term *q, const struc
                          .count = asked->count};
     for (uint32_t i = 0; i < asked->count; i++) {
         slot_open(&p->slots[i], t, &asked->slots[i], q->fields, counts);
-        if (intake == NULL || !intake_is_refused(intake)) continue;
+        if (!allowance_is_spent()) continue;
         phrase_free(&p->part);
         return NULL;
     }

@@ -234,7 +234,7 @@ static bool pick_word(struct text *t, const struct text_term *q, struct bytes wo
     return true;
 }
 
-bool text__ask(struct text *t, const struct text_term *q, struct intake *intake, struct asked *out)
+bool text__ask(struct text *t, const struct text_term *q, struct asked *out)
 {
     UNINITIALIZED struct words words;
     struct word word;
@@ -245,7 +245,7 @@ bool text__ask(struct text *t, const struct text_term *q, struct intake *intake,
         /* Only plain words need sorting; patterns yield their terms in order. */
         if (!word_is_ideograph(word.text)) text__picks_sort(&picks);
         *new_slot(out) = picks;
-        if (intake != NULL && intake_is_refused(intake)) return false;
+        if (allowance_is_spent()) return false;
     }
     return true;
 }

@@ -159,9 +159,8 @@ void text_totals(const struct text *t, uint64_t *docs_out, uint64_t *words_out);
 /* Returns the query iterator for a term. Free it soon, since the posting lists that it reads cannot
  * be cleaned meanwhile. Documents may be added and removed between two windows. The term's text and
  * the counts must outlive it. Without counts, all words of a pattern get the same IDF.
- * The result is NULL if `intake`, which may be NULL, has refused the memory. */
-struct intake;
+ * The result can be NULL only if the thread's allowance (allowance.h) is spent. */
 struct leaf *text_leaf(struct text *t, const struct text_term *term, struct bytes counts,
-                       const struct text_scorer *scorer, struct intake *intake);
+                       const struct text_scorer *scorer);
 
 #endif

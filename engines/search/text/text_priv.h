@@ -167,8 +167,8 @@ struct asked {
     uint32_t count, cap;
 };
 /* Expands a query term, which must not be a pattern, into dictionary terms. Returns false if
- * `intake`, which may be NULL, has refused the memory. */
-bool text__ask(struct text *t, const struct text_term *q, struct intake *intake, struct asked *out);
+ * the allowance is spent. */
+bool text__ask(struct text *t, const struct text_term *q, struct asked *out);
 /* Adds the dictionary terms of all its words to `all`, unsorted. */
 void text__pick_words(struct text *t, const struct text_term *q, struct picks *all);
 /* Does one step of expanding a query term, which may be a pattern. Returns true if there are more
@@ -270,9 +270,9 @@ void text__report_expansions(struct text *t, struct term *word, const struct pos
 
 /* ---- phrase.c */
 
-/* Returns NULL if `intake`, which may be NULL, has refused the memory. */
+/* Returns NULL if the allowance is spent. */
 struct leaf *text__phrase(struct text *t, const struct text_term *q, const struct asked *asked,
-                          struct counts *counts, const struct worth *worth, struct intake *intake);
+                          struct counts *counts, const struct worth *worth);
 
 /* ---- saved.c */
 

@@ -66,23 +66,17 @@ int64_t allowance_end(void)
     return mem_thread_bytes() - current.began;
 }
 
-/* ---- One step of a query */
-
-struct intake intake_begin(void)
+static bool may_query_grow(void *ctx, int64_t grown)
 {
-    return (struct intake){mem_thread_bytes()};
+    (void)ctx;
+    bool may = grown < (int64_t)WORK_STEP_BYTES || account_takes_work(account_payer(), 0);
+    if (!may) memory_budget.refusals++;
+    return may;
 }
 
-bool intake_is_refused(struct intake *i)
+void allowance_begin_query(void)
 {
-    int64_t now = mem_thread_bytes();
-    if (likely(now - i->judged < (int64_t)WORK_STEP_BYTES)) return false;
-    if (account_takes_work(account_payer(), 0)) {
-        i->judged = now;
-        return false;
-    }
-    memory_budget.refusals++;
-    return true;
+    allowance_begin(may_query_grow, NULL);
 }
 
 /* ---- The effects of a transaction */

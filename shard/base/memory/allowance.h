@@ -26,15 +26,9 @@ bool allowance_lacks_memory(void);
 /* Returns the net growth since allowance_begin(), which may be negative. */
 int64_t allowance_end(void);
 
-/* An intake watches the working memory that a query takes in one step, such as parsing it. Unlike an
- * allowance it may nest, and needs no end. The first 256 KiB are never refused. */
-struct intake {
-    int64_t judged;
-};
-struct intake intake_begin(void);
-/* Returns true if the step must fail with ERR_BUDGET, because the process, or the workspace that the
- * thread works for, has no more room. */
-bool intake_is_refused(struct intake *i);
+/* Begins the allowance for one step of a query, such as parsing it. The first 256 KiB are free. It is then
+ * spent, and the step must fail with ERR_BUDGET, if the process or the thread's workspace has no more room. */
+void allowance_begin_query(void);
 
 /* The WAL records, replicated commands and messages of a MULTI or a script stay in memory until it
  * ends. These bracket one that a workspace runs on this thread, and may nest. */

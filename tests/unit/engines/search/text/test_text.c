@@ -345,7 +345,7 @@ static void compare(struct world *w, const struct text_term *q)
     }
     static double scores[WINDOW_DOCS];
     for (uint32_t s = 0; s < w->shards_count; s++) {
-        struct leaf *p = text_leaf(w->shards[s], q, buf_bytes(&counts), &scorer, NULL);
+        struct leaf *p = text_leaf(w->shards[s], q, buf_bytes(&counts), &scorer);
         for (uint64_t bytes = 0; part_prepare(p, &bytes);)
             continue;
         for (uint32_t base = 0; (base = p->ops->next(p, base)) != NO_DOC; base += WINDOW_DOCS) {
@@ -494,7 +494,7 @@ static void test_pauses(void **state)
         text_put(t, i, 0, i % 2 == 0 ? BYTES_LIT("even number") : BYTES_LIT("odd number"));
     struct text_term q = {.how = TEXT_WORD, .text = BYTES_LIT("odd"), .fields = 1};
     struct text_scorer scorer = {.docs = DOCS, .words = 2 * DOCS, .weight = 1};
-    struct leaf *p = text_leaf(t, &q, BYTES_LIT(""), &scorer, NULL);
+    struct leaf *p = text_leaf(t, &q, BYTES_LIT(""), &scorer);
     uint32_t found = 0, end = DOCS;
     for (uint32_t base = 0; (base = p->ops->next(p, base)) != NO_DOC; base += WINDOW_DOCS) {
         struct doc_window w = {.base = base};
