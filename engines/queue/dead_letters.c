@@ -21,9 +21,11 @@
 #define BATCH_EXCESS_BYTES (1u << 20)
 #define MOVE_COPIES 4u /* The new value, its effect, the WAL and the backlog for replicas. */
 
-/* The records of all moves of one command stay in memory until it ends, so they are measured together. */
+/* The records of all moves of one command stay in memory until it ends, so they are measured together. Each
+ * move is a write of its own, so a workspace's moves stop where its other writes do. */
 static bool try_reserve_move(struct exec *x, size_t bytes)
 {
+    if (account_payer() != 0 && !x->shard->runs_to_end && headroom_is_spent()) return false;
     return allowance_takes_effects(account_payer()) && headroom_has_copies(MOVE_COPIES, bytes) &&
            exec_try_reserve(x, bytes);
 }

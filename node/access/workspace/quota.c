@@ -299,9 +299,10 @@ static const char *refuse_for_process(const struct workspace *ws)
            "Delete data, retry later, or give the node more memory";
 }
 
+/* While it is work that fills the process, requests take turns. Refusing them would undo that. */
 static bool fits_process(const struct workspace *ws, struct reply *reply)
 {
-    if (likely(!headroom_is_spent())) return true;
+    if (likely(!headroom_is_spent()) || account_all_are_full) return true;
     reply_error(reply, refuse_for_process(ws));
     return false;
 }

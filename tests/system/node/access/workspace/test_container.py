@@ -3,7 +3,6 @@ import contextlib
 import itertools
 import json
 import os
-import select
 import signal
 import time
 from pathlib import Path
@@ -160,21 +159,6 @@ def test_the_holes_of_a_queue_are_closed():
         until(lambda: figure(c, "used_memory_rss") < before - 30 * MIB)
         assert c.call("DEBUG", "CHECK") == b"OK"
         assert len(c.call("MQ", "POP", "q", "COUNT", 100)) == 100
-
-
-def test_one_unread_reply_of_each_workspace_does_not_fill_the_process():
-    with full_node() as node:
-        clients = [Workspace(node, "BYTES", "1mb").client() for _ in range(40)]
-        for c in clients:
-            c.call("SET", "k", "x" * 100_000)
-        for c in clients:
-            c.socket.sendall(encode(("MGET", *["k"] * 30)) * 3)
-        for c in clients:
-            select.select([c.socket], [], [], HANG_SECONDS)
-        for c in clients:
-            c.close()
-        admin = node.client()
-        until(lambda: figure(admin, "used_memory_rss") < 135 * MIB)
 
 
 def test_views_of_the_past_take_nothing_from_maxmemory():

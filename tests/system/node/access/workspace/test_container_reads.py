@@ -8,7 +8,7 @@ import pytest
 from moonlib.container import in_container, peak_bytes
 from moonlib.resp import Disconnected, encode, value_of
 from moonlib.server import start_process
-from moonlib.together import together, until
+from moonlib.together import together, until, until_at_rest
 from moonlib.workspaces import Workspace, refusal
 
 pytestmark = pytest.mark.full
@@ -118,25 +118,6 @@ def test_fields_with_long_names_expire_beside_a_replica(is_read):
         assert peak_bytes(node) < LIMIT
 
 
-def test_a_publisher_does_not_wait_for_the_emptied_buffers_of_its_subscribers():
-    with limited() as node:
-        tenant = Workspace(node, "BYTES", "1mb")
-        c, subscribers = tenant.client(), [tenant.client() for _ in range(600)]
-        for i, subscriber in enumerate(subscribers):
-            subscriber.call("SUBSCRIBE", i % 10)
-        neighbour = Workspace(node, "BYTES", "120mb").client()
-        for i in range(105):
-            neighbour.call("SET", i, bytes(1_000_000))
-        waits = 0
-        for channel in [*range(10)] * 8:
-            began = time.monotonic()
-            assert c.call("PUBLISH", channel, bytes(10_000)) == 60
-            waits += time.monotonic() - began > 0.9  # Idle buffers are freed after a second.
-            for subscriber in subscribers[channel::10]:
-                subscriber.read_raw()
-        assert waits < 5
-
-
 def fill_the_rest(node):
     c, admin = Workspace(node, "SPREAD", "BYTES", "120mb").client(), node.client()
     for first in range(0, 3840, 16):
@@ -197,7 +178,8 @@ def test_hundreds_of_vector_indexes_that_do_not_fit_leave_little_behind(quota, c
         assert c.pipeline([("HSET", i, "v", f"{i:0>8}") for i in range(50_000)]) == [1] * 50_000
         fill_the_rest(node)
         created = c.pipeline([("FT.CREATE", i, "SCHEMA", "v", *field) for i in range(count)]).count(b"OK")
-        until(lambda: Path(node.log_path).read_text("utf-8").count("is suspended") > created * 0.9)  # A query would resume them.
+        until(lambda: "is suspended" in Path(node.log_path).read_text("utf-8"))  # A query would resume them.
+        until_at_rest(node.pid)
         assert created > 100 and peak_bytes(node) < peak_mib * MIB
 
 

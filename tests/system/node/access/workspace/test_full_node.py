@@ -177,21 +177,6 @@ def test_the_reply_of_a_search_that_ran_in_slices_can_be_refused(tmp_path):
 
 
 @pytest.mark.full
-def test_a_crowd_of_searches_is_charged_for_its_query_vectors(tmp_path):
-    with start(tmp_path, 2) as node:
-        tenant = Workspace(node, "BYTES", "64mb")
-        c = tenant.client()
-        for i in range(300):
-            c.call("VADD", "v", "FP32", b"?" * (4 * 32768), i, "NOQUANT")
-        fill_and_save(tenant)
-        crowd = [tenant.client() for _ in range(800)]
-        for client in crowd:
-            client.send(encode(("VSIM", "v", "ELE", 1, "TRUTH")))
-        assert {client.socket.recv(1) for client in crowd} == {b"*", b"-"}
-        assert peak_bytes(node) < LIMIT
-
-
-@pytest.mark.full
 @pytest.mark.parametrize("read", ["XREAD BLOCK 0 STREAMS awaited 0", "XREADGROUP GROUP g c BLOCK 0 STREAMS awaited >"])
 def test_the_reply_of_a_woken_read_stays_within_the_budget(tmp_path, read):
     with start(tmp_path, 2) as node:

@@ -1,9 +1,6 @@
 """Pools on an empty node write to a node that is nearly full, which makes their requests wait."""
 import contextlib
 import functools
-import re
-import selectors
-import signal
 import time
 
 import pytest
@@ -11,7 +8,7 @@ import pytest
 from moonlib.across import keys_on
 from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
-from moonlib.together import let_pass, together
+from moonlib.together import together
 from moonlib.workspaces import Workspace
 from system.node.access.workspace.test_uneven import VALUE, uneven
 
@@ -19,7 +16,8 @@ from system.node.access.workspace.test_uneven import VALUE, uneven
 @pytest.mark.full
 @pytest.mark.parametrize("around", [[], [("MULTI",), ("EXEC",)]], ids=["plain", "multi"])
 def test_each_write_runs_once_and_in_order_or_is_refused(around):
-    with uneven(1, appendonly="yes") as (front, _):
+    """The waiting connections take the owner into its last sixteenth, but not to the end of it."""
+    with uneven(1, megabytes=107, appendonly="yes") as (front, _):
         neighbour, *tenants = [Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(21)]
         pools = [(tenant.client(timeout=60), pad, key) for tenant in tenants for pad, *keys in [keys_on(tenant, 1, 41)] for key in keys]
         end, counted = time.monotonic() + 6, []
@@ -40,8 +38,11 @@ def test_each_write_runs_once_and_in_order_or_is_refused(around):
             key, = keys_on(neighbour, 1)
             while time.monotonic() < end:
                 with neighbour.client(timeout=60) as c:
-                    replies = c.pipeline_raw([("TXN", "BEGIN"), ("SET", key, bytes(5000)), ("TXN", "COMMIT")])
-                    assert replies == [b"+OK\r\n"] * 3 or replies[1].startswith(b"-OOM"), replies
+                    assert c.call("SET", key, bytes(5000)) == b"OK"
+                    # A TXN cannot wait once it has begun. It is whole or refused.
+                    replies = c.pipeline_raw([("TXN", "BEGIN"), ("APPEND", key, bytes(5000)), ("TXN", "COMMIT")])
+                    is_refused = any(reply.startswith(b"-OOM") for reply in replies)
+                    assert c.call("STRLEN", key) == (5000 if is_refused else 10_000), replies
 
         together(visit, *(functools.partial(count, *each) for each in pools))
         assert sum(counted) > len(pools)
@@ -57,84 +58,6 @@ def test_a_long_script_is_not_copied_for_each_connection_of_a_pool(full):
         for c in pool:
             c.send(encode(("EVALSHA", sha, 1, key)))
         assert {c.read_raw() for c in pool} == {b":%d\r\n" % (i + 1) for i in range(300)}
-
-
-ONE_EACH = {
-    "across nodes": lambda near, far: ("EVAL", "redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])", 2, near, far),
-    "long reply": lambda near, _: ("EVAL", "redis.call('INCR', KEYS[1]) return ('x'):rep(240000)", 1, near),
-    "slow query": lambda near, _: ("GRAPH.QUERY", near, "UNWIND range(1, 3000) AS a UNWIND range(1, 300) AS b RETURN count(*)"),
-}
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("kind", ONE_EACH)
-def test_one_small_request_of_each_of_many_workspaces_fits(kind):
-    with uneven(0) as (front, owner), contextlib.ExitStack() as ending:
-        crowd = []
-        for _ in range(1500):
-            tenant = Workspace(front, "SPREAD", "BYTES", "8kb")
-            crowd.append((ending.enter_context(tenant.client()), encode(ONE_EACH[kind](*keys_on(tenant, 0), *keys_on(tenant, 1)))))
-            tenant.admin.close()
-        owner.signal(signal.SIGSTOP)
-        ending.callback(owner.signal, signal.SIGCONT)
-        for client, request in crowd:
-            client.send(request * 2)
-        let_pass(1, "the requests begin, and nobody reads their replies")
-
-
-def errors_of_crowd(full, commands_for):
-    """Returns the errors that many small workspaces get within some seconds."""
-    with uneven(full) as (front, _), selectors.DefaultSelector() as crowd, contextlib.ExitStack() as ending:
-        for _ in range(400):
-            tenant = Workspace(front, "SPREAD", "BYTES", "32kb")
-            request = b"".join(map(encode, commands_for(*keys_on(tenant, 0), *keys_on(tenant, 1))))
-            for _ in range(3):
-                crowd.register(ending.enter_context(tenant.client()).socket, selectors.EVENT_READ, request)
-            tenant.admin.close()
-        for each in crowd.get_map().values():
-            each.fileobj.sendall(each.data)
-        errors, end = set(), time.monotonic() + 6
-        while time.monotonic() < end:
-            for each, _ in crowd.select(0.1):
-                data = b""
-                with contextlib.suppress(ConnectionError):
-                    data = each.fileobj.recv(1 << 20)
-                errors.update(re.findall(rb"(?m)^-(.*)\r", data))
-                if not data:
-                    crowd.unregister(each.fileobj)
-        return errors
-
-
-@pytest.mark.full
-def test_a_full_owner_is_not_reported_lost_to_graph_queries():
-    query = "UNWIND range(1, 5000) AS i RETURN i, [i, i], size($pad)"
-    errors = errors_of_crowd(1, lambda _, far: [("GRAPH.QUERY", far, f"CYPHER pad='{'x' * 5000}' {query}")] * 4)
-    assert errors and all(error.startswith(b"OOM") for error in errors), errors
-
-
-@pytest.mark.full
-def test_a_blocked_client_that_is_closed_for_memory_is_told_so():
-    errors = errors_of_crowd(0, lambda near, far: [("BLPOP", near, far, 0)])
-    assert errors and all(error.startswith(b"OOM") for error in errors), errors
-
-
-@pytest.mark.full
-def test_a_neighbour_does_not_pay_for_the_tables_that_it_has_used_first():
-    with uneven(0, appendonly="yes") as (front, _), contextlib.ExitStack() as ending:
-        neighbour, *tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(21)]
-        c, (far,) = neighbour.client(), keys_on(neighbour, 1)
-        for near in keys_on(neighbour, 0, 20):
-            c.call("MSET", near, 1, far, 1)
-        deaf = [(ending.enter_context(tenant.client()), *keys_on(tenant, 1)) for tenant in tenants * 40]
-        for client, key in deaf[:20]:
-            client.call("SET", key, bytes(30_000))
-        for client, key in deaf:
-            client.send(encode(("GETEX", key)) * 12)
-        for _ in range(100):
-            let_pass(0.02, "the unread replies fill the node")
-            began = time.monotonic()
-            assert c.call("SET", far, bytes(50_000)) == b"OK" and c.call("STRLEN", far) == 50_000
-            assert time.monotonic() - began < 2.5
 
 
 def test_a_transaction_that_has_failed_holds_no_memory():

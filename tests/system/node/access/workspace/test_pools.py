@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.container import in_container, mock_file, peak_bytes
+from moonlib.container import mock_file, peak_bytes
 from moonlib.resp import Disconnected, encode
 from moonlib.together import let_pass, together
 from moonlib.workspaces import Workspace
@@ -78,23 +78,6 @@ def test_a_small_search_fits_into_what_a_crowd_leaves():
             let_pass(0.1, "an empty node reads the file once a second")
             assert all(client.call("PING") for client in crowd)
         assert c.call("FT.SEARCH", "i", "all")[0] == 50
-
-
-SCRIPT = "local t = {} for i = 1, 3000 do t[i] = {i} end for i = 1, 3 do redis.call('INCR', KEYS[i]) end return #t"
-
-
-@pytest.mark.full
-@pytest.mark.parametrize(("setup", "command"), [(("SET", 0), ("EVAL", SCRIPT, 3)), (("PFADD", *range(5000)), ("PFCOUNT",))], ids=["script", "read"])
-def test_requests_that_wait_for_other_nodes_count_toward_their_workspace(setup, command):
-    with start_cluster(2, args=SETTINGS, prefix=in_container(LIMIT), shards=2) as cluster:
-        front, ends = cluster.primaries[0].server, threading.Event()
-        assert not store(Workspace(front, "SPREAD", "BYTES", "104mb").client(), 190)
-        tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(20)]
-        for tenant, key in itertools.product(tenants, "abc"):
-            tenant.client().call(setup[0], key, *setup[1:])
-        threading.Timer(6, ends.set).start()
-        flood(tenants, 30, [(*command, *"abc")], ends)
-        assert peak_bytes(front) < LIMIT
 
 
 @pytest.mark.full

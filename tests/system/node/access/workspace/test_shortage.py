@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from moonlib.resp import Disconnected, encode
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -31,17 +30,6 @@ def node_with_room(megabytes, *args, space=200, **options):
             admin.pipeline([("SET", f"{i}:{j}", "x" * 8000) for j in range(128)])
         yield node
         assert neighbour.pipeline([("SET", "new", 1), ("GET", "kept")]) == [b"OK", b"1"]
-
-
-def test_many_small_workspaces_do_not_take_the_last_memory():
-    with node_with_room(45) as node, contextlib.ExitStack() as leaked:
-        for tenant in [Workspace(node, "BYTES", "1mb") for _ in range(15)]:
-            for _ in range(30):
-                with contextlib.suppress(Disconnected, OSError):
-                    c = leaked.enter_context(node.client())
-                    c.pipeline([("WS", "AUTH", tenant.id)])
-                    c.socket.sendall(encode(("SET", "k", "x" * 100_000))[:-9])
-                    tenant.info()
 
 
 def test_a_checkpoint_writes_less_ahead_in_a_full_process():

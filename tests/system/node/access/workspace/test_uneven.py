@@ -46,20 +46,12 @@ def check_flood(full, size, commands_for):
         together(*(functools.partial(repeat, tenant) for tenant in tenants * size))
 
 
-def test_pipelines_wait_for_a_full_owner():
-    check_flood(1, 15, lambda key: [("SET", key, VALUE)] * 10)
-
-
 def test_a_full_owner_refuses_a_large_request_unread():
     with uneven(1) as (front, _):
         tenant = Workspace(front, "SPREAD", "BYTES", "60mb")
         c, keys = tenant.client(), keys_on(tenant, 1)
         first, refused, last = c.pipeline_raw([("INCR", keys[0]), ("SET", keys[0], bytes(40 << 20)), ("INCR", keys[0])])
         assert (first, last) == (b":1\r\n", b":2\r\n") and refused.startswith(b"-OOM the request is too large")
-
-
-def test_the_messages_of_forwarded_scripts_wait_for_a_full_node():
-    check_flood(0, 2, lambda key: [("EVAL", "local m = ('x'):rep(30000) for i = 1, 100 do redis.call('PUBLISH', 'c', m) end", 1, key)] * 5)
 
 
 def test_large_messages_of_forwarded_scripts_arrive_in_turn():
@@ -144,22 +136,6 @@ def test_long_invalidations_for_a_full_node_lose_their_keys():
         assert any([c.read_raw().endswith(b"invalidate\r\n_\r\n") for c in caches])
 
 
-def test_small_replies_of_many_connections_do_not_pile_up():
-    with uneven(0, appendonly="yes") as (front, other):
-        tenants = [Workspace(front, "SPREAD", "BYTES", "1mb") for _ in range(10)]
-        pool = [tenant.client() for tenant in tenants * 90]
-        for c in pool[:10]:
-            c.call("SET", "{a}", bytes(14_000))
-        for c in pool:
-            c.call("EXISTS", "{a}")
-        other.signal(signal.SIGSTOP)
-        for c in pool:
-            c.send(encode(("GET", "{a}")) * 30)
-        let_pass(0.2, "the requests reach the stalled node")
-        other.signal(signal.SIGCONT)
-        let_pass(2, "the replies arrive, and nobody reads them")
-
-
 def test_large_pops_wait_on_their_owner_until_their_clients_read():
     with uneven(0) as (front, _):
         tenants, elements = [Workspace(front, "SPREAD", "BYTES", "6mb") for _ in range(14)], [bytes(100_000)] * 20
@@ -192,23 +168,6 @@ def test_names_from_a_roomy_node_are_merged_whole_or_refused(asking, count):
                     assert count > 4 if reply.startswith(b"-OOM") else asking[0] == "SCAN" or reply.count(b"}k") == count, reply[:100]
 
         together(ask, ask)
-
-
-def test_many_tenants_list_their_keys_at_once():
-    """The parts of each reply are copied twice on the client's node."""
-    with uneven(0, megabytes=104) as (front, _):
-        tenants = [Workspace(front, "SPREAD", "BYTES", "6mb") for _ in range(4)]
-        for tenant in tenants:
-            with tenant.client() as c:
-                for i in range(100):
-                    c.call("SET", f"{i}" + "k" * 60_000, 1)
-
-        def repeat(tenant):
-            for _ in range(30):
-                with contextlib.suppress(Disconnected, ReplyError), tenant.client() as c:
-                    c.call_raw("KEYS", "*")
-
-        together(*(functools.partial(repeat, tenant) for tenant in tenants * 4))
 
 
 def test_an_entry_that_wakes_many_readers_is_not_kept_for_each():

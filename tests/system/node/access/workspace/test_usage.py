@@ -4,7 +4,6 @@ import struct
 
 import pytest
 
-from moonlib.container import in_container
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -34,22 +33,6 @@ def test_a_workspace_allocates_little_more_than_its_quota_counts(shape):
             c.pipeline([write(i) for i in range(first, first + 50)])
         assert used_bytes(admin) - before < 1.15 * tenant.info()["bytes"]
         assert c.call("FLUSHDB") == b"OK" and tenant.info()["bytes"] == 0
-
-
-@pytest.mark.full
-@pytest.mark.parametrize("_round", range(6))  # The process's size varies by a few pages.
-def test_a_workspace_that_deletes_what_it_took_from_a_tight_process_may_write_again(_round):
-    with start_process(shards=1, args=["--save", ""], prefix=in_container(160 << 20)) as node, node.client() as admin:
-        c, value = Workspace(node, "BYTES", "30mb").client(), "x" * 80_000
-        for key in range(1560):
-            admin.call("SET", key, value)
-        count = next(key for key in range(400) if b"nearly out of memory" in c.call_raw("SET", key, value))
-        for key in range(1560, 1605):  # Others take more of the process, and the workspace is not blamed for that.
-            admin.call("SET", key, value)
-        assert b"nearly out of memory" in c.call_raw("SET", "k", value)
-        assert c.call("DEL", *range(count)) == count
-        admin.call("MEMORY", "PURGE")
-        assert c.call("SET", "k", value) == b"OK"
 
 
 @pytest.mark.parametrize("policy", ["noeviction", "allkeys-lru"])

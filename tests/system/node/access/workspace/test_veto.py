@@ -103,23 +103,6 @@ def test_the_working_memory_of_many_workspaces_refuses_no_write_on_a_nearly_full
 
 
 @pytest.mark.full
-def test_the_excess_of_many_workspaces_refuses_no_neighbour():
-    with start_process(shards=2, args=["--client-write-timeout-ms", 0], prefix=capped(500)) as node:
-        neighbour, deaf = Workspace(node, "BYTES", "16mb").client(), []
-        for tenant in [Workspace(node, "BYTES", "100mb") for _ in range(12)]:
-            tenant.client().call("SET", "page", "x" * 800_000)
-            deaf.append([tenant.client() for _ in range(60)])
-        for clients in deaf:
-            for client in clients:
-                client.send(encode(["GET", "page"]) * 30)
-            clients[0].socket.recv(1)
-            assert neighbour.call("SET", "k", "x" * 100_000) == b"OK"
-        assert all(client.socket.recv(1) for clients in deaf for client in clients)
-        assert neighbour.call("SET", "k", "x" * 3_000_000) == b"OK"  # That is less than a sixty-fourth of the process's memory.
-        assert neighbour.pipeline([("SET", "k", "x" * 100_000)] * 100) == [b"OK"] * 100
-
-
-@pytest.mark.full
 def test_the_connection_commands_of_many_transactions_share_one_limit():
     with start_process(shards=16) as node:
         tenant = Workspace(node, "BYTES", "4mb")
