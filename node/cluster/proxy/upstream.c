@@ -337,9 +337,16 @@ static void replace_value(struct upstream *u, struct bytes with)
     u->value = NULL;
 }
 
+/* What has been asked for arrives in any case, so workspaces hold back well before the process is full. */
+static bool is_short(uint64_t tenant)
+{
+    return account_all_are_full || !account_has_spare(tenant) ||
+           (tenant != 0 && headroom_lately() < 2 * (int64_t)headroom_reserve());
+}
+
 bool proxy__is_short(const struct conn *c)
 {
-    return account_all_are_full || !account_has_spare(c->unread.tenant);
+    return is_short(c->unread.tenant);
 }
 
 /* An error is not passed on while it arrives, and a script can make one of any length. */
@@ -432,7 +439,8 @@ static bool must_wait(const struct upstream *u)
     struct conn *c = p->conn;
     if (u->sent == NULL || u->sent->job->deliver != NULL) return false;
     if (u->sent->job != p->jobs && p->unsent == 0) return true;
-    if (conn_takes_output(c)) return false;
+    bool has_unsent = conn_output_bytes(c) - c->held_bytes > SMALL_OUTPUT_BYTES;
+    if (!(has_unsent && proxy__is_short(c)) && conn_takes_output(c)) return false;
     /* The client may write its whole pipeline before it reads, so its socket is still read. */
     conn_wait(c, WAIT_OUTPUT);
     conn__throttle(c);
@@ -443,8 +451,8 @@ static bool must_wait(const struct upstream *u)
 /* A workspace's windows start small, and grow only while it has memory to spare. */
 static size_t next_window(const struct mux_channel *ch)
 {
-    return account_has_spare(ch->tenant) ? min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES)
-                                         : FIRST_WINDOW_BYTES;
+    if (is_short(ch->tenant)) return FIRST_WINDOW_BYTES;
+    return min_u64(ch->window + ch->heard, MUX_CREDIT_BYTES);
 }
 
 /* A script can publish faster than this node passes its messages on. The rest waits where it has run. */

@@ -102,12 +102,13 @@ def test_a_message_that_a_full_node_cannot_hold_closes_its_subscribers(channel):
 
 
 def test_a_flood_of_messages_costs_a_neighbour_none():
+    """The loud workspace may be refused, if its messages leave too slowly."""
     with uneven(0, shards=1) as (front, other):
         loud, modest = (Workspace(front, "SPREAD", "BYTES", "2mb") for _ in range(2))
         loser, subscriber = loud.client(), modest.client(timeout=10)
         loser.call("SUBSCRIBE", "c")
         subscriber.call("SUBSCRIBE", "c")
-        script = "local m = ('x'):rep(1e5) for i = 1, 400 do redis.call('PUBLISH', ARGV[1], m) redis.call('PUBLISH', ARGV[2], i) end"
+        script = "local m = ('x'):rep(1e5) for i = 1, 400 do redis.pcall('PUBLISH', ARGV[1], m) redis.call('PUBLISH', ARGV[2], i) end"
         busy = front.client()
         busy.send(b"DEBUG SLEEP 2\r\n")
         other.client().call("EVAL", script, 0, loud.prefix + b"c", modest.prefix + b"c")
