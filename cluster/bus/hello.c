@@ -250,7 +250,7 @@ static const char *say_versions(struct bus_talk *t, uint32_t min, uint32_t max)
 {
     if (max < BUS_VERSION_MIN)
         return "Moon 0.1 and this release cannot share a cluster: restart all members with the "
-               "newer one, or go through 0.2";
+               "newer one, or go through 0.2 and 0.3";
     (void)snprintf(t->why, sizeof t->why, "it speaks versions %u to %u, we %u to %u", min, max,
                    t->self->version_min, t->self->version_max);
     return t->why;

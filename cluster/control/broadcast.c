@@ -121,10 +121,9 @@ static size_t cost_of(const struct broadcast_batch *batch)
 }
 
 /* A detour is taken only once the link has closed, because that may still deliver earlier pieces. */
-static struct topo_id detour_to(const struct loop *l, const struct peer *p)
+static struct topo_id detour_to(const struct peer *p)
 {
-    bool may = p != NULL && !p->has_link && topology_level(loop__topology(l)) >= LEVEL_0_3;
-    return may ? p->reach.detour : (struct topo_id){{0}};
+    return p != NULL && !p->has_link ? p->reach.detour : (struct topo_id){{0}};
 }
 
 void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool own_group_only)
@@ -132,7 +131,7 @@ void broadcast_add(struct broadcast *b, struct loop *l, struct buf batch, bool o
     for (uint32_t i = 0; i < l->peers.count; i++) {
         const struct peer *p = l->peers.at[i];
         if ((!p->has_link && (!own_group_only || p->awaited) && health__needs_no_link(l, p)) ||
-            !topo_id_is_none(detour_to(l, p)))
+            !topo_id_is_none(detour_to(p)))
             (void)link_to(b, p->id);
     }
     struct broadcast_batch *fresh = mem_alloc(MEM_CLUSTER, sizeof *fresh);
@@ -165,11 +164,9 @@ static bool wants_batch(struct loop *l, const struct broadcast_link *k)
     return !k->batch->own_group_only || (own != NULL && topology__member(own, k->node) != NULL);
 }
 
-/* A member of 0.2 would publish a notice as a message. */
 static void skip_batch(struct broadcast *b, struct loop *l, struct broadcast_link *k)
 {
-    if (b->note_missed != NULL && b->bytes > BEHIND_BYTES && wants_batch(l, k) &&
-        topology_level(loop__topology(l)) >= LEVEL_0_3)
+    if (b->note_missed != NULL && b->bytes > BEHIND_BYTES && wants_batch(l, k))
         b->note_missed(&k->notices, buf_bytes(&k->batch->bytes), k->is_torn ? 0 : k->offset);
     b->has_notices |= k->notices.len > 0;
     move_to(k, k->batch->next);
@@ -220,7 +217,7 @@ static void feed_notices(struct broadcast *b, struct loop *l, struct broadcast_l
 {
     if (likely(k->notices.len == 0)) return;
     const struct peer *p = peers__find(l, k->node);
-    struct topo_id via = detour_to(l, p);
+    struct topo_id via = detour_to(p);
     if (p == NULL)
         buf_free(&k->notices);
     else if (k->batch == NULL && (k->up || !topo_id_is_none(via)) && is_open(b, l, k, via))
@@ -233,7 +230,7 @@ static void feed(struct broadcast *b, struct loop *l, struct broadcast_link *k)
     /* The first messages of a partial batch may have been delivered, so it is not sent again. */
     if (k->is_torn) skip_batch(b, l, k);
     if (k->batch == NULL) return;
-    struct topo_id via = detour_to(l, peers__find(l, k->node));
+    struct topo_id via = detour_to(peers__find(l, k->node));
     struct topo_id next = topo_id_is_none(via) ? k->node : via;
     while (k->batch != NULL && bus_queued(l->bus, next, BUS_META) < QUEUED_MAX) {
         const struct buf *bytes = &k->batch->bytes;

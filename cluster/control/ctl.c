@@ -44,7 +44,7 @@ void ctl__show_map(struct ctl *c)
     }
     /* If the topology does not list our id, CLUSTER RESET HARD has changed it. */
     if (topology_node_find(c->t, c->me) == NULL) c->me = ctl__find_me(c);
-    map->unconfirmed = ctl_listed_incarnation(c) == 0 || map->level < LEVEL_0_2;
+    map->unconfirmed = ctl_listed_incarnation(c) == 0 || map->level < LEVEL_0_3;
     c->shown = slotmap_changed(c->t);
     c->opts.on_map(c->opts.ctx, map, slotmap_node_find(map, c->me));
 }
@@ -81,7 +81,7 @@ static uint32_t apply(void *ctx, uint64_t index, struct bytes payload)
     struct ctl_delta delta = {.after = topology_version(c->applied),
                               .index = index,
                               .entry = payload,
-                              .era = ctl__era_to_send(c->applied)};
+                              .era = topology_hlc(c->applied)};
     enum rc rc = topology_apply(c->applied, index, payload, &kept->result);
     if (rc != RC_OK) {
         kept->index = 0;
@@ -430,16 +430,16 @@ static bool awaits_promotion(const struct topology *t, const struct topo_group *
 static void look_at_level(struct ctl *c)
 {
     const char *why;
-    if (topology_level(c->t) >= LEVEL_0_2 || c->updating || c->now_ms < c->update_at_ms ||
+    if (topology_level(c->t) >= LEVEL_0_3 || c->updating || c->now_ms < c->update_at_ms ||
         ctl_failure(c) != NULL || !is_registered(c))
         return;
     for (uint32_t i = 0; i < topology_nodes(c->t); i++)
-        if (topology_node_at(c->t, i)->info.level < LEVEL_0_2) return;
-    for (uint32_t i = 0; i < topology_groups(c->t); i++)
+        if (topology_node_at(c->t, i)->info.level < LEVEL_0_3) return;
+    for (uint32_t i = 0; topology_level(c->t) < LEVEL_0_2 && i < topology_groups(c->t); i++)
         if (awaits_promotion(c->t, topology_group_at(c->t, i))) return;
     c->update.done = raise_done;
     c->updating = ctl_propose(c, &c->update, TOPO_FEATURE_LEVEL,
-                              &(struct topo_feature_level){LEVEL_0_2}, &why);
+                              &(struct topo_feature_level){LEVEL_0_3}, &why);
 }
 
 /* ---- Creating, running and closing a ctl. */

@@ -9,11 +9,6 @@
 /* Returns true if the topology has reached the mark's version by another history. The mark's era is
  * a topology_hlc(). */
 bool ctl__has_bypassed(const struct topology *t, struct ancestry_mark seen);
-/* Returns the era for entries and pulls. A member of 0.2 would drop a message that has one. */
-static inline uint64_t ctl__era_to_send(const struct topology *t)
-{
-    return topology_level(t) >= LEVEL_0_3 ? topology_hlc(t) : 0;
-}
 /* Returns true if this node's own Raft log has done that to the topology that the node uses. */
 bool ctl__log_has_parted(const struct ctl *c);
 /* Stops until the process ends. The node no longer counts as registered, so it takes no part in its

@@ -53,7 +53,7 @@ void group__review_fitness(struct group *g)
     if (now_ms - later(g->fitness.unfit_ms, g->started_ms) >= calm_ms && is_proven(g))
         g->heartbeat.flags |= HEARTBEAT_FIT;
     if (now_ms - g->fitness.strained_ms >= calm_ms) g->heartbeat.flags |= HEARTBEAT_AT_EASE;
-    if (topology_level(g->in.topology) >= LEVEL_0_3) g->heartbeat.bad_links = g->in.reach.bad_links;
+    g->heartbeat.bad_links = g->in.reach.bad_links;
 }
 
 void group__has_yielded(struct group *g)

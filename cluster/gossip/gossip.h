@@ -61,7 +61,7 @@ struct node_vitals {
     /* How long a shard has currently been blocked, or 0 if less than a second. */
     uint32_t waiting_ms;
     /* How many of the node's links are at fault, and the worst of them, whose round trip time is 0
-     * if it is cut. Older programs refuse these fields, so they are 0 below LEVEL_0_3. */
+     * if it is cut.  */
     uint32_t bad_links, worst_link_ms;
     struct topo_id worst_link;
 };

@@ -491,7 +491,7 @@ void health__tick(struct loop *l)
 void membership_offer_vitals(struct loop *l, const struct node_vitals *vitals)
 {
     struct node_vitals v = *vitals;
-    if (topology_level(loop__topology(l)) >= LEVEL_0_3) reach__add_vitals(l, &v);
+    reach__add_vitals(l, &v);
     gossip_offer(l->gossip, loop__topology(l), l->now_ms, v);
 }
 

@@ -71,7 +71,7 @@ static void ask(struct loop *l)
     struct meta_pull pull = {.offset = l->pull.snapshot.len};
     if (pull.offset == 0 && peers__is_linked(l, l->pull.from) && l->parting.stage == PARTING_NONE) {
         pull.version = topology_version(loop__topology(l));
-        pull.era = ctl__era_to_send(loop__topology(l));
+        pull.era = topology_hlc(loop__topology(l));
     }
     l->pull.asked_ms = l->now_ms;
     loop__send(l, l->pull.from, META_PULL, &meta_pull_wire, &pull);

@@ -39,7 +39,7 @@ void route_reply(enum route route, const struct slotmap *m, uint16_t slot,
         reply_error(r, "CROSSSLOT Keys in request don't hash to the same slot");
         return;
     case ROUTE_DOWN:
-        reply_error(r, m->level < LEVEL_0_2 ? ROUTE_TOO_OLD : "CLUSTERDOWN The cluster is down");
+        reply_error(r, m->level < LEVEL_0_3 ? ROUTE_TOO_OLD : "CLUSTERDOWN The cluster is down");
         return;
     case ROUTE_DOWN_WRITE:
         reply_error(r, "CLUSTERDOWN The cluster is down and only accepts read commands");

@@ -19,11 +19,10 @@
 /* The level of release 0.4. Whatever a member of 0.3 could not follow is used only while
  * `map->level` or topology_level() is at least this. */
 #define LEVEL_0_4 5u
-/* The level of release 0.3. Whatever a member of 0.2 could not follow is used only while
- * `map->level` or topology_level() is at least this. */
-#define LEVEL_0_3 4u
-/* The level of release 0.2, and the lowest at which this program serves. A cluster below it rises
+/* The level of release 0.3, and the lowest at which this program serves. A cluster below it rises
  * to it by itself, as soon as every member has started with a program that knows it. */
+#define LEVEL_0_3 4u
+/* The level of release 0.2. What was stored below it is read differently. */
 #define LEVEL_0_2 3u
 
 struct topology;

@@ -8,7 +8,8 @@ from pathlib import Path
 from moonlib.server import ROOT
 
 LEVEL_1, LEVEL_2 = "ec9329dc", "7e8e0f1b"  # The two releases called 0.1.0, by their feature levels. Their data still opens.
-PREVIOUS = "ded2f5aa"  # 0.2.0, from which a cluster upgrades node by node.
+LEVEL_3 = "ded2f5aa"  # 0.2.0, likewise.
+PREVIOUS = "3f48f0e9"  # 0.3.0, from which a cluster upgrades node by node.
 
 
 def released_binary(commit):
@@ -31,4 +32,4 @@ def released_binary(commit):
 
 
 if __name__ == "__main__":
-    print(*map(released_binary, (LEVEL_1, LEVEL_2, PREVIOUS)))
+    print(*map(released_binary, (LEVEL_1, LEVEL_2, LEVEL_3, PREVIOUS)))

@@ -15,7 +15,7 @@ from amplifier import LIBRARY, SPARKS, STATES
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.groups import hand_over, in_sync
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_process
 from moonlib.setups import FULL
@@ -179,4 +179,4 @@ def test_nor_a_replica_that_catches_up_and_takes_over(state):
 @pytest.mark.parametrize("state", ["indexes", "indexes of JSON", "names of a field", "documents"])
 def test_the_faults_of_the_previous_release_are_found(tmp_path, state):
     with pytest.raises((AssertionError, Disconnected, ReplyError), match="above its quota|lost keys|closed by the server|OOM command not allowed"):
-        try_states(tmp_path, random.Random(f"1/{state}"), [state], binary=released_binary(PREVIOUS))
+        try_states(tmp_path, random.Random(f"1/{state}"), [state], binary=released_binary(LEVEL_3))

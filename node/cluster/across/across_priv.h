@@ -23,7 +23,7 @@ enum head_flag {
     HEAD_IN_TXN = 1 << 5,
     HEAD_OF_CLIENT =
         1 << 6, /* That TXN is a client's on the same worker. `id` has its id and index. */
-    HEAD_PIPELINE = 1 << 7, /* From LEVEL_0_3 on: the claims are for the peer's next requests. */
+    HEAD_PIPELINE = 1 << 7, /* The claims are for the peer's next requests. */
 };
 struct head { /* The first argument of @PART. The second has the items or the peers. */
     struct commit_id id;
@@ -49,11 +49,11 @@ enum item_kind {
     /* Claims all keys, or those of the peer's workspace. In a part that peeks or a TXN it only allows
      * commands about all keys. Its argument is the coordinator's peer__layout(). */
     ITEM_ALL,
-    /* From LEVEL_0_3 on: the first has a guest's keyspace events as its result. The second raises them
+    /* The first has a guest's keyspace events as its result. The second raises them
      * on the key's own node, and has the key and that result as its arguments. */
     ITEM_EVENTS,
     ITEM_NOTIFY,
-    /* From LEVEL_0_3 on: no item follows, so a part other than the home may vote early. Its arguments
+    /* No item follows, so a part other than the home may vote early. Its arguments
      * are the peers of a COMMIT_VOTE and the version of the coordinator's map. */
     ITEM_VOTE,
     ITEM_KINDS
@@ -89,7 +89,7 @@ enum status {
     STATUS_YES = COMMIT_YES,     /* The chunks are the results. */
     STATUS_NO = COMMIT_NO,       /* Another attempt may succeed. */
     STATUS_LATER = COMMIT_LATER, /* The node does not serve those keys now. */
-    STATUS_BUSY,                 /* A key is claimed. If it is hot, the one chunk is its name. */
+    STATUS_BUSY,                 /* A key is claimed. */
     STATUS_FINAL,                /* No attempt will succeed. The one chunk is the client's reply. */
     STATUS_COLD, /* Nothing has run, because values are being loaded. Send the items again. */
 };
@@ -271,16 +271,13 @@ struct attempt {
     struct buf calls;
     uint32_t pend;
     bool is_exec, is_blocking;
-    bool was_unblocked;     /* CLIENT UNBLOCK has ended the wait. */
-    bool was_killed;        /* SCRIPT KILL has ended its script. */
-    bool has_checked_watch; /* A node of 0.2 may have used the watches up. */
-    bool has_receipt;       /* Another node has forwarded the request with a ticket. */
-    bool commits_txn;       /* The request is TXN COMMIT, whose client handles a conflict. */
-    bool is_in_txn;         /* The request is one command of an open TXN. */
-    bool is_orderly;        /* It has met others, and so asks the groups one after the other. */
-    bool has_guessed_badly; /* Its script has made other calls in a replay. */
-    bool may_go_to_owner;   /* The owner of a hot key could run the request instead. */
-    bool replies_early;     /* It may end at the decision, and leave the rest to a job. */
+    bool was_unblocked; /* CLIENT UNBLOCK has ended the wait. */
+    bool was_killed;    /* SCRIPT KILL has ended its script. */
+    bool has_receipt;   /* Another node has forwarded the request with a ticket. */
+    bool commits_txn;   /* The request is TXN COMMIT, whose client handles a conflict. */
+    bool is_in_txn;     /* The request is one command of an open TXN. */
+    bool is_orderly;    /* It has met others, and so asks the groups one after the other. */
+    bool replies_early; /* It may end at the decision, and leave the rest to a job. */
     bool has_socket;
     bool wants_all; /* The next attempt claims all keys before it begins. */
     /* The line that it leads, waits in or runs (batch.c), or NULL. */
@@ -290,8 +287,7 @@ struct attempt {
     /* A batch is running its commands, has written its reply, or has failed. */
     enum { BATCH_NONE, BATCH_RUNS, BATCH_DONE, BATCH_FAILED } batch;
     struct draft *draft; /* For a TXN: its share on this node, until a part has adopted that. */
-    uint32_t job_flags;
-    uint8_t item_flags;        /* The enum item_flag bits of the items that are queued now. */
+    uint8_t item_flags;  /* The enum item_flag bits of the items that are queued now. */
     struct work_memory memory; /* The copies of the request and the replies count as work. */
     size_t request_bytes, result_bytes, item_bytes;
     struct buf wanted;    /* The names, as chunks, that the next attempt claims before it begins. */
@@ -307,7 +303,6 @@ struct attempt {
     struct attempt *running; /* Whose commands run: this attempt's, or a member's of its batch. */
     struct buf messages;     /* What the scripts have published, as items. */
     struct scratch *scratch;
-    struct guesses *guesses;      /* While a script runs. */
     struct gathering *gatherings; /* The commands whose replies are yet to be merged. */
     uint64_t touched_ms;          /* When all its parts last got a message. */
     int64_t time_ms;              /* The latest time that a part has reported, or 0. */
@@ -373,12 +368,6 @@ bool request__try_batch(struct attempt *a, struct attempt *batch, bool is_retry)
  * then calls batch__hand_over(), which starts the requests that have joined it. */
 bool batch__join(struct attempt *a);
 void batch__hand_over(struct attempt *a);
-/* Returns true if the owner of one of its hot keys has run the request. */
-bool batch__ask_owner(struct attempt *a);
-bool batch__may_send_to(const struct slotmap *m, uint16_t group);
-/* Any thread may call these two. The first counts a refusal, and returns true if the key is hot. */
-bool batch__count_refusal(const struct db_key *key, uint64_t now_ms);
-void batch__note_hot(struct bytes name, uint64_t now_ms);
 void batch__close(void);
 
 /* ---- The steps of an attempt (steps.c). After a failure they do nothing. */
@@ -464,32 +453,8 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
 /* Sends the messages that were kept as items. */
 void scripts__publish(struct shard *s, struct bytes messages, struct arena *arena);
 
-/* ---- Running ahead of a script's calls (guess.c). */
-struct guesses {
-    uint64_t script;
-    struct buf
-        log; /* For each call whose real reply is known: its hash, and that reply as a chunk. */
-    size_t replayed;  /* The bytes of the log that this run has passed. */
-    struct buf open;  /* The calls that have only had `guess` as their reply. */
-    struct buf guess; /* The last reply if that was a number or a status, and otherwise empty. */
-    size_t noted_bytes;
-    const struct scratch *scratch;
-    uint32_t command, ahead, replays;
-    bool is_off;
-    bool is_wrong; /* The run must end, and be replayed. */
-};
-void guess__begin(struct attempt *a, struct guesses *g, struct bytes script);
-/* These two return true if the call needs nothing more. Otherwise the caller runs it, and notes that. */
-bool guess__replays(struct attempt *a, const struct request *rq, struct reply *reply);
-bool guess__answers(struct attempt *a, const struct request *rq, struct reply *reply);
-void guess__note(struct attempt *a, const struct request *rq, uint8_t proto, struct bytes wire);
-/* Call it before anything that a replay must not repeat. Returns false if the run must end. */
-bool guess__stop(struct attempt *a);
-bool guess__end_run(struct attempt *a); /* Returns true if the script must run once more. */
-
 /* ---- WATCH (watch.c). */
-/* Queues the claims and checks of the watched keys. Returns false if the client watches none. */
-bool watched__queue(struct attempt *a);
+void watched__queue(struct attempt *a); /* Queues the claims and checks of the watched keys. */
 
 /* ---- Blocking commands (wake.c). */
 void wake__init(void);

@@ -21,7 +21,7 @@ bool across_covers(const struct conn *c, const struct request *rq)
 {
     const struct cmd_spec *spec = rq->spec;
     bool is_alone = !(c->flags & (CONN_MULTI | CONN_TXN)) && c->last_spec->id == spec->id;
-    bool scans = !is_alone && !(c->flags & CONN_TXN) && c->worker->map->level >= LEVEL_0_3;
+    bool scans = !is_alone && !(c->flags & CONN_TXN);
     if (c->worker->map->marks_count > 0) return false;
     if (spec->spread == SPREAD_CURSOR || workspace_is_bound(c))
         return spec->txn == IN_TXN_LISTING && scans;

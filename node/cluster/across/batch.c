@@ -3,10 +3,7 @@
  * request's line instead, and all that have joined run one after the other in one transaction.
  *
  * A line talks to the primaries as a client without a socket, so it does not depend on any member's
- * connection. The members of a batch that fails go on alone.
- *
- * A key whose claims are often refused is hot. Its owner says so, and the other nodes then send it
- * their requests whole, so that the clients of all nodes meet in its lines. */
+ * connection. The members of a batch that fails go on alone. */
 #include "node/access/acl/acl.h"
 #include "node/cluster/across/across_priv.h"
 #include "node/data/replication/group/client.h"
@@ -18,8 +15,7 @@
 /* A line that is slower than before by this much may be waiting for an unrelated key. Its members then
  * form a new one, which has twice the patience. */
 #define WAIT_MS_MAX 100u
-#define HOT_REFUSALS 2u /* A key is hot after so many refusals, and stays so for HOT_MS. */
-#define HOT_MS 1000u
+#define SLOW_MS 1000u /* A line's patience stops growing here. */
 
 struct line {
     uint64_t hash[LINE_KEYS];
@@ -37,13 +33,6 @@ static _Thread_local struct line_entry { /* The keys of the worker's requests th
 } entries[1024];
 static _Thread_local uint32_t commit_ms;   /* What the last commit of a line took, up to a limit. */
 static _Thread_local struct line *running; /* The lines that have a connection. */
-
-/* All workers share these entries. They are only a hint, so one may displace another. */
-static struct heat {
-    _Atomic uint64_t hash, refused_ms;
-    _Atomic uint32_t refusals;
-    _Atomic uint16_t slot;
-} heats[256];
 
 /* A batch runs with default options, which its members must have too. It has all rights, and nobody has
  * checked the calls of a script. */
@@ -81,7 +70,7 @@ static void find_keys(struct attempt *a, struct line *l)
 static void note_commit(struct line *l, uint64_t now_ms)
 {
     l->wait_ms =
-        WAIT_MS_MAX + (now_ms - l->began_ms < HOT_MS ? (uint32_t)(now_ms - l->began_ms) : HOT_MS);
+        WAIT_MS_MAX + (now_ms - l->began_ms < SLOW_MS ? (uint32_t)(now_ms - l->began_ms) : SLOW_MS);
     l->began_ms = now_ms;
     commit_ms = l->wait_ms < 3 * WAIT_MS_MAX ? l->wait_ms - WAIT_MS_MAX : 2 * WAIT_MS_MAX;
 }
@@ -110,30 +99,6 @@ static void close_line(struct line *l)
         mem_free(MEM_CONN, l->conn, sizeof *l->conn);
     }
     mem_free(MEM_CONN, l, sizeof *l);
-}
-
-/* No successor can tell how a commit has ended that the owner was coordinating. The sync modes
- * promise more of a failover than that. */
-bool batch__may_send_to(const struct slotmap *m, uint16_t group)
-{
-    return !inquiry__has_successor(m, group) || m->groups[group].mode == TOPO_ASYNC;
-}
-
-/* Returns the slot of the request's first hot key, if the request is to go there, or else NO_SLOT. */
-static uint16_t hot_slot(struct attempt *a)
-{
-    struct line own = {.keys = 0};
-    if (!a->may_go_to_owner || a->conn == NULL) return NO_SLOT;
-    find_keys(a, &own);
-    for (uint32_t k = 0; k < own.keys; k++) {
-        const struct heat *h = &heats[own.hash[k] % COUNT_OF(heats)];
-        struct whereabouts key = {.slot = h->slot};
-        if (h->hash == own.hash[k] && h->refusals >= HOT_REFUSALS &&
-            h->refused_ms + HOT_MS > attempt__now_ms(a) &&
-            batch__may_send_to(a->worker->map, a->worker->map->group_of[key.slot]))
-            return route__is_local(a->conn, key, true) ? NO_SLOT : key.slot;
-    }
-    return NO_SLOT;
 }
 
 /* ---- The line's own fiber */
@@ -165,15 +130,13 @@ static void run_line(struct attempt *a)
 {
     struct line *l = a->line;
     if (a->conn != NULL) proxy__of(a->conn)->writes = true;
-    while (l->first != NULL && a->conn != NULL && hot_slot(l->first) == NO_SLOT) {
+    while (l->first != NULL && a->conn != NULL) {
         struct attempt *batch = take_batch(l);
-        a->may_go_to_owner = batch->may_go_to_owner;
         a->replies_early = true;
         EACH_REQUEST (member, batch)
             a->replies_early &= member->replies_early;
         bool is_committed = request__try_batch(a, batch, false);
-        if (!is_committed && a->has_met_others && a->failure == FAILED_RETRY &&
-            hot_slot(batch) == NO_SLOT)
+        if (!is_committed && a->has_met_others && a->failure == FAILED_RETRY)
             is_committed = request__try_batch(a, batch, true);
         uint32_t members = count_of(batch);
         note_commit(l, attempt__now_ms(a));
@@ -191,7 +154,7 @@ static void run_line(struct attempt *a)
         }
         /* Jobs end in order, so an empty one outlasts the rest of the commit. Meanwhile the members
          * come back, who would miss a batch that the first of them began at once. */
-        if (a->conn != NULL && (2 * count_of(l->first) < members || hot_slot(l->first) != NO_SLOT))
+        if (a->conn != NULL && 2 * count_of(l->first) < members)
             attempt__await(a, job__new(a->conn, 0, NULL));
     }
     close_line(l);
@@ -233,10 +196,9 @@ bool batch__join(struct attempt *a)
     if (a->conn == NULL || !may_join(a)) return false;
     find_keys(a, &own);
     for (a->batch = BATCH_NONE;;) {
-        if (batch__ask_owner(a)) return true;
         if (a->conn == NULL || a->batch == BATCH_FAILED) return false;
         if ((l = find_line(&own)) == NULL) break;
-        own.wait_ms = l->wait_ms < HOT_MS ? 2 * l->wait_ms : l->wait_ms;
+        own.wait_ms = l->wait_ms < SLOW_MS ? 2 * l->wait_ms : l->wait_ms;
         wait_in_line(a, l);
         if (a->batch != BATCH_DONE) continue;
         scripts__publish(&a->worker->shard, buf_bytes(&a->messages), &a->arena);
@@ -272,65 +234,6 @@ void batch__hand_over(struct attempt *a)
         runner->line = l;
     else
         close_line(l);
-}
-
-/* ---- Sending a request to the owner of its hot key */
-
-bool batch__count_refusal(const struct db_key *key, uint64_t now_ms)
-{
-    struct heat *h = &heats[key->hash % COUNT_OF(heats)];
-    /* While all nodes know that it is hot, each is refused only once in HOT_MS. */
-    if (h->hash != key->hash || h->refused_ms + UINT64_C(2) * HOT_MS < now_ms) h->refusals = 0;
-    h->hash = key->hash;
-    h->slot = key->slot;
-    h->refused_ms = now_ms;
-    return ++h->refusals >= HOT_REFUSALS;
-}
-
-void batch__note_hot(struct bytes name, uint64_t now_ms)
-{
-    const struct db_key key = db_key(0, name);
-    if (!batch__count_refusal(&key, now_ms))
-        heats[key.hash % COUNT_OF(heats)].refusals = HOT_REFUSALS;
-}
-
-/* A read is better off here, where the loss of a node leaves no doubt. */
-static bool may_go_to_owner(const struct attempt *a)
-{
-    const struct conn *c = a->conn;
-    bool writes = false;
-    if (c == NULL || conn_is_peer(c) || a->is_blocking || !may_join(a) ||
-        c->worker->map->level < LEVEL_0_3 || across_held_verb != COMMIT_NOTHING)
-        return false;
-    EACH_IN (const struct queued_call, call, &a->calls) {
-        if (call->denied != NULL || call->proto != c->session.proto ||
-            call->rq.key.db != c->session.db || !command__fits_draft(&call->rq))
-            return false;
-        writes |= route__writes(&call->rq);
-    }
-    return writes;
-}
-
-bool batch__ask_owner(struct attempt *a)
-{
-    a->may_go_to_owner = may_go_to_owner(a);
-    struct whereabouts hot = {.slot = hot_slot(a), .several = true};
-    if (hot.slot == NO_SLOT) return false;
-    a->may_go_to_owner = false;
-    struct proxy_job *j = job__new(a->conn, a->is_exec ? JOB_UNWATCH : 0, NULL);
-    struct fragment *f = job__add(j, hot);
-    if (a->is_exec) fragment__add_command(f, &BYTES_LIT("MULTI"), 1);
-    EACH_IN (const struct queued_call, call, &a->calls)
-        fragment__add_request(f, &call->rq);
-    if (a->is_exec) fragment__add_command(f, &BYTES_LIT("EXEC"), 1);
-    f->taker = &a->reply;
-    attempt__await(a, j);
-    /* A script that has run may return any code, so only the proxy's own errors count for it. */
-    bool is_script =
-        !a->is_exec &&
-        ((const struct queued_call *)(void *)a->calls.data)->rq.spec->spread == SPREAD_SCRIPT;
-    return !reply_is(&a->reply, is_script ? "-TRYAGAIN Node " : "-TRYAGAIN") &&
-           !reply_is(&a->reply, is_script ? "-CLUSTERDOWN Node " : "-CLUSTERDOWN");
 }
 
 void batch__close(void)

@@ -456,14 +456,14 @@ static struct bytes expiry_of(struct command *c, const struct guest *g)
 static void send_back(struct command *c, const struct guest *g)
 {
     struct attempt *a = c->attempt;
-    uint8_t flags = g->events != NULL ? ITEM_IS_SILENT : 0;
     if (g->dump->len == 0) return;
     const struct buf *reply =
         command__is_null(g->dump)
-            ? COMMAND_QUEUE(a, c->rq, flags, BYTES_LIT("DEL"), g->name)
-            : COMMAND_QUEUE(a, c->rq, flags, BYTES_LIT("RESTORE"), g->name, expiry_of(c, g),
-                            command__text(g->dump), BYTES_LIT("REPLACE"), BYTES_LIT("ABSTTL"));
-    if (g->events != NULL && g->events->len > 0)
+            ? COMMAND_QUEUE(a, c->rq, ITEM_IS_SILENT, BYTES_LIT("DEL"), g->name)
+            : COMMAND_QUEUE(a, c->rq, ITEM_IS_SILENT, BYTES_LIT("RESTORE"), g->name,
+                            expiry_of(c, g), command__text(g->dump), BYTES_LIT("REPLACE"),
+                            BYTES_LIT("ABSTTL"));
+    if (g->events->len > 0)
         steps__queue(a, slot_of_key(g->name),
                      &(struct item){.kind = ITEM_NOTIFY,
                                     .db = c->rq->key.db,
@@ -510,7 +510,6 @@ static void run_with_guests(struct command *c)
     command__queue(a, c->rq, c->reply.proto, c->reply.out, c->at[host], c->rq->argv, c->rq->argc);
     for (struct guest *g = guests; g < guests + count; g++) {
         queue_fetch(c, slot, ITEM_RETURN, g);
-        if (a->map->level < LEVEL_0_3) continue;
         steps__queue(
             a, slot,
             &(struct item){.kind = ITEM_EVENTS, .db = c->rq->key.db, .argc = 1, .argv = &g->name},

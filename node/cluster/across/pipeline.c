@@ -24,7 +24,7 @@
 bool pipeline__takes(const struct conn *c, const struct request *rq)
 {
     const struct slotmap *m = c->worker->map;
-    return config.strict_order && m->level >= LEVEL_0_3 && m->marks_count == 0 &&
+    return config.strict_order && m->marks_count == 0 &&
            (spec_is_simple(rq->spec, rq->argc) ||
             (rq->argc == 2 && split__merge_of(rq->spec) != NULL)) &&
            rq->spec->keys.first == 1 && !(rq->spec->flags & CMD_LINKED) && !c->session.readonly &&

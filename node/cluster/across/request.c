@@ -97,7 +97,7 @@ static bool try_once(struct attempt *a, struct attempt *batch, struct buf *ends)
         claim(a, name);
     EACH_REQUEST (of, a->peeks ? NULL : batch)
         claim_known_keys(a, of);
-    if (a->is_exec) a->has_checked_watch |= watched__queue(a) && a->map->level < LEVEL_0_3;
+    if (a->is_exec) watched__queue(a);
     if (a->is_blocking) wake__note_ends(a, &calls_of(a)->rq, ends);
     EACH_REQUEST (of, batch)
         run_calls(a, of);
@@ -159,8 +159,6 @@ static void try_until_done(struct attempt *a, struct buf *ends)
     a->peeks = only_reads(a) && a->conn != NULL && proxy__of(a->conn)->watch.list.len == 0;
     bool is_committed = try_once(a, a, ends);
     batch__hand_over(a);
-    if (!is_committed && a->failure == FAILED_RETRY && batch__ask_owner(a)) return;
-    a->may_go_to_owner = false;
     for (uint32_t tries = 0; !is_committed; tries++) {
         uint32_t patience_ms = a->meets_cut ? CUT_PATIENCE_MS : ACROSS_PATIENCE_MS;
         if (a->failure == FAILED_FINAL || attempt__now_ms(a) >= began_ms + patience_ms) {

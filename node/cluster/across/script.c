@@ -35,14 +35,13 @@ void scripts__note(struct bytes script, bool roams)
     if (roams != (*place == hash)) *place = roams ? hash : 0;
 }
 
-/* A member of 0.2 would let a script without a tag occupy it for any time. */
 static bool begins_in_place(struct conn *c, const struct request *rq)
 {
     const struct across_conn *own = c->module[CONN_MODULE(across)];
     if (own != NULL && own->left_ticks != 0) return false;
     if (scripts__have_one_tag(c->worker, rq)) return true;
     uint64_t hash = hash_bytes(rq->argv[1]);
-    return c->worker->map->level >= LEVEL_0_3 && roamers[hash % COUNT_OF(roamers)] != hash;
+    return roamers[hash % COUNT_OF(roamers)] != hash;
 }
 
 /* An undo list cannot take back the other commands of an EXEC. */
@@ -82,7 +81,7 @@ static bool goes_on(struct shard *s, const char *killed)
     attempt__charge_runner(a);
     if (account_must_stop(a->memory.tenant, 0)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     if (steps__touch(a)) (void)steps__flush(a);
-    return a->failure == FAILED_NOT && a->conn != NULL && !a->guesses->is_wrong;
+    return a->failure == FAILED_NOT && a->conn != NULL;
 }
 
 static const char *refuse(const struct request *rq)
@@ -95,12 +94,11 @@ static const char *refuse(const struct request *rq)
 static bool call(struct shard *s, const struct request *rq, struct reply *reply)
 {
     struct attempt *a = attempt__of_script(s);
-    if (!goes_on(s, NULL) || guess__replays(a, rq, reply)) return true;
-    if (rq->spec->run == NULL && !guess__stop(a)) return true;
+    if (!goes_on(s, NULL)) return true;
     const char *error = refuse(rq);
     if (error == NULL && a->is_in_txn) error = txn_admit_call(a->conn, rq);
     if (error != NULL) {
-        if (guess__stop(a)) reply_error(reply, error);
+        reply_error(reply, error);
     } else if (rq->spec->script == IN_SCRIPT_PUBLISH && !channel_may_queue(rq->argv[1])) {
         reply_error(reply, ERR_UNDELIVERED);
     } else if (rq->spec->script == IN_SCRIPT_PUBLISH) {
@@ -112,8 +110,8 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
         reply_i64(reply, (int64_t)channel_count_in_script(rq));
     } else if (rq->spec->run == NULL) {
         return false;
-    } else if (!guess__answers(a, rq, reply)) {
-        size_t result_bytes = a->result_bytes, start = reply->out->len;
+    } else {
+        size_t result_bytes = a->result_bytes;
         const struct scratch *scratch = a->scratch;
         struct arena_mark mark = arena_mark(&a->arena);
         command__run(a, rq, reply->proto, reply->out);
@@ -121,8 +119,6 @@ static bool call(struct shard *s, const struct request *rq, struct reply *reply)
         command__free_scratch(a, scratch);
         arena_rewind(&a->arena, mark);
         a->result_bytes = result_bytes; /* The script counts what it keeps of the reply. */
-        guess__note(a, rq, reply->proto,
-                    bytes_view(reply->out->data + start, reply->out->len - start));
     }
     return true;
 }
@@ -163,14 +159,7 @@ void scripts__run(struct attempt *a, const struct request *rq, uint8_t proto, st
     x.scratch = &x.shard->scratch;
     a->item_flags = ITEM_IN_SCRIPT | (script_allows_oom(rq) ? ITEM_ALLOWS_OOM : 0) |
                     (script_says_writes(rq) ? ITEM_DECLARES_WRITES : 0);
-    struct guesses guesses;
-    size_t start = out->len;
-    guess__begin(a, &guesses, rq->argv[1]);
-    do {
-        out->len = start;
-        reply.errored = false;
-        commands_by_id(rq->spec->id)->run(&x);
-    } while (guess__end_run(a));
+    commands_by_id(rq->spec->id)->run(&x);
     a->item_flags = 0;
     if (request->is_exec && reply_is(out, "-" ERR_BUDGET)) steps__fail(a, FAILED_FINAL, ERR_BUDGET);
     if (a->failure == FAILED_NOT && a->members != NULL)

@@ -452,14 +452,6 @@ static void prefetch(const struct db_key *keys, uint32_t count)
     db_prefetch_records(buckets, hashes, count);
 }
 
-static enum status refuse_busy(struct message *m, const struct db_key *key)
-{
-    if (!(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN | HEAD_PIPELINE)) &&
-        batch__count_refusal(key, reactor_mono_ms(&m->conn->worker->shard.reactor)))
-        wire__add_chunk(&m->results, key->name);
-    return STATUS_BUSY;
-}
-
 /* A loaded value stays in memory while its part is open, and any number of parts can be. */
 static bool lacks_room_to_load(const struct db_key *key)
 {
@@ -498,13 +490,12 @@ static enum status admit_items(struct message *m, const struct worker *w)
     bool is_first_claim = m->part == NULL && !(m->head.flags & (HEAD_PEEKS | HEAD_IN_TXN));
     EACH_KEY (key, m) {
         if (!migration_is_stable(w, key->slot) || fence_holds_key(key->name)) return STATUS_LATER;
-        if (store__is_locked(m->part, key)) return refuse_busy(m, key);
+        if (store__is_locked(m->part, key)) return STATUS_BUSY;
         if (is_first_claim && !claims_all(m) && claims_must_drain(w, key)) return STATUS_BUSY;
     }
-    const struct db_key *awaited = is_first_claim && !(m->head.flags & HEAD_MAY_WAIT)
-                                       ? order__first_awaited(m->conn, &m->keys)
-                                       : NULL;
-    if (awaited != NULL) return refuse_busy(m, awaited);
+    if (is_first_claim && !(m->head.flags & HEAD_MAY_WAIT) &&
+        order__first_awaited(m->conn, &m->keys) != NULL)
+        return STATUS_BUSY;
     if ((m->head.flags & (HEAD_PIPELINE | HEAD_MAY_WAIT)) == HEAD_PIPELINE &&
         !pipeline__may_claim(m->conn, m->body))
         return STATUS_BUSY;

@@ -234,22 +234,14 @@ static void take_results(struct attempt *a, struct member *m, bool may_wait)
     if (a->failure == FAILED_NOT) take_time(a, said.chunks);
     m->items.len = m->targets.len = 0;
     m->is_due = m->may_write = false;
-    m->has_part |= said.status != STATUS_BUSY || a->map->level < LEVEL_0_3;
+    m->has_part |= said.status != STATUS_BUSY;
 }
 
 /* Returns true if the member has been refused, and is to get its items again and wait. */
-static bool waits_after_all(struct attempt *a, const struct member *m, int32_t highest)
+static bool waits_after_all(const struct attempt *a, const struct member *m, int32_t highest)
 {
-    struct answer said = wire__answer(&m->reply);
-    struct bytes hot;
-    if (said.status != STATUS_BUSY || a->peeks || a->is_in_txn) return false;
-    if (wire__take_chunk(&said.chunks, &hot)) {
-        batch__note_hot(hot, attempt__now_ms(a));
-        if (a->may_go_to_owner && batch__may_send_to(a->map, m->group) &&
-            !topo_id_equal(m->node, a->worker->map->nodes[a->worker->map_me].info.id))
-            return false;
-    }
-    return commit_may_wait_after_all(highest, m->rank);
+    return wire__answer(&m->reply).status == STATUS_BUSY && !a->peeks && !a->is_in_txn &&
+           commit_may_wait_after_all(highest, m->rank);
 }
 
 /* A node opens no new parts while a request such as FLUSHALL waits for the old ones to end. Other
@@ -257,8 +249,7 @@ static bool waits_after_all(struct attempt *a, const struct member *m, int32_t h
 static bool is_asked_again(const struct attempt *a, const struct member *m, bool awaits_gap)
 {
     enum status status = wire__answer(&m->reply).status;
-    return status == STATUS_COLD ||
-           (status == STATUS_BUSY && awaits_gap && a->commits_txn && a->map->level >= LEVEL_0_3);
+    return status == STATUS_COLD || (status == STATUS_BUSY && awaits_gap && a->commits_txn);
 }
 
 static void take_all_results(struct attempt *a, bool may_wait, bool awaits_gap)
@@ -303,8 +294,7 @@ static void send_items(struct attempt *a, bool may_wait)
 {
     uint64_t gap_until_ms = may_wait ? attempt__now_ms(a) + GAP_WAIT_MS : 0;
     for (uint32_t tries = 0; a->conn != NULL && is_any_due(a); tries++) {
-        struct proxy_job *j =
-            job__new(a->conn, a->job_flags | (can_be_dropped(a) ? JOB_MAY_FAIL : 0), NULL);
+        struct proxy_job *j = job__new(a->conn, can_be_dropped(a) ? JOB_MAY_FAIL : 0, NULL);
         int flags = (may_wait ? HEAD_MAY_WAIT : 0) | (a->peeks ? HEAD_PEEKS : 0) |
                     (tries >= COLD_TRIES_MAX ? HEAD_MAY_BLOCK : 0);
         EACH_MEMBER (m, a) {
@@ -366,13 +356,12 @@ static uint32_t count_with_items(const struct attempt *a)
 bool steps__flush(struct attempt *a)
 {
     int32_t highest = -1;
-    bool is_old = a->map->level < LEVEL_0_3, is_orderly = a->is_orderly || is_old;
     if (a->conn == NULL) steps__fail(a, FAILED_FINAL, UNKNOWN_ERROR);
     (void)steps__touch(a);
-    if (a->is_complete && !is_old && across_held_verb != COMMIT_VOTE &&
-        (is_orderly ? a->commits_txn && count_with_items(a) == 2 : count_with_items(a) > 0))
+    if (a->is_complete && across_held_verb != COMMIT_VOTE &&
+        (a->is_orderly ? a->commits_txn && count_with_items(a) == 2 : count_with_items(a) > 0))
         queue_votes(a);
-    bool at_once = a->peeks || a->is_in_txn || (!is_orderly && count_with_items(a) > 1);
+    bool at_once = a->peeks || a->is_in_txn || (!a->is_orderly && count_with_items(a) > 1);
     EACH_MEMBER (m, a) {
         if (m->has_part) highest = m->rank;
         a->meets_cut |= cluster_cut_ms(m->node) > 0;
@@ -439,8 +428,7 @@ static void apply_afterwards(struct attempt *a, struct commit_round *r, struct p
 static bool may_reply(const struct attempt *a, const struct commit_round *r)
 {
     return r->outcome == COMMIT_COMMITTED && a->replies_early && a->messages.len == 0 &&
-           a->map->level >= LEVEL_0_3 && tracking_of(a->conn) == NULL &&
-           across_held_verb == COMMIT_NOTHING;
+           tracking_of(a->conn) == NULL && across_held_verb == COMMIT_NOTHING;
 }
 
 static void run_step(struct attempt *a, struct commit_round *r, struct member **of)
@@ -451,7 +439,7 @@ static void run_step(struct attempt *a, struct commit_round *r, struct member **
         struct commit_message m = commit_round_message(r, i);
         if (m.verb != COMMIT_NOTHING && !commit_has_answer(m.verb)) tell(a, of[i], m.verb);
         if (!commit_has_answer(m.verb)) continue;
-        if (j == NULL) j = job__new(a->conn, a->job_flags, NULL);
+        if (j == NULL) j = job__new(a->conn, 0, NULL);
         /* Without a prepared part to ask, only a receipt can tell how a lost decision has ended. */
         if (m.verb == COMMIT_DECIDE && m.peers.len == 0) j->flags |= JOB_HAS_RECEIPT;
         const struct head head = {m.id, m.slot, (uint8_t)m.verb, flags, (uint32_t)a->time_ms};

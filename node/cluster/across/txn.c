@@ -211,8 +211,6 @@ void across_commit_txn(struct conn *c, const struct request *rq)
     bool is_handed_over = txn_hand_over(c, a->draft, error);
     assert(is_handed_over); /* TXN COMMIT has just made the same checks. */
     p->txn_places.len = places;
-    /* Each share checks the user's rights again. */
-    a->job_flags = acl_may_all(c->session.user) ? 0 : JOB_AS_USER;
     a->pend = conn_pend(c);
     conn_wait(c, WAIT_ORDER);
 }

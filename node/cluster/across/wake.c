@@ -15,8 +15,8 @@
 /* ---- The peers' commands, which run on a shard:
  *
  *   @WAKELIST key [key …] timeout, and @WAKEZSET likewise
- *   @WAKEGROUP GROUP group consumer BLOCK ms STREAMS key [key …] id [id …], from LEVEL_0_3 on
- *   @WAKEREAD BLOCK ms STREAMS key [key …] id [id …], likewise */
+ *   @WAKEGROUP GROUP group consumer BLOCK ms STREAMS key [key …] id [id …]
+ *   @WAKEREAD BLOCK ms STREAMS key [key …] id [id …] */
 
 #define GROUP_KEYS_AT 7u
 #define READ_KEYS_AT 4u
@@ -48,8 +48,7 @@ static bool awaits_entry(struct exec *x)
 
 static void run_wake(struct exec *x)
 {
-    /* A member of 0.2 would not pass a baton on. */
-    if (x->wait != NULL) x->wait->takes_baton = worker_self()->map->level >= LEVEL_0_3;
+    if (x->wait != NULL) x->wait->takes_baton = true;
     if (!(x->spec == &specs[WAKE_GROUP] ? awaits_entry : awaits_element)(x) && exec_take_reply(x))
         reply_ok(x->reply);
 }
@@ -124,8 +123,8 @@ void wake__note_ends(struct attempt *a, struct request *rq, struct buf *ends)
 
 /* Writes the words before the keys of a wait for streams. An entry becomes idle for CLAIM without any
  * event, so such a wait is short. */
-static void begin_read(const struct attempt *a, const struct request *rq, uint32_t first,
-                       uint32_t ms, char time[static NUM_I64_TEXT_MAX], struct buf *argv)
+static void begin_read(const struct request *rq, uint32_t first, uint32_t ms,
+                       char time[static NUM_I64_TEXT_MAX], struct buf *argv)
 {
     const struct bytes *group = NULL;
     bool polls = false;
@@ -133,14 +132,9 @@ static void begin_read(const struct attempt *a, const struct request *rq, uint32
         polls |= bytes_is(*word, "CLAIM");
         if (bytes_is(*word, "GROUP")) word = (group = word) + 2;
     }
-    const struct bytes read[] = {BYTES_LIT("XREAD"), BYTES_LIT("COUNT"), BYTES_LIT("1")};
     const struct bytes wake = bytes_of(names[group != NULL ? WAKE_GROUP : WAKE_READ]);
-    if (a->map->level >= LEVEL_0_3) {
-        buf_add(argv, &wake, sizeof wake);
-        if (group != NULL) buf_add(argv, group, 3 * sizeof *group);
-    } else {
-        buf_add(argv, read, sizeof read);
-    }
+    buf_add(argv, &wake, sizeof wake);
+    if (group != NULL) buf_add(argv, group, 3 * sizeof *group);
     size_t len = num_format_i64(time, polls && ms > RECHECK_MS ? RECHECK_MS : ms);
     const struct bytes rest[] = {BYTES_LIT("BLOCK"), bytes_view(time, len), BYTES_LIT("STREAMS")};
     buf_add(argv, rest, sizeof rest);
@@ -158,7 +152,7 @@ static void write_wait(struct attempt *a, const struct request *rq, struct bytes
     const struct bytes timeout = bytes_of(time);
     const struct bytes pop = bytes_of(names[rq->spec->acl & ACL_SORTEDSET ? WAKE_ZSET : WAKE_LIST]);
     if (spread == SPREAD_WAIT_READ)
-        begin_read(a, rq, at[0], ms, time, argv);
+        begin_read(rq, at[0], ms, time, argv);
     else
         buf_add(argv, &pop, sizeof pop);
     for (uint32_t k = 0; k < (spread == SPREAD_WAIT_MOVE ? 1 : keys); k++) {
@@ -199,11 +193,9 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
     steps__begin(a);
     for (uint32_t k = 0; k < (rq->spec->spread == SPREAD_WAIT_MOVE ? 1 : keys); k++)
         (void)steps__member(a, slot_of_key(rq->argv[at[k]]));
-    /* In 0.2, XREAD stands in for XREADGROUP, and does not see what happens to the group. */
-    uint32_t most_ms = a->map->level < LEVEL_0_3 ? RECHECK_MS : UINT32_MAX;
     struct proxy_job *j = job__new(a->conn, JOB_BLOCKS | JOB_AS_NODE | JOB_WAKES, NULL);
     EACH_MEMBER (m, a)
-        write_wait(a, rq, ends, ms < most_ms ? (uint32_t)ms : most_ms, j, m);
+        write_wait(a, rq, ends, ms < UINT32_MAX ? (uint32_t)ms : UINT32_MAX, j, m);
     reactor_arm(&a->worker->shard.reactor, &r.timer, RECHECK_MS);
     attempt__await(a, j);
     timer_cancel(a->worker->shard.reactor.timers, &r.timer);
@@ -222,7 +214,7 @@ bool wake__await(struct attempt *a, const struct request *rq, struct bytes ends,
 void wake__pass(struct attempt *a)
 {
     EACH_IN (const struct topo_id, id, &a->batons)
-        if (a->conn != NULL && a->worker->map->level >= LEVEL_0_3)
+        if (a->conn != NULL)
             upstream__tell(upstream__find(proxy__of(a->conn), *id), &BYTES_LIT("@PASS"), 1);
     buf_free(&a->batons);
 }

@@ -57,12 +57,12 @@ static void queue_check(struct attempt *a, const struct member *m, struct watch_
         NULL, NULL);
 }
 
-bool watched__queue(struct attempt *a)
+void watched__queue(struct attempt *a)
 {
     struct conn *c = a->conn;
-    if (c == NULL || (proxy__of(c)->watch.list.len == 0 && !proxy_watches(c))) return false;
+    if (c == NULL || (proxy__of(c)->watch.list.len == 0 && !proxy_watches(c))) return;
     struct bytes rest = buf_bytes(&proxy__of(c)->watch.list);
-    bool holds = rest.len > 0 && !a->has_checked_watch;
+    bool holds = rest.len > 0;
     uint32_t own_keys = 0;
     for (struct item item; wire__take_item(&rest, &a->arena, &item);) {
         struct topo_id id = route__primary_of(a->map, slot_of_key(item.argv[0]));
@@ -79,5 +79,4 @@ bool watched__queue(struct attempt *a)
         if (count_watched(c, m->node, BY_CLIENT) > 0)
             queue_check(a, m, (struct watch_proof){.ticket = multi_watch_ticket(c)});
     }
-    return true;
 }

@@ -286,7 +286,7 @@ static bool advance(struct pending *c)
     if (c->until_ms == 0) c->until_ms = catalog__now_ms() + PATIENCE_MS;
     if (node.stopping)
         set_error(c, STOPS_ERROR);
-    else if (catalog__wanted->level < LEVEL_0_2)
+    else if (catalog__wanted->level < LEVEL_0_3)
         set_error(c, ROUTE_TOO_OLD);
     else if (begun && was_overtaken(c))
         set_error(c, "TRYAGAIN Another change came between the parts of this large one. Send it "

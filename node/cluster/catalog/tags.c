@@ -22,9 +22,6 @@
 #define STILL_WAITS                                                                                \
     "TRYAGAIN The change waits for a primary that is down, or for moving slots, and then goes "    \
     "on. CLUSTER TAGRULES LIST shows its phase"
-#define NEEDS_UPGRADE                                                                              \
-    "ERR Tag rules can change again when all nodes are upgraded. Then run moonctl cluster "        \
-    "upgrade finish"
 
 /* The words of the definition, after its empty name. Version 0.2.0 has those before CHANGE. */
 enum { ACTIVE = 1, WANTED, AWAITED, OBSTACLE, CHANGE, TICKS, LIFTED, NEWS, TRIED, WORDS };
@@ -145,7 +142,7 @@ static void put(struct plan *p, struct edit *e)
                                        tag_rules_text(&s->lifted),
                                        e->news.len > 0 ? buf_bytes(&e->news) : s->news,
                                        tag_rules_text(&s->tried)};
-    plan__put(p, DEF_TAGS, words, p->base->level >= LEVEL_0_3 ? WORDS : CHANGE);
+    plan__put(p, DEF_TAGS, words, WORDS);
     buf_free(&e->awaited);
     buf_free(&e->ticks);
     buf_free(&e->obstacle);
@@ -323,7 +320,7 @@ static void plan_step(struct plan *p)
         changes = take_step(p, e);
     } else if ((changes = !tag_rules_equal(&e->s.active, &e->s.wanted))) {
         /* A member of 0.2.0 has begun a change in its own way. */
-        buf_addf(&e->obstacle, NEEDS_UPGRADE);
+        buf_addf(&e->obstacle, "ERR The upgrade has called this change off. Send it again");
         call_off(e);
     }
     if (changes) put(p, e);
@@ -346,11 +343,10 @@ static bool is_carried_out(const struct tag_rules *rules)
     return tag_rules_has(rules, tag_rules_text(&order->rule)) == order->adds;
 }
 
-static const char *refusal_of_order(const struct plan *p, const struct tags *s,
+static const char *refusal_of_order(const struct tags *s,
                                     struct tag_rules *next)
 {
     if (!tag_rules_change(next, tag_rules_text(&order->rule), order->adds)) return BAD_RULE;
-    if (p->base->level < LEVEL_0_3) return NEEDS_UPGRADE;
     if (s->change.phase == PLACEMENT_IDLE) return hindrance_of(worker_self()->map);
     return order->watch_ms > 0 || s->change.phase == PLACEMENT_MOVE || !is_carried_out(&s->active)
                ? "TRYAGAIN Another change of the tag rules is in progress"
@@ -363,7 +359,7 @@ static void plan_order(struct plan *p)
     struct tag_rules next = e->s.wanted;
     if (order == NULL || is_carried_out(&e->s.wanted)) return;
     struct bytes rule = tag_rules_text(&order->rule);
-    const char *error = refusal_of_order(p, &e->s, &next);
+    const char *error = refusal_of_order( &e->s, &next);
     if (error == NULL && order->watch_ms > 0 &&
         (!tags__agent_may_try(&e->s, rule) || !tag_rules_change(&e->s.tried, rule, true)))
         error = "ERR The agent leaves this rule alone";

@@ -39,7 +39,7 @@ void tags__mark_new_cluster(struct plan *p)
 
 static bool is_on(const struct defs *list)
 {
-    return list->level >= LEVEL_0_3 && !(site_flags() & SITE_STANDBY) &&
+    return !(site_flags() & SITE_STANDBY) &&
            (mode == AGENT_AUTO ? defs_find(list, def_key(DEF_TAGS, BORN_NEW)) != NULL
                                : mode == AGENT_YES);
 }

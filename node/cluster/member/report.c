@@ -118,7 +118,6 @@ static void report(struct loop *l)
         struct topo_id id = topology_node_at(t, i)->info.id;
         struct seen seen = {
             .node = id, .peer = membership_peer(l, id), .link = membership_link(l, id)};
-        if (topology_level(t) < LEVEL_0_3) seen.link.detour = (struct topo_id){{0}};
         bad += seen.link.state == LINK_CUT || seen.link.is_slow;
         buf_add(&r.nodes, &seen, sizeof seen);
     }

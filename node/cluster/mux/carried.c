@@ -58,13 +58,11 @@ static void stream_send(struct io *io, struct io_stream *s, const uint8_t *data,
     enlist(l, s);
 }
 
-/* A connection that was ended in order has answered all that it ran, except for a job at a shutdown. A
- * member of 0.2 would take REFUSE to mean that the channel has tracked no keys either. */
+/* A connection that was ended in order has answered all that it ran, except for a job at a shutdown.  */
 static bool has_answered_all(const struct conn *c)
 {
-    return (c->flags & CONN_FIN) && c->worker->map->level >= LEVEL_0_3 &&
-           (c->worker->stage == WORKER_RUNS || c->last_spec == NULL ||
-            c->last_spec->spread != SPREAD_JOB);
+    return (c->flags & CONN_FIN) && (c->worker->stage == WORKER_RUNS || c->last_spec == NULL ||
+                                     c->last_spec->spread != SPREAD_JOB);
 }
 
 static void stream_close(struct io *io, struct io_stream *s)

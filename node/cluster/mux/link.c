@@ -247,13 +247,12 @@ void mux_open(struct worker *w, struct mux_channel *ch, struct topo_id to, size_
     *ch = (struct mux_channel){.link = l,
                                .number = number,
                                .is_late = l->peer_stops,
-                               .has_credit = w->map->level >= LEVEL_0_3,
                                .window = window,
                                .may_send = LEAST_INPUT_BYTES,
                                .held.tag = MEM_CONN,
                                .name = l->first_channel + 2 * (uint64_t)number,
                                .serial = &l->serial};
-    link__signal(l, number, FRAME_OPEN, ch->has_credit ? window : 0);
+    link__signal(l, number, FRAME_OPEN, window);
 }
 
 void mux_close(struct mux_channel *ch)
@@ -267,8 +266,7 @@ void mux_close(struct mux_channel *ch)
 /* Returns how many of the bytes it has sent. */
 static size_t send_some(struct mux_channel *ch, struct bytes data)
 {
-    if (ch->tenant != 0 && ch->has_credit)
-        data.len = min_u64(data.len, (uint64_t)max_i64(ch->may_send, 0));
+    if (ch->tenant != 0) data.len = min_u64(data.len, (uint64_t)max_i64(ch->may_send, 0));
     link__write(ch->link, ch->number, data);
     ch->may_send -= (int64_t)data.len;
     return data.len;
@@ -317,7 +315,7 @@ void mux_give_credit(struct mux_channel *ch, size_t window)
 
 void mux_keep_waiting(struct mux_channel *ch)
 {
-    if (ch->has_credit) link__signal(ch->link, ch->number, FRAME_CREDIT, 0);
+    link__signal(ch->link, ch->number, FRAME_CREDIT, 0);
 }
 
 void mux_unblock(struct mux_channel *ch, bool by_error)

@@ -12,9 +12,8 @@ struct mux_channel {
     struct mux_link *link; /* NULL once the channel is lost. */
     uint32_t number;
     bool is_late; /* It was opened after the other node had begun to stop, so nothing on it runs. */
-    bool has_credit; /* The other node sends no more than `window` bytes ahead. */
-    size_t window;   /* At most MUX_CREDIT_BYTES. */
-    size_t heard;    /* The bytes for which it has not been given new credit yet. */
+    size_t window; /* At most MUX_CREDIT_BYTES. */
+    size_t heard;  /* The bytes for which it has not been given new credit yet. */
     /* If its user sets `tenant`, what is written beyond the other node's credit waits in `held`, at that workspace's cost. */
     uint64_t tenant;
     int64_t may_send;

@@ -9,9 +9,7 @@
 #include "node/cluster/member/silence.h"
 #include "node/cluster/proxy/proxy_priv.h"
 #include "node/core/cluster_hooks.h"
-#include "node/core/commands.h"
 #include "node/requests/pubsub/tracking.h"
-#include "node/requests/queue/trigger.h"
 #include "shard/base/memory/account.h"
 #include "shard/base/sha.h"
 #include "shard/script/script.h"
@@ -161,21 +159,11 @@ struct request fragment__parse(const struct fragment *f, struct arena *arena)
     return (struct request){.spec = f->job->split, .argv = parsed.argv, .argc = parsed.argc};
 }
 
-/* Returns true if a member of 0.2 would run more than this node has checked, or check no more. */
-static bool needs_user(const struct proxy_job *j, const struct request *rq)
-{
-    return commands_by_id(rq->spec->id)->run == queue_run_trigger ||
-           (!acl_may_all(j->client->conn->session.user) &&
-            ((j->flags & (JOB_SCRIPT | JOB_BLOCKS | JOB_EXEC | JOB_IN_TXN)) ||
-             (rq->spec->flags & CMD_LINKED)));
-}
-
 void fragment__add_request(struct fragment *f, const struct request *rq)
 {
     struct proxy_job *j = f->job;
     fragment__add_command(f, rq->argv, rq->argc);
     if (rq->spec->spread == SPREAD_SCRIPT) j->flags |= JOB_SCRIPT;
-    if (unlikely(j->map->level < LEVEL_0_3) && needs_user(j, rq)) j->flags |= JOB_AS_USER;
     if (likely(rq->spec->spread != SPREAD_SCRIPT) || (rq->spec->traits & TRAIT_CALLS_FUNCTION))
         return;
     if (!script_is_by_hash(rq->spec))

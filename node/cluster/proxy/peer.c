@@ -8,7 +8,7 @@
  *                   sets how the following requests run; no reply. `options` has session.access in
  *                   its first byte, the database in its second, enum session_option in its third,
  *                   and session.trigger_depth in its fourth.
- *                   Only a member of 0.2 reads `rules`, a digest of the user.
+ *                   `rules` is empty.
  *   @CALLER address name id   says who the client is; no reply
  *   @TRACK …        sets the client's CLIENT TRACKING (node/requests/pubsub/tracking.h); no reply
  *   @LEARN text     makes a script known by its hash; no reply
@@ -51,7 +51,6 @@
 #include "node/requests/queue/trigger.h"
 #include "node/requests/txn/txn.h"
 #include "shard/base/crc.h"
-#include "shard/base/sha.h"
 
 #define CALLER_NAME_BYTES_MAX 1024u /* The slow log keeps no more either. */
 
@@ -123,8 +122,7 @@ static uint32_t options_of(const struct proxy_job *j)
     const struct conn *c = j->client->conn;
     uint32_t access = ACCESS_NO_TOUCH | (j->flags & JOB_ONE_NODE_EACH ? 0 : ACCESS_ONE_ADDRESS);
     uint32_t options = (c->session.access & access) | (uint32_t)c->session.db << 8 |
-                       (uint32_t)c->session.trigger_depth << 24;
-    if (c->worker->map->level >= LEVEL_0_3) options |= OPTION_PUBLISHES;
+                       (uint32_t)c->session.trigger_depth << 24 | OPTION_PUBLISHES;
     if (proxy_is_standalone(c)) options |= OPTION_STANDALONE;
     if (j->client->listens) options |= OPTION_LISTENS;
     if (j->flags & JOB_NEARBY) options |= OPTION_READONLY;
@@ -137,7 +135,7 @@ static void write_caller(const struct conn *c, struct upstream *u, struct buf *o
     struct bytes name = bytes_of(c->session.name != NULL ? c->session.name : "");
     if (name.len > CALLER_NAME_BYTES_MAX) name.len = CALLER_NAME_BYTES_MAX;
     uint64_t hash = name.len > 0 ? hash_bytes(name) | 2 : 1;
-    if (likely(u->name == hash) || c->peer[0] == 0 || c->worker->map->level < LEVEL_0_3) return;
+    if (likely(u->name == hash) || c->peer[0] == 0) return;
     u->name = hash;
     char id[NUM_I64_TEXT_MAX];
     const struct bytes argv[] = {BYTES_LIT("@CALLER"), bytes_of(c->peer), name,
@@ -156,13 +154,9 @@ void peer__write_session(const struct proxy_job *j, struct upstream *u, struct b
                                    .options = options_of(j),
                                    .durability = fc != NULL ? (uint16_t)fc->durability : 0,
                                    .layout = j->flags & JOB_SAME_LAYOUT ? peer__layout(j->map) : 0};
-    bool has_rules = (j->flags & JOB_AS_USER) && j->map->level < LEVEL_0_3;
     write_caller(c, u, out);
-    if (!has_rules && memcmp(&s, &u->session, sizeof s) == 0) return;
+    if (memcmp(&s, &u->session, sizeof s) == 0) return;
     u->session = s;
-    u->session.is_set = !has_rules;
-    char rules[SHA256_TEXT + 1] = "";
-    if (has_rules) acl_digest(s.user, rules);
     struct reply r = {.out = out, .proto = 2};
     reply_array(&r, 7 + s.is_scoped);
     reply_bulk_text(&r, "@SESSION");
@@ -171,7 +165,7 @@ void peer__write_session(const struct proxy_job *j, struct upstream *u, struct b
     reply_bulk_i64(&r, s.durability);
     reply_bulk_i64(&r, (int64_t)s.layout);
     reply_bulk_text(&r, acl_user_name(s.user));
-    reply_bulk_text(&r, rules);
+    reply_bulk_text(&r, "");
     if (workspace_is_bound(c)) reply_bulk(&r, workspace_scope(c));
 }
 

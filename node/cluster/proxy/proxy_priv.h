@@ -91,8 +91,6 @@ enum job_flag {
     JOB_UNWATCH = 1 << 7, /* The other node first drops the client's earlier WATCH. */
     /* The request also runs on this node, and on the other replicas that answer. */
     JOB_OWN_NODE = 1 << 8,
-    /* Even a member of 0.2, which trusts this node's checks, must run the request as the client's user. */
-    JOB_AS_USER = 1 << 9,
     JOB_AS_NODE =
         1 << 10, /* The commands are this node's own, and need none of the user's rights. */
     JOB_ONE_NODE_EACH = 1 << 11, /* Each node answers only for itself, and asks no other node. */

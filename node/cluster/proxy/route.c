@@ -233,8 +233,7 @@ static uint32_t flags_of(const struct request *rq, struct whereabouts keys)
 bool route__may_use_replica(const struct conn *c)
 {
     const struct flow_client *fc = c->module[CONN_MODULE(flow)];
-    return c->worker->map->level >= LEVEL_0_3 &&
-           (fc == NULL || (fc->max_lag_ms == 0 && fc->after == NULL)) && tracking_of(c) == NULL;
+    return (fc == NULL || (fc->max_lag_ms == 0 && fc->after == NULL)) && tracking_of(c) == NULL;
 }
 
 static struct proxy_job *job_for(struct conn *c, const struct request *rq, struct whereabouts keys)
@@ -497,7 +496,7 @@ uint32_t route__cursor_origin(struct topo_id id)
 enum proxy_verdict route__to_node(struct conn *c, const struct request *rq, struct topo_id id)
 {
     if (!route__may_start(c, rq, false)) return PROXY_TAKEN;
-    struct proxy_job *j = job__new(c, JOB_AS_USER, replies__first);
+    struct proxy_job *j = job__new(c, 0, replies__first);
     (void)job__add_at(j, id, rq->argv, rq->argc);
     job__submit(j);
     return PROXY_TAKEN;

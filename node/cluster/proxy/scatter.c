@@ -306,9 +306,8 @@ void proxy_ask(struct call *c, const struct engine *engine, struct bytes questio
         return;
     }
     bool is_in_txn = across.describe_query(conn).len > 0;
-    struct ask_reach reach = conn->flags & CONN_TXN || w->map->level < LEVEL_0_3
-                                 ? (struct ask_reach){0}
-                                 : reach_of(w, engine, question);
+    struct ask_reach reach =
+        conn->flags & CONN_TXN ? (struct ask_reach){0} : reach_of(w, engine, question);
     struct scatter *s = mem_alloc(MEM_REPLY, sizeof *s);
     *s = (struct scatter){.join = join,
                           .arg = arg,

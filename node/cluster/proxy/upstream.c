@@ -143,7 +143,7 @@ static void write_tracking(struct upstream *u, const struct proxy_job *j, bool i
         t = NULL;
     if (likely(u->tracking == (t != NULL ? t->version : 0))) return;
     u->tracking = t != NULL ? t->version : 0;
-    if (t != NULL) peer__write_session(j, u, out); /* A member of 0.2 binds no workspace later. */
+    if (t != NULL) peer__write_session(j, u, out); /* Its prefixes are the workspace's. */
     u->session.is_set = false;
     tracking_write_for_peer(c, t, is_late && t != NULL && (t->how & TRACKING_BCAST), out);
 }
@@ -365,10 +365,7 @@ static void limit_reply(struct upstream *u, const struct conn *c)
 {
     const struct proxy_job *j = u->sent->job;
     bool is_read = j->scatter != NULL || (j->flags & (JOB_READS | JOB_MAY_FAIL));
-    if ((j->flags & JOB_WAKES) && !u->is_error)
-        /* With members of 0.2 the wait is an XREAD, whose entry will be read again. */
-        replace_value(u, BYTES_LIT("*0\r\n"));
-    else if (is_read && account_must_stop(c->unread.tenant, 0))
+    if (is_read && account_must_stop(c->unread.tenant, 0))
         replace_value(u, BYTES_LIT("-" ERR_OVERRUN "\r\n"));
     else if ((j->flags & JOB_MAY_FAIL) && !headroom_has_copies(1, u->value->len))
         replace_value(u, BYTES_LIT("-" ERR_BUDGET "\r\n"));
@@ -496,7 +493,7 @@ void upstreams__give_credit(struct proxy_client *p)
 {
     for (struct upstream *u = p->upstreams; u != NULL && p->conn != NULL; u = u->next) {
         struct mux_channel *ch = &u->channel;
-        if (likely(ch->heard < ch->window / 4) || !ch->has_credit || !is_open(u)) continue;
+        if (likely(ch->heard < ch->window / 4) || !is_open(u)) continue;
         /* A pipeline that has claimed keys counts on a full window, whether or not its client reads. */
         if (p->batch.claim != NULL && ch->window < MUX_CREDIT_BYTES)
             mux_give_credit(ch, MUX_CREDIT_BYTES);
@@ -569,7 +566,7 @@ void upstreams__cron(struct proxy_client *p)
     upstreams__move(p);
     jobs__limit_bad_way(p);
     for (struct upstream *u = p->upstreams; u != NULL; u = u->next) {
-        bool lacks_credit = u->channel.has_credit && u->channel.heard >= u->channel.window;
+        bool lacks_credit = u->channel.heard >= u->channel.window;
         u->silent_s += u->sent != NULL && !lacks_credit;
         if (lacks_credit) proxy__wake(p); /* Other clients may have freed memory. */
         if (u->sent != NULL && is_open(u)) mux_await(&u->channel, false);

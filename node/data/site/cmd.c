@@ -86,7 +86,7 @@ static void propose(struct site_change *c, struct ctl *ctl)
                                 .expect = true,
                                 .expect_version = site_read(t, &r)};
     const char *why = edit(c, &r);
-    if (config.cluster_enabled && topology_level(t) < LEVEL_0_2) why = ROUTE_TOO_OLD;
+    if (config.cluster_enabled && topology_level(t) < LEVEL_0_3) why = ROUTE_TOO_OLD;
     if (why != NULL)
         finish(c, ctl, "", why);
     else if (!ctl_propose(ctl, &c->call, TOPO_CATALOG_PUT, &put, &why))

@@ -182,7 +182,7 @@ void site_describe(struct buf *out)
     (void)pthread_mutex_lock(&lock);
     add_state(out);
     buf_addf(out, "site_supported:%d\r\nsite_lag_known:%d\r\nsite_peer:%s\r\nsite_name:",
-             site.level >= LEVEL_0_2, site.has_report, site.record.peer);
+             site.level >= LEVEL_0_3, site.has_report, site.record.peer);
     for (size_t i = 0; i < sizeof site.record.name.bytes; i++)
         buf_addf(out, "%02x", site.record.name.bytes[i]);
     if (!config.cluster_enabled && node.journal_set != NULL)

@@ -102,7 +102,7 @@ static void print_setting(struct buf *out)
 
 bool agent_shape_is_pending(struct loop *l)
 {
-    return configured.any && !applied && topology_level(agent_topology(l)) >= LEVEL_0_2;
+    return configured.any && !applied && topology_level(agent_topology(l)) >= LEVEL_0_3;
 }
 
 /* Decides whether to apply cluster-shape. The setting may be older than the declared shape, so it

@@ -126,16 +126,16 @@ static void charge(uint64_t tenant, size_t bytes)
     account_set_charge(last, outbox.last_tenant = tenant, last->bytes + bytes);
 }
 
-/* A message that finds the outbox full leaves a notice, which a member of 0.2 would publish. */
-static void add_record(const struct slotmap *m, struct buf *batch, struct record_head head,
-                       struct bytes channel, struct bytes message)
+/* A message that finds the outbox full leaves a notice. */
+static void add_record(struct buf *batch, struct record_head head, struct bytes channel,
+                       struct bytes message)
 {
     if (likely(head.kind < BROADCAST_MISSED && batch->len < BROADCAST_BACKLOG_BYTES)) {
         buf_add(batch, &head, sizeof head);
         buf_add_bytes(batch, channel);
         buf_add_bytes(batch, message);
         charge(work_memory_for(channel).tenant, record_bytes(head));
-    } else if (m->level >= LEVEL_0_3) {
+    } else {
         size_t had = outbox.notices.len;
         missed__add(&outbox.notices, head, channel);
         if (outbox.notices.len > had)
@@ -155,7 +155,7 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
         return;
     struct record_head head = {kind & 0xff, 0, (uint32_t)channel.len, (uint32_t)message.len};
     struct buf *batch = &outbox.batch[stays];
-    bool is_counted = kind == BROADCAST_PLAIN && m->level >= LEVEL_0_3;
+    bool is_counted = kind == BROADCAST_PLAIN;
     uint64_t hash = is_counted ? hash_bytes(channel) : 0;
     (void)pthread_mutex_lock(&outbox.lock);
     bool waits = is_counted && may_wait(usage_of(hash), clock_mono_ns(&clock_real) / 1000, &head);
@@ -165,7 +165,7 @@ void cluster_publish(const struct worker *w, enum broadcast_kind kind, struct by
             buf_add_bytes(batch, buf_bytes(&outbox.batch[1]));
             outbox.batch[1].len = 0;
         }
-        add_record(m, batch, head, channel, message);
+        add_record(batch, head, channel, message);
         (void)account_enter(payer);
         atomic_store_explicit(&outbox.bytes, outbox.batch[0].len + outbox.batch[1].len,
                               memory_order_relaxed);

@@ -16,7 +16,7 @@ enum broadcast_kind {
     BROADCAST_EVENT,
     BROADCAST_ASKS, /* A plain message. A node on which it has subscribers answers with the next. */
     BROADCAST_HEARD,
-    /* Notices of missed messages, from LEVEL_0_3 on. The last is for all channels that begin so. */
+    /* Notices of missed messages. The last is for all channels that begin so. */
     BROADCAST_MISSED,
     BROADCAST_MISSED_SHARD,
     BROADCAST_MISSED_PREFIX,

@@ -15,7 +15,7 @@ from moonlib.certs import Certificates
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import Anywhere, Running, Writer, ctl, done, everything, move_slots
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import free_port, start_moon
 from moonlib.together import let_pass
@@ -65,7 +65,7 @@ def test_a_damaged_primary_does_not_win(mode, damage, victim_first, tmp_path):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("release", [None, PREVIOUS])
+@pytest.mark.parametrize("release", [None, LEVEL_3])
 def test_a_primary_that_awaits_its_election_is_not_copied(release, tmp_path):
     with start_cluster(primaries=1, replicas=2, appendonly="yes", binary=release and released_binary(release)) as cluster, start_moon() as site:
         set_mode(cluster.nodes, "sync-fsync")

@@ -11,7 +11,7 @@ from moonlib.across import apart
 from moonlib.cluster import soon, start_cluster
 from moonlib.definitions import all_agree, library, moonctl
 from moonlib.groups import ask, groups_of, in_sync, set_mode
-from moonlib.released import LEVEL_1, LEVEL_2, PREVIOUS, released_binary
+from moonlib.released import LEVEL_1, LEVEL_2, LEVEL_3, PREVIOUS, released_binary
 from moonlib.resp import Client, Disconnected, ReplyError
 from moonlib.server import StartFailed
 
@@ -106,7 +106,7 @@ def test_the_previous_release_is_upgraded_under_load_goes_back_and_finishes():
             for node in cluster.nodes:
                 replace(node, binary, groups)
             load.goes_on()
-        assert first.info()["feature_level"] == "3" and "upgrade finish" in moonctl(first, "doctor").stdout
+        assert first.info()["feature_level"] == "4" and "upgrade finish" in moonctl(first, "doctor").stdout
         with first.client() as early:
             assert early.call("MSET", "a", 1, "b", 2) == b"OK"
             assert json.loads(upgrade(first, "finish", "--yes", "--force", "-o", "json").stdout)["level"] == 5
@@ -240,7 +240,7 @@ def test_requests_across_nodes_stay_whole_through_the_upgrade_and_after_it():
         for group in groups:
             set_mode(group, "sync")
         load = Across(cluster.nodes)
-        for level in 3, 5:  # In the second round each member replays, and takes over, what was logged at the new level.
+        for level in 4, 5:  # In the second round each member replays, and takes over, what was logged at the new level.
             for node in cluster.nodes:
                 load.goes_on()
                 assert node.info()["feature_level"] == str(level)
@@ -252,7 +252,7 @@ def test_requests_across_nodes_stay_whole_through_the_upgrade_and_after_it():
 
 @pytest.mark.full
 @pytest.mark.timeout(1800)
-@pytest.mark.parametrize("release", [LEVEL_1, LEVEL_2])
+@pytest.mark.parametrize("release", [LEVEL_1, LEVEL_2, LEVEL_3])
 def test_a_cluster_of_an_early_release_opens_when_all_members_start_on_this_one(release):
     with start_cluster(primaries=3, replicas=1, binary=released_binary(release), appendonly="yes", args=["--requirepass", "pw"], login=("pw",)) as cluster:
         groups = groups_of(cluster)
@@ -264,13 +264,13 @@ def test_a_cluster_of_an_early_release_opens_when_all_members_start_on_this_one(
         early = cluster.nodes[-1]
         early.stop()
         early.start(binary=None)
-        soon(lambda: "Start all members with this release" in early.error("GET", "a") and "cannot share a cluster" in early.log())
+        soon(lambda: "Start all members with this release" in early.error("GET", "a") and (release == LEVEL_3 or "cannot share a cluster" in early.log()))
         for node in cluster.nodes:
             node.stop()
         for node in cluster.nodes:
             node.start(binary=None)
         cluster.wait_ok()
-        assert all(node.info()["feature_level"] == "3" for node in cluster.nodes)
+        assert all(node.info()["feature_level"] == "4" for node in cluster.nodes)
         assert len(all_agree(cluster.nodes)["libraries"]) == 1
         assert ask(groups[0], "HGET", "doc:{b}", "t") == b"hello"
         soon(lambda: ask(groups[2], "FT.SEARCH", "idx", "hello", "LIMIT", 0, 0)[0] == 1)

@@ -20,12 +20,11 @@
 void flow__compare_send(struct flow_worker *fw, struct flow_lane *lane)
 {
     struct shard *shard = &fw->worker->shard;
-    const struct slotmap *map = fw->worker->map;
     const struct facts_style style = {.rest_factor =
                                           REST_FACTOR * node.shards * flow_primary.feeds_count};
     struct buf facts = {.tag = MEM_JOURNAL};
     assert(lane->sent == flow_primary.sources[shard->index].backlog.end && !lane->snapshot_due);
-    if (map == NULL || map->level < LEVEL_0_3) return;
+    if (fw->worker->map == NULL) return;
     uint64_t rest_ms = facts_describe(shard, &lane->round, style, &facts);
     if (facts.len > 0) flow_message_put(&lane->link->out, FLOW_COMPARE, false, buf_bytes(&facts));
     buf_free(&facts);

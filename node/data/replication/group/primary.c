@@ -325,13 +325,11 @@ static const char *on_msync(struct flow_feed *feed, const struct flow_msync *m)
         m->primary_incarnation != o->me.incarnation ||
         m->replica_incarnation != feed->who.incarnation)
         return "primary and replica do not see the same topology yet";
-    const struct slotmap *map = node.workers[0]->map;
     const struct flow_offer offer = {.stream = flows.stream,
                                      .fork = fork_point.at,
                                      .pong_sent = flow__pong_sent(feed->who.node, flows.stream),
                                      .pong_received = flow__pong_received(fork_point.at.stream)};
-    flow_link_put(feed->lanes[0].link, FLOW_OFFER, &offer,
-                  map != NULL && map->level >= LEVEL_0_3 ? sizeof offer : FLOW_OFFER_BYTES_0_2);
+    flow_link_put(feed->lanes[0].link, FLOW_OFFER, &offer, sizeof offer);
     feed->lanes[0].stage = LANE_OFFERED;
     return NULL;
 }

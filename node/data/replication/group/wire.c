@@ -92,7 +92,8 @@ static bool read_body(struct flow_message *m)
             memcpy(&m->msync.version, m->body.data, sizeof m->msync.version);
         return m->msync.version != FLOW_VERSION || copy(&m->msync, sizeof m->msync, m->body);
     case FLOW_OFFER:
-        m->offer.pong_sent = m->offer.pong_received = 0;
+        m->offer.pong_sent = m->offer.pong_received =
+            0; /* A member of 0.3 at level 3 leaves them out. */
         return (copy(&m->offer, sizeof m->offer, m->body) ||
                 copy(&m->offer, FLOW_OFFER_BYTES_0_2, m->body)) &&
                is_position(&m->offer.fork);

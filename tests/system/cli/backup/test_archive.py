@@ -15,7 +15,7 @@ from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, call, ctl, done, everything, now
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
 from moonlib.psync import info
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import ReplyError
 from moonlib.server import ROOT, start_moon
 from moonlib.together import let_pass
@@ -540,7 +540,7 @@ def test_a_repository_is_read_and_continued(fixture, tmp_path):
 
 @pytest.mark.full
 def test_a_cluster_of_the_last_release_is_archived_and_restored_into(tmp_path):
-    with start_cluster(2, 1, binary=released_binary(PREVIOUS), **OPTIONS) as cluster, Anywhere(cluster.nodes) as c:
+    with start_cluster(2, 1, binary=released_binary(LEVEL_3), **OPTIONS) as cluster, Anywhere(cluster.nodes) as c:
         groups, moments = [in_sync(members) for members in groups_of(cluster)], []
         with running(tmp_path, cluster.nodes[0]) as run:
             for i in range(2):

@@ -8,7 +8,7 @@ import pytest
 from moonlib.cluster import soon, start_cluster
 from moonlib.copies import call, ctl, now
 from moonlib.groups import groups_of, hand_over, in_sync, serving
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.server import start_moon
 from system.cli.backup.test_archive import running
 from system.cli.backup.test_joins import PATIENT, await_rounds, fail_over, write
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.full
 
 def running_old(tmp_path, node):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("MOONCTL_BIN", os.path.join(os.path.dirname(released_binary(PREVIOUS)), "moonctl"))
+        patch.setenv("MOONCTL_BIN", os.path.join(os.path.dirname(released_binary(LEVEL_3)), "moonctl"))
         return running(tmp_path, node, "--prove-every", 0)
 
 
@@ -33,7 +33,7 @@ def restore_and_warning(url, target, *more):
 @pytest.mark.parametrize("leads_again", [False, True])
 def test_a_moment_at_which_a_restarted_node_was_a_replica_has_a_warning(leads_again, tmp_path):
     url = tmp_path / "b"
-    with start_cluster(1, 2, binary=released_binary(PREVIOUS), **PATIENT) as cluster, start_moon() as target:
+    with start_cluster(1, 2, binary=released_binary(LEVEL_3), **PATIENT) as cluster, start_moon() as target:
         first, *others = in_sync(cluster.nodes)
         with running_old(tmp_path, others[0]) as run:
             await_rounds(url)
@@ -71,7 +71,7 @@ def test_a_moment_at_which_a_restarted_node_was_a_replica_has_a_warning(leads_ag
 
 def test_a_handover_that_the_archive_has_seen_has_no_warning(tmp_path):
     url = tmp_path / "b"
-    with start_cluster(2, 1, binary=released_binary(PREVIOUS), **PATIENT) as cluster, start_moon() as target:
+    with start_cluster(2, 1, binary=released_binary(LEVEL_3), **PATIENT) as cluster, start_moon() as target:
         group, other = map(in_sync, groups_of(cluster))
         with running_old(tmp_path, other[0]) as run:
             await_rounds(url)
@@ -91,7 +91,7 @@ def test_uneven_ends_have_a_warning_if_the_old_moonctl_wrote_them(is_old, tmp_pa
         return any(b"in one group only" in (url / name).read_bytes() for name in glob.glob("*/archive/*[0-9]", root_dir=url))
 
     url, (begins, ends) = tmp_path / "b", (running, running_old) if is_old else (running_old, running)
-    with start_cluster(2, binary=released_binary(PREVIOUS), **PATIENT) as cluster, start_moon() as target:
+    with start_cluster(2, binary=released_binary(LEVEL_3), **PATIENT) as cluster, start_moon() as target:
         first, second = cluster.nodes
         for node in (cluster.add(), first):
             node.call("CONFIG", "SET", "cluster-require-full-coverage", "no")

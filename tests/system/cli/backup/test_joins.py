@@ -15,7 +15,7 @@ from moonlib.bucket import Bucket
 from moonlib.cluster import SLOTS, Cluster, soon, start_cluster
 from moonlib.copies import OPTIONS, Anywhere, call, ctl, done, move_slots, now
 from moonlib.groups import groups_of, hand_over, in_sync, serving, set_mode
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.server import ROOT, start_moon
 from moonlib.together import let_pass
 from system.cli.backup.test_archive import running, value_at
@@ -382,7 +382,7 @@ def test_a_primary_that_has_lost_its_last_writes_gives_no_moment_after_them(tmp_
 
 @pytest.mark.full
 @pytest.mark.parametrize("way, release", [
-    *((way, None) for way in ("restarts twice", "hands over", "leads again")), ("hands over", PREVIOUS), ("leads again", PREVIOUS), ("is upgraded", PREVIOUS)])
+    *((way, None) for way in ("restarts twice", "hands over", "leads again")), ("hands over", LEVEL_3), ("leads again", LEVEL_3), ("is upgraded", LEVEL_3)])
 def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, release, tmp_path):
     """The archiver is stopped meanwhile, and the node has missed the write. The primary of that time has written a checkpoint."""
     url = tmp_path / "b"
@@ -430,7 +430,7 @@ def test_a_restarted_node_gives_no_moment_at_which_it_was_a_replica(way, release
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("release", [None, PREVIOUS])
+@pytest.mark.parametrize("release", [None, LEVEL_3])
 def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(release, tmp_path):
     with Bucket() as bucket, start_cluster(2, 1, binary=release and released_binary(release), **PATIENT) as cluster, start_moon() as target:
         (source, _), other = map(in_sync, groups_of(cluster))
@@ -454,7 +454,7 @@ def test_a_key_that_moves_to_a_group_whose_base_is_copied_is_restored(release, t
 @pytest.mark.parametrize("replicas", [0, 1])
 def test_the_archive_goes_on_through_an_upgrade(replicas, tmp_path):
     url, moments = tmp_path / "b", []
-    with start_cluster(1, replicas, binary=released_binary(PREVIOUS), **PATIENT) as cluster, start_moon() as target:
+    with start_cluster(1, replicas, binary=released_binary(LEVEL_3), **PATIENT) as cluster, start_moon() as target:
         with running(tmp_path, cluster.nodes[0]) as run:
             await_rounds(url)
             for node in reversed(in_sync(cluster.nodes)):
@@ -578,7 +578,7 @@ def test_a_moment_in_a_gap_comes_from_the_archive_before(tmp_path):
 
 @pytest.mark.full
 def test_the_last_release_refuses_only_the_moments_after_a_join(tmp_path):
-    url, old = tmp_path / "b", os.path.join(os.path.dirname(released_binary(PREVIOUS)), "moonctl")
+    url, old = tmp_path / "b", os.path.join(os.path.dirname(released_binary(LEVEL_3)), "moonctl")
     with start_cluster(1, 1, **PATIENT) as cluster, start_moon() as target:
         with running(tmp_path, cluster.nodes[0]) as run:
             await_rounds(url)

@@ -20,7 +20,7 @@ from moonlib.contents import contents
 from moonlib.copies import LIBRARY, OPTIONS, Anywhere, Running, Writer, ctl, done, everything, make_engines, moon_writes, move_slots, now, released_writes
 from moonlib.groups import groups_of, hand_over, in_sync, serving
 from moonlib.psync import info
-from moonlib.released import LEVEL_1, LEVEL_2, PREVIOUS, released_binary
+from moonlib.released import LEVEL_1, LEVEL_2, LEVEL_3, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.s3 import KEY_ID, S3, SECRET, weed_binary
 from moonlib.server import ROOT, StartFailed, free_port, start_moon, start_oracle
@@ -423,7 +423,7 @@ def test_copies_of_directories_restore_together(tmp_path):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("release", [LEVEL_1, LEVEL_2, PREVIOUS])
+@pytest.mark.parametrize("release", [LEVEL_1, LEVEL_2, LEVEL_3])
 def test_backups_of_the_last_release(tmp_path, release):
     binary = released_binary(release)
     with start_moon(shards=2, binary=binary, **OPTIONS) as old, old.client() as c:

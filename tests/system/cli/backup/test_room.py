@@ -6,7 +6,7 @@ import pytest
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container, peak_bytes
 from moonlib.copies import OPTIONS, Anywhere, ctl, done
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.server import start_process
 from moonlib.workspaces import Workspace
 
@@ -184,7 +184,7 @@ def test_quotas_and_the_limit_on_elements_stop_no_restore(choice, tmp_path):
 
 @pytest.mark.full
 def test_the_previous_release_is_checked_too(many):
-    with start_process(binary=released_binary(PREVIOUS), args=["--maxmemory", "12mb"]) as node, node.client() as c:
+    with start_process(binary=released_binary(LEVEL_3), args=["--maxmemory", "12mb"]) as node, node.client() as c:
         assert_refused(many, node, c, "its maxmemory is 12.0 MiB")
         c.call("CONFIG", "SET", "maxmemory", "24mb")
         assert_restored(many, node)

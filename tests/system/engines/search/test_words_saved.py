@@ -13,7 +13,7 @@ from moonlib.contents import pairs_of
 from moonlib.crc import crc32c
 from moonlib.offload import ALL_COLD, until_cold
 from moonlib.psync import catch_up, follow, info
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.server import start_moon
 from moonlib.together import until
 from moonlib.workspaces import Workspace
@@ -360,7 +360,7 @@ def test_an_old_dump(tmp_path, shards):
 @pytest.mark.full
 def test_the_previous_release_reads_the_dump_and_follows(folder, tmp_path):
     shutil.copy(folder / "dump.rdb", tmp_path)
-    with start(tmp_path, 3, ["--save", ""], appendonly="no", binary=released_binary(PREVIOUS)) as old, old.client() as replica:
+    with start(tmp_path, 3, ["--save", ""], appendonly="no", binary=released_binary(LEVEL_3)) as old, old.client() as replica:
         until(lambda: order(replica)[0] == DOCS)
         with start(folder) as node, node.client() as c:
             c.call("DEL", "d0")

@@ -3,7 +3,7 @@ import pytest
 
 from moonlib.container import in_container, peak_bytes
 from moonlib.psync import info
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.server import start_process
 from moonlib.together import until
 from moonlib.workspaces import Workspace, refusal
@@ -34,7 +34,7 @@ def define(client, count, shape):
 @pytest.mark.parametrize("shape", SHAPES)
 def test_what_the_previous_release_did_not_count_starts_within_the_limit(tmp_path, shape, quota, has_checkpoint):
     options = {"shards": 2, "folder": tmp_path, "appendonly": "yes"}
-    with start_process(binary=released_binary(PREVIOUS), **options) as old:
+    with start_process(binary=released_binary(LEVEL_3), **options) as old:
         tenant, neighbour = Workspace(old, "BYTES", quota), Workspace(old, "BYTES", "32mb")
         define(tenant.client(), *SHAPES[shape])
         assert stores(neighbour.client(), 24)

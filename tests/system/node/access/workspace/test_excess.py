@@ -14,7 +14,7 @@ from moonlib.across import keys_on
 from moonlib.admin import start_with_admin
 from moonlib.cluster import start_cluster
 from moonlib.container import in_container
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import Disconnected, ReplyError, encode
 from moonlib.server import start_moon, start_process
 from moonlib.together import let_pass, together, until
@@ -890,7 +890,7 @@ def test_searches_of_the_past_are_charged():
 @pytest.mark.full
 def test_a_directory_in_which_the_previous_release_ends_at_each_start_opens(tmp_path):
     names, capped = [f"i{i}" for i in range(80)], ["prlimit", f"--as={300 << 20}", "--core=0"]
-    with start_moon(folder=tmp_path, appendonly="yes", binary=released_binary(PREVIOUS)) as node:
+    with start_moon(folder=tmp_path, appendonly="yes", binary=released_binary(LEVEL_3)) as node:
         tenant = Workspace(node, "BYTES", "1mb")
         c = tenant.client()
         c.call("FT.CREATE", "wide", "SCHEMA", *[word for i in range(60) for word in ("t", "AS", f"t{i}", "TAG")])

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from moonlib.cluster import start_cluster
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.resp import ReplyError, encode
 from moonlib.server import is_sanitized, start_process
 from moonlib.together import until
@@ -450,7 +450,7 @@ LONG_NAMED = {
 def test_a_checkpoint_seldom_repeats_a_long_name_that_the_previous_release_stored(tmp_path, case):
     (writes, dump), name = LONG_NAMED[case], LONG[:200_000]
     keeps_wal = {"shards": 1, "folder": tmp_path, "appendonly": "yes", "args": ["--auto-aof-rewrite-percentage", 0, "--save", ""]}
-    with start_process(binary=released_binary(PREVIOUS), **keeps_wal) as old:
+    with start_process(binary=released_binary(LEVEL_3), **keeps_wal) as old:
         c = old.client()
         for write in ("FT.CREATE", name, "SCHEMA", "t", "TEXT"), ("FT.ALIASADD", "alias", name), *writes:
             c.call(*write)

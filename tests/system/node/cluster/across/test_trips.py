@@ -4,7 +4,6 @@ import time
 
 import pytest
 
-from moonlib import simulator
 from moonlib.across import PROXY, apart, counter, is_idle, slot_of
 from moonlib.cluster import soon, start_cluster
 from moonlib.groups import group_info, groups_of, hand_over, in_sync, set_mode
@@ -197,40 +196,17 @@ def test_claims_are_granted_in_the_order_of_arrival(cluster, front):
     assert [int(value_of(client.read_raw())[1][0]) for client in clients] == list(range(12))
 
 
-def test_requests_for_a_hot_key_go_to_its_owner(cluster, front):
-    owner = cluster.primaries[0]
-
-    def commits_at_the_owner():
-        hot, commits, keys = new_keys()[0], counter(owner, "commits"), [new_keys()[1] for _ in range(6)]
-        clients = [cluster.nodes[1 + i % 3].client() for i in range(6)]
-        waits = counter(owner, "waits")
-        owner.call("DEBUG", "LOCK-KEY", hot, 1)
-        try:
-            for client, own in zip(clients, keys, strict=True):
-                client.pipeline([("MULTI",), ("INCR", hot), ("SET", own, "mine")])
-                client.send(encode(["EXEC"]))
-            until(lambda: counter(owner, "waits") >= waits + 2)
-        finally:
-            owner.call("DEBUG", "LOCK-KEY", hot, 0)
-        assert sorted(value_of(client.read_raw()) for client in clients) == [[n, b"OK"] for n in range(1, 7)]
-        assert front.call("MGET", *keys) == [b"mine"] * 6
-        return counter(owner, "commits") > commits
-
-    soon(commits_at_the_owner)
-
-
-@pytest.mark.parametrize("mode", ["sync", pytest.param("sync-fsync", marks=pytest.mark.full)])
-def test_writes_to_a_hot_key_survive_its_owner_in_a_sync_mode(mode):
+@pytest.mark.parametrize("mode", ["async", pytest.param("sync", marks=pytest.mark.full)])
+def test_writes_to_a_hot_key_survive_its_owner(mode):
     script, (hot, other, _) = "redis.call('INCR', KEYS[2]) return redis.call('INCR', KEYS[1])", new_keys()
     with start_cluster(primaries=3, appendonly="yes", args=PROXY) as cluster:
         owner, *fronts = cluster.primaries
         group = [owner, cluster.add(owner)]
         cluster.settle()
         set_mode(group, mode)
-        soon(lambda: all(f"has mode {mode}" in node.log() for node in fronts))
         owner.call("DEBUG", "LOCK-KEY", hot, 1)
         clients = [node.client() for node in fronts]
-        for earlier, client in enumerate(clients):  # The second refusal makes the key hot.
+        for earlier, client in enumerate(clients):
             client.send(encode(["EVAL", script, 2, hot, other]))
             until(lambda earlier=earlier: counter(owner, "waits") > earlier)
         owner.kill()
@@ -239,7 +215,7 @@ def test_writes_to_a_hot_key_survive_its_owner_in_a_sync_mode(mode):
 
 
 def send_to_hot_key(cluster, hot, clients, requests):
-    """The requests meet a lock, so that the key becomes hot and they join a line."""
+    """The requests meet a lock, so that they join a line."""
     owner = cluster.primaries[0]
     waits = counter(owner, "waits")
     owner.call("DEBUG", "LOCK-KEY", hot, 1)
@@ -252,28 +228,22 @@ def send_to_hot_key(cluster, hot, clients, requests):
 
 
 def test_a_write_to_a_hot_key_keeps_its_clients_watch(cluster):
-    owner = cluster.primaries[0]
-
-    def went_to_the_owner():
-        (hot, other, _), watched, commits = new_keys(), new_keys()[0], counter(owner, "commits")
-        clients = [cluster.nodes[1 + i % 3].client() for i in range(6)]
-        for client in clients:
-            client.call("WATCH", watched)
-        send_to_hot_key(cluster, hot, clients, [[("MSET", hot, 1, other, 1)]] * 6)
-        assert [client.read_raw() for client in clients] == [b"+OK\r\n"] * 6
-        owner.call("SET", watched, "changed")
-        assert [client.pipeline(multi(("SET", watched, "lost")))[-1] for client in clients] == [None] * 6
-        return counter(owner, "commits") > commits
-
-    soon(went_to_the_owner)
+    (hot, other, _), watched = new_keys(), new_keys()[0]
+    clients = [cluster.nodes[1 + i % 3].client() for i in range(6)]
+    for client in clients:
+        client.call("WATCH", watched)
+    send_to_hot_key(cluster, hot, clients, [[("MSET", hot, 1, other, 1)]] * 6)
+    assert [client.read_raw() for client in clients] == [b"+OK\r\n"] * 6
+    cluster.primaries[0].call("SET", watched, "changed")
+    assert [client.pipeline(multi(("SET", watched, "lost")))[-1] for client in clients] == [None] * 6
 
 
 def test_a_batched_script_publishes_once_and_from_its_clients_node(cluster, front):
     """The subscriber is on that node, so its messages have a known order."""
     script = "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2]) redis.call('PUBLISH', ARGV[1], 'first')"
 
-    def was_batched_at_the_owner():
-        (hot, other, _), batched = new_keys(), counter(cluster.primaries[0], "batched")
+    def was_batched():
+        (hot, other, _), batched = new_keys(), counter(front, "batched")
         clients = [cluster.nodes[3 - i % 3].client() for i in range(12)]
         with front.client() as listener:
             listener.call("SUBSCRIBE", hot)
@@ -282,9 +252,9 @@ def test_a_batched_script_publishes_once_and_from_its_clients_node(cluster, fron
             assert [client.read_raw() for client in clients] == [b"$-1\r\n"] * 12
             clients[0].call("PUBLISH", hot, "last")
             assert [value_of(listener.read_raw())[2] for _ in range(5)] == [b"first"] * 4 + [b"last"]
-        return counter(cluster.primaries[0], "batched") > batched
+        return counter(front, "batched") > batched
 
-    soon(was_batched_at_the_owner)
+    soon(was_batched)
 
 
 def test_a_batched_script_that_is_killed_does_not_run_again(cluster, front):
@@ -317,42 +287,6 @@ def test_a_woken_client_looks_at_its_keys_at_once(cluster, front):
         return counter(front, "trips") - before
 
     soon(lambda: trips_after_the_push() == 3)
-
-
-@pytest.mark.parametrize("script, calls, most_trips", [
-    ("for i = 1, 10 do redis.call('INCR', KEYS[1 + i % 3]) end", 10, 3),
-    ("local sum = 0 for i = 1, 99 do sum = sum + redis.call('INCR', KEYS[1 + i % 3]) end return sum", 99, 9),
-    ("local gone = 0 for i = 1, 20000 do gone = gone + redis.call('DEL', KEYS[1] .. i) end return gone", 0, 40)])
-def test_the_calls_of_a_loop_share_their_round_trips(front, script, calls, most_trips):
-    def trips():
-        keys = new_keys()
-        count = trips_of(front, [("EVAL", script, 3, *keys)])
-        assert sum(int(value or 0) for value in front.call("MGET", *keys)) == calls
-        return count
-
-    simulator.set_weather(stall_ppm=0)  # A slow script needs further trips to keep its claims.
-    soon(lambda: trips() <= most_trips)
-
-
-@pytest.mark.parametrize("script", [
-    "local seen = {} for i = 1, 300 do seen[i] = redis.call('INCRBY', KEYS[1 + i % 3], i) end return seen",
-    "while redis.call('INCR', KEYS[1]) < 10 do redis.call('INCR', KEYS[2]) end",
-    "local n = 1 for i = 1, 20 do n = redis.call('INCRBY', KEYS[1 + i % 3], n) end return n",
-    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then redis.call('INCR', KEYS[2]) end",
-    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 2 then redis.call('INCR', KEYS[2]) end",
-    *(f"for i = 1, 3 do redis.call('INCR', KEYS[i]) end if redis.call('INCR', KEYS[1]) == 2 then redis.call('INCR', KEYS[{i}]) end" for i in (1, 2, 3)),
-    "redis.call('INCR', KEYS[1]) if redis.call('INCR', KEYS[1]) == 1 then error('wrong') end",
-    "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.call('INCR', KEYS[i]) end",
-    "redis.call('SET', KEYS[2], 'text') for i = 1, 3 do redis.pcall('INCR', KEYS[i]) end",
-    "for i = 1, 40 do redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[1]) redis.call('SET', KEYS[2], redis.call('GET', KEYS[1])) end",
-    "for i = 1, 5 do redis.call('INCR', KEYS[1]) end redis.call('TIME') return redis.call('INCR', KEYS[1])"])
-def test_a_wrong_guess_changes_no_result(front, script):
-    """The control has keys of one slot."""
-    def outcome(keys):
-        return front.connection.call_raw("EVAL", script, 3, *keys), front.call("MGET", *keys)
-
-    tag = new_keys()[0]
-    assert outcome(new_keys()) == outcome([f"{{{tag}}}{i}" for i in range(3)])
 
 
 def held_batch(cluster, front):

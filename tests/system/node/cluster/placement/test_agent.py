@@ -13,7 +13,7 @@ from moonlib.cluster import soon, start_cluster
 from moonlib.copies import ctl, done
 from moonlib.group_replication import STEADY
 from moonlib.groups import in_sync
-from moonlib.released import PREVIOUS, released_binary
+from moonlib.released import LEVEL_3, released_binary
 from moonlib.server import start_moon
 from system.node.cluster.placement.test_moving import await_rules, change, listed
 
@@ -225,7 +225,7 @@ def test_the_clock_ends_windows_by_default():
 @pytest.mark.full
 @pytest.mark.timeout(1800)  # The test may have to build the release.
 def test_the_agent_is_off_in_an_upgraded_cluster_until_the_operator_says_so():
-    with start_cluster(primaries=3, binary=released_binary(PREVIOUS), places_keys=True, appendonly="yes", args=DEBUG) as old:
+    with start_cluster(primaries=3, binary=released_binary(LEVEL_3), places_keys=True, appendonly="yes", args=DEBUG) as old:
         for node in old.nodes:
             node.stop()
             node.start(binary=None)
